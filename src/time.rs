@@ -27,6 +27,14 @@ impl Mono {
     pub fn as_millis(self) -> u64 {
         self.0 / 1000
     }
+
+    /// The first of the deadlines that are set. Each round asks for it, and chained iterators take several times as long.
+    #[inline]
+    #[must_use]
+    pub fn earliest<const N: usize>(deadlines: [Option<Self>; N]) -> Option<Self> {
+        let first = deadlines.iter().fold(u64::MAX, |first, at| at.map_or(first, |at| first.min(at.0)));
+        deadlines.iter().any(Option::is_some).then_some(Self(first))
+    }
 }
 
 /// Milliseconds since the Unix epoch on the stable timeline.
@@ -85,6 +93,13 @@ mod tests {
     fn a_clock_that_was_set_back_does_not_move_the_timeline_back() {
         let timeline = Timeline::anchored(Wall(1_000), Wall(5_000));
         assert_eq!(timeline.at(Mono(2_000_000)).wall, Wall(7_000));
+    }
+
+    #[test]
+    fn the_earliest_deadline_is_one_that_is_set() {
+        assert_eq!(Mono::earliest([None, Some(Mono(7)), Some(Mono(3)), None]), Some(Mono(3)));
+        assert_eq!(Mono::earliest([None, Some(Mono(u64::MAX))]), Some(Mono(u64::MAX)));
+        assert_eq!(Mono::earliest([None, None]), None);
     }
 
     #[test]

@@ -36,14 +36,15 @@ impl Broker {
         if !self.retained_ready.is_empty() {
             return Some(Mono(0));
         }
-        let timer = self.timers.first().map(|(at, _)| *at);
-        let rest = self.rests.first().map(|(until, _)| *until);
-        let looks = [self.aside_look, self.upstreams_look()];
-        [timer, rest, self.retained_expiry, self.journal.deadline(), self.next_move_is_due()]
-            .into_iter()
-            .chain(looks)
-            .flatten()
-            .min()
+        Mono::earliest([
+            self.timers.first().map(|(at, _)| *at),
+            self.rests.first().map(|(until, _)| *until),
+            self.retained_expiry,
+            self.journal.deadline(),
+            self.next_move_is_due(),
+            self.aside_look,
+            self.upstreams_look(),
+        ])
     }
 
     /// Serves what is due: sessions and wills whose time has come, expired retained messages, retained messages still to be

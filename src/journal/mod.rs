@@ -169,7 +169,7 @@ impl Journal {
     /// When [`take_batch`](Self::take_batch) has to be called next: a held batch must go, or the store has no more time for an earlier one.
     #[must_use]
     pub fn deadline(&self) -> Option<Mono> {
-        self.held_until().into_iter().chain(self.early.lingers_until()).min()
+        Mono::earliest([self.held_until(), self.early.lingers_until()])
     }
 
     /// A message joins its queues; returns the operation's place.

@@ -36,11 +36,15 @@ impl Hub {
     /// When [`tick`](Self::tick) is next due.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Mono> {
-        let mine = self.deadlines.peek().map(|Reverse((at, _))| *at);
-        let logins = [self.logins.next_end(), self.logins.next_renewal_end()];
-        let waiting = [self.places.next_end(), self.waiting.next_end(), self.broker.next_pace_look()];
-        let others = [mine, self.broker.next_deadline()].into_iter().chain(waiting);
-        logins.into_iter().chain(others).flatten().min()
+        Mono::earliest([
+            self.deadlines.peek().map(|Reverse((at, _))| *at),
+            self.logins.next_end(),
+            self.logins.next_renewal_end(),
+            self.places.next_end(),
+            self.waiting.next_end(),
+            self.broker.next_pace_look(),
+            self.broker.next_deadline(),
+        ])
     }
 
     /// Time has passed.

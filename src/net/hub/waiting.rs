@@ -54,7 +54,7 @@ impl Waiting {
     /// When the first one has waited for too long.
     pub(super) fn next_end(&self) -> Option<Mono> {
         let first = self.list.front().map(|held| held.until);
-        first.into_iter().chain(self.crowd.next_end()).min()
+        Mono::earliest([first, self.crowd.next_end()])
     }
 
     fn remove(&mut self, at: usize) -> Option<Held> {
