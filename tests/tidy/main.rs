@@ -5,6 +5,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod code;
+mod linker;
 mod manifest;
 mod prose;
 mod rust;
