@@ -14,6 +14,7 @@ use super::guarded::{abandon, guarded};
 use super::layout::{BLOCK_BYTES, RING_AT};
 use super::media::Media;
 use super::offset_backend::read_copies;
+use super::rescue::pages::Pages;
 
 const BLOCK: usize = BLOCK_BYTES as usize;
 
@@ -47,7 +48,9 @@ pub fn restore_header(media: &Arc<dyn Media>, base: u64) -> Result<(), StoreErro
 fn opens_at_once(overlay: Overlay) -> bool {
     let mut builder = Builder::new();
     builder.set_cache_size(CACHE_BYTES).set_repair_callback(|session| session.abort());
-    guarded(|| builder.create_with_backend(overlay).map(abandon).is_ok()).unwrap_or(false)
+    // To abandon a database brings 0.7 MiB of the program's tables for unwinding into memory. A sound one is dropped instead.
+    let let_go = if overlay.may_have_wrong_books() { abandon } else { drop };
+    guarded(|| builder.create_with_backend(overlay).map(let_go).is_ok()).unwrap_or(false)
 }
 
 fn probe(media: &Arc<dyn Media>, base: u64, page: Option<&[u8; BLOCK]>) -> Result<(), StoreError> {
@@ -80,6 +83,13 @@ impl Overlay {
         let len = media.size()?.saturating_sub(base);
         let blocks = page.map(|page| (0, Box::new(*page))).into_iter().collect();
         Ok(Self { media, base, changes: Mutex::new(Changes { len, backed: len, blocks }) })
+    }
+
+    /// See [`Pages::has_wrong_books`]. A region that is still empty has none.
+    fn may_have_wrong_books(&self) -> bool {
+        let changes = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_sound = |page: Box<[u8; BLOCK]>| !Pages::has_wrong_books(&self.media, self.base, &page[..]);
+        changes.len > 0 && !self.block(&changes, 0).is_ok_and(is_sound)
     }
 
     fn block(&self, changes: &Changes, number: u64) -> io::Result<Box<[u8; BLOCK]>> {
