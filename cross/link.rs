@@ -18,8 +18,8 @@ fn main() {
     }
     let linker = variable("RUSTC_LINKER");
     let order = format!("-T{}/{ORDER}", variable("CARGO_MANIFEST_DIR"));
-    // zig takes it. No try is possible where `cross/build` makes the standard library too.
-    if linker.contains("zigcc") || empty_program(&linker, &order).is_some() {
+    // zig links with LLD. No try is possible where `cross/build` makes the standard library too.
+    if linker.contains("zigcc") || empty_program(&linker, &order).is_some_and(|program| is_by_lld(&program)) {
         println!("cargo::rustc-link-arg-bins={order}");
     }
     // Another linker may build for an older system than this one.
@@ -42,6 +42,12 @@ fn empty_program(linker: &str, option: &str) -> Option<PathBuf> {
         rustc.arg(format!("-Clinker={linker}"));
     }
     succeeds(rustc.arg(format!("-Clink-arg={option}"))).then_some(program)
+}
+
+/// LLD matches the patterns in seconds. GNU ld takes them too, but needs many minutes.
+fn is_by_lld(program: &Path) -> bool {
+    const MARK: &[u8] = b" LLD ";
+    std::fs::read(program).is_ok_and(|bytes| bytes.windows(MARK.len()).any(|part| part == MARK))
 }
 
 fn succeeds(command: &mut Command) -> bool {

@@ -1,7 +1,6 @@
-//! What the build asks of the linker: the order of the code fits the program, and no linker has to understand it.
+//! What the build asks of the linker: the order of the code fits the program, and only LLD gets it.
 
 use std::collections::HashSet;
-use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
 use crate::tree::root;
@@ -49,24 +48,26 @@ fn the_order_of_the_code_names_functions_of_the_program() {
 }
 
 #[test]
-fn a_linker_gets_only_options_that_it_takes() {
+fn a_linker_gets_only_options_that_suit_it() {
     let folder = tempfile::tempdir().unwrap();
-    let (script, refuser) = (folder.path().join("link"), folder.path().join("refuser"));
-    std::fs::write(&refuser, "#!/bin/sh\ncase \"$*\" in *code-order.ld*) exit 1 ;; esac\nexec cc \"$@\"\n")
-        .unwrap();
-    std::fs::set_permissions(&refuser, PermissionsExt::from_mode(0o755)).unwrap();
+    let script = folder.path().join("link");
     output(
         Command::new("rustc").args(["--edition=2024", "-o"]).arg(&script).arg(root().join("cross/link.rs")),
     );
     let host = output(Command::new("rustc").args(["--print", "host-tuple"]));
-    let asked_of = |linker: &str| {
+    let asked_of = |linker: &str, flag: &str| {
         let mut run = Command::new(&script);
         run.envs([("PROFILE", "release"), ("CARGO_CFG_TARGET_OS", "linux"), ("RUSTC", "rustc")]);
-        run.envs([("HOST", host.trim()), ("TARGET", host.trim()), ("RUSTC_LINKER", linker)]);
+        run.envs([("HOST", host.trim()), ("TARGET", host.trim())]);
+        run.envs([("RUSTC_LINKER", linker), ("CARGO_ENCODED_RUSTFLAGS", flag)]);
         output(run.env("CARGO_MANIFEST_DIR", root()).env("OUT_DIR", folder.path()))
     };
-    assert!(asked_of("").contains("link-arg-bins=-T"), "the usual linker refuses cross/code-order.ld");
-    let chosen = asked_of("cc");
-    assert!(chosen.contains("link-arg-bins=-T") && !chosen.contains("relocs"), "{chosen}");
-    assert!(!asked_of(refuser.to_str().unwrap()).contains("link-arg"));
+    let has_lld = output(Command::new("readelf").arg("--string-dump=.comment").arg(&script)).contains("LLD");
+    assert_eq!(asked_of("", "").contains("link-arg-bins=-T"), has_lld);
+    assert!(
+        !asked_of("", "-Clink-arg=-fuse-ld=bfd").contains("link-arg-bins=-T"),
+        "GNU ld needs many minutes"
+    );
+    assert!(!asked_of("cc", "").contains("relocs"), "a chosen linker may build for an older system");
+    assert!(!asked_of("", "-Clink-arg=-Wl,--no-such-option").contains("link-arg"), "the try has failed");
 }
