@@ -18,20 +18,21 @@ fn main() {
     }
     let linker = variable("RUSTC_LINKER");
     let order = format!("-T{}/{ORDER}", variable("CARGO_MANIFEST_DIR"));
+    let has_lld = empty_program(&linker, None).is_some_and(|program| is_by_lld(&program));
     // zig links with LLD. No try is possible where `cross/build` makes the standard library too.
-    if linker.contains("zigcc") || empty_program(&linker, &order).is_some_and(|program| is_by_lld(&program)) {
+    if linker.contains("zigcc") || (has_lld && empty_program(&linker, Some(&order)).is_some()) {
         println!("cargo::rustc-link-arg-bins={order}");
     }
     // Another linker may build for an older system than this one.
     let is_for_here = linker.is_empty() && variable("HOST") == variable("TARGET");
     let runs = |program: PathBuf| succeeds(&mut Command::new(program));
-    if is_for_here && empty_program(&linker, SHORT_RELOCATIONS).is_some_and(runs) {
+    if is_for_here && empty_program(&linker, Some(SHORT_RELOCATIONS)).is_some_and(runs) {
         println!("cargo::rustc-link-arg-bins={SHORT_RELOCATIONS}");
     }
 }
 
-/// Links a program as cargo will link tidegate, with one more option.
-fn empty_program(linker: &str, option: &str) -> Option<PathBuf> {
+/// Links a program as cargo will link tidegate, perhaps with one more option.
+fn empty_program(linker: &str, option: Option<&str>) -> Option<PathBuf> {
     let program = Path::new(&variable("OUT_DIR")).join("empty");
     let source = program.with_extension("rs");
     std::fs::write(&source, "fn main() {}").ok()?;
@@ -41,10 +42,10 @@ fn empty_program(linker: &str, option: &str) -> Option<PathBuf> {
     if !linker.is_empty() {
         rustc.arg(format!("-Clinker={linker}"));
     }
-    succeeds(rustc.arg(format!("-Clink-arg={option}"))).then_some(program)
+    succeeds(rustc.args(option.map(|option| format!("-Clink-arg={option}")))).then_some(program)
 }
 
-/// LLD matches the patterns in seconds. GNU ld takes them too, but needs many minutes.
+/// LLD matches the patterns in seconds. GNU ld takes them too, but needs over a minute even for the empty program.
 fn is_by_lld(program: &Path) -> bool {
     const MARK: &[u8] = b" LLD ";
     std::fs::read(program).is_ok_and(|bytes| bytes.windows(MARK.len()).any(|part| part == MARK))
