@@ -12,7 +12,7 @@ use crate::property::{Properties, PropertyContext, PropertyId};
 use crate::reader::Reader;
 use crate::reason::{ConnectReturnCode, ReasonCode};
 use crate::topic::{TopicFault, check_topic_name};
-use crate::types::{PacketType, Qos, Version};
+use crate::types::{PacketId, PacketType, Qos, Version};
 
 /// What decoding a body depends on, beside the body.
 #[derive(Clone, Copy)]
@@ -62,6 +62,14 @@ pub(crate) fn decode_body<'a>(
         PacketType::Disconnect => disconnect(rules, reader).map(Packet::Disconnect),
         PacketType::Auth => auth(rules, reader).map(Packet::Auth),
     }
+}
+
+/// The usual body of an acknowledgement, in every version: a packet identifier alone. `None`: it takes
+/// [`decode_body`] to say what the body is.
+#[inline]
+pub(crate) fn decode_bare_ack(body: &[u8]) -> Option<Ack<Properties<'_>>> {
+    let packet_id = PacketId::new(u16::from_be_bytes(body.try_into().ok()?))?;
+    Some(Ack { packet_id, reason: ReasonCode::Success, properties: Properties::EMPTY })
 }
 
 /// Decodes the body of a PUBLISH. Does not allocate. Inlined so that its result is built where it ends up.

@@ -131,7 +131,7 @@ pub fn encode_publish_header<P: PropertyList>(
 }
 
 /// The fixed header and the topic's length, in one piece where the remaining length has one byte.
-#[inline]
+#[inline(always)]
 fn write_start(out: &mut Vec<u8>, first_byte: u8, body_len: u32, topic_len: u16) {
     let [high, low] = topic_len.to_be_bytes();
     match body_len {

@@ -10,7 +10,7 @@ mod encode;
 mod encode_connect;
 pub(crate) mod write;
 
-pub(crate) use decode::{decode_body, decode_publish};
+pub(crate) use decode::{decode_bare_ack, decode_body, decode_publish};
 pub(crate) use decode_connect::check_login_level;
 pub use encode::{Encode, PublishHeader, encode_publish_header, publish_len};
 
@@ -87,6 +87,7 @@ pub fn peek(input: &[u8], packet_bytes_max: u32) -> Result<Option<Frame>, Decode
 }
 
 /// Bytes of the fixed header and the remaining length, which has no padding `[MQTT-1.5.5-1]` (MQTT 3.1.1, table 2.4).
+#[inline]
 fn remaining_length(rest: &[u8]) -> Result<Option<(u8, u32)>, DecodeError> {
     let mut value = 0;
     for (at, header_len) in (0..4).zip(2u8..) {

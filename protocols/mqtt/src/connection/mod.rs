@@ -32,9 +32,9 @@ pub use event::{DuplicateAnswer, Event, InboundPublish, Received, TopicRef, Viol
 pub use login::Acceptance;
 pub use outbound::SendError;
 
-use crate::codec::{Frame, check_header, decode_body, peek};
+use crate::codec::{Frame, check_header, decode_bare_ack, decode_body, peek};
 use crate::limits::{ConnectionLimits, DecodeLimits};
-use crate::packet::{Disconnect, Packet};
+use crate::packet::{Ack, Disconnect, Packet};
 use crate::property::Properties;
 use crate::types::{PacketType, Version};
 use alias::{InboundAliases, OutboundAliases};
@@ -144,9 +144,23 @@ impl Connection {
             return Ok(Received::Incomplete { needed: consumed });
         };
         // Each arm builds its outcome in place: moving a large enum costs more than decoding a small message.
-        match frame.packet_type {
-            PacketType::Publish => self.receive_publish(&frame, body, now),
-            _ => self.receive_other(&frame, body, now),
+        let event = match (frame.packet_type, decode_bare_ack(body)) {
+            (PacketType::Publish, _) => return self.receive_publish(&frame, body, now),
+            (PacketType::Puback, Some(ack)) => Event::Puback(ack),
+            (PacketType::Pubrec, Some(ack)) => Event::Pubrec(ack),
+            (PacketType::Pubrel, Some(ack)) => self.pubrel_received(ack)?,
+            (PacketType::Pubcomp, Some(ack)) => Event::Pubcomp(ack),
+            _ => return self.receive_other(&frame, body, now),
+        };
+        self.note_packet(now);
+        Ok(Received::Event { consumed, event })
+    }
+
+    #[inline]
+    fn pubrel_received<'a>(&mut self, ack: Ack<Properties<'a>>) -> Result<Event<'a>, Violation> {
+        match self.inbound.release(ack.packet_id) {
+            Some(known) => Ok(Event::Pubrel { ack, known }),
+            None => Err(Violation::Unexpected(PacketType::Pubrel)),
         }
     }
 
@@ -342,10 +356,7 @@ impl Connection {
             Packet::Puback(ack) => Ok(Event::Puback(ack)),
             Packet::Pubrec(ack) => Ok(Event::Pubrec(ack)),
             Packet::Pubcomp(ack) => Ok(Event::Pubcomp(ack)),
-            Packet::Pubrel(ack) => match self.inbound.release(ack.packet_id) {
-                Some(known) => Ok(Event::Pubrel { ack, known }),
-                None => Err(Violation::Unexpected(PacketType::Pubrel)),
-            },
+            Packet::Pubrel(ack) => self.pubrel_received(ack),
             Packet::Subscribe(subscribe) => Ok(Event::Subscribe(subscribe)),
             Packet::Unsubscribe(unsubscribe) => Ok(Event::Unsubscribe(unsubscribe)),
             Packet::Pingreq => {

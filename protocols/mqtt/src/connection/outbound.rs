@@ -226,7 +226,7 @@ impl Connection {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn write_publish<P: PropertyList>(
         &self,
         out: &mut Vec<u8>,
@@ -265,6 +265,11 @@ impl Connection {
         reason: ReasonCode,
         diagnostics: impl PropertyList,
     ) {
+        if reason == ReasonCode::Success && diagnostics.encoded_len() == Ok(0) {
+            // Nearly all are these four bytes, in every version (MQTT 5.0, 3.4.2.1).
+            let [high, low] = packet_id.get().to_be_bytes();
+            return out.extend_from_slice(&[kind.first_byte(), 2, high, low]);
+        }
         if self.problem_information {
             let ack = Ack { packet_id, reason, properties: &diagnostics };
             let fits = ack.packet_len(self.version).is_ok_and(|bytes| self.check_size(bytes).is_ok());
