@@ -147,7 +147,7 @@ fn admit(shell: &Rc<Shell>, stream: Stream, protocol: Protocol, origin: Origin, 
         && let Some(layers) = &layers
     {
         connection::hear_early(shell, id, layers, early);
-        shell.flush.notify_one();
+        shell.flush.ring();
     }
     tokio::task::spawn_local(connection::serve(Rc::clone(shell), id, read, layers));
 }

@@ -26,7 +26,7 @@ pub async fn serve(shell: Rc<Shell>, socket: PathBuf) {
                 hub.broker_mut().answer_ask(&link, &answer);
                 hub.finish_turn(now);
                 drop(hub);
-                shell.flush.notify_one();
+                shell.flush.ring();
             }
             tokio::time::sleep(PAUSE).await;
         }

@@ -76,7 +76,7 @@ pub async fn serve(shell: Rc<Shell>, id: ConnId, mut read: ReadHalf, layers: Opt
             Read::Over => {
                 let now = shell.now();
                 shell.hub.borrow_mut().lost(id, now);
-                shell.flush.notify_one();
+                shell.flush.ring();
                 break Box::pin(wait_until_finished(&shell, id, Instant::now() + LINGER)).await;
             }
         }
@@ -99,7 +99,7 @@ fn poll_turn(
     }
     if layers.is_some_and(|layers| layers.borrow().is_over()) {
         let turn = hear_end(shell, &mut hub, id);
-        shell.flush.notify_one();
+        shell.flush.ring();
         return Poll::Ready(Read::Bytes(0, turn));
     }
     if hub.queues_up(id, || shell.now()) {
@@ -119,7 +119,7 @@ fn poll_turn(
         None => hear(shell, &mut hub, id, buffer.filled()),
         Some(layers) => hear_through(shell, &mut hub, id, layers, buffer.filled_mut()),
     };
-    shell.flush.notify_one();
+    shell.flush.ring();
     Poll::Ready(Read::Bytes(buffer.filled().len(), turn))
 }
 
@@ -139,7 +139,7 @@ fn poll_in_place(
     let now = shell.now();
     let turn = hub.received_in_place(id, buffer, bytes, now);
     shell.submit_if_large(hub, now);
-    shell.flush.notify_one();
+    shell.flush.ring();
     Poll::Ready(Read::Bytes(bytes, turn))
 }
 

@@ -15,6 +15,7 @@ use crate::driver::stream::WriteHalf;
 use crate::net::hub::{Hub, Output};
 use crate::port::PORT_UNQUEUED_MAX;
 use crate::store::contract::StoreEvent;
+use crate::time::Now;
 
 /// Rounds without a pause before other tasks get their turn.
 const ROUNDS_MAX: usize = 4;
@@ -25,17 +26,14 @@ const TICK_MILLIS_MAX: u64 = 1_000;
 /// them all.
 pub async fn run(shell: Rc<Shell>) {
     loop {
-        shell.flush.notified().await;
-        for _ in 0..ROUNDS_MAX {
+        shell.flush.wait().await;
+        let goes_on = (0..ROUNDS_MAX).all(|_| {
             flush_now(&shell);
-            if !shell.hub.borrow().has_work() {
-                break;
-            }
-        }
-        let goes_on = shell.hub.borrow().has_work();
+            shell.flush.take() || shell.hub.borrow().has_work()
+        });
         shell.drained.notify_waiters();
         if goes_on {
-            shell.flush.notify_one();
+            shell.flush.ring();
             // To wait for a request that is there already lets nobody else run.
             tokio::task::yield_now().await;
         }
@@ -46,7 +44,7 @@ pub async fn run(shell: Rc<Shell>) {
 pub fn flush_now(shell: &Rc<Shell>) {
     if round(shell) {
         // Who has waited for the commit is answered before anybody else is read.
-        hear_store(shell, &mut Vec::new());
+        hear_store(shell);
     }
 }
 
@@ -63,7 +61,7 @@ fn round(shell: &Rc<Shell>) -> bool {
         && let Some(id) = hub.next_dirty()
     {
         left -= 1;
-        write(shell, &mut hub, id);
+        write(shell, &mut hub, id, now);
     }
     if here {
         shell.commit_here(&mut hub, now);
@@ -89,12 +87,12 @@ fn round(shell: &Rc<Shell>) -> bool {
     here
 }
 
-fn write(shell: &Rc<Shell>, hub: &mut Hub, id: ConnId) {
+fn write(shell: &Rc<Shell>, hub: &mut Hub, id: ConnId, now: Now) {
     let Some(peer) = shell.peer(id) else { return };
     match &*peer {
         PeerIo::Port(events) => {
             while let Some(event) = hub.next_port_event(id) {
-                send_to_port(shell, hub, id, events, event);
+                send_to_port(hub, id, events, event, now);
             }
             if hub.is_ending(id) {
                 // The link learns the end from its closed channel and drops its own end.
@@ -104,8 +102,8 @@ fn write(shell: &Rc<Shell>, hub: &mut Hub, id: ConnId) {
         PeerIo::Socket { blocked, .. } if blocked.get() => {}
         PeerIo::Socket { half, layers, blocked, resume, .. } => {
             let all = match layers {
-                None => write_socket(shell, hub, id, half),
-                Some(layers) => write_layered(shell, hub, id, half, &mut layers.borrow_mut()),
+                None => write_socket(hub, id, half, now),
+                Some(layers) => write_layered(hub, id, half, &mut layers.borrow_mut(), now),
             };
             if !all {
                 blocked.set(true);
@@ -120,24 +118,18 @@ fn write(shell: &Rc<Shell>, hub: &mut Hub, id: ConnId) {
 
 /// The window bounds everything but QoS 0 messages: those have a part of the port's places and are lost beyond it, counted;
 /// anything else that finds no place is a fault of the link.
-fn send_to_port(
-    shell: &Shell,
-    hub: &mut Hub,
-    id: ConnId,
-    events: &mpsc::Sender<ClientEvent>,
-    event: ClientEvent,
-) {
+fn send_to_port(hub: &mut Hub, id: ConnId, events: &mpsc::Sender<ClientEvent>, event: ClientEvent, now: Now) {
     let may_be_lost = matches!(event, ClientEvent::Deliver(Delivery { id: None, .. }));
     if may_be_lost && events.capacity() <= events.max_capacity().saturating_sub(PORT_UNQUEUED_MAX) {
         return hub.count_port_drop();
     }
     if events.try_send(event).is_err() {
-        hub.lost(id, shell.now());
+        hub.lost(id, now);
     }
 }
 
 /// Writes what the socket takes; `false` when it takes no more and something is left.
-fn write_socket(shell: &Shell, hub: &mut Hub, id: ConnId, half: &WriteHalf) -> bool {
+fn write_socket(hub: &mut Hub, id: ConnId, half: &WriteHalf, now: Now) -> bool {
     loop {
         let result = match hub.output(id) {
             None => return true,
@@ -145,11 +137,11 @@ fn write_socket(shell: &Shell, hub: &mut Hub, id: ConnId, half: &WriteHalf) -> b
             Some(Output::Many(slices)) => half.try_write_vectored(&slices),
         };
         match result {
-            Ok(n) => hub.wrote(id, n, shell.now()),
+            Ok(n) => hub.wrote(id, n, now),
             Err(error) if error.kind() == ErrorKind::WouldBlock => return false,
             Err(error) if error.kind() == ErrorKind::Interrupted => {}
             Err(_) => {
-                hub.abandon(id, shell.now());
+                hub.abandon(id, now);
                 return true;
             }
         }
@@ -157,20 +149,20 @@ fn write_socket(shell: &Shell, hub: &mut Hub, id: ConnId, half: &WriteHalf) -> b
 }
 
 /// The same through layers. The last thing that they write is their goodbye.
-fn write_layered(shell: &Shell, hub: &mut Hub, id: ConnId, half: &WriteHalf, layers: &mut Layers) -> bool {
+fn write_layered(hub: &mut Hub, id: ConnId, half: &WriteHalf, layers: &mut Layers, now: Now) -> bool {
     loop {
         match layers.flush(half) {
             Ok(true) => {}
             Ok(false) => return false,
             Err(_) => {
-                hub.abandon(id, shell.now());
+                hub.abandon(id, now);
                 return true;
             }
         }
         match hub.output(id) {
             Some(output) => {
                 let n = layers.encode(&output);
-                hub.wrote(id, n, shell.now());
+                hub.wrote(id, n, now);
             }
             None => {
                 if hub.is_finished(id) {
@@ -194,7 +186,7 @@ async fn wait_writable(shell: Rc<Shell>, id: ConnId, peer: Rc<PeerIo>) {
         hub.abandon(id, now);
     }
     hub.touch(id);
-    shell.flush.notify_one();
+    shell.flush.ring();
 }
 
 /// Calls the hub when its next deadline has come.
@@ -224,7 +216,7 @@ fn serve_deadlines(shell: &Shell) {
         for id in hub.take_finished() {
             close_hard(shell, id);
         }
-        shell.flush.notify_one();
+        shell.flush.ring();
     }
 }
 
@@ -239,16 +231,15 @@ fn close_hard(shell: &Shell, id: ConnId) {
 
 /// Carries the store's answers to the broker.
 pub async fn store_events(shell: Rc<Shell>, wake: Arc<Notify>) {
-    let mut events = Vec::new();
     loop {
         wake.notified().await;
-        hear_store(&shell, &mut events);
-        shell.flush.notify_one();
+        hear_store(&shell);
     }
 }
 
-fn hear_store(shell: &Shell, events: &mut Vec<StoreEvent>) {
-    shell.with_store(|store| store.poll_events(events));
+fn hear_store(shell: &Shell) {
+    let mut events = shell.events.borrow_mut();
+    shell.with_store(|store| store.poll_events(&mut events));
     if events.is_empty() {
         return;
     }
@@ -264,4 +255,5 @@ fn hear_store(shell: &Shell, events: &mut Vec<StoreEvent>) {
     hub.finish_turn(now);
     drop(hub);
     shell.room.notify_waiters();
+    shell.flush.ring();
 }

@@ -267,7 +267,7 @@ pub(super) async fn change(
         hub.finish_turn(now);
         waiting
     };
-    shell.flush.notify_one();
+    shell.flush.ring();
     links.relist(plan.links_of(&plan.relisted));
     let names: Vec<String> = plan.links.iter().map(|link| link.name.clone()).collect();
     links.start(plan.links_of(&plan.starting), &names).await;

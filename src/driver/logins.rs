@@ -51,7 +51,7 @@ pub async fn serve(shell: Rc<Shell>) {
                 let mut hub = shell.hub.borrow_mut();
                 (hub.next_login_job(now), hub.has_login_jobs())
             };
-            shell.flush.notify_one();
+            shell.flush.ring();
             let Some(job) = job else { break };
             if more {
                 // Another task may have nothing to do.
@@ -60,7 +60,7 @@ pub async fn serve(shell: Rc<Shell>) {
             let done = check(&mut worker, job).await;
             let now = shell.now();
             shell.hub.borrow_mut().login_done(done, now);
-            shell.flush.notify_one();
+            shell.flush.ring();
         }
     }
 }
@@ -69,7 +69,7 @@ pub async fn serve(shell: Rc<Shell>) {
 pub async fn check_person(shell: Rc<Shell>, login: Login, mut reply: oneshot::Sender<Verdict>) {
     let now = shell.now();
     let number = shell.hub.borrow_mut().check_person(login, now.mono);
-    shell.flush.notify_one();
+    shell.flush.ring();
     loop {
         let flushed = shell.drained.notified();
         let verdict = shell.hub.borrow_mut().take_verdict(number);

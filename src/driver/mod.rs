@@ -9,6 +9,7 @@ mod accept;
 mod admission;
 mod asks;
 mod background_thread;
+mod bell;
 mod connection;
 mod ends;
 mod flush;

@@ -37,7 +37,7 @@ pub async fn serve(shell: Rc<Shell>, links: Links, mut requests: DeskRequests) {
             hub.finish_turn(now);
             result
         };
-        shell.flush.notify_one();
+        shell.flush.ring();
         if question.is_order() {
             tokio::task::spawn_local(answer_when_durable(Rc::clone(&shell), result, answer));
         } else {

@@ -80,5 +80,5 @@ fn take_turn(shell: &Shell, id: ConnId, turn: &mut Vec<ClientCommand>) {
         shell.submit_if_large(&mut hub, now);
     }
     hub.finish_turn(now);
-    shell.flush.notify_one();
+    shell.flush.ring();
 }

@@ -161,7 +161,7 @@ impl Reloader {
         let now = shell.now();
         shell.hub.borrow_mut().set_access(access, now);
         shell.logins.notify_one();
-        shell.flush.notify_one();
+        shell.flush.ring();
         let old = self.running.take();
         let (bridges, waiting, running) = links::change(shell, &self.links, &old, &settings.bridges).await;
         self.running.replace(running);

@@ -9,10 +9,11 @@ use tokio::sync::{Notify, mpsc};
 
 use crate::api::{ClientEvent, ConnId};
 use crate::driver::admission::Pass;
+use crate::driver::bell::Bell;
 use crate::driver::layers::Layers;
 use crate::driver::stream::WriteHalf;
 use crate::net::hub::{COARSE_READ_BYTES_MAX, Hub};
-use crate::store::contract::Batch;
+use crate::store::contract::{Batch, StoreEvent};
 use crate::store::{Store, StoreError};
 use crate::time::{Mono, Now, Timeline};
 
@@ -79,8 +80,10 @@ pub struct Shell {
     pub scratch: RefCell<Box<[u8]>>,
     /// One buffer for what layers decrypt.
     pub plain: RefCell<Vec<u8>>,
+    /// One buffer for what the store tells.
+    pub events: RefCell<Vec<StoreEvent>>,
     /// Something is to be submitted or written.
-    pub flush: Notify,
+    pub flush: Bell,
     /// A flush is done.
     pub drained: Notify,
     /// The store took some of what was waiting, or has confirmed some.
@@ -112,7 +115,8 @@ impl Shell {
             hub: RefCell::new(hub),
             scratch: RefCell::new(vec![0; COARSE_READ_BYTES_MAX].into_boxed_slice()),
             plain: RefCell::default(),
-            flush: Notify::new(),
+            events: RefCell::default(),
+            flush: Bell::default(),
             drained: Notify::new(),
             room: Notify::new(),
             sys_asked: Notify::new(),
@@ -163,8 +167,10 @@ impl Shell {
         hub.is_calm(now) && self.with_store(Store::is_quick) == Some(true)
     }
 
-    /// As [`submit`](Self::submit), and the batch is durable afterwards, if all goes well: the receipt waits.
+    /// As [`submit`](Self::submit), and the batch is durable afterwards, if all goes well. The caller must fetch the store's
+    /// events next: nobody is woken for them.
     pub fn commit_here(&self, hub: &mut Hub, now: Now) {
+        self.with_store(Store::promise_poll);
         self.submit_by(hub, now, Store::commit_here);
     }
 
@@ -197,7 +203,7 @@ impl Shell {
     /// Has everything done so far written, and waits until it is durable. `false`: the store has not confirmed it in time.
     pub async fn confirm(&self) -> bool {
         let asked = self.hub.borrow_mut().broker_mut().write_at_once();
-        self.flush.notify_one();
+        self.flush.ring();
         let waits = async {
             loop {
                 // A batch of which nothing is left is forgotten by the flusher. The store never hears of it.
@@ -264,7 +270,7 @@ impl Shell {
             half.shutdown(Shutdown::Both);
         }
         self.forget_peer(id);
-        self.flush.notify_one();
+        self.flush.ring();
         self.drained.notify_waiters();
     }
 
@@ -288,7 +294,7 @@ impl Shell {
     pub fn shutdown(&self) {
         let now = self.now();
         self.hub.borrow_mut().shutdown(now);
-        self.flush.notify_one();
+        self.flush.ring();
     }
 
     /// No connection is left.

@@ -38,5 +38,5 @@ fn publish(shell: &Shell, reporter: &Reporter, topics: &mut SysTopics, to_everyb
     let values = topics.make(&status);
     hub.publish_sys(values.iter().map(|(topic, value)| (&**topic, &**value)), to_everybody, now);
     drop(hub);
-    shell.flush.notify_one();
+    shell.flush.ring();
 }

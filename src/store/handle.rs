@@ -214,6 +214,7 @@ impl Store {
 
     /// The disk is quick and has nothing else to do: a lone batch takes less time with [`commit_here`](Self::commit_here).
     #[must_use]
+    #[inline]
     pub fn is_quick(&self) -> bool {
         self.shared.may_lend.load(Ordering::Relaxed)
     }
@@ -247,6 +248,7 @@ impl Store {
     }
 
     /// Whether a flood gives way to publishers that wait for the disk. Then its checkpoints do so too.
+    #[inline]
     pub fn set_flooded(&self, is_flooded: bool) {
         self.shared.cold.region().gives_way.store(is_flooded, Ordering::Relaxed);
     }
@@ -257,12 +259,20 @@ impl Store {
     }
 
     /// Moves all waiting events to `out`.
+    #[inline]
     pub fn poll_events(&self, out: &mut Vec<StoreEvent>) {
         self.shared.outbox.take(out);
     }
 
+    /// The caller is about to call [`poll_events`](Self::poll_events). Until then the store wakes nobody.
+    #[inline]
+    pub fn promise_poll(&self) {
+        self.shared.outbox.promise_take();
+    }
+
     /// Sum of [`Batch::memory`] of what was submitted and is not applied yet. Above its bound the driver reads no sockets.
     #[must_use]
+    #[inline]
     pub fn pending_memory(&self) -> u64 {
         self.shared.counters.pending_bytes.load(Ordering::Relaxed)
     }

@@ -72,7 +72,7 @@ impl Shared {
             head: AtomicU64::new(0),
             may_lend: AtomicBool::new(false),
             counters,
-            outbox: Outbox { events: Mutex::default(), notified: AtomicBool::new(false), notify },
+            outbox: Outbox::new(notify),
             capacity: Mutex::default(),
             failed: AtomicBool::new(false),
             folding: Mutex::default(),
@@ -186,6 +186,11 @@ pub struct Outbox {
 }
 
 impl Outbox {
+    /// `notify` wakes the driver.
+    pub fn new(notify: Notify) -> Self {
+        Self { events: Mutex::default(), notified: AtomicBool::new(false), notify }
+    }
+
     /// Adds an event and wakes the driver, unless it was woken and has not come yet.
     pub fn push(&self, event: StoreEvent) {
         let mut events = self.events.lock().unwrap_or_else(PoisonError::into_inner);
@@ -197,6 +202,12 @@ impl Outbox {
         if !self.notified.swap(true, Ordering::AcqRel) {
             (self.notify)();
         }
+    }
+
+    /// The driver is awake: it needs no call until it has taken the events.
+    #[inline]
+    pub fn promise_take(&self) {
+        self.notified.store(true, Ordering::Release);
     }
 
     /// Moves all events to `out`.

@@ -59,7 +59,7 @@ fn step(shell: &Shell, search: &Search, begun: Wall) -> Result<Option<Found>, St
     let found = hub.broker_mut().search(&search.queue, &condition, deed, stretch, now);
     hub.finish_turn(now);
     drop(hub);
-    shell.flush.notify_one();
+    shell.flush.ring();
     found.map_err(|error| error.to_string())
 }
 

@@ -23,7 +23,7 @@ pub fn answer(shell: &Rc<Shell>, question: Question, reply: Reply) {
         Question::Clients(wish) => Ok(Answer::Clients(clients(&shell.hub.borrow(), &wish, now))),
         Question::Client(name) => Ok(Answer::Client(Box::new(known(&shell.hub.borrow(), &name, now)))),
         Question::Disconnect(name) => {
-            disconnect(&mut shell.hub.borrow_mut(), &name, now).inspect(|_| shell.flush.notify_one())
+            disconnect(&mut shell.hub.borrow_mut(), &name, now).inspect(|_| shell.flush.ring())
         }
         Question::End(name, seen) => {
             return drop(tokio::task::spawn_local(end(Rc::clone(shell), name, seen, reply)));

@@ -175,7 +175,7 @@ pub async fn watch(shell: Rc<Shell>, gauge: DiskGauge) {
             }
             if now != level {
                 shell.hub.borrow_mut().broker_mut().set_scarce(now >= Level::Scarce);
-                shell.flush.notify_one();
+                shell.flush.ring();
                 level = now;
             }
         }

@@ -2,11 +2,12 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use super::support::*;
 use crate::store::StoreOptions;
 use crate::store::contract::*;
+use crate::store::shared::Outbox;
 use crate::store::sim_media::{CutStyle, SimMedia};
 
 /// Commits after which any simulated disk has been quick for a while.
@@ -129,4 +130,19 @@ fn a_sync_that_fails_here_fails_the_store_and_gives_no_receipt() {
     assert!(run.wait_failed().contains("the medium failed"));
     assert_eq!((run.durable, run.receipt()), (durable, None));
     assert!(run.store.close().is_err());
+}
+
+#[test]
+fn a_promised_poll_finds_the_receipt_and_later_receipts_wake_the_driver_again() {
+    let wakes = Arc::new(AtomicU32::new(0));
+    let counted = Arc::clone(&wakes);
+    let outbox = Outbox::new(Arc::new(move || _ = counted.fetch_add(1, Ordering::Relaxed)));
+    let receipt = |batch| StoreEvent::Committed(Committed::through_batch(BatchId(batch)));
+    outbox.promise_take();
+    outbox.push(receipt(1));
+    let mut events = Vec::new();
+    outbox.take(&mut events);
+    assert_eq!((events.len(), wakes.load(Ordering::Relaxed)), (1, 0));
+    outbox.push(receipt(2));
+    assert_eq!(wakes.load(Ordering::Relaxed), 1);
 }
