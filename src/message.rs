@@ -118,6 +118,7 @@ impl Message {
     /// # Panics
     /// When a range lies outside `data` or a length does not fit its width.
     #[must_use]
+    #[inline(always)]
     pub fn from_parts(
         data: Bytes,
         topic_at: usize,

@@ -68,10 +68,13 @@ pub enum TopicError {
 /// [`TopicError`] says which rule it breaks.
 pub fn check_name(topic: &str, limits: &Limits) -> Result<(), TopicError> {
     check_length(topic, limits)?;
-    match memchr3(b'+', b'#', 0, topic.as_bytes()) {
-        Some(at) if topic.as_bytes()[at] == 0 => return Err(TopicError::NullCharacter),
-        Some(_) => return Err(TopicError::WildcardInName),
-        None => {}
+    // The three forbidden bytes sort before letters, digits and `/`. So the smallest byte clears most topics.
+    if topic.bytes().fold(u8::MAX, u8::min) <= b'+' {
+        match memchr3(b'+', b'#', 0, topic.as_bytes()) {
+            Some(at) if topic.as_bytes()[at] == 0 => return Err(TopicError::NullCharacter),
+            Some(_) => return Err(TopicError::WildcardInName),
+            None => {}
+        }
     }
     check_levels(topic, limits)
 }
@@ -220,8 +223,9 @@ fn check_length(text: &str, limits: &Limits) -> Result<(), TopicError> {
 }
 
 fn check_levels(text: &str, limits: &Limits) -> Result<(), TopicError> {
-    let levels = memchr_iter(b'/', text.as_bytes()).count() + 1;
-    if levels > usize::from(limits.topic_levels_max) {
+    let levels_max = usize::from(limits.topic_levels_max);
+    // Most topics have fewer bytes than they may have levels.
+    if text.len() >= levels_max && memchr_iter(b'/', text.as_bytes()).count() >= levels_max {
         return Err(TopicError::TooManyLevels);
     }
     Ok(())
@@ -361,6 +365,8 @@ mod tests {
         assert_eq!(check("a/+"), Err(TopicError::WildcardInName));
         assert_eq!(check("a#b"), Err(TopicError::WildcardInName));
         assert_eq!(check("a\0b"), Err(TopicError::NullCharacter));
+        assert_eq!(check("////"), Ok(()));
+        assert_eq!(check("/////"), Err(TopicError::TooManyLevels));
         assert_eq!(check("a/b/c/d/e/f"), Err(TopicError::TooManyLevels));
         assert_eq!(check(&"x".repeat(64)), Ok(()));
         assert_eq!(check(&"x".repeat(65)), Err(TopicError::TooLong));

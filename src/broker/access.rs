@@ -239,7 +239,7 @@ impl Broker {
     }
 
     /// Whether the session's client may publish to the topic.
-    #[inline]
+    #[inline(always)]
     pub(super) fn may_publish_to(&self, key: SessionKey, topic: &str) -> bool {
         let session = &self.sessions[key];
         let rights = session.access.as_ref().and_then(|access| access.rights.as_ref());
@@ -249,7 +249,7 @@ impl Broker {
     }
 
     /// Whether the message may go to the session's client, and joins no other queue of the same bridge instead.
-    #[inline]
+    #[inline(always)]
     pub(super) fn may_deliver(&self, key: SessionKey, message: &Message) -> bool {
         let session = &self.sessions[key];
         (!session.filtered || self.may_read(key, message.topic()))

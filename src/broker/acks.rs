@@ -51,6 +51,7 @@ impl Broker {
     }
 
     /// Sends the delivery `event` at the moment `after`, and never before an earlier delivery of the session.
+    #[inline(always)]
     pub(super) fn send_ordered(&mut self, key: SessionKey, after: Moment, event: ClientEvent) {
         let session = &mut self.sessions[key];
         let Some(conn) = session.conn else { return };

@@ -74,6 +74,7 @@ impl Broker {
     }
 
     /// The session `publisher` is `key`, or belongs to the same bridge.
+    #[inline]
     pub(super) fn is_same_client(&self, publisher: Option<SessionKey>, key: SessionKey) -> bool {
         let Some(publisher) = publisher else { return false };
         let share = self.sessions[key].share.as_ref();
@@ -98,6 +99,7 @@ impl Broker {
     }
 
     /// A message on this topic joins this queue of its bridge, not another one.
+    #[inline(never)]
     pub(super) fn may_join(&self, share: &Share, topic: &str) -> bool {
         let of_speaker = self.sessions.get(share.speaker).and_then(|session| session.share.as_ref());
         share.has(topic, of_speaker.is_some_and(|share| share.leads)) && self.is_owner(share, topic)

@@ -346,6 +346,12 @@ impl Broker {
         self.journal.put_with_next(Space::Broker, key, value);
     }
 
+    /// Effects wait to be taken.
+    #[must_use]
+    pub fn has_effects(&self) -> bool {
+        !self.effects.is_empty()
+    }
+
     /// Moves all effects into `out`, in order. Call it after [`take_batch`](Self::take_batch).
     pub fn take_effects(&mut self, out: &mut Vec<Effect>) {
         if out.is_empty() {

@@ -42,11 +42,17 @@ impl Broker {
     /// Asks for more of a spilled queue: because its consumer could take a message and none is in memory, or ahead of need
     /// while memory is plentiful. Other windows are cut down for the former alone: a page that nobody can take yet must not
     /// push out another that nobody can take yet, without end.
+    #[inline]
     pub(super) fn refill(&mut self, key: QueueKey) {
         let queue = &self.queues[key];
-        if !queue.is_spilled() || queue.load() != Load::Idle {
-            return;
+        if queue.is_spilled() && queue.load() == Load::Idle {
+            self.refill_spilled(key);
         }
+    }
+
+    #[inline(never)]
+    fn refill_spilled(&mut self, key: QueueKey) {
+        let queue = &self.queues[key];
         let (ready, takes) = self.consumer(queue.owner());
         // What waits for older messages in other queues need not be in memory yet.
         let is_held = |session: SessionKey| self.sessions[session].held_from() <= queue.spilled_from();

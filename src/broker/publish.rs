@@ -1,7 +1,7 @@
 //! Publishing: from a message to the queues that get it.
 //!
 //! A message is planned first, changing nothing, so that a refusal leaves no copy anywhere; then it joins all queues in one
-//! operation; then each copy is offered to its consumer.
+//! operation; then each copy is offered to its consumer. A QoS 0 message that nothing can refuse is passed on without a plan.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::broker::classes::{Treatment, is_memory};
 use crate::journal::{Moment, Patience};
 use crate::message::{DeliveryOptions, Message, Qos};
 use crate::queue::overflow::{DROP_OVERSHOOT_MESSAGES_MAX, Verdict};
-use crate::router::{Route, SetOutcome, Sink};
+use crate::router::{Grant, Route, SetOutcome, Sink};
 use crate::session::rows::{encode_inbound, qos2_key};
 use crate::store::contract::{Seq, Space, Target, Targets};
 use crate::time::Now;
@@ -62,7 +62,7 @@ pub(super) struct Distributed {
 
 impl Distributed {
     /// Nobody gets it, or nothing was done.
-    fn to_nobody(outcome: PublishOutcome) -> Self {
+    fn not_stored(outcome: PublishOutcome) -> Self {
         Self { outcome, stored: false, place: None, patience: Patience::No, in_memory: false }
     }
 }
@@ -94,9 +94,9 @@ impl Broker {
             Err(PublishOutcome::QuotaExceeded)
         } else if !session.internal && self.has_been_here(&message) {
             self.came_back += 1;
-            Ok(Distributed::to_nobody(PublishOutcome::NoSubscribers))
+            Ok(Distributed::not_stored(PublishOutcome::NoSubscribers))
         } else if self.takes_ask(key, &message) {
-            Ok(Distributed::to_nobody(PublishOutcome::NoSubscribers))
+            Ok(Distributed::not_stored(PublishOutcome::NoSubscribers))
         } else {
             self.distribute_behind(&message, topic, key, now)
         };
@@ -154,7 +154,7 @@ impl Broker {
         qos: Qos,
         result: Result<Distributed, PublishOutcome>,
     ) {
-        let mut done = result.unwrap_or_else(Distributed::to_nobody);
+        let mut done = result.unwrap_or_else(Distributed::not_stored);
         if qos == Qos::ExactlyOnce && result.is_ok() {
             self.note_received(key, tag, &mut done);
         }
@@ -199,30 +199,32 @@ impl Broker {
             self.named_queue(topic)?;
         }
         let (routes, decides) = self.router.route_and_rule(topic);
-        let (treatment, patience) = (self.treatment(decides), self.patience(decides, now));
+        let treatment = self.treatment(decides);
         if treatment.in_memory {
             self.make_memory_queues(&routes);
         }
-        let mut plan = std::mem::take(&mut self.plan);
-        let mut result = self.plan_routes(&routes, treatment, message, publisher, &mut plan);
-        if result.is_ok() && message.retain() && !to_queue {
-            result = self.retain(message, treatment, publisher.is_none(), now);
-        }
-        let result = result.map(|retained| {
-            let place = self.enqueue_planned(message, &mut plan, patience);
-            self.offer_planned(message, &mut plan, now);
-            let outcome = if plan.is_empty() {
-                self.stats.published_to_nobody += 1;
-                PublishOutcome::NoSubscribers
-            } else {
-                PublishOutcome::Accepted
-            };
-            let stored = place.is_some() || retained;
-            let place = place.filter(|_| !retained);
-            Distributed { outcome, stored, place, patience, in_memory: treatment.in_memory }
-        });
-        plan.clear();
-        self.plan = plan;
+        let result = if needs_no_plan(message, &routes) {
+            let is_wanted = self.pass_on(&routes, message, publisher);
+            Ok(Distributed::not_stored(self.outcome_of(is_wanted)))
+        } else {
+            let patience = self.patience(decides, now);
+            let mut plan = std::mem::take(&mut self.plan);
+            let mut result = self.plan_routes(&routes, treatment, message, publisher, &mut plan);
+            if result.is_ok() && message.retain() && !to_queue {
+                result = self.retain(message, treatment, publisher.is_none(), now);
+            }
+            let result = result.map(|retained| {
+                let place = self.enqueue_planned(message, &mut plan, patience);
+                self.offer_planned(message, &mut plan, now);
+                let outcome = self.outcome_of(!plan.is_empty());
+                let stored = place.is_some() || retained;
+                let place = place.filter(|_| !retained);
+                Distributed { outcome, stored, place, patience, in_memory: treatment.in_memory }
+            });
+            plan.clear();
+            self.plan = plan;
+            result
+        };
         if let Some(key) = publisher.filter(|_| result.is_ok()) {
             self.note_topic(key, topic, now);
         }
@@ -231,6 +233,44 @@ impl Broker {
             self.tap.see(message, publisher.map(|session| &session.client_id), now);
         }
         result
+    }
+
+    /// What the publisher hears of a message that was not refused. Counts those that nobody wants.
+    fn outcome_of(&mut self, is_wanted: bool) -> PublishOutcome {
+        if is_wanted {
+            return PublishOutcome::Accepted;
+        }
+        self.stats.published_to_nobody += 1;
+        PublishOutcome::NoSubscribers
+    }
+
+    /// Delivers a message that [needs no plan](needs_no_plan). Says whether anybody wants it.
+    fn pass_on(&mut self, routes: &[Route], message: &Message, publisher: Option<SessionKey>) -> bool {
+        let mut is_wanted = false;
+        for route in routes {
+            if let Sink::Session(key) = route.sink
+                && let Some(grant) = self.grant_for(key, route, message, publisher)
+            {
+                let subscription_ids = grant.subscription_ids.clone();
+                let options = DeliveryOptions { qos: Qos::AtMostOnce, retain: false, subscription_ids };
+                self.deliver_unqueued(key, message, options);
+                is_wanted = true;
+            }
+        }
+        is_wanted
+    }
+
+    /// How the session at the end of a route gets the message. `None`: it does not want it, or may not read it.
+    #[inline(always)]
+    fn grant_for<'a>(
+        &self,
+        key: SessionKey,
+        route: &'a Route,
+        message: &Message,
+        publisher: Option<SessionKey>,
+    ) -> Option<&'a Grant> {
+        let grant = if self.is_same_client(publisher, key) { route.own.as_ref()? } else { &route.grant };
+        (self.may_deliver(key, message) && self.selects(key, message)).then_some(grant)
     }
 
     /// Who gets the message, and how. Changes nothing.
@@ -250,12 +290,7 @@ impl Broker {
         for route in routes {
             let mut planned = match route.sink {
                 Sink::Session(key) => {
-                    let own = self.is_same_client(publisher, key);
-                    let grant = if own { route.own.as_ref() } else { Some(&route.grant) };
-                    let Some(grant) = grant else { continue };
-                    if !self.may_deliver(key, message) || !self.selects(key, message) {
-                        continue;
-                    }
+                    let Some(grant) = self.grant_for(key, route, message, publisher) else { continue };
                     let (sink, queue) = self.queue_of_session(key, treatment);
                     // An exactly-once handshake would have to be written.
                     let own_max = if treatment.in_memory { Qos::AtLeastOnce } else { qos_max };
@@ -502,4 +537,11 @@ impl Broker {
 /// Subscription identifiers of one subscription.
 pub(super) fn one_id(id: Option<u32>) -> Option<Arc<[u32]>> {
     id.map(|id| Arc::from([id]))
+}
+
+/// The message joins no queue and is not retained, so nothing can refuse it.
+fn needs_no_plan(message: &Message, routes: &[Route]) -> bool {
+    message.qos() == Qos::AtMostOnce
+        && !message.retain()
+        && routes.iter().all(|route| matches!(route.sink, Sink::Session(_)))
 }

@@ -66,7 +66,7 @@ impl Broker {
     }
 
     /// As [`distribute`](Self::distribute) for a message of the client `key`: nobody gets it before what the client has committed.
-    #[inline]
+    #[inline(always)]
     pub(super) fn distribute_behind(
         &mut self,
         message: &Message,

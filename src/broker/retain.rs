@@ -41,6 +41,7 @@ impl Broker {
     }
 
     /// The session may have retained messages to send, and may be able to take them.
+    #[inline]
     pub(super) fn wake_retained(&mut self, key: SessionKey) {
         let session = &self.sessions[key];
         if session.retained_jobs.is_empty() || session.retained_queued || !self.takes_retained(key) {

@@ -64,6 +64,7 @@ pub(super) enum MayWait {
 impl Broker {
     /// As [`handle`](Self::handle), but a message or a commit that finds no room may come back, to be tried again. `patient`: the client
     /// waits for any queue and for the disk; otherwise only for queues whose overflow policy is to block.
+    #[inline(always)]
     pub fn handle_or_wait(
         &mut self,
         conn: ConnId,

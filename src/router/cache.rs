@@ -10,7 +10,7 @@
 //! topic, most are not tried.
 
 use std::hash::BuildHasher;
-use std::sync::Arc;
+use std::rc::Rc;
 
 use hashbrown::{DefaultHashBuilder, HashTable};
 
@@ -24,7 +24,7 @@ const PAUSE: u32 = 7 << 10;
 #[derive(Debug)]
 struct Entry {
     topic: Box<str>,
-    routes: Arc<[Route]>,
+    routes: Rc<[Route]>,
     generation: u64,
     /// At most half of the cache's memory.
     bytes: u32,
@@ -101,7 +101,7 @@ impl Cache {
     }
 
     /// The routes of `topic`, if they are known and nothing has changed since.
-    pub(super) fn find(&mut self, hash: u64, topic: &str) -> Result<(Arc<[Route]>, Decides), Miss> {
+    pub(super) fn find(&mut self, hash: u64, topic: &str) -> Result<(Rc<[Route]>, Decides), Miss> {
         let generation = self.generation;
         let young = self.young.entries.find(hash, |entry| *entry.topic == *topic);
         if let Some(entry) = young
@@ -122,7 +122,7 @@ impl Cache {
     }
 
     /// Remembers the routes of `topic`, which was just missed, unless they alone would fill half of the cache.
-    pub(super) fn put(&mut self, hash: u64, topic: &str, miss: Miss, found: &(Arc<[Route]>, Decides)) {
+    pub(super) fn put(&mut self, hash: u64, topic: &str, miss: Miss, found: &(Rc<[Route]>, Decides)) {
         if !miss.held && !self.is_seen(hash) {
             return;
         }

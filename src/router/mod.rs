@@ -18,6 +18,7 @@ pub mod retained;
 mod tests;
 mod trie;
 
+use std::rc::Rc;
 use std::sync::Arc;
 
 use smallvec::SmallVec;
@@ -112,7 +113,7 @@ struct Terms {
 pub struct Router {
     trie: Trie,
     cache: Cache,
-    nowhere: Arc<[Route]>,
+    nowhere: Rc<[Route]>,
     scratch: Vec<(Subscriber, Terms)>,
     rules: usize,
 }
@@ -136,7 +137,7 @@ impl Router {
         Self {
             trie: Trie::new(),
             cache: Cache::new(topics_max, bytes_max),
-            nowhere: Arc::from([]),
+            nowhere: Rc::from([]),
             scratch: Vec::new(),
             rules: 0,
         }
@@ -184,12 +185,12 @@ impl Router {
     }
 
     /// The sinks that want messages on `topic`, in ascending order, each once.
-    pub fn route(&mut self, topic: &str) -> Arc<[Route]> {
+    pub fn route(&mut self, topic: &str) -> Rc<[Route]> {
         self.route_and_rule(topic).0
     }
 
     /// As [`route`](Self::route), with the rule that decides about the topic.
-    pub fn route_and_rule(&mut self, topic: &str) -> (Arc<[Route]>, Decides) {
+    pub fn route_and_rule(&mut self, topic: &str) -> (Rc<[Route]>, Decides) {
         if !self.cache.is_of_use() {
             return self.walk(topic);
         }
@@ -204,7 +205,7 @@ impl Router {
         }
     }
 
-    fn walk(&mut self, topic: &str) -> (Arc<[Route]>, Decides) {
+    fn walk(&mut self, topic: &str) -> (Rc<[Route]>, Decides) {
         let mut found = std::mem::take(&mut self.scratch);
         self.trie.collect(topic, &mut found);
         found.sort_unstable_by_key(|(subscriber, _)| *subscriber);
@@ -260,9 +261,9 @@ impl Route {
 }
 
 /// One route for each sink of `found`, which is ordered by sink and holds no rules.
-fn merge(found: &[(Subscriber, Terms)]) -> Arc<[Route]> {
+fn merge(found: &[(Subscriber, Terms)]) -> Rc<[Route]> {
     if let [(Subscriber::Sink(sink), terms)] = found {
-        return Arc::from([route_of(*sink, std::slice::from_ref(terms))]);
+        return Rc::from([route_of(*sink, std::slice::from_ref(terms))]);
     }
     let of_one_sink = |subscriptions: &[(Subscriber, Terms)]| {
         let Subscriber::Sink(sink) = subscriptions[0].0 else { return None };
@@ -271,7 +272,7 @@ fn merge(found: &[(Subscriber, Terms)]) -> Arc<[Route]> {
     };
     let routes: SmallVec<[Route; 2]> =
         found.chunk_by(|(a, _), (b, _)| a == b).filter_map(of_one_sink).collect();
-    Arc::from_iter(routes)
+    Rc::from_iter(routes)
 }
 
 /// What all `terms` of a sink's subscriptions come to.

@@ -237,14 +237,14 @@ fn a_change_without_wildcards_leaves_other_topics_in_the_cache() {
     router.subscribe("a", session(1), SubscribeOptions::default(), None);
     let (a, b) = (router.route("a"), router.route("b"));
     router.subscribe("b", session(2), SubscribeOptions::default(), None);
-    assert!(Arc::ptr_eq(&a, &router.route("a")));
+    assert!(Rc::ptr_eq(&a, &router.route("a")));
     assert!(b.is_empty());
     assert_eq!(router.route("b").len(), 1);
     router.subscribe("+", session(1), SubscribeOptions::default(), None);
     let again = router.route("a");
-    assert!(!Arc::ptr_eq(&a, &again));
+    assert!(!Rc::ptr_eq(&a, &again));
     router.subscribe("+", session(1), SubscribeOptions::default(), None);
-    assert!(Arc::ptr_eq(&again, &router.route("a")), "nothing changed");
+    assert!(Rc::ptr_eq(&again, &router.route("a")), "nothing changed");
 }
 
 #[test]
@@ -261,7 +261,7 @@ fn the_cache_stays_within_both_limits_and_keeps_what_is_used() {
         router.route("hot");
         assert_bounded(&router);
     }
-    assert!(Arc::ptr_eq(&hot, &router.route("hot")));
+    assert!(Rc::ptr_eq(&hot, &router.route("hot")));
     assert_eq!(router.route(&"y".repeat(CACHE_BYTES)).len(), 3, "too long to be remembered");
     assert_bounded(&router);
 }
@@ -270,7 +270,7 @@ fn the_cache_stays_within_both_limits_and_keeps_what_is_used() {
 fn a_cache_that_is_of_no_use_rests_and_is_tried_again() {
     let mut router = Router::with_cache(CACHE_TOPICS, CACHE_BYTES);
     router.subscribe("+", session(1), SubscribeOptions::default(), None);
-    let fresh = |router: &mut Router, topic: &str| !Arc::ptr_eq(&router.route(topic), &router.route(topic));
+    let fresh = |router: &mut Router, topic: &str| !Rc::ptr_eq(&router.route(topic), &router.route(topic));
     (0..20_000).for_each(|n| assert_eq!(router.route(&n.to_string()).len(), 1));
     assert!((0..10_000).any(|_| !fresh(&mut router, "often")), "one topic alone is remembered");
     assert!((0..20_000).all(|_| !fresh(&mut router, "often")), "as long as nothing else comes");

@@ -290,6 +290,7 @@ impl Broker {
     }
 
     /// The session publishes for a link of the same bridge.
+    #[inline(never)]
     pub(super) fn is_of_same_bridge(&self, publisher: SessionKey, share: &Share) -> bool {
         let of_publisher = self.sessions[publisher].share.as_ref().and_then(|share| share.upstreams);
         share.upstreams.is_some() && of_publisher == share.upstreams

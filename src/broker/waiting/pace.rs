@@ -121,7 +121,7 @@ impl Broker {
     }
 
     /// The consumer that the publisher of a message has to wait for.
-    #[inline]
+    #[inline(always)]
     pub(in crate::broker) fn waits_for_consumers(
         &mut self,
         conn: ConnId,
@@ -139,6 +139,7 @@ impl Broker {
         self.find_awaited(key, message, now.mono)
     }
 
+    #[inline(never)]
     fn find_awaited(&mut self, key: SessionKey, message: &Message, now: Mono) -> Option<Wait> {
         if self.budget.waits.publishers.get(&key).is_some_and(|publisher| now < publisher.free_until) {
             return None;
@@ -242,6 +243,7 @@ impl Broker {
         }
     }
 
+    #[inline(never)]
     fn may_have_caught_up(&mut self, key: QueueKey, now: Mono) {
         let queue = &self.queues[key];
         let lags = queue.pace.footing == Footing::Lags;
@@ -272,6 +274,7 @@ impl Broker {
 
     /// The queue is on disk, at least in part. If its consumer keeps asking for more than the disk gives, its publishers may as well wait until it
     /// is served from memory again.
+    #[inline(never)]
     fn may_come_back(&mut self, key: QueueKey, now: Mono) {
         let queue = &self.queues[key];
         let is_hungry = queue.window_len() == 0 && self.takes_now(queue.owner(), 0);

@@ -55,6 +55,7 @@ impl Habit {
 impl Hub {
     /// How much the connection may bring before others have their turn. Packets that are read in place cost little for their bytes.
     #[must_use]
+    #[inline]
     pub fn turn_bytes_max(&self, id: ConnId) -> usize {
         let is_in_place = self.key(id).is_some_and(|key| self.slots[key].habit.is_steady);
         self.read_bytes_max(id) * if is_in_place { IN_PLACE_READS } else { 1 }
@@ -63,12 +64,20 @@ impl Hub {
     /// The buffer of the large packet that the connection is sending, with room for the rest of it, and how many bytes are missing. It is to
     /// come back through [`received_in_place`](Self::received_in_place) or [`return_buffer`](Self::return_buffer) before anything else
     /// happens.
+    #[inline]
     pub fn lend_buffer(&mut self, id: ConnId) -> Option<(Vec<u8>, usize)> {
         let key = self.key(id)?;
-        let slot = &mut self.slots[key];
+        let slot = &self.slots[key];
         if slot.partial.is_empty() {
-            return self.lend_fresh_buffer(key);
+            return self.lend_fresh_buffer(key, slot.habit.expected()?);
         }
+        self.lend_begun_buffer(key)
+    }
+
+    /// For the rest of a packet, if it has a place.
+    #[inline(never)]
+    fn lend_begun_buffer(&mut self, key: usize) -> Option<(Vec<u8>, usize)> {
+        let slot = &mut self.slots[key];
         let missing = slot.need.saturating_sub(slot.partial.len());
         if !slot.placed || slot.ending || slot.must_wait() || missing == 0 {
             return None;
@@ -79,10 +88,10 @@ impl Hub {
         Some((std::mem::take(&mut slot.partial), missing))
     }
 
-    /// For the next packet, if its length is expected and there is room for it.
-    fn lend_fresh_buffer(&mut self, key: usize) -> Option<(Vec<u8>, usize)> {
+    /// For the next packet, if there is room for the length that is expected.
+    #[inline(never)]
+    fn lend_fresh_buffer(&mut self, key: usize, bytes: usize) -> Option<(Vec<u8>, usize)> {
         let slot = &self.slots[key];
-        let bytes = slot.habit.expected()?;
         if slot.ending || slot.must_wait() || !self.has_room_for(bytes) {
             return None;
         }

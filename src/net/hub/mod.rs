@@ -329,6 +329,7 @@ impl Hub {
         id
     }
 
+    #[inline]
     fn key(&self, id: ConnId) -> Option<usize> {
         let key = index(id);
         self.slots.get(key).is_some_and(|slot| slot.id == id).then_some(key)
@@ -513,6 +514,7 @@ impl Hub {
     }
 
     /// The broker carries out a command. `Err`: its client is to wait.
+    #[inline(always)]
     fn carry_out(
         &mut self,
         key: usize,
@@ -541,6 +543,7 @@ impl Hub {
         Ok(Obeyed::On)
     }
 
+    #[inline(always)]
     fn flush_answers(&mut self, key: usize) {
         if !self.answers.is_empty() {
             self.outbox_bytes += self.answers.len() as u64;

@@ -15,6 +15,7 @@ impl Hub {
     }
 
     /// The next connection with something to write.
+    #[inline]
     pub fn next_dirty(&mut self) -> Option<ConnId> {
         while let Some(id) = self.dirty.pop_front() {
             if let Some(key) = self.key(id) {
@@ -27,6 +28,7 @@ impl Hub {
 
     /// Connections with something to write.
     #[must_use]
+    #[inline]
     pub fn dirty_len(&self) -> usize {
         self.dirty.len()
     }
@@ -52,6 +54,7 @@ impl Hub {
 
     /// Something is to be written, or to be handed to the store.
     #[must_use]
+    #[inline]
     pub fn has_work(&self) -> bool {
         !self.dirty.is_empty()
             || !self.loads.is_empty()
@@ -97,6 +100,7 @@ impl Hub {
 
     /// The connection ends and all its bytes went out: close the socket.
     #[must_use]
+    #[inline]
     pub fn is_finished(&self, id: ConnId) -> bool {
         self.key(id).is_none_or(|key| self.slots[key].ending && self.slots[key].outbox.is_empty())
     }

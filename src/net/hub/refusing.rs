@@ -37,6 +37,7 @@ impl Hub {
     }
 
     /// The same for a connection, whose client may have logged in.
+    #[cold]
     pub(super) fn note_peer(&mut self, key: usize, cause: Cause, detail: &str, now: Now) {
         let id = self.slots[key].id;
         let (client, user) = (self.broker.client_id(id), self.broker.identity(id).user);

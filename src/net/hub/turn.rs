@@ -55,26 +55,30 @@ impl Hub {
         }
     }
 
+    #[inline]
     pub(super) fn carry_out_effects(&mut self, now: Now) {
-        loop {
-            self.broker.take_effects(&mut self.effects);
-            if self.effects.is_empty() && self.followups.is_empty() && self.answered.is_empty() {
-                return;
+        while self.broker.has_effects() || !self.followups.is_empty() || !self.answered.is_empty() {
+            self.carry_out_present_effects(now);
+        }
+    }
+
+    /// They may cause new ones.
+    #[inline(never)]
+    fn carry_out_present_effects(&mut self, now: Now) {
+        self.broker.take_effects(&mut self.effects);
+        let mut effects = std::mem::take(&mut self.effects);
+        for effect in effects.drain(..) {
+            match effect {
+                Effect::Load(request) => self.loads.push(request),
+                Effect::Client(id, event) => self.deliver(id, event, now),
             }
-            let mut effects = std::mem::take(&mut self.effects);
-            for effect in effects.drain(..) {
-                match effect {
-                    Effect::Load(request) => self.loads.push(request),
-                    Effect::Client(id, event) => self.deliver(id, event, now),
-                }
-            }
-            self.effects = effects;
-            for (id, command) in std::mem::take(&mut self.followups) {
-                self.follow_up(id, command, now);
-            }
-            for id in std::mem::take(&mut self.answered) {
-                self.resume(id, now);
-            }
+        }
+        self.effects = effects;
+        for (id, command) in std::mem::take(&mut self.followups) {
+            self.follow_up(id, command, now);
+        }
+        for id in std::mem::take(&mut self.answered) {
+            self.resume(id, now);
         }
     }
 
@@ -95,6 +99,7 @@ impl Hub {
     }
 
     /// Connections that may be read again after [`Turn::Blocked`](super::Turn::Blocked).
+    #[inline]
     pub fn take_unblocked(&mut self) -> impl Iterator<Item = ConnId> + '_ {
         self.unblocked.drain(..)
     }
@@ -186,6 +191,15 @@ impl Hub {
 
     #[inline]
     pub(super) fn check_marks(&mut self, key: usize, now: Now) {
+        let slot = &self.slots[key];
+        if slot.high || slot.stuffed || slot.outbox.len() > self.marks().0 {
+            self.follow_marks(key, now);
+        }
+    }
+
+    /// The outbox is above a mark, or it was.
+    #[inline(never)]
+    fn follow_marks(&mut self, key: usize, now: Now) {
         let (high, full) = self.marks();
         let slot = &mut self.slots[key];
         let waiting = slot.outbox.len();
@@ -234,23 +248,27 @@ impl Hub {
 
     /// Somebody waits for the batch, and so little else is going on that the driver may as well wait for the disk itself. To be
     /// asked once for each batch.
+    #[inline]
     pub fn is_calm(&mut self, now: Now) -> bool {
         self.broker.is_awaited()
             && self.calm.judge(self.broker.lone_waiter(), self.broker.batch_memory(), now.mono)
     }
 
     /// What was submitted before must not linger: somebody waits for it now.
+    #[inline]
     pub fn take_hurry(&mut self) -> bool {
         self.broker.take_hurry()
     }
 
     /// The operations for the store are so many that they should be submitted now, before the round ends.
     #[must_use]
+    #[inline]
     pub fn batch_is_large(&self) -> bool {
         self.broker.batch_memory() > BATCH_BYTES_HIGH
     }
 
     /// Pages to load, to be asked for after the batch was submitted.
+    #[inline]
     pub fn take_loads(&mut self) -> impl Iterator<Item = PageRequest> + '_ {
         self.loads.drain(..)
     }

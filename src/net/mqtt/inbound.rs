@@ -149,9 +149,11 @@ fn expires(wire: &Wire<'_>, now: Wall) -> Option<Wall> {
 }
 
 fn properties(wire: &Wire<'_>) -> Option<Box<Properties>> {
-    if wire.is_empty() {
-        return None;
-    }
+    if wire.is_empty() { None } else { copy_properties(wire) }
+}
+
+#[inline(never)]
+fn copy_properties(wire: &Wire<'_>) -> Option<Box<Properties>> {
     let properties = Properties {
         payload_is_text: wire.payload_format_indicator() == Some(true),
         payload_is_bytes: wire.payload_format_indicator() == Some(false),
