@@ -2,54 +2,54 @@
 SECTIONS {
 .text.rare : { *(
 .text.*10ColdReader* .text.*10CommandEnv* .text.*10Conditions*5meant* .text.*10ConsumerId*6insert* .text.*10Disconnect*
-.text.*10FileReader*11make_hasher* .text.*10Infallible*15call_with_state* .text.*10JsonFields*8on_event* .text.*10LinkConfig*2eq*
-.text.*10LinkConfig*3fmt* .text.*10PageNumber*13tidegate_core* .text.*10PageNumber*8PagePath* .text.*10PartialOrd*13tidegate_core*
-.text.*10PartialOrd*6rustls* .text.*10PartialOrd*8tidegate* .text.*10PasswdArgs*14FromArgMatches* .text.*10RawBacklog*6config*
-.text.*10StatusArgs*14FromArgMatches* .text.*10StatusCode* .text.*10StdoutLock* .text.*10StoreTools*6backup* .text.*10StoreTools*6forget*
-.text.*10TableError* .text.*10Validation* .text.*10__fmt_inner* .text.*10__print_fmt* .text.*10arithmetic* .text.*10client_tls*
-.text.*10client_way*3ask* .text.*10combinator*6parser* .text.*10compact_in* .text.*10connection*12Subscription* .text.*10connection*6Global*
-.text.*10curve25519* .text.*10der_parser*3der* .text.*10disconnect*9give_back* .text.*10elem_parse* .text.*10end_entity*
-.text.*10extensions*5admin* .text.*10extensions*9clone_box* .text.*10filter_map*4mqtt* .text.*10first_from* .text.*10name_entry*
-.text.*10page_store*19transaction_tracker* .text.*10page_store*7seek_to* .text.*10read_again* .text.*10serde_core*5queue*
-.text.*10serde_core*5topic* .text.*10serde_core*6access* .text.*10serde_core*6reload* .text.*10serde_core*7clients*
-.text.*10serde_core*8overview* .text.*10serde_json*18tracing_subscriber* .text.*10serde_json*3fmt* .text.*10serde_json*4read*
-.text.*10serde_json*5Index* .text.*10serde_json*5error* .text.*10serde_json*6insert* .text.*10serde_json*8to_value*
-.text.*10service_fn*13tower_service* .text.*10stringprep* .text.*10try_append*8tidegate* .text.*10validation*8validate* .text.*10visit_i128*
-.text.*10visit_u128* .text.*11BacklogFile*4open* .text.*11CipherSuite* .text.*11ClientError* .text.*11Deserialize*9visit_u64*
+.text.*10FileReader*11make_hasher* .text.*10HeaderName*2_Nt* .text.*10Infallible*15call_with_state* .text.*10JsonFields*8on_event*
+.text.*10LinkConfig*2eq* .text.*10LinkConfig*3fmt* .text.*10PageNumber*13tidegate_core* .text.*10PageNumber*8PagePath*
+.text.*10PartialOrd*13tidegate_core* .text.*10PartialOrd*6rustls* .text.*10PartialOrd*8tidegate* .text.*10PasswdArgs*14FromArgMatches*
+.text.*10Properties*6decode* .text.*10RawBacklog*6config* .text.*10StatusArgs*14FromArgMatches* .text.*10StatusCode* .text.*10StdoutLock*
+.text.*10StoreTools*6backup* .text.*10StoreTools*6forget* .text.*10TableError* .text.*10__fmt_inner* .text.*10__print_fmt*
+.text.*10arithmetic* .text.*10client_tls* .text.*10client_way*3ask* .text.*10combinator*6parser* .text.*10compact_in*
+.text.*10connection*12Subscription* .text.*10connection*6Global* .text.*10curve25519* .text.*10der_parser*3der*
+.text.*10disconnect*9give_back* .text.*10elem_parse* .text.*10end_entity* .text.*10extensions*5admin* .text.*10extensions*9clone_box*
+.text.*10filter_map*4mqtt* .text.*10first_from* .text.*10name_entry* .text.*10page_store*19transaction_tracker*
+.text.*10page_store*7seek_to* .text.*10properties*4core* .text.*10read_again* .text.*10serde_core*5queue* .text.*10serde_core*5topic*
+.text.*10serde_core*6access* .text.*10serde_core*6reload* .text.*10serde_core*7clients* .text.*10serde_core*8overview*
+.text.*10serde_json*18tracing_subscriber* .text.*10serde_json*3fmt* .text.*10serde_json*4read* .text.*10serde_json*5Index*
+.text.*10serde_json*5error* .text.*10serde_json*6insert* .text.*10serde_json*8to_value* .text.*10service_fn*13tower_service*
+.text.*10stringprep* .text.*10try_append*8tidegate* .text.*10validation* .text.*10visit_i128* .text.*10visit_u128*
+.text.*11BacklogFile*4open* .text.*11CipherSuite* .text.*11ClientError* .text.*11Deserialize*9visit_u64* .text.*11Destination*
 .text.*11DocumentMut* .text.*11EndianSlice*5parse* .text.*11FoundFilter*11make_hasher* .text.*11FromRequest*7Sources* .text.*11InsertError*
-.text.*11JsonVisitor* .text.*11LeafBuilder*12transactions* .text.*11OidRegistry* .text.*11Prioritised*8on_event* .text.*11ShardedImpl*
-.text.*11StrSearcher*4next* .text.*11SupportArgs*14FromArgMatches* .text.*11Transaction*6insert* .text.*11add_written* .text.*11authorities*
-.text.*11by_password* .text.*11client_dial*7advance* .text.*11client_look*3new* .text.*11client_look*4look* .text.*11client_look*6log_in*
-.text.*11collections*12clap_builder* .text.*11collections*18DefaultHashBuilder* .text.*11collections*5Clone* .text.*11destination*
-.text.*11in_place_of* .text.*11insert_full* .text.*11is_outdated* .text.*11list_tables* .text.*11make_hasher*11x509_parser*
-.text.*11make_hasher*6rustls* .text.*11median3_rec*6String* .text.*11miniz_oxide*4core* .text.*11note_denied* .text.*11on_new_span*
-.text.*11pump_memory* .text.*11server_name* .text.*11signed_data* .text.*11sort_by_key*6driver* .text.*11tls_machine*
-.text.*11tungstenite*5error* .text.*11tungstenite*9handshake* .text.*11verify_cert* .text.*11with_global* .text.*11x509_parser*3fmt*
-.text.*11x509_parser*8tidegate* .text.*12BlockingTask*5admin* .text.*12EcdsaKeyPair*4sign* .text.*12IntoResponse*8tidegate*
-.text.*12RawLogFormat* .text.*12ReloadSource*3ask* .text.*12SpecToString* .text.*12backtrace_rs*4core*
+.text.*11JsonVisitor* .text.*11LeafBuilder*12transactions* .text.*11OidRegistry* .text.*11Prioritised*8on_event*
+.text.*11SavepointId*10PartialOrd* .text.*11ShardedImpl* .text.*11StrSearcher*4next* .text.*11SupportArgs*14FromArgMatches*
+.text.*11Transaction*6insert* .text.*11add_written* .text.*11authorities* .text.*11by_password* .text.*11client_dial*7advance*
+.text.*11client_look*3new* .text.*11client_look*4look* .text.*11client_look*6log_in* .text.*11collections*12clap_builder*
+.text.*11collections*18DefaultHashBuilder* .text.*11collections*5Clone* .text.*11in_place_of* .text.*11insert_full* .text.*11is_outdated*
+.text.*11list_tables* .text.*11make_hasher*11x509_parser* .text.*11make_hasher*6rustls* .text.*11median3_rec*4walk*
+.text.*11miniz_oxide*4core* .text.*11note_denied* .text.*11on_new_span* .text.*11pump_memory* .text.*11server_name* .text.*11signed_data*
+.text.*11sort_by_key*3cmp* .text.*11sort_by_key*6driver* .text.*11tls_machine* .text.*11tungstenite*5error* .text.*11tungstenite*9handshake*
+.text.*11verify_cert* .text.*11with_global* .text.*11x509_parser*7Display* .text.*11x509_parser*8tidegate* .text.*12BlockingTask*5admin*
+.text.*12EcdsaKeyPair*4sign* .text.*12RawLogFormat* .text.*12ReloadSource*3ask* .text.*12SpecToString* .text.*12backtrace_rs*4core*
 .text.*12btree_cursor*15table_tree_base* .text.*12check_person* .text.*12clap_builder*5Error* .text.*12client_hello* .text.*12common_state*
 .text.*12compact_held* .text.*12default_hook* .text.*12destinations* .text.*12drop_waiting* .text.*12enter_owners* .text.*12fit_defaults*
-.text.*12format_group* .text.*12health_ready*4call* .text.*12inline_table* .text.*12intersection* .text.*12jsonwebtoken*11deserialize*
-.text.*12jsonwebtoken*3pem* .text.*12key_schedule* .text.*12lazy_resolve* .text.*12memory_table* .text.*12next_element*
-.text.*12note_refusal* .text.*12note_silence* .text.*12question_for* .text.*12release_pack* .text.*12sharded_slab*3tid*
-.text.*12sort4_stable*4walk* .text.*12subject_name* .text.*12sum_of_parts* .text.*12to_id_string* .text.*12tokio_rustls*
-.text.*12transactions*13delete_helper* .text.*12transactions*27apply_child_deletion_result* .text.*12trust_anchor* .text.*12try_demangle*
-.text.*12try_from_uri* .text.*12verification* .text.*12with_part_of* .text.*12wrong_method*4call* .text.*13Abbreviations*
-.text.*13ConfigBuilder*11client_conn* .text.*13DisplayBuffer* .text.*13OccupiedEntry*4redb* .text.*13OccupiedEntry*8tidegate*
-.text.*13PersonRequest*4send* .text.*13PolicyMapping* .text.*13Subscriptions* .text.*13TransactionId*3Vec* .text.*13as_configured*
-.text.*13compact_pages* .text.*13configuration*4call* .text.*13copy_readable* .text.*13data_encoding* .text.*13digest_scalar*
-.text.*13drop_in_place*10der_parser* .text.*13drop_in_place*11server_conn* .text.*13drop_in_place*12jsonwebtoken*
-.text.*13drop_in_place*13in_place_drop* .text.*13drop_in_place*15spawn_unchecked* .text.*13drop_in_place*3top* .text.*13drop_in_place*4quic*
-.text.*13drop_in_place*4read* .text.*13drop_in_place*5Guard* .text.*13drop_in_place*5Sight* .text.*13drop_in_place*5check*
-.text.*13drop_in_place*5purge* .text.*13drop_in_place*5tls13* .text.*13drop_in_place*7Content* .text.*13drop_in_place*8KeptPart*
-.text.*13drop_in_place*8transfer* .text.*13find_raw_avx2* .text.*13format_bounds* .text.*13help_template* .text.*13link_findings*
-.text.*13needs_restart* .text.*13note_refusals* .text.*13on_array_open* .text.*13prepared_rows* .text.*13restore_queue*
+.text.*12format_group* .text.*12health_ready*4call* .text.*12inline_table* .text.*12intersection* .text.*12jsonwebtoken*3pem*
+.text.*12key_schedule* .text.*12lazy_resolve* .text.*12memory_table* .text.*12next_element* .text.*12note_refusal* .text.*12question_for*
+.text.*12release_pack* .text.*12sharded_slab*3tid* .text.*12sort4_stable*4walk* .text.*12subject_name* .text.*12sum_of_parts*
+.text.*12to_id_string* .text.*12tokio_rustls* .text.*12transactions*13delete_helper* .text.*12transactions*27apply_child_deletion_result*
+.text.*12trust_anchor* .text.*12try_demangle* .text.*12try_from_uri* .text.*12verification* .text.*12with_part_of*
+.text.*12wrong_method*4call* .text.*13Abbreviations* .text.*13ConfigBuilder*11client_conn* .text.*13DisplayBuffer*
+.text.*13OccupiedEntry*8tidegate* .text.*13PersonRequest*4send* .text.*13PolicyMapping* .text.*13Subscriptions* .text.*13TransactionId*3Vec*
+.text.*13as_configured* .text.*13compact_pages* .text.*13configuration*4call* .text.*13copy_readable* .text.*13data_encoding*
+.text.*13digest_scalar* .text.*13drop_in_place*10der_parser* .text.*13drop_in_place*11server_conn* .text.*13drop_in_place*13in_place_drop*
+.text.*13drop_in_place*15spawn_unchecked* .text.*13drop_in_place*3top* .text.*13drop_in_place*4quic* .text.*13drop_in_place*5Guard*
+.text.*13drop_in_place*5Sight* .text.*13drop_in_place*5check* .text.*13drop_in_place*5gimli* .text.*13drop_in_place*5purge*
+.text.*13drop_in_place*5tls13* .text.*13drop_in_place*7Content* .text.*13drop_in_place*8KeptPart* .text.*13drop_in_place*8transfer*
+.text.*13find_raw_avx2* .text.*13format_bounds* .text.*13help_template* .text.*13into_response*5alloc* .text.*13link_findings*
+.text.*13names_gateway* .text.*13needs_restart* .text.*13on_array_open* .text.*13prepared_rows* .text.*13restore_queue*
 .text.*13serde_spanned*8Internal* .text.*13serde_spanned*9remove_kv* .text.*13tidegate_core*12transactions* .text.*13tidegate_core*4Link*
 .text.*13tidegate_core*4name* .text.*13tidegate_core*5Count* .text.*13tidegate_core*5Debug* .text.*13tidegate_core*5lexer*
 .text.*13tidegate_core*5token* .text.*13tidegate_core*5users* .text.*13tidegate_core*5watch* .text.*13tidegate_core*6Parser*
-.text.*13tidegate_core*6change* .text.*13tidegate_core*6verify* .text.*13tidegate_core*7compact* .text.*13tidegate_core*7explain*
-.text.*13tidegate_core*7sort_by* .text.*13tidegate_core*8password* .text.*13tidegate_mqtt*3fmt* .text.*13tidegate_mqtt*5Value*
-.text.*13toml_datetime* .text.*13unsuback_code* .text.*13wait_writable* .text.*13write_publish*8Property* .text.*14AnyValueParser*8tidegate*
+.text.*13tidegate_core*6change* .text.*13tidegate_core*6verify* .text.*13tidegate_core*7Pattern* .text.*13tidegate_core*7compact*
+.text.*13tidegate_core*7explain* .text.*13tidegate_core*7sort_by* .text.*13tidegate_core*8password* .text.*13tidegate_mqtt*3fmt*
+.text.*13tidegate_mqtt*5Value* .text.*13toml_datetime* .text.*13unsuback_code* .text.*13wait_writable* .text.*14AnyValueParser*8tidegate*
 .text.*14AnyValueParser*9parse_ref* .text.*14Blake2bVarCore* .text.*14ChunkVecBuffer* .text.*14RecoveredQueue*
 .text.*14SlicePartialEq*8tidegate* .text.*14TwoWaySearcher*9next_back* .text.*14authentication* .text.*14collect_demand*
 .text.*14format_rs_asn1* .text.*14http_body_util*4util* .text.*14http_body_util*7collect* .text.*14largest_queues* .text.*14load_pem_certs*
@@ -70,20 +70,21 @@ SECTIONS {
 .text.*16MessageEncrypter* .text.*16bulk_steal_right*13tidegate_core* .text.*16client_websocket* .text.*16close_connection*
 .text.*16flush_insert_run* .text.*16forget_link_note* .text.*16from_components_* .text.*16has_other_topics* .text.*16percent_encoding*
 .text.*16read_mqtt_string* .text.*16sort_unstable_by* .text.*16tracing_appender*6Result* .text.*16verify_checksums*
-.text.*17ConnectionSecrets* .text.*17IntoResponseParts*8tidegate* .text.*17compiler_builtins* .text.*17crossbeam_channel*4tick*
+.text.*17ConnectionSecrets* .text.*17check_state_topic* .text.*17compiler_builtins* .text.*17crossbeam_channel*4tick*
 .text.*17default_write_fmt* .text.*17drop_abort_handle*5local* .text.*17drop_denied_front*
 .text.*17handle_connection*30IntoMakeServiceWithConnectInfo* .text.*17json_content_type* .text.*17make_memory_queue*
 .text.*17next_element_seed*5alloc* .text.*17prometheus_client* .text.*17shift_remove_full* .text.*18build_branch_nodes*
 .text.*18decode_zero_prefix* .text.*18did_you_mean_error* .text.*18from_request_parts* .text.*18register_savepoint*
 .text.*18remove_extra_value* .text.*18searcher_kind_sse2* .text.*18stylize_arg_suffix* .text.*18tracing_subscriber*10extensions*
 .text.*18x509name_to_string* .text.*19answer_when_durable* .text.*19bidirectional_merge*4walk* .text.*19highest_index_pages*
-.text.*19mark_page_allocated* .text.*19operators_and_links*6Broker* .text.*19serde_path_to_error*4path*
-.text.*19serde_path_to_error*8tidegate* .text.*19slice_error_fail_rt* .text.*20RangedI64ValueParser*9parse_ref*
-.text.*20ensure_radixed_value* .text.*20on_closed_at_filters* .text.*20on_inline_table_open* .text.*20with_c_str_slow_path*
-.text.*20write_usage_no_title* .text.*21SavepointRegistration*13OccupiedEntry* .text.*21drop_join_handle_slow*5local*
-.text.*21format_description_v3* .text.*21gather_stomp_commands* .text.*21unicode_normalization* .text.*22decode_ml_basic_string*
-.text.*22extend_from_leaf_range* .text.*23HandshakeMessagePayload* .text.*23ServerKeyExchangeParams* .text.*23p256_scalar_inv_to_mont*
-.text.*23rebuild_allocator_state* .text.*24build_replacement_leaves* .text.*24decode_ml_literal_string* .text.*24drain_pending_free_pages*
+.text.*19into_response_parts*8tidegate* .text.*19mark_page_allocated* .text.*19operators_and_links*6Broker*
+.text.*19serde_path_to_error*4path* .text.*19serde_path_to_error*8tidegate* .text.*19slice_error_fail_rt*
+.text.*20RangedI64ValueParser*9parse_ref* .text.*20ensure_radixed_value* .text.*20on_closed_at_filters* .text.*20on_inline_table_open*
+.text.*20with_c_str_slow_path* .text.*20write_usage_no_title* .text.*21SavepointRegistration*13OccupiedEntry*
+.text.*21drop_join_handle_slow*5local* .text.*21encode_publish_header*8Property* .text.*21format_description_v3*
+.text.*21gather_stomp_commands* .text.*21unicode_normalization* .text.*22decode_ml_basic_string* .text.*22extend_from_leaf_range*
+.text.*23HandshakeMessagePayload* .text.*23ServerKeyExchangeParams* .text.*23p256_scalar_inv_to_mont* .text.*23rebuild_allocator_state*
+.text.*24build_replacement_leaves* .text.*24decode_ml_literal_string* .text.*24drain_pending_free_pages*
 .text.*25__build_bin_names_internal* .text.*25merge_tracking_child_edge*13tidegate_core* .text.*25parse_nameconstraints_ext*
 .text.*26close_table_without_update* .text.*26list_persistent_savepoints* .text.*26parse_extendedkeyusage_ext*
 .text.*26persistent_savepoint_roots* .text.*27parse_policyconstraints_ext* .text.*27parse_subjectinfoaccess_ext*
@@ -97,173 +98,169 @@ SECTIONS {
 .text.*3cli*4show* .text.*3cli*4tell* .text.*3cli*4work* .text.*3cli*5Lines* .text.*3cli*5about* .text.*3cli*5table* .text.*3cli*6Source*
 .text.*3cli*6reload* .text.*3cli*6socket* .text.*3cli*7service* .text.*3cli*8function* .text.*3crl* .text.*3ech* .text.*3elf*
 .text.*3env*5slice* .text.*3far*14FromArgMatches* .text.*3ffi*5entry* .text.*3ffi*6insert* .text.*3fmt*16rustls_pki_types*
-.text.*3fmt*4redb* .text.*3fmt*5admin* .text.*3fmt*6bridge* .text.*3fmt*7NonZero* .text.*3lan* .text.*3map*5Bytes* .text.*3map*8try_grow*
-.text.*3net*11RandomState* .text.*3net*3api* .text.*3num*3map* .text.*3num*3str* .text.*3ops*5Debug* .text.*3ops*6filter* .text.*3prf*
-.text.*3ptr*10serde_json* .text.*3raw*5asked* .text.*3raw*5share* .text.*3row*6encode* .text.*3row*6insert* .text.*3rsa*10public_key*
-.text.*3rsa*4sign* .text.*3rsa*8from_der* .text.*3sct* .text.*3see* .text.*3ser*5value* .text.*3std*5print* .text.*3str*12clap_builder*
-.text.*3str*5Debug* .text.*3str*8contains* .text.*3sys*6Broker* .text.*3tap*6Broker* .text.*3tcp*10EncodedBuf* .text.*3tcp*6Router*
-.text.*3top*3run* .text.*3vec*10serde_core* .text.*3vec*4Line* .text.*3vec*4Part* .text.*3vec*6anyhow* .text.*3vec*6import*
-.text.*3vec*9operators* .text.*3who* .text.*4Cell*5local* .text.*4Copy* .text.*4Desk*3ask* .text.*4Desk*5begin* .text.*4Disk*
-.text.*4Gate*6forget* .text.*4Iter*6reload* .text.*4Iter*7clients* .text.*4Json*10from_bytes* .text.*4Json*6Framed* .text.*4Mono*6Global*
-.text.*4Note*6insert* .text.*4Path*4call* .text.*4Plan*3new* .text.*4Size*11Deserialize* .text.*4Span*11Deserialize*
-.text.*4What*14FromArgMatches* .text.*4aead* .text.*4ansi*5Color* .text.*4away* .text.*4body*4chan* .text.*4body*9http_body*
-.text.*4care*7Backlog* .text.*4cert* .text.*4cold*5error* .text.*4copy* .text.*4core*11EndianSlice* .text.*4core*14tidegate_stomp*
+.text.*3fmt*4redb* .text.*3fmt*5admin* .text.*3fmt*5hyper* .text.*3fmt*6bridge* .text.*3fmt*7NonZero* .text.*3lan* .text.*3map*5Bytes*
+.text.*3map*8try_grow* .text.*3net*11RandomState* .text.*3net*7inbound* .text.*3num*3map* .text.*3num*3str* .text.*3ops*5Debug*
+.text.*3ops*6filter* .text.*3prf* .text.*3ptr*10serde_json* .text.*3raw*5asked* .text.*3raw*5share* .text.*3row*6encode*
+.text.*3row*6insert* .text.*3rsa*10public_key* .text.*3rsa*4sign* .text.*3rsa*8from_der* .text.*3sct* .text.*3see* .text.*3ser*5value*
+.text.*3std*5panic* .text.*3std*5print* .text.*3str*12clap_builder* .text.*3str*5Debug* .text.*3str*8contains* .text.*3sys*6Broker*
+.text.*3tap*6Broker* .text.*3tcp*10EncodedBuf* .text.*3tcp*6Router* .text.*3tls*5Debug* .text.*3top*3run* .text.*3vec*10serde_core*
+.text.*3vec*4Line* .text.*3vec*4Part* .text.*3vec*6anyhow* .text.*3vec*6import* .text.*3vec*9operators* .text.*3who* .text.*4Cell*5local*
+.text.*4Copy* .text.*4Desk*3ask* .text.*4Desk*5begin* .text.*4Disk* .text.*4Gate*6forget* .text.*4Iter*6reload* .text.*4Iter*7clients*
+.text.*4Json*10from_bytes* .text.*4Json*6Framed* .text.*4Mono*6Global* .text.*4Note*6insert* .text.*4Path*4call* .text.*4Plan*3new*
+.text.*4Size*11Deserialize* .text.*4Span*11Deserialize* .text.*4What*14FromArgMatches* .text.*4aead* .text.*4ansi*5Color* .text.*4away*
+.text.*4body*4chan* .text.*4body*9http_body* .text.*4care*7Backlog* .text.*4cert* .text.*4cold*5error* .text.*4copy*
+.text.*4core*11EndianSlice* .text.*4core*12jsonwebtoken* .text.*4core*13tidegate_mqtt* .text.*4core*14tidegate_stomp*
 .text.*4core*19rustls_native_certs* .text.*4core*2fs* .text.*4core*3pem* .text.*4core*4Done* .text.*4core*4demo* .text.*4core*4msgs*
 .text.*4core*4tell* .text.*4core*8Overview* .text.*4core*8selector* .text.*4core*9panicking* .text.*4core*9poll_recv* .text.*4dead*
 .text.*4deed* .text.*4demo*14FromArgMatches* .text.*4demo*3run* .text.*4demo*5alloc* .text.*4demo*7process* .text.*4desk*
 .text.*4disk*4tell* .text.*4door*6Stream* .text.*4dtoa* .text.*4edit* .text.*4eval* .text.*4fail* .text.*4file*2of* .text.*4find*5Table*
-.text.*4hash*19rustls_native_certs* .text.*4hash*7Context* .text.*4hkdf* .text.*4hmac*4sign* .text.*4home*6Places* .text.*4http*3fmt*
-.text.*4http*3std* .text.*4http*5Clone* .text.*4init*14FromArgMatches* .text.*4iter*3fmt* .text.*4iter*5known* .text.*4iter*6rescue*
+.text.*4hash*7Context* .text.*4hkdf* .text.*4hmac*4sign* .text.*4home*6Places* .text.*4http*11tungstenite* .text.*4http*13tidegate_core*
+.text.*4http*3fmt* .text.*4http*3std* .text.*4http*5Clone* .text.*4init*14FromArgMatches* .text.*4iter*3fmt* .text.*4iter*6rescue*
 .text.*4iter*9Validator* .text.*4json*6reload* .text.*4kept* .text.*4line*11EndianSlice* .text.*4list*7Channel* .text.*4live*4look*
 .text.*4live*4send* .text.*4live*7Handler* .text.*4lost*5Pages* .text.*4make* .text.*4mime*5parse* .text.*4mmap* .text.*4mpmc*3cli*
 .text.*4mqtt*11unsubscribe* .text.*4mqtt*3fmt* .text.*4msgs*10into_owned* .text.*4msgs*5codec* .text.*4msgs*7message* .text.*4nats*
 .text.*4news* .text.*4node*11Transaction* .text.*4node*5stomp* .text.*4node*9call_once* .text.*4only* .text.*4p384* .text.*4page*7sharded*
 .text.*4poll*5local* .text.*4read*4next* .text.*4rngs* .text.*4scan* .text.*4sha1* .text.*4sort*6ConnId* .text.*4sort*8ReplyTag*
-.text.*4sort*8overview* .text.*4step* .text.*4sync*5Debug* .text.*4task*7Context* .text.*4time*11simple_asn1* .text.*4time*3vec*
-.text.*4time*5Debug* .text.*4told* .text.*4toml*3set* .text.*4toml*5Error* .text.*4unix*6Stderr* .text.*4user* .text.*4util*9TcpStream*
-.text.*4want* .text.*4when* .text.*4will* .text.*4word* .text.*4wrap* .text.*4zero*6worker* .text.*5Alert*4core* .text.*5Bound*6config*
-.text.*5Bytes*4send* .text.*5Chars* .text.*5Debug*3std* .text.*5Diary* .text.*5Drain*6broker* .text.*5Error*7Display* .text.*5Group*4join*
-.text.*5Group*5leave* .text.*5Habit*11make_hasher* .text.*5Owner* .text.*5Pages*4open* .text.*5Pages*7entries* .text.*5Probe*4join*
-.text.*5RawIn*6config* .text.*5Route*4call* .text.*5Shard* .text.*5Stomp*4open* .text.*5Stomp*4send* .text.*5Stomp*7receive* .text.*5Track*
-.text.*5Words* .text.*5admin*2os* .text.*5admin*3all* .text.*5admin*3cli* .text.*5admin*3fmt* .text.*5admin*4Kept* .text.*5admin*4tell*
-.text.*5admin*5admit* .text.*5admin*5table* .text.*5admin*6Chunks* .text.*5admin*6Topics* .text.*5admin*7message* .text.*5admin*7metrics*
-.text.*5admin*7pass_on* .text.*5ahead*5Queue* .text.*5alias* .text.*5alloc*10PartialOrd* .text.*5alloc*5Debug* .text.*5alloc*6to_vec*
-.text.*5alloc*7Section* .text.*5apart* .text.*5array*3fmt* .text.*5bound* .text.*5btree*6rustls* .text.*5check*4look* .text.*5drift*3Map*
-.text.*5entry*4Mono* .text.*5equal* .text.*5error*4from* .text.*5error*5Debug* .text.*5error*6format* .text.*5fault*
+.text.*4sort*8overview* .text.*4step* .text.*4task*7Context* .text.*4time*11simple_asn1* .text.*4time*3vec* .text.*4time*5Debug*
+.text.*4told* .text.*4toml*3set* .text.*4toml*5Error* .text.*4unix*6Stderr* .text.*4user* .text.*4util*9TcpStream* .text.*4want*
+.text.*4when* .text.*4will* .text.*4word* .text.*4wrap* .text.*4zero*6worker* .text.*5Alert*4core* .text.*5Bound*6config*
+.text.*5Bytes*4send* .text.*5Chars* .text.*5Debug*13tidegate_core* .text.*5Debug*3std* .text.*5Diary* .text.*5Error*7Display*
+.text.*5Group*4join* .text.*5Group*5leave* .text.*5Habit*11make_hasher* .text.*5Owner* .text.*5Pages*4open* .text.*5Pages*7entries*
+.text.*5Probe*4join* .text.*5Range*4fold* .text.*5RawIn*6config* .text.*5Route*4call* .text.*5Shard* .text.*5Stomp*4open*
+.text.*5Stomp*4send* .text.*5Stomp*7receive* .text.*5Track* .text.*5Words* .text.*5admin*2os* .text.*5admin*3all* .text.*5admin*3cli*
+.text.*5admin*3fmt* .text.*5admin*4Kept* .text.*5admin*4tell* .text.*5admin*5admit* .text.*5admin*5table* .text.*5admin*6Topics*
+.text.*5admin*7message* .text.*5admin*7metrics* .text.*5admin*7pass_on* .text.*5ahead*5Queue* .text.*5alias* .text.*5alloc*5Debug*
+.text.*5alloc*6to_vec* .text.*5alloc*7Section* .text.*5apart* .text.*5array*3fmt* .text.*5bound* .text.*5btree*6rustls* .text.*5check*4look*
+.text.*5drift*3Map* .text.*5entry*4Mono* .text.*5equal* .text.*5error*4from* .text.*5error*5Debug* .text.*5error*6format* .text.*5fault*
 .text.*5fleet*14FromArgMatches* .text.*5fleet*4call* .text.*5fleet*4show* .text.*5fleet*5serve* .text.*5fleet*5table* .text.*5fleet*6config*
 .text.*5fleet*6encode* .text.*5float* .text.*5found*7Waiting* .text.*5gimli*3new* .text.*5handy*11server_conn* .text.*5holds*
 .text.*5hyper*7upgrade* .text.*5known*6decode* .text.*5local*21drop_join_handle_slow* .text.*5local*8complete* .text.*5local*8schedule*
-.text.*5named* .text.*5place*3fmt* .text.*5plain*7headers* .text.*5ports*3end* .text.*5ports*4show* .text.*5ports*6answer*
-.text.*5ports*7publish* .text.*5probe*8Selector* .text.*5proxy* .text.*5query*4call* .text.*5queue*14FromArgMatches* .text.*5queue*6config*
-.text.*5quote* .text.*5reach* .text.*5scram* .text.*5serde*2de* .text.*5shown* .text.*5slice*3Key* .text.*5slice*6import*
-.text.*5slice*9operators* .text.*5split*8tidegate* .text.*5stomp*7Adapter* .text.*5store*11deserialize* .text.*5store*11sort_by_key*
-.text.*5store*7Display* .text.*5store*7Handler* .text.*5strip* .text.*5tokio*3fmt* .text.*5tokio*4live* .text.*5tokio*6Denied*
+.text.*5named* .text.*5place*3fmt* .text.*5plain*7headers* .text.*5ports*3end* .text.*5ports*4show* .text.*5ports*5known*
+.text.*5ports*6answer* .text.*5ports*7publish* .text.*5proxy* .text.*5query*4call* .text.*5queue*14FromArgMatches* .text.*5queue*6config*
+.text.*5quote* .text.*5reach* .text.*5scram* .text.*5serde*2de* .text.*5shown* .text.*5slice*3Key* .text.*5slice*5Known*
+.text.*5slice*6import* .text.*5slice*9operators* .text.*5split*8tidegate* .text.*5stomp*3fmt* .text.*5stomp*7Adapter*
+.text.*5store*11deserialize* .text.*5store*7Display* .text.*5store*7Handler* .text.*5tokio*3fmt* .text.*5tokio*4live* .text.*5tokio*6Denied*
 .text.*5tokio*8run_link* .text.*5tokio*9handshake* .text.*5topic*6config* .text.*5trust* .text.*5value*13tidegate_core* .text.*5value*3ser*
-.text.*5words* .text.*5write*5alloc* .text.*6Censor* .text.*6Client* .text.*6Filter*4Plan* .text.*6Handle*10serde_json* .text.*6Option*3raw*
-.text.*6Option*5Debug* .text.*6Packet*8tidegate* .text.*6PubRel* .text.*6Report* .text.*6Result*4redb* .text.*6Result*4send*
-.text.*6Result*9operators* .text.*6Screen* .text.*6Signer* .text.*6access*3Job* .text.*6access*4send* .text.*6access*5bytes*
-.text.*6access*5rules* .text.*6access*6config* .text.*6access*6rights* .text.*6anyhow*3fmt* .text.*6anyhow*5error* .text.*6argon2*
-.text.*6bignum* .text.*6bridge*4hear* .text.*6bridge*4lost* .text.*6bridge*4part* .text.*6bridge*6accept* .text.*6bridge*6closed*
-.text.*6bridge*6remove* .text.*6bridge*7refused* .text.*6broker*3fmt* .text.*6broker*7Watched* .text.*6cancel* .text.*6client*5handy*
-.text.*6client*5parse* .text.*6client*5tls12* .text.*6client*5tls13* .text.*6client*6common* .text.*6common*6Stream* .text.*6config*5Bound*
-.text.*6config*7Display* .text.*6cookie* .text.*6demand*7filters* .text.*6despan* .text.*6device* .text.*6dotted* .text.*6driver*6Layers*
-.text.*6driver*6client* .text.*6driver*6search* .text.*6failed* .text.*6fields* .text.*6filter*7Display* .text.*6flate2* .text.*6follow*
-.text.*6future*14current_thread* .text.*6groups* .text.*6header*3get* .text.*6header*6String* .text.*6header*6remove* .text.*6health*4call*
-.text.*6import*5Draft* .text.*6import*5value* .text.*6import*6Policy* .text.*6import*6Reader* .text.*6import*6bridge*
-.text.*6import*7Section* .text.*6import*8listener* .text.*6indent* .text.*6insert*11x509_parser* .text.*6loaded* .text.*6losses*
-.text.*6marker*12Abbreviation* .text.*6parser*3cli* .text.*6parser*4Iter* .text.*6parser*5Error* .text.*6parser*5array* .text.*6pbkdf2*
-.text.*6peeked* .text.*6people*5staff* .text.*6puback* .text.*6refuse* .text.*6relist* .text.*6reload*3run* .text.*6remedy*
-.text.*6rescue*5count* .text.*6router*4call* .text.*6router*6remove* .text.*6rustls*4Iter* .text.*6rustls*4conn* .text.*6rustls*5Clone*
-.text.*6rustls*5Debug* .text.*6rustls*6webpki* .text.*6rustls*7Display* .text.*6select* .text.*6server*5tls12* .text.*6shared*10disconnect*
-.text.*6shares* .text.*6shrunk* .text.*6spoken* .text.*6stable*12placeholders* .text.*6stable*3cmp* .text.*6stable*5store*
-.text.*6stable*6driver* .text.*6stable*6places* .text.*6string*9toml_edit* .text.*6suback* .text.*6syntax* .text.*6tables*
-.text.*6topics*7Handler* .text.*6webpki*3der* .text.*6webpki*5error* .text.*7BigUint* .text.*7Brokers* .text.*7Compact*
-.text.*7Connack*13tidegate_core* .text.*7Dropper*13tidegate_core* .text.*7Entered* .text.*7Handler*8entrance*
-.text.*7HashSet*13tidegate_core* .text.*7HashSet*3map* .text.*7HdrName* .text.*7IterMut*6bridge* .text.*7ToOwned*8tidegate* .text.*7anstyle*
-.text.*7backups* .text.*7builder*4Iter* .text.*7builder*5Clone* .text.*7clients*10serde_core* .text.*7confirm* .text.*7connect*4read*
-.text.*7dec2flt* .text.*7fill_in* .text.*7flt2dec* .text.*7general* .text.*7grouped* .text.*7hash_hs* .text.*7history* .text.*7is_used*
-.text.*7largest* .text.*7message*10properties* .text.*7name_in* .text.*7notices*6Broker* .text.*7on_exit* .text.*7padding* .text.*7parsing*
-.text.*7passing*4send* .text.*7persist* .text.*7picture* .text.*7process*4unix* .text.*7process*5Child* .text.*7process*7Command*
-.text.*7publish*4read* .text.*7quieten* .text.*7reclaim* .text.*7revoked* .text.*7rumqttc*5Debug* .text.*7runtime*3std*
-.text.*7session*14FromArgMatches* .text.*7set_val*14LeafOrInternal* .text.*7set_val*4Edge* .text.*7set_val*6insert* .text.*7sharing*6change*
-.text.*7succeed* .text.*7try_run* .text.*7unicode* .text.*7work_on* .text.*7written* .text.*8ArcInner* .text.*8GroupKey*3map*
-.text.*8IntoIter*11transaction* .text.*8IntoIter*6rustls* .text.*8Ipv6Addr*7Display* .text.*8OidEntry* .text.*8Overview*3new*
-.text.*8Peekable* .text.*8Prepared*6insert* .text.*8RawBtree* .text.*8RawTable*6access* .text.*8Refusals*4note* .text.*8Settling*
-.text.*8SmallVec*3Vec* .text.*8Template* .text.*8UnsubAck* .text.*8VecDeque*8IntoIter* .text.*8Whispers*4sent* .text.*8_E21reser*
-.text.*8backlogs*5write* .text.*8backlogs*6forget* .text.*8blocking*4asks* .text.*8builders* .text.*8chacha20* .text.*8crossing*
-.text.*8decoding* .text.*8deframer* .text.*8demangle* .text.*8exchange*4Gate* .text.*8headline* .text.*8heapsort* .text.*8httparse*6Header*
-.text.*8in_order* .text.*8metadata*5Debug* .text.*8new_span* .text.*8next_job* .text.*8on_close* .text.*8on_enter*
-.text.*8overview*10Serializer* .text.*8prepared*6Broker* .text.*8question* .text.*8recv_ref* .text.*8registry*3ops*
-.text.*8registry*6filter* .text.*8replacen* .text.*8response*11tungstenite* .text.*8retained*14FromArgMatches* .text.*8selector*5parse*
-.text.*8sequence* .text.*8settings*7sources* .text.*8shutdown*5local* .text.*8stand_in* .text.*8stats_of* .text.*8taken_up*
-.text.*8tidegate*16TypedValueParser* .text.*8tidegate*3put* .text.*8tidegate*4line* .text.*8tidegate*4read* .text.*8tidegate*6Access*
-.text.*8tidegate*6gather* .text.*8tidegate*6listen* .text.*8tidegate*7Display* .text.*8tidegate*9carry_out* .text.*8tidegate*9toml_edit*
+.text.*5words* .text.*5write*5alloc* .text.*6Censor* .text.*6Chunks*10Infallible* .text.*6Client* .text.*6Filter*4Plan*
+.text.*6Handle*10serde_json* .text.*6Option*3raw* .text.*6Option*5Debug* .text.*6Packet*8tidegate* .text.*6PubRel* .text.*6Report*
+.text.*6Result*4redb* .text.*6Result*4send* .text.*6Result*9operators* .text.*6Screen* .text.*6Signer* .text.*6access*3Job*
+.text.*6access*4send* .text.*6access*5bytes* .text.*6access*5rules* .text.*6access*6config* .text.*6access*6rights* .text.*6anyhow*3fmt*
+.text.*6anyhow*5error* .text.*6argon2* .text.*6bignum* .text.*6bridge*4hear* .text.*6bridge*4lost* .text.*6bridge*4part*
+.text.*6bridge*6accept* .text.*6bridge*6closed* .text.*6bridge*6remove* .text.*6bridge*7refused* .text.*6broker*3fmt*
+.text.*6broker*7Watched* .text.*6cancel* .text.*6client*5handy* .text.*6client*5parse* .text.*6client*5tls12* .text.*6client*5tls13*
+.text.*6client*6common* .text.*6common*6Stream* .text.*6config*5Bound* .text.*6config*7Display* .text.*6cookie* .text.*6demand*7filters*
+.text.*6despan* .text.*6device* .text.*6dotted* .text.*6driver*6Layers* .text.*6driver*6client* .text.*6driver*6search* .text.*6failed*
+.text.*6fields* .text.*6filter*7Display* .text.*6flate2* .text.*6follow* .text.*6future*14current_thread* .text.*6groups*
+.text.*6header*3get* .text.*6header*6remove* .text.*6health*4call* .text.*6import*5Draft* .text.*6import*5value* .text.*6import*6Policy*
+.text.*6import*6Reader* .text.*6import*6bridge* .text.*6import*7Section* .text.*6import*8listener* .text.*6indent*
+.text.*6insert*11x509_parser* .text.*6loaded* .text.*6losses* .text.*6marker*12Abbreviation* .text.*6parser*3cli* .text.*6parser*4Iter*
+.text.*6parser*5Error* .text.*6parser*5array* .text.*6pbkdf2* .text.*6peeked* .text.*6people*5staff* .text.*6puback* .text.*6refuse*
+.text.*6relist* .text.*6reload*3run* .text.*6remedy* .text.*6rescue*5count* .text.*6router*4call* .text.*6router*6remove*
+.text.*6rustls*4Iter* .text.*6rustls*4conn* .text.*6rustls*5Clone* .text.*6rustls*5Debug* .text.*6rustls*6webpki* .text.*6rustls*7Display*
+.text.*6select* .text.*6server*5tls12* .text.*6shared*10disconnect* .text.*6shared*3num* .text.*6shares* .text.*6shrunk* .text.*6spoken*
+.text.*6stable*12placeholders* .text.*6stable*5store* .text.*6stable*6driver* .text.*6stable*6places* .text.*6string*9toml_edit*
+.text.*6suback* .text.*6syntax* .text.*6tables* .text.*6topics*7Handler* .text.*6webpki*3der* .text.*6webpki*5error* .text.*7BigUint*
+.text.*7Brokers* .text.*7Compact* .text.*7Connack*13tidegate_core* .text.*7Dropper*13tidegate_core* .text.*7Entered*
+.text.*7Handler*8entrance* .text.*7HashSet*13tidegate_core* .text.*7HashSet*3map* .text.*7IterMut*6bridge* .text.*7ToOwned*8tidegate*
+.text.*7adapter* .text.*7anstyle* .text.*7backups* .text.*7builder*4Iter* .text.*7builder*5Clone* .text.*7clients*10serde_core*
+.text.*7confirm* .text.*7connect*4read* .text.*7dec2flt* .text.*7fill_in* .text.*7flt2dec* .text.*7general* .text.*7grouped*
+.text.*7hash_hs* .text.*7history* .text.*7is_used* .text.*7largest* .text.*7name_in* .text.*7notices*6Broker* .text.*7on_exit*
+.text.*7padding* .text.*7parsing* .text.*7passing*4send* .text.*7persist* .text.*7picture* .text.*7process*4unix* .text.*7process*5Child*
+.text.*7process*7Command* .text.*7publish*4read* .text.*7quieten* .text.*7reclaim* .text.*7revoked* .text.*7rumqttc*5Debug*
+.text.*7runtime*3std* .text.*7session*14FromArgMatches* .text.*7set_val*13tidegate_core* .text.*7set_val*14LeafOrInternal*
+.text.*7set_val*4Edge* .text.*7set_val*6insert* .text.*7sharing*6change* .text.*7succeed* .text.*7try_run* .text.*7unicode* .text.*7work_on*
+.text.*7written* .text.*8ArcInner* .text.*8GroupKey*3map* .text.*8IntoIter*11transaction* .text.*8IntoIter*6rustls*
+.text.*8Ipv6Addr*7Display* .text.*8OidEntry* .text.*8Overview*3new* .text.*8Peekable* .text.*8Prepared*6insert* .text.*8RawBtree*
+.text.*8RawTable*6access* .text.*8Refusals*4note* .text.*8Settling* .text.*8SmallVec*3Vec* .text.*8Template* .text.*8UnsubAck*
+.text.*8VecDeque*8IntoIter* .text.*8Whispers*4sent* .text.*8_E21reser* .text.*8backlogs*5write* .text.*8backlogs*6forget*
+.text.*8blocking*4asks* .text.*8builders* .text.*8chacha20* .text.*8crossing* .text.*8decoding* .text.*8deframer* .text.*8demangle*
+.text.*8exchange*4Gate* .text.*8headline* .text.*8heapsort* .text.*8in_order* .text.*8metadata*5Debug* .text.*8new_span* .text.*8next_job*
+.text.*8on_close* .text.*8on_enter* .text.*8overview*10Serializer* .text.*8prepared*6Broker* .text.*8question* .text.*8recv_ref*
+.text.*8refusing* .text.*8registry*3ops* .text.*8registry*6filter* .text.*8replacen* .text.*8retained*14FromArgMatches*
+.text.*8selector*8Selector* .text.*8sequence* .text.*8settings*7sources* .text.*8shutdown*5local* .text.*8stand_in* .text.*8stats_of*
+.text.*8taken_up* .text.*8tidegate*16TypedValueParser* .text.*8tidegate*3put* .text.*8tidegate*4line* .text.*8tidegate*4read*
+.text.*8tidegate*6Access* .text.*8tidegate*6gather* .text.*8tidegate*6listen* .text.*8tidegate*7Display* .text.*8tidegate*9toml_edit*
 .text.*8tidegate*9wrap_copy* .text.*8transact* .text.*8unstable*10Subscriber* .text.*8upstream*6config* .text.*8verdicts* .text.*8wrap_any*
 .text.*9Attribute* .text.*9Backtrace* .text.*9BufReader* .text.*9CertPaths* .text.*9CoreGuard*3cli* .text.*9DropGuard* .text.*9ErrorKind*
-.text.*9FilePlace* .text.*9HeaderMap*11tungstenite* .text.*9KeyLevels* .text.*9PacketKey* .text.*9RawBridge*5Clone* .text.*9StdinLock*
-.text.*9StdoutRaw*5Write* .text.*9TcpStream*7connect* .text.*9TomlError* .text.*9___Visitor*9SeqAccess* .text.*9addr2line*4unit*
-.text.*9backup_in* .text.*9complaint* .text.*9copy_cold* .text.*9crc32fast* .text.*9decrypter* .text.*9do_repair* .text.*9encrypter*
+.text.*9FilePlace* .text.*9KeyLevels* .text.*9PacketKey* .text.*9RawBridge*5Clone* .text.*9StdinLock* .text.*9StdoutRaw*5Write*
+.text.*9TcpStream*7connect* .text.*9TomlError* .text.*9___Visitor*9SeqAccess* .text.*9addr2line*4unit* .text.*9backup_in* .text.*9carry_out*
+.text.*9complaint* .text.*9copy_cold* .text.*9count_raw* .text.*9crc32fast* .text.*9decrypter* .text.*9do_repair* .text.*9encrypter*
 .text.*9extension*4call* .text.*9find_sse2* .text.*9fire_will* .text.*9from_der_* .text.*9hard_link* .text.*9hashbrown*12jsonwebtoken*
-.text.*9hashbrown*12remove_entry* .text.*9hashbrown*5Range* .text.*9hashbrown*8SmallVec* .text.*9make_item* .text.*9note_link*
-.text.*9on_record* .text.*9operators*10serde_core* .text.*9operators*6Broker* .text.*9overruled* .text.*9parse_ref*8tidegate*
-.text.*9qrcodegen* .text.*9quicksort*10disconnect* .text.*9quicksort*11sort_by_key* .text.*9quicksort*3Map* .text.*9quicksort*3num*
-.text.*9read_rows* .text.*9rejection* .text.*9set_aside* .text.*9smallsort*3cmp* .text.*9stand_ins* .text.*9successor* .text.*9thread_id*
-.text.*9toml_edit*3ser* .text.*9toml_edit*5Debug* .text.*9toml_edit*6encode* .text.*9try_close* .text.*9try_trait*5alloc* .text.*9verify_in*
-.text.*9websocket* .text.*9write_all*8tidegate* .text.*9write_one* .text.*aesni* .text.*ctr32* .text.*encrypt* .text.*fiat* .text.*ghash*
-.text.*invert* .text.*little* .text.*madd* .text.*montq* .text.*mul4x* .text.*mulx4x* .text.*nistz384* .text.*nohw* .text.*p384*
+.text.*9hashbrown*12remove_entry* .text.*9hashbrown*19rustls_native_certs* .text.*9hashbrown*5Range* .text.*9hashbrown*8SmallVec*
+.text.*9make_item* .text.*9note_link* .text.*9on_record* .text.*9operators*10serde_core* .text.*9operators*6Broker* .text.*9overruled*
+.text.*9parse_ref*8tidegate* .text.*9qrcodegen* .text.*9quicksort*10disconnect* .text.*9quicksort*11sort_by_key* .text.*9quicksort*3num*
+.text.*9read_rows* .text.*9rejection* .text.*9set_aside* .text.*9stand_ins* .text.*9successor* .text.*9thread_id* .text.*9toml_edit*3ser*
+.text.*9toml_edit*5Debug* .text.*9toml_edit*6encode* .text.*9try_close* .text.*9verify_in* .text.*9websocket* .text.*9with_head*
+.text.*9write_all*8tidegate* .text.*9write_one* .text.*aesni* .text.*ctr32* .text.*encrypt* .text.*fiat* .text.*ghash* .text.*invert*
+.text.*little* .text.*madd* .text.*montq* .text.*mul4x* .text.*mulx4x* .text.*nistz384* .text.*nohw* .text.*p384* .text.*personality*
 .text.*poly1305* .text.*sha512* .text.*sqr8x* .text.*sqrx8x* .text.*table*select* .text.*vaes* .text.*vartime* .text.*windowed*
 .text.*x25519*
 ) }
 .text.network : { *(
-.text.*10LinkConfig*3url* .text.*10LinkStatus*3new* .text.*10LinkStatus*8snapshot* .text.*10Properties* .text.*10client_way*
-.text.*10connect_to* .text.*10der_parser* .text.*10handshakes*4Door* .text.*10handshakes*6accept* .text.*10num_bigint* .text.*10read_value*
+.text.*10LinkConfig*3url* .text.*10LinkStatus*3new* .text.*10LinkStatus*8snapshot* .text.*10client_way* .text.*10connect_to*
+.text.*10der_parser* .text.*10handshakes*4Door* .text.*10handshakes*6accept* .text.*10num_bigint* .text.*10read_value*
 .text.*11ConnectInfo*10IntoFuture* .text.*11FromFnLayer*10known_only* .text.*11FromFnLayer*11in_tls_only* .text.*11FromFnLayer*4page*
 .text.*11PendingWill*11make_hasher* .text.*11PendingWill*6insert* .text.*11TcpListener*4bind* .text.*11client_conn* .text.*11client_dial*
-.text.*11collections*3Qos* .text.*11collections*6rustls* .text.*11toml_parser*6source* .text.*11unwrap_key_* .text.*11x509_parser*
-.text.*12conversation* .text.*12placeholders*4fill* .text.*12tracing_core*5Debug* .text.*13EventReceiver* .text.*13client_socket*9poll_turn*
-.text.*13drop_in_place*11transaction* .text.*13drop_in_place*4Note* .text.*13drop_in_place*6client* .text.*13drop_in_place*6import*
-.text.*13drop_in_place*6rustls* .text.*13drop_in_place*9toml_edit* .text.*13host_and_port* .text.*13tidegate_core*12certificates*
-.text.*13tidegate_core*7matches* .text.*13tidegate_mqtt*5write* .text.*14OffsetDateTime* .text.*14brokers_in_use* .text.*14client_secrets*
-.text.*14refresh_rights* .text.*16BalancingContext*5Place* .text.*16from_ascii_radix* .text.*16rustls_pki_types*4core*
-.text.*17join_generic_copy*13tidegate_core* .text.*19unsubscribe_all_but* .text.*20ListenerCertificates*2of* .text.*2de*3Vec*
-.text.*2de*6parser* .text.*2ec* .text.*2io*4Take* .text.*3Mut*14ExtractIfInner* .text.*3Mut*3Vec* .text.*3net*7connect*
-.text.*3ops*8overview* .text.*3pem* .text.*3vec*11BrokerShare* .text.*3vec*7Address* .text.*3way*
-.text.*43parse_big_endian_in_range_and_pad_consttime* .text.*4Home* .text.*4Link* .text.*4Rule* .text.*4Tree*4find* .text.*4core*4Lane*
-.text.*4core*4ring* .text.*4core*6borrow* .text.*4core*7Arrival* .text.*4core*8upstream* .text.*4grow*8tidegate* .text.*4list*3api*
-.text.*4mqtt*5codec* .text.*4mqtt*6demand* .text.*4mqtt*9subscribe* .text.*4node*5Value* .text.*4park*5Inner* .text.*4ring*2io*
-.text.*4ring*7Context* .text.*4tree*6change* .text.*5Debug*13tidegate_core* .text.*5Share* .text.*5enums* .text.*5error*7Display*
-.text.*5files*4text* .text.*5impls*6driver* .text.*5lexer* .text.*5media*4open* .text.*5ports*3run* .text.*5ports*4send* .text.*5rules*
-.text.*5wants* .text.*6Handle*8Internal* .text.*6Layers*4file* .text.*6String*6Cloned* .text.*6String*7set_val* .text.*6Tastes*
-.text.*6Uplink* .text.*6base64* .text.*6bridge*11deserialize* .text.*6bridge*4grow* .text.*6bridge*4kind* .text.*6bridge*5Shell*
-.text.*6bridge*5parse* .text.*6bridge*6Window* .text.*6bridge*7Inbound* .text.*6bridge*7resolve* .text.*6config*4file*
-.text.*6config*6Option* .text.*6crypto* .text.*6expand* .text.*6herald* .text.*6import*7address* .text.*6parser*10SocketAddr*
-.text.*6rustls*6server* .text.*7Filters* .text.*7RawRule* .text.*7Running*5start* .text.*7asn1_rs* .text.*7bounded*5Bytes* .text.*7decoder*
-.text.*7resolve*3tls* .text.*7resolve*4link* .text.*7resolve*9upstreams* .text.*7sharing*10LinkConfig* .text.*8RawAdmin*11Deserialize*
+.text.*11collections*3Qos* .text.*11collections*6rustls* .text.*11median3_rec*11collections* .text.*11toml_parser*6source*
+.text.*11unwrap_key_* .text.*11x509_parser* .text.*12conversation* .text.*12placeholders*4fill* .text.*12tracing_core*5Debug*
+.text.*13EventReceiver* .text.*13client_socket*9poll_turn* .text.*13drop_in_place*11transaction* .text.*13drop_in_place*4Note*
+.text.*13drop_in_place*6client* .text.*13drop_in_place*6import* .text.*13drop_in_place*6rustls* .text.*13drop_in_place*9toml_edit*
+.text.*13host_and_port* .text.*13tidegate_core*12certificates* .text.*13tidegate_mqtt*5write* .text.*14OffsetDateTime*
+.text.*14brokers_in_use* .text.*14client_secrets* .text.*14refresh_rights* .text.*16BalancingContext*5Place* .text.*16from_ascii_radix*
+.text.*16rustls_pki_types*4core* .text.*17join_generic_copy*13tidegate_core* .text.*19unsubscribe_all_but*
+.text.*20ListenerCertificates*2of* .text.*2de*3Vec* .text.*2de*6parser* .text.*2ec* .text.*2io*4Take* .text.*3Mut*14ExtractIfInner*
+.text.*3Mut*3Vec* .text.*3net*7connect* .text.*3pem* .text.*3vec*11BrokerShare* .text.*3vec*4Lane* .text.*3vec*7Address* .text.*3way*
+.text.*43parse_big_endian_in_range_and_pad_consttime* .text.*4Home* .text.*4Link* .text.*4Rule* .text.*4Tree*4find* .text.*4core*4ring*
+.text.*4core*6borrow* .text.*4core*7Arrival* .text.*4grow*8tidegate* .text.*4list*3api* .text.*4mqtt*5codec* .text.*4mqtt*6demand*
+.text.*4mqtt*9subscribe* .text.*4node*5Value* .text.*4park*5Inner* .text.*4ring*2io* .text.*4ring*7Context* .text.*4tree*6change*
+.text.*4view* .text.*5Share* .text.*5admin*8call_mut* .text.*5enums* .text.*5files*4text* .text.*5impls*6driver* .text.*5lanes*6Broker*
+.text.*5lexer* .text.*5media*4open* .text.*5ports*3run* .text.*5ports*4send* .text.*5rules* .text.*5wants* .text.*6Handle*8Internal*
+.text.*6Layers*4file* .text.*6String*6Cloned* .text.*6String*7set_val* .text.*6Tastes* .text.*6Uplink* .text.*6base64*
+.text.*6bridge*11deserialize* .text.*6bridge*4grow* .text.*6bridge*4kind* .text.*6bridge*5Shell* .text.*6bridge*5parse*
+.text.*6bridge*6Window* .text.*6bridge*7Inbound* .text.*6bridge*7resolve* .text.*6config*4file* .text.*6config*6Option* .text.*6crypto*
+.text.*6expand* .text.*6herald* .text.*6import*7address* .text.*6parser*10SocketAddr* .text.*6rustls*6server* .text.*7Filters*
+.text.*7RawRule* .text.*7Running*5start* .text.*7asn1_rs* .text.*7bounded*5Bytes* .text.*7decoder* .text.*7resolve*3tls*
+.text.*7resolve*4link* .text.*7resolve*9upstreams* .text.*7sharing*10LinkConfig* .text.*8LowerHex* .text.*8RawAdmin*11Deserialize*
 .text.*8Receiver*13ClientCommand* .text.*8Resolver* .text.*8Suspects* .text.*8ToString* .text.*8Whispers* .text.*8document*
 .text.*8in_rules* .text.*8listener*11deserialize* .text.*8listener*5Clone* .text.*8presence* .text.*8run_link*
 .text.*8settings*12certificates* .text.*8tidegate*3cmp* .text.*8tidegate*5Debug* .text.*8tidegate*7receive* .text.*8truncate*
 .text.*9RawBridge*7Default* .text.*9SeqAccess*8tidegate* .text.*9addresses* .text.*9bind_unix* .text.*9handshake* .text.*9link_note*
-.text.*9mqttbytes* .text.*9out_rules* .text.*9placement* .text.*9positions* .text.*9recv_many* .text.*9toml_edit*4Item*
-.text.*9toml_edit*5Clone* .text.*9toml_edit*5Table* .text.*9toml_edit*6parser* .text.*nistz256* .text.*p256*
+.text.*9mqttbytes* .text.*9out_rules* .text.*9placement* .text.*9positions* .text.*9quicksort*3Map* .text.*9recv_many*
+.text.*9toml_edit*4Item* .text.*9toml_edit*5Clone* .text.*9toml_edit*5Table* .text.*9toml_edit*6parser* .text.*nistz256* .text.*p256*
 ) }
 .text.busy : { *(
-.text.*10connection*4hear* .text.*10connection*5serve* .text.*10deallocate*5gimli* .text.*10hear_store* .text.*10move_items*
-.text.*10page_store*5flush* .text.*10park_yield* .text.*10properties* .text.*10qos0_order* .text.*10take_batch* .text.*10take_hurry*
-.text.*10take_loads* .text.*11BtreeBitmap*6to_vec* .text.*11PageRequest*3ops* .text.*11ScheduledIo*4wake* .text.*11TaskIdGuard*
-.text.*11TaskIdGuard*5enter* .text.*11___rdl_alloc* .text.*11cached_file*5clear* .text.*11check_marks* .text.*11clone_waker*
-.text.*11commit_here* .text.*11finish_grow*13tidegate_core* .text.*11finish_turn* .text.*11is_readable* .text.*11lend_buffer*
-.text.*11may_be_lent* .text.*11may_deliver* .text.*11memchr3_raw*9find_avx2* .text.*11path_router*6insert* .text.*11poll_events*
-.text.*11poll_future*10connection* .text.*11poll_future*12store_events* .text.*11poll_future*5flush* .text.*11set_flooded*
-.text.*11split_owned*10async_read* .text.*11value_names*3Str* .text.*11wake_by_val* .text.*11write_start* .text.*12MetricsBatch*
-.text.*12Registration*10poll_ready* .text.*12___rust_alloc* .text.*12demote_queue* .text.*12format_inner* .text.*12generic_jaro*
-.text.*12osa_distance* .text.*12pump_session* .text.*12reap_orphans* .text.*12run_retained* .text.*12send_ordered* .text.*12store_events*
-.text.*12update_place* .text.*12write_all_at* .text.*13drop_in_place*11ClientEvent* .text.*13flush_answers* .text.*13next_deadline*
-.text.*13notify_locked* .text.*13park_internal* .text.*13receive_other* .text.*13tidegate_core*10from_parts*
-.text.*13tidegate_core*11encode_head* .text.*13tidegate_core*5offer* .text.*13tidegate_core*5reset* .text.*13tidegate_core*6answer*
-.text.*13tidegate_core*6output* .text.*13tidegate_core*6within* .text.*13tidegate_mqtt*3set* .text.*13tidegate_mqtt*6decode*
-.text.*13wake_retained* .text.*13write_publish* .text.*14consumer_moved* .text.*14current_thread*4park* .text.*14current_thread*8schedule*
-.text.*14follows_a_move* .text.*14handle_or_wait* .text.*14is_read_closed* .text.*14may_publish_to* .text.*14note_complaint*
-.text.*14pending_memory* .text.*14route_and_rule* .text.*14take_unblocked* .text.*14turn_bytes_max* .text.*15NotifiedProject*
-.text.*15is_write_closed* .text.*15process_at_time* .text.*15release_waiters* .text.*15settle_in_queue* .text.*15store_is_behind*
-.text.*15try_allocate_in*5gimli* .text.*15watch_deadlines* .text.*16RangeToInclusive* .text.*16checkpoint_point* .text.*16deliver_unqueued*
-.text.*16drop_below_floor* .text.*16has_pending_work* .text.*16remaining_length* .text.*17carry_out_effects* .text.*17compress_internal*
-.text.*18bound_read_buffers* .text.*18transition_to_idle* .text.*19pass_empty_segments* .text.*20notify_with_strategy*
-.text.*20promotable_even_drop* .text.*21transition_to_running* .text.*28___rust_begin_short_backtrace*13tidegate_core* .text.*2fs*8write_at*
-.text.*2fs*9sync_data* .text.*2io*4turn* .text.*35___rust_no_alloc_shim_is_unstable_v2* .text.*3Hub*3key* .text.*3Hub*4keep*
-.text.*3Hub*7deliver* .text.*3Hub*8received* .text.*3far*12augment_args* .text.*3mio*4Iter* .text.*3mio*4Poll* .text.*3net*7release*
-.text.*3pal*4time* .text.*3set*5Error* .text.*3std*25saturating_duration_since* .text.*3std*7elapsed* .text.*3tcp*14poll_read_priv*
-.text.*3tcp*4read* .text.*3tcp*5write* .text.*3tcp*9try_write* .text.*4File*5write* .text.*4Gate*4ring* .text.*4Gate*4take*
-.text.*4Gate*4wait* .text.*4acks*6settle* .text.*4feed* .text.*4poll*10connection* .text.*4poll*5flush* .text.*4unix*4wake*
-.text.*5Bytes*13tidegate_core* .text.*5Bytes*3Vec* .text.*5Drain*10StoreEvent* .text.*5Drain*2Op* .text.*5Drain*4Body*
-.text.*5Drain*6ConnId* .text.*5Frame*6rewind* .text.*5Lines*4push* .text.*5Shell*4peer* .text.*5Three* .text.*5apply* .text.*5flush*3run*
-.text.*5marks* .text.*5store*4push* .text.*5store*4turn* .text.*5token* .text.*5tokio*10notify_one* .text.*5wrote*
-.text.*6Broker*11store_event* .text.*6Broker*4send* .text.*6Broker*6handle* .text.*6Driver*7process* .text.*6Inject*
-.text.*6Notify*8notified* .text.*6Worker*10checkpoint* .text.*6Worker*6commit* .text.*6driver*3run* .text.*6id_for*
-.text.*6notify*14notify_waiters* .text.*6notify*4poll* .text.*6refill* .text.*6submit* .text.*7Command*10Subcommand* .text.*7Instant*3Sub*
-.text.*7Instant*3now* .text.*7Message*3new* .text.*7Message*6encode* .text.*7add_all* .text.*7advance* .text.*7enqueue* .text.*7is_calm*
-.text.*7message*5Inner* .text.*7publish*6Broker* .text.*7session*6remove* .text.*8InFlight*6insert* .text.*8IntoIter*6Target*
-.text.*8Notified*3ops* .text.*8Notified*8tidegate* .text.*8RealFile*9sync_data* .text.*8converts* .text.*8is_error* .text.*8next_end*
-.text.*8pump_own* .text.*8run_task* .text.*8schedule*14current_thread* .text.*9append_at* .text.*9carry_out* .text.*9count_raw*9find_avx2*
-.text.*9flush_now* .text.*9hw_x86_64* .text.*9next_task* .text.*9poll_turn* .text.*9settle_in* .text.*9write_ack*13tidegate_core*
+.text.*10connection*4hear* .text.*10connection*5serve* .text.*10deallocate*5gimli* .text.*10hear_store* .text.*10is_settled*
+.text.*10page_store*5flush* .text.*10std_detect* .text.*10take_batch* .text.*11BtreeBitmap*6to_vec* .text.*11PageRequest*3ops*
+.text.*11ScheduledIo*4wake* .text.*11Sip13Rounds*8tidegate* .text.*11TaskIdGuard* .text.*11TaskIdGuard*5enter* .text.*11___rdl_alloc*
+.text.*11clone_waker* .text.*11commit_here* .text.*11finish_grow*5gimli* .text.*11finish_turn* .text.*11lone_waiter*
+.text.*11poll_future*10connection* .text.*11poll_future*12store_events* .text.*11poll_future*5flush* .text.*11split_owned*10async_read*
+.text.*11value_names*3Str* .text.*11wake_by_val* .text.*12MetricsBatch* .text.*12Registration*10poll_ready* .text.*12___rust_alloc*
+.text.*12commits_here* .text.*12demote_queue* .text.*12generic_jaro* .text.*12osa_distance* .text.*12pump_session* .text.*12reap_orphans*
+.text.*12run_retained* .text.*12store_events* .text.*12update_place* .text.*12wait_timeout* .text.*12write_all_at* .text.*13___rdl_dealloc*
+.text.*13drop_in_place*11ClientEvent* .text.*13drop_in_place*6Effect* .text.*13drop_notified* .text.*13next_deadline*
+.text.*13notify_locked* .text.*13park_internal* .text.*13poll_notified* .text.*13tidegate_core*11encode_head* .text.*13tidegate_core*5offer*
+.text.*13tidegate_core*5reset* .text.*13tidegate_core*6answer* .text.*13tidegate_core*6output* .text.*13tidegate_core*6within*
+.text.*13tidegate_core*8take_out* .text.*13tidegate_mqtt*3set* .text.*14close_database* .text.*14current_thread*4park*
+.text.*14current_thread*8schedule* .text.*14extend_settled* .text.*14extend_trusted*13replace_ascii* .text.*14follows_a_move*
+.text.*14memchr_aligned* .text.*14route_and_rule* .text.*15process_at_time* .text.*15release_waiters* .text.*15settle_in_queue*
+.text.*15store_is_behind* .text.*15watch_deadlines* .text.*16RangeToInclusive* .text.*16checkpoint_point* .text.*16deliver_unqueued*
+.text.*16has_pending_work* .text.*18bound_read_buffers* .text.*18transition_to_idle* .text.*19TransactionalMemory*8get_page*
+.text.*20notify_with_strategy* .text.*20promotable_even_drop* .text.*21encode_publish_header* .text.*21transition_to_running*
+.text.*25carry_out_present_effects* .text.*28___rust_begin_short_backtrace*13tidegate_core* .text.*2fs*8write_at* .text.*2fs*9sync_data*
+.text.*2io*4turn* .text.*35___rust_no_alloc_shim_is_unstable_v2* .text.*3Arg*8tidegate* .text.*3Hub*4keep* .text.*3Hub*7deliver*
+.text.*3Hub*8received* .text.*3cli*4main* .text.*3mio*4Poll* .text.*3net*7release* .text.*3pal*4time* .text.*3set*5Error*
+.text.*3std*25saturating_duration_since* .text.*3std*7elapsed* .text.*3sys*5Waker* .text.*3tcp*14poll_read_priv* .text.*3tcp*4read*
+.text.*3tcp*5write* .text.*3tcp*9try_write* .text.*4Bell* .text.*4File*5write* .text.*4Gate*4ring* .text.*4Gate*4wait* .text.*4Gate*6submit*
+.text.*4acks*6settle* .text.*4feed* .text.*4poll*10connection* .text.*4poll*12store_events* .text.*4poll*5flush* .text.*5Bytes*3Vec*
+.text.*5Drain*10StoreEvent* .text.*5Drain*2Op* .text.*5Drain*4Body* .text.*5Drain*6ConnId* .text.*5Frame*6rewind* .text.*5Lines*4push*
+.text.*5Shell*4peer* .text.*5Shell*6submit* .text.*5apply* .text.*5flush*3run* .text.*5index*9RangeFull* .text.*5marks* .text.*5store*4push*
+.text.*5store*4turn* .text.*5wrote* .text.*6Broker*11store_event* .text.*6Broker*4send* .text.*6Broker*6handle* .text.*6Driver*7process*
+.text.*6Inject* .text.*6Outbox*4take* .text.*6Topics*3add* .text.*6Worker*10checkpoint* .text.*6Worker*6commit* .text.*6driver*3run*
+.text.*6id_for* .text.*6notify*14notify_waiters* .text.*6notify*4poll* .text.*6submit* .text.*7Command*10Subcommand* .text.*7Instant*3Sub*
+.text.*7Instant*3now* .text.*7Message*3new* .text.*7add_all* .text.*7advance* .text.*7batches* .text.*7context*5defer* .text.*7enqueue*
+.text.*7message*5Inner* .text.*7opening*4open* .text.*7publish*6Broker* .text.*7session*6remove* .text.*8InFlight*6insert*
+.text.*8IntoIter*13ClientCommand* .text.*8RealFile*9sync_data* .text.*8VecDeque*5Bytes* .text.*8converts* .text.*8has_room*
+.text.*8next_end* .text.*8pump_own* .text.*8run_task* .text.*8schedule*14current_thread* .text.*9append_at* .text.*9flush_now*
+.text.*9has_batch* .text.*9hw_x86_64* .text.*9into_iter*2Op* .text.*9next_task* .text.*9poll_turn* .text.*9write_ack*13tidegate_core*
 ) }
 } INSERT BEFORE .text;
