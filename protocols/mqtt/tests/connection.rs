@@ -76,6 +76,18 @@ fn a_pubrel_for_an_unknown_message_is_answered_with_its_reason() {
 }
 
 #[test]
+fn an_acknowledgement_of_four_bytes_needs_an_identifier_and_its_own_flags() {
+    for first in [0x40, 0x50, 0x62, 0x70] {
+        for version in [V311, V5] {
+            for bytes in [[first, 2, 0, 0], [first | 1, 2, 0, 7]] {
+                let violation = Peer::open(version, limits()).violation(&bytes);
+                assert!(matches!(violation, Violation::Decode(_)), "{bytes:02x?}: {violation:?}");
+            }
+        }
+    }
+}
+
+#[test]
 fn a_pubrel_before_pubrec_is_a_violation() {
     let mut peer = Peer::open(V5, limits());
     peer.event(&publish(V5, Qos::ExactlyOnce, "t", Some(7), ()));

@@ -94,6 +94,7 @@ impl Adapter {
         ClientCommand::Publish(PublishRequest { tag: publish.packet_id.map_or(ReplyTag(0), tag), message })
     }
 
+    #[inline(never)]
     fn connect(&mut self, connect: &Connect<'_>) -> ConnectRequest {
         let expiry = match (connect.version.is_v5(), connect.clean_start) {
             (true, _) => session_expiry(connect.properties.session_expiry_interval().unwrap_or(0)),
@@ -114,6 +115,7 @@ impl Adapter {
     }
 }
 
+#[inline(never)]
 fn credentials(connect: &Connect<'_>) -> Credentials {
     let properties = &connect.properties;
     let message = || properties.authentication_data().unwrap_or_default().into();
@@ -175,6 +177,7 @@ fn settle(ack: &Ack<Wire<'_>>) -> ClientCommand {
 
 /// A bridge gets live messages with their RETAIN flag and never its own, as if it had asked for that in the words of MQTT 5.0: so
 /// do brokers whose bridges set bit 7 of the protocol level. A shared subscription cannot leave out a member's own messages.
+#[inline(never)]
 fn subscription(subscribe: &Subscribe<Wire<'_>, SubscribeFilters<'_>>, is_bridge: bool) -> ClientCommand {
     let filters = subscribe.filters.iter().map(|f| SubscribeFilter {
         filter: f.filter.into(),

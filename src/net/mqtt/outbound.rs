@@ -82,6 +82,7 @@ impl Adapter {
         }
     }
 
+    #[inline(never)]
     fn connected(&mut self, connected: &Connected, now: Now, out: &mut Vec<u8>) -> Result<(), SendError> {
         let unreleased = connected.unreleased.iter().filter_map(|tag| PacketId::new(tag.0));
         self.connection.seed_inbound(unreleased);

@@ -168,6 +168,7 @@ impl Adapter {
 
     /// Takes the frame at the front of `input`; answers that need no broker go to `answers`. `shared` is the buffer that holds
     /// `input`, if a large message may share it.
+    #[inline(never)]
     pub(in crate::net) fn next(
         &mut self,
         input: &[u8],

@@ -28,6 +28,7 @@ pub(in crate::net) struct Writer<'a> {
 impl Adapter {
     /// Puts the frames that an event of the branch leads to into the outbox. Commands may wait in
     /// [`take_commands`](Self::take_commands) afterwards.
+    #[inline(never)]
     pub(in crate::net) fn encode(&mut self, branch: u32, event: ClientEvent, to: &mut Writer<'_>) -> Encoded {
         match event {
             ClientEvent::Deliver(delivery) => self.deliver(branch, &delivery, to),
