@@ -87,8 +87,10 @@ pub struct Writer {
     staged: Option<BatchId>,
     batches: u64,
     under_way: bool,
-    /// That checkpoint packs segments anew.
+    /// That checkpoint packs segments anew, or the last one did.
     packs: bool,
+    /// The last batch has left too many settled runs.
+    was_overcrowded: bool,
     sweep_again: bool,
     cold_full: bool,
     /// The messages in the ring have all the memory that they may take.
@@ -113,6 +115,7 @@ impl Writer {
             batches: 0,
             under_way: false,
             packs: false,
+            was_overcrowded: false,
             sweep_again: false,
             cold_full: false,
             memory_full: false,
@@ -178,8 +181,7 @@ impl Writer {
     /// # Errors
     /// The batch contradicts the state or is larger than the ring can take: the store must stop.
     pub fn stage(&mut self, batch: Batch) -> Result<Staged, StoreError> {
-        if self.packs && self.shared.hot().is_overcrowded() {
-            // It is about to end.
+        if self.was_overcrowded && self.waits_for_packing(&self.shared.hot()) {
             let waits = self.staged.is_none();
             return Ok(if waits { Staged::NoRoom(batch, 0) } else { Staged::FlushFirst(batch) });
         }
@@ -209,6 +211,12 @@ impl Writer {
         self.scratch_bytes += beside;
         self.apply(batch)?;
         Ok(Staged::Taken)
+    }
+
+    /// There are too many settled runs, and a checkpoint packs them now or will do so next.
+    fn waits_for_packing(&self, hot: &Hot) -> bool {
+        hot.is_overcrowded()
+            && if self.packs { self.under_way } else { self.packing(hot, Cause::Room(0), false).is_some() }
     }
 
     /// The record that is being made finds room in the ring, and its messages in memory. While the disk is full no checkpoint makes room there.
@@ -260,6 +268,7 @@ impl Writer {
         }
         let mut freed = std::mem::take(&mut hot.freed);
         self.memory_full = self.overhead(&hot) >= self.ring.size();
+        self.was_overcrowded = hot.is_overcrowded();
         drop(hot);
         self.shared.scratch.give_back(&mut freed);
         tally.add_to(&self.shared);
@@ -361,10 +370,12 @@ impl Writer {
         if self.shared.capacity() == Capacity::Full {
             return None;
         }
+        let crowded =
+            hot.is_crowded().then(|| Packing { excess: hot.sums.runs - hot.runs_max / 2, full_too: true });
         match cause {
-            Cause::Threshold if hot.is_crowded() => {
-                Some(Packing { excess: hot.sums.runs - hot.runs_max / 2, full_too: true })
-            }
+            Cause::Threshold => crowded,
+            // A batch waits for one attempt only: packing may not help.
+            Cause::Room(_) if hot.is_overcrowded() && !self.packs => crowded,
             Cause::Idle if sweep && hot.sums.runs > 0 => {
                 Some(Packing { excess: hot.sums.runs, full_too: false })
             }
@@ -421,7 +432,7 @@ impl Writer {
 
     /// The checkpoint has ended.
     pub fn end_checkpoint(&mut self, outcome: Outcome) {
-        (self.under_way, self.packs) = (false, false);
+        self.under_way = false;
         match outcome {
             Outcome::Done { point, again } => {
                 self.ring.release(point.lsn);

@@ -1,8 +1,13 @@
 //! Consumers that choose what they take leave holes in a backlog.
 
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
 use super::support::*;
 use crate::store::StoreOptions;
 use crate::store::contract::*;
+use crate::store::layout::RING_AT;
+use crate::store::sim_media::SimMedia;
 
 const TOTAL: u64 = 12_000;
 const RUNS_MAX: usize = 256;
@@ -82,4 +87,32 @@ fn whoever_takes_every_second_message_leaves_a_backlog_without_a_memory_of_each(
     assert_eq!((found.problems, found.messages), (vec![], TOTAL));
     let queue = &run.recovered.queues[0];
     assert_eq!((queue.head, queue.tail, queue.messages), (TOTAL + 1, TOTAL + 1, 0));
+}
+
+#[test]
+fn the_bound_on_runs_holds_behind_a_slow_checkpoint_that_does_not_pack() {
+    let media = Arc::new(SimMedia::default());
+    let options = few_runs("simulated".as_ref());
+    let database_at = RING_AT + options.ring_bytes;
+    let mut run = Driver::open_on(media.clone(), options).unwrap();
+    let (stalls, has_stalled) = mpsc::channel();
+    let stall = move || {
+        if stalls.send(()).is_ok() {
+            // The card stalls, once.
+            std::thread::sleep(Duration::from_secs(2));
+        }
+    };
+    media.set_interlude(database_at, Some(Arc::new(stall)));
+    run.commit(vec![Op::CreateQueue { queue: QueueId(1) }]);
+    let mut last = 0;
+    while has_stalled.recv_timeout(Duration::from_millis(50)).is_err() {
+        run.commit((last + 1..=last + 500).map(|seq| enqueue(1, seq, body(seq))).collect());
+        last += 500;
+    }
+    drop(has_stalled);
+    assert!(last > 5 * RUNS_MAX as u64, "{last} messages leave too few holes");
+
+    let most = take(&mut run, (2..=last).step_by(2));
+    assert!(most <= 2 * RUNS_MAX + 1, "{most} runs were remembered");
+    assert_eq!(seqs(&mut run, 1), (1..=last).step_by(2).collect::<Vec<_>>());
 }
