@@ -95,7 +95,7 @@ fn the_bound_on_runs_holds_behind_a_slow_checkpoint_that_does_not_pack() {
     let options = few_runs("simulated".as_ref());
     let database_at = RING_AT + options.ring_bytes;
     let mut run = Driver::open_on(media.clone(), options).unwrap();
-    let (stalls, has_stalled) = mpsc::channel();
+    let (stalls, has_stalled) = mpsc::sync_channel(1);
     let stall = move || {
         if stalls.send(()).is_ok() {
             // The card stalls, once.
