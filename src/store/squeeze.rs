@@ -25,15 +25,29 @@ const SAVED_PART_MIN: usize = 16;
 /// Attempts to fill a page of the disk.
 const ATTEMPTS_MAX: usize = 3;
 
+/// A guess aims this part below its page: the next messages may shrink a little less.
+const MARGIN_PART: usize = 64;
+
 /// Working memory, kept between segments.
 pub struct Squeezer {
     table: CompressTable,
     value: Vec<u8>,
+    /// Bytes of the last segment before and after squeezing. The next one is likely to shrink as much.
+    last: Option<(usize, usize)>,
+    /// Plain bytes of all attempts.
+    #[cfg(test)]
+    read_bytes: usize,
 }
 
 impl Default for Squeezer {
     fn default() -> Self {
-        Self { table: CompressTable::small(), value: Vec::new() }
+        Self {
+            table: CompressTable::small(),
+            value: Vec::new(),
+            last: None,
+            #[cfg(test)]
+            read_bytes: 0,
+        }
     }
 }
 
@@ -41,14 +55,31 @@ impl Squeezer {
     /// Squeezes as many of the entries in `plain`, which end at `ends`, as fill a page of the disk well; returns how many and the
     /// value. `None`: it does not save enough.
     pub fn fill(&mut self, plain: &[u8], ends: &[usize]) -> Option<(usize, &[u8])> {
+        if !(PLAIN_BYTES_MIN..=VALUE_BYTES_MAX).contains(&plain.len()) {
+            return None;
+        }
+        let count = self.fill_by_guess(plain, ends).or_else(|| self.fill_by_trial(plain, ends));
+        self.last = count.map(|count| (ends[count - 1], self.value.len()));
+        Some((count?, &self.value))
+    }
+
+    /// Squeezes only the part that would fill a page, judging from the last segment. `None`: all of it is to be tried.
+    fn fill_by_guess(&mut self, plain: &[u8], ends: &[usize]) -> Option<usize> {
+        let (before, after) = self.last?;
+        let target = better_page(plain.len() * after / before)?;
+        let wanted = (target - target / MARGIN_PART) * before / after;
+        let count = ends.partition_point(|end| *end <= wanted).max(1);
+        let size = self.squeeze(&plain[..ends[count - 1]])?;
+        // Large entries cannot fill a page to its end.
+        let one_more = size / count;
+        let fills = size <= target && is_filled(size + one_more, target);
+        (fills && saves_enough(ends[count - 1], size)).then_some(count)
+    }
+
+    /// Squeezes all of it, and then less if that fills a smaller page better.
+    fn fill_by_trial(&mut self, plain: &[u8], ends: &[usize]) -> Option<usize> {
         let whole = plain.len();
-        if !(PLAIN_BYTES_MIN..=VALUE_BYTES_MAX).contains(&whole) {
-            return None;
-        }
-        let mut size = self.squeeze(plain)?;
-        if size > whole - whole / SAVED_PART_MIN {
-            return None;
-        }
+        let mut size = self.squeeze(plain).filter(|size| saves_enough(whole, *size))?;
         let mut count = ends.len();
         if let Some(target) = better_page(size) {
             let mut wanted = whole * target / size;
@@ -61,10 +92,14 @@ impl Squeezer {
                 wanted = wanted * target / size - wanted / 64;
             }
         }
-        Some((count, &self.value))
+        Some(count)
     }
 
     fn squeeze(&mut self, plain: &[u8]) -> Option<usize> {
+        #[cfg(test)]
+        {
+            self.read_bytes += plain.len();
+        }
         self.value.clear();
         self.value.push(SQUEEZED);
         put_varint(&mut self.value, plain.len() as u64);
@@ -76,11 +111,20 @@ impl Squeezer {
     }
 }
 
+fn saves_enough(plain: usize, squeezed: usize) -> bool {
+    squeezed <= plain - plain / SAVED_PART_MIN
+}
+
+/// At most a twentieth of the page is left empty.
+fn is_filled(size: usize, page: usize) -> bool {
+    size * 20 >= page * 19
+}
+
 /// The page that a part of a value of `size` bytes would fill, if the page for all of it would be left empty by more than a twentieth.
 fn better_page(size: usize) -> Option<usize> {
     let [.., smallest] = FILL_BYTES;
     let page = FILL_BYTES.into_iter().rev().find(|page| size <= *page)?;
-    if page == smallest || size * 20 >= page * 19 {
+    if page == smallest || is_filled(size, page) {
         return None;
     }
     FILL_BYTES.into_iter().find(|fill| *fill < size)
@@ -130,6 +174,65 @@ mod tests {
             let page = FILL_BYTES.into_iter().rev().find(|page| value.len() <= *page).unwrap();
             assert!(page == 4_050 || value.len() * 8 > page * 7, "{count}: {} of a page", value.len());
         }
+    }
+
+    /// Makes segments of all entries. Returns the bytes of their pages.
+    fn pages_of(squeezer: &mut Squeezer, text: &[u8], ends: &[usize], guesses: bool) -> usize {
+        let (mut first, mut at, mut pages) = (0, 0, 0);
+        while first < ends.len() {
+            let own = ends[first..].iter().map(|end| end - at).take_while(|end| *end <= VALUE_BYTES_MAX);
+            let own: Vec<usize> = own.collect();
+            let whole = &text[at..at + own[own.len() - 1]];
+            squeezer.last = squeezer.last.filter(|_| guesses);
+            let (taken, value) = squeezer.fill(whole, &own).unwrap_or((own.len(), whole));
+            assert_eq!(*plain(value).unwrap(), whole[..own[taken - 1]]);
+            pages += FILL_BYTES.into_iter().rev().find(|page| value.len() <= *page).unwrap();
+            (first, at) = (first + taken, at + own[taken - 1]);
+        }
+        pages
+    }
+
+    /// Entries of `len` bytes. `noise` says how many of them are random, for each entry.
+    fn partly_noise(count: usize, len: usize, noise: impl Fn(usize) -> usize) -> (Vec<u8>, Vec<usize>) {
+        let mut random = crate::store::tests::support::Random(7);
+        let mut text = vec![0; count * len];
+        for (n, entry) in text.chunks_mut(len).enumerate() {
+            entry[len - noise(n)..].fill_with(|| random.next() as u8);
+        }
+        (text, (1..=count).map(|n| n * len).collect())
+    }
+
+    #[test]
+    fn a_long_backlog_is_squeezed_about_once_and_takes_hardly_more_pages_for_it() {
+        let kinds = [(128, 80), (300, 100), (1024, 700), (4000, 2500)];
+        let mixed = kinds.map(|(len, noise)| partly_noise((4 << 20) / len, len, |_| noise));
+        for (text, ends) in mixed.into_iter().chain([readings(80_000)]) {
+            let mut squeezer = Squeezer::default();
+            let pages = pages_of(&mut squeezer, &text, &ends, true);
+            let without = pages_of(&mut Squeezer::default(), &text, &ends, false);
+            let times = squeezer.read_bytes as f64 / text.len() as f64;
+            assert!(times < 1.15, "entries of {} bytes: squeezed {times:.2} times", ends[0]);
+            assert!(pages * 100 <= without * 102, "entries of {} bytes: {pages} for {without}", ends[0]);
+        }
+    }
+
+    #[test]
+    fn a_backlog_that_shrinks_unevenly_is_squeezed_less_often_than_without_guesses() {
+        let (text, ends) = partly_noise(30_000, 128, |_| 40);
+        let [with, without] = [true, false].map(|guesses| {
+            let mut squeezer = Squeezer::default();
+            pages_of(&mut squeezer, &text, &ends, guesses);
+            squeezer.read_bytes
+        });
+        assert!(with < without, "{with} bytes for {without}");
+    }
+
+    #[test]
+    fn a_wrong_guess_wastes_no_pages() {
+        let (text, ends) = partly_noise(30_000, 128, |n| [80, 10, 127, 50, 0, 100][n / 700 % 6]);
+        let [with, without] =
+            [true, false].map(|guesses| pages_of(&mut Squeezer::default(), &text, &ends, guesses));
+        assert!(with * 100 <= without * 103, "{with} bytes of pages for {without}");
     }
 
     #[test]
