@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow};
 use rustix::io::Errno;
-use socket2::{Domain, SockAddr, Socket, Type};
+use socket2::{Domain, SockAddr, Socket, TcpKeepalive, Type};
 use tokio::net::{TcpListener, UnixListener};
 use tracing::{debug, info, warn};
 
@@ -28,6 +28,9 @@ const BACKLOG: i32 = 1024;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Between two looks for the folder of a Unix socket.
 const FOLDER_PAUSE: Duration = Duration::from_secs(1);
+/// Silence after which the kernel starts to probe a peer, for clients without an MQTT keep-alive.
+const TCP_KEEPALIVE_IDLE: Duration = Duration::from_secs(120);
+const TCP_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
 
 /// A bound socket that no event loop knows yet.
 #[derive(Debug)]
@@ -129,6 +132,10 @@ fn open(addr: SocketAddr, ipv6_only: bool, is_awaited: bool) -> io::Result<std::
     let socket = Socket::new(Domain::for_address(addr), Type::STREAM, Some(socket2::Protocol::TCP))?;
     socket.set_reuse_address(true)?;
     socket.set_nonblocking(true)?;
+    // Small packets leave at once, and dead peers are found. Linux gives both to each connection that it accepts here.
+    socket.set_tcp_nodelay(true)?;
+    let keepalive = TcpKeepalive::new().with_time(TCP_KEEPALIVE_IDLE).with_interval(TCP_KEEPALIVE_INTERVAL);
+    socket.set_tcp_keepalive(&keepalive)?;
     if ipv6_only {
         socket.set_only_v6(true)?;
     }
@@ -240,7 +247,6 @@ impl Listening {
             match self.accept().await {
                 Ok((stream, from)) => {
                     self.failing = false;
-                    stream.prepare();
                     self.keep_pace().await;
                     return (stream, from);
                 }
@@ -348,6 +354,17 @@ mod tests {
         let mut second = listener(&format!("[::]:{}", first.local_addr().unwrap().port()));
         second.ipv6_only = true;
         assert!(matches!(bind(&second), Ok(Some(Bound::Tcp(_)) | None)));
+    }
+
+    #[test]
+    fn an_accepted_connection_sends_at_once_and_probes_a_silent_peer() {
+        let listening = open(([127, 0, 0, 1], 0).into(), false, false).unwrap();
+        listening.set_nonblocking(false).unwrap();
+        let _client = std::net::TcpStream::connect(listening.local_addr().unwrap()).unwrap();
+        let accepted = Socket::from(listening.accept().unwrap().0);
+        assert!(accepted.tcp_nodelay().unwrap() && accepted.keepalive().unwrap());
+        assert_eq!(accepted.tcp_keepalive_time().unwrap(), TCP_KEEPALIVE_IDLE);
+        assert_eq!(accepted.tcp_keepalive_interval().unwrap(), TCP_KEEPALIVE_INTERVAL);
     }
 
     #[test]

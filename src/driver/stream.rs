@@ -5,16 +5,11 @@ use std::net::Shutdown;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use bytes::BufMut;
-use socket2::{SockRef, TcpKeepalive};
+use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, Interest, ReadBuf};
 use tokio::net::{TcpStream, UnixStream, tcp, unix};
-
-/// Silence after which the kernel starts to probe a peer, for clients without an MQTT keep-alive.
-const TCP_KEEPALIVE_IDLE: Duration = Duration::from_secs(120);
-const TCP_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
 
 /// A whole socket.
 #[derive(Debug)]
@@ -53,17 +48,6 @@ pub enum Detached {
 }
 
 impl Stream {
-    /// Sets what makes small packets prompt and dead peers known.
-    pub fn prepare(&self) {
-        if let Self::Tcp(stream) = self {
-            let keepalive =
-                TcpKeepalive::new().with_time(TCP_KEEPALIVE_IDLE).with_interval(TCP_KEEPALIVE_INTERVAL);
-            // A socket that the peer has closed already may refuse; reading it tells.
-            let _ = stream.set_nodelay(true);
-            let _ = SockRef::from(stream).set_tcp_keepalive(&keepalive);
-        }
-    }
-
     /// Two halves, for the reader and the flusher.
     #[must_use]
     pub fn split(self) -> (ReadHalf, WriteHalf) {
