@@ -53,6 +53,12 @@ pub const BACKLOGS_MAX: usize = 8;
 /// Memory that each of them takes in bytes: redb's page cache, and what is read.
 pub const BACKLOG_BYTES: u64 = 2 << 20;
 
+/// The disk of such a file hangs if it gives no answer for so long. A sound card stalls for a few seconds at most.
+pub const BACKLOG_WAIT_SECONDS_MAX: u64 = 10;
+
+/// The disk gets one more second for so many bytes that wait for a sync.
+pub const BACKLOG_BYTES_PER_SECOND_MIN: u64 = 512 << 10;
+
 /// Queue bounds for the sessions whose client identifier matches a pattern.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueueRule {

@@ -339,6 +339,13 @@ impl Store {
         self.shared.backlogs.look(&self.shared);
     }
 
+    /// The same for files that have failed a moment ago.
+    #[cfg(test)]
+    pub(super) fn look_at_backlogs_at_once(&self) {
+        self.shared.backlogs.forget_pauses();
+        self.look_at_backlogs();
+    }
+
     #[cfg(test)]
     pub(super) fn superblock(&self) -> super::layout::Superblock {
         super::layout::Superblock::read(&*self.shared.media).unwrap()
@@ -370,7 +377,7 @@ impl Drop for Store {
 /// Where the files for backlogs of a store are.
 fn backlogs_of(store: &Path, limits: &Limits) -> Vec<BacklogOptions> {
     let of_one = |file: &BacklogFile| {
-        let place = FilePlace { path: file.path.clone(), store: store.to_owned() };
+        let place = FilePlace::new(&file.path, store);
         let (name, disk_bytes_max) = (file.name.clone(), file.disk_bytes_max);
         BacklogOptions { name, place: Arc::new(place), disk_bytes_max }
     };

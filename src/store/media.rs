@@ -143,6 +143,11 @@ pub trait Media: Debug + Send + Sync + 'static {
         true
     }
 
+    /// An operation has taken too long and was given up. Every later one fails.
+    fn has_hung(&self) -> bool {
+        false
+    }
+
     /// Remembers beyond this process whether something of it could not be read. Only a hint.
     fn note_unreadable(&self, unreadable: bool) {
         let _ = unreadable;

@@ -1,8 +1,8 @@
-//! Queues whose backlogs are in a file of their own, on a disk that comes late, goes while it is in use, and is full.
+//! Queues whose backlogs are in a file of their own, on a disk that comes late, goes while it is in use, or hangs.
 
 use std::path::Path;
 
-use crate::harness::{Gateway, GatewayOptions, Login, Message, PATIENCE, Version, eventually};
+use crate::harness::{Disk, Gateway, GatewayOptions, Login, Message, PATIENCE, Version, eventually};
 
 /// Images for programs and readings for a session wait on the card, orders in the store.
 const CONFIG: &str = "
@@ -32,6 +32,10 @@ impl World {
         let folder = tempfile::tempdir().unwrap();
         let places = ["card", "drawer"].map(|name| folder.path().join(name));
         std::fs::create_dir(&places[0]).unwrap();
+        Self::start_in(folder, places)
+    }
+
+    fn start_in(folder: tempfile::TempDir, places: [std::path::PathBuf; 2]) -> Self {
         let config = CONFIG.replace("{card}", places[0].to_str().unwrap());
         // A small ring, so that little gets to the disk.
         let options =
@@ -167,4 +171,24 @@ fn what_a_lost_card_held_is_given_up_only_by_an_order() {
         0 => Err("no file".to_owned()),
         _ => Ok(()),
     });
+}
+
+#[test]
+fn others_go_on_beside_a_card_that_hangs_and_it_is_taken_up_when_it_answers() {
+    let Some(card) = Disk::mount(256) else { return };
+    let mut world = World::start_in(tempfile::tempdir().unwrap(), [card.path(); 2].map(Path::to_owned));
+    publish(&world.gateway, 0..2000);
+    let frozen = card.freeze();
+    // More than the ring and the store's queue hold.
+    publish(&world.gateway, 2000..5000);
+    world.await_state("failed");
+    world.gateway.await_line(&["card", "its disk does not answer", "dmesg"]);
+    assert_eq!(take(&world.gateway, QUEUES[1], 5000), (0..5000).collect::<Vec<_>>());
+    drop(frozen);
+    world.await_state("in_use");
+    publish(&world.gateway, 5000..6000);
+    assert_eq!(take(&world.gateway, QUEUES[0], 6000), (0..6000).collect::<Vec<_>>());
+    let verified = world.gateway.run(&["store", "verify"]);
+    assert_eq!(verified.status.code(), Some(0), "{}", verified.output);
+    assert!(world.gateway.stop().success());
 }

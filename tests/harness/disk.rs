@@ -27,6 +27,16 @@ impl Drop for Mount {
     }
 }
 
+/// A disk that hangs until this goes away.
+#[derive(Debug)]
+pub struct Frozen<'a>(&'a Disk);
+
+impl Drop for Frozen<'_> {
+    fn drop(&mut self) {
+        run("fsfreeze", &["--unfreeze".as_ref(), self.0.path().as_ref()]);
+    }
+}
+
 fn run(program: &str, arguments: &[&OsStr]) -> bool {
     let status = Command::new(program).args(arguments).stdout(Stdio::null()).stderr(Stdio::null()).status();
     status.is_ok_and(|status| status.success())
@@ -100,6 +110,17 @@ impl Disk {
         let (image, at) = (below.0.join("disk.img"), &self.disk.0);
         assert!(run("umount", &[at.as_ref()]), "nobody uses the disk");
         assert!(run("mount", &["-o".as_ref(), "loop".as_ref(), image.as_ref(), at.as_ref()]));
+    }
+
+    /// Where it is mounted.
+    pub fn path(&self) -> &Path {
+        &self.disk.0
+    }
+
+    /// Every write waits, and none fails. A process that waits so cannot even be killed: drop the result first.
+    pub fn freeze(&self) -> Frozen<'_> {
+        assert!(run("fsfreeze", &["--freeze".as_ref(), self.path().as_ref()]), "fsfreeze works");
+        Frozen(self)
     }
 
     /// A new folder whose `data` is on the disk.

@@ -39,7 +39,7 @@ impl Backlogs {
                 self.is_news.store(true, Ordering::Release);
                 continue;
             }
-            let place = FilePlace { path: known.path.clone(), store: known.path.clone() };
+            let place = FilePlace::new(&known.path, &known.path);
             let option =
                 BacklogOptions { name: known.name.clone(), place: Arc::new(place), disk_bytes_max: None };
             list.push(Backlog::new(&option, known.number, None, Some(known.clone()), settings));
@@ -85,7 +85,7 @@ impl Backlogs {
     }
 
     /// The next look is at all files, also at those that have failed a moment ago: a simulation has a clock of its own.
-    #[cfg(feature = "simulation")]
+    #[cfg(any(test, feature = "simulation"))]
     pub fn forget_pauses(&self) {
         self.all().iter().for_each(|backlog| backlog.state().next_look = Instant::now());
     }
@@ -157,11 +157,13 @@ impl Backlog {
             drop(state);
             return self.look_at_space(shared, &file);
         }
-        if Instant::now() < self.state().next_look {
+        let is_waited_for = self.state().away == Some(Why::Hangs) && self.place.hangs();
+        if is_waited_for || Instant::now() < self.state().next_look {
             return;
         }
         match self.take_up(shared, all) {
             Ok(file) => self.begin(shared, file),
+            Err(_) if self.place.hangs() => self.note_absence(Why::Hangs),
             Err(why) => self.note_absence(why),
         }
     }
@@ -246,11 +248,10 @@ impl Backlog {
 
     /// The file is not in use any more. Its queues go on in the store's own file.
     pub(super) fn lose(&self, shared: &Shared, why: Why) {
-        if self.take_file().is_none() {
-            return;
-        }
+        let Some(file) = self.take_file() else { return };
         self.set_capacity(shared, Capacity::Free);
-        self.note_absence(why);
+        // After a hang everything fails, each in its own words.
+        self.note_absence(if file.media.has_hung() { Why::Hangs } else { why });
     }
 
     fn note_absence(&self, why: Why) {
@@ -263,7 +264,7 @@ impl Backlog {
                 why.remedy(&self.name, &path)
             );
         }
-        if let Why::Failed(_) = &why {
+        if let Why::Failed(_) | Why::Hangs = &why {
             state.next_look = Instant::now() + state.pause;
             state.pause = (state.pause * 2).min(PAUSE_MAX);
         }
@@ -284,7 +285,7 @@ impl Backlog {
             away,
             is_full,
             stored_bytes: file.as_ref().map_or(0, |file| file.meta().stored_bytes),
-            file_bytes: file.as_ref().map_or(0, |file| file.media.occupied().unwrap_or(0)),
+            file_bytes: file.as_ref().map_or(0, |file| read(&file.counters.file_bytes)),
             written_bytes: file.as_ref().map_or(0, |file| written(file)),
             queues: queues_in(shared, self.number),
         }

@@ -1,132 +1,27 @@
-//! One file for backlogs: how it is found, made and recognised.
+//! One file for backlogs: how it is opened, filled and recognised.
 //!
 //! It is laid out like the store's own file, with the smallest ring, which stays empty, and without queues' rows. It is never made where a
 //! file with messages is missing: its disk may come later.
 
-use std::io;
-use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use redb::TableHandle;
 
-use crate::files::rights::cannot_write;
 use crate::store::cold::{Cold, META, META_KEY, Meta, damaged, redb_error};
 use crate::store::counters::Counters;
 use crate::store::error::StoreError;
 use crate::store::found::FoundFilters;
 use crate::store::guarded::guarded;
-use crate::store::handle::keep_aside;
 use crate::store::known::{OWNER_KEY, Owner};
 use crate::store::layout::{
     BALLAST_BYTES_MAX, BLOCK_BYTES, FORMAT_WITH_BACKLOGS, RING_BYTES_MIN, Superblock,
 };
-use crate::store::media::{Media, RealFile, UNFINISHED_SUFFIX, with_suffix};
+use crate::store::media::Media;
 use crate::store::patient::Patient;
 use crate::store::recover::{self, FIRST_EPOCH, Settings};
 use crate::store::rescue::pages::Pages;
 use crate::store::rescue::read_rows;
-
-/// Fills an empty medium.
-pub type Fill<'a> = &'a dyn Fn(&Arc<dyn Media>) -> Result<(), StoreError>;
-
-/// Where a file for backlogs is, or would be.
-pub trait Place: std::fmt::Debug + Send + Sync {
-    /// Its path, for people.
-    fn path(&self) -> PathBuf;
-
-    /// The file, if one is there.
-    ///
-    /// # Errors
-    /// When it cannot be opened, or somebody else has it.
-    fn find(&self) -> Result<Option<Arc<dyn Media>>, StoreError>;
-
-    /// Makes a file with what `fill` writes. It has its name only once it is complete, and takes that from one that is there.
-    ///
-    /// # Errors
-    /// As the system says.
-    fn make(&self, fill: Fill<'_>) -> Result<Arc<dyn Media>, StoreError>;
-
-    /// As [`make`](Self::make), but the file that is there stays, with another name, which is returned.
-    ///
-    /// # Errors
-    /// As the system says.
-    fn replace(&self, fill: Fill<'_>) -> Result<PathBuf, StoreError>;
-
-    /// It is on another disk than the store.
-    fn is_elsewhere(&self) -> bool;
-}
-
-/// A path of the operating system.
-#[derive(Clone, Debug)]
-pub struct FilePlace {
-    /// The file.
-    pub path: PathBuf,
-    /// The store's own file.
-    pub store: PathBuf,
-}
-
-impl Place for FilePlace {
-    fn path(&self) -> PathBuf {
-        self.path.clone()
-    }
-
-    fn find(&self) -> Result<Option<Arc<dyn Media>>, StoreError> {
-        match RealFile::open(&self.path) {
-            Ok(file) => Ok(Some(Arc::new(file))),
-            Err(StoreError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error),
-        }
-    }
-
-    fn make(&self, fill: Fill<'_>) -> Result<Arc<dyn Media>, StoreError> {
-        self.write(fill, || Ok(())).map(|file| file as Arc<dyn Media>)
-    }
-
-    fn replace(&self, fill: Fill<'_>) -> Result<PathBuf, StoreError> {
-        let mut aside = PathBuf::new();
-        self.write(fill, || keep_aside(&self.path).map(|path| aside = path))?;
-        Ok(aside)
-    }
-
-    fn is_elsewhere(&self) -> bool {
-        use std::os::unix::fs::MetadataExt;
-        let disk = |path: &Path| path.parent().and_then(|folder| folder.metadata().ok()).map(|of| of.dev());
-        disk(&self.path) != disk(&self.store)
-    }
-}
-
-impl FilePlace {
-    /// Writes a whole file, and gives it its name after `make_way`.
-    fn write(
-        &self,
-        fill: Fill<'_>,
-        make_way: impl FnOnce() -> Result<(), StoreError>,
-    ) -> Result<Arc<RealFile>, StoreError> {
-        // Its folder is not made: it may be where a disk is to be mounted.
-        let folder = self.path.parent().unwrap_or(Path::new("/"));
-        if !folder.exists() {
-            let what = format!("there is no folder {}: mount its disk, or make it", folder.display());
-            return Err(StoreError::Options(what));
-        }
-        if let Some(what) = cannot_write(folder) {
-            return Err(StoreError::Options(what));
-        }
-        let unfinished = with_suffix(&self.path, UNFINISHED_SUFFIX);
-        let file = Arc::new(RealFile::create(&unfinished)?);
-        let media: Arc<dyn Media> = file.clone();
-        let named = fill(&media).and_then(|()| make_way()).and_then(|()| {
-            file.rename(&self.path, true).map_err(StoreError::io("give a file for backlogs its name"))
-        });
-        match named {
-            Ok(()) => Ok(file),
-            Err(error) => {
-                let _ = std::fs::remove_file(unfinished);
-                Err(error)
-            }
-        }
-    }
-}
 
 /// A file that is in use.
 #[derive(Debug)]

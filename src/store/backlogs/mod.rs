@@ -10,8 +10,11 @@
 mod care;
 mod file;
 mod forget;
+mod place;
 mod read;
 mod rescue;
+mod timed;
+mod timed_file;
 mod why;
 mod write;
 
@@ -21,7 +24,7 @@ use std::time::{Duration, Instant};
 
 use super::cold_write::Written;
 use super::contract::{Capacity, StoreEvent};
-use super::counters::add;
+use super::counters::{add, set};
 use super::error::StoreError;
 use super::hot::Snapshot;
 use super::known::{self, Known, Owner};
@@ -32,12 +35,15 @@ use super::shared::Shared;
 use rescue::note_damage;
 use write::{Portion, write_portion};
 
+pub use file::{BacklogFile, survive};
 #[cfg(any(test, feature = "simulation"))]
-pub use file::Fill;
-pub use file::{BacklogFile, FilePlace, Place, survive};
+pub use place::Fill;
+pub use place::{FilePlace, Place};
 pub use read::{Answer, ColdReader};
 pub use why::Why;
 pub use write::PackedPart;
+#[cfg(test)]
+pub use {timed::TimedDisk, timed_file::TimedFile};
 
 /// redb's page cache for each of them, in bytes.
 pub const CACHE_BYTES: u64 = 1 << 20;
@@ -332,7 +338,12 @@ impl Backlog {
 
     fn look_at_space(&self, shared: &Shared, file: &BacklogFile) {
         let live = file.meta().stored_bytes;
-        self.set_capacity(shared, file.cold.region().space().capacity(live, 0));
+        let capacity = file.cold.region().space().capacity(live, 0);
+        // Whoever asks for the status reads this, and never waits for the disk.
+        set(&file.counters.file_bytes, file.media.occupied().unwrap_or(0));
+        if !file.media.has_hung() {
+            self.set_capacity(shared, capacity);
+        }
     }
 
     fn set_capacity(&self, shared: &Shared, now: Capacity) {

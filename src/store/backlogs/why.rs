@@ -25,6 +25,9 @@ pub enum Why {
     /// The file belongs to another store.
     #[error("the file belongs to another store")]
     Foreign,
+    /// A call to its disk has taken too long.
+    #[error("its disk does not answer")]
+    Hangs,
     /// The system or the file's content is at fault.
     #[error("{0}")]
     Failed(String),
@@ -46,7 +49,7 @@ impl Why {
             Self::Stale => "stale",
             Self::Ahead => "ahead",
             Self::Foreign => "foreign",
-            Self::Failed(_) => "failed",
+            Self::Hangs | Self::Failed(_) => "failed",
         }
     }
 
@@ -75,6 +78,9 @@ impl Why {
             Self::Foreign => {
                 format!("Move {path} away, and a new file is made, or give `file` another path.")
             }
+            Self::Hangs => format!(
+                "Look at the disk of {path} and its cable (dmesg). The file is taken up by itself when the disk answers. {give_up}"
+            ),
             Self::Failed(_) => format!(
                 "Look at the disk of {path}; the file is tried again. If a part of it cannot be read, start the gateway anew: it copies everything else. {give_up}"
             ),

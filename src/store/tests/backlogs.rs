@@ -21,7 +21,7 @@ pub const ORDERS: u32 = 2;
 pub const LEN: usize = 900;
 
 pub fn with_card(store: &Path, card: &Path) -> StoreOptions {
-    let place = Arc::new(FilePlace { path: card.to_owned(), store: store.to_owned() });
+    let place = Arc::new(FilePlace::new(card, store));
     let mut options = options(store);
     options.backlogs = vec![BacklogOptions { name: "card".into(), place, disk_bytes_max: None }];
     options

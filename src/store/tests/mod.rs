@@ -7,6 +7,7 @@ mod file;
 mod filter_costs;
 mod filters;
 mod format;
+mod hangs;
 mod here;
 mod histories;
 mod holes;

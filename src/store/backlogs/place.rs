@@ -1,0 +1,157 @@
+//! Where a file for backlogs is: how it is found and made.
+//!
+//! Whatever touches its disk is a call with a time limit, see [`timed`](super::timed).
+
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::timed::{Calls, TimedDisk};
+use super::timed_file::TimedFile;
+use crate::files::rights::cannot_write;
+use crate::limits::BACKLOG_WAIT_SECONDS_MAX;
+use crate::store::error::StoreError;
+use crate::store::handle::keep_aside;
+use crate::store::media::{Media, RealFile, UNFINISHED_SUFFIX, with_suffix};
+
+/// Fills an empty medium.
+pub type Fill<'a> = &'a dyn Fn(&Arc<dyn Media>) -> Result<(), StoreError>;
+
+/// Where a file for backlogs is, or would be.
+pub trait Place: std::fmt::Debug + Send + Sync {
+    /// Its path, for people.
+    fn path(&self) -> PathBuf;
+
+    /// The file, if one is there.
+    ///
+    /// # Errors
+    /// When it cannot be opened, or somebody else has it.
+    fn find(&self) -> Result<Option<Arc<dyn Media>>, StoreError>;
+
+    /// Makes a file with what `fill` writes. It has its name only once it is complete, and takes that from one that is there.
+    ///
+    /// # Errors
+    /// As the system says.
+    fn make(&self, fill: Fill<'_>) -> Result<Arc<dyn Media>, StoreError>;
+
+    /// As [`make`](Self::make), but the file that is there stays, with another name, which is returned.
+    ///
+    /// # Errors
+    /// As the system says.
+    fn replace(&self, fill: Fill<'_>) -> Result<PathBuf, StoreError>;
+
+    /// It is on another disk than the store.
+    fn is_elsewhere(&self) -> bool;
+
+    /// Its disk has still not answered a call that was given up.
+    fn hangs(&self) -> bool {
+        false
+    }
+}
+
+/// A path of the operating system.
+#[derive(Clone, Debug)]
+pub struct FilePlace {
+    path: PathBuf,
+    /// The store's own file.
+    store: PathBuf,
+    disk: Arc<TimedDisk>,
+}
+
+impl Place for FilePlace {
+    fn path(&self) -> PathBuf {
+        self.path.clone()
+    }
+
+    fn find(&self) -> Result<Option<Arc<dyn Media>>, StoreError> {
+        let calls = self.calls()?;
+        match self.call(&calls, RealFile::open) {
+            Ok(file) => Ok(Some(TimedFile::around(Arc::new(file), &calls))),
+            Err(StoreError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn make(&self, fill: Fill<'_>) -> Result<Arc<dyn Media>, StoreError> {
+        self.write(fill, |_| Ok(())).map(|(file, ())| file)
+    }
+
+    fn replace(&self, fill: Fill<'_>) -> Result<PathBuf, StoreError> {
+        self.write(fill, keep_aside).map(|(_, aside)| aside)
+    }
+
+    fn is_elsewhere(&self) -> bool {
+        let disk = |path: &Path| path.parent().and_then(|folder| folder.metadata().ok()).map(|of| of.dev());
+        let ours = self.calls().and_then(|calls| self.call(&calls, move |path| Ok(disk(path))));
+        ours.ok().flatten() != disk(&self.store)
+    }
+
+    fn hangs(&self) -> bool {
+        self.disk.hangs()
+    }
+}
+
+impl FilePlace {
+    /// The file `path` of the store whose own file is `store`.
+    #[must_use]
+    pub fn new(path: &Path, store: &Path) -> Self {
+        let disk = TimedDisk::new(Duration::from_secs(BACKLOG_WAIT_SECONDS_MAX));
+        Self { path: path.to_owned(), store: store.to_owned(), disk }
+    }
+
+    fn calls(&self) -> Result<Calls, StoreError> {
+        self.disk.calls().map_err(StoreError::io(REACH))
+    }
+
+    /// Does something with the file's path.
+    fn call<T: Send + 'static>(
+        &self,
+        calls: &Calls,
+        work: impl FnOnce(&Path) -> Result<T, StoreError> + Send + 'static,
+    ) -> Result<T, StoreError> {
+        let path = self.path();
+        calls.run(move || work(&path)).map_err(StoreError::io(REACH))?
+    }
+
+    /// Writes a whole file, and gives it its name after `make_way`.
+    ///
+    /// All of it is one series of calls. So a copy gets no name if the disk has hung meanwhile: it would lack what could not be read then.
+    fn write<T: Send + 'static>(
+        &self,
+        fill: Fill<'_>,
+        make_way: fn(&Path) -> Result<T, StoreError>,
+    ) -> Result<(Arc<dyn Media>, T), StoreError> {
+        let calls = self.calls()?;
+        let file = Arc::new(self.call(&calls, create_unfinished)?);
+        let media = TimedFile::around(file.clone(), &calls);
+        let name = move |path: &Path| {
+            let way = make_way(path)?;
+            file.rename(path, true).map_err(StoreError::io("give a file for backlogs its name"))?;
+            Ok(way)
+        };
+        let named = fill(&media).and_then(|()| self.call(&calls, name));
+        if named.is_err() {
+            let unfinished = with_suffix(&self.path, UNFINISHED_SUFFIX);
+            let _ = calls.run(move || std::fs::remove_file(unfinished));
+        }
+        named.map(|way| (media, way))
+    }
+}
+
+/// Completes "the store cannot".
+const REACH: &str = "reach a file for backlogs";
+
+/// Makes the file under another name. Its folder is not made: it may be where a disk is to be mounted.
+fn create_unfinished(path: &Path) -> Result<RealFile, StoreError> {
+    let folder = path.parent().unwrap_or(Path::new("/"));
+    if !folder.exists() {
+        let what = format!("there is no folder {}: mount its disk, or make it", folder.display());
+        return Err(StoreError::Options(what));
+    }
+    if let Some(what) = cannot_write(folder) {
+        return Err(StoreError::Options(what));
+    }
+    RealFile::create(&with_suffix(path, UNFINISHED_SUFFIX))
+}

@@ -1,0 +1,204 @@
+//! Calls to a second disk, each with a time limit.
+//!
+//! Linux may wait for a card or a server without end and report no error. So a helper thread makes each call, and the caller gives up
+//! after a while. That is an error like others: the file goes out of use, and everything else goes on.
+//!
+//! A call that was given up may still take effect. So its whole [series](Calls) fails from then on, and no new series begins before the
+//! call has returned. Bound: one helper for each thread that calls at the same time.
+
+use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread::{Builder, JoinHandle};
+use std::time::Duration;
+
+use crate::limits::BACKLOG_BYTES_PER_SECOND_MIN;
+
+/// A disk that may hang.
+#[derive(Debug)]
+pub struct TimedDisk {
+    /// For a call while nothing waits for a sync.
+    wait_max: Duration,
+    /// Written since the last sync. Any call may have to wait for these.
+    unsynced_bytes: AtomicU64,
+    /// Calls that were given up.
+    hangs: AtomicU64,
+    helpers: Mutex<Helpers>,
+}
+
+/// A series of calls to a disk. It ends when any call to that disk is given up.
+#[derive(Clone, Debug)]
+pub struct Calls {
+    disk: Arc<TimedDisk>,
+    hangs_before: u64,
+}
+
+#[derive(Debug, Default)]
+struct Helpers {
+    idle: Vec<Helper>,
+    /// Each ends when its call returns.
+    given_up: Vec<JoinHandle<()>>,
+}
+
+#[derive(Debug)]
+struct Helper {
+    work: SyncSender<Box<dyn FnOnce() + Send>>,
+    thread: JoinHandle<()>,
+}
+
+impl TimedDisk {
+    /// A call may take `wait_max`, and longer while much waits for a sync.
+    #[must_use]
+    pub fn new(wait_max: Duration) -> Arc<Self> {
+        let (unsynced_bytes, hangs, helpers) = Default::default();
+        Arc::new(Self { wait_max, unsynced_bytes, hangs, helpers })
+    }
+
+    /// A call that was given up has not returned yet.
+    #[must_use]
+    pub fn hangs(&self) -> bool {
+        self.helpers().hangs()
+    }
+
+    /// Begins a series.
+    ///
+    /// # Errors
+    /// While the disk [hangs](Self::hangs).
+    pub fn calls(self: &Arc<Self>) -> io::Result<Calls> {
+        let mut helpers = self.helpers();
+        if helpers.hangs() {
+            return Err(no_answer());
+        }
+        Ok(Calls { disk: self.clone(), hangs_before: self.hangs.load(Ordering::Acquire) })
+    }
+
+    fn helpers(&self) -> MutexGuard<'_, Helpers> {
+        self.helpers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn wait_now(&self) -> Duration {
+        let bytes = self.unsynced_bytes.load(Ordering::Relaxed);
+        self.wait_max + Duration::from_millis(bytes.saturating_mul(1000) / BACKLOG_BYTES_PER_SECOND_MIN)
+    }
+
+    fn run<T: Send + 'static>(
+        &self,
+        wait: Duration,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> io::Result<T> {
+        let idle = self.helpers().idle.pop();
+        let helper = idle.map_or_else(Helper::start, Ok)?;
+        let (answers, answer) = sync_channel(1);
+        // A helper that has ended gives no answer either.
+        let _ = helper.work.send(Box::new(move || drop(answers.send(work()))));
+        let answer = answer.recv_timeout(wait);
+        let mut helpers = self.helpers();
+        if answer.is_ok() {
+            helpers.idle.push(helper);
+        } else {
+            helpers.given_up.push(helper.thread);
+            self.hangs.fetch_add(1, Ordering::AcqRel);
+        }
+        answer.map_err(|_| no_answer())
+    }
+}
+
+impl Calls {
+    /// A call to the disk was given up since the series began.
+    #[must_use]
+    pub fn has_ended(&self) -> bool {
+        self.disk.hangs.load(Ordering::Acquire) != self.hangs_before
+    }
+
+    /// Has a helper do the work.
+    ///
+    /// # Errors
+    /// [`io::ErrorKind::TimedOut`]: the work takes too long and may still be done, or the series has ended.
+    pub fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
+        if self.has_ended() {
+            return Err(no_answer());
+        }
+        self.disk.run(self.disk.wait_now(), work)
+    }
+
+    /// Drops a file, also after the series has ended: to close it may hang too. Nobody waits for that while the disk hangs.
+    pub fn close(&self, file: impl Send + 'static) {
+        let wait = if self.disk.hangs() { Duration::ZERO } else { self.disk.wait_now() };
+        let _ = self.disk.run(wait, move || drop(file));
+    }
+
+    /// So many bytes were written and wait for a sync.
+    pub fn note_write(&self, bytes: u64) {
+        self.disk.unsynced_bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    /// Nothing waits for a sync any more.
+    pub fn note_sync(&self) {
+        self.disk.unsynced_bytes.store(0, Ordering::Relaxed);
+    }
+}
+
+impl Helpers {
+    fn hangs(&mut self) -> bool {
+        self.given_up.retain(|thread| !thread.is_finished());
+        !self.given_up.is_empty()
+    }
+}
+
+impl Helper {
+    fn start() -> io::Result<Self> {
+        let (work, all) = sync_channel::<Box<dyn FnOnce() + Send>>(1);
+        let serve = move || all.into_iter().for_each(|work| work());
+        Ok(Self { work, thread: Builder::new().name("store-backlog".to_owned()).spawn(serve)? })
+    }
+}
+
+fn no_answer() -> io::Error {
+    io::Error::new(io::ErrorKind::TimedOut, "the disk does not answer")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Gives a call up. It returns when the sender is dropped.
+    fn hang(disk: &Arc<TimedDisk>) -> SyncSender<()> {
+        let (ends, end) = sync_channel(1);
+        let given_up = disk.run(Duration::ZERO, move || end.recv()).unwrap_err();
+        assert_eq!(given_up.kind(), io::ErrorKind::TimedOut);
+        ends
+    }
+
+    #[test]
+    fn a_series_stays_over_after_a_hang_and_the_next_one_begins_behind_the_late_call() {
+        let disk = TimedDisk::new(Duration::from_secs(60));
+        let before = disk.calls().unwrap();
+        assert_eq!(before.run(|| 7).unwrap(), 7);
+        let ends = hang(&disk);
+        assert!(disk.calls().is_err() && before.run(|| unreachable!("nothing is done")).is_err());
+        drop(ends);
+        while disk.hangs() {
+            std::thread::yield_now();
+        }
+        assert!(before.run(|| unreachable!("nothing is done")).is_err());
+        assert_eq!(disk.calls().unwrap().run(|| 8).unwrap(), 8);
+    }
+
+    #[test]
+    fn calls_in_a_row_share_one_helper() {
+        let calls = TimedDisk::new(Duration::from_secs(60)).calls().unwrap();
+        let [first, second] = [(); 2].map(|()| calls.run(|| std::thread::current().id()).unwrap());
+        assert!(first == second && first != std::thread::current().id());
+    }
+
+    #[test]
+    fn a_slow_card_gets_the_time_to_write_what_waits() {
+        let disk = TimedDisk::new(Duration::from_secs(10));
+        let calls = disk.calls().unwrap();
+        calls.note_write(20 * BACKLOG_BYTES_PER_SECOND_MIN);
+        assert_eq!(disk.wait_now(), Duration::from_secs(30));
+        calls.note_sync();
+        assert_eq!(disk.wait_now(), Duration::from_secs(10));
+    }
+}
