@@ -116,6 +116,9 @@ fn a_message_costs_what_the_rule_for_its_topic_says() {
                 );
             }
             assert_eq!((memory.syncs, memory.bytes), (0.0, 0.0), "memory is never written");
+            if long.is_some() && is_there {
+                assert_eq!(relaxed.bytes, 0.0, "what a consumer acknowledges in time is never written");
+            }
             if rate == 10 && !is_there {
                 let slack = if long.is_some() { 1.0 } else { SLACK };
                 assert!(sync.bytes >= 4000.0 && sync.syncs > 0.5, "{sync:?}");

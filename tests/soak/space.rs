@@ -1,11 +1,13 @@
-//! The file's size: a slow queue beside a fast one, and the end of a session with a long backlog.
+//! The file's size: a slow queue beside a fast one, and the end of a session with a long backlog. The same bounds hold for
+//! the store's own file and for a file for backlogs.
 //!
 //! What counts is the space that the file takes on the disk. Its length runs ahead of that: redb extends a file in steps that
 //! double, and what was never written takes no space.
 
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use crate::harness::Gateway;
+use crate::harness::{Gateway, GatewayOptions};
 use crate::wire::{Order, Wire};
 use crate::{mib, parameter};
 
@@ -20,10 +22,29 @@ const CYCLE: u64 = 100;
 const SLACK_BYTES: u64 = 16 << 20;
 const FACTOR: f64 = 1.5;
 
-/// Length of the store's file and what it takes on the disk.
-fn file(gateway: &Gateway) -> (u64, u64) {
+/// A gateway, and the file in which its backlogs are.
+type Setup = (Gateway, PathBuf);
+
+fn with_one_file() -> Setup {
+    let gateway = Gateway::start();
+    let file = gateway.store_file();
+    (gateway, file)
+}
+
+fn with_a_second_file() -> Setup {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("backlog.db");
+    let config = format!(
+        "[[backlog]]\nname = 'card'\nfile = '{}'\n[[queue_rule]]\nclient = 'soak-*'\nbacklog = 'card'\n",
+        file.display()
+    );
+    (GatewayOptions::new().config(&config).start_in(folder), file)
+}
+
+/// Length of a file and what it takes on the disk.
+fn sizes(file: &Path) -> (u64, u64) {
     use std::os::unix::fs::MetadataExt;
-    let found = std::fs::metadata(gateway.store_file()).unwrap();
+    let found = std::fs::metadata(file).unwrap();
     (found.len(), found.blocks() * 512)
 }
 
@@ -40,12 +61,30 @@ fn live_bytes(gateway: &Gateway) -> u64 {
 
 #[test]
 fn a_slow_queue_does_not_pin_the_space_of_a_fast_one() {
+    slow_beside_fast(with_one_file());
+}
+
+#[test]
+fn in_a_second_file_a_slow_queue_does_not_pin_the_space_of_a_fast_one() {
+    slow_beside_fast(with_a_second_file());
+}
+
+#[test]
+fn the_end_of_a_session_with_a_long_backlog_hardly_grows_the_file() {
+    purge(with_one_file());
+}
+
+#[test]
+fn in_a_second_file_the_end_of_a_long_backlog_hardly_grows_the_file() {
+    purge(with_a_second_file());
+}
+
+fn slow_beside_fast((gateway, file): Setup) {
     let large: Option<u64> = parameter("TIDEGATE_SOAK_MESSAGES");
     let count = large.unwrap_or(100_000);
     let backlog_mib: u64 =
         parameter("TIDEGATE_SOAK_BACKLOG_MIB").unwrap_or(if large.is_some() { 100 } else { 24 });
     let fast_bytes: usize = parameter("TIDEGATE_SOAK_FAST_BYTES").unwrap_or(1024);
-    let gateway = Gateway::start();
     leave_session(&gateway, "soak-slow", "slow/#");
     leave_session(&gateway, "soak-fast", "fast/#");
     let mut publisher = Wire::open(gateway.address(), "soak-publisher", true).unwrap();
@@ -71,7 +110,7 @@ fn a_slow_queue_does_not_pin_the_space_of_a_fast_one() {
         }
         round += 1;
         let live = live_bytes(&gateway);
-        let (length, taken) = file(&gateway);
+        let (length, taken) = sizes(&file);
         let share = taken as f64 / (live + SLACK_BYTES) as f64;
         if share > worst.0 {
             worst = (share, live, taken);
@@ -92,17 +131,17 @@ fn a_slow_queue_does_not_pin_the_space_of_a_fast_one() {
         mib(worst.1)
     );
     assert_eq!((fast.inversions, slow.inversions), (0, 0));
+    assert!(worst.2 >= worst.1 / 2, "the backlog is in {}", file.display());
     assert!(worst.0 <= FACTOR, "{} bytes on the disk for {} live ones", worst.2, worst.1);
 }
 
-#[test]
-fn the_end_of_a_session_with_a_long_backlog_hardly_grows_the_file() {
+fn purge((gateway, file): Setup) {
     let count: u64 = parameter("TIDEGATE_SOAK_MESSAGES").unwrap_or(100_000);
-    let gateway = Gateway::start();
     leave_session(&gateway, "soak-gone", "plant/#");
     let mut publisher = Wire::open(gateway.address(), "soak-publisher", true).unwrap();
     publisher.publish("plant/1", 0..count, 100, 1000).unwrap();
-    let (before, _) = file(&gateway);
+    let (before, taken) = sizes(&file);
+    assert!(taken >= count * 100, "the backlog is in {}", file.display());
     let begun = Instant::now();
     let mut client = Wire::open(gateway.address(), "soak-gone", true).unwrap();
     let answered = begun.elapsed();
@@ -110,12 +149,12 @@ fn the_end_of_a_session_with_a_long_backlog_hardly_grows_the_file() {
     // The purge is over when checkpoints have come to rest.
     while quiet < 30 {
         let written = gateway.status()["store"]["checkpoints"].as_u64().unwrap();
-        most = most.max(file(&gateway).0);
+        most = most.max(sizes(&file).0);
         quiet = if written == last { quiet + 1 } else { 0 };
         last = written;
         std::thread::sleep(Duration::from_millis(50));
     }
-    let (after, blocks) = file(&gateway);
+    let (after, blocks) = sizes(&file);
     println!(
         "purge of {count} messages: CONNACK after {:.0} ms; file {:.1} MiB before, at most {:.1}, {:.1} after ({:.1} on the disk)",
         answered.as_secs_f64() * 1e3,
