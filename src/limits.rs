@@ -83,6 +83,10 @@ pub const FLOOD_BYTES_MIN: usize = 24 << 10;
 pub const FLOOD_MILLIS: u64 = 10;
 /// A flood gives way for so long after a `sync` message of another session.
 pub const RIGHT_OF_WAY_MILLIS: u64 = 10_000;
+/// After a commit, a flood gets its acknowledgements so much later than the client that has waited for the disk. Linux adds up to 50 more.
+pub const HEAD_START_MICROS: u64 = 50;
+/// The broker's thread sleeps for [`HEAD_START_MICROS`] at most once in this time.
+pub const HEAD_START_EVERY_MILLIS: u64 = 2;
 
 /// What is to be known of a named queue, or of all whose name matches a pattern.
 #[derive(Clone, Debug, PartialEq, Eq)]

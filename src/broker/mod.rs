@@ -399,6 +399,13 @@ impl Broker {
         self.journal.is_flooded(now.mono)
     }
 
+    /// The connection to which a flood gives way. It is the last one that has waited for the disk.
+    #[must_use]
+    #[inline]
+    pub fn right_of_way(&self, now: Now) -> Option<ConnId> {
+        self.sessions.get(self.journal.right_of_way(now.mono)?)?.conn
+    }
+
     /// The connection that waits for the batch being built, if it is the only one that waits for the store.
     #[must_use]
     pub fn lone_waiter(&self) -> Option<ConnId> {

@@ -4,6 +4,7 @@ use std::io::ErrorKind;
 use std::net::Shutdown;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::{Notify, mpsc};
 use tracing::{error, warn};
@@ -12,6 +13,7 @@ use crate::api::{ClientEvent, ConnId, Delivery};
 use crate::driver::layers::Layers;
 use crate::driver::shell::{PeerIo, Shell};
 use crate::driver::stream::WriteHalf;
+use crate::limits::{HEAD_START_EVERY_MILLIS, HEAD_START_MICROS};
 use crate::net::hub::{Hub, Output};
 use crate::port::PORT_UNQUEUED_MAX;
 use crate::store::contract::StoreEvent;
@@ -237,7 +239,7 @@ pub async fn store_events(shell: Rc<Shell>, wake: Arc<Notify>) {
     }
 }
 
-fn hear_store(shell: &Shell) {
+fn hear_store(shell: &Rc<Shell>) {
     let mut events = shell.events.borrow_mut();
     shell.with_store(|store| store.poll_events(&mut events));
     if events.is_empty() {
@@ -253,7 +255,22 @@ fn hear_store(shell: &Shell) {
         hub.store_event(event, now);
     }
     hub.finish_turn(now);
+    if let Some(id) = hub.broker().right_of_way(now) {
+        give_head_start(shell, &mut hub, id, now);
+    }
     drop(hub);
     shell.room.notify_waiters();
     shell.flush.ring();
+}
+
+/// Answers the client that has waited for the disk, and sleeps a moment before the flood is answered. Both may run on this machine. If they
+/// wake together, the flood can take the core for milliseconds. The timers of tokio are too coarse for this, and a yield does not help.
+#[inline(never)]
+fn give_head_start(shell: &Rc<Shell>, hub: &mut Hub, id: ConnId, now: Now) {
+    if now.mono < shell.next_head_start.get() || hub.dirty_len() < 2 || hub.output(id).is_none() {
+        return;
+    }
+    shell.next_head_start.set(now.mono.plus_millis(HEAD_START_EVERY_MILLIS));
+    write(shell, hub, id, now);
+    std::thread::sleep(Duration::from_micros(HEAD_START_MICROS));
 }

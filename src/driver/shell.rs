@@ -96,6 +96,8 @@ pub struct Shell {
     pub tick: Notify,
     /// When the timers wake up by themselves.
     pub asleep_until: Cell<Mono>,
+    /// Before this time nobody gets another head start on a flood.
+    pub next_head_start: Cell<Mono>,
     /// Logins wait to be checked.
     pub logins: Notify,
     /// By the slot number in the identifier; an entry counts only if the whole identifier fits.
@@ -123,6 +125,7 @@ impl Shell {
             asked: Notify::new(),
             tick: Notify::new(),
             asleep_until: Cell::default(),
+            next_head_start: Cell::default(),
             logins: Notify::new(),
             peers: RefCell::new(Vec::new()),
             store: RefCell::new(Some(store)),

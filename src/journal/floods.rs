@@ -75,6 +75,13 @@ impl Journal {
         now < self.floods.over_at
     }
 
+    /// The session to which a flood gives way.
+    #[must_use]
+    #[inline]
+    pub fn right_of_way(&self, now: Mono) -> Option<SessionKey> {
+        self.floods.careful.filter(|_| self.is_flooded(now)).map(|(session, _)| session)
+    }
+
     /// The batch being built holds a flood back, even if nothing of it is left to be written.
     pub(super) fn holds_flood(&self, now: Mono) -> bool {
         self.floods.holds

@@ -47,6 +47,16 @@ fn a_flood_is_acknowledged_in_order_with_the_next_commit() {
 }
 
 #[test]
+fn whoever_has_the_right_of_way_is_named_only_while_a_flood_gives_way() {
+    let mut world = World::after_an_alarm();
+    assert_eq!(world.broker.right_of_way(world.now), None);
+    world.flood(Qos::AtLeastOnce);
+    assert_eq!(world.broker.right_of_way(world.now), Some(CAREFUL));
+    world.wait(RIGHT_OF_WAY_MILLIS);
+    assert_eq!(world.broker.right_of_way(world.now), None);
+}
+
+#[test]
 fn a_flood_is_held_only_for_a_moment_and_not_written_if_its_consumer_has_it() {
     for is_consumed in [false, true] {
         let mut world = World::after_an_alarm();
