@@ -222,8 +222,6 @@ program_of() { echo "$CARGO_TARGET_DIR/$1/dist/tidegate"; }
 anywhere() {
     local flags=() crates="${CARGO_HOME:-$HOME/.cargo}/registry/src"
     read -ra flags <<<"${RUSTFLAGS:-}"
-    # Flags from the environment replace those of .cargo/config.toml.
-    flags+=(-Csymbol-mangling-version=v0)
     flags+=("--remap-path-prefix=$ROOT=." "--remap-path-prefix=$CARGO_TARGET_DIR=target" "--remap-path-prefix=$crates=crates"
         "--remap-path-prefix=$(rustc --print sysroot)/lib/rustlib/src/rust=rust")
     CARGO_ENCODED_RUSTFLAGS="$(IFS=$'\x1f' && printf %s "${flags[*]}")" "$@"

@@ -9,7 +9,7 @@ use ring::{digest, hmac, pbkdf2};
 use tidegate_mqtt::packet::Auth;
 use tidegate_mqtt::{Encode, Property, ReasonCode};
 
-use crate::access::{Place, passwd, reload};
+use crate::broker::access::{Place, passwd, reload};
 use crate::harness::{Client, Gateway, Login, Message, Packet, Version, Will};
 
 const SCRAM: &str = "SCRAM-SHA-256";

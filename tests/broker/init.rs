@@ -5,8 +5,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
+use crate::broker::terminal::Desk;
 use crate::harness::{Gateway, GatewayOptions, Login, Message, Version, free_port, program};
-use crate::terminal::Desk;
 
 /// Runs it in a folder; `typed` is standard input.
 fn init(folder: &Path, arguments: &[&str], typed: &str) -> Output {

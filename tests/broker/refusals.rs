@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use socket2::{Domain, Socket, Type};
 
-use crate::access::Place;
+use crate::broker::access::Place;
 use crate::harness::{Gateway, Login, Message, PATIENCE, Version};
 
 #[test]

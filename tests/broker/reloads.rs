@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use crate::access::{Place, passwd, reload};
+use crate::broker::access::{Place, passwd, reload};
 use crate::harness::{GatewayOptions, Login, Message, Version, program};
 
 #[test]

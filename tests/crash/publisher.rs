@@ -2,9 +2,9 @@
 
 use std::io;
 
+use crate::crash::outbox::Outbox;
+use crate::crash::world::World;
 use crate::harness::{Client, Login, Message, Random, SHORT, Version};
-use crate::outbox::Outbox;
-use crate::world::World;
 
 /// Unacknowledged messages at a time.
 const WINDOW: usize = 20;

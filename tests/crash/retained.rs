@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::io;
 
+use crate::crash::outbox::Outbox;
+use crate::crash::world::World;
 use crate::harness::{Client, Login, Message, Random, SHORT, Version};
-use crate::outbox::Outbox;
-use crate::world::World;
 
 const TOPICS: u64 = 16;
 const WINDOW: usize = 6;

@@ -38,7 +38,7 @@ fn a_consumer_in_a_process_of_its_own() {
 
 fn consumer(gateway: &Gateway) -> Child {
     let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args(["--exact", "stopped::a_consumer_in_a_process_of_its_own", "--nocapture"]);
+    command.args(["--exact", "crash::stopped::a_consumer_in_a_process_of_its_own", "--nocapture"]);
     command.env(GATEWAY, gateway.address().to_string()).stdin(Stdio::null()).stdout(Stdio::piped());
     command.spawn().unwrap()
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
+use crate::crash::world::World;
 use crate::harness::{Client, Ledger, Login, Packet, Random, SHORT, Taken, Version};
-use crate::world::World;
 
 /// A client that comes and goes leaves after so many messages at most.
 const STAY: u64 = 400;

@@ -2,8 +2,8 @@
 
 use std::io;
 
+use crate::crash::world::World;
 use crate::harness::{Client, Filter, Login, Message, Random, Version};
-use crate::world::World;
 
 const TOPICS: usize = 24;
 

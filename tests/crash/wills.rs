@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::io;
 
+use crate::crash::world::World;
 use crate::harness::{Client, Login, Random, SHORT, Version, Will};
-use crate::world::World;
 
 /// Devices that are connected at a time.
 const DEVICES: usize = 3;

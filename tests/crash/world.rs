@@ -184,7 +184,7 @@ impl World {
     /// The number of messages of all streams, when all publishers are done.
     pub fn totals(&self) -> Option<BTreeMap<String, u64>> {
         let totals = self.totals.lock().unwrap();
-        (totals.len() == 2 * crate::PUBLISHERS).then(|| totals.clone())
+        (totals.len() == 2 * crate::crash::PUBLISHERS).then(|| totals.clone())
     }
 
     pub fn report(&self) -> String {

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use crate::harness::{Client, Login, Message, PATIENCE, Version};
-use crate::tools::{Tools, bundle, chromium};
-use crate::transports::Webbed;
+use crate::interop::tools::{Tools, bundle, chromium};
+use crate::interop::transports::Webbed;
 
 /// Messages in each direction.
 const MESSAGES: usize = 50;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use rumqttc::{Client as RumqttClient, Connection, Event, MqttOptions, Packet as RumqttPacket, QoS};
 
 use crate::harness::{Client, Deadline, Gateway, Login, Message, PATIENCE, Version};
-use crate::tools;
+use crate::interop::tools;
 
 /// Ended with the test.
 struct Process(Child);

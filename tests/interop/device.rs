@@ -16,7 +16,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use crate::harness::{Deadline, PATIENCE};
-use crate::tools::Tools;
+use crate::interop::tools::Tools;
 
 /// Messages that `mosquitto_pub` is given at a time.
 const BATCH: u64 = 25;

@@ -7,8 +7,8 @@ use serde_json::Value;
 use tidegate_mqtt::Version;
 
 use crate::harness::{Gateway, GatewayOptions, Login, Message, eventually, run_program};
-use crate::tools::Tools;
-use crate::upstream::Upstream;
+use crate::interop::tools::Tools;
+use crate::interop::upstream::Upstream;
 
 /// Gateways, unless `TIDEGATE_FLEET_GATEWAYS` says otherwise. One in ten of them is killed.
 const GATEWAYS_DEFAULT: usize = 5;

@@ -10,8 +10,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use tidegate_mqtt::Version;
 
 use crate::harness::{Client, Filter, Login, Message, PATIENCE, eventually, free_port, program, run_program};
-use crate::tools::Tools;
-use crate::upstream::Upstream;
+use crate::interop::tools::Tools;
+use crate::interop::upstream::Upstream;
 
 /// Of the password "secret", as mosquitto_passwd writes it.
 pub const HASH: &str = "$7$101$AeqTvLxu0XvZ6CYy$nEQoRCXQaWLx+aYouLLoHdxpTWxsgpRG+4syE94y5OYzHee8c4p6ARvWtEqxrFe1rrS9wY2I4Gcw7HewuYmgQQ==";

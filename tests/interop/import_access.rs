@@ -9,8 +9,8 @@ use tempfile::TempDir;
 use tidegate_mqtt::Version;
 
 use crate::harness::{Client, Login, PATIENCE, Stopped, eventually, free_port, program, run_program};
-use crate::import::{HASH, Process, carries, login};
-use crate::tools::mosquitto;
+use crate::interop::import::{HASH, Process, carries, login};
+use crate::interop::tools::mosquitto;
 
 /// Files of a folder, in no particular order. Those that do not end in `.conf` are not read.
 const INCLUDED: [&str; 12] = [

@@ -12,9 +12,9 @@ use crate::harness::{
     Authority, Client, Far, Filter, Login, Message, PATIENCE, SHORT, Tunnel, eventually, free_port, program,
     run_program,
 };
-use crate::import::{HASH, Process};
-use crate::tools::Tools;
-use crate::upstream::Upstream;
+use crate::interop::import::{HASH, Process};
+use crate::interop::tools::Tools;
+use crate::interop::upstream::Upstream;
 
 /// Both directions, with every kind of prefix, whole topics, and a topic line without a direction.
 const TOPICS: &str = "\

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use crate::harness::{Gateway, Login, Message, Page, Version, moved, pages, program, words};
-use crate::{import::Process, tools};
+use crate::interop::{import::Process, tools};
 
 /// Commands that are not run here, by their first word, and why.
 const ELSEWHERE: [(&str, &str); 20] = [

@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use crate::harness::{Authority, Deadline, Gateway, GatewayOptions, free_port, run_program};
-use crate::tools::{Tools, openssl_and_curl};
+use crate::interop::tools::{Tools, openssl_and_curl};
 
 /// A gateway with passwords, rules and listeners of all kinds.
 struct World {

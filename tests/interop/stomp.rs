@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::process::Command;
 
 use crate::harness::Gateway;
-use crate::tools::Tools;
+use crate::interop::tools::Tools;
 
 fn run(program: impl AsRef<OsStr>, script: &str, arguments: &[&str]) {
     let gateway = Gateway::start();

@@ -1,10 +1,10 @@
 //! Real client libraries over WebSocket, with and without TLS.
 
-use crate::Fleet;
-use crate::device::Device;
 use crate::harness::{Authority, Gateway, GatewayOptions, Random, free_port};
-use crate::reader::Reader;
-use crate::tools::Tools;
+use crate::interop::Fleet;
+use crate::interop::device::Device;
+use crate::interop::reader::Reader;
+use crate::interop::tools::Tools;
 
 /// A gateway with a WebSocket listener and one in TLS.
 pub struct Webbed {

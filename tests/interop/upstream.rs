@@ -16,7 +16,7 @@ use tempfile::TempDir;
 use tidegate_mqtt::Version;
 
 use crate::harness::{Login, PATIENCE, eventually, free_port};
-use crate::tools::Tools;
+use crate::interop::tools::Tools;
 
 /// The process and its files.
 #[derive(Debug)]

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use crate::devtools::Browser;
 use crate::harness::{Deadline, GatewayOptions, Login, Message, PATIENCE, Version, eventually, free_port};
-use crate::show;
-use crate::states::HOSTILE;
-use crate::tools::chromium;
+use crate::interop::tools::chromium;
+use crate::page::devtools::Browser;
+use crate::page::show;
+use crate::page::states::HOSTILE;
 
 /// Presses the first button with this label.
 fn press(browser: &mut Browser, label: &str) {

@@ -3,11 +3,11 @@
 use serde_json::json;
 use tidegate::access::password::{SALT_BYTES, Stored};
 
-use crate::devtools::Browser;
 use crate::harness::{Gateway, GatewayOptions, Login, Message, Version, free_port};
-use crate::show;
-use crate::states::HOSTILE;
-use crate::tools::chromium;
+use crate::interop::tools::chromium;
+use crate::page::devtools::Browser;
+use crate::page::show;
+use crate::page::states::HOSTILE;
 
 /// A gateway with users, each of whom has its name as its password, and its page's port.
 fn gateway() -> (Gateway, u16) {

@@ -2,9 +2,9 @@
 
 use serde_json::json;
 
-use crate::devtools::Browser;
 use crate::harness::{Gateway, GatewayOptions, Login, Message, Version, free_port};
-use crate::tools::chromium;
+use crate::interop::tools::chromium;
+use crate::page::devtools::Browser;
 
 /// Its name differs from others at its end alone.
 const LONG: &str = "window-contact-on-the-left-of-the-cellar-of-the-old-brewery-17";

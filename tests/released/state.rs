@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 
 use tidegate_mqtt::{PacketType, ReasonCode};
 
-use crate::client::{Stomp, drain};
 use crate::harness::{Client, Filter, Gateway, Login, Message, PATIENCE, SHORT, Version, Will, eventually};
+use crate::stomp::client::{Stomp, drain};
 
 /// Readings for the absent reader and for the link: so many before the stop, so many in all.
 const READINGS: [u32; 2] = [30, 50];

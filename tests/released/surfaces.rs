@@ -9,7 +9,7 @@ use std::os::unix::net::UnixStream;
 use serde_json::Value;
 
 use crate::harness::{Gateway, Login, PATIENCE, SHORT, Version};
-use crate::{commands, keys};
+use crate::released::{commands, keys};
 
 /// Every path with its method.
 const ROUTES: [&str; 19] = [

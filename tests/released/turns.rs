@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use crate::client::Stomp;
 use crate::harness::{Gateway, GatewayOptions, Login, Message, Random, Version};
+use crate::stomp::client::Stomp;
 
 /// Messages that each program adds; every other of them is one of a few keys, the rest have rare ones.
 const MESSAGES: u64 = 600;

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::harness::{Gateway, GatewayOptions, Login, Message, Packet, SHORT, Version};
-use crate::parameter;
+use crate::soak::parameter;
 
 const CONFIG: &str = "[[topic_rule]]\nfilter = \"flow/#\"\ndurability = \"relaxed\"\nwithin = \"1s\"\n";
 /// Messages of one stretch, and stretches of each kind.

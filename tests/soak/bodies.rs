@@ -7,8 +7,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Barrier};
 
 use crate::harness::{Gateway, GatewayOptions};
-use crate::wire::{Wire, put_noise};
-use crate::{mib, parameter};
+use crate::soak::wire::{Wire, put_noise};
+use crate::soak::{mib, parameter};
 
 const TOPIC: &str = "plant/camera";
 const MIB: usize = 1 << 20;

@@ -6,7 +6,7 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::{Duration, Instant};
 
 use crate::harness::{Authority, Gateway, GatewayOptions, PATIENCE, eventually, free_port};
-use crate::{mib, parameter};
+use crate::soak::{mib, parameter};
 
 /// Starts when none are asked for; then the bounds do not hold.
 const STARTS: usize = 3;

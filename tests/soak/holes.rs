@@ -5,8 +5,8 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::Instant;
 
 use crate::harness::{GatewayOptions, PATIENCE};
-use crate::wire::Wire;
-use crate::{mib, parameter};
+use crate::soak::wire::Wire;
+use crate::soak::{mib, parameter};
 
 const CONFIG: &str = "[[queue_def]]\nname = \"readings\"\nbind = [\"plant/+\"]\n";
 const TOPICS: [&str; 2] = ["plant/even", "plant/odd"];

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use crate::harness::{Client, Gateway, GatewayOptions, Login, Message, Packet, Version};
-use crate::parameter;
+use crate::soak::parameter;
 
 const KINDS: [(&str, &str); 4] = [
     ("sync", "durability = \"sync\""),

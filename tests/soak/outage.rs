@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use crate::harness::{Gateway, PATIENCE};
-use crate::wire::{Order, Wire};
-use crate::{mib, parameter};
+use crate::soak::wire::{Order, Wire};
+use crate::soak::{mib, parameter};
 
 const TOPIC: &str = "plant/7/line/3";
 const PAYLOAD_BYTES: usize = 1024;

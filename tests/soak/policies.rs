@@ -6,8 +6,8 @@ use serde_json::Value;
 use tidegate_mqtt::ReasonCode;
 
 use crate::harness::{Client, Gateway, Login, Message, Random, Version};
-use crate::parameter;
-use crate::wire::{Order, Wire};
+use crate::soak::parameter;
+use crate::soak::wire::{Order, Wire};
 
 const CLIENT: &str = "soak-bounded";
 const QUEUE_MAX: u64 = 700;

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use crate::harness::{Gateway, GatewayOptions};
-use crate::wire::{Order, Wire};
-use crate::{mib, parameter};
+use crate::soak::wire::{Order, Wire};
+use crate::soak::{mib, parameter};
 
 /// Messages between two looks at the file.
 const ROUND: u64 = 1000;

@@ -4,9 +4,9 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::central::{Central, Dislike, Habits, Refusal};
 use crate::harness::{GatewayOptions, Login, Message, Version, free_port};
-use crate::{mib, parameter};
+use crate::soak::central::{Central, Dislike, Habits, Refusal};
+use crate::soak::{mib, parameter};
 
 const PAYLOAD_BYTES: usize = 1024;
 const DOWN_AFTER: Duration = Duration::from_secs(1);

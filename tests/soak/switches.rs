@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
 use crate::harness::{Gateway, PATIENCE, Random, eventually};
-use crate::parameter;
-use crate::wire::{Order, Wire};
+use crate::soak::parameter;
+use crate::soak::wire::{Order, Wire};
 
 const CLIENT: &str = "soak-switcher";
 const PAYLOAD_BYTES: usize = 200;

@@ -5,9 +5,9 @@
 
 use std::time::{Duration, Instant};
 
-use crate::central::{Central, Dislike, Habits, Refusal};
 use crate::harness::{Gateway, GatewayOptions, Login, Message, Version};
-use crate::parameter;
+use crate::soak::central::{Central, Dislike, Habits, Refusal};
+use crate::soak::parameter;
 
 /// The first messages behind a bad one that must arrive within [`WAIT_SECONDS_MAX`].
 const BEHIND: u32 = 1_000;

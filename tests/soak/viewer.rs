@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use crate::harness::{Client, Gateway, GatewayOptions, Login, Message, PATIENCE, Version, free_port};
-use crate::parameter;
+use crate::soak::parameter;
 
 /// How long each part is watched unless more is asked for; then the bounds do not hold.
 const SECONDS: u64 = 4;

@@ -11,8 +11,8 @@ use std::process::Command;
 use serde_json::Value;
 
 use crate::harness::Gateway;
-use crate::parameter;
-use crate::wire::{Content, Order, Wire};
+use crate::soak::parameter;
+use crate::soak::wire::{Content, Order, Wire};
 
 /// Topic and payload: 100 bytes.
 const TOPIC: &str = "plant/1";

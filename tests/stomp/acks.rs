@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::client::{C0, C1, Stomp, assert_empty, assert_has};
-use crate::{amount, gateway, stomp};
+use crate::stomp::client::{C0, C1, Stomp, assert_empty, assert_has};
+use crate::stomp::{amount, gateway, stomp};
 
 const SHORT: Duration = Duration::from_millis(300);
 
@@ -14,7 +14,7 @@ fn holding(
     queue: &str,
     mode: &str,
     count: usize,
-) -> (Stomp, Vec<crate::client::Frame>) {
+) -> (Stomp, Vec<crate::stomp::client::Frame>) {
     let mut client = Stomp::open(address);
     (1..=count).for_each(|i| client.put(queue, &i.to_string()));
     client.subscribe("s", queue, mode);
@@ -228,7 +228,7 @@ fn a134_a_peer_that_is_dead_loses_no_more_than_its_socket_took() {
     }
     sender.disconnect();
     client.reset();
-    let left = crate::client::drain(stomp(&gateway), "a134");
+    let left = crate::stomp::client::drain(stomp(&gateway), "a134");
     let numbers: Vec<usize> = left.iter().map(|body| body[..4].parse().unwrap()).collect();
     assert!(numbers.len() > 100, "{} are left", numbers.len());
     assert_eq!(numbers, (1_000 - numbers.len()..1_000).collect::<Vec<_>>(), "the rest is there, in order");

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use crate::client::Stomp;
-use crate::{amount, gateway, stomp};
+use crate::stomp::client::Stomp;
+use crate::stomp::{amount, gateway, stomp};
 
 fn login(heart_beat: &str) -> String {
     format!("STOMP\naccept-version:1.2\nhost:h\nheart-beat:{heart_beat}\n\n\0")

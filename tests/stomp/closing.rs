@@ -3,9 +3,9 @@
 use std::net::Shutdown;
 use std::time::Duration;
 
-use crate::client::{Stomp, assert_empty, assert_has};
 use crate::harness::GatewayOptions;
-use crate::{gateway, stomp};
+use crate::stomp::client::{Stomp, assert_empty, assert_has};
+use crate::stomp::{gateway, stomp};
 
 const BAD: [&str; 4] = [
     "BOGUS\nreceipt:z\n\n\0",

@@ -2,9 +2,9 @@
 
 use std::fmt::Write as _;
 
-use crate::client::Stomp;
 use crate::harness::Gateway;
-use crate::{amount, gateway, stomp};
+use crate::stomp::client::Stomp;
+use crate::stomp::{amount, gateway, stomp};
 
 /// Messages that go round, each of them in a transaction of its own.
 const ROUND: usize = 100;

@@ -5,9 +5,9 @@ use std::io::Write as _;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::client::{C0, C2, Stomp, assert_empty};
 use crate::harness::{Gateway, GatewayOptions, program};
-use crate::{gateway, stomp};
+use crate::stomp::client::{C0, C2, Stomp, assert_empty};
+use crate::stomp::{gateway, stomp};
 
 const SHORT: Duration = Duration::from_millis(300);
 
@@ -94,7 +94,7 @@ fn a021_nothing_behind_a_refused_login_is_heard() {
 fn a003_connect_of_version_1_1_is_answered_in_it() {
     let gateway = gateway();
     let mut client = Stomp::raw(stomp(&gateway));
-    client.send(crate::client::C1);
+    client.send(crate::stomp::client::C1);
     assert_eq!(client.connected().header("version"), "1.1");
 }
 

@@ -1,8 +1,8 @@
 //! Messages between MQTT and STOMP, there and back again.
 
-use crate::client::{Frame, Stomp};
 use crate::harness::{Client, Filter, Login, Message, Random, Version};
-use crate::{amount, gateway, stomp};
+use crate::stomp::client::{Frame, Stomp};
+use crate::stomp::{amount, gateway, stomp};
 
 /// Messages under way at a time.
 const ROUND: usize = 100;

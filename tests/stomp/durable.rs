@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::client::{Frame, Stomp};
 use crate::harness::{Login, Message, Version};
-use crate::{gateway, stomp};
+use crate::stomp::client::{Frame, Stomp};
+use crate::stomp::{gateway, stomp};
 
 const SHORT: Duration = Duration::from_millis(300);
 const DURABLE: &str = "durable:true\nack:client\n";
@@ -109,7 +109,7 @@ fn an_acknowledgement_of_a_durable_subscription_is_part_of_its_transaction() {
         assert_eq!(bodies, left, "after {end}");
         again.silence(Duration::from_millis(200));
     }
-    assert_eq!(crate::client::drain(stomp(&gateway), "wide"), ["COMMIT"]);
+    assert_eq!(crate::stomp::client::drain(stomp(&gateway), "wide"), ["COMMIT"]);
 }
 
 /// Messages that wait for the durable subscription.

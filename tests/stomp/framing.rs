@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::client::{C0, C1, C2, Stomp, assert_empty, assert_has};
-use crate::{gateway, stomp};
+use crate::stomp::client::{C0, C1, C2, Stomp, assert_empty, assert_has};
+use crate::stomp::{gateway, stomp};
 
 /// Sends bytes that lead to an ERROR on a fresh connection of STOMP 1.2.
 #[track_caller]

@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 
-use crate::client::{C0, C1, C2, Frame, Stomp, assert_empty, assert_has};
-use crate::{gateway, stomp};
+use crate::stomp::client::{C0, C1, C2, Frame, Stomp, assert_empty, assert_has};
+use crate::stomp::{gateway, stomp};
 
 /// A header line from one client to another, who may speak different versions.
 #[track_caller]

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use crate::client::Stomp;
-use crate::framing::pour;
 use crate::harness::GatewayOptions;
-use crate::{amount, gateway, stomp};
+use crate::stomp::client::Stomp;
+use crate::stomp::framing::pour;
+use crate::stomp::{amount, gateway, stomp};
 
 /// What the gateway may grow by while it is under attack.
 const GROWTH_BYTES_MAX: u64 = 8 << 20;

@@ -1,8 +1,8 @@
 //! What an idle connection costs.
 
-use crate::client::Stomp;
 use crate::harness::GatewayOptions;
-use crate::{amount, stomp};
+use crate::stomp::client::Stomp;
+use crate::stomp::{amount, stomp};
 
 /// Memory of an idle connection in bytes: with nothing, and with a subscription to a queue and one to a topic. What waits for a
 /// socket is larger where nothing is optimized.

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use crate::client::{Stomp, drain};
 use crate::harness::{Gateway, GatewayOptions, PATIENCE, Random, eventually};
-use crate::{amount, stomp};
+use crate::stomp::client::{Stomp, drain};
+use crate::stomp::{amount, stomp};
 
 /// The longest moment between a frame and the kill, in microseconds: a commit takes about as long.
 const MOMENT_MICROS: u64 = 2_000;

@@ -2,9 +2,9 @@
 
 use std::fmt::Write as _;
 
-use crate::client::{C2, Stomp, assert_empty, assert_has};
 use crate::harness::GatewayOptions;
-use crate::{amount, gateway, stomp};
+use crate::stomp::client::{C2, Stomp, assert_empty, assert_has};
+use crate::stomp::{amount, gateway, stomp};
 
 #[test]
 fn a089_a_message_needs_a_destination() {
@@ -127,7 +127,7 @@ fn a097_a_receipt_speaks_for_everything_before_it() {
     client.receipt("r");
     gateway.kill();
     gateway.restart();
-    let bodies = crate::client::drain(stomp(&gateway), "a097");
+    let bodies = crate::stomp::client::drain(stomp(&gateway), "a097");
     assert_eq!(bodies, (0..=1_000).map(|i| i.to_string()).collect::<Vec<_>>());
 }
 
@@ -165,7 +165,7 @@ fn a100_a_message_with_its_receipt_survives_the_process() {
         gateway.kill();
         gateway.restart();
     }
-    let bodies = crate::client::drain(stomp(&gateway), "a100");
+    let bodies = crate::stomp::client::drain(stomp(&gateway), "a100");
     assert_eq!(bodies, (0..rounds).map(|round| round.to_string()).collect::<Vec<_>>());
 }
 
@@ -214,7 +214,7 @@ fn a104_what_has_arrived_before_the_connection_closed_is_processed() {
     gateway.await_status("1,000 messages", |status| {
         (status["traffic"]["messages_in"][1].as_u64()? >= 1_000).then_some(())
     });
-    let bodies = crate::client::drain(stomp(&gateway), "a104");
+    let bodies = crate::stomp::client::drain(stomp(&gateway), "a104");
     assert_eq!(bodies, (0..1_000).map(|i| i.to_string()).collect::<Vec<_>>());
 }
 

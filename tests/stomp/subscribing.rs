@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::client::{C0, Stomp, assert_empty, assert_has};
-use crate::{gateway, stomp};
+use crate::stomp::client::{C0, Stomp, assert_empty, assert_has};
+use crate::stomp::{gateway, stomp};
 
 const SHORT: Duration = Duration::from_millis(300);
 

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use tidegate_mqtt::Version;
 
-use crate::client::{C2, Frame, Stomp, assert_has, drain};
 use crate::harness::{Gateway, GatewayOptions, Login, Message};
-use crate::stomp;
+use crate::stomp::client::{C2, Frame, Stomp, assert_has, drain};
+use crate::stomp::stomp;
 
 const SHORT: Duration = Duration::from_millis(300);
 /// What the gateway may grow by beside a flood that finds no room.

@@ -3,9 +3,9 @@
 use std::net::Shutdown;
 use std::time::{Duration, Instant};
 
-use crate::client::{Frame, Stomp, assert_empty, assert_has};
 use crate::harness::{GatewayOptions, Random};
-use crate::{amount, gateway, stomp};
+use crate::stomp::client::{Frame, Stomp, assert_empty, assert_has};
+use crate::stomp::{amount, gateway, stomp};
 
 const SHORT: Duration = Duration::from_millis(300);
 
@@ -165,7 +165,8 @@ fn a148_a_kill_during_a_commit_leaves_all_or_nothing() {
         std::thread::sleep(Duration::from_micros(random.below(3_000)));
         gateway.kill();
         gateway.restart();
-        let left = ["in", "one", "two"].map(|name| crate::client::drain(stomp(&gateway), &queue(name)).len());
+        let left =
+            ["in", "one", "two"].map(|name| crate::stomp::client::drain(stomp(&gateway), &queue(name)).len());
         assert!(left == [1, 0, 0] || left == [0, 1, 1], "round {round}: {left:?}");
     }
 }
@@ -181,7 +182,7 @@ fn a149_a_commit_with_its_receipt_survives_the_process() {
         gateway.kill();
         gateway.restart();
     }
-    let bodies = crate::client::drain(stomp(&gateway), "a149");
+    let bodies = crate::stomp::client::drain(stomp(&gateway), "a149");
     assert_eq!(bodies, (0..rounds).map(|round| round.to_string()).collect::<Vec<_>>());
 }
 
@@ -201,7 +202,7 @@ fn a150_a_large_transaction_completes_or_is_an_error() {
     assert!(begun.elapsed() < Duration::from_secs(60));
     let committed = answer.command == "RECEIPT";
     drop(client);
-    let left = crate::client::drain(stomp(&gateway), "a150").len();
+    let left = crate::stomp::client::drain(stomp(&gateway), "a150").len();
     assert_eq!(left, if committed { 1_024 } else { 0 });
 }
 
@@ -233,7 +234,7 @@ fn a_transaction_beyond_its_memory_waits_on_the_disk_and_is_committed_whole_and_
     open(&mut client);
     client.send("COMMIT\ntransaction:t\n\n\0");
     client.put("large", "after");
-    let bodies = crate::client::drain(stomp(&gateway), "large");
+    let bodies = crate::stomp::client::drain(stomp(&gateway), "large");
     let numbers: Vec<&str> = bodies.iter().map(|body| body.split(' ').next().unwrap()).collect();
     let expected: Vec<String> = (0..1_000).map(|i| i.to_string()).collect();
     assert_eq!((numbers[0], numbers[1_001]), ("before", "after"));
@@ -260,8 +261,8 @@ fn a_kill_during_a_large_commit_leaves_all_or_nothing() {
         std::thread::sleep(Duration::from_micros(random.below(60_000)));
         gateway.kill();
         gateway.restart();
-        let left = crate::client::drain(stomp(&gateway), &queue("in")).len();
-        let out = crate::client::drain(stomp(&gateway), &queue("out"));
+        let left = crate::stomp::client::drain(stomp(&gateway), &queue("in")).len();
+        let out = crate::stomp::client::drain(stomp(&gateway), &queue("out"));
         assert!(
             (left, out.len()) == (1, 0) || (left, out.len()) == (0, 200),
             "{round}: {left} {}",
@@ -308,7 +309,7 @@ fn a_prepared_transaction_waits_for_its_decision_across_a_kill() {
                 other.send(format!("{command}\nxid:{xid}\nreceipt:{receipt}\n\n\0"));
                 other.receipt(receipt);
             }
-            let bodies = crate::client::drain(stomp(&gateway), xid);
+            let bodies = crate::stomp::client::drain(stomp(&gateway), xid);
             let numbers: Vec<String> =
                 bodies.iter().map(|body| body.split(' ').next().unwrap().to_owned()).collect();
             assert_eq!(numbers, (0..kept).map(|i| i.to_string()).collect::<Vec<_>>());

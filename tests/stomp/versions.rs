@@ -1,8 +1,8 @@
 //! Messages between all versions of both protocols: from STOMP to MQTT and on to STOMP, with what all three can carry.
 
-use crate::client::{C0, C1, C2, Frame, Stomp};
 use crate::harness::{Client, Filter, Gateway, Login, Message, Random, Version};
-use crate::{amount, gateway, stomp};
+use crate::stomp::client::{C0, C1, C2, Frame, Stomp};
+use crate::stomp::{amount, gateway, stomp};
 
 /// Messages under way at a time.
 const ROUND: usize = 40;

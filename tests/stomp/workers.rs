@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
-use crate::client::{C2, Stomp};
 use crate::harness::{Login, Message, PATIENCE, Random, Version, eventually};
-use crate::{amount, gateway, stomp};
+use crate::stomp::client::{C2, Stomp};
+use crate::stomp::{amount, gateway, stomp};
 
 /// Publishes numbers, each until it is acknowledged; every attempt is a message of its own.
 fn device(address: SocketAddr, stop: &AtomicBool) -> BTreeSet<String> {

@@ -1,8 +1,8 @@
 //! Rules for manifests and for the commented configuration file.
 
-use crate::code::tokens;
-use crate::tree::{File, repository};
-use crate::{caught, finding, hold};
+use crate::tidy::code::tokens;
+use crate::tidy::tree::{File, repository};
+use crate::tidy::{caught, finding, hold};
 
 /// Where the keys of the configuration are declared: the public fields of the structs whose name starts with `Raw`.
 const SETTINGS: &str = "src/settings/raw/";

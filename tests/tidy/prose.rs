@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use crate::tree::{File, repository, root};
-use crate::{caught, finding, hold};
+use crate::tidy::tree::{File, repository, root};
+use crate::tidy::{caught, finding, hold};
 
 /// Folders of the machines this was written on. In two parts, so that this file does not contain them.
 const MACHINE_PATHS: [&str; 3] = [concat!("/wo", "rk/"), concat!("/ro", "ot/"), concat!("/tmp/", "bash")];

@@ -1,8 +1,8 @@
 //! Rules for Rust sources.
 
-use crate::code::{Token, paths, tokens};
-use crate::tree::File;
-use crate::{caught, finding, hold};
+use crate::tidy::code::{Token, paths, tokens};
+use crate::tidy::tree::File;
+use crate::tidy::{caught, finding, hold};
 
 /// Files, or folders and common beginnings of names, that hold state machines and vocabulary: no clock, no socket, no file, no
 /// thread. Of `protocols/` the sources alone.

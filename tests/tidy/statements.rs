@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::tree::{File, repository};
+use crate::tidy::tree::{File, repository};
 
 /// Sections and the numbers of their statements.
 type Ranges = &'static [(&'static str, u32, u32)];

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::tree::{File, repository};
+use crate::tidy::tree::{File, repository};
 
 const LIST: &str = "tests/stomp/checklist.txt";
 /// Rows of the list.

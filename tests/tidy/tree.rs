@@ -88,7 +88,7 @@ fn the_walk_finds_the_sources_and_leaves_build_output_out() {
         "src/lib.rs",
         "src/store/contract.rs",
         "protocols/mqtt/src/lib.rs",
-        "tests/tidy/main.rs",
+        "tests/tidy/mod.rs",
     ] {
         assert!(paths.contains(&known), "{known}");
     }

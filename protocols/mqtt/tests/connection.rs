@@ -1,9 +1,6 @@
 //! The server's end of a connection whose client is accepted, packet by packet.
-#![allow(clippy::unwrap_used)]
 
-mod support;
-
-use support::{Peer, connect, id, publish, saying};
+use crate::support::{Peer, connect, id, publish, saying};
 use tidegate_mqtt::Version::{V5, V31, V311};
 use tidegate_mqtt::connection::{DuplicateAnswer, SendError};
 use tidegate_mqtt::packet::{Disconnect, Packet, SubscribeFilter, SubscribeOptions};
@@ -342,7 +339,7 @@ fn outbound_topics_get_aliases_where_the_client_takes_them() {
             .publish(&mut out, &to_client(topic, Property::MessageExpiryInterval(9)), b"x")
             .unwrap();
     }
-    let packets = support::decode_all(V5, &out);
+    let packets = crate::support::decode_all(V5, &out);
     let seen: Vec<_> = packets
         .iter()
         .map(|packet| match packet {
@@ -361,7 +358,7 @@ fn a_message_that_is_not_written_uses_no_alias() {
     assert!(peer.connection.publish(&mut out, &to_client("a", ()), &[0; 50]).is_err());
     peer.connection.publish(&mut out, &to_client("b", ()), b"").unwrap();
     peer.connection.publish(&mut out, &to_client("b", ()), b"").unwrap();
-    assert_eq!(support::decode_all(V5, &out).len(), 2);
+    assert_eq!(crate::support::decode_all(V5, &out).len(), 2);
     assert_eq!(out[..9], *b"\x30\x07\x00\x01b\x03\x23\x00\x01");
 }
 
@@ -385,7 +382,7 @@ fn answers_to_requests_have_the_form_of_the_version() {
         (V5, &[0x90, 5, 0, 1, 0, 1, 0x87], &[0xb0, 4, 0, 2, 0, 0x11]),
     ] {
         let mut peer = Peer::open(version, limits());
-        let request = support::subscribe(version, 1, &filters);
+        let request = crate::support::subscribe(version, 1, &filters);
         assert!(matches!(peer.event(&request), Event::Subscribe(s) if s.filters.iter().eq(filters)));
         let mut out = Vec::new();
         let codes = [ReasonCode::GrantedQos1, ReasonCode::NotAuthorized];

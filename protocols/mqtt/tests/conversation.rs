@@ -1,10 +1,7 @@
 //! A client and a server talk: both ends of the crate against each other, in every version, in pieces of any
 //! size.
-#![allow(clippy::unwrap_used)]
 
-mod support;
-
-use support::{anonymous, id};
+use crate::support::{anonymous, id};
 use tidegate_mqtt::client::{Client, ClientError};
 use tidegate_mqtt::packet::{Connect, Packet, SubscribeFilter, SubscribeOptions};
 use tidegate_mqtt::{

@@ -1,5 +1,4 @@
 //! The fuzz entry points without a fuzzer: committed inputs, mutations of them, and random bytes.
-#![allow(clippy::unwrap_used)]
 
 use proptest::prelude::*;
 use std::path::Path;

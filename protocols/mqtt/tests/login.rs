@@ -1,9 +1,6 @@
 //! CONNECT and its answer, extended authentication, and the time that a client has.
-#![allow(clippy::unwrap_used)]
 
-mod support;
-
-use support::{Peer, connect, publish, saying};
+use crate::support::{Peer, connect, publish, saying};
 use tidegate_mqtt::Version::{V5, V31, V311};
 use tidegate_mqtt::connection::{Acceptance, SendError};
 use tidegate_mqtt::packet::{Auth, Connect, Packet};
@@ -60,7 +57,7 @@ fn an_older_client_needs_an_identifier() {
         [(V31, true, false), (V311, false, false), (V311, true, true), (V5, false, true)]
     {
         let mut bytes = Vec::new();
-        Connect { clean_start, ..support::anonymous(version) }.encode(version, &mut bytes).unwrap();
+        Connect { clean_start, ..crate::support::anonymous(version) }.encode(version, &mut bytes).unwrap();
         let mut peer = Peer::new(limits());
         if fine {
             assert!(matches!(peer.event(&bytes), Event::Connect(_)));
@@ -74,7 +71,7 @@ fn an_older_client_needs_an_identifier() {
 
 #[test]
 fn mqtt_3_1_identifiers_may_be_held_to_23_characters() {
-    let long = Connect { client_id: "123456789-123456789-1234", ..support::anonymous(V31) };
+    let long = Connect { client_id: "123456789-123456789-1234", ..crate::support::anonymous(V31) };
     let mut bytes = Vec::new();
     long.encode(V31, &mut bytes).unwrap();
     assert!(matches!(Peer::new(limits()).event(&bytes), Event::Connect(_)));
@@ -108,7 +105,7 @@ fn connack_announces_limits_and_what_the_server_cannot_do() {
     };
     let mut out = Vec::new();
     peer.connection.accept(&mut out, &acceptance, 100).unwrap();
-    let Packet::Connack(connack) = support::decode(V5, &out) else { panic!() };
+    let Packet::Connack(connack) = crate::support::decode(V5, &out) else { panic!() };
     assert!(connack.session_present);
     let properties = connack.properties;
     assert_eq!(properties.receive_maximum().map(|max| max.get()), Some(2));
@@ -187,7 +184,7 @@ fn a_large_packet_on_a_slow_link_is_a_sign_of_life() {
 #[test]
 fn keep_alive_zero_switches_supervision_off() {
     let mut bytes = Vec::new();
-    let connect = Connect { keep_alive: 0, client_id: "c", ..support::anonymous(V311) };
+    let connect = Connect { keep_alive: 0, client_id: "c", ..crate::support::anonymous(V311) };
     connect.encode(V311, &mut bytes).unwrap();
     let mut peer = Peer::new(limits());
     peer.event(&bytes);
@@ -205,11 +202,11 @@ fn extended_authentication_goes_to_and_fro_before_the_answer() {
     let mut out = Vec::new();
     peer.connection.authenticate(&mut out, ReasonCode::ContinueAuthentication, Some(b"1")).unwrap();
     assert!(
-        matches!(support::decode(V5, &out), Packet::Auth(a) if a.properties.authentication_data() == Some(b"1"))
+        matches!(crate::support::decode(V5, &out), Packet::Auth(a) if a.properties.authentication_data() == Some(b"1"))
     );
     assert!(matches!(peer.event(&auth(ReasonCode::ContinueAuthentication, "SCRAM")), Event::Auth(_)));
     let connack = peer.accept();
-    let Packet::Connack(connack) = support::decode(V5, &connack) else { panic!() };
+    let Packet::Connack(connack) = crate::support::decode(V5, &connack) else { panic!() };
     assert_eq!(connack.properties.authentication_method(), Some("SCRAM"));
     assert!(matches!(peer.event(&auth(ReasonCode::ReAuthenticate, "SCRAM")), Event::Auth(_)));
     let other = peer.violation(&auth(ReasonCode::ReAuthenticate, "PLAIN"));
@@ -249,7 +246,9 @@ fn malformed_packets_are_named_to_mqtt_5_clients_even_in_the_login() {
 #[test]
 fn bridges_are_recognised() {
     let mut bytes = Vec::new();
-    Connect { bridge: true, client_id: "b", ..support::anonymous(V311) }.encode(V311, &mut bytes).unwrap();
+    Connect { bridge: true, client_id: "b", ..crate::support::anonymous(V311) }
+        .encode(V311, &mut bytes)
+        .unwrap();
     let mut peer = Peer::new(limits());
     peer.event(&bytes);
     assert!(peer.connection.is_bridge());
@@ -264,14 +263,14 @@ fn connack_says_as_much_as_the_client_takes_and_lets_nobody_in_who_cannot_be_tol
         peer.event(&connect(V5, max(bytes)));
         let connack = peer.accept();
         assert_eq!(connack.len(), written, "{bytes}");
-        let Packet::Connack(connack) = support::decode(V5, &connack) else { panic!() };
+        let Packet::Connack(connack) = crate::support::decode(V5, &connack) else { panic!() };
         assert_eq!(
             (connack.reason, connack.properties.topic_alias_maximum()),
             (ReasonCode::Success, aliases)
         );
         assert_eq!(connack.properties.receive_maximum().map(|max| max.get()), Some(2));
         let alias = Property::TopicAlias(tidegate_mqtt::TopicAlias::new(1).unwrap());
-        let aliased = support::publish(V5, tidegate_mqtt::Qos::AtMostOnce, "t", None, alias);
+        let aliased = crate::support::publish(V5, tidegate_mqtt::Qos::AtMostOnce, "t", None, alias);
         assert_eq!(peer.receive(&aliased).is_ok(), aliases.is_some(), "what was not granted is not taken");
     }
     for bytes in 1..13 {
@@ -297,7 +296,7 @@ fn what_is_told_beside_the_limits_is_left_out_where_it_may_be() {
     };
     let mut out = Vec::new();
     peer.connection.accept(&mut out, &acceptance, 0).unwrap();
-    let Packet::Connack(connack) = support::decode(V5, &out) else { panic!() };
+    let Packet::Connack(connack) = crate::support::decode(V5, &out) else { panic!() };
     assert_eq!(connack.properties.assigned_client_identifier(), Some("auto"));
     assert_eq!(connack.properties.response_information(), None);
     let long =

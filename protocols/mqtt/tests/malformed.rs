@@ -1,5 +1,4 @@
 //! Bytes that are refused, with the fault that is named and the reason code that it leads to.
-#![allow(clippy::unwrap_used)]
 
 use tidegate_mqtt::Version::{V5, V31, V311};
 use tidegate_mqtt::error::{LimitExceeded, Malformed, ProtocolViolation};

@@ -1,14 +1,11 @@
 //! Packets and properties made at random survive encoding and decoding, and are incomplete wherever they are
 //! cut.
-#![allow(clippy::unwrap_used)]
 
-mod support;
-
+use crate::support::{decode, encoded};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
 use std::num::{NonZeroU16, NonZeroU32};
-use support::{decode, encoded};
 use tidegate_mqtt::packet::{
     Ack, Auth, Connack, Connect, Disconnect, Packet, Publish, RetainHandling, Suback, Subscribe,
     SubscribeFilter, SubscribeOptions, Unsuback, Unsubscribe, Will,

@@ -1,5 +1,4 @@
 //! Packets as bytes, written from the specifications: what each version accepts and means by them.
-#![allow(clippy::unwrap_used)]
 
 use tidegate_mqtt::Version::{V5, V31, V311};
 use tidegate_mqtt::packet::{Packet, RetainHandling};

@@ -1,9 +1,6 @@
 //! The end of a conversation. Numbers in comments are rows of the list of what a STOMP server must do.
-#![allow(clippy::unwrap_used)]
 
-mod support;
-
-use support::{C2, Peer, after};
+use crate::support::{C2, Peer, after};
 use tidegate_stomp::Version::V12;
 use tidegate_stomp::connection::Failure;
 use tidegate_stomp::{Command, Received, Version, Violation};

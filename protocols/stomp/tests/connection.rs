@@ -1,10 +1,7 @@
 //! The server's end of a connection whose client is accepted: receipts, subscriptions, acknowledgements,
 //! transactions. Numbers in comments are rows of the list of what a STOMP server must do.
-#![allow(clippy::unwrap_used)]
 
-mod support;
-
-use support::{Peer, SESSION, Written, after, refused};
+use crate::support::{Peer, SESSION, Written, after, refused};
 use tidegate_stomp::Version::{V10, V11, V12};
 use tidegate_stomp::connection::{ConnectionLimit, Delivery, SendError};
 use tidegate_stomp::{
@@ -509,7 +506,7 @@ fn a_trailing_line_feed_is_written_or_not_as_the_server_wants() {
         let options = ConnectionOptions { trailing_lf, ..ConnectionOptions::default() };
         let mut peer = Peer::new(ConnectionLimits::default(), options);
         let frames = "BEGIN\ntransaction:t\nreceipt:r\n\n\0";
-        peer.feed(support::C2);
+        peer.feed(crate::support::C2);
         for frame in ["", frames, &subscribe("s", "auto"), &put("x"), "BOGUS\n\n\0"] {
             peer.feed(frame.as_bytes());
             let bytes = peer.bytes();

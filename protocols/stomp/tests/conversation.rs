@@ -1,10 +1,7 @@
 //! A client and a server talk: both ends of the crate against each other, in every version, in pieces of any
 //! size.
-#![allow(clippy::unwrap_used)]
 
-mod support;
-
-use support::Peer;
+use crate::support::Peer;
 use tidegate_stomp::client::{Client, Login};
 use tidegate_stomp::{AckMode, Command, DecodeLimits, Decoded, HeartBeat, Version};
 

@@ -1,10 +1,7 @@
 //! Frames, lengths and ends of lines as bytes. Numbers in comments are rows of the list of what a STOMP server
 //! must do.
-#![allow(clippy::unwrap_used)]
 
-mod support;
-
-use support::{C1, C2, Peer, after, refused};
+use crate::support::{C1, C2, Peer, after, refused};
 use tidegate_stomp::Version::{V10, V11, V12};
 use tidegate_stomp::error::Malformed;
 use tidegate_stomp::{DecodeError, DecodeLimits, Decoded, Decoder, Frame, Version, decode, decode_next};
@@ -175,7 +172,7 @@ fn frames_arrive_in_any_pieces() {
     // A051
     for version in Version::ALL {
         let conversation = [
-            support::connect(version),
+            crate::support::connect(version),
             &send("content-length:5\nreceipt:r\n\na\0b\0c\0")[..],
             b"\n\nBEGIN\ntransaction:t\n\n\n\0",
             &send("transaction:t\nx:é\n\nabc\0"),

@@ -1,10 +1,7 @@
 //! Escapes, trimming and repeated headers, from a sender of one version to a receiver of another. Numbers in
 //! comments are rows of the list of what a STOMP server must do.
-#![allow(clippy::unwrap_used)]
 
-mod support;
-
-use support::{Peer, after, refused};
+use crate::support::{Peer, after, refused};
 use tidegate_stomp::Version::{V10, V11, V12};
 use tidegate_stomp::connection::Delivery;
 use tidegate_stomp::error::Malformed;
@@ -177,7 +174,7 @@ fn names_that_forge_headers_of_the_protocol_are_left_out_by_the_connection() {
     let frame = decode(V12, message.as_bytes(), &DecodeLimits::UNBOUNDED).unwrap();
     assert_eq!(frame.command, Command::Message);
     assert_eq!(frame.headers.user().count(), 1);
-    assert!(frame.headers.get("message-id").unwrap().starts_with(support::SESSION));
+    assert!(frame.headers.get("message-id").unwrap().starts_with(crate::support::SESSION));
 }
 
 #[test]

@@ -1,9 +1,6 @@
 //! Heart-beats of both sides. Numbers in comments are rows of the list of what a STOMP server must do.
-#![allow(clippy::unwrap_used)]
 
-mod support;
-
-use support::Peer;
+use crate::support::Peer;
 use tidegate_stomp::{ConnectionLimits, ConnectionOptions, HeartBeat, Received, Violation};
 
 /// A server that wants `server` from a client that wants `client`, both as the `heart-beat` header has it.

@@ -1,9 +1,6 @@
 //! Limits hold while a frame arrives. Numbers in comments are rows of the list of what a STOMP server must do.
-#![allow(clippy::unwrap_used)]
 
-mod support;
-
-use support::{C2, Peer, after, refused};
+use crate::support::{C2, Peer, after, refused};
 use tidegate_stomp::Version::{V11, V12};
 use tidegate_stomp::connection::ConnectionLimit;
 use tidegate_stomp::error::LimitExceeded;

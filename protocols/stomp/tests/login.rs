@@ -1,10 +1,7 @@
 //! CONNECT, negotiation and what comes before and right behind it. Numbers in comments are rows of the list of
 //! what a STOMP server must do.
-#![allow(clippy::unwrap_used)]
 
-mod support;
-
-use support::{C0, C1, C2, Peer, written};
+use crate::support::{C0, C1, C2, Peer, written};
 use tidegate_stomp::connection::{Acceptance, Failure, SendError};
 use tidegate_stomp::error::Malformed;
 use tidegate_stomp::{
@@ -44,7 +41,7 @@ fn a_bare_connect_is_one_of_stomp_1_0_and_gets_a_session() {
         assert_eq!(connected(input), "1.0");
     }
     let frames = Peer::raw(C0).frames();
-    assert_eq!(frames[0].get("session"), Some(support::SESSION));
+    assert_eq!(frames[0].get("session"), Some(crate::support::SESSION));
     assert_eq!(frames[0].get("heart-beat"), None);
 }
 

@@ -1,5 +1,4 @@
 //! What is encoded decodes to the same, for random frames.
-#![allow(clippy::unwrap_used)]
 
 use proptest::collection::vec;
 use proptest::prelude::*;

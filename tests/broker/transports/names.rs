@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use crate::access::Place;
+use crate::broker::access::Place;
 use crate::harness::{
     Authority, Client, Far, Filter, Gateway, GatewayOptions, Login, Message, PATIENCE, Tunnel, Version,
     eventually, free_port, program,

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use super::{World, begin};
 use crate::harness::{GatewayOptions, run_program};
-use crate::tools::{Tools, openssl_and_curl};
+use crate::interop::tools::{Tools, openssl_and_curl};
 
 /// An MQTT.js client that proves with SCRAM-SHA-256 that it knows a password: node -e SCRIPT PORT PASSWORD. Ends well if it is let in.
 const SCRAM: &str = "

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{World, begin};
 use crate::harness::{GatewayOptions, PATIENCE, Proxy, eventually};
-use crate::tools::Tools;
+use crate::interop::tools::Tools;
 
 #[test]
 fn clients_of_stomp_are_told_which_frame_was_wrong() {

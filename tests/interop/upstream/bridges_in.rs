@@ -8,9 +8,9 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use crate::harness::{Client, Gateway, Login, Message, PATIENCE, Version, eventually, free_port};
-use crate::import::Process;
-use crate::reader::Reader;
-use crate::tools;
+use crate::interop::import::Process;
+use crate::interop::reader::Reader;
+use crate::interop::tools;
 
 /// Messages of each direction between two events; Mosquitto keeps 1000 for a bridge that is away.
 const MESSAGES: u64 = 200;

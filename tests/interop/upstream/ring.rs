@@ -7,7 +7,7 @@ use super::Upstream;
 use super::several::Reader;
 use super::spare::{Device, WINDOW, from_environment};
 use crate::harness::{Gateway, GatewayOptions, PATIENCE, Proxy, Witness, eventually};
-use crate::tools::Tools;
+use crate::interop::tools::Tools;
 
 /// Messages and times that a broker goes away, if nothing else is said.
 const MESSAGES_DEFAULT: u64 = 2_000;

@@ -7,8 +7,8 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use crate::harness::{Gateway, GatewayOptions, Login, Message, PATIENCE, Version, eventually};
-use crate::tools::Tools;
-use crate::upstream::Upstream;
+use crate::interop::tools::Tools;
+use crate::interop::upstream::Upstream;
 
 /// Messages between two events, if `TIDEGATE_SHARING_MESSAGES` does not say otherwise.
 const MESSAGES_DEFAULT: u64 = 200;

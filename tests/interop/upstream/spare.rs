@@ -13,7 +13,7 @@ use super::Upstream;
 use crate::harness::{
     Client, Gateway, GatewayOptions, Login, Message, PATIENCE, Packet, Proxy, SHORT, Version, eventually,
 };
-use crate::tools::Tools;
+use crate::interop::tools::Tools;
 
 /// Messages and times that the main broker goes away, if nothing else is said.
 const MESSAGES_DEFAULT: u64 = 4_000;

@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use crate::harness::{
     Authority, Gateway, GatewayOptions, Login, Message, PATIENCE, Version, eventually, free_port,
 };
-use crate::tools::mosquitto;
+use crate::interop::tools::mosquitto;
 
 /// Messages of each way.
 const MESSAGES: u64 = 300;

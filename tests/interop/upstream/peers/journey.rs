@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use super::{Kind, Peer, operator};
 use crate::harness::{Client, Gateway, GatewayOptions, Login, Message, PATIENCE, Version, eventually};
-use crate::reader::Reader;
+use crate::interop::reader::Reader;
 
 /// Messages of a journey, if `TIDEGATE_PEER_MESSAGES` does not say otherwise.
 pub(super) const MESSAGES_DEFAULT: u64 = 600;

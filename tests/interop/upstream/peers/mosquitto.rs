@@ -6,7 +6,7 @@ use std::time::Duration;
 use rustix::process::Signal;
 
 use super::{Kind, journey};
-use crate::import::HASH;
+use crate::interop::import::HASH;
 
 static MOSQUITTO: Kind = Kind {
     name: "Mosquitto",

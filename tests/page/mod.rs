@@ -1,13 +1,6 @@
 //! The page for operators in a headless Chromium: what it shows in each state of a gateway, on a phone and on a desk, light and dark.
 //!
 //! Pictures are left in `target/page/`. Without a Chromium the tests say so and do not run; in CI they fail.
-#![allow(clippy::unwrap_used)]
-
-#[path = "../harness/mod.rs"]
-mod harness;
-#[path = "../interop/tools.rs"]
-#[allow(dead_code, reason = "the interoperability tests use all of it")]
-mod tools;
 
 mod devtools;
 mod letters;
@@ -24,7 +17,7 @@ use tidegate::admin::{self, AdminOptions, Overview, StatusRequest};
 use tokio::sync::watch;
 
 use crate::harness::{GatewayOptions, Login, Message, Version, free_port};
-use crate::tools::chromium;
+use crate::interop::tools::chromium;
 use devtools::Browser;
 use states::HOSTILE;
 

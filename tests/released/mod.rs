@@ -2,13 +2,6 @@
 //!
 //! `tests/data/<release>` holds a store that the release's own program has written before it was killed (`store.lz4`), and what people
 //! and programs see of that program (`surfaces.txt`). `tests/README.md` says how the next release is added.
-#![allow(clippy::unwrap_used)]
-
-#[path = "../stomp/client.rs"]
-#[allow(dead_code, reason = "the STOMP tests use all of it")]
-mod client;
-#[path = "../harness/mod.rs"]
-mod harness;
 
 mod commands;
 mod image;
@@ -19,7 +12,7 @@ mod turns;
 
 use std::path::{Path, PathBuf};
 
-use harness::{Gateway, GatewayOptions, Login, Version, free_port};
+use crate::harness::{Gateway, GatewayOptions, Login, Version, free_port};
 use surfaces::{Surface, missing};
 
 /// All releases, the oldest first.
@@ -52,7 +45,7 @@ fn killed() -> Gateway {
 }
 
 /// Starts the program under test on a copy of a store; its upstream is there and wants everything.
-fn open_copy(store: &[u8]) -> (Gateway, Gateway, harness::Client) {
+fn open_copy(store: &[u8]) -> (Gateway, Gateway, crate::harness::Client) {
     let upstream = Gateway::start();
     let mut central = Login::fresh(Version::V5, "central").open(upstream.address()).unwrap();
     central.subscribe("plant/#", 1).unwrap();

@@ -1,14 +1,10 @@
 //! STOMP 1.0, 1.1 and 1.2 as bytes in and bytes out, over real sockets and a real process.
 //!
 //! The tests whose names begin with `a` and a number are the rows of `checklist.txt`; a tidy test holds the two together.
-#![allow(clippy::unwrap_used)]
-
-#[path = "../harness/mod.rs"]
-mod harness;
 
 mod acks;
 mod beats;
-mod client;
+pub mod client;
 mod closing;
 mod commits;
 mod connect;
@@ -28,7 +24,7 @@ mod workers;
 
 use std::net::SocketAddr;
 
-use harness::{Gateway, GatewayOptions};
+use crate::harness::{Gateway, GatewayOptions};
 
 /// A gateway with the built-in defaults.
 fn gateway() -> Gateway {

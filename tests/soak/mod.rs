@@ -3,10 +3,6 @@
 //! Without variables these are small runs that check what does not depend on the machine's speed. `TIDEGATE_SOAK_MESSAGES` and
 //! the others in tests/README.md make them as large as wanted; then the bounds on time hold too, and the figures are worth
 //! reading (`-- --nocapture --test-threads 1`).
-#![allow(clippy::unwrap_used)]
-
-#[path = "../harness/mod.rs"]
-mod harness;
 
 mod beside;
 mod bodies;

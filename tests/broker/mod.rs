@@ -1,8 +1,4 @@
 //! The broker's behaviour, chapter by chapter, over real sockets and a real process.
-#![allow(clippy::unwrap_used)]
-
-#[path = "../harness/mod.rs"]
-mod harness;
 
 mod access;
 mod authentication;

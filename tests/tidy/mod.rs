@@ -2,10 +2,8 @@
 //!
 //! `tree` finds the files, `code` reads Rust just far enough to tell names from comments and texts, and the other modules
 //! hold the rules: each is a function from a file to findings, and each has a test that feeds it a bad example.
-#![allow(clippy::unwrap_used)]
 
 mod code;
-mod linker;
 mod manifest;
 mod prose;
 mod rust;

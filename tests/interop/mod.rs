@@ -3,10 +3,6 @@
 //! Needs `mosquitto` and `mosquitto_pub`, a Python with `paho-mqtt` and `stomp.py` (`TIDEGATE_PYTHON`, else `python3`), and `node`
 //! with the packages `mqtt`, `stompit` and `@stomp/stompjs` (`NODE_PATH`). Where one is missing the test says so and does not run; in CI (`CI` is set) it fails
 //! unless `TIDEGATE_ALLOW_SKIP=1`. `TIDEGATE_INTEROP_MESSAGES` sets the number of messages of a run.
-#![allow(clippy::unwrap_used)]
-
-#[path = "../harness/mod.rs"]
-mod harness;
 
 mod browser;
 mod clients;
@@ -19,12 +15,12 @@ mod manual;
 mod reader;
 mod refusals;
 mod stomp;
-mod tools;
+pub mod tools;
 mod transports;
 mod upstream;
 
+use crate::harness::{Gateway, GatewayOptions, PATIENCE, Proxy, Random, eventually};
 use device::Device;
-use harness::{Gateway, GatewayOptions, PATIENCE, Proxy, Random, eventually};
 use reader::Reader;
 use tools::Tools;
 use upstream::Upstream;

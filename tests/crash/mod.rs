@@ -2,10 +2,6 @@
 //!
 //! `TIDEGATE_KILLS` sets the number of kills, `TIDEGATE_SEED` repeats a sequence of choices. Moments are chosen by progress
 //! of the load and at random: under load, shortly after a start (during recovery), and during a shutdown.
-#![allow(clippy::unwrap_used)]
-
-#[path = "../harness/mod.rs"]
-mod harness;
 
 mod black_hole;
 mod compaction;
@@ -25,7 +21,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use harness::{Deadline, Gateway, GatewayOptions, Login, Message, PATIENCE, Random, Version};
+use crate::harness::{Deadline, Gateway, GatewayOptions, Login, Message, PATIENCE, Random, Version};
 use publisher::Publisher;
 use subscriber::{Manner, Subscriber};
 use world::World;

@@ -1,0 +1,14 @@
+//! Tests of the public interface, as one program.
+#![allow(clippy::unwrap_used)]
+
+mod closing;
+mod connection;
+mod conversation;
+mod framing;
+mod fuzz_seeds;
+mod headers;
+mod heart_beats;
+mod limits;
+mod login;
+mod round_trip;
+mod support;

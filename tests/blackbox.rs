@@ -1,0 +1,12 @@
+//! The black-box tests: one program, with a module for each kind. `tests/README.md` says what each kind shows.
+#![allow(clippy::unwrap_used)]
+
+mod broker;
+mod crash;
+mod harness;
+mod interop;
+mod page;
+mod released;
+mod soak;
+mod stomp;
+mod tidy;
