@@ -5,7 +5,9 @@ mod topics;
 
 use std::path::PathBuf;
 
-pub use topics::{Durability, TOPIC_RULES_MAX, TopicRule, WHOLE_DISK};
+pub use topics::{
+    Durability, KEEP_QOS0_DISK_PERCENT, KEEP_QOS0_WITHIN_MILLIS, TOPIC_RULES_MAX, TopicRule, WHOLE_DISK,
+};
 
 /// What happens to a message that finds its queue full. Each drop and each refusal is counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

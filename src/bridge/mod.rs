@@ -351,6 +351,8 @@ pub struct Rule {
     pub remote_prefix: String,
     /// Highest quality of service; 2 is treated as 1, since a link delivers at least once.
     pub qos: Qos,
+    /// Of a rule for topics that go up: QoS 0 messages join the queue too, and go up with QoS 1.
+    pub keep_qos0: bool,
     /// Of a rule for topics that come down: only what sessions here want of them.
     pub on_demand: bool,
     /// Keep the RETAIN flag; otherwise it is cleared.
@@ -376,6 +378,7 @@ impl Default for Rule {
             local_prefix: String::new(),
             remote_prefix: String::new(),
             qos: Qos::AtLeastOnce,
+            keep_qos0: false,
             on_demand: false,
             retain: true,
             priority: Lane::Normal,

@@ -16,6 +16,7 @@ use crate::api::{RetainHandling, SubscribeFilter, SubscribeOptions};
 use crate::broker::lanes::Lane;
 use crate::broker::links::goes_in_circles;
 use crate::message::{Properties, Qos};
+use crate::session::keep_qos0::KeepQos0;
 use crate::topic;
 
 /// Longest topic name that MQTT can carry, in bytes.
@@ -79,6 +80,12 @@ impl RuleSet {
             options: SubscribeOptions { qos, no_local: true, retain_as_published: true, retain_handling },
         });
         filters.collect()
+    }
+
+    /// The topics on which QoS 0 messages join the bridge's queues. `None`: no rule says `keep_qos0`.
+    #[must_use]
+    pub fn keep_qos0(&self) -> Option<KeepQos0> {
+        KeepQos0::new(self.subscriptions().map(|(filter, rule)| (filter, rule.keep_qos0)))
     }
 
     /// The filters of the lanes that leave before this one: what they match does not join its queue.
@@ -175,6 +182,7 @@ pub fn check(config: &LinkConfig) -> Result<(), Mistake> {
         }
         for (i, rule) in rules.iter().enumerate() {
             check_rule(kind, rule).map_err(|what| Mistake::at(&format!("{kind}[{i}]"), what))?;
+            check_keep_qos0(rule).map_err(|what| Mistake::at(&format!("{kind}[{i}].keep_qos0"), what))?;
             template::check(rule, config.protocol)
                 .map_err(|(key, what)| Mistake::at(&format!("{kind}[{i}].{key}"), what))?;
         }
@@ -265,6 +273,15 @@ fn check_rule(kind: &str, rule: &Rule) -> Result<(), String> {
     let local = format!("{}{}", rule.local_prefix, rule.filter);
     if kind == "in" && local.starts_with("$SYS") {
         return Err(format!("`{local}` would write below $SYS: set another local_prefix"));
+    }
+    Ok(())
+}
+
+fn check_keep_qos0(rule: &Rule) -> Result<(), &'static str> {
+    if rule.keep_qos0 && rule.qos == Qos::AtMostOnce {
+        return Err(
+            "cannot be used with `qos = 0`: stored messages are forwarded with QoS 1. Set `qos = 1`, or remove `keep_qos0`",
+        );
     }
     Ok(())
 }

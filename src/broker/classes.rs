@@ -41,7 +41,7 @@ pub(super) struct Treatment {
 }
 
 impl Broker {
-    fn rule(&self, decides: Decides) -> Option<&TopicRule> {
+    pub(super) fn rule(&self, decides: Decides) -> Option<&TopicRule> {
         decides.index().and_then(|at| self.limits.topic_rules.get(at))
     }
 

@@ -11,6 +11,7 @@ use crate::api::{CloseReason, RetainHandling, SessionExpiry, SubscribeFilter};
 use crate::broker::Broker;
 use crate::broker::lanes::Lane;
 use crate::message::{Message, Properties};
+use crate::session::keep_qos0::KeepQos0;
 use crate::time::Now;
 
 /// Client identifiers of the links inside this process.
@@ -54,6 +55,8 @@ pub struct LinkSession {
     pub others: Vec<Box<str>>,
     /// It gets what is new while the link has [said so](crate::api::ClientCommand::Lead) (`true`), or otherwise. `None`: always.
     pub live: Option<bool>,
+    /// The topics on which QoS 0 messages join its queue. `None`: they never do.
+    pub keep_qos0: Option<KeepQos0>,
 }
 
 /// Messages that wait for a link which is no longer configured.
@@ -115,6 +118,7 @@ impl Broker {
         let known = self.clients.get(&link.client_id).copied();
         let key = known.unwrap_or_else(|| self.create_session(&link.client_id, SessionExpiry::Never));
         self.sessions[key].internal = true;
+        self.sessions[key].keep_qos0 = link.keep_qos0.clone().map(Arc::new);
         self.sessions[key].is_unseen = known.is_none();
         self.keep_for_ever(key, known.is_none());
         for asked in &link.filters {

@@ -29,6 +29,7 @@ mod disconnect;
 mod effects;
 mod expiry;
 mod groups;
+mod keep_qos0;
 pub mod lanes;
 mod link_notes;
 pub mod links;

@@ -33,6 +33,8 @@ pub(super) struct Planned {
     pub(super) queue: QueueKey,
     /// It joins the queue.
     queued: bool,
+    /// It has QoS 0, and joins the queue of a bridge with `keep_qos0`.
+    is_kept: bool,
     /// 0: it has not joined a queue.
     seq: Seq,
     options: DeliveryOptions,
@@ -203,18 +205,23 @@ impl Broker {
         if treatment.in_memory {
             self.make_memory_queues(&routes);
         }
-        let result = if needs_no_plan(message, &routes) {
+        let result = if self.needs_no_plan(message, &routes) {
             let is_wanted = self.pass_on(&routes, message, publisher);
             Ok(Distributed::not_stored(self.outcome_of(is_wanted)))
         } else {
-            let patience = self.patience(decides, now);
             let mut plan = std::mem::take(&mut self.plan);
             let mut result = self.plan_routes(&routes, treatment, message, publisher, &mut plan);
+            let is_kept = message.qos() == Qos::AtMostOnce && plan.iter().any(|planned| planned.is_kept);
+            let patience =
+                if is_kept { self.patience_of_kept(decides, now) } else { self.patience(decides, now) };
             if result.is_ok() && message.retain() && !to_queue {
                 result = self.retain(message, treatment, publisher.is_none(), now);
             }
             let result = result.map(|retained| {
                 let place = self.enqueue_planned(message, &mut plan, patience);
+                if is_kept && place.is_some() {
+                    self.owe_kept(patience);
+                }
                 self.offer_planned(message, &mut plan, now);
                 let outcome = self.outcome_of(!plan.is_empty());
                 let stored = place.is_some() || retained;
@@ -244,7 +251,20 @@ impl Broker {
         PublishOutcome::NoSubscribers
     }
 
-    /// Delivers a message that [needs no plan](needs_no_plan). Says whether anybody wants it.
+    /// The message joins no queue and is not retained, so nothing can refuse it.
+    #[inline(always)]
+    fn needs_no_plan(&self, message: &Message, routes: &[Route]) -> bool {
+        let is_direct = |route: &Route| match route.sink {
+            // A rule with `keep_qos0` subscribes with QoS 1.
+            Sink::Session(key) => {
+                route.grant.qos == Qos::AtMostOnce || self.sessions[key].keep_qos0.is_none()
+            }
+            Sink::Group(_) => false,
+        };
+        message.qos() == Qos::AtMostOnce && !message.retain() && routes.iter().all(is_direct)
+    }
+
+    /// Delivers a message that [needs no plan](Self::needs_no_plan). Says whether anybody wants it.
     fn pass_on(&mut self, routes: &[Route], message: &Message, publisher: Option<SessionKey>) -> bool {
         let mut is_wanted = false;
         for route in routes {
@@ -294,18 +314,21 @@ impl Broker {
                     let (sink, queue) = self.queue_of_session(key, treatment);
                     // An exactly-once handshake would have to be written.
                     let own_max = if treatment.in_memory { Qos::AtLeastOnce } else { qos_max };
+                    let is_kept = qos_max == Qos::AtMostOnce && self.keeps_qos0(key, message.topic());
                     let options = DeliveryOptions {
-                        qos: grant.qos.min(qos_max).min(own_max),
+                        qos: if is_kept { Qos::AtLeastOnce } else { grant.qos.min(qos_max).min(own_max) },
                         retain: grant.retain_as_published && message.retain(),
                         subscription_ids: grant.subscription_ids.clone(),
                     };
                     let queued = options.qos != Qos::AtMostOnce;
                     let sink = if queued { sink } else { route.sink };
-                    Planned { sink, queue, queued, seq: 0, options, fate: Verdict::Accept }
+                    Planned { sink, queue, queued, is_kept, seq: 0, options, fate: Verdict::Accept }
                 }
                 Sink::Group(key) => self.plan_group(key, message, qos_max),
             };
-            if planned.queued {
+            if planned.is_kept {
+                planned.fate = self.fate_of_kept(planned.queue, message, treatment);
+            } else if planned.queued {
                 if self.scarce
                     && self.journal.whole().is_none()
                     && self.lacks_disk(&self.queues[planned.queue])
@@ -327,7 +350,7 @@ impl Broker {
         let queued = qos != Qos::AtMostOnce || (is_named && !is_sys(message.topic()));
         let options = DeliveryOptions { qos, retain: message.retain(), subscription_ids: None };
         let (sink, queue) = (Sink::Group(key), group.queue());
-        Planned { sink, queue, queued, seq: 0, options, fate: Verdict::Accept }
+        Planned { sink, queue, queued, is_kept: false, seq: 0, options, fate: Verdict::Accept }
     }
 
     /// What the queue makes of the message; an error when the publisher is to keep it.
@@ -537,11 +560,4 @@ impl Broker {
 /// Subscription identifiers of one subscription.
 pub(super) fn one_id(id: Option<u32>) -> Option<Arc<[u32]>> {
     id.map(|id| Arc::from([id]))
-}
-
-/// The message joins no queue and is not retained, so nothing can refuse it.
-fn needs_no_plan(message: &Message, routes: &[Route]) -> bool {
-    message.qos() == Qos::AtMostOnce
-        && !message.retain()
-        && routes.iter().all(|route| matches!(route.sink, Sink::Session(_)))
 }

@@ -125,7 +125,9 @@ impl Broker {
             return true;
         }
         let sys = super::publish::is_sys(message.topic());
-        let qos = if sys { Qos::AtMostOnce } else { job.qos.min(message.qos()) };
+        let is_kept = message.qos() == Qos::AtMostOnce && self.keeps_qos0(key, message.topic());
+        let published = if is_kept { Qos::AtLeastOnce } else { message.qos() };
+        let qos = if sys { Qos::AtMostOnce } else { job.qos.min(published) };
         let options = DeliveryOptions { qos, retain: true, subscription_ids: job.ids.clone() };
         if qos == Qos::AtMostOnce {
             self.deliver_unqueued(key, message, options);

@@ -135,6 +135,7 @@ fn sessions(link: &LinkConfig) -> Vec<LinkSession> {
             Lane::Normal if link.live_first => Some(false),
             _ => None,
         },
+        keep_qos0: rules.keep_qos0(),
     };
     lanes.into_iter().map(session).collect()
 }

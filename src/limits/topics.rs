@@ -8,6 +8,11 @@ use std::cmp::Ordering;
 /// Rules of one configuration. Their numbers fit into a byte.
 pub const TOPIC_RULES_MAX: usize = 64;
 
+/// A QoS 0 message that a bridge keeps is durable within this time, in milliseconds.
+pub const KEEP_QOS0_WITHIN_MILLIS: u16 = 1_000;
+/// Bridges drop new QoS 0 messages once so many percent of the disk are in use.
+pub const KEEP_QOS0_DISK_PERCENT: u8 = 80;
+
 /// When the publisher of a message is told that it is accepted, and what a power cut may take of what was accepted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Durability {

@@ -9,6 +9,7 @@
 pub mod access;
 pub mod inbound;
 pub mod inflight;
+pub mod keep_qos0;
 pub mod prepared_rows;
 pub mod rows;
 pub mod share;
@@ -114,6 +115,8 @@ pub struct Session {
     pub(crate) transactions: Option<Box<Transactions>>,
     /// It belongs to a link with several queues, or to a bridge with several links.
     pub share: Option<Box<share::Share>>,
+    /// It belongs to a bridge that queues QoS 0 messages on these topics.
+    pub keep_qos0: Option<Arc<keep_qos0::KeepQos0>>,
     /// An operator works on its queue: until then nothing leaves it.
     pub rests_until: Option<Mono>,
     /// When it ends, if nobody connects.
@@ -167,6 +170,7 @@ impl Session {
             transactions: None,
             groups_first: false,
             share: None,
+            keep_qos0: None,
             rests_until: None,
             end_at: None,
             disconnected: Wall(0),

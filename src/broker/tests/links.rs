@@ -20,6 +20,7 @@ fn session(name: &str, filters: &[&str]) -> LinkSession {
         filters: filters.iter().map(asked).collect(),
         others: vec![],
         live: None,
+        keep_qos0: None,
     }
 }
 

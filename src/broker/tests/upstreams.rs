@@ -74,6 +74,7 @@ impl Rig {
             filters: vec![filter(wanted)],
             others,
             live: None,
+            keep_qos0: None,
         };
         let of_broker = |name: &str| {
             let own = queue(name);

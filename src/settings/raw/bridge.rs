@@ -95,6 +95,7 @@ pub struct RawOut {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub topic_property: Option<String>,
     pub qos: Count,
+    pub keep_qos0: bool,
     pub retain: bool,
     pub priority: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -200,6 +201,7 @@ impl Default for RawOut {
             remote_topic: None,
             topic_property: None,
             qos,
+            keep_qos0: false,
             retain,
             priority: "normal".to_owned(),
             key: None,

@@ -251,6 +251,7 @@ fn out_rules(raw: &[RawOut], at: &str, check: &Check<'_>) -> Result<Vec<Rule>, S
         Ok(Rule {
             priority: priority(&raw.priority, &key("priority"), check)?,
             remote_topic: remote_topic.or_else(|what| check.fail(&key("remote_topic"), what))?,
+            keep_qos0: raw.keep_qos0,
             topic_property: raw.topic_property.clone(),
             key: placed_by,
             masters,

@@ -1,0 +1,52 @@
+//! QoS 0 messages that a bridge stores and forwards (`keep_qos0`).
+//!
+//! Such a message joins the bridge's queue in order with the others and is delivered to the bridge with QoS 1. Its publisher gets no
+//! acknowledgement, so it cannot be refused and nobody waits for its write: it is written like a `relaxed` message, unless the central broker
+//! acknowledges it first. Where another message would be refused, it is dropped for that queue and counted.
+
+use crate::api::table::{QueueKey, SessionKey};
+use crate::broker::Broker;
+use crate::broker::classes::Treatment;
+use crate::broker::publish::is_sys;
+use crate::journal::Patience;
+use crate::limits::{Durability, KEEP_QOS0_DISK_PERCENT, KEEP_QOS0_WITHIN_MILLIS};
+use crate::message::Message;
+use crate::queue::overflow::Verdict;
+use crate::router::Decides;
+use crate::time::Now;
+
+impl Broker {
+    /// The session is a bridge's, and QoS 0 messages on this topic join its queue.
+    #[inline]
+    pub(super) fn keeps_qos0(&self, key: SessionKey, topic: &str) -> bool {
+        self.sessions[key].keep_qos0.as_ref().is_some_and(|rules| !is_sys(topic) && rules.keeps(topic))
+    }
+
+    /// What a bridge's queue does with a QoS 0 message. It never refuses one.
+    #[inline(never)]
+    pub(super) fn fate_of_kept(&self, queue: QueueKey, message: &Message, treatment: Treatment) -> Verdict {
+        if self.disk_percent >= KEEP_QOS0_DISK_PERCENT && self.queues[queue].is_lasting() {
+            return Verdict::DropNew;
+        }
+        self.fate_alone(queue, message, treatment, false).unwrap_or(Verdict::DropNew)
+    }
+
+    /// How long the write of such a message may wait. A topic rule that accepts a loss sets the time for QoS 0 too.
+    #[inline(never)]
+    pub(super) fn patience_of_kept(&self, decides: Decides, now: Now) -> Patience {
+        let millis = match self.rule(decides).map(|rule| rule.durability) {
+            Some(Durability::Relaxed(millis) | Durability::Memory(millis)) => millis,
+            None | Some(Durability::Sync | Durability::Group(_)) => KEEP_QOS0_WITHIN_MILLIS,
+        };
+        Patience::Early(millis, now.mono)
+    }
+
+    /// Such a message is in the batch being built, which is now due within the time of `patience`.
+    #[inline(never)]
+    pub(super) fn owe_kept(&mut self, patience: Patience) {
+        if let Patience::Early(within_millis, since) = patience {
+            // If the disk is behind, the batch is written at once. There is no acknowledgement to hold back.
+            self.journal.owe(within_millis, since);
+        }
+    }
+}

@@ -1,0 +1,35 @@
+//! The topics on which QoS 0 messages join the queue of a bridge (`keep_qos0`).
+
+use crate::topic;
+
+/// The local filters of a bridge's `out` rules in their order, each with its `keep_qos0`. The first one that matches decides.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeepQos0(Vec<(Box<str>, bool)>);
+
+impl KeepQos0 {
+    /// `None`: no rule keeps QoS 0.
+    pub fn new<'a>(rules: impl IntoIterator<Item = (&'a str, bool)>) -> Option<Self> {
+        let mut rules: Vec<_> = rules.into_iter().map(|(filter, keeps)| (filter.into(), keeps)).collect();
+        // Rules behind the last one that keeps give the same answer as no rule.
+        rules.truncate(rules.iter().rposition(|(_, keeps)| *keeps)? + 1);
+        Some(Self(rules))
+    }
+
+    /// QoS 0 messages on this topic are queued.
+    #[must_use]
+    pub fn keeps(&self, topic: &str) -> bool {
+        self.0.iter().find(|(filter, _)| topic::matches(filter, topic)).is_some_and(|(_, keeps)| *keeps)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_rule_that_matches_decides() {
+        let rules = KeepQos0::new([("a/raw", false), ("a/#", true), ("#", false)]).unwrap();
+        assert_eq!(["a/raw", "a/x", "b"].map(|topic| rules.keeps(topic)), [false, true, false]);
+        assert_eq!(KeepQos0::new([("#", false)]), None);
+    }
+}
