@@ -3,6 +3,7 @@
 //! `tests/data/<release>` holds a store that the release's own program has written before it was killed (`store.lz4`), and what people
 //! and programs see of that program (`surfaces.txt`). `tests/README.md` says how the next release is added.
 
+mod bridge_queues;
 mod commands;
 mod image;
 mod keys;
@@ -16,7 +17,7 @@ use crate::harness::{Gateway, GatewayOptions, Login, Version, free_port};
 use surfaces::{Surface, missing};
 
 /// All releases, the oldest first.
-const RELEASES: [&str; 1] = ["0.1.0"];
+const RELEASES: [&str; 2] = ["0.1.0", "a973308"];
 
 fn data(release: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data").join(release)

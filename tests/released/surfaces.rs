@@ -34,6 +34,24 @@ const ROUTES: [&str; 19] = [
     "POST /reload",
 ];
 
+/// The paths whose responses are recorded field by field, beside `/status`.
+const DOCUMENTS: [&str; 14] = [
+    "/health",
+    "/queues",
+    "/store/stats",
+    "/transactions",
+    "/api/v1/acl/explain?user=u&client=c&action=write&topic=t",
+    "/api/v1/clients",
+    "/api/v1/clients/reader",
+    "/api/v1/log",
+    "/api/v1/overview",
+    "/api/v1/queues",
+    "/api/v1/queues/orders",
+    "/api/v1/queues/orders/messages",
+    "/api/v1/refused",
+    "/api/v1/retained?filter=%23",
+];
+
 /// Defaults that a later release has changed, and why nobody who relied on the old one is worse off.
 const CHANGED_DEFAULTS: &[(&str, &str)] =
     &[("access.hash_memory_max", "a larger bound refuses nobody who was let in before")];
@@ -53,6 +71,10 @@ impl Surface {
         lines.extend(
             ROUTES.iter().filter(|route| is_there(gateway, route)).map(|route| format!("route {route}")),
         );
+        lines.extend(api_routes(gateway));
+        for path in DOCUMENTS {
+            fields(&format!("{}:", path.split('?').next().unwrap()), &document(gateway, path), &mut lines);
+        }
         Self(lines)
     }
 }
@@ -70,10 +92,12 @@ pub fn missing(promised: &str, today: &str) -> Vec<String> {
         let key = line.strip_prefix("default ").and_then(|rest| rest.split(" = ").next());
         CHANGED_DEFAULTS.iter().any(|(changed, _)| Some(*changed) == key)
     };
-    // What may be unknown (a time, say) may be so today.
+    // What may be unknown (a time, say) may be so today. The lists of the HTTP API depend on the moment.
     let is_unknown = |line: &str| {
         let field = line.strip_prefix("field ").and_then(|rest| rest.split(' ').next());
-        field.is_some_and(|field| today.contains(format!("field {field} null").as_str()))
+        let is_null = |field: &str| today.contains(format!("field {field} null").as_str());
+        let is_in_null = |field: &str| field.match_indices(['.', '[']).any(|(at, _)| is_null(&field[..at]));
+        field.is_some_and(|field| is_null(field) || (field.starts_with('/') && is_in_null(field)))
     };
     let is_gone = |line: &&str| {
         !today.contains(line) && !is_changed(line) && !is_unknown(line) && !line.ends_with(" null")
@@ -90,6 +114,22 @@ fn is_there(gateway: &Gateway, route: &str) -> bool {
     let mut text = String::new();
     stream.read_to_string(&mut text).unwrap();
     !matches!(text.split(' ').nth(1), Some("404" | "405") | None)
+}
+
+fn document(gateway: &Gateway, path: &str) -> Value {
+    let (code, body) = gateway.get(path);
+    assert_eq!(code, 200, "{path}: {body}");
+    serde_json::from_str(&body).unwrap_or_else(|error| panic!("{path}: {error} in {body}"))
+}
+
+/// The lines `route` of what `GET /api` lists: method and path, without parameters and description.
+fn api_routes(gateway: &Gateway) -> Vec<String> {
+    let listed = document(gateway, "/api");
+    let route = |entry: &Value| {
+        let (method, rest) = entry.as_str().unwrap().split_once(' ').unwrap();
+        format!("route {method} /api/v1/{}", rest.split([':', '?', ' ']).next().unwrap())
+    };
+    listed["routes"].as_array().unwrap().iter().map(route).collect()
 }
 
 /// The lines `metric`: name, type and names of the labels.
@@ -116,6 +156,7 @@ fn fields(at: &str, value: &Value, lines: &mut BTreeSet<String>) {
         Value::Object(map) => {
             return map.iter().for_each(|(key, value)| fields(&format!("{at}.{key}"), value, lines));
         }
+        Value::Array(list) if list.is_empty() && at.starts_with('/') => "null",
         Value::Array(list) => return list.iter().for_each(|value| fields(&format!("{at}[]"), value, lines)),
         Value::Null => "null",
         Value::Bool(_) => "bool",
