@@ -325,14 +325,19 @@ impl Gateway {
         await_end(child, &self.log_file()).status
     }
 
-    /// Resident memory in bytes.
+    /// The process's own resident memory in bytes. Pages of the program's file do not count: Linux reclaims them.
     pub fn rss(&self) -> u64 {
-        self.memory("VmRSS:")
+        self.memory("RssAnon:") + self.memory("RssShmem:")
     }
 
-    /// The most that was resident so far.
+    /// The peak of [`rss`](Self::rss) so far. Linux keeps only the peak of the sum with [`Self::file_rss`].
     pub fn peak_rss(&self) -> u64 {
-        self.memory("VmHWM:")
+        self.memory("VmHWM:").saturating_sub(self.file_rss()).max(self.rss())
+    }
+
+    /// Resident pages of the program and its libraries, in bytes.
+    pub fn file_rss(&self) -> u64 {
+        self.memory("RssFile:")
     }
 
     fn memory(&self, name: &str) -> u64 {

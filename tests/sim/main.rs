@@ -33,6 +33,7 @@ mod work;
 mod worker;
 mod world;
 
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use action::{Step, Theme};
@@ -53,22 +54,31 @@ const CARDED: std::ops::Range<u64> = 1..31;
 const CAMPAIGN_FROM: u64 = 1_000_000;
 /// Seeds that a planted fault may survive.
 const CONTROL_SEEDS: u64 = 300;
+/// Failed seeds after which a run ends.
+const FAILURES_MAX: usize = 5;
 
-fn all(seeds: impl Iterator<Item = (u64, Vec<Step>)>, goes_on: impl Fn() -> bool) -> Tally {
-    let mut tally = Tally::default();
-    let mut bad = vec![];
-    for (n, list) in seeds {
-        if !goes_on() || bad.len() >= 5 {
-            break;
-        }
-        match seed(n, list, Control::default()) {
-            Ok(one) => tally.add(&one),
-            Err(text) => {
-                println!("{text}\n");
-                bad.push(n);
+/// Runs the seeds on all cores, while `goes_on` and until [`FAILURES_MAX`] of them have failed.
+fn all(seeds: impl Iterator<Item = (u64, Vec<Step>)> + Send, goes_on: impl Fn() -> bool + Sync) -> Tally {
+    let seeds = Mutex::new(seeds);
+    let results = Mutex::new((Tally::default(), vec![]));
+    let next = || {
+        let is_wanted = goes_on() && results.lock().unwrap().1.len() < FAILURES_MAX;
+        is_wanted.then(|| seeds.lock().unwrap().next()).flatten()
+    };
+    let work = || {
+        while let Some((n, list)) = next() {
+            match seed(n, list, Control::default()) {
+                Ok(one) => results.lock().unwrap().0.add(&one),
+                Err(text) => {
+                    println!("{text}\n");
+                    results.lock().unwrap().1.push(n);
+                }
             }
         }
-    }
+    };
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    std::thread::scope(|scope| (0..cores).for_each(|_| drop(scope.spawn(work))));
+    let (tally, bad) = results.into_inner().unwrap();
     println!("{tally}");
     assert!(bad.is_empty(), "seeds that failed: {bad:?}");
     tally

@@ -12,10 +12,8 @@ use crate::soak::{mib, parameter};
 const STARTS: usize = 3;
 /// From `exec` to the notice that all listeners listen, as the median.
 const START_MAX: Duration = Duration::from_millis(100);
-/// All that is resident; most of it are pages of the program and its libraries, as far as the system happens to have them mapped.
-const RSS_MAX: u64 = 10 << 20;
-/// The part that is the process's own and cannot be taken back.
-const PRIVATE_MAX: u64 = 2 << 20;
+/// The process's own memory at rest.
+const OWN_BYTES_MAX: u64 = 2 << 20;
 /// Sockets that listen: eight for clients, and the admin interface's two.
 const LISTENERS: usize = 10;
 
@@ -56,14 +54,6 @@ fn every_listener(folder: &Path) -> GatewayOptions {
         options = options.listen(&format!("{scheme}+unix://{}", folder.join(scheme).display()));
     }
     options.config(&config)
-}
-
-/// Memory that no file stands behind, in bytes.
-fn private(gateway: &Gateway) -> u64 {
-    let path = format!("/proc/{}/status", gateway.pid().as_raw_nonzero());
-    let text = std::fs::read_to_string(path).unwrap();
-    let line = text.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
-    line.trim().trim_end_matches(" kB").parse::<u64>().unwrap() << 10
 }
 
 /// Sockets of this process on which it listens.
@@ -109,7 +99,7 @@ fn with_every_listener_it_answers_at_once_and_rests_in_little_memory() {
         gateway.spawn();
         again.push(ready.recv_timeout(PATIENCE).unwrap() - begun);
         gateway.assert_serves();
-        most = (most.0.max(gateway.rss()), most.1.max(private(&gateway)));
+        most = (most.0.max(gateway.rss()), most.1.max(gateway.file_rss()));
         assert!(gateway.stop().success());
     }
     let median = |times: &mut Vec<Duration>| {
@@ -118,13 +108,13 @@ fn with_every_listener_it_answers_at_once_and_rests_in_little_memory() {
     };
     let (first, again) = (median(&mut first), median(&mut again));
     eprintln!(
-        "listening after {first:.1?} in an empty folder and {again:.1?} with its store; at rest {:.2} MiB, {:.2} MiB of them private, \
-         with {LISTENERS} sockets that listen",
+        "listening after {first:.1?} in an empty folder and {again:.1?} with its store; at rest {:.2} MiB of its own and \
+         {:.2} MiB of program and libraries, with {LISTENERS} sockets that listen",
         mib(most.0),
         mib(most.1)
     );
     if wanted.is_some() {
         assert!(first <= START_MAX && again <= START_MAX, "{first:?} and {again:?}");
-        assert!(most.0 <= RSS_MAX && most.1 <= PRIVATE_MAX, "{most:?} bytes");
+        assert!(most.0 <= OWN_BYTES_MAX, "{} bytes", most.0);
     }
 }

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use super::{Kind, journey};
+use super::{Kind, own_words};
 
 /// What the Debian package leaves to others.
 const JARS: [&str; 3] = ["mqtt-client.jar", "hawtdispatch.jar", "hawtdispatch-transport.jar"];
 
-pub(super) static ACTIVEMQ: Kind = Kind {
+static ACTIVEMQ: Kind = Kind {
     name: "activemq with libmqtt-client-java and libhawtdispatch-java",
     needs: &[
         "/usr/share/activemq/bin/activemq.jar",
@@ -29,6 +29,8 @@ pub(super) static ACTIVEMQ: Kind = Kind {
         }
         let folder = place.folder.path().display();
         let mut command = Command::new("java");
+        // It lives for seconds: the quick compiler and the simple collector cost least.
+        command.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]);
         command.args(["-Xmx256M".to_owned(), format!("-Djava.io.tmpdir={folder}")]);
         command.args(["-Dactivemq.home=/usr/share/activemq".to_owned(), format!("-Dactivemq.base={folder}")]);
         command.args([format!("-Dactivemq.conf={folder}"), format!("-Dactivemq.data={folder}/data")]);
@@ -44,6 +46,6 @@ pub(super) static ACTIVEMQ: Kind = Kind {
 };
 
 #[test]
-fn nothing_is_lost_on_the_way_to_activemq_that_refuses_some_of_it() {
-    journey::run(&ACTIVEMQ);
+fn nothing_is_lost_on_the_way_to_activemq_over_mqtt_or_stomp_though_it_refuses_some() {
+    own_words::run_mqtt_and_stomp(&ACTIVEMQ);
 }

@@ -62,7 +62,14 @@ fn gateway(central: SocketAddr) -> Gateway {
 }
 
 pub fn run(kind: &'static Kind) {
-    let Some(mut central) = Peer::start(kind) else { return };
+    if let Some(mut central) = Peer::start(kind) {
+        run_to(&mut central);
+    }
+}
+
+/// The journey to a broker that runs already.
+pub fn run_to(central: &mut Peer) {
+    let kind = central.kind;
     let messages = std::env::var("TIDEGATE_PEER_MESSAGES").ok();
     let messages = messages.map_or(MESSAGES_DEFAULT, |text| text.parse().expect("a number of messages"));
     let started = Instant::now();
@@ -95,7 +102,7 @@ pub fn run(kind: &'static Kind) {
     gateway
         .await_status("an empty queue", |status| (status["links"][0]["queue_messages"] == 0).then_some(()));
     check_refused(kind, &gateway);
-    check_commands(&central, &gateway);
+    check_commands(central, &gateway);
     eprintln!(
         "{}: {messages} messages arrived in order, {repeated} repetitions, 0 lost, in {} s",
         kind.name,

@@ -5,9 +5,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use super::activemq::ACTIVEMQ;
 use super::nats::NATS;
-use super::rabbitmq::RABBITMQ;
 use super::{Kind, Peer, Place, journey, nats_reader, stomp_reader};
 use crate::harness::{Gateway, GatewayOptions, Login, Message, PATIENCE, Version, eventually};
 
@@ -60,12 +58,17 @@ fn number(variable: &str, usual: u64) -> u64 {
 }
 
 fn run(way: &Way) {
-    let Some(mut central) = Peer::start(way.kind) else { return };
+    if let Some(mut central) = Peer::start(way.kind) {
+        run_to(way, &mut central);
+    }
+}
+
+fn run_to(way: &Way, central: &mut Peer) {
     let messages = number("TIDEGATE_PEER_MESSAGES", journey::MESSAGES_DEFAULT);
     let kills = number("TIDEGATE_PEER_KILLS", KILLS_DEFAULT);
-    (way.prepare)(way.address(&central));
+    (way.prepare)(way.address(central));
     let started = Instant::now();
-    let mut gateway = way.gateway(&central);
+    let mut gateway = way.gateway(central);
     let publish = |gateway: &Gateway, from: u64, to: u64| {
         let mut device = Login::fresh(Version::V5, "device").open(gateway.address()).unwrap();
         let numbers = (from..to).map(|n| Message::new(TOPIC, n.to_string(), 1));
@@ -97,7 +100,7 @@ fn run(way: &Way) {
     });
     let seconds = started.elapsed().as_secs();
     check_refused(&gateway);
-    let arrived = (way.read)(way.address(&central), messages);
+    let arrived = (way.read)(way.address(central), messages);
     let mut known = BTreeSet::new();
     let first: Vec<u64> = arrived.iter().copied().filter(|n| known.insert(*n)).collect();
     let missing: Vec<u64> = (0..messages).filter(|n| !known.contains(n)).take(10).collect();
@@ -134,14 +137,11 @@ fn queue(kind: &'static Kind) -> Way {
     }
 }
 
-#[test]
-fn rabbitmq_takes_messages_over_stomp_and_loses_none() {
-    run(&queue(&RABBITMQ));
-}
-
-#[test]
-fn activemq_takes_messages_over_stomp_and_loses_none() {
-    run(&queue(&ACTIVEMQ));
+/// Both protocols with one installation of a broker that is slow to start.
+pub(super) fn run_mqtt_and_stomp(kind: &'static Kind) {
+    let Some(mut central) = Peer::start(kind) else { return };
+    journey::run_to(&mut central);
+    run_to(&queue(kind), &mut central);
 }
 
 fn stream(scheme: &'static str) -> Way {

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use super::{Kind, Place, journey};
+use super::{Kind, Place, own_words};
 
-pub(super) static RABBITMQ: Kind = Kind {
+static RABBITMQ: Kind = Kind {
     name: "rabbitmq-server",
     needs: &["/usr/sbin/rabbitmq-server"],
     files: &[
@@ -51,6 +51,6 @@ fn command(place: &Place) -> Command {
 }
 
 #[test]
-fn nothing_is_lost_on_the_way_to_rabbitmq_that_refuses_some_of_it() {
-    journey::run(&RABBITMQ);
+fn nothing_is_lost_on_the_way_to_rabbitmq_over_mqtt_or_stomp_though_it_refuses_some() {
+    own_words::run_mqtt_and_stomp(&RABBITMQ);
 }
