@@ -29,6 +29,12 @@ impl Broker {
             && queue.backlog().is_some_and(|backlog| self.full_files.0 >> backlog & 1 == 1)
     }
 
+    /// The file that the queue uses is 80 % full.
+    #[allow(dead_code, reason = "for messages that are kept only while there is room")]
+    pub(super) fn disk_is_filling(&self, queue: &Queue) -> bool {
+        self.full || self.disk_percent >= 80 || self.lacks_backlog(queue)
+    }
+
     /// The store says whether a file takes more.
     pub(super) fn set_backlog_capacity(&mut self, backlog: u8, capacity: Capacity) {
         let bit = 1u8.checked_shl(backlog.into()).unwrap_or(0);
