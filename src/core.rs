@@ -7,6 +7,7 @@ pub mod api;
 pub mod broker;
 pub mod files;
 pub mod journal;
+pub mod ledger;
 pub mod limits;
 pub mod message;
 pub mod net;

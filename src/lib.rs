@@ -2,8 +2,8 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub use tidegate_core::{
-    access, api, broker, files, journal, limits, message, net, port, queue, refusals, router, selector,
-    session, store, time, topic, varint, websocket,
+    access, api, broker, files, journal, ledger, limits, message, net, port, queue, refusals, router,
+    selector, session, store, time, topic, varint, websocket,
 };
 
 pub mod admin;

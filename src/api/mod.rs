@@ -10,7 +10,9 @@
 //! subscription, and consumers that [`ClientCommand::Consume`] starts: these settle whatever they get, QoS 0 messages too, have
 //! windows of their own within the session's, and end with their connection.
 
+mod account;
 mod note;
+mod subscribe;
 pub mod table;
 
 use std::fmt;
@@ -20,7 +22,9 @@ use std::sync::Arc;
 use crate::message::probe::Probe;
 use crate::message::{Message, Properties, Qos};
 
+pub use account::Account;
 pub use note::Note;
+pub use subscribe::{RetainHandling, SubscribeFilter, SubscribeOptions};
 
 /// One attached client. Never reused within a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -163,40 +167,6 @@ pub struct PublishRequest {
     pub message: Message,
 }
 
-/// What a subscription asks for (MQTT 5.0, 3.8.3.1).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct SubscribeOptions {
-    /// Highest quality of service to be granted.
-    pub qos: Qos,
-    /// Do not send back what this session published.
-    pub no_local: bool,
-    /// Keep the publisher's RETAIN flag on forwarded messages.
-    pub retain_as_published: bool,
-    /// When to send retained messages.
-    pub retain_handling: RetainHandling,
-}
-
-/// When a new subscription gets the retained messages.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum RetainHandling {
-    /// At each SUBSCRIBE.
-    #[default]
-    Send,
-    /// Only if the subscription is new.
-    SendIfNew,
-    /// Never.
-    Skip,
-}
-
-/// One filter of a [`ClientCommand::Subscribe`].
-#[derive(Clone, Debug)]
-pub struct SubscribeFilter {
-    /// The filter as sent; `$share/<group>/<filter>` names a shared subscription.
-    pub filter: Box<str>,
-    /// Options.
-    pub options: SubscribeOptions,
-}
-
 /// The filters by which sessions want something of a watched one. `None`: too many to name them, so everything.
 pub type Wanted = Option<Box<[Box<str>]>>;
 
@@ -257,6 +227,8 @@ pub enum ClientCommand {
         /// As it was delivered.
         message: Message,
     },
+    /// A bridge reports messages that left it without an acknowledgement of the central broker.
+    Account(Account),
     /// A link wants to know what sessions here want below these filters, which are the same each time. Answered with `Wanted`: at once
     /// for the first time, later when there is news.
     Watch {

@@ -18,6 +18,7 @@
 //! Bounds: the window, the inbound window, [`QOS0_WAITING_MAX`] messages of QoS 0, [`NOTICES_MAX`] notices,
 //! [`LOCAL_COMMANDS_HIGH`] commands plus what one read brings.
 
+mod accounts;
 mod catching_up;
 mod endings;
 mod inflow;
@@ -186,7 +187,7 @@ pub struct Link {
     backoff: Backoff,
     window: Window,
     inbound: Inbound,
-    qos0: Turns<Delivery>,
+    qos0: Turns<(Lane, Delivery)>,
     connection: Connection,
     /// What the connection before said, so that nothing is logged twice.
     before: Connection,

@@ -5,6 +5,7 @@ use crate::api::{ClientEvent, ConsumeOutcome, DeliveryId, ReplyTag};
 use crate::broker::Broker;
 use crate::broker::effects::Effect;
 use crate::journal::{Moment, Patience};
+use crate::ledger::Outflow;
 use crate::queue::QueueRef;
 use crate::queue::window::entry_memory;
 use crate::session::inflight::{Slot, Stage};
@@ -100,12 +101,18 @@ impl Broker {
     }
 
     /// PUBACK, or a refusal.
+    #[inline]
     pub(super) fn settle(&mut self, key: SessionKey, id: DeliveryId, accepted: bool, now: Now) {
+        self.settle_as(key, id, Outflow::settled(accepted), now);
+    }
+
+    /// The delivery is done with, and its message leaves the queue as `outflow`.
+    pub(super) fn settle_as(&mut self, key: SessionKey, id: DeliveryId, outflow: Outflow, now: Now) {
         let session = &mut self.sessions[key];
         match session.inflight.get(id).map(|slot| slot.stage) {
             Some(Stage::AwaitAck) => {}
-            Some(Stage::AwaitReceived) if !accepted => {}
-            Some(Stage::AwaitReceived | Stage::AwaitCompleted) if accepted => {
+            Some(Stage::AwaitReceived) if outflow.is_refusal() => {}
+            Some(Stage::AwaitReceived | Stage::AwaitCompleted) if !outflow.is_refusal() => {
                 return self.violation(key, now);
             }
             _ => {
@@ -119,7 +126,7 @@ impl Broker {
         {
             self.journal.delete(Space::OutboundQos2, qos2_key(number, id.get()));
         }
-        let leaves_batch = self.settle_in_queue(&slot, accepted);
+        let leaves_batch = self.settle_in_queue(&slot, outflow);
         if slot.held.is_some() {
             self.free_consumer(key, &slot);
         }
@@ -131,7 +138,8 @@ impl Broker {
     }
 
     /// `true`: the message leaves the batch being built, so its publisher may be told.
-    pub(super) fn settle_in_queue(&mut self, slot: &Slot, accepted: bool) -> bool {
+    pub(super) fn settle_in_queue(&mut self, slot: &Slot, outflow: Outflow) -> bool {
+        let accepted = !outflow.is_refusal();
         if let Some(held) = &slot.held {
             self.budget.sub(entry_memory(&held.message), false);
         }
@@ -144,7 +152,7 @@ impl Broker {
         } else {
             self.stats.settled_refused += 1;
         }
-        queue.settle(slot.size, accepted, &mut self.budget);
+        queue.settle(slot.size, outflow, &mut self.budget);
         let is_part = self.journal.whole().is_some() || (!accepted && slot.held.is_some());
         let leaves_batch = !is_part && queue.settle_in(&mut self.journal, slot.seq, slot.size);
         if is_part {
@@ -197,7 +205,7 @@ impl Broker {
             (stored_at, session.qos2_stored_at) = (after, after);
         }
         session.inflight.set_stage(id, Stage::AwaitCompleted, stored_at);
-        self.settle_in_queue(&slot, true);
+        self.settle_in_queue(&slot, Outflow::Acknowledged);
         self.send_ordered(key, after, ClientEvent::DeliverRelease { delivery: id, known: true });
         self.pump_session(key, now);
     }

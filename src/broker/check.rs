@@ -31,6 +31,9 @@ impl Broker {
     pub fn check(&self) {
         self.check_queues();
         self.check_demand();
+        for bridge in self.ledgers() {
+            assert!(bridge.ledger.balances(bridge.waiting), "I11: the ledger balances: {bridge:?}");
+        }
         let s = &self.stats;
         let gone =
             s.settled + s.settled_refused + s.dropped_expired + s.dropped_oldest + s.dropped_with_session;

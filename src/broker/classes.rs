@@ -15,6 +15,7 @@ use crate::api::table::{GroupKey, QueueKey, SessionKey};
 use crate::broker::Broker;
 use crate::broker::deliver::Outgoing;
 use crate::journal::Patience;
+use crate::ledger::DropCause;
 use crate::limits::{Durability, Overflow, QueueLimits, TopicRule, WHOLE_DISK};
 use crate::message::{DeliveryOptions, Message, Qos};
 use crate::queue::group::{Group, Member};
@@ -107,6 +108,7 @@ impl Broker {
         let key = self.groups.next_key();
         self.next_serial += 1;
         let queue = self.add_queue(Queue::new(Owner::Group(key), self.next_serial, None, limits));
+        self.ledgers.open(&self.sessions[session].client_id, queue, &mut self.queues[queue]);
         let key = self.groups.insert(Group::new(&name, "", queue));
         let all = SubscribeOptions { qos: Qos::AtLeastOnce, ..SubscribeOptions::default() };
         let member = Member {
@@ -182,7 +184,7 @@ impl Broker {
         if !self.budget.has_room(added) {
             self.reclaim(added);
         }
-        while self.is_short_of_memory(key, message) && self.drop_oldest(key) {}
+        while self.is_short_of_memory(key, message) && self.drop_oldest(key, DropCause::MemoryFull) {}
     }
 
     /// The newest message of a queue in memory.
@@ -257,7 +259,9 @@ impl Broker {
         let Some((held, key)) = largest.filter(|(held, key)| *held > 0 && self.is_in_memory(*key)) else {
             return false;
         };
-        while self.queues[key].window_memory() > held / 4 * 3 && self.drop_oldest(key) {}
+        while self.queues[key].window_memory() > held / 4 * 3 && self.drop_oldest(key, DropCause::MemoryFull)
+        {
+        }
         true
     }
 }

@@ -182,6 +182,7 @@ impl Broker {
         self.next_serial += 1;
         let queue = Queue::new(owner, self.next_serial, id, self.limits_of_queue(name));
         let key = self.add_queue(queue);
+        self.ledgers.open(name, key, &mut self.queues[key]);
         self.place_queue(key);
         key
     }

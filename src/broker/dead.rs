@@ -7,6 +7,7 @@
 
 use crate::api::table::{GroupKey, QueueKey, SessionKey};
 use crate::broker::Broker;
+use crate::ledger::Outflow;
 use crate::message::{DeliveryOptions, Message, MessageHead, Properties, Qos};
 use crate::queue::Owner;
 use crate::queue::window::Entry;
@@ -84,14 +85,17 @@ impl Broker {
         let is_under_way = session.inflight.get(id).is_some_and(is_stored);
         let origin = session.client_id.clone();
         let def = self.queue_def(&format!("{QUEUE_PREFIX}{origin}"));
-        if let Some(name) = def.dead_letter.filter(|_| is_under_way) {
+        let dead_letters = def.dead_letter.filter(|_| is_under_way);
+        let outflow = if dead_letters.is_some() { Outflow::DeadLetter } else { Outflow::settled(false) };
+        self.queues[session.queue].note_topic(outflow, message);
+        if let Some(name) = dead_letters {
             let letter = dead_letter(message, &origin, Reason::Poison, 0, now);
             if !self.put_dead_letter(&format!("{QUEUE_PREFIX}{name}"), letter, message.qos(), now) {
                 return self.set_aside(key, id, &name, now);
             }
         }
         // The original must not leave the batch before it is written, as a message that nobody waits for would.
-        self.as_one(|broker| broker.settle(key, id, false, now));
+        self.as_one(|broker| broker.settle_as(key, id, outflow, now));
     }
 
     /// The named queue that a delivery comes from.
@@ -149,7 +153,7 @@ impl Broker {
         }
         let key = slot.queue.key;
         let queue = &mut self.queues[key];
-        queue.settle(slot.size, false, &mut self.budget);
+        queue.settle(slot.size, Outflow::DeadLetter, &mut self.budget);
         self.stats.settled_refused += 1;
         queue.settle_stored_in(&mut self.journal, slot.seq, slot.size);
         self.forget_returns(key, slot.seq);

@@ -6,6 +6,7 @@ use crate::broker::Broker;
 use crate::broker::classes::is_memory;
 use crate::broker::effects::Effect;
 use crate::journal::Moment;
+use crate::ledger::{DropCause, Inflow};
 use crate::limits::Overflow;
 use crate::message::{DeliveryOptions, Message, Qos};
 use crate::queue::overflow::VOLATILE_QUEUE_BYTES_MAX;
@@ -34,7 +35,22 @@ pub(super) struct Outgoing<'a> {
 
 impl Broker {
     /// QoS 0: now or never.
+    #[inline]
     pub(super) fn deliver_unqueued(&mut self, key: SessionKey, message: &Message, options: DeliveryOptions) {
+        self.deliver_unqueued_as(key, Inflow::Matched, message, options);
+    }
+
+    /// The same; the ledger of a bridge counts the message as `inflow`.
+    pub(super) fn deliver_unqueued_as(
+        &mut self,
+        key: SessionKey,
+        inflow: Inflow,
+        message: &Message,
+        options: DeliveryOptions,
+    ) {
+        if self.sessions[key].internal {
+            self.count_unqueued(key, inflow, message);
+        }
         let session = &mut self.sessions[key];
         let Some(conn) = session.ready() else {
             session.dropped_qos0 += 1;
@@ -101,7 +117,7 @@ impl Broker {
                 return self.lags_behind(key);
             }
             if !self.make_volatile_room(key, added_memory(message)) {
-                self.queues[key].drop_appended(seq, message.size(), &mut self.budget);
+                self.queues[key].drop_appended(seq, message, &mut self.budget);
                 self.stats.dropped_new += 1;
                 self.stats.enqueued -= 1;
                 return;
@@ -146,7 +162,7 @@ impl Broker {
         if own_room && self.budget.has_volatile_room(memory) {
             return true;
         }
-        while drops_oldest && self.drop_oldest(key) {
+        while drops_oldest && self.drop_oldest(key, DropCause::MemoryFull) {
             let queue = &self.queues[key];
             if queue.bytes() <= VOLATILE_QUEUE_BYTES_MAX && self.budget.has_volatile_room(memory) {
                 return true;
@@ -158,8 +174,8 @@ impl Broker {
     }
 
     /// Drops the oldest message of a queue that waits and was not under way before; `false` when none is in memory.
-    pub(super) fn drop_oldest(&mut self, key: QueueKey) -> bool {
-        self.drop_waiting(key, None)
+    pub(super) fn drop_oldest(&mut self, key: QueueKey, cause: DropCause) -> bool {
+        self.drop_waiting(key, None, cause)
     }
 
     /// The message was not under way before.
@@ -171,16 +187,16 @@ impl Broker {
     }
 
     /// As [`drop_oldest`](Self::drop_oldest), for the message `only`, if it is given.
-    pub(super) fn drop_waiting(&mut self, key: QueueKey, only: Option<Seq>) -> bool {
+    pub(super) fn drop_waiting(&mut self, key: QueueKey, only: Option<Seq>, cause: DropCause) -> bool {
         let queue = &mut self.queues[key];
         let is_meant = |seq: Seq| only.is_none_or(|only| only == seq);
         let dropped = match queue.owner() {
             Owner::Session(session) => {
                 let resend = &self.sessions[session].resend;
                 let may_go = |seq| is_meant(seq) && !resend.contains_key(&seq);
-                queue.discard(&mut self.budget, Discard::Full, may_go)
+                queue.discard(&mut self.budget, Discard::Full(cause), may_go)
             }
-            Owner::Group(_) => queue.discard(&mut self.budget, Discard::Full, is_meant),
+            Owner::Group(_) => queue.discard(&mut self.budget, Discard::Full(cause), is_meant),
         };
         let Some(entry) = dropped else {
             if queue.is_spilled() {

@@ -60,6 +60,7 @@ impl Broker {
         session.held = 0;
         session.disconnected = now.wall;
         self.no_room.remove(&key);
+        self.drop_unreported(key);
         self.abort_all(key);
         let touched = self.return_deliveries(key, now);
         let session = &self.sessions[key];
@@ -220,6 +221,7 @@ impl Broker {
     pub(super) fn remove_queue(&mut self, key: QueueKey) {
         self.cancel_pass(key);
         let mut queue = self.queues.remove(key);
+        self.ledgers.close(key, &mut queue);
         self.stats.dropped_with_session += queue.messages();
         queue.release(&mut self.budget);
         if let Load::Asked { reserved, .. } = queue.load() {

@@ -7,6 +7,7 @@
 use crate::api::table::{GroupKey, QueueKey, SessionKey};
 use crate::api::{ConsumerId, SubscribeOptions};
 use crate::broker::Broker;
+use crate::ledger::{Inflow, Outflow};
 use crate::message::{DeliveryOptions, Message, Qos};
 use crate::queue::group::{Group, Member, Taker};
 use crate::queue::window::{Entry, entry_memory};
@@ -232,7 +233,7 @@ impl Broker {
     fn hand_out_unsettled(&mut self, queue_key: QueueKey, member: &Taker) {
         let queue = &mut self.queues[queue_key];
         let Some(entry) = queue.hand_out(&mut self.budget) else { return };
-        queue.settle(entry.message.size(), true, &mut self.budget);
+        queue.settle(entry.message.size(), Outflow::SentQos0, &mut self.budget);
         self.stats.settled += 1;
         let joined = queue.joined(entry.seq);
         queue.settle_in(&mut self.journal, entry.seq, entry.message.size());
@@ -285,7 +286,7 @@ impl Broker {
         let own = self.sessions[member.session].queue;
         let options = member_options(member, Qos::ExactlyOnce, entry.options.retain);
         let mut targets = Targets::new();
-        let seq = self.append(own, &entry.message, &options, &mut targets);
+        let seq = self.append(own, Inflow::MovedIn, &entry.message, &options, &mut targets);
         self.stats.enqueued -= 1;
         if !targets.is_empty() {
             self.journal.enqueue(entry.message.clone(), targets);

@@ -31,6 +31,7 @@ mod expiry;
 mod groups;
 mod keep_qos0;
 pub mod lanes;
+pub mod ledgers;
 mod link_notes;
 pub mod links;
 mod notices;
@@ -171,6 +172,7 @@ pub struct Broker {
     failed: bool,
     stopping: bool,
     stats: Stats,
+    ledgers: ledgers::Ledgers,
     sys: sys::SysTopics,
     /// Who looks at the messages that pass.
     tap: tap::Tap,
@@ -242,6 +244,7 @@ impl Broker {
             failed: false,
             stopping: false,
             stats: Stats::default(),
+            ledgers: ledgers::Ledgers::default(),
             sys: sys::SysTopics::default(),
             tap: tap::Tap::default(),
             topics: topics::Topics::default(),
@@ -279,6 +282,7 @@ impl Broker {
             ClientCommand::Settle { delivery, accepted: false } => self.reject_for_good(key, delivery, now),
             ClientCommand::Reject { delivery, requeue } => self.reject(key, delivery, requeue, now),
             ClientCommand::DeadLetter { delivery, message } => self.poison(key, delivery, &message, now),
+            ClientCommand::Account(account) => self.account(key, &account, now),
             ClientCommand::Consume(request) => self.consume(key, *request, now),
             ClientCommand::Cancel { tag, consumer, requeue } => {
                 self.cancel(key, tag, consumer, requeue, now);

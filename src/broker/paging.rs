@@ -9,6 +9,7 @@ use std::sync::Arc;
 use crate::api::table::{QueueKey, SessionKey};
 use crate::broker::Broker;
 use crate::broker::effects::Effect;
+use crate::ledger::DropCause;
 use crate::message::probe::Probe;
 use crate::queue::window::ENTRY_OVERHEAD_BYTES;
 use crate::queue::{Load, Owner};
@@ -209,7 +210,7 @@ impl Broker {
                 return;
             }
             self.loads -= 1;
-            while self.queues[key].is_over_bound() && self.drop_oldest(key) {}
+            while self.queues[key].is_over_bound() && self.drop_oldest(key, DropCause::QueueFull) {}
             self.go_on_with_pass(key, now);
             self.pump_queue(key, now);
         }

@@ -13,6 +13,7 @@ use crate::api::{ClientCommand, DeliveryId, PublishOutcome, ReplyTag, TransactOu
 use crate::broker::Broker;
 use crate::broker::tick::Timer;
 use crate::journal::Moment;
+use crate::ledger::Outflow;
 use crate::message::Message;
 use crate::queue::QueueRef;
 use crate::queue::window::entry_memory;
@@ -313,7 +314,7 @@ impl Broker {
             Part::Publish(message) if commit => self.publish_committed(&message, None, now),
             Part::Publish(_) => {}
             Part::Settle(slot, Settlement::Accept) if commit => {
-                self.settle_in_queue(&slot, true);
+                self.settle_in_queue(&slot, Outflow::Acknowledged);
             }
             Part::Settle(slot, Settlement::Reject { requeue: false }) if commit => {
                 self.bury_prepared(slot, now)
@@ -335,7 +336,7 @@ impl Broker {
             self.give_back(slot, now);
             return self.pump_group(group, now);
         }
-        self.settle_in_queue(&slot, false);
+        self.settle_in_queue(&slot, Outflow::settled(false));
     }
 
     fn remember_decision(&mut self, number: u32, xid: &str, committed: bool) {

@@ -10,6 +10,7 @@ use crate::api::{ClientCommand, ClientEvent, PublishOutcome, PublishRequest, Rep
 use crate::broker::Broker;
 use crate::broker::classes::{Treatment, is_memory};
 use crate::journal::{Moment, Patience};
+use crate::ledger::{DropCause, Inflow};
 use crate::message::{DeliveryOptions, Message, Qos};
 use crate::queue::overflow::{DROP_OVERSHOOT_MESSAGES_MAX, Verdict};
 use crate::router::{Grant, Route, SetOutcome, Sink};
@@ -207,7 +208,7 @@ impl Broker {
         }
         let result = if self.needs_no_plan(message, &routes) {
             let is_wanted = self.pass_on(&routes, message, publisher);
-            Ok(Distributed::not_stored(self.outcome_of(is_wanted)))
+            Ok(Distributed::not_stored(self.outcome_of(is_wanted, topic)))
         } else {
             let mut plan = std::mem::take(&mut self.plan);
             let mut result = self.plan_routes(&routes, treatment, message, publisher, &mut plan);
@@ -223,7 +224,7 @@ impl Broker {
                     self.owe_kept(patience);
                 }
                 self.offer_planned(message, &mut plan, now);
-                let outcome = self.outcome_of(!plan.is_empty());
+                let outcome = self.outcome_of(!plan.is_empty(), topic);
                 let stored = place.is_some() || retained;
                 let place = place.filter(|_| !retained);
                 Distributed { outcome, stored, place, patience, in_memory: treatment.in_memory }
@@ -243,11 +244,11 @@ impl Broker {
     }
 
     /// What the publisher hears of a message that was not refused. Counts those that nobody wants.
-    fn outcome_of(&mut self, is_wanted: bool) -> PublishOutcome {
+    fn outcome_of(&mut self, is_wanted: bool, topic: &str) -> PublishOutcome {
         if is_wanted {
             return PublishOutcome::Accepted;
         }
-        self.stats.published_to_nobody += 1;
+        self.stats.published_to_nobody += u64::from(!is_sys(topic));
         PublishOutcome::NoSubscribers
     }
 
@@ -466,10 +467,11 @@ impl Broker {
     ) -> Option<usize> {
         let mut targets = Targets::new();
         for planned in plan.iter_mut().filter(|planned| planned.queued) {
-            if !self.admit(planned.queue, planned.fate, message.size()) {
+            if !self.admit(planned.queue, planned.fate, message) {
                 continue;
             }
-            planned.seq = self.append(planned.queue, message, &planned.options, &mut targets);
+            planned.seq =
+                self.append(planned.queue, Inflow::Matched, message, &planned.options, &mut targets);
         }
         if targets.is_empty() {
             return None;
@@ -485,16 +487,15 @@ impl Broker {
     }
 
     /// Carries out a verdict; `false` when the message is dropped for this queue.
-    pub(super) fn admit(&mut self, queue: QueueKey, verdict: Verdict, size: u32) -> bool {
+    pub(super) fn admit(&mut self, queue: QueueKey, verdict: Verdict, message: &Message) -> bool {
         match verdict {
             Verdict::DropNew | Verdict::Refuse => {
-                self.queues[queue].count_dropped_new();
-                self.stats.dropped_new += 1;
+                self.drop_new(queue, self.cause_of_no_room(queue, message), message);
                 return false;
             }
-            Verdict::DropOldest => self.make_room(queue, size),
-            Verdict::Replace => return self.replace_oldest(queue, size),
-            Verdict::ReplaceLike => return self.replace_like(queue, size),
+            Verdict::DropOldest => self.make_room(queue, message.size()),
+            Verdict::Replace => return self.replace_oldest(queue, message),
+            Verdict::ReplaceLike => return self.replace_like(queue, message),
             Verdict::Accept => {}
         }
         true
@@ -504,12 +505,13 @@ impl Broker {
     pub(super) fn append(
         &mut self,
         queue: QueueKey,
+        inflow: Inflow,
         message: &Message,
         options: &DeliveryOptions,
         targets: &mut Targets,
     ) -> Seq {
         let queue = &mut self.queues[queue];
-        let seq = queue.append(message.size(), message.published(), self.journal.moment());
+        let seq = queue.append(inflow, message.size(), message.published(), self.journal.moment());
         self.stats.enqueued += 1;
         if let Some(id) = queue.id() {
             targets.push(Target { queue: id, seq, options: options.clone() });
@@ -536,21 +538,22 @@ impl Broker {
         }
     }
 
-    /// Drops as much of the oldest waiting messages of a queue as one of `size` bytes takes. `false`: nothing of them is in memory yet, so the
+    /// Drops as much of the oldest waiting messages of a queue as `message` takes. `false`: nothing of them is in memory yet, so the
     /// new one is dropped.
-    fn replace_oldest(&mut self, queue: QueueKey, size: u32) -> bool {
-        let most = self.queues[queue].bytes().saturating_sub(size.into());
+    fn replace_oldest(&mut self, queue: QueueKey, message: &Message) -> bool {
+        let most = self.queues[queue].bytes().saturating_sub(message.size().into());
         let mut dropped = false;
-        while (!dropped || self.queues[queue].bytes() > most) && self.drop_oldest(queue) {
+        while (!dropped || self.queues[queue].bytes() > most) && self.drop_oldest(queue, DropCause::DiskFull)
+        {
             dropped = true;
         }
-        dropped || self.admit(queue, Verdict::DropNew, size)
+        dropped || self.admit(queue, Verdict::DropNew, message)
     }
 
     /// Drops the oldest waiting messages of a queue until one of `size` bytes fits.
     fn make_room(&mut self, queue: QueueKey, size: u32) {
         while self.queues[queue].verdict(size) == Verdict::DropOldest {
-            if !self.drop_oldest(queue) {
+            if !self.drop_oldest(queue, DropCause::QueueFull) {
                 break;
             }
         }

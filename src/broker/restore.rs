@@ -114,6 +114,7 @@ impl Broker {
         self.stats.restored += found.messages;
         let queue = Queue::recovered(owner, self.next_serial, &found, self.limits_of_queue(name));
         let key = self.add_queue(queue);
+        self.ledgers.open(name, key, &mut self.queues[key]);
         self.place_queue(key);
         Ok(key)
     }

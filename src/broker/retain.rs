@@ -6,6 +6,7 @@
 use crate::api::table::SessionKey;
 use crate::broker::Broker;
 use crate::broker::tap::WatchError;
+use crate::ledger::Inflow;
 use crate::message::{DeliveryOptions, Message, Qos};
 use crate::router::{RetainedSlice, Sink};
 use crate::session::RetainedJob;
@@ -130,7 +131,7 @@ impl Broker {
         let qos = if sys { Qos::AtMostOnce } else { job.qos.min(published) };
         let options = DeliveryOptions { qos, retain: true, subscription_ids: job.ids.clone() };
         if qos == Qos::AtMostOnce {
-            self.deliver_unqueued(key, message, options);
+            self.deliver_unqueued_as(key, Inflow::RetainedResent, message, options);
             return true;
         }
         // In the queue that newer values join, so that none of them comes first.
@@ -145,11 +146,11 @@ impl Broker {
             return false;
         }
         let verdict = self.queues[queue].verdict(message.size());
-        if !self.admit(queue, verdict, message.size()) {
+        if !self.admit(queue, verdict, message) {
             return true;
         }
         let mut targets = Targets::new();
-        let seq = self.append(queue, message, &options, &mut targets);
+        let seq = self.append(queue, Inflow::RetainedResent, message, &options, &mut targets);
         if !targets.is_empty() {
             self.journal.enqueue(message.clone(), targets);
         }

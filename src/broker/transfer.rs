@@ -6,6 +6,7 @@
 use crate::api::table::QueueKey;
 use crate::broker::Broker;
 use crate::broker::classes::Treatment;
+use crate::ledger::Inflow;
 use crate::message::{DeliveryOptions, Message, Qos};
 use crate::queue::Owner;
 use crate::queue::overflow::Verdict;
@@ -17,7 +18,7 @@ impl Broker {
     /// that has planned its own messages alone.
     pub(super) fn makes_room_for(&mut self, target: QueueKey, message: &Message) -> bool {
         let Ok(verdict) = self.fate_alone(target, message, Treatment::default(), true) else { return false };
-        verdict != Verdict::DropNew && self.admit(target, verdict, message.size())
+        verdict != Verdict::DropNew && self.admit(target, verdict, message)
     }
 
     /// A message of another queue joins this one, which [has room](Self::makes_room_for) for it.
@@ -36,7 +37,7 @@ impl Broker {
         };
         let options = DeliveryOptions { qos, retain, subscription_ids: None };
         let mut targets = Targets::new();
-        let seq = self.append(target, message, &options, &mut targets);
+        let seq = self.append(target, Inflow::MovedIn, message, &options, &mut targets);
         self.journal.enqueue(message.clone(), targets);
         // Otherwise it could leave, come again and have no mark, if the power failed in between.
         self.as_one(|broker| match owner {

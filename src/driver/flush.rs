@@ -121,9 +121,10 @@ fn write(shell: &Rc<Shell>, hub: &mut Hub, id: ConnId, now: Now) {
 /// The window bounds everything but QoS 0 messages: those have a part of the port's places and are lost beyond it, counted;
 /// anything else that finds no place is a fault of the link.
 fn send_to_port(hub: &mut Hub, id: ConnId, events: &mpsc::Sender<ClientEvent>, event: ClientEvent, now: Now) {
-    let may_be_lost = matches!(event, ClientEvent::Deliver(Delivery { id: None, .. }));
-    if may_be_lost && events.capacity() <= events.max_capacity().saturating_sub(PORT_UNQUEUED_MAX) {
-        return hub.count_port_drop();
+    if let ClientEvent::Deliver(Delivery { id: None, message, .. }) = &event
+        && events.capacity() <= events.max_capacity().saturating_sub(PORT_UNQUEUED_MAX)
+    {
+        return hub.count_port_drop(id, message);
     }
     if events.try_send(event).is_err() {
         hub.lost(id, now);

@@ -90,8 +90,7 @@ impl Queue {
         // A page that is under way may bring it again.
         self.hold_out_of_turn(seq);
         self.unsettled -= 1;
-        self.leave(size, budget);
-        self.counters.count(cause);
+        self.leave(size, cause.into(), budget);
         true
     }
 

@@ -1,6 +1,7 @@
 //! What happened to the messages of one queue.
 
-use super::Discard;
+use super::account::Account;
+use crate::ledger::{DropCause, Inflow, Outflow};
 
 /// What happened to a queue's messages; only ever grows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -40,6 +41,8 @@ pub(super) struct Counts {
     enqueued: u64,
     delivered: u64,
     seldom: Option<Box<QueueCounters>>,
+    /// `None`: the queue belongs to no bridge.
+    pub(super) account: Option<Box<Account>>,
 }
 
 impl Counts {
@@ -56,20 +59,29 @@ impl Counts {
 
     /// A message joined.
     #[inline]
-    pub(super) fn enqueued(&mut self) {
+    pub(super) fn entered(&mut self, inflow: Inflow) {
         self.enqueued += 1;
+        if let Some(account) = &mut self.account {
+            account.ledger.enter(inflow, 1);
+        }
     }
 
-    /// A consumer has taken a message.
+    /// A message left.
     #[inline]
-    pub(super) fn delivered(&mut self) {
-        self.delivered += 1;
+    pub(super) fn left(&mut self, outflow: Outflow) {
+        if matches!(outflow, Outflow::Acknowledged) && self.account.is_none() {
+            self.delivered += 1;
+        } else {
+            self.count(outflow);
+        }
     }
 
-    /// The message that joined last is taken back.
+    /// The message that was just dropped for lack of room had only just joined.
     pub(super) fn taken_back(&mut self) {
         self.enqueued -= 1;
-        self.seldom().dropped_new += 1;
+        let seldom = self.seldom();
+        seldom.dropped_oldest -= 1;
+        seldom.dropped_new += 1;
     }
 
     /// What happens to few messages.
@@ -77,15 +89,23 @@ impl Counts {
         self.seldom.get_or_insert_default()
     }
 
-    /// A waiting message leaves without being delivered.
-    pub(super) fn count(&mut self, cause: Discard) {
-        let seldom = self.seldom();
-        match cause {
-            Discard::Expired => seldom.expired += 1,
-            Discard::Full => seldom.dropped_oldest += 1,
-            Discard::Moved => seldom.moved += 1,
-            Discard::Denied => seldom.denied += 1,
-            Discard::Purged => seldom.purged += 1,
+    #[inline(never)]
+    fn count(&mut self, outflow: Outflow) {
+        if let Some(account) = &mut self.account {
+            account.ledger.leave(outflow, 1);
         }
+        let counter = match outflow {
+            Outflow::Acknowledged | Outflow::SentQos0 => &mut self.delivered,
+            Outflow::Expired => &mut self.seldom().expired,
+            Outflow::Purged => &mut self.seldom().purged,
+            Outflow::MovedOut => &mut self.seldom().moved,
+            Outflow::Dropped(DropCause::Denied) => &mut self.seldom().denied,
+            Outflow::DeadLetter
+            | Outflow::Dropped(DropCause::Refused | DropCause::Qos0Refused | DropCause::NoRule) => {
+                &mut self.seldom().refused
+            }
+            Outflow::Dropped(_) => &mut self.seldom().dropped_oldest,
+        };
+        *counter += 1;
     }
 }

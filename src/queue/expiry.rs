@@ -1,5 +1,6 @@
 //! What a queue without a consumer knows of its messages' expiry, and taking out those whose time is over.
 
+use crate::ledger::Outflow;
 use crate::queue::Queue;
 use crate::queue::window::{Budget, Entry};
 use crate::store::contract::Seq;
@@ -31,8 +32,7 @@ impl Queue {
         }
         let volatile = self.is_volatile();
         let entry = self.window.remove(at, budget, volatile)?;
-        self.leave(entry.message.size(), budget);
-        self.counters.seldom().expired += 1;
+        self.leave(entry.message.size(), Outflow::Expired, budget);
         Some(entry)
     }
 

@@ -10,6 +10,7 @@
 //! *scratch* queue belongs to nobody who outlives this process; it is in the store for want of memory only, recovery throws it
 //! away, and once it is empty, or its consumer has caught up and all that waits is in memory, it is volatile again.
 
+mod account;
 mod ahead;
 mod aside;
 mod batches;
@@ -27,6 +28,7 @@ use std::collections::BTreeSet;
 
 use crate::api::table::{GroupKey, QueueKey, SessionKey};
 use crate::journal::{Marks, Moment};
+use crate::ledger::{DropCause, Inflow, Outflow};
 use crate::limits::{Overflow, QueueLimits};
 use crate::message::{DeliveryOptions, Message};
 use crate::store::contract::{QueueId, RecoveredQueue, Seq};
@@ -64,7 +66,7 @@ pub enum Discard {
     /// Its time is over.
     Expired,
     /// It made room for a newer one, or found no room.
-    Full,
+    Full(DropCause),
     /// It went on to another queue.
     Moved,
     /// An operator removed it.
@@ -364,7 +366,7 @@ impl Queue {
 
     /// A message of `size` bytes joins at the tail, and is durable `at` that moment; returns its place. It is in the store alone until
     /// [`pass`](Self::pass) or [`keep`](Self::keep) says otherwise.
-    pub fn append(&mut self, size: u32, published: Wall, at: Moment) -> Seq {
+    pub fn append(&mut self, inflow: Inflow, size: u32, published: Wall, at: Moment) -> Seq {
         let seq = self.tail;
         if self.loaded_to == seq {
             self.spilled_since = published;
@@ -372,7 +374,7 @@ impl Queue {
         self.tail += 1;
         self.messages += 1;
         self.bytes += u64::from(size);
-        self.counters.enqueued();
+        self.counters.entered(inflow);
         self.marks.enqueue(seq, at);
         seq
     }
@@ -397,16 +399,11 @@ impl Queue {
     }
 
     /// The newest message of a volatile queue, just appended, finds no room.
-    pub fn drop_appended(&mut self, seq: Seq, size: u32, budget: &mut Budget) {
+    pub fn drop_appended(&mut self, seq: Seq, message: &Message, budget: &mut Budget) {
         assert!(self.is_volatile() && self.loaded_to == seq && seq + 1 == self.tail, "nothing else is lost");
         self.loaded_to = self.tail;
-        self.leave(size, budget);
+        self.remove(message, Outflow::Dropped(DropCause::MemoryFull), budget);
         self.counters.taken_back();
-    }
-
-    /// A message was dropped before it joined.
-    pub fn count_dropped_new(&mut self) {
-        self.counters.seldom().dropped_new += 1;
     }
 
     /// The next message to hand out, if it is in memory.
@@ -435,8 +432,7 @@ impl Queue {
         let at = self.window.iter().position(|entry| may_go(entry.seq))?;
         let volatile = self.is_volatile();
         let entry = self.window.remove(at, budget, volatile)?;
-        self.leave(entry.message.size(), budget);
-        self.counters.count(cause);
+        self.remove(&entry.message, cause.into(), budget);
         Some(entry)
     }
 
@@ -445,29 +441,31 @@ impl Queue {
         let volatile = self.is_volatile();
         assert!(volatile, "what is in the store is trimmed, not dropped");
         let Some(entry) = self.window.pop_back(budget, volatile) else { return false };
-        self.leave(entry.message.size(), budget);
-        self.counters.seldom().dropped_oldest += 1;
+        self.remove(&entry.message, Outflow::Dropped(DropCause::MemoryFull), budget);
         true
     }
 
     /// A message that was handed out is done with.
-    pub fn settle(&mut self, size: u32, accepted: bool, budget: &mut Budget) {
+    pub fn settle(&mut self, size: u32, outflow: Outflow, budget: &mut Budget) {
         assert!(self.unsettled > 0, "only what was handed out is settled");
         self.unsettled -= 1;
         self.settled_bytes += u64::from(size);
-        self.leave(size, budget);
-        if accepted {
-            self.counters.delivered();
-        } else {
-            self.counters.seldom().refused += 1;
-        }
+        self.leave(size, outflow, budget);
     }
 
-    /// Every message that leaves the queue for good does so here.
-    fn leave(&mut self, size: u32, budget: &mut Budget) {
+    /// As [`leave`](Self::leave), for a message that is at hand.
+    fn remove(&mut self, message: &Message, outflow: Outflow, budget: &mut Budget) {
+        self.leave(message.size(), outflow, budget);
+        self.note_topic(outflow, message);
+    }
+
+    /// Every message that leaves the queue for good does so here, and is counted.
+    #[inline]
+    fn leave(&mut self, size: u32, outflow: Outflow, budget: &mut Budget) {
         assert!(self.messages > 0 && self.bytes >= u64::from(size), "a message leaves a queue once");
         self.messages -= 1;
         self.bytes -= u64::from(size);
+        self.counters.left(outflow);
         budget.make_room();
     }
 

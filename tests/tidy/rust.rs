@@ -6,7 +6,7 @@ use crate::tidy::{caught, finding, hold};
 
 /// Files, or folders and common beginnings of names, that hold state machines and vocabulary: no clock, no socket, no file, no
 /// thread. Of `protocols/` the sources alone.
-const PURE: [&str; 46] = [
+const PURE: [&str; 47] = [
     "protocols/",
     "src/access/",
     "src/api/",
@@ -40,6 +40,7 @@ const PURE: [&str; 46] = [
     "src/broker/",
     "src/import/",
     "src/journal/",
+    "src/ledger.rs",
     "src/limits.rs",
     "src/message.rs",
     "src/net/",
@@ -80,7 +81,7 @@ const OWNERS: [(&str, &[&str]); 5] = [
 
 /// The rooms of `src`, from the ground up. A room names only rooms on lower floors, so there is no circle.
 const FLOORS: [&[&str]; 12] = [
-    &["files", "limits", "time", "varint", "websocket"],
+    &["files", "ledger", "limits", "time", "varint", "websocket"],
     &["message", "refusals", "topic"],
     &["api", "selector", "store"],
     &["journal", "port", "router"],

@@ -8,6 +8,7 @@ use crate::bridge::status::{LinkStage, LinkState};
 use crate::bridge::suspects::{Evidence, SOON_MILLIS};
 use crate::bridge::upstream::{Cause, Tag};
 use crate::broker::lanes::Lane;
+use crate::ledger::{DropCause, Outflow};
 use crate::time::{Mono, Now};
 
 impl Link {
@@ -167,8 +168,9 @@ impl Link {
         }
         self.transport = Some(Transport::Close);
         self.receipts.clear();
-        self.counters.qos0_dropped += self.qos0.len() as u64;
-        self.qos0.clear();
+        while let Some((lane, delivery)) = self.qos0.take() {
+            self.account(lane, None, Outflow::Dropped(DropCause::Qos0Offline), &delivery.message);
+        }
         self.window.rewind(self.config.window);
         if self.inbound.connection_ended() {
             // What found no room comes first on the next connection too.

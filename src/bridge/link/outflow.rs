@@ -5,6 +5,7 @@ use crate::api::{ClientCommand, Delivery};
 use crate::bridge::upstream::{Order, OutMessage, Tag};
 use crate::bridge::window::Entry;
 use crate::broker::lanes::Lane;
+use crate::ledger::{DropCause, Outflow};
 use crate::message::{Message, Qos};
 use crate::time::{Mono, Now};
 
@@ -17,14 +18,17 @@ impl Link {
     }
 
     fn on_whisper(&mut self, lane: Lane, delivery: Delivery) {
-        let is_up = self.state == LinkState::Up;
-        let is_full = self.qos0.len() >= QOS0_WAITING_MAX;
-        if !is_up || is_full {
-            self.counters.qos0_dropped += 1;
+        if self.state != LinkState::Up {
+            return self.account(lane, None, Outflow::Dropped(DropCause::Qos0Offline), &delivery.message);
         }
-        if is_up && (!is_full || self.qos0.displace(lane).is_some()) {
-            self.qos0.push(lane, delivery);
+        if self.qos0.len() >= QOS0_WAITING_MAX {
+            let congested = Outflow::Dropped(DropCause::Qos0Congested);
+            match self.qos0.displace(lane) {
+                Some((lower, displaced)) => self.account(lower, None, congested, &displaced.message),
+                None => return self.account(lane, None, congested, &delivery.message),
+            }
         }
+        self.qos0.push(lane, (lane, delivery));
     }
 
     /// The next order for the upstream. Ask only while the write buffer has room: what is not asked for stays bounded here.
@@ -77,17 +81,18 @@ impl Link {
     }
 
     pub(super) fn next_qos0(&mut self, now: Now) -> Option<OutMessage> {
-        while let Some(delivery) = self.qos0.take() {
+        while let Some((lane, delivery)) = self.qos0.take() {
             match self.prepare(&delivery.message, delivery.retain, now) {
                 Ok((message, _)) if self.is_barred(&message, delivery.retain, now.mono) => {
-                    self.counters.qos0_dropped += 1;
+                    self.account(lane, None, Outflow::Dropped(DropCause::Qos0Refused), &delivery.message);
                 }
                 Ok((message, _)) => {
+                    self.account(lane, None, Outflow::SentQos0, &delivery.message);
                     self.whispers.sent(message.message.topic(), now.mono);
                     self.count_sent(&message, now.mono);
                     return Some(message);
                 }
-                Err(why) => self.count_unsent(why),
+                Err(outflow) => self.account(lane, None, outflow, &delivery.message),
             }
         }
         None
@@ -117,11 +122,11 @@ impl Link {
                 Ok((message, Qos::AtMostOnce)) => {
                     // The rule asks for QoS 0: handing it over is all that can be known about it.
                     let entry = self.skip();
-                    self.settle(&entry);
                     if self.whispers.is_barred(message.message.topic(), now.mono) {
-                        self.counters.qos0_dropped += 1;
+                        self.settle_as(&entry, Outflow::Dropped(DropCause::Qos0Refused));
                         continue;
                     }
+                    self.settle_as(&entry, Outflow::SentQos0);
                     self.whispers.sent(message.message.topic(), now.mono);
                     self.count_sent(&message, now.mono);
                     return Some(message);
@@ -132,10 +137,9 @@ impl Link {
                     self.count_sent(&message, now.mono);
                     return Some(message);
                 }
-                Err(why) => {
+                Err(outflow) => {
                     let entry = self.skip();
-                    self.settle(&entry);
-                    self.count_unsent(why);
+                    self.settle_as(&entry, outflow);
                 }
             }
         }
@@ -172,6 +176,9 @@ impl Link {
         if self.window.in_flight() == 0 {
             self.connection.progress_at = now;
         }
+        // After a restart the DUP flag is set on all that may have been sent. Only what was is counted.
+        let was_sent = self.window.peek().is_some_and(|entry| entry.taken_before.is_some());
+        self.counters.resent += u64::from(was_sent);
         let (tag, duplicate) = self.window.send(self.suspects.taken(), now);
         message.tag = Some(tag);
         message.duplicate = duplicate;
@@ -179,12 +186,13 @@ impl Link {
         self.pace.sent(now);
     }
 
-    /// The message as the upstream gets it, without tag, and the rule's quality of service.
-    fn prepare(&self, message: &Message, retain: bool, now: Now) -> Result<(OutMessage, Qos), Unsent> {
+    /// The message as the upstream gets it, without tag, and the rule's quality of service. The error says how it leaves
+    /// the bridge instead.
+    fn prepare(&self, message: &Message, retain: bool, now: Now) -> Result<(OutMessage, Qos), Outflow> {
         if message.is_expired(now.wall) {
-            return Err(Unsent::Expired);
+            return Err(Outflow::Expired);
         }
-        let (topic, rule) = self.out_rules.map(message.topic()).ok_or(Unsent::Unmatched)?;
+        let (topic, rule) = self.out_rules.map(message.topic()).ok_or(Outflow::Dropped(DropCause::NoRule))?;
         let left = message.expires().map(|at| at.millis_since(now.wall).div_ceil(1000));
         let out = OutMessage {
             tag: None,
@@ -202,14 +210,6 @@ impl Link {
         self.pace.allowance().sent(now);
         self.counters.sent += 1;
         self.counters.sent_bytes += wire_bytes(message);
-        self.counters.resent += u64::from(message.duplicate);
-    }
-
-    fn count_unsent(&mut self, why: Unsent) {
-        match why {
-            Unsent::Expired => self.counters.expired += 1,
-            Unsent::Unmatched => self.counters.unmatched += 1,
-        }
     }
 
     /// The message that was just taken cannot be written: it is larger than the upstream takes, or a text of it is too long for
@@ -217,9 +217,8 @@ impl Link {
     pub fn handle_unsendable(&mut self, message: &OutMessage, why: String, now: Now) {
         self.counters.sent -= 1;
         self.counters.sent_bytes -= wire_bytes(message);
-        self.counters.resent -= u64::from(message.duplicate);
         match message.tag {
-            None => self.counters.qos0_dropped += 1,
+            None => self.account_unsendable(),
             Some(tag) => {
                 self.counters.parked_oversized += 1;
                 self.answered(tag, now);
@@ -264,11 +263,10 @@ impl Link {
         let settle = ClientCommand::Settle { delivery: entry.delivery, accepted: true };
         self.locals.push_back((entry.lane, settle));
     }
-}
 
-enum Unsent {
-    Expired,
-    Unmatched,
+    fn settle_as(&mut self, entry: &Entry, outflow: Outflow) {
+        self.account(entry.lane, Some(entry.delivery), outflow, &entry.message);
+    }
 }
 
 fn wire_bytes(message: &OutMessage) -> u64 {

@@ -90,6 +90,7 @@ fn settled(link: &mut Link) -> Vec<(u16, bool)> {
     let settle = |command| match command {
         ClientCommand::Settle { delivery, accepted } => Some((delivery.get(), accepted)),
         ClientCommand::DeadLetter { delivery, .. } => Some((delivery.get(), false)),
+        ClientCommand::Account(account) => Some((account.delivery?.get(), true)),
         _ => None,
     };
     locals(link).into_iter().filter_map(settle).collect()

@@ -2,7 +2,9 @@
 
 use crate::api::table::QueueKey;
 use crate::broker::Broker;
+use crate::ledger::DropCause;
 use crate::limits::TopicRule;
+use crate::message::Message;
 use crate::queue::Queue;
 use crate::queue::overflow::Verdict;
 use crate::router::Decides;
@@ -24,14 +26,14 @@ impl Broker {
         Some(format!("the file of the backlog \"{name}\" is full"))
     }
 
-    /// Drops as much of the oldest waiting messages for which the disk is full too as one of `size` bytes takes. `false`: none of them is in
+    /// Drops as much of the oldest waiting messages for which the disk is full too as `message` takes. `false`: none of them is in
     /// memory, so the new one is dropped.
-    pub(in crate::broker) fn replace_like(&mut self, queue: QueueKey, size: u32) -> bool {
-        let most = self.queues[queue].bytes().saturating_sub(size.into());
+    pub(in crate::broker) fn replace_like(&mut self, queue: QueueKey, message: &Message) -> bool {
+        let most = self.queues[queue].bytes().saturating_sub(message.size().into());
         let mut dropped = false;
         while (!dropped || self.queues[queue].bytes() > most)
             && let Some(seq) = self.oldest_like(queue)
-            && self.drop_waiting(queue, Some(seq))
+            && self.drop_waiting(queue, Some(seq), DropCause::DiskFull)
         {
             dropped = true;
         }
@@ -42,7 +44,7 @@ impl Broker {
         if !dropped && is_new && has_room && own.is_spilled() {
             self.request_load(queue);
         }
-        dropped || self.admit(queue, Verdict::DropNew, size)
+        dropped || self.admit(queue, Verdict::DropNew, message)
     }
 
     /// The oldest message in memory for which the disk is full. Those before it were looked at once and are not asked again.

@@ -2,6 +2,7 @@
 
 use super::{Hub, Output};
 use crate::api::{ClientEvent, ConnId};
+use crate::message::Message;
 use crate::time::Now;
 
 impl Hub {
@@ -82,7 +83,8 @@ impl Hub {
     }
 
     /// A port had no place for a QoS 0 message.
-    pub fn count_port_drop(&mut self) {
+    pub fn count_port_drop(&mut self, id: ConnId, message: &Message) {
+        self.broker.count_undelivered(id, message);
         self.traffic.dropped_at_port += 1;
     }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::BytesMut;
 
 use super::cloud::{Cloud, Habits, Reply};
-use crate::api::{ClientCommand, ClientEvent, Connected, Delivery, DeliveryId, SubscribeOutcome};
+use crate::api::{Account, ClientCommand, ClientEvent, Connected, Delivery, DeliveryId, SubscribeOutcome};
 use crate::bridge::link::Transport;
 use crate::bridge::mqtt::Credentials;
 use crate::bridge::uplink::Uplink;
@@ -364,7 +364,10 @@ impl World {
                 self.is_live = live;
                 return;
             }
-            ClientCommand::Settle { delivery, .. } => return self.settle(lane, delivery),
+            ClientCommand::Settle { delivery, .. }
+            | ClientCommand::Account(Account { delivery: Some(delivery), .. }) => {
+                return self.settle(lane, delivery);
+            }
             ClientCommand::DeadLetter { delivery, message } => {
                 let user = &message.properties().unwrap().user;
                 let detail = user.iter().find(|(name, _)| &**name == DETAIL).unwrap().1.to_string();

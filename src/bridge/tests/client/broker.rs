@@ -173,6 +173,9 @@ impl State {
             ClientCommand::OfferAgain => {}
             ClientCommand::Settle { delivery, accepted } => self.on_settled(delivery.get(), accepted),
             ClientCommand::DeadLetter { delivery, .. } => self.on_settled(delivery.get(), false),
+            ClientCommand::Account(account) => {
+                account.delivery.into_iter().for_each(|delivery| self.on_settled(delivery.get(), true));
+            }
             ClientCommand::Remember { .. } => {}
             ClientCommand::Disconnect { .. } => {
                 self.disconnected = true;

@@ -1,0 +1,55 @@
+//! Reports to the bridge's ledger: what became of each message that the central broker did not acknowledge.
+//!
+//! Bound: reports on unqueued messages that follow each other are merged, one for each queue and outflow.
+
+use super::Link;
+use crate::api::{Account, ClientCommand, DeliveryId};
+use crate::broker::lanes::Lane;
+use crate::ledger::{DropCause, Outflow};
+use crate::message::Message;
+
+impl Link {
+    /// A message leaves the bridge as `outflow`. `delivery` is `None` for a QoS 0 message that was not queued.
+    pub(super) fn account(
+        &mut self,
+        lane: Lane,
+        delivery: Option<DeliveryId>,
+        outflow: Outflow,
+        message: &Message,
+    ) {
+        match outflow {
+            Outflow::Expired => self.counters.expired += 1,
+            Outflow::Dropped(DropCause::NoRule) => self.counters.unmatched += 1,
+            Outflow::Dropped(_) => self.counters.qos0_dropped += 1,
+            _ => {}
+        }
+        let earlier = if delivery.is_none() { self.take_unsent_account(lane, outflow) } else { 0 };
+        let account =
+            Account { delivery, outflow, messages: earlier.saturating_add(1), last: message.clone() };
+        self.locals.push_back((lane, ClientCommand::Account(account)));
+    }
+
+    /// The message that was just reported as sent with QoS 0 could not be written.
+    pub(super) fn account_unsendable(&mut self) {
+        let Some((lane, ClientCommand::Account(account))) = self.locals.back_mut() else { return };
+        let (lane, delivery, message) = (*lane, account.delivery, account.last.clone());
+        account.messages -= 1;
+        if account.messages == 0 {
+            self.locals.pop_back();
+        }
+        self.account(lane, delivery, Outflow::Dropped(DropCause::Qos0Refused), &message);
+    }
+
+    /// Removes the report that a new one on unqueued messages can be merged with, and returns its count.
+    fn take_unsent_account(&mut self, lane: Lane, outflow: Outflow) -> u32 {
+        let mut reports =
+            self.locals.iter().enumerate().rev().map_while(|(at, (of, command))| match command {
+                ClientCommand::Account(account) if account.delivery.is_none() => Some((at, *of, account)),
+                _ => None,
+            });
+        let same = reports.find(|(_, of, account)| *of == lane && account.outflow == outflow);
+        let Some((at, messages)) = same.map(|(at, _, account)| (at, account.messages)) else { return 0 };
+        self.locals.remove(at);
+        messages
+    }
+}
