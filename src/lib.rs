@@ -16,3 +16,4 @@ pub mod logging;
 #[cfg(test)]
 mod random_tests;
 pub mod settings;
+pub mod system_clock;

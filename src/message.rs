@@ -9,9 +9,11 @@
 //! flags: bits 0-1 QoS, bit 2 retain, bit 3 expires present, bit 4 properties present, bits 5-7 zero
 //! properties: (tag u8 | value)*  tag 1 payload is UTF-8 text (no value), 2 content type, 3 response topic,
 //!             4 correlation data (each: length varint, bytes), 5 user property (two of them)
+//!             the id is stored as the first user property, so that older releases can read the record
 //! ```
 
 pub mod fields;
+mod id;
 pub mod probe;
 mod properties;
 pub mod values;
@@ -21,10 +23,11 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
 use bytes::Bytes;
 
+pub use id::MessageId;
 pub use properties::Properties;
 use properties::take_text;
 
-use crate::time::Wall;
+use crate::time::{Calendar, Wall};
 use crate::varint::{put_varint, take_varint, varint_len};
 
 /// Quality of service: how often a message may arrive.
@@ -185,6 +188,18 @@ impl Message {
         })
     }
 
+    /// The same message with this id.
+    #[must_use]
+    pub fn with_id(&self, id: MessageId) -> Self {
+        self.with_properties(Properties { id: Some(id), ..self.properties().cloned().unwrap_or_default() })
+    }
+
+    /// Its id. Only messages for a bridge that sends ids have one.
+    #[must_use]
+    pub fn id(&self) -> Option<MessageId> {
+        self.properties()?.id
+    }
+
     /// The topic name.
     #[must_use]
     pub fn topic(&self) -> &str {
@@ -243,11 +258,24 @@ impl Message {
         self.0.expires
     }
 
+    /// When it expires on the timeline: before [`expires`](Self::expires), if that has missed downtime.
+    #[must_use]
+    #[inline]
+    pub fn due(&self, calendar: &Calendar) -> Option<Wall> {
+        self.0.expires.map(|at| calendar.due(self.0.published, at))
+    }
+
+    /// The date at which it expires.
+    #[must_use]
+    pub fn expiry_date(&self, calendar: &Calendar) -> Option<Wall> {
+        self.0.expires.map(|at| calendar.date_of_deadline(self.0.published, at))
+    }
+
     /// It must no longer be delivered at `wall`.
     #[must_use]
     #[inline]
-    pub fn is_expired(&self, wall: Wall) -> bool {
-        self.0.expires.is_some_and(|at| at <= wall)
+    pub fn is_expired(&self, calendar: &Calendar, wall: Wall) -> bool {
+        self.due(calendar).is_some_and(|at| at <= wall)
     }
 
     /// Application properties, if there are any.
@@ -440,6 +468,7 @@ mod tests {
         let properties = Properties {
             payload_is_text: true,
             payload_is_bytes: false,
+            id: Some(MessageId { run: 7, number: 1_000 }),
             content_type: Some("text/plain".into()),
             response_topic: Some("answers/here".into()),
             correlation_data: Some(vec![0, 255].into()),
@@ -496,6 +525,17 @@ mod tests {
             assert_eq!((back.qos(), back.retain()), (message.qos(), message.retain()));
             assert_eq!((back.published(), back.expires()), (message.published(), message.expires()));
             assert_eq!(back.size(), message.size());
+        }
+    }
+
+    #[test]
+    fn a_user_property_that_looks_like_a_stored_id_stays_a_user_property() {
+        for (value, id) in [("0000000000001-1", None), ("", None), ("x", None), ("", sample(0).id())] {
+            let user = vec![(properties::STORED_ID.into(), value.into()); 2];
+            let message = sample(0).with_properties(Properties { user, id, ..Properties::default() });
+            let mut out = vec![];
+            message.encode(&mut out);
+            assert_eq!(Message::decode(&out.into()).unwrap().properties(), message.properties());
         }
     }
 

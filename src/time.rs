@@ -1,9 +1,13 @@
 //! Time as the pure modules see it: an argument, never a clock.
 //!
 //! Two readings travel together. [`Mono`] never goes backwards and serves keep-alive, back-off and every other interval inside
-//! one run. [`Wall`] is what survives a restart: milliseconds since the Unix epoch on a *stable timeline*, which is anchored
-//! once at start-up (never before the newest time found in the store) and from then on follows the monotonic clock. A gateway
-//! without a real-time clock whose date jumps by years after boot therefore expires nothing by accident.
+//! one run. [`Wall`] is what survives a restart: milliseconds on a *timeline* that resumes behind the newest
+//! time in the store and then follows the monotonic clock. It is not the date, and a jump of the date does not
+//! move it. The [`Calendar`] turns its instants into dates and ages.
+
+mod calendar;
+
+pub use calendar::{Calendar, DATE_MIN, JUMP_MILLIS_MIN, Start, SystemDate};
 
 /// Monotonic time in microseconds since the process started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -37,7 +41,7 @@ impl Mono {
     }
 }
 
-/// Milliseconds since the Unix epoch on the stable timeline.
+/// Milliseconds on the timeline; where it is called a date, since the Unix epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Wall(pub u64);
 
@@ -85,9 +89,32 @@ impl Timeline {
     }
 }
 
+/// A date as RFC 3339 writes it, in UTC: `2026-12-24T09:35:02.007Z`.
+#[must_use]
+pub fn rfc3339(Wall(millis): Wall) -> String {
+    let (days, seconds) = (millis / 86_400_000, millis / 1000 % 86_400);
+    // Years begin in March here, so that a leap day is their last one.
+    let days = days + 719_468;
+    let (era, day) = (days / 146_097, days % 146_097);
+    let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;
+    let day = day - (365 * year + year / 4 - year / 100);
+    let month = (5 * day + 2) / 153;
+    let day = day - (153 * month + 2) / 5 + 1;
+    let month = if month < 10 { month + 3 } else { month - 9 };
+    let year = year + era * 400 + u64::from(month < 3);
+    let (hour, minute, second) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
+    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{:03}Z", millis % 1000)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn dates_are_written_in_utc_with_milliseconds() {
+        assert_eq!(rfc3339(DATE_MIN), "2026-01-01T00:00:00.000Z");
+        assert_eq!(rfc3339(Wall(951_868_799_007)), "2000-02-29T23:59:59.007Z");
+    }
 
     #[test]
     fn a_clock_that_was_set_back_does_not_move_the_timeline_back() {

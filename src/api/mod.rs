@@ -19,6 +19,7 @@ use std::fmt;
 use std::num::NonZeroU16;
 use std::sync::Arc;
 
+use crate::message::fields::Dated;
 use crate::message::probe::Probe;
 use crate::message::{Message, Properties, Qos};
 
@@ -75,7 +76,7 @@ pub enum TransactionAction {
 /// Which messages a consumer wants.
 pub trait Selector: fmt::Debug + Send + Sync {
     /// The consumer wants the message, which has come back to its queue so many times. Asked again it must say the same.
-    fn wants(&self, message: &Message, redeliveries: u32) -> bool;
+    fn wants(&self, message: Dated<'_>, redeliveries: u32) -> bool;
 
     /// Memory that it takes, in bytes.
     fn memory(&self) -> usize;

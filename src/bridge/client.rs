@@ -25,6 +25,7 @@ use super::uplink::Uplink;
 use super::{Lane, LinkConfig, LinkStatus};
 use crate::api::{ClientEvent, CloseReason};
 use crate::port::PortRequests;
+use crate::system_clock::{READ_EVERY_MILLIS, SystemClock};
 use crate::time::{Mono, Now, Timeline};
 
 /// Broker events that one turn takes.
@@ -43,6 +44,8 @@ pub struct LinkClock {
     pub started: Instant,
     /// The stable timeline of wall times.
     pub timeline: Timeline,
+    /// Follows the system's date; `None`: the timeline is the date.
+    pub system: Option<&'static SystemClock>,
 }
 
 impl LinkClock {
@@ -102,6 +105,8 @@ pub(super) struct Shell {
     looking: Option<Looking>,
     status: Arc<LinkStatus>,
     clock: LinkClock,
+    /// When the date is read again.
+    date_due: Mono,
     socket: Option<Box<Socket>>,
     dialing: Option<Dialing>,
     /// The last connection, which takes leave.
@@ -126,6 +131,7 @@ impl Shell {
             config,
             status,
             clock,
+            date_due: Mono(0),
             socket: None,
             dialing: None,
             events: Vec::new(),
@@ -285,6 +291,10 @@ impl Shell {
     /// Carries out whatever the link wants now.
     fn pump(&mut self, ports: &mut Ports) {
         let now = self.clock.now();
+        if let Some(system) = self.clock.system.filter(|_| self.date_due <= now.mono) {
+            self.date_due = now.mono.plus_millis(READ_EVERY_MILLIS);
+            self.uplink.link.set_calendar(system.calendar());
+        }
         self.change_connection();
         if let Some(socket) = &mut self.socket {
             self.uplink.fill(&mut socket.output, now);

@@ -32,6 +32,7 @@ mod tests;
 mod verdicts;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use self::known::Known;
 use super::allowance::Allowance;
@@ -50,7 +51,7 @@ use super::window::Window;
 use super::{LinkConfig, QOS0_WAITING_MAX};
 use crate::api::{ClientCommand, CloseReason, Delivery, Note, Refusal};
 use crate::broker::lanes::Lane;
-use crate::time::{Mono, Now};
+use crate::time::{Calendar, Mono, Now};
 
 /// Notices that wait for the log; beyond it new ones are dropped.
 pub const NOTICES_MAX: usize = 64;
@@ -172,6 +173,7 @@ enum Doubt {
 #[derive(Debug)]
 pub struct Link {
     config: LinkConfig,
+    calendar: Arc<Calendar>,
     out_rules: RuleSet,
     in_rules: RuleSet,
     state: LinkState,
@@ -238,6 +240,7 @@ impl Link {
             seed,
         );
         Self {
+            calendar: Arc::default(),
             out_rules: RuleSet::new(Direction::Out, &config.out),
             in_rules: RuleSet::new(Direction::In, &config.inbound),
             state: LinkState::Idle,

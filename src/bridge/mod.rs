@@ -73,6 +73,7 @@ pub mod presence;
 pub mod proxy;
 pub mod rules;
 pub mod sharing;
+mod stamps;
 pub mod status;
 mod stomp;
 pub mod suspects;
@@ -104,6 +105,7 @@ pub use kind::Kind;
 use placement::KeyLevels;
 pub use proxy::Proxy;
 pub use rules::{Mistake, check};
+pub use stamps::StampNames;
 pub use status::{LinkSnapshot, LinkStage, LinkState, LinkStatus};
 pub use template::Template;
 
@@ -365,6 +367,8 @@ pub struct Rule {
     pub is_dotted: bool,
     /// Of a rule for topics that go up: the user property that tells the local topic (MQTT 5.0).
     pub topic_property: Option<String>,
+    /// Of the same: where the time of receipt and the id go.
+    pub stamps: StampNames,
     /// Of a rule for topics that go up to several central brokers: what makes the key that a topic is placed by.
     pub key: KeyLevels,
     /// Of the same: so many of them share a topic, of which each gateway uses one.
@@ -385,6 +389,7 @@ impl Default for Rule {
             remote_topic: None,
             is_dotted: false,
             topic_property: None,
+            stamps: StampNames::default(),
             key: KeyLevels::All,
             masters: 1,
         }

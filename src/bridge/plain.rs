@@ -14,14 +14,13 @@ use bytes::BytesMut;
 use super::LinkConfig;
 use super::conversation::Conversation;
 use super::home::Places;
-use super::upstream::{Cause, Credentials, Memory, Order, Outcome, Terms};
-use crate::message::Message;
+use super::upstream::{Cause, Credentials, Memory, Order, OutMessage, Outcome, Terms};
 use crate::time::Mono;
 
 /// Longest text of an upstream that people are shown, in characters.
 const SHOWN_CHARS_MAX: usize = 200;
 /// Before the name of a user property. Many names mean something to a broker, and nobody on site may say such things to it.
-const USER_PROPERTY: &str = "user-property-";
+pub(super) const USER_PROPERTY: &str = "user-property-";
 
 /// How a protocol says it.
 pub trait Words: Debug + Send {
@@ -256,8 +255,12 @@ pub fn shown(text: &str) -> String {
 }
 
 /// What a message carries beside its payload, as headers. `topic` is the one here.
-pub fn headers(message: &Message) -> Vec<(Cow<'_, str>, Cow<'_, str>)> {
+pub fn headers(out: &OutMessage) -> Vec<(Cow<'_, str>, Cow<'_, str>)> {
+    let message = &out.message;
     let mut headers = vec![("topic".into(), message.topic().into())];
+    headers.extend(
+        out.stamps.headers.iter().map(|(name, value)| (Cow::Borrowed(&**name), Cow::Borrowed(&**value))),
+    );
     let Some(properties) = message.properties() else { return headers };
     if let Some(content_type) = &properties.content_type {
         headers.push(("content-type".into(), Cow::Borrowed(content_type)));

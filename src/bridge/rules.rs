@@ -11,7 +11,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{ADDRESSES_MAX, LinkConfig, Protocol, RULES_MAX, Rule, WINDOW_MAX, kind, template};
+use super::{ADDRESSES_MAX, LinkConfig, Protocol, RULES_MAX, Rule, WINDOW_MAX, kind, stamps, template};
 use crate::api::{RetainHandling, SubscribeFilter, SubscribeOptions};
 use crate::broker::lanes::Lane;
 use crate::broker::links::goes_in_circles;
@@ -184,6 +184,7 @@ pub fn check(config: &LinkConfig) -> Result<(), Mistake> {
             check_rule(kind, rule).map_err(|what| Mistake::at(&format!("{kind}[{i}]"), what))?;
             check_keep_qos0(rule).map_err(|what| Mistake::at(&format!("{kind}[{i}].keep_qos0"), what))?;
             template::check(rule, config.protocol)
+                .and_then(|()| stamps::check(rule, config))
                 .map_err(|(key, what)| Mistake::at(&format!("{kind}[{i}].{key}"), what))?;
         }
     }

@@ -76,6 +76,8 @@ pub struct LinkCounters {
     pub unmatched: u64,
     /// QoS 0 messages dropped because the link was down or busy.
     pub qos0_dropped: u64,
+    /// Of those sent: without the time that their rule asks for, since the date of their receipt is unknown.
+    pub without_time: u64,
     /// Acknowledgements for nothing that was under way.
     pub stray_acks: u64,
     /// Messages from upstream.

@@ -90,7 +90,11 @@ pub(super) fn check(rule: &Rule, protocol: Protocol) -> Result<(), (&'static str
         check_topic(template, rule).map_err(|what| ("remote_topic", what))?;
     }
     if let Some(name) = &rule.topic_property {
-        check_property(name, protocol).map_err(|what| ("topic_property", what))?;
+        if protocol == Protocol::V4 {
+            let what = "MQTT 3.1.1 has no user properties: write %t into remote_topic, or set `protocol = 5`";
+            return Err(("topic_property", what.into()));
+        }
+        check_property(name, "topic").map_err(|what| ("topic_property", what))?;
     }
     Ok(())
 }
@@ -115,18 +119,14 @@ fn check_topic(template: &Template, rule: &Rule) -> Result<(), String> {
     Ok(())
 }
 
-fn check_property(name: &str, protocol: Protocol) -> Result<(), String> {
-    if protocol == Protocol::V4 {
-        return Err(
-            "MQTT 3.1.1 has no user properties: write %t into remote_topic, or set `protocol = 5`".into()
-        );
-    }
+/// Checks the name of a user property that a rule adds.
+pub(super) fn check_property(name: &str, example: &str) -> Result<(), String> {
     if name.is_empty() || name.len() > TOPIC_BYTES_MAX || name.contains('\0') {
-        return Err("must be the name of a user property, such as \"topic\"".into());
+        return Err(format!("must be the name of a user property, such as \"{example}\""));
     }
     if name == VIA_PROPERTY {
         return Err(format!(
-            "{VIA_PROPERTY} tells the way of a message: choose another name, such as \"topic\""
+            "{VIA_PROPERTY} tells the way of a message: choose another name, such as \"{example}\""
         ));
     }
     Ok(())

@@ -4,8 +4,7 @@
 
 use bytes::Bytes;
 
-use crate::api::DeliveryId;
-use crate::broker::lanes::Lane;
+pub use super::stamps::Stamps;
 use crate::message::{Message, Properties, Qos};
 
 /// User name and password of a login.
@@ -36,8 +35,8 @@ pub struct Receipt(pub u32);
 pub struct OutMessage {
     /// The upstream answers with this tag. `None`: no answer is wanted (QoS 0).
     pub tag: Option<Tag>,
-    /// The queue and the place in it that the message comes from: the same after a restart. `None`: it was in no queue.
-    pub place: Option<(Lane, DeliveryId)>,
+    /// Its id and its time, where the rule or the protocol asks for them.
+    pub stamps: Stamps,
     /// It may have been sent before.
     pub duplicate: bool,
     /// The upstream keeps it as the last value of its topic.

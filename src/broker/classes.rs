@@ -219,7 +219,7 @@ impl Broker {
             share.map_or(Seq::MAX, |share| share.memory_held_from)
         };
         while let Some(front) = self.queues[queue].front() {
-            if front.message.is_expired(now.wall) {
+            if front.message.is_expired(&self.calendar, now.wall) {
                 self.drop_expired_front(queue, now);
                 continue;
             }

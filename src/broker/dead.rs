@@ -12,7 +12,7 @@ use crate::message::{DeliveryOptions, Message, MessageHead, Properties, Qos};
 use crate::queue::Owner;
 use crate::queue::window::Entry;
 use crate::session::inflight::{Held, Slot, Stage};
-use crate::time::Now;
+use crate::time::{Now, Wall};
 use crate::topic::QUEUE_PREFIX;
 
 use crate::api::DeliveryId;
@@ -89,7 +89,7 @@ impl Broker {
         let outflow = if dead_letters.is_some() { Outflow::DeadLetter } else { Outflow::settled(false) };
         self.queues[session.queue].note_topic(outflow, message);
         if let Some(name) = dead_letters {
-            let letter = dead_letter(message, &origin, Reason::Poison, 0, now);
+            let letter = dead_letter(message, &origin, Reason::Poison, 0, self.calendar.date(now.wall));
             if !self.put_dead_letter(&format!("{QUEUE_PREFIX}{name}"), letter, message.qos(), now) {
                 return self.set_aside(key, id, &name, now);
             }
@@ -165,7 +165,8 @@ impl Broker {
         let Some(topic) = self.dead_letter_topic(group) else { return false };
         let name = self.groups[group].name();
         let origin: Box<str> = name.strip_prefix(QUEUE_PREFIX).unwrap_or(name).into();
-        let message = dead_letter(&held.message, &origin, reason, held.redeliveries, now);
+        let message =
+            dead_letter(&held.message, &origin, reason, held.redeliveries, self.calendar.date(now.wall));
         self.put_dead_letter(&topic, message, held.options.qos, now)
     }
 
@@ -183,7 +184,7 @@ impl Broker {
 }
 
 /// The message with the story of its death.
-fn dead_letter(message: &Message, origin: &str, reason: Reason, count: u32, now: Now) -> Message {
+fn dead_letter(message: &Message, origin: &str, reason: Reason, count: u32, date: Wall) -> Message {
     let mut properties: Properties = message.properties().cloned().unwrap_or_default();
     let is_of_link = |name: &str| reason == Reason::Poison && [UPSTREAM, DETAIL].contains(&name);
     properties.user.retain(|(name, _)| is_of_link(name) || !is_dead_letter_property(name));
@@ -191,7 +192,7 @@ fn dead_letter(message: &Message, origin: &str, reason: Reason, count: u32, now:
         (ORIGIN, origin.to_owned()),
         (REASON, reason.text().to_owned()),
         (COUNT, count.to_string()),
-        (TIME, now.wall.0.to_string()),
+        (TIME, date.0.to_string()),
     ];
     properties.user.extend(story.map(|(name, value)| (name.into(), value.into())));
     let head = MessageHead {

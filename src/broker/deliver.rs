@@ -263,7 +263,8 @@ impl Broker {
             if front.seq >= session.held_from() || !session.takes(front.message.size(), bytes_max) {
                 break;
             }
-            if front.message.is_expired(now.wall) && !session.resend.contains_key(&front.seq) {
+            if front.message.is_expired(&self.calendar, now.wall) && !session.resend.contains_key(&front.seq)
+            {
                 self.drop_expired_front(own, now);
                 continue;
             }

@@ -54,6 +54,13 @@ impl Broker {
         self.queues[key].pass = Pass::Due(at);
     }
 
+    /// What waits may have expired sooner than was known.
+    pub(super) fn replan_pass(&mut self, key: QueueKey, now: Now) {
+        if matches!(self.queues[key].pass, Pass::Due(_)) {
+            self.plan_pass(key, RETRY_MILLIS, now);
+        }
+    }
+
     /// The queue goes, or its pass is over.
     pub(super) fn cancel_pass(&mut self, key: QueueKey) {
         let planned = std::mem::take(&mut self.queues[key].pass);
@@ -83,7 +90,7 @@ impl Broker {
         }
         while self.drop_expired(key, now) {}
         let queue = &self.queues[key];
-        if let Some(expires) = queue.front_expires(|seq| self.is_new(key, seq)) {
+        if let Some(expires) = queue.front_expires(&self.calendar, |seq| self.is_new(key, seq)) {
             return self.end_pass(key, expires, now);
         }
         if !queue.is_spilled() {
@@ -104,9 +111,11 @@ impl Broker {
         let dropped = match queue.owner() {
             Owner::Session(session) => {
                 let resend = &self.sessions[session].resend;
-                queue.discard_expired(&mut self.budget, now.wall, |seq| !resend.contains_key(&seq))
+                queue.discard_expired(&mut self.budget, &self.calendar, now.wall, |seq| {
+                    !resend.contains_key(&seq)
+                })
             }
-            Owner::Group(_) => queue.discard_expired(&mut self.budget, now.wall, |_| true),
+            Owner::Group(_) => queue.discard_expired(&mut self.budget, &self.calendar, now.wall, |_| true),
         };
         let Some(entry) = dropped else { return false };
         self.stats.dropped_expired += 1;

@@ -8,6 +8,7 @@ use crate::api::table::{GroupKey, QueueKey, SessionKey};
 use crate::api::{ConsumerId, SubscribeOptions};
 use crate::broker::Broker;
 use crate::ledger::{Inflow, Outflow};
+use crate::message::fields::Dated;
 use crate::message::{DeliveryOptions, Message, Qos};
 use crate::queue::group::{Group, Member, Taker};
 use crate::queue::window::{Entry, entry_memory};
@@ -182,7 +183,7 @@ impl Broker {
         let Some(group) = self.groups.get(key) else { return };
         let queue_key = group.queue();
         while let Some(front) = self.queues[queue_key].front() {
-            if front.message.is_expired(now.wall) {
+            if front.message.is_expired(&self.calendar, now.wall) {
                 self.drop_expired_front(queue_key, now);
                 continue;
             }
@@ -220,7 +221,7 @@ impl Broker {
                 if front.seq < consumer.scan {
                     return false;
                 }
-                if !selector.wants(&front.message, redeliveries) {
+                if !selector.wants(Dated(&front.message, &self.calendar), redeliveries) {
                     consumer.scan = front.seq + 1;
                     return false;
                 }

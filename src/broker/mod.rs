@@ -22,6 +22,7 @@ mod check;
 mod classes;
 mod connect;
 mod consume;
+mod dates;
 pub mod dead;
 mod deliver;
 mod demand;
@@ -29,6 +30,7 @@ mod disconnect;
 mod effects;
 mod expiry;
 mod groups;
+mod ids;
 mod keep_qos0;
 pub mod lanes;
 pub mod ledgers;
@@ -79,7 +81,7 @@ use crate::refusals::Cause;
 use crate::router::{Retained, Router};
 use crate::session::Session;
 use crate::store::contract::{Batch, Capacity, QueueId, Space, StoreEvent};
-use crate::time::{Mono, Now};
+use crate::time::{Calendar, Mono, Now};
 use prepared::PreparedTable;
 use publish::Planned;
 use tick::Timer;
@@ -137,6 +139,8 @@ pub struct Broker {
     retained_expiry: Option<Mono>,
     wills: HashMap<Arc<str>, PendingWill>,
     timers: BTreeSet<(Mono, Timer)>,
+    calendar: Arc<Calendar>,
+    ids: ids::Ids,
     journal: Journal,
     effects: Vec<Effect>,
     budget: Budget,
@@ -220,6 +224,8 @@ impl Broker {
             router,
             wills: HashMap::new(),
             timers: BTreeSet::new(),
+            calendar: Arc::default(),
+            ids: ids::Ids::new(seed),
             effects: Vec::new(),
             loads: 0,
             loads_wanted: VecDeque::new(),

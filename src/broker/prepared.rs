@@ -212,10 +212,21 @@ impl Broker {
 
     pub(super) fn plan_time_out(&mut self, prepared: &mut Prepared, xid: &str, now: Now) {
         let Some(seconds) = self.limits.prepared_timeout_secs else { return };
-        let at = prepared.since.plus_secs(u64::from(seconds));
+        let at = self.calendar.due(prepared.since, prepared.since.plus_secs(u64::from(seconds)));
         let deadline = now.mono.plus_millis(at.millis_since(now.wall));
+        if let Some(before) = prepared.deadline.replace(deadline) {
+            self.timers.remove(&(before, Timer::Prepared(xid.into())));
+        }
         self.timers.insert((deadline, Timer::Prepared(xid.into())));
-        prepared.deadline = Some(deadline);
+    }
+
+    /// Transactions may be older than was known.
+    pub(super) fn replan_time_outs(&mut self, now: Now) {
+        let mut open = std::mem::take(&mut self.prepared.open);
+        for (xid, prepared) in open.iter_mut().filter(|(_, prepared)| prepared.deadline.is_some()) {
+            self.plan_time_out(prepared, xid, now);
+        }
+        self.prepared.open = open;
     }
 
     /// Nobody decided in time.

@@ -202,6 +202,8 @@ impl Broker {
             self.named_queue(topic)?;
         }
         let (routes, decides) = self.router.route_and_rule(topic);
+        let with_id = if self.ids.are_wanted() { self.with_id_for_routes(message, &routes) } else { None };
+        let message = with_id.as_ref().unwrap_or(message);
         let treatment = self.treatment(decides);
         if treatment.in_memory {
             self.make_memory_queues(&routes);

@@ -8,11 +8,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hashbrown::HashMap;
 
-use crate::api::SessionExpiry;
 use crate::api::table::{QueueKey, SessionKey};
 use crate::broker::Broker;
 use crate::broker::classes::stored_mark;
-use crate::broker::tick::Timer;
 use crate::broker::wills::PendingWill;
 use crate::journal::Moment;
 use crate::limits::Limits;
@@ -138,17 +136,8 @@ impl Broker {
         session.repeated_below = session.sent_below;
         // Nothing tells until when the client was there: an idle gateway stores no time. Its interval must not end early.
         session.disconnected = if row.connected { state.now.wall } else { row.disconnected };
-        let deadline = match row.expiry {
-            SessionExpiry::WithConnection => Some(session.disconnected),
-            SessionExpiry::After(seconds) => Some(session.disconnected.plus_secs(u64::from(seconds))),
-            SessionExpiry::Never => None,
-        };
-        if let Some(deadline) = deadline {
-            let at = state.now.mono.plus_millis(deadline.millis_since(state.now.wall));
-            session.end_at = Some(at);
-            self.timers.insert((at, Timer::SessionEnd(key)));
-        }
         self.sessions.insert(session);
+        self.plan_session_end(key, state.now);
         self.clients.insert(client_id, key);
         state.sessions.insert(row.queue, key);
         if let Some(owner) = owner {

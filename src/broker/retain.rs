@@ -37,7 +37,7 @@ impl Broker {
     ) -> Result<RetainedSlice, WatchError> {
         let filter = self.filter_to_watch(filter)?;
         let mut slice = self.retained.matching_after(&filter, after, messages_max.max(1));
-        slice.messages.retain(|message| !message.is_expired(now.wall));
+        slice.messages.retain(|message| !message.is_expired(&self.calendar, now.wall));
         Ok(slice)
     }
 
@@ -99,7 +99,7 @@ impl Broker {
             self.retained.matching_after(&job.filter, job.after.as_deref(), most);
         let (mut bytes, mut has_room) = (0, true);
         for (at, message) in messages.iter().enumerate() {
-            if message.is_expired(now.wall) {
+            if message.is_expired(&self.calendar, now.wall) {
                 continue;
             }
             has_room = self.send_retained(key, message, &job, now);

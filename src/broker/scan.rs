@@ -16,6 +16,7 @@ use crate::api::{ClientEvent, ConsumerId, Delivery};
 use crate::broker::Broker;
 use crate::journal::Moment;
 use crate::message::Qos;
+use crate::message::fields::Dated;
 use crate::message::probe::Probe;
 use crate::queue::group::{Consumer, Taker};
 use crate::queue::window::Entry;
@@ -83,11 +84,15 @@ impl Broker {
         if consumer.browse.is_some_and(|end| entry.seq >= end) {
             return Look::Stop;
         }
-        if entry.message.is_expired(now.wall) {
+        if entry.message.is_expired(&self.calendar, now.wall) {
             return Look::Pass;
         }
         let returns = self.returns_of(key, entry.seq);
-        if consumer.selector.as_ref().is_some_and(|selector| !selector.wants(&entry.message, returns)) {
+        if consumer
+            .selector
+            .as_ref()
+            .is_some_and(|selector| !selector.wants(Dated(&entry.message, &self.calendar), returns))
+        {
             return Look::Pass;
         }
         let session = &self.sessions[walker.session];
@@ -174,7 +179,8 @@ impl Broker {
             // A browser that has seen everything only waits for its end.
             consumer.is_asked_for = !consumer.browsed;
             if consumer.is_asked_for {
-                probes.push(consumer.selector.as_ref().and_then(|selector| selector.probe()));
+                let probe = consumer.selector.as_ref().and_then(|selector| selector.probe());
+                probes.push(probe.filter(|probe| probe.holds_with(&self.calendar)));
             }
         }
         let probes: Option<Vec<Probe>> = probes.into_iter().collect();

@@ -29,6 +29,8 @@ impl Broker {
         options: &DeliveryOptions,
         now: Now,
     ) {
+        let with_id = self.with_id_for_queue(message, target);
+        let message = with_id.as_ref().unwrap_or(message);
         let owner = self.queues[target].owner();
         let (qos, retain) = match owner {
             Owner::Group(_) => (options.qos, false),

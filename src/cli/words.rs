@@ -1,6 +1,7 @@
 //! Sentences for a terminal: lines of at most [`COLUMNS`], and times as people say them.
 
 use crate::admin::table::duration;
+use crate::time::{Wall, rfc3339};
 
 /// Width of what is printed.
 pub const COLUMNS: usize = 80;
@@ -52,18 +53,8 @@ pub fn counted(count: u64, one: &str, many: &str) -> String {
 /// `2026-12-24 09:35:02Z` of a time in milliseconds since 1970.
 #[must_use]
 pub fn utc(millis: u64) -> String {
-    let (days, seconds) = (millis / 86_400_000, millis / 1000 % 86_400);
-    // Years begin in March here, so that the day that some have more is their last one.
-    let days = days + 719_468;
-    let (era, day) = (days / 146_097, days % 146_097);
-    let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day + 2) / 153;
-    let day = day - (153 * month + 2) / 5 + 1;
-    let month = if month < 10 { month + 3 } else { month - 9 };
-    let year = year + era * 400 + u64::from(month < 3);
-    let (hour, minute, second) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
-    format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}Z")
+    let text = rfc3339(Wall(millis)).replace('T', " ");
+    format!("{}Z", text.split('.').next().unwrap_or_default())
 }
 
 #[cfg(test)]

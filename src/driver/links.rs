@@ -40,6 +40,8 @@ pub(super) fn prepare(broker: &mut Broker, links: &mut Vec<LinkConfig>, now: Now
         link.noted = broker.link_note(Note::Apart, &link.session_id()).pop();
     }
     let mut waiting = Vec::new();
+    let with_ids = links.iter().filter(|link| link.sends_ids());
+    broker.give_ids_for(with_ids.flat_map(sessions).map(|session| session.client_id));
     let abandoned = broker.prepare_links(&wanted, now);
     for link in links.iter() {
         broker.renew_link_note(Note::Known, &link.session_id(), &link.known_as());

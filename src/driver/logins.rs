@@ -140,5 +140,5 @@ fn work(waiting: &Receiver<Job>, results: &mpsc::Sender<Done>) {
 
 /// The system's clock in seconds since 1970: what tokens are measured by.
 fn system_secs() -> u64 {
-    super::system_millis() / 1000
+    crate::system_clock::date().0 / 1000
 }

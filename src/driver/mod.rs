@@ -37,7 +37,7 @@ mod tls_machine;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use ring::rand::{SecureRandom, SystemRandom};
@@ -48,7 +48,6 @@ use tracing::{error, info, warn};
 
 use crate::admin;
 use crate::admin::door::Certificate;
-use crate::bridge::LinkClock;
 use crate::broker::Broker;
 use crate::driver::accept::Listeners;
 use crate::driver::admission::Gate;
@@ -61,7 +60,8 @@ use crate::driver::signals::Signals;
 use crate::driver::tls::ListenerCertificates;
 use crate::net::hub::{Access, Hub};
 use crate::settings::Settings;
-use crate::time::{Timeline, Wall};
+use crate::store::contract::Recovered;
+use crate::system_clock::SystemClock;
 
 pub use reload::{Load, Reload};
 
@@ -138,17 +138,13 @@ async fn serve(plan: Plan, reload: Reload, descriptors: Option<u64>) -> anyhow::
     let reload = Reload { load: ring_fit::fitted(reload.load, store.ring_bytes()), ..reload };
     // Nobody is answered before there is something to serve.
     let listeners = opening::bind(&settings.listeners, standby).await?;
-    let system = system_millis();
-    let timeline = Timeline::anchored(Wall(system), recovered.newest_wall);
-    let clock = Clock::new(started, timeline);
     let set_aside = recovered.set_aside.take();
     if let Some(path) = &set_aside {
         error!(moved_to = %path.display(), "the store was damaged: what could be read of it is in a new one; keep the old one until you miss nothing, and look at the disk");
     }
     let queues = recovered.queues.len();
     let waiting: u64 = recovered.queues.iter().map(|q| q.messages).sum();
-    let mut broker =
-        Broker::new(settings.limits.clone(), system ^ u64::from(std::process::id()).rotate_left(32));
+    let (mut broker, clock) = new_broker(&settings, &recovered, started)?;
     let hours = status::stored_hours(&recovered);
     broker.restore(recovered, clock.now()).context("the store holds rows that this version cannot read")?;
     links::recall(&broker, &mut settings.bridges);
@@ -185,7 +181,7 @@ async fn serve(plan: Plan, reload: Reload, descriptors: Option<u64>) -> anyhow::
         reloads,
         stop,
         orders,
-        clock: LinkClock { started, timeline },
+        clock: clock.for_links(),
         certificate: page.map(|page| page as Arc<dyn Certificate>),
         page_file: settings.access.page_file.clone(),
         limits: Arc::new(settings.limits.clone()),
@@ -196,7 +192,7 @@ async fn serve(plan: Plan, reload: Reload, descriptors: Option<u64>) -> anyhow::
     let gate = Arc::new(Gate::new(&settings.listeners, &settings.limits));
     let reporter =
         Rc::new(status::Reporter::new(&settings, links.clone(), set_aside, store, Arc::clone(&gate)));
-    reporter.remember(hours, shell.now());
+    reporter.remember(hours, shell.calendar().date(clock.now().wall));
 
     tokio::task::spawn_local(flush::run(Rc::clone(&shell)));
     tokio::task::spawn_local(flush::timers(Rc::clone(&shell)));
@@ -247,6 +243,23 @@ async fn serve(plan: Plan, reload: Reload, descriptors: Option<u64>) -> anyhow::
     ended
 }
 
+/// A broker whose time goes on where the store's has ended, and its clock.
+fn new_broker(
+    settings: &Settings,
+    recovered: &Recovered,
+    started: Instant,
+) -> anyhow::Result<(Broker, Clock)> {
+    let random = random_seed()?;
+    let number = |at: usize| u64::from_le_bytes(random.as_chunks().0[at]);
+    let mut broker = Broker::new(settings.limits.clone(), number(0));
+    broker.set_id_run(number(1));
+    let start = SystemClock::read_start(started);
+    let timeline = broker.resume_time(recovered, start);
+    let system = SystemClock::new(started, start, timeline, Arc::clone(broker.calendar()));
+    // All threads read it until the process ends.
+    Ok((broker, Clock::new(started, timeline, Box::leak(Box::new(system)))))
+}
+
 fn start_accepting(
     shell: &Rc<Shell>,
     listeners: Listeners,
@@ -275,14 +288,6 @@ fn random_seed() -> anyhow::Result<[u8; 32]> {
     let mut seed = [0; 32];
     let filled = SystemRandom::new().fill(&mut seed);
     filled.map_err(|_| anyhow::anyhow!("the system has no random bytes to give")).map(|()| seed)
-}
-
-/// Milliseconds since the Unix epoch; 0 for a date before it. The standard library's clock ends in 2038 where the C library
-/// counts seconds in 32 bits, as it does on 32-bit ARM up to Debian 11.
-fn system_millis() -> u64 {
-    let time = rustix::time::clock_gettime(rustix::time::ClockId::Realtime);
-    let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
-    seconds.saturating_mul(1000).saturating_add(u64::try_from(time.tv_nsec).unwrap_or(0) / 1_000_000)
 }
 
 /// Tells every client that the broker stops and gives it a moment to hear it.

@@ -1,7 +1,6 @@
 //! Gathers what the overview has to know beside the status, and keeps what it remembers.
 
 use std::cell::RefCell;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,10 +22,6 @@ use crate::topic::QUEUE_PREFIX;
 
 /// Refusals that a judgement looks at.
 const REFUSED_MAX: usize = 32;
-/// No gateway that knows the time has an earlier date than September 2020.
-const CLOCK_SET_MILLIS_MIN: u64 = 1_600_000_000_000;
-/// Exists once systemd has the time from a server.
-const CLOCK_SYNCHRONIZED: &str = "/run/systemd/timesync/synchronized";
 
 /// See the module's text.
 #[derive(Debug)]
@@ -100,11 +95,14 @@ impl Observer {
         Facts {
             gateway: self.gateway.clone(),
             title: self.title.clone(),
-            clock: clock(),
+            clock: clock(broker),
             devices: status.sessions.connected.saturating_sub(attached),
             crowding: crowding(status, broker),
             refused: refused(hub, status.started_wall + status.uptime_ms),
-            prepared_since: broker.prepared_transactions().map(|prepared| prepared.since.0).min(),
+            prepared_since: broker
+                .prepared_transactions()
+                .map(|prepared| broker.calendar().date(prepared.since).0)
+                .min(),
             dead_letters: self.dead_letters(broker),
             short_lived: short_lived.map(|link| link.name).collect(),
             senders: senders(hub),
@@ -158,7 +156,9 @@ fn tenth(rate: f32) -> f64 {
 }
 
 fn refused(hub: &Hub, now: u64) -> Vec<TurnedAway> {
-    let mut recent = clients::refused(hub, |entry| now.saturating_sub(entry.last.0) < RECENT_MILLIS);
+    let calendar = hub.broker().calendar();
+    let mut recent =
+        clients::refused(hub, |entry| now.saturating_sub(calendar.date(entry.last).0) < RECENT_MILLIS);
     recent.truncate(REFUSED_MAX);
     let is_here = |client: &str| !client.is_empty() && hub.broker().connection_of(client).is_some();
     recent.into_iter().map(|refused| TurnedAway { is_here: is_here(&refused.client), refused }).collect()
@@ -182,9 +182,9 @@ fn cpu_millis() -> u64 {
     Duration::try_from(time).map_or(0, |time| time.as_millis() as u64)
 }
 
-fn clock() -> Option<String> {
-    if super::system_millis() < CLOCK_SET_MILLIS_MIN {
+fn clock(broker: &Broker) -> Option<String> {
+    if !broker.calendar().is_set() {
         return Some("unset".to_owned());
     }
-    Path::new(CLOCK_SYNCHRONIZED).exists().then(|| "ntp".to_owned())
+    crate::system_clock::is_synchronized().then(|| "ntp".to_owned())
 }

@@ -3,11 +3,13 @@
 use std::cell::{Cell, RefCell};
 use std::net::Shutdown;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::sync::{Notify, mpsc};
 
 use crate::api::{ClientEvent, ConnId};
+use crate::bridge::LinkClock;
 use crate::driver::admission::Pass;
 use crate::driver::bell::Bell;
 use crate::driver::layers::Layers;
@@ -15,7 +17,8 @@ use crate::driver::stream::WriteHalf;
 use crate::net::hub::{COARSE_READ_BYTES_MAX, Hub};
 use crate::store::contract::{Batch, StoreEvent};
 use crate::store::{Store, StoreError};
-use crate::time::{Mono, Now, Timeline};
+use crate::system_clock::{READ_EVERY_MILLIS, SystemClock};
+use crate::time::{Calendar, Mono, Now, Timeline};
 
 /// What an operator has ordered must be durable within this time, or the answer says that nothing is sure.
 const CONFIRM_MAX: Duration = Duration::from_secs(3);
@@ -25,13 +28,20 @@ const CONFIRM_MAX: Duration = Duration::from_secs(3);
 pub struct Clock {
     started: Instant,
     timeline: Timeline,
+    system: &'static SystemClock,
 }
 
 impl Clock {
     /// Counts from `started`.
     #[must_use]
-    pub fn new(started: Instant, timeline: Timeline) -> Self {
-        Self { started, timeline }
+    pub fn new(started: Instant, timeline: Timeline, system: &'static SystemClock) -> Self {
+        Self { started, timeline, system }
+    }
+
+    /// The same clock for the thread of the bridges.
+    #[must_use]
+    pub fn for_links(&self) -> LinkClock {
+        LinkClock { started: self.started, timeline: self.timeline, system: Some(self.system) }
     }
 
     /// A reading.
@@ -106,6 +116,8 @@ pub struct Shell {
     failure: RefCell<Option<String>>,
     failing: Notify,
     clock: Clock,
+    /// When the date is read again.
+    date_due: Cell<Mono>,
     store_queue_bytes_max: u64,
 }
 
@@ -132,14 +144,36 @@ impl Shell {
             failure: RefCell::new(None),
             failing: Notify::new(),
             clock,
+            date_due: Cell::default(),
             store_queue_bytes_max,
         }
     }
 
-    /// The time.
+    /// The time. The broker hears here of a jump of the date; the timers ask once a second at least.
     #[must_use]
     pub fn now(&self) -> Now {
-        self.clock.now()
+        let now = self.clock.now();
+        if self.date_due.get() <= now.mono {
+            self.follow_date(now);
+        }
+        now
+    }
+
+    #[inline(never)]
+    fn follow_date(&self, now: Now) {
+        let Ok(mut hub) = self.hub.try_borrow_mut() else { return };
+        self.date_due.set(now.mono.plus_millis(READ_EVERY_MILLIS));
+        let calendar = self.clock.system.calendar();
+        if !Arc::ptr_eq(&calendar, hub.broker().calendar()) {
+            hub.broker_mut().set_calendar(calendar, now);
+            self.flush.ring();
+        }
+    }
+
+    /// The broker's calendar.
+    #[must_use]
+    pub fn calendar(&self) -> Arc<Calendar> {
+        Arc::clone(self.hub.borrow().broker().calendar())
     }
 
     /// When `mono` is, for timers.
@@ -312,6 +346,7 @@ impl Shell {
     /// When its last commit fails.
     pub fn close_store(&self) -> Result<(), StoreError> {
         let Some(store) = self.store.borrow_mut().take() else { return Ok(()) };
+        self.follow_date(self.clock.now());
         if let Some(batch) = self.hub.borrow_mut().take_batch(self.clock.now()) {
             store.submit(batch);
         }

@@ -74,8 +74,8 @@ impl Reporter {
     }
 
     /// The history goes on where an earlier process has left it.
-    pub fn remember(&self, stored: Vec<Hour>, now: Now) {
-        self.observer.remember(stored, now.wall.0);
+    pub fn remember(&self, stored: Vec<Hour>, date: Wall) {
+        self.observer.remember(stored, date.0);
     }
 
     /// Everything.
@@ -102,7 +102,7 @@ impl Reporter {
         Status {
             version: env!("CARGO_PKG_VERSION").into(),
             uptime_ms: now.mono.as_millis(),
-            started_wall: now.wall.0.saturating_sub(now.mono.as_millis()),
+            started_wall: broker.calendar().date(now.wall).0.saturating_sub(now.mono.as_millis()),
             traffic: traffic(hub, &self.gate),
             queues,
             queues_total,
@@ -118,7 +118,7 @@ impl Reporter {
             retained: Retained { messages: gauges.retained as u64, bytes: gauges.retained_bytes },
             store,
             links,
-            upstreams: broker.sharings().map(upstreams).collect(),
+            upstreams: broker.sharings().map(|sharing| upstreams(sharing, broker)).collect(),
             memory: self.memory(hub, &gauges, counters),
             ..Status::default()
         }
@@ -215,17 +215,18 @@ fn link_snapshot(link: &LinkStatus, broker: &Broker, now: Wall) -> LinkSnapshot 
     let queues = broker.queues_of_link(&format!("{LINK_PREFIX}{}", snapshot.name));
     let oldest = queues.iter().filter_map(|queue| queue.waiting_since).min();
     let counters = snapshot.counters;
+    let date = |at: Option<u64>| at.map(|at| broker.calendar().date(Wall(at)).0);
     LinkSnapshot {
         state: format!("{:?}", snapshot.state).to_lowercase(),
-        connected_since: snapshot.connected_since_millis,
+        connected_since: date(snapshot.connected_since_millis),
         address: snapshot.address,
-        address_since: snapshot.address_since_millis,
+        address_since: date(snapshot.address_since_millis),
         at_home: snapshot.is_at_home,
-        home_away_since: snapshot.home_away_since_millis,
+        home_away_since: date(snapshot.home_away_since_millis),
         home_error: snapshot.home_error,
         handovers: causes([("away", counters.fail_overs), ("back", counters.returns)]),
         stage: snapshot.stage.map(|stage| format!("{stage:?}").to_lowercase()),
-        next_attempt: snapshot.backoff_until_millis,
+        next_attempt: date(snapshot.backoff_until_millis),
         refused_filters: snapshot.refused_filters,
         remarks: snapshot.remarks,
         reconnects: counters.connects.saturating_sub(1),
@@ -237,19 +238,19 @@ fn link_snapshot(link: &LinkStatus, broker: &Broker, now: Wall) -> LinkSnapshot 
         last_error: snapshot.last_error,
         queue_messages: queues.iter().map(|queue| queue.queued).sum(),
         queue_bytes: queues.iter().map(|queue| queue.queued_bytes).sum(),
-        queue_oldest_ms: oldest.map(|since| now.millis_since(since)),
+        queue_oldest_ms: oldest.map(|since| broker.calendar().age_millis(since, now)),
         name: snapshot.name,
     }
 }
 
-fn upstreams(sharing: SharingStatus) -> UpstreamsStatus {
+fn upstreams(sharing: SharingStatus, broker: &Broker) -> UpstreamsStatus {
     let list = |list: BrokerList| {
         list.into_iter().map(|(name, weight)| BrokerShare { name: name.into(), weight }).collect()
     };
     UpstreamsStatus {
         bridge: sharing.bridge.into(),
         brokers: list(sharing.in_force),
-        since: sharing.since.0,
+        since: broker.calendar().date(sharing.since).0,
         next: sharing.wanted.map(list).unwrap_or_default(),
         messages: sharing.messages,
         pauses: sharing.pauses,
@@ -343,7 +344,7 @@ fn queues(broker: &Broker, most: usize, wall: Wall) -> (Vec<QueueStatus>, QueueT
             bytes: queue.bytes,
             in_memory_bytes: queue.in_memory_bytes as u64,
             inflight: u64::from(queue.inflight),
-            oldest_age_ms: queue.waiting_since.map(|since| wall.millis_since(since)),
+            oldest_age_ms: queue.waiting_since.map(|since| broker.calendar().age_millis(since, wall)),
             spilled: queue.spilled,
             dropped: causes([
                 ("denied", queue.counters.denied),

@@ -67,6 +67,7 @@ impl Gateway {
         let question = question(&format!("{}/ask", self.name), path, answer_to, word);
         let status = Arc::new(LinkStatus::new(&config.name));
         let clock = LinkClock {
+            system: None,
             started: Instant::now(),
             timeline: Timeline::anchored(Wall(now().saturating_mul(1000)), Wall(0)),
         };

@@ -46,6 +46,7 @@ pub fn listen(config: LinkConfig, topic: &str) -> Ear {
     let config = LinkConfig { out: Vec::new(), inbound: vec![rule("online"), rule("health")], ..config };
     let status = Arc::new(LinkStatus::new(&config.name));
     let clock = LinkClock {
+        system: None,
         started: Instant::now(),
         timeline: Timeline::anchored(Wall(now().saturating_mul(1000)), Wall(0)),
     };

@@ -1,6 +1,7 @@
 //! What selectors find in a message.
 
 use super::{Message, Qos};
+use crate::time::Calendar;
 
 /// What a selector asks headers of: a message.
 pub trait Fields {
@@ -59,6 +60,27 @@ impl Fields for Message {
             _ => None,
         }
     }
+}
+
+/// A message whose times read as dates. Those of a [`Message`] itself are instants of the timeline.
+#[derive(Clone, Copy, Debug)]
+pub struct Dated<'a>(pub &'a Message, pub &'a Calendar);
+
+impl Fields for Dated<'_> {
+    fn field(&self, name: &str) -> Option<Field<'_>> {
+        let Self(message, calendar) = self;
+        let date = match message.field(name) {
+            Some(Field::Number(_)) if EXPIRES.contains(&name) => message.expiry_date(calendar)?,
+            Some(Field::Number(_)) if TIMESTAMP.contains(&name) => calendar.date(message.published()),
+            other => return other,
+        };
+        Some(Field::Number(whole(date.0)))
+    }
+}
+
+/// The header holds a date.
+pub(super) fn is_date(name: &str) -> bool {
+    EXPIRES.contains(&name) || TIMESTAMP.contains(&name)
 }
 
 /// What JMS says of a message without a priority.

@@ -64,6 +64,12 @@ impl Probe {
         Self { steps: vec![Step::Published { from, until }], names: Vec::new() }
     }
 
+    /// Summaries hold instants of the timeline, so they answer for dates only where both are the same.
+    #[must_use]
+    pub fn holds_with(&self, calendar: &crate::time::Calendar) -> bool {
+        !self.names.iter().any(|name| super::fields::is_date(name)) || calendar.is_timeline()
+    }
+
     /// Whether one of the messages may be wanted.
     #[must_use]
     pub fn may_match(&self, messages: &impl Summary) -> bool {

@@ -1,7 +1,11 @@
 //! What publishers say about a message beside topic and payload, and how it is stored; the encoding stands in [`message`](super).
 
-use crate::message::BadRecord;
+use crate::message::{BadRecord, MessageId};
 use crate::varint::{put_bytes, put_varint, take_bytes, take_varint, varint_len};
+
+/// The name of the user property as which an id is stored. Without a value it says that there is no id, and
+/// stands before a publisher's property that would pass for one.
+pub(super) const STORED_ID: &str = "$tg";
 
 /// Application properties that travel with a message unchanged (MQTT 5.0, 3.3.2.3; STOMP headers map onto them).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -18,6 +22,8 @@ pub struct Properties {
     pub correlation_data: Option<Box<[u8]>>,
     /// Name and value pairs, in order, duplicates kept.
     pub user: Vec<(Box<str>, Box<str>)>,
+    /// Given by the broker, never by a publisher. Only a bridge sends it.
+    pub id: Option<MessageId>,
 }
 
 impl Properties {
@@ -30,6 +36,7 @@ impl Properties {
             && self.response_topic.is_none()
             && self.correlation_data.is_none()
             && self.user.is_empty()
+            && self.id.is_none()
     }
 
     /// All of them behind their length. A Payload Format Indicator of 0 pads the length: releases that know nothing of it read past that.
@@ -50,6 +57,10 @@ impl Properties {
         if let Some(v) = &self.correlation_data {
             put_field(out, 4, v);
         }
+        if self.has_stored_id() {
+            put_field(out, 5, STORED_ID.as_bytes());
+            put_bytes(out, self.id.map(|id| id.to_string()).unwrap_or_default().as_bytes());
+        }
         for (name, value) in &self.user {
             put_field(out, 5, name.as_bytes());
             put_bytes(out, value.as_bytes());
@@ -68,11 +79,23 @@ impl Properties {
     pub(super) fn fields_len(&self) -> usize {
         let field = |n: usize| varint_len(n as u64) + n;
         let one = |v: Option<usize>| v.map_or(0, |n| 1 + field(n));
+        let id = || 1 + field(STORED_ID.len()) + field(self.id.map_or(0, MessageId::text_len));
         usize::from(self.payload_is_text)
+            + if self.has_stored_id() { id() } else { 0 }
             + one(self.content_type.as_ref().map(|v| v.len()))
             + one(self.response_topic.as_ref().map(|v| v.len()))
             + one(self.correlation_data.as_ref().map(|v| v.len()))
             + self.user.iter().map(|(n, v)| 1 + field(n.len()) + field(v.len())).sum::<usize>()
+    }
+
+    fn has_stored_id(&self) -> bool {
+        self.id.is_some() || self.begins_like_stored_id()
+    }
+
+    fn begins_like_stored_id(&self) -> bool {
+        self.user.first().is_some_and(|(name, value)| {
+            **name == *STORED_ID && (value.is_empty() || MessageId::parse(value).is_some())
+        })
     }
 
     /// Takes what [`encode`](Self::encode) has written off the front of `record`.
@@ -101,6 +124,9 @@ impl Properties {
                 }
                 _ => return Err(BadRecord("unknown property tag")),
             }
+        }
+        if p.begins_like_stored_id() {
+            p.id = MessageId::parse(&p.user.remove(0).1);
         }
         Ok(p)
     }

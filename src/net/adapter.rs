@@ -1,7 +1,10 @@
 //! What every protocol adapter tells the hub.
 
 use crate::api::{ClientCommand, ConnectRequest};
+use crate::net::outbox::{BufferPool, Outbox};
+use crate::net::traffic::Traffic;
 use crate::refusals::Cause;
+use crate::time::{Calendar, Now};
 
 /// What the front of the input was.
 #[derive(Debug)]
@@ -74,6 +77,15 @@ pub struct Complaint {
     pub cause: Cause,
     /// What fits into the cause's sentence.
     pub detail: String,
+}
+
+/// What an event is written with.
+pub(super) struct Writer<'a> {
+    pub(super) now: Now,
+    pub(super) calendar: &'a Calendar,
+    pub(super) outbox: &'a mut Outbox,
+    pub(super) pool: &'a mut BufferPool,
+    pub(super) traffic: &'a mut Traffic,
 }
 
 /// How an event was put into the outbox.

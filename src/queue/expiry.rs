@@ -4,7 +4,7 @@ use crate::ledger::Outflow;
 use crate::queue::Queue;
 use crate::queue::window::{Budget, Entry};
 use crate::store::contract::Seq;
-use crate::time::{Mono, Wall};
+use crate::time::{Calendar, Mono, Wall};
 
 /// Where the next pass over expired messages stands.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -23,11 +23,12 @@ impl Queue {
     pub fn discard_expired(
         &mut self,
         budget: &mut Budget,
+        calendar: &Calendar,
         wall: Wall,
         mut may_go: impl FnMut(Seq) -> bool,
     ) -> Option<Entry> {
         let at = self.window.iter().position(|entry| may_go(entry.seq))?;
-        if !self.window.iter().nth(at)?.message.is_expired(wall) {
+        if !self.window.iter().nth(at)?.message.is_expired(calendar, wall) {
             return None;
         }
         let volatile = self.is_volatile();
@@ -38,7 +39,11 @@ impl Queue {
 
     /// When the first waiting message in memory that `may_go` expires; `None` when there is none, or it never does.
     #[must_use]
-    pub fn front_expires(&self, mut may_go: impl FnMut(Seq) -> bool) -> Option<Option<Wall>> {
-        self.window.iter().find(|entry| may_go(entry.seq)).map(|entry| entry.message.expires())
+    pub fn front_expires(
+        &self,
+        calendar: &Calendar,
+        mut may_go: impl FnMut(Seq) -> bool,
+    ) -> Option<Option<Wall>> {
+        self.window.iter().find(|entry| may_go(entry.seq)).map(|entry| entry.message.due(calendar))
     }
 }

@@ -26,6 +26,7 @@ const PURE: [&str; 47] = [
     "src/bridge/proxy/",
     "src/bridge/rules.rs",
     "src/bridge/sharing.rs",
+    "src/bridge/stamps.rs",
     "src/bridge/stomp/",
     "src/bridge/suspects.rs",
     "src/bridge/tastes.rs",
@@ -50,7 +51,7 @@ const PURE: [&str; 47] = [
     "src/selector/",
     "src/session/",
     "src/store/contract.rs",
-    "src/time.rs",
+    "src/time",
     "src/topic.rs",
     "src/varint.rs",
     "src/websocket/",
@@ -82,7 +83,7 @@ const OWNERS: [(&str, &[&str]); 5] = [
 /// The rooms of `src`, from the ground up. A room names only rooms on lower floors, so there is no circle.
 const FLOORS: [&[&str]; 12] = [
     &["files", "ledger", "limits", "time", "varint", "websocket"],
-    &["message", "refusals", "topic"],
+    &["message", "refusals", "system_clock", "topic"],
     &["api", "selector", "store"],
     &["journal", "port", "router"],
     &["queue"],

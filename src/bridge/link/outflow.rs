@@ -1,13 +1,16 @@
 //! The way up: deliveries of the local broker become messages to the upstream, its answers settle them.
 
+use std::sync::Arc;
+
 use super::{Doubt, Link, LinkState, QOS0_WAITING_MAX};
 use crate::api::{ClientCommand, Delivery};
+use crate::bridge::stamps::{Place, Stamps};
 use crate::bridge::upstream::{Order, OutMessage, Tag};
 use crate::bridge::window::Entry;
 use crate::broker::lanes::Lane;
 use crate::ledger::{DropCause, Outflow};
 use crate::message::{Message, Qos};
-use crate::time::{Mono, Now};
+use crate::time::{Calendar, Mono, Now};
 
 impl Link {
     pub(super) fn on_delivery(&mut self, lane: Lane, delivery: Delivery) {
@@ -75,6 +78,11 @@ impl Link {
         self.next_in_window(now)
     }
 
+    /// Dates and ages follow this calendar from now on.
+    pub fn set_calendar(&mut self, calendar: Arc<Calendar>) {
+        self.calendar = calendar;
+    }
+
     /// So many bytes leave, of messages and of everything else.
     pub fn handle_written(&mut self, bytes: usize, now: Now) {
         self.pace.allowance().wrote(bytes, now.mono);
@@ -82,7 +90,7 @@ impl Link {
 
     pub(super) fn next_qos0(&mut self, now: Now) -> Option<OutMessage> {
         while let Some((lane, delivery)) = self.qos0.take() {
-            match self.prepare(&delivery.message, delivery.retain, now) {
+            match self.prepare(&delivery.message, delivery.retain, None, now) {
                 Ok((message, _)) if self.is_barred(&message, delivery.retain, now.mono) => {
                     self.account(lane, None, Outflow::Dropped(DropCause::Qos0Refused), &delivery.message);
                 }
@@ -111,7 +119,7 @@ impl Link {
             if !self.may_send(closings, now.mono) {
                 return None;
             }
-            match self.prepare(&message, retain, now) {
+            match self.prepare(&message, retain, Some(place), now) {
                 Ok(_) if self.tastes.is_barred(&message, retain, now.mono) => {
                     let entry = self.skip();
                     self.bury(
@@ -132,7 +140,6 @@ impl Link {
                     return Some(message);
                 }
                 Ok((mut message, _)) => {
-                    message.place = Some(place);
                     self.stamp(&mut message, closings, now.mono);
                     self.count_sent(&message, now.mono);
                     return Some(message);
@@ -188,27 +195,38 @@ impl Link {
 
     /// The message as the upstream gets it, without tag, and the rule's quality of service. The error says how it leaves
     /// the bridge instead.
-    fn prepare(&self, message: &Message, retain: bool, now: Now) -> Result<(OutMessage, Qos), Outflow> {
-        if message.is_expired(now.wall) {
+    fn prepare(
+        &self,
+        message: &Message,
+        retain: bool,
+        place: Option<Place>,
+        now: Now,
+    ) -> Result<(OutMessage, Qos), Outflow> {
+        if message.is_expired(&self.calendar, now.wall) {
             return Err(Outflow::Expired);
         }
         let (topic, rule) = self.out_rules.map(message.topic()).ok_or(Outflow::Dropped(DropCause::NoRule))?;
-        let left = message.expires().map(|at| at.millis_since(now.wall).div_ceil(1000));
-        let out = OutMessage {
+        let left = message.due(&self.calendar).map(|at| at.millis_since(now.wall).div_ceil(1000));
+        let mut out = OutMessage {
             tag: None,
-            place: None,
+            stamps: Stamps::default(),
             duplicate: false,
             retain: retain && rule.keeps_retain() && !self.connection.no_retain,
             topic,
             message: rule.with_topic(message),
             expiry_secs: left.map(|secs| u32::try_from(secs).unwrap_or(u32::MAX)),
         };
+        if self.config.has_stamps(rule) {
+            let received = self.calendar.true_date(message.published(), now.wall);
+            out.stamps = self.config.stamp(rule, &mut out.message, place, received);
+        }
         Ok((out, rule.qos))
     }
 
     fn count_sent(&mut self, message: &OutMessage, now: Mono) {
         self.pace.allowance().sent(now);
         self.counters.sent += 1;
+        self.counters.without_time += u64::from(message.stamps.lacks_time);
         self.counters.sent_bytes += wire_bytes(message);
     }
 
@@ -216,6 +234,7 @@ impl Link {
     /// the protocol. The rest flows on.
     pub fn handle_unsendable(&mut self, message: &OutMessage, why: String, now: Now) {
         self.counters.sent -= 1;
+        self.counters.without_time -= u64::from(message.stamps.lacks_time);
         self.counters.sent_bytes -= wire_bytes(message);
         match message.tag {
             None => self.account_unsendable(),

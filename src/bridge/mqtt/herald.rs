@@ -113,7 +113,7 @@ impl Session {
 fn last_value(topic: &str, payload: &[u8]) -> OutMessage {
     OutMessage {
         tag: None,
-        place: None,
+        stamps: Default::default(),
         duplicate: false,
         retain: true,
         topic: topic.to_owned(),

@@ -161,7 +161,7 @@ fn a_message_keeps_its_identifier_and_answers_find_their_tag() {
     for tag in [0, 64_999, 65_000, 1_000_000] {
         let message = OutMessage {
             tag: Some(Tag(tag)),
-            place: None,
+            stamps: Default::default(),
             duplicate: false,
             retain: false,
             topic: "t".into(),

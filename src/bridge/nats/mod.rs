@@ -1,8 +1,7 @@
 //! NATS with JetStream as the protocol of an upstream. Pure.
 //!
 //! Each message asks for an answer, and the stream that stores it gives one: JSON with its place there, or an error. The answer goes to a
-//! subject that ends with the message's tag. A header names the message for ever, so a stream drops what it has already
-//! ([`message_id`](Nats::message_id)).
+//! subject that ends with the message's tag. A header carries the message's id, so a stream drops a repetition.
 //!
 //! | the upstream | the link |
 //! |---|---|
@@ -25,10 +24,9 @@ use bytes::BytesMut;
 use serde::Deserialize;
 
 use self::codec::{Connect, Info, Said};
+use super::LinkConfig;
 use super::plain::{self, Heard, Pulse, Session, Words, shown};
 use super::upstream::{Cause, Credentials, Order, OutMessage, Outcome, Refused, Tag};
-use super::{Lane, LinkConfig};
-use crate::api::DeliveryId;
 
 /// Longest subject, in bytes. A server takes lines of 4096 bytes, the place for the answer included.
 const SUBJECT_BYTES_MAX: usize = 3800;
@@ -107,16 +105,6 @@ impl Nats {
         }
     }
 
-    /// The same for a message whenever it is sent, also after a restart of the gateway: `gateway-17/$bridge/dc/41-1797844500000-9a8b7c6d`.
-    ///
-    /// The number is the message's place in its queue. What was never stored there may give its place to another message, so the time of
-    /// publication and a checksum make sure of it.
-    fn message_id(&self, (lane, delivery): (Lane, DeliveryId), message: &OutMessage) -> String {
-        let queue = lane.queue_of(&self.config.session_id());
-        let (published, sum) = (message.message.published().0, crc32c::crc32c(message.message.payload()));
-        format!("{}/{queue}/{delivery}-{published}-{sum:08x}", self.config.via_id())
-    }
-
     fn publish(&mut self, message: &OutMessage, out: &mut BytesMut) -> Result<(), String> {
         let subject = &message.topic;
         if subject.len() > SUBJECT_BYTES_MAX {
@@ -126,9 +114,8 @@ impl Nats {
         if subject.split('.').any(str::is_empty) {
             return Err(format!("its subject {} has an empty level, which no stream takes", shown(subject)));
         }
-        let id = message.place.map(|place| self.message_id(place, message));
-        let id = id.iter().map(|id| (MESSAGE_ID, id.as_str()));
-        let others = plain::headers(&message.message);
+        let id = message.stamps.id.iter().map(|id| (MESSAGE_ID, id.as_str()));
+        let others = plain::headers(message);
         let headers = codec::headers(id.chain(others.iter().map(|(name, value)| (&**name, &**value))));
         let payload = message.message.payload();
         let size = (headers.len() + payload.len()) as u64;

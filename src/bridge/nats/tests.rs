@@ -1,5 +1,6 @@
 //! The protocol alone, with a server whose lines are written by hand.
 
+use crate::bridge::upstream::Stamps;
 use bytes::BytesMut;
 
 use super::*;
@@ -50,11 +51,11 @@ fn open() -> Session<Nats> {
     session
 }
 
-fn message(tag: u64, place: u16, payload: &[u8]) -> Order {
+fn message(tag: u64, number: u16, payload: &[u8]) -> Order {
     let head = MessageHead { published: Wall(1_797_844_500_000), ..MessageHead::default() };
     Order::Send(OutMessage {
         tag: Some(Tag(tag)),
-        place: DeliveryId::new(place).map(|id| (Lane::High, id)),
+        stamps: Stamps { id: Some(format!("run-{number}")), ..Stamps::default() },
         duplicate: false,
         retain: false,
         topic: format!("plant.{tag}"),
@@ -72,22 +73,12 @@ fn answer(tag: u64, text: &str) -> String {
 }
 
 #[test]
-fn a_message_has_the_same_identifier_whenever_it_is_sent() {
+fn a_message_carries_its_id_in_the_header_that_streams_read() {
     let mut out = BytesMut::new();
-    let mut text = |tag, place, payload: &[u8]| {
-        out.clear();
-        open().send(&message(tag, place, payload), Mono(0), &mut out).unwrap();
-        String::from_utf8(out.to_vec()).unwrap()
-    };
-    let first = text(3, 41, b"21");
-    let id = "\r\nNats-Msg-Id: gateway-17/$bridge/dc:high/41-1797844500000-";
-    assert!(
-        first.starts_with("HPUB plant.3 _INBOX.S.7.3 ")
-            && first.ends_with("\r\ntopic: plant/3\r\n\r\n21\r\n")
-    );
-    let id_of = |text: &str| text.split(id).nth(1).unwrap().split("\r\n").next().unwrap().to_owned();
-    assert_eq!(id_of(&first), id_of(&text(9, 41, b"21")), "after a restart tags begin anew");
-    assert_ne!(id_of(&first), id_of(&text(3, 41, b"22")), "another message may have got the place");
+    open().send(&message(3, 41, b"21"), Mono(0), &mut out).unwrap();
+    let text = String::from_utf8(out.to_vec()).unwrap();
+    assert!(text.starts_with("HPUB plant.3 _INBOX.S.7.3 "), "{text}");
+    assert!(text.ends_with("\r\nNats-Msg-Id: run-41\r\ntopic: plant/3\r\n\r\n21\r\n"), "{text}");
 }
 
 #[test]

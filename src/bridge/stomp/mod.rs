@@ -69,7 +69,7 @@ impl Stomp {
         if let Some(millis) = millis.filter(|millis| *millis <= EXPIRATION_MILLIS_MAX) {
             frame.display("expiration", format_args!("{millis}"))?;
         }
-        frame.headers(headers(&message.message))?;
+        frame.headers(headers(message))?;
         frame.end_headers(payload)
     }
 

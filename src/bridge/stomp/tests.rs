@@ -55,7 +55,7 @@ fn message(tag: Option<u64>, payload: &[u8], properties: Properties) -> Order {
     let head = MessageHead { properties: Some(Box::new(properties)), ..MessageHead::default() };
     Order::Send(OutMessage {
         tag: tag.map(Tag),
-        place: None,
+        stamps: Default::default(),
         duplicate: false,
         retain: false,
         topic: "/queue/sensors".into(),

@@ -13,6 +13,7 @@ use crate::api::table::QueueKey;
 use crate::broker::Broker;
 use crate::broker::effects::Effect;
 use crate::message::Message;
+use crate::message::fields::Dated;
 use crate::message::probe::Probe;
 use crate::queue::window::Entry;
 use crate::queue::{Discard, Owner, Queue, QueueRef};
@@ -36,10 +37,10 @@ pub struct Condition {
 }
 
 impl Condition {
-    fn wants(&self, message: &Message, returns: u32) -> bool {
+    fn wants(&self, dated @ Dated(message, _): Dated<'_>, returns: u32) -> bool {
         self.since.is_none_or(|since| message.published() >= since)
             && self.until.is_none_or(|until| message.published() < until)
-            && self.selector.as_ref().is_none_or(|selector| selector.wants(message, returns))
+            && self.selector.as_ref().is_none_or(|selector| selector.wants(dated, returns))
     }
 
     fn probe(&self) -> Option<Probe> {
@@ -149,7 +150,7 @@ impl Broker {
             let entry = Entry { seq: entry.seq, message: entry.message, options: entry.options };
             let is_meant = entry.seq < end
                 && !gone.contains(&entry.seq)
-                && condition.wants(&entry.message, self.returns_in(key, entry.seq));
+                && condition.wants(Dated(&entry.message, &self.calendar), self.returns_in(key, entry.seq));
             if !is_meant {
                 continue;
             }
@@ -235,7 +236,8 @@ impl Broker {
         condition: &Condition,
         now: Now,
     ) -> Option<(Page, BTreeSet<Seq>)> {
-        let (queue, probe) = (self.queue_ref(key), condition.probe().map(Arc::new));
+        let probe = condition.probe().filter(|probe| probe.holds_with(&self.calendar));
+        let (queue, probe) = (self.queue_ref(key), probe.map(Arc::new));
         if let Some(look) = &mut self.looks.search {
             let is_it = look.queue == queue && look.from == from && look.probe == probe;
             let page = look.page.take_if(|_| is_it);

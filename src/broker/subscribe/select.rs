@@ -9,6 +9,7 @@ use std::sync::Arc;
 use crate::api::table::SessionKey;
 use crate::broker::Broker;
 use crate::message::Message;
+use crate::message::fields::Dated;
 use crate::selector::Selector;
 use crate::session::Session;
 use crate::store::contract::{QueueId, Space};
@@ -56,7 +57,10 @@ impl Broker {
     /// The message is to be stored for the session, as far as its selector says.
     #[inline]
     pub(in crate::broker) fn selects(&self, key: SessionKey, message: &Message) -> bool {
-        self.sessions[key].selector.as_ref().is_none_or(|selector| selector.selects(message))
+        self.sessions[key]
+            .selector
+            .as_ref()
+            .is_none_or(|selector| selector.selects(&Dated(message, &self.calendar)))
     }
 
     /// Takes up a session's selector. `None`: the row is another one.

@@ -4,6 +4,7 @@
 //! queues, ends sessions and changes the rules, and the disk fills up. After each turn the broker's accounts are compared with a
 //! full scan and with the store. `TIDEGATE_SEED` repeats one run, `TIDEGATE_CHAOS_SEEDS` sets how many there are.
 
+use crate::message::fields::Dated;
 use std::sync::Arc;
 
 use super::queues::{QUEUE, consumer};
@@ -27,7 +28,7 @@ const QUEUE_NAMES: [&str; 4] = ["jobs", "other", "tight", DEAD_LETTERS];
 struct Sized(u32);
 
 impl Selector for Sized {
-    fn wants(&self, message: &Message, _: u32) -> bool {
+    fn wants(&self, Dated(message, _): Dated<'_>, _: u32) -> bool {
         message.size() % 3 == self.0
     }
 

@@ -3,13 +3,14 @@ use std::sync::Arc;
 use super::queues::{QUEUE, consumer};
 use super::*;
 use crate::limits::QueueDef;
+use crate::message::fields::Dated;
 
 /// Wants payloads that contain the text.
 #[derive(Debug)]
 struct Contains(&'static str);
 
 impl Selector for Contains {
-    fn wants(&self, message: &Message, _: u32) -> bool {
+    fn wants(&self, Dated(message, _): Dated<'_>, _: u32) -> bool {
         String::from_utf8_lossy(message.payload()).contains(self.0)
     }
 

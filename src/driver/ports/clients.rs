@@ -30,11 +30,11 @@ pub fn answer(shell: &Rc<Shell>, question: Question, reply: Reply) {
         }
     };
     // The asker may have given up.
-    let _ = reply.send(result.map(|answer| framed(answer, now)));
+    let _ = reply.send(result.map(|answer| framed(shell, answer, now)));
 }
 
-fn framed(answer: Answer, now: Now) -> Framed {
-    Framed { api: 1, now: now.wall.0, answer }
+fn framed(shell: &Shell, answer: Answer, now: Now) -> Framed {
+    Framed { api: 1, now: shell.calendar().date(now.wall).0, answer }
 }
 
 /// Those who were turned away, the latest first.
@@ -47,8 +47,8 @@ pub fn refused(hub: &Hub, wanted: impl Fn(&Entry) -> bool) -> Vec<Refused> {
             user: entry.user.to_string(),
             address: entry.address.map(|address| address.to_string()),
             detail: entry.detail(),
-            first: entry.first.0,
-            last: entry.last.0,
+            first: hub.broker().calendar().date(entry.first).0,
+            last: hub.broker().calendar().date(entry.last).0,
             count: entry.count,
             text: entry.text(),
             hint: entry.hint(),
@@ -91,7 +91,7 @@ fn client(hub: &Hub, session: &SessionStatus<'_>, now: Now) -> Client {
         user: session.user.map(str::to_owned),
         link: session.internal,
         away_since: (session.conn.is_none() && session.disconnected > Wall(0))
-            .then_some(session.disconnected.0),
+            .then_some(hub.broker().calendar().date(session.disconnected).0),
         kept: session.durable,
         kept_s: match session.expiry {
             SessionExpiry::Never => None,
@@ -100,7 +100,7 @@ fn client(hub: &Hub, session: &SessionStatus<'_>, now: Now) -> Client {
         },
         waiting: session.queued,
         waiting_bytes: session.queued_bytes,
-        oldest_ms: session.waiting_since.map(|since| now.wall.millis_since(since)),
+        oldest_ms: session.waiting_since.map(|since| hub.broker().calendar().age_millis(since, now.wall)),
         under_way: session.inflight.into(),
         subscriptions: session.subscriptions as u64,
         per_s: sent.per_s.into(),
@@ -130,8 +130,11 @@ fn known(hub: &Hub, name: &str, now: Now) -> Known {
         .subscriptions_of(name)
         .map(|(filter, qos)| Subscription { filter: filter.to_owned(), qos: qos as u8 });
     let topics = broker.topics_of(name).into_iter();
-    let topics =
-        topics.map(|sent| SentTo { topic: sent.topic.into(), count: sent.count.into(), last: sent.last.0 });
+    let topics = topics.map(|sent| SentTo {
+        topic: sent.topic.into(),
+        count: sent.count.into(),
+        last: hub.broker().calendar().date(sent.last).0,
+    });
     Known {
         topics: topics.collect(),
         client: session.map(|session| client(hub, &session, now)),
@@ -163,7 +166,7 @@ async fn end(shell: Rc<Shell>, name: String, seen: Option<u64>, reply: Reply) {
     if ended.is_ok() && !shell.confirm().await {
         ended = Err(Declined::Conflict("the store has not confirmed it yet".to_owned()));
     }
-    let _ = reply.send(ended.map(|messages| framed(Answer::Ended(messages), now)));
+    let _ = reply.send(ended.map(|messages| framed(&shell, Answer::Ended(messages), now)));
 }
 
 /// Ends the session of a client that is away; says how many messages go with it.

@@ -13,7 +13,7 @@ use crate::broker::Broker;
 use crate::broker::tap::{SEEN_BYTES_MAX, Seen, TopicRate};
 use crate::driver::shell::Shell;
 use crate::message::Message;
-use crate::time::Now;
+use crate::time::{Calendar, Now};
 
 /// Time between two looks at what a watcher has seen.
 const EVERY: Duration = Duration::from_millis(200);
@@ -53,7 +53,7 @@ fn retained(broker: &Broker, glance: &Glance, now: Now) -> Result<KeptPart, Stri
     let (mut part, mut bytes) = (KeptPart::default(), 0);
     let mut messages = found.messages.iter().peekable();
     while let Some(message) = messages.next() {
-        part.retained.push(kept(message));
+        part.retained.push(kept(message, broker.calendar()));
         bytes += message.topic_bytes().len() + message.payload().len().min(SEEN_BYTES_MAX);
         if bytes > RETAINED_BYTES_MAX && messages.peek().is_some() {
             part.next = Some(message.topic().to_owned());
@@ -64,13 +64,13 @@ fn retained(broker: &Broker, glance: &Glance, now: Now) -> Result<KeptPart, Stri
     Ok(part)
 }
 
-fn kept(message: &Message) -> Kept {
+fn kept(message: &Message, calendar: &Calendar) -> Kept {
     let payload = message.payload();
     let (text, hex) = shown(&payload[..payload.len().min(SEEN_BYTES_MAX)], payload.len());
     Kept {
         topic: message.topic().to_owned(),
-        at: message.published().0,
-        expires: message.expires().map(|wall| wall.0),
+        at: calendar.date(message.published()).0,
+        expires: message.expiry_date(calendar).map(|wall| wall.0),
         qos: message.qos() as u8,
         bytes: payload.len() as u64,
         text,
@@ -90,7 +90,9 @@ async fn show(shell: Rc<Shell>, watcher: u64, sights: mpsc::Sender<Sight>) {
             () = sights.closed() => break,
         }
         let (seen, skipped) = shell.hub.borrow_mut().broker_mut().take_seen(watcher);
-        let sight = Sight { messages: seen.into_iter().map(passed).collect(), skipped };
+        let calendar = shell.calendar();
+        let sight =
+            Sight { messages: seen.into_iter().map(|seen| passed(seen, &calendar)).collect(), skipped };
         if sight != Sight::default() && sights.send(sight).await.is_err() {
             break;
         }
@@ -110,10 +112,10 @@ fn shown(start: &[u8], bytes: usize) -> (Option<String>, Option<String>) {
     (text, hex)
 }
 
-fn passed(seen: Seen) -> Passed {
+fn passed(seen: Seen, calendar: &Calendar) -> Passed {
     let (text, hex) = shown(&seen.start, seen.bytes);
     Passed {
-        at: seen.at.0,
+        at: calendar.date(seen.at).0,
         topic: seen.topic.into(),
         client: seen.client.map(|client| client.to_string()),
         qos: seen.qos as u8,

@@ -445,7 +445,9 @@ impl Hub {
             }
             self.answers.clear();
             self.packets += 1;
-            let step = slot.peer.next(&bytes[at..], shared, now, &mut self.answers, &mut self.traffic);
+            let calendar = self.broker.calendar();
+            let step =
+                slot.peer.next(&bytes[at..], shared, now, calendar, &mut self.answers, &mut self.traffic);
             let Some(step) = step else { return bytes.len() };
             self.flush_answers(key);
             let slot = &mut self.slots[key];

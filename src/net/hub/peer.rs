@@ -7,13 +7,12 @@ use bytes::Bytes;
 
 use crate::api::{ClientCommand, ClientEvent, ConnId};
 use crate::limits::Limits;
-use crate::net::adapter::{Complaint, Encoded, Step};
+use crate::net::adapter::{Complaint, Encoded, Step, Writer};
 use crate::net::mqtt;
 use crate::net::origin::{Origin, Protocol};
-use crate::net::outbox::{BufferPool, Outbox};
 use crate::net::stomp;
 use crate::net::traffic::Traffic;
-use crate::time::{Mono, Now};
+use crate::time::{Calendar, Mono, Now};
 
 /// The other end of a connection.
 #[derive(Debug)]
@@ -80,32 +79,23 @@ impl Peer {
         input: &[u8],
         shared: Option<&Bytes>,
         now: Now,
+        calendar: &Calendar,
         answers: &mut Vec<u8>,
         traffic: &mut Traffic,
     ) -> Option<Step> {
         match self {
             Self::Mqtt(adapter) => Some(adapter.next(input, shared, now, answers, traffic)),
-            Self::Stomp(adapter) => Some(adapter.next(input, shared, now, answers, traffic)),
+            Self::Stomp(adapter) => Some(adapter.next(input, shared, now, calendar, answers, traffic)),
             Self::Port(_) | Self::Branch { .. } => None,
         }
     }
 
     /// Puts the event, which may be one of a branch, into the outbox as the protocol says it. A link gets it as it is.
     #[inline]
-    pub(super) fn encode(
-        &mut self,
-        branch: u32,
-        event: ClientEvent,
-        now: Now,
-        outbox: &mut Outbox,
-        pool: &mut BufferPool,
-        traffic: &mut Traffic,
-    ) -> Encoded {
+    pub(super) fn encode(&mut self, branch: u32, event: ClientEvent, mut to: Writer<'_>) -> Encoded {
         match self {
-            Self::Mqtt(adapter) => adapter.encode(event, now, outbox, pool, traffic),
-            Self::Stomp(adapter) => {
-                adapter.encode(branch, event, &mut stomp::Writer { now, outbox, pool, traffic })
-            }
+            Self::Mqtt(adapter) => adapter.encode(event, to),
+            Self::Stomp(adapter) => adapter.encode(branch, event, &mut to),
             Self::Port(events) => {
                 events.push_back(event);
                 Encoded::Done

@@ -4,6 +4,7 @@ use super::ENDING_MILLIS_MAX;
 use super::{BATCH_BYTES_HIGH, Encoded, Hub};
 use crate::api::{ClientCommand, ClientEvent, ConnId};
 use crate::broker::Effect;
+use crate::net::adapter::Writer;
 use crate::store::contract::{Batch, PageRequest, StoreEvent};
 use crate::time::Now;
 
@@ -142,8 +143,9 @@ impl Hub {
             self.answered.push(id);
         }
         let before = slot.outbox.len();
-        let encoded =
-            slot.peer.encode(branch, event, now, &mut slot.outbox, &mut self.pool, &mut self.traffic);
+        let (outbox, pool, traffic) = (&mut slot.outbox, &mut self.pool, &mut self.traffic);
+        let to = Writer { now, calendar: self.broker.calendar(), outbox, pool, traffic };
+        let encoded = slot.peer.encode(branch, event, to);
         self.outbox_bytes += (slot.outbox.len() - before) as u64;
         slot.outbox.release_unused(&mut self.pool);
         let deadline = if opens { slot.peer.deadline() } else { None };

@@ -9,25 +9,17 @@ use super::{Adapter, qos_out, reason_texts};
 use crate::api::{ClientCommand, ClientEvent, Connected, Delivery, PublishOutcome, ReplyTag, SessionExpiry};
 use crate::broker::links::VIA_PROPERTY;
 use crate::message::{Properties, Qos};
-use crate::net::adapter::Encoded;
-use crate::net::outbox::{BufferPool, Outbox, SHARED_BYTES_MIN};
-use crate::net::traffic::Traffic;
+use crate::net::adapter::{Encoded, Writer};
+use crate::net::outbox::SHARED_BYTES_MIN;
 use crate::time::{Now, Wall};
 
 impl Adapter {
     /// Puts the event's packet into the outbox.
-    pub(in crate::net) fn encode(
-        &mut self,
-        event: ClientEvent,
-        now: Now,
-        outbox: &mut Outbox,
-        pool: &mut BufferPool,
-        traffic: &mut Traffic,
-    ) -> Encoded {
-        traffic.packets_out += 1;
-        let out = outbox.writer(pool);
+    pub(in crate::net) fn encode(&mut self, event: ClientEvent, to: Writer<'_>) -> Encoded {
+        to.traffic.packets_out += 1;
+        let out = to.outbox.writer(to.pool);
         let sent = match event {
-            ClientEvent::Deliver(delivery) => return self.deliver(&delivery, now, outbox, pool, traffic),
+            ClientEvent::Deliver(delivery) => return self.deliver(&delivery, to),
             ClientEvent::Published { tag, qos, outcome } => return self.published(tag, qos, outcome, out),
             ClientEvent::Released { tag, known } => {
                 if let Some(id) = PacketId::new(tag.0) {
@@ -39,7 +31,7 @@ impl Adapter {
                 Some(id) => self.connection.pubrel(out, id, reason_texts::found(known)),
                 None => Ok(()),
             },
-            ClientEvent::Connected(connected) => self.connected(&connected, now, out),
+            ClientEvent::Connected(connected) => self.connected(&connected, to.now, out),
             ClientEvent::Subscribed { tag, outcomes } => match PacketId::new(tag.0) {
                 Some(id) => {
                     let text = reason_texts::about_filters(&outcomes).map(reason_texts::text);
@@ -127,14 +119,8 @@ impl Adapter {
         Encoded::Done
     }
 
-    fn deliver(
-        &mut self,
-        delivery: &Delivery,
-        now: Now,
-        outbox: &mut Outbox,
-        pool: &mut BufferPool,
-        traffic: &mut Traffic,
-    ) -> Encoded {
+    fn deliver(&mut self, delivery: &Delivery, to: Writer<'_>) -> Encoded {
+        let Writer { now, calendar, outbox, pool, traffic } = to;
         let message = &delivery.message;
         let ids = delivery.subscription_ids.as_deref().unwrap_or(&[]);
         let plain = message.properties().is_none() && message.expires().is_none() && ids.is_empty();
@@ -144,7 +130,7 @@ impl Adapter {
         let sent = if plain || !v5 {
             self.connection.publish_header(out, &header(delivery, ()), payload.len())
         } else {
-            let properties = delivery_properties(message.properties(), message.expires(), ids, now.wall);
+            let properties = delivery_properties(message.properties(), message.due(calendar), ids, now.wall);
             self.connection.publish_header(out, &header(delivery, properties), payload.len())
         };
         match sent {

@@ -24,7 +24,7 @@ use tidegate_stomp::frame::is_control_header;
 use super::destination::{Destination, DestinationError, shown};
 use crate::api::Delivery;
 use crate::message::{MessageHead, Properties, Qos};
-use crate::time::{Now, Wall};
+use crate::time::{Calendar, Now, Wall};
 
 /// Headers with a meaning of their own, beside the protocol's.
 const RESERVED: [&str; 18] = [
@@ -82,10 +82,15 @@ impl From<DestinationError> for HeaderError {
 }
 
 /// What the headers of a SEND say of its message.
-pub(super) fn head(headers: &Headers<'_>, client: &str, now: Now) -> Result<MessageHead, HeaderError> {
+pub(super) fn head(
+    headers: &Headers<'_>,
+    client: &str,
+    now: Now,
+    calendar: &Calendar,
+) -> Result<MessageHead, HeaderError> {
     let mut head = MessageHead { qos: qos(headers)?, published: now.wall, ..MessageHead::default() };
     head.retain = flag(headers, "retain", HeaderError::Retain)?.unwrap_or(false);
-    head.expires = expires(headers, now.wall)?;
+    head.expires = expires(headers, now.wall, calendar)?;
     let properties = properties(headers, client)?;
     head.properties = (!properties.is_empty()).then(|| Box::new(properties));
     Ok(head)
@@ -116,14 +121,14 @@ fn qos(headers: &Headers<'_>) -> Result<Qos, HeaderError> {
     })
 }
 
-fn expires(headers: &Headers<'_>, now: Wall) -> Result<Option<Wall>, HeaderError> {
+fn expires(headers: &Headers<'_>, now: Wall, calendar: &Calendar) -> Result<Option<Wall>, HeaderError> {
     if let Some(text) = headers.get("ttl") {
         let millis = millis(&text).ok_or(HeaderError::Ttl)?;
         return Ok((millis > 0).then(|| Wall(now.0.saturating_add(millis))));
     }
     let Some(text) = headers.get("expires") else { return Ok(None) };
     let at = millis(&text).ok_or(HeaderError::Expires)?;
-    Ok((at > 0).then_some(Wall(at)))
+    Ok((at > 0).then(|| calendar.deadline_at(Wall(at))))
 }
 
 fn millis(text: &str) -> Option<u64> {
@@ -152,6 +157,7 @@ fn properties(headers: &Headers<'_>, client: &str) -> Result<Properties, HeaderE
     Ok(Properties {
         payload_is_text,
         payload_is_bytes: false,
+        id: None,
         content_type: text("content-type"),
         response_topic,
         correlation_data: correlation(headers)?,
@@ -188,18 +194,24 @@ fn needs_escape(name: &str) -> bool {
 pub(super) type Pair<'m> = (Cow<'m, str>, Cow<'m, str>);
 
 /// What a delivery's headers are, beside those that the connection writes. They go to the end of `out`.
-pub(super) fn delivered<'m>(delivery: &'m Delivery, client: &str, now: Now, out: &mut Vec<Pair<'m>>) {
+pub(super) fn delivered<'m>(
+    delivery: &'m Delivery,
+    client: &str,
+    now: Now,
+    calendar: &Calendar,
+    out: &mut Vec<Pair<'m>>,
+) {
     let message = &delivery.message;
     let persistent = delivery.qos != Qos::AtMostOnce;
     let known = |name: &'static str, value: &'static str| (Cow::Borrowed(name), Cow::Borrowed(value));
     if let Some(properties) = message.properties() {
         delivered_properties(properties, client, out);
     }
-    if let Some(at) = message.expires() {
-        out.push(("expires".into(), at.0.to_string().into()));
+    if let (Some(date), Some(at)) = (message.expiry_date(calendar), message.due(calendar)) {
+        out.push(("expires".into(), date.0.to_string().into()));
         out.push(("ttl".into(), at.millis_since(now.wall).max(1).to_string().into()));
     }
-    out.push(("timestamp".into(), message.published().0.to_string().into()));
+    out.push(("timestamp".into(), calendar.date(message.published()).0.to_string().into()));
     out.push(known("persistent", if persistent { "true" } else { "false" }));
     out.push(known("qos", ["0", "1", "2"][delivery.qos as usize]));
     if delivery.retain {

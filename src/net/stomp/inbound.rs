@@ -19,7 +19,7 @@ use crate::message::{Message, Qos};
 use crate::net::adapter::Credentials;
 use crate::net::traffic::Traffic;
 use crate::selector::Selector;
-use crate::time::Now;
+use crate::time::{Calendar, Now};
 
 /// Unsettled messages that a consumer takes at a time, unless it says otherwise.
 const PREFETCH_MESSAGES: u16 = 256;
@@ -69,6 +69,7 @@ impl Adapter {
         event: Event<'_>,
         shared: Option<&Bytes>,
         now: Now,
+        calendar: &Calendar,
         answers: &mut Vec<u8>,
         traffic: &mut Traffic,
     ) {
@@ -79,7 +80,7 @@ impl Adapter {
                 return;
             }
             Event::Send(send) => {
-                let done = self.send(&send, shared, now, answers, traffic);
+                let done = self.send(&send, shared, now, calendar, answers, traffic);
                 (send.receipt, done.map_err(|refused| refused.about(&send.destination)))
             }
             Event::Subscribe(subscribe) => {
@@ -153,11 +154,12 @@ impl Adapter {
         send: &Send<'_>,
         shared: Option<&Bytes>,
         now: Now,
+        calendar: &Calendar,
         answers: &mut Vec<u8>,
         traffic: &mut Traffic,
     ) -> Result<(), Refused> {
         let topic = Destination::parse(&send.destination)?.topic(&self.client)?;
-        let head = crossing::head(&send.headers, &self.client, now)
+        let head = crossing::head(&send.headers, &self.client, now, calendar)
             .map_err(|error| Refused::new("a header is not valid", error.to_string()))?;
         let qos = head.qos;
         traffic.messages_in[qos as usize] += 1;

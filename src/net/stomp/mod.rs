@@ -35,8 +35,7 @@ use crate::limits::Limits;
 use crate::net::adapter::{Complaint, Credentials, Step};
 use crate::net::origin::Origin;
 use crate::net::traffic::Traffic;
-use crate::time::{Mono, Now};
-pub(in crate::net) use outbound::Writer;
+use crate::time::{Calendar, Mono, Now};
 use tables::Work;
 
 /// What CONNECTED says of the server.
@@ -174,6 +173,7 @@ impl Adapter {
         input: &[u8],
         shared: Option<&Bytes>,
         now: Now,
+        calendar: &Calendar,
         answers: &mut Vec<u8>,
         traffic: &mut Traffic,
     ) -> Step {
@@ -188,7 +188,7 @@ impl Adapter {
         }
         match self.connection.receive(input, now.mono.as_millis()) {
             Ok(Received::Event { consumed, event }) => {
-                self.event(event, shared, now, answers, traffic);
+                self.event(event, shared, now, calendar, answers, traffic);
                 if let Some(login) = self.login.take() {
                     let (credentials, request) = *login;
                     return Step::Login { used: consumed, credentials, request };

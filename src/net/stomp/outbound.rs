@@ -12,18 +12,9 @@ use crate::api::{
     ReplyTag, SessionExpiry, SubscribeOutcome, TransactOutcome,
 };
 use crate::message::Qos;
-use crate::net::adapter::Encoded;
-use crate::net::outbox::{BufferPool, Outbox, SHARED_BYTES_MIN};
-use crate::net::traffic::Traffic;
-use crate::time::Now;
-
-/// What an event is written with.
-pub(in crate::net) struct Writer<'a> {
-    pub(in crate::net) now: Now,
-    pub(in crate::net) outbox: &'a mut Outbox,
-    pub(in crate::net) pool: &'a mut BufferPool,
-    pub(in crate::net) traffic: &'a mut Traffic,
-}
+use crate::message::fields::Dated;
+use crate::net::adapter::{Encoded, Writer};
+use crate::net::outbox::SHARED_BYTES_MIN;
 
 impl Adapter {
     /// Puts the frames that an event of the branch leads to into the outbox. Commands may wait in
@@ -134,7 +125,7 @@ impl Adapter {
         for number in numbers(branch, delivery) {
             for at in 0.. {
                 let Some(subscriber) = self.work.subscriptions.subscriber(number, at) else { break };
-                if !subscriber.wants(&delivery.message) {
+                if !subscriber.wants(&Dated(&delivery.message, to.calendar)) {
                     continue;
                 }
                 let (tag, auto) = (subscriber.tag, subscriber.auto);
@@ -200,7 +191,7 @@ impl Adapter {
         let payload = message.payload();
         let destination = super::destination::shown(message.topic(), &self.client);
         let mut headers = Vec::with_capacity(HEADERS_USUAL);
-        crossing::delivered(delivery, &self.client, to.now, &mut headers);
+        crossing::delivered(delivery, &self.client, to.now, to.calendar, &mut headers);
         let wire = WireDelivery { subscription, destination: &destination, tag: handle.to_tag() };
         let out = to.outbox.writer(to.pool);
         self.connection.message_head(out, &wire, headers, payload.len())?;

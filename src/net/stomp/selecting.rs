@@ -1,13 +1,13 @@
 //! Selectors of consumers, as the broker asks them.
 
 use crate::api;
-use crate::message::Message;
+use crate::message::fields::Dated;
 use crate::message::probe::Probe;
 use crate::selector::{Field, Fields, Selector};
 
 /// A message in a queue, with how often it came back.
 struct Queued<'m> {
-    message: &'m Message,
+    message: Dated<'m>,
     redeliveries: u32,
 }
 
@@ -23,7 +23,7 @@ impl Fields for Queued<'_> {
 }
 
 impl api::Selector for Selector {
-    fn wants(&self, message: &Message, redeliveries: u32) -> bool {
+    fn wants(&self, message: Dated<'_>, redeliveries: u32) -> bool {
         self.selects(&Queued { message, redeliveries })
     }
 
@@ -39,13 +39,15 @@ impl api::Selector for Selector {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::MessageHead;
     use crate::message::probe::KNOWN_TO_QUEUES;
+    use crate::message::{Message, MessageHead};
+    use crate::time::Calendar;
 
     #[test]
     fn what_only_the_queue_knows_is_never_looked_for_in_a_summary_of_messages() {
         let message = Message::new("t", b"", MessageHead::default());
-        let queued = Queued { message: &message, redeliveries: 1 };
+        let calendar = Calendar::default();
+        let queued = Queued { message: Dated(&message, &calendar), redeliveries: 1 };
         for name in KNOWN_TO_QUEUES {
             assert!(queued.field(name).is_some() && message.field(name).is_none(), "{name}");
             let selector = Selector::parse(&format!("{name} = 1")).unwrap();

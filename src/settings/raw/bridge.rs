@@ -94,6 +94,12 @@ pub struct RawOut {
     pub remote_topic: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub topic_property: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub time_property: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub id_property: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub time_field: Option<String>,
     pub qos: Count,
     pub keep_qos0: bool,
     pub retain: bool,
@@ -200,6 +206,9 @@ impl Default for RawOut {
             remote_prefix,
             remote_topic: None,
             topic_property: None,
+            time_property: None,
+            id_property: None,
+            time_field: None,
             qos,
             keep_qos0: false,
             retain,

@@ -11,7 +11,8 @@ use std::path::{Path, PathBuf};
 use super::{Check, fleet};
 use crate::bridge::home::Standbys;
 use crate::bridge::{
-    self, Address, Lane, LinkConfig, Mistake, Protocol, Rule, Secret, Template, TlsConfig, WINDOW_MAX,
+    self, Address, Lane, LinkConfig, Mistake, Protocol, Rule, Secret, StampNames, Template, TlsConfig,
+    WINDOW_MAX,
 };
 use crate::limits::Limits;
 use crate::message::Qos;
@@ -253,6 +254,11 @@ fn out_rules(raw: &[RawOut], at: &str, check: &Check<'_>) -> Result<Vec<Rule>, S
             remote_topic: remote_topic.or_else(|what| check.fail(&key("remote_topic"), what))?,
             keep_qos0: raw.keep_qos0,
             topic_property: raw.topic_property.clone(),
+            stamps: StampNames {
+                time_property: raw.time_property.clone(),
+                id_property: raw.id_property.clone(),
+                time_field: raw.time_field.clone(),
+            },
             key: placed_by,
             masters,
             ..rule

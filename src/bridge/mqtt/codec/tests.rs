@@ -12,7 +12,15 @@ const ID: Option<NonZeroU16> = NonZeroU16::new(7);
 fn publish(properties: Option<Box<Properties>>) -> OutMessage {
     let message = Message::new("t", b"payload", MessageHead { properties, ..MessageHead::default() });
     let topic = "up/t".into();
-    OutMessage { tag: None, place: None, duplicate: true, retain: true, topic, message, expiry_secs: Some(9) }
+    OutMessage {
+        tag: None,
+        stamps: Default::default(),
+        duplicate: true,
+        retain: true,
+        topic,
+        message,
+        expiry_secs: Some(9),
+    }
 }
 
 #[test]
@@ -20,6 +28,7 @@ fn properties_come_back_as_they_went() {
     let own = Properties {
         payload_is_text: true,
         payload_is_bytes: false,
+        id: None,
         content_type: Some("text/plain".into()),
         response_topic: Some("answers".into()),
         correlation_data: Some(b"\x00\xff"[..].into()),

@@ -72,6 +72,7 @@ impl Running {
         let (broker, ports) = FakeBroker::start();
         let status = Arc::new(LinkStatus::new(&config.name));
         let clock = LinkClock {
+            system: None,
             started: Instant::now(),
             timeline: Timeline::anchored(Wall(1_700_000_000_000), Wall(0)),
         };

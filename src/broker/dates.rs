@@ -1,0 +1,82 @@
+//! Keeps the [`Calendar`] in the store, and deadlines in step with it.
+
+use std::sync::Arc;
+
+use crate::api::SessionExpiry;
+use crate::api::table::{QueueKey, SessionKey};
+use crate::broker::Broker;
+use crate::broker::tick::Timer;
+use crate::store::contract::{Recovered, Space};
+use crate::time::{Calendar, Now, Start, Timeline, Wall};
+
+impl Broker {
+    /// Resumes the timeline and the calendar of the store. Call it before [`restore`](Self::restore), so that
+    /// the row of this boot is durable before any of its times.
+    pub fn resume_time(&mut self, recovered: &Recovered, start: Start) -> Timeline {
+        let rows = recovered.rows.iter().filter(|(space, ..)| *space == Space::Broker);
+        self.calendar = Arc::new(Calendar::from_rows(rows.map(|(_, key, value)| (&**key, &**value))));
+        let (timeline, calendar) = self.calendar.resume(recovered.newest_wall, start);
+        self.store_calendar(Arc::new(calendar));
+        timeline
+    }
+
+    /// Dates and ages of instants on the timeline.
+    #[must_use]
+    #[inline]
+    pub fn calendar(&self) -> &Arc<Calendar> {
+        &self.calendar
+    }
+
+    /// The date has jumped, or has been set.
+    pub fn set_calendar(&mut self, calendar: Arc<Calendar>, now: Now) {
+        let has_learned_downtime = calendar.missed_since(Wall(0)) > self.calendar.missed_since(Wall(0));
+        if self.store_calendar(calendar) {
+            // After a power cut the old date would look like downtime.
+            self.journal.make_urgent();
+        }
+        if has_learned_downtime {
+            self.replan_deadlines(now);
+        }
+    }
+
+    /// Sets the timer of an offline session, from its expiry interval and the end of its connection.
+    pub(super) fn plan_session_end(&mut self, key: SessionKey, now: Now) {
+        let session = &mut self.sessions[key];
+        let seconds = match session.expiry {
+            SessionExpiry::WithConnection => 0,
+            SessionExpiry::After(seconds) => seconds.into(),
+            SessionExpiry::Never => return,
+        };
+        let due = self.calendar.due(session.disconnected, session.disconnected.plus_secs(seconds));
+        let at = now.mono.plus_millis(due.millis_since(now.wall));
+        if let Some(before) = session.end_at.replace(at) {
+            self.timers.remove(&(before, Timer::SessionEnd(key)));
+        }
+        self.timers.insert((at, Timer::SessionEnd(key)));
+    }
+
+    /// `false`: no row has changed.
+    fn store_calendar(&mut self, calendar: Arc<Calendar>) -> bool {
+        let rows = calendar.rows_since(&self.calendar);
+        let has_changed = !rows.is_empty();
+        for (key, value) in rows {
+            match value {
+                Some(value) => self.journal.put(Space::Broker, key, value),
+                None => self.journal.delete(Space::Broker, key),
+            }
+        }
+        self.calendar = calendar;
+        has_changed
+    }
+
+    fn replan_deadlines(&mut self, now: Now) {
+        let offline = self.sessions.iter().filter(|(_, session)| session.end_at.is_some());
+        for key in offline.map(|(key, _)| key).collect::<Vec<_>>() {
+            self.plan_session_end(key, now);
+        }
+        for key in self.queues.iter().map(|(key, _)| key).collect::<Vec<QueueKey>>() {
+            self.replan_pass(key, now);
+        }
+        self.replan_time_outs(now);
+    }
+}

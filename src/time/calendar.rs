@@ -1,0 +1,270 @@
+//! Maps the timeline to dates, and knows the downtime that the timeline has missed. Pure.
+//!
+//! There is one entry for each boot of the machine. It holds the *distance* from the timeline to the date, so
+//! a jump of the date changes one number and corrects everything that the boot has stored.
+//!
+//! Downtime between two boots is the difference of their dates. It is counted only if both dates are set and
+//! the later boot is not behind the latest date that the earlier one has seen. Any other jump changes dates
+//! and no age. Within one boot the kernel's uptime tells how long the process was down, whatever the date.
+//!
+//! Bound: [`BOOTS_MAX`] entries. Neighbours with the same distance are merged, so a good clock needs two.
+
+mod boot;
+#[cfg(test)]
+mod tests;
+
+use super::{Mono, Timeline, Wall};
+use boot::Boot;
+
+/// A date before this one is not set: 2026-01-01T00:00:00Z.
+pub const DATE_MIN: Wall = Wall(1_767_225_600_000);
+/// A smaller change of the date is no jump.
+pub const JUMP_MILLIS_MIN: u64 = 200;
+/// Boots whose dates are kept. What is older has no known date.
+pub const BOOTS_MAX: usize = 1024;
+/// After the gateway has run for so long behind a date that it once saw, that date was wrong.
+const BEHIND_MILLIS_MAX: u64 = 7 * 24 * 3_600_000;
+/// A store without entries does not tell whether its dates were right. A longer pause than this may be an
+/// error of the clock, and does not count as downtime.
+const UPGRADE_MILLIS_MAX: u64 = 3_600_000;
+
+/// One reading of the system's date.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SystemDate {
+    /// Milliseconds since the Unix epoch.
+    pub date: Wall,
+    /// The system says that its clock is not synchronized yet.
+    pub is_unsynchronized: bool,
+}
+
+impl SystemDate {
+    /// Whether the date counts as the true one.
+    #[must_use]
+    pub fn is_set(self) -> bool {
+        self.date >= DATE_MIN && !self.is_unsynchronized
+    }
+}
+
+/// The system's clocks at one instant, as the process starts.
+#[derive(Clone, Copy, Debug)]
+pub struct Start {
+    /// The instant.
+    pub mono: Mono,
+    /// The date.
+    pub system: SystemDate,
+    /// Identifies this boot of the machine; 0: unknown.
+    pub boot_id: u64,
+    /// The kernel's monotonic clock.
+    pub uptime_millis: u64,
+}
+
+/// See the module's text. The default takes the timeline for the date.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Calendar {
+    /// Oldest first; the last one is the current boot.
+    boots: Vec<Boot>,
+    /// For each boot, the downtime since then that the timeline has missed.
+    missed: Vec<u64>,
+}
+
+impl Calendar {
+    /// Reads the entries among `rows`, which are ordered by key. Other rows are ignored.
+    pub fn from_rows<'a>(rows: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> Self {
+        Self::of(rows.filter_map(|(key, value)| Boot::decode(key, value)).collect())
+    }
+
+    /// The rows that turn `stored` into this calendar; `None` deletes a row.
+    #[must_use]
+    pub fn rows_since(&self, stored: &Self) -> Vec<ChangedRow> {
+        let gone = stored.boots.iter().filter(|boot| self.starting_at(boot.from).is_none());
+        let changed = self.boots.iter().filter(|boot| stored.starting_at(boot.from) != Some(boot));
+        let changed = changed.map(|boot| (boot.key(), Some(boot.value())));
+        changed.chain(gone.map(|boot| (boot.key(), None))).collect()
+    }
+
+    /// The timeline and the calendar of a process that starts. `newest` is the latest time in the store.
+    #[must_use]
+    pub fn resume(&self, newest: Wall, start: Start) -> (Timeline, Self) {
+        let mut boots = self.boots.clone();
+        if boots.is_empty() && newest > Wall(0) {
+            let is_recent = start.system.date.0.abs_diff(newest.0) <= UPGRADE_MILLIS_MAX;
+            boots.push(Boot::inherited(is_recent && start.system.is_set()));
+        }
+        let same_boot = boots.last().and_then(|last| last.wall_at(start));
+        let now = match same_boot.filter(|now| now.0.saturating_add(JUMP_MILLIS_MIN) >= newest.0) {
+            Some(now) => now.max(newest),
+            None => add_boot(&mut boots, newest, start),
+        };
+        let calendar = Self::of(boots);
+        let anchor = Wall(now.0.saturating_sub(start.mono.as_millis()));
+        (Timeline::anchored(anchor, Wall(0)), calendar.observe(start.system, now).unwrap_or(calendar))
+    }
+
+    /// The calendar after the system's date was read at `now`; `None`: it stays as it is.
+    #[must_use]
+    pub fn observe(&self, system: SystemDate, now: Wall) -> Option<Self> {
+        let (before, earlier) = self.boots.split_last()?;
+        if before.is_set && system.date < DATE_MIN {
+            return None;
+        }
+        let mut boot = Boot { is_set: before.is_set || system.is_set(), ..*before };
+        if self.date(now).0.abs_diff(system.date.0) >= JUMP_MILLIS_MIN {
+            boot.distance = distance(now, system.date);
+        }
+        let mut downtime = None;
+        if boot.is_set {
+            let reference = self.reference().filter(|_| boot.highest.is_none());
+            downtime = reference.map(|(at, highest)| (at, boot.distance.saturating_sub(highest)));
+            if downtime.is_none_or(|(_, millis)| millis >= 0) || self.has_outlived_reference(now) {
+                boot.highest = boot.highest.max(Some(boot.distance));
+            }
+        }
+        if boot == *before {
+            return None;
+        }
+        let mut boots = [earlier, &[boot]].concat();
+        if let Some((at, millis)) = downtime.filter(|(_, millis)| *millis > 0) {
+            boots[at].missed_millis = millis.unsigned_abs();
+        }
+        Some(Self::of(boots))
+    }
+
+    /// The best date known for an instant of the timeline.
+    #[must_use]
+    #[inline]
+    pub fn date(&self, at: Wall) -> Wall {
+        self.date_of_deadline(at, at)
+    }
+
+    /// The date of a `deadline` that was set at `since`.
+    #[must_use]
+    pub fn date_of_deadline(&self, since: Wall, deadline: Wall) -> Wall {
+        let distance = self.boots.get(self.index(since)).map_or(0, |boot| boot.distance);
+        Wall(deadline.0.saturating_add_signed(distance))
+    }
+
+    /// The true date of an instant; `None`: it was never learned.
+    #[must_use]
+    pub fn true_date(&self, at: Wall, now: Wall) -> Option<Wall> {
+        let date = self.date(at);
+        let is_known = self.boots.get(self.index(at)).is_none_or(|boot| {
+            let is_ahead = boot.is_inherited && self.is_set() && date > self.date(now);
+            boot.is_set && boot.from <= at && date >= DATE_MIN && !is_ahead
+        });
+        is_known.then_some(date)
+    }
+
+    /// The instant with this date. For a date at which the gateway was off, the start that followed.
+    #[must_use]
+    pub fn instant(&self, date: Wall) -> Wall {
+        let mut end = Wall(u64::MAX);
+        for boot in self.boots.iter().rev() {
+            let at = boot.instant(date);
+            if at >= boot.from {
+                return at.min(end);
+            }
+            end = boot.from;
+        }
+        self.boots.first().map_or(date, |first| first.instant(date))
+    }
+
+    /// The deadline for a date, by the clock as it is now.
+    #[must_use]
+    pub fn deadline_at(&self, date: Wall) -> Wall {
+        self.boots.last().map_or(date, |boot| boot.instant(date))
+    }
+
+    /// When a `deadline` that was set at `since` is due on the timeline: earlier, if downtime was missed.
+    #[must_use]
+    pub fn due(&self, since: Wall, deadline: Wall) -> Wall {
+        Wall(deadline.0.saturating_sub(self.missed_since(since)))
+    }
+
+    /// Milliseconds that are known to have passed since an instant.
+    #[must_use]
+    pub fn age_millis(&self, since: Wall, now: Wall) -> u64 {
+        now.millis_since(since).saturating_add(self.missed_since(since))
+    }
+
+    /// Downtime after an instant that the timeline has missed, in milliseconds.
+    #[must_use]
+    pub fn missed_since(&self, at: Wall) -> u64 {
+        self.missed.get(self.index(at)).copied().unwrap_or(0)
+    }
+
+    /// The date of this boot is known.
+    #[must_use]
+    pub fn is_set(&self) -> bool {
+        self.boots.last().is_none_or(|boot| boot.is_set)
+    }
+
+    /// Every instant of the timeline is its own date.
+    #[must_use]
+    pub fn is_timeline(&self) -> bool {
+        self.boots.iter().all(|boot| boot.distance == 0)
+    }
+
+    fn of(boots: Vec<Boot>) -> Self {
+        let sums = boots.iter().rev().scan(0u64, |sum, boot| {
+            *sum = sum.saturating_add(boot.missed_millis);
+            Some(*sum)
+        });
+        let mut missed: Vec<u64> = sums.collect();
+        missed.reverse();
+        Self { boots, missed }
+    }
+
+    /// The boot that an instant belongs to; the first one for what is older than all.
+    fn index(&self, at: Wall) -> usize {
+        self.boots.partition_point(|boot| boot.from <= at).saturating_sub(1)
+    }
+
+    fn starting_at(&self, from: Wall) -> Option<&Boot> {
+        self.boots.get(self.index(from)).filter(|boot| boot.from == from)
+    }
+
+    /// The last earlier boot from which downtime can be counted, and its highest distance.
+    fn reference(&self) -> Option<(usize, i64)> {
+        let earlier = self.boots.split_last()?.1.iter().enumerate();
+        earlier.rev().find_map(|(at, boot)| Some((at, boot.highest?)))
+    }
+
+    fn has_outlived_reference(&self, now: Wall) -> bool {
+        let ended = self.reference().map(|(at, _)| self.boots[at + 1].from);
+        ended.is_some_and(|ended| now.millis_since(ended) > BEHIND_MILLIS_MAX)
+    }
+}
+
+/// A key and its new value; `None`: the row is deleted.
+pub type ChangedRow = (Box<[u8]>, Option<Box<[u8]>>);
+
+/// Adds the entry of a new boot, and returns where the timeline resumes. Downtime that is known by now is
+/// put into the timeline, so that with a good clock the timeline is the date.
+fn add_boot(boots: &mut Vec<Boot>, newest: Wall, start: Start) -> Wall {
+    if let [.., earlier, later] = &mut boots[..]
+        && earlier.is_continued_by(later)
+    {
+        *earlier = Boot { from: earlier.from, ..*later };
+        boots.pop();
+    }
+    let date = start.system.date;
+    let (from, now) = match boots.last() {
+        None => (Wall(0), date.max(DATE_MIN)),
+        Some(last) => {
+            let highest = last.highest.filter(|_| start.system.is_set());
+            let by_date = highest.map(|highest| date.0.saturating_add_signed(highest.saturating_neg()));
+            let after_stored = newest.max(last.from).0.saturating_add(1);
+            let now = Wall(by_date.unwrap_or(0).max(after_stored));
+            (now, now)
+        }
+    };
+    boots.push(Boot::new(from, now, start));
+    boots.drain(..boots.len().saturating_sub(BOOTS_MAX));
+    now
+}
+
+/// Milliseconds from `from` to `to`.
+fn distance(from: Wall, to: Wall) -> i64 {
+    let exact = i128::from(to.0) - i128::from(from.0);
+    i64::try_from(exact).unwrap_or(if exact < 0 { i64::MIN } else { i64::MAX })
+}

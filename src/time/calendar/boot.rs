@@ -1,0 +1,100 @@
+//! One boot of the machine in the calendar, and its row in the store. Older releases ignore the row.
+//!
+//! ```text
+//! key    "boot/" | from (u64, big-endian)
+//! value  flags u8 | id | start | distance | highest | missed (8 bytes each, little-endian) | ignored
+//! flags  bit 0 the date is set, bit 1 `highest` is present, bit 2 inherited
+//! ```
+
+use super::{Start, distance};
+use crate::time::Wall;
+
+const KEY: &[u8] = b"boot/";
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Boot {
+    /// Instants from here to the next entry belong to this boot.
+    pub(super) from: Wall,
+    /// The kernel's identifier; 0: unknown.
+    pub(super) id: u64,
+    /// The timeline minus the kernel's uptime.
+    pub(super) start: i64,
+    /// The date minus the timeline.
+    pub(super) distance: i64,
+    pub(super) is_set: bool,
+    /// The largest distance since the date has been set and not behind an earlier boot's. Downtime counts
+    /// from there, so a clock that was set back makes nothing older.
+    pub(super) highest: Option<i64>,
+    /// Downtime after this boot that was learned when the timeline had already resumed.
+    pub(super) missed_millis: u64,
+    /// It stands for all that a release without a calendar has stored.
+    pub(super) is_inherited: bool,
+}
+
+impl Boot {
+    /// A boot at whose `start` the timeline is at `now`. Its date is not set until it has been observed.
+    pub(super) fn new(from: Wall, now: Wall, start: Start) -> Self {
+        Self {
+            from,
+            id: start.boot_id,
+            start: distance(Wall(start.uptime_millis), now),
+            distance: distance(now, start.system.date),
+            ..Self::default()
+        }
+    }
+
+    /// Releases without a calendar stored dates.
+    pub(super) fn inherited(counts_downtime: bool) -> Self {
+        Self { is_set: true, highest: counts_downtime.then_some(0), is_inherited: true, ..Self::default() }
+    }
+
+    /// The timeline at `start`, if that is in this boot.
+    pub(super) fn wall_at(&self, start: Start) -> Option<Wall> {
+        let is_same = self.id != 0 && self.id == start.boot_id;
+        is_same.then(|| Wall(start.uptime_millis.saturating_add_signed(self.start)))
+    }
+
+    pub(super) fn instant(&self, date: Wall) -> Wall {
+        Wall(date.0.saturating_add_signed(self.distance.saturating_neg()))
+    }
+
+    /// One entry says the same as both.
+    pub(super) fn is_continued_by(&self, next: &Self) -> bool {
+        let are_known = self.highest.is_some() && next.highest.is_some();
+        are_known && self.distance == next.distance && self.missed_millis == 0
+    }
+
+    pub(super) fn key(&self) -> Box<[u8]> {
+        [KEY, &self.from.0.to_be_bytes()].concat().into()
+    }
+
+    pub(super) fn value(&self) -> Box<[u8]> {
+        let flags =
+            u8::from(self.is_set) | u8::from(self.highest.is_some()) << 1 | u8::from(self.is_inherited) << 2;
+        let fields = [
+            self.id.to_le_bytes(),
+            self.start.to_le_bytes(),
+            self.distance.to_le_bytes(),
+            self.highest.unwrap_or(0).to_le_bytes(),
+            self.missed_millis.to_le_bytes(),
+        ];
+        [&[flags], fields.as_flattened()].concat().into()
+    }
+
+    /// `None`: the row is no boot's.
+    pub(super) fn decode(key: &[u8], value: &[u8]) -> Option<Self> {
+        let from = Wall(u64::from_be_bytes(key.strip_prefix(KEY)?.try_into().ok()?));
+        let (flags, fields) = value.split_first()?;
+        let [id, start, distance, highest, missed, ..] = *fields.as_chunks::<8>().0 else { return None };
+        Some(Self {
+            from,
+            id: u64::from_le_bytes(id),
+            start: i64::from_le_bytes(start),
+            distance: i64::from_le_bytes(distance),
+            is_set: flags & 1 != 0,
+            highest: (flags & 2 != 0).then_some(i64::from_le_bytes(highest)),
+            missed_millis: u64::from_le_bytes(missed),
+            is_inherited: flags & 4 != 0,
+        })
+    }
+}

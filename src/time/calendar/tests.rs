@@ -1,0 +1,215 @@
+use std::collections::BTreeMap;
+
+use super::*;
+
+const HOUR: u64 = 3_600_000;
+const DAY: u64 = 24 * HOUR;
+const TRUE_START: u64 = DATE_MIN.0 + 400 * DAY;
+
+/// What the system's clock shows.
+#[derive(Clone, Copy)]
+enum Shows {
+    /// The true date plus so many days.
+    Days(i64),
+    /// 1970.
+    Epoch,
+    /// Three days behind, and it says that it is not synchronized.
+    Unsynchronized,
+}
+
+/// A machine whose calendar goes through its rows at each start.
+#[derive(Default)]
+struct Machine {
+    elapsed: u64,
+    boot_id: u64,
+    booted: u64,
+    /// The timeline minus `elapsed`.
+    anchor: i64,
+    newest: Wall,
+    calendar: Calendar,
+    rows: BTreeMap<Box<[u8]>, Box<[u8]>>,
+}
+
+impl Machine {
+    fn booted(shows: Shows) -> Self {
+        let mut machine = Self::default();
+        machine.reboot(0, shows);
+        machine
+    }
+
+    fn system(&self, shows: Shows) -> SystemDate {
+        let date = match shows {
+            Shows::Days(days) => self.truth().0.saturating_add_signed(days * DAY as i64),
+            Shows::Epoch => self.elapsed - self.booted,
+            Shows::Unsynchronized => self.truth().0 - 3 * DAY,
+        };
+        SystemDate { date: Wall(date), is_unsynchronized: matches!(shows, Shows::Unsynchronized) }
+    }
+
+    fn truth(&self) -> Wall {
+        Wall(TRUE_START + self.elapsed)
+    }
+
+    fn now(&self) -> Wall {
+        Wall(self.elapsed.saturating_add_signed(self.anchor))
+    }
+
+    /// Stores a message a minute from now; returns its time on the timeline and its true date.
+    fn store(&mut self) -> (Wall, Wall) {
+        self.elapsed += 60_000;
+        self.newest = self.now();
+        (self.now(), self.truth())
+    }
+
+    fn reboot(&mut self, off: u64, shows: Shows) {
+        self.elapsed += off;
+        (self.boot_id, self.booted) = (self.boot_id + 1, self.elapsed);
+        self.restart(0, shows);
+    }
+
+    fn restart(&mut self, down: u64, shows: Shows) {
+        self.elapsed += down;
+        let stored = Calendar::from_rows(self.rows.iter().map(|(key, value)| (&**key, &**value)));
+        assert_eq!(stored, self.calendar);
+        let (mono, uptime_millis) = (Mono(7_000), self.elapsed - self.booted);
+        let start = Start { mono, system: self.system(shows), boot_id: self.boot_id, uptime_millis };
+        let (timeline, calendar) = stored.resume(self.newest, start);
+        self.anchor = distance(Wall(self.elapsed), timeline.at(mono).wall);
+        self.keep(calendar);
+    }
+
+    fn jump(&mut self, shows: Shows) {
+        if let Some(calendar) = self.calendar.observe(self.system(shows), self.now()) {
+            self.keep(calendar);
+        }
+    }
+
+    fn keep(&mut self, calendar: Calendar) {
+        for (key, value) in calendar.rows_since(&self.calendar) {
+            match value {
+                Some(value) => self.rows.insert(key, value),
+                None => self.rows.remove(&key),
+            };
+        }
+        (self.calendar, self.newest) = (calendar, self.now());
+    }
+
+    fn hours_since(&self, (at, _): (Wall, Wall)) -> u64 {
+        self.calendar.age_millis(at, self.now()) / HOUR
+    }
+
+    fn date_of(&self, (at, _): (Wall, Wall)) -> Option<Wall> {
+        self.calendar.true_date(at, self.now())
+    }
+}
+
+#[test]
+fn with_a_good_clock_the_timeline_is_the_date_and_two_rows_are_enough() {
+    let mut machine = Machine::booted(Shows::Days(0));
+    let first = machine.store();
+    for _ in 0..10 {
+        machine.reboot(HOUR, Shows::Days(0));
+        assert_eq!(machine.now(), machine.truth());
+    }
+    assert_eq!((machine.hours_since(first), machine.date_of(first)), (10, Some(first.1)));
+    assert_eq!(machine.rows.len(), 2);
+}
+
+#[test]
+fn a_jump_corrects_the_dates_of_the_whole_boot_and_no_age() {
+    for wrong in [Shows::Days(-30), Shows::Days(900), Shows::Epoch, Shows::Unsynchronized] {
+        let mut machine = Machine::booted(wrong);
+        let of_first_run = machine.store();
+        machine.restart(HOUR, wrong);
+        let of_second_run = machine.store();
+        machine.jump(Shows::Days(0));
+        machine.reboot(0, Shows::Days(0));
+        for (message, hours) in [(of_first_run, 1), (of_second_run, 0)] {
+            assert_eq!((machine.hours_since(message), machine.date_of(message)), (hours, Some(message.1)));
+        }
+    }
+}
+
+#[test]
+fn downtime_counts_once_the_date_is_set_and_only_for_what_is_older() {
+    for wrong in [Shows::Days(-5), Shows::Epoch, Shows::Unsynchronized] {
+        let mut machine = Machine::booted(Shows::Days(0));
+        let old = machine.store();
+        machine.reboot(3 * DAY, wrong);
+        let new = machine.store();
+        assert_eq!((machine.hours_since(old), machine.date_of(old)), (0, Some(old.1)));
+        machine.jump(Shows::Days(0));
+        assert_eq!((machine.hours_since(old), machine.hours_since(new)), (72, 0));
+        assert_eq!(machine.calendar.due(old.0, old.0.plus_secs(3 * 86_400)), Wall(old.0.0 + 1));
+        for (at, date) in [old, new] {
+            assert_eq!((machine.calendar.date(at), machine.calendar.instant(date)), (date, at));
+        }
+    }
+}
+
+#[test]
+fn a_boot_that_never_learned_the_date_has_none_and_its_downtime_is_not_guessed() {
+    let mut machine = Machine::booted(Shows::Days(0));
+    let dated = machine.store();
+    machine.reboot(DAY, Shows::Epoch);
+    let undated = machine.store();
+    machine.reboot(DAY, Shows::Days(0));
+    assert_eq!((machine.hours_since(dated), machine.date_of(dated)), (48, Some(dated.1)));
+    assert_eq!((machine.hours_since(undated), machine.date_of(undated)), (0, None));
+}
+
+#[test]
+fn a_clock_that_was_behind_or_set_back_makes_nothing_older() {
+    let mut machine = Machine::booted(Shows::Days(0));
+    let first = machine.store();
+    machine.jump(Shows::Days(-9));
+    machine.reboot(HOUR, Shows::Days(-3));
+    let second = machine.store();
+    machine.reboot(HOUR, Shows::Days(0));
+    machine.jump(Shows::Days(500));
+    assert_eq!((machine.hours_since(first), machine.hours_since(second)), (2, 0));
+}
+
+#[test]
+fn a_start_in_the_future_does_not_stay_in_the_store() {
+    let mut machine = Machine::booted(Shows::Days(3650));
+    machine.reboot(HOUR, Shows::Days(0));
+    let message = machine.store();
+    assert_eq!(machine.date_of(message), Some(message.1));
+    assert_eq!(machine.calendar.deadline_at(machine.truth().plus_secs(5)), machine.now().plus_secs(5));
+    machine.elapsed += 8 * DAY;
+    machine.jump(Shows::Days(0));
+    let later = machine.store();
+    machine.reboot(DAY, Shows::Days(0));
+    assert_eq!(machine.hours_since(later), 24);
+}
+
+#[test]
+fn a_store_without_a_calendar_keeps_its_dates_and_a_long_pause_expires_nothing() {
+    for (behind, age) in [(HOUR / 2, HOUR / 2), (30 * DAY, 1)] {
+        let stored = Wall(TRUE_START - behind);
+        let mut machine = Machine { newest: stored, ..Machine::default() };
+        machine.reboot(0, Shows::Days(0));
+        assert_eq!(machine.calendar.age_millis(stored, machine.now()), age);
+        assert_eq!(machine.date_of((stored, stored)), Some(stored));
+        assert_eq!(machine.calendar.date(machine.now()), machine.truth());
+    }
+    for stored in [Wall(5_000), Wall(TRUE_START + 900 * DAY)] {
+        let mut machine = Machine { newest: stored, ..Machine::default() };
+        machine.reboot(0, Shows::Days(0));
+        assert_eq!(machine.date_of((stored, stored)), None);
+    }
+}
+
+#[test]
+fn beyond_the_bound_the_oldest_dates_are_unknown() {
+    let mut machine = Machine::booted(Shows::Days(0));
+    let mut messages = Vec::new();
+    for _ in 0..BOOTS_MAX {
+        messages.push(machine.store());
+        machine.reboot(HOUR, Shows::Unsynchronized);
+        machine.jump(Shows::Days(0));
+    }
+    assert_eq!(machine.rows.len(), BOOTS_MAX);
+    assert_eq!((machine.date_of(messages[0]), machine.date_of(messages[1])), (None, Some(messages[1].1)));
+}
