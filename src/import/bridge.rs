@@ -4,6 +4,7 @@ use core::net::SocketAddr;
 
 use super::address::{Found, addresses};
 use super::options::PSK_OPTIONS;
+use super::qos0::Qos0;
 use super::report::{Report, Verdict};
 use super::source::{Line, Section, Source};
 use super::toml::Table;
@@ -37,9 +38,11 @@ pub fn bridges(
     let ours: Vec<SocketAddr> =
         draft.listeners.iter().filter_map(|table| socket_of(table.value("url")?)).collect();
     let mut others = Others { ours, ..Others::default() };
+    let qos0 = Qos0::read(source, report);
     for section in &source.bridges {
         let Some(head) = &section.head else { continue };
-        let mut link = Link { section, head, report, paths, table: Table::element("bridge"), protocol: 4 };
+        let mut link =
+            Link { section, head, report, paths, qos0, table: Table::element("bridge"), protocol: 4 };
         let written = link.write(source, files, &mut others, draft);
         if let Err(why) = written {
             let place = report.place(head.id).to_string();
@@ -50,6 +53,7 @@ pub fn bridges(
             }
         }
     }
+    qos0.report(draft.bridges.iter().any(|table| table.value("keep_qos0").is_some()), report);
 }
 
 /// What the bridges before, and the listeners, have taken.
@@ -66,6 +70,7 @@ struct Link<'a, 'r> {
     head: &'a Line,
     report: &'r mut Report,
     paths: &'r Paths<'r>,
+    qos0: Qos0<'a>,
     table: Table,
     /// 4: MQTT 3.1.1, 5: MQTT 5.0.
     protocol: u8,
@@ -91,7 +96,7 @@ impl<'a> Link<'a, '_> {
         let name = self.name(&others.names)?;
         self.addresses()?;
         self.protocol();
-        let rules = rules(self.section, self.report)?;
+        let rules = rules(self.section, self.qos0, self.report)?;
         self.loops(&rules);
         self.client_id(&name, files)?;
         self.login(&name, draft)?;

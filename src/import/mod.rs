@@ -9,7 +9,7 @@
 //! |---|---|
 //! | `options` | the table of all options and what becomes of them |
 //! | `source`, `value` | files, lines, sections, values, as Mosquitto reads them |
-//! | `general`, `listener`, `access`, `acl`, `passwords`, `bridge`, `address`, `topic` | what is written for each group of options |
+//! | `general`, `listener`, `access`, `acl`, `passwords`, `bridge`, `address`, `topic`, `qos0` | what is written for each group of options |
 //! | `toml` | the text of the configuration |
 //! | `report` | what is said about each line |
 
@@ -21,6 +21,7 @@ mod general;
 mod listener;
 mod options;
 mod passwords;
+mod qos0;
 mod report;
 mod source;
 #[cfg(test)]

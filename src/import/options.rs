@@ -165,14 +165,7 @@ pub static OPTIONS: &[Known] = &[
             "no such file is written; systemd knows the process, and a second broker on the same data is refused",
         ),
     ),
-    general(
-        "queue_qos0_messages",
-        Bool(
-            false,
-            Verdict::Dropped,
-            "messages of QoS 0 are not kept for clients that are away; publish with QoS 1",
-        ),
-    ),
+    general("queue_qos0_messages", Decided),
     general("retain_available", Decided),
     general("retain_expiry_interval", Same("expired retained messages are removed when they expire")),
     general("retry_interval", Same(NO_EFFECT)),
@@ -181,14 +174,7 @@ pub static OPTIONS: &[Known] = &[
     general("sys_interval", Decided),
     general("trace_level", Same(NO_EFFECT)),
     general("trace_output", Same(NO_EFFECT)),
-    general(
-        "upgrade_outgoing_qos",
-        Bool(
-            false,
-            Verdict::Dropped,
-            "a message is never delivered with a higher QoS than it was published with",
-        ),
-    ),
+    general("upgrade_outgoing_qos", Decided),
     general("user", Dropped("the process keeps the user that starts it; set User= in the systemd unit")),
     general(
         "websockets_headers_size",

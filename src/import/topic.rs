@@ -1,5 +1,6 @@
 //! The `topic` lines of a bridge.
 
+use super::qos0::Qos0;
 use super::report::{LineId, Report};
 use super::source::{Line, Section};
 use super::toml::Table;
@@ -7,6 +8,10 @@ use super::value;
 use crate::bridge::{self, Address, LinkConfig, RULES_MAX, Rule};
 use crate::message::Qos;
 use crate::topic;
+
+/// What `qos = 0` in an `out` rule costs.
+const NOT_QUEUED: &str = "with qos = 0 nothing is queued: as in Mosquitto, an outage drops these messages, acknowledged ones too. Set qos = 1 and \
+                          keep_qos0 = true to keep them";
 
 /// The rules of one link.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -36,7 +41,11 @@ impl Written {
                 table.set(key, prefix.as_str(), "");
             }
         }
-        table.set("qos", rule.qos as i64, "");
+        let drops = list == "bridge.out" && rule.qos == Qos::AtMostOnce;
+        table.set("qos", rule.qos as i64, if drops { NOT_QUEUED } else { "" });
+        if rule.keep_qos0 {
+            table.set("keep_qos0", true, "QoS 0 messages are kept through an outage too");
+        }
         if !rule.retain {
             table.set("retain", false, "");
         }
@@ -81,13 +90,19 @@ fn overlap(out: &Written, inbound: &Written) -> bool {
 ///
 /// # Errors
 /// When there is none that can be carried over.
-pub fn rules(section: &Section, report: &mut Report) -> Result<Rules, String> {
+pub fn rules(section: &Section, qos0: Qos0<'_>, report: &mut Report) -> Result<Rules, String> {
     let keeps_retain =
         section.get("bridge_outgoing_retain").is_none_or(|line| value::boolean(&line.value) != Ok(false));
     let mut rules = Rules::default();
     for line in section.all("topic") {
         match read(line) {
-            Ok((rule, direction)) => add(&mut rules, line, rule, direction, keeps_retain, report),
+            Ok((rule, direction)) => {
+                let out = direction.out.then(|| qos0.apply(Rule { retain: keeps_retain, ..rule.clone() }));
+                if out.as_ref().is_some_and(|out| out.qos != rule.qos) {
+                    report.differs(line.id, "they go up with QoS 1, so that an outage loses none");
+                }
+                add(&mut rules, line, out, direction.inbound.then_some(rule), report);
+            }
             Err(what) => report.dropped(line.id, what),
         }
     }
@@ -104,22 +119,10 @@ struct Direction {
     inbound: bool,
 }
 
-fn add(
-    rules: &mut Rules,
-    line: &Line,
-    rule: Rule,
-    direction: Direction,
-    keeps_retain: bool,
-    report: &mut Report,
-) {
+fn add(rules: &mut Rules, line: &Line, out: Option<Rule>, inbound: Option<Rule>, report: &mut Report) {
     let place = report.place(line.id).to_string();
-    for (wanted, is_out, key) in
-        [(direction.out, true, "bridge.out"), (direction.inbound, false, "bridge.in")]
-    {
-        if !wanted {
-            continue;
-        }
-        let rule = Rule { retain: keeps_retain || !is_out, ..rule.clone() };
+    for (rule, is_out, key) in [(out, true, "bridge.out"), (inbound, false, "bridge.in")] {
+        let Some(rule) = rule else { continue };
         if let Err(what) = check(&rule, is_out) {
             report.dropped(line.id, format!("{key}: {what}"));
             continue;
@@ -130,6 +133,9 @@ fn add(
             continue;
         }
         report.carried(line.id, format!("[[{key}]]"));
+        if is_out && rule.qos == Qos::AtMostOnce {
+            report.carried(line.id, NOT_QUEUED);
+        }
         if rule.qos == Qos::ExactlyOnce {
             report.differs(line.id, "a link sends QoS 2 as QoS 1");
         }

@@ -383,3 +383,25 @@ fn a_listener_whose_address_another_one_has_is_left_out() {
         import.report
     );
 }
+
+#[test]
+fn what_mosquitto_keeps_of_qos_0_for_a_bridge_becomes_keep_qos0() {
+    let bridge = "connection up\naddress h\nbridge_protocol_version mqttv50\ntopic a both 0\ntopic b out 1\n";
+    let (zero, one) = (Qos::AtMostOnce, Qos::AtLeastOnce);
+    for (option, value, verdict, expected) in [
+        ("queue_qos0_messages", "true", Verdict::Differs, [(one, true), (one, true)]),
+        ("upgrade_outgoing_qos", "true", Verdict::Differs, [(zero, false), (one, true)]),
+        ("queue_qos0_messages", "false", Verdict::Same, [(zero, false), (one, false)]),
+    ] {
+        let (import, loaded) = imported(&format!("{option} {value}\n{bridge}"));
+        let link = &loaded.settings.bridges[0];
+        let rules: Vec<_> = link.out.iter().map(|rule| (rule.qos, rule.keep_qos0)).collect();
+        assert_eq!((said(&import, option).0, &rules[..]), (verdict, &expected[..]), "{option} {value}");
+        assert_eq!(link.inbound[0].qos, zero);
+        let warns = |text: &str| text.contains("drops these messages, acknowledged ones too");
+        let is_reported = import.report.findings().iter().any(|finding| warns(&finding.text));
+        assert_eq!([is_reported, warns(&import.config)], [expected[0].0 == zero; 2], "{option} {value}");
+    }
+    let (import, _) = imported("queue_qos0_messages true\nconnection up\naddress h\ntopic a in 1\n");
+    assert_eq!(said(&import, "queue_qos0_messages").0, Verdict::Dropped);
+}

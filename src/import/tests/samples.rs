@@ -31,11 +31,7 @@ const SAMPLES: [Sample; 16] = [
             "0 listener",
         ],
     ),
-    (
-        "old-style",
-        include_str!("samples/old-style.conf"),
-        &["7 user", "13 log_facility", "14 queue_qos0_messages"],
-    ),
+    ("old-style", include_str!("samples/old-style.conf"), &["7 user", "13 log_facility"]),
     ("passwords", include_str!("samples/passwords.conf"), &[]),
     (
         "per-listener",
