@@ -23,7 +23,8 @@ impl TopicKeys for Keys {
 }
 
 /// The hash of a topic's key. Levels count the same, whatever stands between them at the central brokers.
-fn key_of(there: &str, rule: &Rule) -> u64 {
+#[must_use]
+pub fn key_of(there: &str, rule: &Rule) -> u64 {
     if rule.is_dotted { rule.key.hash(&there.replace('.', "/")) } else { rule.key.hash(there) }
 }
 

@@ -265,7 +265,7 @@ fn text(answers: &Answers, is_new: bool) -> String {
             text += "\n# There is no central broker yet. Take the # away from these lines and write its address.\n\
                      #[[bridge]]\n#name = \"datacenter\"\n#url = \"mqtts://broker.example.com\"\n";
             text += &own;
-            text += "#client_id = \"%g\"\n#[[bridge.out]]\n#filter = \"#\"\n#remote_prefix = \"%g/\"\n";
+            text += "#client_id = \"%g\"\n#[[bridge.out]]\n#filter = \"#\"\n#remote_prefix = \"%g/\"\n#keep_qos0 = true\n";
         }
         return text;
     };
@@ -278,7 +278,8 @@ fn text(answers: &Answers, is_new: bool) -> String {
     if let Some((user, _)) = login {
         text += &format!("username = {}\npassword_file = \"{SECRET}\"\n", value(user));
     }
-    text + "\n# What goes up: every topic, with the gateway's name in front.\n[[bridge.out]]\nfilter = \"#\"\nremote_prefix = \"%g/\"\n"
+    text + "\n# What goes up: every topic, with the gateway's name in front.\n[[bridge.out]]\nfilter = \"#\"\nremote_prefix = \"%g/\"\n\
+            # QoS 0 messages are kept through an outage too.\nkeep_qos0 = true\n"
 }
 
 /// The configuration with the page for operators.

@@ -1,6 +1,7 @@
 //! Links to upstream brokers.
 
 mod kind;
+mod sparkplug;
 mod standbys;
 mod upstreams;
 mod way;
@@ -72,6 +73,7 @@ pub fn bridges(
             not_ourselves(link, &of_url, around)?;
         }
         doubts(&upstreams::as_one(&own), &at, around.check, warnings);
+        sparkplug::doubts(&own, warnings);
         upstreams::doubts(&own, warnings);
         standbys::doubts(bridge, &at, around.check, warnings);
         links.extend(own);

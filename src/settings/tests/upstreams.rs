@@ -101,7 +101,7 @@ fn central_brokers_behind_one_web_server_are_told_apart_by_their_paths() {
 
 #[test]
 fn what_is_probably_not_meant_is_warned_of() {
-    let rules = "[[bridge.out]]\nfilter = 'sensors/#'\nremote_prefix = 'sites/17/'\nkey = 2\n[[bridge.out]]\nfilter = 'spBv1.0/#'\n\
+    let rules = "[[bridge.out]]\nfilter = 'sensors/#'\nremote_prefix = 'sites/17/'\nkey = 2\n[[bridge.out]]\nfilter = 'spBv1.0/#'\nkeep_qos0 = true\n\
                  [[bridge.in]]\nfilter = 'sites/17/#'";
     let warnings = Case::new(&format!("{BRIDGE}{TWO}{rules}")).load().unwrap().warnings;
     let parts =
@@ -111,4 +111,39 @@ fn what_is_probably_not_meant_is_warned_of() {
         assert!(warning.starts_with("bridge \"dc\": ") && warning.contains(part), "{warning}");
     }
     assert_eq!(Case::new(&format!("{BRIDGE}{TWO}{OUT}")).load().unwrap().warnings, [""; 0]);
+}
+
+#[test]
+fn rules_that_drop_or_reorder_sparkplug_messages_are_warned_of() {
+    const ONE: &str = "url = 'mqtt://h'\n";
+    const LIVE: &str = "url = 'mqtt://h'\nlive_first = true\n";
+    let kept =
+        |filter: &str, more: &str| format!("[[bridge.out]]\nfilter = '{filter}'\nkeep_qos0 = true\n{more}\n");
+    let plain = |filter: &str| format!("[[bridge.out]]\nfilter = '{filter}'\n");
+    let all = "spBv1.0/#";
+    for (brokers, rules, expected) in [
+        (ONE, kept(all, ""), None),
+        (ONE, plain("#"), None),
+        (ONE, plain("spBv1.0/STATE/#") + &plain("spBv1.0/+/NCMD/#"), None),
+        (ONE, plain(all), Some("set keep_qos0 = true in the rule for spBv1.0/#")),
+        (ONE, plain("#") + "local_prefix = 'a/spBv1.0/'", Some("in the rule for a/spBv1.0/#")),
+        (ONE, plain("#") + &kept(all, ""), Some("in the rule for #")),
+        (ONE, kept(all, "priority = 'high'") + &plain("#"), None),
+        (ONE, kept("spBv1.0/+/NDEATH/#", "priority = 'high'") + &kept("#", ""), Some("priorities")),
+        (LIVE, kept(all, ""), Some("live_first reorders")),
+        (LIVE, kept(all, "priority = 'high'"), None),
+        (TWO, kept(all, "key = [2, 4]"), None),
+        (TWO, kept(all, "remote_prefix = 'site/'\nkey = [2, 4]"), Some("set key = [3, 5]")),
+    ] {
+        let warnings = Case::new(&format!("{BRIDGE}{brokers}{rules}")).load().unwrap().warnings;
+        let is_right = warnings.iter().zip(expected).all(|(warning, part)| warning.contains(part));
+        assert!(is_right && warnings.len() == expected.iter().len(), "{rules}: {warnings:?}");
+    }
+}
+
+#[test]
+fn keep_qos0_is_refused_beside_qos_0() {
+    let rule = "url = 'mqtt://h'\n[[bridge.out]]\nfilter = '#'\nqos = 0\nkeep_qos0 = true";
+    let said = Case::new(&format!("{BRIDGE}{rule}")).complaint();
+    assert!(said.contains("out[0].keep_qos0") && said.contains("Set `qos = 1`"), "{said}");
 }

@@ -188,11 +188,6 @@ pub fn doubts(links: &[LinkConfig], warnings: &mut Vec<String>) {
                 "everything of {filter} goes to one central broker, since its key is always the same"
             ));
         }
-        if filter.starts_with("spBv1.0/") && rule.key != KeyLevels::These(vec![2, 4]) {
-            doubt(format!(
-                "Sparkplug numbers the messages of a node over all its topics: set key = [2, 4] for {filter}, so that they stay together"
-            ));
-        }
     }
 }
 
