@@ -16,6 +16,7 @@ use super::StatusSource;
 use super::entrance::{By, name, refuse};
 use super::operators::{Answer, Desk, Peeked, Question};
 use super::overview::{QueueView, words};
+use crate::broker::operators::names::queues_named;
 use crate::refusals::text::plain;
 
 /// Entries of a list, if the request does not say.
@@ -93,7 +94,17 @@ async fn queue(State(sources): State<Sources>, Path(name): Path<String>) -> Resp
         Ok(found) => found,
         Err(response) => return response,
     };
-    match all.iter().find(|queue| queue.name == name) {
+    let sum = |sum: QueueView, queue: QueueView| QueueView {
+        name: name.clone(),
+        messages: sum.messages + queue.messages,
+        bytes: sum.bytes + queue.bytes,
+        oldest_ms: sum.oldest_ms.max(queue.oldest_ms),
+        in_per_s: sum.in_per_s.into_iter().chain(queue.in_per_s).reduce(|a, b| a + b),
+        out_per_s: sum.out_per_s.into_iter().chain(queue.out_per_s).reduce(|a, b| a + b),
+        dropped: sum.dropped + queue.dropped,
+        ..sum
+    };
+    match queues_named(&name, all, |queue| &queue.name).into_iter().reduce(sum) {
         Some(queue) => Json(json!({ "api": 1, "now": now, "queue": queue })).into_response(),
         None => unknown(&name),
     }
@@ -162,7 +173,8 @@ struct Wish {
 async fn is_outdated(sources: &Sources, name: &str, seen: Option<u64>) -> Option<Response> {
     let seen = seen?;
     let Ok(Answer::Queues(queues)) = sources.desk.question(Question::Queues, "").await else { return None };
-    let waiting = queues.iter().find(|queue| queue.name == name)?.messages;
+    let waiting: u64 =
+        queues_named(name, queues, |queue| &queue.name).iter().map(|queue| queue.messages).sum();
     let error = format!("{} wait by now: look again", words::messages(waiting));
     (waiting > seen).then(|| refuse(StatusCode::CONFLICT, "changed", &error))
 }

@@ -9,4 +9,6 @@ pub enum Note {
     Apart,
     /// What its central broker calls it, and where that is.
     Known,
+    /// The filters of removed `out` rules for which messages may wait.
+    Removed,
 }

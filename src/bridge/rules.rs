@@ -82,6 +82,16 @@ impl RuleSet {
         filters.collect()
     }
 
+    /// Topics that a filter matches though they do not cross: a local prefix itself, as the parent of `#`.
+    pub fn uncovered_topics(&self) -> impl Iterator<Item = Box<str>> {
+        let prefixes = self.rules.iter().map(|(rule, _)| rule.local_prefix.as_str());
+        let parents = prefixes.flat_map(|prefix| [prefix, prefix.strip_suffix('/').unwrap_or(prefix)]);
+        let is_matched = |name: &str| self.rules.iter().any(|(_, filter)| topic::matches(filter, name));
+        parents
+            .filter(move |name| !name.is_empty() && is_matched(name) && self.map(name).is_none())
+            .map(Into::into)
+    }
+
     /// The topics on which QoS 0 messages join the bridge's queues. `None`: no rule says `keep_qos0`.
     #[must_use]
     pub fn keep_qos0(&self) -> Option<KeepQos0> {
@@ -412,6 +422,7 @@ mod tests {
     fn a_topic_that_would_become_empty_does_not_cross_nor_come_down_too_long() {
         let out = RuleSet::new(Direction::Out, &[rule("#", "a/", "")]);
         assert!(out.map("a/").is_none());
+        assert_eq!(out.uncovered_topics().collect::<Vec<_>>(), ["a/".into(), "a".into()]);
         let inbound = RuleSet::new(Direction::In, &[rule("#", &"r".repeat(65_000), "")]);
         assert!(inbound.map(&"t".repeat(600)).is_none());
     }

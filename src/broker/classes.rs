@@ -223,6 +223,7 @@ impl Broker {
                 self.drop_expired_front(queue, now);
                 continue;
             }
+            let Some(front) = self.queues[queue].next_matched() else { break };
             let takes = self.sessions[session].takes(front.message.size(), self.limits.inflight_bytes_max);
             if front.seq >= held_from || !takes {
                 break;
@@ -242,7 +243,8 @@ impl Broker {
     fn hand_out_in_memory(&mut self, session: SessionKey, key: QueueKey) {
         let queue = self.queue_ref(key);
         let handed_to = self.queues[key].handed_to();
-        let Some(Entry { seq, message, options }) = self.queues[key].hand_out(&mut self.budget) else {
+        let Some(Entry { seq, message, options }) = self.queues[key].hand_out_matched(&mut self.budget)
+        else {
             return;
         };
         self.budget.add(entry_memory(&message), false);

@@ -268,6 +268,10 @@ impl Broker {
                 self.drop_expired_front(own, now);
                 continue;
             }
+            if queue.is_unmatched(front) {
+                self.skip_unmatched(own);
+                continue;
+            }
             if session.filtered {
                 let topic = front.message.topic().to_owned();
                 if !self.may_read(key, &topic) {

@@ -31,7 +31,7 @@ impl Lane {
     /// All, in their order.
     pub const ALL: [Self; 4] = [Self::High, Self::Live, Self::Normal, Self::Low];
 
-    fn suffix(self) -> &'static str {
+    pub(super) fn suffix(self) -> &'static str {
         match self {
             Self::High => ":high",
             Self::Live => ":live",

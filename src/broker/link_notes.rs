@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use crate::api::Note;
 use crate::api::table::SessionKey;
 use crate::broker::Broker;
+use crate::broker::links::LINK_PREFIX;
 use crate::store::contract::Space;
 use crate::varint::{put_bytes, take_bytes};
 
@@ -24,7 +25,7 @@ type NoteKey = (Note, Box<str>);
 pub(super) struct LinkNotes(BTreeMap<NoteKey, Box<[Box<str>]>>);
 
 impl Note {
-    const ALL: [Self; 3] = [Self::Asked, Self::Apart, Self::Known];
+    const ALL: [Self; 4] = [Self::Asked, Self::Apart, Self::Known, Self::Removed];
 
     /// Begins the keys of the rows.
     fn prefix(self) -> &'static str {
@@ -32,6 +33,7 @@ impl Note {
             Self::Asked => "upstream/",
             Self::Apart => "apart/",
             Self::Known => "known/",
+            Self::Removed => "removed/",
         }
     }
 }
@@ -63,7 +65,8 @@ impl Broker {
     /// A link notes something, in place of what it has noted before.
     pub(super) fn note_link(&mut self, key: SessionKey, about: Note, texts: Box<[Box<str>]>) {
         let session = &self.sessions[key];
-        if !session.internal || texts.len() > TEXTS_MAX {
+        let is_link = session.internal || session.client_id.starts_with(LINK_PREFIX);
+        if !is_link || texts.len() > TEXTS_MAX {
             return;
         }
         let client_id = session.client_id.clone();

@@ -2,7 +2,7 @@
 //!
 //! A link's queue is there before any client is: [`Broker::prepare_links`] makes its session and gives it exactly the
 //! subscriptions of its rules. So no message is published that a link would have missed, neither at the first start nor after a
-//! rule was added, and nothing is kept for a rule that is gone.
+//! rule was added, and nothing new is kept for a rule that is gone. What already waits for it stays: see `unmatched`.
 
 use std::sync::Arc;
 
@@ -72,6 +72,7 @@ impl Broker {
     /// Makes the links' sessions what they should be, behind [`restore`](Self::restore) and before anybody is served. The session
     /// of a link that is gone gets no more messages, and ends if none wait in it; the others are returned.
     pub fn prepare_links(&mut self, links: &[LinkSession], now: Now) -> Vec<Abandoned> {
+        self.note_removed_rules(links, now);
         links.iter().for_each(|link| self.prepare_link(link));
         for link in links {
             let key = self.clients[&link.client_id];
@@ -168,7 +169,7 @@ impl Broker {
         self.unsubscribe_all_but(key, &[], now);
         self.sessions[key].internal = false;
         self.sessions[key].share = None;
-        let messages = self.queues[self.sessions[key].queue].messages();
+        let messages = self.queues_of_session(key).map(|queue| self.queues[queue].messages()).sum();
         if messages == 0 {
             self.end_session(key, now);
             return None;

@@ -60,6 +60,7 @@ pub mod topics;
 mod transact;
 mod transactions_on_disk;
 mod transfer;
+pub mod unmatched;
 pub mod upstreams;
 mod waiting;
 mod wills;
@@ -148,7 +149,8 @@ pub struct Broker {
     loads_wanted: VecDeque<QueueRef>,
     retained_ready: VecDeque<SessionKey>,
     plan: Vec<Planned>,
-    looks: operators_and_links::Looks,
+    /// The page that is being read past a queue's consumers.
+    look: Option<operators::Look>,
     /// Links whose queues an operator works on, and until when they rest at most.
     rests: BTreeSet<(Mono, SessionKey)>,
     /// When to see whether there is a place again for what links have set aside.
@@ -231,7 +233,7 @@ impl Broker {
             loads_wanted: VecDeque::new(),
             retained_ready: VecDeque::new(),
             plan: Vec::new(),
-            looks: operators_and_links::Looks::new(),
+            look: None,
             rests: BTreeSet::new(),
             aside_look: None,
             gateway: None,

@@ -4,22 +4,23 @@
 //! messages is emptied in a thousand turns, none of which holds up the others. What is under way to consumers is never touched.
 
 mod import;
+pub mod names;
+mod parts;
 mod search;
 
 use crate::api::table::{GroupKey, QueueKey};
 use crate::broker::Broker;
 use crate::broker::dead::{ORIGIN, is_dead_letter_property};
-use crate::broker::links::LINK_PREFIX;
 use crate::journal::Moment;
 use crate::limits::QueueDef;
 use crate::message::{Message, MessageHead};
 use crate::queue::window::Entry;
 use crate::queue::{Discard, Load, Owner};
-use crate::store::contract::Seq;
 use crate::time::Now;
 use crate::topic::QUEUE_PREFIX;
 
-pub(super) use search::Look;
+use names::Selection;
+pub(super) use parts::Look;
 pub use search::{Condition, Deed, Found, Stretch};
 
 /// Messages that one call moves or removes.
@@ -86,15 +87,40 @@ impl DeskError {
 }
 
 impl Broker {
-    /// The place of a named queue, or of a link's.
-    fn desk_queue(&self, name: &str) -> Result<QueueKey, DeskError> {
-        let key = match self.link_session(name) {
-            Some(key) => self.sessions[key].queue,
-            None => self.named_desk_queue(name)?.1,
-        };
+    /// The queue's next messages can be read.
+    fn check_readable(&self, key: QueueKey) -> Result<(), DeskError> {
         let queue = &self.queues[key];
         let is_away = queue.load() == Load::Away && queue.window_len() == 0;
-        if is_away { Err(DeskError::Away) } else { Ok(key) }
+        if is_away { Err(DeskError::Away) } else { Ok(()) }
+    }
+
+    /// Begins a step of work on the first of the queues that is not empty.
+    fn begin_work(&mut self, selection: &Selection, now: Now) -> Result<QueueKey, DeskError> {
+        let first = selection.keys().min_by_key(|key| self.queues[*key].messages() == 0);
+        let key = first.ok_or(DeskError::NoSuchQueue)?;
+        self.check_readable(key)?;
+        self.rest_all(selection, now);
+        Ok(key)
+    }
+
+    /// A bridge gives back what it holds of these queues, and sends nothing of them while an operator works.
+    fn rest_all(&mut self, selection: &Selection, now: Now) {
+        for key in &selection.sessions {
+            if self.has_backlog(*key) {
+                self.rest(*key, now);
+            }
+        }
+    }
+
+    /// The work is done: consumers go on.
+    fn end_work(&mut self, selection: &Selection, now: Now) {
+        selection.sessions.iter().for_each(|key| self.end_rest(*key, now));
+        for key in selection.keys().filter(|_| selection.sessions.is_empty()) {
+            if let Owner::Group(group) = self.queues[key].owner() {
+                self.pump_group(group, now);
+                self.idle_group(group, now);
+            }
+        }
     }
 
     fn named_desk_queue(&self, name: &str) -> Result<(GroupKey, QueueKey), DeskError> {
@@ -113,14 +139,11 @@ impl Broker {
         waiting
     }
 
-    /// Ends a step of work on a queue, and the whole work if nothing waits there any more.
-    fn desk_progress(&mut self, key: QueueKey, done: u64, now: Now) -> Progress {
-        let left = self.waiting_in(key);
+    /// Ends a step of work, and the whole work if nothing waits any more.
+    fn desk_progress(&mut self, selection: &Selection, done: u64, now: Now) -> Progress {
+        let left = selection.keys().map(|key| self.waiting_in(key)).sum();
         if left == 0 {
-            match self.queues[key].owner() {
-                Owner::Group(group) => self.idle_group(group, now),
-                Owner::Session(session) => self.end_rest(session, now),
-            }
+            self.end_work(selection, now);
         }
         Progress { done, left }
     }
@@ -130,8 +153,11 @@ impl Broker {
     /// # Errors
     /// [`DeskError`] says why nothing was done.
     pub fn purge_some(&mut self, name: &str, now: Now) -> Result<Progress, DeskError> {
-        let key = self.desk_queue(name)?;
-        self.rest(key, now);
+        let selection = self.select_queues(name)?;
+        if selection.only_unmatched {
+            return self.work_on_unmatched(name, Deed::Purge, now);
+        }
+        let key = self.begin_work(&selection, now)?;
         let mut done = 0;
         while done < DESK_MESSAGES_MAX as u64 {
             let queue = &mut self.queues[key];
@@ -141,7 +167,7 @@ impl Broker {
             self.stats.purged += 1;
             done += 1;
         }
-        Ok(self.desk_progress(key, done, now))
+        Ok(self.desk_progress(&selection, done, now))
     }
 
     /// Moves some of what waits to the queue `to`, or dead letters to where they come from.
@@ -149,8 +175,11 @@ impl Broker {
     /// # Errors
     /// [`DeskError`] says why nothing, or nothing more, was done.
     pub fn move_some(&mut self, name: &str, to: Option<&str>, now: Now) -> Result<Progress, DeskError> {
-        let key = self.desk_queue(name)?;
-        self.rest(key, now);
+        let selection = self.select_queues(name)?;
+        if selection.only_unmatched {
+            return self.work_on_unmatched(name, Deed::Move(to), now);
+        }
+        let key = self.begin_work(&selection, now)?;
         let (mut done, mut bytes, mut next, mut stays) = (0, 0, 0, None);
         while done < DESK_MESSAGES_MAX as u64 && bytes < DESK_BYTES_MAX {
             let Some(entry) = self.queues[key].next_waiting(next).cloned() else { break };
@@ -170,7 +199,7 @@ impl Broker {
         }
         match stays {
             Some(error) if done == 0 => Err(error),
-            _ => Ok(self.desk_progress(key, done, now)),
+            _ => Ok(self.desk_progress(&selection, done, now)),
         }
     }
 
@@ -190,7 +219,7 @@ impl Broker {
             return Err(DeskError::SameQueue);
         }
         let message = revived(&entry.message);
-        let target = self.desk_target(target, &message)?;
+        let target = self.desk_target(target, Some(from), &message)?;
         if target == from {
             return Err(DeskError::SameQueue);
         }
@@ -208,33 +237,17 @@ impl Broker {
     }
 
     /// The queue that a message is to go to, which is made if it is a named one.
-    fn desk_target(&mut self, name: &str, message: &Message) -> Result<QueueKey, DeskError> {
-        if name.starts_with(LINK_PREFIX) {
-            return self.link_target(name, message);
+    fn desk_target(
+        &mut self,
+        name: &str,
+        from: Option<QueueKey>,
+        message: &Message,
+    ) -> Result<QueueKey, DeskError> {
+        if let Some(link) = self.target_link(name, from) {
+            return self.link_target(&link, message);
         }
         let key = self.named_queue(&format!("{QUEUE_PREFIX}{name}")).map_err(|_| DeskError::TargetFull)?;
         Ok(self.groups[key].queue())
-    }
-
-    /// The first messages that wait, of those in memory; if there are none, they are on their way there. Of a link's queue also
-    /// those that the link has.
-    ///
-    /// # Errors
-    /// [`DeskError`] says why there is nothing to see.
-    pub fn peek(&mut self, name: &str, count: usize) -> Result<(Progress, Vec<Message>), DeskError> {
-        let key = self.desk_queue(name)?;
-        let count = count.min(DESK_MESSAGES_MAX);
-        if let Owner::Session(_) = self.queues[key].owner() {
-            return Ok(self.look_into(key, count));
-        }
-        let mut seen = Vec::new();
-        let mut next: Seq = 0;
-        while seen.len() < count {
-            let Some(entry) = self.queues[key].next_waiting(next) else { break };
-            next = entry.seq + 1;
-            seen.push(entry.message.clone());
-        }
-        Ok((Progress { done: seen.len() as u64, left: self.waiting_in(key) }, seen))
     }
 
     /// Ends a queue that nobody uses, with everything in it; returns how many messages that were.

@@ -4,56 +4,21 @@
 //! and disturbs nobody; and whoever empties or moves the queue has the link give back what it holds first: its session rests,
 //! which ends by itself when the work is done or nobody goes on with it.
 
-use std::collections::BTreeMap;
-
 use crate::api::CloseReason;
 use crate::api::table::{QueueKey, SessionKey};
 use crate::broker::Broker;
-use crate::broker::effects::Effect;
 use crate::broker::lanes::Lane;
 use crate::broker::links::LINK_PREFIX;
-use crate::broker::operators::{DESK_BYTES_MAX, DeskError, Look, Progress};
+use crate::broker::operators::DeskError;
 use crate::broker::upstreams::bridge_of;
 use crate::message::Message;
 use crate::queue::Owner;
-use crate::store::contract::{Page, PageRequest, QueueId, Seq};
+use crate::store::contract::Seq;
 use crate::time::Now;
 use crate::topic;
 
-/// Where a look begins. Numbers begin at 1, so no queue asks for its own messages from here.
-const LOOK_FROM: Seq = 0;
 /// How long a session rests after the last step of an operator's work, in milliseconds.
 const REST_MILLIS: u64 = 5_000;
-
-/// Looks into queues, past everybody who consumes them.
-#[derive(Debug)]
-pub(super) struct Looks {
-    /// Into those of links: `None` while the page is on its way. Bound: one for each link.
-    links: BTreeMap<QueueId, Option<Vec<Message>>>,
-    /// The page of a search by conditions.
-    pub(super) search: Option<Look>,
-}
-
-impl Looks {
-    pub(super) fn new() -> Self {
-        Self { links: BTreeMap::new(), search: None }
-    }
-
-    /// Keeps a page that was asked for to look at it, and gives back any other.
-    pub(super) fn take_in(&mut self, page: Page) -> Option<Page> {
-        if page.is_look && page.from != LOOK_FROM {
-            if let Some(search) = &mut self.search {
-                search.take_in(page);
-            }
-            return None;
-        }
-        let Some(look) = self.links.get_mut(&page.queue).filter(|_| page.from == LOOK_FROM) else {
-            return Some(page);
-        };
-        *look = Some(page.entries.into_iter().map(|entry| entry.message).collect());
-        None
-    }
-}
 
 impl Broker {
     /// The session of the link whose queue is called `name`.
@@ -61,32 +26,8 @@ impl Broker {
         if name.starts_with(LINK_PREFIX) { self.clients.get(name).copied() } else { None }
     }
 
-    /// The first messages of a link's queue, those that the link holds included. None: they are on their way.
-    pub(super) fn look_into(&mut self, key: QueueKey, count: usize) -> (Progress, Vec<Message>) {
-        let queue = &self.queues[key];
-        let left = queue.messages();
-        let Some(id) = queue.id().filter(|_| left > 0) else { return (Progress::default(), Vec::new()) };
-        if let Some(look) = self.looks.links.get_mut(&id) {
-            let Some(mut seen) = look.take() else { return (Progress { done: 0, left }, Vec::new()) };
-            self.looks.links.remove(&id);
-            seen.truncate(count);
-            return (Progress { done: seen.len() as u64, left }, seen);
-        }
-        self.looks.links.insert(id, None);
-        self.effects.push(Effect::Load(PageRequest {
-            queue: id,
-            from: LOOK_FROM,
-            bytes_max: DESK_BYTES_MAX as u32,
-            messages_max: count.max(1) as u32,
-            probe: None,
-            is_look: true,
-        }));
-        (Progress { done: 0, left }, Vec::new())
-    }
-
     /// Has a link give back what it holds of its queue, and keeps it from getting more while an operator works on it.
-    pub(super) fn rest(&mut self, queue: QueueKey, now: Now) {
-        let Owner::Session(key) = self.queues[queue].owner() else { return };
+    pub(super) fn rest(&mut self, key: SessionKey, now: Now) {
         let until = now.mono.plus_millis(REST_MILLIS);
         let before = self.sessions[key].rests_until.replace(until);
         self.rests.insert((until, key));
@@ -148,19 +89,18 @@ impl Broker {
         Ok(self.sessions[key].queue)
     }
 
-    /// Ends the session of a link that is not configured any more, with everything in its queue; returns how many messages that
-    /// were. `None`: it is not the name of a link's queue.
+    /// Ends the sessions of a bridge that is not configured any more, with everything in their queues; returns how many messages that
+    /// were. `None`: the name stands for no queue of a bridge.
     ///
     /// # Errors
-    /// The link is configured.
+    /// The bridge is configured.
     pub fn delete_link_queue(&mut self, name: &str, now: Now) -> Option<Result<u64, DeskError>> {
-        let key = self.link_session(name)?;
-        let session = &self.sessions[key];
-        if session.internal {
+        let selection = self.select_queues(name).ok().filter(|selection| !selection.sessions.is_empty())?;
+        if selection.only_unmatched || selection.sessions.iter().any(|key| self.sessions[*key].internal) {
             return Some(Err(DeskError::OfLink));
         }
-        let messages = self.queues[session.queue].messages();
-        self.end_session(key, now);
-        Some(Ok(messages))
+        let messages = self.messages_in(name);
+        selection.sessions.into_iter().for_each(|key| self.end_session(key, now));
+        Some(messages)
     }
 }

@@ -190,7 +190,9 @@ impl Broker {
 
     /// A page is there. It may belong to a queue that is gone or whose cursor has moved meanwhile.
     pub(super) fn page(&mut self, page: Page, now: Now) {
-        let Some(page) = self.looks.take_in(page) else { return };
+        if page.is_look {
+            return self.take_in_look(page);
+        }
         if page.is_away {
             return self.page_is_away(&page, now);
         }

@@ -59,7 +59,7 @@ impl Broker {
         let stored = qos != Qos::AtMostOnce;
         session.ready().is_some()
             && session.waiting == 0
-            && queue.messages() < BACKLOG_MESSAGES_MAX
+            && queue.messages_to_send() < BACKLOG_MESSAGES_MAX
             && (self.memory_of_session(key) as u64) < SLICE_BYTES_MAX
             && !(self.full && stored && !queue.is_volatile())
             && self.slice_messages_max(key, qos) > 0

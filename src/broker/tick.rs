@@ -19,6 +19,8 @@ pub(super) enum Timer {
     Prepared(Box<str>),
     /// Expired messages of a queue without a consumer are settled.
     Expiry(QueueRef),
+    /// The next part of a bridge's queue is searched for messages that no rule matches.
+    CountUnmatched(QueueRef),
 }
 
 /// Deadlines served in one turn; the rest comes in the next one.
@@ -72,6 +74,7 @@ impl Broker {
                 }
                 Some((_, Timer::Prepared(xid))) => self.prepared_timed_out(&xid, now),
                 Some((_, Timer::Expiry(queue))) => self.begin_pass(queue, now),
+                Some((_, Timer::CountUnmatched(queue))) => self.count_unmatched(queue, now),
                 None => break,
             }
             self.journal.seam();

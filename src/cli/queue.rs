@@ -16,6 +16,7 @@ use super::here::Here;
 use super::{failure, say};
 use crate::admin::client;
 use crate::admin::operators::{Answer, FoundPart, PEEK_COUNT, Peeked, QueueLine, TransactionLine};
+use crate::broker::operators::names::{UNMATCHED_SUFFIX, queues_named};
 use search::Only;
 
 /// How long a long job may make no progress.
@@ -56,14 +57,14 @@ struct Common {
 enum QueueJob {
     /// Lists all named queues, and those of bridges: "$bridge/NAME" holds what waits for the upstream.
     List,
-    /// Shows one queue.
+    /// Shows one queue, or all queues of a bridge.
     Show {
-        /// Its name, without $queue/. A bridge's is '$bridge/NAME', in quotes because of the shell.
+        /// Its name, without $queue/. A bridge's name, or '$bridge/NAME' in quotes, stands for all of its queues.
         queue: String,
     },
     /// Shows the first messages that wait, and takes none.
     Peek {
-        /// The queue's name.
+        /// The name of a queue, or of a bridge for all of its queues. '$bridge/NAME:unmatched' is what waits for a removed rule.
         queue: String,
         /// How many, at most 1000.
         #[arg(long, default_value_t = PEEK_COUNT)]
@@ -73,7 +74,7 @@ enum QueueJob {
     },
     /// Writes messages that wait to the standard output, each as a line of JSON, and takes none.
     Export {
-        /// The queue's name.
+        /// The name of a queue, or of a bridge for all of its queues. '$bridge/NAME:unmatched' is what waits for a removed rule.
         queue: String,
         #[command(flatten)]
         only: Only,
@@ -87,7 +88,7 @@ enum QueueJob {
     },
     /// Moves everything that waits to another queue, or dead letters to where they come from, a bridge's queue too.
     Move {
-        /// The queue's name.
+        /// The name of a queue, or of a bridge for all of its queues. '$bridge/NAME:unmatched' is what waits for a removed rule.
         queue: String,
         /// The queue to move to.
         #[arg(long, value_name = "QUEUE")]
@@ -98,7 +99,7 @@ enum QueueJob {
     /// Removes everything that waits. What is under way to consumers stays, but a bridge's queue is emptied as a whole.
     /// On a terminal it asks first.
     Purge {
-        /// The queue's name.
+        /// The name of a queue, or of a bridge for all of its queues. '$bridge/NAME:unmatched' is what waits for a removed rule.
         queue: String,
         /// Does not ask. Programs that call this command are never asked.
         #[arg(long, short)]
@@ -143,8 +144,7 @@ pub fn queue(args: &QueueArgs) -> anyhow::Result<ExitCode> {
     match &args.what {
         QueueJob::List => common.tell(&common.get("/queues")?, queue_table),
         QueueJob::Show { queue } => {
-            let Answer::Queues(lines) = common.get("/queues")? else { bail!("an unexpected answer") };
-            let found: Vec<_> = lines.into_iter().filter(|line| line.name == *queue).collect();
+            let found = common.queues_named(queue)?;
             if found.is_empty() {
                 bail!("there is no queue \"{queue}\"");
             }
@@ -168,7 +168,7 @@ pub fn queue(args: &QueueArgs) -> anyhow::Result<ExitCode> {
         QueueJob::Move { queue, to, only } => {
             let to = to.as_ref().map_or(String::new(), |to| format!("&to={}", percent(to)));
             let path = format!("/queues/move?queue={}{to}", percent(queue));
-            if only.is_all() { common.work(&path) } else { common.work_on(&path, only) }
+            common.work_through(queue, &path, only)
         }
         QueueJob::Purge { queue, yes, only }
             if !yes && !common.json && !common.is_purge_meant(queue, only)? =>
@@ -176,10 +176,9 @@ pub fn queue(args: &QueueArgs) -> anyhow::Result<ExitCode> {
             say("nothing was removed\n")?;
             Ok(ExitCode::SUCCESS)
         }
-        QueueJob::Purge { queue, only, .. } if !only.is_all() => {
-            common.work_on(&format!("/queues/purge?queue={}", percent(queue)), only)
+        QueueJob::Purge { queue, only, .. } => {
+            common.work_through(queue, &format!("/queues/purge?queue={}", percent(queue)), only)
         }
-        QueueJob::Purge { queue, .. } => common.work(&format!("/queues/purge?queue={}", percent(queue))),
         QueueJob::Retry { queue } => {
             let answer = common.post(&format!("/queues/retry?queue={}", percent(queue)))?;
             common.tell(&answer, queue_table)
@@ -233,14 +232,35 @@ impl Common {
             .context("the answer does not fit this version")
     }
 
+    /// The queues that the name stands for.
+    fn queues_named(&self, name: &str) -> anyhow::Result<Vec<QueueLine>> {
+        let Answer::Queues(lines) = self.get("/queues")? else { bail!("an unexpected answer") };
+        Ok(queues_named(name, lines, |line| &line.name))
+    }
+
+    /// Moves or purges. Several queues are searched, each up to its end: what arrives in one must not keep the next one from its turn.
+    fn work_through(&self, queue: &str, path: &str, only: &Only) -> anyhow::Result<ExitCode> {
+        self.socket()?;
+        let filled = self.queues_named(queue)?.iter().filter(|line| line.messages > 0).count();
+        let is_whole_queue = only.is_all() && filled <= 1 && !queue.ends_with(UNMATCHED_SUFFIX);
+        if is_whole_queue { self.work(path) } else { self.work_on(path, only) }
+    }
+
     /// Asks whoever sits at the terminal. Without one, nobody can answer and nobody is asked.
     fn is_purge_meant(&self, queue: &str, only: &Only) -> anyhow::Result<bool> {
         if !(io::stdin().is_terminal() && io::stderr().is_terminal()) {
             return Ok(true);
         }
-        let Answer::Queues(lines) = self.get("/queues")? else { bail!("an unexpected answer") };
-        let waiting = lines.iter().find(|line| line.name == queue).map_or(0, |line| line.messages);
-        let meant = if only.is_all() { "" } else { "those that fit of " };
+        let lines = self.queues_named(queue)?;
+        let waiting: u64 = lines.iter().map(|line| line.messages).sum();
+        let meant = match (only.is_all(), queue.ends_with(UNMATCHED_SUFFIX)) {
+            (true, false) => "",
+            (true, true) => "those without a rule of ",
+            (false, _) => "those that fit of ",
+        };
+        if lines.len() > 1 {
+            eprint!("{}", queues(&lines));
+        }
         eprint!("Remove {meant}{waiting} messages of \"{}\" for good? [y/N] ", queue.escape_debug());
         let mut answer = String::new();
         io::stdin().read_line(&mut answer)?;

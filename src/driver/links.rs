@@ -131,7 +131,7 @@ fn sessions(link: &LinkConfig) -> Vec<LinkSession> {
             true => Vec::new(),
             false => rules.local_subscriptions(lane, RetainHandling::SendIfNew),
         },
-        others: rules.earlier_filters(lane),
+        others: rules.earlier_filters(lane).into_iter().chain(rules.uncovered_topics()).collect(),
         live: match lane {
             Lane::Live => Some(true),
             Lane::Normal if link.live_first => Some(false),

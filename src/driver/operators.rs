@@ -12,8 +12,8 @@ use crate::admin::operators::{
 use crate::api::TransactOutcome;
 use crate::bridge::LinkStatus;
 use crate::broker::Broker;
-use crate::broker::lanes::Lane;
 use crate::broker::links::LINK_PREFIX;
+use crate::broker::operators::names::BridgeQueues;
 use crate::driver::link_tasks::Links;
 use crate::message::{Message, MessageHead, Properties, Qos};
 use crate::time::{Now, Wall};
@@ -28,6 +28,10 @@ pub async fn serve(shell: Rc<Shell>, links: Links, mut requests: DeskRequests) {
     while let Some((question, answer)) = requests.recv().await {
         if let Question::Search(asked) = question {
             tokio::task::spawn_local(search::search(Rc::clone(&shell), *asked, answer));
+            continue;
+        }
+        if let Question::Peek(name, count) = question {
+            tokio::task::spawn_local(search::peek(Rc::clone(&shell), name, count, answer));
             continue;
         }
         let now = shell.now();
@@ -60,11 +64,7 @@ fn carry_out(
 ) -> Result<Answer, String> {
     match question {
         Question::Queues => Ok(Answer::Queues(queues(broker))),
-        Question::Peek(name, count) => {
-            let (progress, messages) = broker.peek(name, *count).map_err(|error| error.to_string())?;
-            Ok(Answer::Messages(messages.iter().map(peeked).collect(), progress.left))
-        }
-        Question::Search(_) => Err("a search is answered elsewhere".to_owned()),
+        Question::Peek(..) | Question::Search(_) => Err("a search is answered elsewhere".to_owned()),
         Question::Purge(name) => {
             let progress = broker.purge_some(name, now).map_err(|error| error.to_string())?;
             Ok(Answer::Progress(progress.done, progress.left))
@@ -101,8 +101,7 @@ fn carry_out(
 
 /// Has a link try its upstream now, or all links of a bridge with several central brokers.
 fn retry(links: &[Arc<LinkStatus>], name: &str) -> Result<Answer, String> {
-    let name = Lane::split(name).map_or(name, |(link, _)| link);
-    let name = name.strip_prefix(LINK_PREFIX).unwrap_or(name);
+    let name = BridgeQueues::parse(name).map_or(name, |bridge| bridge.link);
     let is_meant = |link: &&Arc<LinkStatus>| {
         let link = link.snapshot().name;
         link.strip_prefix(name).is_some_and(|broker| broker.is_empty() || broker.starts_with('/'))

@@ -11,6 +11,8 @@ pub(super) struct Aside {
     pub(super) first: Option<Seq>,
     /// How many.
     pub(super) messages: u64,
+    /// How many of them because no rule matches them.
+    unmatched: u64,
 }
 
 impl Queue {
@@ -22,10 +24,16 @@ impl Queue {
         self.aside.first = Some(self.aside.first.map_or(seq, |first| first.min(seq)));
     }
 
-    /// Messages that were set aside.
+    /// As [`set_aside`](Self::set_aside), for a message that no rule of its bridge matches.
+    pub fn set_aside_unmatched(&mut self, seq: Seq) {
+        self.set_aside(seq);
+        self.aside.unmatched += 1;
+    }
+
+    /// Messages that were set aside because their consumer refused them.
     #[must_use]
     pub fn messages_aside(&self) -> u64 {
-        self.aside.messages
+        self.aside.messages - self.aside.unmatched
     }
 
     /// Many messages would find room here: as many as `wanted`, or half of what may be in it.

@@ -34,6 +34,7 @@ impl Queue {
         let volatile = self.is_volatile();
         let entry = self.window.remove(at, budget, volatile)?;
         self.leave(entry.message.size(), Outflow::Expired, budget);
+        self.uncount_unmatched(&entry);
         Some(entry)
     }
 

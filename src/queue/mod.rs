@@ -22,6 +22,7 @@ pub mod named;
 pub mod overflow;
 pub mod pace;
 mod promote;
+pub mod unmatched;
 pub mod window;
 
 use std::collections::BTreeSet;
@@ -122,6 +123,8 @@ pub struct Queue {
     /// What was taken out of turn; `None`: nothing ever was.
     ahead: Option<Box<Ahead>>,
     aside: Aside,
+    /// `None`: nothing waits for a removed rule of a bridge.
+    unmatched: Option<Box<unmatched::Unmatched>>,
     /// What was settled since an operator's page was asked for.
     looking: Option<BTreeSet<Seq>>,
     spilled_since: Wall,
@@ -156,6 +159,7 @@ impl Queue {
             load: Load::Idle,
             ahead: None,
             aside: Aside::default(),
+            unmatched: None,
             looking: None,
             spilled_since: Wall(0),
             pass: Pass::None,
@@ -433,6 +437,7 @@ impl Queue {
         let volatile = self.is_volatile();
         let entry = self.window.remove(at, budget, volatile)?;
         self.remove(&entry.message, cause.into(), budget);
+        self.uncount_unmatched(&entry);
         Some(entry)
     }
 
@@ -442,6 +447,7 @@ impl Queue {
         assert!(volatile, "what is in the store is trimmed, not dropped");
         let Some(entry) = self.window.pop_back(budget, volatile) else { return false };
         self.remove(&entry.message, Outflow::Dropped(DropCause::MemoryFull), budget);
+        self.uncount_unmatched(&entry);
         true
     }
 
@@ -478,6 +484,7 @@ impl Queue {
         }
         assert!(entry.seq < self.loaded_to, "what was handed out in turn lies below");
         let volatile = self.is_volatile();
+        self.skip_unmatched_to(0);
         self.window.insert(entry, budget, volatile);
     }
 
@@ -542,6 +549,7 @@ impl Queue {
         assert!(self.handed_to <= self.loaded_to && self.loaded_to <= self.tail, "I2: cursors are in order");
         let seen = self.window.len() as u64 + u64::from(self.unsettled) + self.aside.messages;
         assert!(seen <= self.messages, "I4: what is in memory is counted");
+        assert!(self.messages_unmatched() <= self.messages, "I4: what is unmatched still waits");
         assert!(self.is_spilled() || seen == self.messages, "I4: everything unsettled is known");
         assert!(!self.is_volatile() || !self.is_spilled(), "a volatile queue is never spilled");
         let memory: usize = self.window.iter().map(|entry| window::entry_memory(&entry.message)).sum();

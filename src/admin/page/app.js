@@ -54,6 +54,8 @@ const clock = (ms) => new Date(ms).toLocaleTimeString('en-GB', { hour: '2-digit'
 const since = (ms, now = Date.now()) => now - ms < 8e7 ? clock(ms) : new Date(ms).toLocaleString('en-GB', { day: 'numeric', month: 'short', hour: '2-digit', minute: '2-digit' });
 const cut = (text, most) => text.length > most ? text.slice(0, most - 1) + '…' : text;
 const bare = (queue) => queue.replace(/^\$(bridge|client)\//, '');
+// The name of a bridge stands for all of its queues. This is the address of the one queue alone.
+const alone = (queue) => /^\$bridge\/[^:]*$/.test(queue) ? queue + ':normal' : queue;
 const strong = (text) => text.split(/(\d[\d,.]*(?: (?:messages?|devices?|years?|months?|days?|h|min|s|[KMGT]?i?B)\b)+(?: \d+ min)?)/)
   .map((part, at) => at % 2 ? h('b', {}, part) : part);
 // What can be typed on the gateway is set apart, ready to be copied.
@@ -280,7 +282,7 @@ async function steps(path, body, what) {
   }
 }
 function queue() {
-  const { queue: one, messages, waiting } = known.view, path = `queues/${encodeURIComponent(one.name)}`, own = /queue|dead|link/.test(one.kind);
+  const { queue: one, messages, waiting } = known.view, path = `queues/${encodeURIComponent(alone(one.name))}`, own = /queue|dead|link/.test(one.kind);
   const origins = [...new Set((messages || []).map((message) => message.origin).filter(Boolean))];
   const about = one.messages ? `${many(one.messages, 'message')} (${size(one.bytes)})${oldest(one.oldest_ms)}. ` : 'Nothing waits here. ';
   const takers = one.kind === 'dead' ? 'Messages come here that could not be worked on.' : one.consumers ? `${many(one.consumers, 'consumer takes', 'consumers take')} from it.` : 'Nobody takes from it now.';
@@ -288,7 +290,7 @@ function queue() {
   return wide(section('one', '', h('h1', {}, bare(one.name)), h('p', { class: 'soft' }, about, takers),
     one.dropped > 0 && h('p', { class: 'bad' }, `${many(one.dropped, 'message was', 'messages were')} dropped because it was full.`),
     known.rights === 'operator' && own && one.messages > 0 && h('div', { class: 'acts' }, one.kind === 'dead' && origins.length > 0 && back, h('a', { class: 'btn', href: `api/v1/${path}/export`, download: '' }, 'Save as file'),
-      sure('Delete all…', `This deletes ${many(one.messages, 'message')} for good.`, one.name, 'Delete all', () => steps(path + '/purge', { name: one.name, seen: one.messages }, 'deleted')))),
+      sure('Delete all…', `This deletes ${many(one.messages, 'message')} for good.`, one.name, 'Delete all', () => steps(path + '/purge', { name: alone(one.name), seen: one.messages }, 'deleted')))),
   messages && messages.length > 0 && section('messages', waiting > messages.length ? `The first ${messages.length}` : '', h('ul', {}, messages.map((message) =>
     h('li', {}, h('div', {}, h('b', {}, message.topic), h('pre', {}, message.text == null ? `${size(message.bytes)} that are no text` : message.text),
       h('small', {}, `${new Date(message.at).toLocaleString('en-GB')}${message.origin ? `, from ${bare(message.origin)}` : ''}${message.reason ? `: ${REASON[message.reason] || message.reason}${message.count ? `, came back ${many(message.count, 'time')}` : ''}` : ''}${message.detail ? `. ${message.detail}` : ''}`)))))),
@@ -306,7 +308,7 @@ const QUESTIONS = {
   log: newLines,
   access: () => known.rights === 'operator' ? ask('GET', `users?find=${encodeURIComponent(known.find)}`) : {},
   queue: async () => {
-    const path = `queues/${encodeURIComponent(part())}`, found = await ask('GET', path);
+    const path = `queues/${encodeURIComponent(alone(part()))}`, found = await ask('GET', path);
     if (known.rights === 'operator' && /queue|dead|link/.test(found.queue.kind)) Object.assign(found, await ask('GET', path + '/messages'));
     return found;
   },

@@ -26,7 +26,7 @@ impl Broker {
         if !self.topic_is_valid(message.topic(), true) {
             return Err(DeskError::BadTopic);
         }
-        let target = self.desk_target(name, message)?;
+        let target = self.desk_target(name, None, message)?;
         if !self.makes_room_for(target, message) {
             return Err(DeskError::TargetFull);
         }

@@ -1,29 +1,27 @@
 //! Operators look for messages by conditions, and move or remove just those.
 //!
-//! Each call deals with one page of the queue, from a number on, and says where to go on: so a search through a million messages holds up
-//! nobody. The page comes from the store past everybody who consumes, and what leaves the queue while it is read is remembered, so that nothing is
-//! done to a message that somebody else has taken. Bounds: one page at a time for all searches.
+//! Each call deals with one [part](super::parts) of one queue, and says where to go on: so a search through a million messages holds up nobody.
+//! The queues of a bridge are searched one after the other.
 
-use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
 
-use super::{DESK_BYTES_MAX, DESK_MESSAGES_MAX, DeskError};
+use super::names::Selection;
+use super::parts::Part;
+use super::{DESK_BYTES_MAX, DESK_MESSAGES_MAX, DeskError, Progress};
 use crate::api::Selector;
 use crate::api::table::QueueKey;
 use crate::broker::Broker;
-use crate::broker::effects::Effect;
 use crate::message::Message;
 use crate::message::fields::Dated;
 use crate::message::probe::Probe;
 use crate::queue::window::Entry;
-use crate::queue::{Discard, Owner, Queue, QueueRef};
-use crate::store::contract::{Page, PageRequest, QueueId, Seq};
-use crate::time::{Mono, Now, Wall};
+use crate::queue::{Discard, Owner};
+use crate::store::contract::Seq;
+use crate::time::{Now, Wall};
 
-/// Messages that are read for one call.
-const PAGE_MESSAGES_MAX: u32 = 512;
-/// After this time another search takes the place of one that nobody asks for any more, in milliseconds.
-const FORGOTTEN_MILLIS: u64 = 2000;
+/// A place in a search is a message's number in its queue. Above so many bits it has the number of that queue among those searched.
+const SEQ_BITS: u32 = 44;
 
 /// Which messages an operator means; without any part: all.
 #[derive(Clone, Debug, Default)]
@@ -69,7 +67,7 @@ pub enum Deed<'a> {
 /// Which part of a queue is to be searched.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stretch {
-    /// From this number on; 0: from the start.
+    /// From this place on; 0: from the start.
     pub from: Seq,
     /// Up to here, exclusive; 0: up to what comes last now.
     pub end: Seq,
@@ -94,26 +92,6 @@ pub struct Found {
     pub end: Seq,
 }
 
-/// The page of a search.
-#[derive(Debug)]
-pub(in crate::broker) struct Look {
-    queue: QueueRef,
-    id: QueueId,
-    from: Seq,
-    probe: Option<Arc<Probe>>,
-    asked: Mono,
-    page: Option<Page>,
-}
-
-impl Look {
-    /// The page has come.
-    pub(in crate::broker) fn take_in(&mut self, page: Page) {
-        if (page.queue, page.from) == (self.id, self.from) {
-            self.page = Some(page);
-        }
-    }
-}
-
 impl Broker {
     /// Searches a part of a queue. `None`: the page is on its way, ask again with the same.
     ///
@@ -127,50 +105,131 @@ impl Broker {
         stretch: Stretch,
         now: Now,
     ) -> Result<Option<Found>, DeskError> {
-        let key = self.desk_queue(name)?;
+        let selection = self.select_queues(name)?;
+        let Some((number, key, range)) = self.next_to_search(&selection, stretch) else {
+            if deed != Deed::Show {
+                self.end_work(&selection, now);
+            }
+            return Ok(Some(Found { end: stretch.end, ..Found::default() }));
+        };
+        self.check_readable(key)?;
         if deed != Deed::Show {
-            self.rest(key, now);
+            self.rest_all(&selection, now);
         }
-        let queue = &self.queues[key];
-        let end = if stretch.end == 0 { queue.tail() } else { stretch.end.min(queue.tail()) };
-        let from = stretch.from.max(1);
-        if queue.messages() == 0 || queue.id().is_none() || from >= end {
-            self.end_search(key, now);
-            return Ok(Some(Found { end, ..Found::default() }));
-        }
-        let Some((page, gone)) = self.page_of_search(key, from, condition, now) else { return Ok(None) };
-        if page.is_away && deed != Deed::Show {
-            self.end_search(key, now);
+        let Some(part) = self.meant_part(&selection, key, range.clone(), condition, now) else {
+            return Ok(None);
+        };
+        if part.is_away && deed != Deed::Show {
+            self.end_work(&selection, now);
             return Err(DeskError::Away);
         }
-        let (next, lacks_some) = (Some(page.next.max(from + 1)), page.is_away);
-        let mut found = Found { end, next, lacks_some, ..Found::default() };
-        let mut bytes = 0;
-        for entry in page.entries {
-            let entry = Entry { seq: entry.seq, message: entry.message, options: entry.options };
-            let is_meant = entry.seq < end
-                && !gone.contains(&entry.seq)
-                && condition.wants(Dated(&entry.message, &self.calendar), self.returns_in(key, entry.seq));
-            if !is_meant {
-                continue;
+        let mut found = self.do_to_part((key, name), deed, part, stretch.count, now)?;
+        found.end = (number << SEQ_BITS) + range.end;
+        found.next = match found.next.filter(|next| *next < range.end) {
+            Some(next) => Some((number << SEQ_BITS) + next),
+            None => {
+                let behind = Stretch { from: (number + 1) << SEQ_BITS, ..stretch };
+                self.next_to_search(&selection, behind).map(|_| behind.from)
             }
+        };
+        if found.next.is_none() && deed != Deed::Show {
+            self.end_work(&selection, now);
+        }
+        Ok(Some(found))
+    }
+
+    /// A step of purging or moving what waits for removed rules, for a caller that keeps no place.
+    pub(super) fn work_on_unmatched(
+        &mut self,
+        name: &str,
+        deed: Deed<'_>,
+        now: Now,
+    ) -> Result<Progress, DeskError> {
+        let all = Stretch { count: usize::MAX, ..Stretch::default() };
+        let found = self.search(name, &Condition::default(), deed, all, now)?;
+        let left = self.messages_in(name)?;
+        match found {
+            Some(Found { done: 0, stay: Some((_, error)), .. }) => Err(error),
+            Some(Found { done, next: None, .. }) => Ok(Progress { done, left }),
+            // What is not counted yet may hold more.
+            found => Ok(Progress { done: found.map_or(0, |found| found.done), left: left.max(1) }),
+        }
+    }
+
+    /// The first queue that has something to search within `stretch`: its number, and which of its messages.
+    fn next_to_search(&self, selection: &Selection, stretch: Stretch) -> Option<(u64, QueueKey, Range<Seq>)> {
+        selection.queues.iter().filter(|(number, _)| *number >= stretch.from >> SEQ_BITS).find_map(
+            |&(number, key)| {
+                let queue = &self.queues[key];
+                let within = |place: u64| {
+                    (place > 0 && place >> SEQ_BITS == number).then(|| place - (number << SEQ_BITS))
+                };
+                let all = if selection.only_unmatched { queue.unmatched_range()? } else { 1..queue.tail() };
+                let from = within(stretch.from).map_or(all.start, |from| from.max(all.start));
+                let end = within(stretch.end).map_or(all.end, |end| end.min(all.end));
+                (queue.messages() > 0 && from < end).then_some((number, key, from..end))
+            },
+        )
+    }
+
+    /// The messages that are meant in the first part of `range`. `None`: it is on its way.
+    fn meant_part(
+        &mut self,
+        selection: &Selection,
+        key: QueueKey,
+        range: Range<Seq>,
+        condition: &Condition,
+        now: Now,
+    ) -> Option<Part> {
+        let from = range.start;
+        let mut part = match self.queues[key].is_volatile() {
+            true => self.memory_part(key, range),
+            false => self.stored_part(key, range, condition, now)?,
+        };
+        if selection.only_unmatched {
+            part.entries.retain(|entry| self.queues[key].is_unmatched(entry));
+            if condition.probe().is_none() && !part.is_away {
+                self.queues[key]
+                    .narrow_unmatched(from..part.entries.first().map_or(part.next, |first| first.seq));
+            }
+        }
+        let wants = |entry: &Entry| {
+            condition.wants(Dated(&entry.message, &self.calendar), self.returns_in(key, entry.seq))
+        };
+        part.entries.retain(wants);
+        Some(part)
+    }
+
+    /// What the store can use of a condition to pass over messages.
+    pub(super) fn probe_of_condition(&self, condition: &Condition) -> Option<Probe> {
+        condition.probe().filter(|probe| probe.holds_with(&self.calendar))
+    }
+
+    /// Does what is to be done with up to `count` messages of a part. `next` is a number in the queue.
+    fn do_to_part(
+        &mut self,
+        (key, name): (QueueKey, &str),
+        deed: Deed<'_>,
+        part: Part,
+        count: usize,
+        now: Now,
+    ) -> Result<Found, DeskError> {
+        let mut found = Found { next: Some(part.next), lacks_some: part.is_away, ..Found::default() };
+        let mut bytes = 0;
+        for entry in part.entries {
             let seq = entry.seq;
             bytes += u64::from(entry.message.size());
             if !self.do_to_one(key, name, deed, entry, &mut found, now)? {
                 found.next = Some(seq);
                 break;
             }
-            let count = found.messages.len() + usize::try_from(found.done).unwrap_or(usize::MAX);
-            if count >= stretch.count.min(DESK_MESSAGES_MAX) || bytes >= DESK_BYTES_MAX {
+            let dealt_with = found.messages.len() + usize::try_from(found.done).unwrap_or(usize::MAX);
+            if dealt_with >= count.min(DESK_MESSAGES_MAX) || bytes >= DESK_BYTES_MAX {
                 found.next = Some(seq + 1);
                 break;
             }
         }
-        if found.next.is_some_and(|next| next >= end) {
-            found.next = None;
-            self.end_search(key, now);
-        }
-        Ok(Some(found))
+        Ok(found)
     }
 
     /// Does what is to be done with a message that is meant. `false`: neither this nor another one can be dealt with now.
@@ -211,10 +270,11 @@ impl Broker {
     pub(super) fn take_out(&mut self, key: QueueKey, entry: &Entry, cause: Discard) -> bool {
         let (seq, size) = (entry.seq, entry.message.size());
         let queue = &mut self.queues[key];
-        if queue.discard(&mut self.budget, cause, |other| other == seq).is_none()
-            && !queue.discard_beyond(seq, size, cause, &mut self.budget)
-        {
-            return false;
+        if queue.discard(&mut self.budget, cause, |other| other == seq).is_none() {
+            if !queue.discard_beyond(seq, size, cause, &mut self.budget) {
+                return false;
+            }
+            queue.uncount_unmatched(entry);
         }
         queue.settle_stored_in(&mut self.journal, seq, size);
         self.forget_delivery(key, seq);
@@ -225,57 +285,6 @@ impl Broker {
         match self.queues[key].owner() {
             Owner::Group(group) => self.returns_of(group, seq),
             Owner::Session(_) => 0,
-        }
-    }
-
-    /// The page from `from` on, and what has left the queue since it was asked for; asks for it otherwise.
-    fn page_of_search(
-        &mut self,
-        key: QueueKey,
-        from: Seq,
-        condition: &Condition,
-        now: Now,
-    ) -> Option<(Page, BTreeSet<Seq>)> {
-        let probe = condition.probe().filter(|probe| probe.holds_with(&self.calendar));
-        let (queue, probe) = (self.queue_ref(key), probe.map(Arc::new));
-        if let Some(look) = &mut self.looks.search {
-            let is_it = look.queue == queue && look.from == from && look.probe == probe;
-            let page = look.page.take_if(|_| is_it);
-            if page.is_none() && now.mono.millis_since(look.asked) < FORGOTTEN_MILLIS {
-                return None;
-            }
-            let asked = look.queue;
-            let queue = self.queues.get_mut(asked.key).filter(|queue| queue.serial() == asked.serial);
-            let gone = queue.and_then(Queue::end_look);
-            if let (Some(page), Some(gone)) = (page, gone) {
-                self.looks.search = None;
-                return Some((page, gone));
-            }
-        }
-        if let (Owner::Group(group), Some(probe)) = (self.queues[key].owner(), &probe) {
-            self.note_asked(group, probe);
-        }
-        let id = self.queues[key].id()?;
-        self.queues[key].begin_look();
-        // The page is to hold what the batch holds.
-        self.journal.end_hold();
-        self.effects.push(Effect::Load(PageRequest {
-            queue: id,
-            from,
-            bytes_max: DESK_BYTES_MAX as u32,
-            messages_max: PAGE_MESSAGES_MAX,
-            probe: probe.clone(),
-            is_look: true,
-        }));
-        self.looks.search = Some(Look { queue, id, from, probe, asked: now.mono, page: None });
-        None
-    }
-
-    /// Everything was searched: a link that rests goes on.
-    fn end_search(&mut self, key: QueueKey, now: Now) {
-        match self.queues[key].owner() {
-            Owner::Group(group) => self.pump_group(group, now),
-            Owner::Session(session) => self.end_rest(session, now),
         }
     }
 }

@@ -207,7 +207,13 @@ impl Chaos {
         match self.random.below(12) {
             0 | 1 => drop(broker.purge_some(name, now)),
             2..=4 => drop(broker.move_some(name, to, now)),
-            5 => drop(broker.peek(name, 5)),
+            5 => drop(broker.search(
+                name,
+                &Default::default(),
+                crate::broker::operators::Deed::Show,
+                Default::default(),
+                now,
+            )),
             6 => drop(broker.delete_queue(name)),
             7 => drop(broker.disconnect_client(&format!("c{client}"), now)),
             8 => drop(broker.delete_session(&format!("c{client}"), now)),

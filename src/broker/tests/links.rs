@@ -1,8 +1,11 @@
+mod keep_qos0;
+mod removed_rules;
+
 use std::sync::Arc;
 
 use super::*;
 use crate::broker::links::{Abandoned, LinkSession};
-use crate::broker::operators::{DeskError, Progress};
+use crate::broker::operators::{Condition, Deed, DeskError, Progress, Stretch};
 
 const UP: &str = "$bridge/up";
 
@@ -42,6 +45,22 @@ impl Rig {
 
     fn link(&mut self) -> ConnId {
         self.connect_with(UP, |request| request.internal = true)
+    }
+
+    /// The payloads of all that a search without conditions shows.
+    pub(super) fn peek(&mut self, name: &str) -> Vec<String> {
+        let (mut seen, mut stretch) = (Vec::new(), Stretch { count: 200, ..Stretch::default() });
+        for _ in 0..1000 {
+            let found = self.broker.search(name, &Condition::default(), Deed::Show, stretch, self.now());
+            self.turn();
+            let Some(found) = found.unwrap() else { continue };
+            seen.extend(
+                found.messages.iter().map(|(_, message)| String::from_utf8_lossy(message.payload()).into()),
+            );
+            let Some(from) = found.next else { return seen };
+            stretch = Stretch { from, end: found.end, ..stretch };
+        }
+        panic!("no end, {} seen", seen.len());
     }
 
     /// Calls until nothing is left.
@@ -115,16 +134,11 @@ fn an_operator_sees_what_a_link_holds_and_disturbs_nobody() {
     rig.publish_to(&["a", "a", "a"]);
     let sent = rig.deliveries(link);
     rig.ack(link, sent[1].id.unwrap());
-    let (progress, seen) = rig.broker.peek(UP, 5).unwrap();
-    assert_eq!((progress.left, seen.len()), (2, 0), "a page is on its way");
-    rig.turn();
-    let (progress, seen) = rig.broker.peek(UP, 5).unwrap();
-    let texts: Vec<_> = seen.iter().map(|message| message.payload().to_vec()).collect();
-    assert_eq!((progress.left, texts), (2, vec![b"0".to_vec(), b"2".to_vec()]));
+    assert_eq!(rig.peek(UP), ["0", "2"]);
     rig.ack(link, sent[0].id.unwrap());
     rig.ack(link, sent[2].id.unwrap());
     assert_eq!(rig.queue(UP).messages, 0, "the link was not interrupted");
-    assert_eq!(rig.broker.peek(UP, 5).unwrap().0, Progress::default());
+    assert!(rig.peek(UP).is_empty());
 }
 
 #[test]

@@ -83,7 +83,7 @@ fn what_cannot_be_moved_stays_and_the_reason_is_told() {
     let mut rig = Rig::new();
     fill(&mut rig, QUEUE, 2);
     let now = rig.now();
-    rig.broker.peek("jobs", 1).unwrap();
+    rig.broker.move_some("jobs", None, now).unwrap();
     rig.turn();
     assert_eq!(rig.broker.move_some("jobs", None, now), Err(DeskError::NoOrigin));
     assert_eq!(rig.broker.move_some("jobs", Some("jobs"), now), Err(DeskError::SameQueue));
@@ -122,13 +122,7 @@ fn a_dead_letter_that_cannot_go_back_does_not_hold_up_the_others() {
 fn a_peek_shows_what_waits_first_and_takes_nothing() {
     let mut rig = small();
     fill(&mut rig, QUEUE, 500);
-
-    let (progress, seen) = rig.broker.peek("jobs", 3).unwrap();
-    rig.turn();
-    assert_eq!((progress, seen.len()), (Progress { done: 0, left: 500 }, 0), "a page is on its way");
-    let (_, seen) = rig.broker.peek("jobs", 3).unwrap();
-    let texts: Vec<_> = seen.iter().map(|message| message.payload().to_vec()).collect();
-    assert_eq!(texts, [b"0", b"1", b"2"]);
+    assert_eq!(rig.peek("jobs")[..3], ["0", "1", "2"]);
     let worker = rig.worker("w");
     assert_eq!(rig.drain(worker).len(), 500);
 }

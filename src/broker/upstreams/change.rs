@@ -148,7 +148,8 @@ impl Broker {
     /// Everything in front of `note` has left the queue. What its broker refuses and no queue of dead letters takes does not count.
     fn has_left(&self, queue: QueueKey, note: Seq) -> bool {
         let queue = &self.queues[queue];
-        let first_waiting = queue.front().map_or(queue.spilled_from(), |entry| entry.seq);
+        let first = if queue.is_volatile() { queue.next_matched() } else { queue.front() };
+        let first_waiting = first.map_or(queue.spilled_from(), |entry| entry.seq);
         let waits = queue.messages() > queue.messages_aside() && first_waiting < note.min(queue.tail());
         queue.unsettled() == 0 && !waits
     }

@@ -323,8 +323,7 @@ impl Broker {
     }
 
     fn waiting_for(&self, key: SessionKey) -> u64 {
-        let own = self.queues[self.sessions[key].queue].messages();
-        own + self.memory_queue(key).map_or(0, |queue| self.queues[queue].messages())
+        self.queues_of_session(key).map(|queue| self.queues[queue].messages_to_send()).sum()
     }
 
     fn memory_queue(&self, key: SessionKey) -> Option<QueueKey> {

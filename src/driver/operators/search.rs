@@ -1,14 +1,15 @@
 //! Searches of queues: the broker reads a page at a time, and the answer waits for it.
 
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 use super::{Reply, answer_when_durable, peeked};
+use crate::admin::operators::conditions::Meant;
 use crate::admin::operators::{Answer, Deed, FoundPart, PAYLOAD_BYTES_MAX, Peeked, Search};
-use crate::broker::operators::{Condition, Deed as BrokerDeed, Found, Stretch};
+use crate::broker::operators::{Condition, DESK_MESSAGES_MAX, Deed as BrokerDeed, DeskError, Found, Stretch};
 use crate::driver::shell::Shell;
 use crate::message::Message;
 use crate::store::contract::Seq;
@@ -20,6 +21,37 @@ const LOOK_EVERY: Duration = Duration::from_millis(1);
 const MISSING: &str = "messages are missing here: they are in the file of a backlog that is not in use; tidegate status says why, and what to do";
 /// Looks for one answer; then the asker hears that it has to ask again.
 const LOOKS_MAX: u32 = 2000;
+/// After this time a peek answers with the messages that it has.
+const PEEK_TIME_MAX: Duration = Duration::from_secs(3);
+
+/// Answers a peek with the first messages of a search without conditions, so that it shows what an export writes.
+pub(super) async fn peek(shell: Rc<Shell>, queue: String, count: usize, answer: Reply) {
+    let (meant, deed) = (Meant::default(), Deed::Show { whole: false });
+    let mut search = Search { queue, meant, deed, count: count.min(DESK_MESSAGES_MAX), from: 0, end: 0 };
+    let (mut seen, began) = (Vec::new(), Instant::now());
+    let ended = loop {
+        if search.count == 0 || began.elapsed() > PEEK_TIME_MAX {
+            break Ok(());
+        }
+        match step(&shell, &search, Wall(0)) {
+            Ok(None) => tokio::time::sleep(LOOK_EVERY).await,
+            Ok(Some(found)) => {
+                seen.extend(found.messages.iter().map(|(_, message)| peeked(message)));
+                match found.next {
+                    None if found.lacks_some && seen.is_empty() => break Err(DeskError::Away.to_string()),
+                    None => break Ok(()),
+                    Some(next) => (search.from, search.end) = (next, found.end),
+                }
+                search.count = search.count.saturating_sub(found.messages.len());
+            }
+            // What was read before a file that is away is still the beginning.
+            Err(error) => break if seen.is_empty() { Err(error) } else { Ok(()) },
+        }
+    };
+    let waiting = shell.hub.borrow().broker().messages_in(&search.queue).unwrap_or(0).max(seen.len() as u64);
+    // The asker may have given up.
+    let _ = answer.send(ended.map(|()| Answer::Messages(seen, waiting)));
+}
 
 /// Answers a search, when what it did is durable.
 pub(super) async fn search(shell: Rc<Shell>, search: Search, answer: Reply) {

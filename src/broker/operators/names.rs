@@ -1,0 +1,154 @@
+//! Which queues a name stands for in an operator's command.
+//!
+//! | name | queues |
+//! |---|---|
+//! | `orders` | the named queue |
+//! | `$bridge/dc`, or `dc` if no named queue is called so | all queues of the bridge |
+//! | `$bridge/dc/a` | all queues for its central broker `a` |
+//! | either with `:high`, `:live`, `:normal` or `:low` | those of that priority |
+//! | either with `:unmatched` | all, but only the messages that wait for a removed rule |
+
+use super::DeskError;
+use crate::api::table::{QueueKey, SessionKey};
+use crate::broker::Broker;
+use crate::broker::lanes::Lane;
+use crate::broker::links::LINK_PREFIX;
+use crate::topic::QUEUE_PREFIX;
+
+/// Ends the name of what waits for removed rules.
+pub const UNMATCHED_SUFFIX: &str = ":unmatched";
+
+/// A name that stands for queues of a bridge.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BridgeQueues<'a> {
+    /// The bridge, or one of its central brokers: `dc`, `dc/a`.
+    pub link: &'a str,
+    /// `None`: all priorities.
+    lane: Option<Lane>,
+    /// Only messages that wait for a removed rule.
+    pub only_unmatched: bool,
+}
+
+impl<'a> BridgeQueues<'a> {
+    /// Reads a name with or without `$bridge/`. `None`: it has an unknown suffix.
+    #[must_use]
+    pub fn parse(name: &'a str) -> Option<Self> {
+        let name = name.strip_prefix(LINK_PREFIX).unwrap_or(name);
+        let (link, suffix) = name.split_at(name.find(':').unwrap_or(name.len()));
+        let lane = match suffix {
+            "" | UNMATCHED_SUFFIX => None,
+            ":normal" => Some(Lane::Normal),
+            _ => Some(Lane::ALL.into_iter().find(|lane| lane.suffix() == suffix)?),
+        };
+        Some(Self { link, lane, only_unmatched: suffix == UNMATCHED_SUFFIX })
+    }
+
+    /// The queue called `queue` is among them.
+    #[must_use]
+    pub fn contains(&self, queue: &str) -> bool {
+        let Some((link, lane)) = Lane::split(queue) else { return false };
+        let broker = link.strip_prefix(LINK_PREFIX).and_then(|link| link.strip_prefix(self.link));
+        broker.is_some_and(|broker| broker.is_empty() || broker.starts_with('/'))
+            && self.lane.is_none_or(|wanted| wanted == lane)
+    }
+}
+
+/// Those of a list of queues that `name` stands for.
+pub fn queues_named<T>(name: &str, mut all: Vec<T>, name_of: impl Fn(&T) -> &str) -> Vec<T> {
+    let is_named = !name.starts_with(LINK_PREFIX) && all.iter().any(|queue| name_of(queue) == name);
+    match BridgeQueues::parse(name).filter(|_| !is_named) {
+        Some(bridge) => all.retain(|queue| bridge.contains(name_of(queue))),
+        None => all.retain(|queue| name_of(queue) == name),
+    }
+    all
+}
+
+/// The queues that an operator works on, in the order in which a bridge sends them.
+#[derive(Debug)]
+pub(in crate::broker) struct Selection {
+    /// Each with a number that stays the same from call to call. A bridge's stored queue is followed by the one in memory.
+    pub(super) queues: Vec<(u64, QueueKey)>,
+    /// The sessions that they belong to. None for a named queue.
+    pub(in crate::broker) sessions: Vec<SessionKey>,
+    pub(in crate::broker) only_unmatched: bool,
+}
+
+impl Selection {
+    pub(super) fn keys(&self) -> impl Iterator<Item = QueueKey> {
+        self.queues.iter().map(|(_, key)| *key)
+    }
+}
+
+impl Broker {
+    /// What `name` stands for.
+    pub(in crate::broker) fn select_queues(&self, name: &str) -> Result<Selection, DeskError> {
+        if let Some(group) = self.group_keys.get(&*format!("{QUEUE_PREFIX}{name}")) {
+            let queues = vec![(0, self.groups[*group].queue())];
+            return Ok(Selection { queues, sessions: Vec::new(), only_unmatched: false });
+        }
+        let bridge = BridgeQueues::parse(name).ok_or(DeskError::NoSuchQueue)?;
+        let mut found: Vec<_> =
+            self.clients.iter().filter(|(client_id, _)| bridge.contains(client_id)).collect();
+        if found.is_empty() {
+            return Err(DeskError::NoSuchQueue);
+        }
+        found.sort_unstable_by_key(|(client_id, _)| {
+            (Lane::split(client_id).map(|(_, lane)| lane), *client_id)
+        });
+        let sessions: Vec<SessionKey> = found.into_iter().map(|(_, key)| *key).collect();
+        let numbered = |(at, key): (u64, &SessionKey)| (2 * at..).zip(self.queues_of_session(*key));
+        let queues = (0..).zip(&sessions).flat_map(numbered).collect();
+        Ok(Selection { queues, sessions, only_unmatched: bridge.only_unmatched })
+    }
+
+    /// Unsettled messages of what `name` stands for.
+    ///
+    /// # Errors
+    /// There is no such queue.
+    pub fn messages_in(&self, name: &str) -> Result<u64, DeskError> {
+        let selection = self.select_queues(name)?;
+        let queues = selection.keys().map(|key| &self.queues[key]);
+        Ok(queues
+            .map(|queue| if selection.only_unmatched { queue.messages_unmatched() } else { queue.messages() })
+            .sum())
+    }
+
+    /// The own queue of the link that messages go to if `name` is given as their target. `None`: it is a named queue, which may be new. A
+    /// bare name is a bridge's if that is configured and is not where the messages come from.
+    pub(super) fn target_link(&self, name: &str, from: Option<QueueKey>) -> Option<String> {
+        let is_other_bridge = |selection: Selection| {
+            selection.sessions.iter().any(|key| self.sessions[*key].internal)
+                && selection.keys().all(|key| Some(key) != from)
+        };
+        let is_link = name.starts_with(LINK_PREFIX) || self.select_queues(name).is_ok_and(is_other_bridge);
+        let link = BridgeQueues::parse(name).filter(|bridge| !bridge.only_unmatched);
+        is_link
+            .then(|| link.map_or_else(|| name.to_owned(), |bridge| format!("{LINK_PREFIX}{}", bridge.link)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_name_of_a_bridge_stands_for_all_of_its_queues() {
+        let all =
+            ["$bridge/dc/a", "$bridge/dc/a:high", "$bridge/dc/b", "$bridge/dc2", "$bridge/jobs", "jobs"];
+        for (name, expected) in [
+            ("dc", &all[..3]),
+            ("$bridge/dc", &all[..3]),
+            ("$bridge/dc:unmatched", &all[..3]),
+            ("$bridge/dc/a", &all[..2]),
+            ("$bridge/dc/a:normal", &all[..1]),
+            ("dc:high", &all[1..2]),
+            ("$bridge/jobs", &all[4..5]),
+            ("jobs", &all[5..]),
+            ("$bridge/dc:hihg", &[]),
+            ("$bridge/", &[]),
+            ("d", &[]),
+        ] {
+            assert_eq!(queues_named(name, all.to_vec(), |queue| *queue), expected, "{name}");
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! What waits for a rule that was removed, and names that stand for several queues.
+
+use super::*;
+use crate::limits::{Durability, TopicRule};
+
+const UNMATCHED: &str = "$bridge/up:unmatched";
+
+/// 1,500 messages wait, two of three for the rule `b`, which is then removed. `memory`: they are never written.
+fn without_rule(memory: bool) -> Rig {
+    let rule = TopicRule { filter: "#".into(), durability: Durability::Memory(1000), disk_part: 100 };
+    let mut rig =
+        Rig::with(Limits { topic_rules: memory.then_some(rule).into_iter().collect(), ..Limits::default() });
+    rig.prepare(&[session(UP, &["a", "b"])]);
+    rig.link();
+    rig.publish_to(&["b", "a", "b"].repeat(500));
+    rig.prepare(&[session(UP, &["a"])]);
+    rig
+}
+
+fn numbers(wanted: impl Fn(usize) -> bool) -> Vec<String> {
+    (0..1500).filter(|n| wanted(*n)).map(|n| n.to_string()).collect()
+}
+
+impl Rig {
+    /// The messages that wait for removed rules, once they are counted.
+    fn count_unmatched(&mut self) -> u64 {
+        for _ in 0..100 {
+            self.advance_secs(1);
+            let unmatched = self.broker.unmatched();
+            if unmatched.iter().all(|bridge| !bridge.is_counting) {
+                return unmatched.iter().map(|bridge| bridge.messages).sum();
+            }
+        }
+        panic!("the count does not end");
+    }
+}
+
+#[test]
+fn what_waits_for_a_removed_rule_is_passed_over_and_leaves_in_order_when_the_rule_is_back() {
+    for memory in [false, true] {
+        let mut rig = without_rule(memory);
+        assert_eq!(rig.count_unmatched(), 1000, "the central broker is not needed for it");
+        assert_eq!(rig.broker.unmatched()[0].filters, ["b".to_owned()].into());
+        let link = rig.link();
+        assert_eq!(rig.drain(link), numbers(|n| n % 3 == 1));
+        rig.publish_to(&["a"]);
+        assert_eq!(rig.drain(link), ["0"]);
+        assert_eq!(rig.peek(UNMATCHED), numbers(|n| n % 3 != 1));
+        rig.prepare(&[session(UP, &["a", "+"])]);
+        assert!(rig.broker.unmatched().is_empty());
+        let link = rig.link();
+        assert_eq!(rig.drain(link), numbers(|n| n % 3 != 1));
+    }
+}
+
+#[test]
+fn it_stays_through_restarts_and_while_the_whole_bridge_is_removed() {
+    let mut rig = without_rule(false);
+    let rules = [session(UP, &["a"])];
+    for links in [&rules[..], &[], &rules] {
+        rig.kill_and_restart(1);
+        rig.prepare(links);
+    }
+    let link = rig.link();
+    assert_eq!(rig.drain(link), numbers(|n| n % 3 == 1));
+    assert_eq!((rig.count_unmatched(), rig.queue(UP).messages), (1000, 1000));
+}
+
+#[test]
+fn an_operator_purges_or_moves_just_that_whether_or_not_it_is_counted_yet() {
+    for (memory, is_counted, to) in
+        [(false, true, None), (false, false, Some("old")), (true, true, Some("old"))]
+    {
+        let mut rig = without_rule(memory);
+        if is_counted {
+            rig.count_unmatched();
+        }
+        let done = rig.finish(|broker, now| match to {
+            Some(to) => broker.move_some(UNMATCHED, Some(to), now),
+            None => broker.purge_some(UNMATCHED, now),
+        });
+        assert_eq!((done, rig.count_unmatched()), (1000, 0));
+        if let Some(to) = to {
+            assert_eq!(rig.peek(to), numbers(|n| n % 3 != 1));
+        }
+        let link = rig.link();
+        assert_eq!(rig.drain(link), numbers(|n| n % 3 == 1));
+    }
+}
+
+#[test]
+fn a_removed_rule_for_which_nothing_waits_is_forgotten() {
+    let mut rig = Rig::new();
+    rig.prepare(&[session(UP, &["a", "b"])]);
+    rig.publish_to(&["a"]);
+    rig.prepare(&[session(UP, &["a"])]);
+    assert_eq!(rig.count_unmatched(), 0);
+    rig.advance_secs(1);
+    rig.kill_and_restart(1);
+    rig.prepare(&[session(UP, &["a"])]);
+    assert!(rig.broker.unmatched().is_empty(), "the queue is not read again");
+}
+
+#[test]
+fn the_name_of_a_bridge_stands_for_the_queues_of_all_priorities() {
+    let mut rig = Rig::new();
+    rig.prepare(&with_urgent());
+    rig.publish_to(&["a", "b/x", "a", "b/x"]);
+    assert_eq!([rig.peek("up"), rig.peek(UP)], [["1", "3", "0", "2"]; 2]);
+    assert_eq!([rig.peek("$bridge/up:normal"), rig.peek("up:high")], [["0", "2"], ["1", "3"]]);
+    assert_eq!(rig.finish(|broker, now| broker.move_some("up", Some("aside"), now)), 4);
+    assert_eq!(rig.finish(|broker, now| broker.move_some("aside", Some("up"), now)), 4);
+    assert_eq!(rig.peek("up:high"), ["1", "3"]);
+    rig.prepare(&[]);
+    assert_eq!(rig.broker.delete_link_queue("up", rig.now()), Some(Ok(4)));
+}
+
+#[test]
+fn a_peek_shows_what_has_joined_since_a_restart() {
+    let mut rig = Rig::new();
+    rig.publish_to(&["$queue/orders"]);
+    rig.kill_and_restart(1);
+    rig.publish_to(&["$queue/orders"; 2]);
+    assert_eq!(rig.peek("orders"), ["0", "0", "1"]);
+}
