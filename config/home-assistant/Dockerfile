@@ -6,5 +6,4 @@ ARG BUILD_ARCH=amd64
 COPY tidegate.toml /etc/tidegate/tidegate.toml
 COPY --chmod=755 run.sh /run.sh
 COPY --chmod=755 tidegate-${BUILD_ARCH} /usr/bin/tidegate
-ENV STATE_DIRECTORY=/data
 CMD ["/run.sh"]

@@ -6,9 +6,8 @@ description: MQTT broker that keeps messages on disk and forwards them to a cent
 arch:
   - aarch64
   - amd64
-  - armv7
 startup: system
-# The script ends in the gateway, which needs no other process beside it.
+# The base image brings its own init process.
 init: false
 ports:
   1883/tcp: 1883
@@ -20,7 +19,7 @@ ports_description:
   61613/tcp: STOMP, if a file in the configuration folder has a listener for it
 # Bridges and everything else: files *.toml in this folder.
 map:
-  - type: addon_config
+  - type: app_config
     read_only: false
     path: /etc/tidegate/conf.d
   - type: ssl

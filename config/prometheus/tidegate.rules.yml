@@ -30,11 +30,11 @@ groups:
           summary: "{{ $labels.link }} refuses messages of {{ $labels.instance }} for good"
           description: "They lie in the queue dead-letters. tidegate queue peek dead-letters shows them."
       - alert: TidegateStoreSetAside
-        expr: tidegate_store_set_aside == 1
+        expr: tidegate_store_set_aside == 1 or tidegate_store_damaged == 1
         labels: { severity: critical }
         annotations:
-          summary: "The disk of {{ $labels.instance }} has damaged the store"
-          description: "What could be read serves. Replace the disk, and keep the file that was set aside until nothing is missed."
+          summary: "The store of {{ $labels.instance }} is damaged"
+          description: "What could be read serves. tidegate status says what is lost, and tidegate store acknowledge ends this alert."
 
   # From tidegate fleet --metrics, which knows all gateways.
   - name: tidegate-fleet
@@ -62,10 +62,10 @@ groups:
         annotations:
           summary: "Queues of {{ $labels.gateway }} are full and drop messages"
       - alert: TidegateGatewayStoreSetAside
-        expr: tidegate_gateway_problem{problem="store_set_aside"} == 1
+        expr: tidegate_gateway_problem{problem=~"store_set_aside|store_damaged"} == 1
         labels: { severity: critical }
         annotations:
-          summary: "The disk of {{ $labels.gateway }} has damaged the store"
+          summary: "The store of {{ $labels.gateway }} is damaged"
       - alert: TidegateFleetDeaf
         expr: tidegate_fleet_connected == 0
         for: 5m
