@@ -45,7 +45,9 @@ fn command(place: &Place) -> Command {
     command.env("RABBITMQ_CONF_ENV_FILE", "/dev/null");
     command.env("RABBITMQ_NODENAME", format!("central{}@localhost", place.port));
     command.env("RABBITMQ_DIST_PORT", place.second_port.to_string());
-    command.env("RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS", "-kernel inet_dist_use_interface {127,0,0,1}");
+    // Schedulers that spin while they wait make a start take minutes on a busy machine.
+    let erlang = "+S 1:1 +sbwt none +sbwtdcpu none +sbwtdio none -kernel inet_dist_use_interface {127,0,0,1}";
+    command.env("RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS", erlang);
     command.env("ERL_EPMD_ADDRESS", "127.0.0.1").env("ERL_EPMD_PORT", place.third_port.to_string());
     command
 }
