@@ -13,6 +13,7 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::{Registry, Unit};
 
+use super::ledger::Terms;
 use super::status::BacklogSnapshot;
 use super::status::{
     ByCause, HealthState, LinkSnapshot, QueueStatus, Status, StoreCapacity, UpstreamsStatus,
@@ -94,10 +95,18 @@ impl Samples {
         }
     }
 
-    fn link_handovers(&mut self, status: &Status) {
+    fn links_by(&mut self, status: &Status, label: &'static str, read: fn(&LinkSnapshot) -> &ByCause) {
         for link in &status.links {
-            for (cause, &count) in &link.handovers {
-                self.of_link(link, Some(("cause", cause)), count);
+            for (name, &count) in read(link) {
+                self.of_link(link, Some((label, name)), count);
+            }
+        }
+    }
+
+    fn terms<const N: usize>(&mut self, status: &Status, read: fn(&Terms) -> [(&'static str, u64); N]) {
+        for bridge in &status.bridges {
+            for (term, count) in read(&bridge.ledger) {
+                self.with([("bridge", &bridge.name), ("term", term)], Value::Whole(count));
             }
         }
     }
@@ -173,6 +182,8 @@ families! {
     "received" COUNTER BYTES, "Topics and payloads from clients", |s, out| out.by_qos(s.traffic.bytes_in);
     "sent" COUNTER BYTES, "Topics and payloads to clients", |s, out| out.by_qos(s.traffic.bytes_out);
     "dropped_messages" COUNTER None, "Messages dropped by cause", |s, out| out.by("cause", &s.traffic.dropped);
+    "unmatched_messages" COUNTER None, "Messages that matched no bridge and no subscriber", |s, out| out.one(s.traffic.unmatched);
+    "events" COUNTER None, "All other counters of the broker, by name", |s, out| out.by("event", &s.traffic.events);
     "waiting_publishers" GAUGE None, "Connections that are not read because their message finds no room", |s, out| out.one(s.traffic.waiting_for_room);
     "delayed_messages" COUNTER None, "Messages and commits that had to wait for room", |s, out| out.one(s.traffic.waited_for_room);
     "refused_connections" COUNTER None, "Connections turned away before they had a session, by cause", |s, out| out.by("cause", &s.traffic.refused_connections);
@@ -229,14 +240,21 @@ families! {
     "backlog_file" GAUGE BYTES, "Space that the file for backlogs takes on its disk", |s, out| out.backlogs(s, |b| b.file_bytes);
     "backlog_written" COUNTER BYTES, "Bytes handed to the file for backlogs", |s, out| out.backlogs(s, |b| b.bytes_written);
 
+    "bridge_in_messages" COUNTER None, "Messages that entered the bridge, by term of its ledger", |s, out| out.terms(s, Terms::entered);
+    "bridge_out_messages" COUNTER None, "Messages that left the bridge without being dropped, by term of its ledger", |s, out| out.terms(s, Terms::left);
+    "bridge_dropped_messages" COUNTER None, "Messages that the bridge dropped, by cause", bridge_drops;
+    "bridge_waiting_messages" GAUGE None, "Messages of the bridge that are queued or in flight", bridge_waiting;
+    "bridge_oldest_age" GAUGE SECONDS, "Age of the oldest message that the bridge has to send; 0 when there is none", bridge_ages;
+
+    "link_events" COUNTER None, "All counters of the connection to a central broker, by name", |s, out| out.links_by(s, "event", |l| &l.progress.counters);
     "link_up" GAUGE None, "1 when the upstream is connected", |s, out| out.links(s, |l| u64::from(l.connected_since.is_some()));
     "link_address" GAUGE None, "1 for the upstream address in use, 0 for one that is tried", |s, out| out.link_addresses(s);
     "link_at_home" GAUGE None, "1 while the first address is used, 0 while another one stands in for it", |s, out| out.links(s, |l| u64::from(l.at_home));
-    "link_handovers" COUNTER None, "Changes of the address because the first one is away or back", |s, out| out.link_handovers(s);
+    "link_handovers" COUNTER None, "Changes of the address because the first one is away or back", |s, out| out.links_by(s, "cause", |l| &l.handovers);
     "link_reconnects" COUNTER None, "Connections after the first one", |s, out| out.links(s, |l| l.reconnects);
     "link_sent_messages" COUNTER None, "Messages sent upstream", |s, out| out.links(s, |l| l.sent);
     "link_acked_messages" COUNTER None, "Messages that the upstream took over", |s, out| out.links(s, |l| l.acked);
-    "link_resent_messages" COUNTER None, "Messages sent again after a lost connection", |s, out| out.links(s, |l| l.resent);
+    "link_resent_messages" COUNTER None, "Messages that this process sent more than once", |s, out| out.links(s, |l| l.resent);
     "link_parked_messages" COUNTER None, "Messages that the upstream refused for good", |s, out| out.links(s, |l| l.parked);
     "link_received_messages" COUNTER None, "Messages that came from the upstream", |s, out| out.links(s, |l| l.received);
     "link_queue_messages" GAUGE None, "Messages that wait for the upstream", |s, out| out.links(s, |l| l.queue_messages);
@@ -251,6 +269,26 @@ families! {
 
 fn change_waits(sharing: &UpstreamsStatus) -> Value {
     Value::Whole(if sharing.next.is_empty() { 0 } else { sharing.messages })
+}
+
+fn bridge_drops(status: &Status, out: &mut Samples) {
+    for bridge in &status.bridges {
+        for (cause, &count) in &bridge.ledger.dropped {
+            out.with([("bridge", &bridge.name), ("cause", cause)], Value::Whole(count));
+        }
+    }
+}
+
+fn bridge_waiting(status: &Status, out: &mut Samples) {
+    for bridge in &status.bridges {
+        out.with([("bridge", &bridge.name)], Value::Whole(bridge.ledger.waiting));
+    }
+}
+
+fn bridge_ages(status: &Status, out: &mut Samples) {
+    for bridge in &status.bridges {
+        out.with([("bridge", &bridge.name)], seconds(bridge.oldest_ms.unwrap_or(0)));
+    }
 }
 
 fn queue_ages(status: &Status, out: &mut Samples) {
@@ -333,6 +371,15 @@ mod tests {
         let link =
             LinkSnapshot { name: "dc".into(), connected_since: Some(1), handovers, ..Default::default() };
         status.links.push(link);
+        status.links[0].progress.counters.insert("stray_acks".into(), 1);
+        status.traffic.events.insert("wills".into(), 1);
+        let ledger =
+            Terms { matched: 8, dropped: [("qos0_offline".to_owned(), 3)].into(), ..Terms::default() };
+        status.bridges.push(crate::admin::ledger::BridgeStatus {
+            name: "dc".into(),
+            ledger,
+            ..Default::default()
+        });
         status.links.push(LinkSnapshot { name: "two/a".into(), acked: 7, ..Default::default() });
         status.upstreams.push(UpstreamsStatus { bridge: "two".into(), paused_ms: 500, ..Default::default() });
         status.store.backlogs.push(BacklogSnapshot { name: "usb".into(), ..Default::default() });
@@ -357,6 +404,8 @@ mod tests {
             r#"tidegate_store_written_bytes_total{cause="ring"} 4096"#,
             r#"tidegate_queue_dropped_messages_total{queue="q0",cause="full"} 1"#,
             r#"tidegate_queue_oldest_age_seconds{queue="q0"} 0.25"#,
+            r#"tidegate_bridge_in_messages_total{bridge="dc",term="matched"} 8"#,
+            r#"tidegate_bridge_dropped_messages_total{bridge="dc",cause="qos0_offline"} 3"#,
             r#"tidegate_link_up{link="dc"} 1"#,
             r#"tidegate_link_acked_messages_total{link="two",upstream="a"} 7"#,
             r#"tidegate_upstreams_pause_seconds_total{link="two"} 0.5"#,

@@ -18,6 +18,7 @@ pub mod follow;
 pub mod guard;
 mod host;
 mod http;
+pub mod ledger;
 mod live;
 pub mod log;
 pub mod login;

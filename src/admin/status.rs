@@ -8,6 +8,8 @@ use std::collections::{BTreeMap, BinaryHeap};
 
 use serde::{Deserialize, Serialize};
 
+use super::ledger::{BridgeStatus, LinkProgress};
+
 /// Queues that a [`Status`] lists: those with the most bytes.
 pub const QUEUES_LISTED_MAX: usize = 1000;
 
@@ -44,6 +46,8 @@ pub struct Status {
     pub retained: Retained,
     /// The store.
     pub store: StoreStatus,
+    /// The ledger of each bridge.
+    pub bridges: Vec<BridgeStatus>,
     /// Links to upstream brokers.
     pub links: Vec<LinkSnapshot>,
     /// Bridges whose topics are shared by several central brokers.
@@ -145,6 +149,10 @@ pub struct Traffic {
     pub refused_connections: ByCause,
     /// Messages dropped, by cause.
     pub dropped: ByCause,
+    /// Messages that matched no bridge and no subscriber.
+    pub unmatched: u64,
+    /// All other counters of the broker, by name.
+    pub events: ByCause,
 }
 
 /// One queue.
@@ -406,7 +414,7 @@ pub struct LinkSnapshot {
     pub sent: u64,
     /// Messages that the upstream took over.
     pub acked: u64,
-    /// Messages sent again after a lost connection.
+    /// Messages that this process sent more than once.
     pub resent: u64,
     /// Messages that the upstream refused for good.
     pub parked: u64,
@@ -420,6 +428,9 @@ pub struct LinkSnapshot {
     pub queue_bytes: u64,
     /// Age of the oldest one in milliseconds, whether it waits or was sent and not acknowledged.
     pub queue_oldest_ms: Option<u64>,
+    /// Outages, refusals and counters.
+    #[serde(flatten)]
+    pub progress: LinkProgress,
 }
 
 /// Memory.

@@ -2,6 +2,8 @@
 
 use std::fmt::Write;
 
+use super::ledger::BridgeStatus;
+use super::overview::words::CAUSE_BYTES_MAX;
 use super::status::{
     BrokerShare, ByCause, HealthState, LinkSnapshot, QueueStatus, Status, StoreCapacity, UpstreamsStatus,
 };
@@ -30,6 +32,7 @@ pub fn figures(status: &Status) -> String {
     store(&mut out, status);
     let now = status.started_wall + status.uptime_ms;
     status.upstreams.iter().for_each(|sharing| upstreams(&mut out, sharing, now));
+    status.bridges.iter().for_each(|bridge| ledger(&mut out, bridge));
     links(&mut out, &status.links, now);
     queues(&mut out, status);
     out
@@ -78,7 +81,7 @@ fn head(out: &mut String, status: &Status) {
     line(out, "tidegate", &format!("{}, up {}", status.version, duration(status.uptime_ms)));
     line(out, "health", state);
     for reason in &status.health.reasons {
-        line(out, "", &format!("- {}", printable(reason, 500)));
+        line(out, "", &format!("- {}", printable(reason, CAUSE_BYTES_MAX)));
     }
 }
 
@@ -113,6 +116,7 @@ fn traffic(out: &mut String, status: &Status) {
     line(out, "received", &flow(&traffic.messages_in, &traffic.bytes_in));
     line(out, "sent", &flow(&traffic.messages_out, &traffic.bytes_out));
     line(out, "dropped", &causes(&traffic.dropped, u64::to_string));
+    line(out, "unmatched", &format!("{} messages matched no bridge and no subscriber", traffic.unmatched));
     let text = format!("{} logins, {} malformed packets", traffic.auth_failures, traffic.malformed);
     line(out, "refused", &text);
 }
@@ -194,10 +198,26 @@ fn brokers(list: &[BrokerShare]) -> String {
     list.iter().map(one).collect::<Vec<_>>().join(", ")
 }
 
+/// Both sides of a bridge's ledger.
+fn ledger(out: &mut String, bridge: &BridgeStatus) {
+    let terms = &bridge.ledger;
+    let list = |terms: &[(&str, u64)]| {
+        let words = |name: &str| name.replace('_', " ").replace("qos0", "with QoS 0");
+        terms.iter().map(|(name, count)| format!("{} {count}", words(name))).collect::<Vec<_>>().join(", ")
+    };
+    let label = format!("ledger {}", printable(&bridge.name, NAME_CHARS_MAX));
+    line(out, &label, &format!(" in: {}", list(&terms.entered())));
+    line(out, "", &format!("out: {}", list(&terms.left())));
+    let dropped: u64 = terms.dropped.values().sum();
+    let why =
+        if dropped == 0 { String::new() } else { format!(" ({})", causes(&terms.dropped, u64::to_string)) };
+    line(out, "", &format!("waiting {}, dropped {dropped}{why}", terms.waiting));
+}
+
 fn links(out: &mut String, links: &[LinkSnapshot], now: u64) {
     for link in links {
         let text = format!(
-            "{}: {} messages wait ({}), sent {}, taken over {}, again {}, parked {}, received {}, reconnects {}",
+            "{}: {} messages wait ({}), sent {}, acknowledged {}, resent {}, dead letters {}, received {}, reconnects {}",
             link.state,
             link.queue_messages,
             bytes(link.queue_bytes),
@@ -209,14 +229,14 @@ fn links(out: &mut String, links: &[LinkSnapshot], now: u64) {
             link.reconnects
         );
         line(out, &format!("link {}", printable(&link.name, NAME_CHARS_MAX)), &format!(" {text}"));
-        line(out, "", &printable(&whereabouts(link, now), 500));
+        line(out, "", &printable(&whereabouts(link, now), CAUSE_BYTES_MAX));
         if let Some(error) = link.last_error.as_ref().filter(|_| link.connected_since.is_none()) {
-            line(out, "", &format!("- {}", printable(error, 500)));
+            line(out, "", &format!("- {}", printable(error, CAUSE_BYTES_MAX)));
         }
         let refused =
             link.refused_filters.iter().map(|filter| format!("the upstream does not let {filter} in"));
         for remark in refused.chain(link.remarks.iter().cloned()) {
-            line(out, "", &format!("- {}", printable(&remark, 500)));
+            line(out, "", &format!("- {}", printable(&remark, CAUSE_BYTES_MAX)));
         }
     }
 }

@@ -40,6 +40,7 @@ use super::backoff::Backoff;
 use super::home::Home;
 use super::inbound::Inbound;
 use super::pace::Pace;
+use super::progress;
 use super::rules::{Direction, RuleSet};
 use super::status::{LinkCounters, LinkStage, LinkState};
 use super::suspects::Suspects;
@@ -225,6 +226,8 @@ pub struct Link {
     notices: VecDeque<Notice>,
     counters: LinkCounters,
     last_error: Option<String>,
+    /// Its time is set when it is reported.
+    last_refusal: Option<progress::Refusal>,
     closing: bool,
     farewell: Option<Order>,
 }
@@ -277,6 +280,7 @@ impl Link {
             notices: VecDeque::new(),
             counters: LinkCounters::default(),
             last_error: None,
+            last_refusal: None,
             closing: false,
             farewell: None,
             config,

@@ -70,6 +70,7 @@ pub mod pace;
 mod plain;
 mod ports;
 pub mod presence;
+pub mod progress;
 pub mod proxy;
 pub mod rules;
 pub mod sharing;

@@ -9,6 +9,7 @@ use serde::Serialize;
 use tokio::sync::Notify;
 
 use super::LinkConfig;
+use super::progress::Progress;
 use crate::time::{Mono, Now, Wall};
 
 /// An upstream that still sends after so long does not do so because something has waited there.
@@ -64,8 +65,10 @@ pub struct LinkCounters {
     pub sent_bytes: u64,
     /// Messages that the upstream acknowledged.
     pub acked: u64,
-    /// PUBLISH packets that were sent again after a connection broke.
+    /// PUBLISH packets of messages that this link had sent before.
     pub resent: u64,
+    /// Answers with which the upstream refused a message.
+    pub refusals: u64,
     /// Messages given up: refused for good by the upstream, or too large for it.
     pub parked: u64,
     /// Of these: larger than the upstream takes.
@@ -85,7 +88,7 @@ pub struct LinkCounters {
     /// Their bytes: topic and payload.
     pub received_bytes: u64,
     /// Reads that ended within a packet from upstream.
-    #[serde(skip)]
+    #[serde(rename = "partial_reads")]
     pub parts: u64,
     /// Messages from upstream that are durable at the local broker.
     pub received_committed: u64,
@@ -143,6 +146,9 @@ pub struct LinkSnapshot {
     pub refused_filters: Vec<String>,
     /// Sentences that an operator should read about this upstream.
     pub remarks: Vec<String>,
+    /// Outages, refusals, and the message that it waits for.
+    #[serde(skip)]
+    pub progress: Progress,
     /// Counters.
     #[serde(flatten)]
     pub counters: LinkCounters,

@@ -217,6 +217,13 @@ impl Window {
         entry
     }
 
+    /// The oldest delivery that was sent and is not settled, whether or not it is under way now.
+    #[must_use]
+    pub fn first_sent(&self) -> Option<(Tag, &Entry)> {
+        let first = self.slots.front()?.as_ref().filter(|entry| entry.taken_before.is_some())?;
+        Some((Tag(self.base), first))
+    }
+
     /// The delivery with this tag, if it is under way.
     pub fn sent(&mut self, tag: Tag) -> Option<&mut Entry> {
         let index = usize::try_from(tag.0.checked_sub(self.base)?).ok()?;

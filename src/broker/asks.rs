@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use crate::api::table::SessionKey;
 use crate::broker::Broker;
-use crate::message::{DeliveryOptions, Message};
+use crate::message::{DeliveryOptions, Message, Qos};
 
 /// Where a link puts a question.
 pub const ASK: &str = "$fleet/ask";
@@ -19,6 +19,12 @@ pub const ANSWERS: &str = "$fleet/answers/";
 const ASKS_MAX: usize = 8;
 /// Longest question.
 const ASK_BYTES_MAX: usize = 4096;
+
+/// The message is an answer of this gateway. No ledger counts it: nobody has published it.
+#[must_use]
+pub fn is_answer(message: &Message) -> bool {
+    message.qos() == Qos::AtMostOnce && message.topic_bytes().starts_with(ANSWERS.as_bytes())
+}
 
 /// A question.
 #[derive(Clone, Debug)]

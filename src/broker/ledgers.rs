@@ -2,18 +2,19 @@
 //!
 //! Bounds: the queues of the configured bridges, and `REMOVED_MAX` bridges that were removed with drops.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::api::table::{QueueKey, SessionKey};
 use crate::api::{Account, ConnId};
 use crate::broker::Broker;
+use crate::broker::asks::{ANSWERS, is_answer};
 use crate::broker::lanes::Lane;
 use crate::broker::links::LINK_PREFIX;
 use crate::broker::upstreams::bridge_of;
 use crate::ledger::{DropCause, Inflow, Ledger, Outflow};
 use crate::message::{Message, Qos};
-use crate::queue::Queue;
 use crate::queue::overflow::Verdict;
+use crate::queue::{Owner, Queue};
 use crate::time::{Now, Wall};
 
 /// Bridges without a queue whose ledger is kept, because it shows drops.
@@ -89,9 +90,23 @@ impl Broker {
         })
     }
 
+    /// The local filters of a bridge's `out` rules.
+    #[must_use]
+    pub fn filters_of_bridge(&self, bridge: &str) -> Vec<String> {
+        let queues = self.ledgers.0.get(bridge).into_iter().flat_map(|queues| &queues.open);
+        let sessions = queues.filter_map(|key| match self.queues[*key].owner() {
+            Owner::Session(session) => Some(&self.sessions[session]),
+            Owner::Group(_) => None,
+        });
+        let filters = sessions.flat_map(|session| session.subscriptions.keys());
+        let filters: BTreeSet<&str> =
+            filters.map(|filter| &**filter).filter(|one| !one.starts_with(ANSWERS)).collect();
+        filters.into_iter().map(str::to_owned).collect()
+    }
+
     /// A QoS 0 message for the bridge on `conn` found no room on the way there.
     pub fn count_undelivered(&mut self, conn: ConnId, message: &Message) {
-        if let Some(&key) = self.conns.get(&conn) {
+        if let Some(&key) = self.conns.get(&conn).filter(|_| !is_answer(message)) {
             self.unqueued_left(key, Outflow::Dropped(DropCause::Qos0Congested), 1, message);
         }
     }
@@ -117,6 +132,7 @@ impl Broker {
     #[inline(never)]
     pub(super) fn account(&mut self, key: SessionKey, account: &Account, now: Now) {
         let Account { delivery, outflow, messages, last } = account;
+        self.stats.expired_in_bridge += if *outflow == Outflow::Expired { u64::from(*messages) } else { 0 };
         match delivery {
             Some(id) => {
                 self.queues[self.sessions[key].queue].note_topic(*outflow, last);
@@ -126,15 +142,21 @@ impl Broker {
         }
     }
 
-    /// A QoS 0 message is about to go to a bridge without being queued, or to be dropped if it is not ready.
+    /// A QoS 0 message is about to go to a bridge without being queued. `true`: the bridge is not ready, and
+    /// the message is dropped.
     #[inline(never)]
-    pub(super) fn count_unqueued(&mut self, key: SessionKey, inflow: Inflow, message: &Message) {
+    pub(super) fn count_unqueued(&mut self, key: SessionKey, inflow: Inflow, message: &Message) -> bool {
         let session = &self.sessions[key];
+        if is_answer(message) || self.queues[session.queue].ledger().is_none() {
+            return false;
+        }
         self.queues[session.queue].unqueued_entered(inflow);
-        if session.ready().is_none() {
+        let is_dropped = session.ready().is_none();
+        if is_dropped {
             let cause = if session.congested { DropCause::Qos0Congested } else { DropCause::Qos0Offline };
             self.unqueued_left(key, Outflow::Dropped(cause), 1, message);
         }
+        is_dropped
     }
 
     fn unqueued_left(&mut self, key: SessionKey, outflow: Outflow, messages: u64, last: &Message) {

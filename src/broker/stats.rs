@@ -75,6 +75,8 @@ pub struct Stats {
     pub dropped_congested: u64,
     /// Copies dropped because their time was over.
     pub dropped_expired: u64,
+    /// Copies whose time ran out after a bridge had got them. They count as settled, too.
+    pub expired_in_bridge: u64,
     /// Queued copies dropped to make room.
     pub dropped_oldest: u64,
     /// New copies dropped because their queue was full.

@@ -5,6 +5,7 @@
 //! topics each second in the same order is known with all of them after a while. What is known of a client outlives its session. Bounds: `SETS` times `WAYS` topics of all clients together, of
 //! which the one that was not seen for longest makes room, and `TOPIC_BYTES_MAX` of each.
 
+use std::collections::BTreeMap;
 use std::hash::BuildHasher;
 
 use hashbrown::DefaultHashBuilder;
@@ -117,6 +118,25 @@ impl Broker {
         if is_counted(&mut session.counted, now) {
             self.topics.add(&session.client_id, topic, now.wall);
         }
+    }
+
+    /// The topic that clients have published to most, of those that none of `filters` matches. The counts are
+    /// samples, so of two that are almost equally busy either may be named.
+    #[must_use]
+    pub fn busiest_topic_outside(&self, filters: &[&str]) -> Option<Box<str>> {
+        let links = self.sessions.iter().filter(|(_, session)| session.internal);
+        let links: Vec<u64> = links.map(|(_, link)| self.topics.hasher.hash_one(&*link.client_id)).collect();
+        let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
+        for place in
+            self.topics.places.iter().filter(|place| place.sent.count > 0 && !links.contains(&place.client))
+        {
+            *counts.entry(&place.sent.topic).or_default() += u64::from(place.sent.count);
+        }
+        let mut topics: Vec<(&str, u64)> =
+            counts.into_iter().filter(|(name, _)| !name.starts_with('$')).collect();
+        topics.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
+        let is_outside = |name: &&str| !filters.iter().any(|filter| crate::topic::matches(filter, name));
+        topics.into_iter().map(|(name, _)| name).find(is_outside).map(Into::into)
     }
 
     /// The last topics that a client has published to, the latest first.

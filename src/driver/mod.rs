@@ -145,7 +145,7 @@ async fn serve(plan: Plan, reload: Reload, descriptors: Option<u64>) -> anyhow::
     let queues = recovered.queues.len();
     let waiting: u64 = recovered.queues.iter().map(|q| q.messages).sum();
     let (mut broker, clock) = new_broker(&settings, &recovered, started)?;
-    let hours = status::stored_hours(&recovered);
+    let history = status::stored_history(&recovered);
     broker.restore(recovered, clock.now()).context("the store holds rows that this version cannot read")?;
     links::recall(&broker, &mut settings.bridges);
     links::prepare(&mut broker, &mut settings.bridges, clock.now());
@@ -192,7 +192,7 @@ async fn serve(plan: Plan, reload: Reload, descriptors: Option<u64>) -> anyhow::
     let gate = Arc::new(Gate::new(&settings.listeners, &settings.limits));
     let reporter =
         Rc::new(status::Reporter::new(&settings, links.clone(), set_aside, store, Arc::clone(&gate)));
-    reporter.remember(hours, shell.calendar().date(clock.now().wall));
+    reporter.remember(history, shell.calendar().date(clock.now().wall));
 
     tokio::task::spawn_local(flush::run(Rc::clone(&shell)));
     tokio::task::spawn_local(flush::timers(Rc::clone(&shell)));

@@ -5,9 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::ports::{clients, disk};
-use crate::admin::overview::hours::Hour;
 use crate::admin::overview::{
-    self, CertificateEnd, Crowding, Facts, Overview, RECENT_MILLIS, SENDERS_SHOWN_MAX, Sender, Silence,
+    self, CertificateEnd, Crowding, Facts, Overview, RECENT_MILLIS, Row, SENDERS_SHOWN_MAX, Sender, Silence,
     Silent, TurnedAway, Watch,
 };
 use crate::admin::status::{Health, Status};
@@ -16,12 +15,10 @@ use crate::broker::Broker;
 use crate::broker::links::LINK_PREFIX;
 use crate::limits::DEAD_LETTERS;
 use crate::net::hub::Hub;
+use crate::refusals::ENTRIES_MAX;
 use crate::settings::Settings;
 use crate::time::Mono;
 use crate::topic::QUEUE_PREFIX;
-
-/// Refusals that a judgement looks at.
-const REFUSED_MAX: usize = 32;
 
 /// See the module's text.
 #[derive(Debug)]
@@ -73,16 +70,22 @@ impl Observer {
     }
 
     /// What earlier processes have stored belongs to the history. `now` is in milliseconds since 1970.
-    pub fn remember(&self, stored: Vec<Hour>, now: u64) {
+    pub fn remember(&self, stored: &[Row], now: u64) {
         self.watch.replace(Watch::new(stored, now));
     }
 
-    /// Adds a sample to the history; gives an hour that is worth a row by now.
-    pub fn note_minute(&self, status: &Status) -> Option<Hour> {
+    /// Adds a sample to the history; gives the rows that are due.
+    pub fn note_minute(&self, status: &Status) -> Vec<Row> {
         let mut watch = self.watch.borrow_mut();
-        watch.look(status);
         watch.note_minute(status);
-        watch.take_hour()
+        watch.take_rows(status)
+    }
+
+    /// Takes notice of the bridges between two minutes; gives the rows that are due.
+    pub fn sample(&self, status: &Status) -> Vec<Row> {
+        let mut watch = self.watch.borrow_mut();
+        watch.sample(status);
+        watch.take_rows(status)
     }
 
     fn facts(&self, status: &Status, hub: &Hub, links: &[Arc<LinkStatus>]) -> Facts {
@@ -92,13 +95,18 @@ impl Observer {
         let sessions = own.flat_map(|link| broker.queues_of_link(&link));
         let attached = sessions.filter(|session| session.conn.is_some()).count() as u64;
         let short_lived = links.iter().map(|link| link.snapshot()).filter(|link| link.alarm);
+        let filters: Vec<&str> =
+            status.bridges.iter().flat_map(|bridge| &bridge.filters).map(String::as_str).collect();
+        let refused = refused(hub, status.started_wall + status.uptime_ms);
         Facts {
+            refused_more: refused.len() >= ENTRIES_MAX,
+            refused,
+            busiest_unforwarded: broker.busiest_topic_outside(&filters),
             gateway: self.gateway.clone(),
             title: self.title.clone(),
             clock: clock(broker),
             devices: status.sessions.connected.saturating_sub(attached),
             crowding: crowding(status, broker),
-            refused: refused(hub, status.started_wall + status.uptime_ms),
             prepared_since: broker
                 .prepared_transactions()
                 .map(|prepared| broker.calendar().date(prepared.since).0)
@@ -157,9 +165,8 @@ fn tenth(rate: f32) -> f64 {
 
 fn refused(hub: &Hub, now: u64) -> Vec<TurnedAway> {
     let calendar = hub.broker().calendar();
-    let mut recent =
+    let recent =
         clients::refused(hub, |entry| now.saturating_sub(calendar.date(entry.last).0) < RECENT_MILLIS);
-    recent.truncate(REFUSED_MAX);
     let is_here = |client: &str| !client.is_empty() && hub.broker().connection_of(client).is_some();
     recent.into_iter().map(|refused| TurnedAway { is_here: is_here(&refused.client), refused }).collect()
 }

@@ -1,5 +1,8 @@
 //! Answers the admin interface's requests for a snapshot.
 
+mod bridges;
+mod events;
+
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -9,8 +12,8 @@ use std::time::Duration;
 
 use tokio::time::MissedTickBehavior;
 
-use crate::admin::overview::QUEUES_SHOWN_MAX;
-use crate::admin::overview::hours::Hour;
+use crate::admin::ledger::BridgeStatus;
+use crate::admin::overview::{QUEUES_SHOWN_MAX, Row};
 use crate::admin::status::BacklogSnapshot;
 use crate::admin::status::{
     BrokerShare, ByCause, LargestQueues, LinkSnapshot, Memory, QUEUES_LISTED_MAX, QueueStatus, QueueTotals,
@@ -27,6 +30,7 @@ use crate::driver::link_tasks::Links;
 use crate::driver::observer::Observer;
 use crate::driver::ports::disk::DiskGauge;
 use crate::driver::shell::Shell;
+use crate::ledger::DropCause;
 use crate::limits::{CONNECTION_BYTES, SESSION_BYTES};
 use crate::net::hub::Hub;
 use crate::settings::{Settings, memory_parts, memory_sum};
@@ -74,8 +78,8 @@ impl Reporter {
     }
 
     /// The history goes on where an earlier process has left it.
-    pub fn remember(&self, stored: Vec<Hour>, date: Wall) {
-        self.observer.remember(stored, date.0);
+    pub fn remember(&self, stored: Vec<Row>, date: Wall) {
+        self.observer.remember(&stored, date.0);
     }
 
     /// Everything.
@@ -97,13 +101,8 @@ impl Reporter {
         let gauges = broker.gauges();
         let (queues, queues_total) = queues(broker, queues_max, now.wall);
         let store = counters.map_or_else(StoreStatus::default, |c| self.store(c, broker));
-        let running = self.links.all();
-        let links: Vec<_> = running.iter().map(|link| link_snapshot(link, broker, now.wall)).collect();
         Status {
             version: env!("CARGO_PKG_VERSION").into(),
-            uptime_ms: now.mono.as_millis(),
-            started_wall: broker.calendar().date(now.wall).0.saturating_sub(now.mono.as_millis()),
-            traffic: traffic(hub, &self.gate),
             queues,
             queues_total,
             sessions: Sessions {
@@ -117,9 +116,22 @@ impl Reporter {
             work: work(broker, &gauges),
             retained: Retained { messages: gauges.retained as u64, bytes: gauges.retained_bytes },
             store,
-            links,
             upstreams: broker.sharings().map(|sharing| upstreams(sharing, broker)).collect(),
             memory: self.memory(hub, &gauges, counters),
+            ..self.of_bridges(hub, now)
+        }
+    }
+
+    /// The part of a status that takes no look at every queue and session.
+    fn of_bridges(&self, hub: &Hub, now: Now) -> Status {
+        let broker = hub.broker();
+        let bridges = bridges::ledgers(broker, now);
+        Status {
+            uptime_ms: now.mono.as_millis(),
+            started_wall: broker.calendar().date(now.wall).0.saturating_sub(now.mono.as_millis()),
+            traffic: traffic(hub, &self.gate, &bridges),
+            bridges,
+            links: self.links.all().iter().map(|link| link_snapshot(link, broker, now)).collect(),
             ..Status::default()
         }
     }
@@ -210,8 +222,9 @@ fn sentence(why: &Why) -> String {
     letters.next().map_or_else(String::new, |first| first.to_uppercase().chain(letters).collect())
 }
 
-fn link_snapshot(link: &LinkStatus, broker: &Broker, now: Wall) -> LinkSnapshot {
+fn link_snapshot(link: &LinkStatus, broker: &Broker, now: Now) -> LinkSnapshot {
     let snapshot = link.snapshot();
+    let (progress, now) = (bridges::progress(&snapshot, now), now.wall);
     let queues = broker.queues_of_link(&format!("{LINK_PREFIX}{}", snapshot.name));
     let oldest = queues.iter().filter_map(|queue| queue.waiting_since).min();
     let counters = snapshot.counters;
@@ -240,6 +253,7 @@ fn link_snapshot(link: &LinkStatus, broker: &Broker, now: Wall) -> LinkSnapshot 
         queue_bytes: queues.iter().map(|queue| queue.queued_bytes).sum(),
         queue_oldest_ms: oldest.map(|since| broker.calendar().age_millis(since, now)),
         name: snapshot.name,
+        progress,
     }
 }
 
@@ -262,22 +276,32 @@ fn causes<const N: usize>(pairs: [(&str, u64); N]) -> ByCause {
     pairs.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
 }
 
-fn traffic(hub: &Hub, gate: &Gate) -> Traffic {
+/// Every message that was dropped anywhere, once. Full queues of bridges count with all other queues.
+fn dropped(hub: &Hub, bridges: &[BridgeStatus]) -> BTreeMap<String, u64> {
     let (seen, stats) = (hub.traffic(), hub.broker().stats());
-    let dropped: BTreeMap<_, _> = causes([
+    let by_bridges =
+        |causes: &[DropCause]| bridges.iter().map(|bridge| bridge.ledger.dropped_for(causes)).sum();
+    causes([
         ("offline", stats.dropped_offline),
         ("congested", stats.dropped_congested),
-        ("expired", stats.dropped_expired),
+        ("expired", stats.dropped_expired + stats.expired_in_bridge),
         ("queue_full_oldest", stats.dropped_oldest),
         ("queue_full_newest", stats.dropped_new),
         ("session_ended", stats.dropped_with_session),
         ("refused_quota", stats.refused_quota),
         ("refused_topic", stats.refused_topic),
         ("oversized_for_client", seen.oversized_for_client),
-        ("link_busy", seen.dropped_at_port),
+        ("link_busy", by_bridges(&[DropCause::Qos0Congested])),
+        ("link_offline", by_bridges(&[DropCause::Qos0Offline])),
+        ("link_refused", by_bridges(&[DropCause::Qos0Refused, DropCause::Refused])),
+        ("link_no_rule", by_bridges(&[DropCause::NoRule])),
         ("came_back", hub.broker().came_back()),
         ("retained_full", stats.retained_refused),
-    ]);
+    ])
+}
+
+fn traffic(hub: &Hub, gate: &Gate, bridges: &[BridgeStatus]) -> Traffic {
+    let (seen, stats) = (hub.traffic(), hub.broker().stats());
     let mut refused = causes(gate.refusals.by_cause());
     refused.insert("connections_max".to_owned(), seen.refused_connections);
     refused.insert("login_late".to_owned(), seen.login_timeouts);
@@ -306,7 +330,9 @@ fn traffic(hub: &Hub, gate: &Gate) -> Traffic {
         ]),
         malformed: seen.malformed + seen.packet_too_large,
         refused_connections: refused,
-        dropped,
+        dropped: dropped(hub, bridges),
+        unmatched: stats.published_to_nobody,
+        events: events::events(hub),
     }
 }
 
@@ -375,10 +401,10 @@ fn rss_bytes() -> u64 {
     pages.unwrap_or(0) * rustix::param::page_size() as u64
 }
 
-/// The hours of the history among the rows of a store.
-pub fn stored_hours(recovered: &Recovered) -> Vec<Hour> {
+/// The rows of a store that the history is among.
+pub fn stored_history(recovered: &Recovered) -> Vec<Row> {
     let rows = recovered.rows.iter().filter(|(space, ..)| *space == Space::Broker);
-    rows.filter_map(|(_, key, value)| Hour::of_row(key, value)).collect()
+    rows.map(|(_, key, value)| (key.clone(), value.clone())).collect()
 }
 
 /// Answers for ever. Snapshots take at most one part in [`PAUSE_FACTOR`] of the broker thread's time, however many ask: who asks in the
@@ -409,6 +435,7 @@ pub async fn serve(shell: Rc<Shell>, reporter: Rc<Reporter>, mut requests: Statu
 
 /// Notes once a minute how things stand, for ever.
 pub async fn remember(shell: Rc<Shell>, reporter: Rc<Reporter>, mut ends: Ends) {
+    tokio::task::spawn_local(bridges::sample(Rc::clone(&shell), Rc::clone(&reporter)));
     let mut minutes = tokio::time::interval(MINUTE);
     minutes.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -417,10 +444,10 @@ pub async fn remember(shell: Rc<Shell>, reporter: Rc<Reporter>, mut ends: Ends) 
         let heard = shell.hub.borrow_mut().take_heard(now);
         reporter.observer.note_certificates(ends.look().await);
         reporter.observer.note_heard(heard, (now.mono.as_millis() / 1000) as u32);
-        let hour = snapshot(&shell, &reporter, |reporter, hub, counters, now| {
+        let rows = snapshot(&shell, &reporter, |reporter, hub, counters, now| {
             reporter.observer.note_minute(&reporter.figures(hub, counters, QUEUES_SHOWN_MAX, now))
         });
-        if let Some((key, value)) = hour.map(Hour::row) {
+        for (key, value) in rows {
             shell.hub.borrow_mut().broker_mut().keep_with_next(key, value);
         }
     }

@@ -2,6 +2,7 @@
 
 use tidegate::admin::Overview;
 use tidegate::admin::clients::Refused;
+use tidegate::admin::ledger::{BridgeStatus, Terms};
 use tidegate::admin::overview::{Crowding, Facts, Sender, TurnedAway, Watch};
 use tidegate::admin::status::{LinkSnapshot, QueueStatus, Status};
 
@@ -25,7 +26,6 @@ pub fn overview(state: &str) -> Overview {
             || (minute >= 1248 && matches!(state, "outage" | "catching-up" | "nearly-full"));
         waiting = if is_away { waiting + 250 } else { 2 };
         last = status(minute, waiting, is_away, state);
-        watch.look(&last);
         watch.note_minute(&last);
     }
     let (is_away, catches_up) = (last.links[0].connected_since.is_none(), state == "catching-up");
@@ -41,6 +41,7 @@ pub fn overview(state: &str) -> Overview {
             link.queue_messages -= sent;
             queue.messages = link.queue_messages;
         }
+        last.bridges = vec![bridge(&last.links[0], state)];
         watch.look(&last);
     }
     Overview::new(&last, &facts(state), &mut watch)
@@ -70,6 +71,7 @@ fn status(minute: u64, waiting: u64, is_away: bool, state: &str) -> Status {
         false => link.connected_since = Some(START),
     }
     link.next_attempt = is_away.then_some(START + minute * MINUTE + 34_000);
+    status.bridges.push(bridge(&link, state));
     status.links.push(link);
     let queue = |name: &str, messages: u64, oldest| QueueStatus {
         name: name.into(),
@@ -93,6 +95,23 @@ fn status(minute: u64, waiting: u64, is_away: bool, state: &str) -> Status {
     ];
     status.queues_total.count = 41;
     status
+}
+
+fn bridge(link: &LinkSnapshot, state: &str) -> BridgeStatus {
+    let dropped = if state == "outage" { 50 } else { 0 };
+    let ledger = Terms {
+        matched: link.acked + link.queue_messages + dropped,
+        acknowledged: link.acked,
+        waiting: link.queue_messages,
+        dropped: [("qos0_offline".to_owned(), dropped)].into(),
+        ..Terms::default()
+    };
+    BridgeStatus {
+        name: link.name.clone(),
+        ledger,
+        oldest_ms: link.queue_oldest_ms,
+        ..BridgeStatus::default()
+    }
 }
 
 fn facts(state: &str) -> Facts {

@@ -6,7 +6,7 @@ use crate::tidy::{caught, finding, hold};
 
 /// Files, or folders and common beginnings of names, that hold state machines and vocabulary: no clock, no socket, no file, no
 /// thread. Of `protocols/` the sources alone.
-const PURE: [&str; 47] = [
+const PURE: [&str; 49] = [
     "protocols/",
     "src/access/",
     "src/api/",
@@ -23,6 +23,7 @@ const PURE: [&str; 47] = [
     "src/bridge/nats/",
     "src/bridge/pace.rs",
     "src/bridge/plain.rs",
+    "src/bridge/progress.rs",
     "src/bridge/proxy/",
     "src/bridge/rules.rs",
     "src/bridge/sharing.rs",

@@ -78,10 +78,9 @@ impl Hour {
         })
     }
 
-    /// How it was when the gateway did not run after this hour: what waited still did, and no link was there.
+    /// A later hour without a record: what waited still did, and nothing else is known.
     fn off(self, number: u32) -> Self {
-        let away = if self.has_links { 60 } else { 0 };
-        Self { number, minutes: 60, away, received: 0, sent: 0, dropped: 0, ..self }
+        Self { number, minutes: 0, away: 0, received: 0, sent: 0, dropped: 0, ..self }
     }
 
     /// Messages a second.
@@ -152,30 +151,6 @@ impl Hours {
         self.ripe.take()
     }
 
-    /// Since when a link is away, if one was to the end of what is known; in milliseconds since 1970.
-    pub fn away_since(&self, now: u64) -> Option<u64> {
-        // The first minute of a process tells nothing of its links.
-        let is_away = |hour: &&Hour| hour.has_links && hour.minutes > 0 && hour.away * 10 >= hour.minutes * 9;
-        let whole = self.known.iter().rev().take_while(is_away).count();
-        let first = self.known.iter().rev().nth(whole.checked_sub(1)?)?;
-        // It began in the hour before, with the last minutes of that one.
-        let before = self.known.iter().rev().nth(whole).map_or(0, |hour| hour.away);
-        let end = (u64::from(first.number) + 1) * HOUR_MILLIS;
-        Some(end.min(now).saturating_sub(u64::from(first.minutes + before) * 60_000))
-    }
-
-    /// Hours from `from` until `now`, which the gateway may not have seen, each with the minutes of it that are over.
-    pub fn since(&self, from: u64, now: u64) -> impl Iterator<Item = (Hour, u32)> + '_ {
-        let (first, this) = (number(from), number(now));
-        let over = (now % HOUR_MILLIS / 60_000) as u32;
-        let last = self.known.back().copied();
-        let off = last
-            .into_iter()
-            .flat_map(move |last| (last.number + 1..this + 1).map(move |number| last.off(number)));
-        let all = self.known.iter().copied().chain(off).filter(move |hour| hour.number >= first);
-        all.map(move |hour| (hour, if hour.number == this { over } else { 60 }))
-    }
-
     /// All of them.
     pub fn history(&self) -> History {
         let known = || self.known.iter();
@@ -186,6 +161,8 @@ impl Hours {
             in_per_s: known().map(|hour| hour.per_s(hour.received)).collect(),
             out_per_s: known().map(|hour| hour.per_s(hour.sent)).collect(),
             up: known().map(|hour| u8::from(hour.away == 0)).collect(),
+            offline_s: known().map(|hour| hour.away * 60).collect(),
+            known: known().map(|hour| u8::from(hour.minutes > 0)).collect(),
         }
     }
 }
@@ -231,7 +208,10 @@ mod tests {
         hours.note(later, Hour { minutes: 1, ..Hour::default() });
         let history = hours.history();
         assert_eq!(history.waiting, [24, 84, 124, 124, 124, 124, 0]);
-        assert_eq!(history.up, [0, 0, 0, 0, 0, 0, 1]);
+        assert_eq!(
+            (&history.up[..], &history.known[..]),
+            (&[0, 0, 0, 1, 1, 1, 1][..], &[1, 1, 1, 0, 0, 0, 1][..])
+        );
         assert_eq!((history.in_per_s[1], history.in_per_s[4]), (1.0, 0.0));
         assert!(Hours::new(vec![Hour { number: 1, ..Hour::default() }], later).known.is_empty(), "too old");
     }

@@ -3,23 +3,29 @@
 //! The broker makes it once from its [`Status`] and from what a [`Watch`] remembers. The page, `tidegate status`, the log and the datacenter
 //! repeat the same sentences. Health is judged here, too: [`problems`] says what needs attention, [`health`] sums it up.
 //!
-//! A driver calls [`Watch::look`] with each status that it has made, [`Watch::note_minute`] and [`Watch::take_hour`] once a minute, then [`problems`] or
+//! A driver calls [`Watch::look`] with each status that it has made, [`Watch::note_minute`] once a minute and [`Watch::take_rows`] now and then, then [`problems`] or
 //! [`Overview::new`]. Times are milliseconds since 1970. What is not known is `None`, never 0.
 
 pub mod alert;
+mod bridges;
 mod certificates;
+mod connections;
+mod day;
 mod headline;
 pub mod hours;
+mod losses;
 mod problems;
 mod refused;
 mod silence;
 #[cfg(test)]
 mod tests;
+mod trend;
 mod watch;
 pub mod words;
 
 use serde::{Deserialize, Serialize};
 
+pub use bridges::BridgeView;
 pub use certificates::CertificateEnd;
 pub use problems::{health, problems};
 pub use refused::RECENT_MILLIS;
@@ -27,6 +33,7 @@ pub use silence::{Silence, Silent};
 pub use watch::Watch;
 
 use super::clients::Refused;
+use super::ledger::Terms;
 use super::status::{HealthState, LinkSnapshot, QueueStatus, Status};
 use crate::topic::QUEUE_PREFIX;
 
@@ -36,6 +43,9 @@ pub const QUEUES_SHOWN_MAX: usize = 8;
 pub const SENDERS_SHOWN_MAX: usize = 8;
 /// What the names of links' queues begin with.
 const LINK_PREFIX: &str = "$bridge/";
+
+/// Key and value of a row that the history keeps in the store.
+pub type Row = (Box<[u8]>, Box<[u8]>);
 
 /// What a [`Status`] does not say.
 #[derive(Clone, Debug, Default)]
@@ -52,6 +62,10 @@ pub struct Facts {
     pub crowding: Option<Crowding>,
     /// Who was turned away lately, the latest first.
     pub refused: Vec<TurnedAway>,
+    /// More were turned away than are remembered.
+    pub refused_more: bool,
+    /// The busiest topic that no `out` rule matches.
+    pub busiest_unforwarded: Option<Box<str>>,
     /// Since when the oldest prepared transaction waits for a decision.
     pub prepared_since: Option<u64>,
     /// Named queues that take dead letters, and how many wait there.
@@ -104,6 +118,8 @@ pub struct Overview {
     pub flow: Flow,
     /// The disk.
     pub disk: Disk,
+    /// The ledger of each bridge.
+    pub bridges: Vec<BridgeView>,
     /// Links to central brokers.
     pub links: Vec<LinkView>,
     /// The largest queues, at most [`QUEUES_SHOWN_MAX`].
@@ -225,7 +241,7 @@ pub struct Action {
 pub struct Flow {
     /// Messages from clients.
     pub in_per_s: Option<f64>,
-    /// Messages that central brokers took; without a link, messages to clients.
+    /// Messages that went to central brokers; without a link, messages to clients.
     pub out_per_s: Option<f64>,
     /// Messages that wait for central brokers; without a link, for anybody.
     pub waiting: u64,
@@ -233,8 +249,10 @@ pub struct Flow {
     pub waiting_bytes: u64,
     /// Age of the oldest one, whether it waits or was sent and not acknowledged.
     pub oldest_ms: Option<u64>,
-    /// Acknowledged messages that a full queue has dropped since the start.
+    /// Messages that bridges and full queues have dropped since the start.
     pub dropped: u64,
+    /// Messages that matched no bridge and no subscriber since the start.
+    pub unmatched: u64,
     /// Acknowledged messages that a damaged store has taken along; `None`: some may be, nobody knows how many.
     pub lost: Option<u64>,
     /// Clients with a connection.
@@ -333,6 +351,10 @@ pub struct History {
     pub out_per_s: Vec<f32>,
     /// 1: all links were there; 0: one was away.
     pub up: Vec<u8>,
+    /// For so long one was away.
+    pub offline_s: Vec<u32>,
+    /// 0: there is no record of the step, as when the gateway did not run.
+    pub known: Vec<u8>,
 }
 
 impl Overview {
@@ -341,7 +363,7 @@ impl Overview {
     pub fn new(status: &Status, facts: &Facts, watch: &mut Watch) -> Self {
         let now = now_of(status);
         let problems = problems(status, facts, watch);
-        let links = status.links.iter().enumerate().map(|(at, link)| watch.link_view(at, link, now));
+        let links = status.links.iter().map(|link| watch.link_view(link, status));
         let queues = status.queues.iter().take(QUEUES_SHOWN_MAX);
         let mut overview = Self {
             api: 1,
@@ -360,6 +382,7 @@ impl Overview {
                 full_in_s: watch.full_in_s(status.store.room_bytes),
                 written_day_bytes: watch.written_of_day(status.store.bytes_written_total()),
             },
+            bridges: status.bridges.iter().map(|bridge| BridgeView::new(bridge, watch)).collect(),
             links: links.collect(),
             queues: queues.map(|queue| queue_view(queue, facts, watch)).collect(),
             queues_total: status.queues_total.count,
@@ -374,7 +397,8 @@ impl Overview {
             month: watch.month(),
             health: HealthView { state: health(&problems).state, problems, ..HealthView::default() },
         };
-        (overview.health.headline, overview.health.text) = headline::headline(&overview);
+        let evidence = headline::Evidence { overview: &overview, status, facts, watch };
+        (overview.health.headline, overview.health.text) = evidence.headline();
         overview
     }
 }
@@ -384,12 +408,14 @@ fn now_of(status: &Status) -> u64 {
     status.started_wall + status.uptime_ms
 }
 
-/// Messages that a full queue has dropped: whoever sent them was told that they are safe.
-fn dropped(status: &Status) -> u64 {
-    ["queue_full_oldest", "queue_full_newest"]
-        .iter()
-        .filter_map(|cause| status.traffic.dropped.get(*cause))
-        .sum()
+/// The sum of a term over all bridges.
+fn sum_of(status: &Status, term: impl Fn(&Terms) -> u64) -> u64 {
+    status.bridges.iter().map(|bridge| term(&bridge.ledger)).sum()
+}
+
+/// The connections of a bridge; none if it was removed.
+fn links_of<'a>(status: &'a Status, bridge: &'a str) -> impl Iterator<Item = &'a LinkSnapshot> {
+    status.links.iter().filter(move |link| link.bridge() == bridge)
 }
 
 /// Messages that wait, and their bytes; see [`Flow::waiting`].
@@ -397,15 +423,14 @@ fn waiting(status: &Status) -> (u64, u64) {
     if status.links.is_empty() {
         return (status.queues_total.messages, status.queues_total.bytes);
     }
-    let sum = |read: fn(&LinkSnapshot) -> u64| status.links.iter().map(read).sum();
-    (sum(|link| link.queue_messages), sum(|link| link.queue_bytes))
+    (sum_of(status, |ledger| ledger.waiting), status.links.iter().map(|link| link.queue_bytes).sum())
 }
 
 fn flow(status: &Status, facts: &Facts, watch: &Watch) -> Flow {
     let (waiting, waiting_bytes) = waiting(status);
     let oldest = match status.links.is_empty() {
         true => status.queues.iter().filter_map(|queue| queue.oldest_age_ms).max(),
-        false => status.links.iter().filter_map(|link| link.queue_oldest_ms).max(),
+        false => status.bridges.iter().filter_map(|bridge| bridge.oldest_ms).max(),
     };
     Flow {
         in_per_s: watch.in_per_s(),
@@ -413,7 +438,8 @@ fn flow(status: &Status, facts: &Facts, watch: &Watch) -> Flow {
         waiting,
         waiting_bytes,
         oldest_ms: oldest.filter(|_| waiting > 0),
-        dropped: dropped(status),
+        dropped: losses::dropped(status),
+        unmatched: status.traffic.unmatched,
         lost: status.store.set_aside.is_none().then_some(0),
         devices: facts.devices,
     }

@@ -1,9 +1,10 @@
 //! What needs attention, and what that makes of the gateway's health.
 
-use super::words::{counted, messages, name, reason, span};
-use super::{Action, Facts, Problem, Severity, Watch, certificates, dropped, now_of, refused, silence};
+use super::connections::CONNECTING_MILLIS;
+use super::losses::local_drops;
+use super::words::{cause, counted, messages, name, span};
+use super::{Action, Facts, Problem, Severity, Watch, bridges, certificates, now_of, refused, silence};
 use crate::admin::status::{BacklogSnapshot, Health, HealthState, LinkSnapshot, Status};
-use crate::refusals::text::plain;
 use crate::topic::QUEUE_PREFIX;
 
 /// Problems that are listed.
@@ -16,10 +17,6 @@ const FULL_SOON_S: u64 = 7 * 86_400;
 const FULL_NOW_S: u64 = 86_400;
 /// A transaction that waits longer for its decision has been forgotten.
 const DECISION_MILLIS: u64 = 600_000;
-/// A link that is on its way for the first time may take so long before that is worth a word.
-const CONNECTING_S: u64 = 10;
-/// Bytes of a reason that others gave.
-const REASON_BYTES_MAX: usize = 200;
 
 /// The worst first, at most `PROBLEMS_MAX`. `watch` has looked at the status.
 pub fn problems(status: &Status, facts: &Facts, watch: &mut Watch) -> Vec<Problem> {
@@ -29,11 +26,10 @@ pub fn problems(status: &Status, facts: &Facts, watch: &mut Watch) -> Vec<Proble
     found.extend(disk(status, facts, watch).map(with_queues));
     found.extend(status.store.backlogs.iter().filter_map(backlog));
     found.extend(dropping(status, watch));
-    found.extend(
-        status.links.iter().enumerate().filter_map(|(at, link)| away(link, watch.away_since(at), status)),
-    );
+    found.extend(status.links.iter().filter_map(|link| away(link, status, watch)));
     found.extend(status.links.iter().filter_map(|link| at_standby(link, now)));
     found.extend(facts.short_lived.iter().map(|link| short_lived(link)));
+    found.extend(bridges::problems(status, facts, watch, &found));
     found.extend(facts.refused.iter().filter_map(refused::problem).take(REFUSED_MAX));
     found.extend(dead_letters(status, facts));
     found.extend(prepared(status, facts));
@@ -45,7 +41,7 @@ pub fn problems(status: &Status, facts: &Facts, watch: &mut Watch) -> Vec<Proble
     }
     for problem in &mut found {
         if problem.since == 0 {
-            problem.since = watch.since(&problem.short(), now);
+            problem.since = status.started_wall + watch.since(&problem.short(), status.uptime_ms);
         }
     }
     found.sort_by_key(|problem| std::cmp::Reverse(problem.severity));
@@ -138,39 +134,51 @@ fn backlog(backlog: &BacklogSnapshot) -> Option<Problem> {
 }
 
 fn dropping(status: &Status, watch: &Watch) -> Option<Problem> {
-    let (count, since) = watch.dropped_lately(dropped(status), now_of(status))?;
+    let (count, since) = watch.dropped_lately(local_drops(status), now_of(status))?;
     let of = |queue: &crate::admin::status::QueueStatus| -> u64 {
         ["queue_full_oldest", "queue_full_newest"].iter().filter_map(|cause| queue.dropped.get(*cause)).sum()
     };
-    let queue = status.queues.iter().filter(|queue| of(queue) > 0).max_by_key(|queue| of(queue));
+    let queue = status
+        .queues
+        .iter()
+        .filter(|queue| of(queue) > 0 && !queue.name.contains(super::LINK_PREFIX))
+        .max_by_key(|queue| of(queue));
     let queue = queue.map_or("A queue", |queue| queue.name.strip_prefix(QUEUE_PREFIX).unwrap_or(&queue.name));
-    let text = format!("{} is full and drops messages: {} in the last hour.", name(queue), messages(count));
+    let text = format!(
+        "{} is full and drops messages. {} dropped in the last hour.",
+        name(queue),
+        counted(count, "was", "were")
+    );
     let hint = "Look after its consumer, or raise messages_max and bytes_max of [queue] and start the gateway again.";
     let found = problem("dropping", Severity::Bad, text, hint.to_owned());
     Some(Problem { subject: name(queue).into(), count, since, ..found })
 }
 
-fn away(link: &LinkSnapshot, since: u64, status: &Status) -> Option<Problem> {
+/// For how long a link has been offline, in words.
+pub(super) fn offline_for(link: &LinkSnapshot, watch: &Watch) -> String {
+    let known = watch.connections.of(link);
+    let time = span(known.offline_ms.unwrap_or(0) / 1000);
+    if known.is_lower_bound { format!("at least {time}") } else { time }
+}
+
+fn away(link: &LinkSnapshot, status: &Status, watch: &Watch) -> Option<Problem> {
     if link.connected_since.is_some() {
         return None;
     }
-    let for_s = |since: u64| now_of(status).saturating_sub(since) / 1000;
+    let offline_ms = watch.connections.of(link).offline_ms.unwrap_or(0);
     // An outage may be older than this process, which has just begun to try.
-    if link.last_error.is_none() && for_s(since.max(status.started_wall)) < CONNECTING_S {
+    if link.last_error.is_none() && offline_ms.min(status.uptime_ms) < CONNECTING_MILLIS {
         return None;
     }
-    let away_s = for_s(since);
-    let why = link
-        .last_error
-        .as_ref()
-        .map_or_else(String::new, |error| format!(": {}", plain(reason(error), REASON_BYTES_MAX)));
+    let since = now_of(status).saturating_sub(offline_ms);
+    let why = link.last_error.as_ref().map_or_else(String::new, |error| format!(": {}", cause(error)));
     // The line works, and the broker at its end does not want this gateway.
     let is_login = link.stage.as_deref() == Some("login");
     let (code, what) = match is_login {
         true => ("link_login", format!("{} has not let this gateway in", name(&link.name))),
         false => ("link_away", format!("No connection to {}", name(&link.name))),
     };
-    let text = format!("{what} for {}{}", span(away_s), ended(&why));
+    let text = format!("{what} for {}{}", offline_for(link, watch), ended(&why));
     let hint = match link.stage.as_deref() {
         Some("lookup") => {
             "Its name is not found. Look at the name in the configuration, and at the DNS of this gateway."
@@ -192,14 +200,11 @@ fn away(link: &LinkSnapshot, since: u64, status: &Status) -> Option<Problem> {
 /// Another address stands in for the first one.
 fn at_standby(link: &LinkSnapshot, now: u64) -> Option<Problem> {
     let since = link.home_away_since.filter(|_| link.connected_since.is_some())?;
-    let why = link
-        .home_error
-        .as_ref()
-        .map_or_else(String::new, |error| format!(": {}", plain(reason(error), REASON_BYTES_MAX)));
+    let why = link.home_error.as_ref().map_or_else(String::new, |error| format!(": {}", cause(error)));
     let text = format!(
         "{} uses {}, since its first address has not worked for {}{}",
         name(&link.name),
-        plain(&link.address, REASON_BYTES_MAX),
+        cause(&link.address),
         span(now.saturating_sub(since) / 1000),
         ended(&why)
     );

@@ -1,11 +1,14 @@
 //! Who was turned away, as problems.
 
-use super::TurnedAway;
+use super::headline::Finding;
 use super::words::{counted, name, span};
-use super::{Action, Problem, Severity};
+use super::{Action, Facts, Problem, Severity, TurnedAway};
 
 /// What is older is no news.
 pub const RECENT_MILLIS: u64 = 3_600_000;
+
+/// A client that has not tried again for so long has given up or was a person, and makes no headline.
+const HEADLINE_MILLIS: u64 = 600_000;
 
 /// The causes by the name of their problem. What is not named here is no problem of its own: a monitor that looks whether a port is open,
 /// a full disk that has a problem already.
@@ -42,6 +45,28 @@ const CODES: [(&str, &[&str]); 8] = [
 
 /// Problems that are over when the client is there.
 const OVER_ONCE_HERE: [&str; 3] = ["login_refused", "not_tls", "tls_failed"];
+
+/// Devices that cannot connect, or else clients whose requests are rejected, with the latest cause.
+pub(super) fn finding(facts: &Facts, now: u64) -> Option<Finding> {
+    let recent = facts.refused.iter().filter(|away| now.saturating_sub(away.refused.last) < HEADLINE_MILLIS);
+    let (locked_out, others): (Vec<_>, Vec<_>) =
+        recent.filter_map(|away| Some((away, problem(away)?))).partition(|(away, problem)| {
+            OVER_ONCE_HERE.contains(&problem.code.as_str())
+                || (!away.is_here && ["full", "logins_busy"].contains(&away.refused.cause.as_str()))
+        });
+    let found = if locked_out.is_empty() { &others } else { &locked_out };
+    let (_, latest) = found.first()?;
+    let clients: std::collections::BTreeSet<_> =
+        found.iter().map(|(away, _)| (&away.refused.client, &away.refused.address)).collect();
+    let count = clients.len() as u64;
+    let head = match (locked_out.is_empty(), facts.refused_more) {
+        (false, false) => format!("{} cannot connect", counted(count, "device", "devices")),
+        (false, true) => format!("At least {} cannot connect", counted(count, "device", "devices")),
+        (true, _) if count == 1 => "Requests of a client are rejected".to_owned(),
+        (true, _) => "Requests of several clients are rejected".to_owned(),
+    };
+    Some(Finding { head, text: latest.text.clone() })
+}
 
 /// `None`: it is no problem of its own, or none any more.
 pub(super) fn problem(away: &TurnedAway) -> Option<Problem> {

@@ -1,5 +1,5 @@
-use super::hours::Hour;
 use super::*;
+use crate::admin::ledger::{BridgeStatus, LastRefusal, Unacknowledged};
 use crate::admin::status::StoreCapacity;
 
 const START: u64 = 1_700_000_000_000;
@@ -14,7 +14,21 @@ fn at(minutes: u64) -> Status {
         connected_since: Some(START),
         ..LinkSnapshot::default()
     });
+    let ledger = Terms { matched: minutes, acknowledged: minutes, ..Terms::default() };
+    status.bridges.push(BridgeStatus { name: "dc".into(), ledger, ..BridgeStatus::default() });
     status
+}
+
+/// So many messages wait for the bridge.
+fn wait(status: &mut Status, messages: u64, oldest_ms: u64) {
+    let (link, bridge) = (&mut status.links[0], &mut status.bridges[0]);
+    (link.queue_messages, link.queue_oldest_ms) = (messages, Some(oldest_ms));
+    (bridge.ledger.waiting, bridge.oldest_ms) = (messages, Some(oldest_ms));
+}
+
+fn told(status: &Status, watch: &mut Watch) -> HealthView {
+    watch.look(status);
+    Overview::new(status, &facts(), watch).health
 }
 
 fn facts() -> Facts {
@@ -32,10 +46,9 @@ fn outage(minutes: u64) -> (Status, Watch) {
             let away = minute - 3;
             let link = &mut status.links[0];
             (link.connected_since, link.last_error) = (None, Some("no route to host".into()));
-            (link.queue_messages, link.queue_oldest_ms) = (away * 60, Some(away * MINUTE));
             (status.store.used_bytes, link.stage) = (away << 20, Some("connect".into()));
+            wait(&mut status, away * 60, away * MINUTE);
         }
-        watch.look(&status);
         watch.note_minute(&status);
         last = status;
     }
@@ -48,7 +61,7 @@ fn an_outage_is_told_with_what_waits_and_how_long_there_is_room() {
     let overview = Overview::new(&status, &facts(), &mut watch);
     assert_eq!(overview.health.headline, "No connection to dc for 16 min");
     // A gibibyte of room at a mebibyte a minute.
-    let text = "960 messages wait on the disk, the oldest for 16 min. Nothing is lost, and there is room for 17 h 4 min more.";
+    let text = "Cause: no route to host. There is room for 17 h 4 min more. 960 messages wait on the disk, the oldest for 16 min. Nothing is lost.";
     assert_eq!(overview.health.text, text);
     let [disk, problem] = &overview.health.problems[..] else { panic!("{:?}", overview.health.problems) };
     assert_eq!((disk.short().as_str(), problem.short().as_str()), ("disk_soon", "link_away:dc"));
@@ -57,6 +70,7 @@ fn an_outage_is_told_with_what_waits_and_how_long_there_is_room() {
     let history = overview.history.unwrap();
     assert_eq!((history.step_s, history.waiting.len(), history.waiting[19]), (60, 20, 960));
     assert_eq!((history.up[2], history.up[3]), (1, 0));
+    assert_eq!(history.offline_s.iter().sum::<u32>(), 16 * 60);
 }
 
 #[test]
@@ -97,6 +111,7 @@ fn a_broker_that_does_not_let_the_gateway_in_is_told_from_one_that_is_away() {
     let login = found.iter().find(|problem| problem.code == "link_login").unwrap();
     let text = "dc has not let this gateway in for 16 min: the upstream refused the connection: bad user name or password.";
     assert_eq!((login.text.as_str(), login.subject.as_str()), (text, "dc"));
+    assert_eq!(told(&status, &mut watch).headline, "dc has not let this gateway in for 16 min");
     assert!(login.hint.contains("password_file") && !found.iter().any(|problem| problem.code == "link_away"));
 }
 
@@ -112,24 +127,76 @@ fn a_forecast_needs_five_minutes_of_growth() {
     assert_eq!(calm.full_in_s(Some(1 << 30)), None, "a disk that does not fill");
 }
 
-#[test]
-fn a_link_that_catches_up_says_how_much_is_to_go() {
+/// The headline after an outage, when the backlog is as given every two seconds.
+fn after_outage(backlogs: [u64; 3], sent: u64) -> HealthView {
     let (mut status, mut watch) = outage(20);
-    for (second, left) in [(2, 900), (4, 700), (6, 500)] {
+    status.links[0].connected_since = Some(START + 19 * MINUTE + 1000);
+    for backlog in backlogs {
         status.uptime_ms += 2000;
-        let link = &mut status.links[0];
-        link.connected_since = Some(START + 19 * MINUTE + 1000);
-        (link.queue_messages, link.acked) = (left, 960 - left);
+        status.links[0].acked += sent;
+        wait(&mut status, backlog, 16 * MINUTE);
         watch.look(&status);
-        assert!(second < 4 || watch.link_view(0, &status.links[0], 0).drain_s.is_some());
     }
-    let overview = Overview::new(&status, &facts(), &mut watch);
-    assert_eq!(overview.health.headline, "dc is back and catches up");
-    assert_eq!(
-        overview.health.text,
-        "500 messages are to go, and all is sent in about 5 s. Nothing is lost."
+    told(&status, &mut watch)
+}
+
+#[test]
+fn a_backlog_is_said_to_shrink_only_when_it_does() {
+    let health = after_outage([900, 700, 500], 200);
+    assert_eq!(health.headline, "The backlog for dc is shrinking");
+    let text = "At this rate it is sent in about 5 s. 500 messages wait on the disk, the oldest for 16 min. Nothing is lost.";
+    assert_eq!((health.text.as_str(), health.problems.len()), (text, 0));
+    let health = after_outage([900, 1000, 1100], 200);
+    assert_eq!((&*health.headline, health.state), ("The backlog for dc is growing", HealthState::Degraded));
+    assert!(health.text.starts_with("It has grown by 200 messages in the last 4 s."), "{}", health.text);
+    assert_eq!(after_outage([900; 3], 0).headline, "Messages wait for dc");
+}
+
+#[test]
+fn one_message_that_is_stuck_among_others_makes_the_headline_with_a_long_reason_in_full() {
+    let (mut watch, mut status) = (Watch::default(), at(0));
+    for minute in 1..=20 {
+        status = at(minute);
+        status.links[0].acked = minute;
+        let first = Unacknowledged { topic: "alarms/door".into(), age_ms: minute * MINUTE };
+        status.links[0].progress.unacknowledged = Some(first);
+        wait(&mut status, 1, minute * MINUTE);
+        watch.look(&status);
+    }
+    let health = told(&status, &mut watch);
+    assert_eq!((&*health.headline, health.problems[0].since), ("dc has been stuck for 20 min", START));
+    assert!(health.text.contains("a message on alarms/door"), "{}", health.text);
+    let reason = format!("{}: quota exceeded", "x".repeat(900));
+    let refusal = LastRefusal { topic: "alarms/door".into(), reason, age_ms: 0, acknowledged_since: 3 };
+    status.links[0].progress.last_refusal = Some(refusal);
+    let health = told(&status, &mut watch);
+    assert!(
+        health.headline == "dc refuses messages" && health.text.contains("x: quota exceeded."),
+        "{health:?}"
     );
-    assert!(overview.health.problems.is_empty());
+}
+
+#[test]
+fn nothing_is_lost_is_said_only_while_no_term_says_otherwise() {
+    let changes: [fn(&mut Status); 7] = [
+        |status| status.bridges[0].ledger.dropped = [("qos0_offline".to_owned(), 1)].into(),
+        |status| status.bridges[0].ledger.expired = 1,
+        |status| status.bridges[0].ledger.dead_letters = 1,
+        |status| status.bridges[0].ledger.purged = 1,
+        |status| status.traffic.unmatched = 1,
+        |status| status.traffic.dropped = [("congested".to_owned(), 1)].into(),
+        |status| status.store.set_aside = Some("x".into()),
+    ];
+    for (number, change) in changes.into_iter().enumerate() {
+        let (cut_off, mut watch) = outage(20);
+        // Hours later the problem is over, and the ledger still has the loss.
+        for mut status in [cut_off, at(21), at(500)] {
+            change(&mut status);
+            let health = told(&status, &mut watch);
+            let said = format!("{}. {}", health.headline, health.text);
+            assert!(!said.contains("Nothing is lost") && !said.contains("get through"), "{number}: {said}");
+        }
+    }
 }
 
 #[test]
@@ -151,41 +218,27 @@ fn a_link_whose_first_address_is_away_says_which_one_it_uses_and_why() {
 }
 
 #[test]
-fn an_outage_goes_on_over_a_restart_and_history_begins_with_the_gateway() {
-    const HOUR: u64 = 3_600_000;
-    let number = (START / HOUR) as u32;
-    let hour = |back, minutes, away| Hour {
-        number: number - back,
-        minutes,
-        away,
-        has_links: true,
-        waiting: 7,
-        ..Hour::default()
+fn an_outage_goes_on_over_a_restart_unless_its_record_may_be_out_of_date() {
+    let (status, mut watch) = outage(20);
+    let rows = watch.take_rows(&status);
+    let headline = |rows: &[Row], minutes: u64, waiting_at_start: u64| {
+        let mut status = Status { started_wall: START + minutes * MINUTE, uptime_ms: 3000, ..at(0) };
+        (status.links[0].connected_since, status.links[0].last_error) = (None, Some("no route".into()));
+        status.bridges[0].ledger.waiting_at_start = waiting_at_start;
+        told(&status, &mut Watch::new(rows, status.started_wall)).headline
     };
-    let headline = |stored: Vec<Hour>, error: Option<&str>| {
-        let mut watch = Watch::new(stored, START);
-        let mut status = at(0);
-        (status.links[0].connected_since, status.links[0].last_error) = (None, error.map(str::to_owned));
-        watch.look(&status);
-        Overview::new(&status, &facts(), &mut watch).health.headline
-    };
-    let outage = || vec![hour(4, 60, 0), hour(3, 60, 15), hour(2, 60, 60), hour(1, 60, 59)];
-    let since = (u64::from(number) - 2) * HOUR - 15 * MINUTE;
-    let told = format!("No connection to dc for {}", words::span((START - since) / 1000));
-    assert_eq!(headline(outage(), Some("no route to host")), told);
-    assert_eq!(headline(outage(), None), "Connecting to dc", "it has just begun to try");
-    let calm = vec![hour(2, 60, 60), hour(1, 60, 0)];
-    assert_eq!(headline(calm, Some("no route to host")), "No connection to dc for 0 s");
+    assert_eq!(headline(&rows, 20, 0), "No connection to dc for 17 min");
+    assert_eq!(headline(&rows, 123, 960), "No connection to dc for 2 h");
+    assert_eq!(headline(&rows, 123, 0), "No connection to dc for 3 s");
+    assert_eq!(headline(&[], 123, 960), "No connection to dc for at least 3 s");
+}
 
-    let mut watch = Watch::default();
-    let mut connecting = Status { uptime_ms: 0, ..at(0) };
-    connecting.links[0].connected_since = None;
-    watch.note_minute(&connecting);
-    assert_eq!(watch.history(START).up, [1], "it has just begun to connect");
-    let fresh = Watch::new(vec![hour(1, 5, 5)], START);
-    assert_eq!(fresh.history(START).waiting.len() as u64, 5 + START % HOUR / MINUTE);
-    let again = Watch::new(vec![hour(1, 60, 60), hour(0, 4, 4)], START);
-    assert!(!again.history(START).up.contains(&1), "{:?}", again.history(START).up);
+#[test]
+fn setting_the_date_makes_no_outage_longer() {
+    let (mut status, mut watch) = outage(20);
+    status.started_wall += 3 * 24 * 60 * MINUTE;
+    assert_eq!(told(&status, &mut watch).headline, "No connection to dc for 16 min");
+    assert_eq!(watch.history(now_of(&status)).known, [1; 20]);
 }
 
 #[test]
@@ -193,7 +246,7 @@ fn a_calm_gateway_says_so_in_one_sentence() {
     let mut watch = Watch::default();
     let overview = Overview::new(&at(1), &facts(), &mut watch);
     assert_eq!(overview.health.headline, "All messages get through");
-    assert_eq!(overview.health.text, "What comes from 38 devices reaches dc.");
+    assert_eq!(overview.health.text, "38 devices are connected. 1 message forwarded to dc since the start.");
     assert_eq!(overview.health.state, HealthState::Ready);
     assert_eq!(overview.flow.in_per_s, None, "one look tells no rate");
     let fresh = Status { started_wall: START, ..Status::default() };
@@ -208,9 +261,10 @@ fn a_full_disk_comes_before_a_link_that_is_away() {
     let overview = Overview::new(&status, &facts(), &mut watch);
     assert_eq!(overview.health.headline, "The disk is full");
     assert_eq!(overview.health.problems[0].code, "disk_full");
-    let text = "New messages are refused, and their senders keep them. 960 messages wait on the disk, the oldest for 16 min. \
-                Nothing is lost. There is no connection to dc.";
-    assert_eq!(overview.health.text, text, "it does not speak of room");
+    let text = &overview.health.text;
+    assert!(text.starts_with("New messages are refused.") && !text.contains("There is room"), "{text}");
+    let end = "960 messages wait on the disk, the oldest for 16 min. No connection to dc for 16 min. Nothing is lost.";
+    assert!(text.ends_with(end), "{text}");
     assert_eq!(overview.disk.full_in_s, None);
     let hint = &overview.health.problems[0].hint;
     assert!(hint.contains("a larger disk") && hint.ends_with("tidegate session list"), "{hint}");
@@ -232,7 +286,10 @@ fn a_queue_that_drops_is_a_problem_for_an_hour() {
         watch.note_minute(&status);
     }
     assert_eq!(found[9], None);
-    assert_eq!(found[10].as_deref(), Some("jobs is full and drops messages: 7 messages in the last hour."));
+    assert_eq!(
+        found[10].as_deref(),
+        Some("jobs is full and drops messages. 7 were dropped in the last hour.")
+    );
     assert!(found[60].is_some() && found[80].is_none());
 }
 
@@ -273,7 +330,8 @@ fn a_day_of_history_is_small_and_an_outage_stays_visible() {
     for minute in 0..3000 {
         let mut status = at(minute);
         if minute == 2500 {
-            (status.links[0].connected_since, status.links[0].queue_messages) = (None, 999);
+            (status.links[0].connected_since, status.links[0].progress.offline_ms) = (None, Some(12_000));
+            wait(&mut status, 999, 0);
         }
         watch.note_minute(&status);
     }
@@ -281,6 +339,7 @@ fn a_day_of_history_is_small_and_an_outage_stays_visible() {
     assert_eq!((history.step_s, history.waiting.len()), (600, 144));
     assert_eq!(history.waiting.iter().max(), Some(&999));
     assert_eq!(history.up.iter().filter(|up| **up == 0).count(), 1);
+    assert_eq!(history.offline_s.iter().sum::<u32>(), 12);
     assert!(serde_json::to_string(&history).unwrap().len() < 4000);
 }
 
@@ -290,9 +349,9 @@ fn minutes_that_were_missed_are_filled_in() {
     watch.note_minute(&at(1));
     watch.note_minute(&at(1));
     watch.note_minute(&at(5));
-    assert_eq!(watch.history(0).waiting.len(), 5);
+    assert_eq!(watch.history(START + 5 * MINUTE).known, [1; 6]);
     watch.note_minute(&at(1_000_000));
-    assert_eq!(watch.history(0).waiting.len(), 144);
+    assert_eq!(watch.history(START + 1_000_000 * MINUTE).waiting.len(), 144);
 }
 
 #[test]
@@ -312,20 +371,16 @@ fn queues_have_unique_names() {
 #[test]
 fn a_restart_keeps_the_history_and_no_forecast_is_made_of_it() {
     let mut watch = Watch::default();
-    let mut stored = Vec::new();
+    let mut stored = std::collections::BTreeMap::new();
     for minute in 0..300 {
         let mut status = at(minute);
         status.links[0].connected_since = (minute < 200).then_some(START);
-        status.links[0].queue_messages = minute.saturating_sub(200);
+        wait(&mut status, minute.saturating_sub(200), 0);
         watch.note_minute(&status);
-        stored.extend(watch.take_hour());
+        stored.extend(watch.take_rows(&status));
     }
-    // Each row replaces the one before it of the same hour.
-    stored.sort_by_key(|hour| (hour.number, hour.minutes));
-    stored.reverse();
-    stored.dedup_by_key(|hour| hour.number);
-    let mut watch = Watch::new(stored, START + 300 * MINUTE);
-    watch.note_minute(&at(300));
+    let mut watch = Watch::new(&stored.into_iter().collect::<Vec<_>>(), START + 300 * MINUTE);
+    watch.note_minute(&Status { started_wall: START + 300 * MINUTE, ..at(0) });
     let history = watch.history(START + 300 * MINUTE);
     assert!((290..=360).contains(&(history.step_s * history.waiting.len() as u64 / 60)), "{history:?}");
     assert!(history.waiting.iter().any(|waiting| *waiting >= 90), "{history:?}");

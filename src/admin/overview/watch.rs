@@ -1,18 +1,23 @@
-//! What the broker remembers for its overview: a sample a minute for a day, a few looks for rates, and since when things are as they are.
+//! What the broker remembers for its overview: a sample a minute for forecasts, a few looks for rates, and since
+//! when each problem is known. It feeds `connections`, `trend`, `day` and `hours`, which remember the rest.
 //!
-//! Hours last longer, see `hours`. Bounds: [`MINUTES_MAX`] samples of 28 bytes, [`LOOKS_MAX`] looks with [`QUEUES_SHOWN_MAX`] queues each, [`KNOWN_MAX`] problems.
+//! Times are the process's uptime, so setting the date changes no rate and no duration.
+//!
+//! Bounds: [`MINUTES_MAX`] samples, [`LOOKS_MAX`] looks with [`QUEUES_SHOWN_MAX`] queues each, [`KNOWN_MAX`] problems.
 
 use std::collections::VecDeque;
 
+use super::connections::Connections;
+use super::day::{Day, Sample};
 use super::hours::{Hour, Hours};
+use super::losses::{dropped, local_drops};
+use super::trend::Trends;
 use super::words::reason;
-use super::{History, LinkView, QUEUES_SHOWN_MAX, dropped, now_of, waiting};
+use super::{History, LinkView, QUEUES_SHOWN_MAX, Row, now_of, sum_of, waiting};
 use crate::admin::status::{LinkSnapshot, Status};
 
 /// A day.
 const MINUTES_MAX: usize = 1440;
-/// Points that a history shows at most.
-const POINTS_MAX: usize = 144;
 /// Looks that are kept for rates.
 const LOOKS_MAX: usize = 8;
 /// Looks that lie closer together say nothing about a rate.
@@ -25,24 +30,30 @@ const KNOWN_MAX: usize = 64;
 const KNOWN_MILLIS: u64 = 150_000;
 /// Minutes that a forecast needs, and looks back at most.
 const FORECAST_MINUTES: (usize, usize) = (5, 60);
-/// A link that has just begun to connect is not away yet.
-const CONNECTING_MILLIS: u64 = 10_000;
-/// So many messages must wait before a link shows how fast it can be.
-const BACKLOG_MIN: u64 = 100;
+/// Time between two renewals of the rows while messages wait, and otherwise.
+const ROWS_MILLIS: (u64, u64) = (5000, 55_000);
+/// A smaller change of the start time is rounding, not a new date.
+const REDATED_MILLIS_MIN: u64 = 1000;
 
 /// How things stood in one minute.
 #[derive(Clone, Copy, Debug, Default)]
 struct Minute {
-    waiting: u32,
     used_kib: u32,
-    received: u32,
-    sent: u32,
-    /// Messages dropped since the start.
+    /// Messages that local queues have dropped since the start.
     dropped: u32,
     /// Written since the start.
     written_kib: u32,
     /// A link was away.
-    away: u32,
+    away: bool,
+}
+
+/// What had been counted at one moment, for the history.
+#[derive(Clone, Copy, Debug, Default)]
+struct Totals {
+    uptime_ms: u64,
+    received: u64,
+    sent: u64,
+    dropped: u64,
 }
 
 /// What had been counted at one moment.
@@ -53,18 +64,6 @@ struct Look {
     sent: u64,
     /// Names with what has joined and what was taken.
     queues: Vec<(Box<str>, u64, u64)>,
-}
-
-#[derive(Clone, Copy, Debug, Default)]
-struct Link {
-    is_up: bool,
-    since: u64,
-    /// At the last look that counted for `best_per_s`.
-    at: u64,
-    acked: u64,
-    waiting: u64,
-    /// The most messages a second that it has sent from a backlog.
-    best_per_s: f64,
 }
 
 #[derive(Clone, Debug)]
@@ -78,51 +77,69 @@ struct Known {
 #[derive(Debug, Default)]
 pub struct Watch {
     minutes: VecDeque<Minute>,
-    /// Minutes that this process has seen itself: of others the disk is not known.
-    seen: usize,
+    day: Day,
     hours: Hours,
-    /// The last minute that was noted, with what had been counted then.
-    noted: Option<(u64, u64, u64)>,
+    pub(super) connections: Connections,
+    pub(super) trends: Trends,
+    /// When the process has started, by the date at the last look.
+    started: Option<u64>,
+    /// At the last look.
+    looked: Totals,
+    /// At the last minute that was noted.
+    noted: Option<Totals>,
+    /// Since then: the most that waited, and whether a link was away.
+    peak: (u32, bool),
+    /// Uptime when the rows were last renewed.
+    renewed: u64,
     looks: VecDeque<Look>,
-    links: Vec<Link>,
-    /// Since when a link was away as the process before this one ended.
-    outage: Option<u64>,
     known: Vec<Known>,
 }
 
-impl Watch {
-    /// Knows what earlier processes have stored. `now` is in milliseconds since 1970.
-    #[must_use]
-    pub fn new(stored: Vec<Hour>, now: u64) -> Self {
-        let mut watch = Self { hours: Hours::new(stored, now), ..Self::default() };
-        watch.outage = watch.hours.away_since(now);
-        let day_ago = now.saturating_sub(MINUTES_MAX as u64 * 60_000);
-        for (at, (hour, over)) in watch.hours.since(day_ago, now).enumerate() {
-            let minutes = hour.minutes.max(1);
-            // Nothing is known of the time before the first minute.
-            let over = if at == 0 { over.min(minutes) } else { over };
-            // What was not seen of an hour was like the rest of it.
-            let away = hour.away * over / minutes;
-            watch.minutes.extend((0..over).map(|minute| Minute {
-                waiting: hour.waiting,
-                received: hour.received / minutes,
-                sent: hour.sent / minutes,
-                away: u32::from(minute < away),
-                ..Minute::default()
-            }));
+impl Totals {
+    fn of(status: &Status) -> Self {
+        let received = status.traffic.messages_in.iter().sum();
+        Self { uptime_ms: status.uptime_ms, received, sent: sent(status), dropped: dropped(status) }
+    }
+
+    fn since(self, before: Self) -> Self {
+        Self {
+            uptime_ms: self.uptime_ms.saturating_sub(before.uptime_ms),
+            received: self.received.saturating_sub(before.received),
+            sent: self.sent.saturating_sub(before.sent),
+            dropped: self.dropped.saturating_sub(before.dropped),
         }
-        watch.bound_minutes();
+    }
+}
+
+impl Watch {
+    /// Knows what earlier processes have stored; rows of others are ignored. `now` is in milliseconds since 1970.
+    #[must_use]
+    pub fn new(stored: &[Row], now: u64) -> Self {
+        let hours = stored.iter().filter_map(|(key, value)| Hour::of_row(key, value)).collect();
+        let mut watch = Self { hours: Hours::new(hours, now), ..Self::default() };
+        for (key, value) in stored {
+            watch.day.restore(key, value);
+            watch.connections.restore(key, value);
+        }
         watch
     }
 
-    fn bound_minutes(&mut self) {
-        let excess = self.minutes.len().saturating_sub(MINUTES_MAX);
-        self.minutes.drain(..excess);
+    /// Rows for the store that are due. They are worth no write of their own.
+    pub fn take_rows(&mut self, status: &Status) -> Vec<Row> {
+        let every = if waiting(status).0 > 0 { ROWS_MILLIS.0 } else { ROWS_MILLIS.1 };
+        let is_due = status.uptime_ms.saturating_sub(self.renewed) >= every;
+        let mut rows: Vec<Row> = self.connections.take_row(now_of(status), is_due).into_iter().collect();
+        if is_due || !rows.is_empty() {
+            self.renewed = status.uptime_ms;
+            rows.extend(self.day.take_rows());
+        }
+        rows.extend(self.hours.take_ripe().map(Hour::row));
+        rows
     }
 
-    /// An hour that is worth a row of the store by now. It is worth no write of its own.
-    pub fn take_hour(&mut self) -> Option<Hour> {
-        self.hours.take_ripe()
+    /// The last 24 hours.
+    pub(super) fn history(&self, now: u64) -> History {
+        self.day.history(now)
     }
 
     /// The last thirty days.
@@ -130,72 +147,77 @@ impl Watch {
         self.hours.history()
     }
 
-    /// Takes notice of a status. Costs nothing that lasts.
-    pub fn look(&mut self, status: &Status) {
-        let now = now_of(status);
-        self.links.resize(status.links.len(), Link::default());
-        // Those that a reload has added begin then. Of several links nobody knows which one was away before the start.
-        let before = self.outage.filter(|_| self.links.len() == 1);
-        let began = if self.looks.is_empty() { before.unwrap_or(status.started_wall) } else { now };
-        for (link, seen) in self.links.iter_mut().zip(&status.links) {
-            link.look(seen, now, began);
+    /// Takes notice of a status that needs only its times, its traffic, its bridges and its links.
+    pub fn sample(&mut self, status: &Status) {
+        let before = self.started.replace(status.started_wall);
+        if let Some(before) =
+            before.filter(|before| before.abs_diff(status.started_wall) >= REDATED_MILLIS_MIN)
+        {
+            self.day.redate(before, status.started_wall);
         }
+        self.trends.look(status);
+        let totals = Totals::of(status);
+        let passed = totals.since(std::mem::replace(&mut self.looked, totals));
+        let sample = Sample {
+            millis: narrow(passed.uptime_ms),
+            offline_millis: narrow(self.connections.look(status)),
+            waiting: narrow(waiting(status).0),
+            received: narrow(passed.received),
+            sent: narrow(passed.sent),
+        };
+        self.peak = (self.peak.0.max(sample.waiting), self.peak.1 || sample.offline_millis > 0);
+        self.day.note(now_of(status), sample);
+    }
+
+    /// Takes notice of a whole status.
+    pub fn look(&mut self, status: &Status) {
+        self.sample(status);
+        let Totals { uptime_ms: now, received, sent, .. } = self.looked;
         if self.looks.back().is_some_and(|last| now.saturating_sub(last.at) < LOOK_MILLIS_MIN) {
             return;
         }
         let queues = status.queues.iter().take(QUEUES_SHOWN_MAX);
-        self.looks.push_back(Look {
-            at: now,
-            received: status.traffic.messages_in.iter().sum(),
-            sent: sent(status),
-            queues: queues.map(|queue| (queue.name.as_str().into(), queue.enqueued, queue.taken)).collect(),
-        });
+        let queues = queues.map(|queue| (queue.name.as_str().into(), queue.enqueued, queue.taken)).collect();
+        self.looks.push_back(Look { at: now, received, sent, queues });
         let is_old = |look: &Look| now.saturating_sub(look.at) > LOOK_MILLIS_MAX;
         while self.looks.len() > LOOKS_MAX || (self.looks.len() > 2 && is_old(&self.looks[0])) {
             self.looks.pop_front();
         }
     }
 
-    /// Adds the sample of this minute; minutes that were missed are as this one.
+    /// Looks, and adds the sample of this minute; minutes that were missed are as this one.
     pub fn note_minute(&mut self, status: &Status) {
-        let minute = status.uptime_ms / 60_000;
-        let (received, sent) = (status.traffic.messages_in.iter().sum::<u64>(), sent(status));
-        let (before, had_received, had_sent) = self.noted.unwrap_or((minute.wrapping_sub(1), 0, 0));
-        let missed = minute.wrapping_sub(before).min(MINUTES_MAX as u64);
+        self.look(status);
+        let minute = |totals: Totals| totals.uptime_ms / 60_000;
+        let missed = self.noted.map_or(1, |noted| minute(self.looked).saturating_sub(minute(noted)));
+        let missed = missed.min(MINUTES_MAX as u64) as u32;
         if missed == 0 {
             return;
         }
-        self.noted = Some((minute, received, sent));
-        let has_tried =
-            |link: &LinkSnapshot| link.last_error.is_some() || status.uptime_ms >= CONNECTING_MILLIS;
-        let is_away = status.links.iter().any(|link| link.connected_since.is_none() && has_tried(link));
-        let sample = Minute {
-            waiting: narrow(waiting(status).0),
-            used_kib: narrow(status.store.used_bytes >> 10),
-            received: narrow((received - had_received) / missed),
-            sent: narrow(sent.saturating_sub(had_sent) / missed),
-            dropped: narrow(dropped(status)),
-            written_kib: narrow(status.store.bytes_written_total() >> 10),
-            away: is_away.into(),
+        let passed = self.looked.since(self.noted.replace(self.looked).unwrap_or_default());
+        let (waiting, away) = std::mem::take(&mut self.peak);
+        // The first sample is taken at the start, before a minute has passed.
+        let minutes = if passed.uptime_ms < 30_000 { 0 } else { missed };
+        let hour = Hour {
+            number: 0,
+            minutes,
+            away: u32::from(away) * minutes,
+            has_links: !status.links.is_empty(),
+            waiting,
+            received: narrow(passed.received),
+            sent: narrow(passed.sent),
+            dropped: narrow(passed.dropped),
         };
-        let count = missed as u32;
-        let before = self.minutes.back().map_or(0, |minute| minute.dropped);
-        self.hours.note(
-            now_of(status),
-            Hour {
-                number: 0,
-                minutes: count,
-                away: sample.away * count,
-                has_links: !status.links.is_empty(),
-                waiting: sample.waiting,
-                received: sample.received.saturating_mul(count),
-                sent: sample.sent.saturating_mul(count),
-                dropped: sample.dropped.saturating_sub(before),
-            },
-        );
+        self.hours.note(now_of(status), hour);
+        let sample = Minute {
+            used_kib: narrow(status.store.used_bytes >> 10),
+            dropped: narrow(local_drops(status)),
+            written_kib: narrow(status.store.bytes_written_total() >> 10),
+            away: status.links.iter().any(|link| link.connected_since.is_none()),
+        };
         self.minutes.extend((0..missed).map(|_| sample));
-        self.seen = (self.seen + missed as usize).min(MINUTES_MAX);
-        self.bound_minutes();
+        let excess = self.minutes.len().saturating_sub(MINUTES_MAX);
+        self.minutes.drain(..excess);
     }
 
     /// Messages from clients.
@@ -225,15 +247,14 @@ impl Watch {
     /// When the disk is full if it goes on like this; `None` for one that is full, too.
     pub(super) fn full_in_s(&self, room_bytes: Option<u64>) -> Option<u64> {
         let room_bytes = room_bytes.filter(|room| *room > 0)?;
-        let outage = self.minutes.iter().rev().take_while(|minute| minute.away > 0).count();
-        if outage > 0 && self.links.iter().all(|link| link.is_up) {
+        let outage = self.minutes.iter().rev().take_while(|minute| minute.away).count();
+        if outage > 0 && self.connections.are_up() {
             // What came together in the outage leaves now.
             return None;
         }
         let (least, most) = FORECAST_MINUTES;
         let last = self.minutes.len().saturating_sub(1);
-        let known = self.seen.saturating_sub(1);
-        let span = known.min(most).min(if outage > 0 { outage - 1 } else { most });
+        let span = last.min(most).min(if outage > 0 { outage - 1 } else { most });
         if span < least {
             return None;
         }
@@ -251,7 +272,7 @@ impl Watch {
         written.saturating_sub(day_ago.map_or(0, |minute| u64::from(minute.written_kib) << 10))
     }
 
-    /// Messages that were dropped in the last hour, and when that began.
+    /// Messages that local queues have dropped in the last hour, and when that began.
     pub(super) fn dropped_lately(&self, dropped: u64, now: u64) -> Option<(u64, u64)> {
         let hour = self.minutes.iter().rev().take(60);
         let before = hour.clone().next_back().map_or(0, |minute| u64::from(minute.dropped));
@@ -260,16 +281,20 @@ impl Watch {
         Some((count, now.saturating_sub(since * 60_000)))
     }
 
-    pub(super) fn link_view(&self, at: usize, link: &LinkSnapshot, now: u64) -> LinkView {
-        let known = self.links.get(at).copied().unwrap_or_default();
+    pub(super) fn link_view(&self, link: &LinkSnapshot, status: &Status) -> LinkView {
+        let (known, now) = (self.connections.of(link), now_of(status));
         let is_up = link.connected_since.is_some();
-        let drain =
-            (known.best_per_s > 0.0).then(|| (link.queue_messages as f64 / known.best_per_s).ceil() as u64);
+        let bridge = status.bridges.iter().find(|bridge| bridge.name == link.bridge());
+        let drain = match is_up {
+            true => bridge.and_then(|bridge| self.trends.of(bridge)?.change()?.drain_s()),
+            false => (known.best_per_s > 0.0)
+                .then(|| (link.queue_messages as f64 / known.best_per_s).ceil() as u64),
+        };
         LinkView {
             name: link.name.clone(),
             url: link.address.clone(),
             state: if is_up { "connected" } else { "away" }.to_owned(),
-            since: link.connected_since.unwrap_or(known.since),
+            since: link.connected_since.unwrap_or(now.saturating_sub(known.offline_ms.unwrap_or(0))),
             stage: link.stage.clone().filter(|_| !is_up),
             error: link.last_error.as_deref().filter(|_| !is_up).map(|error| reason(error).to_owned()),
             next_try_ms: link.next_attempt.map(|at| at.saturating_sub(now)),
@@ -278,12 +303,7 @@ impl Watch {
         }
     }
 
-    /// Since when a link is away.
-    pub(super) fn away_since(&self, at: usize) -> u64 {
-        self.links.get(at).map_or(0, |link| link.since)
-    }
-
-    /// Since when a problem is known by this name, which is seen now.
+    /// Since which uptime a problem is known by this name, which is seen at the uptime `now`.
     pub(super) fn since(&mut self, short: &str, now: u64) -> u64 {
         self.known.retain(|known| now.saturating_sub(known.seen) < KNOWN_MILLIS);
         if let Some(known) = self.known.iter_mut().find(|known| known.short == short) {
@@ -295,59 +315,13 @@ impl Watch {
         }
         now
     }
-
-    /// The last 24 hours in at most [`POINTS_MAX`] steps.
-    pub(super) fn history(&self, now: u64) -> History {
-        let minutes: Vec<Minute> = self.minutes.iter().copied().collect();
-        let step = minutes.len().div_ceil(POINTS_MAX).max(1);
-        // The last step is whole; the first one may be shorter.
-        let (first, rest) = minutes.split_at(minutes.len() % step);
-        let steps: Vec<&[Minute]> =
-            (!first.is_empty()).then_some(first).into_iter().chain(rest.chunks(step)).collect();
-        let per_s = |step: &[Minute], read: fn(&Minute) -> u32| {
-            let sum: u64 = step.iter().map(|minute| u64::from(read(minute))).sum();
-            let rate = sum as f32 / (step.len() as f32 * 60.0);
-            (rate * 100.0).round() / 100.0
-        };
-        let step_s = step as u64 * 60;
-        History {
-            from: now.saturating_sub(steps.len().saturating_sub(1) as u64 * step_s * 1000),
-            step_s,
-            waiting: steps.iter().map(|step| step.iter().map(|one| one.waiting).max().unwrap_or(0)).collect(),
-            in_per_s: steps.iter().map(|step| per_s(step, |one| one.received)).collect(),
-            out_per_s: steps.iter().map(|step| per_s(step, |one| one.sent)).collect(),
-            up: steps.iter().map(|step| u8::from(step.iter().all(|one| one.away == 0))).collect(),
-        }
-    }
-}
-
-impl Link {
-    fn look(&mut self, seen: &LinkSnapshot, now: u64, started: u64) {
-        let is_up = seen.connected_since.is_some();
-        if self.since == 0 {
-            (self.is_up, self.since) = (is_up, started);
-        } else if self.is_up != is_up {
-            (self.is_up, self.since) = (is_up, now);
-        }
-        self.since = seen.connected_since.unwrap_or(self.since);
-        let millis = now.saturating_sub(self.at);
-        if millis < LOOK_MILLIS_MIN {
-            return;
-        }
-        let was_there = seen.connected_since.is_some_and(|since| since <= self.at);
-        if was_there && self.waiting >= BACKLOG_MIN {
-            let per_s = seen.acked.saturating_sub(self.acked) as f64 * 1000.0 / millis as f64;
-            self.best_per_s = self.best_per_s.max(per_s);
-        }
-        (self.at, self.acked, self.waiting) = (now, seen.acked, seen.queue_messages);
-    }
 }
 
 /// See [`super::Flow::out_per_s`].
 fn sent(status: &Status) -> u64 {
     match status.links.is_empty() {
         true => status.traffic.messages_out.iter().sum(),
-        false => status.links.iter().map(|link| link.acked).sum(),
+        false => sum_of(status, |ledger| ledger.forwarded()),
     }
 }
 

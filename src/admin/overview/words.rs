@@ -1,5 +1,8 @@
 //! Numbers and times as people say them.
 
+/// Far more than any real reason has: the end of it is often the part that matters.
+pub const CAUSE_BYTES_MAX: usize = 2000;
+
 /// `34 s`, `14 min`, `3 h 12 min`, `30 h`, `12 days`, `5 months`, `3 years`.
 #[must_use]
 pub fn span(seconds: u64) -> String {
@@ -22,6 +25,12 @@ pub fn messages(count: u64) -> String {
     counted(count, "message", "messages")
 }
 
+/// `1 message waits`, `48,210 messages wait`.
+#[must_use]
+pub fn waiting(count: u64) -> String {
+    counted(count, "message waits", "messages wait")
+}
+
 /// One or many.
 #[must_use]
 pub fn counted(count: u64, one: &str, many: &str) -> String {
@@ -37,6 +46,18 @@ pub fn reason(text: &str) -> &str {
         Some((reason, number)) if number.ends_with(')') => reason,
         _ => text,
     }
+}
+
+/// A [`reason`] that a peer has given, to stand in a sentence.
+#[must_use]
+pub fn cause(text: &str) -> Box<str> {
+    crate::refusals::text::plain(reason(text), CAUSE_BYTES_MAX)
+}
+
+/// A topic or a filter, bounded and without what cannot be seen.
+#[must_use]
+pub fn topic(text: &str) -> Box<str> {
+    crate::refusals::text::plain(text, crate::ledger::TOPIC_BYTES_MAX)
 }
 
 /// A name that peers or people have chosen, bounded and without what cannot be seen.

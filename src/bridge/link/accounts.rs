@@ -4,6 +4,7 @@
 
 use super::Link;
 use crate::api::{Account, ClientCommand, DeliveryId};
+use crate::broker::asks::is_answer;
 use crate::broker::lanes::Lane;
 use crate::ledger::{DropCause, Outflow};
 use crate::message::Message;
@@ -23,6 +24,9 @@ impl Link {
             Outflow::Dropped(_) => self.counters.qos0_dropped += 1,
             _ => {}
         }
+        if is_answer(message) {
+            return;
+        }
         let earlier = if delivery.is_none() { self.take_unsent_account(lane, outflow) } else { 0 };
         let account =
             Account { delivery, outflow, messages: earlier.saturating_add(1), last: message.clone() };
@@ -30,7 +34,10 @@ impl Link {
     }
 
     /// The message that was just reported as sent with QoS 0 could not be written.
-    pub(super) fn account_unsendable(&mut self) {
+    pub(super) fn account_unsendable(&mut self, message: &Message) {
+        if is_answer(message) {
+            return;
+        }
         let Some((lane, ClientCommand::Account(account))) = self.locals.back_mut() else { return };
         let (lane, delivery, message) = (*lane, account.delivery, account.last.clone());
         account.messages -= 1;

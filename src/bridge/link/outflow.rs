@@ -237,7 +237,7 @@ impl Link {
         self.counters.without_time -= u64::from(message.stamps.lacks_time);
         self.counters.sent_bytes -= wire_bytes(message);
         match message.tag {
-            None => self.account_unsendable(),
+            None => self.account_unsendable(&message.message),
             Some(tag) => {
                 self.counters.parked_oversized += 1;
                 self.answered(tag, now);

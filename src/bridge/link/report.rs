@@ -1,6 +1,7 @@
 //! What other threads see of a link.
 
 use super::{Connection, Link};
+use crate::bridge::progress::Refusal;
 use crate::bridge::status::{LinkSnapshot, LinkState, wall_at};
 use crate::time::Now;
 
@@ -12,6 +13,13 @@ impl Link {
         snapshot.in_flight = self.window.in_flight() as u64;
         snapshot.alarm = self.backoff.alarm();
         snapshot.is_taking_in = self.inbound.waiting() > 0;
+        snapshot.progress.note_first(self.window.first_sent());
+        if (snapshot.counters.refusals, snapshot.counters.parked)
+            != (self.counters.refusals, self.counters.parked)
+        {
+            snapshot.progress.refusal =
+                self.last_refusal.clone().map(|last| Refusal { at: now.mono, ..last });
+        }
         snapshot.counters = self.counters;
         let said = self.said();
         if !said.refused_filters.keys().eq(&snapshot.refused_filters) {
@@ -48,6 +56,7 @@ impl Link {
         snapshot.state = self.state;
         snapshot.stage = self.stage;
         if up.is_some() != snapshot.connected_since_millis.is_some() {
+            snapshot.progress.note_connection(up.is_some(), now.mono);
             snapshot.connected_since_millis = up.map(|at| wall_at(now, at).0);
         }
         let pause = self.phase_deadline.filter(|_| self.state == LinkState::Backoff);

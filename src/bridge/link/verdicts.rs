@@ -7,12 +7,13 @@
 use super::{Link, Notice};
 use crate::api::ClientCommand;
 use crate::bridge::REFUSALS_MAX;
+use crate::bridge::progress::Refusal;
 use crate::bridge::suspects::ALONE;
 use crate::bridge::upstream::{Refused, Tag};
 use crate::bridge::window::Entry;
 use crate::broker::dead::{DETAIL, UPSTREAM};
 use crate::message::Message;
-use crate::time::Now;
+use crate::time::{Mono, Now};
 
 /// A refusal that may be the message's fault counts so much more than one that only says "too much".
 const DOUBLE: u8 = 2;
@@ -28,6 +29,8 @@ impl Link {
         if !self.answered(tag, now) {
             return;
         }
+        self.counters.refusals += 1;
+        self.note_refusal(tag, why);
         if how == Refused::ForGood {
             return self.park(tag, &format!("the upstream refused it: {why}"));
         }
@@ -53,6 +56,13 @@ impl Link {
             self.keep_alone(tag);
         }
         self.window.put_back(tag);
+    }
+
+    /// Keeps for operators why a message that is under way was not taken.
+    fn note_refusal(&mut self, tag: Tag, why: &str) {
+        let Some(entry) = self.window.sent(tag) else { return };
+        let (topic, reason) = (entry.message.topic().to_owned(), why.to_owned());
+        self.last_refusal = Some(Refusal { topic, reason, at: Mono::default(), acked: self.counters.acked });
     }
 
     /// The next time the message is the only one under way.
@@ -96,6 +106,7 @@ impl Link {
 
     /// The upstream never takes this message: it goes to the dead letters, and the rest flows on.
     pub(super) fn park(&mut self, tag: Tag, why: &str) {
+        self.note_refusal(tag, why);
         if let Some(entry) = self.window.settle(tag) {
             let topic = entry.message.topic().to_owned();
             let bytes = entry.message.payload().len();
@@ -107,6 +118,11 @@ impl Link {
     /// A message that has left the window goes to the dead letters.
     pub(super) fn bury(&mut self, entry: Entry, why: &str) {
         self.counters.parked += 1;
+        // One that was not even sent shares the reason of those before it.
+        if let Some(refusal) = &mut self.last_refusal {
+            entry.message.topic().clone_into(&mut refusal.topic);
+            refusal.acked = self.counters.acked;
+        }
         let upstream = self.config.url(self.address);
         let message = with_story(&entry.message, &upstream.unwrap_or_default(), why);
         self.locals.push_back((entry.lane, ClientCommand::DeadLetter { delivery: entry.delivery, message }));

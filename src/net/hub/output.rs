@@ -85,7 +85,6 @@ impl Hub {
     /// A port had no place for a QoS 0 message.
     pub fn count_port_drop(&mut self, id: ConnId, message: &Message) {
         self.broker.count_undelivered(id, message);
-        self.traffic.dropped_at_port += 1;
     }
 
     /// `n` bytes went out.

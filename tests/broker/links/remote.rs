@@ -24,7 +24,7 @@ fn a_gateway_is_looked_at_through_its_link_and_shows_nothing_that_messages_say()
             seen if seen.status.success() => Ok(seen.output),
             seen => Err(seen.output),
         });
-        assert!(seen.contains("What comes from 1 device reaches central."), "{seen}");
+        assert!(seen.contains("Nothing matches the rules of central."), "{seen}");
         let seen = ask(&["why", "pump-3"]).output;
         assert!(seen.contains("pump-3 is connected from 127.0.0.1"), "{seen}");
         let seen = ask(&["log"]).output;

@@ -1,0 +1,65 @@
+//! What a link tells operators beside its counters: outages, the message that it waits for, the last refusal.
+//! Pure.
+
+use super::upstream::Tag;
+use super::window::Entry;
+use crate::time::Mono;
+
+/// A part of the link's snapshot, which the link renews after each turn.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Progress {
+    /// When the last connection ended. `None`: there is one, or there was none yet.
+    pub offline_since: Option<Mono>,
+    /// Length of the last outage that is over.
+    pub last_outage_millis: u64,
+    /// The first message that was sent and is not settled.
+    pub unacknowledged: Option<Unacknowledged>,
+    /// The last message that the central broker refused.
+    pub refusal: Option<Refusal>,
+}
+
+/// See [`Progress::unacknowledged`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Unacknowledged {
+    tag: Tag,
+    /// Its local topic.
+    pub topic: String,
+    /// When it was sent; resending it does not change that.
+    pub sent_at: Mono,
+}
+
+/// See [`Progress::refusal`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Refusal {
+    /// Its local topic.
+    pub topic: String,
+    /// What the central broker said or did.
+    pub reason: String,
+    /// When.
+    pub at: Mono,
+    /// Messages that had been acknowledged by then.
+    pub acked: u64,
+}
+
+impl Progress {
+    /// Messages flow from now on, or no longer.
+    pub(super) fn note_connection(&mut self, is_up: bool, now: Mono) {
+        if !is_up {
+            self.offline_since = Some(now);
+        } else if let Some(since) = self.offline_since.take() {
+            self.last_outage_millis = now.millis_since(since);
+        }
+    }
+
+    /// `first` is the oldest message of the window that was sent.
+    pub(super) fn note_first(&mut self, first: Option<(Tag, &Entry)>) {
+        if self.unacknowledged.as_ref().map(|known| known.tag) == first.map(|(tag, _)| tag) {
+            return;
+        }
+        let mut topic = self.unacknowledged.take().map(|known| known.topic).unwrap_or_default();
+        if let Some((tag, entry)) = first {
+            entry.message.topic().clone_into(&mut topic);
+            self.unacknowledged = Some(Unacknowledged { tag, topic, sent_at: entry.sent_at });
+        }
+    }
+}
