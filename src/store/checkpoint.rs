@@ -3,7 +3,6 @@
 use super::backlogs::survive;
 use super::cold::{Cold, Meta};
 use super::cold_write::{Written, write_checkpoint};
-use super::contract::Capacity;
 use super::counters::{add, set};
 use super::error::StoreError;
 use super::hot::Snapshot;
@@ -60,6 +59,7 @@ fn write_own(shared: &Shared, before: &Meta, snapshot: &Snapshot) -> Result<Writ
     if snapshot.queues.iter().any(|fold| !fold.parts.is_empty()) {
         shared.backlogs.mark_format(&*shared.media)?;
     }
+    shared.make_room(shared.need_of(&snapshot.queues));
     write_checkpoint(&shared.cold, before, snapshot, &shared.found.take())
 }
 
@@ -81,8 +81,12 @@ fn finish(shared: &Shared, snapshot: &Snapshot, written: &Written) -> Outcome {
     add(&shared.counters.segments_removed, written.removed);
     add(&shared.counters.filter_bytes, written.filter_bytes);
     add(&shared.counters.segments_packed, written.packed_segments);
+    shared.cold.region().count_pages();
+    shared.make_room(0);
     shared.check_capacity();
-    Outcome::Done { point: snapshot.point, again: written.again }
+    // redb notes pages as free one commit later, and only then can they be given to a ballast that lacks them.
+    let lacks_ballast = || shared.cold.region().space().excess(shared.scratch.bytes(), 0) > 0;
+    Outcome::Done { point: snapshot.point, again: written.again || written.removed > 0 && lacks_ballast() }
 }
 
 /// redb must be opened again. The commit that failed may be durable all the same; its serial number tells. Then it counts as
@@ -90,7 +94,8 @@ fn finish(shared: &Shared, snapshot: &Snapshot, written: &Written) -> Outcome {
 fn no_space(shared: &Shared, snapshot: Snapshot, serial: u64) -> Result<Outcome, StoreError> {
     add(&shared.counters.checkpoints_failed, 1);
     shared.cold.reopen(|| shared.wait_for_space())?;
-    shared.set_capacity(Capacity::Full);
+    shared.make_room(0);
+    shared.note_no_space();
     let meta = shared.cold.meta()?;
     if meta.serial != serial {
         shared.backlogs.end_checkpoint(false);

@@ -197,6 +197,7 @@ impl Cold {
     /// As redb says.
     pub fn open(region: Arc<Region>, cache_bytes: usize) -> Result<Self, StoreError> {
         let database = open_database(OffsetBackend(region.clone()), cache_bytes)?;
+        region.count_pages();
         Ok(Self {
             region,
             cache_bytes,
@@ -320,6 +321,8 @@ impl Cold {
                 Err(error) if error.is_no_space() && try_again() => {}
                 opened => {
                     *guard = Some(opened?);
+                    self.region.count_pages();
+                    self.region.give_all_back();
                     return Ok(());
                 }
             }
@@ -344,7 +347,9 @@ impl Cold {
             return Err(error);
         }
         self.region.read_again().map_err(StoreError::io("read its database"))?;
+        self.region.space().release();
         *guard = Some(open_database(OffsetBackend(self.region.clone()), self.cache_bytes)?);
+        self.region.count_pages();
         Ok(())
     }
 
@@ -380,7 +385,9 @@ impl Cold {
         // Compaction leaves no record of the free pages; without one the next opening after a power cut reads everything.
         let mut tx = database.begin_write().map_err(redb_error("begin"))?;
         tx.set_quick_repair(true);
-        tx.commit().map_err(redb_error("commit"))
+        tx.commit().map_err(redb_error("commit"))?;
+        self.region.count_pages();
+        Ok(())
     }
 
     /// Closes the database cleanly. Where the disk is too full for what redb notes down on closing, nothing is lost: it is left

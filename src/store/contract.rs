@@ -256,8 +256,49 @@ pub enum Capacity {
     /// Normal.
     #[default]
     Free,
-    /// The disk or the disk budget is full: submit no `Enqueue`; settling, deleting and loading go on.
+    /// Even the [`Room::reserve`] is used up: submit no new message; settling, deleting and loading go on.
     Full,
+}
+
+/// What one file has for messages, in bytes of the disk.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Room {
+    /// In use, by messages that have been committed too.
+    pub used: u64,
+    /// With so much in use the file is full.
+    pub total: u64,
+    /// So much more fits into a full file.
+    pub reserve: u64,
+}
+
+impl Room {
+    /// Whether anything fits.
+    #[must_use]
+    pub fn capacity(&self) -> Capacity {
+        if self.used < self.total + self.reserve { Capacity::Free } else { Capacity::Full }
+    }
+
+    /// How full it is; at most 100.
+    #[must_use]
+    pub fn percent(&self) -> u8 {
+        let percent = (u128::from(self.used) * 100).checked_div(self.total.into());
+        percent.map_or(100, |percent| percent.min(100) as u8)
+    }
+}
+
+/// What a message of this [`Message::size`] takes of a [`Room`] if it does not compress: its part of a page, or its pages.
+#[must_use]
+#[inline]
+pub fn disk_bytes(size: u32) -> u64 {
+    const PAGE: u32 = 64 << 10;
+    // What fits into a page and into half of one; see `segment`.
+    const VALUE: u32 = 65_000;
+    const HALF_VALUE: u32 = 32_600;
+    match size {
+        0..=2048 => size.into(),
+        2049..=HALF_VALUE => (PAGE / 2 / (HALF_VALUE / size)).into(),
+        _ => u64::from(size / VALUE) * u64::from(PAGE) + u64::from((size % VALUE + 168).next_power_of_two()),
+    }
 }
 
 /// What the store tells the broker.

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::contract::Seq;
+use super::contract::{Seq, disk_bytes};
 use super::record::Lsn;
 use super::trail::Trail;
 use crate::message::{DeliveryOptions, Message};
@@ -77,6 +77,8 @@ pub struct HotQueue {
     pub hot_messages: u64,
     /// Sum of their sizes.
     pub hot_bytes: u64,
+    /// What they will take on the disk beyond that.
+    pub padding_bytes: u64,
     /// Segments in the store's own file, settled ones included until a checkpoint removes them.
     pub segments: u64,
     /// What it has in other files, as of the last checkpoint.
@@ -111,6 +113,7 @@ impl Default for HotQueue {
             cold_bytes: 0,
             hot_messages: 0,
             hot_bytes: 0,
+            padding_bytes: 0,
             segments: 0,
             parts: Vec::new(),
             swept: 0,
@@ -144,6 +147,7 @@ impl HotQueue {
         if !settled {
             self.hot_messages += 1;
             self.hot_bytes += u64::from(message.size());
+            self.padding_bytes += padding(&message);
         }
         let options = if settled { DeliveryOptions::default() } else { options };
         self.entries.push_back(HotEntry { lsn, options, message: (!settled).then_some(message) });
@@ -279,6 +283,7 @@ impl HotQueue {
             let message = entry.message.take().ok_or(Contradiction("a message is settled twice"))?;
             entry.options = DeliveryOptions::default();
             bytes += u64::from(message.size());
+            self.padding_bytes -= padding(&message);
             self.hot_messages -= 1;
         }
         self.hot_bytes -= bytes;
@@ -334,6 +339,7 @@ impl HotQueue {
                 let size = u64::from(message.size());
                 self.hot_messages -= 1;
                 self.hot_bytes -= size;
+                self.padding_bytes -= padding(&message);
                 self.cold_messages += 1;
                 self.cold_bytes += size;
             }
@@ -347,6 +353,11 @@ impl HotQueue {
     pub fn total(&self) -> (u64, u64) {
         (self.cold_messages + self.hot_messages, self.cold_bytes + self.hot_bytes)
     }
+}
+
+#[inline]
+fn padding(message: &Message) -> u64 {
+    disk_bytes(message.size()) - u64::from(message.size())
 }
 
 #[cfg(test)]

@@ -42,6 +42,7 @@ mod recover;
 mod renew;
 mod rescue;
 mod ring;
+mod room;
 mod scratch;
 mod scratch_read;
 mod scratch_write;

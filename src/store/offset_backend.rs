@@ -14,7 +14,7 @@
 
 use std::collections::HashSet;
 use std::io;
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -27,7 +27,7 @@ use super::error::{StoreError, is_no_space};
 use super::layout::{BLOCK_BYTES, HEADER_COPY_AT, le32, le64};
 use super::media::Media;
 use super::probe::restore_header;
-use super::rescue::pages::Pages;
+use super::rescue::pages::{Allocation, Pages};
 use super::second_copies::SecondCopies;
 use super::space::Space;
 
@@ -46,6 +46,8 @@ const TRICKLE_SYNC_MAX: Duration = Duration::from_millis(10);
 const COMPARED_BYTES_MIN: usize = 16 << 10;
 /// Pages of one commit whose places are remembered for that.
 const COMPARED_PAGES_MAX: usize = 16 << 10;
+/// Pages whose places are remembered from one commit to the next transaction.
+const FRESH_PAGES_MAX: usize = 256;
 
 /// What outlives one opening of the database: the region, its first page and its counters.
 #[derive(Debug)]
@@ -57,6 +59,8 @@ pub struct Region {
     header: Mutex<HeaderPage>,
     /// Where large pages were written since the last commit.
     written: Mutex<HashSet<u64>>,
+    /// Where pages were written since page 0 was. redb goes on working after a commit, in pages that the commit has noted as free.
+    fresh: Mutex<Vec<Range<u64>>>,
     unsynced: AtomicU64,
     /// The trickle's present step.
     step: AtomicU64,
@@ -120,6 +124,7 @@ impl Region {
             counters,
             header,
             written: Mutex::default(),
+            fresh: Mutex::default(),
             unsynced: AtomicU64::new(0),
             step: AtomicU64::new(TRICKLE_BYTES),
             is_stopped: AtomicBool::new(false),
@@ -183,8 +188,47 @@ impl Region {
         *self.header.lock().map_err(|_| poisoned())? = header;
         *self.failed_sync.lock().unwrap_or_else(PoisonError::into_inner) = None;
         self.begin_commit();
-        self.space.release();
         Ok(())
+    }
+
+    /// Counts the pages that are in use. To be called after a commit, while nobody writes.
+    pub fn count_pages(&self) {
+        self.space.note_pages(self.allocation().and_then(|allocation| allocation.count()));
+    }
+
+    /// Gives free pages back to the disk as far as the file would pass its bound with `need` more bytes. The scratch file takes `beside`.
+    /// Nobody may be writing to the database.
+    pub fn make_room(&self, beside: u64, need: u64) {
+        self.give_back(self.space.excess(beside, need), false);
+        self.space.look(beside, need);
+    }
+
+    /// The database was opened again after it had found no space. So nobody reads older commits, and their pages can go too.
+    pub fn give_all_back(&self) {
+        self.give_back(u64::MAX / 2, true);
+    }
+
+    fn allocation(&self) -> Option<Allocation> {
+        let first = self.header.lock().ok()?.page.clone();
+        Allocation::read(&self.media, self.base, &first[..])
+    }
+
+    fn give_back(&self, bytes: u64, with_older: bool) {
+        if bytes == 0 || self.check().is_err() {
+            return;
+        }
+        let Some(allocation) = self.allocation() else { return };
+        // A reader may write a page meanwhile, to make room in redb's cache.
+        let fresh = self.fresh.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_smaller = fresh.len() < FRESH_PAGES_MAX
+            && self.space.give_back(bytes, |visit| {
+                allocation.each_free(with_older, &mut |free| without(free, &fresh, visit));
+            });
+        drop(fresh);
+        if is_smaller {
+            // The disk has the blocks once that is durable. The next write hears of an error.
+            let _ = self.sync();
+        }
     }
 
     /// To be asked before redb writes, while nobody else does. See [`Pages::has_wrong_books`].
@@ -206,9 +250,16 @@ impl Region {
 
     /// Returns whether something was written.
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<bool> {
+        let mut fresh = self.fresh.lock().map_err(|_| poisoned())?;
         if offset < BLOCK_BYTES {
+            fresh.clear();
+            drop(fresh);
             return self.write_header(offset, data).map(|()| true);
         }
+        if fresh.len() < FRESH_PAGES_MAX {
+            fresh.push(offset..offset + data.len() as u64);
+        }
+        drop(fresh);
         if data.len() >= COMPARED_BYTES_MIN && self.is_written(offset, data)? {
             return Ok(false);
         }
@@ -217,11 +268,12 @@ impl Region {
 
     /// Writes at a place of the file. The ballast is for this: what the ring holds must get in.
     fn put(&self, at: u64, data: &[u8]) -> io::Result<()> {
-        let written = match self.media.write_at(at, data) {
-            Err(error) if is_no_space(&error) && self.space.release() => self.media.write_at(at, data),
-            other => other,
-        };
-        written.map_err(of_writing)
+        loop {
+            match self.media.write_at(at, data) {
+                Err(error) if is_no_space(&error) && self.space.release_for(data.len() as u64) => {}
+                other => return other.map_err(of_writing),
+            }
+        }
     }
 
     /// This commit has written just this page there already. Otherwise it is taken to write it now.
@@ -296,6 +348,18 @@ impl Region {
         std::thread::sleep(self.pause);
         Ok(())
     }
+}
+
+/// Shows `visit` the parts of `range` that are in none of `taken`, until it says `false`.
+fn without(range: Range<u64>, taken: &[Range<u64>], visit: &mut dyn FnMut(Range<u64>) -> bool) -> bool {
+    if range.is_empty() {
+        return true;
+    }
+    let Some(at) = taken.iter().position(|part| part.start < range.end && range.start < part.end) else {
+        return visit(range);
+    };
+    let (part, rest) = (&taken[at], &taken[at + 1..]);
+    without(part.end..range.end, rest, visit) && without(range.start..part.start, rest, visit)
 }
 
 /// The step that follows one in whose time the longest sync took so long: a commit's sync may have written what the step had left.

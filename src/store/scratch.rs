@@ -108,11 +108,27 @@ impl Scratch {
         u64::from(extents.count).saturating_sub(extents.empty.len() as u64) * EXTENT_BYTES
     }
 
+    /// Bytes of it that queues have.
+    #[must_use]
+    pub fn bytes_in_use(&self) -> u64 {
+        let Extents { count, free, empty, resting, .. } = &*self.extents();
+        u64::from(*count).saturating_sub((free.len() + empty.len() + resting.len()) as u64) * EXTENT_BYTES
+    }
+
     /// Gives the disk the space that nobody needs. As much as was taken since the last time will soon be needed again: to give it back would hold
     /// up whoever writes there now.
     pub fn tidy(&self) {
-        let Ok(file) = self.file() else { return };
         let kept = std::mem::take(&mut self.extents().taken);
+        self.release_all_but(kept);
+    }
+
+    /// Gives the disk all the space that nobody needs now.
+    pub fn release_unused(&self) {
+        self.release_all_but(0);
+    }
+
+    fn release_all_but(&self, kept: usize) {
+        let Ok(file) = self.file() else { return };
         loop {
             let place = {
                 let mut extents = self.extents();

@@ -12,6 +12,7 @@ use super::error::StoreError;
 use super::found::FoundFilters;
 use super::hot::Hot;
 use super::media::Media;
+use super::room::Gauge;
 use super::scratch::Scratch;
 
 /// Called when events are waiting.
@@ -44,6 +45,8 @@ pub struct Shared {
     pub counters: Arc<Counters>,
     /// For the driver.
     pub outbox: Outbox,
+    /// What it has heard about room.
+    pub gauge: Gauge,
     capacity: Mutex<Capacity>,
     failed: AtomicBool,
     folding: Mutex<()>,
@@ -73,6 +76,7 @@ impl Shared {
             may_lend: AtomicBool::new(false),
             counters,
             outbox: Outbox::new(notify),
+            gauge: Gauge::default(),
             capacity: Mutex::default(),
             failed: AtomicBool::new(false),
             folding: Mutex::default(),
@@ -111,7 +115,7 @@ impl Shared {
 
     /// For a write that found no space: gives the ballast back, or waits a moment. `false`: it is not to be tried again.
     pub fn wait_for_space(&self) -> bool {
-        self.set_capacity(Capacity::Full);
+        self.note_no_space();
         if self.cold.region().space().release() {
             return true;
         }
@@ -149,19 +153,7 @@ impl Shared {
         self.fail(&format!("{error}; the next start copies what can be read to a new file"));
     }
 
-    /// Looks at the disk and tells the driver about a change.
-    pub fn check_capacity(&self) -> Capacity {
-        let live = self.meta().stored_bytes;
-        let now = self.cold.region().space().capacity(live, self.scratch.bytes());
-        // What waits in memory for the scratch file is to be written before more comes.
-        let now = if self.scratch.is_stuck() { Capacity::Full } else { now };
-        set(&self.counters.file_bytes, self.media.size().unwrap_or(0));
-        set(&self.counters.cold_stored_bytes, live);
-        self.set_capacity(now);
-        now
-    }
-
-    /// The cold tier found out by itself whether there is room.
+    /// Tells the driver whether new messages may come in, if that has changed.
     pub fn set_capacity(&self, now: Capacity) {
         let mut before = self.capacity.lock().unwrap_or_else(PoisonError::into_inner);
         if *before != now {

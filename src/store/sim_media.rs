@@ -500,6 +500,7 @@ impl Media for SimMedia {
         apply(&mut state.now, &Change::SetLen(len));
         state.unsynced.push(Change::SetLen(len));
         state.used.retain(|page| page * PAGE < len);
+        state.written.retain(|page| page * PAGE < len);
         state.power.burn()
     }
 
@@ -518,6 +519,15 @@ impl Media for SimMedia {
         state.check()?;
         for page in offset / PAGE..(offset + len) / PAGE {
             state.used.remove(&page);
+            if state.written.remove(&page) {
+                // Durable at once, which is the worst that can happen to a page that is still needed.
+                let State { now, durable, .. } = &mut *state;
+                let bytes = (page * PAGE) as usize..((page + 1) * PAGE) as usize;
+                [now, durable]
+                    .into_iter()
+                    .filter_map(|image| image.get_mut(bytes.clone()))
+                    .for_each(|old| old.fill(0));
+            }
         }
         Ok(())
     }

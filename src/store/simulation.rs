@@ -404,6 +404,7 @@ impl InlineStore {
         if self.fold.is_none() {
             self.look_for_backlogs();
             self.shared.scratch.tidy();
+            self.shared.make_room(0);
             if self.shared.scratch.is_stuck() {
                 let tried = self.writer.write_scratch();
                 self.note(tried);

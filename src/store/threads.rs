@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::backlogs::ColdReader;
-use super::checkpoint;
+use super::checkpoint::{self, Outcome};
 use super::contract::{Page, PageRequest, StoreEvent};
 use super::counters::add;
 use super::error::StoreError;
@@ -73,6 +73,7 @@ impl WriterThread {
             if taken.ending == Ending::Abandon || self.shared.has_failed() {
                 return Ok(());
             }
+            let is_done = matches!(taken.outcome, Some(Outcome::Done { .. }));
             match taken.outcome {
                 Some(outcome) => worker.writer.end_checkpoint(outcome),
                 None if worker.is_blocked() && timed_out => worker.writer.retry_after_full(),
@@ -82,6 +83,10 @@ impl WriterThread {
             worker.turn(taken.ending == Ending::Close)?;
             if taken.wanted {
                 worker.checkpoint(Cause::Close);
+            }
+            if is_done && self.shared.gauge.is_tight() {
+                // What was settled meanwhile is room that somebody may be waiting for.
+                worker.checkpoint(Cause::Threshold);
             }
             if (timed_out && worker.is_idle()) || self.shared.found.is_full() {
                 worker.checkpoint(Cause::Idle);
@@ -137,6 +142,9 @@ pub fn run_checkpoints(shared: &Shared, gate: &Gate, jobs: &Receiver<Job>) {
             }
             Err(RecvTimeoutError::Timeout) => {
                 shared.scratch.tidy();
+                if let Some(_alone) = shared.try_folding() {
+                    shared.make_room(0);
+                }
                 shared.check_capacity();
                 if looked_at_space.elapsed() < SPACE_CHECK_EVERY {
                     continue;

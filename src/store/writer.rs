@@ -48,6 +48,9 @@ const IDLE_DEAD_BYTES: u64 = 1 << 20;
 /// The scratch file grows by so much until somebody looks whether the disk has room for more.
 const SCRATCH_LOOK_BYTES: u64 = 16 << 20;
 
+/// The broker hears of the room when what is in use has changed by this part of the ring.
+const ROOM_NEWS_PART: u64 = 32;
+
 /// What became of a batch.
 #[derive(Debug)]
 pub enum Staged {
@@ -93,6 +96,14 @@ pub struct Writer {
     was_overcrowded: bool,
     sweep_again: bool,
     cold_full: bool,
+    /// Not even a checkpoint that moves no message has found space.
+    sweep_failed: bool,
+    /// No checkpoint has shown yet whether the last process has left settled segments.
+    is_unswept: bool,
+    /// What the messages in the ring will take on the disk: now, and when the broker last heard of it.
+    coming: (u64, u64),
+    /// Parts of the scratch file were taken or given back since.
+    scratch_changed: bool,
     /// The messages in the ring have all the memory that they may take.
     memory_full: bool,
 }
@@ -102,6 +113,7 @@ impl Writer {
     #[must_use]
     pub fn new(shared: Arc<Shared>, ring: Ring) -> Self {
         set(&shared.counters.ring_size_bytes, ring.size());
+        set(&shared.counters.ring_used_bytes, ring.used());
         shared.head.store(ring.head(), Ordering::Release);
         Self {
             shared,
@@ -118,6 +130,10 @@ impl Writer {
             was_overcrowded: false,
             sweep_again: false,
             cold_full: false,
+            sweep_failed: false,
+            is_unswept: true,
+            coming: (0, 0),
+            scratch_changed: false,
             memory_full: false,
         }
     }
@@ -249,7 +265,7 @@ impl Writer {
 
     /// The next checkpoint tries again to move messages, though the disk was full.
     pub fn retry_after_full(&mut self) {
-        self.cold_full = false;
+        (self.cold_full, self.sweep_failed) = (false, false);
     }
 
     fn apply(&mut self, batch: Batch) -> Result<(), StoreError> {
@@ -269,7 +285,9 @@ impl Writer {
         let mut freed = std::mem::take(&mut hot.freed);
         self.memory_full = self.overhead(&hot) >= self.ring.size();
         self.was_overcrowded = hot.is_overcrowded();
+        self.coming.0 = hot.sums.disk_bytes();
         drop(hot);
+        self.scratch_changed |= !freed.is_empty();
         self.shared.scratch.give_back(&mut freed);
         tally.add_to(&self.shared);
         self.staged = Some(batch.id);
@@ -301,6 +319,11 @@ impl Writer {
         add(&counters.commits, 1);
         add(&counters.batches, std::mem::take(&mut self.batches));
         set(&counters.ring_used_bytes, self.ring.used());
+        let is_news = self.coming.0.abs_diff(self.coming.1) >= self.ring.size() / ROOM_NEWS_PART;
+        if std::mem::take(&mut self.scratch_changed) || is_news {
+            self.coming.1 = self.coming.0;
+            self.shared.tell_room();
+        }
         Ok(Some(Committed::through_batch(through)))
     }
 
@@ -309,7 +332,7 @@ impl Writer {
     /// # Errors
     /// Any failure but a full disk.
     pub fn write_scratch(&mut self) -> Result<(), StoreError> {
-        self.scratch_bytes = 0;
+        (self.scratch_bytes, self.scratch_changed) = (0, true);
         let written = write_scratch(&self.shared, &mut self.scratch_frame)?;
         let was_stuck = self.shared.scratch.set_stuck(!written);
         if self.scratch.is_empty() {
@@ -317,7 +340,7 @@ impl Writer {
         }
         let bytes = self.shared.scratch.bytes();
         if !written {
-            self.shared.set_capacity(Capacity::Full);
+            self.shared.note_no_space();
         } else if was_stuck || bytes >= self.scratch_seen + SCRATCH_LOOK_BYTES {
             self.shared.check_capacity();
             self.scratch_seen = bytes;
@@ -345,8 +368,7 @@ impl Writer {
         if self.under_way || self.staged.is_some() {
             return None;
         }
-        let dead_min = if cause == Cause::Threshold { DEAD_BYTES } else { IDLE_DEAD_BYTES };
-        let sweep = self.sweep_again || hot.dead_bytes >= dead_min;
+        let sweep = self.is_worth_a_sweep(hot, cause);
         if let Some(packing) = self.packing(hot, cause, sweep) {
             return Some((self.ring.head_point(), Some(packing)));
         }
@@ -362,6 +384,22 @@ impl Writer {
         let point = self.choose_point(hot, cause);
         let has_more = sweep || cause == Cause::Close || self.shared.found.has_read();
         (has_more || point.lsn > self.ring.tail()).then_some((point, None))
+    }
+
+    /// Settled segments are worth a checkpoint: the less room there is, the sooner.
+    fn is_worth_a_sweep(&self, hot: &Hot, cause: Cause) -> bool {
+        let gauge = &self.shared.gauge;
+        if cause == Cause::Idle && gauge.is_tight() {
+            let mut files = self.shared.backlogs.files().into_iter();
+            let is_stale = self.shared.cold.region().space().is_stale()
+                || files.any(|file| file.cold.region().space().is_stale());
+            if hot.dead_bytes > 0 || self.is_unswept || is_stale {
+                return true;
+            }
+        }
+        let dead_min = if cause == Cause::Threshold { DEAD_BYTES } else { IDLE_DEAD_BYTES };
+        let is_worth = self.sweep_again || hot.dead_bytes >= dead_min.min(gauge.sweep_bytes());
+        is_worth && !(self.sweep_failed && self.is_cold_full())
     }
 
     /// Whether segments are to be packed anew: because there are too many settled runs, or for the sake of the space when there is nothing
@@ -437,12 +475,17 @@ impl Writer {
             Outcome::Done { point, again } => {
                 self.ring.release(point.lsn);
                 self.sweep_again = again;
-                self.cold_full = self.cold_full && self.shared.capacity() == Capacity::Full;
+                self.cold_full = self.is_cold_full() && !self.shared.ring_fits();
+                (self.sweep_failed, self.is_unswept) = (false, false);
             }
-            Outcome::NoSpace => self.cold_full = true,
+            Outcome::NoSpace => self.sweep_failed = std::mem::replace(&mut self.cold_full, true),
         }
-        self.memory_full = self.overhead(&self.shared.hot()) >= self.ring.size();
+        let hot = self.shared.hot();
+        self.memory_full = self.overhead(&hot) >= self.ring.size();
+        self.coming = (hot.sums.disk_bytes(), hot.sums.disk_bytes());
+        drop(hot);
         set(&self.shared.counters.ring_used_bytes, self.ring.used());
+        self.shared.tell_room();
     }
 }
 

@@ -82,6 +82,9 @@ impl Backlogs {
         for backlog in self.all() {
             backlog.look(shared, self);
         }
+        if !self.all().is_empty() {
+            shared.check_capacity();
+        }
     }
 
     /// The next look is at all files, also at those that have failed a moment ago: a simulation has a clock of its own.

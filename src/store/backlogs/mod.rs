@@ -253,6 +253,18 @@ impl Backlog {
         self.file.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
+    /// Its place in the configuration; `None`: it has left it.
+    #[must_use]
+    pub fn index(&self) -> Option<u8> {
+        self.index
+    }
+
+    /// It takes no more: what the ring holds for it goes to the store's own file.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        self.state().capacity == Capacity::Full
+    }
+
     fn take_file(&self) -> Option<Arc<BacklogFile>> {
         self.file.write().unwrap_or_else(PoisonError::into_inner).take()
     }
@@ -264,14 +276,15 @@ impl Backlog {
             self.lose(shared, Why::Missing);
             return false;
         }
-        let takes = self.index.filter(|_| self.state().capacity == Capacity::Free);
+        let takes = self.index.filter(|_| !self.is_full());
         let portion = Portion::take(snapshot, self.number, takes);
         let is_untidy = file.is_untidy.load(Ordering::Acquire);
         let standing = snapshot.standing.as_ref().filter(|_| is_untidy);
         let has_filters = snapshot.is_last && !file.found.is_empty();
         // A long backlog of a deleted queue goes in many steps, and nothing of the store refers to it any more.
         let has_rest = file.has_rest.load(Ordering::Acquire);
-        if portion.is_empty() && standing.is_none() && !has_filters && !has_rest {
+        let is_uncounted = shared.gauge.is_tight() && file.cold.region().space().is_stale();
+        if portion.is_empty() && standing.is_none() && !has_filters && !has_rest && !is_uncounted {
             return false;
         }
         let is_tidied = standing.is_some();
@@ -279,6 +292,7 @@ impl Backlog {
         let owner = Owner { referred: Some(referred), ..owner };
         let gently = shared.cold.region().trickle.load(Ordering::Relaxed);
         file.cold.region().trickle.store(gently, Ordering::Relaxed);
+        file.cold.region().make_room(0, shared.need_of(portion.queues()));
         match survive(|| write_portion(&file, &portion, standing, owner, moved.next_pack)) {
             Ok((written, packed)) => {
                 file.is_untidy.fetch_and(!is_tidied, Ordering::AcqRel);
@@ -309,6 +323,7 @@ impl Backlog {
         add(&shared.counters.segments_packed, written.packed_segments);
         add(&shared.counters.filter_bytes, written.filter_bytes);
         self.note_serial(file);
+        file.cold.region().count_pages();
         self.look_at_space(shared, file);
     }
 
@@ -337,8 +352,8 @@ impl Backlog {
     }
 
     fn look_at_space(&self, shared: &Shared, file: &BacklogFile) {
-        let live = file.meta().stored_bytes;
-        let capacity = file.cold.region().space().capacity(live, 0);
+        file.cold.region().make_room(0, 0);
+        let capacity = file.cold.region().space().room(0).capacity();
         // Whoever asks for the status reads this, and never waits for the disk.
         set(&file.counters.file_bytes, file.media.occupied().unwrap_or(0));
         if !file.media.has_hung() {

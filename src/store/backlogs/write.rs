@@ -109,6 +109,12 @@ impl Portion {
         portion
     }
 
+    /// What it does to each queue.
+    #[must_use]
+    pub fn queues(&self) -> &[QueueFold] {
+        &self.queues
+    }
+
     /// There is nothing to do.
     #[must_use]
     pub fn is_empty(&self) -> bool {

@@ -11,12 +11,12 @@ use super::{Pages, Table};
 use crate::store::layout::BLOCK_BYTES;
 
 /// redb's tables, by their names: which pages of each region are free, and pages that only older commits need.
-const REGIONS: &str = "allocator_state";
-const OLDER: [&str; 2] = ["data_pages_unreachable", "system_pages_unreachable"];
+pub(super) const REGIONS: &str = "allocator_state";
+pub(super) const OLDER: [&str; 2] = ["data_pages_unreachable", "system_pages_unreachable"];
 
 /// Keys of the first one: a region's number follows, or nothing.
-const REGION: u8 = 3;
-const COMMIT: u8 = 5;
+pub(super) const REGION: u8 = 3;
+pub(super) const COMMIT: u8 = 5;
 
 /// Behind a page that cannot be read nothing is looked for up to the next multiple of this: it may be the rest of a page.
 const PAGE_SPAN: u64 = 16;

@@ -8,6 +8,7 @@
 //! Bounds: one page at a time, and two bits of memory for each 4 KiB of the file.
 
 mod books;
+mod free;
 mod header;
 mod lost;
 mod node;
@@ -19,6 +20,7 @@ mod vital;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+pub use free::{Allocation, PageCount};
 use hashbrown::HashMap;
 use header::Header;
 pub use lost::PagesOf;

@@ -60,33 +60,61 @@ impl PageSet {
 }
 
 /// Adds the pages of a region that are in use, by redb's note of it. `first` is its first page.
+pub fn add_used(raw: &[u8], first: u64, used: &mut PageSet) -> Option<()> {
+    let maps = FreeMaps::parse(raw)?;
+    used.insert(first..first + maps.pages);
+    maps.free().for_each(|pages| used.remove(first + pages.start..first + pages.end));
+    Some(())
+}
+
+/// redb's note of the free pages of one region.
 ///
 /// ```text
 /// largest order u8 | unused 3 bytes | pages u32 | end of each order's map u32 | maps
 /// map: levels u32 | end of each level u32 | levels; the last one is: pages u32 | a bit for each, 0: free
 /// ```
-pub fn add_used(raw: &[u8], first: u64, used: &mut PageSet) -> Option<()> {
-    const HEAD: usize = 8;
-    let (largest, pages) = (usize::from(*raw.first()?), u32_at(raw, 4)? as u64);
-    if largest > ORDER_MAX as usize || pages > 1 << ORDER_MAX {
-        return None;
-    }
-    used.insert(first..first + pages);
-    let mut start = HEAD + 4 * (largest + 1);
-    for order in 0..=largest {
-        let end = u32_at(raw, HEAD + 4 * order)?;
-        let map = raw.get(start..end)?;
-        start = end;
-        let last = u32_at(map, 0)?.checked_sub(1)?;
-        let from = if last == 0 { 8 } else { u32_at(map, last.checked_mul(4)?)? };
-        let level = map.get(from..u32_at(map, last.checked_mul(4)?.checked_add(4)?)?)?;
-        let bits = level.get(4..)?;
-        for n in 0..u32_at(level, 0)? {
-            if bits.get(n / 8)? >> (n % 8) & 1 == 0 {
-                let page = first + ((n as u64) << order);
-                used.remove(page..page + (1 << order));
-            }
+#[derive(Debug)]
+pub struct FreeMaps<'a> {
+    pages: u64,
+    /// For each order: how many pages of that size there are, and their bits.
+    maps: Vec<(usize, &'a [u8])>,
+}
+
+impl<'a> FreeMaps<'a> {
+    /// Reads the note.
+    pub fn parse(raw: &'a [u8]) -> Option<Self> {
+        const HEAD: usize = 8;
+        let (largest, pages) = (usize::from(*raw.first()?), u32_at(raw, 4)? as u64);
+        if largest > ORDER_MAX as usize || pages > 1 << ORDER_MAX {
+            return None;
         }
+        let (mut start, mut maps) = (HEAD + 4 * (largest + 1), Vec::new());
+        for order in 0..=largest {
+            let end = u32_at(raw, HEAD + 4 * order)?;
+            let map = raw.get(start..end)?;
+            start = end;
+            let last = u32_at(map, 0)?.checked_sub(1)?;
+            let from = if last == 0 { 8 } else { u32_at(map, last.checked_mul(4)?)? };
+            let level = map.get(from..u32_at(map, last.checked_mul(4)?.checked_add(4)?)?)?;
+            let count = u32_at(level, 0)?;
+            maps.push((count, level.get(4..)?.get(..count.div_ceil(8))?));
+        }
+        Some(Self { pages, maps })
     }
-    Some(())
+
+    /// Pages of 4 KiB that are in use.
+    pub fn used(&self) -> u64 {
+        self.pages.saturating_sub(self.free().map(|pages| pages.end - pages.start).sum())
+    }
+
+    /// The free ones, counted from the region's first: the largest runs first, and of these the last ones.
+    pub fn free(&self) -> impl Iterator<Item = Range<u64>> {
+        self.maps.iter().enumerate().rev().flat_map(|(order, &(count, bits))| {
+            let some = bits.iter().enumerate().rev().filter(|(_, byte)| **byte != u8::MAX);
+            let free = some.flat_map(|(at, &byte)| {
+                (0..8).rev().filter(move |bit| byte >> bit & 1 == 0).map(move |bit| at * 8 + bit)
+            });
+            free.filter(move |n| *n < count).map(move |n| (n as u64) << order..(n as u64 + 1) << order)
+        })
+    }
 }
