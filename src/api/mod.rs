@@ -12,6 +12,7 @@
 
 mod account;
 mod note;
+mod retained;
 mod subscribe;
 pub mod table;
 
@@ -22,9 +23,11 @@ use std::sync::Arc;
 use crate::message::fields::Dated;
 use crate::message::probe::Probe;
 use crate::message::{Message, Properties, Qos};
+use crate::time::Wall;
 
 pub use account::Account;
 pub use note::Note;
+pub use retained::RetainedReport;
 pub use subscribe::{RetainHandling, SubscribeFilter, SubscribeOptions};
 
 /// One attached client. Never reused within a run.
@@ -230,6 +233,8 @@ pub enum ClientCommand {
     },
     /// A bridge reports messages that left it without an acknowledgement of the central broker.
     Account(Account),
+    /// A bridge reports what its central broker has got of the retained values.
+    Retained(RetainedReport),
     /// A link wants to know what sessions here want below these filters, which are the same each time. Answered with `Wanted`: at once
     /// for the first time, later when there is news.
     Watch {
@@ -542,6 +547,13 @@ pub enum ClientEvent {
     Wanted {
         /// For each watched filter what sessions want of it.
         filters: Box<[Wanted]>,
+    },
+    /// A subscription has changed what a link watches. Comes before every later delivery, for each of its sessions.
+    WantedChanged {
+        /// The number of the `Wanted` that will tell it; the first of a connection has 1.
+        answer: u64,
+        /// When.
+        at: Wall,
     },
     /// A browser has seen everything that waited when it started. It gets nothing more until it is cancelled.
     BrowseEnd {

@@ -225,7 +225,10 @@ impl Shell {
                 }
             }
             Wake::Dialed(step) => self.on_dial_step(step, now),
-            Wake::Looked(watcher, seen) => {
+            Wake::Looked(mut watcher, seen) => {
+                if watcher.take_lost_session() {
+                    self.uplink.link.handle_home_forgot();
+                }
                 (self.looking, self.watcher) = (None, Some(watcher));
                 self.uplink.link.handle_look(seen, now);
             }

@@ -40,6 +40,11 @@ impl Watcher {
         Self { visitor: Visitor::new(&config), dialer, config, clock }
     }
 
+    /// A look has found no session of the link at home.
+    pub fn take_lost_session(&mut self) -> bool {
+        self.visitor.take_lost_session()
+    }
+
     /// Has a look.
     pub fn look(mut self: Box<Self>, how: Look) -> Looking {
         Box::pin(async move {

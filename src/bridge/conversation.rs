@@ -68,7 +68,12 @@ pub trait Conversation: Debug + Send {
     /// The local broker says what is wanted of each rule with `on_demand`.
     fn want(&mut self, _wanted: &[Wanted], _now: Mono) {}
 
-    /// What the upstream may have on demand and the local broker does not remember yet.
+    /// A wanted filter waits for the answer to an earlier request.
+    fn is_subscribe_due(&self) -> bool {
+        false
+    }
+
+    /// The filters that the upstream may have, if the local broker does not remember them yet.
     fn take_note(&mut self) -> Option<Box<[Box<str>]>> {
         None
     }
@@ -145,6 +150,10 @@ impl Conversation for mqtt::Session {
 
     fn want(&mut self, wanted: &[Wanted], now: Mono) {
         self.want(wanted, now);
+    }
+
+    fn is_subscribe_due(&self) -> bool {
+        self.is_subscribe_due()
     }
 
     fn take_note(&mut self) -> Option<Box<[Box<str>]>> {

@@ -27,6 +27,8 @@ mod moves;
 mod outflow;
 mod patience;
 mod report;
+mod retained;
+mod subscribe_first;
 #[cfg(test)]
 mod tests;
 mod verdicts;
@@ -35,6 +37,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use self::known::Known;
+use self::retained::Confirmations;
+use self::subscribe_first::SubscribeFirst;
 use super::allowance::Allowance;
 use super::backoff::Backoff;
 use super::home::Home;
@@ -154,6 +158,7 @@ struct Connection {
     /// Messages do not wait for the answers of others any more, but for the bounds of the window.
     is_relaxed: bool,
     doubt: Doubt,
+    retained: Confirmations,
 }
 
 /// Whether the upstream still answers for what it gets.
@@ -214,6 +219,7 @@ pub struct Link {
     is_catching_up: bool,
     /// Lists of filters that the local broker has not made durable yet.
     notes: u32,
+    subscribe_first: SubscribeFirst,
     /// Nothing is sent before: the upstream has refused a message for now.
     rest_until: Mono,
     /// When messages that wait for their time go on.
@@ -271,6 +277,7 @@ impl Link {
             is_whispers_turn: true,
             is_catching_up: false,
             notes: 0,
+            subscribe_first: SubscribeFirst::default(),
             rest_until: Mono::default(),
             resume_at: None,
             receipts: VecDeque::new(),
@@ -348,6 +355,7 @@ impl Link {
     }
 
     fn on_welcome(&mut self, terms: &Terms, now: Now) {
+        self.report_login(terms.memory);
         if !self.arrive(terms, now) {
             return;
         }
@@ -404,6 +412,7 @@ impl Link {
         self.state = LinkState::Up;
         self.stage = None;
         self.connection.progress_at = now.mono;
+        self.report_up();
         self.begin_catching_up();
         self.publish_state(true, now);
         self.note_address(now);
@@ -469,7 +478,8 @@ impl Link {
     /// Nothing is under way in either direction: stopping now repeats nothing.
     #[must_use]
     pub fn is_quiet(&self) -> bool {
-        self.state != LinkState::Up || (self.window.in_flight() == 0 && self.inbound.waiting() == 0)
+        let is_answered = self.window.in_flight() == 0 && !self.connection.retained.awaits_probe();
+        self.state != LinkState::Up || (is_answered && self.inbound.waiting() == 0)
     }
 
     /// Says goodbye on both sides. Only `poll_*` calls may follow. `for_good`: the upstream is to forget the link.

@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `rules` | PURE: which topics cross the link and under which name; loop checks |
 //! | `sharing` | PURE: several central brokers for the topics of one bridge |
+//! | `retained` | PURE: which retained values the local broker keeps equal at the central brokers |
 //! | `template` | PURE: one topic at the upstream for many here, and how it tells the one here |
 //! | `upstream` | PURE: what a link tells an upstream and hears from it, whatever the protocol |
 //! | `kind` | PURE: which protocol an upstream speaks, and what that asks of the rules |
@@ -62,7 +63,6 @@ mod conversation;
 pub mod home;
 pub mod inbound;
 mod kind;
-pub mod last_values;
 pub mod link;
 mod mqtt;
 mod nats;
@@ -72,6 +72,7 @@ mod ports;
 pub mod presence;
 pub mod progress;
 pub mod proxy;
+pub mod retained;
 pub mod rules;
 pub mod sharing;
 mod stamps;
@@ -187,7 +188,7 @@ pub struct LinkConfig {
     pub back_after_millis: u64,
     /// What the standbys are.
     pub standbys: home::Standbys,
-    /// How long the upstream keeps the session of a link that has `inbound` rules (MQTT 5.0), in seconds.
+    /// How long the upstream keeps the session of the link (MQTT 5.0), in seconds.
     pub session_expiry_secs: u32,
     /// Outgoing messages carry [`VIA_PROPERTY`] (MQTT 5.0 only): costs about 30 bytes a message and stops loops over several
     /// brokers.
@@ -198,7 +199,7 @@ pub struct LinkConfig {
     pub presence: Option<presence::Presence>,
     /// Certificates for addresses with `tls`; `None`: the system's roots, no client certificate.
     pub tls: Option<TlsConfig>,
-    /// After an outage what is new leaves first, and what has waited follows without the RETAIN flag.
+    /// After an outage what is new leaves first, and what has waited follows beside it.
     pub live_first: bool,
     /// Topics that go up.
     pub out: Vec<Rule>,
@@ -206,7 +207,7 @@ pub struct LinkConfig {
     pub leftover: Vec<Lane>,
     /// Topics that come down.
     pub inbound: Vec<Rule>,
-    /// Filters that an earlier run of the link has asked its upstream for, since sessions here wanted them.
+    /// Filters that an earlier run of the link has subscribed to at its upstream.
     pub asked_before: Vec<String>,
     /// Its part of the bridge's topics. `None`: all.
     pub upstream: Option<Upstream>,

@@ -341,7 +341,7 @@ fn brokers<'a>(bridge: &[&'a LinkConfig]) -> Vec<(&'a str, u8)> {
 }
 
 /// A number that changes with everything in the rules that decides about a topic's broker. It is stored, so it must not change otherwise.
-fn mark(rules: &[Rule], gateway: &str) -> u64 {
+pub(super) fn mark(rules: &[Rule], gateway: &str) -> u64 {
     let mut text = String::new();
     for rule in rules {
         let made = rule.remote_topic.as_ref().map(|template| (template.fill("t"), template.holds_topic()));

@@ -6,9 +6,8 @@
 use bytes::{Bytes, BytesMut};
 
 use super::conversation::{self, Conversation};
-use super::last_values::LastValues;
 use super::link::{Detached, Link, Transport};
-use super::upstream::{Cause, Credentials, Memory, Order, Outcome};
+use super::upstream::{Cause, Credentials, Order, Outcome};
 use super::{LinkConfig, LinkState, WRITE_BUFFER_BYTES_HIGH};
 use crate::api::ClientEvent;
 use crate::broker::lanes::Lane;
@@ -20,7 +19,6 @@ pub struct Uplink {
     /// The link machine. Its `handle_outcome` and `poll_send` belong to this type.
     pub link: Link,
     session: Box<dyn Conversation>,
-    last_values: LastValues,
 }
 
 impl Uplink {
@@ -28,7 +26,7 @@ impl Uplink {
     #[must_use]
     pub fn new(config: LinkConfig, seed: u64) -> Self {
         let session = conversation::begin(&config);
-        Self { session, link: Link::new(config, seed), last_values: LastValues::default() }
+        Self { session, link: Link::new(config, seed) }
     }
 
     /// An event of the local broker for one of the link's sessions.
@@ -36,8 +34,7 @@ impl Uplink {
     /// # Errors
     /// The attachment is over.
     pub fn handle_event(&mut self, lane: Lane, event: ClientEvent, now: Now) -> Result<(), Detached> {
-        if let (Lane::Normal, ClientEvent::Connected(connected)) = (lane, &event) {
-            self.last_values.attached(connected.session_present);
+        if let (Lane::Normal, ClientEvent::Connected(_)) = (lane, &event) {
             self.session.attached();
         }
         if let ClientEvent::Wanted { filters } = &event {
@@ -57,7 +54,6 @@ impl Uplink {
     /// The link goes on as `new`, which it [can become](LinkConfig::can_become).
     pub fn relist(&mut self, new: &LinkConfig, now: Now) {
         let places = self.link.relist(new, now);
-        self.last_values.relist(&places);
         self.session.relist(new, &places);
         if new.is_quiet() {
             self.session.want(&[], now.mono);
@@ -86,24 +82,16 @@ impl Uplink {
             self.session.heard(now.mono);
         }
         while let Some(outcome) = self.session.receive(input, now.mono) {
-            let memory = if let Outcome::Welcome(terms) = &outcome { Some(terms.memory) } else { None };
+            let is_welcome = matches!(outcome, Outcome::Welcome(_));
             self.link.handle_outcome(outcome, now);
-            if let Some(memory) = memory {
-                self.welcomed(memory, now);
+            if is_welcome && self.link.state() != LinkState::Subscribing {
+                // The link goes on to another address.
+                self.session.close();
             }
         }
         self.note();
         if has_come && self.session.is_half_way(input) {
             self.link.handle_half_packet(now);
-        }
-    }
-
-    fn welcomed(&mut self, memory: Memory, now: Now) {
-        if self.link.state() != LinkState::Subscribing {
-            // The link goes on to another address.
-            self.session.close();
-        } else if self.last_values.are_lost(self.link.address(), memory, now.mono) {
-            self.link.repeat_last_values();
         }
     }
 
@@ -157,10 +145,13 @@ impl Uplink {
     fn add_one(&mut self, out: &mut BytesMut, now: Now) -> bool {
         if !self.link.is_noting() {
             self.session.take_output(out);
+            if self.link.awaits_subscribe() && !self.session.is_subscribe_due() {
+                self.link.handle_subscribed();
+            }
         }
         let Some(order) = self.link.poll_send(now) else { return false };
         match (self.session.send(&order, now.mono, out), &order) {
-            (Ok(()), _) => {}
+            (Ok(()), _) => self.link.handle_sent(),
             (Err(why), Order::Send(message)) => self.link.handle_unsendable(message, why, now),
             (Err(why), _) => self.link.handle_outcome(Outcome::over(Cause::Nonsense, why), now),
         }

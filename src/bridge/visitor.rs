@@ -6,7 +6,7 @@ use bytes::BytesMut;
 
 use super::LinkConfig;
 use super::conversation::{self, Conversation};
-use super::upstream::{Cause, Credentials, Order, Outcome};
+use super::upstream::{Cause, Credentials, Memory, Order, Outcome};
 use crate::time::Mono;
 
 /// What an upstream has said to a visitor.
@@ -24,6 +24,7 @@ pub enum Answer {
 #[derive(Debug)]
 pub struct Visitor {
     session: Box<dyn Conversation>,
+    found_no_session: bool,
 }
 
 impl Visitor {
@@ -32,7 +33,12 @@ impl Visitor {
     pub fn new(config: &LinkConfig) -> Self {
         // What waits at the upstream stays there.
         let config = LinkConfig { presence: None, inbound_window: 1, ..config.clone() };
-        Self { session: conversation::begin(&config) }
+        Self { session: conversation::begin(&config), found_no_session: false }
+    }
+
+    /// A login since the last call has found no session. It has made one, so the link itself will not notice.
+    pub fn take_lost_session(&mut self) -> bool {
+        std::mem::take(&mut self.found_no_session)
     }
 
     /// A connection is open: logs in.
@@ -54,7 +60,8 @@ impl Visitor {
                 return None;
             };
             match outcome {
-                Outcome::Welcome(_) => {
+                Outcome::Welcome(terms) => {
+                    self.found_no_session |= terms.memory != Memory::Kept;
                     // Subscriptions that were about to leave.
                     self.session.take_output(&mut BytesMut::new());
                     let leave = Order::Leave { forget: false };

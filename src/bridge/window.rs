@@ -82,7 +82,8 @@ pub struct Window {
     fresh: Turns<Entry>,
     base: u64,
     next: u64,
-    unsettled: usize,
+    /// By lane.
+    unsettled: [usize; Lane::ALL.len()],
     in_flight: usize,
     in_flight_bytes: u64,
     messages_max: u64,
@@ -104,7 +105,7 @@ impl Window {
             fresh: Turns::default(),
             base: 0,
             next: 0,
-            unsettled: 0,
+            unsettled: Default::default(),
             in_flight: 0,
             in_flight_bytes: 0,
             messages_max: u64::from(messages_max.max(1)),
@@ -139,7 +140,7 @@ impl Window {
         self.next = self.base;
         self.slots.clear();
         self.fresh.clear();
-        self.unsettled = 0;
+        self.unsettled = Default::default();
         self.in_flight = 0;
         self.in_flight_bytes = 0;
         self.left = 0;
@@ -147,7 +148,7 @@ impl Window {
 
     /// A delivery joins the end of its lane.
     pub fn push(&mut self, entry: Entry) {
-        self.unsettled += 1;
+        self.unsettled[entry.lane as usize] += 1;
         self.fresh.push(entry.lane, entry);
     }
 
@@ -211,7 +212,7 @@ impl Window {
     pub fn skip(&mut self) -> Entry {
         let index = self.number_next();
         let entry = self.slots[index].take().expect("peek showed this delivery");
-        self.unsettled -= 1;
+        self.unsettled[entry.lane as usize] -= 1;
         self.next += 1;
         self.trim();
         entry
@@ -235,7 +236,7 @@ impl Window {
         self.sent(tag)?;
         let index = self.index(tag.0);
         let entry = self.slots[index].take()?;
-        self.unsettled -= 1;
+        self.unsettled[entry.lane as usize] -= 1;
         self.in_flight -= 1;
         self.in_flight_bytes -= u64::from(entry.message.size());
         self.trim();
@@ -274,7 +275,7 @@ impl Window {
     /// Any others can be sent while one more is left behind.
     #[must_use]
     pub fn has_others(&self) -> bool {
-        self.unsettled > self.left + 1
+        self.unsettled() > self.left + 1
     }
 
     /// Leaves a delivery behind that is under way. When only its own topic has others, they may pass it.
@@ -327,9 +328,13 @@ impl Window {
     }
 
     /// All unsettled deliveries of a lane.
-    pub fn of_lane(&mut self, lane: Lane) -> impl Iterator<Item = &mut Entry> {
-        let all = self.slots.iter_mut().flatten().chain(self.fresh.iter_mut());
-        all.filter(move |entry| entry.lane == lane)
+    pub fn of_lane(&self, lane: Lane) -> impl Iterator<Item = &Entry> {
+        self.slots.iter().flatten().chain(self.fresh.iter()).filter(move |entry| entry.lane == lane)
+    }
+
+    /// All unsettled deliveries.
+    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Entry> {
+        self.slots.iter_mut().flatten().chain(self.fresh.iter_mut())
     }
 
     /// Deliveries sent on this connection and not yet answered.
@@ -347,7 +352,13 @@ impl Window {
     /// Deliveries not settled.
     #[must_use]
     pub fn unsettled(&self) -> usize {
-        self.unsettled
+        self.unsettled.iter().sum()
+    }
+
+    /// Some of them belong to another lane than this one.
+    #[must_use]
+    pub fn has_other_lane(&self, lane: Lane) -> bool {
+        self.unsettled() > self.unsettled[lane as usize]
     }
 
     fn end(&self) -> u64 {

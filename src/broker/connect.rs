@@ -97,8 +97,7 @@ impl Broker {
         }
         self.stats.connects += 1;
         self.stats.connected_max = self.stats.connected_max.max(self.conns.len() as u64);
-        let was_seen = !std::mem::take(&mut self.sessions[key].is_unseen);
-        self.greet(key, after, present && was_seen, assigned, now);
+        self.greet(key, after, present, assigned, now);
     }
 
     /// Life after the connection, within the limit.

@@ -79,6 +79,7 @@ impl Broker {
 
     /// A message that its consumer, a link, can never pass on. When the dead-letter queue takes nothing, it is set aside.
     pub(super) fn poison(&mut self, key: SessionKey, id: DeliveryId, message: &Message, now: Now) {
+        self.note_retained_refusal(key, message);
         let session = &self.sessions[key];
         // What the link has in memory alone has no dead letters.
         let is_stored = |slot: &Slot| slot.stage == Stage::AwaitAck && slot.held.is_none();

@@ -335,7 +335,7 @@ impl Broker {
             id: Some(id),
             message: out.message.clone(),
             qos,
-            retain: out.options.retain,
+            retain: out.options.retain && self.keeps_retain(key, out.message),
             duplicate,
             subscription_ids: out.options.subscription_ids,
             consumer,

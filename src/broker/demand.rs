@@ -11,7 +11,10 @@ use std::collections::BTreeMap;
 use crate::api::table::SessionKey;
 use crate::api::{ClientEvent, ConnId};
 use crate::broker::Broker;
+use crate::broker::effects::Effect;
+use crate::broker::lanes::Lane;
 use crate::journal::Moment;
+use crate::time::Now;
 use crate::topic;
 
 /// Filters below a watched one that are told apart.
@@ -32,6 +35,10 @@ struct Watcher {
     is_asking: bool,
     /// It has not heard of the last change.
     is_news: bool,
+    /// It knows that an answer with a change is to come.
+    is_announced: bool,
+    /// Answers so far.
+    answers: u64,
     /// When the subscriptions that it has not heard of are durable, and answered: then they have got the last values that are here.
     after: Moment,
 }
@@ -127,6 +134,8 @@ impl Broker {
                     watched,
                     is_asking: true,
                     is_news: true,
+                    is_announced: false,
+                    answers: 0,
                     after: Moment::PAST,
                 };
                 self.demand.watchers.push(watcher);
@@ -156,6 +165,25 @@ impl Broker {
         }
     }
 
+    /// Tells links at once that new subscriptions have changed what they watch. The answer itself may wait for
+    /// the link or for the store, and later messages would overtake it.
+    pub(super) fn announce_demand(&mut self, now: Now) {
+        for watcher in
+            self.demand.watchers.iter_mut().filter(|watcher| watcher.is_news && !watcher.is_announced)
+        {
+            if self.conns.get(&watcher.conn) != Some(&watcher.session) {
+                continue;
+            }
+            watcher.is_announced = true;
+            let link = &self.sessions[watcher.session].client_id;
+            let keys = Lane::ALL.into_iter().filter_map(|lane| self.clients.get(&*lane.queue_of(link)));
+            for conn in keys.filter_map(|key| self.sessions[*key].conn) {
+                let event = ClientEvent::WantedChanged { answer: watcher.answers + 1, at: now.wall };
+                self.effects.push(Effect::Client(conn, event));
+            }
+        }
+    }
+
     /// Answers the links that have asked and for which there is news. To be called when all changes of a command are noted,
     /// which are durable at the moment `after`.
     pub(super) fn tell_demand(&mut self, after: Moment) {
@@ -167,7 +195,8 @@ impl Broker {
             if !watcher.is_asking {
                 continue;
             }
-            (watcher.is_asking, watcher.is_news) = (false, false);
+            (watcher.is_asking, watcher.is_news, watcher.is_announced) = (false, false, false);
+            watcher.answers += 1;
             for watched in &mut watcher.watched {
                 if matches!(watched.wanted, Wanted::Unknown) {
                     *watched = self.collect_demand(&watched.filter);

@@ -120,7 +120,6 @@ impl Broker {
         let key = known.unwrap_or_else(|| self.create_session(&link.client_id, SessionExpiry::Never));
         self.sessions[key].internal = true;
         self.sessions[key].keep_qos0 = link.keep_qos0.clone().map(Arc::new);
-        self.sessions[key].is_unseen = known.is_none();
         self.keep_for_ever(key, known.is_none());
         for asked in &link.filters {
             let mut asked = asked.clone();

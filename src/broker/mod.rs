@@ -48,6 +48,7 @@ mod qos0_order;
 mod queues;
 mod restore;
 mod retain;
+pub mod retained_sync;
 mod scan;
 mod stats;
 mod subscribe;
@@ -138,6 +139,8 @@ pub struct Broker {
     /// The store has retained messages that found no room here at the start.
     retains_more: bool,
     retained_expiry: Option<Mono>,
+    /// What central brokers may lack of the retained values.
+    retained_sync: retained_sync::RetainedSync,
     wills: HashMap<Arc<str>, PendingWill>,
     timers: BTreeSet<(Mono, Timer)>,
     calendar: Arc<Calendar>,
@@ -199,6 +202,7 @@ impl Broker {
             retained_at: Moment::PAST,
             retains_more: false,
             retained_expiry: None,
+            retained_sync: retained_sync::RetainedSync::default(),
             budget: Budget::new(limits.queue_memory_bytes_max),
             journal: Journal::new(limits.hold_millis),
             limits,
@@ -312,6 +316,7 @@ impl Broker {
             ClientCommand::Watch { filters } => self.watch(key, &filters),
             ClientCommand::OfferAgain => drop(self.no_room.remove(&key)),
             ClientCommand::Remember { about, texts } => self.note_link(key, about, texts),
+            ClientCommand::Retained(report) => self.take_retained_report(key, report, now),
             ClientCommand::Sync { tag } => self.sync(key, tag),
             ClientCommand::Lead { live } => self.lead(key, live),
             ClientCommand::Disconnect { with_will, expiry } => self.disconnect(key, with_will, expiry, now),

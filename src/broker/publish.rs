@@ -225,6 +225,9 @@ impl Broker {
                 if is_kept && place.is_some() {
                     self.owe_kept(patience);
                 }
+                if message.retain() && !to_queue && !self.retained_sync.is_unused() {
+                    self.note_retained(message, publisher, &plan, now);
+                }
                 self.offer_planned(message, &mut plan, now);
                 let outcome = self.outcome_of(!plan.is_empty(), topic);
                 let stored = place.is_some() || retained;

@@ -202,6 +202,7 @@ impl Broker {
             Space::Broker => {
                 self.restore_link_note(key, value);
                 self.restore_standing(key, value);
+                self.retained_sync.restore(key, value);
                 if let Some(queue) = Asked::queue_of(space, key) {
                     self.restore_asked(queue, value);
                 } else {

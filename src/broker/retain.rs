@@ -134,9 +134,20 @@ impl Broker {
             self.deliver_unqueued_as(key, Inflow::RetainedResent, message, options);
             return true;
         }
-        // In the queue that newer values join, so that none of them comes first.
-        let treatment = self.treatment_of(message.topic());
-        let mut options = options;
+        self.enqueue_retained(key, message, options, now)
+    }
+
+    /// A retained value joins the queue that newer values join, so that none of them comes first. `false`: that is
+    /// half full.
+    pub(super) fn enqueue_retained(
+        &mut self,
+        key: SessionKey,
+        message: &Message,
+        mut options: DeliveryOptions,
+        now: Now,
+    ) -> bool {
+        let mut treatment = self.treatment_of(message.topic());
+        treatment.in_memory |= super::publish::is_sys(message.topic());
         if treatment.in_memory {
             self.make_memory_queue(key);
             options.qos = Qos::AtLeastOnce;

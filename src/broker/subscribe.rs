@@ -65,6 +65,7 @@ impl Broker {
         for group in joined {
             self.pump_group(group, now);
         }
+        self.announce_demand(now);
         self.tell_demand(after);
         self.wake_retained(key);
         self.run_retained(now);

@@ -42,6 +42,7 @@ impl Broker {
             self.timers.first().map(|(at, _)| *at),
             self.rests.first().map(|(until, _)| *until),
             self.retained_expiry,
+            self.retained_sync.deadline(),
             self.journal.deadline(),
             self.next_move_is_due(),
             self.aside_look,
@@ -83,6 +84,7 @@ impl Broker {
         self.look_after_aside(now);
         self.look_after_upstreams(now);
         self.expire_retained(now);
+        self.sync_retained(now);
         self.run_retained(now);
         self.go_on_moving();
     }
@@ -94,6 +96,7 @@ impl Broker {
                 if !super::publish::is_sys(&topic) {
                     self.journal.delete_leftover(Space::Retained, topic.as_bytes().into());
                 }
+                self.note_retained_expiry(&topic);
             }
             self.plan_retained_expiry(now);
         }

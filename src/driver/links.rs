@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tracing::{info, warn};
 
 use crate::admin::reload::{BridgeChange, Waiting};
-use crate::api::{Note, RetainHandling};
+use crate::api::Note;
 use crate::bridge::LinkConfig;
 use crate::bridge::rules::{Direction, RuleSet};
 use crate::bridge::sharing;
@@ -47,6 +47,7 @@ pub(super) fn prepare(broker: &mut Broker, links: &mut Vec<LinkConfig>, now: Now
         broker.renew_link_note(Note::Known, &link.session_id(), &link.known_as());
     }
     broker.prepare_upstreams(sharing::wanted(links), now);
+    broker.prepare_retained(crate::bridge::retained::bridges(links), now);
     for left in abandoned {
         let owner = Lane::split(&left.client_id)
             .and_then(|(name, lane)| Some((links.iter_mut().find(|link| link.session_id() == name)?, lane)));
@@ -129,7 +130,7 @@ fn sessions(link: &LinkConfig) -> Vec<LinkSession> {
         client_id: Arc::from(lane.queue_of(&link.session_id())),
         filters: match link.leftover.contains(&lane) {
             true => Vec::new(),
-            false => rules.local_subscriptions(lane, RetainHandling::SendIfNew),
+            false => link.local_subscriptions(lane),
         },
         others: rules.earlier_filters(lane).into_iter().chain(rules.uncovered_topics()).collect(),
         live: match lane {
@@ -280,6 +281,13 @@ pub(super) async fn change(
     (plan.changes, waiting, plan.links)
 }
 
+/// The store that the tests of the broker use too.
+#[cfg(test)]
+#[allow(dead_code, reason = "the tests of the broker use all of it")]
+#[path = "../store/fake.rs"]
+mod fake;
+#[cfg(test)]
+mod retained;
 #[cfg(test)]
 mod ring;
 

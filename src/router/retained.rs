@@ -198,6 +198,12 @@ impl Retained {
         self.ordered.values().map(|slot| self.message(*slot))
     }
 
+    /// As [`iter`](Self::iter), behind the topic `after`.
+    pub fn iter_after(&self, after: Option<&str>) -> impl Iterator<Item = &Message> + use<'_> {
+        let start = after.map_or(Bound::Unbounded, |topic| Bound::Excluded(key_of(topic)));
+        self.ordered.range((start, Bound::Unbounded)).map(|(_, slot)| self.message(*slot))
+    }
+
     /// Removes messages that have expired at `wall`, at most `messages_max`, the oldest expiry first, and hands their topics
     /// back. The cost is that of the removals alone.
     pub fn expire(&mut self, wall: Wall, messages_max: usize) -> Vec<Box<str>> {

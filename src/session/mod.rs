@@ -63,8 +63,6 @@ pub struct Session {
     pub client_id: Arc<str>,
     /// Part of this process.
     pub internal: bool,
-    /// It was made before its client has connected.
-    pub is_unseen: bool,
     /// Its queue's place.
     pub queue: QueueKey,
     /// What it has in memory alone, if there ever was any.
@@ -144,7 +142,6 @@ impl Session {
         Self {
             client_id,
             internal: false,
-            is_unseen: false,
             queue,
             memory: None,
             older_to: 0,

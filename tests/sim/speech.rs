@@ -263,6 +263,7 @@ pub fn event(event: ClientEvent) -> Hear {
         | ClientEvent::Synced { .. }
         | ClientEvent::BrowseEnd { .. }
         | ClientEvent::Wanted { .. }
+        | ClientEvent::WantedChanged { .. }
         | ClientEvent::Transacted { .. }
         | ClientEvent::Close(_) => Hear::Other,
     }

@@ -6,7 +6,7 @@ use crate::tidy::{caught, finding, hold};
 
 /// Files, or folders and common beginnings of names, that hold state machines and vocabulary: no clock, no socket, no file, no
 /// thread. Of `protocols/` the sources alone.
-const PURE: [&str; 49] = [
+const PURE: [&str; 50] = [
     "protocols/",
     "src/access/",
     "src/api/",
@@ -25,6 +25,7 @@ const PURE: [&str; 49] = [
     "src/bridge/plain.rs",
     "src/bridge/progress.rs",
     "src/bridge/proxy/",
+    "src/bridge/retained.rs",
     "src/bridge/rules.rs",
     "src/bridge/sharing.rs",
     "src/bridge/stamps.rs",

@@ -1,8 +1,7 @@
 //! After an outage (`live_first`): what is new leaves first, and what has waited follows beside it.
 //!
 //! The local broker has a queue for each. While the upstream is away everything joins the link's own queue, and so it stays if little waits
-//! when the upstream is back: that leaves at once. Otherwise what is published from then on joins the other queue, which leaves first. What is
-//! overtaken loses its RETAIN flag, so that the upstream keeps no old value in place of a new one.
+//! when the upstream is back: that leaves at once. Otherwise what is published from then on joins the other queue, which leaves first.
 
 use super::Link;
 use crate::api::ClientCommand;
@@ -26,7 +25,6 @@ impl Link {
         self.is_catching_up |= messages * MUCH >= u64::from(self.config.window)
             || bytes * MUCH >= u64::from(self.config.inflight_bytes_max);
         if self.is_catching_up {
-            self.window.of_lane(Lane::Normal).for_each(|entry| entry.retain = false);
             self.lead(true);
         }
     }

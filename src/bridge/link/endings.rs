@@ -1,7 +1,7 @@
 //! How attempts begin and how connections end: what the end means, which address comes next, and after which pause.
 
 use super::{Connection, Link, Notice, Transport};
-use crate::api::ClientCommand;
+use crate::api::{ClientCommand, RetainedReport};
 use crate::bridge::backoff::Ended;
 use crate::bridge::home::{End, Next};
 use crate::bridge::status::{LinkStage, LinkState};
@@ -163,6 +163,7 @@ impl Link {
 
     pub(super) fn close_connection(&mut self, now: Now) {
         if self.state == LinkState::Up {
+            self.report_retained(RetainedReport::Down);
             self.end_catching_up();
             self.publish_state(false, now);
         }

@@ -1,10 +1,10 @@
 //! The local side: the attachment to the broker, its events, and the way down from the upstream's PUBLISH to the local commit
 //! and back to its acknowledgement.
 
-use super::{Detached, Link, LinkState, Notice};
+use super::{Detached, Link, LinkState, Notice, SubscribeFirst};
 use crate::api::{
     ClientCommand, ClientEvent, ConnectRequest, Note, PublishOutcome, PublishRequest, ReplyTag,
-    RetainHandling, SessionExpiry, SubscribeOutcome, Will,
+    SessionExpiry, SubscribeOutcome, Will,
 };
 use crate::bridge::rules::{Path, path};
 use crate::bridge::upstream::{Cause, InMessage, Receipt};
@@ -14,8 +14,6 @@ use crate::time::Now;
 
 /// Names the subscriptions of an attachment.
 const FIRST: ReplyTag = ReplyTag(0);
-/// Names those that are repeated for the sake of retained messages.
-const AGAIN: ReplyTag = ReplyTag(1);
 
 impl Link {
     /// Ports to the local broker are open: asks for the link's sessions.
@@ -48,6 +46,7 @@ impl Link {
     /// The port is gone. What the link held is the broker's again, and comes anew with the next attachment.
     pub fn handle_detached(&mut self, now: Now) {
         self.notes = 0;
+        self.subscribe_first = SubscribeFirst::default();
         self.close_connection(now);
         self.window.clear();
         self.forgive();
@@ -67,14 +66,14 @@ impl Link {
             ClientEvent::Connected(_) => self.on_attached(lane, now),
             ClientEvent::Deliver(delivery) => self.on_delivery(lane, delivery),
             ClientEvent::Published { tag, outcome, .. } => self.on_published(tag, outcome, now),
-            ClientEvent::Subscribed { tag: FIRST, outcomes } => self.on_subscribed(lane, &outcomes),
+            ClientEvent::Subscribed { outcomes, .. } => self.on_subscribed(lane, &outcomes),
             ClientEvent::Wanted { .. } => self.on_wanted(now),
+            ClientEvent::WantedChanged { answer, at } => self.subscribe_first.announced(answer, at),
             ClientEvent::Synced { .. } => self.notes = self.notes.saturating_sub(1),
             ClientEvent::Refused(refusal) => return Err(Detached::Refused(refusal)),
             ClientEvent::Close(reason) => return Err(Detached::Closed(reason)),
             // A link neither sends QoS 2 nor unsubscribes.
             ClientEvent::Released { .. }
-            | ClientEvent::Subscribed { .. }
             | ClientEvent::Unsubscribed { .. }
             | ClientEvent::Consuming { .. }
             | ClientEvent::Cancelled { .. }
@@ -86,7 +85,7 @@ impl Link {
     }
 
     fn on_attached(&mut self, lane: Lane, now: Now) {
-        self.subscribe(lane, FIRST, RetainHandling::SendIfNew);
+        self.subscribe(lane);
         if lane == Lane::Normal {
             self.forget_catching_up();
             self.publish_state(false, now);
@@ -110,13 +109,25 @@ impl Link {
 
     /// The upstream's protocol knows what to ask for. The next answer comes when there is news.
     fn on_wanted(&mut self, now: Now) {
+        self.subscribe_first.answered();
         self.watch();
         if self.state == LinkState::Idle {
             self.start_attempt(now);
         }
     }
 
-    /// The upstream is to be asked for these filters on demand.
+    /// Messages wait until a SUBSCRIBE has left.
+    #[must_use]
+    pub fn awaits_subscribe(&self) -> bool {
+        self.subscribe_first.is_waiting()
+    }
+
+    /// Every filter that the protocol knows of was written to the connection.
+    pub fn handle_subscribed(&mut self) {
+        self.subscribe_first.subscribed();
+    }
+
+    /// The upstream is to be asked for these filters, or may have them already.
     pub fn remember(&mut self, filters: Box<[Box<str>]>) {
         self.notes += 1;
         self.locals.push_back((Lane::Normal, ClientCommand::Remember { about: Note::Asked, texts: filters }));
@@ -129,26 +140,19 @@ impl Link {
         self.notes > 0
     }
 
-    fn subscribe(&mut self, lane: Lane, tag: ReplyTag, handling: RetainHandling) {
-        let filters = self.out_rules.local_subscriptions(lane, handling);
+    fn subscribe(&mut self, lane: Lane) {
+        let (tag, filters) = (FIRST, self.config.local_subscriptions(lane));
         if !filters.is_empty() && !self.config.leftover.contains(&lane) {
             self.locals.push_back((lane, ClientCommand::Subscribe { tag, subscription_id: None, filters }));
         }
     }
 
     fn on_subscribed(&mut self, lane: Lane, outcomes: &[SubscribeOutcome]) {
-        let asked = self.out_rules.local_subscriptions(lane, RetainHandling::SendIfNew);
+        let asked = self.config.local_subscriptions(lane);
         for (asked, outcome) in asked.into_iter().zip(outcomes) {
             if !matches!(outcome, SubscribeOutcome::Granted(_)) {
                 self.notice(Notice::LocalFilterRefused { filter: asked.filter.into() });
             }
-        }
-    }
-
-    /// The upstream has lost the last values of topics: they go again, behind what waits.
-    pub fn repeat_last_values(&mut self) {
-        for lane in self.config.lanes() {
-            self.subscribe(lane, AGAIN, RetainHandling::Send);
         }
     }
 

@@ -15,8 +15,10 @@ use crate::time::{Calendar, Mono, Now};
 impl Link {
     pub(super) fn on_delivery(&mut self, lane: Lane, delivery: Delivery) {
         let Some(id) = delivery.id else { return self.on_whisper(lane, delivery) };
-        let retain = delivery.retain && !(self.is_catching_up && lane == Lane::Normal);
-        let entry = Entry::new(id, delivery.message, retain, delivery.duplicate);
+        if delivery.retain {
+            self.outdate(lane, &delivery);
+        }
+        let entry = Entry::new(id, delivery.message, delivery.retain, delivery.duplicate);
         self.window.push(Entry { lane, ..entry });
     }
 
@@ -31,6 +33,9 @@ impl Link {
                 None => return self.account(lane, None, congested, &delivery.message),
             }
         }
+        if delivery.retain {
+            self.outdate(lane, &delivery);
+        }
         self.qos0.push(lane, (lane, delivery));
     }
 
@@ -42,6 +47,9 @@ impl Link {
         }
         if let Some(farewell) = self.farewell.take() {
             return Some(farewell);
+        }
+        if self.connection.retained.take_probe() {
+            return Some(Order::Probe);
         }
         if self.state != LinkState::Up || self.closing {
             return None;
@@ -89,12 +97,15 @@ impl Link {
     }
 
     pub(super) fn next_qos0(&mut self, now: Now) -> Option<OutMessage> {
-        while let Some((lane, delivery)) = self.qos0.take() {
+        while !self.holds_qos0()
+            && let Some((lane, delivery)) = self.qos0.take()
+        {
             match self.prepare(&delivery.message, delivery.retain, None, now) {
                 Ok((message, _)) if self.is_barred(&message, delivery.retain, now.mono) => {
                     self.account(lane, None, Outflow::Dropped(DropCause::Qos0Refused), &delivery.message);
                 }
                 Ok((message, _)) => {
+                    self.connection.retained.stage(&delivery.message, &message);
                     self.account(lane, None, Outflow::SentQos0, &delivery.message);
                     self.whispers.sent(message.message.topic(), now.mono);
                     self.count_sent(&message, now.mono);
@@ -104,6 +115,13 @@ impl Link {
             }
         }
         None
+    }
+
+    /// The next QoS 0 message waits for a SUBSCRIBE, unless others would soon be dropped for that.
+    fn holds_qos0(&self) -> bool {
+        self.subscribe_first.is_waiting()
+            && self.qos0.len() < QOS0_WAITING_MAX / 2
+            && self.qos0.next().is_some_and(|(_, delivery)| self.subscribe_first.holds(&delivery.message))
     }
 
     fn next_in_window(&mut self, now: Now) -> Option<OutMessage> {
@@ -116,7 +134,7 @@ impl Link {
             let entry = self.window.peek()?;
             let (message, retain, closings) = (entry.message.clone(), entry.retain, entry.closings);
             let place = (entry.lane, entry.delivery);
-            if !self.may_send(closings, now.mono) {
+            if self.subscribe_first.holds(&message) || !self.may_send(closings, now.mono) {
                 return None;
             }
             match self.prepare(&message, retain, Some(place), now) {
@@ -134,15 +152,17 @@ impl Link {
                         self.settle_as(&entry, Outflow::Dropped(DropCause::Qos0Refused));
                         continue;
                     }
+                    self.connection.retained.stage(&entry.message, &message);
                     self.settle_as(&entry, Outflow::SentQos0);
                     self.whispers.sent(message.message.topic(), now.mono);
                     self.count_sent(&message, now.mono);
                     return Some(message);
                 }
-                Ok((mut message, _)) => {
-                    self.stamp(&mut message, closings, now.mono);
-                    self.count_sent(&message, now.mono);
-                    return Some(message);
+                Ok((mut out, _)) => {
+                    self.stamp(&mut out, closings, now.mono);
+                    self.connection.retained.stage(&message, &out);
+                    self.count_sent(&out, now.mono);
+                    return Some(out);
                 }
                 Err(outflow) => {
                     let entry = self.skip();
@@ -233,6 +253,7 @@ impl Link {
     /// The message that was just taken cannot be written: it is larger than the upstream takes, or a text of it is too long for
     /// the protocol. The rest flows on.
     pub fn handle_unsendable(&mut self, message: &OutMessage, why: String, now: Now) {
+        self.connection.retained.unstage();
         self.counters.sent -= 1;
         self.counters.without_time -= u64::from(message.stamps.lacks_time);
         self.counters.sent_bytes -= wire_bytes(message);
@@ -274,6 +295,7 @@ impl Link {
         self.progress(sent_at, now.mono);
         self.suspects.answered(tag, closings, now.mono);
         self.whispers.answered(sent_at);
+        self.confirm_by_answer(tag);
         self.connection.newest = self.connection.newest.max(Some(tag));
         true
     }

@@ -87,6 +87,7 @@ impl Link {
     }
 
     pub(super) fn on_alive(&mut self, now: Now) {
+        self.confirm_by_probe();
         self.home.is_alive(self.is_idle());
         if self.connection.doubt == Doubt::Asked {
             self.connection.doubt = Doubt::Alive(now.mono);

@@ -36,7 +36,7 @@ pub struct Demand {
     /// Those of rules without `on_demand`.
     fixed: Vec<(String, Qos)>,
     rules: Vec<OnDemand>,
-    /// What an earlier run of the link asked for, until the local broker has answered.
+    /// What an earlier run of the link subscribed to, until the local broker has answered.
     before: Vec<String>,
     due: Option<Mono>,
 }
@@ -88,7 +88,7 @@ impl Demand {
     pub fn hear(&mut self, wanted: &[Wanted], now: Mono) {
         let before = std::mem::take(&mut self.before);
         for (rule, wanted) in self.rules.iter_mut().zip(wanted) {
-            let known = before.iter().filter(|name| topic::covers(&rule.whole, name));
+            let known = before.iter().filter(|name| **name != rule.whole && topic::covers(&rule.whole, name));
             rule.recent.extend(known.map(|name| (name.clone(), None)));
             rule.hear(wanted, now);
         }

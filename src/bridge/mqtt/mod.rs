@@ -85,6 +85,10 @@ pub struct Session {
     is_changed: bool,
     /// The upstream has taken a login.
     is_known: bool,
+    /// Filters of an earlier run, until the first address has been asked to drop those that are not wanted.
+    inherited: Vec<String>,
+    /// A login that was given up has made a new session at this address.
+    renewed_at: Option<usize>,
     herald: Herald,
     /// The upstream takes only messages without an answer.
     is_qos0: bool,
@@ -122,12 +126,16 @@ impl Session {
         let rules = RuleSet::new(Direction::In, &config.inbound);
         let wanted = Manner {
             protocol: config.protocol,
-            keeps_session: !rules.is_empty(),
+            // Session Present tells whether the upstream still has its retained values.
+            keeps_session: true,
             presence: config.presence.is_some(),
         };
         let mut manners = Manners::new(wanted, remote_filters_overlap(&config), config.addresses.len());
         if config.standbys == Standbys::Others && config.presence.as_ref().is_some_and(Presence::is_shared) {
             manners.leave_standbys_alone();
+        }
+        if rules.is_empty() {
+            manners.expect_no_messages();
         }
         if config.says_farewell() {
             manners.keep_session();
@@ -150,6 +158,8 @@ impl Session {
             noted: config.asked_before.iter().map(|name| name.as_str().into()).collect(),
             is_changed: false,
             is_known: false,
+            inherited: config.asked_before.clone(),
+            renewed_at: None,
             herald: Herald::new(config.presence.clone()),
             is_qos0: false,
             address: 0,
@@ -310,7 +320,9 @@ impl Session {
             let why = "the upstream takes only QoS 0, which would lose messages".to_owned();
             return self.end(Cause::LoginRefused, why);
         }
+        let is_resumed = self.renewed_at.take_if(|at| *at == self.address).is_none() && ack.session_present;
         if !self.manners.accepted(self.address, now) {
+            self.renewed_at = (!is_resumed).then_some(self.address);
             let why =
                 format!("the upstream takes {}; the wanted login is tried once more", self.manner_text());
             return self.end(Cause::OtherLogin, why);
@@ -319,7 +331,7 @@ impl Session {
         let server = ack.keep_alive_secs.filter(|secs| *secs > 0).unwrap_or(u16::MAX);
         self.life.keep_alive_millis = u64::from(server.min(self.config.keep_alive_secs)) * 1000;
         self.packet_bytes_max = ack.packet_bytes_max.unwrap_or(u32::MAX).min(self.config.packet_bytes_max);
-        let memory = match (self.manner.keeps_session, ack.session_present) {
+        let memory = match (self.manner.keeps_session, is_resumed) {
             (false, _) => Memory::Unwanted,
             (true, true) => Memory::Kept,
             (true, false) => Memory::New,
@@ -362,7 +374,7 @@ impl Session {
         if self.is_quiet() {
             return "a login without a will";
         }
-        match (self.manner.protocol, self.manner.keeps_session || self.config.inbound.is_empty()) {
+        match (self.manner.protocol, self.manner.keeps_session) {
             (Protocol::V4, true) => "a login of MQTT 3.1.1",
             (Protocol::V4, false) => "a login of MQTT 3.1.1 without a session that lasts",
             (Protocol::V5, _) => "a login without a session that lasts",

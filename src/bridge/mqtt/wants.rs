@@ -35,13 +35,20 @@ impl Session {
         }
     }
 
-    /// What the upstream may have on demand and the local broker does not remember yet.
+    /// A wanted filter waits for the answer to an earlier request. Nothing waits for an upstream that never answers.
+    #[must_use]
+    pub fn is_subscribe_due(&self) -> bool {
+        self.answer_by.is_some() && !self.is_mute && self.filters.is_due()
+    }
+
+    /// The filters that the upstream may have, if the local broker does not remember them yet. A later run
+    /// unsubscribes from those whose rule is gone.
     pub fn take_note(&mut self) -> Option<Box<[Box<str>]>> {
         if !std::mem::take(&mut self.is_changed) {
             return None;
         }
-        let is_fixed = |name: &&str| self.demand.fixed().iter().any(|(fixed, _)| fixed == name);
-        let names = self.filters.names().chain(self.elsewhere.names()).filter(|name| !is_fixed(name));
+        let inherited = self.inherited.iter().map(String::as_str);
+        let names = self.filters.names().chain(self.elsewhere.names()).chain(inherited);
         let names: BTreeSet<Box<str>> = names.map(Into::into).collect();
         if names == self.noted {
             return None;
@@ -56,6 +63,12 @@ impl Session {
             self.filters.may_have(self.demand.wholes());
         }
         self.is_known = true;
+        if self.stay != Stay::Silent {
+            self.filters.may_have(self.inherited.iter().map(String::as_str));
+        }
+        if self.address == 0 {
+            self.inherited.clear();
+        }
         for filter in self.filters.begin(is_resumed, now) {
             self.outcomes.push_back(Outcome::FilterRefused { filter, why: HANGS_UP.to_owned() });
         }

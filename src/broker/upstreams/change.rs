@@ -147,11 +147,15 @@ impl Broker {
 
     /// Everything in front of `note` has left the queue. What its broker refuses and no queue of dead letters takes does not count.
     fn has_left(&self, queue: QueueKey, note: Seq) -> bool {
+        self.queues[queue].unsettled() == 0 && !self.waits_before(queue, note)
+    }
+
+    /// A message in front of `note` is still to be handed out.
+    pub(in crate::broker) fn waits_before(&self, queue: QueueKey, note: Seq) -> bool {
         let queue = &self.queues[queue];
         let first = if queue.is_volatile() { queue.next_matched() } else { queue.front() };
         let first_waiting = first.map_or(queue.spilled_from(), |entry| entry.seq);
-        let waits = queue.messages() > queue.messages_aside() && first_waiting < note.min(queue.tail());
-        queue.unsettled() == 0 && !waits
+        queue.messages() > queue.messages_aside() && first_waiting < note.min(queue.tail())
     }
 
     /// Other rules are in force: `true` when notes had to be made.
@@ -184,6 +188,7 @@ impl Broker {
         sharing.standing.list.clone_from(&sharing.wanted.list);
         sharing.standing.since = now.wall;
         sharing.flow.millis = 0;
+        self.retained_sync.list_changed(&sharing.wanted.bridge, now.mono);
         self.enter_owners(at);
         true
     }

@@ -161,7 +161,7 @@ impl Broker {
     /// messages wait for them.
     #[must_use]
     pub fn brokers_in_use(&self, bridge: &str) -> BTreeSet<Box<str>> {
-        let running = self.upstreams.running.iter().find(|sharing| *sharing.wanted.bridge == *bridge);
+        let running = self.sharing_of(bridge);
         let standing = running.map(|sharing| &sharing.standing).or_else(|| self.upstreams.stored.get(bridge));
         let in_force = standing.into_iter().flat_map(|standing| &standing.list);
         let waiting = self.sessions_of_bridge(bridge).filter(|(_, key)| self.has_backlog(*key));
@@ -213,6 +213,11 @@ impl Broker {
             }
             return None;
         }
+        // A queue that has ended and was made again counts from the start.
+        for (queue, note) in standing.notes.iter_mut().flatten() {
+            let tail = self.clients.get(&**queue).map(|key| self.queues[self.sessions[*key].queue].tail());
+            note.queue = note.queue.min(tail.unwrap_or(1));
+        }
         if before.as_ref() != Some(&standing) {
             self.journal.put(Space::Broker, Standing::key(&wanted.bridge), standing.encode());
         }
@@ -231,16 +236,19 @@ impl Broker {
     /// Tells the sessions of a bridge that they share its topics.
     fn enter_members(&mut self, at: usize) {
         let bridge = self.upstreams.running[at].wanted.bridge.clone();
-        let members = self.sessions_of_bridge(&bridge).map(|(_, key)| key);
-        let mut members: Vec<SessionKey> = members.filter(|key| self.sessions[*key].internal).collect();
-        members.sort_unstable();
-        for key in &members {
-            let speaker =
-                Lane::split(&self.sessions[*key].client_id).and_then(|(link, _)| self.clients.get(link));
-            let speaker = speaker.copied().unwrap_or(*key);
-            let share = self.sessions[*key].share.get_or_insert_with(|| Box::new(Share::of(speaker)));
-            share.upstreams = Some(at);
+        let speaker_of = |key: SessionKey| {
+            let (link, _) = Lane::split(&self.sessions[key].client_id)?;
+            self.clients.get(link).copied().filter(|speaker| self.sessions[*speaker].internal)
+        };
+        // The queue of a priority that no rule uses any more is drained by its link, and keeps its place in the order.
+        let sessions = self.sessions_of_bridge(&bridge).filter_map(|(_, key)| Some((key, speaker_of(key)?)));
+        let speakers: BTreeMap<SessionKey, SessionKey> = sessions.collect();
+        for (key, speaker) in &speakers {
+            let session = &mut self.sessions[*key];
+            session.internal = true;
+            session.share.get_or_insert_with(|| Box::new(Share::of(*speaker))).upstreams = Some(at);
         }
+        let members = speakers.into_keys().collect();
         self.upstreams.running[at].members = members;
         self.enter_owners(at);
     }
@@ -287,6 +295,38 @@ impl Broker {
     #[inline]
     pub(super) fn is_owner(&self, share: &Share, topic: &str) -> bool {
         share.upstreams.is_none_or(|at| self.upstreams.running[at].owner(topic) == Some(share.speaker))
+    }
+
+    fn sharing_of(&self, bridge: &str) -> Option<&Sharing> {
+        self.upstreams.running.iter().find(|sharing| *sharing.wanted.bridge == *bridge)
+    }
+
+    /// The list by which a bridge shares its topics. `None`: it has one broker.
+    pub(super) fn list_in_force(&self, bridge: &str) -> Option<&BrokerList> {
+        self.sharing_of(bridge).map(|sharing| &sharing.standing.list)
+    }
+
+    /// The client identifier of the link that gets a topic. `None`: the bridge has one broker.
+    pub(super) fn owner_of_topic(&self, bridge: &str, topic: &str) -> Option<&str> {
+        Some(&self.sessions.get(self.sharing_of(bridge)?.owner(topic)?)?.client_id)
+    }
+
+    /// An earlier `list`, of which `brokers` was made, gave the topic to the link that has it now. An empty one
+    /// stands for a bridge with one broker.
+    pub(super) fn had_same_broker(
+        &self,
+        bridge: &str,
+        list: &BrokerList,
+        brokers: &Brokers,
+        topic: &str,
+    ) -> bool {
+        let Some(sharing) = self.sharing_of(bridge) else {
+            return list.iter().all(|(name, _)| name.is_empty());
+        };
+        let (key, masters) = sharing.wanted.keys.key(topic);
+        let master =
+            if list.is_empty() { None } else { brokers.master(key, masters, sharing.wanted.gateway) };
+        self.owner_of_topic(bridge, topic) == Some(&queue_of(bridge, master.map_or("", |at| &list[at].0)))
     }
 
     /// The session publishes for a link of the same bridge.

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::BytesMut;
 
+use super::fake::FakeStore;
 use super::{Plan, configured, has_idle, leftovers, prepare};
 use crate::api::{
     ClientCommand, ClientEvent, ConnId, ConnectRequest, PublishRequest, ReplyTag, SessionExpiry,
@@ -21,12 +22,6 @@ use crate::limits::Limits;
 use crate::message::{Message, MessageHead, Qos};
 use crate::store::contract::StoreEvent;
 use crate::time::{Mono, Now, Wall};
-use fake::FakeStore;
-
-/// The store that the tests of the broker use too.
-#[allow(dead_code, reason = "the tests of the broker use all of it")]
-#[path = "../../store/fake.rs"]
-mod fake;
 
 const SECOND: u64 = 1_000_000;
 /// One way over the uplink.

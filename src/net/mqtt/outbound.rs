@@ -50,6 +50,7 @@ impl Adapter {
             | ClientEvent::Cancelled { .. }
             | ClientEvent::BrowseEnd { .. }
             | ClientEvent::Wanted { .. }
+            | ClientEvent::WantedChanged { .. }
             | ClientEvent::Transacted { .. }
             | ClientEvent::Synced { .. } => Ok(()),
             ClientEvent::Refused(refusal) => {

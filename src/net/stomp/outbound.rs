@@ -46,7 +46,8 @@ impl Adapter {
             }
             ClientEvent::Close(reason) => self.end(close_text(reason), to),
             ClientEvent::Connected(connected) => self.branch_connected(branch, &connected, to),
-            ClientEvent::Released { .. } | ClientEvent::Wanted { .. } => {}
+            ClientEvent::Released { .. } | ClientEvent::Wanted { .. } | ClientEvent::WantedChanged { .. } => {
+            }
         }
         if self.connection.is_closed() { Encoded::Unspeakable } else { Encoded::Done }
     }

@@ -360,6 +360,7 @@ impl World {
                 let outcomes = filters.iter().map(|_| SubscribeOutcome::Granted(Qos::AtLeastOnce)).collect();
                 ClientEvent::Subscribed { tag, outcomes }
             }
+            ClientCommand::Sync { tag } => ClientEvent::Synced { tag },
             ClientCommand::Lead { live } => {
                 self.is_live = live;
                 return;

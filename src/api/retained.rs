@@ -1,0 +1,31 @@
+//! What a bridge reports so that the central broker ends up with the same retained values as this one.
+
+use crate::message::Message;
+
+/// A report on a bridge's connection. `standby` identifies the address where that is not the first one.
+#[derive(Clone, Debug)]
+pub enum RetainedReport {
+    /// The central broker has accepted a login, which need not be that of the connection in use.
+    Login {
+        /// Where.
+        standby: Option<u64>,
+        /// Session Present. Without it the broker may have lost its retained values.
+        is_resumed: bool,
+    },
+    /// Messages flow.
+    Up {
+        /// Where to.
+        standby: Option<u64>,
+        /// Retain Available.
+        retains: bool,
+    },
+    /// This message was written to the connection with RETAIN.
+    Sent(Message),
+    /// The central broker has read the oldest of the messages that were sent and not confirmed before.
+    Confirmed {
+        /// How many.
+        messages: u64,
+    },
+    /// The connection has ended.
+    Down,
+}

@@ -1,0 +1,53 @@
+//! With `on_demand`, a SUBSCRIBE leaves before the messages that were published after the subscription here: the
+//! answer to a request must find the subscription at the central broker.
+//!
+//! The local broker announces a change at once, on the port of each queue, and sends the new filters later. Older
+//! messages are not held, so a backlog keeps flowing. Bound: [`HOLDS_MAX`] changes.
+
+use std::collections::VecDeque;
+
+use crate::message::Message;
+use crate::time::Wall;
+
+/// Changes that are told apart. A further one prolongs the last.
+const HOLDS_MAX: usize = 8;
+
+/// The announced changes whose SUBSCRIBE has not left.
+#[derive(Debug, Default)]
+pub(super) struct SubscribeFirst {
+    /// The number of the answer that brings the change, and when it happened. Oldest first.
+    holds: VecDeque<(u64, Wall)>,
+    /// Answers of the local broker in this attachment.
+    answers: u64,
+}
+
+impl SubscribeFirst {
+    /// The local broker's answer with this number will bring a change that happened `at`.
+    pub(super) fn announced(&mut self, answer: u64, at: Wall) {
+        let is_full = self.holds.len() >= HOLDS_MAX;
+        match self.holds.back_mut() {
+            Some((last, _)) if is_full || *last >= answer => *last = answer.max(*last),
+            _ => self.holds.push_back((answer, at)),
+        }
+    }
+
+    pub(super) fn answered(&mut self) {
+        self.answers += 1;
+    }
+
+    /// Every filter of the answers so far was written to the connection.
+    pub(super) fn subscribed(&mut self) {
+        self.holds.retain(|(answer, _)| *answer > self.answers);
+    }
+
+    #[inline]
+    pub(super) fn is_waiting(&self) -> bool {
+        !self.holds.is_empty()
+    }
+
+    /// The message waits for a SUBSCRIBE.
+    #[inline]
+    pub(super) fn holds(&self, message: &Message) -> bool {
+        self.holds.front().is_some_and(|(_, at)| message.published() >= *at)
+    }
+}
