@@ -68,7 +68,11 @@ impl Broker {
             + self.wills.values().filter(|pending| pending.due.is_some()).count()
             + self.queues.iter().filter(|(_, queue)| matches!(queue.pass, Pass::Due(_))).count()
             + self.prepared.open.values().filter(|prepared| prepared.deadline.is_some()).count();
-        assert_eq!(timers, self.timers.len(), "I4: deadlines");
+        let is_count = |(_, timer): &&(_, Timer)| matches!(timer, Timer::CountUnmatched(_));
+        let counts = self.timers.iter().filter(is_count).count();
+        assert_eq!(timers + counts, self.timers.len(), "I4: deadlines");
+        let uncounted = self.queues.iter().filter(|(_, queue)| queue.uncounted().is_some()).count();
+        assert!(uncounted <= counts, "unmatched messages are being counted");
         for (client, pending) in &self.wills {
             let set = pending.due.is_none_or(|at| self.timers.contains(&(at, Timer::Will(client.clone()))));
             assert!(set, "a will's deadline is set");
