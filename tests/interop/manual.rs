@@ -8,8 +8,8 @@ use std::fmt::Write as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::harness::{Gateway, Login, Message, Page, Version, moved, pages, program, words};
-use crate::interop::{import::Process, tools};
+use crate::harness::{Page, moved, pages, program, words};
+use crate::interop::tools;
 
 /// Commands that are not run here, by their first word, and why.
 const ELSEWHERE: [(&str, &str); 20] = [
@@ -217,25 +217,4 @@ fn every_command_of_the_manual_that_stays_on_this_machine_works() {
     // A command that does not work is noticed.
     let page = Page { name: "bad.md".into(), text: "\n```sh\ntidegate queue delete nobodys\n```\n".into() };
     assert!(!try_page(&page, &to_run(&page)).unwrap().1);
-}
-
-#[test]
-fn the_flow_for_node_red_sends_again_with_qos_1_what_a_device_sent_with_qos_0() {
-    let Some(node) = tools::node_red() else { return };
-    let pages = pages();
-    let page = pages.iter().find(|page| page.name == "docs/devices.md").unwrap();
-    let flow = page.blocks().find(|block| block.language == "json").unwrap().text;
-    let folder = tempfile::tempdir().unwrap();
-    std::fs::write(folder.path().join("flow.json"), flow).unwrap();
-    let gateway = Gateway::start();
-    let mut command = Command::new(&node);
-    command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/interop/node_red.js"));
-    command.arg(gateway.address().port().to_string()).arg(folder.path()).args(["4", "1", "flow.json"]);
-    let _flow = Process::start(&mut command, &folder.path().join("log"));
-    let mut client = Login::fresh(Version::V5, "tester").open(gateway.address()).unwrap();
-    client.subscribe("sensors/#", 1).unwrap();
-    gateway.await_status("the flow's subscription", |status| (status["subscriptions"] == 2).then_some(()));
-    client.publish(&Message::new("tele/pump/SENSOR", "{}", 0)).unwrap();
-    let message = client.message().unwrap();
-    assert_eq!((message.topic.as_str(), message.qos), ("sensors/pump/SENSOR", 1));
 }

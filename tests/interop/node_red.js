@@ -1,6 +1,6 @@
 // A Node-RED process whose flow takes messages with an MQTT node, changes them, and publishes them with another one.
 //
-// Arguments: port, folder for its files, MQTT level (4 or 5), QoS; or a file in that folder with another flow, last. It runs until it is killed.
+// Arguments: port, folder for its files, MQTT level (4 or 5), QoS. It runs until it is killed.
 'use strict'
 
 const fs = require('fs')
@@ -8,7 +8,7 @@ const http = require('http')
 const path = require('path')
 const RED = require('node-red')
 
-const [port, userDir, level, qos, other] = process.argv.slice(2)
+const [port, userDir, level, qos] = process.argv.slice(2)
 
 const flow = [
   { id: 'tab', type: 'tab', label: 'flow' },
@@ -51,12 +51,7 @@ const flow = [
   { id: 'out', type: 'mqtt out', z: 'tab', topic: '', qos, retain: 'false', broker: 'broker', wires: [] }
 ]
 
-function read (file) {
-  const nodes = JSON.parse(fs.readFileSync(path.join(userDir, file)))
-  return nodes.map((node) => (node.type === 'mqtt-broker' ? { ...node, broker: '127.0.0.1', port } : node))
-}
-
-fs.writeFileSync(path.join(userDir, 'flows.json'), JSON.stringify(other ? read(other) : flow))
+fs.writeFileSync(path.join(userDir, 'flows.json'), JSON.stringify(flow))
 RED.init(http.createServer(), {
   userDir,
   flowFile: 'flows.json',

@@ -32,6 +32,7 @@ write_files:
       [[bridge.out]]
       filter = "#"
       remote_prefix = "sites/%g/"
+      keep_qos0 = true
 
 runcmd:
   # The package lies on the image or on a server of yours; --force-confold keeps the configuration from above.
