@@ -16,7 +16,7 @@ use crate::broker::links::LINK_PREFIX;
 use crate::broker::operators::names::BridgeQueues;
 use crate::driver::link_tasks::Links;
 use crate::message::{Message, MessageHead, Properties, Qos};
-use crate::time::{Now, Wall};
+use crate::time::{Calendar, Now, Wall};
 use crate::topic::QUEUE_PREFIX;
 
 /// Characters of a payload that a peek shows.
@@ -82,7 +82,8 @@ fn carry_out(
             Ok(Answer::Progress(progress.done, progress.left))
         }
         Question::Import(name, messages) => {
-            let all: Vec<Message> = messages.iter().map(|message| imported(message, now)).collect();
+            let all: Vec<Message> =
+                messages.iter().map(|message| imported(message, broker.calendar(), now)).collect();
             let done = broker.import_some(name, &all, now).map_err(|error| error.to_string())?;
             Ok(Answer::Progress(done, all.len() as u64 - done))
         }
@@ -143,31 +144,31 @@ fn queues(broker: &Broker) -> Vec<QueueLine> {
 fn transactions(broker: &Broker) -> Vec<TransactionLine> {
     let lines = broker.prepared_transactions().map(|prepared| TransactionLine {
         xid: prepared.xid.into(),
-        since: prepared.since.0,
+        since: broker.calendar().date(prepared.since).0,
         publishes: prepared.publishes as u64,
         settles: prepared.settles as u64,
     });
     lines.collect()
 }
 
-fn imported(message: &Imported, now: Now) -> Message {
+fn imported(message: &Imported, calendar: &Calendar, now: Now) -> Message {
     let user = message.properties.iter().map(|(name, value)| (name.as_str().into(), value.as_str().into()));
     let properties = Properties { user: user.collect(), ..Properties::default() };
     let head = MessageHead {
         qos: Qos::AtLeastOnce,
-        published: message.published.map_or(now.wall, Wall),
+        published: message.published.map_or(now.wall, |date| calendar.instant(Wall(date))),
         properties: Some(Box::new(properties)),
         ..MessageHead::default()
     };
     Message::new(&message.topic, &message.payload, head)
 }
 
-fn peeked(message: &Message) -> Peeked {
+fn peeked(message: &Message, calendar: &Calendar) -> Peeked {
     let properties = message.properties().map_or(&[][..], |properties| &properties.user);
     let text = std::str::from_utf8(message.payload()).ok();
     Peeked {
         topic: message.topic().to_owned(),
-        published: message.published().0,
+        published: calendar.date(message.published()).0,
         properties: properties.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect(),
         payload_bytes: message.payload().len() as u64,
         text: text.map(|text| text.chars().take(TEXT_CHARS_MAX).collect()),

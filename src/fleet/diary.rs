@@ -27,6 +27,8 @@ pub struct Diary {
     every_millis: u64,
     /// When each hour began, and for how long the link was away in it.
     hours: VecDeque<(u64, u64)>,
+    /// The date of the start, which jumps with the system's.
+    started: Option<u64>,
     looked: Option<u64>,
     /// The state, and since when it is so.
     since: Option<(bool, u64)>,
@@ -39,12 +41,21 @@ impl Diary {
     #[must_use]
     pub fn new(link: String, every: Duration) -> Self {
         let every_millis = u64::try_from(every.as_millis()).unwrap_or(u64::MAX);
-        Self { link, every_millis, hours: VecDeque::new(), looked: None, since: None, told: None }
+        Self {
+            link,
+            every_millis,
+            hours: VecDeque::new(),
+            started: None,
+            looked: None,
+            since: None,
+            told: None,
+        }
     }
 
     /// Takes a look. `Some`: the upstream should get this report.
     pub fn look(&mut self, overview: &Overview) -> Option<Report> {
         let is_up = overview.links.iter().any(|link| link.name == self.link && link.state == "connected");
+        self.follow_date(overview.gateway.started);
         self.remember(is_up, overview.now);
         let report = self.report(overview);
         if is_up && !self.is_due(&report, overview.now) {
@@ -52,6 +63,16 @@ impl Diary {
         }
         self.told = Some((report.clone(), overview.now));
         Some(report)
+    }
+
+    /// A jump of the date is no time that has passed.
+    fn follow_date(&mut self, started: u64) {
+        let before = self.started.replace(started).unwrap_or(started);
+        let hours = self.hours.iter_mut().map(|(began, _)| began);
+        let (since, told) = (self.since.as_mut().map(|(_, at)| at), self.told.as_mut().map(|(_, at)| at));
+        for at in hours.chain(self.looked.as_mut()).chain(since).chain(told) {
+            *at = at.saturating_add(started).saturating_sub(before);
+        }
     }
 
     fn is_due(&self, report: &Report, now: u64) -> bool {
@@ -133,6 +154,19 @@ mod tests {
 
     fn diary() -> Diary {
         Diary::new("up".into(), Duration::from_secs(900))
+    }
+
+    #[test]
+    fn a_jump_of_the_date_moves_what_is_remembered() {
+        let mut diary = Diary::new("up".into(), Duration::from_secs(900));
+        let mut look = |started: u64, uptime: u64| {
+            let mut overview = Overview { now: started + uptime, ..Overview::default() };
+            overview.gateway.started = started;
+            diary.look(&overview).unwrap()
+        };
+        look(5_000, 0);
+        assert_eq!(look(1_800_000_000_000, 10_000).since, 1_800_000_000);
+        assert_eq!(diary.hours, [(1_800_000_000_000, 10_000)]);
     }
 
     #[test]

@@ -230,8 +230,9 @@ impl Calendar {
     }
 
     fn has_outlived_reference(&self, now: Wall) -> bool {
-        let ended = self.reference().map(|(at, _)| self.boots[at + 1].from);
-        ended.is_some_and(|ended| now.millis_since(ended) > BEHIND_MILLIS_MAX)
+        let later = self.reference().map_or(&[][..], |(at, _)| &self.boots[at + 1..]);
+        let behind = later.iter().find(|boot| boot.is_set);
+        behind.is_some_and(|first| now.millis_since(first.from) > BEHIND_MILLIS_MAX)
     }
 }
 

@@ -3,6 +3,8 @@
 mod brokers_away;
 mod circles;
 mod commands;
+#[cfg(target_arch = "x86_64")]
+mod dates;
 mod on_demand;
 mod one_list;
 mod one_topic;

@@ -51,6 +51,7 @@ pub struct GatewayOptions {
     config: Option<String>,
     expected_errors: Vec<String>,
     listen: Vec<String>,
+    standby: bool,
 }
 
 impl GatewayOptions {
@@ -86,6 +87,11 @@ impl GatewayOptions {
     pub fn listen(mut self, url: &str) -> Self {
         self.listen.push(url.into());
         self
+    }
+
+    /// `--standby`.
+    pub fn standby(self) -> Self {
+        Self { standby: true, ..self }
     }
 
     /// ERROR lines that contain `part` belong to the test.
@@ -205,6 +211,7 @@ impl Gateway {
         command.arg("run").arg("--data-dir").arg(self.folder().join("data"));
         command.arg("--listen").arg(format!("mqtt://127.0.0.1:{port}"));
         command.arg("--listen").arg(format!("stomp://127.0.0.1:{stomp_port}"));
+        command.args(self.options.standby.then_some("--standby"));
         for url in &self.options.listen {
             command.arg("--listen").arg(url);
         }

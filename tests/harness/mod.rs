@@ -6,6 +6,8 @@
 
 mod admin;
 mod client;
+#[cfg(target_arch = "x86_64")]
+mod date;
 mod disk;
 mod gateway;
 mod ledger;
@@ -19,6 +21,8 @@ mod tunnel;
 mod wait;
 
 pub use client::{Client, Filter, SHORT};
+#[cfg(target_arch = "x86_64")]
+pub use date::DAY_SECS;
 pub use disk::Disk;
 pub use gateway::{Gateway, GatewayOptions, Stopped, free_port, program, run_program};
 pub use ledger::{Ledger, Taken};

@@ -1,6 +1,7 @@
 //! Mosquitto as the central broker, with persistence. Below it: other central brokers, and Mosquitto as the one that connects.
 
 mod bridges_in;
+mod ids;
 mod peers;
 mod ring;
 mod several;

@@ -43,6 +43,10 @@ impl Rig {
         let mut broker = Broker::new(limits, 1);
         let now = Now { mono: Mono(0), wall: START };
         broker.restore(recovered, now).unwrap();
+        Self::around(broker, store, now)
+    }
+
+    pub fn around(broker: Broker, store: InlineStore, now: Now) -> Self {
         Self { broker, store, now, read: 0, delivered: vec![] }
     }
 

@@ -11,7 +11,7 @@ use tidegate::net::hub::Hub;
 use tidegate::store::contract::{PageRequest, QueueId, Recovered, RecoveredQueue, Space, StoreEvent};
 use tidegate::store::simulation::{InlineStore, Sabotage};
 use tidegate::store::{StoreError, StoreOptions};
-use tidegate::time::{Mono, Now, Timeline, Wall};
+use tidegate::time::{Mono, Now, Start, SystemDate, Timeline};
 
 use crate::action::Pace;
 use crate::card::{self, Disks};
@@ -178,7 +178,7 @@ impl Gateway {
     pub fn start(
         disks: impl Into<Disks>,
         sabotage: Sabotage,
-        system: u64,
+        clocks: Start,
         seed: u64,
         setting: Setting,
     ) -> Result<(Self, Content), NotStarted> {
@@ -190,7 +190,6 @@ impl Gateway {
         };
         let retained = retained(&recovered)?;
         let moving = moving(&recovered);
-        let timeline = Timeline::anchored(Wall(system), recovered.newest_wall);
         let mut limits = Limits { hold_millis: setting.hold_millis, ..limits(setting.scale) };
         if setting.long_transactions {
             let usual = Limits::default();
@@ -211,6 +210,7 @@ impl Gateway {
         if setting.trusts_disk {
             broker.trust_disk();
         }
+        let timeline = broker.resume_time(&recovered, clocks);
         let restored = broker.restore(recovered, timeline.at(Mono(0)));
         restored.map_err(|error| NotStarted::Bad(format!("the store's rows: {error}")))?;
         broker.check();
@@ -233,6 +233,14 @@ impl Gateway {
 
     pub fn now(&self) -> Now {
         self.timeline.at(Mono(self.mono))
+    }
+
+    /// It reads the system's date.
+    pub fn follow_date(&mut self, system: SystemDate) {
+        let now = self.now();
+        if let Some(calendar) = self.hub.broker().calendar().observe(system, now.wall) {
+            self.hub.broker_mut().set_calendar(calendar.into(), now);
+        }
     }
 
     /// The store is so far behind that nothing may be read.

@@ -14,8 +14,9 @@ use tidegate_stomp::{Command, DecodeLimits, Decoded, Version, decode_next};
 
 use crate::card::{Card, Disks};
 use crate::gateway::{Content, Gateway, NotStarted, Scale, Setting};
+use crate::machine::Machine;
 use crate::random::Random;
-use crate::world::{SYSTEM_START, Tally, fresh};
+use crate::world::{Tally, fresh};
 
 /// Crashes for each point.
 const CRASHES: u64 = 100;
@@ -151,7 +152,13 @@ impl Site {
     fn open(&mut self) -> Result<(Gateway, Content), NotStarted> {
         let card = self.setting.has_card.then(|| self.card.slot.clone());
         let disks = Disks { own: self.media.clone(), card, right: None };
-        Gateway::start(disks, Sabotage::default(), SYSTEM_START, self.random.next(), self.setting)
+        Gateway::start(
+            disks,
+            Sabotage::default(),
+            Machine::default().start(),
+            self.random.next(),
+            self.setting,
+        )
     }
 
     fn lose_power(&mut self) {

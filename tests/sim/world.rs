@@ -12,6 +12,7 @@ use crate::client::Client;
 use crate::gateway::{Gateway, NotStarted, Scale, Setting, options};
 use crate::jobs::Book;
 use crate::ledger::{Ledger, Verdict};
+use crate::machine::Machine;
 use crate::random::Random;
 use crate::worker::{WORKERS, Worker};
 
@@ -19,8 +20,6 @@ use crate::worker::{WORKERS, Worker};
 const OPENINGS_MAX: u32 = 40;
 /// After so long without work the store has committed what nobody waits for.
 const LINGERED_MILLIS: u64 = 600;
-/// The system clock at the beginning of a run.
-pub const SYSTEM_START: u64 = 1_700_000_000_000;
 
 /// What is planted, for the tests that must notice.
 #[derive(Clone, Copy, Debug, Default)]
@@ -79,7 +78,7 @@ pub struct World {
     /// Of this step.
     pub random: Random,
     pub(super) control: Control,
-    system: u64,
+    machine: Machine,
     pub(super) cut: Cut,
     capacity: Option<u64>,
     pub black_hole: bool,
@@ -116,7 +115,7 @@ impl World {
             book: Book::default(),
             random: Random(0),
             control,
-            system: SYSTEM_START,
+            machine: Machine::default(),
             cut: Cut { style, again: 0 },
             capacity: None,
             black_hole: false,
@@ -142,7 +141,7 @@ impl World {
             }
             let seed = self.random.next();
             let started =
-                Gateway::start(self.disks(), self.control.sabotage, self.system, seed, self.setting);
+                Gateway::start(self.disks(), self.control.sabotage, self.machine.start(), seed, self.setting);
             if self.media.is_off() {
                 drop(started);
                 cuts = cuts.saturating_sub(1);
@@ -171,7 +170,7 @@ impl World {
             }
             self.gateway = Some(gateway);
             self.watch_card();
-            let wall = self.gateway().now().wall.0;
+            let wall = self.machine.reference();
             self.refused = 0;
             self.ledger.started(wall);
             self.book.started();
@@ -192,6 +191,7 @@ impl World {
 
     /// The disk as the power left it.
     pub(super) fn lose_power(&mut self) {
+        self.machine.reboot();
         let random = &mut self.random;
         let left = self.media.after_power_cut(self.cut.style, &mut || random.next());
         self.media = Arc::new(left);
@@ -288,7 +288,7 @@ impl World {
     }
 
     pub(super) fn check(&mut self) -> Verdict {
-        let wall = self.gateway().now().wall.0;
+        let wall = self.machine.reference();
         for client in self.clients.iter().filter(|client| client.is_open()) {
             self.ledger.is_there(client.number);
         }
@@ -301,10 +301,10 @@ impl World {
     }
 
     pub(super) fn pass(&mut self, millis: u64) {
-        self.system += millis;
+        self.machine.pass(millis);
         self.ledger.elapsed += millis;
         self.gateway().mono += millis * 1000;
-        let wall = self.gateway().now().wall.0;
+        let wall = self.machine.reference();
         for client in self.clients.iter().filter(|client| client.is_open()) {
             self.ledger.is_there(client.number);
         }
@@ -356,7 +356,9 @@ impl World {
                 self.gateway().store.idle();
             }
             Action::ClockJump { millis } => {
-                self.system = self.system.saturating_add_signed(*millis).max(1_000);
+                self.machine.jump(*millis);
+                let system = self.machine.system();
+                self.gateway().follow_date(system);
             }
             Action::Work { worker, deed } => return self.work(*worker, deed),
             Action::Desk(desk) => self.desk(*desk),

@@ -34,6 +34,7 @@ pub fn problems(status: &Status, facts: &Facts, watch: &mut Watch) -> Vec<Proble
     found.extend(dead_letters(status, facts));
     found.extend(prepared(status, facts));
     found.extend(silence::problems(&facts.silent, now));
+    found.extend(status.links.iter().filter_map(time_unknown));
     match clock(status, facts) {
         // Without the time nobody knows which certificates have ended.
         Some(unset) => found.push(unset),
@@ -266,6 +267,18 @@ fn prepared(status: &Status, facts: &Facts) -> Option<Problem> {
     let text = format!("{subject} not been decided, the oldest for {}.", span(waited / 1000));
     let hint = "See them: tidegate txn list";
     Some(Problem { since, count, ..problem("prepared", Severity::Warn, text, hint.to_owned()) })
+}
+
+fn time_unknown(link: &LinkSnapshot) -> Option<Problem> {
+    let count = link.progress.counters.get("without_time").copied().filter(|count| *count > 0)?;
+    let text = format!(
+        "Bridge {} has sent {} without a time: the clock was not set.",
+        name(&link.name),
+        messages(count)
+    );
+    let hint = "Give the gateway a time server that it reaches, or a clock with a battery: timedatectl";
+    let subject = link.name.clone();
+    Some(Problem { subject, count, ..problem("time_unknown", Severity::Info, text, hint.to_owned()) })
 }
 
 fn clock(status: &Status, facts: &Facts) -> Option<Problem> {

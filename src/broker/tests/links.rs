@@ -80,6 +80,35 @@ impl Rig {
 }
 
 #[test]
+fn a_message_keeps_its_id_on_each_link_through_a_restart_and_the_dead_letters() {
+    const OTHER: &str = "$bridge/other";
+    let links = [session(UP, &["a"]), session(OTHER, &["#"])];
+    let mut rig = Rig::new();
+    rig.broker.give_ids_for([UP.into()]);
+    rig.prepare(&links);
+    rig.publish_to(&["a", "b", "a"]);
+    rig.settle_store();
+    rig.kill_and_restart(1);
+    rig.broker.give_ids_for([UP.into()]);
+    rig.prepare(&links);
+    let other = rig.connect_with(OTHER, |request| request.internal = true);
+    rig.settle_store();
+    let ids: Vec<_> = rig.deliveries(other).iter().map(|delivery| delivery.message.id()).collect();
+    assert_eq!(ids.iter().map(|id| id.map(|id| id.number)).collect::<Vec<_>>(), [Some(1), None, Some(2)]);
+    let link = rig.link();
+    rig.settle_store();
+    let first = rig.deliveries(link).remove(0);
+    rig.send(link, ClientCommand::DeadLetter { delivery: first.id.unwrap(), message: first.message });
+    rig.lose(link);
+    rig.settle_store();
+    assert_eq!(rig.finish(|broker, now| broker.move_some(crate::limits::DEAD_LETTERS, None, now)), 1);
+    let link = rig.link();
+    rig.settle_store();
+    let again: Vec<_> = rig.deliveries(link).iter().map(|delivery| delivery.message.id()).collect();
+    assert_eq!(again, [ids[2], ids[0]]);
+}
+
+#[test]
 fn a_links_queue_has_what_its_rules_say_before_the_link_was_ever_there() {
     let mut rig = Rig::new();
     assert!(rig.prepare(&[session(UP, &["a/#", "b"])]).is_empty());

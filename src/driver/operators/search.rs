@@ -36,7 +36,7 @@ pub(super) async fn peek(shell: Rc<Shell>, queue: String, count: usize, answer: 
         match step(&shell, &search, Wall(0)) {
             Ok(None) => tokio::time::sleep(LOOK_EVERY).await,
             Ok(Some(found)) => {
-                seen.extend(found.messages.iter().map(|(_, message)| peeked(message)));
+                seen.extend(found.messages.iter().map(|(_, message)| peeked(message, &shell.calendar())));
                 match found.next {
                     None if found.lacks_some && seen.is_empty() => break Err(DeskError::Away.to_string()),
                     None => break Ok(()),
@@ -60,10 +60,12 @@ pub(super) async fn search(shell: Rc<Shell>, search: Search, answer: Reply) {
         match step(&shell, &search, begun) {
             Ok(None) => tokio::time::sleep(LOOK_EVERY).await,
             Ok(Some(found)) if search.deed.is_order() => {
-                return answer_when_durable(shell, Ok(Answer::Found(part(&search, found))), answer).await;
+                let found = Answer::Found(part(&shell, &search, found));
+                return answer_when_durable(shell, Ok(found), answer).await;
             }
             result => {
-                let found = result.map(|found| Answer::Found(part(&search, found.unwrap_or_default())));
+                let found =
+                    result.map(|found| Answer::Found(part(&shell, &search, found.unwrap_or_default())));
                 // The asker may have given up.
                 let _ = answer.send(found);
                 return;
@@ -76,10 +78,12 @@ pub(super) async fn search(shell: Rc<Shell>, search: Search, answer: Reply) {
 
 fn step(shell: &Shell, search: &Search, begun: Wall) -> Result<Option<Found>, String> {
     let now = shell.now();
+    let calendar = shell.calendar();
+    let begun = calendar.date(begun);
     let condition = Condition {
         selector: search.meant.selector.clone().map(|selector| selector as _),
-        since: search.meant.since.map(|since| since.at(begun)),
-        until: search.meant.until.map(|until| until.at(begun)),
+        since: search.meant.since.map(|since| calendar.instant(since.at(begun))),
+        until: search.meant.until.map(|until| calendar.instant(until.at(begun))),
     };
     let deed = match &search.deed {
         Deed::Show { .. } => BrokerDeed::Show,
@@ -95,12 +99,12 @@ fn step(shell: &Shell, search: &Search, begun: Wall) -> Result<Option<Found>, St
     found.map_err(|error| error.to_string())
 }
 
-fn part(search: &Search, found: Found) -> FoundPart {
+fn part(shell: &Shell, search: &Search, found: Found) -> FoundPart {
     let is_whole = search.deed == Deed::Show { whole: true };
     let shown = |(number, message): &(Seq, Message)| {
         let fits = is_whole && message.payload().len() <= PAYLOAD_BYTES_MAX;
         let payload = fits.then(|| STANDARD.encode(message.payload()));
-        Peeked { number: Some(*number), payload, ..peeked(message) }
+        Peeked { number: Some(*number), payload, ..peeked(message, &shell.calendar()) }
     };
     FoundPart {
         messages: found.messages.iter().map(shown).collect(),
