@@ -232,7 +232,9 @@ families! {
     "store_checkpoints" COUNTER None, "Checkpoints", |s, out| out.one(s.store.checkpoints);
     "store_file" GAUGE BYTES, "Space that the store takes on the disk", |s, out| out.one(s.store.file_bytes);
     "store_full" GAUGE None, "1 when the store takes no more messages", |s, out| out.flag(s.store.capacity == StoreCapacity::Full);
-    "store_set_aside" GAUGE None, "1 when a damaged store was set aside at start-up", |s, out| out.flag(s.store.set_aside.is_some());
+    "store_set_aside" GAUGE None, "1 when a damaged store was set aside, until an operator acknowledges that", |s, out| out.flag(s.store.set_aside.is_some());
+    "store_damaged" GAUGE None, "1 after any damage of the store, until an operator acknowledges that", |s, out| out.flag(s.store.loss.is_some());
+    "store_lost_messages" GAUGE None, "Messages that this damage has cost, at least", |s, out| out.one(s.store.loss.as_ref().map_or(0, |loss| loss.messages));
 
     "backlog_up" GAUGE None, "1 when the file for backlogs is in use", |s, out| out.backlogs(s, |b| u64::from(b.away.is_none()));
     "backlog_full" GAUGE None, "1 when the file for backlogs takes no more messages", |s, out| out.backlogs(s, |b| u64::from(b.state == "full"));

@@ -22,6 +22,7 @@ pub mod ledger;
 mod live;
 pub mod log;
 pub mod login;
+mod loss;
 pub mod messages;
 pub mod metrics;
 pub mod operators;
@@ -250,7 +251,7 @@ fn routers(
         let acts = acts(&source, &owner, bundles);
         let looks = looks.merge(self::looks(source, &owner));
         owners = owners
-            .merge(store::router(owner.tools))
+            .merge(store::router(owner.tools, owner.page_file.clone()))
             .merge(operators::router(owner.desk))
             .merge(reload::router(owner.reloads))
             .merge(login::owners(entrance.clone()))

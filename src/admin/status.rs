@@ -8,6 +8,8 @@ use std::collections::{BTreeMap, BinaryHeap};
 
 use serde::{Deserialize, Serialize};
 
+pub use super::loss::LossStatus;
+
 use super::ledger::{BridgeStatus, LinkProgress};
 
 /// Queues that a [`Status`] lists: those with the most bytes.
@@ -280,8 +282,10 @@ pub struct StoreStatus {
     pub room_bytes: Option<u64>,
     /// Whether it takes more.
     pub capacity: StoreCapacity,
-    /// A damaged file was moved here at start-up and the store started empty: an alarm.
+    /// A damaged file was moved here; until an operator acknowledges that.
     pub set_aside: Option<String>,
+    /// What damage has cost; until an operator acknowledges that.
+    pub loss: Option<LossStatus>,
     /// Other files for what waits long.
     pub backlogs: Vec<BacklogSnapshot>,
 }

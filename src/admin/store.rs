@@ -1,4 +1,4 @@
-//! The store's figures and jobs, on the Unix socket only: `GET /store/stats`, `POST /store/verify`, `POST /store/compact`,
+//! The store's figures and jobs, on the Unix socket only: `GET /store/stats`, `POST /store/verify`, `POST /store/compact`, `POST /store/acknowledge`,
 //! `POST /store/backup?to=PATH` (with `&folder=ID`, only when the gateway sees the same folder there) and `GET /store/job`.
 //!
 //! A job may take minutes: it runs on a blocking thread, one at a time, and `/store/job` tells how it stands.
@@ -17,7 +17,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tracing::info;
 
-use crate::store::{StoreError, StoreTools};
+use super::status::LossStatus;
+use crate::files::rights::cannot_read;
+use crate::store::{Passwords, StoreError, StoreTools, Verification};
 
 /// How the last job stands.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -35,6 +37,8 @@ pub struct Job {
 #[derive(Clone)]
 struct Desk {
     tools: StoreTools,
+    /// The file in which the web UI sets passwords.
+    passwords: PathBuf,
     job: Arc<Mutex<Job>>,
 }
 
@@ -72,14 +76,15 @@ impl Desk {
 }
 
 /// The routes over an open store.
-pub(super) fn router(tools: StoreTools) -> Router {
+pub(super) fn router(tools: StoreTools, passwords: PathBuf) -> Router {
     Router::new()
         .route("/store/stats", get(stats))
         .route("/store/job", get(job))
         .route("/store/verify", post(verify))
         .route("/store/compact", post(compact))
+        .route("/store/acknowledge", post(acknowledge))
         .route("/store/backup", post(backup))
-        .with_state(Desk { tools, job: Arc::default() })
+        .with_state(Desk { tools, passwords, job: Arc::default() })
 }
 
 async fn stats(State(desk): State<Desk>) -> Json<Value> {
@@ -91,11 +96,15 @@ async fn job(State(desk): State<Desk>) -> Json<Job> {
 }
 
 async fn verify(State(desk): State<Desk>) -> Response {
-    desk.begin("verify", verify_in)
+    desk.begin("verify", |tools| tools.verify().map(|found| verification(&found)))
 }
 
 async fn compact(State(desk): State<Desk>) -> Response {
     desk.begin("compact", compact_in)
+}
+
+async fn acknowledge(State(desk): State<Desk>) -> Response {
+    desk.begin("loss acknowledgement", acknowledge_in)
 }
 
 #[derive(Deserialize)]
@@ -106,9 +115,10 @@ struct Target {
 }
 
 async fn backup(State(desk): State<Desk>, Query(target): Query<Target>) -> Response {
+    let passwords = desk.passwords.clone();
     desk.begin("backup", move |tools| {
         target.is_seen()?;
-        backup_in(tools, &target.to)
+        backup_in(tools, &target.to, &passwords)
     })
 }
 
@@ -142,13 +152,10 @@ pub fn stats_of(tools: &StoreTools) -> Value {
     tools.stats().into_iter().map(|(name, value)| (name.to_owned(), Value::from(value))).collect()
 }
 
-/// Checks a store.
-///
-/// # Errors
-/// As the store says.
-pub fn verify_in(tools: &StoreTools) -> Result<Value, StoreError> {
-    let found = tools.verify()?;
-    Ok(json!({
+/// What a check of a store has found.
+#[must_use]
+pub fn verification(found: &Verification) -> Value {
+    json!({
         "queues": found.queues,
         "segments": found.segments,
         "messages": found.messages,
@@ -157,7 +164,19 @@ pub fn verify_in(tools: &StoreTools) -> Result<Value, StoreError> {
         "rows": found.rows,
         "problem_count": found.problem_count,
         "problems": found.problems,
-    }))
+        "warnings": found.warnings,
+        "loss": found.loss.as_ref().map(LossStatus::from),
+    })
+}
+
+/// Ends the report of a loss.
+///
+/// # Errors
+/// As the store says.
+pub fn acknowledge_in(tools: &StoreTools) -> Result<Value, StoreError> {
+    let loss = tools.acknowledge_loss()?;
+    loss.iter().for_each(|loss| info!("an operator has acknowledged: {loss}"));
+    Ok(json!({ "acknowledged": loss.as_ref().map(LossStatus::from) }))
 }
 
 /// Gives a store's free space back.
@@ -169,16 +188,23 @@ pub fn compact_in(tools: &StoreTools) -> Result<Value, StoreError> {
     Ok(json!({ "file_bytes_before": before, "file_bytes_after": after }))
 }
 
-/// Copies a store.
+/// Copies a store, with the file in which the web UI sets `passwords`.
 ///
 /// # Errors
 /// As the store says.
-pub fn backup_in(tools: &StoreTools, to: &Path) -> Result<Value, StoreError> {
+pub fn backup_in(tools: &StoreTools, to: &Path, passwords: &Path) -> Result<Value, StoreError> {
     if !to.is_absolute() {
         return Err(StoreError::Options(format!("{} is not an absolute path", to.display())));
     }
-    let bytes = tools.backup(to)?;
-    Ok(json!({ "backup": to.display().to_string(), "file_bytes": bytes }))
+    let passwords = match std::fs::read(passwords) {
+        Ok(content) => Passwords::File(content),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Passwords::Absent,
+        Err(error) => return Err(StoreError::Options(cannot_read(passwords, &error))),
+    };
+    let bytes = tools.backup_with(to, &passwords)?;
+    Ok(
+        json!({ "backup": to.display().to_string(), "file_bytes": bytes, "passwords": passwords != Passwords::Absent }),
+    )
 }
 
 #[cfg(test)]

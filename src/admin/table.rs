@@ -165,6 +165,9 @@ fn store(out: &mut String, status: &Status) {
         };
         line(out, &format!("  {}", backlog.name), &text);
     }
+    if let Some(loss) = &store.loss {
+        line(out, "ALARM", &format!("{} Seen? tidegate store acknowledge", loss.text));
+    }
     if let Some(path) = &store.set_aside {
         line(out, "ALARM", &format!("a damaged store was set aside at {path}"));
     }

@@ -42,6 +42,8 @@ pub enum Reason {
     Expired,
     /// The upstream of a link does not take it.
     Poison,
+    /// Damage of the store has cost the owner of its queue, or its transaction.
+    Damage,
 }
 
 impl Reason {
@@ -53,6 +55,7 @@ impl Reason {
             Self::Redeliveries => "redeliveries",
             Self::Expired => "expired",
             Self::Poison => "poison",
+            Self::Damage => "damage",
         }
     }
 }
@@ -171,6 +174,15 @@ impl Broker {
         self.put_dead_letter(&topic, message, held.options.qos, now)
     }
 
+    /// A message of no known queue joins the dead-letter queue `target`, beyond its bounds if need be: it has no other
+    /// place to wait in.
+    pub(super) fn put_ownerless(&mut self, target: GroupKey, message: &Message, now: Now) {
+        let letter = dead_letter(message, "", Reason::Damage, 0, self.calendar.date(now.wall));
+        self.stats.dead_letters += 1;
+        let options = DeliveryOptions { qos: Qos::AtLeastOnce, retain: false, subscription_ids: None };
+        self.join_from_elsewhere(self.groups[target].queue(), &letter, &options, now);
+    }
+
     fn put_dead_letter(&mut self, topic: &str, message: Message, qos: Qos, now: Now) -> bool {
         let Ok(target) = self.named_queue(topic) else { return false };
         let queue = self.groups[target].queue();
@@ -195,7 +207,8 @@ fn dead_letter(message: &Message, origin: &str, reason: Reason, count: u32, date
         (COUNT, count.to_string()),
         (TIME, date.0.to_string()),
     ];
-    properties.user.extend(story.map(|(name, value)| (name.into(), value.into())));
+    let known = story.into_iter().filter(|(_, value)| !value.is_empty());
+    properties.user.extend(known.map(|(name, value)| (name.into(), value.into())));
     let head = MessageHead {
         qos: message.qos(),
         retain: false,

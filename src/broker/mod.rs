@@ -49,6 +49,7 @@ mod queues;
 mod restore;
 mod retain;
 pub mod retained_sync;
+mod salvage;
 mod scan;
 mod stats;
 mod subscribe;

@@ -25,7 +25,7 @@ use crate::session::rows::{
     split_key, tag_of,
 };
 use crate::store::asked::Asked;
-use crate::store::contract::{QueueId, Recovered, RecoveredQueue, Row, Space};
+use crate::store::contract::{QueueId, Recovered, RecoveredQueue, Row, SALVAGE_KEY, Space};
 use crate::time::{Now, Wall};
 use crate::topic::{self, Filter};
 
@@ -61,9 +61,11 @@ impl Broker {
     ///
     /// # Panics
     /// When the broker is not empty.
-    pub fn restore(&mut self, recovered: Recovered, now: Now) -> Result<(), RestoreError> {
+    pub fn restore(&mut self, mut recovered: Recovered, now: Now) -> Result<(), RestoreError> {
         assert!(self.sessions.is_empty() && self.conns.is_empty(), "the first call of a run");
         self.next_queue = recovered.next_queue.max(QueueId(1));
+        let salvage = recovered.salvage.take();
+        salvage.iter().for_each(|salvage| self.mend(&mut recovered, salvage));
         let mut state = Restoring {
             queues: recovered.queues.into_iter().map(|queue| (queue.queue, queue)).collect(),
             sessions: HashMap::new(),
@@ -91,7 +93,7 @@ impl Broker {
                 _ => self.restore_row(&state, space, &key, &value)?,
             }
         }
-        self.delete_leftovers(state);
+        self.delete_leftovers(state, salvage.is_some());
         self.compare_rules(rules);
         self.define_queues();
         self.plan_retained_expiry(now);
@@ -281,7 +283,8 @@ impl Broker {
         Ok(())
     }
 
-    fn delete_leftovers(&mut self, state: Restoring) {
+    /// After damage, a queue without an owner may have lost its row: its messages become dead letters.
+    fn delete_leftovers(&mut self, state: Restoring, is_damaged: bool) {
         let is_lonely = |group: &Group| group.members().is_empty() && !group.is_named();
         let lonely: Vec<_> =
             self.groups.iter().filter(|(_, group)| is_lonely(group)).map(|(key, _)| key).collect();
@@ -289,11 +292,18 @@ impl Broker {
             self.delete_group(key);
             self.journal.seam();
         }
-        let mut orphans: Vec<QueueId> = state.queues.into_keys().collect();
-        orphans.sort_unstable();
-        for id in orphans {
-            self.journal.delete_queue(id);
+        let mut orphans: Vec<RecoveredQueue> = state.queues.into_values().collect();
+        orphans.sort_unstable_by_key(|orphan| orphan.queue);
+        for orphan in orphans {
+            if is_damaged && orphan.messages > 0 {
+                self.move_to_dead_letters(&orphan);
+            } else {
+                self.journal.delete_queue(orphan.queue);
+            }
             self.journal.seam();
+        }
+        if is_damaged {
+            self.journal.delete(Space::Broker, SALVAGE_KEY.into());
         }
     }
 }

@@ -13,17 +13,18 @@
 
 use std::collections::VecDeque;
 
-use crate::api::table::SessionKey;
+use crate::api::table::{GroupKey, SessionKey};
 use crate::api::{ConnId, ReplyTag, TransactOutcome};
 use crate::broker::Broker;
 use crate::broker::effects::Effect;
 use crate::journal::Moment;
+use crate::limits::DEAD_LETTERS;
 use crate::message::{DeliveryOptions, Message, MessageHead};
 use crate::session::rows::BadRow;
 use crate::session::transaction::Spill;
 use crate::store::contract::{Page, PageRequest, QueueId, RecoveredQueue, Seq, Space, Target, Targets};
 use crate::time::{Mono, Now};
-use crate::topic;
+use crate::topic::{self, QUEUE_PREFIX};
 
 /// Bytes of a page, but for its last message.
 const PAGE_BYTES_MAX: u32 = 128 << 10;
@@ -33,6 +34,8 @@ const PAGE_MESSAGES_MAX: u32 = 512;
 const PLANNED_TOPICS_MAX: usize = 8;
 /// The value of a row of [`Space::Moving`].
 const VERSION: u8 = 1;
+/// Its value for a queue that has lost its owner to damage, and moves to the dead letters.
+const OWNERLESS: u8 = 2;
 
 /// A committed spill on its way to its targets.
 #[derive(Debug)]
@@ -49,6 +52,8 @@ pub(super) struct Move {
     at: Moment,
     /// A page is on its way.
     asked: bool,
+    /// Its messages become dead letters.
+    is_ownerless: bool,
 }
 
 /// What is spilled, and what moves.
@@ -165,6 +170,7 @@ impl Broker {
             since: self.journal.moment(),
             at: self.journal.moment(),
             asked: false,
+            is_ownerless: false,
         });
     }
 
@@ -217,6 +223,23 @@ impl Broker {
             // It is asked for again when there is room.
             return None;
         }
+        let mut dead_letters = None;
+        if first.is_ownerless {
+            let Ok(target) = self.named_queue(&format!("{QUEUE_PREFIX}{DEAD_LETTERS}")) else {
+                // There may be no further queue. Its row stays, and the next start tries again.
+                self.spills.bytes -= self.spills.moves.pop_front()?.bytes;
+                self.budget.make_room();
+                return None;
+            };
+            dead_letters = Some(target);
+        }
+        self.move_entries(&page, dead_letters, now);
+        None
+    }
+
+    /// The messages of a page of the first move go to their targets, or to `dead_letters`.
+    fn move_entries(&mut self, page: &Page, dead_letters: Option<GroupKey>, now: Now) {
+        let Some(first) = self.spills.moves.front_mut() else { return };
         first.next = page.next.max(page.from + 1);
         first.at = self.journal.moment();
         self.spills.moving_since = Some(first.since);
@@ -225,7 +248,10 @@ impl Broker {
         let key = publisher.filter(|(_, conn)| self.conns.contains_key(conn)).map(|(key, _)| key);
         self.journal.make_urgent();
         self.as_one(|broker| {
-            page.entries.iter().for_each(|entry| broker.publish_committed(&entry.message, key, now));
+            page.entries.iter().for_each(|entry| match dead_letters {
+                Some(target) => broker.put_ownerless(target, &entry.message, now),
+                None => broker.publish_committed(&entry.message, key, now),
+            });
         });
         self.spills.moving_since = None;
         self.follow_commit(key);
@@ -236,7 +262,6 @@ impl Broker {
         if is_last {
             self.end_move();
         }
-        None
     }
 
     /// Everything has moved.
@@ -270,25 +295,37 @@ impl Broker {
     ) -> Result<(), BadRow> {
         let queue = <[u8; 4]>::try_from(key).map_err(|_| BadRow("transaction's queue"))?;
         let queue = QueueId(u32::from_be_bytes(queue));
-        if value != [VERSION] {
+        if value != [VERSION] && value != [OWNERLESS] {
             return Err(BadRow("unknown version"));
         }
         let Some(found) = find(queue) else {
             self.journal.delete(Space::Moving, key.into());
             return Ok(());
         };
+        self.go_on_with(&found, value == [OWNERLESS]);
+        Ok(())
+    }
+
+    /// The messages of a queue that damage has left without an owner become dead letters.
+    pub(super) fn move_to_dead_letters(&mut self, found: &RecoveredQueue) {
+        self.journal.put(Space::Moving, moving_key(found.queue), [OWNERLESS].into());
+        self.journal.make_urgent();
+        self.go_on_with(found, true);
+    }
+
+    fn go_on_with(&mut self, found: &RecoveredQueue, is_ownerless: bool) {
         self.spills.bytes += found.bytes;
         self.spills.moves.push_back(Move {
-            queue,
+            queue: found.queue,
             next: found.head.max(1),
             end: found.tail,
             bytes: found.bytes,
             publisher: None,
             since: Moment::PAST,
-            at: Moment::PAST,
+            at: if is_ownerless { self.journal.all() } else { Moment::PAST },
             asked: false,
+            is_ownerless,
         });
-        Ok(())
     }
 
     /// Transactions that have a part in the store, open, prepared or on their way, for checks.

@@ -1,4 +1,4 @@
-//! `tidegate store`: figures, a check, compaction and backups, through the running broker or, when none runs, on the file.
+//! `tidegate store`: figures, a check, compaction, backup and restore, through the running broker or, when none runs, on the file.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -11,9 +11,9 @@ use serde_json::{Value, json};
 
 use super::{EXIT_FAILURE, SettingsArgs, say};
 use crate::admin::client::{self, ClientError};
-use crate::admin::store::{Job, backup_in, compact_in, folder_of, stats_of, verify_in};
+use crate::admin::store::{Job, acknowledge_in, backup_in, compact_in, folder_of, stats_of, verification};
 use crate::settings::Settings;
-use crate::store::{Store, StoreOptions};
+use crate::store::{Store, StoreError, StoreOptions, StoreTools, restore, verify_file};
 
 /// How often a running broker is asked whether its job has ended.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -29,8 +29,10 @@ pub struct StoreArgs {
 enum What {
     /// Prints all counters of the store; without a running broker those of a fresh opening.
     Stats(SettingsArgs),
-    /// Reads everything and compares it with what is counted; fails when something does not fit.
+    /// Reads everything and compares it with what is counted; fails when something does not fit. Changes nothing.
     Verify(SettingsArgs),
+    /// Says that you have seen what damage has cost: status and health report it no more.
+    Acknowledge(SettingsArgs),
     /// Gives free space inside the file back to the disk; deliveries from backlogs wait meanwhile.
     Compact(SettingsArgs),
     /// Gives up the messages in the file of a [[backlog]] that does not come back. The gateway must not run.
@@ -40,10 +42,17 @@ enum What {
         #[command(flatten)]
         settings: SettingsArgs,
     },
-    /// Writes a consistent copy of the store to a new file.
+    /// Writes a consistent copy of the store, its backlog files and the passwords of the web UI to a new file.
     Backup {
         /// The new file.
         to: PathBuf,
+        #[command(flatten)]
+        settings: SettingsArgs,
+    },
+    /// Checks a backup and makes it the store. What it replaces is kept. The gateway must not run.
+    Restore {
+        /// A file that `store backup` has written.
+        from: PathBuf,
         #[command(flatten)]
         settings: SettingsArgs,
     },
@@ -68,6 +77,7 @@ impl What {
     fn settings(&self) -> &SettingsArgs {
         match self {
             Self::Stats(settings) | Self::Verify(settings) | Self::Compact(settings) => settings,
+            Self::Acknowledge(settings) | Self::Restore { settings, .. } => settings,
             Self::Backup { settings, .. } | Self::Forget { settings, .. } => settings,
         }
     }
@@ -78,6 +88,11 @@ fn online(socket: &Path, what: &What) -> anyhow::Result<Value> {
         What::Stats(_) => return Ok(serde_json::from_str(&client::get(socket, "/store/stats")?)?),
         What::Verify(_) => "/store/verify".to_owned(),
         What::Compact(_) => "/store/compact".to_owned(),
+        What::Acknowledge(_) => "/store/acknowledge".to_owned(),
+        What::Restore { .. } => {
+            client::get(socket, "/store/stats")?;
+            bail!("the gateway runs: stop it first (sudo systemctl stop tidegate). Nothing was replaced");
+        }
         // A broker has another current folder.
         What::Backup { to, .. } => {
             let to = std::path::absolute(to)?;
@@ -122,20 +137,55 @@ fn percent(path: &Path) -> String {
 }
 
 fn offline(settings: &Settings, what: &What) -> anyhow::Result<Value> {
-    let path = &settings.store_path;
-    let options = StoreOptions::new(path.clone(), &settings.limits);
-    let (store, _) = Store::open_existing(options, Arc::new(|| {}))
-        .with_context(|| format!("the store {} cannot be opened", path.display()))?;
-    let tools = store.tools();
-    let result = match what {
-        What::Stats(_) => Ok(stats_of(&tools)),
-        What::Verify(_) => verify_in(&tools),
-        What::Compact(_) => compact_in(&tools),
-        What::Backup { to, .. } => backup_in(&tools, &std::path::absolute(to)?),
-        What::Forget { name, .. } => {
-            tools.forget(name).map(|messages| json!({ "backlog": name, "messages_given_up": messages }))
+    let options = StoreOptions::new(settings.store_path.clone(), &settings.limits);
+    let passwords = &settings.access.page_file;
+    match what {
+        What::Verify(_) => Ok(verification(&verify_file(&options).with_context(|| cannot_open(&options))?)),
+        What::Restore { from, .. } => restore_from(from, &options, passwords),
+        What::Stats(_) => with_store(options, |tools| Ok(stats_of(tools))),
+        What::Acknowledge(_) => with_store(options, acknowledge_in),
+        What::Compact(_) => with_store(options, compact_in),
+        What::Backup { to, .. } => {
+            let to = std::path::absolute(to)?;
+            with_store(options, |tools| backup_in(tools, &to, passwords))
         }
-    };
+        What::Forget { name, .. } => with_store(options, |tools| {
+            tools.forget(name).map(|messages| json!({ "backlog": name, "messages_given_up": messages }))
+        }),
+    }
+}
+
+/// Opens the store as a gateway does. A loss that this finds stays in it, and the gateway reports it too.
+fn with_store(
+    options: StoreOptions,
+    work: impl FnOnce(&StoreTools) -> Result<Value, StoreError>,
+) -> anyhow::Result<Value> {
+    let (store, _) =
+        Store::open_existing(options.clone(), Arc::new(|| {})).with_context(|| cannot_open(&options))?;
+    let tools = store.tools();
+    let result = work(&tools);
+    if let Some(loss) = tools.loss() {
+        eprintln!("tidegate: warning: {loss} {}", loss.remedy());
+    }
     store.close()?;
     Ok(result?)
+}
+
+fn cannot_open(options: &StoreOptions) -> String {
+    format!("the store {} cannot be opened", options.path.display())
+}
+
+fn restore_from(from: &Path, options: &StoreOptions, passwords: &Path) -> anyhow::Result<Value> {
+    let restored = restore(from, options, passwords)
+        .map_err(|error| anyhow!("{} cannot be restored: {error}", from.display()))?;
+    restored.warnings.iter().for_each(|warning| eprintln!("tidegate: warning: {warning}"));
+    let shown = |path: &PathBuf| path.display().to_string();
+    Ok(json!({
+        "store": shown(&options.path),
+        "queues": restored.queues,
+        "messages": restored.messages,
+        "messages_in": shown(&restored.messages_in),
+        "passwords": restored.passwords,
+        "kept": restored.kept.iter().map(shown).collect::<Vec<_>>(),
+    }))
 }

@@ -44,7 +44,7 @@ use ring::rand::{SecureRandom, SystemRandom};
 use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::JoinHandle;
-use tracing::{error, info, warn};
+use tracing::{info, warn};
 
 use crate::admin;
 use crate::admin::door::Certificate;
@@ -128,7 +128,7 @@ async fn serve(plan: Plan, reload: Reload, descriptors: Option<u64>) -> anyhow::
         }
         opened = opening::open(plan, &reload, &wake) => opened?,
     };
-    let Opened { mut settings, access, store, mut recovered, since: started } = opened;
+    let Opened { mut settings, access, store, recovered, since: started } = opened;
     // A reload compares with what was configured.
     let connections_max = settings.limits.connections_max;
     if let Some(descriptors) = descriptors {
@@ -138,10 +138,6 @@ async fn serve(plan: Plan, reload: Reload, descriptors: Option<u64>) -> anyhow::
     let reload = Reload { load: ring_fit::fitted(reload.load, store.ring_bytes()), ..reload };
     // Nobody is answered before there is something to serve.
     let listeners = opening::bind(&settings.listeners, standby).await?;
-    let set_aside = recovered.set_aside.take();
-    if let Some(path) = &set_aside {
-        error!(moved_to = %path.display(), "the store was damaged: what could be read of it is in a new one; keep the old one until you miss nothing, and look at the disk");
-    }
     let queues = recovered.queues.len();
     let waiting: u64 = recovered.queues.iter().map(|q| q.messages).sum();
     let (mut broker, clock) = new_broker(&settings, &recovered, started)?;
@@ -190,8 +186,7 @@ async fn serve(plan: Plan, reload: Reload, descriptors: Option<u64>) -> anyhow::
     let names: Vec<String> = settings.bridges.iter().map(|link| link.name.clone()).collect();
     links.start(settings.bridges.clone(), &names).await;
     let gate = Arc::new(Gate::new(&settings.listeners, &settings.limits));
-    let reporter =
-        Rc::new(status::Reporter::new(&settings, links.clone(), set_aside, store, Arc::clone(&gate)));
+    let reporter = Rc::new(status::Reporter::new(&settings, links.clone(), store, Arc::clone(&gate)));
     reporter.remember(history, shell.calendar().date(clock.now().wall));
 
     tokio::task::spawn_local(flush::run(Rc::clone(&shell)));

@@ -4,7 +4,6 @@ mod bridges;
 mod events;
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -53,7 +52,6 @@ const MINUTE: Duration = Duration::from_secs(60);
 pub struct Reporter {
     worst_case_bytes: u64,
     links: Links,
-    set_aside: Option<PathBuf>,
     store: StoreTools,
     gate: Arc<Gate>,
     disk: DiskGauge,
@@ -63,18 +61,12 @@ pub struct Reporter {
 impl Reporter {
     /// For a process that has just started.
     #[must_use]
-    pub fn new(
-        settings: &Settings,
-        links: Links,
-        set_aside: Option<PathBuf>,
-        store: StoreTools,
-        gate: Arc<Gate>,
-    ) -> Self {
+    pub fn new(settings: &Settings, links: Links, store: StoreTools, gate: Arc<Gate>) -> Self {
         let parts = memory_parts(&settings.limits, &settings.bridges, &settings.listeners);
         let worst_case_bytes = memory_sum(&parts);
         let disk = DiskGauge::new(settings.store_path.clone(), &settings.limits);
         let observer = Observer::new(settings);
-        Self { worst_case_bytes, links, set_aside, store, gate, disk, observer }
+        Self { worst_case_bytes, links, store, gate, disk, observer }
     }
 
     /// The history goes on where an earlier process has left it.
@@ -149,6 +141,7 @@ impl Reporter {
         let messages = enqueued + broker.stats().retained_stored;
         let room = self.disk.look(c, broker);
         let is_full = get(&c.capacity_full) > 0;
+        let loss = self.store.loss();
         StoreStatus {
             commits: get(&c.commits),
             commits_here: get(&c.commits_here),
@@ -170,7 +163,8 @@ impl Reporter {
             // What a full store has left is for its own work.
             room_bytes: room.map(|room| if is_full { 0 } else { room.total - room.used }),
             capacity: if is_full { StoreCapacity::Full } else { StoreCapacity::Free },
-            set_aside: self.set_aside.as_ref().map(|path| path.display().to_string()),
+            set_aside: loss.as_ref().and_then(|loss| Some(loss.set_aside.as_ref()?.display().to_string())),
+            loss: loss.as_ref().map(Into::into),
             backlogs: self.store.backlogs().iter().map(backlog_snapshot).collect(),
         }
     }

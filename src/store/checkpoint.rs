@@ -1,5 +1,7 @@
 //! Runs checkpoints and gives space back. One at a time: the writer takes the snapshot and waits for the outcome.
 
+use std::sync::atomic::Ordering;
+
 use super::backlogs::survive;
 use super::cold::{Cold, Meta};
 use super::cold_write::{Written, write_checkpoint};
@@ -65,6 +67,7 @@ fn write_own(shared: &Shared, before: &Meta, snapshot: &Snapshot) -> Result<Writ
 
 fn finish(shared: &Shared, snapshot: &Snapshot, written: &Written) -> Outcome {
     *shared.meta() = written.meta;
+    shared.is_meta_whole.store(snapshot.is_last, Ordering::Release);
     shared.backlogs.end_checkpoint(true);
     if written.removed > 0 || !written.packed.is_empty() {
         shared.cold.note_thinned();

@@ -5,6 +5,7 @@
 //! one [`Batch`]; a batch is durable as a whole or not at all, and batches become durable in the order of their identifiers. Of a very large batch
 //! new queues may be there sooner than what refers to them, and so may all that stands before an [`Op::Seam`].
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use smallvec::SmallVec;
@@ -348,6 +349,24 @@ pub struct Recovered {
     pub next_queue: QueueId,
     /// The newest [`Batch::wall`] that became durable.
     pub newest_wall: Wall,
-    /// A damaged file was moved here, and the store started empty: an alarm.
+    /// A damaged file was moved here at this start.
     pub set_aside: Option<std::path::PathBuf>,
+    /// Damage has cost rows or records, and no broker has made sense of the rest yet.
+    pub salvage: Option<Salvage>,
+}
+
+/// The row of [`Space::Broker`] that keeps a [`Salvage`]. The broker deletes it when it has dealt with it.
+pub const SALVAGE_KEY: &[u8] = b"store/salvage";
+
+/// What the store knows of the operations that damage has cost.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Salvage {
+    /// A queue from this one on may be missing because its creation is lost. An older one was deleted.
+    pub first_new: QueueId,
+    /// Runs of messages that are settled or lost, above their queues' heads: queue and first number -> end.
+    pub gone: BTreeMap<(QueueId, Seq), Seq>,
+    /// Queues that got messages behind the last damaged record. Others may lack their newest ones.
+    pub continued: BTreeSet<QueueId>,
+    /// Numbers of the transactions that were prepared behind a damaged record.
+    pub prepared_later: BTreeSet<u32>,
 }

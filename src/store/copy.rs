@@ -8,7 +8,9 @@ use super::cold::{
 };
 use super::contract::{QueueId, Seq};
 use super::error::StoreError;
-use super::known::{KNOWN_KEY, OWNER_KEY};
+use super::hot_queue::Part;
+use super::known::{self, KNOWN_KEY, Known, OWNER_KEY};
+use super::recover::FIRST_EPOCH;
 use super::segment::{SegmentKey, segment_key};
 
 /// Values that a copy writes in one transaction; each has at most 65,000 bytes.
@@ -84,15 +86,7 @@ fn copy_messages(source: &ReadTransaction, target: &Database) -> Result<(), Stor
 pub fn add_backlog(source: &ReadTransaction, target: &Database) -> Result<(), StoreError> {
     copy_messages(source, target)?;
     let stored = read_meta(&source.open_table(META).map_err(redb_error("open a table"))?)?.stored_bytes;
-    let mut tx = target.begin_write().map_err(redb_error("begin"))?;
-    tx.set_quick_repair(true);
-    {
-        let mut to = tx.open_table(META).map_err(redb_error("open a table"))?;
-        let meta = read_meta(&to)?;
-        let meta = Meta { stored_bytes: meta.stored_bytes + stored, ..meta };
-        to.insert(META_KEY, meta.encode().as_slice()).map_err(redb_error("write"))?;
-    }
-    tx.commit().map_err(redb_error("commit"))
+    change_meta(target, |meta| Meta { stored_bytes: meta.stored_bytes + stored, ..meta })
 }
 
 /// All that the store's queues have is in its own file from now on.
@@ -117,6 +111,63 @@ pub fn forget_others(target: &Database) -> Result<(), StoreError> {
         for (id, row) in changed {
             queues.insert(id, row.as_slice()).map_err(redb_error("write"))?;
         }
+    }
+    tx.commit().map_err(redb_error("commit"))
+}
+
+/// Copies a store and its backlog files, `others`, to two new files: all messages to `second`, which is the backlog
+/// file `known`, and everything else to `own`.
+pub fn copy_apart(
+    source: &ReadTransaction,
+    others: &[ReadTransaction],
+    (own, second): (&Database, &Database),
+    known: &Known,
+) -> Result<(), StoreError> {
+    copy_table!(source, own, ROW);
+    let mut row_bytes = 0;
+    for item in
+        source.open_table(ROW).map_err(redb_error("open a table"))?.iter().map_err(redb_error("read"))?
+    {
+        let (key, value) = item.map_err(redb_error("read"))?;
+        row_bytes += (key.value().len() + value.value().len()) as u64;
+    }
+    std::iter::once(source).chain(others).try_for_each(|from| add_backlog(from, second))?;
+    let meta = read_meta(&source.open_table(META).map_err(redb_error("open a table"))?)?;
+    change_meta(second, |found| Meta { stored_bytes: found.stored_bytes - row_bytes, ..found })?;
+    change_meta(own, |_| Meta { epoch: FIRST_EPOCH, stored_bytes: row_bytes, ..meta })?;
+    let mut tx = own.begin_write().map_err(redb_error("begin"))?;
+    tx.set_quick_repair(true);
+    {
+        let from = source.open_table(QUEUE).map_err(redb_error("open a table"))?;
+        let mut to = tx.open_table(QUEUE).map_err(redb_error("open a table"))?;
+        for item in from.iter().map_err(redb_error("read"))? {
+            let (id, raw) = item.map_err(redb_error("read"))?;
+            let row = row_in_file(raw.value(), known.number).ok_or_else(|| damaged("a queue's row"))?;
+            to.insert(id.value(), row.as_slice()).map_err(redb_error("write"))?;
+        }
+        let mut meta = tx.open_table(META).map_err(redb_error("open a table"))?;
+        let row = known::encode(std::slice::from_ref(known));
+        meta.insert(KNOWN_KEY, row.as_slice()).map_err(redb_error("write"))?;
+    }
+    tx.commit().map_err(redb_error("commit"))
+}
+
+/// A queue's row once all of its segments are in the backlog file with this number.
+fn row_in_file(raw: &[u8], file: u8) -> Option<Vec<u8>> {
+    let queue = decode_queue(raw)?;
+    let stamp = queue.written?;
+    let runs: Vec<(Seq, Seq)> = queue.runs.iter().map(|(start, end)| (*start, *end)).collect();
+    let part = (queue.segments > 0 || !queue.parts.is_empty()).then_some(Part { file, end: stamp.tail });
+    Some(encode_queue(&stamp, 0, &runs, part.as_slice()))
+}
+
+fn change_meta(target: &Database, change: impl FnOnce(Meta) -> Meta) -> Result<(), StoreError> {
+    let mut tx = target.begin_write().map_err(redb_error("begin"))?;
+    tx.set_quick_repair(true);
+    {
+        let mut to = tx.open_table(META).map_err(redb_error("open a table"))?;
+        let meta = change(read_meta(&to)?);
+        to.insert(META_KEY, meta.encode().as_slice()).map_err(redb_error("write"))?;
     }
     tx.commit().map_err(redb_error("commit"))
 }

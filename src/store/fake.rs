@@ -165,6 +165,7 @@ impl FakeStore {
             next_queue: QueueId(self.durable.next_queue.max(1)),
             newest_wall: self.durable.newest,
             set_aside: None,
+            salvage: None,
         }
     }
 }

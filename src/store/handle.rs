@@ -14,7 +14,9 @@ use super::error::StoreError;
 use super::hot::SETTLED_RUNS_MAX;
 use super::inbox::{Ending, Gate};
 use super::load_queue::load_queue;
+use super::loss::{Damage, Loss};
 use super::media::{Media, RealFile, UNFINISHED_SUFFIX, sync_folder_of, with_suffix};
+use super::origin::{self, is_copy_of_open_store};
 use super::recover::{self, Opened, Settings};
 use super::rescue;
 use super::shared::{Notify, Shared};
@@ -155,22 +157,25 @@ impl Store {
         notify: Notify,
     ) -> Result<(Self, Recovered), StoreError> {
         let settings = options.settings();
-        Self::start(open_readable(&damaged, &media, &settings, notify)?, settings, &options)
+        Self::start(
+            open_readable(&damaged, &media, &settings, notify, Loss::of(Damage::File, 0))?,
+            settings,
+            &options,
+        )
     }
 
     fn start(
-        opened: Opened,
+        mut opened: Opened,
         settings: Settings,
         options: &StoreOptions,
     ) -> Result<(Self, Recovered), StoreError> {
-        let Opened { shared, writer, mut recovered, lost_newest, .. } = opened;
-        if lost_newest {
-            tracing::error!(
-                "a part of the store's ring cannot be read: messages that were acknowledged last before this start are lost. Look at the disk (dmesg)"
-            );
+        opened.take_up_backlogs(&options.backlogs, &settings)?;
+        let Opened { shared, writer, recovered, new_loss } = opened;
+        match (new_loss, shared.loss.current()) {
+            (Some(loss), _) => tracing::error!("{loss} {}", loss.remedy()),
+            (None, Some(loss)) => tracing::warn!("not acknowledged yet (tidegate store acknowledge): {loss}"),
+            (None, None) => {}
         }
-        shared.backlogs.set_up(&shared, &options.backlogs, &settings);
-        shared.backlogs.begin(&shared, &mut recovered);
         let linger = Duration::from_millis(options.linger_millis.into());
         let ring_bytes = writer.ring_bytes();
         let gate = Arc::new(Gate::default());
@@ -308,7 +313,9 @@ impl Store {
         }
         self.shared.backlogs.close();
         self.shared.cold.close()?;
-        self.shared.media.sync_database().map_err(StoreError::io("sync its file"))
+        self.shared.media.sync_database().map_err(StoreError::io("sync its file"))?;
+        origin::note_closed(&*self.shared.media);
+        Ok(())
     }
 
     /// Places in queues of messages that are in the ring.
@@ -389,12 +396,13 @@ fn open_file(path: &Path, settings: &Settings, notify: Notify) -> Result<Opened,
         return create_file(path, settings, notify);
     }
     let media: Arc<dyn Media> = Arc::new(RealFile::open(path)?);
+    let cause = if is_copy_of_open_store(&*media) { Damage::Copy } else { Damage::File };
     if media.is_noted_unreadable() {
         let noted = "a part of it could not be read when it was last in use".to_owned();
-        return replace_damaged(path, &media, &StoreError::Damaged(noted), settings, notify);
+        return replace_damaged(path, &media, (&StoreError::Damaged(noted), cause), settings, notify);
     }
     match recover::open(media.clone(), settings, notify.clone()) {
-        Err(error) if error.is_damage() => replace_damaged(path, &media, &error, settings, notify),
+        Err(error) if error.is_damage() => replace_damaged(path, &media, (&error, cause), settings, notify),
         other => other,
     }
 }
@@ -434,14 +442,17 @@ fn no_room_for(path: &Path, settings: &Settings) -> StoreError {
 fn replace_damaged(
     path: &Path,
     damaged: &Arc<dyn Media>,
-    error: &StoreError,
+    (error, cause): (&StoreError, Damage),
     settings: &Settings,
     notify: Notify,
 ) -> Result<Opened, StoreError> {
     tracing::error!(%error, path = %path.display(), "the store's file is damaged: what can be read of it is copied to a new one, which takes long for a large file");
+    let aside = with_suffix(path, &free_suffix("damaged", &[path])?);
+    let mut loss = Loss::of(cause, 0);
+    loss.set_aside = Some(aside.clone());
     let file = create_media(path)?;
     let media: Arc<dyn Media> = file.clone();
-    let mut opened = match open_readable(damaged, &media, settings, notify.clone()) {
+    let mut opened = match open_readable(damaged, &media, settings, notify.clone(), loss.clone()) {
         Ok(opened) => opened,
         Err(why) if why.is_no_space() => {
             // The damaged file holds what can be saved later: it keeps its name.
@@ -457,13 +468,13 @@ fn replace_damaged(
             tracing::error!(%why, "nothing can be read of the damaged store: the new one is empty");
             media.set_len(0).map_err(StoreError::io("create its file"))?;
             recover::create(&media, settings)?;
-            recover::open(media, settings, notify)?
+            recover::open_rescued(media, settings, notify, loss)?
         }
     };
-    let aside = keep_aside(path)?;
+    keep_as(path, &aside)?;
     file.rename(path, true).map_err(StoreError::io("set its damaged file aside"))?;
     damaged.note_unreadable(false);
-    tracing::error!(moved_to = %aside.display(), lost = opened.lost_messages, "the damaged store was set aside; `lost` messages of backlogs could not be read");
+    tracing::error!(moved_to = %aside.display(), "the damaged store was set aside: keep it until you miss nothing");
     opened.recovered.set_aside = Some(aside);
     Ok(opened)
 }
@@ -474,9 +485,10 @@ fn open_readable(
     media: &Arc<dyn Media>,
     settings: &Settings,
     notify: Notify,
+    loss: Loss,
 ) -> Result<Opened, StoreError> {
     rescue::copy_readable(damaged, media, settings)?;
-    recover::open_rescued(media.clone(), settings, notify)
+    recover::open_rescued(media.clone(), settings, notify, loss)
 }
 
 /// An empty, locked file with the other name.
@@ -487,21 +499,23 @@ pub(super) fn create_media(path: &Path) -> Result<Arc<RealFile>, StoreError> {
     Ok(Arc::new(RealFile::create(&with_suffix(path, UNFINISHED_SUFFIX))?))
 }
 
-/// Gives the damaged file a second name, or, where the file system knows no second names, another one.
+/// Keeps a damaged file under a name of its own, which is returned.
 pub(super) fn keep_aside(path: &Path) -> Result<PathBuf, StoreError> {
-    let failed = "set its damaged file aside";
-    for n in 1..=SET_ASIDE_MAX {
-        let aside = with_suffix(path, &format!(".damaged-{n}"));
-        if !aside.try_exists().map_err(StoreError::io(failed))? {
-            if std::fs::hard_link(path, &aside).is_err() {
-                std::fs::rename(path, &aside).map_err(StoreError::io(failed))?;
-            }
-            sync_folder_of(path).map_err(StoreError::io(failed))?;
-            return Ok(aside);
-        }
-    }
-    Err(StoreError::Options(format!(
-        "{SET_ASIDE_MAX} damaged files are kept beside {}: move them away",
-        path.display()
-    )))
+    let aside = with_suffix(path, &free_suffix("damaged", &[path])?);
+    keep_as(path, &aside).map(|()| aside)
+}
+
+/// The first `.<word>-<n>` with which none of the paths exists.
+pub(super) fn free_suffix(word: &str, paths: &[&Path]) -> Result<String, StoreError> {
+    let mut suffixes = (1..=SET_ASIDE_MAX).map(|n| format!(".{word}-{n}"));
+    suffixes.find(|suffix| paths.iter().all(|path| !with_suffix(path, suffix).exists())).ok_or_else(|| {
+        let beside = paths.first().map_or(String::new(), |path| path.display().to_string());
+        StoreError::Options(format!("{SET_ASIDE_MAX} {word} files are kept beside {beside}: move them away"))
+    })
+}
+
+/// Gives the file a second name, or, where the file system knows no second names, another one.
+pub(super) fn keep_as(path: &Path, aside: &Path) -> Result<(), StoreError> {
+    let named = std::fs::hard_link(path, aside).or_else(|_| std::fs::rename(path, aside));
+    named.and_then(|()| sync_folder_of(path)).map_err(StoreError::io("set its old file aside"))
 }

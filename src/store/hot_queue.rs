@@ -16,7 +16,7 @@ use crate::message::{DeliveryOptions, Message};
 const TOUCHED_RUNS_MAX: usize = 256;
 
 /// Numbers that may be left out at once behind unsettled messages; the broker keeps to much less.
-const SKIPPED_MAX: u64 = 1 << 20;
+pub const SKIPPED_MAX: u64 = 1 << 20;
 
 /// Places for so many entries may stay allocated though few or none are in use.
 const SPARE_PLACES_MAX: usize = 1024;
@@ -156,7 +156,7 @@ impl HotQueue {
     }
 
     /// The numbers up to `seq` were settled before they got here. Behind unsettled messages they take places like others.
-    fn skip_to(&mut self, seq: Seq, lsn: Lsn) -> Result<(), Contradiction> {
+    pub fn skip_to(&mut self, seq: Seq, lsn: Lsn) -> Result<(), Contradiction> {
         let first = self.tail;
         if self.floor >= first {
             (self.tail, self.hot_first) = (seq, seq);
@@ -212,7 +212,7 @@ impl HotQueue {
     }
 
     /// Some of `first..end` is settled.
-    fn is_settled_partly(&self, first: Seq, end: Seq) -> bool {
+    pub fn is_settled_partly(&self, first: Seq, end: Seq) -> bool {
         first < self.floor || self.runs.range(..end).next_back().is_some_and(|(_, e)| first < *e)
     }
 

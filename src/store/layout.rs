@@ -99,7 +99,9 @@ impl Superblock {
     /// As the medium says.
     pub fn write(&self, media: &dyn Media) -> std::io::Result<()> {
         let slot = self.sequence % 2;
-        media.write_at(slot * BLOCK_BYTES, &self.encode())
+        let mut block = self.encode();
+        super::origin::stamp(&mut block, media);
+        media.write_at(slot * BLOCK_BYTES, &block)
     }
 
     /// Reads both slots and takes the newer valid one.

@@ -15,7 +15,7 @@ use rustix::fs::{CWD, FallocateFlags, RenameFlags, renameat_with};
 use rustix::io::Errno;
 
 use super::error::StoreError;
-use super::places;
+use super::{origin, places};
 
 /// One file on some medium. All methods may be called from several threads.
 ///
@@ -157,6 +157,21 @@ pub trait Media: Debug + Send + Sync + 'static {
     fn is_noted_unreadable(&self) -> bool {
         false
     }
+
+    /// When the file was created, in nanoseconds. A copy has another time.
+    fn birth(&self) -> Option<u64> {
+        None
+    }
+
+    /// Remembers beside the content in which epoch the store was closed; `None`: it is open. Only a hint.
+    fn note_closed(&self, epoch: Option<u64>) {
+        let _ = epoch;
+    }
+
+    /// What was noted last.
+    fn closed_in(&self) -> Option<u64> {
+        None
+    }
 }
 
 /// A file of the operating system, locked for this process as long as it is open.
@@ -254,6 +269,37 @@ impl RealFile {
                 other => return other,
             }
         }
+    }
+
+    /// Opens and locks an existing file for reading alone.
+    ///
+    /// # Errors
+    /// As [`open`](Self::open).
+    pub fn open_to_read(path: &Path) -> Result<Self, StoreError> {
+        let file = File::open(path).map_err(StoreError::io("open its file"))?;
+        let until = Instant::now() + LOCK_WAIT_MAX;
+        while matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)) {
+            if Instant::now() >= until {
+                return Err(StoreError::InUse { path: path.to_owned() });
+            }
+            std::thread::sleep(LOCK_POLL);
+        }
+        Ok(Self::plain(file, path.to_owned()))
+    }
+
+    /// With one handle for everything.
+    fn plain(file: File, path: PathBuf) -> Self {
+        Self {
+            open: RwLock::new(OpenFile { file, database: None, direct: Mutex::new(None) }),
+            path: Mutex::new(path),
+            successor: Mutex::default(),
+            longest_sync_micros: AtomicU64::new(0),
+        }
+    }
+
+    /// Another file has this name now: what was noted of the last one does not hold for it.
+    pub(super) fn forget_unreadable(path: &Path) {
+        let _ = std::fs::remove_file(with_suffix(path, UNREADABLE_SUFFIX));
     }
 
     /// Creates (or takes over from an interrupted creation), locks and empties a file.
@@ -456,12 +502,7 @@ impl Media for RealFile {
         // A process that was killed just here has left an empty one.
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).open(&path)?;
         std::fs::remove_file(&path)?;
-        Ok(Arc::new(Self {
-            open: RwLock::new(OpenFile { file, database: None, direct: Mutex::new(None) }),
-            path: Mutex::new(path),
-            successor: Mutex::default(),
-            longest_sync_micros: AtomicU64::new(0),
-        }))
+        Ok(Arc::new(Self::plain(file, path)))
     }
 
     fn is_in_place(&self) -> bool {
@@ -475,6 +516,18 @@ impl Media for RealFile {
 
     fn is_noted_unreadable(&self) -> bool {
         self.beside(UNREADABLE_SUFFIX).exists()
+    }
+
+    fn birth(&self) -> Option<u64> {
+        origin::birth_of(&self.now().file)
+    }
+
+    fn note_closed(&self, epoch: Option<u64>) {
+        origin::set_closed_in(&self.now().file, epoch);
+    }
+
+    fn closed_in(&self) -> Option<u64> {
+        origin::closed_in(&self.now().file)
     }
 }
 

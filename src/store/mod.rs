@@ -9,6 +9,7 @@ pub mod contract;
 
 pub mod asked;
 mod backlogs;
+mod backup;
 mod checkpoint;
 mod cold;
 mod cold_filter;
@@ -30,8 +31,10 @@ mod known;
 mod layout;
 mod load_queue;
 mod loader;
+mod loss;
 mod media;
 mod offset_backend;
+mod origin;
 mod oversize;
 mod pace;
 mod patient;
@@ -41,8 +44,10 @@ mod record;
 mod recover;
 mod renew;
 mod rescue;
+mod restore;
 mod ring;
 mod room;
+mod salvage;
 mod scratch;
 mod scratch_read;
 mod scratch_write;
@@ -58,18 +63,23 @@ mod tools;
 mod trail;
 mod upgrade;
 mod verify;
+mod view;
 mod worker;
 mod writer;
 
 pub use backlogs::{BacklogOptions, BacklogStatus, Why};
+pub use backup::Passwords;
 pub use counters::Counters;
 pub use error::StoreError;
 pub use guarded::panic_is_caught;
 pub use handle::{Store, StoreOptions};
+pub use loss::{Damage, Loss};
 pub use media::{Media, RealFile, is_in_use};
 pub use places::volatile;
+pub use restore::{Restored, restore};
 pub use tools::StoreTools;
 pub use verify::Verification;
+pub use view::verify_file;
 
 #[cfg(any(test, feature = "simulation"))]
 #[cfg_attr(not(test), allow(dead_code, reason = "the tests of the pure modules alone use all of it"))]

@@ -1,34 +1,38 @@
 //! Makes a new file, or brings an existing one back to the last acknowledged commit.
 //!
 //! Order: superblock, redb's page 0 (restored from a copy if it was torn), redb's tables, replay of the ring from the
-//! checkpoint to the first record that does not fit, then the next epoch, synced: only from then on is the store served. The
-//! cost is the ring plus the queues' rows, whatever the backlog.
+//! checkpoint to its last sound record (see `salvage`), then the next epoch, synced: only from then on is the store served. The
+//! cost is the ring plus the queues' rows, whatever the backlog. After damage a checkpoint follows, which notes the loss.
 
 use std::hash::{BuildHasher, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::backlogs::Backlogs;
+use super::backlogs::{BacklogOptions, Backlogs};
+use super::checkpoint;
 use super::cold::{Cold, Loaded, damaged};
-use super::contract::{QueueId, Recovered};
+use super::contract::{QueueId, Recovered, Row, SALVAGE_KEY, Salvage, Space as RowSpace};
 use super::counters::{Counters, add};
 use super::error::StoreError;
-use super::guarded::guarded;
+use super::guarded::{guard_pages, guarded};
 use super::hot::Hot;
 use super::layout::{
     BALLAST_BYTES_MAX, BLOCK_BYTES, FORMAT_VERSION, FORMAT_WITH_BACKLOGS, RING_AT, RING_BYTES_MAX,
     RING_BYTES_MIN, Superblock,
 };
+use super::loss::{Damage, LOSS_KEY, Loss, LossRecord};
 use super::media::Media;
 use super::offset_backend::Region;
+use super::origin::{COPIED_IN_USE, is_copy_of_open_store};
 use super::probe::restore_header;
 use super::record::{Item, decode_body};
 use super::rescue;
-use super::ring::Ring;
+use super::ring::{Point, Ring};
+use super::salvage::salvage;
 use super::shared::{Notify, Shared};
 use super::space::Space;
 use super::upgrade;
-use super::writer::Writer;
+use super::writer::{Cause, Writer};
 use crate::message::BadRecord;
 
 /// What recovery needs to know.
@@ -70,9 +74,6 @@ impl Settings {
 
 /// What redb takes at least.
 const COLD_BYTES_MIN: u64 = 2 << 20;
-
-/// Hardly any record of the ring is larger.
-const RECORD_BYTES_USUAL: u64 = 1 << 20;
 
 /// The epoch of a new file.
 pub const FIRST_EPOCH: u64 = 1;
@@ -192,10 +193,43 @@ pub struct Opened {
     pub writer: Writer,
     /// For the broker.
     pub recovered: Recovered,
-    /// Messages that a damaged store held and that cannot be read.
-    pub lost_messages: u64,
-    /// A record of the ring is damaged, and others follow it: what came last is lost, and nobody knows how much.
-    pub lost_newest: bool,
+    /// What damage has cost that this opening has found.
+    pub new_loss: Option<Loss>,
+}
+
+impl Opened {
+    /// Looks for the backlog files, and rescues damaged ones.
+    ///
+    /// # Errors
+    /// As [`checkpoint`](Self::checkpoint).
+    pub fn take_up_backlogs(
+        &mut self,
+        files: &[BacklogOptions],
+        settings: &Settings,
+    ) -> Result<(), StoreError> {
+        self.shared.backlogs.set_up(&self.shared, files, settings);
+        let loss = self.shared.backlogs.begin(&self.shared, &mut self.recovered);
+        loss.map_or(Ok(()), |loss| self.note_loss(loss))
+    }
+
+    /// Moves everything in the ring to the cold tier. On a full disk it stays where it is.
+    ///
+    /// # Errors
+    /// Any failure but a full disk.
+    pub fn checkpoint(&mut self) -> Result<(), StoreError> {
+        let Some(snapshot) = self.writer.start_checkpoint(Cause::Close) else { return Ok(()) };
+        let outcome = guard_pages(|| checkpoint::run(&self.shared, snapshot))
+            .inspect_err(|_| self.shared.cold.region().stop())?;
+        self.writer.end_checkpoint(outcome);
+        Ok(())
+    }
+
+    /// Makes a loss durable, together with the state that it has left.
+    fn note_loss(&mut self, loss: Loss) -> Result<(), StoreError> {
+        self.shared.loss.add(&self.shared, loss.clone());
+        self.new_loss.get_or_insert_default().add(loss);
+        self.checkpoint()
+    }
 }
 
 /// Opens the store on a medium that holds one. The caller has locked the file.
@@ -203,10 +237,16 @@ pub struct Opened {
 /// # Errors
 /// [`StoreError::Damaged`] or [`StoreError::Database`] when the content cannot be used, others when the system failed.
 pub fn open(media: Arc<dyn Media>, settings: &Settings, notify: Notify) -> Result<Opened, StoreError> {
-    open_with(media, settings, notify, false)
+    let is_copy = is_copy_of_open_store(&*media);
+    if is_copy {
+        tracing::warn!("{COPIED_IN_USE}");
+    }
+    media.note_closed(None);
+    open_with(media, settings, notify, Found::InPlace(if is_copy { Damage::Copy } else { Damage::Ring }))
 }
 
 /// As [`open`], for what was copied from a damaged store: messages that are counted and not there count as settled.
+/// They are added to `loss`.
 ///
 /// # Errors
 /// As [`open`].
@@ -214,15 +254,24 @@ pub fn open_rescued(
     media: Arc<dyn Media>,
     settings: &Settings,
     notify: Notify,
+    loss: Loss,
 ) -> Result<Opened, StoreError> {
-    open_with(media, settings, notify, true)
+    open_with(media, settings, notify, Found::Rescued(loss))
+}
+
+/// What is known of a file before it is opened.
+enum Found {
+    /// Nothing is wrong so far. A gap in its ring would be this damage.
+    InPlace(Damage),
+    /// It has what could be read of a damaged one.
+    Rescued(Loss),
 }
 
 fn open_with(
     media: Arc<dyn Media>,
     settings: &Settings,
     notify: Notify,
-    rescued: bool,
+    found: Found,
 ) -> Result<Opened, StoreError> {
     check_length(&*media, media.size().map_err(StoreError::io("read its file's length"))?)?;
     let superblock = read_afresh(&*media)?;
@@ -237,28 +286,62 @@ fn open_with(
     queues.into_iter().for_each(|(id, queue)| hot.take_up(id, queue));
     hot.count();
     rows.iter().for_each(|(space, key, value)| hot.note_asked(*space, key, value));
-    let mut ring = Ring::new(media.clone(), &superblock, meta.lsn);
-    let records = replay(&mut ring, meta.epoch, &mut hot)?;
+    let mut ring = Ring::new(media.clone(), &superblock, Point { lsn: meta.lsn, epoch: meta.epoch });
+    let records = replay(&mut ring, &mut hot)?;
+    let loss = account(&mut ring, &mut hot, (&cold, &rows), (found, QueueId(meta.next_queue)))?;
     hot.forget_unasked();
-    let lost_messages = if rescued { rescue::settle_missing(&cold, &mut hot)? } else { 0 };
-    // What was copied from a damaged store may lack any part of the ring. Otherwise the record that follows a damaged one begins soon.
-    let (oldest, within) = if rescued { (0, ring.size()) } else { (superblock.epoch, RECORD_BYTES_USUAL) };
-    let lost_newest = ring.leaves_records_behind(oldest, within);
     let superblock = next_epoch(&media, superblock, has_others, &counters)?;
     ring.set_epoch(superblock.epoch);
     tracing::debug!(records, epoch = superblock.epoch, "the store's ring was replayed");
-    let recovered = Recovered {
-        queues: hot.recovered_queues(),
-        rows: hot.recovered_rows(rows),
-        next_queue: QueueId(hot.next_queue.max(1)),
-        newest_wall: hot.newest_wall,
-        set_aside: None,
-    };
+    let (recovered, stored) = recovered(&hot, rows);
+    // The checkpoint that was to remove this gap has found no space.
+    let counted = stored.as_ref().map_or(0, |stored| stored.counted_through);
+    let loss = loss.filter(|loss| loss.set_aside.is_some() || counted == 0 || loss.counted_through > counted);
     let mut shared = Shared::new(media, hot, cold, meta, counters, notify);
-    shared.backlogs = Backlogs::new(superblock.salt, known);
+    (shared.backlogs, shared.loss) = (Backlogs::new(superblock.salt, known), LossRecord::new(stored));
     let shared = Arc::new(shared);
     let writer = Writer::new(shared.clone(), ring);
-    Ok(Opened { shared, writer, recovered, lost_messages, lost_newest })
+    let mut opened = Opened { shared, writer, recovered, new_loss: None };
+    loss.map_or(Ok(()), |loss| opened.note_loss(loss)).map(|()| opened)
+}
+
+/// Goes on behind damage in the ring, and settles what a rescued file lacks. Returns what is lost, and leaves the row
+/// that tells the broker. `first_new` is the lowest queue that the checkpoint does not know.
+fn account(
+    ring: &mut Ring,
+    hot: &mut Hot,
+    (cold, rows): (&Cold, &[Row]),
+    (found, first_new): (Found, QueueId),
+) -> Result<Option<Loss>, StoreError> {
+    let salvaged = salvage(ring, hot, rows, first_new)?;
+    let is_rescued = matches!(found, Found::Rescued(_));
+    let mut loss = match found {
+        Found::InPlace(_) if salvaged.is_none() => return Ok(None),
+        Found::InPlace(damage) => Loss::of(damage, 0),
+        Found::Rescued(loss) => loss,
+    };
+    let mut told = Salvage { first_new, ..Salvage::default() };
+    if let Some(salvaged) = salvaged {
+        (loss.messages, loss.counted_through, told) = (salvaged.messages, salvaged.through, salvaged.salvage);
+    }
+    if is_rescued {
+        loss.messages += rescue::settle_missing(cold, hot)?;
+    }
+    hot.rows.insert((RowSpace::Broker, SALVAGE_KEY.into()), Some(told.encode()));
+    Ok(Some(loss))
+}
+
+/// What the broker is told, and the loss of earlier runs. The store's own rows are not among the broker's.
+fn recovered(hot: &Hot, stored: Vec<Row>) -> (Recovered, Option<Loss>) {
+    let mut rows = hot.recovered_rows(stored);
+    let mut take = |key: &[u8]| {
+        let at = rows.binary_search_by(|row| (row.0, &*row.1).cmp(&(RowSpace::Broker, key))).ok()?;
+        Some(rows.remove(at).2)
+    };
+    let loss = take(LOSS_KEY).and_then(|raw| Loss::decode(&raw));
+    let salvage = take(SALVAGE_KEY).and_then(|raw| Salvage::decode(&raw, hot));
+    let (queues, next_queue) = (hot.recovered_queues(), QueueId(hot.next_queue.max(1)));
+    (Recovered { queues, rows, next_queue, newest_wall: hot.newest_wall, set_aside: None, salvage }, loss)
 }
 
 /// Reads what is in memory while the store is open. A page that holds something else is no end of the process: what lies beside it can be copied.
@@ -288,8 +371,8 @@ pub fn read_afresh(media: &dyn Media) -> Result<Superblock, StoreError> {
     Ok(superblock)
 }
 
-fn replay(ring: &mut Ring, epoch: u64, hot: &mut Hot) -> Result<u64, StoreError> {
-    ring.replay(epoch, |lsn, body| {
+fn replay(ring: &mut Ring, hot: &mut Hot) -> Result<u64, StoreError> {
+    ring.replay(|lsn, body| {
         decode_body(&body, |item| {
             match item {
                 Item::Op(op) => hot.apply(op, lsn, true)?,

@@ -2,7 +2,7 @@
 //!
 //! The database is read page by page (see [`pages`]), so a page that cannot be read costs what it held. What is missing counts as settled afterwards.
 //! Rows of queues and the checkpoint belong together: without any of them there is nothing to save, so their pages have [second
-//! copies](super::second_copies). The ring is copied as it is, with zeroes where it cannot be read: replay ends there. Nowhere else are zeroes put in: part
+//! copies](super::second_copies). The ring is copied as it is, with zeroes where it cannot be read: replay goes on behind them. Nowhere else are zeroes put in: part
 //! of a message would pass for all of it.
 
 pub mod pages;

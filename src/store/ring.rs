@@ -16,6 +16,13 @@ use super::frame::Frame;
 use super::layout::{BLOCK_BYTES, RING_AT, Superblock};
 use super::media::Media;
 use super::record::{Encoder, HEADER_BYTES, Header, Lsn, frame_bytes};
+use super::recover::FIRST_EPOCH;
+
+/// So far behind a place without a record the next one is always looked for. Hardly any record is larger.
+const GAP_BYTES_USUAL: u64 = 1 << 20;
+
+/// And never further than this: an erase block of a card has 4 MiB or a few times that.
+const GAP_BYTES_MAX: u64 = 64 << 20;
 
 /// A record boundary at which a checkpoint may stand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,20 +42,23 @@ pub struct Ring {
     epoch: u64,
     head: Lsn,
     tail: Lsn,
+    /// Replay accepts no record from before this epoch.
+    oldest: u64,
     marks: VecDeque<Point>,
 }
 
 impl Ring {
-    /// The ring as the superblock describes it, with nothing before `from`.
+    /// The ring as the superblock describes it, with nothing before the checkpoint `from`.
     #[must_use]
-    pub fn new(media: Arc<dyn Media>, superblock: &Superblock, from: Lsn) -> Self {
+    pub fn new(media: Arc<dyn Media>, superblock: &Superblock, from: Point) -> Self {
         Self {
             media,
             size: superblock.ring_bytes,
             salt: superblock.salt,
             epoch: superblock.epoch,
-            head: from,
-            tail: from,
+            head: from.lsn,
+            tail: from.lsn,
+            oldest: from.epoch,
             marks: VecDeque::new(),
         }
     }
@@ -156,52 +166,60 @@ impl Ring {
         self.marks.drain(..before);
     }
 
-    /// Reads records from the tail on, up to the first one that does not fit, and puts the head behind the last one. `epoch`
-    /// is the checkpoint's. `each` gets each record's LSN and body.
+    /// Reads records from the head on, up to the first one that does not fit, and puts the head behind the last one.
+    /// `each` gets each record's LSN and body.
     ///
     /// # Errors
     /// Of the medium or of `each`.
     pub fn replay(
         &mut self,
-        epoch: u64,
         mut each: impl FnMut(Lsn, Bytes) -> Result<(), StoreError>,
     ) -> Result<u64, StoreError> {
-        let mut oldest = epoch;
         let mut records = 0;
-        while let Some((found, body)) = self.read_record(oldest).map_err(StoreError::io("read its ring"))? {
+        while let Some((epoch, body)) = self.read_at(self.head).map_err(StoreError::io("read its ring"))? {
             let len = frame_bytes(body.len());
             each(self.head, body)?;
-            self.marks.push_back(Point { lsn: self.head, epoch: found });
+            self.marks.push_back(Point { lsn: self.head, epoch });
             self.head += len;
-            oldest = found;
+            self.oldest = epoch;
             records += 1;
         }
         Ok(records)
     }
 
-    /// Up to `within` bytes behind the head lie records from `oldest` or a later epoch: replay has ended at one that is damaged. Each record is
-    /// durable before the next one is written. What cannot be read there is none.
-    #[must_use]
-    pub fn leaves_records_behind(&self, oldest: u64, within: u64) -> bool {
-        let end = self.head + within.min(self.size);
-        let mut places = (self.head + BLOCK_BYTES..=end).step_by(BLOCK_BYTES as usize);
-        places.any(|at| matches!(self.read_at(at, oldest, self.size), Ok(Some(_))))
+    /// If a sound record lies behind the head, replay has ended at a damaged one: the head moves on to the sound
+    /// one. Returns the bytes in between. What cannot be read there is no record.
+    pub fn skip_gap(&mut self) -> Option<u64> {
+        // The first opening begins the next epoch before it writes a record.
+        if self.epoch == FIRST_EPOCH {
+            return None;
+        }
+        let end = (self.tail + self.size).min(self.head + GAP_BYTES_MAX);
+        let places = (self.head + BLOCK_BYTES..end).step_by(BLOCK_BYTES as usize);
+        let found = places
+            .take_while(|at| at - self.head <= GAP_BYTES_USUAL || !self.is_of_last_lap(*at))
+            .find(|at| matches!(self.read_at(*at), Ok(Some(_))))?;
+        Some(found - std::mem::replace(&mut self.head, found))
     }
 
-    /// The record at the head, if one from `oldest` or a later epoch is there.
-    fn read_record(&self, oldest: u64) -> io::Result<Option<(u64, Bytes)>> {
-        self.read_at(self.head, oldest, self.size - self.used())
+    /// A record of the lap before begins here, so this lap has not come so far.
+    fn is_of_last_lap(&self, lsn: Lsn) -> bool {
+        let mut head = [0; HEADER_BYTES];
+        lsn >= self.size
+            && self.read(lsn, &mut head).is_ok()
+            && Header::parse(&head, lsn - self.size).is_some()
     }
 
-    /// The record at `lsn`, if one is there that takes no more than `room`, from `oldest` or a later epoch; with its epoch.
-    fn read_at(&self, lsn: Lsn, oldest: u64, room: u64) -> io::Result<Option<(u64, Bytes)>> {
+    /// The record at `lsn`, with its epoch, if one is there that can follow those replayed so far.
+    fn read_at(&self, lsn: Lsn) -> io::Result<Option<(u64, Bytes)>> {
+        let room = self.tail + self.size - lsn;
         if room < BLOCK_BYTES {
             return Ok(None);
         }
         let mut head = [0; HEADER_BYTES];
         self.read(lsn, &mut head)?;
         let Some(header) = Header::parse(&head, lsn) else { return Ok(None) };
-        if frame_bytes(header.body) > room || header.epoch < oldest || header.epoch > self.epoch {
+        if frame_bytes(header.body) > room || header.epoch < self.oldest || header.epoch > self.epoch {
             return Ok(None);
         }
         let mut frame = vec![0; HEADER_BYTES + header.body];

@@ -11,6 +11,7 @@ use super::counters::{Counters, set};
 use super::error::StoreError;
 use super::found::FoundFilters;
 use super::hot::Hot;
+use super::loss::LossRecord;
 use super::media::Media;
 use super::room::Gauge;
 use super::scratch::Scratch;
@@ -35,6 +36,11 @@ pub struct Shared {
     pub scratch: Scratch,
     /// The last durable checkpoint. Only one checkpoint runs at a time.
     pub meta: Mutex<Meta>,
+    /// That checkpoint stood at the ring's head, so it is the state of one moment. Others have settlements and rows
+    /// that are newer than their messages.
+    pub is_meta_whole: AtomicBool,
+    /// What damage has cost.
+    pub loss: LossRecord,
     /// Filters that are not in the file yet.
     pub found: FoundFilters,
     /// Where the ring's next record begins: everything acknowledged is before.
@@ -71,6 +77,8 @@ impl Shared {
             backlogs: Backlogs::default(),
             scratch: Scratch::default(),
             meta: Mutex::new(meta),
+            is_meta_whole: AtomicBool::new(false),
+            loss: LossRecord::default(),
             found: FoundFilters::default(),
             head: AtomicU64::new(0),
             may_lend: AtomicBool::new(false),

@@ -107,10 +107,9 @@ impl InlineStore {
         sabotage: Sabotage,
     ) -> Result<(Self, Recovered), StoreError> {
         let settings = settings(options);
-        let opened = recover::open(media.clone(), &settings, Arc::new(|| {}))?;
-        let Opened { shared, writer, mut recovered, .. } = opened;
-        shared.backlogs.set_up(&shared, &options.backlogs, &settings);
-        shared.backlogs.begin(&shared, &mut recovered);
+        let mut opened = recover::open(media.clone(), &settings, Arc::new(|| {}))?;
+        opened.take_up_backlogs(&options.backlogs, &settings)?;
+        let Opened { shared, writer, recovered, .. } = opened;
         shared.check_capacity();
         let store = Self {
             media,
@@ -136,6 +135,12 @@ impl InlineStore {
         self.shared.backlogs.forget_pauses();
         self.shared.backlogs.look(&self.shared);
         self.took_up |= self.shared.backlogs.files().len() > before;
+    }
+
+    /// What damage has cost.
+    #[must_use]
+    pub fn loss(&self) -> Option<super::Loss> {
+        self.shared.loss.current()
     }
 
     /// How the files for backlogs are.

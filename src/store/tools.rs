@@ -1,25 +1,26 @@
 //! What an operator may ask of an open store: figures, a full check, a backup, space back. Everything here blocks and belongs
 //! on a thread where that costs nobody anything; the store goes on meanwhile.
 
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use redb::ReadableDatabase;
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
 use rustix::process::geteuid;
 
 use super::backlogs::{BacklogFile, BacklogStatus};
-use super::cold::redb_error;
-use super::copy::{add_backlog, copy_tables, forget_others};
+use super::backup::{Passwords, Source};
 use super::error::StoreError;
 use super::guarded::guard_pages;
 use super::handle::create_media;
 use super::inbox::Gate;
+use super::loss::{self, Loss};
 use super::media::{Media, RealFile, UNFINISHED_SUFFIX, with_suffix};
-use super::recover::{self, Settings};
+use super::recover::Settings;
 use super::renew::{renew, renew_backlog};
 use super::shared::Shared;
 use super::verify::{Verification, verify};
@@ -116,8 +117,16 @@ impl StoreTools {
     /// # Errors
     /// When `to` exists, the system refuses, or the checkpoint does not come (the disk is full).
     pub fn backup(&self, to: &Path) -> Result<u64, StoreError> {
+        self.backup_with(to, &Passwords::Unknown)
+    }
+
+    /// As [`backup`](Self::backup), with the passwords that were set in the web UI.
+    ///
+    /// # Errors
+    /// As [`backup`](Self::backup).
+    pub fn backup_with(&self, to: &Path, passwords: &Passwords) -> Result<u64, StoreError> {
         can_be_made(to).map_err(StoreError::Options)?;
-        self.checkpoint()?;
+        let alone = self.whole_checkpoint()?;
         let files = self.shared.backlogs.files();
         if let Some(away) =
             self.shared.backlogs.status(&self.shared).iter().find(|b| b.away.is_some() && b.queues > 0)
@@ -128,8 +137,9 @@ impl StoreTools {
                 away.name
             )));
         }
+        let source = Source::begin(&self.shared, &files, alone)?;
         let file = create_media(to)?;
-        self.copy_to(to, &file, &files).map_err(|error| {
+        self.copy_to(to, &file, &source, passwords).map_err(|error| {
             // Nobody can use a part of a backup, and it would keep the disk full.
             let _ = std::fs::remove_file(with_suffix(to, UNFINISHED_SUFFIX));
             if error.is_no_space() { self.no_room_for_backup(to, &files) } else { error }
@@ -141,28 +151,17 @@ impl StoreTools {
         &self,
         to: &Path,
         file: &Arc<RealFile>,
-        files: &[Arc<BacklogFile>],
+        source: &Source<'_>,
+        passwords: &Passwords,
     ) -> Result<u64, StoreError> {
+        if matches!(passwords, Passwords::File(_)) {
+            // Not for everybody's eyes. FAT knows no modes.
+            let unfinished = with_suffix(to, UNFINISHED_SUFFIX);
+            let mode = unfinished.metadata().map_or(0o600, |file| file.permissions().mode() & 0o770);
+            let _ = std::fs::set_permissions(unfinished, Permissions::from_mode(mode));
+        }
         let media: Arc<dyn Media> = file.clone();
-        recover::create(&media, &self.settings)?;
-        let target = recover::open_for_copy(&media, &self.settings)?;
-        // Held to the end: nobody may compact or reopen the database under the transaction.
-        let alone = self.shared.folding();
-        let access = self.shared.cold.access()?;
-        let source = access.begin_read().map_err(redb_error("begin"))?;
-        let others = files.iter().map(|file| file.cold.access()).collect::<Result<Vec<_>, _>>()?;
-        let others = others.iter().map(|access| access.begin_read().map_err(redb_error("begin")));
-        let others = others.collect::<Result<Vec<_>, _>>()?;
-        drop(alone);
-        copy_tables(&source, &*target.access()?, Some(recover::FIRST_EPOCH))?;
-        for other in &others {
-            add_backlog(other, &*target.access()?)?;
-        }
-        if !others.is_empty() {
-            forget_others(&*target.access()?)?;
-        }
-        target.close()?;
-        media.sync_data().map_err(StoreError::io("sync the backup"))?;
+        source.write(&media, &self.settings, passwords)?;
         file.rename(to, false).map_err(StoreError::io("give the backup its name"))?;
         media.size().map_err(StoreError::io("read the backup's length"))
     }
@@ -175,6 +174,21 @@ impl StoreTools {
             to.display(),
             (need >> 20) + 1
         ))
+    }
+
+    /// What damage has cost, until an operator acknowledges it.
+    #[must_use]
+    pub fn loss(&self) -> Option<Loss> {
+        self.shared.loss.current()
+    }
+
+    /// An operator has seen the loss: it is reported no more. Returns it.
+    ///
+    /// # Errors
+    /// When that cannot be made durable; the next start reports it again.
+    pub fn acknowledge_loss(&self) -> Result<Option<Loss>, StoreError> {
+        let loss = self.shared.loss.take(&self.shared);
+        self.checkpoint_until(|| Ok(!loss::is_stored(&self.shared)?)).map(|_| loss)
     }
 
     /// How other files are that queues have messages in.
@@ -195,7 +209,7 @@ impl StoreTools {
     /// Removes a pack and a segment behind everybody's back.
     #[cfg(test)]
     pub(super) fn lose_something(&self) -> Result<(), StoreError> {
-        use super::cold::{SEGMENT, SHARE};
+        use super::cold::{SEGMENT, SHARE, redb_error};
         let tx = self.shared.cold.access()?.begin_write().map_err(redb_error("begin"))?;
         {
             let mut share = tx.open_table(SHARE).map_err(redb_error("open a table"))?;
@@ -206,22 +220,40 @@ impl StoreTools {
         tx.commit().map_err(redb_error("commit"))
     }
 
-    /// Waits until everything that is in the ring now is in the cold tier, and nothing else is.
-    fn checkpoint(&self) -> Result<(), StoreError> {
-        let target = self.shared.head.load(Ordering::Acquire);
+    /// Waits for a checkpoint that has everything that is in the ring now, and is the state of one moment. No other
+    /// one follows while the guard lives.
+    fn whole_checkpoint(&self) -> Result<MutexGuard<'_, ()>, StoreError> {
+        let shared = &self.shared;
+        let target = shared.head.load(Ordering::Acquire);
+        self.checkpoint_until(|| {
+            let lsn = shared.meta().lsn;
+            let is_whole =
+                shared.is_meta_whole.load(Ordering::Acquire) || lsn == shared.head.load(Ordering::Acquire);
+            let is_tidy = shared.backlogs.files().iter().all(|file| !file.is_untidy.load(Ordering::Acquire));
+            Ok(lsn >= target && is_whole && is_tidy)
+        })
+    }
+
+    /// Asks for checkpoints until `is_done` says so between two of them.
+    fn checkpoint_until(
+        &self,
+        is_done: impl Fn() -> Result<bool, StoreError>,
+    ) -> Result<MutexGuard<'_, ()>, StoreError> {
         let until = Instant::now() + CHECKPOINT_WAIT_MAX;
-        let is_untidy =
-            || self.shared.backlogs.files().iter().any(|file| file.is_untidy.load(Ordering::Acquire));
-        while self.shared.meta().lsn < target || is_untidy() {
+        loop {
+            let alone = self.shared.folding();
+            if is_done()? {
+                return Ok(alone);
+            }
+            drop(alone);
             if self.shared.has_failed() || Instant::now() > until {
                 return Err(StoreError::Options(
-                    "the checkpoint that a backup begins with did not come".into(),
+                    "the store has made no checkpoint: is its disk full?".into(),
                 ));
             }
             self.gate.want_checkpoint();
             std::thread::sleep(CHECKPOINT_LOOK_EVERY);
         }
-        Ok(())
     }
 }
 

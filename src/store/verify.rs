@@ -7,17 +7,20 @@
 use std::sync::atomic::Ordering;
 
 use hashbrown::HashMap;
-use redb::{ReadTransaction, ReadableDatabase, ReadableTable};
+use redb::{ReadTransaction, ReadableDatabase, ReadableTable, TableHandle};
 
+use super::backup::FILES;
 use super::cold::{
-    BODY, DOOMED, META, META_KEY, Meta, QUEUE, ROW, SEGMENT, SEGMENT_INDEX, SHARE, damaged, decode_queue,
-    redb_error,
+    BODY, DOOMED, FILTER, META, META_KEY, Meta, QUEUE, ROW, SEGMENT, SEGMENT_INDEX, SHARE, damaged,
+    decode_queue, redb_error,
 };
 use super::cold_write::decode_share;
 use super::contract::{QueueId, Seq};
 use super::error::StoreError;
 use super::hot_queue::HotQueue;
 use super::known::{KNOWN_KEY, Known, decode};
+use super::loss::Loss;
+use super::rescue::pages::Pages;
 use super::segment::{Index, PACKS, StoredBody, chunk_key, segment_key, split_key, unpack};
 use super::shared::Shared;
 
@@ -43,10 +46,14 @@ pub struct Verification {
     pub problems: Vec<String>,
     /// How many there are.
     pub problem_count: u64,
+    /// What is no contradiction, and worth knowing.
+    pub warnings: Vec<String>,
+    /// What damage has cost that no operator has acknowledged.
+    pub loss: Option<Loss>,
 }
 
 impl Verification {
-    fn problem(&mut self, text: String) {
+    pub(super) fn problem(&mut self, text: String) {
         self.problem_count += 1;
         if self.problems.len() < PROBLEMS_MAX {
             self.problems.push(text);
@@ -97,8 +104,18 @@ pub fn verify(shared: &Shared) -> Result<Verification, StoreError> {
     for (file, access) in files.iter().zip(&others) {
         scans.push(Scan::new(file.number, access.begin_read().map_err(redb_error("begin"))?));
     }
+    let all = std::iter::once((&shared.media, &shared.cold)).chain(files.iter().map(|f| (&f.media, &f.cold)));
+    let pages =
+        all.map(|(media, cold)| Pages::open(media, cold.region().base())).collect::<Result<Vec<_>, _>>()?;
     drop(alone);
-    let mut found = Verification::default();
+    let mut found = Verification { loss: shared.loss.current(), ..Verification::default() };
+    for (scan, pages) in scans.iter().zip(&pages) {
+        checksums(pages, scan.number, &mut found)?;
+    }
+    if found.problem_count > 0 {
+        // redb takes whatever a page holds, or panics over it.
+        return Ok(found);
+    }
     let known = scans[0].known()?;
     for (scan, file) in scans[1..].iter_mut().zip(&files) {
         let serial = scan.meta()?.serial;
@@ -110,6 +127,27 @@ pub fn verify(shared: &Shared) -> Result<Verification, StoreError> {
         scan.finish(&mut found)?;
     }
     Ok(found)
+}
+
+/// Compares the pages of one file with their checksums, which redb does not do when it reads them.
+fn checksums(pages: &Pages, file: u8, found: &mut Verification) -> Result<(), StoreError> {
+    let of_messages = [SEGMENT.name(), SEGMENT_INDEX.name(), FILTER.name(), BODY.name(), SHARE.name()];
+    for table in of_messages.into_iter().chain([QUEUE.name(), ROW.name(), META.name(), FILES.name()]) {
+        let mut missing = pages.count(table);
+        pages.each(table, &mut |_, _| {
+            missing = missing.saturating_sub(1);
+            Ok(())
+        })?;
+        if missing > 0 {
+            let file = if file == 0 { "the store's file" } else { "a backlog file" };
+            found.problem(format!(
+                "{file} is damaged: {missing} entries of the table \"{table}\" lie on pages that cannot be read or \
+                 have a wrong checksum. If a file of its name plus .unreadable exists, the next start copies \
+                 everything else to a new one"
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// All queues' rows, each compared with its segments in all files.

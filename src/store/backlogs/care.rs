@@ -1,5 +1,6 @@
 //! Finds files for backlogs at the start and while the store is in use, and notices when one goes.
 
+use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::{Duration, Instant};
@@ -22,7 +23,29 @@ const PAUSE_MAX: Duration = Duration::from_secs(300);
 /// The shortest one, for a file that has failed.
 const PAUSE_MIN: Duration = Duration::from_secs(5);
 
+impl BacklogOptions {
+    /// For a file that is made on the store's own file system.
+    #[must_use]
+    pub fn same_disk_warning(&self) -> String {
+        same_disk_warning(&self.name, &self.place.path())
+    }
+}
+
+fn same_disk_warning(name: &str, path: &Path) -> String {
+    format!(
+        "backlog \"{name}\": {} is made on the store's own file system, so its disk is probably not mounted. A disk \
+         that is mounted there later hides the file and its messages: stop the gateway, and move the file onto it",
+        path.display()
+    )
+}
+
 impl Backlogs {
+    /// The files that the store knew when it was opened.
+    #[must_use]
+    pub fn known(&self) -> &[Known] {
+        &self.known
+    }
+
     /// Which files there are, in the order of the configuration. To be called once, before the store is in use.
     pub fn set_up(&self, shared: &Shared, options: &[BacklogOptions], settings: &Settings) {
         let mut numbers: Vec<u8> = self.known.iter().map(|known| known.number).collect();
@@ -221,6 +244,9 @@ impl Backlog {
     fn make(&self, store: u64) -> Result<BacklogFile, Why> {
         let fill = |media: &_| fill_empty(media, &self.settings, store);
         let media = self.place.make(&fill)?;
+        if !self.place.is_elsewhere() {
+            tracing::warn!("{}", same_disk_warning(&self.name, &self.place.path()));
+        }
         self.state().forget();
         Ok(BacklogFile::open(media, &self.settings, self.number)?)
     }

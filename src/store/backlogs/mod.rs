@@ -35,10 +35,8 @@ use super::shared::Shared;
 use rescue::note_damage;
 use write::{Portion, write_portion};
 
-pub use file::{BacklogFile, survive};
-#[cfg(any(test, feature = "simulation"))]
-pub use place::Fill;
-pub use place::{FilePlace, Place};
+pub use file::{BacklogFile, fill_empty, survive};
+pub use place::{FilePlace, Fill, Place};
 pub use read::{Answer, ColdReader};
 pub use why::Why;
 pub use write::PackedPart;

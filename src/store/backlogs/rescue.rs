@@ -10,6 +10,7 @@ use super::file::Identity;
 use super::{Backlog, Backlogs, Why, survive};
 use crate::store::contract::{QueueId, Recovered};
 use crate::store::error::{StoreError, is_unreadable};
+use crate::store::loss::{Damage, Loss};
 use crate::store::media::Media;
 use crate::store::rescue::copy_readable;
 use crate::store::shared::Shared;
@@ -30,17 +31,20 @@ pub(super) fn note_damage(media: &dyn Media, error: &StoreError) {
 }
 
 impl Backlogs {
-    /// The first look for the files, before there is a broker. What cannot be read of them is no longer counted.
-    pub fn begin(&self, shared: &Shared, recovered: &mut Recovered) {
+    /// The first look for the files, before there is a broker. What cannot be read of them is no longer counted, and
+    /// returned as a loss.
+    pub fn begin(&self, shared: &Shared, recovered: &mut Recovered) -> Option<Loss> {
         let (mut tried, mut replaced) = (Vec::new(), Vec::new());
         // The second time for files that cannot even be opened.
         for _ in 0..2 {
             self.replace_damaged(&mut tried, &mut replaced);
             self.look(shared);
         }
-        if self.settle_missing(shared, &replaced) > 0 {
+        let lost = self.settle_missing(shared, &replaced);
+        if lost > 0 {
             recovered.queues = shared.hot().recovered_queues();
         }
+        (!replaced.is_empty()).then(|| Loss::of(Damage::Backlog, lost))
     }
 
     /// Puts new files in the place of damaged ones, and adds their numbers to `replaced`. Each file is `tried` once.

@@ -131,7 +131,7 @@ fn a_sector_that_cannot_be_read_costs_what_it_held_and_no_more() {
 }
 
 #[test]
-fn after_a_sector_of_the_ring_that_cannot_be_read_everything_before_it_is_there() {
+fn after_a_sector_of_the_ring_that_cannot_be_read_the_records_behind_it_are_there() {
     let whole = filled();
     let layout = Superblock::read(&whole).unwrap();
     let mut random = Random(5);
@@ -145,6 +145,9 @@ fn after_a_sector_of_the_ring_that_cannot_be_read_everything_before_it_is_there(
         };
         let run = Driver::open_with(open).unwrap();
         assert!(run.recovered.queues.iter().all(|queue| queue.tail > TOTAL / 10 * 9), "sector {sector}");
+        let waiting: u64 = run.recovered.queues.iter().map(|queue| queue.messages).sum();
+        // A record has 50 messages for each of three queues at most.
+        assert!(waiting + 150 >= 3 * TOTAL - 110, "sector {sector}: {waiting}");
     }
 }
 
@@ -162,11 +165,11 @@ fn a_damaged_record_of_the_ring_is_told_if_others_follow_it() {
         damaged.map(write).transpose().unwrap();
         let settings = small("simulated".as_ref()).settings();
         let opened = recover::open(Arc::new(media), &settings, Arc::new(|| {})).unwrap();
-        (opened.recovered.queues[0].tail, opened.lost_newest)
+        (opened.recovered.queues[0].messages, opened.new_loss.map(|loss| loss.messages))
     };
-    assert_eq!(found(None), (11, false));
-    assert_eq!(found(Some(5)), (5, true));
-    assert_eq!(found(Some(10)), (10, false), "so a power cut leaves a record that nobody has heard of");
+    assert_eq!(found(None), (10, None));
+    assert_eq!(found(Some(5)), (9, Some(1)));
+    assert_eq!(found(Some(10)), (9, None), "so a power cut leaves a record that nobody has heard of");
 }
 
 #[test]
