@@ -10,6 +10,7 @@ pub mod alert;
 mod bridges;
 mod certificates;
 mod connections;
+mod damage;
 mod day;
 mod headline;
 pub mod hours;
@@ -440,7 +441,7 @@ fn flow(status: &Status, facts: &Facts, watch: &Watch) -> Flow {
         oldest_ms: oldest.filter(|_| waiting > 0),
         dropped: losses::dropped(status),
         unmatched: status.traffic.unmatched,
-        lost: status.store.set_aside.is_none().then_some(0),
+        lost: damage::lost(status),
         devices: facts.devices,
     }
 }

@@ -22,7 +22,7 @@ const DECISION_MILLIS: u64 = 600_000;
 pub fn problems(status: &Status, facts: &Facts, watch: &mut Watch) -> Vec<Problem> {
     let now = now_of(status);
     let mut found = Vec::new();
-    found.extend(set_aside(status));
+    found.extend(super::damage::problem(status));
     found.extend(disk(status, facts, watch).map(with_queues));
     found.extend(status.store.backlogs.iter().filter_map(backlog));
     found.extend(dropping(status, watch));
@@ -61,18 +61,6 @@ pub fn health(problems: &[Problem]) -> Health {
 
 fn problem(code: &str, severity: Severity, text: String, hint: String) -> Problem {
     Problem { code: code.to_owned(), severity, text, hint, ..Problem::default() }
-}
-
-fn set_aside(status: &Status) -> Option<Problem> {
-    let path = status.store.set_aside.as_ref()?;
-    let text = "The store was damaged at the start. What could be read of it serves, and the damaged file was set aside.";
-    let hint = format!(
-        "The card or disk may be at its end: replace it. Keep the old file until you miss nothing: {path}"
-    );
-    Some(Problem {
-        since: status.started_wall,
-        ..problem("store_set_aside", Severity::Bad, text.to_owned(), hint)
-    })
 }
 
 fn disk(status: &Status, facts: &Facts, watch: &Watch) -> Option<Problem> {
