@@ -257,6 +257,7 @@ impl Journal {
         if self.early.lingers_until().is_some_and(|until| until <= now.mono) {
             self.need(self.before());
         }
+        self.early.renew(&self.ops, now.mono);
         if self.holds_flood(now.mono) {
             return None;
         }

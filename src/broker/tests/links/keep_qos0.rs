@@ -53,6 +53,26 @@ fn what_the_central_broker_acknowledges_in_time_is_never_written() {
 }
 
 #[test]
+fn a_steady_flow_is_not_written_while_some_of_it_is_always_in_flight_and_an_outage_ends_that() {
+    let (mut rig, device) = keeping(Limits::default());
+    let link = rig.link();
+    let mut in_flight = std::collections::VecDeque::new();
+    for _ in 0..200 {
+        rig.publish(device, "a/x", "reading", Qos::AtMostOnce, 0);
+        in_flight.extend(rig.deliveries(link));
+        rig.advance_millis(50);
+        if in_flight.len() > 4 {
+            rig.ack(link, in_flight.pop_front().unwrap().id.unwrap());
+        }
+    }
+    assert_eq!(rig.broker.stats().never_written, 196);
+    // The oldest of the four is 200 ms old.
+    rig.advance_millis(550);
+    rig.kill_and_restart(1);
+    assert_eq!(rig.queue(UP).messages, 4);
+}
+
+#[test]
 fn a_topic_rule_that_accepts_a_loss_holds_for_qos_0_too() {
     let rule = |filter: &str, durability| TopicRule { filter: filter.into(), durability, disk_part: 100 };
     let topic_rules =
