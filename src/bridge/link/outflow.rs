@@ -164,6 +164,12 @@ impl Link {
                     self.count_sent(&out, now.mono);
                     return Some(out);
                 }
+                // The broker holds back what waits for a removed rule, unless an earlier release has removed it.
+                Err(Outflow::Dropped(DropCause::NoRule)) => {
+                    let entry = self.skip();
+                    self.counters.unmatched += 1;
+                    self.bury(entry, "no out rule matches its topic any more");
+                }
                 Err(outflow) => {
                     let entry = self.skip();
                     self.settle_as(&entry, outflow);

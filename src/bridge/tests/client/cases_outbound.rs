@@ -307,7 +307,7 @@ async fn properties_retain_and_what_is_left_of_the_life_cross_the_link() {
 }
 
 #[tokio::test]
-async fn expired_messages_and_those_that_no_rule_matches_are_settled_and_counted() {
+async fn expired_messages_are_counted_and_those_that_no_rule_matches_are_dead_letters() {
     let upstream = Upstream::start(Protocol::V5).await;
     let link = Running::start(config(Protocol::V5, upstream.port()));
     let head = MessageHead { expires: Some(Wall(1)), ..MessageHead::default() };
@@ -318,7 +318,7 @@ async fn expired_messages_and_those_that_no_rule_matches_are_settled_and_counted
     assert_eq!(numbers(&peer.serve(1).await), [0]);
     link.broker.until_settled(3).await;
     let counters = link.until("counters", |s| s.counters.acked == 1).await.counters;
-    assert_eq!((counters.expired, counters.unmatched, counters.parked), (1, 1, 0));
+    assert_eq!((counters.expired, counters.unmatched, counters.parked), (1, 1, 1));
     link.stop().await;
 }
 
