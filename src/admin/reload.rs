@@ -40,6 +40,35 @@ pub struct ReloadReport {
     /// What waits for bridges that are gone, until somebody decides.
     #[serde(default)]
     pub waiting: Vec<Waiting>,
+    /// What waits for `out` rules that were removed, until they are back or somebody decides.
+    #[serde(default)]
+    pub unmatched: Vec<UnmatchedMessages>,
+}
+
+/// Messages of one bridge that no `out` rule matches any more.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnmatchedMessages {
+    /// The name under which `tidegate queue` finds them.
+    pub queue: String,
+    /// The local filters of the removed rules.
+    pub filters: Vec<String>,
+    /// How many.
+    pub messages: u64,
+    /// The queue is still being read: there may be more.
+    pub counting: bool,
+}
+
+impl std::fmt::Display for UnmatchedMessages {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { queue, messages, .. } = self;
+        let so_far = if self.counting { " so far (the count goes on)" } else { "" };
+        let filters = self.filters.join(", ");
+        write!(
+            f,
+            "{queue} has {messages} messages{so_far} that wait for a removed rule: {}",
+            filters.escape_debug()
+        )
+    }
 }
 
 /// What a reload has made of a bridge.

@@ -61,6 +61,13 @@ fn told(report: &ReloadReport) -> String {
              tidegate queue move '{queue}' --to OTHER\n    tidegate queue delete '{queue}'\n"
         );
     }
+    for unmatched in &report.unmatched {
+        let queue = &unmatched.queue;
+        text += &format!(
+            "{unmatched}\nThey leave when the rule is back. Or move them, or give them up:\n    \
+             tidegate queue move '{queue}' --to OTHER\n    tidegate queue purge '{queue}'\n"
+        );
+    }
     if !report.needs_restart.is_empty() {
         text += &format!(
             "NOT in force, since it is read at start only: {}; run: systemctl restart tidegate\n",

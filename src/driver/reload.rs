@@ -3,6 +3,8 @@
 //! Everything new is read and checked on another thread first; then it is put into force in one turn of the hub. Anything that is
 //! wrong leaves everything as it was. Links that have changed end before and start after that turn.
 
+mod unmatched;
+
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -119,6 +121,7 @@ impl Reloader {
                     "configuration read again"
                 );
                 report.warnings.iter().for_each(|warning| warn!("{warning}"));
+                report.unmatched.iter().for_each(|unmatched| warn!("{unmatched}"));
             }
             Err(error) => error!(%error, "the configuration was not read again: the old one stays in force"),
         }
@@ -146,6 +149,7 @@ impl Reloader {
             needs_restart: self.needs_restart(settings),
             bridges: Vec::new(),
             waiting: Vec::new(),
+            unmatched: Vec::new(),
             warnings: [
                 loaded.warnings.clone(),
                 settings.access.exposed_files(),
@@ -167,6 +171,7 @@ impl Reloader {
         self.running.replace(running);
         self.link_files.note(&settings.bridges);
         (report.bridges, report.waiting) = (bridges, waiting);
+        report.unmatched = unmatched::counted(shell).await;
         Ok(report)
     }
 

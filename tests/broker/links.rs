@@ -12,6 +12,7 @@ mod presence;
 mod priorities;
 mod reload;
 mod remote;
+mod removed_rules;
 mod renamed;
 
 use std::io::Write;

@@ -1,0 +1,30 @@
+//! What a reload reports of messages that wait for removed rules.
+
+use std::time::{Duration, Instant};
+
+use crate::admin::reload::UnmatchedMessages;
+use crate::broker::links::LINK_PREFIX;
+use crate::broker::operators::names::UNMATCHED_SUFFIX;
+use crate::broker::unmatched::Unmatched;
+use crate::driver::shell::Shell;
+
+/// How long the answer waits for the count. A longer one goes on in the background, and the status shows its result.
+const COUNT_TIME_MAX: Duration = Duration::from_millis(1500);
+const LOOK_EVERY: Duration = Duration::from_millis(10);
+
+/// For each bridge that has such messages, or may have.
+pub(super) async fn counted(shell: &Shell) -> Vec<UnmatchedMessages> {
+    let began = Instant::now();
+    loop {
+        let bridges = shell.hub.borrow().broker().unmatched();
+        if bridges.iter().all(|bridge| !bridge.is_counting) || began.elapsed() > COUNT_TIME_MAX {
+            return bridges.into_iter().map(reported).collect();
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+}
+
+fn reported(Unmatched { bridge, filters, messages, is_counting }: Unmatched) -> UnmatchedMessages {
+    let queue = format!("{LINK_PREFIX}{bridge}{UNMATCHED_SUFFIX}");
+    UnmatchedMessages { queue, filters: filters.into_iter().collect(), messages, counting: is_counting }
+}
