@@ -49,6 +49,13 @@ pub fn mosquitto() -> Option<[PathBuf; 2]> {
     found_or_skipped(both())
 }
 
+/// That Python has pysparkplug, in the folder `sparkplug` of its environment. A missing one is treated as in [`Tools::find`].
+pub fn has_sparkplug(tools: &Tools) -> bool {
+    let import = "import sys; sys.path.insert(0, sys.prefix + '/sparkplug'); import pysparkplug";
+    found_or_skipped(works(Command::new(&tools.python).args(["-c", import]), "pysparkplug for Python"))
+        .is_some()
+}
+
 /// A Chromium. A missing one is treated as in [`Tools::find`].
 pub fn chromium() -> Option<PathBuf> {
     let known = ["chromium", "chromium-browser", "google-chrome"];

@@ -2,6 +2,7 @@
 
 mod bridges_in;
 mod ids;
+mod keep_qos0;
 mod peers;
 mod ring;
 mod several;

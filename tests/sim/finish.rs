@@ -94,6 +94,8 @@ impl World {
         self.tally.count("messages published", self.ledger.messages() as u64);
         self.tally.count("messages received", self.ledger.received);
         self.end_process()?;
+        let kept = self.ledger.check_kept(self.tally.of("dropped for the link"))?;
+        self.tally.count("QoS 0 kept and forwarded", kept);
         Ok(())
     }
 }

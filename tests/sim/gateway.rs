@@ -215,6 +215,9 @@ impl Gateway {
         restored.map_err(|error| NotStarted::Bad(format!("the store's rows: {error}")))?;
         broker.check();
         let content = content(&broker, scanned, retained, &moving);
+        if setting.rules {
+            broker.prepare_links(&[crate::ledger::kept::link_session()], timeline.at(Mono(0)));
+        }
         let hub = Hub::new(broker, limits.clone());
         let events = vec![];
         let gateway = Self {

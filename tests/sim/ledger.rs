@@ -5,6 +5,7 @@
 //! allowed to be uncertain, and nothing is owed then. Numbers of messages stand in their payloads.
 
 mod audit;
+pub mod kept;
 mod losses;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -130,6 +131,7 @@ pub struct Ledger {
     has_rules: bool,
     /// The last process has ended as it should.
     is_whole: bool,
+    kept: kept::Kept,
 }
 
 impl Ledger {
@@ -149,6 +151,7 @@ impl Ledger {
             elapsed: 0,
             has_rules: false,
             is_whole: false,
+            kept: kept::Kept::default(),
         }
     }
 
@@ -168,6 +171,7 @@ impl Ledger {
 
     /// CONNECT leaves the client.
     pub fn connecting(&mut self, client: usize, clean: bool) {
+        self.kept.connecting(client, self.sent.len() as Number);
         let session = &mut self.sessions[client];
         if clean || !is_durable(client) {
             session.must = false;
@@ -505,9 +509,8 @@ impl Ledger {
         self.received += 1;
         self.deals_seen.extend(sent.deal);
         let draft = &sent.draft;
-        if arrival.topic != draft.topic
-            || arrival.payload.len() != draft.len.max(8)
-            || arrival.qos > draft.qos
+        let qos_max = draft.qos.max(self.is_kept(client, &sent).into());
+        if arrival.topic != draft.topic || arrival.payload.len() != draft.len.max(8) || arrival.qos > qos_max
         {
             return Err(format!("{who} got message {n} changed: {arrival:?} of {draft:?}"));
         }
@@ -521,8 +524,11 @@ impl Ledger {
         if arrival.retain || arrival.again {
             return Ok(());
         }
+        if client == LINK {
+            self.arrived_at_link(n, &sent, arrival.qos)?;
+        }
         let first = !self.sessions[client].seen.contains(&n);
-        let once = draft.qos == 0 || (arrival.same_connection && sent.attempts == 1);
+        let once = qos_max == 0 || (arrival.same_connection && sent.attempts == 1);
         if !first && once && !is_member(client) {
             return Err(format!("{who} got message {n} twice"));
         }

@@ -154,9 +154,14 @@ fn what_was_promised_is_kept_through_everything_that_the_fixed_seeds_bring() {
 #[test]
 fn each_topic_keeps_what_its_rule_promises() {
     let tally = all(RULED.map(|n| (n, ruled(n))), || true);
-    for name in
-        ["acknowledged early and lost", "power cuts", "restarts", "never written", "steps with a full store"]
-    {
+    for name in [
+        "QoS 0 kept and forwarded",
+        "acknowledged early and lost",
+        "power cuts",
+        "restarts",
+        "never written",
+        "steps with a full store",
+    ] {
         assert!(tally.of(name) > 0, "the seeds bring no \"{name}\" about");
     }
 }

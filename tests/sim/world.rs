@@ -249,6 +249,8 @@ impl World {
                 self.tally.count(name, value);
             }
         }
+        let link = gateway.hub.broker().queues().find(|queue| queue.name == crate::cast::name(LINK));
+        self.tally.count("dropped for the link", link.map_or(0, |queue| queue.counters.dropped_new));
         let stats = gateway.hub.broker().stats();
         for (name, value) in [
             ("refused: quota", stats.refused_quota),
