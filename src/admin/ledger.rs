@@ -25,10 +25,26 @@ pub struct BridgeStatus {
     pub dropped_topics: BTreeMap<String, String>,
     /// Waiting messages that are in memory only.
     pub in_memory: u64,
-    /// Waiting messages that the bridge does not try to send now.
+    /// Waiting messages that the central broker refused and the dead-letter queue has no room for.
     pub set_aside: u64,
+    /// Waiting messages that no rule matches any more.
+    pub no_rule: Option<NoRule>,
     /// Age of the oldest of the other waiting messages.
     pub oldest_ms: Option<u64>,
+    /// Deletions of retained values that the central broker may never hear of.
+    pub retained_deletions_missed: u64,
+}
+
+/// See [`BridgeStatus::no_rule`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NoRule {
+    /// The local filters of the rules that were removed.
+    pub filters: Vec<String>,
+    /// How many wait for them.
+    pub messages: u64,
+    /// The queue is still being read, so there may be more.
+    pub at_least: bool,
 }
 
 /// The terms of a [ledger](crate::ledger). The first four add up to the rest.
@@ -115,14 +131,18 @@ impl BridgeStatus {
             dropped_topics: DropCause::ALL.into_iter().filter_map(topic).collect(),
             in_memory: counted.in_memory,
             set_aside: counted.set_aside,
+            no_rule: None,
             oldest_ms,
+            retained_deletions_missed: 0,
         }
     }
 
     /// Waiting messages that the bridge sends when it can.
     #[must_use]
     pub fn backlog(&self) -> u64 {
-        self.ledger.waiting.saturating_sub(self.set_aside)
+        self.ledger
+            .waiting
+            .saturating_sub(self.set_aside + self.no_rule.as_ref().map_or(0, |left| left.messages))
     }
 }
 

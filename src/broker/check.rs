@@ -9,7 +9,7 @@ use crate::broker::subscribe::subscription_bytes;
 use crate::broker::tick::Timer;
 use crate::queue::expiry::Pass;
 use crate::queue::window::entry_memory;
-use crate::queue::{Load, Owner};
+use crate::queue::{Discard, Load, Owner};
 use crate::session::Session;
 use crate::session::inflight::Stage;
 
@@ -22,6 +22,15 @@ impl Broker {
     /// See [`Journal::seam_everywhere`](crate::journal::Journal::seam_everywhere).
     pub fn seam_everywhere(&mut self) {
         self.journal.seam_everywhere();
+    }
+
+    /// For a test that must notice it: the first waiting message of each queue of a bridge is lost, and the
+    /// ledger does not count it.
+    pub fn drop_uncounted(&mut self) {
+        for (_, queue) in self.queues.iter_mut().filter(|(_, queue)| queue.ledger().is_some()) {
+            let lost = queue.past_ledger(|queue| queue.discard(&mut self.budget, Discard::Purged, |_| true));
+            self.stats.purged += u64::from(lost.is_some());
+        }
     }
 
     /// Compares every counter and every link with a full scan.

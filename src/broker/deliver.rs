@@ -48,8 +48,8 @@ impl Broker {
         message: &Message,
         options: DeliveryOptions,
     ) {
-        if self.sessions[key].internal {
-            self.count_unqueued(key, inflow, message);
+        if self.sessions[key].internal && self.count_unqueued(key, inflow, message) {
+            return;
         }
         let session = &mut self.sessions[key];
         let Some(conn) = session.ready() else {

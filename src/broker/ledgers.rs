@@ -31,9 +31,9 @@ pub struct BridgeLedger {
     pub waiting: u64,
     /// Of these, those that no disk has.
     pub in_memory: u64,
-    /// Of these, those that are set aside: the bridge does not try to send them now.
+    /// Of these, those that the central broker refused and the dead-letter queue has no room for.
     pub set_aside: u64,
-    /// When the oldest of the others was published, if that is known without reading the disk.
+    /// When the oldest message that is to be sent was published, if that is known without reading the disk.
     pub waiting_since: Option<Wall>,
 }
 

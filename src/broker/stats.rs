@@ -297,7 +297,12 @@ impl Broker {
                 group.members().iter().filter_map(|member| under_way(member.session, group.queue())).min()
             }
         };
-        sent.into_iter().chain(queue.waiting_since()).min()
+        // What waits for a removed rule is not late.
+        let waiting = match queue.messages_unmatched() {
+            0 => queue.waiting_since(),
+            _ => queue.next_matched().map(|entry| entry.message.published()),
+        };
+        sent.into_iter().chain(waiting).min()
     }
 
     /// The connection of a client, if it has one.

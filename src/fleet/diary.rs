@@ -5,10 +5,10 @@
 //!
 //! Bound: one number an hour for a day.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use super::report::{DEGRADED, PROBLEM_BYTES_MAX, PROBLEMS_MAX, Report, VERSION};
+use super::report::{DEGRADED, LEDGERS_MAX, OTHER_BRIDGES, PROBLEM_BYTES_MAX, PROBLEMS_MAX, Report, VERSION};
 use crate::admin::Overview;
 use crate::admin::overview::{Problem, Severity};
 use crate::refusals::text::plain;
@@ -125,6 +125,8 @@ impl Diary {
             waiting: flow.waiting,
             oldest_s: flow.oldest_ms.map(|millis| millis / 1000),
             dropped: flow.dropped,
+            unmatched: flow.unmatched,
+            bridges: ledgers(overview),
             lost: flow.lost,
             full_in_d: disk.full_in_s.map(|seconds| seconds / DAY_SECS),
             written_mb_d: disk.written_day_bytes / 1_000_000,
@@ -134,10 +136,22 @@ impl Diary {
     }
 }
 
+fn ledgers(overview: &Overview) -> BTreeMap<String, BTreeMap<String, u64>> {
+    let mut ledgers: BTreeMap<String, BTreeMap<String, u64>> = BTreeMap::new();
+    for (at, bridge) in overview.bridges.iter().enumerate() {
+        let name = if at < LEDGERS_MAX { &bridge.name } else { OTHER_BRIDGES };
+        let terms = ledgers.entry(name.to_owned()).or_default();
+        for (term, count) in bridge.ledger.flat() {
+            *terms.entry(term).or_default() += count;
+        }
+    }
+    ledgers
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::overview::LinkView;
+    use crate::admin::overview::{BridgeView, LinkView};
 
     fn overview(second: u64, state: &str, codes: &[&str]) -> Overview {
         let link = LinkView { name: "up".into(), state: state.into(), ..LinkView::default() };
@@ -202,6 +216,19 @@ mod tests {
             (0..4).map(|n| diary.look(&overview(n * 10, "away", &["link_away"])).unwrap()).collect();
         let last = reports.last().unwrap();
         assert_eq!((last.away_s_d, &*last.state, last.problems.len()), (30, "ready", 0));
+    }
+
+    #[test]
+    fn the_ledgers_of_many_bridges_fit_into_a_report_and_lose_no_message() {
+        let mut overview = overview(0, "connected", &[]);
+        let mut ledger = crate::admin::ledger::Terms { matched: 1 << 32, ..Default::default() };
+        ledger.dropped = crate::ledger::DropCause::ALL.map(|cause| (cause.code().to_owned(), 1 << 32)).into();
+        let bridge =
+            |n| BridgeView { name: format!("{n:064}"), ledger: ledger.clone(), ..BridgeView::default() };
+        overview.bridges = (0..16).map(bridge).collect();
+        let report = diary().look(&overview).unwrap();
+        assert!(report.to_json().len() < crate::bridge::presence::REPORT_BYTES_MAX);
+        assert_eq!(report.bridges.values().map(|terms| terms["dropped_queue_full"]).sum::<u64>(), 16 << 32);
     }
 
     #[test]

@@ -45,7 +45,8 @@ const FAMILIES: &[Family] = &[
     ("gateway_received_messages_rate", None, "Messages from clients in a second", |g| g.report.as_ref()?.r#in),
     ("gateway_waiting_messages", None, "Messages that wait", |g| said(g, |r| real(r.waiting))),
     ("gateway_oldest_age", SECONDS, "Age of the oldest message that waits", |g| g.report.as_ref()?.oldest_s.map(real)),
-    ("gateway_dropped_messages", None, "Messages that queues have dropped since the gateway started", |g| said(g, |r| real(r.dropped))),
+    ("gateway_dropped_messages", None, "Messages that bridges and full queues have dropped since the gateway started", |g| said(g, |r| real(r.dropped))),
+    ("gateway_unmatched_messages", None, "Messages that matched no bridge and no subscriber since the gateway started", |g| said(g, |r| real(r.unmatched))),
     ("gateway_disk_full_in", SECONDS, "Time until the disk is full; absent when it does not fill", |g| {
         g.report.as_ref()?.full_in_d.map(|days| real(days) * DAY_SECS)
     }),
@@ -96,6 +97,9 @@ impl Collector for Seen {
         let problems = problems.map(|problem| (labels(problem), 1.0)).collect();
         let help = "1 for each kind of problem that the gateway has";
         encode(&mut encoder, ("gateway_problem", None, help), problems)?;
+        let terms = gateways.iter().flat_map(|(name, gateway)| ledgers(name, gateway)).collect();
+        let help = "The ledger of each bridge since the gateway started; a term that is 0 is absent";
+        encode(&mut encoder, ("gateway_ledger_messages", None, help), terms)?;
         let versions = gateways.iter().filter_map(|(name, gateway)| {
             let version = gateway.report.as_ref()?.version.clone();
             Some((vec![("gateway", (*name).to_owned()), ("version", version)], 1.0))
@@ -112,6 +116,16 @@ fn codes(report: &Report) -> impl Iterator<Item = &str> {
     codes.sort_unstable();
     codes.dedup();
     codes.into_iter()
+}
+
+/// The terms of a gateway's ledgers.
+fn ledgers(name: &str, gateway: &Gateway) -> Vec<(Labels, f64)> {
+    let bridges = gateway.report.iter().flat_map(|report| &report.bridges);
+    let terms = bridges.flat_map(|(bridge, terms)| terms.iter().map(move |term| (bridge, term)));
+    let sample = |(bridge, (term, count)): (&String, (&String, &u64))| {
+        (vec![("gateway", name.to_owned()), ("bridge", bridge.clone()), ("term", term.clone())], real(*count))
+    };
+    terms.map(sample).collect()
 }
 
 type Labels = Vec<(&'static str, String)>;
@@ -143,6 +157,7 @@ mod tests {
             state: "degraded".into(),
             problems: vec!["login_refused:a".into(), "login_refused:b".into()],
             full_in_d: Some(2),
+            bridges: [("dc".to_owned(), [("matched".to_owned(), 7)].into())].into(),
             version: "0.2.0".into(),
             ..Report::default()
         };
@@ -152,6 +167,7 @@ mod tests {
         let text = render(Seen { table, is_connected: true });
         for line in [
             "tidegate_fleet_connected 1.0",
+            r#"tidegate_gateway_ledger_messages{gateway="g1",bridge="dc",term="matched"} 7.0"#,
             r#"tidegate_gateway_up{gateway="g1"} 1.0"#,
             r#"tidegate_gateway_disk_full_in_seconds{gateway="g1"} 172800.0"#,
             r#"tidegate_gateway_problem{gateway="g1",problem="login_refused"} 1.0"#,

@@ -1,5 +1,7 @@
 //! What a gateway says about itself at its upstream. Fields are only ever added; what is not known is `null`.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 /// Version of the format.
@@ -8,6 +10,10 @@ pub const VERSION: u32 = 1;
 pub const PROBLEMS_MAX: usize = 8;
 /// Bytes of one problem.
 pub const PROBLEM_BYTES_MAX: usize = 64;
+/// Ledgers of one report. Those of further bridges are added up under [`OTHER_BRIDGES`].
+pub const LEDGERS_MAX: usize = 4;
+/// No bridge has this name.
+pub const OTHER_BRIDGES: &str = "*";
 /// What `state` says of a gateway that needs a look.
 pub const DEGRADED: &str = "degraded";
 
@@ -37,8 +43,12 @@ pub struct Report {
     pub waiting: u64,
     /// Age of the oldest one in seconds.
     pub oldest_s: Option<u64>,
-    /// Messages that queues have dropped since the start.
+    /// Messages that bridges and full queues have dropped since the start.
     pub dropped: u64,
+    /// Messages that matched no bridge and no subscriber since the start.
+    pub unmatched: u64,
+    /// The ledger of each bridge, by its name. Terms that are 0 are left out, since uplinks are metered.
+    pub bridges: BTreeMap<String, BTreeMap<String, u64>>,
     /// Messages that a damaged store took with it.
     pub lost: Option<u64>,
     /// Days until the disk is full, at the rate of the last hour.

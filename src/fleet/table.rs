@@ -2,13 +2,13 @@
 //!
 //! Whoever may write to these topics may write anything. So texts are cut and shown as texts, and numbers are only shown.
 //!
-//! Bounds: [`GATEWAYS_MAX`] gateways, each at most 2 KB.
+//! Bounds: [`GATEWAYS_MAX`] gateways, each with what fits into one report.
 
 use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::report::{DEGRADED, PROBLEM_BYTES_MAX, PROBLEMS_MAX, Report};
+use super::report::{DEGRADED, LEDGERS_MAX, PROBLEM_BYTES_MAX, PROBLEMS_MAX, Report};
 use crate::bridge::presence::REPORT_BYTES_MAX;
 use crate::refusals::text::plain;
 
@@ -18,6 +18,8 @@ pub const GATEWAYS_MAX: usize = 10_000;
 const NAME_BYTES_MAX: usize = 128;
 /// Bytes of a version.
 const VERSION_BYTES_MAX: usize = 24;
+/// Terms of one ledger.
+const TERMS_MAX: usize = 32;
 
 /// How a gateway is, the worst first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -174,6 +176,11 @@ fn read(payload: &[u8]) -> Option<Report> {
         *problem = plain(problem, PROBLEM_BYTES_MAX).into_string();
     }
     report.problems.shrink_to_fit();
+    let shown = |name: &str| plain(name, PROBLEM_BYTES_MAX).into_string();
+    let ledgers = report.bridges.iter().take(LEDGERS_MAX + 1).map(|(bridge, terms)| {
+        (shown(bridge), terms.iter().take(TERMS_MAX).map(|(term, count)| (shown(term), *count)).collect())
+    });
+    report.bridges = ledgers.collect();
     report.version = plain(&report.version, VERSION_BYTES_MAX).into_string();
     report.state = if report.state == DEGRADED { DEGRADED } else { "ready" }.to_owned();
     Some(report)

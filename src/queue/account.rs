@@ -74,6 +74,15 @@ impl Queue {
         self.note_topic(Outflow::Dropped(cause), message);
     }
 
+    /// For a test that must notice it: the ledger does not hear of what `work` does.
+    #[cfg(any(test, feature = "simulation"))]
+    pub fn past_ledger<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
+        let account = self.counters.account.take();
+        let done = work(self);
+        self.counters.account = account;
+        done
+    }
+
     /// Remembers the topic of a message that has left as `outflow`, if that is a drop.
     pub fn note_topic(&mut self, outflow: Outflow, message: &Message) {
         if let (Some(account), Outflow::Dropped(_)) = (&mut self.counters.account, outflow) {

@@ -5,7 +5,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::trend::Published;
-use super::words::{cause, messages, name, span, topic, waiting};
+use super::words::{cause, counted, messages, name, span, topic, waiting};
 use super::{Facts, Problem, Severity, Watch, links_of, losses, now_of};
 use crate::admin::ledger::{BridgeStatus, LastRefusal, Terms};
 use crate::admin::status::{LinkSnapshot, Status};
@@ -49,8 +49,8 @@ impl BridgeView {
     }
 }
 
-/// Of all bridges. `others` are the problems that were found so far.
-pub(super) fn problems(status: &Status, facts: &Facts, watch: &Watch, others: &[Problem]) -> Vec<Problem> {
+/// Of all bridges.
+pub(super) fn problems(status: &Status, facts: &Facts, watch: &Watch, _others: &[Problem]) -> Vec<Problem> {
     let mut found = Vec::new();
     for bridge in &status.bridges {
         found.extend(losses::problems(bridge, status, watch));
@@ -60,7 +60,9 @@ pub(super) fn problems(status: &Status, facts: &Facts, watch: &Watch, others: &[
         }
         let of_link = |link| refused(link, bridge, facts).or_else(|| stuck(link, status, watch));
         found.extend(links_of(status, &bridge.name).filter_map(of_link));
-        found.extend(set_aside(bridge, status, others));
+        found.extend(no_rule(bridge));
+        found.extend(set_aside(bridge, status));
+        found.extend(deletions_missed(bridge));
         found.extend(growing(bridge, watch));
         found.extend(nothing_matches(bridge, status, facts, watch));
     }
@@ -78,6 +80,26 @@ fn removed(bridge: &BridgeStatus) -> Option<Problem> {
     let mut hint = "Add the bridge again, or delete them: tidegate queue purge ".to_owned();
     word(&format!("$bridge/{}", bridge.name), "QUEUE", &mut hint);
     Some(warning("bridge_removed", &bridge.name, count, text, &hint))
+}
+
+fn no_rule(bridge: &BridgeStatus) -> Option<Problem> {
+    let left = bridge.no_rule.as_ref().filter(|left| left.messages > 0)?;
+    let text = format!(
+        "{}{} for a removed rule of {}. They leave when a rule for {} is back.",
+        if left.at_least { "At least " } else { "" },
+        waiting(left.messages),
+        name(&bridge.name),
+        listed(&left.filters)
+    );
+    let mut hint = "Restore the rule and reload, or delete them: tidegate queue purge ".to_owned();
+    word(&format!("$bridge/{}:unmatched", bridge.name), "QUEUE", &mut hint);
+    Some(warning("no_rule", &bridge.name, left.messages, text, &hint))
+}
+
+fn listed(filters: &[String]) -> String {
+    let mut shown: Vec<_> = filters.iter().take(FILTERS_NAMED_MAX).map(|filter| topic(filter)).collect();
+    shown.extend((filters.len() > FILTERS_NAMED_MAX).then(|| "…".into()));
+    shown.join(", ")
 }
 
 fn describe(refusal: &LastRefusal) -> String {
@@ -138,10 +160,8 @@ fn stuck(link: &LinkSnapshot, status: &Status, watch: &Watch) -> Option<Problem>
 }
 
 /// Refused messages for which the dead-letter queue has no room.
-fn set_aside(bridge: &BridgeStatus, status: &Status, others: &[Problem]) -> Option<Problem> {
-    let without_rule =
-        others.iter().filter(|other| other.code == "no_rule" && *other.subject == *name(&bridge.name));
-    let count = bridge.set_aside.saturating_sub(without_rule.map(|other| other.count).sum());
+fn set_aside(bridge: &BridgeStatus, status: &Status) -> Option<Problem> {
+    let count = bridge.set_aside;
     let refusals = links_of(status, &bridge.name).filter_map(|link| link.progress.last_refusal.as_ref());
     let refusal = refusals.min_by_key(|refusal| refusal.age_ms).filter(|_| count > 0)?;
     let text = format!(
@@ -152,6 +172,18 @@ fn set_aside(bridge: &BridgeStatus, status: &Status, others: &[Problem]) -> Opti
     );
     let hint = "Make room in the dead-letter queue or on the disk. The other messages are sent.";
     Some(warning("link_stuck", &bridge.name, count, text, hint))
+}
+
+fn deletions_missed(bridge: &BridgeStatus) -> Option<Problem> {
+    let count = Some(bridge.retained_deletions_missed).filter(|count| *count > 0)?;
+    let text = format!(
+        "{} may retain values that were deleted here. {} could not be remembered for it.",
+        name(&bridge.name),
+        counted(count, "deletion", "deletions")
+    );
+    let hint =
+        "Compare the retained topics of both brokers, and delete the stale ones at the central broker.";
+    Some(warning("retained_deletions_missed", &bridge.name, count, text, hint))
 }
 
 fn growing(bridge: &BridgeStatus, watch: &Watch) -> Option<Problem> {
@@ -176,14 +208,12 @@ fn nothing_matches(bridge: &BridgeStatus, status: &Status, facts: &Facts, watch:
     if trend.has_matched && now.at.saturating_sub(before.at) < NO_MATCH_MILLIS {
         return None;
     }
-    let mut filters: Vec<_> = bridge.filters.iter().take(FILTERS_NAMED_MAX).map(|one| topic(one)).collect();
-    filters.extend((bridge.filters.len() > FILTERS_NAMED_MAX).then(|| "…".into()));
     let text = format!(
         "Nothing matches the rules of {}. None of {} in the last {} matched {}. The busiest topic is {}.",
         name(&bridge.name),
         messages(count),
         span(now.at.saturating_sub(before.at).div_ceil(1000)),
-        filters.join(", "),
+        listed(&bridge.filters),
         topic(busiest)
     );
     let hint =

@@ -73,7 +73,12 @@ impl Evidence<'_> {
             |problem: &&Problem| problem.code == "link_refused" && problem.severity == Severity::Info;
         found.extend(problems.iter().filter(is_partial).map(Finding::of));
         found.extend(self.backlog());
-        found.extend(self.warnings(&["qos0_dropped", "session_gives_way", "link_short_lived"]));
+        found.extend(self.warnings(&[
+            "qos0_dropped",
+            "session_gives_way",
+            "link_short_lived",
+            "retained_deletions_missed",
+        ]));
         found.extend(refused::finding(self.facts, self.overview.now));
         found.extend(self.nothing_matches());
         found

@@ -96,7 +96,7 @@ function tide(o) {
   // Where nothing ever waited, little is to be seen.
   const flat = Math.max(...level) < 200 && !up.includes(0), H = flat ? 128 : small ? 176 : 236, ground = H - 24, sea = ground - 10;
   const most = Math.max(200, ...level) * 1.14, x = (at) => n > 1 ? at * gate / (n - 1) : gate, y = (v) => sea - v / most * (sea - head);
-  const start = past.from - past.step_s * 1000, when = (at) => at === n - 1 ? o.now : past.from + at * past.step_s * 1000;
+  const start = past.from - past.step_s * 1000, when = (at) => Math.min(o.now, past.from + at * past.step_s * 1000);
   const text = (x, y, what, props) => h('text', { x, y, ...props }, what);
   const surface = level.map((v, at) => `${at ? 'L' : 'M'}${x(at).toFixed(1)} ${y(v).toFixed(1)}`).join('') + (n > 1 ? '' : `L0 ${sea}`);
   const bands = [];
@@ -105,15 +105,18 @@ function tide(o) {
     if (away && from < 0) from = at;
     if (away || from < 0) continue;
     const last = Math.min(at, n - 1), left = x(Math.max(0, from - 1)), right = x(last);
-    const peak = Math.max(...level.slice(from, at)), end = when(last);
+    const peak = Math.max(...level.slice(from, at)), end = when(at - 1);
     // One that goes on may have begun before all that is shown.
     const begin = from ? when(from - 1) : at === n && shut ? Math.min(start, shut.since) : start;
-    const told = `Away from ${since(begin, o.now)} to ${at === n ? 'now' : clock(end)}, ${span((end - begin) / 1000)}. At most ${many(peak, 'message')} waited.`;
+    const length = Math.max(past.offline_s.slice(from, at).reduce((sum, s) => sum + s, 0), at === n && shut ? (o.now - shut.since) / 1000 : 0);
+    const told = `Offline for ${span(length)} between ${since(begin, o.now)} and ${at === n ? 'now' : clock(end)}. At most ${many(peak, 'message')} waited.`;
     const tell = () => { known.band = known.band === told ? null : told; draw(); };
     bands.push(h('rect', { class: 'band', x: left, y: head - 14, width: Math.max(5, right - left), height: ground - head + 14,
       tabindex: 0, role: 'button', 'aria-label': told, onclick: tell, onkeydown: (event) => event.key === 'Enter' && tell() }, h('title', {}, told)));
     from = -1;
   }
+  past.known.forEach((is, at) => is || bands.push(h('rect', { class: 'gap', x: x(Math.max(0, at - 1)), y: head - 14, width: x(1), height: ground - head + 14 },
+    h('title', {}, 'No record: the gateway did not run, or wrote nothing before it ended.'))));
   const total = (o.now - start) / 1000, steps = [60, 300, 900, 1800, 3600, 10800, 21600, 43200];
   const every = (steps.find((step) => total / step <= gate / 84) || 86400) * 1000, marks = [];
   const zone = new Date(o.now).getTimezoneOffset() * 60000;
@@ -132,14 +135,14 @@ function tide(o) {
       h('path', { class: 'sea', d: `M${gate} ${sea}q8 -5 16 0${'t16 0'.repeat(waves * 2)}V${ground}H${gate}Z` }),
       h('rect', { class: 'rail', x: gate - 9, y: head - 22, width: 3, height: ground - head + 22 }), h('rect', { class: 'rail', x: gate + 6, y: head - 22, width: 3, height: ground - head + 22 }),
       h('rect', { class: shut ? 'gate shut' : 'gate', x: gate - 6, y: door[0], width: 12, height: door[1] - door[0], rx: 2 }), h('rect', { class: 'cap', x: gate - 12, y: door[0] - 5, width: 24, height: 8, rx: 3 }),
-      text(gate + 15, sea - 28, cut((shut || links[0]).name, small ? 10 : 15), { class: 'name' }), text(gate + 15, sea - 12, shut ? 'no answer' : 'open'),
+      text(gate + 15, sea - 28, cut((shut || links[0]).name, small ? 10 : 15), { class: 'name' }), text(gate + 15, sea - 12, shut ? 'offline' : 'connected'),
     ],
     shut && o.flow.waiting > 0 && text(gate - 15, Math.max(head + 4, y(level[n - 1]) - 9), number(o.flow.waiting), { class: 'count', 'text-anchor': 'end' }));
 }
 
 // The first screen.
 function now(o) {
-  const f = o.flow, disk = o.disk, gone = f.dropped + (f.lost || 0), full = disk.full_in_s;
+  const f = o.flow, disk = o.disk, gone = o.bridges.reduce((sum, one) => sum + one.ledger.expired, f.dropped + (f.lost || 0)), full = disk.full_in_s;
   const fact = (value, label, mood) => h('div', {}, h('dt', {}, label), h('dd', { class: mood }, value));
   const rate = (n) => n == null ? '–' : `${number(n)} /s`;
   const out = o.links.length ? `to ${o.links.length > 1 ? 'central brokers' : cut(o.links[0].name, 24)}` : 'to devices';
@@ -148,12 +151,20 @@ function now(o) {
       h('div', { class: 'say' }, h('h1', {}, o.health.headline), h('p', {}, strong(o.health.text))),
       o.history && tide(o), known.band && h('p', { class: 'note', role: 'status' }, known.band),
       h('dl', { class: 'facts' }, fact(rate(f.in_per_s), `from ${many(f.devices, 'device')}`), fact(rate(f.out_per_s), out),
-        f.lost == null ? fact('Unknown', 'lost with a damaged store', 'bad') : fact(gone ? number(gone) : 'None', gone ? 'dropped or lost since the start' : 'dropped or lost', gone && 'bad'),
+        f.lost == null ? fact('Unknown', 'lost with a damaged store', 'bad') : fact(gone ? number(gone) : 'None', gone ? 'dropped, expired or lost since the start' : 'dropped or lost', gone && 'bad'),
         full == null ? fact(disk.room_bytes == null ? '–' : size(disk.room_bytes), 'room for messages', disk.room_bytes === 0 && 'bad') : fact(span(full), 'until the disk is full', full < 86400 ? 'bad' : full < 604800 && 'warn'))),
     h('div', { class: 'col' }, problems(o.health.problems), queues(o)),
-    h('div', { class: 'col' }, o.links.length > 0 && section('links', 'Links', h('ul', {}, o.links.map((one) => linkRow(one, o)))), senders(o.top)),
+    h('div', { class: 'col' }, o.links.length > 0 && section('links', 'Links', h('ul', {}, o.links.map((one) => linkRow(one, o)))), o.bridges.map(ledger), unmatched(f.unmatched), senders(o.top)),
   ];
 }
+// The ledger of a bridge. Terms that are 0 are left out, but for the main ones.
+const TERMS = { waiting_at_start: 'Waiting at the start', matched: 'Matched a rule', moved_in: 'Moved in', retained_resent: 'Retained values resent', acknowledged: '→ Acknowledged',
+  sent_qos0: '→ Sent with QoS 0', waiting: '→ Waiting', dead_letters: '→ Dead letters', expired: '→ Expired', purged: '→ Purged', moved_out: '→ Moved out' };
+const term = (label, count, mood) => h('tr', { class: mood }, h('td', {}, label), h('td', {}, number(count)));
+const ledger = ({ name, ledger: terms }) => section('ledger', `Ledger of ${name} since the start`, h('table', {},
+  Object.keys(TERMS).filter((key) => terms[key] || /^(matched|acknowledged|waiting)$/.test(key)).map((key) => term(TERMS[key], terms[key])),
+  Object.entries(terms.dropped).map(([cause, count]) => count > 0 && term(`→ Dropped: ${cause.replaceAll('_', ' ').replace('qos0', 'QoS 0,')}`, count, 'bad'))));
+const unmatched = (count) => count > 0 && section('note', '', h('p', { class: 'soft' }, `${many(count, 'message')} matched no bridge and no subscriber.`));
 const WORD = { info: 'Note', warn: 'Warning', bad: 'Alarm' };
 // What the headline and the links say already is not said again.
 const AWAY = ['link_away', 'link_login'];
@@ -168,7 +179,7 @@ function linkRow(one, o) {
   const next = one.next_try_ms == null ? '' : ` Next try in ${span(one.next_try_ms / 1000)}.`;
   const help = o.health.problems.find((problem) => AWAY.includes(problem.code) && problem.subject === one.name);
   return h('li', {}, h('div', {}, h('b', {}, one.name), there ? h('small', {}, `for ${since}`)
-    : [h('small', {}, `away for ${since}: ${cut(one.error || 'no answer yet', 160)}.${next}`), help && h('small', {}, advice(help.hint))]),
+    : [h('small', {}, `away for ${since}: ${one.error || 'no answer yet'}.${next}`), help && h('small', {}, advice(help.hint))]),
     there ? h('span', { class: 'pill' }, 'connected') : known.rights !== 'operator' ? h('span', { class: 'pill warn' }, 'away') : act('Try now', () => ask('POST', `links/${encodeURIComponent(one.name)}/retry`)));
 }
 const KIND = { link: 'link', dead: 'given up', client: 'device', share: 'shared' };

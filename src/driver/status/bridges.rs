@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use super::{Reporter, snapshot};
 use crate::admin::Status;
-use crate::admin::ledger::{BridgeStatus, LastRefusal, LinkProgress, Unacknowledged};
+use crate::admin::ledger::{BridgeStatus, LastRefusal, LinkProgress, NoRule, Unacknowledged};
 use crate::admin::status::ByCause;
 use crate::bridge::LinkSnapshot;
 use crate::broker::Broker;
+use crate::broker::ledgers::BridgeLedger;
 use crate::driver::shell::Shell;
 use crate::time::Now;
 
@@ -19,9 +20,20 @@ const IDLE: Duration = Duration::from_secs(5);
 
 /// The ledger of each bridge.
 pub(super) fn ledgers(broker: &Broker, now: Now) -> Vec<BridgeStatus> {
-    let one = |counted: crate::broker::ledgers::BridgeLedger| {
+    let unmatched = broker.unmatched();
+    let one = |counted: BridgeLedger| {
         let oldest = counted.waiting_since.map(|since| broker.calendar().age_millis(since, now.wall));
-        BridgeStatus::new(&counted, broker.filters_of_bridge(&counted.bridge), oldest)
+        let no_rule = unmatched.iter().find(|left| *left.bridge == *counted.bridge).map(|left| NoRule {
+            filters: left.filters.iter().cloned().collect(),
+            messages: left.messages,
+            at_least: left.is_counting,
+        });
+        let missed = broker.retained_deletions_missed().find(|(bridge, _)| **bridge == *counted.bridge);
+        BridgeStatus {
+            no_rule,
+            retained_deletions_missed: missed.map_or(0, |(_, count)| count),
+            ..BridgeStatus::new(&counted, broker.filters_of_bridge(&counted.bridge), oldest)
+        }
     };
     broker.ledgers().map(one).collect()
 }

@@ -77,6 +77,9 @@ impl Central {
         let topic = text(&mut body);
         let (id, mut rest) = body.split_at(if kind & 6 == 0 { 0 } else { 2 });
         counted(&mut rest);
+        if topic.ends_with("/forbidden") && !id.is_empty() {
+            return vec![0x40, 3, id[0], id[1], 0x87];
+        }
         let (payload, retain) = (String::from_utf8(rest.to_vec()).unwrap(), kind & 1 == 1);
         if retain && payload.is_empty() {
             self.retained.remove(&topic);

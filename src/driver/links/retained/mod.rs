@@ -3,6 +3,7 @@
 
 mod cases;
 mod central;
+mod ledger;
 mod world;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -71,7 +72,8 @@ impl World {
     }
 
     fn publish(&mut self, conn: ConnId, topic: &str, payload: &str, head: MessageHead) {
-        let now = self.at();
+        let (now, links) = (self.at(), configured(&self.configs()));
+        self.observed.published(topic, &links);
         let message = Message::new(topic, payload.as_bytes(), MessageHead { published: now.wall, ..head });
         self.broker.handle(conn, ClientCommand::Publish(PublishRequest { tag: ReplyTag(1), message }), now);
     }

@@ -7,10 +7,11 @@ use bytes::BytesMut;
 use super::super::fake::FakeStore;
 use super::super::{Plan, configured, has_idle, leftovers, prepare};
 use super::central::Central;
-use crate::api::{ClientCommand, ClientEvent, ConnId};
+use super::ledger::{Fault, Observed};
+use crate::api::{ClientCommand, ClientEvent, CloseReason, ConnId};
 use crate::bridge::backoff::Jitter;
 use crate::bridge::home::Look;
-use crate::bridge::link::Transport;
+use crate::bridge::link::{Detached, Transport};
 use crate::bridge::uplink::Uplink;
 use crate::bridge::upstream::Credentials;
 use crate::bridge::{Lane, LinkConfig, LinkSnapshot, LinkState};
@@ -49,6 +50,9 @@ pub struct World {
     pub latency: u64,
     /// Topics that were written since the store last had everything.
     pub unsynced: BTreeSet<String>,
+    pub observed: Observed,
+    /// It befalls the next delivery that it can.
+    pub fault: Option<Fault>,
     limits: Limits,
     store: FakeStore,
     links: Vec<Link>,
@@ -68,6 +72,8 @@ impl World {
             centrals: ["a", "b", "c", "d"].map(|host| (host.to_owned(), Central::default())).into(),
             latency: 20_000,
             unsynced: BTreeSet::new(),
+            observed: Observed::default(),
+            fault: None,
             limits,
             store: FakeStore::default(),
             links: Vec::new(),
@@ -158,6 +164,7 @@ impl World {
     pub fn restart(&mut self, links: Vec<LinkConfig>) {
         self.keep_evidence();
         self.links.clear();
+        self.observed = Observed::default();
         self.events.retain(|_, event| !matches!(event, Event::Commit | Event::Looked(..)));
         self.broker = Broker::new(self.limits.clone(), self.now);
         let recovered = self.store.restart();
@@ -264,11 +271,35 @@ impl World {
 
     fn tell(&mut self, conn: ConnId, event: ClientEvent) {
         let now = self.at();
-        for link in &mut self.links {
-            if let Some((lane, _)) = link.ports.iter().find(|(_, port)| *port == conn) {
-                return link.uplink.handle_event(*lane, event, now).expect("the link stays attached");
-            }
+        let lane_of = |link: &Link| link.ports.iter().find(|(_, port)| *port == conn).map(|(lane, _)| *lane);
+        let found = self.links.iter().enumerate().find_map(|(at, link)| Some((at, lane_of(link)?)));
+        let Some((at, lane)) = found else { return };
+        if let ClientEvent::Deliver(delivery) = &event
+            && self.fault.take_if(|fault| fault.takes(delivery)).is_some()
+        {
+            let settle = delivery.id.map(|delivery| ClientCommand::Settle { delivery, accepted: true });
+            return settle.into_iter().for_each(|settle| drop(self.broker.handle(conn, settle, now)));
         }
+        if let Err(why) = self.links[at].uplink.handle_event(lane, event, now) {
+            assert_eq!(
+                why,
+                Detached::Closed(CloseReason::Administrative),
+                "only an operator detaches a link"
+            );
+            self.attach_anew(at);
+        }
+    }
+
+    /// The broker has ended a session of the link, which drops its other ports too.
+    fn attach_anew(&mut self, at: usize) {
+        let now = self.at();
+        self.links[at].uplink.link.handle_detached(now);
+        for port in 0..self.links[at].ports.len() {
+            let new = ConnId(self.fresh());
+            let old = std::mem::replace(&mut self.links[at].ports[port].1, new);
+            self.broker.handle(old, ClientCommand::Lost, now);
+        }
+        self.links[at].uplink.link.handle_attached();
     }
 
     fn pump(&mut self, at: usize) -> bool {
@@ -277,6 +308,7 @@ impl World {
         let (link, mut out) = (&mut self.links[at], BytesMut::new());
         if link.is_open {
             link.uplink.fill(&mut out, now);
+            self.observed.written(&out);
         }
         while let Some((lane, command)) = link.uplink.link.poll_local() {
             let (_, conn) = link.ports.iter().find(|(of, _)| *of == lane).unwrap();
@@ -367,6 +399,7 @@ impl World {
             }
             Event::Dialed(_) => link.uplink.link.handle_unreachable("refused".into(), now),
             Event::ToLink(_, bytes) if works => {
+                self.observed.read(&bytes);
                 link.uplink.handle_input(&mut BytesMut::from(&bytes[..]), now)
             }
             Event::Closed(_) if link.is_open => {
