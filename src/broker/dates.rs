@@ -6,7 +6,7 @@ use crate::api::SessionExpiry;
 use crate::api::table::{QueueKey, SessionKey};
 use crate::broker::Broker;
 use crate::broker::tick::Timer;
-use crate::store::contract::{Recovered, Space};
+use crate::store::contract::{Op, Recovered, Space};
 use crate::time::{Calendar, Now, Start, Timeline, Wall};
 
 impl Broker {
@@ -16,7 +16,19 @@ impl Broker {
         let rows = recovered.rows.iter().filter(|(space, ..)| *space == Space::Broker);
         self.calendar = Arc::new(Calendar::from_rows(rows.map(|(_, key, value)| (&**key, &**value))));
         let (timeline, calendar) = self.calendar.resume(recovered.newest_wall, start);
-        self.store_calendar(Arc::new(calendar));
+        let (newest, now) = (recovered.newest_wall, timeline.at(start.mono).wall);
+        if newest > Wall(0) && calendar.true_date(newest, now) != self.calendar.true_date(newest, now) {
+            // The clock was set while the process was down.
+            self.store_calendar(Arc::new(calendar));
+        } else {
+            // A boot that stores nothing needs no row.
+            let op = |(key, value)| match value {
+                Some(value) => Op::Put { space: Space::Broker, key, value },
+                None => Op::Delete { space: Space::Broker, key },
+            };
+            self.journal.set_preamble(calendar.rows_since(&self.calendar).into_iter().map(op).collect());
+            self.calendar = Arc::new(calendar);
+        }
         timeline
     }
 

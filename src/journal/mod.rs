@@ -75,6 +75,8 @@ pub struct Journal {
     floods: floods::Floods,
     /// Worth no batch of their own.
     riders: Vec<Op>,
+    /// The same, and they go in front of any batch.
+    preamble: Vec<Op>,
 }
 
 impl Journal {
@@ -103,6 +105,7 @@ impl Journal {
             early: early::Early::default(),
             floods: floods::Floods::default(),
             riders: Vec::new(),
+            preamble: Vec::new(),
         }
     }
 
@@ -278,6 +281,9 @@ impl Journal {
         let urgent = self.urgent || self.waited_for || is_owed;
         if urgent {
             self.take_riders(&mut ops);
+        }
+        if !self.preamble.is_empty() {
+            self.take_preamble(&mut ops);
         }
         let batch = Batch { id: self.building, ops, urgent, wall: now.wall, memory: self.memory };
         self.early.submit(self.building, urgent);

@@ -19,6 +19,16 @@ impl Journal {
         self.riders.push(Op::Put { space, key, value });
     }
 
+    /// Nothing is written for the sake of these operations, and nothing is written without them.
+    pub fn set_preamble(&mut self, ops: Vec<Op>) {
+        self.preamble = ops;
+    }
+
+    #[cold]
+    pub(super) fn take_preamble(&mut self, ops: &mut Vec<Op>) {
+        ops.splice(..0, std::mem::take(&mut self.preamble));
+    }
+
     /// A batch goes: the riders go with it.
     pub(super) fn take_riders(&mut self, ops: &mut Vec<Op>) {
         for op in self.riders.drain(..) {
@@ -34,6 +44,19 @@ impl Journal {
 mod tests {
     use super::*;
     use crate::time::Now;
+
+    #[test]
+    fn a_preamble_waits_for_the_next_batch_of_any_kind_and_comes_first() {
+        let mut journal = Journal::new(0);
+        journal.set_preamble(vec![Op::Delete { space: Space::Broker, key: [7].into() }]);
+        assert!(journal.take_batch(Now::default()).is_none());
+        journal.put(Space::Broker, [1].into(), [0].into());
+        assert!(matches!(
+            journal.take_batch(Now::default()).unwrap().ops[..],
+            [Op::Delete { .. }, Op::Put { .. }]
+        ));
+        assert!(journal.preamble.is_empty());
+    }
 
     #[test]
     fn a_row_that_is_worth_no_write_goes_with_the_next_one() {

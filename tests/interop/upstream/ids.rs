@@ -20,7 +20,7 @@ fn config(uplink: SocketAddr) -> String {
         [("high", "high"), ("normal", "normal"), ("low", "low"), ("memory", "normal")].map(rule).concat();
     format!(
         "[[topic_rule]]\nfilter = \"memory/#\"\ndurability = \"memory\"\n[[bridge]]\nname = \"central\"\n\
-         url = \"mqtt://{uplink}\"\nclient_id = \"gateway\"\nbackoff_min = \"20ms\"\nbackoff_max = \"50ms\"\n{rules}"
+         url = \"mqtt://{uplink}\"\nclient_id = \"gateway\"\nbackoff_min = \"50ms\"\nbackoff_max = \"100ms\"\n{rules}"
     )
 }
 
