@@ -1,0 +1,100 @@
+//! The scripts of the Home Assistant app and of the Debian package, with their paths moved below a temporary folder.
+
+use std::fs;
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+
+use crate::harness::{Disk, Login, Message, PATIENCE, Version, eventually, free_port, program};
+
+/// A file of the repository, with the folders `moved` below `root`.
+fn shipped(name: &str, root: &Path, moved: &[&str]) -> String {
+    let text = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(name)).unwrap();
+    moved.iter().fold(text, |text, folder| text.replace(folder, &format!("{}{folder}", root.display())))
+}
+
+/// A process that ends with the test.
+struct App(Child);
+
+impl Drop for App {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+#[test]
+fn the_home_assistant_app_keeps_its_data_in_data_with_an_empty_environment() {
+    if Command::new("jq").arg("--version").output().is_err() {
+        return eprintln!("there is no jq: nothing is tested");
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let (root, address) = (folder.path(), format!("127.0.0.1:{}", free_port()));
+    ["data", "bin", "etc/tidegate"].iter().for_each(|part| fs::create_dir_all(root.join(part)).unwrap());
+    let moved =
+        |name: &str| shipped(&format!("config/home-assistant/{name}"), root, &["/data", "/etc/tidegate"]);
+    let config = moved("tidegate.toml").replace("0.0.0.0:1883", &address);
+    assert!(config.contains(&format!("data_dir = \"{}/data\"", root.display())), "{config}");
+    fs::write(root.join("etc/tidegate/tidegate.toml"), config).unwrap();
+    fs::write(root.join("run.sh"), moved("run.sh")).unwrap();
+    fs::write(root.join("data/options.json"), r#"{"logins": [{"username": "ha", "password": "secret"}]}"#)
+        .unwrap();
+    symlink(program(), root.join("bin/tidegate")).unwrap();
+    let start = || {
+        let mut run = Command::new("bash");
+        run.arg(root.join("run.sh")).env_clear().env("PATH", format!("{}/bin:/usr/bin:/bin", root.display()));
+        let app = App(run.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
+        let login = Login::fresh(Version::V5, "ha").user("ha", "secret");
+        let open = || login.open(address.parse().unwrap()).map_err(|error| error.to_string());
+        (app, eventually("the app", PATIENCE, open))
+    };
+    let (app, mut client) = start();
+    client.publish(&Message::retained("plug/state", "ON", 1)).unwrap();
+    drop(app);
+    assert!(root.join("data/tidegate.db").exists());
+    fs::write(root.join("data/passwords"), "# set in the web UI\n").unwrap();
+    let (_app, mut client) = start();
+    client.subscribe("plug/state", 1).unwrap();
+    assert_eq!(client.message().unwrap().payload, b"ON");
+    assert!(root.join("data/passwords").exists());
+    for deprecated in ["addon_config", "armv7", "armhf", "i386"] {
+        assert!(!moved("config.yaml").contains(deprecated), "{deprecated}");
+    }
+}
+
+/// Runs `postrm purge` on the folders below `root`; users and services of this machine are not seen.
+fn purge(root: &Path) {
+    let script = shipped("cross/debian/postrm", root, &["/var/lib/", "/etc/"]);
+    let bin = root.join("bin");
+    fs::create_dir_all(&bin).unwrap();
+    for tool in ["getent", "deb-systemd-helper", "userdel", "groupdel"] {
+        fs::write(bin.join(tool), format!("#!/bin/sh\ntouch {}/ran-{tool}\n", root.display())).unwrap();
+        fs::set_permissions(bin.join(tool), fs::Permissions::from_mode(0o755)).unwrap();
+    }
+    let mut run = Command::new("sh");
+    run.args(["-c", &script, "postrm", "purge"]).env("PATH", format!("{}:/usr/bin:/bin", bin.display()));
+    assert!(run.status().unwrap().success() && root.join("ran-groupdel").exists());
+}
+
+#[test]
+fn a_purge_removes_the_data_also_from_a_disk_that_is_mounted_on_its_folder() {
+    let folder = tempfile::tempdir().unwrap();
+    let [data, config] = ["var/lib/tidegate", "etc/tidegate"].map(|part| folder.path().join(part));
+    let install = || {
+        for place in [&data, &config] {
+            fs::create_dir_all(place.join("sub")).unwrap();
+            fs::write(place.join("sub/.file"), "").unwrap();
+        }
+    };
+    install();
+    purge(folder.path());
+    assert!(!data.exists() && !config.exists());
+
+    let Some(disk) = Disk::mount(8) else { return };
+    fs::create_dir(&data).unwrap();
+    assert!(Command::new("mount").arg("--bind").arg(disk.path()).arg(&data).status().unwrap().success());
+    let purged = std::panic::catch_unwind(|| (install(), purge(folder.path())));
+    assert!(Command::new("umount").arg(&data).status().unwrap().success() && purged.is_ok());
+    let left: Vec<_> = fs::read_dir(disk.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
+    assert!(left == ["lost+found"] && !config.exists(), "{left:?}");
+}
