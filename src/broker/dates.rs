@@ -16,12 +16,10 @@ impl Broker {
         let rows = recovered.rows.iter().filter(|(space, ..)| *space == Space::Broker);
         self.calendar = Arc::new(Calendar::from_rows(rows.map(|(_, key, value)| (&**key, &**value))));
         let (timeline, calendar) = self.calendar.resume(recovered.newest_wall, start);
-        let (newest, now) = (recovered.newest_wall, timeline.at(start.mono).wall);
-        if newest > Wall(0) && calendar.true_date(newest, now) != self.calendar.true_date(newest, now) {
-            // The clock was set while the process was down.
+        if recovered.newest_wall > Wall(0) {
             self.store_calendar(Arc::new(calendar));
         } else {
-            // A boot that stores nothing needs no row.
+            // A store without any time needs no row yet.
             let op = |(key, value)| match value {
                 Some(value) => Op::Put { space: Space::Broker, key, value },
                 None => Op::Delete { space: Space::Broker, key },

@@ -110,7 +110,7 @@ fn a_time_that_was_never_learned_is_left_out_and_counted() {
 
 #[test]
 fn after_a_start_in_the_future_stomp_and_operators_have_the_true_dates() {
-    let mut gateway = GatewayOptions::new().standby().config("").prepare();
+    let mut gateway = GatewayOptions::new().standby().config("# defaults").prepare();
     gateway.start_with_date(3650 * DAY_SECS);
     let from = true_millis();
     Stomp::open(gateway.stomp_address()).put("jobs", "old");
