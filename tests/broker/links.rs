@@ -175,6 +175,27 @@ fn an_upstream_that_has_lost_the_session_gets_the_last_values_again() {
 }
 
 #[test]
+fn a_value_that_came_from_the_central_broker_is_not_sent_back_also_after_a_restart() {
+    let mut upstream = Gateway::start();
+    let config = link(upstream.address(), &["plant/#"]) + "[[bridge.in]]\nfilter = \"plant/#\"\n";
+    let mut gateway = GatewayOptions::new().config(&config).start();
+    let mut central = Login::fresh(Version::V5, "central").open(upstream.address()).unwrap();
+    central.publish(&Message::retained("plant/command", "stop", 1)).unwrap();
+    await_last_value(&gateway, "plant/command", "stop");
+    let mut device = Login::fresh(Version::V5, "device").open(gateway.address()).unwrap();
+    device.publish(&Message::retained("plant/door", "open", 1)).unwrap();
+    await_last_value(&upstream, "plant/door", "open");
+    gateway.stop();
+    upstream.kill();
+    std::fs::remove_dir_all(upstream.folder().join("data")).unwrap();
+    upstream.restart();
+    gateway.restart();
+    // Values are sent in the order of their topics.
+    await_last_value(&upstream, "plant/door", "open");
+    assert_eq!(upstream.status()["retained"]["messages"], 1);
+}
+
+#[test]
 fn an_operator_sees_where_a_link_fails_and_need_not_wait_for_the_end_of_a_pause() {
     let upstream = Gateway::start();
     let network = Proxy::to(upstream.address()).unwrap();

@@ -403,6 +403,9 @@ impl Session {
         self.is_changed = true;
         let Some(request) = self.next_request() else {
             self.answer_by = None;
+            if self.address == 0 {
+                self.inherited.clear();
+            }
             return self.be_ready(now);
         };
         self.subscribe_id = self.subscribe_id % 500 + 1;

@@ -8,7 +8,7 @@ use crate::bridge::{Address, Rule};
 use crate::message::{Message, MessageHead};
 
 const SECOND: u64 = 1_000_000;
-/// The first answer to a link with `in` rules.
+/// The first answer to a link.
 const BEGUN: Outcome = Outcome::Welcome(Terms { window: None, no_retain: false, memory: Memory::New });
 
 fn config(inbound: usize) -> LinkConfig {
@@ -120,10 +120,10 @@ fn an_old_broker_is_spoken_to_in_its_version_and_that_is_said() {
     // MQTT 3.1.1 in its own words, MQTT 5.0 in its, and a login that was taken as one of 3.1.1.
     for refusal in [&[0x20, 2, 0, 1][..], &[0x20, 3, 0, 0x84, 0], &[0x20, 2, 0, 0]] {
         let mut session = Session::new(config(0));
-        assert_eq!(open(&mut session, 0), (5, true));
+        assert_eq!(open(&mut session, 0), (5, false));
         let outcomes = hear(&mut session, refusal, 0);
         assert!(matches!(outcomes[..], [Outcome::Over { cause: Cause::OtherLogin, .. }]), "{outcomes:?}");
-        assert_eq!(open(&mut session, 0), (4, true));
+        assert_eq!(open(&mut session, 0), (4, false));
         let outcomes = hear(&mut session, &[0x20, 2, 0, 0], 0);
         assert!(
             matches!(&outcomes[..], [_, Outcome::Remark(text), Outcome::Ready] if text.contains("3.1.1"))

@@ -66,9 +66,6 @@ impl Session {
         if self.stay != Stay::Silent {
             self.filters.may_have(self.inherited.iter().map(String::as_str));
         }
-        if self.address == 0 {
-            self.inherited.clear();
-        }
         for filter in self.filters.begin(is_resumed, now) {
             self.outcomes.push_back(Outcome::FilterRefused { filter, why: HANGS_UP.to_owned() });
         }

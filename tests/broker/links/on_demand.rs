@@ -67,3 +67,23 @@ fn only_what_is_wanted_here_is_subscribed_to_at_the_upstream() {
     // The lamp's filter may stay for a minute: the gateway may have stopped before it knew that it was gone.
     await_subscriptions(&upstream, |all| all.contains(&"site/cmd/pump") && !all.contains(&"site/cmd/#"));
 }
+
+#[test]
+fn a_filter_whose_rule_is_gone_is_unsubscribed_after_a_reload_and_after_a_restart() {
+    let upstream = Gateway::start();
+    let config = |filters: &[&str]| {
+        let rules = filters.iter().map(|filter| format!("[[bridge.in]]\nfilter = \"{filter}\"\n"));
+        link(upstream.address(), &["plant/#"]) + &rules.collect::<String>()
+    };
+    let mut gateway = GatewayOptions::new().config(&config(&["a/#", "b/#", "c/#"])).start();
+    await_subscriptions(&upstream, |all| all == ["a/#", "b/#", "c/#"]);
+    gateway.use_config(&config(&["a/#", "b/#"]));
+    assert!(gateway.run(&["reload"]).status.success());
+    await_subscriptions(&upstream, |all| all == ["a/#", "b/#"]);
+    for left in [&["b/#"][..], &[]] {
+        gateway.kill();
+        gateway.use_config(&config(left));
+        gateway.restart();
+        await_subscriptions(&upstream, |all| all == left);
+    }
+}

@@ -8,12 +8,11 @@ fn live_first(window: u16) -> LinkConfig {
 }
 
 #[test]
-fn new_messages_overtake_what_has_waited_and_that_follows_without_retain() {
+fn new_messages_overtake_what_has_waited_and_that_follows_beside_them() {
     let thin = LinkConfig { bytes_per_second_max: Some(20_000), ..live_first(100) };
     let mut world = World::new(thin, Habits::default(), 5_000, &[]);
     world.latency = 50_000;
     world.size(200);
-    world.retain();
     world.run(world.now + 2 * SECOND);
     for n in 0..100 {
         let published = world.now;
@@ -26,7 +25,6 @@ fn new_messages_overtake_what_has_waited_and_that_follows_without_retain() {
     assert!(
         world.is_done() && order(&world, LIVE, false).is_sorted() && order(&world, LIVE, true).is_sorted()
     );
-    assert!(world.cloud.retained.iter().copied().eq(LIVE..LIVE + 100), "only new values are kept upstream");
 }
 
 #[test]

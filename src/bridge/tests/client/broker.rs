@@ -176,7 +176,10 @@ impl State {
             ClientCommand::Account(account) => {
                 account.delivery.into_iter().for_each(|delivery| self.on_settled(delivery.get(), true));
             }
-            ClientCommand::Remember { .. } => {}
+            ClientCommand::Remember { .. } | ClientCommand::Retained(_) => {}
+            ClientCommand::Sync { tag } => {
+                self.send(ClientEvent::Synced { tag });
+            }
             ClientCommand::Disconnect { .. } => {
                 self.disconnected = true;
                 self.events = None;

@@ -470,7 +470,7 @@ async fn connect_carries_credentials_and_a_password_file_is_read_anew() {
             assert!(connect.body.ends_with(tail.as_bytes()));
             let text = String::from_utf8_lossy(&connect.body).into_owned();
             assert!(text.contains("gw-cloud"));
-            assert_eq!(connect.body[7], 0b1100_0010, "user name, password, clean start");
+            assert_eq!(connect.body[7], 0b1100_0000, "user name, password, a session that lasts");
             std::fs::write(&path, "second").unwrap();
         }
         link.stop().await;

@@ -94,6 +94,28 @@ fn an_overtaken_message_does_not_replace_the_newer_value() {
 }
 
 #[test]
+fn with_live_first_the_backlog_replaces_no_newer_value_and_brings_the_others_also_across_a_reload() {
+    let bridge = LinkConfig { live_first: true, window: 10, rate_max: Some(10), ..bridge() };
+    for is_reloaded in [false, true] {
+        let (mut world, device) = site("a", &bridge);
+        world.cut(None, SECOND);
+        let head = MessageHead { qos: QOS1, ..MessageHead::default() };
+        (0..60).for_each(|_| world.publish(device, "t/x", "", head.clone()));
+        world.retain(device, "s/1", "old", QOS1);
+        world.retain(device, "s/2", "only", QOS1);
+        while world.messages_received() == 0 {
+            world.run(SECOND / 10);
+        }
+        world.retain(device, "s/1", "new", QOS1);
+        world.run(2 * SECOND);
+        world.reload(&links("a", &LinkConfig { live_first: !is_reloaded, ..bridge.clone() }));
+        let mut arrivals = world.arrivals("a");
+        arrivals.retain(|line| line.starts_with("s/"));
+        assert_eq!(arrivals, ["s/1=new!", "s/1=old", "s/2=only!"], "reloaded: {is_reloaded}");
+    }
+}
+
+#[test]
 fn a_broker_that_never_resumes_a_session_gets_the_values_once_an_hour() {
     let (mut world, device) = site("a", &bridge());
     world.retain(device, "s/1", "one", QOS1);

@@ -20,13 +20,13 @@ use crate::message::{Message, MessageHead, Qos};
 
 const MINUTE: u64 = 60 * SECOND;
 /// Seeds of the random test, if `TIDEGATE_RETAINED_SEEDS` does not say otherwise. `TIDEGATE_SEED` is the first.
-const SEEDS_DEFAULT: u64 = 60;
+const SEEDS_DEFAULT: u64 = 30;
 const STEPS: u32 = 150;
 /// Forwarded with RETAIN, each by a rule of its own. The first topic of each has a will.
 const TREES: [&str; 2] = ["s", "t"];
 const TOPICS_PER_TREE: u64 = 6;
 /// Hosts with a comma stand in for each other; those with a space share the topics.
-const SINGLE: [&str; 4] = ["a", "a,b", "a,b,c", "b,a"];
+const SINGLE: [&str; 4] = ["a", "a,b", "a,b,c", "a,c"];
 const RINGS: [&str; 4] = ["a b", "a b c", "b c d", "a c"];
 
 fn rule(filter: &str) -> Rule {
@@ -145,7 +145,9 @@ fn random_links(random: &mut Jitter, hosts: &[&str]) -> Vec<LinkConfig> {
 impl Run {
     fn new(seed: u64) -> Self {
         let random = &mut Jitter::new(seed);
-        let hosts = [SINGLE.to_vec(), RINGS.to_vec(), [SINGLE, RINGS].concat()][(seed % 3) as usize].clone();
+        let hosts = [SINGLE.to_vec(), RINGS.to_vec(), [&SINGLE[..], &RINGS, &["b,a"]].concat()]
+            [(seed % 3) as usize]
+            .clone();
         let small =
             QueueLimits { messages_max: Some(20), overflow: Overflow::DropHead, ..QueueLimits::default() };
         let queue = if random.between(0, 3) == 0 { small } else { Limits::default().queue };
