@@ -1,8 +1,7 @@
 //! Large amounts: memory, restart, order, space and wear, measured on the program itself.
 //!
-//! Without variables these are small runs that check what does not depend on the machine's speed. `TIDEGATE_SOAK_MESSAGES` and
-//! the others in tests/README.md make them as large as wanted; then the bounds on time hold too, and the figures are worth
-//! reading (`-- --nocapture --test-threads 1`).
+//! Without variables these are small runs that check what does not depend on the machine's speed. The campaigns in
+//! `tests/campaigns` make them large; then the bounds on time hold too, and the figures are worth reading.
 
 mod beside;
 mod bodies;

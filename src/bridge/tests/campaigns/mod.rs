@@ -1,5 +1,5 @@
 //! Campaigns of the link in virtual time: upstreams that refuse messages in every way, that are slow, that have limits, and uplinks
-//! that break. `TIDEGATE_LINK_MESSAGES` makes them large; see `tests/README.md`.
+//! that break. `TIDEGATE_LINK_MESSAGES` sets the messages of a run: `tests/run campaign bridge-faults`.
 
 mod cloud;
 mod limits;
