@@ -143,6 +143,10 @@ pub fn queue(args: &QueueArgs) -> anyhow::Result<ExitCode> {
     }
     match &args.what {
         QueueJob::List => common.tell(&common.get("/queues")?, queue_table),
+        // These messages are a part of several queues, so only their number is known.
+        QueueJob::Show { queue } if queue.ends_with(UNMATCHED_SUFFIX) => {
+            common.tell(&common.get(&format!("/queues/peek?queue={}&count=0", percent(queue)))?, queue_table)
+        }
         QueueJob::Show { queue } => {
             let found = common.queues_named(queue)?;
             if found.is_empty() {

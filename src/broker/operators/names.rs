@@ -113,6 +113,13 @@ impl Broker {
             .sum())
     }
 
+    /// Loads the first messages of a named queue that has none in memory, so that a purge or a move can begin at once.
+    pub fn read_ahead(&mut self, name: &str) {
+        if let Ok((_, key)) = self.named_desk_queue(name) {
+            self.waiting_in(key);
+        }
+    }
+
     /// The own queue of the link that messages go to if `name` is given as their target. `None`: it is a named queue, which may be new. A
     /// bare name is a bridge's if that is configured and is not where the messages come from.
     pub(super) fn target_link(&self, name: &str, from: Option<QueueKey>) -> Option<String> {

@@ -26,6 +26,7 @@ const PEEK_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// Answers a peek with the first messages of a search without conditions, so that it shows what an export writes.
 pub(super) async fn peek(shell: Rc<Shell>, queue: String, count: usize, answer: Reply) {
+    shell.hub.borrow_mut().broker_mut().read_ahead(&queue);
     let (meant, deed) = (Meant::default(), Deed::Show { whole: false });
     let mut search = Search { queue, meant, deed, count: count.min(DESK_MESSAGES_MAX), from: 0, end: 0 };
     let (mut seen, began) = (Vec::new(), Instant::now());

@@ -123,3 +123,74 @@ fn a_peek_shows_what_has_joined_since_a_restart() {
     rig.publish_to(&["$queue/orders"; 2]);
     assert_eq!(rig.peek("orders"), ["0", "0", "1"]);
 }
+
+/// What has been published under a rule and has not left, by number, and the rules in force.
+#[derive(Default)]
+struct Model {
+    waiting: BTreeMap<u64, &'static str>,
+    rules: Vec<&'static str>,
+}
+
+impl Model {
+    fn unmatched(&self) -> Vec<u64> {
+        self.waiting.iter().filter(|(_, topic)| !self.rules.contains(topic)).map(|(n, _)| *n).collect()
+    }
+
+    /// The bridge attaches, and acknowledges up to `count` messages. Each is the oldest one that has a rule.
+    fn forward(&mut self, rig: &mut Rig, count: u64) {
+        let link = rig.link();
+        let mut held = std::collections::VecDeque::new();
+        for _ in 0..count {
+            held.extend(rig.deliveries(link));
+            let next = self.waiting.iter().find(|(_, topic)| self.rules.contains(topic)).map(|(n, _)| *n);
+            let delivery = held.pop_front();
+            assert_eq!(delivery.as_ref().map(payload), next.map(|n| n.to_string()));
+            let (Some(delivery), Some(n)) = (delivery, next) else { return };
+            rig.ack(link, delivery.id.unwrap());
+            self.waiting.remove(&n);
+        }
+    }
+}
+
+#[test]
+fn random_changes_of_rules_lose_nothing_and_are_counted_exactly() {
+    const TOPICS: [&str; 3] = ["a", "b", "c"];
+    for seed in 0..12u64 {
+        println!("seed {seed}");
+        let mut rig = Rig::with(Limits { queue_window_bytes_max: 4 << 10, ..Limits::default() });
+        let mut model = Model { rules: TOPICS.to_vec(), ..Model::default() };
+        rig.prepare(&[session(UP, &model.rules)]);
+        for step in 0..60u64 {
+            let choice = crate::broker::placement::fnv(format!("{seed} {step} .").as_bytes()) >> 16;
+            let amount = choice / 8 % 40;
+            match choice % 8 {
+                0..=2 => {
+                    let device = rig.transient("device");
+                    for n in step * 100..step * 100 + amount {
+                        let topic = TOPICS[(n % 3) as usize];
+                        rig.publish(device, topic, &n.to_string(), Qos::AtLeastOnce, 1);
+                        model.waiting.extend(model.rules.contains(&topic).then_some((n, topic)));
+                    }
+                }
+                3 | 4 => {
+                    if choice % 8 == 4 {
+                        rig.kill_and_restart(1);
+                    }
+                    model.rules = (0..3).filter(|at| amount >> at & 1 == 1).map(|at| TOPICS[at]).collect();
+                    rig.prepare(&[session(UP, &model.rules)]);
+                }
+                5 => model.forward(&mut rig, amount),
+                6 => assert_eq!(rig.count_unmatched(), model.unmatched().len() as u64, "step {step}"),
+                _ => {
+                    let purged = rig.finish(|broker, now| broker.purge_some(UNMATCHED, now));
+                    assert_eq!(purged, model.unmatched().len() as u64, "step {step}");
+                    model.waiting.retain(|_, topic| model.rules.contains(topic));
+                }
+            }
+        }
+        model.rules = TOPICS.to_vec();
+        rig.prepare(&[session(UP, &model.rules)]);
+        model.forward(&mut rig, u64::MAX);
+        assert_eq!((model.waiting.len(), rig.queue(UP).messages), (0, 0));
+    }
+}
