@@ -138,6 +138,8 @@ async fn stand_in(
                     let _nobody_waits = tell.take().map(|tell| tell.send(request.message));
                     continue;
                 }
+                // The link subscribes only when its filters are stored.
+                ClientCommand::Sync { tag } => ClientEvent::Synced { tag },
                 ClientCommand::Disconnect { .. } => break,
                 _ => continue,
             };

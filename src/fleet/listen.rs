@@ -86,6 +86,10 @@ async fn take_in(mut attaching: mpsc::Receiver<PortPeer>, tell: mpsc::Sender<Mes
                 ClientCommand::Publish(request) if !request.message.topic().starts_with('$') => {
                     let _nobody_listens = tell.send(request.message).await;
                 }
+                // The link subscribes only when its filters are stored.
+                ClientCommand::Sync { tag } => {
+                    let _gone = peer.events.send(ClientEvent::Synced { tag }).await;
+                }
                 ClientCommand::Disconnect { .. } => break,
                 _ => {}
             }
