@@ -14,8 +14,8 @@ impl LinkConfig {
         self.kind == Kind::Mqtt && rule.keeps_retain()
     }
 
-    /// What the link's session for a priority subscribes to here. A new filter brings the retained values along,
-    /// unless they are kept equal anyway.
+    /// What the link's session for a priority subscribes to here. A new filter brings the retained values
+    /// along, unless they are kept equal anyway.
     #[must_use]
     pub fn local_subscriptions(&self, lane: Lane) -> Vec<SubscribeFilter> {
         let rules = RuleSet::new(Direction::Out, &self.out);

@@ -1,5 +1,5 @@
-//! The link's part in keeping retained values equal on both sides: it tells the local broker what it sends with
-//! RETAIN, and when the central broker has read that. The local broker decides what to send again.
+//! The link's part in keeping retained values equal on both sides: it tells the local broker what it sends
+//! with RETAIN, and when the central broker has read that. The local broker decides what to send again.
 //!
 //! Nothing acknowledges a message of QoS 0, so a probe follows it. Bounds: one probe, and one entry for each
 //! message in flight.
@@ -111,8 +111,8 @@ impl Link {
         }
     }
 
-    /// A delivery with RETAIN is accepted for sending. Older ones on its topic that it may overtake lose the flag.
-    /// The local broker does the same for those that it has not handed out yet.
+    /// A delivery with RETAIN is accepted for sending. Older ones on its topic that it may overtake lose the
+    /// flag. The local broker does the same for those that it has not handed out yet.
     #[inline(never)]
     pub(super) fn outdate(&mut self, lane: Lane, delivery: &Delivery) {
         let is_queued = delivery.id.is_some();
@@ -136,7 +136,8 @@ impl Link {
         }
     }
 
-    /// Identifies the address in use where it is another broker than the first one. The nodes of a cluster are one.
+    /// Identifies the address in use where it is another broker than the first one. The nodes of a cluster
+    /// are one.
     fn standby(&self) -> Option<u64> {
         let is_other = self.address != 0 && self.config.standbys != Standbys::Cluster;
         is_other.then(|| self.config.central_id(self.address))

@@ -1,8 +1,8 @@
-//! With `on_demand`, a SUBSCRIBE leaves before the messages that were published after the subscription here: the
-//! answer to a request must find the subscription at the central broker.
+//! With `on_demand`, a SUBSCRIBE leaves before the messages that were published after the subscription here:
+//! the answer to a request must find the subscription at the central broker.
 //!
-//! The local broker announces a change at once, on the port of each queue, and sends the new filters later. Older
-//! messages are not held, so a backlog keeps flowing. Bound: [`HOLDS_MAX`] changes.
+//! The local broker announces a change at once, on the port of each queue, and sends the new filters later.
+//! Older messages are not held, so a backlog keeps flowing. Bound: [`HOLDS_MAX`] changes.
 
 use std::collections::VecDeque;
 

@@ -110,9 +110,9 @@ struct Known {
 }
 
 impl Known {
-    fn nothing(wanted: Manner, stored: Stored) -> Self {
+    fn nothing(wanted: Manner) -> Self {
         let since = Mono::default();
-        let rounds = Rounds { stored, count: 0, since };
+        let rounds = Rounds { stored: Stored::Perhaps, count: 0, since };
         Self {
             manner: wanted,
             is_proven: false,
@@ -133,8 +133,6 @@ pub struct Manners {
     needs_v5: bool,
     /// The link is there only for what waits at the upstream.
     needs_session: bool,
-    /// What an address of which nothing is known may hold for the link.
-    stored: Stored,
     /// Standbys hear of the gateway from this link too.
     are_standbys_told: bool,
     known: Vec<Known>,
@@ -143,26 +141,13 @@ pub struct Manners {
 impl Manners {
     /// Everything is tried as `wanted` first.
     pub fn new(wanted: Manner, needs_v5: bool, addresses: usize) -> Self {
-        let known = vec![Known::nothing(wanted, Stored::Perhaps); addresses.max(1)];
-        Self {
-            wanted,
-            needs_v5,
-            needs_session: false,
-            stored: Stored::Perhaps,
-            are_standbys_told: true,
-            known,
-        }
+        let known = vec![Known::nothing(wanted); addresses.max(1)];
+        Self { wanted, needs_v5, needs_session: false, are_standbys_told: true, known }
     }
 
     /// The link is there only for what waits at the upstream: a login that deletes it is none.
     pub fn keep_session(&mut self) {
         self.needs_session = true;
-    }
-
-    /// The link subscribes to nothing, so a login without a session loses no message.
-    pub fn expect_no_messages(&mut self) {
-        self.stored = Stored::Nothing;
-        self.known.iter_mut().for_each(|known| known.rounds.stored = Stored::Nothing);
     }
 
     /// The standbys hear of the gateway from links of their own, and nothing from this one.
@@ -178,8 +163,7 @@ impl Manners {
 
     /// There are so many addresses now, and those that were there before have these places.
     pub fn relist(&mut self, addresses: usize, places: &Places) {
-        let known =
-            (0..addresses.max(1)).map(|address| Known::nothing(self.wanted(address), self.stored)).collect();
+        let known = (0..addresses.max(1)).map(|address| Known::nothing(self.wanted(address))).collect();
         for (before, known) in std::mem::replace(&mut self.known, known).into_iter().enumerate() {
             if let Some(now) = places.now(before) {
                 self.known[now] = known;
@@ -262,12 +246,7 @@ impl Manners {
         known.strikes += 1;
         if known.strikes >= STRIKES_MAX {
             let rounds = known.rounds;
-            *known = Known {
-                is_proven: true,
-                since: now,
-                rounds,
-                ..Known::nothing(known.manner.quieter(), rounds.stored)
-            };
+            *known = Known { is_proven: true, since: now, rounds, ..Known::nothing(known.manner.quieter()) };
         }
     }
 

@@ -134,9 +134,6 @@ impl Session {
         if config.standbys == Standbys::Others && config.presence.as_ref().is_some_and(Presence::is_shared) {
             manners.leave_standbys_alone();
         }
-        if rules.is_empty() {
-            manners.expect_no_messages();
-        }
         if config.says_farewell() {
             manners.keep_session();
         }

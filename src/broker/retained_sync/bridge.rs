@@ -175,8 +175,8 @@ impl Bridge {
         }
     }
 
-    /// The central brokers that need a change on a topic of this link. Any other one gets a sweep before it is
-    /// used for the topic, which brings values but no deletions.
+    /// The central brokers that need a change on a topic of this link. Any other one gets a sweep before it
+    /// is used for the topic, which brings values but no deletions.
     pub(super) fn centrals_to_tell(&self, link: usize, is_deletion: bool) -> SmallVec<[CentralId; 4]> {
         let link = &self.links[link];
         let own = link.targets().filter(|target| !target.lacks_retain).map(|target| target.central);
@@ -219,8 +219,8 @@ impl Bridge {
         }
     }
 
-    /// Makes room for gaps. Sweeps take the place of all values. Of the deletions those go first that wait in a
-    /// queue anyway, then those for central brokers that are not in use.
+    /// Makes room for gaps. Sweeps take the place of all values. Of the deletions those go first that wait in
+    /// a queue anyway, then those for central brokers that are not in use.
     pub(super) fn shrink(&mut self, bytes: usize, journal: &mut Journal) {
         let values = self.gaps.iter().filter(|(_, _, gap)| !gap.is_deletion());
         for central in values.map(|(central, _, _)| central).collect::<BTreeSet<_>>() {

@@ -3,17 +3,17 @@
 //! The rule: when the backlog has left, the central broker in use retains what this broker retains, for each
 //! forwarded topic, deletions included. Nothing here knows *why* a value did not arrive:
 //!
-//! 1. Each change of a retained value opens a *gap*: the central broker may lack it ([`gaps`]).
+//! 1. Each change of a retained value opens a *gap*: the central broker may lack it (`gaps`).
 //! 2. The bridge reports each message that it sends with RETAIN, and when the central broker has read it. The
-//!    present value closes the gap, any other one opens it ([`reports`]).
-//! 3. For a gap that is still open when the older backlog has left, the present value or the deletion joins the
-//!    queue ([`resend`]).
-//! 4. A central broker that may lack anything gets a *sweep* of all values: it is new, it has lost the session, or
-//!    there are too many gaps.
+//!    present value closes the gap, any other one opens it (`reports`).
+//! 3. For a gap that is still open when the older backlog has left, the present value or the deletion joins
+//!    the queue (`resend`).
+//! 4. A central broker that may lack anything gets a *sweep* of all values: it is new, it has lost the
+//!    session, or there are too many gaps.
 //!
-//! Gaps are rows of the store, written in the batch of the change ([`rows`]). Values that came from the bridge's
-//! own central broker are exempt. Bounds: [`GAP_BYTES_MAX`] for all bridges, a quarter more until the next tick;
-//! one topic name for each retained value that came in on a topic that also goes out.
+//! Gaps are rows of the store, written in the batch of the change (`rows`). Values that came from the
+//! bridge's own central broker are exempt. Bounds: `GAP_BYTES_MAX` for all bridges, a quarter more until
+//! the next tick; one topic name for each retained value that came in on a topic that also goes out.
 
 mod bridge;
 mod gaps;
@@ -92,7 +92,8 @@ impl RetainedSync {
 }
 
 impl Broker {
-    /// Deletions of retained values that a central broker may never get because too many were pending, by bridge.
+    /// Deletions of retained values that a central broker may never get because too many were pending, by
+    /// bridge.
     pub fn retained_deletions_missed(&self) -> impl Iterator<Item = (&str, u64)> {
         self.retained_sync.bridges.iter().map(|bridge| (&*bridge.name, bridge.deletions_missed))
     }
@@ -128,7 +129,8 @@ impl Broker {
         }
     }
 
-    /// A retained value has expired. A central broker that never got it may hold an older one, which does not.
+    /// A retained value has expired. A central broker that never got it may hold an older one, which does
+    /// not.
     pub(super) fn note_retained_expiry(&mut self, topic: &str) {
         for bridge in &mut self.retained_sync.bridges {
             bridge.set_inbound(topic, false, false, &mut self.journal);

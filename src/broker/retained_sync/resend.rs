@@ -1,8 +1,8 @@
 //! Queues present values and deletions for the gaps that stay open, and all values for a sweep.
 //!
-//! They go a slice at a time, each behind everything that waited when the slice before was queued. So a gap gets
-//! its chance to close by itself, subscribers at the central broker see the present value last, and new messages
-//! are never held up for long.
+//! They go a slice at a time, each behind everything that waited when the slice before was queued. So a gap
+//! gets its chance to close by itself, subscribers at the central broker see the present value last, and new
+//! messages are never held up for long.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! The rows of [`Space::Broker`](crate::store::contract::Space::Broker). Older programs leave them as they are.
+//! The rows of [`Space::Broker`](crate::store::contract::Space::Broker). Older programs leave them as they
+//! are.
 //!
 //! ```text
 //! retained/b/<bridge>                            version | rules | list in force | central brokers | links

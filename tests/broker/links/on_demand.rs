@@ -77,8 +77,7 @@ fn a_filter_whose_rule_is_gone_is_unsubscribed_after_a_reload_and_after_a_restar
     };
     let mut gateway = GatewayOptions::new().config(&config(&["a/#", "b/#", "c/#"])).start();
     await_subscriptions(&upstream, |all| all == ["a/#", "b/#", "c/#"]);
-    gateway.use_config(&config(&["a/#", "b/#"]));
-    assert!(gateway.run(&["reload"]).status.success());
+    super::reload::reload(&gateway, &config(&["a/#", "b/#"]), 0);
     await_subscriptions(&upstream, |all| all == ["a/#", "b/#"]);
     for left in [&["b/#"][..], &[]] {
         gateway.kill();

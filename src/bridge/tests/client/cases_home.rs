@@ -128,7 +128,8 @@ async fn while_home_is_away_messages_go_to_the_standby_and_then_home_again_in_or
         let home = restart(protocol, port).await;
         let (goodbye, (mut peer, visits)) =
             tokio::join!(until_goodbye(&mut there), until_one_stays(&home, false));
-        assert!(visits.knocks >= 2 && visits.logins == 1, "{visits:?}");
+        // The standby did not know the session, so a login at home cannot end the connection in use.
+        assert!(visits.knocks == 0 && visits.logins >= 2, "{visits:?}");
         assert_eq!(goodbye.unwrap().body, if protocol == Protocol::V5 { FOR_GOOD.to_vec() } else { vec![] });
         link.broker.enqueue_numbers(30..40);
         let last = peer.serve(10).await;

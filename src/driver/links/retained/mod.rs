@@ -19,7 +19,8 @@ use crate::limits::{Limits, Overflow, QueueLimits};
 use crate::message::{Message, MessageHead, Qos};
 
 const MINUTE: u64 = 60 * SECOND;
-/// Seeds of the random test, if `TIDEGATE_RETAINED_SEEDS` does not say otherwise. `TIDEGATE_SEED` is the first.
+/// Seeds of the random test, if `TIDEGATE_RETAINED_SEEDS` does not say otherwise. `TIDEGATE_SEED` is the
+/// first.
 const SEEDS_DEFAULT: u64 = 30;
 const STEPS: u32 = 150;
 /// Forwarded with RETAIN, each by a rule of its own. The first topic of each has a will.
@@ -223,8 +224,8 @@ impl Run {
         self.plugs.insert(topic, conn);
     }
 
-    /// A write that the kill takes may have reached the central broker, and the site cannot know. It was never
-    /// acknowledged, so its device writes again.
+    /// A write that the kill takes may have reached the central broker, and the site cannot know. It was
+    /// never acknowledged, so its device writes again.
     fn kill(&mut self) {
         let world = &mut self.world;
         let is_changed = world.random.between(0, 2) == 0;

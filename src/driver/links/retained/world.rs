@@ -159,8 +159,8 @@ impl World {
         plan.links_of(&plan.starting).into_iter().for_each(|config| self.start_link(config));
     }
 
-    /// kill -9 and a start with these links. What the store has not synced is gone; what was written to a socket
-    /// still arrives.
+    /// kill -9 and a start with these links. What the store has not synced is gone; what was written to a
+    /// socket still arrives.
     pub fn restart(&mut self, links: Vec<LinkConfig>) {
         self.keep_evidence();
         self.links.clear();
@@ -172,8 +172,8 @@ impl World {
         self.start(links);
     }
 
-    /// Session Present is the only evidence that a central broker has forgotten, and it is given once. No gateway
-    /// can know of a new session whose CONNACK was lost, so such a session does not last here.
+    /// Session Present is the only evidence that a central broker has forgotten, and it is given once. No
+    /// gateway can know of a new session whose CONNACK was lost, so such a session does not last here.
     fn keep_evidence(&mut self) {
         let since = self.now.saturating_sub(self.latency + 2 * COMMIT_MAX);
         let is_new = |central: &mut Central| {
