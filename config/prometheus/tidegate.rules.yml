@@ -23,6 +23,18 @@ groups:
         annotations:
           summary: "Queues of {{ $labels.instance }} are full and drop messages"
           description: "Their bounds are set in [queue] and [[queue_rule]]."
+      - alert: TidegateBridgeDropping
+        expr: increase(tidegate_bridge_dropped_messages_total[15m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "The bridge {{ $labels.bridge }} of {{ $labels.instance }} drops messages: {{ $labels.cause }}"
+          description: "tidegate status names the topic and the key to change."
+      - alert: TidegateBridgeLate
+        expr: tidegate_bridge_oldest_age_seconds > 900
+        labels: { severity: warning }
+        annotations:
+          summary: "A message has waited more than 15 minutes for the bridge {{ $labels.bridge }} of {{ $labels.instance }}"
+          description: "tidegate status says whether it is offline, stuck, refused or behind."
       - alert: TidegateParked
         expr: increase(tidegate_link_parked_messages_total[1h]) > 0
         labels: { severity: warning }

@@ -13,7 +13,7 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::{Registry, Unit};
 
-use super::ledger::Terms;
+use super::ledger::{BridgeStatus, Terms};
 use super::status::BacklogSnapshot;
 use super::status::{
     ByCause, HealthState, LinkSnapshot, QueueStatus, Status, StoreCapacity, UpstreamsStatus,
@@ -108,6 +108,12 @@ impl Samples {
             for (term, count) in read(&bridge.ledger) {
                 self.with([("bridge", &bridge.name), ("term", term)], Value::Whole(count));
             }
+        }
+    }
+
+    fn bridges(&mut self, status: &Status, read: fn(&BridgeStatus) -> u64) {
+        for bridge in &status.bridges {
+            self.with([("bridge", &bridge.name)], Value::Whole(read(bridge)));
         }
     }
 
@@ -245,7 +251,9 @@ families! {
     "bridge_in_messages" COUNTER None, "Messages that entered the bridge, by term of its ledger", |s, out| out.terms(s, Terms::entered);
     "bridge_out_messages" COUNTER None, "Messages that left the bridge without being dropped, by term of its ledger", |s, out| out.terms(s, Terms::left);
     "bridge_dropped_messages" COUNTER None, "Messages that the bridge dropped, by cause", bridge_drops;
-    "bridge_waiting_messages" GAUGE None, "Messages of the bridge that are queued or in flight", bridge_waiting;
+    "bridge_waiting_messages" GAUGE None, "Messages of the bridge that are queued or in flight", |s, out| out.bridges(s, |b| b.ledger.waiting);
+    "bridge_no_rule_messages" GAUGE None, "Waiting messages whose rule was removed", |s, out| out.bridges(s, |b| b.no_rule.as_ref().map_or(0, |left| left.messages));
+    "bridge_retained_deletions_missed" COUNTER None, "Deletions of retained values that the central broker may never hear of", |s, out| out.bridges(s, |b| b.retained_deletions_missed);
     "bridge_oldest_age" GAUGE SECONDS, "Age of the oldest message that the bridge has to send; 0 when there is none", bridge_ages;
 
     "link_events" COUNTER None, "All counters of the connection to a central broker, by name", |s, out| out.links_by(s, "event", |l| &l.progress.counters);
@@ -278,12 +286,6 @@ fn bridge_drops(status: &Status, out: &mut Samples) {
         for (cause, &count) in &bridge.ledger.dropped {
             out.with([("bridge", &bridge.name), ("cause", cause)], Value::Whole(count));
         }
-    }
-}
-
-fn bridge_waiting(status: &Status, out: &mut Samples) {
-    for bridge in &status.bridges {
-        out.with([("bridge", &bridge.name)], Value::Whole(bridge.ledger.waiting));
     }
 }
 
@@ -377,11 +379,7 @@ mod tests {
         status.traffic.events.insert("wills".into(), 1);
         let ledger =
             Terms { matched: 8, dropped: [("qos0_offline".to_owned(), 3)].into(), ..Terms::default() };
-        status.bridges.push(crate::admin::ledger::BridgeStatus {
-            name: "dc".into(),
-            ledger,
-            ..Default::default()
-        });
+        status.bridges.push(BridgeStatus { name: "dc".into(), ledger, ..Default::default() });
         status.links.push(LinkSnapshot { name: "two/a".into(), acked: 7, ..Default::default() });
         status.upstreams.push(UpstreamsStatus { bridge: "two".into(), paused_ms: 500, ..Default::default() });
         status.store.backlogs.push(BacklogSnapshot { name: "usb".into(), ..Default::default() });

@@ -55,6 +55,12 @@ pub struct QueueLine {
     pub rejected: u64,
     /// Messages that expired since the start.
     pub expired: u64,
+    /// Messages that were moved to another queue since the start.
+    #[serde(default)]
+    pub moved: u64,
+    /// Messages that an operator removed since the start.
+    #[serde(default)]
+    pub purged: u64,
 }
 
 /// A message as a peek shows it.

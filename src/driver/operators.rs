@@ -134,6 +134,8 @@ fn queues(broker: &Broker) -> Vec<QueueLine> {
                 taken: queue.counters.delivered,
                 rejected: queue.counters.refused,
                 expired: queue.counters.expired,
+                moved: queue.counters.moved,
+                purged: queue.counters.purged,
             })
         })
         .collect();

@@ -23,6 +23,8 @@ fn existing() -> BTreeSet<String> {
     let queue = QueueStatus { oldest_age_ms: Some(1), dropped: some("expired"), ..QueueStatus::default() };
     status.queues.push(queue);
     status.links.push(LinkSnapshot::default());
+    status.bridges.push(crate::admin::ledger::BridgeStatus::default());
+    status.bridges[0].ledger.dropped = some("queue_full");
     (status.traffic.dropped, status.traffic.denied) = (some("expired"), some("login"));
     status.traffic.refused_connections = some("full");
     (status.store.syncs, status.store.bytes_written) = (some("ring"), some("ring"));

@@ -1,5 +1,10 @@
 //! What operators read first: whether the data is safe, what needs a look, and conditions for scripts.
 
+mod central;
+mod headline;
+mod ledger;
+mod site;
+
 use serde_json::Value;
 
 use crate::harness::{Gateway, GatewayOptions, Login, Message, Version, free_port};

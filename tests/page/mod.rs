@@ -110,6 +110,8 @@ fn the_page_shows_each_state_on_a_phone_and_on_a_desk_and_takes_names_for_text()
         );
         let text = browser.value("document.body.innerText").to_string();
         assert!(text.contains(HOSTILE), "{state}: {text}");
+        assert!(text.contains("Matched a rule") && text.contains("Acknowledged"), "{state}: {text}");
+        assert_eq!(text.contains("Dropped: QoS 0, offline"), state == "outage", "{state}: {text}");
         assert_eq!(browser.value("document.images.length"), 0, "{state}: a name became markup");
         show(&mut browser, state);
     }

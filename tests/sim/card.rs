@@ -24,7 +24,7 @@ const QUEUES: [&str; 3] = ["work", "brief", "dead"];
 /// Patterns for two of the queues of `transactions`, whose backlogs are there.
 const PATTERNS: [&str; 2] = ["i*", "tw*"];
 /// Clients whose backlogs are there.
-const CLIENTS: [&str; 4] = ["sub-311", "link", "member-5", "both-5"];
+const CLIENTS: [&str; 4] = ["sub-311", "$bridge/up", "member-5", "both-5"];
 /// Clients with bounds of their own whose backlogs are there.
 const BOUNDED: [&str; 2] = ["bounded-*", "lossy-*"];
 /// One of so many steps is about the card.

@@ -76,7 +76,7 @@ pub const CAST: [Part; CLIENTS] = [
     Part { will: true, ..part("will-31", V31, 0) },
     subscriber(part("bounded-5", V5, NEVER)),
     subscriber(part("taker-5", V5, NEVER)),
-    subscriber(part("link", V5, NEVER)),
+    subscriber(part("$bridge/up", V5, NEVER)),
 ];
 
 /// The name of a session.

@@ -4,6 +4,7 @@
 //! hold the rules: each is a function from a file to findings, and each has a test that feeds it a bad example.
 
 mod code;
+mod counters;
 mod manifest;
 mod prose;
 mod rust;

@@ -13,6 +13,8 @@ use crate::refusals::text::owner;
 
 /// Messages that have waited for so long are a backlog, not just in flight.
 const BACKLOG_MILLIS: u64 = 2000;
+/// So many waiting messages are a backlog, however young they are.
+const BACKLOG_MESSAGES: u64 = 100;
 /// Findings that are named behind the first one.
 const OTHERS_MAX: usize = 3;
 /// Warnings under which messages get through all the same.
@@ -75,7 +77,7 @@ impl Evidence<'_> {
         found.extend(self.backlog());
         found.extend(self.warnings(&[
             "qos0_dropped",
-            "session_gives_way",
+            "session_stalled",
             "link_short_lived",
             "retained_deletions_missed",
         ]));
@@ -106,9 +108,6 @@ impl Evidence<'_> {
         let (link, seen) = links.filter(|(link, _)| is_offline(link)).min_by_key(|(link, _)| link.since)?;
         let time = super::problems::offline_for(seen, self.watch);
         let head = match self.problem(&["link_away", "link_login"], &link.name) {
-            Some(problem) if problem.code == "link_login" => {
-                format!("{} has not let this gateway in for {time}", name(&link.name))
-            }
             Some(_) => format!("No connection to {} for {time}", name(&link.name)),
             None => format!("Connecting to {}", name(&link.name)),
         };
@@ -173,7 +172,7 @@ impl Evidence<'_> {
         }
         let in_memory: u64 = self.status.bridges.iter().map(|bridge| bridge.in_memory).sum();
         let place = match in_memory {
-            _ if self.status.links.is_empty() => " for local consumers".to_owned(),
+            _ if self.status.bridges.is_empty() => " for local consumers".to_owned(),
             0 => " on the disk".to_owned(),
             some => format!(" ({} in memory only)", crate::refusals::text::grouped(some)),
         };
@@ -191,6 +190,7 @@ impl Evidence<'_> {
             problem.severity == Severity::Info || HARMLESS.iter().any(|code| problem.code.starts_with(code))
         };
         let is_well = remarks.is_empty()
+            && overview.flow.waiting < BACKLOG_MESSAGES
             && losses::is_flawless(overview, status)
             && overview.health.problems.iter().all(is_harmless);
         let to = match &overview.links[..] {
@@ -205,7 +205,10 @@ impl Evidence<'_> {
             (true, ..) => "Serving local clients".to_owned(),
             (false, ..) => format!("Forwarding to {to}"),
         };
-        let devices = format!("{} connected.", counted(overview.flow.devices, "device is", "devices are"));
+        let devices = match overview.flow.devices {
+            0 if published == 0 => "Devices are shown here once they connect.".to_owned(),
+            devices => format!("{} connected.", counted(devices, "device is", "devices are")),
+        };
         let sent =
             (forwarded > 0).then(|| format!("{} forwarded to {to} since the start.", messages(forwarded)));
         Finding { head, text: join([&devices, &sent.unwrap_or_default(), &remarks.join(" ")]) }
@@ -214,9 +217,7 @@ impl Evidence<'_> {
     /// What does not get through though nothing is at fault.
     fn remarks(&self) -> Vec<String> {
         let mut remarks = Vec::new();
-        let unmatched = self.overview.flow.unmatched;
-        if unmatched > 0 {
-            remarks.push(format!("{} matched no bridge and no subscriber.", messages(unmatched)));
+        if self.overview.flow.unmatched > 0 {
             let busiest = self.facts.busiest_unforwarded.iter().filter(|_| !self.status.links.is_empty());
             remarks.extend(
                 busiest.map(|one| format!("The busiest topic that no rule forwards is {}.", topic(one))),

@@ -2,7 +2,7 @@
 
 use super::trend::DROPS_MILLIS;
 use super::words::{counted, name, span, topic};
-use super::{Overview, Problem, Severity, Watch, sum_of};
+use super::{Overview, Problem, Severity, Watch, refused, sum_of};
 use crate::admin::ledger::BridgeStatus;
 use crate::admin::status::Status;
 use crate::ledger::DropCause;
@@ -13,7 +13,7 @@ const NO_ROOM: [DropCause; 4] =
     [DropCause::QueueFull, DropCause::DiskFull, DropCause::MemoryFull, DropCause::Qos0DiskFull];
 /// Problems that tell of a loss which no ledger has.
 const LOSSES: [&str; 4] =
-    ["store_set_aside", "store_damaged", "session_gives_way", "retained_deletions_missed"];
+    ["store_set_aside", "store_damaged", "session_stalled", "retained_deletions_missed"];
 
 /// Why messages were dropped, and the key of the configuration that changes it.
 fn explain(cause: DropCause) -> (&'static str, &'static str) {
@@ -101,7 +101,7 @@ pub(super) fn is_flawless(overview: &Overview, status: &Status) -> bool {
         status.links.iter().filter_map(|link| link.progress.counters.get("inbound_refused"));
     undelivered(overview, status).is_empty()
         && !has_other_loss(overview)
-        && status.traffic.unmatched == 0
+        && !overview.health.problems.iter().any(|problem| refused::is_rejection(&problem.code))
         && dropped.all(|(_, count)| *count == 0)
         && not_taken_in.all(|count| *count == 0)
 }
@@ -126,6 +126,7 @@ fn undelivered(overview: &Overview, status: &Status) -> Vec<String> {
         (sum_of(status, |ledger| ledger.expired), "expired"),
         (sum_of(status, |ledger| ledger.dead_letters), "moved to the dead letters"),
         (sum_of(status, |ledger| ledger.purged), "purged"),
+        (status.traffic.unmatched, "matched no bridge and no subscriber"),
     ];
     let terms = terms.into_iter().filter(|(count, _)| *count > 0);
     terms.map(|(count, what)| format!("{} {what}", grouped(count))).collect()

@@ -46,6 +46,11 @@ const CODES: [(&str, &[&str]); 8] = [
 /// Problems that are over when the client is there.
 const OVER_ONCE_HERE: [&str; 3] = ["login_refused", "not_tls", "tls_failed"];
 
+/// The problem with this code tells of a client that was rejected.
+pub(super) fn is_rejection(code: &str) -> bool {
+    CODES.iter().any(|(known, _)| *known == code)
+}
+
 /// Devices that cannot connect, or else clients whose requests are rejected, with the latest cause.
 pub(super) fn finding(facts: &Facts, now: u64) -> Option<Finding> {
     let recent = facts.refused.iter().filter(|away| now.saturating_sub(away.refused.last) < HEADLINE_MILLIS);

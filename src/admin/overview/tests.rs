@@ -111,7 +111,12 @@ fn a_broker_that_does_not_let_the_gateway_in_is_told_from_one_that_is_away() {
     let login = found.iter().find(|problem| problem.code == "link_login").unwrap();
     let text = "dc has not let this gateway in for 16 min: the upstream refused the connection: bad user name or password.";
     assert_eq!((login.text.as_str(), login.subject.as_str()), (text, "dc"));
-    assert_eq!(told(&status, &mut watch).headline, "dc has not let this gateway in for 16 min");
+    let health = told(&status, &mut watch);
+    assert_eq!(health.headline, "No connection to dc for 16 min");
+    assert!(
+        health.text.starts_with("Cause: the upstream refused the connection: bad user name"),
+        "{health:?}"
+    );
     assert!(login.hint.contains("password_file") && !found.iter().any(|problem| problem.code == "link_away"));
 }
 

@@ -1,0 +1,207 @@
+//! Situations, each with what the headline and its text must say in the end and must never say on the way there.
+
+use std::time::Duration;
+
+use super::site::Site;
+use crate::harness::{Login, Message, Version, eventually};
+
+/// Some sentences need ten seconds to become true.
+const PATIENCE: Duration = Duration::from_secs(60);
+/// Between two looks.
+const PAUSE: Duration = Duration::from_millis(250);
+
+const RULE: &str = "out = [{ filter = 'plant/#' }]";
+const KEEPS_QOS0: &str = "out = [{ filter = 'plant/#', keep_qos0 = true }]";
+const SLIP: &str = "out = [{ filter = 'Plant/#' }]";
+const SLOW: &str = "rate_max = 5\nout = [{ filter = 'plant/#' }]";
+const BOUNDED: &str = "out = [{ filter = 'plant/#' }]\n\
+                       [[queue_rule]]\nclient = '$bridge/dc'\nmessages_max = 10\noverflow = 'drop-tail'";
+const FEW_DEAD_LETTERS: &str =
+    "out = [{ filter = 'plant/#' }]\n[[queue_def]]\nname = 'dead-letters'\nmessages_max = 1";
+
+const ALL_WELL: &str = "All messages get through";
+const NO_LOSS: &str = "Nothing is lost";
+
+struct Situation {
+    name: &'static str,
+    /// See [`Site::start`].
+    bridge: &'static str,
+    make: fn(&mut Site) -> &mut Site,
+    /// The headline begins with the first of them.
+    says: &'static [&'static str],
+    never: &'static [&'static str],
+}
+
+#[rustfmt::skip]
+const SITUATIONS: &[Situation] = &[
+    Situation {
+        name: "no device", bridge: RULE, make: |site| site,
+        says: &["Ready, and no device is connected"], never: &[ALL_WELL],
+    },
+    Situation {
+        name: "forwarding", bridge: RULE,
+        make: |site| site.publish("plant/a", 1, 50).await_term("/acknowledged", 50),
+        says: &[ALL_WELL, "50 messages forwarded to dc", NO_LOSS], never: &["dropped", " wait"],
+    },
+    Situation {
+        name: "forwarding with QoS 0", bridge: RULE,
+        make: |site| site.publish("plant/a", 0, 5).await_term("/sent_qos0", 5),
+        says: &[ALL_WELL, "5 messages forwarded to dc"], never: &[NO_LOSS],
+    },
+    Situation {
+        name: "a slip in the filter", bridge: SLIP,
+        make: |site| site.publish("plant/a", 1, 2).publish("plant/busy", 1, 48),
+        says: &["Nothing matches the rules of dc", "None of 50 messages", "Plant/#", "busiest topic is plant/busy"],
+        never: &[ALL_WELL, NO_LOSS],
+    },
+    Situation {
+        name: "a slip after a reload", bridge: RULE,
+        make: |site| site.publish("plant/a", 1, 5).await_term("/acknowledged", 5).reload(SLIP).publish("plant/a", 1, 7),
+        says: &["Nothing matches the rules of dc", "None of 7 messages"], never: &[ALL_WELL, NO_LOSS],
+    },
+    Situation {
+        name: "some match nothing", bridge: RULE,
+        make: |site| site.publish("plant/a", 1, 5).publish("plnat/b", 1, 3).await_term("/acknowledged", 5),
+        says: &["Forwarding to dc", "3 matched no bridge and no subscriber", "plnat/b"],
+        never: &[ALL_WELL, NO_LOSS],
+    },
+    Situation {
+        name: "an outage", bridge: RULE, make: |site| site.cut().publish("plant/a", 1, 5),
+        says: &["No connection to dc for ", "Cause: ", "5 messages wait on the disk", NO_LOSS], never: &[ALL_WELL],
+    },
+    Situation {
+        name: "QoS 0 in an outage", bridge: RULE,
+        make: |site| site.cut().publish("plant/plug", 0, 50).await_term("/dropped/qos0_offline", 50),
+        says: &["No connection to dc", "50 dropped", "plant/plug", "keep_qos0 = true"], never: &[ALL_WELL, NO_LOSS],
+    },
+    Situation {
+        name: "QoS 0 after an outage", bridge: RULE,
+        make: |site| site.cut().publish("plant/plug", 0, 50).await_term("/dropped/qos0_offline", 50).mend(),
+        says: &["The bridge dc has dropped 50 messages", "plant/plug", "keep_qos0"], never: &[ALL_WELL, NO_LOSS],
+    },
+    Situation {
+        name: "kept QoS 0 in an outage", bridge: KEEPS_QOS0, make: |site| site.cut().publish("plant/plug", 0, 50),
+        says: &["No connection to dc", "50 messages wait", NO_LOSS], never: &[ALL_WELL, "dropped"],
+    },
+    Situation {
+        name: "a full queue", bridge: BOUNDED, make: |site| site.cut().publish("plant/a", 1, 25),
+        says: &["The bridge dc has dropped 15 messages", "plant/a", "messages_max", "No connection to dc"],
+        never: &[ALL_WELL, NO_LOSS],
+    },
+    Situation {
+        name: "a refused login", bridge: "client_id = 'stranger'\nout = [{ filter = 'plant/#' }]", make: |site| site,
+        says: &["No connection to dc for ", "user name or password is wrong"], never: &[ALL_WELL],
+    },
+    Situation {
+        name: "every message is refused", bridge: RULE,
+        make: |site| site.publish("plant/forbidden", 1, 3).await_term("/dead_letters", 3),
+        says: &["dc refuses messages", "plant/forbidden", "not authorized", "3 moved to the dead letters"],
+        never: &[ALL_WELL, NO_LOSS],
+    },
+    Situation {
+        name: "the central quota is exceeded", bridge: RULE,
+        make: |site| site.publish("plant/quota", 1, 3),
+        says: &["dc refuses messages", "plant/quota", "0x97, a quota is used up"], never: &[ALL_WELL, "shrinking"],
+    },
+    Situation {
+        name: "the dead-letter queue is full", bridge: FEW_DEAD_LETTERS,
+        make: |site| site.publish("plant/forbidden", 1, 3).await_term("/dead_letters", 1),
+        says: &["dc ", "is stuck with 2 messages", "not authorized"], never: &[ALL_WELL, NO_LOSS],
+    },
+    Situation {
+        name: "an alarm is never acknowledged", bridge: RULE, make: |site| site.publish("plant/ignored", 1, 1),
+        says: &["dc has been stuck for ", "a message on plant/ignored", "1 message waits"],
+        never: &[ALL_WELL, "shrinking"],
+    },
+    Situation {
+        name: "the backlog shrinks", bridge: SLOW, make: |site| site.cut().publish("plant/a", 1, 400).mend(),
+        says: &["The backlog for dc is shrinking", "it is sent in about ", NO_LOSS], never: &[ALL_WELL, "growing"],
+    },
+    Situation {
+        name: "the backlog grows", bridge: SLOW,
+        make: |site| {
+            site.flow = Some(("plant/a", 30));
+            site.cut().publish("plant/a", 1, 100).mend()
+        },
+        says: &["The backlog for dc is growing", "It has grown by ", "rate_max"], never: &[ALL_WELL],
+    },
+    Situation {
+        name: "messages expire", bridge: RULE, make: expire,
+        says: &["Connected to dc, and nothing has been forwarded", "4 expired"], never: &[ALL_WELL, NO_LOSS],
+    },
+    Situation {
+        name: "an operator purges", bridge: RULE,
+        make: |site| site.cut().publish("plant/a", 1, 6).run(&["queue", "purge", "$bridge/dc"]),
+        says: &["No connection to dc", "6 purged"], never: &[ALL_WELL, NO_LOSS],
+    },
+    Situation {
+        name: "the bridge is removed", bridge: RULE, make: |site| site.cut().publish("plant/a", 1, 6).reload(""),
+        says: &["6 messages wait for the removed bridge dc", "tidegate queue purge"], never: &[ALL_WELL],
+    },
+    Situation {
+        name: "the rule is removed", bridge: RULE,
+        make: |site| site.cut().publish("plant/a", 1, 6).reload(SLIP).mend(),
+        says: &["6 messages wait", "plant/#"], never: &[ALL_WELL, "shrinking", "dropped"],
+    },
+    Situation {
+        name: "devices are locked out", bridge: RULE, make: lock_out,
+        says: &["3 devices cannot connect", "$bridge/"], never: &[ALL_WELL, NO_LOSS],
+    },
+    Situation {
+        name: "a local consumer is offline", bridge: "", make: leave_behind,
+        says: &["Serving local clients", "1 message waits for panel, the oldest for "], never: &["dropped"],
+    },
+];
+
+fn expire(site: &mut Site) -> &mut Site {
+    site.cut().repeat(&Message::new("plant/a", "x", 1).with_expiry(1), 4);
+    std::thread::sleep(Duration::from_millis(1100));
+    site.mend().await_term("/expired", 4)
+}
+
+fn lock_out(site: &mut Site) -> &mut Site {
+    site.publish("plant/a", 1, 1).await_term("/acknowledged", 1);
+    for number in 0..3 {
+        let login = Login::fresh(Version::V5, &format!("$bridge/pump-{number}"));
+        assert!(login.ask(site.gateway.address()).unwrap().connack.reason >= 0x80);
+    }
+    site
+}
+
+fn leave_behind(site: &mut Site) -> &mut Site {
+    let mut panel = Login::persistent(Version::V5, "panel").open(site.gateway.address()).unwrap();
+    panel.subscribe("alarms/#", 1).unwrap();
+    panel.disconnect().unwrap();
+    site.publish("alarms/door", 1, 1)
+}
+
+fn check(situation: &Situation) {
+    let mut site = Site::start(situation.bridge);
+    (situation.make)(&mut site);
+    let said = eventually(situation.name, PATIENCE, || {
+        if let Some((topic, count)) = site.flow {
+            site.publish(topic, 1, count);
+        }
+        let health = &site.overview()["health"];
+        let said = format!("{}. {}", health["headline"].as_str().unwrap(), health["text"].as_str().unwrap());
+        for wrong in situation.never {
+            assert!(!said.contains(wrong), "{}: \"{wrong}\" in: {said}", situation.name);
+        }
+        if said.starts_with(situation.says[0]) && situation.says.iter().all(|part| said.contains(part)) {
+            return Ok(said);
+        }
+        std::thread::sleep(PAUSE);
+        Err(said)
+    });
+    println!("{}: {said}", situation.name);
+}
+
+#[test]
+fn the_headline_says_what_is_true_in_each_situation() {
+    // They spend their time waiting, so all run at once.
+    std::thread::scope(|scope| {
+        for situation in SITUATIONS {
+            scope.spawn(|| check(situation));
+        }
+    });
+}
