@@ -17,7 +17,7 @@ const SAMPLE_MILLIS_MIN: u64 = 900;
 const SAMPLE_MILLIS_MAX: u64 = 70_000;
 /// A shorter time shows no trend.
 const TREND_MILLIS_MIN: u64 = 2000;
-/// A backlog that has gone in one direction for so long has left behind whatever was before.
+/// A backlog that has gone in one direction, or stood still, for so long has left behind whatever was before.
 const SETTLED_MILLIS: u64 = 15_000;
 /// Drops that lie further apart are separate events.
 pub(super) const DROPS_MILLIS: u64 = 3_600_000;
@@ -155,9 +155,12 @@ impl Trend {
     /// The change since the backlog last turned. One that turns again and again, as under periodic bursts, is
     /// judged by all samples. `None`: it is too early to say.
     pub fn change(&self) -> Option<Change> {
-        let (mut turns, mut direction, mut turned_at) = (0, Ordering::Equal, 0);
+        let (mut turns, mut direction, mut turned_at, mut steady_from) = (0, Ordering::Equal, 0, 0);
         for (at, (before, after)) in self.samples.iter().zip(self.samples.iter().skip(1)).enumerate() {
             let step = after.1.cmp(&before.1);
+            if step != Ordering::Equal {
+                steady_from = at + 1;
+            }
             if step != Ordering::Equal && step != direction {
                 turns += u32::from(direction != Ordering::Equal);
                 (direction, turned_at) = (step, at);
@@ -165,7 +168,8 @@ impl Trend {
         }
         let (end, now) = *self.samples.back()?;
         let since = |at: usize| Change { before: self.samples[at].1, now, millis: end - self.samples[at].0 };
-        let run = since(turned_at);
+        let is_steady = since(steady_from).millis >= SETTLED_MILLIS;
+        let run = since(if is_steady { steady_from } else { turned_at });
         let change = if turns <= 1 || run.millis >= SETTLED_MILLIS { run } else { since(0) };
         (change.millis >= TREND_MILLIS_MIN).then_some(change)
     }
@@ -190,5 +194,6 @@ mod tests {
         assert_eq!(per_s(bursts()), Some(10.0));
         assert_eq!(per_s(bursts().chain((1..15).map(|second| 700 - second * 10))), Some(-10.0));
         assert_eq!(per_s([7, 7, 7]), Some(0.0));
+        assert_eq!(per_s([0].into_iter().chain([3; 16])), Some(0.0), "it grew once, long ago");
     }
 }
