@@ -122,7 +122,9 @@ fn after_a_start_in_the_future_stomp_and_operators_have_the_true_dates() {
     let until = true_millis() + TOLERANCE_MILLIS;
     let found = gateway.run(&["queue", "peek", "jobs", "--since", "1h"]).output;
     assert!(found.contains("old") && found.contains("new"), "{found}");
-    assert!(found.contains(&rfc3339(Wall(from))[..4]), "{found}");
+    let next_year = rfc3339(Wall(from + 365 * 86_400_000))[..10].to_owned();
+    let later = gateway.run(&["queue", "peek", "jobs", "--since", &next_year]).output;
+    assert!(!later.contains("old") && !later.contains("new"), "{later}");
     let selector =
         format!("ack:auto\nselector:JMSTimestamp BETWEEN {} AND {until}\n", from - TOLERANCE_MILLIS);
     client.subscribe_to("s", "/queue/jobs", &selector);
