@@ -226,6 +226,8 @@ pub struct Limits {
     pub disk_bytes_max: Option<u64>,
     /// Free space that is left to others on the disk, in bytes.
     pub disk_reserve_bytes: u64,
+    /// A persistent session that is stalled and fills a disk misses new messages, so that others go on.
+    pub stalled_sessions_give_way: bool,
     /// Seconds after a restart in which a client may come back before its will is published.
     pub will_grace_secs: u32,
     /// Topic alias maximum that we announce to MQTT 5.0 clients.
@@ -304,6 +306,7 @@ impl Default for Limits {
             store_cache_bytes: 2 * MIB,
             disk_bytes_max: None,
             disk_reserve_bytes: 64 * MIB,
+            stalled_sessions_give_way: false,
             will_grace_secs: 30,
             topic_aliases_max: 32,
             hash_memory_bytes_max: 0,

@@ -6,7 +6,6 @@
 //! all their messages, so they store these like others.
 
 mod changed;
-mod likes;
 
 pub(super) use changed::stored_mark;
 
@@ -37,8 +36,8 @@ const SLICE_MESSAGES_MAX: usize = 128;
 pub(super) struct Treatment {
     /// Sessions have them in memory alone.
     pub(super) in_memory: bool,
-    /// The disk counts as full for them.
-    pub(super) lacks_disk: bool,
+    /// The disk counts as full for them at so many percent.
+    pub(super) disk_part: Option<u8>,
 }
 
 impl Broker {
@@ -51,7 +50,7 @@ impl Broker {
     pub(super) fn treatment(&self, decides: Decides) -> Treatment {
         self.rule(decides).map_or_else(Treatment::default, |rule| Treatment {
             in_memory: matches!(rule.durability, Durability::Memory(_)),
-            lacks_disk: rule.disk_part < WHOLE_DISK && rule.disk_part <= self.disk_percent,
+            disk_part: (rule.disk_part < WHOLE_DISK).then_some(rule.disk_part),
         })
     }
 
@@ -76,14 +75,6 @@ impl Broker {
                 Patience::Early(millis, now.mono)
             }
         }
-    }
-
-    /// So much of what messages may take on the disk is in use, in percent.
-    pub fn set_disk_percent(&mut self, percent: u8) {
-        if percent < self.disk_percent {
-            self.budget.make_room();
-        }
-        self.disk_percent = percent;
     }
 
     /// Whoever is to have messages in memory alone gets a queue for them.

@@ -5,6 +5,8 @@
 //! more, and settled messages stay one run. Expired messages behind one that is still good wait for that one or for their
 //! consumer. A delivery that was under way when its consumer went is not touched: the consumer may have got it.
 //!
+//! A bridge is attached through an outage, so its queues have passes too. So have the largest queues of a disk that fills.
+//!
 //! Bounds: one pass per queue in [`PASS_MILLIS_MIN`]; pages as for deliveries, but only a part of those under way, and only
 //! while memory is plentiful.
 
@@ -18,17 +20,26 @@ use crate::time::{Now, Wall};
 
 /// Least time between two passes over one queue: each reads up to a page for nothing.
 pub const PASS_MILLIS_MIN: u64 = 600_000;
+/// The same while the disk fills, and for a bridge, whose first messages are in memory anyway.
+const SHORT_PASS_MILLIS_MIN: u64 = 1_000;
 /// A pass for which there is no room now is tried again.
 const RETRY_MILLIS: u64 = 10_000;
 /// Pages that passes may have under way.
 const PASS_LOADS_MAX: u32 = 4;
 
 impl Broker {
-    /// A message that expires at `at` has joined the queue. If it is the first one there, it decides when a pass is due.
+    /// A message that expires at `at` has joined the queue. If it is the first one there, it decides when a pass is due. In a bridge's queue
+    /// the first ones may be in flight throughout an outage, so each one counts.
     pub(super) fn note_expiry(&mut self, key: QueueKey, at: Wall, now: Now) {
         let queue = &self.queues[key];
-        if queue.messages() == 1 && queue.pass == Pass::None && !self.has_consumer(key) {
-            self.plan_pass(key, at.millis_since(now.wall).max(PASS_MILLIS_MIN), now);
+        let millis = at.millis_since(now.wall).max(self.pass_millis_min(key));
+        let decides = match queue.pass {
+            Pass::None => queue.messages() == 1 && !self.has_consumer(key) || self.is_of_bridge(key),
+            Pass::Due(due) => now.mono.plus_millis(millis) < due && self.is_of_bridge(key),
+            Pass::Reading => false,
+        };
+        if decides {
+            self.plan_pass(key, millis, now);
         }
     }
 
@@ -36,14 +47,36 @@ impl Broker {
     pub(super) fn note_absence(&mut self, key: QueueKey, now: Now) {
         let queue = &self.queues[key];
         if queue.messages() > 0 && queue.is_lasting() && queue.pass == Pass::None && !self.has_consumer(key) {
-            self.plan_pass(key, PASS_MILLIS_MIN, now);
+            self.plan_pass(key, self.pass_millis_min(key), now);
         }
     }
 
+    /// The disk has begun to fill: passes that are planned come at once.
+    pub(super) fn hasten_passes(&mut self, now: Now) {
+        let planned = self.queues.iter().filter(|(_, queue)| matches!(queue.pass, Pass::Due(_)));
+        for key in planned.map(|(key, _)| key).collect::<Vec<_>>() {
+            self.plan_pass(key, 0, now);
+        }
+    }
+
+    /// Begins a pass now, unless one is under way.
+    pub(super) fn begin_pass_now(&mut self, key: QueueKey, now: Now) {
+        if self.queues.get(key).is_some_and(|queue| queue.pass != Pass::Reading) {
+            self.cancel_pass(key);
+            self.begin_pass(self.queue_ref(key), now);
+        }
+    }
+
+    /// Deliveries will meet what has expired in the queue soon enough.
     fn has_consumer(&self, key: QueueKey) -> bool {
-        match self.queues[key].owner() {
-            Owner::Session(session) => self.sessions[session].conn.is_some(),
-            Owner::Group(group) => self.group_is_connected(group),
+        self.is_connected(key) && !self.is_of_bridge(key) && !self.is_swept(key)
+    }
+
+    fn pass_millis_min(&self, key: QueueKey) -> u64 {
+        if self.is_short_of_disk() || self.is_of_bridge(key) {
+            SHORT_PASS_MILLIS_MIN
+        } else {
+            PASS_MILLIS_MIN
         }
     }
 
@@ -133,11 +166,12 @@ impl Broker {
 
     /// The pass is over; the next one is due when the message in front expires.
     fn end_pass(&mut self, key: QueueKey, expires: Option<Wall>, now: Now) {
-        let queue = &mut self.queues[key];
-        queue.pass = Pass::None;
-        queue.trim(0, &mut self.budget);
+        self.queues[key].pass = Pass::None;
+        if !self.is_connected(key) && !self.is_swept(key) {
+            self.queues[key].trim(0, &mut self.budget);
+        }
         if let Some(at) = expires {
-            self.plan_pass(key, at.millis_since(now.wall).max(PASS_MILLIS_MIN), now);
+            self.plan_pass(key, at.millis_since(now.wall).max(self.pass_millis_min(key)), now);
         }
     }
 }

@@ -4,14 +4,11 @@
 //! acknowledgement, so it cannot be refused and nobody waits for its write: it is written like a `relaxed` message, unless the central broker
 //! acknowledges it first. Where another message would be refused, it is dropped for that queue and counted.
 
-use crate::api::table::{QueueKey, SessionKey};
+use crate::api::table::SessionKey;
 use crate::broker::Broker;
-use crate::broker::classes::Treatment;
 use crate::broker::publish::is_sys;
 use crate::journal::Patience;
-use crate::limits::{Durability, KEEP_QOS0_DISK_PERCENT, KEEP_QOS0_WITHIN_MILLIS};
-use crate::message::Message;
-use crate::queue::overflow::Verdict;
+use crate::limits::{Durability, KEEP_QOS0_WITHIN_MILLIS};
 use crate::router::Decides;
 use crate::time::Now;
 
@@ -20,15 +17,6 @@ impl Broker {
     #[inline]
     pub(super) fn keeps_qos0(&self, key: SessionKey, topic: &str) -> bool {
         self.sessions[key].keep_qos0.as_ref().is_some_and(|rules| !is_sys(topic) && rules.keeps(topic))
-    }
-
-    /// What a bridge's queue does with a QoS 0 message. It never refuses one.
-    #[inline(never)]
-    pub(super) fn fate_of_kept(&self, queue: QueueKey, message: &Message, treatment: Treatment) -> Verdict {
-        if self.disk_percent >= KEEP_QOS0_DISK_PERCENT && self.queues[queue].is_lasting() {
-            return Verdict::DropNew;
-        }
-        self.fate_alone(queue, message, treatment, false).unwrap_or(Verdict::DropNew)
     }
 
     /// How long the write of such a message may wait. A topic rule that accepts a loss sets the time for QoS 0 too.

@@ -51,6 +51,7 @@ mod retain;
 pub mod retained_sync;
 mod salvage;
 mod scan;
+mod space;
 mod stats;
 mod subscribe;
 mod sys;
@@ -83,7 +84,7 @@ use crate::queue::{Queue, QueueRef};
 use crate::refusals::Cause;
 use crate::router::{Retained, Router};
 use crate::session::Session;
-use crate::store::contract::{Batch, Capacity, QueueId, Space, StoreEvent};
+use crate::store::contract::{Batch, QueueId, Space, StoreEvent};
 use crate::time::{Calendar, Mono, Now};
 use prepared::PreparedTable;
 use publish::Planned;
@@ -95,6 +96,7 @@ pub use effects::Effect;
 pub use notices::Notice;
 pub use prepared::PreparedStatus;
 pub use restore::RestoreError;
+pub use space::{FILLING_PERCENT, SCARCE_PERCENT};
 pub use stats::{Gauges, QueueStatus, SessionStatus, Stats};
 pub use waiting::{Handled, NotNow};
 
@@ -172,13 +174,10 @@ pub struct Broker {
     next_queue: QueueId,
     next_serial: u32,
     seed: u64,
+    /// The store takes no new message at all.
     full: bool,
-    /// Files for backlogs that take no more.
-    full_files: backlogs::FullFiles,
-    /// The disk is nearly full: it takes nothing more for those who are away.
-    scarce: bool,
-    /// How much of it is in use, as far as it is known.
-    disk_percent: u8,
+    /// How full the disks are, and who fills them.
+    space: space::Space,
     failed: bool,
     stopping: bool,
     stats: Stats,
@@ -206,6 +205,7 @@ impl Broker {
             retained_sync: retained_sync::RetainedSync::default(),
             budget: Budget::new(limits.queue_memory_bytes_max),
             journal: Journal::new(limits.hold_millis),
+            space: space::Space::new(&limits),
             limits,
             access: AccessRules::default(),
             demand: demand::Demand::default(),
@@ -251,9 +251,6 @@ impl Broker {
             next_serial: 0,
             seed,
             full: false,
-            full_files: backlogs::FullFiles::default(),
-            scarce: false,
-            disk_percent: 0,
             failed: false,
             stopping: false,
             stats: Stats::default(),
@@ -340,17 +337,16 @@ impl Broker {
             StoreEvent::Committed(receipt) => {
                 if !self.failed {
                     self.journal.receipt(receipt);
+                    if self.space.is_tight() {
+                        self.note_durable(now);
+                    }
                     self.release_waiters(now);
                 }
             }
             StoreEvent::Page(page) => self.page(page, now),
-            StoreEvent::Capacity(capacity) => {
-                self.full = capacity == Capacity::Full;
-                if !self.full {
-                    self.budget.make_room();
-                }
-            }
-            StoreEvent::Backlog(backlog, capacity) => self.set_backlog_capacity(backlog, capacity),
+            StoreEvent::Capacity(capacity) => self.set_capacity(None, capacity, now),
+            StoreEvent::Backlog(backlog, capacity) => self.set_capacity(Some(backlog), capacity, now),
+            StoreEvent::Room(backlog, room) => self.set_room(backlog, room, now),
             StoreEvent::Back => self.try_files_again(now),
             StoreEvent::Failed(_) => {
                 self.failed = true;

@@ -9,9 +9,9 @@ use crate::access::explain::in_short;
 use crate::api::table::{QueueKey, SessionKey};
 use crate::api::{ConnId, ConnectRequest, PublishOutcome, Refusal, SubscribeOutcome};
 use crate::broker::Broker;
+use crate::broker::space::{Claim, Lack};
 use crate::message::Message;
 use crate::queue::overflow::Verdict;
-use crate::queue::{Owner, Queue};
 use crate::refusals::Cause;
 use crate::refusals::text::owner;
 use crate::router::{Decides, Route, Sink};
@@ -116,19 +116,21 @@ impl Broker {
     /// Which queue has no room for a message that was refused.
     fn why_no_room(&self, message: &Message, routes: &[Route], decides: Decides) -> (Cause, String) {
         let topic = message.topic();
+        let claim = Claim::of(message, self.treatment(decides));
+        let filter = self.rule(decides).map_or("", |rule| &rule.filter);
+        let mut stalled = None;
         for route in routes {
-            let queue = &self.queues[self.queue_behind(route.sink)];
+            let key = self.queue_behind(route.sink);
+            let queue = &self.queues[key];
             let whose = owner(self.queue_status(queue).name, OWNER_BYTES_MAX);
-            if self.lacks_disk(queue) {
-                let how = if self.full { "full" } else { "nearly full" };
-                let away = if self.is_served(queue) { "" } else { ", which is away" };
-                return (
-                    Cause::DiskFull,
-                    format!("{topic}: the disk is {how}, and it would have to be kept for {whose}{away}"),
-                );
-            }
-            if let Some(why) = self.lacks_part(queue, decides) {
-                return (Cause::DiskFull, format!("{topic}: {why}"));
+            if let Some(lack) = self.lack(key, claim) {
+                let why =
+                    (Cause::DiskFull, format!("{topic}: {}", self.explain_lack(key, lack, &whose, filter)));
+                match lack {
+                    Lack::Stalled => stalled = Some(why),
+                    _ if self.verdict_without_room(key, lack) == Verdict::Refuse => return why,
+                    _ => {}
+                }
             }
             if queue.verdict(message.size()) == Verdict::Refuse {
                 let waiting = queue.messages();
@@ -136,6 +138,9 @@ impl Broker {
                     if whose.starts_with("the queue ") { whose } else { format!("the queue of {whose}") };
                 return (Cause::QueueFull, format!("{topic}: {full} is full, {waiting} messages wait in it"));
             }
+        }
+        if let Some(why) = stalled {
+            return why;
         }
         if self.full {
             return (Cause::DiskFull, format!("{topic}: the disk is full"));
@@ -247,42 +252,10 @@ impl Broker {
         self.access.owned_sessions && owner.is_some_and(|owner| Some(owner) != identity.user.as_ref())
     }
 
-    /// The store takes no more messages.
-    #[must_use]
-    pub fn is_full(&self) -> bool {
-        self.full
-    }
-
-    /// The disk is nearly full: what is left is for messages that somebody takes.
-    pub fn set_scarce(&mut self, scarce: bool) {
-        if self.scarce && !scarce {
-            self.budget.make_room();
-        }
-        self.scarce = scarce;
-    }
-
-    /// The disk has no room for another message of this queue: none at all, or none for those who are away.
-    #[inline]
-    pub(super) fn lacks_disk(&self, queue: &Queue) -> bool {
-        (self.full || self.scarce) && queue.is_lasting() && (self.full || !self.is_served(queue))
-    }
-
     fn queue_behind(&self, sink: Sink) -> QueueKey {
         match sink {
             Sink::Session(key) => self.sessions[key].queue,
             Sink::Group(key) => self.groups[key].queue(),
-        }
-    }
-
-    /// Somebody is there who takes from the queue. A link counts as there while its upstream is away: to keep its messages is what
-    /// the gateway is for.
-    fn is_served(&self, queue: &Queue) -> bool {
-        match queue.owner() {
-            Owner::Session(key) => {
-                let session = &self.sessions[key];
-                session.conn.is_some() || session.client_id.starts_with(super::links::LINK_PREFIX)
-            }
-            Owner::Group(key) => self.group_is_connected(key),
         }
     }
 }

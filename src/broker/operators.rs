@@ -180,6 +180,9 @@ impl Broker {
             return self.work_on_unmatched(name, Deed::Move(to), now);
         }
         let key = self.begin_work(&selection, now)?;
+        if !self.may_move() {
+            return Ok(self.desk_progress(&selection, 0, now));
+        }
         let (mut done, mut bytes, mut next, mut stays) = (0, 0, 0, None);
         while done < DESK_MESSAGES_MAX as u64 && bytes < DESK_BYTES_MAX {
             let Some(entry) = self.queues[key].next_waiting(next).cloned() else { break };
@@ -223,13 +226,14 @@ impl Broker {
         if target == from {
             return Err(DeskError::SameQueue);
         }
-        if !self.makes_room_for(target, &message) {
+        if !self.has_room_to_move(from, target) || !self.makes_room_within_bounds(target, &message) {
             return Err(DeskError::TargetFull);
         }
         if !self.take_out(from, entry, Discard::Moved) {
             return Err(DeskError::TargetFull);
         }
         self.stats.moved += 1;
+        self.space.note_move();
         self.join_from_elsewhere(target, &message, &entry.options, now);
         // It is counted once, where it was published.
         self.stats.enqueued -= 1;

@@ -214,6 +214,9 @@ impl Broker {
             self.loads -= 1;
             while self.queues[key].is_over_bound() && self.drop_oldest(key, DropCause::QueueFull) {}
             self.go_on_with_pass(key, now);
+            if self.space.is_tight() {
+                self.pay(key);
+            }
             self.pump_queue(key, now);
         }
         self.serve_wanted();

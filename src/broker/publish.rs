@@ -33,13 +33,13 @@ pub(super) struct Planned {
     pub(super) sink: Sink,
     pub(super) queue: QueueKey,
     /// It joins the queue.
-    queued: bool,
+    pub(super) queued: bool,
     /// It has QoS 0, and joins the queue of a bridge with `keep_qos0`.
-    is_kept: bool,
+    pub(super) is_kept: bool,
     /// 0: it has not joined a queue.
     seq: Seq,
     options: DeliveryOptions,
-    fate: Verdict,
+    pub(super) fate: Verdict,
 }
 
 impl Planned {
@@ -332,18 +332,13 @@ impl Broker {
                 }
                 Sink::Group(key) => self.plan_group(key, message, qos_max),
             };
-            if planned.is_kept {
-                planned.fate = self.fate_of_kept(planned.queue, message, treatment);
-            } else if planned.queued {
-                if self.scarce
-                    && self.journal.whole().is_none()
-                    && self.lacks_disk(&self.queues[planned.queue])
-                {
-                    return Err(PublishOutcome::QuotaExceeded);
-                }
-                planned.fate = self.fate(planned.queue, message, treatment, publisher.is_some())?;
+            if planned.queued {
+                planned.fate = self.fate(planned.queue, message, publisher.is_some() && !planned.is_kept)?;
             }
             plan.push(planned);
+        }
+        if self.space.is_tight() {
+            self.plan_space(plan, message, treatment, publisher.is_some())?;
         }
         Ok(false)
     }
@@ -359,20 +354,12 @@ impl Broker {
         Planned { sink, queue, queued, is_kept: false, seq: 0, options, fate: Verdict::Accept }
     }
 
-    /// What the queue makes of the message; an error when the publisher is to keep it.
-    fn fate(
-        &self,
-        queue: QueueKey,
-        message: &Message,
-        treatment: Treatment,
-        can_refuse: bool,
-    ) -> Result<Verdict, PublishOutcome> {
-        let Some(whole) = self.journal.whole() else {
-            return self.fate_alone(queue, message, treatment, can_refuse);
-        };
+    /// What the queue's own bounds make of the message; an error when the publisher is to keep it.
+    fn fate(&self, queue: QueueKey, message: &Message, can_refuse: bool) -> Result<Verdict, PublishOutcome> {
+        let Some(whole) = self.journal.whole() else { return self.fate_alone(queue, message, can_refuse) };
         // It was planned as a part of its transaction: nothing of that is refused any more, and a queue gets all of it or nothing.
         let since = self.spills.moving_since().unwrap_or(whole);
-        match self.fate_alone(queue, message, treatment, true) {
+        match self.fate_alone(queue, message, true) {
             Err(_) => Ok(Verdict::Accept),
             Ok(Verdict::DropNew) if self.queues[queue].has_joined_since(since) => Ok(Verdict::Accept),
             fate => fate,
@@ -384,23 +371,12 @@ impl Broker {
         &self,
         queue: QueueKey,
         message: &Message,
-        treatment: Treatment,
         can_refuse: bool,
     ) -> Result<Verdict, PublishOutcome> {
         let queue = &self.queues[queue];
-        if self.full && queue.is_lasting() {
-            return Err(PublishOutcome::QuotaExceeded);
-        }
-        if self.full && queue.is_scratch() {
-            return Ok(Verdict::DropNew);
-        }
-        let finds_full = treatment.lacks_disk && queue.is_lasting();
-        let lacks_disk = finds_full || self.lacks_backlog(queue);
-        let verdict = if lacks_disk { queue.verdict_without_room() } else { queue.verdict(message.size()) };
-        match verdict {
+        match queue.verdict(message.size()) {
             Verdict::Refuse if can_refuse => Err(PublishOutcome::QuotaExceeded),
             Verdict::Refuse => Ok(Verdict::DropNew),
-            Verdict::Replace if finds_full => Ok(Verdict::ReplaceLike),
             Verdict::DropOldest if queue.is_spilled() && queue.overshoot() >= DROP_OVERSHOOT_MESSAGES_MAX => {
                 Ok(Verdict::DropNew)
             }
@@ -470,6 +446,10 @@ impl Broker {
         plan: &mut [Planned],
         patience: Patience,
     ) -> Option<usize> {
+        let is_tight = self.space.is_tight();
+        if is_tight {
+            self.displace_for(plan, message);
+        }
         let mut targets = Targets::new();
         for planned in plan.iter_mut().filter(|planned| planned.queued) {
             if !self.admit(planned.queue, planned.fate, message) {
@@ -480,6 +460,9 @@ impl Broker {
         }
         if targets.is_empty() {
             return None;
+        }
+        if is_tight {
+            self.count_joined(plan, message);
         }
         let place = self.journal.enqueue(message.clone(), targets);
         if patience != Patience::No {
@@ -499,9 +482,7 @@ impl Broker {
                 return false;
             }
             Verdict::DropOldest => self.make_room(queue, message.size()),
-            Verdict::Replace => return self.replace_oldest(queue, message),
-            Verdict::ReplaceLike => return self.replace_like(queue, message),
-            Verdict::Accept => {}
+            Verdict::Accept | Verdict::Replace | Verdict::ReplaceLike => {}
         }
         true
     }
@@ -541,18 +522,6 @@ impl Broker {
                 self.note_expiry(planned.queue, at, now);
             }
         }
-    }
-
-    /// Drops as much of the oldest waiting messages of a queue as `message` takes. `false`: nothing of them is in memory yet, so the
-    /// new one is dropped.
-    fn replace_oldest(&mut self, queue: QueueKey, message: &Message) -> bool {
-        let most = self.queues[queue].bytes().saturating_sub(message.size().into());
-        let mut dropped = false;
-        while (!dropped || self.queues[queue].bytes() > most) && self.drop_oldest(queue, DropCause::DiskFull)
-        {
-            dropped = true;
-        }
-        dropped || self.admit(queue, Verdict::DropNew, message)
     }
 
     /// Drops the oldest waiting messages of a queue until one of `size` bytes fits.

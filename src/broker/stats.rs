@@ -247,7 +247,7 @@ impl Broker {
             queue_memory: self.budget.used(),
             waiting_for_store: self.journal.waiting(),
             wills: self.wills.len(),
-            store_full: self.full,
+            store_full: self.is_full(),
         }
     }
 

@@ -46,6 +46,7 @@ impl Broker {
             self.journal.deadline(),
             self.next_move_is_due(),
             self.aside_look,
+            self.space.next_look(),
             self.upstreams_look(),
         ])
     }
@@ -82,6 +83,7 @@ impl Broker {
         }
         self.end_forgotten_rests(now);
         self.look_after_aside(now);
+        self.tick_space(now);
         self.look_after_upstreams(now);
         self.expire_retained(now);
         self.sync_retained(now);

@@ -5,7 +5,6 @@
 
 use crate::api::table::QueueKey;
 use crate::broker::Broker;
-use crate::broker::classes::Treatment;
 use crate::ledger::Inflow;
 use crate::message::{DeliveryOptions, Message, Qos};
 use crate::queue::Owner;
@@ -17,7 +16,12 @@ impl Broker {
     /// The queue takes one more message, for which others may have to go, as its overflow policy says. Within a transaction too:
     /// that has planned its own messages alone.
     pub(super) fn makes_room_for(&mut self, target: QueueKey, message: &Message) -> bool {
-        let Ok(verdict) = self.fate_alone(target, message, Treatment::default(), true) else { return false };
+        self.takes_transfer(target) && self.makes_room_within_bounds(target, message)
+    }
+
+    /// The same, whatever the disk says.
+    pub(super) fn makes_room_within_bounds(&mut self, target: QueueKey, message: &Message) -> bool {
+        let Ok(verdict) = self.fate_alone(target, message, true) else { return false };
         verdict != Verdict::DropNew && self.admit(target, verdict, message)
     }
 
@@ -40,6 +44,9 @@ impl Broker {
         let options = DeliveryOptions { qos, retain, subscription_ids: None };
         let mut targets = Targets::new();
         let seq = self.append(target, Inflow::MovedIn, message, &options, &mut targets);
+        if self.space.is_tight() {
+            self.count_on_way(target, message);
+        }
         self.journal.enqueue(message.clone(), targets);
         // Otherwise it could leave, come again and have no mark, if the power failed in between.
         self.as_one(|broker| match owner {

@@ -10,6 +10,7 @@ use crate::api::table::QueueKey;
 use crate::api::{ClientCommand, ClientEvent, ConnId};
 use crate::broker::Broker;
 use crate::broker::classes::Treatment;
+use crate::broker::space::Claim;
 use crate::limits::Overflow;
 use crate::message::Message;
 use crate::queue::overflow::Verdict;
@@ -114,12 +115,15 @@ impl Broker {
         let (routes, decides) = self.router.route_and_rule(topic);
         let treatment = self.treatment(decides);
         for route in routes.iter() {
-            let queue = &self.queues[self.queue_of_sink(route.sink, treatment)];
-            let lacks_room = treatment.lacks_disk || self.lacks_backlog(queue);
-            let lacks_disk =
-                self.full || lacks_room && matches!(queue.overflow(), Overflow::Reject | Overflow::Block);
-            let is_full =
-                (lacks_disk && queue.is_lasting()) || queue.verdict(message.size()) == Verdict::Refuse;
+            let key = self.queue_of_sink(route.sink, treatment);
+            let lack = self.lack(key, Claim::of(message, treatment));
+            let lack = lack.filter(|lack| self.verdict_without_room(key, *lack) == Verdict::Refuse);
+            if lack.is_some_and(|lack| self.awaits_displacing(key, lack)) {
+                waits = true;
+                continue;
+            }
+            let queue = &self.queues[key];
+            let is_full = lack.is_some() || queue.verdict(message.size()) == Verdict::Refuse;
             if is_full && !patient && queue.overflow() != Overflow::Block {
                 return false;
             }

@@ -20,7 +20,6 @@ use crate::admin::{self, AdminOptions, Owner, StatusSource};
 use crate::bridge::LinkClock;
 use crate::driver::link_tasks::{self, Order};
 use crate::driver::ports::Errand;
-use crate::driver::ports::disk::DiskGauge;
 use crate::limits::Limits;
 use crate::settings::Settings;
 use crate::store::StoreTools;
@@ -68,8 +67,7 @@ pub struct SideParts {
 pub fn start(settings: &Settings, parts: SideParts) -> io::Result<Side> {
     let admin =
         AdminOptions { certificate: parts.certificate.clone(), ..AdminOptions::from(&settings.admin) };
-    let gauge = DiskGauge::new(settings.store_path.clone(), &settings.limits);
-    parts.ports.try_send(Errand::WatchDisk(gauge)).expect("the first errand finds room");
+    parts.ports.try_send(Errand::WatchDisk).expect("the first errand finds room");
     let (done_tx, done) = oneshot::channel();
     std::thread::Builder::new().name("side".into()).spawn(move || {
         let builder = Builder::new_current_thread()

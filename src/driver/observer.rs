@@ -106,7 +106,8 @@ impl Observer {
             title: self.title.clone(),
             clock: clock(broker),
             devices: status.sessions.connected.saturating_sub(attached),
-            crowding: crowding(status, broker),
+            crowding: crowding(broker),
+            stalled: disk::stalled_sessions(broker),
             prepared_since: broker
                 .prepared_transactions()
                 .map(|prepared| broker.calendar().date(prepared.since).0)
@@ -172,15 +173,15 @@ fn refused(hub: &Hub, now: u64) -> Vec<TurnedAway> {
 }
 
 /// The disk is filling: how far, and for whom the most waits.
-fn crowding(status: &Status, broker: &Broker) -> Option<Crowding> {
-    let (used, left) = (status.store.used_bytes, status.store.room_bytes?);
-    let room = disk::Room { used, total: used + left, file: 0 };
-    let level = room.level(disk::Level::Well);
-    if level == disk::Level::Well {
-        return None;
-    }
+fn crowding(broker: &Broker) -> Option<Crowding> {
+    let percent = if broker.is_full() { 100 } else { broker.room()?.percent() };
+    let level = disk::Level::Well.next(percent);
     let refuses = level >= disk::Level::Scarce;
-    Some(Crowding { percent: room.percent(), refuses, owners: disk::largest(broker) })
+    (level > disk::Level::Well).then(|| Crowding {
+        percent: percent.into(),
+        refuses,
+        owners: disk::largest(broker),
+    })
 }
 
 /// Processor time of this process so far.

@@ -10,7 +10,6 @@ use std::rc::Rc;
 
 use tokio::sync::mpsc;
 
-use self::disk::DiskGauge;
 use crate::admin::clients::{Question, Reply};
 use crate::admin::passing::Question as Sight;
 use crate::admin::people::PersonRequest;
@@ -34,7 +33,7 @@ pub enum Errand {
     /// Somebody is at the page for operators.
     Person(PersonRequest),
     /// The disk is to be watched from now on.
-    WatchDisk(DiskGauge),
+    WatchDisk,
 }
 
 /// Runs every errand.
@@ -52,7 +51,7 @@ pub async fn serve(shell: Rc<Shell>, mut errands: mpsc::Receiver<Errand>) {
                 tokio::task::spawn_local(logins::check_person(Rc::clone(&shell), login, reply));
             }
             Errand::Person(PersonRequest::Staff(reply)) => drop(reply.send(shell.hub.borrow().staff())),
-            Errand::WatchDisk(gauge) => drop(tokio::task::spawn_local(disk::watch(Rc::clone(&shell), gauge))),
+            Errand::WatchDisk => drop(tokio::task::spawn_local(disk::watch(Rc::clone(&shell)))),
         }
     }
 }

@@ -224,9 +224,10 @@ impl Reloader {
 }
 
 /// What `[store]` says beside the place of the store.
-fn of_store(limits: &Limits) -> (u64, u64, Option<u64>, u64, u32) {
+fn of_store(limits: &Limits) -> (u64, u64, Option<u64>, u64, u32, bool) {
     let Limits { ring_bytes, store_cache_bytes, disk_bytes_max, disk_reserve_bytes, .. } = *limits;
-    (ring_bytes, store_cache_bytes, disk_bytes_max, disk_reserve_bytes, limits.store_linger_millis)
+    let (linger, give_way) = (limits.store_linger_millis, limits.stalled_sessions_give_way);
+    (ring_bytes, store_cache_bytes, disk_bytes_max, disk_reserve_bytes, linger, give_way)
 }
 
 /// What `[limits]` itself says. How much a password takes is part of what is read again.
@@ -242,6 +243,7 @@ fn without_sections(limits: &Limits) -> Limits {
         store_cache_bytes: plain.store_cache_bytes,
         disk_bytes_max: plain.disk_bytes_max,
         disk_reserve_bytes: plain.disk_reserve_bytes,
+        stalled_sessions_give_way: plain.stalled_sessions_give_way,
         store_linger_millis: plain.store_linger_millis,
         hold_millis: plain.hold_millis,
         hash_memory_bytes_max: plain.hash_memory_bytes_max,

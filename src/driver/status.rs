@@ -4,6 +4,8 @@ mod bridges;
 mod events;
 
 use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -27,7 +29,6 @@ use crate::driver::admission::Gate;
 use crate::driver::ends::Ends;
 use crate::driver::link_tasks::Links;
 use crate::driver::observer::Observer;
-use crate::driver::ports::disk::DiskGauge;
 use crate::driver::shell::Shell;
 use crate::ledger::DropCause;
 use crate::limits::{CONNECTION_BYTES, SESSION_BYTES};
@@ -54,7 +55,7 @@ pub struct Reporter {
     links: Links,
     store: StoreTools,
     gate: Arc<Gate>,
-    disk: DiskGauge,
+    store_path: PathBuf,
     observer: Observer,
 }
 
@@ -64,9 +65,9 @@ impl Reporter {
     pub fn new(settings: &Settings, links: Links, store: StoreTools, gate: Arc<Gate>) -> Self {
         let parts = memory_parts(&settings.limits, &settings.bridges, &settings.listeners);
         let worst_case_bytes = memory_sum(&parts);
-        let disk = DiskGauge::new(settings.store_path.clone(), &settings.limits);
+        let store_path = settings.store_path.clone();
         let observer = Observer::new(settings);
-        Self { worst_case_bytes, links, store, gate, disk, observer }
+        Self { worst_case_bytes, links, store, gate, store_path, observer }
     }
 
     /// The history goes on where an earlier process has left it.
@@ -139,8 +140,8 @@ impl Reporter {
         let enqueued = get(&c.messages_enqueued);
         let written: u64 = bytes.values().sum();
         let messages = enqueued + broker.stats().retained_stored;
-        let room = self.disk.look(c, broker);
-        let is_full = get(&c.capacity_full) > 0;
+        let (room, is_full) = (broker.room(), broker.is_full());
+        let file = std::fs::metadata(&self.store_path);
         let loss = self.store.loss();
         StoreStatus {
             commits: get(&c.commits),
@@ -158,14 +159,14 @@ impl Reporter {
             ring_used_bytes: get(&c.ring_used_bytes),
             ring_size_bytes: get(&c.ring_size_bytes),
             checkpoints: get(&c.checkpoints),
-            file_bytes: room.map_or_else(|| get(&c.file_bytes), |room| room.file),
+            file_bytes: file.map_or_else(|_| get(&c.file_bytes), |file| file.blocks() * 512),
             used_bytes: room.map_or(0, |room| room.used),
             // What a full store has left is for its own work.
-            room_bytes: room.map(|room| if is_full { 0 } else { room.total - room.used }),
+            room_bytes: room.map(|room| if is_full { 0 } else { room.total.saturating_sub(room.used) }),
             capacity: if is_full { StoreCapacity::Full } else { StoreCapacity::Free },
             set_aside: loss.as_ref().and_then(|loss| Some(loss.set_aside.as_ref()?.display().to_string())),
             loss: loss.as_ref().map(Into::into),
-            backlogs: self.store.backlogs().iter().map(backlog_snapshot).collect(),
+            backlogs: self.store.backlogs().iter().map(|backlog| backlog_snapshot(backlog, broker)).collect(),
         }
     }
 
@@ -190,10 +191,10 @@ impl Reporter {
     }
 }
 
-fn backlog_snapshot(backlog: &BacklogStatus) -> BacklogSnapshot {
+fn backlog_snapshot(backlog: &BacklogStatus, broker: &Broker) -> BacklogSnapshot {
     let state = match &backlog.away {
         Some(why) => why.word(),
-        None if backlog.is_full => "full",
+        None if backlog.is_full || broker.backlog_is_full(&backlog.name) => "full",
         None => "in_use",
     };
     let remedy = |why: &Why| format!("{}. {}", sentence(why), why.remedy(&backlog.name, &backlog.path));

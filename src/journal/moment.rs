@@ -10,6 +10,12 @@ impl Moment {
     /// Before anything was written: there is nothing to wait for.
     pub const PAST: Self = Self(BatchId(0));
 
+    /// Both belong to one batch.
+    #[must_use]
+    pub fn is_same(self, other: Self) -> bool {
+        self.0 == other.0
+    }
+
     /// When both are durable.
     #[must_use]
     pub fn and(self, other: Self) -> Self {

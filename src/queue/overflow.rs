@@ -20,7 +20,7 @@ pub enum Verdict {
     DropNew,
     /// It is accepted; the oldest waiting messages make room.
     DropOldest,
-    /// It is accepted if as much of the oldest waiting messages can go: the queue must not grow.
+    /// It is accepted on a full disk, and as much of the oldest messages of the longest backlog there goes.
     Replace,
     /// The same, but only messages go for which the disk is full too.
     ReplaceLike,
@@ -53,16 +53,6 @@ impl Queue {
     pub fn has_room_to_spare(&self, times: u64, size: u32) -> bool {
         self.messages == 0
             || verdict(&self.limits, self.messages * times, self.bytes * times, size) == Verdict::Accept
-    }
-
-    /// As [`verdict`](Self::verdict) where the disk has no room for more.
-    #[must_use]
-    pub fn verdict_without_room(&self) -> Verdict {
-        match self.limits.overflow {
-            Overflow::Reject | Overflow::Block => Verdict::Refuse,
-            Overflow::DropTail => Verdict::DropNew,
-            Overflow::DropHead => Verdict::Replace,
-        }
     }
 }
 

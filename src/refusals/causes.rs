@@ -213,6 +213,10 @@ causes! {
     RetainedFull "retained_full"
         "{who} cannot publish to {detail}: there are as many retained messages as there may be."
         "Raise limits.retained_messages_max or limits.retained_memory_max, or delete retained messages that nobody needs.";
+    /// Its session ends with its connection, it fills the disk and takes nothing.
+    Stalled "stalled"
+        "{who} is disconnected: it does not acknowledge its messages. {detail}."
+        "Restart that client, or let it subscribe with QoS 0 if it may miss messages.";
     /// It was silent for too long.
     Silent "silent"
         "{who} is cut off: nothing came from it for {detail}."

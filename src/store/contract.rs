@@ -314,6 +314,9 @@ pub enum StoreEvent {
     /// The capacity of a file for backlogs has changed: that at this place of the configuration. One that is away is not full, since its
     /// queues go on in the store's own file.
     Backlog(u8, Capacity),
+    /// The room has changed, of the file for backlogs at this place of the configuration or else of the store's own. One that is
+    /// away has none. It comes before the receipt for the messages that it counts.
+    Room(Option<u8>, Option<Room>),
     /// A file for backlogs is there that was away.
     Back,
     /// A write or a sync failed. Nothing is acknowledged any more (invariant I7); the process stops with this message.

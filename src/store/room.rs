@@ -5,7 +5,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-use super::contract::{Capacity, Room, disk_bytes};
+use super::contract::{Capacity, Room, StoreEvent, disk_bytes};
 use super::counters::set;
 use super::hot::{Hot, QueueFold};
 use super::shared::Shared;
@@ -88,7 +88,11 @@ impl Shared {
     pub fn tell_room(&self) {
         let mut told = self.gauge.told.lock().unwrap_or_else(PoisonError::into_inner);
         let rooms = self.rooms();
-        *told = rooms;
+        for (at, (before, now)) in (0u8..).zip(told.iter_mut().zip(rooms)) {
+            if std::mem::replace(before, now) != now {
+                self.outbox.push(StoreEvent::Room(at.checked_sub(1), now));
+            }
+        }
         self.gauge.note(&rooms);
         // What waits in memory for the scratch file is to be written before more comes.
         let is_refused = self.gauge.is_refused.load(Ordering::Relaxed) || self.scratch.is_stuck();

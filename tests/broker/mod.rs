@@ -9,6 +9,7 @@ mod disk;
 mod expiry;
 mod fleet;
 mod flow;
+mod full_disk;
 mod hostile;
 mod init;
 mod letters;

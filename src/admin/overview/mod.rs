@@ -18,6 +18,7 @@ mod losses;
 mod problems;
 mod refused;
 mod silence;
+mod stalled;
 #[cfg(test)]
 mod tests;
 mod trend;
@@ -31,6 +32,7 @@ pub use certificates::CertificateEnd;
 pub use problems::{health, problems};
 pub use refused::RECENT_MILLIS;
 pub use silence::{Silence, Silent};
+pub use stalled::StalledSession;
 pub use watch::Watch;
 
 use super::clients::Refused;
@@ -61,6 +63,8 @@ pub struct Facts {
     pub devices: u64,
     /// The disk fills.
     pub crowding: Option<Crowding>,
+    /// Sessions that fill it and take nothing.
+    pub stalled: Vec<StalledSession>,
     /// Who was turned away lately, the latest first.
     pub refused: Vec<TurnedAway>,
     /// More were turned away than are remembered.
@@ -97,7 +101,7 @@ pub struct TurnedAway {
 pub struct Crowding {
     /// Of what messages may take.
     pub percent: u64,
-    /// Messages for those who are away are refused.
+    /// The rest is for bridges, and for consumers that acknowledge their messages.
     pub refuses: bool,
     /// For whom the most waits.
     pub owners: String,

@@ -24,6 +24,7 @@ pub fn problems(status: &Status, facts: &Facts, watch: &mut Watch) -> Vec<Proble
     let mut found = Vec::new();
     found.extend(super::damage::problem(status));
     found.extend(disk(status, facts, watch).map(with_queues));
+    found.extend(facts.stalled.iter().map(|session| with_queues(session.problem())));
     found.extend(status.store.backlogs.iter().filter_map(backlog));
     found.extend(dropping(status, watch));
     found.extend(status.links.iter().filter_map(|link| away(link, status, watch)));
@@ -67,7 +68,7 @@ fn disk(status: &Status, facts: &Facts, watch: &Watch) -> Option<Problem> {
     let owners = |crowding: &super::Crowding| format!("The most waits for {}.", crowding.owners);
     let room = "Give the store a larger disk, or a higher store.disk_max if it has one. Or end sessions that nobody needs any more: tidegate session list";
     if status.store.capacity == crate::admin::status::StoreCapacity::Full {
-        let text = "The disk or the disk budget is full: publishers are refused, deliveries go on.";
+        let text = "The disk or the disk budget is full: messages for long queues are refused or dropped, deliveries go on.";
         let owners = facts.crowding.as_ref().map(owners).unwrap_or_default();
         return Some(problem(
             "disk_full",
@@ -83,7 +84,9 @@ fn disk(status: &Status, facts: &Facts, watch: &Watch) -> Option<Problem> {
         let hint =
             format!("{} {} {room}", owners(crowding), soon_text.unwrap_or_default()).replace("  ", " ");
         let text = match crowding.refuses {
-            true => format!("The disk is {percent} % full, and messages for those who are away are refused."),
+            true => format!(
+                "The disk is {percent} % full, and messages for long queues without a consumer are refused."
+            ),
             false => format!("The disk is {percent} % full."),
         };
         let severity = if crowding.refuses { Severity::Bad } else { Severity::Warn };
@@ -114,7 +117,7 @@ fn backlog(backlog: &BacklogSnapshot) -> Option<Problem> {
         }
         (None, "full") => (
             "backlog_full",
-            format!("The backlog {shown} is full: its queues take no new messages."),
+            format!("The backlog {shown} is full: new messages for its long queues are refused or dropped."),
             "Look after their consumers, raise its disk_max, or give it a larger disk.".to_owned(),
         ),
         _ => return None,

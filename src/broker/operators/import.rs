@@ -2,6 +2,8 @@
 
 use super::DeskError;
 use crate::broker::Broker;
+use crate::broker::classes::Treatment;
+use crate::broker::space::Claim;
 use crate::message::{DeliveryOptions, Message};
 use crate::time::Now;
 
@@ -27,7 +29,8 @@ impl Broker {
             return Err(DeskError::BadTopic);
         }
         let target = self.desk_target(name, None, message)?;
-        if !self.makes_room_for(target, message) {
+        let lacks_disk = self.lack(target, Claim::of(message, Treatment::default())).is_some();
+        if lacks_disk || !self.makes_room_for(target, message) {
             return Err(DeskError::TargetFull);
         }
         let options = DeliveryOptions { qos: message.qos(), ..DeliveryOptions::default() };

@@ -116,6 +116,9 @@ impl Broker {
         if deed != Deed::Show {
             self.rest_all(&selection, now);
         }
+        if matches!(deed, Deed::Move(_)) && !self.may_move() {
+            return Ok(None);
+        }
         let Some(part) = self.meant_part(&selection, key, range.clone(), condition, now) else {
             return Ok(None);
         };

@@ -288,18 +288,18 @@ fn telemetry_finds_the_disk_full_before_alarms_do() {
             };
             std::mem::take(&mut world.effects).iter().filter_map(heard).collect()
         };
-        world.broker.set_disk_percent(69);
+        world.broker.store_event(StoreEvent::Room(None, Some(super::room(69))), world.now);
         world.say("bulk/a", 1);
         world.commit();
         assert_eq!((outcomes(&mut world), queued(&world)), (vec![PublishOutcome::Accepted], 1));
-        world.broker.set_disk_percent(70);
+        world.broker.store_event(StoreEvent::Room(None, Some(super::room(70))), world.now);
         world.say("bulk/a", 2);
         world.commit();
         assert_eq!((outcomes(&mut world), queued(&world)), (vec![outcome], 1), "{overflow:?}");
         (0..100).for_each(|tag| world.say("alarm", 10 + tag));
         world.commit();
         assert_eq!((outcomes(&mut world), queued(&world)), (vec![PublishOutcome::Accepted; 100], 101));
-        world.broker.set_disk_percent(60);
+        world.broker.store_event(StoreEvent::Room(None, Some(super::room(60))), world.now);
         world.say("bulk/a", 3);
         world.commit();
         assert_eq!((outcomes(&mut world), queued(&world)), (vec![PublishOutcome::Accepted], 102));
@@ -411,7 +411,7 @@ fn telemetry_takes_the_place_of_telemetry_and_never_of_alarms() {
     publish(&mut rig, "alarm", 0..50);
     publish(&mut rig, "bulk/a", 0..10);
     publish(&mut rig, "alarm", 50..100);
-    rig.broker.set_disk_percent(70);
+    rig.fill_disk(70);
     publish(&mut rig, "bulk/a", 10..1000);
     publish(&mut rig, "alarm", 100..110);
     publish(&mut rig, "bulk/a", 1000..1500);
@@ -419,10 +419,9 @@ fn telemetry_takes_the_place_of_telemetry_and_never_of_alarms() {
     let got = rig.drain(client);
     let of = |topic: &str| got.iter().filter(|text| text.starts_with(topic)).cloned().collect::<Vec<_>>();
     assert_eq!(of("alarm"), (0..110).map(|n| format!("alarm {n:04}")).collect::<Vec<_>>());
-    // While a page is read that they are in, new ones are dropped.
     let telemetry = of("bulk/a");
     assert!(telemetry.len() == 10 && telemetry.is_sorted(), "{telemetry:?}");
-    assert!(*telemetry[0] > *"bulk/a 1400", "{telemetry:?}");
+    assert!(*telemetry[0] == *"bulk/a 1490", "{telemetry:?}");
 }
 
 #[test]
@@ -452,7 +451,7 @@ fn a_device_whose_telemetry_is_dropped_goes_on_and_its_last_value_is_kept() {
     rig.subscribe(client, "bulk/#", Qos::AtLeastOnce);
     rig.lose(client);
     let device = rig.transient("device");
-    rig.broker.set_disk_percent(70);
+    rig.fill_disk(70);
     for value in ["21", "22"] {
         rig.retain(device, "bulk/a", value, Qos::AtLeastOnce);
         let heard = rig.heard(device);

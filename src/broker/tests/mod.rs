@@ -23,6 +23,7 @@ mod qos2;
 mod queues;
 mod restart;
 mod retained;
+mod space;
 mod transactions;
 mod transactions_on_disk;
 mod upstreams;
@@ -175,6 +176,11 @@ impl Rig {
             self.broker.tick(self.now());
             self.turn();
         }
+    }
+
+    /// The store says that its own file is so full, of 100 MiB.
+    fn fill_disk(&mut self, percent: u64) {
+        self.broker.store_event(StoreEvent::Room(None, Some(room(percent))), self.now());
     }
 
     /// kill -9 and a start after `seconds`.
@@ -340,4 +346,9 @@ fn will(topic: &str, delay_secs: u32) -> Will {
         expiry_secs: None,
         delay_secs,
     }
+}
+
+/// A file of 100 MiB that is so full.
+fn room(percent: u64) -> crate::store::contract::Room {
+    crate::store::contract::Room { used: percent << 20, total: 100 << 20, reserve: 4 << 20 }
 }

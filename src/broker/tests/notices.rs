@@ -48,18 +48,19 @@ fn the_last_room_on_the_disk_is_for_those_who_are_there() {
             ref other => panic!("{other:?}"),
         }
     };
-    rig.broker.set_scarce(true);
+    rig.publish(publisher, "old", &"x".repeat(300_000), Qos::AtLeastOnce, 1);
+    rig.heard(publisher);
+    rig.fill_disk(95);
     assert_eq!(outcome(&mut rig, "new"), PublishOutcome::Accepted);
     assert_eq!(outcome(&mut rig, "up"), PublishOutcome::Accepted, "a link's queue never gives way");
     assert_eq!(outcome(&mut rig, "old"), PublishOutcome::QuotaExceeded);
     let told = told(&mut rig);
     assert!(
-        told[0].0 == Cause::DiskFull && told[0].1.contains("kept for forgotten, which is away"),
+        told[0].0 == Cause::DiskFull && told[0].1.contains("kept for forgotten, which is offline"),
         "{told:?}"
     );
     rig.durable("forgotten");
     assert_eq!(outcome(&mut rig, "old"), PublishOutcome::Accepted, "it is back");
-    rig.broker.set_scarce(false);
 }
 
 #[test]
@@ -76,14 +77,14 @@ fn whoever_finds_a_part_of_the_disk_full_hears_which_part() {
     rig.subscribe(kept, "#", Qos::AtLeastOnce);
     rig.lose(kept);
     let device = rig.transient("device");
-    rig.broker.set_disk_percent(70);
+    rig.fill_disk(70);
     rig.publish(device, "bulk/a", "x", Qos::AtLeastOnce, 1);
     rig.broker.store_event(StoreEvent::Backlog(0, Capacity::Full), rig.now());
     rig.publish(device, "alarm", "x", Qos::AtLeastOnce, 2);
     let told = told(&mut rig);
     let expected = [
-        "bulk/a: 70 % of the disk are in use, and the rule for \"bulk/#\" leaves the rest to others",
-        "alarm: the file of the backlog \"card\" is full",
+        "bulk/a: the disk is 70 % full, and the rule for \"bulk/#\" leaves the rest to others",
+        "alarm: the file of the backlog \"card\" is full, and it would have to be kept for kept, which is offline",
     ];
     assert_eq!(told, expected.map(|detail| (Cause::DiskFull, detail.to_owned(), 1)));
 }

@@ -18,6 +18,7 @@ pub struct RawStore {
     pub cache: Size,
     pub disk_max: Bound<Size>,
     pub disk_reserve: Size,
+    pub stalled_sessions_give_way: bool,
     pub linger: Span,
 }
 
@@ -38,6 +39,7 @@ impl Default for RawStore {
             cache: Size(limits.store_cache_bytes),
             disk_max: Bound(limits.disk_bytes_max.map(Size)),
             disk_reserve: Size(limits.disk_reserve_bytes),
+            stalled_sessions_give_way: limits.stalled_sessions_give_way,
             linger: Span(limits.store_linger_millis.into()),
         }
     }

@@ -170,6 +170,7 @@ fn each_alone(l: &RawLimits, s: &RawStore, raw: &Raw, check: &Check<'_>) -> Resu
         store_cache_bytes: c.size("store.cache", s.cache, 256 * KIB..=16 * GIB)?,
         disk_bytes_max: size_or_none("store.disk_max", s.disk_max, 16 * MIB, c)?,
         disk_reserve_bytes: c.size("store.disk_reserve", s.disk_reserve, 0..=TIB)?,
+        stalled_sessions_give_way: s.stalled_sessions_give_way,
         will_grace_secs: c.seconds("limits.will_grace", l.will_grace, 0..=DAY_SECS)?,
         topic_aliases_max: c.count("limits.topic_aliases_max", l.topic_aliases_max, 0..=65_535)?,
         store_linger_millis: c.millis("store.linger", s.linger, 0..=60_000)?,

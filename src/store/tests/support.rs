@@ -254,7 +254,7 @@ impl Driver {
                 StoreEvent::Failed(reason) => self.failed = Some(reason),
                 StoreEvent::Capacity(capacity) => self.capacity = Some(capacity),
                 StoreEvent::Backlog(_, capacity) => self.backlog_capacity = Some(capacity),
-                StoreEvent::Back => {}
+                StoreEvent::Room(..) | StoreEvent::Back => {}
                 other => self.events.push_back(other),
             }
         }

@@ -49,7 +49,8 @@ fn one_forgotten_session_is_named_before_the_disk_is_full_and_those_who_are_ther
     let session = "tidegate session end old-logger";
     gateway.await_line(&[" WARN ", "the disk is filling", "old-logger", session]);
     gateway.await_line(&[" WARN ", "the disk is nearly full", "old-logger", session]);
-    gateway.await_line(&["plc at 127.0.0.1 cannot publish to plant/1", "kept for old-logger, which is away"]);
+    gateway
+        .await_line(&["plc at 127.0.0.1 cannot publish to plant/1", "kept for old-logger, which is offline"]);
     assert!(
         !gateway.status()["health"]["reasons"].to_string().contains("budget is full"),
         "there is a last room"

@@ -1,0 +1,249 @@
+//! A long outage fills the disk: each file stays within its bound, whoever filled it gives way, and the backlog always leaves.
+//!
+//! `TIDEGATE_DISK_SIZES=n` tries n sizes of messages from 100 B to 1 MB, in the store's own file and in a second one.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use serde_json::Value;
+
+use crate::harness::{
+    Client, Disk, Gateway, GatewayOptions, Login, Message, PATIENCE, Proxy, Version, eventually,
+};
+
+const MIB: u64 = 1 << 20;
+/// Bytes that a publisher has in flight.
+const BURST_BYTES: usize = 512 << 10;
+
+/// A central broker that takes everything, behind an uplink that is down.
+fn outage() -> (Gateway, Proxy) {
+    let central = Gateway::start();
+    let uplink = Proxy::to(central.address()).unwrap();
+    uplink.cut();
+    (central, uplink)
+}
+
+/// `more` continues the section of the bridge.
+fn options(uplink: &Proxy, more: &str) -> GatewayOptions {
+    let config = format!(
+        "[[bridge]]\nname = \"dc\"\nurl = \"mqtt://{}\"\nclient_id = \"gateway\"\nbackoff_min = \"50ms\"\nbackoff_max = \"200ms\"\n\
+         out = [{{ filter = \"plant/#\" }}, {{ filter = \"alarm\", priority = \"high\" }}]\n{more}",
+        uplink.address()
+    );
+    let small = ["store.ring=1MiB", "limits.packet_max=128KiB", "limits.store_queue_max=1MiB"];
+    small.iter().fold(GatewayOptions::new().config(&config), |options, setting| options.set(setting))
+}
+
+/// Publishes payloads that do not compress.
+struct Device {
+    client: Client,
+    state: u64,
+}
+
+impl Device {
+    fn at(gateway: &Gateway) -> Self {
+        Self { client: Login::fresh(Version::V5, "device").open(gateway.address()).unwrap(), state: 1 }
+    }
+
+    fn noise(&mut self, topic: &str, bytes: usize) -> Message {
+        let mut payload = Vec::with_capacity(bytes + 8);
+        while payload.len() < bytes {
+            self.state =
+                self.state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            payload.extend_from_slice(&(self.state ^ self.state >> 32).to_le_bytes());
+        }
+        Message::new(topic, &payload[..bytes], 1)
+    }
+
+    /// Sends several at once; returns how many are acknowledged, and whether that is all.
+    fn burst(&mut self, topic: &str, bytes: usize) -> (u64, bool) {
+        let send = |_| {
+            let message = Message { id: self.client.next_id(), ..self.noise(topic, bytes) };
+            self.client.send(&message).unwrap();
+            message.id
+        };
+        let ids: Vec<u16> = (0..(BURST_BYTES / bytes).clamp(1, 500)).map(send).collect();
+        let taken = ids.iter().filter(|id| self.client.finish(1, **id).unwrap() < 0x80).count();
+        (taken as u64, taken == ids.len())
+    }
+
+    /// Publishes until a message is refused or `most` bytes are taken, and looks after each burst. Returns how many are acknowledged.
+    fn fill(&mut self, topic: &str, bytes: usize, most: u64, mut look: impl FnMut()) -> u64 {
+        let mut taken = 0;
+        loop {
+            let (more, is_all) = self.burst(topic, bytes);
+            taken += more;
+            look();
+            if !is_all || taken * bytes as u64 >= most {
+                return taken;
+            }
+        }
+    }
+
+    fn is_taken(&mut self, topic: &str, bytes: usize) -> Result<(), String> {
+        let message = self.noise(topic, bytes);
+        let reason = self.client.publish(&message).unwrap();
+        if reason < 0x80 { Ok(()) } else { Err(format!("PUBACK 0x{reason:02x}")) }
+    }
+}
+
+fn waiting(status: &Value) -> u64 {
+    status["links"][0]["queue_messages"].as_u64().unwrap()
+}
+
+fn await_drain(gateway: &Gateway) {
+    let mut left = u64::MAX;
+    while left > 0 {
+        left = gateway
+            .await_status("a shorter backlog", |status| Some(waiting(status)).filter(|now| *now < left));
+    }
+}
+
+fn occupied(file: &Path) -> u64 {
+    std::fs::metadata(file).unwrap().blocks() * 512
+}
+
+/// Fills one file. With `drop-head` half as much again passes through it.
+fn fill_file(bytes: usize, is_second: bool, overflow: &str) {
+    let (_central, uplink) = outage();
+    let card = tempfile::tempdir().unwrap();
+    let card = card.path().join("backlog.db");
+    let (ring, most) =
+        (if bytes > 100_000 { 4 * MIB } else { MIB }, if is_second { 64 * MIB } else { 24 * MIB });
+    let mut more = format!("[[queue_rule]]\nclient = \"$bridge/dc\"\noverflow = \"{overflow}\"\n");
+    if is_second {
+        more += &format!(
+            "backlog = \"card\"\n[[backlog]]\nname = \"card\"\nfile = \"{}\"\ndisk_max = \"64MiB\"\n",
+            card.display()
+        );
+    }
+    let options =
+        options(&uplink, &more).set("store.disk_max=24MiB").set(&format!("store.ring={}MiB", ring / MIB));
+    let gateway = options.set(&format!("limits.packet_max={}KiB", ring / 4096)).start();
+    let (file, mut peak) = (if is_second { card } else { gateway.store_file() }, 0);
+    let taken =
+        Device::at(&gateway).fill("plant/a", bytes, most * 3 / 2, || peak = peak.max(occupied(&file)));
+    let kept = waiting(&gateway.status()) * bytes as u64;
+    println!(
+        "{bytes} B, {overflow}: {} KiB of {} at most, {} KiB of payloads",
+        peak >> 10,
+        most >> 10,
+        kept >> 10
+    );
+    assert!(peak <= most + ring, "{bytes} B: the file takes {peak} bytes");
+    assert!(kept > most / 5, "{bytes} B: it holds {kept} bytes");
+    assert_eq!(taken * bytes as u64 >= most * 3 / 2, overflow == "drop-head", "{bytes} B: {taken} are taken");
+}
+
+#[test]
+fn each_file_stays_within_its_bound_whatever_the_size_of_messages() {
+    let Ok(steps) = std::env::var("TIDEGATE_DISK_SIZES").map(|text| text.parse::<i32>().expect("a number"))
+    else {
+        fill_file(33_000, false, "drop-head");
+        return fill_file(17_000, true, "reject");
+    };
+    for step in 0..steps {
+        let bytes = (100.0 * 10_000f64.powf(f64::from(step) / f64::from(steps - 1))).round() as usize;
+        fill_file(bytes, false, ["reject", "drop-head"][step as usize % 2]);
+        fill_file(bytes, true, ["drop-head", "reject"][step as usize % 2]);
+    }
+}
+
+/// Three outages on one ext4, whose last byte somebody else takes once the first backlog has so many bytes, and keeps.
+fn fill_ext4(reserve: &str, bytes: usize, first_backlog: u64) {
+    let Some(disk) = Disk::mount(32) else { return };
+    let (_central, uplink) = outage();
+    let gateway = options(&uplink, "").set(&format!("store.disk_reserve={reserve}")).start_in(disk.folder());
+    let mut device = Device::at(&gateway);
+    let mut taken = device.fill("plant/a", bytes, first_backlog, || {});
+    disk.fill();
+    for outage in 0..3 {
+        taken += device.fill("plant/a", bytes, u64::MAX, || {});
+        assert!(taken * bytes as u64 > 3 * MIB, "outage {outage}: {taken} messages");
+        assert_eq!(waiting(&gateway.status()), std::mem::take(&mut taken));
+        uplink.mend();
+        await_drain(&gateway);
+        eventually("room", PATIENCE, || device.is_taken("plant/a", bytes));
+        await_drain(&gateway);
+        uplink.cut();
+        gateway.await_status("a disk that is not full", |status| {
+            (status["store"]["used_bytes"].as_u64().unwrap() < MIB).then_some(())
+        });
+    }
+}
+
+#[test]
+fn the_backlog_leaves_an_ext4_that_the_gateway_has_filled_and_publishers_are_taken_again() {
+    fill_ext4("0B", 17_000, u64::MAX);
+}
+
+#[test]
+fn the_backlog_leaves_an_ext4_that_somebody_else_has_filled_and_publishers_are_taken_again() {
+    fill_ext4("8MiB", 33_000, 4 * MIB);
+}
+
+#[test]
+fn a_full_disk_takes_an_alarm_at_once_and_other_messages_before_a_fiftieth_of_the_backlog_has_left() {
+    let (_central, uplink) = outage();
+    let gateway = options(&uplink, "rate_max = 10\n").set("store.disk_max=16MiB").start();
+    let mut device = Device::at(&gateway);
+    let backlog = device.fill("plant/a", 4000, u64::MAX, || {});
+    assert_eq!(gateway.status()["store"]["capacity"], "full");
+    device.is_taken("alarm", 100).unwrap();
+    uplink.mend();
+    eventually("room", PATIENCE, || device.is_taken("plant/alarm", 100));
+    let left = (backlog + 2).saturating_sub(waiting(&gateway.status()));
+    println!("an alarm of normal priority was taken after {left} of {backlog} messages");
+    assert!(left < backlog / 50, "{left} of {backlog}");
+}
+
+#[test]
+fn a_backlog_is_moved_on_a_full_disk() {
+    let (_central, uplink) = outage();
+    let gateway = options(&uplink, "").set("store.disk_max=16MiB").start();
+    let backlog = Device::at(&gateway).fill("plant/a", 17_000, u64::MAX, || {});
+    let moved = gateway.run(&["queue", "move", "$bridge/dc", "--to", "kept"]);
+    assert!(
+        moved.status.success() && moved.output.contains(&format!("{backlog} messages")),
+        "{}",
+        moved.output
+    );
+    assert!(occupied(&gateway.store_file()) <= 17 * MIB);
+}
+
+#[test]
+fn a_forgotten_session_and_a_dashboard_that_acknowledges_nothing_give_way_and_are_named() {
+    let (_central, uplink) = outage();
+    uplink.mend();
+    let gateway =
+        options(&uplink, "").set("store.disk_max=24MiB").set("store.stalled_sessions_give_way=true").start();
+    let mut device = Device::at(&gateway);
+    let mut publish = |count: u64| {
+        for _ in 0..count {
+            assert!(device.burst("plant/a", 8000).1, "everybody else goes on");
+            await_drain(&gateway);
+        }
+        count * (BURST_BYTES / 8000) as u64
+    };
+    let mut dashboard = Login::fresh(Version::V5, "dashboard").open(gateway.address()).unwrap();
+    dashboard.subscribe("plant/#", 1).unwrap();
+    publish(40);
+    gateway.await_line(&["dashboard", "is disconnected: it does not acknowledge its messages"]);
+    assert!(gateway.run(&["status"]).output.contains("dashboard"));
+
+    let logger = Login::persistent(Version::V5, "old-logger");
+    logger.open(gateway.address()).unwrap().subscribe("plant/#", 1).unwrap();
+    let sent = publish(40);
+    gateway.await_line(&[
+        " WARN ",
+        "old-logger is offline and fills the disk",
+        "tidegate session end old-logger",
+    ]);
+    assert!(gateway.run(&["status"]).output.contains("old-logger is offline and fills the disk"));
+    let status = gateway.status();
+    let queue =
+        status["queues"].as_array().unwrap().iter().find(|queue| queue["name"] == "old-logger").unwrap();
+    let (kept, missed) =
+        (queue["messages"].as_u64().unwrap(), queue["dropped"]["queue_full_newest"].as_u64().unwrap());
+    assert!(kept + missed == sent && kept > sent / 3 && missed > sent / 3, "{queue}");
+}
