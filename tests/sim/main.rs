@@ -10,6 +10,7 @@ mod card;
 mod cast;
 mod client;
 mod clocks;
+mod damage;
 mod deals;
 mod deeds;
 mod expiry;
