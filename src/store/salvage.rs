@@ -332,7 +332,7 @@ impl Replay<'_> {
         let unknown = u32::try_from(self.found.gap_bytes / CREATE_BYTES_MIN).unwrap_or(u32::MAX);
         self.hot.next_queue = self.hot.next_queue.max(1).saturating_add(unknown);
         // One message may have been in all queues, so the largest number is the bound, not the sum.
-        let mut messages = 0;
+        let mut messages: u64 = 0;
         for (id, holes) in &self.found.holes {
             let Some(queue) = self.hot.queues.get(id) else { continue };
             let lost: u64 = holes.iter().map(|hole| hole.lost(queue)).sum();
@@ -345,6 +345,9 @@ impl Replay<'_> {
             }
             messages = messages.max(lost);
         }
+        // What an unfinished move holds gets to its targets after all.
+        let moves = self.moving.iter().filter_map(|id| self.hot.queues.get(id));
+        let messages = messages.saturating_sub(moves.map(|queue| queue.total().0).sum::<u64>());
         let Findings { continued, prepared_later, .. } = self.found;
         let salvage = Salvage {
             first_new: self.first_new,
