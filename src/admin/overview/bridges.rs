@@ -50,7 +50,7 @@ impl BridgeView {
 }
 
 /// Of all bridges.
-pub(super) fn problems(status: &Status, facts: &Facts, watch: &Watch, _others: &[Problem]) -> Vec<Problem> {
+pub(super) fn problems(status: &Status, facts: &Facts, watch: &Watch) -> Vec<Problem> {
     let mut found = Vec::new();
     for bridge in &status.bridges {
         found.extend(losses::problems(bridge, status, watch));

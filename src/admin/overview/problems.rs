@@ -30,7 +30,7 @@ pub fn problems(status: &Status, facts: &Facts, watch: &mut Watch) -> Vec<Proble
     found.extend(status.links.iter().filter_map(|link| away(link, status, watch)));
     found.extend(status.links.iter().filter_map(|link| at_standby(link, now)));
     found.extend(facts.short_lived.iter().map(|link| short_lived(link)));
-    found.extend(bridges::problems(status, facts, watch, &found));
+    found.extend(bridges::problems(status, facts, watch));
     found.extend(facts.refused.iter().filter_map(refused::problem).take(REFUSED_MAX));
     found.extend(dead_letters(status, facts));
     found.extend(prepared(status, facts));
