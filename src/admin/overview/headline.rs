@@ -246,9 +246,10 @@ impl Evidence<'_> {
 fn alarm(problem: &Problem) -> Finding {
     let (head, text) = match problem.code.as_str() {
         "store_set_aside" | "store_damaged" => ("The store has lost data", &*problem.text),
-        "disk_full" => {
-            ("The disk is full", "New messages are refused. Publishers with QoS 1 or 2 keep theirs.")
-        }
+        "disk_full" => (
+            "The disk is full",
+            "New messages for long queues are refused or dropped. Publishers keep what is refused with QoS 1 or 2.",
+        ),
         _ => return Finding::of(problem),
     };
     Finding { head: head.to_owned(), text: join([text, &ended(&problem.hint)]) }

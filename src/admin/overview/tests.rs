@@ -267,7 +267,10 @@ fn a_full_disk_comes_before_a_link_that_is_away() {
     assert_eq!(overview.health.headline, "The disk is full");
     assert_eq!(overview.health.problems[0].code, "disk_full");
     let text = &overview.health.text;
-    assert!(text.starts_with("New messages are refused.") && !text.contains("There is room"), "{text}");
+    assert!(
+        text.starts_with("New messages for long queues are refused") && !text.contains("There is room"),
+        "{text}"
+    );
     let end = "960 messages wait on the disk, the oldest for 16 min. No connection to dc for 16 min. Nothing is lost.";
     assert!(text.ends_with(end), "{text}");
     assert_eq!(overview.disk.full_in_s, None);
