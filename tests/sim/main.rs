@@ -28,6 +28,7 @@ mod random;
 mod rules;
 mod run;
 mod searches;
+mod space;
 mod speech;
 mod stock;
 mod transactions;
