@@ -72,7 +72,10 @@ fn finish(shared: &Shared, snapshot: &Snapshot, written: &Written) -> Outcome {
     if written.removed > 0 || !written.packed.is_empty() {
         shared.cold.note_thinned();
     }
+    let count = shared.cold.region().page_count();
     let mut hot = shared.hot();
+    // Under one lock: what has moved is never counted twice, nor not at all.
+    shared.cold.region().space().note_pages(count);
     hot.finish(snapshot.point, &written.queues);
     if let Some(packing) = snapshot.packing {
         hot.forget_packed(packing, &written.packed);
@@ -84,7 +87,6 @@ fn finish(shared: &Shared, snapshot: &Snapshot, written: &Written) -> Outcome {
     add(&shared.counters.segments_removed, written.removed);
     add(&shared.counters.filter_bytes, written.filter_bytes);
     add(&shared.counters.segments_packed, written.packed_segments);
-    shared.cold.region().count_pages();
     shared.make_room(0);
     shared.check_capacity();
     // redb notes pages as free one commit later, and only then can they be given to a ballast that lacks them.

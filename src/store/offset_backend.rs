@@ -27,7 +27,7 @@ use super::error::{StoreError, is_no_space};
 use super::layout::{BLOCK_BYTES, HEADER_COPY_AT, le32, le64};
 use super::media::Media;
 use super::probe::restore_header;
-use super::rescue::pages::{Allocation, Pages};
+use super::rescue::pages::{Allocation, PageCount, Pages};
 use super::second_copies::SecondCopies;
 use super::space::Space;
 
@@ -193,7 +193,13 @@ impl Region {
 
     /// Counts the pages that are in use. To be called after a commit, while nobody writes.
     pub fn count_pages(&self) {
-        self.space.note_pages(self.allocation().and_then(|allocation| allocation.count()));
+        self.space.note_pages(self.page_count());
+    }
+
+    /// The same, for a caller that tells [`Space::note_pages`] itself.
+    #[must_use]
+    pub fn page_count(&self) -> Option<PageCount> {
+        self.allocation().and_then(|allocation| allocation.count())
     }
 
     /// Gives free pages back to the disk as far as the file would pass its bound with `need` more bytes. The scratch file takes `beside`.

@@ -127,6 +127,7 @@ impl Shared {
         let mut rooms = [None; BACKLOGS_MAX + 1];
         let hot = self.hot();
         let (mut own, placed) = (hot.sums.disk_bytes(), placed_bytes(&hot));
+        let pages = self.cold.region().space().room(0);
         drop(hot);
         for backlog in self.backlogs.all() {
             let Some((index, file)) = backlog.index().map(usize::from).zip(backlog.file()) else { continue };
@@ -135,7 +136,7 @@ impl Shared {
                 own -= placed[index];
             }
         }
-        rooms[0] = Some(self.cold.region().space().room(self.capped(own) + self.scratch.bytes_in_use()));
+        rooms[0] = Some(Room { used: pages.used + self.capped(own) + self.scratch.bytes_in_use(), ..pages });
         rooms
     }
 
