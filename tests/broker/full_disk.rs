@@ -187,8 +187,12 @@ fn a_full_disk_takes_an_alarm_at_once_and_other_messages_before_a_fiftieth_of_th
     let (_central, uplink) = outage();
     let gateway = options(&uplink, "rate_max = 10\n").set("store.disk_max=16MiB").start();
     let mut device = Device::at(&gateway);
-    let backlog = device.fill("plant/a", 4000, u64::MAX, || {});
-    assert_eq!(gateway.status()["store"]["capacity"], "full");
+    // What is on its way to the disk is counted generously, so the first refusal may come a little early.
+    let mut backlog = device.fill("plant/a", 4000, u64::MAX, || {});
+    while let (more @ 1.., _) = device.burst("plant/a", 4000) {
+        backlog += more;
+    }
+    gateway.await_line(&[" WARN ", "the disk is nearly full"]);
     device.is_taken("alarm", 100).unwrap();
     uplink.mend();
     eventually("room", PATIENCE, || device.is_taken("plant/alarm", 100));
@@ -239,8 +243,8 @@ fn a_forgotten_session_and_a_dashboard_that_acknowledges_nothing_give_way_and_ar
         "old-logger is offline and fills the disk",
         "tidegate session end old-logger",
     ]);
-    assert!(gateway.run(&["status"]).output.contains("old-logger is offline and fills the disk"));
     let status = gateway.status();
+    assert!(status["health"]["reasons"].to_string().contains("old-logger is offline and fills the disk"));
     let queue =
         status["queues"].as_array().unwrap().iter().find(|queue| queue["name"] == "old-logger").unwrap();
     let (kept, missed) =

@@ -33,8 +33,9 @@ const TOPICS: [&str; 6] = ["bulk", "bulk", "bulk", "plain", "plain", "alarm"];
 /// Names and topics. The last one's session ends with its connection.
 const CONSUMERS: [(&str, &[&str]); 6] = [
     ("$bridge/dc:high", &["alarm"]),
-    ("$bridge/dc", &["plain"]),
+    // Before the bridge's own name, whose queue rule would hold for it too.
     ("$bridge/dc:low", &["bulk"]),
+    ("$bridge/dc", &["plain"]),
     ("logger", &["bulk", "plain", "alarm"]),
     ("panel", &["plain"]),
     ("dashboard", &["bulk", "plain"]),

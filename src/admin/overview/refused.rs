@@ -12,7 +12,7 @@ const HEADLINE_MILLIS: u64 = 600_000;
 
 /// The causes by the name of their problem. What is not named here is no problem of its own: a monitor that looks whether a port is open,
 /// a full disk that has a problem already.
-const CODES: [(&str, &[&str]); 8] = [
+const CODES: [(&str, &[&str]); 9] = [
     (
         "login_refused",
         &[
@@ -41,6 +41,7 @@ const CODES: [(&str, &[&str]); 8] = [
     ),
     ("not_allowed", &["publish_denied", "subscribe_denied", "will_denied"]),
     ("too_many", &["full", "retained_full", "logins_busy"]),
+    ("client_stalled", &["stalled"]),
 ];
 
 /// Problems that are over when the client is there.
@@ -67,6 +68,7 @@ pub(super) fn finding(facts: &Facts, now: u64) -> Option<Finding> {
     let head = match (locked_out.is_empty(), facts.refused_more) {
         (false, false) => format!("{} cannot connect", counted(count, "device", "devices")),
         (false, true) => format!("At least {} cannot connect", counted(count, "device", "devices")),
+        (true, _) if latest.code == "client_stalled" => "A stalled client was disconnected".to_owned(),
         (true, _) if count == 1 => "Requests of a client are rejected".to_owned(),
         (true, _) => "Requests of several clients are rejected".to_owned(),
     };

@@ -280,6 +280,9 @@ fn telemetry_finds_the_disk_full_before_alarms_do() {
     ] {
         let queue = QueueLimits { overflow, ..QueueLimits::default() };
         let mut world = World::with(Limits { queue, ..limits() }, 1);
+        world.command(ConnId(2), ClientCommand::Lost);
+        // No page is ever read here, so the oldest message is still to be dropped.
+        let owed = u64::from(overflow == Overflow::DropHead);
         let queued = |world: &World| world.broker.gauges().queued;
         let outcomes = |world: &mut World| -> Vec<PublishOutcome> {
             let heard = |effect: &Effect| match effect {
@@ -295,14 +298,14 @@ fn telemetry_finds_the_disk_full_before_alarms_do() {
         world.broker.store_event(StoreEvent::Room(None, Some(super::room(70))), world.now);
         world.say("bulk/a", 2);
         world.commit();
-        assert_eq!((outcomes(&mut world), queued(&world)), (vec![outcome], 1), "{overflow:?}");
+        assert_eq!((outcomes(&mut world), queued(&world)), (vec![outcome], 1 + owed), "{overflow:?}");
         (0..100).for_each(|tag| world.say("alarm", 10 + tag));
         world.commit();
-        assert_eq!((outcomes(&mut world), queued(&world)), (vec![PublishOutcome::Accepted; 100], 101));
+        assert_eq!((outcomes(&mut world), queued(&world)), (vec![PublishOutcome::Accepted; 100], 101 + owed));
         world.broker.store_event(StoreEvent::Room(None, Some(super::room(60))), world.now);
         world.say("bulk/a", 3);
         world.commit();
-        assert_eq!((outcomes(&mut world), queued(&world)), (vec![PublishOutcome::Accepted], 102));
+        assert_eq!((outcomes(&mut world), queued(&world)), (vec![PublishOutcome::Accepted], 102 + owed));
     }
 }
 
