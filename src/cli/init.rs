@@ -243,7 +243,11 @@ fn text(answers: &Answers, is_new: bool) -> String {
     let mut text = String::new();
     if is_new {
         text += "# The configuration of this gateway. docs/configuration.md explains all of it.\n\
-                 # After a change: tidegate check --config FILE, then systemctl restart tidegate.\n";
+                 # After a change: tidegate check --config FILE, then systemctl restart tidegate.\n\n\
+                 [store]\n\
+                 # A session that is offline or acknowledges nothing, and fills the disk, misses new messages, so that all others\n\
+                 # go on. Each one is counted. With false, publishers are refused instead.\n\
+                 stalled_sessions_give_way = true\n";
     }
     if let Some((url, ..)) = &answers.devices {
         text += &format!(

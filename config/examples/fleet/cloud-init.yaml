@@ -16,6 +16,9 @@ write_files:
     permissions: "0640"
     content: |
       # One configuration for all gateways: %g is the host name, unless a gateway_id is set.
+      [store]
+      stalled_sessions_give_way = true
+
       [[listener]]
       url = "mqtt://0.0.0.0:1883"
 
