@@ -52,7 +52,7 @@ pub enum Handling {
     /// The n-th write or sync from now on fails.
     WriteFails(u64),
     SyncFails(u64),
-    /// So many pages are left.
+    /// So many pages are left; below 30, none at all.
     Full(u64),
     SpaceBack,
 }
@@ -194,6 +194,12 @@ impl Card {
             Handling::PutEmpty => self.put(true, None),
             Handling::WriteFails(n) => file?.fail_write(n),
             Handling::SyncFails(n) => file?.fail_sync(n),
+            Handling::Full(0..30) => {
+                // Not even what was reserved is left.
+                let file = file?;
+                file.fill_up();
+                self.set_capacity(Some(file.occupied_bytes()));
+            }
             Handling::Full(pages) => self.set_capacity(Some(file?.occupied_bytes() + pages * 4096)),
             Handling::SpaceBack => self.set_capacity(None),
             Handling::Use(_) => {}

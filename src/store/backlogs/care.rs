@@ -306,6 +306,8 @@ impl Backlog {
         let state = self.state();
         let (away, is_full) = (state.away.clone(), state.capacity == Capacity::Full);
         drop(state);
+        let room = file.as_ref().map(|file| file.cold.region().space().room(0));
+        let is_full = is_full || room.is_some_and(|room| room.used >= room.total);
         let written =
             |file: &BacklogFile| read(&file.counters.cold_bytes) + read(&file.counters.header_bytes);
         BacklogStatus {
