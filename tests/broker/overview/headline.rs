@@ -61,7 +61,8 @@ const SITUATIONS: &[Situation] = &[
     },
     Situation {
         name: "some match nothing", bridge: RULE,
-        make: |site| site.publish("plant/a", 1, 5).publish("plnat/b", 1, 3).await_term("/acknowledged", 5),
+        // Topics are sampled: only a client's first four messages in a second are certain to be seen.
+        make: |site| site.publish("plnat/b", 1, 3).publish("plant/a", 1, 5).await_term("/acknowledged", 5),
         says: &["Forwarding to dc", "3 matched no bridge and no subscriber", "plnat/b"],
         never: &[ALL_WELL, NO_LOSS],
     },
