@@ -171,10 +171,13 @@ fn sys_topics(gateway: &Gateway) -> BTreeSet<String> {
     let mut client = Login::fresh(Version::V311, "dashboard").open(gateway.address()).unwrap();
     client.subscribe("$SYS/#", 0).unwrap();
     let mut found = BTreeSet::new();
-    let mut next = Some(client.message().unwrap());
-    while let Some(message) = next {
+    // Retained states come first. The figures follow in one turn, so they are all in front of the PINGRESP.
+    while !found.contains("topic $SYS/broker/uptime") {
+        found.insert(format!("topic {}", client.message().unwrap().topic));
+    }
+    client.ping().unwrap();
+    while let Some(message) = client.message_within(SHORT).unwrap() {
         found.insert(format!("topic {}", message.topic));
-        next = client.message_within(SHORT).unwrap();
     }
     found
 }
