@@ -190,7 +190,7 @@ mod tests {
         assert_eq!(per_s([0, 0, 1000, 990]), None);
         assert_eq!(per_s([0, 0, 1000, 990, 980]), Some(-10.0));
         assert_eq!(per_s([900, 800, 700, 720, 740]), Some(20.0));
-        let bursts = || (0..21).map(|second| 500 + (second + 4) / 5 * 100 - second * 10);
+        let bursts = || (0..21u64).map(|second| 500 + second.div_ceil(5) * 100 - second * 10);
         assert_eq!(per_s(bursts()), Some(10.0));
         assert_eq!(per_s(bursts().chain((1..15).map(|second| 700 - second * 10))), Some(-10.0));
         assert_eq!(per_s([7, 7, 7]), Some(0.0));
