@@ -47,7 +47,10 @@ impl Central {
         while let Some((&kind, mut rest)) = bytes.split_first() {
             let body = counted(&mut rest);
             bytes = rest;
-            if kind >> 4 == 1 && is_open {
+            if kind >> 4 == 1 && body[6] != 5 {
+                // A bridge tries MQTT 3.1.1 after a cut during its login.
+                answers.extend([0x20, 2, 0, 1]);
+            } else if kind >> 4 == 1 && is_open {
                 let mut rest = &body[10..];
                 counted(&mut rest);
                 assert_eq!(body[7] & 2, 0, "a bridge asks for its session");
