@@ -396,11 +396,11 @@ fn open_file(path: &Path, settings: &Settings, notify: Notify) -> Result<Opened,
         return create_file(path, settings, notify);
     }
     let media: Arc<dyn Media> = Arc::new(RealFile::open(path)?);
-    let cause = if is_copy_of_open_store(&*media) { Damage::Copy } else { Damage::File };
     if media.is_noted_unreadable() {
         let noted = "a part of it could not be read when it was last in use".to_owned();
-        return replace_damaged(path, &media, (&StoreError::Damaged(noted), cause), settings, notify);
+        return replace_damaged(path, &media, (&StoreError::Damaged(noted), Damage::File), settings, notify);
     }
+    let cause = if is_copy_of_open_store(&*media) { Damage::Copy } else { Damage::File };
     match recover::open(media.clone(), settings, notify.clone()) {
         Err(error) if error.is_damage() => replace_damaged(path, &media, (&error, cause), settings, notify),
         other => other,
