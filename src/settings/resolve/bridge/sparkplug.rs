@@ -89,7 +89,7 @@ fn ring(links: &[LinkConfig], node: &[Forwarded<'_>]) -> Option<String> {
         None => "set `key` to the levels of group and node".to_owned(),
     };
     Some(format!(
-        "the Sparkplug messages of a node go to different central brokers, out of order: {remedy} for {}{}",
+        "Sparkplug messages of one node go to different central brokers, out of order: {remedy} for {}{}",
         rule.local_prefix, rule.filter
     ))
 }
