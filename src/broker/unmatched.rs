@@ -5,7 +5,7 @@
 //! queue with such a note compares its messages with the rules. They are counted in the background, a page at a time, whether or not the
 //! central broker is online.
 //!
-//! Bounds: [`FILTERS_MAX`] filters in a note, one timer for each queue that is being counted.
+//! Bounds: `FILTERS_MAX` filters in a note, one timer for each queue that is being counted.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,6 @@
 //! Messages in a bridge's queue that no `out` rule matches any more. They keep their place and are not handed out.
 //!
-//! A stored queue sets them [aside](super::aside) as it reaches them. A queue in memory hands out what is behind them.
+//! A stored queue sets them aside as it reaches them. A queue in memory hands out what is behind them.
 //!
 //! Invariant: `messages` is the number of unmatched messages below `counted_to`. Bound: the filters of one bridge.
 

@@ -12,7 +12,7 @@ import threading
 import time
 
 sys.path.insert(0, os.path.join(sys.prefix, "sparkplug"))
-import pysparkplug as psp  # noqa: E402
+import pysparkplug as psp
 
 
 def level(value):
