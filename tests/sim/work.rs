@@ -93,7 +93,12 @@ impl World {
         let broker = self.gateway().hub.broker_mut();
         match desk {
             Desk::Purge { queue } => {
-                let done = broker.purge_some(QUEUES[queue].name, now).map_or(0, |progress| progress.done);
+                // Most queues are empty most of the time, so the operator goes on to one that is not.
+                let mut purge =
+                    |at: usize| broker.purge_some(QUEUES[at].name, now).map_or(0, |step| step.done);
+                let mut steps =
+                    (0..QUEUES.len()).map(|n| (queue + n) % QUEUES.len()).map(|at| (at, purge(at)));
+                let (queue, done) = steps.find(|(_, done)| *done > 0).unwrap_or((queue, 0));
                 self.book.removed(queue, done, false);
                 self.tally.count("jobs purged", done);
             }
