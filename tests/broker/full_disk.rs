@@ -245,6 +245,7 @@ fn a_forgotten_session_and_a_dashboard_that_acknowledges_nothing_give_way_and_ar
     ]);
     let status = gateway.status();
     assert!(status["health"]["reasons"].to_string().contains("old-logger is offline and fills the disk"));
+    assert!(!status["health"]["reasons"].to_string().contains("old-logger is full"), "{status}");
     let queue =
         status["queues"].as_array().unwrap().iter().find(|queue| queue["name"] == "old-logger").unwrap();
     let (kept, missed) =

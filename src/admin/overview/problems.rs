@@ -26,7 +26,11 @@ pub fn problems(status: &Status, facts: &Facts, watch: &mut Watch) -> Vec<Proble
     found.extend(disk(status, facts, watch).map(with_queues));
     found.extend(facts.stalled.iter().map(|session| with_queues(session.problem())));
     found.extend(status.store.backlogs.iter().filter_map(backlog));
-    found.extend(dropping(status, watch));
+    // A session that gives way is not at a bound of its own, and has its problem already.
+    let gives_way = |problem: &Problem| {
+        facts.stalled.iter().any(|session| session.missed.is_some() && *session.name == *problem.subject)
+    };
+    found.extend(dropping(status, watch).filter(|problem| !gives_way(problem)));
     found.extend(status.links.iter().filter_map(|link| away(link, status, watch)));
     found.extend(status.links.iter().filter_map(|link| at_standby(link, now)));
     found.extend(facts.short_lived.iter().map(|link| short_lived(link)));
@@ -141,7 +145,8 @@ fn dropping(status: &Status, watch: &Watch) -> Option<Problem> {
         name(queue),
         counted(count, "was", "were")
     );
-    let hint = "Look after its consumer, or raise messages_max and bytes_max of [queue] and start the gateway again.";
+    let hint = "Look after its consumer. Unless the disk is full, raise messages_max and bytes_max of [queue] and \
+                start the gateway again.";
     let found = problem("dropping", Severity::Bad, text, hint.to_owned());
     Some(Problem { subject: name(queue).into(), count, since, ..found })
 }
