@@ -203,6 +203,8 @@ fn the_backlog_of_a_slow_consumer_costs_no_sync_and_leaves_nothing_on_the_disk()
     let mut slow = subscriber(address, "slow", "t");
     let mut quick = subscriber(address, "quick", "t");
     let syncs = |gateway: &Gateway| gateway.status()["store"]["syncs"]["ring"].as_u64().expect("a number");
+    // The first batch of a new store writes the row of this boot, whatever else it holds.
+    quick.publish(&Message::retained("first", "commit", 1)).unwrap();
     let before = syncs(&gateway);
     scope(|scope| {
         scope.spawn(move || publish_all(address, 0, 4 << 10, COUNT, 100));

@@ -41,7 +41,8 @@ impl Site {
             uplink.address()
         );
         let site = Self {
-            gateway: GatewayOptions::new().config(&config).start(),
+            // Frequent cuts look like a second client with the same identifier.
+            gateway: GatewayOptions::new().expect_error("client_id").config(&config).start(),
             uplink,
             reader,
             _central: central,
