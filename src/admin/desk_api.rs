@@ -16,7 +16,7 @@ use super::StatusSource;
 use super::entrance::{By, name, refuse};
 use super::operators::{Answer, Desk, Peeked, Question};
 use super::overview::{QueueView, words};
-use crate::broker::operators::names::queues_named;
+use crate::broker::operators::names::{UNMATCHED_SUFFIX, queues_named};
 use crate::refusals::text::plain;
 
 /// Entries of a list, if the request does not say.
@@ -90,6 +90,11 @@ async fn queues(State(sources): State<Sources>, Query(page): Query<Page>) -> Res
 }
 
 async fn queue(State(sources): State<Sources>, Path(name): Path<String>) -> Response {
+    // The totals of the bridge's queues would include the messages that do have a rule.
+    if name.starts_with("$bridge/") && name.ends_with(UNMATCHED_SUFFIX) {
+        let error = "the messages of a removed rule have no totals here; ask for /messages below this path";
+        return refuse(StatusCode::NOT_FOUND, "unknown_queue", error);
+    }
     let (now, all) = match all(&sources).await {
         Ok(found) => found,
         Err(response) => return response,

@@ -93,7 +93,9 @@ impl Proxy {
     /// Forwards again. Connections of which something was swallowed end.
     pub fn mend(&self) {
         self.shared.cut.store(false, Ordering::SeqCst);
+        let open = self.shared.open.lock().expect("no holder of this lock panics");
         self.shared.left.store(usize::MAX, Ordering::SeqCst);
+        drop(open);
         if self.shared.swallows.swap(false, Ordering::SeqCst) {
             self.shared.close_all();
         }
@@ -173,7 +175,9 @@ impl Shared {
                 break;
             }
             if passed < read {
-                self.swallows.store(true, Ordering::SeqCst);
+                // Unless the proxy was mended meanwhile.
+                let _open = self.open.lock().expect("no holder of this lock panics");
+                self.swallows.fetch_or(self.left.load(Ordering::SeqCst) != usize::MAX, Ordering::SeqCst);
             }
         }
         drop(to.shutdown(Shutdown::Both));

@@ -51,6 +51,11 @@ fn a_slip_in_a_filter_loses_nothing_and_reload_and_status_say_what_waits() {
     let said = reload(&mut gateway, &rules(&["a/#", "b/#"]));
     assert!(said.contains("200 messages") && !said.contains("b/#"), "{said}");
     receive(1);
+    assert_eq!(
+        gateway.get("/api/v1/queues/$bridge%2Fcentral:unmatched").0,
+        404,
+        "no totals of other messages"
+    );
     assert_eq!(run(&gateway, &["queue", "purge", "$bridge/central:unmatched"]), "200 messages\n");
     assert!(!reload(&mut gateway, &rules(&["a/#", "b/#"])).contains(command));
     gateway.await_status("an empty queue", |status| (super::waiting(status) == 0).then_some(()));
