@@ -104,9 +104,8 @@ fn the_configured_size_of_the_file_is_a_full_disk_too() {
     media.set_capacity(Some(64 << 20));
     let stored = fill(&mut run, 1, 20_000);
     assert!(stored > 500 && stored < 6000, "{stored}");
-    // The checkpoint that finds the file full may pass the bound, by one ring at most.
     let occupied = media.occupied().unwrap();
-    assert!(occupied <= (6 << 20) + small().ring_bytes, "{occupied}");
+    assert!(occupied <= 6 << 20, "{occupied}");
 }
 
 #[test]

@@ -23,8 +23,8 @@ use tempfile::TempDir;
 
 use crate::harness::{Authority, Login, Version, eventually, free_port};
 
-/// How long a broker may take to start. One that runs on Java or Erlang takes minutes on a busy machine.
-const START: Duration = Duration::from_secs(300);
+/// How long a broker may take to start. One that runs on Java or Erlang takes half a minute on a busy machine.
+const START: Duration = Duration::from_secs(120);
 
 /// What is different about one broker.
 pub struct Kind {
