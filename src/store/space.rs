@@ -21,6 +21,8 @@ use super::rescue::pages::PageCount;
 const RESERVE_PART: u64 = 128;
 /// A write that finds no space gets at least so much of the ballast.
 const PIECE_BYTES_MIN: u64 = 256 << 10;
+/// The ballast stays this far below `disk_max`: a checkpoint writes index pages beside those of its messages.
+const INDEX_BYTES_MAX: u64 = 128 << 10;
 /// Free pages are given back in pieces of this size: commits wait for the file meanwhile.
 const HOLE_BYTES_MAX: u64 = 4 << 20;
 /// Pieces of one pass over the free pages.
@@ -137,6 +139,7 @@ impl Space {
         let mut state = self.state();
         let Ok(disk) = self.measure(&mut state, beside) else { return };
         let left = |bound: u64| {
+            let bound = bound.min(self.file_bytes_max.saturating_sub(INDEX_BYTES_MAX));
             let left = bound.saturating_sub(disk.taken.saturating_add(need));
             left.min(self.ballast_bytes()) / BLOCK_BYTES * BLOCK_BYTES
         };
