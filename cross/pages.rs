@@ -13,7 +13,7 @@ fn main() -> anyhow::Result<()> {
     for name in ["man", "completions"] {
         std::fs::create_dir_all(folder.join(name))?;
     }
-    clap_mangen::generate_to(tidegate::cli::command(), folder.join("man"))?;
+    clap_mangen::generate_to(tidegate_cli::command(), folder.join("man"))?;
     for shell in SHELLS {
         completions(shell, &folder.join("completions"))?;
     }
@@ -21,7 +21,7 @@ fn main() -> anyhow::Result<()> {
 }
 
 fn completions(shell: Shell, folder: &Path) -> anyhow::Result<()> {
-    let path = clap_complete::generate_to(shell, &mut tidegate::cli::command(), "tidegate", folder)?;
+    let path = clap_complete::generate_to(shell, &mut tidegate_cli::command(), "tidegate", folder)?;
     println!("{}", path.display());
     Ok(())
 }

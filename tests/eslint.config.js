@@ -4,7 +4,7 @@ const { configs } = require('@eslint/js');
 const { parse } = require('espree');
 const globals = require('globals');
 
-const PAGE = 'src/admin/page';
+const PAGE = 'src/admin/routes/page';
 const scripts = readdirSync(PAGE).filter((name) => name.endsWith('.js')).map((name) => `${PAGE}/${name}`);
 
 // The scripts of the page share one scope: each may use what another one declares.

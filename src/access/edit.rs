@@ -1,9 +1,9 @@
 //! Changes of a password file by the page for operators: one line at a time, and everything else stays as it is.
 //!
-//! The page has a file of its own, whose lines win over those of the configured one ([`Users::overrule`](super::Users::overrule)). A user who
+//! The page has a file of its own, whose lines win over those of the configured one ([`Users::overrule`](crate::Users::overrule)). A user who
 //! stands in the configured file is taken out by a line `USER:!`.
 
-use super::users::NO_PASSWORD;
+use crate::users::NO_PASSWORD;
 
 /// What a new file begins with.
 const HEAD: &str = "# Written by the page for operators. These lines win over access.password_file.\n";

@@ -8,18 +8,18 @@ use std::sync::Arc;
 
 use hashbrown::HashMap;
 use ring::hmac;
+use tidegate_model::time::Mono;
 
-use super::logins::Gate;
-use super::scram::{self, BadExchange, ClientFirst, Exchange, NONCE_BYTES, Verifier};
-use super::{AddressKey, Denied, Identity, Method, Opening};
-use crate::time::Mono;
+use crate::logins::Gate;
+use crate::scram::{self, BadExchange, ClientFirst, Exchange, NONCE_BYTES, Verifier};
+use crate::{AddressKey, Denied, Identity, Method, Opening};
 
 /// What an entry takes beside its texts, in bytes.
 const ENTRY_BYTES: usize = size_of::<Open>() + size_of::<u64>();
 
 /// A client that has been challenged.
 #[derive(Debug)]
-pub(super) struct Open {
+pub(crate) struct Open {
     user: Arc<str>,
     exchange: Exchange,
     address: AddressKey,
@@ -29,7 +29,7 @@ pub(super) struct Open {
 
 /// All clients that have been challenged and have not answered.
 #[derive(Debug, Default)]
-pub(super) struct Exchanges {
+pub(crate) struct Exchanges {
     open: HashMap<u64, Open>,
     bytes: usize,
     /// Challenges so far: no nonce is used twice.
@@ -37,15 +37,15 @@ pub(super) struct Exchanges {
 }
 
 impl Exchanges {
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.open.len()
     }
 
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    pub(super) fn take(&mut self, id: u64) -> Option<Open> {
+    pub(crate) fn take(&mut self, id: u64) -> Option<Open> {
         let open = self.open.remove(&id)?;
         self.bytes -= open.bytes;
         Some(open)
@@ -156,11 +156,11 @@ impl Gate {
 mod tests {
     use std::num::NonZeroU32;
 
-    use super::super::logins::{Policy, WAITING_MAX};
-    use super::super::password::{SALT_BYTES, Stored};
-    use super::super::scram::tests::answer_to;
-    use super::super::users::Users;
     use super::*;
+    use crate::logins::{Policy, WAITING_MAX};
+    use crate::password::{SALT_BYTES, Stored};
+    use crate::scram::answer_to;
+    use crate::users::Users;
 
     const DECOYS: &str = "$decoy$AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=\n";
 

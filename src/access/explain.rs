@@ -2,11 +2,12 @@
 
 use std::fmt::Write;
 
-use super::pattern::{Names, fill_in};
-use super::rights::{Action, Decision, Reason, Rights, RulePlace};
-use super::rules::RuleSet;
-use crate::limits::Limits;
-use crate::topic::{self, Filter, TopicError};
+use tidegate_model::limits::Limits;
+use tidegate_model::topic::{self, Filter, TopicError};
+
+use crate::pattern::{Names, fill_in};
+use crate::rights::{Action, Decision, Reason, Rights, RulePlace};
+use crate::rules::RuleSet;
 
 /// A question about one client.
 #[derive(Clone, Copy, Debug)]
@@ -91,7 +92,7 @@ fn why(rights: &Rights, question: &Question<'_>, decision: &Decision, text: &mut
         let _ = writeln!(text, "  {}: {}", place_of(rights, place), set.text(place.at()));
         let (written, meant) = (&*set.rule(place.at()).topic, rights.topic_of(place));
         if let Some(meant) = meant.filter(|meant| *meant != written) {
-            let meant = if meant == super::pattern::EVERYTHING { "every topic" } else { meant };
+            let meant = if meant == crate::pattern::EVERYTHING { "every topic" } else { meant };
             let _ = writeln!(text, "  for this client its topic is: {meant}");
         }
     }

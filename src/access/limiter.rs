@@ -3,9 +3,9 @@
 //! Bound: [`ADDRESSES_MAX`]; beyond it the address that has failed least lately is forgotten.
 
 use hashbrown::HashMap;
+use tidegate_model::time::Mono;
 
-use super::AddressKey;
-use crate::time::Mono;
+use crate::AddressKey;
 
 /// Addresses that are remembered for their failures.
 pub const ADDRESSES_MAX: usize = 4096;

@@ -15,7 +15,7 @@ pub struct LineError {
 }
 
 impl LineError {
-    pub(super) fn new(line: u32, what: impl Into<String>) -> Self {
+    pub(crate) fn new(line: u32, what: impl Into<String>) -> Self {
         Self { line, what: what.into() }
     }
 
@@ -38,7 +38,7 @@ impl fmt::Display for LineError {
 impl std::error::Error for LineError {}
 
 /// The lines of a text that say something, with their numbers from 1.
-pub(super) fn lines(text: &str) -> impl Iterator<Item = (u32, &str)> {
+pub(crate) fn lines(text: &str) -> impl Iterator<Item = (u32, &str)> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     (1..).zip(text.lines()).filter(|(_, line)| {
         let line = line.trim_start();
@@ -48,21 +48,21 @@ pub(super) fn lines(text: &str) -> impl Iterator<Item = (u32, &str)> {
 
 /// A word of a line.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Word {
-    pub(super) text: String,
+pub(crate) struct Word {
+    pub(crate) text: String,
     /// It stood between quotes: it is a name, whatever it looks like.
-    pub(super) quoted: bool,
+    pub(crate) quoted: bool,
 }
 
 impl Word {
     /// The word is this keyword.
-    pub(super) fn is(&self, keyword: &str) -> bool {
+    pub(crate) fn is(&self, keyword: &str) -> bool {
         !self.quoted && self.text == keyword
     }
 }
 
 /// Takes a line apart at white space. Between quotes white space is part of the word; `\"` and `\\` stand for themselves there.
-pub(super) fn words(line: &str) -> Result<Vec<Word>, String> {
+pub(crate) fn words(line: &str) -> Result<Vec<Word>, String> {
     if line.len() > LINE_BYTES_MAX {
         return Err(format!("is longer than {LINE_BYTES_MAX} bytes"));
     }

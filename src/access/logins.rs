@@ -15,14 +15,14 @@ use std::sync::Arc;
 
 use hashbrown::HashMap;
 use ring::hmac;
+use tidegate_model::time::Mono;
 
-use super::exchange::Exchanges;
-use super::limiter::Limiter;
-use super::password::HashMemory;
-use super::token::{TokenKeys, looks_like_one};
-use super::users::Users;
-use super::{AddressKey, Denied, Identity, Login, Method};
-use crate::time::Mono;
+use crate::exchange::Exchanges;
+use crate::limiter::Limiter;
+use crate::password::HashMemory;
+use crate::token::{TokenKeys, looks_like_one};
+use crate::users::Users;
+use crate::{AddressKey, Denied, Identity, Login, Method};
 
 /// Logins that may wait for their turn.
 pub const WAITING_MAX: usize = 4096;
@@ -98,17 +98,17 @@ struct Waiting {
 /// Decides logins.
 #[derive(Debug)]
 pub struct Gate {
-    pub(super) policy: Policy,
+    pub(crate) policy: Policy,
     /// Counts changes of the policy.
     round: u32,
-    pub(super) key: hmac::Key,
+    pub(crate) key: hmac::Key,
     verified: HashMap<Mark, Arc<str>>,
     /// Oldest first.
     order: VecDeque<Mark>,
-    pub(super) limiter: Limiter,
+    pub(crate) limiter: Limiter,
     waiting: VecDeque<Waiting>,
     waiting_bytes: usize,
-    pub(super) exchanges: Exchanges,
+    pub(crate) exchanges: Exchanges,
     /// Jobs handed out.
     under_way: usize,
     /// Threads that do them.
@@ -200,7 +200,7 @@ impl Gate {
     }
 
     /// Another login of this size may wait.
-    pub(super) fn has_room(&self, bytes: usize) -> bool {
+    pub(crate) fn has_room(&self, bytes: usize) -> bool {
         self.waiting.len() + self.exchanges.len() < WAITING_MAX
             && self.waiting_bytes + self.exchanges.bytes() + bytes <= WAITING_BYTES_MAX
     }
@@ -332,8 +332,8 @@ pub fn address_key(octets: &[u8]) -> AddressKey {
 
 #[cfg(test)]
 mod tests {
-    use super::super::password::{SALT_BYTES, Stored};
     use super::*;
+    use crate::password::{SALT_BYTES, Stored};
 
     const HOUR: u64 = 3600;
 

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! $argon2id$v=19$m=7168,t=5,p=1$<salt>$<hash>   PHC string, unpadded base64; argon2i and argon2d are read too
-//! $scram-sha-256$i=10000$<salt>$<key>$<key>    see [`scram`](super::scram)
+//! $scram-sha-256$i=10000$<salt>$<key>$<key>    see [`scram`](crate::scram)
 //! $7$<iterations>$<salt>$<hash>                 Mosquitto 2: PBKDF2 with HMAC-SHA512, base64
 //! $6$<salt>$<hash>                              Mosquitto 1: SHA-512 of password and salt, base64
 //! ```
@@ -18,7 +18,7 @@ use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use ring::{digest, pbkdf2};
 use subtle::ConstantTimeEq;
 
-use super::scram::{ITERATIONS_MAX, ITERATIONS_MIN, Verifier};
+use crate::scram::{ITERATIONS_MAX, ITERATIONS_MIN, Verifier};
 
 /// Memory that checking passwords may take, in bytes. Lines that ask for more are refused.
 pub const HASH_MEMORY_BYTES_MAX: u64 = 64 << 20;

@@ -4,32 +4,32 @@
 
 use std::borrow::Cow;
 
-use crate::topic;
+use tidegate_model::topic;
 
 /// Matches every topic, those that begin with `$` too. No filter that a client may send.
-pub(super) const EVERYTHING: &str = "";
+pub(crate) const EVERYTHING: &str = "";
 
 /// What is put in place of `%u` and `%c`.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Names<'a> {
-    pub(super) user: Option<&'a str>,
-    pub(super) client: &'a str,
+pub(crate) struct Names<'a> {
+    pub(crate) user: Option<&'a str>,
+    pub(crate) client: &'a str,
 }
 
 /// Why a pattern cannot be filled in with a name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Unfit {
+pub(crate) struct Unfit {
     /// `u` or `c`.
-    pub(super) name: char,
+    pub(crate) name: char,
 }
 
 /// Whether the pattern has something to be filled in.
-pub(super) fn has_names(pattern: &str) -> bool {
+pub(crate) fn has_names(pattern: &str) -> bool {
     pattern.contains("%u") || pattern.contains("%c")
 }
 
 /// The pattern with the client's names in it. A name that could mean more than one level of that name is unfit.
-pub(super) fn fill_in<'a>(pattern: &'a str, names: &Names<'_>) -> Result<Cow<'a, str>, Unfit> {
+pub(crate) fn fill_in<'a>(pattern: &'a str, names: &Names<'_>) -> Result<Cow<'a, str>, Unfit> {
     if !has_names(pattern) {
         return Ok(Cow::Borrowed(pattern));
     }
@@ -61,7 +61,7 @@ fn is_fit(name: &str, at_front: bool) -> bool {
 }
 
 /// What an unfit name makes of a pattern that denies: everything from its level on.
-pub(super) fn cut_off(pattern: &str) -> String {
+pub(crate) fn cut_off(pattern: &str) -> String {
     let mut kept: Vec<&str> = pattern.split('/').take_while(|level| !has_names(level)).collect();
     if kept.is_empty() {
         return EVERYTHING.to_owned();
@@ -71,17 +71,17 @@ pub(super) fn cut_off(pattern: &str) -> String {
 }
 
 /// Whether the filter matches the topic.
-pub(super) fn matches(filter: &str, topic: &str) -> bool {
+pub(crate) fn matches(filter: &str, topic: &str) -> bool {
     filter == EVERYTHING || topic::matches(filter, topic)
 }
 
 /// Whether every topic that `filter` matches is matched by `pattern`.
-pub(super) fn covers(pattern: &str, filter: &str) -> bool {
+pub(crate) fn covers(pattern: &str, filter: &str) -> bool {
     pattern == EVERYTHING || (filter != EVERYTHING && topic::covers(pattern, filter))
 }
 
 /// The filter that matches what both match, if there is such a topic.
-pub(super) fn intersection<'a>(one: &'a str, other: &'a str) -> Option<Cow<'a, str>> {
+pub(crate) fn intersection<'a>(one: &'a str, other: &'a str) -> Option<Cow<'a, str>> {
     match (one, other) {
         (EVERYTHING, rest) | (rest, EVERYTHING) => Some(Cow::Borrowed(rest)),
         _ => topic::intersection(one, other),

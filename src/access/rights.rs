@@ -14,8 +14,8 @@
 
 use std::sync::Arc;
 
-use super::pattern::{Names, covers, cut_off, fill_in, has_names, intersection, matches};
-use super::rules::{Actions, RuleSet};
+use crate::pattern::{Names, covers, cut_off, fill_in, has_names, intersection, matches};
+use crate::rules::{Actions, RuleSet};
 
 /// Topics of the broker's own, to which no client publishes.
 const SYS_PREFIX: &str = "$SYS/";
@@ -200,7 +200,7 @@ impl Rights {
         self.applied.iter().map(text).collect()
     }
 
-    pub(super) fn set(&self, place: RulePlace) -> &Arc<RuleSet> {
+    pub(crate) fn set(&self, place: RulePlace) -> &Arc<RuleSet> {
         match &self.token {
             Some(token) if place.in_token => token,
             _ => &self.file,
@@ -222,14 +222,14 @@ impl Rights {
     }
 
     /// The rule's topic as it holds for this client.
-    pub(super) fn topic_of(&self, place: RulePlace) -> Option<&str> {
+    pub(crate) fn topic_of(&self, place: RulePlace) -> Option<&str> {
         self.applied.iter().find(|applied| applied.place == place).map(|applied| self.filter_of(applied))
     }
 }
 
 impl RulePlace {
     /// The rule's number in its set.
-    pub(super) fn at(self) -> u32 {
+    pub(crate) fn at(self) -> u32 {
         self.at
     }
 }

@@ -12,11 +12,11 @@
 //! Bounds: [`RULES_MAX`] rules and [`MEMBERS_MAX`] members of groups.
 
 use hashbrown::{HashMap, HashSet};
+use tidegate_model::glob::pattern_matches;
+use tidegate_model::limits::Limits;
+use tidegate_model::topic::Filter;
 
-use super::lines::{LineError, Word, lines, words};
-use crate::limits::Limits;
-use crate::queue::overflow::pattern_matches;
-use crate::topic::Filter;
+use crate::lines::{LineError, Word, lines, words};
 
 /// Rules of one file.
 pub const RULES_MAX: usize = 100_000;
@@ -25,25 +25,25 @@ pub const MEMBERS_MAX: usize = 100_000;
 
 /// What a rule is about, as a set of bits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Actions(u8);
+pub(crate) struct Actions(u8);
 
 impl Actions {
-    pub(super) const READ: Self = Self(1);
-    pub(super) const WRITE: Self = Self(2);
-    pub(super) const SUBSCRIBE: Self = Self(4);
+    pub(crate) const READ: Self = Self(1);
+    pub(crate) const WRITE: Self = Self(2);
+    pub(crate) const SUBSCRIBE: Self = Self(4);
     const ALL: Self = Self(7);
 
-    pub(super) fn has(self, other: Self) -> bool {
+    pub(crate) fn has(self, other: Self) -> bool {
         self.0 & other.0 != 0
     }
 }
 
 /// A condition on a name: `*` stands for any characters.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct NamePattern(Box<str>);
+pub(crate) struct NamePattern(Box<str>);
 
 impl NamePattern {
-    pub(super) fn matches(&self, name: &str) -> bool {
+    pub(crate) fn matches(&self, name: &str) -> bool {
         pattern_matches(&self.0, name)
     }
 
@@ -54,7 +54,7 @@ impl NamePattern {
 
 /// Whom a rule is about. All that is there must hold.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Who {
+pub(crate) struct Who {
     user: Option<NamePattern>,
     group: Option<Box<str>>,
     client: Option<NamePattern>,
@@ -64,13 +64,13 @@ pub(super) struct Who {
 /// One rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rule {
-    pub(super) allow: bool,
-    pub(super) actions: Actions,
+    pub(crate) allow: bool,
+    pub(crate) actions: Actions,
     /// As it was written, with `%u` and `%c`.
-    pub(super) topic: Box<str>,
+    pub(crate) topic: Box<str>,
     /// It is about the SUBSCRIBE of this very filter.
-    pub(super) exactly: bool,
-    pub(super) who: Who,
+    pub(crate) exactly: bool,
+    pub(crate) who: Who,
     /// Where it was written, from 1.
     pub line: u32,
 }
@@ -161,7 +161,7 @@ impl RuleSet {
     }
 
     /// The places of the rules that apply to a client, in order.
-    pub(super) fn applicable(&self, user: Option<&str>, client: &str) -> Vec<u32> {
+    pub(crate) fn applicable(&self, user: Option<&str>, client: &str) -> Vec<u32> {
         let of_user = user.and_then(|user| self.by_user.get(user)).map_or(&[][..], Vec::as_slice);
         let of_client = self.by_client.get(client).map_or(&[][..], Vec::as_slice);
         let mut found: Vec<u32> = [of_user, of_client, &self.others]
@@ -183,12 +183,12 @@ impl RuleSet {
             && !(who.anonymous && user.is_some())
     }
 
-    pub(super) fn rule(&self, at: u32) -> &Rule {
+    pub(crate) fn rule(&self, at: u32) -> &Rule {
         &self.rules[at as usize]
     }
 
     /// The rule as it was written.
-    pub(super) fn text(&self, at: u32) -> &str {
+    pub(crate) fn text(&self, at: u32) -> &str {
         &self.texts[at as usize]
     }
 

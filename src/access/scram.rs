@@ -89,7 +89,7 @@ impl fmt::Display for Verifier {
 
 impl Verifier {
     /// Reads what stands behind `$scram-sha-256$`; `None` when it is damaged.
-    pub(super) fn parse<'a>(mut parts: impl Iterator<Item = &'a str>) -> Option<Self> {
+    pub(crate) fn parse<'a>(mut parts: impl Iterator<Item = &'a str>) -> Option<Self> {
         let iterations = parts.next()?.strip_prefix("i=")?.parse().ok()?;
         let mut decoded = || STANDARD.decode(parts.next()?).ok();
         let salt: Box<[u8]> = decoded()?.into();
@@ -314,8 +314,24 @@ fn as_hash(bytes: &[u8]) -> Hash {
     bytes.try_into().expect("what SHA-256 makes has this length")
 }
 
+/// What a client with this password answers to a challenge, having begun with this message.
+#[cfg(any(test, feature = "testing"))]
+#[allow(clippy::unwrap_used, reason = "for tests")]
+pub fn answer_to(first: &[u8], challenge: &[u8], password: &[u8]) -> String {
+    let first = ClientFirst::parse(first).unwrap();
+    let challenge = std::str::from_utf8(challenge).unwrap();
+    let mut fields = challenge.split(',').map(|field| &field[2..]);
+    let mut next = || fields.next().unwrap();
+    let (nonce, salt, iterations) = (next(), STANDARD.decode(next()).unwrap(), next().parse().unwrap());
+    let unproven = format!("c={},r={nonce}", STANDARD.encode(first.header));
+    let key = mac(&salted(password, &salt, iterations), b"Client Key");
+    let signature = mac(&hash(&key), format!("{},{challenge},{unproven}", first.bare).as_bytes());
+    let proof: Vec<u8> = key.iter().zip(signature).map(|(byte, sign)| byte ^ sign).collect();
+    format!("{unproven},p={}", STANDARD.encode(proof))
+}
+
 #[cfg(test)]
-pub(crate) mod tests {
+mod tests {
     use super::*;
 
     const USER: &str = "n=user,r=rOprNGfwEbeRWgbNEkqO";
@@ -338,20 +354,6 @@ pub(crate) mod tests {
             binding: "biws".into(),
             nonce: NONCE.into(),
         }
-    }
-
-    /// What a client with this password answers to a challenge, having begun with this message.
-    pub(crate) fn answer_to(first: &[u8], challenge: &[u8], password: &[u8]) -> String {
-        let first = ClientFirst::parse(first).unwrap();
-        let challenge = std::str::from_utf8(challenge).unwrap();
-        let mut fields = challenge.split(',').map(|field| &field[2..]);
-        let mut next = || fields.next().unwrap();
-        let (nonce, salt, iterations) = (next(), STANDARD.decode(next()).unwrap(), next().parse().unwrap());
-        let unproven = format!("c={},r={nonce}", STANDARD.encode(first.header));
-        let key = mac(&salted(password, &salt, iterations), b"Client Key");
-        let signature = mac(&hash(&key), format!("{},{challenge},{unproven}", first.bare).as_bytes());
-        let proof: Vec<u8> = key.iter().zip(signature).map(|(byte, sign)| byte ^ sign).collect();
-        format!("{unproven},p={}", STANDARD.encode(proof))
     }
 
     #[test]

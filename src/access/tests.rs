@@ -3,86 +3,12 @@
 use std::sync::Arc;
 
 use proptest::prelude::*;
+use tidegate_model::limits::Limits;
 
-use super::explain::{Question, explain};
-use super::rights::{Action, Rights};
-use super::rules::RuleSet;
-use crate::limits::Limits;
-
-/// Rule sets, each followed by questions. A line that begins with `|` is a rule (the first is line 1 of its set), `default` names
-/// what holds without one. A question is: user (`-`: anonymous), client, action, topic, answer. Answers: `+3` allowed by line 3,
-/// `-3` denied by line 3, `+d` and `-d` by default, `-s3` and `-sd` granted by that, but shared and not readable as a whole,
-/// `-$` a topic of the broker.
-pub(crate) const TABLE: &str = include_str!("table.txt");
-
-/// One question of the table.
-#[derive(Clone, Debug)]
-pub(crate) struct Case {
-    pub(crate) rules: Arc<RuleSet>,
-    pub(crate) user: Option<String>,
-    pub(crate) client: String,
-    pub(crate) action: Action,
-    pub(crate) topic: String,
-    pub(crate) answer: String,
-}
-
-/// All questions of the table.
-pub(crate) fn cases() -> Vec<Case> {
-    let mut cases = Vec::new();
-    let (mut lines, mut default, mut asked) = (String::new(), false, true);
-    let mut rules = Arc::new(RuleSet::empty("acl", false));
-    for line in TABLE.lines().filter(|line| !line.trim().is_empty() && !line.starts_with('#')) {
-        if (line.starts_with('|') || line.starts_with("default ")) && std::mem::take(&mut asked) {
-            (lines, default) = (String::new(), false);
-        }
-        if let Some(rule) = line.strip_prefix('|') {
-            lines += &format!("{}\n", rule.trim());
-        } else if let Some(word) = line.strip_prefix("default ") {
-            default = word == "allow";
-        } else {
-            if !std::mem::replace(&mut asked, true) {
-                rules = Arc::new(RuleSet::parse("acl", &lines, default).unwrap());
-            }
-            let words: Vec<&str> = line.split_whitespace().collect();
-            let [user, client, action, topic, answer] = words[..] else { panic!("{line}") };
-            let action = match action {
-                "read" => Action::Read,
-                "write" => Action::Write,
-                "subscribe" => Action::Subscribe,
-                other => panic!("{other}"),
-            };
-            cases.push(Case {
-                rules: Arc::clone(&rules),
-                user: (user != "-").then(|| user.to_owned()),
-                client: client.to_owned(),
-                action,
-                topic: topic.to_owned(),
-                answer: answer.to_owned(),
-            });
-        }
-    }
-    cases
-}
-
-impl Case {
-    pub(crate) fn allowed(&self) -> bool {
-        self.answer.starts_with('+')
-    }
-
-    pub(crate) fn rights(&self) -> Rights {
-        Rights::new(&self.rules, self.user.as_deref(), &self.client, None)
-    }
-
-    pub(crate) fn explained(&self) -> super::explain::Explanation {
-        let question = Question {
-            user: self.user.as_deref(),
-            client: &self.client,
-            action: self.action,
-            topic: &self.topic,
-        };
-        explain(&self.rights(), &question, &Limits::default()).unwrap()
-    }
-}
+use crate::explain::{Question, explain};
+use crate::rights::{Action, Rights};
+use crate::rules::RuleSet;
+use crate::testing::cases;
 
 #[test]
 fn every_question_of_the_table_is_answered_by_the_rule_that_it_names() {
@@ -212,7 +138,7 @@ fn allows(pattern: &str, user: &str, client: &str, topic: &str) -> bool {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 4000, ..crate::random_tests::config() })]
+    #![proptest_config(ProptestConfig { cases: 4000, ..tidegate_model::testing::proptest_config() })]
 
     #[test]
     fn no_name_that_a_client_chooses_widens_a_pattern(
@@ -246,7 +172,7 @@ proptest! {
         let rights = Rights::new(&Arc::new(set), Some(&user), &client, None);
         let literal = with_names(&pattern, &user, &client);
         let names_are_text = ![&user, &client].iter().any(|name| name.contains(['+', '#']));
-        if names_are_text && crate::topic::matches(&literal, &topic) {
+        if names_are_text && tidegate_model::topic::matches(&literal, &topic) {
             prop_assert!(!rights.read(&topic).allowed, "{pattern} {user:?} {client:?} {topic:?}");
         }
     }
@@ -262,7 +188,7 @@ proptest! {
             .collect();
         let rights = Rights::new(&Arc::new(RuleSet::parse("acl", &text, default).unwrap()), Some("a"), "b", None);
         let filter = filter.replace("%u", "a").replace("%c", "b");
-        if crate::topic::matches(&filter, &topic) {
+        if tidegate_model::topic::matches(&filter, &topic) {
             let readable = rights.read(&topic).allowed;
             prop_assert!(readable || !rights.reads_all(&filter), "{text} {filter} {topic}");
             prop_assert!(!readable || rights.subscribe(&filter, false).allowed, "{text} {filter} {topic}");

@@ -14,7 +14,7 @@ use ring::{digest, hmac, signature as sign};
 use serde_json::{Map, Value};
 use signature::Verifier;
 
-use super::{Identity, Method, RuleSet};
+use crate::{Identity, Method, RuleSet};
 
 /// Rules in one token.
 pub const TOKEN_RULES_MAX: usize = 256;

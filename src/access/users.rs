@@ -13,9 +13,9 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hashbrown::HashMap;
 
-use super::lines::{LineError, lines};
-use super::password::Stored;
-use super::scram::Verifier;
+use crate::lines::{LineError, lines};
+use crate::password::Stored;
+use crate::scram::Verifier;
 
 /// Users of one file.
 pub const USERS_MAX: usize = 100_000;
@@ -225,8 +225,8 @@ pub fn check_name(user: &str) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::password::{HashMemory, SALT_BYTES};
     use super::*;
+    use crate::password::{HashMemory, SALT_BYTES};
 
     #[test]
     fn users_are_read_and_mistakes_told_with_their_lines() {

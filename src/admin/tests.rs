@@ -9,9 +9,10 @@ use axum::Extension;
 use axum::extract::ConnectInfo;
 use tempfile::TempDir;
 
-use super::client::{ClientError, get, get_tcp};
-use super::status::{Health, HealthState};
 use super::*;
+use crate::client::{ClientError, get, get_tcp};
+use crate::report::source::{StatusRequest, status_channel};
+use crate::report::status::{Health, HealthState};
 
 /// A served admin interface; stops when it goes away.
 struct Admin {
@@ -88,8 +89,11 @@ fn tell(request: StatusRequest, status: Status) {
     match request {
         StatusRequest::Status(asker) => drop(asker.send(Arc::new(status))),
         StatusRequest::Overview(asker) => {
-            let overview =
-                Overview::new(&status, &overview::Facts::default(), &mut overview::Watch::default());
+            let overview = Overview::new(
+                &status,
+                &crate::report::overview::Facts::default(),
+                &mut crate::report::overview::Watch::default(),
+            );
             drop(asker.send(Arc::new(overview)));
         }
     }
@@ -180,7 +184,7 @@ fn an_unknown_path_lists_what_there_is() {
     assert_eq!(code, 404);
     let body: serde_json::Value = serde_json::from_str(&body).unwrap();
     assert_eq!(body["error"], "there is nothing at /nothing");
-    assert_eq!(body["paths"], serde_json::json!(http::PATHS));
+    assert_eq!(body["paths"], serde_json::json!(crate::routes::PATHS));
 }
 
 #[test]
@@ -200,7 +204,7 @@ fn a_head_without_an_end_is_cut_off() {
     let admin = start_with(HealthState::Ready);
     let mut stream = std::os::unix::net::UnixStream::connect(admin.socket()).unwrap();
     let mut head = b"GET /status HTTP/1.1\r\nX: ".to_vec();
-    head.resize(guard::REQUEST_BYTES_MAX + 1, b'x');
+    head.resize(crate::http::guard::REQUEST_BYTES_MAX + 1, b'x');
     let _cut_off_early = stream.write_all(&head);
     let mut answer = Vec::new();
     let _reset = stream.read_to_end(&mut answer);
@@ -224,7 +228,7 @@ fn whoever_comes_from_another_machine_sees_nothing_without_a_session() {
         runtime.block_on(async {
             for (address, from) in addresses.into_iter().zip(["127.0.0.1:5", "192.168.1.63:5"]) {
                 let from = Extension(ConnectInfo(Peer::at(from.parse().unwrap())));
-                let bundles = support::Source::new(Arc::default(), std::path::PathBuf::new());
+                let bundles = crate::routes::support::Source::new(Arc::default(), std::path::PathBuf::new());
                 let (_, router) = routers(source.clone(), None, bundles, &Entrance::new(None, None));
                 let listener = TcpListener::bind(address).await.unwrap();
                 tokio::spawn(axum::serve(listener, router.layer(from)).into_future());

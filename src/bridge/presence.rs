@@ -10,10 +10,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-
-use crate::limits::Limits;
-use crate::time::Mono;
-use crate::topic::{check_name, matches};
+use tidegate_model::limits::Limits;
+use tidegate_model::time::Mono;
+use tidegate_model::topic::{check_name, matches};
 
 /// Longest report, in bytes. Nobody makes a longer one.
 pub const REPORT_BYTES_MAX: usize = 4096;

@@ -1,9 +1,10 @@
 //! What a link tells operators beside its counters: outages, the message that it waits for, the last refusal.
 //! Pure.
 
-use super::upstream::Tag;
-use super::window::Entry;
-use crate::time::Mono;
+use tidegate_model::time::Mono;
+
+use crate::link::window::Entry;
+use crate::orders::Tag;
 
 /// A part of the link's snapshot, which the link renews after each turn.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -43,7 +44,7 @@ pub struct Refusal {
 
 impl Progress {
     /// Messages flow from now on, or no longer.
-    pub(super) fn note_connection(&mut self, is_up: bool, now: Mono) {
+    pub(crate) fn note_connection(&mut self, is_up: bool, now: Mono) {
         if !is_up {
             self.offline_since = Some(now);
         } else if let Some(since) = self.offline_since.take() {
@@ -52,7 +53,7 @@ impl Progress {
     }
 
     /// `first` is the oldest message of the window that was sent.
-    pub(super) fn note_first(&mut self, first: Option<(Tag, &Entry)>) {
+    pub(crate) fn note_first(&mut self, first: Option<(Tag, &Entry)>) {
         if self.unacknowledged.as_ref().map(|known| known.tag) == first.map(|(tag, _)| tag) {
             return;
         }

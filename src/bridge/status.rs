@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use serde::Serialize;
+use tidegate_model::time::{Mono, Now, Wall};
 use tokio::sync::Notify;
 
-use super::LinkConfig;
-use super::progress::Progress;
-use crate::time::{Mono, Now, Wall};
+use crate::config::LinkConfig;
+use crate::progress::Progress;
 
 /// An upstream that still sends after so long does not do so because something has waited there.
 const FAREWELL_MAX: Duration = Duration::from_secs(3600);

@@ -4,14 +4,15 @@
 //! a connection is open, and what else [`Link`] asks for.
 
 use bytes::{Bytes, BytesMut};
+use tidegate_model::api::ClientEvent;
+use tidegate_model::link::priority::Lane;
+use tidegate_model::time::{Mono, Now};
 
-use super::conversation::{self, Conversation};
-use super::link::{Detached, Link, Transport};
-use super::upstream::{Cause, Credentials, Order, Outcome};
-use super::{LinkConfig, LinkState, WRITE_BUFFER_BYTES_HIGH};
-use crate::api::ClientEvent;
-use crate::broker::lanes::Lane;
-use crate::time::{Mono, Now};
+use crate::config::{LinkConfig, WRITE_BUFFER_BYTES_HIGH};
+use crate::link::{Detached, Link, Transport};
+use crate::orders::{Cause, Credentials, Order, Outcome};
+use crate::status::LinkState;
+use crate::upstream::{self, Conversation};
 
 /// A link with its upstream's protocol.
 #[derive(Debug)]
@@ -25,7 +26,7 @@ impl Uplink {
     /// A link that is not attached yet. `seed` feeds the jitter of its pauses.
     #[must_use]
     pub fn new(config: LinkConfig, seed: u64) -> Self {
-        let session = conversation::begin(&config);
+        let session = upstream::begin(&config);
         Self { session, link: Link::new(config, seed) }
     }
 

@@ -3,15 +3,16 @@
 
 use std::collections::HashSet;
 
-use crate::api::table::SessionKey;
-use crate::broker::Broker;
-use crate::broker::subscribe::subscription_bytes;
-use crate::broker::tick::Timer;
+use tidegate_model::api::table::SessionKey;
+
+use crate::Broker;
+use crate::clients::subscribe::subscription_bytes;
 use crate::queue::expiry::Pass;
 use crate::queue::window::entry_memory;
 use crate::queue::{Discard, Load, Owner};
 use crate::session::Session;
 use crate::session::inflight::Stage;
+use crate::tick::Timer;
 
 impl Broker {
     /// For a test that must notice it; see [`Journal::trust_disk`](crate::journal::Journal::trust_disk).
@@ -61,7 +62,7 @@ impl Broker {
         let subscriptions: usize = self.sessions.iter().map(|(_, session)| of_session(session)).sum();
         assert_eq!(subscriptions, self.subscriptions, "I4: subscriptions");
         let all = self.sessions.iter().flat_map(|(_, session)| session.subscriptions.keys());
-        let sys = all.filter(|filter| super::sys::is_sys_filter(filter)).count();
+        let sys = all.filter(|filter| crate::clients::sys::is_sys_filter(filter)).count();
         assert_eq!(sys, self.sys.subscriptions, "I4: subscriptions to the broker's own topics");
         let open = self.sessions.iter().filter_map(|(_, session)| session.transactions.as_deref());
         let held: u64 = open.flat_map(|own| own.values()).map(|transaction| transaction.bytes).sum();

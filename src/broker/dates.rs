@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use crate::api::SessionExpiry;
-use crate::api::table::{QueueKey, SessionKey};
-use crate::broker::Broker;
-use crate::broker::tick::Timer;
-use crate::store::contract::{Op, Recovered, Space};
-use crate::time::{Calendar, Now, Start, Timeline, Wall};
+use tidegate_model::api::SessionExpiry;
+use tidegate_model::api::table::{QueueKey, SessionKey};
+use tidegate_model::storage::{Op, Recovered, Space};
+use tidegate_model::time::{Calendar, Now, Start, Timeline, Wall};
+
+use crate::Broker;
+use crate::tick::Timer;
 
 impl Broker {
     /// Resumes the timeline and the calendar of the store. Call it before [`restore`](Self::restore), so that
@@ -50,7 +51,7 @@ impl Broker {
     }
 
     /// Sets the timer of an offline session, from its expiry interval and the end of its connection.
-    pub(super) fn plan_session_end(&mut self, key: SessionKey, now: Now) {
+    pub(crate) fn plan_session_end(&mut self, key: SessionKey, now: Now) {
         let session = &mut self.sessions[key];
         let seconds = match session.expiry {
             SessionExpiry::WithConnection => 0,

@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
-use crate::api::table::SessionKey;
-use crate::broker::Broker;
+use tidegate_model::api::table::SessionKey;
+use tidegate_model::storage::Space;
+use tidegate_model::time::{Mono, Now};
+
+use crate::Broker;
 use crate::queue::QueueRef;
-use crate::store::contract::Space;
-use crate::time::{Mono, Now};
 
 /// What a deadline is for.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Timer {
+pub(crate) enum Timer {
     /// The session ends, since nobody came back.
     SessionEnd(SessionKey),
     /// The client's will is published.
@@ -95,7 +96,7 @@ impl Broker {
         if self.retained_expiry.is_some_and(|at| at <= now.mono) {
             for topic in self.retained.expire(now.wall, RETAINED_EXPIRED_PER_TURN_MAX) {
                 self.stats.retained_expired += 1;
-                if !super::publish::is_sys(&topic) {
+                if !crate::dispatch::publish::is_sys(&topic) {
                     self.journal.delete_leftover(Space::Retained, topic.as_bytes().into());
                 }
                 self.note_retained_expiry(&topic);
@@ -105,7 +106,7 @@ impl Broker {
     }
 
     /// Sets the deadline for the retained message that expires first.
-    pub(super) fn plan_retained_expiry(&mut self, now: Now) {
+    pub(crate) fn plan_retained_expiry(&mut self, now: Now) {
         let next = self.retained.next_expiry();
         self.retained_expiry = next.map(|at| now.mono.plus_millis(at.millis_since(now.wall)));
     }

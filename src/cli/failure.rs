@@ -4,10 +4,11 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use rustix::process::geteuid;
+use tidegate_admin::client::ClientError;
 
-use super::support::CONFIGURATION;
-use super::{SettingsArgs, service};
-use crate::admin::client::ClientError;
+use crate::SettingsArgs;
+use crate::setup::service;
+use crate::support::CONFIGURATION;
 
 /// All causes in one line.
 pub fn told(error: &anyhow::Error) -> String {

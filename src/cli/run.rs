@@ -4,13 +4,12 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use clap::Args;
+use tidegate_driver::{Reload, logging};
+use tidegate_files::rights;
+use tidegate_settings::certificates::{link_findings, server_config};
+use tidegate_settings::{Loaded, Settings, SettingsError, memory_parts, memory_sum};
 
-use super::{EXIT_FAILURE, SettingsArgs};
-use crate::driver::Reload;
-use crate::files::rights;
-use crate::settings::certificates::{link_findings, server_config};
-use crate::settings::{Loaded, Settings, SettingsError, memory_parts, memory_sum};
-use crate::{driver, logging};
+use crate::{EXIT_FAILURE, SettingsArgs};
 
 /// Lines of the password file that are told one by one.
 const WRONG_LINES_SHOWN: usize = 5;
@@ -19,7 +18,7 @@ const WRONG_LINES_SHOWN: usize = 5;
 #[derive(Clone, Debug, Args)]
 pub struct RunArgs {
     #[command(flatten)]
-    pub(super) settings: SettingsArgs,
+    pub(crate) settings: SettingsArgs,
     /// Waits, and serves nobody, as long as another gateway has the store; then takes over from it.
     #[arg(long)]
     standby: bool,
@@ -55,7 +54,7 @@ pub fn run(args: &RunArgs) -> anyhow::Result<ExitCode> {
         tracing::error!("stopped: {what}");
         return Ok(ExitCode::from(EXIT_FAILURE));
     }
-    if let Err(error) = driver::run(loaded.settings, access, reload, standby) {
+    if let Err(error) = tidegate_driver::run(loaded.settings, access, reload, standby) {
         tracing::error!("stopped: {error:#}");
         return Ok(ExitCode::from(EXIT_FAILURE));
     }

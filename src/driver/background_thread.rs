@@ -6,23 +6,24 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tidegate_admin::http::listener::Certificate;
+use tidegate_admin::http::operator_logins::people_channel;
+use tidegate_admin::report::source::StatusSource;
+use tidegate_admin::routes::clients::clients_channel;
+use tidegate_admin::routes::queues::Desk;
+use tidegate_admin::routes::reload::ReloadSource;
+use tidegate_admin::routes::watch::watch_channel;
+use tidegate_admin::{AdminOptions, Owner};
+use tidegate_bridge::io::LinkClock;
+use tidegate_model::limits::Limits;
+use tidegate_settings::Settings;
+use tidegate_store::StoreTools;
 use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::{mpsc, oneshot, watch};
 use tracing::{error, warn};
 
-use crate::admin::clients::clients_channel;
-use crate::admin::door::Certificate;
-use crate::admin::operators::Desk;
-use crate::admin::passing::watch_channel;
-use crate::admin::people::people_channel;
-use crate::admin::reload::ReloadSource;
-use crate::admin::{self, AdminOptions, Owner, StatusSource};
-use crate::bridge::LinkClock;
-use crate::driver::link_tasks::{self, Order};
-use crate::driver::ports::Errand;
-use crate::limits::Limits;
-use crate::settings::Settings;
-use crate::store::StoreTools;
+use crate::links::tasks::{self, Order};
+use crate::requests::Errand;
 
 /// Threads for name look-ups.
 const BLOCKING_THREADS_MAX: usize = 8;
@@ -65,8 +66,14 @@ pub struct SideParts {
 /// # Errors
 /// When the system has no thread or no runtime to give.
 pub fn start(settings: &Settings, parts: SideParts) -> io::Result<Side> {
-    let admin =
-        AdminOptions { certificate: parts.certificate.clone(), ..AdminOptions::from(&settings.admin) };
+    let admin = AdminOptions {
+        socket: settings.admin.socket.clone(),
+        http: settings.admin.http,
+        certificate: parts.certificate.clone(),
+        plain_remote: settings.admin.plain_remote,
+        names: settings.admin.names.clone().into(),
+        support: settings.admin.support.clone().into(),
+    };
     parts.ports.try_send(Errand::WatchDisk).expect("the first errand finds room");
     let (done_tx, done) = oneshot::channel();
     std::thread::Builder::new().name("side".into()).spawn(move || {
@@ -99,7 +106,7 @@ async fn run(admin: AdminOptions, parts: SideParts) {
     let (people, logins) = people_channel();
     tasks.spawn_local(pass_on(logins, parts.ports, Errand::Person));
     // What passes the links' wishes on ends with the last of them.
-    tasks.spawn_local(link_tasks::serve(
+    tasks.spawn_local(tasks::serve(
         parts.orders,
         ports,
         parts.clock,
@@ -120,7 +127,7 @@ async fn run(admin: AdminOptions, parts: SideParts) {
     let shutdown = stop.clone();
     tasks.spawn_local(async move {
         let socket = admin.socket.clone();
-        if let Err(error) = admin::serve_with_owner(admin, source, Some(owner), shutdown).await {
+        if let Err(error) = tidegate_admin::serve_with_owner(admin, source, Some(owner), shutdown).await {
             error!(%error, socket = %socket.display(), "the admin interface is not available; clients are served all the same");
         }
     });

@@ -6,16 +6,16 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow};
+use tidegate_access::policy::Access;
+use tidegate_model::storage::Recovered;
+use tidegate_settings::{Listener, Settings};
+use tidegate_store::{Store, StoreError, StoreOptions, is_in_use};
 use tokio::sync::Notify;
 use tracing::{error, info, warn};
 
-use super::accept::{self, Listeners};
-use super::reload::Reload;
-use super::signals;
-use crate::net::hub::Access;
-use crate::settings::{Listener, Settings};
-use crate::store::contract::Recovered;
-use crate::store::{Store, StoreError, StoreOptions, is_in_use};
+use crate::listen::accept::{self, Listeners};
+use crate::reload::Reload;
+use crate::signals;
 
 /// How often a gateway that stands by looks whether the store is free: a part of the time in which it is to take over.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
@@ -118,7 +118,7 @@ async fn read_again(plan: &mut Plan, reload: &Reload) {
     let read = move || {
         let settings = load()?.settings;
         let access = settings.read_access_at_start(&mut Vec::new())?;
-        Ok::<_, crate::settings::SettingsError>((settings, access))
+        Ok::<_, tidegate_settings::SettingsError>((settings, access))
     };
     match tokio::task::spawn_blocking(read).await {
         Ok(Ok((settings, access))) => {

@@ -5,10 +5,11 @@
 
 use std::sync::Arc;
 
-use crate::admin::table::bytes;
-use crate::driver::reload::Load;
-use crate::limits::Limits;
-use crate::settings::Settings;
+use tidegate_admin::report::table::bytes;
+use tidegate_model::limits::Limits;
+use tidegate_settings::Settings;
+
+use crate::reload::Load;
 
 /// The ring has to hold so many of the largest transactions.
 const TRANSACTIONS_IN_RING_MIN: u64 = 2;
@@ -78,8 +79,9 @@ pub fn fitted(load: Load, ring_bytes: u64) -> Load {
 
 #[cfg(test)]
 mod tests {
+    use tidegate_bridge::config::{LinkConfig, Rule};
+
     use super::*;
-    use crate::bridge::{LinkConfig, Rule};
 
     const MIB: u32 = 1 << 20;
 

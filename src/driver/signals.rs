@@ -50,7 +50,7 @@ impl Signals {
 pub fn abort_on_panic() {
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {
-        if crate::store::panic_is_caught(info.location().map_or("", |place| place.file())) {
+        if tidegate_store::panic_is_caught(info.location().map_or("", |place| place.file())) {
             return;
         }
         error!(%info, "bug: the process ends and can be restarted safely");

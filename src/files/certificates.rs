@@ -14,8 +14,8 @@ use x509_parser::prelude::FromDer;
 use x509_parser::revocation_list::CertificateRevocationList;
 use x509_parser::time::ASN1Time;
 
-use super::rights::cannot_read;
-use super::text;
+use crate::rights::cannot_read;
+use crate::text;
 
 /// Size of a file with certificates, in bytes.
 const FILE_BYTES_MAX: u64 = 16 << 20;

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use rustix::fs::{FlockOperation, flock};
 
-use super::text;
+use crate::text;
 
 /// For the process's own user alone.
 const MODE: u32 = 0o600;

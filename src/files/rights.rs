@@ -10,7 +10,7 @@ use rustix::fs::Access;
 use rustix::io::Errno;
 use rustix::process::{getegid, geteuid};
 
-use super::mounts::MissingDisk;
+use crate::mounts::MissingDisk;
 
 /// The name of a user or group in `/etc/passwd` or `/etc/group`, or its number.
 fn name_in(table: &str, id: u32) -> String {

@@ -1,10 +1,11 @@
 //! What every protocol adapter tells the hub.
 
-use crate::api::{ClientCommand, ConnectRequest};
-use crate::net::outbox::{BufferPool, Outbox};
-use crate::net::traffic::Traffic;
-use crate::refusals::Cause;
-use crate::time::{Calendar, Now};
+use tidegate_model::api::{ClientCommand, ConnectRequest};
+use tidegate_model::refusals::Cause;
+use tidegate_model::time::{Calendar, Now};
+
+use crate::outbox::{BufferPool, Outbox};
+use crate::traffic::Traffic;
 
 /// What the front of the input was.
 #[derive(Debug)]
@@ -80,12 +81,12 @@ pub struct Complaint {
 }
 
 /// What an event is written with.
-pub(super) struct Writer<'a> {
-    pub(super) now: Now,
-    pub(super) calendar: &'a Calendar,
-    pub(super) outbox: &'a mut Outbox,
-    pub(super) pool: &'a mut BufferPool,
-    pub(super) traffic: &'a mut Traffic,
+pub(crate) struct Writer<'a> {
+    pub(crate) now: Now,
+    pub(crate) calendar: &'a Calendar,
+    pub(crate) outbox: &'a mut Outbox,
+    pub(crate) pool: &'a mut BufferPool,
+    pub(crate) traffic: &'a mut Traffic,
 }
 
 /// How an event was put into the outbox.

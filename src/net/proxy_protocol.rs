@@ -179,7 +179,7 @@ mod tests {
     }
 
     proptest::proptest! {
-        #![proptest_config(crate::random_tests::config())]
+        #![proptest_config(tidegate_model::testing::proptest_config())]
 
         #[test]
         fn mangled_headers_are_read_or_refused_and_never_a_panic(

@@ -7,17 +7,17 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::place::{Place, SettingsError};
-use super::{Listener, Settings};
-use crate::access::lines::LineError;
-use crate::access::staff::{Roles, Staff};
-use crate::access::token::TokenTerms;
-use crate::access::{Policy, RuleSet, TokenKeys, Users};
-use crate::admin::users::PasswordFiles;
-use crate::broker::AccessRules;
-use crate::files::rights::cannot_read;
-use crate::files::text;
-use crate::net::hub::Access;
+use tidegate_access::lines::LineError;
+use tidegate_access::policy::{Access, AccessRules};
+use tidegate_access::roles::{Roles, Staff};
+use tidegate_access::token::TokenTerms;
+use tidegate_access::{Policy, RuleSet, TokenKeys, Users};
+use tidegate_files::password_files::PasswordFiles;
+use tidegate_files::rights::cannot_read;
+use tidegate_files::text;
+
+use crate::place::{Place, SettingsError};
+use crate::{Listener, Settings};
 
 /// Size of one file in bytes.
 pub const ACCESS_FILE_BYTES_MAX: u64 = 32 << 20;

@@ -10,12 +10,12 @@ use rustls::ServerConfig;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{VerifierBuilderError, WebPkiClientVerifier};
 use rustls::sign::SingleCertAndKey;
+use tidegate_bridge::config::TlsConfig;
+use tidegate_files::certificates::{authorities, certificates, date_doubt, doubts, identity, revoked};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer;
 
-use super::{ClientCertificate, ListenerTls};
-use crate::bridge::TlsConfig;
-use crate::files::certificates::{authorities, certificates, date_doubt, doubts, identity, revoked};
+use crate::{ClientCertificate, ListenerTls};
 
 /// The configuration of a TLS listener.
 ///

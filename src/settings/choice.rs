@@ -6,8 +6,8 @@ use std::marker::PhantomData;
 use serde::de::{self, Deserialize, Deserializer, Visitor};
 use serde::{Serialize, Serializer};
 
-use super::keys::nearest;
-use super::raw::{
+use crate::keys::nearest;
+use crate::raw::{
     RawAlgorithm, RawCertificateUser, RawClientCertificate, RawDefault, RawLogFormat, RawOverflow, RawSafety,
     RawSessions,
 };

@@ -1,9 +1,10 @@
 //! Which keys exist. The lists come from the serde structs themselves, so that they cannot lag behind.
 
-use serde::de::{DeserializeOwned, Deserializer, Error, Visitor, value::Error as Stop};
+use serde::de::value::Error as Stop;
+use serde::de::{DeserializeOwned, Deserializer, Error, Visitor};
 use serde::forward_to_deserialize_any;
 
-use super::raw::{
+use crate::raw::{
     Raw, RawAccess, RawAdmin, RawBacklog, RawBridge, RawDurability, RawFleet, RawIn, RawJwt, RawLimits,
     RawListener, RawLog, RawOut, RawQueue, RawQueueDef, RawQueueRule, RawStore, RawTopicRule, RawUpstream,
 };

@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use config::{File, FileFormat, Source, Value, ValueKind};
+use tidegate_files::text;
 
-use super::keys::{self, Section};
-use super::load::{Environment, about_line, explain, read, without_comment};
-use super::place::{Origins, Place, SettingsError};
-use super::placeholders;
-use super::positions::note_positions;
-use super::raw::Raw;
-use super::target::{Target, in_order};
-use super::tree::{Step, Tree, name_key, takes_texts};
-use super::typed::{self, VARIABLE_PREFIX};
-use crate::files::text;
+use crate::keys::{self, Section};
+use crate::load::{Environment, about_line, explain, read, without_comment};
+use crate::place::{Origins, Place, SettingsError};
+use crate::placeholders;
+use crate::positions::note_positions;
+use crate::raw::Raw;
+use crate::target::{Target, in_order};
+use crate::tree::{Step, Tree, name_key, takes_texts};
+use crate::typed::{self, VARIABLE_PREFIX};
 
 /// What the layers say so far.
 #[derive(Default)]

@@ -3,8 +3,9 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use super::url::Url;
-use crate::net::origin::Protocol;
+use tidegate_model::api::protocol::Protocol;
+
+use crate::url::Url;
 
 /// What carries the protocol's bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -127,13 +128,13 @@ impl Listener {
 
     /// Both are for all addresses of this machine and for the same port, one with IPv6 and one with IPv4.
     #[must_use]
-    pub(super) fn completes(&self, other: &Self) -> bool {
+    pub(crate) fn completes(&self, other: &Self) -> bool {
         matches!((self.addr(), other.addr()), (Some(a), Some(b)) if completes(a, b))
     }
 
     /// The system refuses one of the two because the other one has its address already.
     #[must_use]
-    pub(super) fn excludes(&self, other: &Self) -> bool {
+    pub(crate) fn excludes(&self, other: &Self) -> bool {
         match (self.addr(), other.addr()) {
             (Some(a), Some(b)) => excludes(a, b),
             _ => self.endpoint == other.endpoint,
@@ -156,7 +157,7 @@ pub fn excludes(a: SocketAddr, b: SocketAddr) -> bool {
 
 /// What a listener's URL says.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct ListenerUrl {
+pub(crate) struct ListenerUrl {
     pub transport: Transport,
     pub endpoint: Endpoint,
     pub both_loopbacks: bool,
@@ -178,14 +179,14 @@ const SCHEMES: [Scheme; 8] = [
     ("stomp+unix", Transport::Unix, Some(Protocol::Stomp), 0),
 ];
 /// Longest path of a Unix socket in bytes (`sun_path` less the final zero).
-pub(super) const SOCKET_PATH_BYTES_MAX: usize = 107;
+pub(crate) const SOCKET_PATH_BYTES_MAX: usize = 107;
 
 impl ListenerUrl {
     /// Takes `text` apart.
     ///
     /// # Errors
     /// A sentence that says what is wrong.
-    pub(super) fn parse(text: &str) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let text = text.trim();
         let (scheme, rest) = text.split_once("://").ok_or_else(|| no_url(text))?;
         let scheme = scheme.to_ascii_lowercase();

@@ -5,14 +5,14 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use config::ConfigError;
+use tidegate_files::rights::cannot_read;
+use tidegate_files::text;
 
-use super::Settings;
-use super::layers::{Layers, Merged};
-use super::place::{Origins, Place, SettingsError};
-use super::raw::{Raw, RawListener};
-use super::resolve::resolve;
-use crate::files::rights::cannot_read;
-use crate::files::text;
+use crate::Settings;
+use crate::layers::{Layers, Merged};
+use crate::place::{Origins, Place, SettingsError};
+use crate::raw::{Raw, RawListener};
+use crate::resolve::resolve;
 
 /// Size of one configuration file in bytes.
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -44,9 +44,9 @@ impl Environment {
         Self {
             variables: std::env::vars_os().filter_map(text).collect(),
             root: rustix::process::geteuid().is_root(),
-            memory_bytes: super::machine::memory_bytes(),
-            host_name: super::machine::host_name(),
-            machine_id: super::machine::machine_id(),
+            memory_bytes: crate::machine::memory_bytes(),
+            host_name: crate::machine::host_name(),
+            machine_id: crate::machine::machine_id(),
         }
     }
 }
@@ -74,9 +74,9 @@ pub struct Loaded {
     /// Memory that the process may use, in bytes, if that is known.
     pub memory_bytes: Option<u64>,
     /// The merged file with the derived values filled in.
-    pub(super) effective: Raw,
+    pub(crate) effective: Raw,
     /// Who has set what.
-    pub(super) origins: Origins,
+    pub(crate) origins: Origins,
 }
 
 /// Loads the configuration `file` (if any), the files in `conf.d` beside it, the environment's variables and the flags.
@@ -158,7 +158,7 @@ fn conf_files(file: &Path, left_out: &mut Vec<String>) -> Result<Vec<PathBuf>, S
     Ok(files)
 }
 
-pub(super) fn read(file: &Path) -> Result<String, SettingsError> {
+pub(crate) fn read(file: &Path) -> Result<String, SettingsError> {
     let error = |what: String| SettingsError::new(Place::File(file.into()), "", what);
     let opened = std::fs::File::open(file).map_err(|e| error(cannot_read(file, &e)))?;
     let mut bytes = Vec::new();
@@ -177,7 +177,7 @@ pub(super) fn read(file: &Path) -> Result<String, SettingsError> {
 }
 
 /// A line of a file without its comment.
-pub(super) fn without_comment(line: &str) -> &str {
+pub(crate) fn without_comment(line: &str) -> &str {
     let mut quote = None;
     for (at, c) in line.char_indices() {
         match quote {
@@ -191,7 +191,7 @@ pub(super) fn without_comment(line: &str) -> &str {
 }
 
 /// Adds what may be the cause, and what nobody sees, to a complaint about the same line.
-pub(super) fn about_line(mut error: SettingsError, deceptive: &[(Place, String)]) -> SettingsError {
+pub(crate) fn about_line(mut error: SettingsError, deceptive: &[(Place, String)]) -> SettingsError {
     if let Some((_, said)) = deceptive.iter().find(|(place, _)| *place == error.place) {
         error.what = format!("{}; {said}", error.what.trim_end());
     }
@@ -199,7 +199,7 @@ pub(super) fn about_line(mut error: SettingsError, deceptive: &[(Place, String)]
 }
 
 /// Turns what `config` found into a place and a sentence.
-pub(super) fn explain(error: ConfigError, origins: &Origins) -> SettingsError {
+pub(crate) fn explain(error: ConfigError, origins: &Origins) -> SettingsError {
     match error {
         ConfigError::At { error, key: Some(key), .. } => origins.error(&dotted(&key), error.to_string()),
         ConfigError::Type { unexpected, expected, key: Some(key), .. } => {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use crate::files::text::Unreadable;
+use tidegate_files::text::Unreadable;
 
 /// The place that set a key last.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,17 +45,17 @@ pub struct SettingsError {
 }
 
 impl SettingsError {
-    pub(super) fn new(place: Place, key: impl Into<String>, what: impl Into<String>) -> Self {
+    pub(crate) fn new(place: Place, key: impl Into<String>, what: impl Into<String>) -> Self {
         Self { place, key: key.into(), what: what.into() }
     }
 
     /// Something that no place is to blame for.
-    pub(crate) fn whole(what: impl Into<String>) -> Self {
+    pub fn whole(what: impl Into<String>) -> Self {
         Self::new(Place::BuiltIn, "", what)
     }
 
     /// A file that is no text.
-    pub(super) fn unreadable(file: &Path, fault: Unreadable) -> Self {
+    pub(crate) fn unreadable(file: &Path, fault: Unreadable) -> Self {
         let place = match fault.line {
             0 => Place::File(file.into()),
             line => Place::Line(file.into(), line),
@@ -81,7 +81,7 @@ impl std::error::Error for SettingsError {}
 
 /// Which place set which key last.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Origins(BTreeMap<String, Place>);
+pub(crate) struct Origins(BTreeMap<String, Place>);
 
 impl Origins {
     /// `place` sets `key`.

@@ -7,11 +7,11 @@
 
 use config::{Value, ValueKind};
 
-use super::load::Environment;
-use super::place::{Origins, SettingsError};
+use crate::load::Environment;
+use crate::place::{Origins, SettingsError};
 
 /// The keys whose values hold placeholders: identifiers, topics and files.
-pub(super) const KEYS: [&str; 31] = [
+pub(crate) const KEYS: [&str; 31] = [
     "access.acl_file",
     "access.password_file",
     "admin.cert_file",
@@ -179,7 +179,7 @@ pub fn quoted(text: &str) -> String {
 ///
 /// # Errors
 /// The first placeholder that stands for nothing, at its place.
-pub(super) fn fill(
+pub(crate) fn fill(
     tree: &mut Value,
     environment: &Environment,
     origins: &Origins,

@@ -7,8 +7,8 @@ use std::path::Path;
 
 use toml_edit::{Document, Item, TableLike};
 
-use super::keys::{self, Section};
-use super::place::{Origins, Place, SettingsError};
+use crate::keys::{self, Section};
+use crate::place::{Origins, Place, SettingsError};
 
 /// Sections whose keys are named in hints.
 const SECTIONS: [&str; 18] = [

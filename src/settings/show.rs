@@ -2,13 +2,12 @@
 
 use std::fmt::Write;
 
+use tidegate_bridge::config::{LinkConfig, WRITE_BUFFER_BYTES_HIGH};
+use tidegate_model::limits::Limits;
+use tidegate_model::text::units::Size;
 use toml_edit::{DocumentMut, Item, Value};
 
-use super::placeholders;
-use super::units::Size;
-use super::{Listener, Loaded, Transport};
-use crate::bridge::{LinkConfig, WRITE_BUFFER_BYTES_HIGH};
-use crate::limits::Limits;
+use crate::{Listener, Loaded, Transport, placeholders};
 
 /// Stands in for a secret.
 const HIDDEN: &str = "***";

@@ -1,9 +1,10 @@
 //! The effective configuration with the place behind each value that somebody has set.
 
-use toml_edit::{DocumentMut, Item, ser::Error};
+use toml_edit::ser::Error;
+use toml_edit::{DocumentMut, Item};
 
-use super::place::{Origins, Place};
-use super::{Loaded, show};
+use crate::place::{Origins, Place};
+use crate::{Loaded, show};
 
 /// The merged configuration, every default and derived value written out, as TOML that loads again; secrets are hidden. Behind a value
 /// that is no default stands the file and line, variable or flag that it comes from.

@@ -1,8 +1,8 @@
 //! Keys as variables and flags write them: `limits.packet_max`, `bridge.datacenter.username`, `listener[0].url`,
 //! `bridge.datacenter.out[0].remote_prefix`. In names of variables two underscores stand for the dot and a number for an element.
 
-use super::keys::{self, Section};
-use super::tree::{Step, Tree, name_key};
+use crate::keys::{self, Section};
+use crate::tree::{Step, Tree, name_key};
 
 /// Where a value goes.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 
 use config::{Config, ConfigError, Map, Value, ValueKind};
 
-use super::keys::{Section, section};
-use super::listener::{Endpoint, ListenerUrl};
-use super::raw::Raw;
+use crate::keys::{Section, section};
+use crate::listener::{Endpoint, ListenerUrl};
+use crate::raw::Raw;
 
 /// Keys of which a later one takes the place of the other, too.
 const ALTERNATIVES: [[&str; 2]; 2] = [["url", "urls"], ["password", "password_file"]];

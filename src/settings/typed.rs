@@ -1,6 +1,6 @@
 //! Variables and flags as shells, environment files and spreadsheets hand them over. Pure.
 
-use super::keys::{Section, plain_keys, section};
+use crate::keys::{Section, plain_keys, section};
 
 /// Begins the names of variables that set keys.
 pub const VARIABLE_PREFIX: &str = "TIDEGATE__";

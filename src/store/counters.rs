@@ -92,11 +92,11 @@ counters! {
 }
 
 /// Adds to a counter.
-pub(super) fn add(counter: &AtomicU64, amount: u64) {
+pub(crate) fn add(counter: &AtomicU64, amount: u64) {
     counter.fetch_add(amount, Ordering::Relaxed);
 }
 
 /// Sets a gauge.
-pub(super) fn set(gauge: &AtomicU64, value: u64) {
+pub(crate) fn set(gauge: &AtomicU64, value: u64) {
     gauge.store(value, Ordering::Relaxed);
 }

@@ -64,17 +64,17 @@ pub enum StoreError {
 
 impl StoreError {
     /// Wraps a system error; `what` completes "cannot ...".
-    pub(super) fn io(what: &'static str) -> impl FnOnce(std::io::Error) -> Self {
+    pub(crate) fn io(what: &'static str) -> impl FnOnce(std::io::Error) -> Self {
         move |source| Self::Io { what, source }
     }
 
     /// The medium has no space left: everything stored is intact, and the operation may work later.
-    pub(super) fn is_no_space(&self) -> bool {
+    pub(crate) fn is_no_space(&self) -> bool {
         matches!(self, Self::Io { source, .. } if is_no_space(source))
     }
 
     /// The file's content is at fault, not the system: the file can be set aside.
-    pub(super) fn is_damage(&self) -> bool {
+    pub(crate) fn is_damage(&self) -> bool {
         use std::io::ErrorKind::{InvalidData, UnexpectedEof};
         match self {
             Self::Io { source, .. } => {
@@ -87,13 +87,13 @@ impl StoreError {
 }
 
 /// The system said that the disk or the quota is full, or that the file is as long as a file may be.
-pub(super) fn is_no_space(error: &std::io::Error) -> bool {
+pub(crate) fn is_no_space(error: &std::io::Error) -> bool {
     use std::io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
     matches!(error.kind(), StorageFull | QuotaExceeded | FileTooLarge)
 }
 
 /// The system said that a part of the medium cannot be read: a sector, or what a file system has a checksum of.
-pub(super) fn is_unreadable(error: &std::io::Error) -> bool {
+pub(crate) fn is_unreadable(error: &std::io::Error) -> bool {
     const CODES: [Errno; 5] = [Errno::IO, Errno::BADMSG, Errno::UCLEAN, Errno::NODATA, Errno::REMOTEIO];
     error.raw_os_error().is_some_and(|code| CODES.iter().any(|known| known.raw_os_error() == code))
 }

@@ -11,23 +11,26 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use super::backlogs::{BacklogStatus, ColdReader};
-use super::checkpoint::{self, Outcome};
-use super::contract::{Batch, BatchId, Committed, Op, Page, PageRequest, Recovered, Space, StoreEvent};
-use super::counters::{Counters, add};
-use super::error::StoreError;
-use super::handle::StoreOptions;
-use super::hot::Snapshot;
-use super::loader;
-use super::media::Media;
-use super::oversize::take_ahead;
-use super::recover::{self, Opened, Settings};
-use super::shared::Shared;
-use super::sim_media::Interlude;
-use super::writer::{Cause, Staged, Writer};
+use tidegate_model::storage::{
+    Batch, BatchId, Committed, Op, Page, PageRequest, Recovered, Space, StoreEvent,
+};
 
-pub use super::backlogs::{Fill, Place};
-pub use super::sim_media::{CutStyle, SimMedia};
+use crate::backlogs::{BacklogStatus, ColdReader};
+use crate::cold::create::Settings;
+use crate::counters::{Counters, add};
+use crate::engine::checkpoint::{self, Outcome};
+use crate::engine::oversize::take_ahead;
+use crate::engine::recover::{self, Opened};
+use crate::engine::writer::{Cause, Staged, Writer};
+use crate::engine::{StoreOptions, loader};
+use crate::error::StoreError;
+use crate::hot::Snapshot;
+use crate::media::Media;
+use crate::media::simulated::Interlude;
+use crate::state::Shared;
+
+pub use crate::backlogs::{Fill, Place};
+pub use crate::media::simulated::{CutStyle, SimMedia};
 
 /// The same salt in every run, so that a seed repeats everything.
 const SALT: u64 = 0x5eed_5eed;
@@ -94,7 +97,7 @@ impl InlineStore {
     /// Of the medium.
     pub fn create(media: &Arc<SimMedia>, options: &StoreOptions) -> Result<(), StoreError> {
         let media: Arc<dyn Media> = media.clone();
-        recover::create(&media, &settings(options))
+        crate::cold::create::create(&media, &settings(options))
     }
 
     /// Brings the store on the medium back.
@@ -139,7 +142,7 @@ impl InlineStore {
 
     /// What damage has cost.
     #[must_use]
-    pub fn loss(&self) -> Option<super::Loss> {
+    pub fn loss(&self) -> Option<crate::Loss> {
         self.shared.loss.current()
     }
 

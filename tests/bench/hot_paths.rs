@@ -8,17 +8,18 @@ use std::{hint, io};
 
 use divan::Bencher;
 use divan::counter::ItemsCount;
-use tidegate::api::table::{Key, SessionKey};
-use tidegate::api::{ConnId, SubscribeOptions};
-use tidegate::broker::Broker;
-use tidegate::limits::{Durability, Limits, TOPIC_RULES_MAX, TopicRule, WHOLE_DISK};
-use tidegate::message::{DeliveryOptions, Message, MessageHead, Qos};
-use tidegate::net::hub::{Hub, Output};
-use tidegate::net::origin::{Origin, PeerAddress, Protocol};
-use tidegate::router::{Router, Sink};
-use tidegate::store::contract::{Batch, BatchId, Op, QueueId, StoreEvent, Target};
-use tidegate::store::{Media, Store, StoreOptions};
-use tidegate::time::{Mono, Now, Wall};
+use tidegate_broker::Broker;
+use tidegate_broker::router::{Router, Sink};
+use tidegate_model::api::protocol::Protocol;
+use tidegate_model::api::table::{Key, SessionKey};
+use tidegate_model::api::{ConnId, SubscribeOptions};
+use tidegate_model::limits::{Durability, Limits, TOPIC_RULES_MAX, TopicRule, WHOLE_DISK};
+use tidegate_model::message::{DeliveryOptions, Message, MessageHead, Qos};
+use tidegate_model::storage::{Batch, BatchId, Op, QueueId, StoreEvent, Target};
+use tidegate_model::time::{Mono, Now, Wall};
+use tidegate_net::hub::{Hub, Output};
+use tidegate_net::origin::{Origin, PeerAddress};
+use tidegate_store::{Media, Store, StoreOptions};
 
 /// Messages of one read or one batch: what a busy gateway gathers in a round.
 const GROUP: u16 = 64;

@@ -8,15 +8,16 @@
 use std::hint::black_box;
 use std::sync::Arc;
 
-use tidegate_core::api::ConnId;
-use tidegate_core::broker::Broker;
-use tidegate_core::limits::Limits;
-use tidegate_core::net::hub::{Hub, Output};
-use tidegate_core::net::origin::{Origin, PeerAddress, Protocol};
-use tidegate_core::store::StoreOptions;
-use tidegate_core::store::contract::StoreEvent;
-use tidegate_core::store::simulation::{InlineStore, Sabotage, SimMedia};
-use tidegate_core::time::{Mono, Now, Timeline, Wall};
+use tidegate_broker::Broker;
+use tidegate_model::api::ConnId;
+use tidegate_model::api::protocol::Protocol;
+use tidegate_model::limits::Limits;
+use tidegate_model::storage::StoreEvent;
+use tidegate_model::time::{Mono, Now, Timeline, Wall};
+use tidegate_net::hub::{Hub, Output};
+use tidegate_net::origin::{Origin, PeerAddress};
+use tidegate_store::StoreOptions;
+use tidegate_store::simulation::{InlineStore, Sabotage, SimMedia};
 
 const DEVICES: usize = 50;
 /// A read of the driver takes at most this much.

@@ -28,7 +28,7 @@ fn own_commands(lines: impl Iterator<Item = String>) -> Vec<Vec<String>> {
 
 /// Why the command line cannot be typed.
 fn fault(command: &[String], is_whole: bool) -> Option<String> {
-    let error = tidegate::cli::command().try_get_matches_from(command).err()?;
+    let error = tidegate_cli::command().try_get_matches_from(command).err()?;
     let is_part = matches!(
         error.kind(),
         ErrorKind::MissingRequiredArgument

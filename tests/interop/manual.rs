@@ -116,7 +116,7 @@ fn to_run(page: &Page) -> Vec<String> {
     let is_whole = |part: &&str| {
         let words: Vec<String> = words(part).into_iter().filter(|word| word != "sudo").collect();
         let is_own = words.first().is_some_and(|word| word == "tidegate");
-        is_own && tidegate::cli::command().try_get_matches_from(&words).is_ok()
+        is_own && tidegate_cli::command().try_get_matches_from(&words).is_ok()
     };
     let quoted = page.quoted().filter(is_whole).map(|part| format!("{part}\n"));
     blocks.chain(quoted).filter(|command| stays_here(command)).collect()

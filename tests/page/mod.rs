@@ -12,14 +12,15 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
+use devtools::Browser;
 use serde_json::json;
-use tidegate::admin::{self, AdminOptions, Overview, StatusRequest};
+use states::HOSTILE;
+use tidegate_admin::report::source::StatusRequest;
+use tidegate_admin::{AdminOptions, Overview};
 use tokio::sync::watch;
 
 use crate::harness::{GatewayOptions, Login, Message, Version, free_port};
 use crate::interop::tools::chromium;
-use devtools::Browser;
-use states::HOSTILE;
 
 /// The admin interface with an overview of the test's own.
 struct Site {
@@ -58,7 +59,7 @@ impl Drop for Site {
 fn serve(options: AdminOptions, stopping: watch::Receiver<bool>, shown: Arc<Mutex<Overview>>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
-        let (source, mut requests) = admin::status_channel();
+        let (source, mut requests) = tidegate_admin::report::source::status_channel();
         tokio::spawn(async move {
             while let Some(request) = requests.recv().await {
                 if let StatusRequest::Overview(asker) = request {
@@ -66,7 +67,7 @@ fn serve(options: AdminOptions, stopping: watch::Receiver<bool>, shown: Arc<Mute
                 }
             }
         });
-        admin::serve(options, source, stopping).await.unwrap();
+        tidegate_admin::serve(options, source, stopping).await.unwrap();
     });
 }
 

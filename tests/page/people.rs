@@ -1,7 +1,7 @@
 //! People who log in with a password: users, rules, the log and a device, as an operator sees them.
 
 use serde_json::json;
-use tidegate::access::password::{SALT_BYTES, Stored};
+use tidegate_access::password::{SALT_BYTES, Stored};
 
 use crate::harness::{Gateway, GatewayOptions, Login, Message, Version, free_port};
 use crate::interop::tools::chromium;

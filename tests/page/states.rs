@@ -1,10 +1,10 @@
 //! States of a gateway that take days to come about: the broker's own judgement over simulated minutes.
 
-use tidegate::admin::Overview;
-use tidegate::admin::clients::Refused;
-use tidegate::admin::ledger::{BridgeStatus, Terms};
-use tidegate::admin::overview::{Crowding, Facts, Sender, TurnedAway, Watch};
-use tidegate::admin::status::{LinkSnapshot, QueueStatus, Status};
+use tidegate_admin::Overview;
+use tidegate_admin::report::ledger::{BridgeStatus, Terms};
+use tidegate_admin::report::overview::{Crowding, Facts, Sender, TurnedAway, Watch};
+use tidegate_admin::report::refused::Refused;
+use tidegate_admin::report::status::{LinkSnapshot, QueueStatus, Status};
 
 /// A name that would do harm if it were taken for markup.
 pub const HOSTILE: &str = "<img src=x onerror=alert(1)>";

@@ -5,16 +5,16 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use tidegate::api::{
+use tidegate_broker::{Broker, Effect};
+use tidegate_model::api::{
     ClientCommand, ClientEvent, ConnId, ConnectRequest, DeliveryId, PublishOutcome, PublishRequest, ReplyTag,
     SessionExpiry, SubscribeFilter, SubscribeOptions,
 };
-use tidegate::broker::{Broker, Effect};
-use tidegate::limits::Limits;
-use tidegate::message::{Message, MessageHead, Qos};
-use tidegate::store::StoreOptions;
-use tidegate::store::simulation::{InlineStore, Sabotage, SimMedia};
-use tidegate::time::{Mono, Now, Wall};
+use tidegate_model::limits::Limits;
+use tidegate_model::message::{Message, MessageHead, Qos};
+use tidegate_model::time::{Mono, Now, Wall};
+use tidegate_store::StoreOptions;
+use tidegate_store::simulation::{InlineStore, Sabotage, SimMedia};
 
 use crate::random::Random;
 

@@ -7,9 +7,9 @@
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
-use tidegate::limits::{Limits, QueueDef, QueueLimits, QueueRule};
-use tidegate::store::simulation::{CutStyle, Fill, InlineStore, Place, Sabotage, SimMedia};
-use tidegate::store::{BacklogOptions, Media, StoreError, StoreOptions};
+use tidegate_model::limits::{Limits, QueueDef, QueueLimits, QueueRule};
+use tidegate_store::simulation::{CutStyle, Fill, InlineStore, Place, Sabotage, SimMedia};
+use tidegate_store::{BacklogOptions, Media, StoreError, StoreOptions};
 
 use crate::action::{Action, Pace, Step};
 use crate::gateway::{Scale, options};

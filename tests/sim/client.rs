@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use tidegate::api::{ClientCommand, ConnId};
-use tidegate::time::Now;
+use tidegate_model::api::{ClientCommand, ConnId};
+use tidegate_model::time::Now;
 use tidegate_mqtt::PacketType;
 
 use crate::action::Draft;

@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use tidegate::api::{ClientCommand, PublishRequest, ReplyTag, SessionExpiry};
-use tidegate::broker::Broker;
-use tidegate::limits::Limits;
-use tidegate::message::{Message, MessageHead, Qos};
-use tidegate::store::simulation::{CutStyle, InlineStore, Sabotage, SimMedia};
-use tidegate::time::{DATE_MIN, Mono, Start, SystemDate, Timeline, Wall};
+use tidegate_broker::Broker;
+use tidegate_model::api::{ClientCommand, PublishRequest, ReplyTag, SessionExpiry};
+use tidegate_model::limits::Limits;
+use tidegate_model::message::{Message, MessageHead, Qos};
+use tidegate_model::time::{DATE_MIN, Mono, Start, SystemDate, Timeline, Wall};
+use tidegate_store::simulation::{CutStyle, InlineStore, Sabotage, SimMedia};
 
 use crate::expiry::Rig;
 use crate::gateway::{Scale, options};

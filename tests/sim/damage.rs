@@ -4,16 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use tidegate::api::{
+use tidegate_broker::{Broker, Effect};
+use tidegate_model::api::{
     ClientCommand, ClientEvent, ConnId, ConnectRequest, Delivery, PublishRequest, ReplyTag, SessionExpiry,
     SubscribeFilter, SubscribeOptions, TransactOutcome, TransactionAction, TransactionId,
 };
-use tidegate::broker::{Broker, Effect};
-use tidegate::limits::Limits;
-use tidegate::message::{Message, MessageHead, Qos};
-use tidegate::store::simulation::{InlineStore, Sabotage, SimMedia};
-use tidegate::store::{Media, StoreOptions};
-use tidegate::time::{Mono, Now, Wall};
+use tidegate_model::limits::Limits;
+use tidegate_model::message::{Message, MessageHead, Qos};
+use tidegate_model::time::{Mono, Now, Wall};
+use tidegate_store::simulation::{InlineStore, Sabotage, SimMedia};
+use tidegate_store::{Media, StoreOptions};
 
 const RING_AT: usize = 32768;
 const BLOCK: usize = 4096;

@@ -3,17 +3,17 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use tidegate::api::{
+use tidegate_broker::{Broker, Effect};
+use tidegate_model::api::{
     ClientCommand, ClientEvent, ConnId, ConnectRequest, Delivery, PublishRequest, ReplyTag, SessionExpiry,
     SubscribeFilter, SubscribeOptions,
 };
-use tidegate::broker::{Broker, Effect};
-use tidegate::limits::Limits;
-use tidegate::message::{Message, MessageHead, Qos};
-use tidegate::store::StoreOptions;
-use tidegate::store::contract::StoreEvent;
-use tidegate::store::simulation::{InlineStore, Sabotage, SimMedia};
-use tidegate::time::{Mono, Now, Wall};
+use tidegate_model::limits::Limits;
+use tidegate_model::message::{Message, MessageHead, Qos};
+use tidegate_model::storage::StoreEvent;
+use tidegate_model::time::{Mono, Now, Wall};
+use tidegate_store::StoreOptions;
+use tidegate_store::simulation::{InlineStore, Sabotage, SimMedia};
 
 /// Messages that expire, and those behind them that do not.
 const ROWS: u64 = 100_000;

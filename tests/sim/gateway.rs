@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use bytes::Bytes;
-use tidegate::broker::Broker;
-use tidegate::limits::{Limits, Overflow, QueueLimits, QueueRule};
-use tidegate::message::Message;
-use tidegate::net::hub::Hub;
-use tidegate::store::contract::{PageRequest, QueueId, Recovered, RecoveredQueue, Space, StoreEvent};
-use tidegate::store::simulation::{InlineStore, Sabotage};
-use tidegate::store::{StoreError, StoreOptions};
-use tidegate::time::{Mono, Now, Start, SystemDate, Timeline};
+use tidegate_broker::Broker;
+use tidegate_model::limits::{Limits, Overflow, QueueLimits, QueueRule};
+use tidegate_model::message::Message;
+use tidegate_model::storage::{PageRequest, QueueId, Recovered, RecoveredQueue, Space, StoreEvent};
+use tidegate_model::time::{Mono, Now, Start, SystemDate, Timeline};
+use tidegate_net::hub::Hub;
+use tidegate_store::simulation::{InlineStore, Sabotage};
+use tidegate_store::{StoreError, StoreOptions};
 
 use crate::action::Pace;
 use crate::card::{self, Disks};

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tidegate::api::ConnId;
+use tidegate_model::api::ConnId;
 
 use crate::deals::Deal;
 use crate::ledger::{Number, Verdict};

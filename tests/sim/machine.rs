@@ -1,6 +1,6 @@
 //! The clocks of the simulated machine, and the time by which the reference judges expiry.
 
-use tidegate::time::{DATE_MIN, Mono, Start, SystemDate, Wall};
+use tidegate_model::time::{DATE_MIN, Mono, Start, SystemDate, Wall};
 
 /// The date at the beginning of a run.
 pub const SYSTEM_START: u64 = DATE_MIN.0 + 400 * 86_400_000;

@@ -42,8 +42,8 @@ use std::time::{Duration, Instant};
 
 use action::{Step, Theme};
 use run::{STEPS, run, seed};
-use tidegate::store::contract::Space;
-use tidegate::store::simulation::Sabotage;
+use tidegate_model::storage::Space;
+use tidegate_store::simulation::Sabotage;
 use world::{Control, Tally};
 
 /// Seeds that failed once, one a line, each with a comment.

@@ -1,8 +1,9 @@
 //! The wires between the cast and the gateway, and what one round of the gateway's driver does.
 
-use tidegate::api::ConnId;
-use tidegate::net::hub::{Output, Turn};
-use tidegate::net::origin::{Origin, PeerAddress, Protocol};
+use tidegate_model::api::ConnId;
+use tidegate_model::api::protocol::Protocol;
+use tidegate_net::hub::{Output, Turn};
+use tidegate_net::origin::{Origin, PeerAddress};
 
 use crate::action::Pace;
 use crate::cast::{CLIENTS, LINK};

@@ -2,10 +2,10 @@
 
 use std::sync::atomic::Ordering;
 
-use tidegate::api::{ClientCommand, PublishRequest, ReplyTag, SessionExpiry};
-use tidegate::limits::{Durability, Limits, TopicRule, WHOLE_DISK};
-use tidegate::message::{Message, MessageHead, Qos};
-use tidegate::time::Mono;
+use tidegate_model::api::{ClientCommand, PublishRequest, ReplyTag, SessionExpiry};
+use tidegate_model::limits::{Durability, Limits, TopicRule, WHOLE_DISK};
+use tidegate_model::message::{Message, MessageHead, Qos};
+use tidegate_model::time::Mono;
 
 use crate::expiry::Rig;
 

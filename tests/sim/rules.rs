@@ -1,6 +1,6 @@
 //! Rules for topics, and what each of them lets a crash take.
 
-use tidegate::limits::{Durability, TopicRule};
+use tidegate_model::limits::{Durability, TopicRule};
 
 /// Topics and how safe their messages are; `t/0` and all others have no rule.
 const ALL: [(&str, Durability); 3] =

@@ -8,18 +8,18 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use tidegate::api::{
+use tidegate_broker::{Broker, Effect};
+use tidegate_model::api::{
     ClientCommand, ClientEvent, ConnId, ConnectRequest, ConsumeRequest, ConsumerId, Delivery, PublishOutcome,
     PublishRequest, ReplyTag, SessionExpiry,
 };
-use tidegate::broker::{Broker, Effect};
-use tidegate::limits::Limits;
-use tidegate::message::{Message, MessageHead, Properties, Qos};
-use tidegate::selector::Selector;
-use tidegate::store::StoreOptions;
-use tidegate::store::contract::{PageRequest, QueueId, Recovered};
-use tidegate::store::simulation::{CutStyle, InlineStore, Sabotage, SimMedia};
-use tidegate::time::{Mono, Now, Wall};
+use tidegate_model::limits::Limits;
+use tidegate_model::message::{Message, MessageHead, Properties, Qos};
+use tidegate_model::selector::Selector;
+use tidegate_model::storage::{PageRequest, QueueId, Recovered};
+use tidegate_model::time::{Mono, Now, Wall};
+use tidegate_store::StoreOptions;
+use tidegate_store::simulation::{CutStyle, InlineStore, Sabotage, SimMedia};
 
 use crate::random::Random;
 

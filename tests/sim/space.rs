@@ -10,17 +10,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
-use tidegate::api::{
+use tidegate_broker::{Broker, Effect};
+use tidegate_model::api::{
     ClientCommand, ClientEvent, ConnId, ConnectRequest, DeliveryId, PublishOutcome, PublishRequest, ReplyTag,
     SessionExpiry, SubscribeFilter, SubscribeOptions,
 };
-use tidegate::broker::{Broker, Effect};
-use tidegate::limits::{BacklogFile, Durability, Limits, Overflow, QueueLimits, QueueRule, TopicRule};
-use tidegate::message::{Message, MessageHead, Qos};
-use tidegate::store::contract::StoreEvent;
-use tidegate::store::simulation::{Fill, InlineStore, Place, Sabotage, SimMedia};
-use tidegate::store::{BacklogOptions, Media, StoreError, StoreOptions};
-use tidegate::time::{Mono, Now, Wall};
+use tidegate_model::limits::{BacklogFile, Durability, Limits, Overflow, QueueLimits, QueueRule, TopicRule};
+use tidegate_model::message::{Message, MessageHead, Qos};
+use tidegate_model::storage::StoreEvent;
+use tidegate_model::time::{Mono, Now, Wall};
+use tidegate_store::simulation::{Fill, InlineStore, Place, Sabotage, SimMedia};
+use tidegate_store::{BacklogOptions, Media, StoreError, StoreOptions};
 
 use crate::random::Random;
 

@@ -2,12 +2,12 @@
 
 use std::num::NonZeroU16;
 
-use tidegate::api::{
+use tidegate_model::api::{
     ClientCommand, ClientEvent, ConnectRequest, Delivery, PublishOutcome, PublishRequest, ReplyTag,
     SessionExpiry, SubscribeFilter, SubscribeOptions, SubscribeOutcome,
 };
-use tidegate::message::{Message, MessageHead, Qos};
-use tidegate::time::Now;
+use tidegate_model::message::{Message, MessageHead, Qos};
+use tidegate_model::time::Now;
 use tidegate_mqtt::packet::{self, Ack, Connect, Disconnect, Publish, Subscribe, Unsubscribe, Will};
 use tidegate_mqtt::{
     DecodeLimits, Decoded, Encode, Packet, PacketId, PacketType, Property, ReasonCode, Version, decode_next,

@@ -6,11 +6,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use tidegate::api::ConnId;
-use tidegate::net::hub::Output;
-use tidegate::net::origin::{Origin, PeerAddress, Protocol};
-use tidegate::store::simulation::{CutStyle, Sabotage, SimMedia};
+use tidegate_model::api::ConnId;
+use tidegate_model::api::protocol::Protocol;
+use tidegate_net::hub::Output;
+use tidegate_net::origin::{Origin, PeerAddress};
 use tidegate_stomp::{Command, DecodeLimits, Decoded, Version, decode_next};
+use tidegate_store::simulation::{CutStyle, Sabotage, SimMedia};
 
 use crate::card::{Card, Disks};
 use crate::gateway::{Content, Gateway, NotStarted, Scale, Setting};

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use tidegate::api::ConnId;
+use tidegate_model::api::ConnId;
 
 /// What is between a client and the gateway.
 #[derive(Debug)]

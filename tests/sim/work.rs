@@ -1,12 +1,13 @@
 //! Workers and operators in the world.
 
+use tidegate_model::api::protocol::Protocol;
+use tidegate_net::origin::{Origin, PeerAddress};
+
 use crate::deals::{DONE, NOTHING};
 use crate::deeds::{Deed, Desk};
 use crate::ledger::Verdict;
 use crate::queues::QUEUES;
 use crate::world::World;
-
-use tidegate::net::origin::{Origin, PeerAddress, Protocol};
 
 /// Which worker takes the durable subscription in the end.
 const FOLLOWING_WORKER: usize = 3;

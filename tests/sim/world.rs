@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-use tidegate::store::simulation::{CutStyle, InlineStore, Sabotage, SimMedia};
+use tidegate_store::simulation::{CutStyle, InlineStore, Sabotage, SimMedia};
 
 use crate::action::{Action, Pace, Step};
 use crate::card::Card;
@@ -72,7 +72,7 @@ pub struct World {
     pub clients: Vec<Client>,
     pub workers: Vec<Worker>,
     /// Connections whose peers are gone.
-    pub(super) orphans: Vec<tidegate::api::ConnId>,
+    pub(super) orphans: Vec<tidegate_model::api::ConnId>,
     pub ledger: Ledger,
     pub book: Book,
     /// Of this step.

@@ -7,14 +7,14 @@ use super::{caught, finding, hold};
 
 /// The structs that count, each with the names under which it is read.
 const COUNTERS: [(&str, &str, &[&str]); 3] = [
-    ("src/broker/stats.rs", "Stats", &["stats"]),
+    ("src/broker/operate/stats.rs", "Stats", &["stats"]),
     ("src/net/traffic.rs", "Traffic", &["seen"]),
-    ("src/queue/counters.rs", "QueueCounters", &["counters"]),
+    ("src/broker/queue/counters.rs", "QueueCounters", &["counters"]),
 ];
 /// This one is shown as a whole, by serialising it.
 const SERIALISED: (&str, &str) = ("src/bridge/status.rs", "LinkCounters");
 /// Where answers for operators are made.
-const SHOWING: [&str; 2] = ["src/driver/status", "src/driver/operators"];
+const SHOWING: [&str; 2] = ["src/driver/requests/status", "src/driver/requests/queues"];
 
 /// The lines of a struct's body.
 fn body<'a>(file: &'a File, name: &str) -> Vec<(usize, &'a str)> {
@@ -55,7 +55,9 @@ fn each_counter_is_shown(file: &File) -> Vec<String> {
     };
     let hidden = lines.into_iter().filter(|(_, line)| is_hidden(line));
     hidden
-        .map(|(at, _)| finding(file, at, "nothing shows this counter: add it to src/driver/status/events.rs"))
+        .map(|(at, _)| {
+            finding(file, at, "nothing shows this counter: add it to src/driver/requests/status/events.rs")
+        })
         .collect()
 }
 
@@ -69,7 +71,7 @@ fn no_counter_is_hidden() {
 #[test]
 fn a_hidden_counter_is_caught() {
     let stats = "pub struct Stats {\n    pub wills: u64,\n    pub nobody_reads: u64,\n}\n";
-    caught(each_counter_is_shown, 1, "src/broker/stats.rs", stats);
+    caught(each_counter_is_shown, 1, "src/broker/operate/stats.rs", stats);
     let link = "pub struct LinkCounters {\n    pub sent: u64,\n    #[serde(skip)]\n    pub lost: u64,\n}\n";
     caught(each_counter_is_shown, 1, "src/bridge/status.rs", link);
     caught(each_counter_is_shown, 1, "src/net/traffic.rs", "pub struct Renamed {\n}\n");

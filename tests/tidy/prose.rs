@@ -145,7 +145,7 @@ fn every_relative_link_leads_somewhere() {
     let good = "# A `title`, twice\n# A title twice\n[x](Cargo.toml) [y](https://example.com/x) [z](#a-title-twice-1)\n\
         ```text\n[no](link)\n```\n`[no](link)`";
     caught(links_resolve, 0, "README.md", good);
-    caught(links_resolve, 0, "src/README.md", "[up](../Cargo.toml) [here](lib.rs#L1)");
+    caught(links_resolve, 0, "src/README.md", "[up](../Cargo.toml) [here](cli/lib.rs#L1)");
 }
 
 #[test]

@@ -4,60 +4,13 @@ use crate::tidy::code::{Token, paths, tokens};
 use crate::tidy::tree::File;
 use crate::tidy::{caught, finding, hold};
 
-/// Files, or folders and common beginnings of names, that hold state machines and vocabulary: no clock, no socket, no file, no
-/// thread. Of `protocols/` the sources alone.
-const PURE: [&str; 50] = [
-    "protocols/",
-    "src/access/",
-    "src/api/",
-    "src/bridge/address.rs",
-    "src/bridge/allowance.rs",
-    "src/bridge/backoff.rs",
-    "src/bridge/conversation.rs",
-    "src/bridge/tests/campaigns/",
-    "src/bridge/home",
-    "src/bridge/inbound.rs",
-    "src/bridge/kind.rs",
-    "src/bridge/link",
-    "src/bridge/mqtt/",
-    "src/bridge/nats/",
-    "src/bridge/pace.rs",
-    "src/bridge/plain.rs",
-    "src/bridge/progress.rs",
-    "src/bridge/proxy/",
-    "src/bridge/retained.rs",
-    "src/bridge/rules.rs",
-    "src/bridge/sharing.rs",
-    "src/bridge/stamps.rs",
-    "src/bridge/stomp/",
-    "src/bridge/suspects.rs",
-    "src/bridge/tastes.rs",
-    "src/bridge/template.rs",
-    "src/bridge/turns.rs",
-    "src/bridge/uplink.rs",
-    "src/bridge/visitor.rs",
-    "src/bridge/upstream.rs",
-    "src/bridge/websocket.rs",
-    "src/bridge/whispers.rs",
-    "src/bridge/window.rs",
-    "src/broker/",
-    "src/import/",
-    "src/journal/",
-    "src/ledger.rs",
-    "src/limits.rs",
-    "src/message.rs",
-    "src/net/",
-    "src/queue/",
-    "src/router/",
-    "src/refusals/",
-    "src/selector/",
-    "src/session/",
-    "src/store/contract.rs",
-    "src/time",
-    "src/topic.rs",
-    "src/varint.rs",
-    "src/websocket/",
-];
+/// Crates and folders that are sans-IO: no clock, no socket, no file, no thread. Of `protocols/` the sources
+/// alone.
+const PURE: [&str; 7] =
+    ["protocols/", "src/access/", "src/bridge/", "src/broker/", "src/cli/import/", "src/model/", "src/net/"];
+/// What does IO in them.
+const IO: [&str; 4] =
+    ["src/bridge/io/", "src/bridge/status.rs", "src/bridge/tests/client/", "src/cli/import/command.rs"];
 
 /// What pure files do not name: paths, or a single name anywhere.
 const IMPURE: [&[&str]; 6] =
@@ -72,31 +25,9 @@ const VALUES: [&[&str]; 5] = [
     &["std", "thread", "panicking"],
 ];
 
-/// A crate or a type, and the beginnings of the paths in `src/` that may name it.
-const OWNERS: [(&str, &[&str]); 5] = [
-    // Whoever else has to know when something is durable asks the journal.
-    ("BatchId", &["src/journal/", "src/store/", "src/net/hub/tests"]),
-    ("tidegate_mqtt", &["src/net/mqtt", "src/cli/demo/device.rs"]),
-    ("tidegate_stomp", &["src/net/stomp", "src/bridge/stomp/"]),
-    ("redb", &["src/store/"]),
-    ("rumqttc", &["src/bridge/mqtt/codec"]),
-];
-
-/// The rooms of `src`, from the ground up. A room names only rooms on lower floors, so there is no circle.
-const FLOORS: [&[&str]; 12] = [
-    &["files", "ledger", "limits", "time", "varint", "websocket"],
-    &["message", "refusals", "system_clock", "topic"],
-    &["api", "selector", "store"],
-    &["journal", "port", "router"],
-    &["queue"],
-    &["access"],
-    &["session"],
-    &["broker"],
-    &["admin", "bridge", "net"],
-    &["fleet", "settings"],
-    &["import", "logging"],
-    &["driver"],
-];
+/// The files that may name `BatchId`. Whoever else has to know when something is durable asks the journal.
+const BATCH_OWNERS: [&str; 4] =
+    ["src/broker/journal/", "src/model/storage/", "src/store/", "src/net/hub/tests"];
 
 /// Where the hub tells the protocols apart.
 const PEER: &str = "src/net/hub/peer.rs";
@@ -111,7 +42,8 @@ const UNBOUNDED: [&str; 4] = ["unbounded", "unbounded_channel", "UnboundedReceiv
 const UNFINISHED: [&str; 3] = ["todo", "unimplemented", "dbg"];
 
 fn pure_files_touch_nothing_outside(file: &File) -> Vec<String> {
-    let pure = PURE.iter().any(|start| file.path.starts_with(start));
+    let is_in = |folders: &[&str]| folders.iter().any(|start| file.path.starts_with(start));
+    let pure = is_in(&PURE) && !is_in(&IO);
     let source = file.is("rs") && (file.path.starts_with("src/") || file.path.contains("/src/"));
     if !pure || !source {
         return vec![];
@@ -137,40 +69,13 @@ fn pure_files_touch_nothing_outside(file: &File) -> Vec<String> {
         .collect()
 }
 
-fn some_names_belong_to_their_owners(file: &File) -> Vec<String> {
-    if !file.is("rs") || !file.path.starts_with("src/") {
+fn batch_numbers_stay_in_journal_and_store(file: &File) -> Vec<String> {
+    let is_owner = BATCH_OWNERS.iter().any(|owner| file.path.starts_with(owner));
+    if !file.is("rs") || !file.path.starts_with("src/") || is_owner {
         return vec![];
     }
-    let foreign = |token: &Token| {
-        OWNERS.iter().find(|(name, owners)| {
-            token.text == *name && !owners.iter().any(|owner| file.path.starts_with(owner))
-        })
-    };
-    let found = tokens(&file.text);
-    let found = found.iter().filter_map(|token| Some((token.line, foreign(token)?)));
-    found
-        .map(|(line, (name, owners))| finding(file, line, &format!("only {owners:?} may name `{name}`")))
-        .collect()
-}
-
-fn rooms_name_lower_floors_alone(file: &File) -> Vec<String> {
-    let parts: Vec<&str> = file.path.split('/').collect();
-    let ["src", room, ..] = parts[..] else { return vec![] };
-    let room = room.trim_end_matches(".rs");
-    let is_test = parts.iter().any(|part| part.contains("test") || part.contains("simulation"));
-    let floor_of = |room: &str| FLOORS.iter().position(|rooms| rooms.contains(&room));
-    // What is on no floor stands above them all: the commands and the roots.
-    let Some(floor) = floor_of(room).filter(|_| !is_test && file.is("rs")) else { return vec![] };
-    let text = file.text.split("#[cfg(test)]\nmod tests").next().unwrap_or_default();
-    let is_higher = |path: &[&str]| match path {
-        ["crate", other, ..] => *other != room && floor_of(other).is_none_or(|other| other >= floor),
-        _ => false,
-    };
-    let mut found = paths(&tokens(text));
-    found.retain(|(_, path)| is_higher(path));
-    found.iter_mut().for_each(|(_, path)| path.truncate(2));
-    found.dedup();
-    found.iter().map(|(line, path)| finding(file, *line, &format!("{room} names {}", path[1]))).collect()
+    let found = tokens(&file.text).into_iter().filter(|token| token.text == "BatchId");
+    found.map(|token| finding(file, token.line, "`BatchId`: keep a `Moment` and ask the journal")).collect()
 }
 
 fn the_hub_tells_protocols_apart_in_one_file(file: &File) -> Vec<String> {
@@ -233,10 +138,10 @@ fn failures_of_random_tests_are_kept_in_one_folder(file: &File) -> Vec<String> {
     let is_bare = |from: &[Token]| {
         let opens =
             from.len() > 3 && from.iter().zip(["proptest", "!", "{"]).all(|(token, text)| token.text == text);
-        opens && !from.iter().take_while(|token| token.text != "]").any(|token| token.text == "random_tests")
+        opens && !from.iter().take_while(|token| token.text != "]").any(|token| token.text == "testing")
     };
     let bare = (0..tokens.len()).filter(|at| is_bare(&tokens[*at..]));
-    bare.map(|at| finding(file, tokens[at].line, "`proptest!` without `random_tests::config`")).collect()
+    bare.map(|at| finding(file, tokens[at].line, "`proptest!` without `testing::proptest_config`")).collect()
 }
 
 fn nothing_is_unsafe(file: &File) -> Vec<String> {
@@ -258,62 +163,30 @@ fn nothing_is_left_unfinished(file: &File) -> Vec<String> {
     calls.map(|next| finding(file, next[0].line, &format!("`{}!`", next[0].text))).collect()
 }
 
-fn no_module_of_the_root_hides_core(file: &File) -> Vec<String> {
-    if file.path != "src/lib.rs" && file.path != "src/main.rs" {
-        return vec![];
-    }
-    let tokens = tokens(&file.text);
-    let modules = tokens.windows(2).filter(|pair| pair[0].text == "mod" && pair[1].text == "core");
-    modules.map(|pair| finding(file, pair[0].line, "a module `core` breaks `use core::fmt`")).collect()
-}
-
 #[test]
 fn pure_files_name_no_clock_socket_file_or_thread() {
     hold(pure_files_touch_nothing_outside);
     let rule = pure_files_touch_nothing_outside;
-    caught(rule, 1, "src/router/mod.rs", "use std::{collections::HashMap, fs};");
-    caught(rule, 1, "src/topic.rs", "fn f() { std::thread::sleep(d) }");
+    caught(rule, 1, "src/broker/router/mod.rs", "use std::{collections::HashMap, fs};");
+    caught(rule, 1, "src/model/topic.rs", "fn f() { std::thread::sleep(d) }");
     caught(rule, 1, "src/broker/mod.rs", "use std::net::TcpStream;");
     caught(rule, 1, "src/broker/mod.rs", "use std::net::{SocketAddr, TcpStream};");
     caught(rule, 0, "src/broker/mod.rs", "use std::net::SocketAddr;");
     caught(rule, 2, "src/bridge/link_window.rs", "use std::time::Instant;\nlet t = Instant::now();");
-    caught(rule, 1, "src/store/contract.rs", "at: std::time::SystemTime,");
+    caught(rule, 1, "src/model/storage/mod.rs", "at: std::time::SystemTime,");
     caught(rule, 1, "protocols/mqtt/src/codec/read.rs", "use tokio::io;");
-    caught(rule, 1, "src/time.rs", "use ::tokio::time;");
+    caught(rule, 1, "src/model/time/mod.rs", "use ::tokio::time;");
     caught(rule, 0, "src/store/ring.rs", "use std::fs::File;");
     caught(rule, 0, "protocols/mqtt/tests/vectors.rs", "use std::fs;");
-    caught(rule, 0, "src/topic.rs", "// std::fs and Instant\nuse std::fmt; let s = \"tokio\";");
+    caught(rule, 0, "src/model/topic.rs", "// std::fs and Instant\nuse std::fmt; let s = \"tokio\";");
 }
 
 #[test]
-fn each_outside_crate_and_the_number_of_a_batch_have_one_owner() {
-    hold(some_names_belong_to_their_owners);
-    let rule = some_names_belong_to_their_owners;
-    caught(rule, 1, "src/net/hub.rs", "use tidegate_mqtt::Packet;");
-    caught(rule, 1, "src/cli/demo/mod.rs", "use tidegate_mqtt::Packet;");
-    caught(rule, 1, "src/broker/mod.rs", "fn f(db: &redb::Database) {}");
-    caught(rule, 1, "src/bridge/link.rs", "use rumqttc as mqtt;");
-    caught(rule, 1, "src/queue/mod.rs", "use crate::store::contract::{BatchId, Seq};");
-    caught(rule, 0, "src/net/mqtt_packets.rs", "use tidegate_mqtt::Packet;");
-    caught(rule, 0, "src/cli/demo/device.rs", "use tidegate_mqtt::Packet;");
-    caught(rule, 0, "src/store/cold.rs", "use redb::Database;");
-    caught(rule, 0, "src/bridge/mqtt/codec.rs", "use rumqttc::Client;");
-    caught(rule, 1, "src/bridge/mqtt/mod.rs", "use rumqttc::Client;");
-    caught(rule, 0, "src/lib.rs", "//! redb is the store's");
-}
-
-#[test]
-fn no_room_of_the_sources_names_one_that_is_not_below_it() {
-    hold(rooms_name_lower_floors_alone);
-    let rule = rooms_name_lower_floors_alone;
-    caught(rule, 1, "src/queue/mod.rs", "use crate::{message::Message, broker::Broker};");
-    caught(rule, 1, "src/session/mod.rs", "use crate::broker::Broker;");
-    caught(rule, 1, "src/net/hub.rs", "fn f(link: &crate::bridge::Link) {}");
-    caught(rule, 1, "src/topic.rs", "use crate::cli::run;");
-    caught(rule, 0, "src/broker/mod.rs", "use crate::queue::Queue;\nuse crate::broker::dead::ORIGIN;");
-    caught(rule, 0, "src/cli/run.rs", "use crate::driver::run;");
-    caught(rule, 0, "src/queue/tests.rs", "use crate::broker::Broker;");
-    caught(rule, 0, "src/queue/mod.rs", "#[cfg(test)]\nmod tests { use crate::broker::Broker; }");
+fn only_the_journal_and_the_store_know_the_number_of_a_batch() {
+    let rule = batch_numbers_stay_in_journal_and_store;
+    hold(rule);
+    caught(rule, 1, "src/broker/queue/mod.rs", "use tidegate_model::storage::{BatchId, Seq};");
+    caught(rule, 0, "src/broker/journal/mod.rs", "use tidegate_model::storage::BatchId;");
 }
 
 #[test]
@@ -356,7 +229,12 @@ fn what_made_a_random_test_fail_is_kept_where_the_tests_are() {
     let rule = failures_of_random_tests_are_kept_in_one_folder;
     caught(rule, 1, "src/a.rs", "proptest! {\n#[test]\nfn f(n in 0..9) {}\n}");
     caught(rule, 1, "src/a.rs", "proptest::proptest! {\n#![proptest_config(ProptestConfig::default())]\n}");
-    caught(rule, 0, "src/a.rs", "proptest! {\n#![proptest_config(crate::random_tests::config())]\n}");
+    caught(
+        rule,
+        0,
+        "src/a.rs",
+        "proptest! {\n#![proptest_config(tidegate_model::testing::proptest_config())]\n}",
+    );
     caught(rule, 0, "protocols/mqtt/src/a.rs", "proptest! {\n#[test]\nfn f(n in 0..9) {}\n}");
 }
 
@@ -372,11 +250,4 @@ fn no_code_is_unfinished() {
     hold(nothing_is_left_unfinished);
     caught(nothing_is_left_unfinished, 3, "tests/a.rs", "todo!()\nunimplemented!(\"x\")\ndbg!(x)");
     caught(nothing_is_left_unfinished, 0, "src/a.rs", "let todo = 1; // todo!()\nlet s = \"dbg!\";");
-}
-
-#[test]
-fn no_module_is_called_core() {
-    hold(no_module_of_the_root_hides_core);
-    caught(no_module_of_the_root_hides_core, 1, "src/lib.rs", "pub mod core;");
-    caught(no_module_of_the_root_hides_core, 0, "src/lib.rs", "pub mod cores;");
 }

@@ -85,8 +85,8 @@ fn the_walk_finds_the_sources_and_leaves_build_output_out() {
     let paths: Vec<&str> = repository().iter().map(|file| file.path.as_str()).collect();
     for known in [
         "Cargo.toml",
-        "src/lib.rs",
-        "src/store/contract.rs",
+        "src/cli/lib.rs",
+        "src/model/storage/mod.rs",
         "protocols/mqtt/src/lib.rs",
         "tests/tidy/mod.rs",
     ] {

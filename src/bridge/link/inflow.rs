@@ -1,16 +1,19 @@
 //! The local side: the attachment to the broker, its events, and the way down from the upstream's PUBLISH to the local commit
 //! and back to its acknowledgement.
 
-use super::{Detached, Link, LinkState, Notice, SubscribeFirst};
-use crate::api::{
+use tidegate_model::api::{
     ClientCommand, ClientEvent, ConnectRequest, Note, PublishOutcome, PublishRequest, ReplyTag,
     SessionExpiry, SubscribeOutcome, Will,
 };
-use crate::bridge::rules::{Path, path};
-use crate::bridge::upstream::{Cause, InMessage, Receipt};
-use crate::broker::lanes::Lane;
-use crate::message::{Message, MessageHead, Qos};
-use crate::time::Now;
+use tidegate_model::link::priority::Lane;
+use tidegate_model::message::{Message, MessageHead, Qos};
+use tidegate_model::time::Now;
+
+use super::subscribe_first::SubscribeFirst;
+use super::{Detached, Link, Notice};
+use crate::config::rules::{Path, path};
+use crate::orders::{Cause, InMessage, Receipt};
+use crate::status::LinkState;
 
 /// Names the subscriptions of an attachment.
 const FIRST: ReplyTag = ReplyTag(0);

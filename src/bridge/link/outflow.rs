@@ -2,15 +2,18 @@
 
 use std::sync::Arc;
 
-use super::{Doubt, Link, LinkState, QOS0_WAITING_MAX};
-use crate::api::{ClientCommand, Delivery};
-use crate::bridge::stamps::{Place, Stamps};
-use crate::bridge::upstream::{Order, OutMessage, Tag};
-use crate::bridge::window::Entry;
-use crate::broker::lanes::Lane;
-use crate::ledger::{DropCause, Outflow};
-use crate::message::{Message, Qos};
-use crate::time::{Calendar, Mono, Now};
+use tidegate_model::api::{ClientCommand, Delivery};
+use tidegate_model::link::ledger::{DropCause, Outflow};
+use tidegate_model::link::priority::Lane;
+use tidegate_model::message::{Message, Qos};
+use tidegate_model::time::{Calendar, Mono, Now};
+
+use super::window::Entry;
+use super::{Doubt, Link};
+use crate::config::QOS0_WAITING_MAX;
+use crate::config::stamps::{Place, Stamps};
+use crate::orders::{Order, OutMessage, Tag};
+use crate::status::LinkState;
 
 impl Link {
     pub(super) fn on_delivery(&mut self, lane: Lane, delivery: Delivery) {

@@ -1,9 +1,10 @@
 //! What other threads see of a link.
 
+use tidegate_model::time::Now;
+
 use super::{Connection, Link};
-use crate::bridge::progress::Refusal;
-use crate::bridge::status::{LinkSnapshot, LinkState, wall_at};
-use crate::time::Now;
+use crate::progress::Refusal;
+use crate::status::{LinkSnapshot, LinkState, wall_at};
 
 impl Link {
     /// Renews what other threads see.

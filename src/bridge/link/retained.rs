@@ -6,13 +6,14 @@
 
 use std::collections::VecDeque;
 
+use tidegate_model::api::{ClientCommand, Delivery, RetainedReport};
+use tidegate_model::link::priority::Lane;
+use tidegate_model::message::Message;
+
 use super::Link;
-use crate::api::{ClientCommand, Delivery, RetainedReport};
-use crate::bridge::Kind;
-use crate::bridge::home::Standbys;
-use crate::bridge::upstream::{Memory, OutMessage, Tag};
-use crate::broker::lanes::Lane;
-use crate::message::Message;
+use crate::config::kind::Kind;
+use crate::config::standbys::Standbys;
+use crate::orders::{Memory, OutMessage, Tag};
 
 /// Counts the messages with RETAIN on one connection.
 #[derive(Clone, Debug, Default)]

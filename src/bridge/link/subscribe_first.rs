@@ -6,8 +6,8 @@
 
 use std::collections::VecDeque;
 
-use crate::message::Message;
-use crate::time::Wall;
+use tidegate_model::message::Message;
+use tidegate_model::time::Wall;
 
 /// Changes that are told apart. A further one prolongs the last.
 const HOLDS_MAX: usize = 8;

@@ -1,15 +1,17 @@
 //! The link machine alone, driven by hand.
 
 use bytes::Bytes;
+use tidegate_model::api::{ClientEvent, DeliveryId, PublishOutcome, ReplyTag};
+use tidegate_model::message::{Message, MessageHead, Properties, Qos};
+use tidegate_model::time::Wall;
 
 use super::*;
-use crate::api::{ClientEvent, DeliveryId, PublishOutcome, ReplyTag};
-use crate::bridge::home::Look;
-use crate::bridge::status::LinkSnapshot;
-use crate::bridge::upstream::{InMessage, Order, OutMessage, Tag};
-use crate::bridge::{Address, Kind, Rule};
-use crate::message::{Message, MessageHead, Properties, Qos};
-use crate::time::Wall;
+use crate::config::Rule;
+use crate::config::address::Address;
+use crate::config::kind::Kind;
+use crate::orders::{InMessage, Order, OutMessage, Tag};
+use crate::status::LinkSnapshot;
+use crate::targets::Look;
 
 const SECOND: u64 = 1_000_000;
 

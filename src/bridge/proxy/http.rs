@@ -4,7 +4,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use memchr::memmem;
 
-use super::{Heard, NoTunnel, ProxyLogin, authority, words};
+use super::{Heard, NoTunnel, words};
+use crate::config::proxy::{ProxyLogin, authority};
 
 /// The one request and its answer.
 #[derive(Debug)]

@@ -6,93 +6,21 @@
 //!
 //! Bounds: an answer of [`ANSWER_BYTES_MAX`]; how long it may take is for the driver to say.
 
-mod http;
-mod socks5;
+pub(crate) mod http;
+pub(crate) mod socks5;
+#[cfg(test)]
+mod tests;
 
-use std::path::PathBuf;
+use crate::config::proxy::{ProxyKind, ProxyLogin};
+use http::Http;
+use socks5::Socks5;
 
-use self::http::Http;
-use self::socks5::Socks5;
-use super::Secret;
-
-pub use self::socks5::TEXT_BYTES_MAX;
+pub use socks5::TEXT_BYTES_MAX;
 
 /// Longest answer of a proxy, in bytes.
 pub const ANSWER_BYTES_MAX: usize = 8 << 10;
 /// Characters of a proxy's own words that a person gets to see.
 const WORDS_SHOWN_MAX: usize = 80;
-
-/// What a proxy speaks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ProxyKind {
-    /// HTTP CONNECT.
-    Http,
-    /// SOCKS5.
-    Socks5,
-}
-
-/// A proxy and how to log in there.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Proxy {
-    /// What it speaks.
-    pub kind: ProxyKind,
-    /// Name or IP address, without brackets.
-    pub host: String,
-    /// TCP port.
-    pub port: u16,
-    /// User name; `None`: no login.
-    pub username: Option<String>,
-    /// Password; `password_file` wins.
-    pub password: Option<Secret>,
-    /// Holds the password; read anew for each connection.
-    pub password_file: Option<PathBuf>,
-}
-
-impl Proxy {
-    /// Reads `http://host[:port]` or `socks5://host[:port]`. The default ports are 3128 and 1080.
-    ///
-    /// # Errors
-    /// A sentence that says what is wrong with the text.
-    pub fn parse(url: &str) -> Result<Self, String> {
-        let (scheme, rest) = url
-            .split_once("://")
-            .ok_or_else(|| format!("`{url}` is no proxy: write http://host:port or socks5://host:port"))?;
-        let (kind, port) = match scheme {
-            "http" => (ProxyKind::Http, 3128),
-            "socks5" | "socks5h" => (ProxyKind::Socks5, 1080),
-            "https" => {
-                return Err(format!(
-                    "`{url}`: TLS to a proxy is not supported: write http://, if the proxy has a port without TLS; TLS to \
-                     the upstream goes through it all the same"
-                ));
-            }
-            _ => return Err(format!("`{url}`: scheme `{scheme}` is unknown: write http:// or socks5://")),
-        };
-        if rest.contains('@') {
-            return Err(
-                "credentials do not belong into a URL: use proxy_username and proxy_password_file".to_owned()
-            );
-        }
-        let (host, port) = super::host_and_port(url, rest, port)?;
-        Ok(Self { kind, host, port, username: None, password: None, password_file: None })
-    }
-}
-
-impl std::fmt::Display for Proxy {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let scheme = if self.kind == ProxyKind::Http { "http" } else { "socks5" };
-        write!(f, "{scheme}://{}", authority(&self.host, self.port))
-    }
-}
-
-/// What to log in with at the proxy.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ProxyLogin {
-    /// User name.
-    pub username: String,
-    /// Password; may be empty.
-    pub password: Secret,
-}
 
 /// Why a proxy opened no tunnel.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -127,7 +55,7 @@ enum Speaker {
 }
 
 /// What the start of the input is to a speaker.
-enum Heard {
+pub(crate) enum Heard {
     /// More bytes are needed.
     Half,
     /// An answer of so many bytes; the conversation goes on.
@@ -197,17 +125,9 @@ impl Handshake {
     }
 }
 
-/// `host:port`, an IPv6 address in brackets.
-fn authority(host: &str, port: u16) -> String {
-    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
-}
-
 /// A proxy's own words, for people: one line, cut, without control characters.
 fn words(bytes: &[u8]) -> String {
     let text = String::from_utf8_lossy(bytes);
     let plain = text.trim().chars().map(|c| if c.is_control() { ' ' } else { c });
     plain.take(WORDS_SHOWN_MAX).collect()
 }
-
-#[cfg(test)]
-mod tests;

@@ -2,7 +2,8 @@
 
 use std::net::IpAddr;
 
-use super::{Heard, NoTunnel, ProxyLogin, authority};
+use super::{Heard, NoTunnel};
+use crate::config::proxy::{ProxyLogin, authority};
 
 const VERSION: u8 = 5;
 /// The version of the exchange of user name and password.

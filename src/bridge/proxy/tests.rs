@@ -1,8 +1,10 @@
 //! Answers of proxies, good and bad, cut in every way.
 
+use crate::config::Secret;
 use proptest::prelude::*;
 
 use super::*;
+use crate::config::proxy::Proxy;
 
 fn login() -> ProxyLogin {
     ProxyLogin { username: "gw".into(), password: Secret("s:1".into()) }
@@ -147,7 +149,7 @@ fn proxies_are_read_with_default_ports_and_bad_ones_refused_with_the_reason() {
 }
 
 proptest! {
-    #![proptest_config(crate::random_tests::config())]
+    #![proptest_config(tidegate_model::testing::proptest_config())]
 
     #[test]
     fn random_answers_are_bounded_and_never_a_panic(

@@ -1,6 +1,7 @@
 //! Addresses, and what a configuration shows of itself.
 
-use crate::bridge::{Address, LinkConfig, Secret};
+use crate::config::address::Address;
+use crate::config::{LinkConfig, Secret};
 
 #[test]
 fn addresses_are_read_with_default_ports_and_ipv6_brackets() {

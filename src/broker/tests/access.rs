@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use tidegate_access::policy::AccessRules;
+use tidegate_access::testing::{Case, cases};
+use tidegate_access::{Action, Identity, Method, RuleSet};
+
 use super::*;
-use crate::access::tests::{Case, cases};
-use crate::access::{Action, Identity, Method, RuleSet};
-use crate::broker::AccessRules;
 
 fn identity(user: Option<&str>) -> Identity {
     match user {

@@ -1,6 +1,7 @@
+use tidegate_model::limits::{QueueLimits, QueueRule};
+use tidegate_model::storage::{Capacity, Page};
+
 use super::*;
-use crate::limits::{QueueLimits, QueueRule};
-use crate::store::contract::{Capacity, Page};
 
 /// Queues of clients called `kept...` have their backlogs in the second of two files.
 fn limits() -> Limits {

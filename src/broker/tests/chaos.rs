@@ -4,16 +4,17 @@
 //! queues, ends sessions and changes the rules, and the disk fills up. After each turn the broker's accounts are compared with a
 //! full scan and with the store. `TIDEGATE_SEED` repeats one run, `TIDEGATE_CHAOS_SEEDS` sets how many there are.
 
-use crate::message::fields::Dated;
 use std::sync::Arc;
+
+use tidegate_access::RuleSet;
+use tidegate_access::policy::AccessRules;
+use tidegate_model::limits::{DEAD_LETTERS, Overflow, QueueDef, QueueLimits};
+use tidegate_model::message::fields::Dated;
+use tidegate_model::storage::Capacity;
+use tidegate_model::testing::Random;
 
 use super::queues::{QUEUE, consumer};
 use super::*;
-use crate::access::RuleSet;
-use crate::broker::AccessRules;
-use crate::limits::{DEAD_LETTERS, Overflow, QueueDef, QueueLimits};
-use crate::store::contract::Capacity;
-use crate::store::tests::support::Random;
 
 const CLIENTS: u64 = 6;
 const STEPS: usize = 400;
@@ -210,7 +211,7 @@ impl Chaos {
             5 => drop(broker.search(
                 name,
                 &Default::default(),
-                crate::broker::operators::Deed::Show,
+                crate::operate::Deed::Show,
                 Default::default(),
                 now,
             )),

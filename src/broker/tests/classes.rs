@@ -1,12 +1,13 @@
 //! Topics with rules of their own: when publishers are told, and when their messages are written.
 
+use tidegate_model::api::*;
+use tidegate_model::limits::{Durability, Limits, Overflow, QueueLimits, TopicRule, WHOLE_DISK};
+use tidegate_model::message::Qos;
+use tidegate_model::storage::{Batch, Committed, Op, StoreEvent};
+
 use super::hold::{PUBLISHER, World};
 use super::{Rig, payload};
-use crate::api::*;
-use crate::broker::Effect;
-use crate::limits::{Durability, Limits, Overflow, QueueLimits, TopicRule, WHOLE_DISK};
-use crate::message::Qos;
-use crate::store::contract::{Batch, Committed, Op, StoreEvent};
+use crate::Effect;
 
 /// Milliseconds of the rules for `relaxed/#` and `group/#`.
 const WITHIN: u16 = 1000;
@@ -154,8 +155,8 @@ fn an_exactly_once_handshake_on_a_relaxed_topic_waits_for_nothing() {
         found
     };
     let publish = |world: &mut World| {
-        let head = crate::message::MessageHead { qos: Qos::ExactlyOnce, ..Default::default() };
-        let message = crate::message::Message::new("relaxed/a", b"1", head);
+        let head = tidegate_model::message::MessageHead { qos: Qos::ExactlyOnce, ..Default::default() };
+        let message = tidegate_model::message::Message::new("relaxed/a", b"1", head);
         world.command(durable, ClientCommand::Publish(PublishRequest { tag: ReplyTag(1), message }));
     };
     publish(&mut world);

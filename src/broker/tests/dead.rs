@@ -1,7 +1,7 @@
+use tidegate_model::limits::{QueueDef, QueueLimits};
+
 use super::queues::{QUEUE, consumer, rig_with};
 use super::*;
-use crate::broker::dead;
-use crate::limits::{QueueDef, QueueLimits};
 
 const DEAD: &str = "$queue/dead-letters";
 
@@ -29,7 +29,11 @@ fn a_message_rejected_for_good_becomes_a_dead_letter_with_its_story() {
     let conn = undertaker(&mut rig);
     let letters = rig.deliveries(conn);
     assert_eq!((letters.len(), payload(&letters[0]), letters[0].message.topic()), (1, "1".into(), QUEUE));
-    let expected = [(dead::ORIGIN, "jobs"), (dead::REASON, "rejected"), (dead::COUNT, "0")];
+    let expected = [
+        (tidegate_model::message::dead_letter::ORIGIN, "jobs"),
+        (tidegate_model::message::dead_letter::REASON, "rejected"),
+        (tidegate_model::message::dead_letter::COUNT, "0"),
+    ];
     let expected = expected.map(|(name, value)| (name.to_owned(), value.to_owned()));
     assert_eq!(story(&letters[0])[..3], expected);
     assert_eq!(rig.queue(QUEUE).messages, 0);
@@ -78,7 +82,7 @@ fn a_worker_that_dies_of_a_message_does_not_meet_it_for_ever() {
     let mut rig = Rig::new();
     let publisher = rig.transient("p");
     rig.put(publisher, &["poison"]);
-    for _ in 0..=crate::limits::REDELIVERIES_MAX {
+    for _ in 0..=tidegate_model::limits::REDELIVERIES_MAX {
         let worker = rig.worker("w");
         assert_eq!(rig.payloads(worker), ["poison"]);
         rig.lose(worker);
@@ -319,10 +323,10 @@ fn a_link_goes_on_while_the_disk_is_full_and_meets_what_it_has_set_aside_later()
         rig.broker.store_event(StoreEvent::Capacity(capacity), rig.now());
         rig.turn();
     };
-    capacity(&mut rig, crate::store::contract::Capacity::Full);
+    capacity(&mut rig, tidegate_model::storage::Capacity::Full);
     assert_eq!(pass_on(&mut rig, link).len(), 6);
     assert_eq!(rig.queue("$bridge/up").messages, 2);
-    capacity(&mut rig, crate::store::contract::Capacity::Free);
+    capacity(&mut rig, tidegate_model::storage::Capacity::Free);
     rig.advance_secs(60);
     assert!(matches!(rig.heard(link)[..], [ClientEvent::Close(CloseReason::Administrative)]));
     let link = attach(&mut rig);

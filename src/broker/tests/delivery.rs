@@ -1,5 +1,6 @@
+use tidegate_model::message::MessageHead;
+
 use super::*;
-use crate::message::MessageHead;
 
 fn small() -> Limits {
     Limits { queue_window_bytes_max: 4096, queue_memory_bytes_max: 64 << 10, ..Limits::default() }

@@ -1,6 +1,7 @@
+use tidegate_model::api::Note;
+use tidegate_model::limits::QueueDef;
+
 use super::*;
-use crate::api::Note;
-use crate::limits::QueueDef;
 
 const LINK: &str = "$bridge/up";
 

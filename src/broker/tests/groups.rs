@@ -1,5 +1,6 @@
+use tidegate_model::storage::Space;
+
 use super::*;
-use crate::store::contract::Space;
 
 const SHARED: &str = "$share/g/t";
 

@@ -1,11 +1,12 @@
 //! Acknowledgements that are held: what every consumer settles in time is never handed to the store.
 
-use crate::api::*;
-use crate::broker::{Broker, Effect};
-use crate::limits::Limits;
-use crate::message::{Message, MessageHead, Qos};
-use crate::store::contract::{Batch, Committed, Op, StoreEvent};
-use crate::time::{Mono, Now, Wall};
+use tidegate_model::api::*;
+use tidegate_model::limits::Limits;
+use tidegate_model::message::{Message, MessageHead, Qos};
+use tidegate_model::storage::{Batch, Committed, Op, StoreEvent};
+use tidegate_model::time::{Mono, Now, Wall};
+
+use crate::{Broker, Effect};
 
 const HOLD_MILLIS: u32 = 250;
 pub(super) const PUBLISHER: ConnId = ConnId(1);

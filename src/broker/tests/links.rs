@@ -4,8 +4,8 @@ mod removed_rules;
 use std::sync::Arc;
 
 use super::*;
-use crate::broker::links::{Abandoned, LinkSession};
-use crate::broker::operators::{Condition, Deed, DeskError, Progress, Stretch};
+use crate::links::{Abandoned, LinkSession};
+use crate::operate::{Condition, Deed, DeskError, Progress, Stretch};
 
 const UP: &str = "$bridge/up";
 
@@ -101,7 +101,10 @@ fn a_message_keeps_its_id_on_each_link_through_a_restart_and_the_dead_letters() 
     rig.send(link, ClientCommand::DeadLetter { delivery: first.id.unwrap(), message: first.message });
     rig.lose(link);
     rig.settle_store();
-    assert_eq!(rig.finish(|broker, now| broker.move_some(crate::limits::DEAD_LETTERS, None, now)), 1);
+    assert_eq!(
+        rig.finish(|broker, now| broker.move_some(tidegate_model::limits::DEAD_LETTERS, None, now)),
+        1
+    );
     let link = rig.link();
     rig.settle_store();
     let again: Vec<_> = rig.deliveries(link).iter().map(|delivery| delivery.message.id()).collect();

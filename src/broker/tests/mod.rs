@@ -2,6 +2,7 @@
 
 mod access;
 mod backlogs;
+mod backpressure;
 mod chaos;
 mod classes;
 mod connect;
@@ -9,7 +10,7 @@ mod dead;
 mod delivery;
 mod demand;
 mod expiry;
-mod floods;
+mod fairness;
 mod groups;
 mod hold;
 mod links;
@@ -23,23 +24,23 @@ mod qos2;
 mod queues;
 mod restart;
 mod retained;
+mod sharding;
 mod space;
 mod transactions;
 mod transactions_on_disk;
-mod upstreams;
-mod waiting;
 mod walks;
 mod wills;
 
 use std::collections::BTreeMap;
 
-use super::{Broker, Effect};
-use crate::api::*;
-use crate::limits::Limits;
-use crate::message::{Message, MessageHead, Qos};
-use crate::store::contract::{PageRequest, StoreEvent};
-use crate::store::fake::FakeStore;
-use crate::time::{Mono, Now, Timeline, Wall};
+use tidegate_model::api::*;
+use tidegate_model::limits::Limits;
+use tidegate_model::message::{Message, MessageHead, Qos};
+use tidegate_model::storage::fake::FakeStore;
+use tidegate_model::storage::{PageRequest, StoreEvent};
+use tidegate_model::time::{Mono, Now, Timeline, Wall};
+
+use crate::{Broker, Effect};
 
 const START: Wall = Wall(1_700_000_000_000);
 
@@ -319,7 +320,7 @@ impl Rig {
         }
     }
 
-    fn queue(&self, name: &str) -> super::QueueStatus<'_> {
+    fn queue(&self, name: &str) -> crate::QueueStatus<'_> {
         self.broker.queues().find(|queue| queue.name == name).expect("the queue exists")
     }
 }
@@ -349,6 +350,6 @@ fn will(topic: &str, delay_secs: u32) -> Will {
 }
 
 /// A file of 100 MiB that is so full.
-fn room(percent: u64) -> crate::store::contract::Room {
-    crate::store::contract::Room { used: percent << 20, total: 100 << 20, reserve: 4 << 20 }
+fn room(percent: u64) -> tidegate_model::storage::Room {
+    tidegate_model::storage::Room { used: percent << 20, total: 100 << 20, reserve: 4 << 20 }
 }

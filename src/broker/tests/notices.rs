@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use tidegate_access::RuleSet;
+use tidegate_access::policy::AccessRules;
+use tidegate_model::limits::{BacklogFile, Durability, QueueLimits, QueueRule, TopicRule};
+use tidegate_model::refusals::Cause;
+use tidegate_model::storage::Capacity;
+
 use super::*;
-use crate::access::RuleSet;
-use crate::broker::AccessRules;
-use crate::limits::{BacklogFile, Durability, QueueLimits, QueueRule, TopicRule};
-use crate::refusals::Cause;
-use crate::store::contract::Capacity;
 
 fn told(rig: &mut Rig) -> Vec<(Cause, String, u64)> {
     rig.broker.take_notices().into_iter().map(|notice| (notice.cause, notice.detail, notice.count)).collect()

@@ -1,7 +1,8 @@
+use tidegate_model::limits::QueueDef;
+
 use super::queues::{QUEUE, consumer, rig_with};
 use super::*;
-use crate::broker::operators::{DeskError, Progress};
-use crate::limits::QueueDef;
+use crate::operate::{DeskError, Progress};
 
 fn small() -> Rig {
     Rig::with(Limits {

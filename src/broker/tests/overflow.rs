@@ -1,6 +1,7 @@
+use tidegate_model::limits::{Overflow, QueueLimits, QueueRule};
+use tidegate_model::storage::Capacity;
+
 use super::*;
-use crate::limits::{Overflow, QueueLimits, QueueRule};
-use crate::store::contract::Capacity;
 
 fn bounded(messages: u64, overflow: Overflow) -> Limits {
     let limits = QueueLimits { messages_max: Some(messages), overflow, ..QueueLimits::default() };

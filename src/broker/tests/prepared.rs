@@ -1,7 +1,8 @@
+use tidegate_model::limits::{QueueDef, QueueLimits};
+use tidegate_model::storage::Space;
+
 use super::queues::consumer;
 use super::*;
-use crate::limits::{QueueDef, QueueLimits};
-use crate::store::contract::Space;
 
 const OTHER: &str = "$queue/other";
 const T: TransactionId = TransactionId(1);

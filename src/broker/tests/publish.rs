@@ -66,7 +66,7 @@ fn one_operation_enqueues_a_message_for_all_durable_queues() {
     rig.auto = false;
     rig.publish(publisher, "t", "x", Qos::AtLeastOnce, 1);
     let ops = rig.store.last_ops();
-    assert!(matches!(&ops[..], [crate::store::contract::Op::Enqueue { targets, .. }] if targets.len() == 3));
+    assert!(matches!(&ops[..], [tidegate_model::storage::Op::Enqueue { targets, .. }] if targets.len() == 3));
 }
 
 #[test]
@@ -83,7 +83,7 @@ fn acknowledged_runs_are_stored_as_one_operation_and_are_not_urgent() {
     }
     rig.turn();
     let ops = rig.store.last_ops();
-    assert!(matches!(ops[..], [crate::store::contract::Op::Settle { first: 1, count: 10, .. }]), "{ops:?}");
+    assert!(matches!(ops[..], [tidegate_model::storage::Op::Settle { first: 1, count: 10, .. }]), "{ops:?}");
     assert_eq!(rig.store.last_is_urgent(), Some(false));
 }
 

@@ -1,5 +1,6 @@
+use tidegate_model::storage::Space;
+
 use super::*;
-use crate::store::contract::Space;
 
 /// The releases that were sent, and whether what they release was known.
 fn releases(rig: &mut Rig, conn: ConnId) -> Vec<(u16, bool)> {

@@ -1,5 +1,6 @@
+use tidegate_model::storage::{QueueId, Recovered, Space};
+
 use super::*;
-use crate::store::contract::{QueueId, Recovered, Space};
 
 #[test]
 fn what_was_acknowledged_survives_a_power_cut_and_what_was_not_may_be_gone() {

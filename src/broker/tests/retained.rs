@@ -1,6 +1,7 @@
+use tidegate_model::limits::{Overflow, QueueLimits};
+use tidegate_model::storage::Space;
+
 use super::*;
-use crate::limits::{Overflow, QueueLimits};
-use crate::store::contract::Space;
 
 fn subscribe(rig: &mut Rig, conn: ConnId, filter: &str, retain_handling: RetainHandling) {
     let options = SubscribeOptions { qos: Qos::AtLeastOnce, retain_handling, ..SubscribeOptions::default() };

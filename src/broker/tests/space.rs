@@ -1,8 +1,9 @@
 //! Who gives way when a disk fills.
 
+use tidegate_model::limits::{BacklogFile, Durability, Overflow, QueueLimits, QueueRule, TopicRule};
+use tidegate_model::storage::Room;
+
 use super::*;
-use crate::limits::{BacklogFile, Durability, Overflow, QueueLimits, QueueRule, TopicRule};
-use crate::store::contract::Room;
 
 /// Bytes of a payload. Thirty of them are 1 % of the disk.
 const BYTES: usize = 20_000;

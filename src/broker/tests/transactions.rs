@@ -1,6 +1,7 @@
+use tidegate_model::limits::{Durability, Overflow, QueueDef, QueueLimits, TopicRule, WHOLE_DISK};
+
 use super::queues::{QUEUE, consumer, rig_with};
 use super::*;
-use crate::limits::{Durability, Overflow, QueueDef, QueueLimits, TopicRule, WHOLE_DISK};
 
 const OTHER: &str = "$queue/other";
 const T: TransactionId = TransactionId(1);

@@ -1,6 +1,7 @@
+use tidegate_model::storage::Space;
+
 use super::queues::QUEUE;
 use super::*;
-use crate::store::contract::Space;
 
 const OTHER: &str = "$queue/other";
 const T: TransactionId = TransactionId(1);

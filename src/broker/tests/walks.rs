@@ -1,9 +1,10 @@
 use std::sync::Arc;
 
+use tidegate_model::limits::QueueDef;
+use tidegate_model::message::fields::Dated;
+
 use super::queues::{QUEUE, consumer};
 use super::*;
-use crate::limits::QueueDef;
-use crate::message::fields::Dated;
 
 /// Wants payloads that contain the text.
 #[derive(Debug)]
@@ -25,7 +26,7 @@ fn choosy(text: &'static str) -> ConsumeRequest {
 
 /// A real selector, which knows what it can pass over.
 fn selecting(text: &str) -> ConsumeRequest {
-    let selector = crate::selector::Selector::parse(text).unwrap();
+    let selector = tidegate_model::selector::Selector::parse(text).unwrap();
     ConsumeRequest { selector: Some(Arc::new(selector)), ..consumer(1) }
 }
 
@@ -33,7 +34,7 @@ fn selecting(text: &str) -> ConsumeRequest {
 fn put_keys(rig: &mut Rig, publisher: ConnId, keys: impl Iterator<Item = (usize, &'static str)>) {
     for (n, key) in keys {
         let user = vec![("key".into(), key.into())];
-        let properties = Some(Box::new(crate::message::Properties { user, ..Default::default() }));
+        let properties = Some(Box::new(tidegate_model::message::Properties { user, ..Default::default() }));
         let head = MessageHead { qos: Qos::AtLeastOnce, properties, ..MessageHead::default() };
         let message = Message::new(QUEUE, format!("{key}{n}").as_bytes(), head);
         rig.send(publisher, ClientCommand::Publish(PublishRequest { tag: ReplyTag(1), message }));

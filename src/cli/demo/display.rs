@@ -4,10 +4,11 @@ use std::fmt::Write as _;
 use std::io::{IsTerminal, Write};
 use std::time::{Duration, Instant};
 
+use tidegate_admin::report::table::bytes;
+
 use super::DemoArgs;
 use super::checker::Tally;
 use super::picture::{Event, Picture, SIZE_MIN, Style, number, painted};
-use crate::admin::table::bytes;
 
 /// Time between two lines where there is no picture.
 const LINE_EVERY: Duration = Duration::from_secs(2);

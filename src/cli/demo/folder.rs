@@ -68,8 +68,9 @@ impl Drop for Folder {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
 
     #[test]
     fn a_folder_is_private_and_goes_away_with_its_owner_unless_it_is_kept() {

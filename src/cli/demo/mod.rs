@@ -6,15 +6,17 @@
 //! listens on loopback addresses only and lives in one temporary folder. Bounds: the ranges of [`DemoArgs`],
 //! `MESSAGES_TOTAL_MAX`, [`checker::MESSAGES_MAX`], [`script::DRAIN_MILLIS_MAX`].
 
-pub mod checker;
-pub mod client;
-pub mod device;
-pub mod display;
+mod checker;
+mod client;
+mod device;
+mod display;
 mod folder;
-pub mod picture;
-pub mod process;
-pub mod proxy;
-pub mod script;
+mod picture;
+mod process;
+mod proxy;
+mod script;
+#[cfg(test)]
+mod tests;
 
 use std::process::ExitCode;
 
@@ -106,6 +108,3 @@ async fn until_interrupted<T>(script: impl Future<Output = anyhow::Result<T>>) -
         ended = script => ended.map(Some),
     }
 }
-
-#[cfg(test)]
-mod tests;

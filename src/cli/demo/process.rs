@@ -10,10 +10,9 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
+use tidegate_admin::client;
+use tidegate_admin::report::status::Status;
 use tokio::process::{Child, Command};
-
-use crate::admin::client;
-use crate::admin::status::Status;
 
 /// Milliseconds that a broker has to become ready.
 pub const READY_MILLIS_MAX: u64 = 15_000;

@@ -100,8 +100,9 @@ async fn forward(mut near: TcpStream, target: SocketAddr, mut up: watch::Receive
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use tokio::io::AsyncWriteExt;
+
+    use super::*;
 
     fn run(test: impl Future<Output = ()>) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use tidegate_admin::report::status::Status;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -15,7 +16,6 @@ use super::display::{Outcome, Screen, Written};
 use super::picture::Event;
 use super::process::{Broker, free_addresses};
 use super::proxy::Proxy;
-use crate::admin::status::Status;
 
 /// Milliseconds that the backlog gets to drain after the devices stopped.
 pub const DRAIN_MILLIS_MAX: u64 = 30_000;

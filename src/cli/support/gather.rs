@@ -3,10 +3,11 @@
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::admin::client;
-use crate::admin::log::Lines;
-use crate::cli::SettingsArgs;
-use crate::cli::log::written;
+use tidegate_admin::client;
+use tidegate_admin::routes::log::Lines;
+
+use crate::SettingsArgs;
+use crate::remote::log::written;
 
 /// The part with the longest log, and how many lines it has.
 pub const JOURNAL: &str = "journal.txt";

@@ -21,9 +21,9 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::Context;
 use clap::Args;
+use tidegate_admin::report::table::bytes;
 
-use super::{SettingsArgs, say, words};
-use crate::admin::table::bytes;
+use crate::{SettingsArgs, say, text};
 use archive::Archive;
 use censor::Censor;
 use gather::Part;
@@ -66,7 +66,7 @@ const OUTPUT: &str = "-";
 
 impl SettingsArgs {
     /// With these arguments this program writes a bundle about the gateway that has these settings to its standard output.
-    pub(super) fn for_support(&self) -> Vec<OsString> {
+    pub(crate) fn for_support(&self) -> Vec<OsString> {
         let paths = [("--config", &self.config), ("--data-dir", &self.data_dir)];
         let named = paths.into_iter().filter_map(|(flag, path)| Some([flag.into(), path.clone()?.into()]));
         let first = [OsString::from("support"), OUTPUT.into()];
@@ -121,10 +121,7 @@ pub fn support(args: &SupportArgs) -> anyhow::Result<ExitCode> {
         "{} ({}) holds:\n{told}{}",
         file.display(),
         bytes(packed.len() as u64),
-        words::wrapped(
-            "No payload, password or key is in it. Names of devices, topics and addresses are.",
-            0
-        )
+        text::wrapped("No payload, password or key is in it. Names of devices, topics and addresses are.", 0)
     ))?;
     Ok(ExitCode::SUCCESS)
 }
@@ -152,7 +149,7 @@ fn files(config: Option<&Path>) -> Vec<PathBuf> {
 fn name(now: u64) -> PathBuf {
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let host: String = host.chars().filter(|c| c.is_ascii_alphanumeric() || "-.".contains(*c)).collect();
-    let time = words::utc(now * 1000).replace([':', 'Z'], "").replace(' ', "-");
+    let time = text::utc(now * 1000).replace([':', 'Z'], "").replace(' ', "-");
     format!("tidegate-support-{host}-{time}.tar.gz").into()
 }
 

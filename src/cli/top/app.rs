@@ -1,13 +1,14 @@
 //! What keys do, and the lines of the screen.
 
-use super::look::{List, Look, Wish};
+use tidegate_admin::report::status::HealthState;
+use tidegate_admin::report::table::bytes;
+use tidegate_model::refusals::text::{grouped, plain};
+use tidegate_model::text::{counted, span};
+
+use super::screen::{List, Look, Wish};
 use super::table::{Row, cut, fit, line, rate, sort};
 use super::terminal::{Key, Line, Style};
 use super::views::{View, closer, deed, rows};
-use crate::admin::overview::words::{counted, span};
-use crate::admin::status::HealthState;
-use crate::admin::table::bytes;
-use crate::refusals::text::{grouped, plain};
 
 /// Characters of what is looked for.
 const FIND_CHARS_MAX: usize = 60;

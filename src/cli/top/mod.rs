@@ -10,7 +10,7 @@
 //! | `terminal` | the terminal: keys, size, drawing, and leaving it as it was |
 
 mod app;
-mod look;
+mod screen;
 mod table;
 mod terminal;
 #[cfg(test)]
@@ -23,11 +23,11 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 
-use super::far::{FarArgs, Reach};
-use super::here::Here;
-use super::say;
+use crate::remote::local::Here;
+use crate::remote::via_upstream::{FarArgs, Reach};
+use crate::say;
 use app::{App, Step};
-use look::Source;
+use screen::Source;
 use terminal::Terminal;
 use views::View;
 use worker::{Answer, Errand, Worker};

@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use crate::refusals::text::grouped;
+use tidegate_model::refusals::text::grouped;
 
 /// Blanks between two columns.
 const GAP: usize = 2;
@@ -46,7 +46,7 @@ pub struct Cell {
 impl Cell {
     /// A text. Peers may have chosen it.
     pub fn text(text: &str) -> Self {
-        Self { text: crate::refusals::text::plain(text, 200).into(), weight: None }
+        Self { text: tidegate_model::refusals::text::plain(text, 200).into(), weight: None }
     }
 
     /// A number with its text.

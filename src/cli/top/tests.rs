@@ -1,11 +1,12 @@
+use tidegate_admin::report::overview::{Flow, GatewayView, LinkView, Overview, Problem, ProcessView};
+use tidegate_admin::report::status::{QueueStatus, Status};
+use tidegate_admin::routes::clients::Client;
+
 use super::app::{App, Deed, Step, Subject};
-use super::look::{Counted, List, Look, Pace, Pasts};
+use super::screen::{Counted, List, Look, Pace, Pasts};
 use super::table::{Column, cut, fit, short};
 use super::terminal::{Key, Line, Style, keys, screen};
 use super::views::View;
-use crate::admin::clients::Client;
-use crate::admin::overview::{Flow, GatewayView, LinkView, Overview, Problem, ProcessView};
-use crate::admin::status::{QueueStatus, Status};
 
 fn device(name: &str, per_s: f64) -> Client {
     Client { client: name.into(), connected: true, per_s, last_ms: Some(300), ..Client::default() }

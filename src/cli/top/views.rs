@@ -1,18 +1,19 @@
 //! What each view shows.
 
 use clap::ValueEnum;
+use tidegate_admin::report::overview::{LinkView, QueueView};
+use tidegate_admin::report::refused::Refused;
+use tidegate_admin::report::table::step;
+use tidegate_admin::routes::clients::Client;
+use tidegate_admin::routes::watch::Topic;
+use tidegate_model::link::LINK_PREFIX;
+use tidegate_model::refusals::text::plain;
+use tidegate_model::text::span;
 
 use super::app::{Deed, Subject};
-use super::look::{List, Look};
+use super::screen::{List, Look};
 use super::table::{Cell, Column, Row};
-use crate::admin::clients::{Client, Refused};
-use crate::admin::overview::words::span;
-use crate::admin::overview::{LinkView, QueueView};
-use crate::admin::passing::Topic;
-use crate::admin::table::step;
-use crate::broker::links::LINK_PREFIX;
-use crate::cli::words::{counted, times, wrapped};
-use crate::refusals::text::plain;
+use crate::text::{counted, times, wrapped};
 
 /// A list of the screen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -233,7 +234,7 @@ pub fn closer(look: &Look, subject: &str) -> Subject {
         },
         List::Topics(_) => {
             let mut word = String::new();
-            crate::refusals::text::word(subject, "FILTER", &mut word);
+            tidegate_model::refusals::text::word(subject, "FILTER", &mut word);
             Subject::Known(format!("See its messages as they pass:\n\n  tidegate watch {word}\n"))
         }
         List::Refused(all) => {

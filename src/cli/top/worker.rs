@@ -5,7 +5,7 @@
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 use super::app::{Deed, Subject};
-use super::look::{Look, Source, Wish};
+use super::screen::{Look, Source, Wish};
 
 /// Errands that wait.
 const ERRANDS_MAX: usize = 8;

@@ -2,11 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use crate::admin::reload::UnmatchedMessages;
-use crate::broker::links::LINK_PREFIX;
-use crate::broker::operators::names::UNMATCHED_SUFFIX;
-use crate::broker::unmatched::Unmatched;
-use crate::driver::shell::Shell;
+use tidegate_admin::routes::reload::UnmatchedMessages;
+use tidegate_broker::links::unmatched::Unmatched;
+use tidegate_model::link::LINK_PREFIX;
+use tidegate_model::link::queue_names::UNMATCHED_SUFFIX;
+
+use crate::reactor::Shell;
 
 /// How long the answer waits for the count. A longer one goes on in the background, and the status shows its result.
 const COUNT_TIME_MAX: Duration = Duration::from_millis(1500);

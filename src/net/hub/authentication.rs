@@ -3,20 +3,20 @@
 //! In a login the connection's time for it goes on, and the request waits as one does whose password is checked. On an open
 //! connection everything else goes on meanwhile; an answer that is wrong, or does not come in the time of a login, ends it.
 //!
-//! Bounds: those of the [`Gate`](crate::access::Gate), and two listed renewals for each connection.
+//! Bounds: those of the [`Gate`](tidegate_access::Gate), and two listed renewals for each connection.
 
 #[cfg(test)]
 mod tests;
 
 use std::sync::Arc;
 
+use tidegate_access::{AddressKey, Denied, Identity, Opening};
+use tidegate_model::api::{CloseReason, ConnId, ConnectRequest};
+use tidegate_model::time::{Mono, Now};
 use tracing::debug;
 
 use super::Hub;
 use super::logins::{Asked, Logins, kept_bytes, key_of};
-use crate::access::{AddressKey, Denied, Identity, Opening};
-use crate::api::{CloseReason, ConnId, ConnectRequest};
-use crate::time::{Mono, Now};
 
 /// Listings of renewals before those that are over are looked for.
 const RENEWALS_MIN: usize = 64;
@@ -106,7 +106,7 @@ impl Hub {
     fn renew(&mut self, key: usize, message: Box<[u8]>, now: Now) {
         let id = self.slots[key].id;
         let user = self.broker.identity(id).user;
-        let opening = self.opening(key, crate::access::scram::METHOD.into(), message, user);
+        let opening = self.opening(key, tidegate_access::scram::METHOD.into(), message, user);
         match self.logins.gate.open_exchange(id.0, &opening, 0, now.mono) {
             Ok(challenge) => {
                 self.list_renewal(id, now.mono);

@@ -1,7 +1,7 @@
 //! Decides when the broker's thread commits a batch itself instead of handing it to the store's thread.
 
-use crate::api::ConnId;
-use crate::time::Mono;
+use tidegate_model::api::ConnId;
+use tidegate_model::time::Mono;
 
 /// Reads since the last batch that somebody waited for: one of a publisher, and some of those who acknowledge what it had published.
 const READS_MAX: u32 = 3;

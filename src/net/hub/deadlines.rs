@@ -2,9 +2,10 @@
 
 use std::cmp::Reverse;
 
+use tidegate_model::api::ConnId;
+use tidegate_model::time::{Mono, Now};
+
 use super::{BLOCKED_RECHECK_MILLIS, Hub, index};
-use crate::api::ConnId;
-use crate::time::{Mono, Now};
 
 /// How long silence does not count after nothing was read, in milliseconds: the readers get their turn first.
 pub(super) const EXCUSE_MILLIS: u64 = 2_000;

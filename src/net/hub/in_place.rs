@@ -4,9 +4,10 @@
 //! two large packets of one length is expected to go on so: the next one is read as a whole into a buffer of that length. Bounds: one
 //! such buffer is kept for the next reader, of [`EXPECTED_BYTES_MAX`].
 
+use tidegate_model::api::ConnId;
+use tidegate_model::time::Now;
+
 use super::{Hub, Turn};
-use crate::api::ConnId;
-use crate::time::Now;
 
 /// Packets that do not fit into a usual read are worth a buffer of their own.
 const EXPECTED_BYTES_MIN: usize = 16 << 10;

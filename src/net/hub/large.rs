@@ -7,11 +7,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use tidegate_model::api::{CloseReason, ConnId};
+use tidegate_model::limits::SMALL_PACKETS_PART;
+use tidegate_model::refusals::Cause;
+use tidegate_model::time::{Mono, Now};
+
 use super::Hub;
-use crate::api::{CloseReason, ConnId};
-use crate::limits::SMALL_PACKETS_PART;
-use crate::refusals::Cause;
-use crate::time::{Mono, Now};
 
 /// Packets from this size on need a place.
 const LARGE_BYTES_MIN: usize = 64 << 10;

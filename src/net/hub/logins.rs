@@ -12,36 +12,22 @@ use std::collections::{BinaryHeap, HashMap, VecDeque};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use tidegate_access::logins::{Begin, Done, Job, Verdict, address_key};
+use tidegate_access::policy::Access;
+use tidegate_access::roles::Staff;
+use tidegate_access::{AddressKey, Denied, Gate, Identity, Login, Method, Policy, Users};
+use tidegate_model::api::{ClientEvent, ConnId, ConnectRequest, Refusal};
+use tidegate_model::limits::Limits;
+use tidegate_model::refusals::{Cause, Who};
+use tidegate_model::time::{Mono, Now};
+
 use super::Hub;
-use super::people::People;
-use crate::access::logins::{Begin, Done, Job, Verdict, address_key};
-use crate::access::staff::{Roles, Staff};
-use crate::access::{AddressKey, Denied, Gate, Identity, Login, Method, Policy, Users};
-use crate::api::{ClientEvent, ConnId, ConnectRequest, Refusal};
-use crate::broker::AccessRules;
-use crate::limits::Limits;
-use crate::net::adapter::Credentials;
-use crate::net::origin::{Origin, PeerAddress};
-use crate::refusals::{Cause, Who};
-use crate::time::{Mono, Now};
+use super::operator_logins::People;
+use crate::adapter::Credentials;
+use crate::origin::{Origin, PeerAddress};
 
 /// What a pair of texts takes beside them.
 const PAIR_BYTES: usize = size_of::<(Box<str>, Box<str>)>();
-
-/// Who may come in, and what it may do then.
-#[derive(Clone, Debug, Default)]
-pub struct Access {
-    /// What logins are checked against.
-    pub policy: Policy,
-    /// What clients may do.
-    pub rules: AccessRules,
-    /// For each listener, whether it lets clients in that present nothing. Listeners that are not listed do.
-    pub anonymous: Vec<bool>,
-    /// Where the passwords stand, for commands that people copy.
-    pub password_file: Option<Arc<str>>,
-    /// Who of the users may open the page for operators.
-    pub roles: Arc<Roles>,
-}
 
 /// A connection request whose client is not known yet.
 #[derive(Debug)]

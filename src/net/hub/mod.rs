@@ -8,31 +8,32 @@
 //! connection's last command (goodbye, loss, or the broker's `Close`) none of its input is heard.
 
 mod authentication;
+mod close;
 mod commit_inline;
-mod crowd;
 mod deadlines;
-mod ends;
-mod heard;
+mod flow_control;
 mod in_place;
 mod large;
+mod last_seen;
 mod logins;
+mod operator_logins;
 mod output;
-mod pace;
 mod peer;
-mod people;
-mod refusing;
+mod read_order;
+mod rejections;
 mod senders;
 mod stomp;
-#[cfg(any(test, feature = "simulation"))]
+#[cfg(any(test, feature = "fuzzing"))]
 #[cfg_attr(not(test), allow(dead_code, reason = "tests make choices in another way than fuzzers"))]
 mod tests;
 mod turn;
 mod waiting;
 
-pub use crowd::COARSE_READ_BYTES_MAX;
-pub use logins::Access;
+pub use tidegate_access::policy::Access;
+
+pub use read_order::COARSE_READ_BYTES_MAX;
 pub use senders::Sent;
-#[cfg(feature = "simulation")]
+#[cfg(feature = "fuzzing")]
 pub use tests::stomp_machine::{fuzz as fuzz_stomp, fuzz_bytes as fuzz_stomp_bytes};
 
 use std::cell::Cell;
@@ -42,26 +43,27 @@ use std::io::IoSlice;
 
 use bytes::Bytes;
 use slab::Slab;
+use tidegate_broker::{Broker, Effect, Handled, NotNow};
+use tidegate_model::api::protocol::Protocol;
+use tidegate_model::api::{ClientCommand, ClientEvent, ConnId, PublishOutcome};
+use tidegate_model::limits::Limits;
+use tidegate_model::refusals::Refusals;
+use tidegate_model::storage::PageRequest;
+use tidegate_model::time::{Mono, Now};
 
-use crate::api::{ClientCommand, ClientEvent, ConnId, PublishOutcome};
-use crate::broker::{Broker, Effect, Handled, NotNow};
-use crate::limits::Limits;
-use crate::net::adapter::{Credentials, Encoded, Step};
-use crate::net::hub::commit_inline::Calm;
-use crate::net::hub::crowd::Entry;
-use crate::net::hub::heard::Heard;
-use crate::net::hub::in_place::Habit;
-use crate::net::hub::large::Places;
-use crate::net::hub::logins::Logins;
-use crate::net::hub::peer::Peer;
-use crate::net::hub::waiting::Waiting;
-use crate::net::origin::{Origin, Protocol};
-use crate::net::outbox::{BufferPool, Outbox};
-use crate::net::stomp as net_stomp;
-use crate::net::traffic::Traffic;
-use crate::refusals::Refusals;
-use crate::store::contract::PageRequest;
-use crate::time::{Mono, Now};
+use crate::adapter::{Credentials, Step};
+use crate::origin::Origin;
+use crate::outbox::{BufferPool, Outbox};
+use crate::stomp as net_stomp;
+use crate::traffic::Traffic;
+use commit_inline::Calm;
+use in_place::Habit;
+use large::Places;
+use last_seen::Heard;
+use logins::Logins;
+use peer::Peer;
+use read_order::Entry;
+use waiting::Waiting;
 
 /// How long the last bytes to a connection that ends may take, in milliseconds.
 const ENDING_MILLIS_MAX: u64 = 5_000;
@@ -159,7 +161,7 @@ enum Obeyed {
 /// What is to be written to a connection.
 #[derive(Debug)]
 pub enum Output<'a> {
-    /// Several runs of bytes, at most [`crate::net::outbox::WRITE_SEGMENTS_MAX`].
+    /// Several runs of bytes, at most [`crate::outbox::WRITE_SEGMENTS_MAX`].
     Many(Vec<IoSlice<'a>>),
     /// One run of bytes.
     Single(&'a [u8]),

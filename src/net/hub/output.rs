@@ -1,9 +1,10 @@
 //! What waits to be written, and to whom.
 
+use tidegate_model::api::{ClientEvent, ConnId};
+use tidegate_model::message::Message;
+use tidegate_model::time::Now;
+
 use super::{Hub, Output};
-use crate::api::{ClientEvent, ConnId};
-use crate::message::Message;
-use crate::time::Now;
 
 impl Hub {
     #[inline]

@@ -4,15 +4,15 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use tidegate_model::api::protocol::Protocol;
+use tidegate_model::api::{ClientCommand, ClientEvent, ConnId};
+use tidegate_model::limits::Limits;
+use tidegate_model::time::{Calendar, Mono, Now};
 
-use crate::api::{ClientCommand, ClientEvent, ConnId};
-use crate::limits::Limits;
-use crate::net::adapter::{Complaint, Encoded, Step, Writer};
-use crate::net::mqtt;
-use crate::net::origin::{Origin, Protocol};
-use crate::net::stomp;
-use crate::net::traffic::Traffic;
-use crate::time::{Calendar, Mono, Now};
+use crate::adapter::{Complaint, Encoded, Step, Writer};
+use crate::origin::Origin;
+use crate::traffic::Traffic;
+use crate::{mqtt, stomp};
 
 /// The other end of a connection.
 #[derive(Debug)]

@@ -1,8 +1,9 @@
 //! Who sends how much: counted for each connection since the last look, so that nothing is computed while nobody looks.
 
+use tidegate_model::api::ConnId;
+use tidegate_model::time::{Mono, Now};
+
 use super::Hub;
-use crate::api::ConnId;
-use crate::time::{Mono, Now};
 
 /// Looks that lie closer together share their result.
 const LOOK_MILLIS_MIN: u64 = 2000;

@@ -1,12 +1,13 @@
 //! What the hub does for STOMP alone: branches, heart-beats, and deliveries that are settled when they are written.
 
+use tidegate_broker::Handled;
+use tidegate_model::api::{ClientCommand, ClientEvent, ConnId};
+use tidegate_model::refusals::Cause;
+use tidegate_model::time::Now;
+
 use super::peer::Peer;
 use super::{BLOCKED_RECHECK_MILLIS, Hub, index};
-use crate::api::{ClientCommand, ClientEvent, ConnId};
-use crate::broker::Handled;
-use crate::net::stomp::Adapter;
-use crate::refusals::Cause;
-use crate::time::Now;
+use crate::stomp::Adapter;
 
 impl Hub {
     /// A branch's command: the branch is opened with its first and closed with its last one.

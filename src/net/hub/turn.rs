@@ -1,12 +1,12 @@
 //! The end of a turn: the broker's effects become bytes.
 
-use super::ENDING_MILLIS_MAX;
-use super::{BATCH_BYTES_HIGH, Encoded, Hub};
-use crate::api::{ClientCommand, ClientEvent, ConnId};
-use crate::broker::Effect;
-use crate::net::adapter::Writer;
-use crate::store::contract::{Batch, PageRequest, StoreEvent};
-use crate::time::Now;
+use tidegate_broker::Effect;
+use tidegate_model::api::{ClientCommand, ClientEvent, ConnId};
+use tidegate_model::storage::{Batch, PageRequest, StoreEvent};
+use tidegate_model::time::Now;
+
+use super::{BATCH_BYTES_HIGH, ENDING_MILLIS_MAX, Hub};
+use crate::adapter::{Encoded, Writer};
 
 impl Hub {
     /// A port's command.
@@ -34,7 +34,7 @@ impl Hub {
         self.broker.enable_sys();
     }
 
-    /// Sends topics of the broker's own and their payloads; see [`Broker::publish_sys`](crate::broker::Broker::publish_sys).
+    /// Sends topics of the broker's own and their payloads; see [`Broker::publish_sys`](tidegate_broker::Broker::publish_sys).
     pub fn publish_sys<'a>(
         &mut self,
         values: impl Iterator<Item = (&'a str, &'a str)>,

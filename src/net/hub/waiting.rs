@@ -5,13 +5,14 @@
 
 use std::collections::VecDeque;
 
-use super::crowd::Crowd;
+use tidegate_broker::NotNow;
+use tidegate_model::api::{ClientCommand, ConnId};
+use tidegate_model::time::{Mono, Now};
+
 use super::deadlines::EXCUSE_MILLIS;
-use super::pace::HeldBack;
+use super::flow_control::HeldBack;
+use super::read_order::Crowd;
 use super::{BATCH_BYTES_HIGH, Hub, Obeyed};
-use crate::api::{ClientCommand, ConnId};
-use crate::broker::NotNow;
-use crate::time::{Mono, Now};
 
 /// Commands that are tried again in one turn.
 const TRIES_PER_TURN_MAX: usize = 64;
@@ -31,7 +32,7 @@ struct Held {
 pub(super) struct Waiting {
     list: VecDeque<Held>,
     bytes: u64,
-    /// [`room_made`](crate::broker::Broker::room_made) when the last round of tries began.
+    /// [`room_made`](tidegate_broker::Broker::room_made) when the last round of tries began.
     seen: u64,
     /// Of the last round, so many from `next` on are still to be tried.
     untried: usize,

@@ -3,6 +3,12 @@
 use std::num::NonZeroU16;
 
 use bytes::Bytes;
+use tidegate_model::api::{
+    ClientCommand, ConnectRequest, DeliveryId, PublishRequest, ReplyTag, RetainHandling, SessionExpiry,
+    SubscribeFilter, SubscribeOptions, Will,
+};
+use tidegate_model::message::{Message, MessageHead, Properties};
+use tidegate_model::time::{Now, Wall};
 use tidegate_mqtt::connection::{DuplicateAnswer, Event, InboundPublish};
 use tidegate_mqtt::packet::{
     Ack, Connect, Disconnect, RetainHandling as Handling, Subscribe, SubscribeFilters, Will as WireWill,
@@ -10,14 +16,8 @@ use tidegate_mqtt::packet::{
 use tidegate_mqtt::{PacketId, Properties as Wire, ReasonCode};
 
 use super::{Adapter, qos_in, tag};
-use crate::api::{
-    ClientCommand, ConnectRequest, DeliveryId, PublishRequest, ReplyTag, RetainHandling, SessionExpiry,
-    SubscribeFilter, SubscribeOptions, Will,
-};
-use crate::message::{Message, MessageHead, Properties};
-use crate::net::adapter::{Credentials, Step};
-use crate::net::traffic::Traffic;
-use crate::time::{Now, Wall};
+use crate::adapter::{Credentials, Step};
+use crate::traffic::Traffic;
 
 impl Adapter {
     pub(super) fn event(

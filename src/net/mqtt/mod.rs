@@ -2,23 +2,23 @@
 //!
 //! A connection's conversation (versions, limits, keep-alive, aliases, quotas) is kept by [`tidegate_mqtt::Connection`]; sessions,
 //! windows and messages are kept by the broker. An MQTT packet identifier is a [`ReplyTag`] on the way in and a
-//! [`DeliveryId`](crate::api::DeliveryId) on the way out.
+//! [`DeliveryId`](tidegate_model::api::DeliveryId) on the way out.
 
-mod complaints;
 mod inbound;
 mod outbound;
 mod reason_texts;
+mod violations;
 
 use bytes::Bytes;
+use tidegate_model::api::{ClientCommand, ReplyTag, SessionExpiry};
+use tidegate_model::limits::Limits;
+use tidegate_model::message::Qos;
+use tidegate_model::time::{Mono, Now};
 use tidegate_mqtt::connection::{Received, Violation};
 use tidegate_mqtt::{Connection, ConnectionLimits, DecodeError, DecodeLimits, ReasonCode};
 
-use crate::api::{ClientCommand, ReplyTag, SessionExpiry};
-use crate::limits::Limits;
-use crate::message::Qos;
-use crate::net::adapter::{Complaint, Step};
-use crate::net::traffic::Traffic;
-use crate::time::{Mono, Now};
+use crate::adapter::{Complaint, Step};
+use crate::traffic::Traffic;
 
 /// User properties of one packet.
 const USER_PROPERTIES_MAX: u16 = 128;
@@ -31,7 +31,7 @@ const ALIAS_BYTES_MAX: u32 = 8 << 10;
 
 /// One client's MQTT conversation.
 #[derive(Debug)]
-pub(super) struct Adapter {
+pub(crate) struct Adapter {
     connection: Connection,
     /// What CONNECT asked for; CONNACK says it only if something else was granted.
     requested_expiry: SessionExpiry,
@@ -45,7 +45,7 @@ pub(super) struct Adapter {
 
 impl Adapter {
     /// For a socket that was just accepted.
-    pub(super) fn new(limits: &Limits, now: Now) -> Self {
+    pub(crate) fn new(limits: &Limits, now: Now) -> Self {
         let keep_alive_max = limits.keep_alive_max_secs.unwrap_or(0);
         let limits = ConnectionLimits {
             decode: DecodeLimits {
@@ -74,7 +74,7 @@ impl Adapter {
 
     /// Takes the packet at the front of `input`; answers that need no broker go to `answers`. `shared` is the buffer that
     /// holds `input`, if a large message may share it.
-    pub(super) fn next(
+    pub(crate) fn next(
         &mut self,
         input: &[u8],
         shared: Option<&Bytes>,
@@ -91,7 +91,7 @@ impl Adapter {
             Ok(Received::Blocked) => Step::Blocked,
             Err(violation) => {
                 count_violation(&violation, traffic);
-                self.complaint = Some(complaints::complaint(&violation, input, self.connection.is_open()));
+                self.complaint = Some(violations::complaint(&violation, input, self.connection.is_open()));
                 self.connection.reject(answers, &violation);
                 Step::End
             }
@@ -99,44 +99,44 @@ impl Adapter {
     }
 
     /// Why the conversation has ended, once.
-    pub(super) fn take_complaint(&mut self) -> Option<Box<Complaint>> {
+    pub(crate) fn take_complaint(&mut self) -> Option<Box<Complaint>> {
         self.complaint.take()
     }
 
     /// So many bytes of a packet are there whose end has not arrived.
-    pub(super) fn note_partial(&mut self, bytes: usize, now: Now) {
+    pub(crate) fn note_partial(&mut self, bytes: usize, now: Now) {
         self.connection.note_partial(bytes, now.mono.as_millis());
     }
 
     /// How long the client may be silent, in milliseconds.
-    pub(super) fn silence_millis_max(&self) -> u32 {
+    pub(crate) fn silence_millis_max(&self) -> u32 {
         self.connection.silence_ms_max()
     }
 
     /// When the client must have been heard of again; `None` if it need not.
-    pub(super) fn deadline(&self) -> Option<Mono> {
+    pub(crate) fn deadline(&self) -> Option<Mono> {
         self.connection.deadline().map(|millis| Mono(millis.saturating_mul(1000)))
     }
 
     /// The client has logged in.
-    pub(super) fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         self.connection.is_open()
     }
 
     /// If this message is refused, the connection ends: the version has no other way to leave it with the client.
-    pub(super) fn hangs_up_to_refuse(&self, command: &ClientCommand) -> bool {
+    pub(crate) fn hangs_up_to_refuse(&self, command: &ClientCommand) -> bool {
         let v5 = self.connection.version().is_some_and(tidegate_mqtt::Version::is_v5);
         matches!(command, ClientCommand::Publish(request) if !v5 && request.message.qos() != Qos::AtMostOnce)
     }
 
     /// The deadline has passed.
-    pub(super) fn expire(&mut self, answers: &mut Vec<u8>) {
+    pub(crate) fn expire(&mut self, answers: &mut Vec<u8>) {
         self.connection.reject(answers, &Violation::Timeout);
     }
 
     /// The next message of an extended authentication, which is the last one of a re-authentication if `is_last`. `false`: it
     /// cannot be said to this client.
-    pub(super) fn authenticate(&mut self, message: &[u8], is_last: bool, answers: &mut Vec<u8>) -> bool {
+    pub(crate) fn authenticate(&mut self, message: &[u8], is_last: bool, answers: &mut Vec<u8>) -> bool {
         let reason = if is_last { ReasonCode::Success } else { ReasonCode::ContinueAuthentication };
         let said = self.connection.authenticate(answers, reason, Some(message)).is_ok();
         if !said {
@@ -158,18 +158,18 @@ fn tag(id: tidegate_mqtt::PacketId) -> ReplyTag {
     ReplyTag(id.get())
 }
 
-fn qos_in(qos: tidegate_mqtt::Qos) -> crate::message::Qos {
+fn qos_in(qos: tidegate_mqtt::Qos) -> tidegate_model::message::Qos {
     match qos {
-        tidegate_mqtt::Qos::AtMostOnce => crate::message::Qos::AtMostOnce,
-        tidegate_mqtt::Qos::AtLeastOnce => crate::message::Qos::AtLeastOnce,
-        tidegate_mqtt::Qos::ExactlyOnce => crate::message::Qos::ExactlyOnce,
+        tidegate_mqtt::Qos::AtMostOnce => tidegate_model::message::Qos::AtMostOnce,
+        tidegate_mqtt::Qos::AtLeastOnce => tidegate_model::message::Qos::AtLeastOnce,
+        tidegate_mqtt::Qos::ExactlyOnce => tidegate_model::message::Qos::ExactlyOnce,
     }
 }
 
-fn qos_out(qos: crate::message::Qos) -> tidegate_mqtt::Qos {
+fn qos_out(qos: tidegate_model::message::Qos) -> tidegate_mqtt::Qos {
     match qos {
-        crate::message::Qos::AtMostOnce => tidegate_mqtt::Qos::AtMostOnce,
-        crate::message::Qos::AtLeastOnce => tidegate_mqtt::Qos::AtLeastOnce,
-        crate::message::Qos::ExactlyOnce => tidegate_mqtt::Qos::ExactlyOnce,
+        tidegate_model::message::Qos::AtMostOnce => tidegate_mqtt::Qos::AtMostOnce,
+        tidegate_model::message::Qos::AtLeastOnce => tidegate_mqtt::Qos::AtLeastOnce,
+        tidegate_model::message::Qos::ExactlyOnce => tidegate_mqtt::Qos::ExactlyOnce,
     }
 }

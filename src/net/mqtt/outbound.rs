@@ -1,21 +1,23 @@
 //! Events become MQTT packets.
 
+use tidegate_model::api::{
+    ClientCommand, ClientEvent, Connected, Delivery, PublishOutcome, ReplyTag, SessionExpiry,
+};
+use tidegate_model::link::VIA_PROPERTY;
+use tidegate_model::message::{Properties, Qos};
+use tidegate_model::time::{Now, Wall};
 use tidegate_mqtt::connection::{Acceptance, SendError};
 use tidegate_mqtt::property::PropertyIter;
 use tidegate_mqtt::types::SubscriptionId;
 use tidegate_mqtt::{PacketId, Property, PropertyList, PublishHeader, ReasonCode};
 
 use super::{Adapter, qos_out, reason_texts};
-use crate::api::{ClientCommand, ClientEvent, Connected, Delivery, PublishOutcome, ReplyTag, SessionExpiry};
-use crate::broker::links::VIA_PROPERTY;
-use crate::message::{Properties, Qos};
-use crate::net::adapter::{Encoded, Writer};
-use crate::net::outbox::SHARED_BYTES_MIN;
-use crate::time::{Now, Wall};
+use crate::adapter::{Encoded, Writer};
+use crate::outbox::SHARED_BYTES_MIN;
 
 impl Adapter {
     /// Puts the event's packet into the outbox.
-    pub(in crate::net) fn encode(&mut self, event: ClientEvent, to: Writer<'_>) -> Encoded {
+    pub(crate) fn encode(&mut self, event: ClientEvent, to: Writer<'_>) -> Encoded {
         to.traffic.packets_out += 1;
         let out = to.outbox.writer(to.pool);
         let sent = match event {

@@ -18,13 +18,13 @@ use std::borrow::Cow;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use tidegate_model::api::Delivery;
+use tidegate_model::message::{MessageHead, Properties, Qos};
+use tidegate_model::time::{Calendar, Now, Wall};
 use tidegate_stomp::Headers;
 use tidegate_stomp::frame::is_control_header;
 
 use super::destination::{Destination, DestinationError, shown};
-use crate::api::Delivery;
-use crate::message::{MessageHead, Properties, Qos};
-use crate::time::{Calendar, Now, Wall};
 
 /// Headers with a meaning of their own, beside the protocol's.
 const RESERVED: [&str; 18] = [

@@ -12,7 +12,7 @@
 
 use std::borrow::Cow;
 
-use crate::topic::{QUEUE_PREFIX as QUEUE_TOPICS, TEMP_PREFIX as TEMP_TOPICS};
+use tidegate_model::topic::{QUEUE_PREFIX as QUEUE_TOPICS, TEMP_PREFIX as TEMP_TOPICS};
 
 const TOPIC: &str = "/topic/";
 const QUEUE: &str = "/queue/";

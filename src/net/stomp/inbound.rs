@@ -3,6 +3,13 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
+use tidegate_model::api::{
+    ClientCommand, ConnectRequest, ConsumeRequest, ConsumerId, PublishRequest, ReplyTag, SessionExpiry,
+    SubscribeFilter, SubscribeOptions,
+};
+use tidegate_model::message::{Message, Qos};
+use tidegate_model::selector::Selector;
+use tidegate_model::time::{Calendar, Now};
 use tidegate_stomp::connection::{
     Ack, Connect, Event, Failure, ReceiptTag, Send, Subscribe, SubscriptionTag,
 };
@@ -11,15 +18,8 @@ use tidegate_stomp::{AckMode, Headers};
 use super::destination::{Destination, DestinationError};
 use super::subscriptions::{Ended, Handle, Source, Subscriber};
 use super::{Adapter, Asked, crossing};
-use crate::api::{
-    ClientCommand, ConnectRequest, ConsumeRequest, ConsumerId, PublishRequest, ReplyTag, SessionExpiry,
-    SubscribeFilter, SubscribeOptions,
-};
-use crate::message::{Message, Qos};
-use crate::net::adapter::Credentials;
-use crate::net::traffic::Traffic;
-use crate::selector::Selector;
-use crate::time::{Calendar, Now};
+use crate::adapter::Credentials;
+use crate::traffic::Traffic;
 
 /// Unsettled messages that a consumer takes at a time, unless it says otherwise.
 const PREFETCH_MESSAGES: u16 = 256;

@@ -10,32 +10,31 @@
 //! Bounds: at most [`Limits::receive_max`] messages of a client are unanswered, then it is not read; what it has subscribed to and
 //! not acknowledged is bounded by the connection's limits.
 
-mod complaints;
 mod crossing;
 mod destination;
 mod inbound;
 mod outbound;
-mod selecting;
 mod settling;
 mod subscriptions;
 mod tables;
 mod transactions;
+mod violations;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tidegate_model::api::{ClientCommand, ClientEvent, ConnId, ConnectRequest, ReplyTag};
+use tidegate_model::limits::Limits;
+use tidegate_model::time::{Calendar, Mono, Now};
 use tidegate_stomp::connection::{ReceiptTag, Received, SubscriptionTag, Violation};
 use tidegate_stomp::{
     Connection, ConnectionLimits, ConnectionOptions, ConnectionSettings, DecodeError, DecodeLimits,
 };
 
-use crate::api::{ClientCommand, ClientEvent, ConnId, ConnectRequest, ReplyTag};
-use crate::limits::Limits;
-use crate::net::adapter::{Complaint, Credentials, Step};
-use crate::net::origin::Origin;
-use crate::net::traffic::Traffic;
-use crate::time::{Calendar, Mono, Now};
+use crate::adapter::{Complaint, Credentials, Step};
+use crate::origin::Origin;
+use crate::traffic::Traffic;
 use tables::Work;
 
 /// What CONNECTED says of the server.
@@ -59,11 +58,11 @@ const CLOSING_MILLIS_MAX: u32 = 1_500;
 const GOODBYE: &[u8] = b"DISCONNECT\n\n\0";
 
 /// A command for the broker, and the branch that it is for; 0 is the connection itself.
-pub(in crate::net) type Routed = (u32, ClientCommand);
+pub(crate) type Routed = (u32, ClientCommand);
 
 /// One client's STOMP conversation.
 #[derive(Debug)]
-pub(in crate::net) struct Adapter {
+pub(crate) struct Adapter {
     connection: Connection,
     /// The broker's name for the client; empty before it has one.
     client: Box<str>,
@@ -108,11 +107,11 @@ impl Asked {
 
 /// What all connections share: the protocol's settings, without and with a line feed behind each frame.
 #[derive(Clone, Debug)]
-pub(in crate::net) struct Shared([Arc<ConnectionSettings>; 2]);
+pub(crate) struct Shared([Arc<ConnectionSettings>; 2]);
 
 impl Shared {
     /// For connections with these limits.
-    pub(in crate::net) fn new(limits: &Limits) -> Self {
+    pub(crate) fn new(limits: &Limits) -> Self {
         let limits = connection_limits(limits);
         Self([false, true].map(|trailing_lf| {
             let options = ConnectionOptions { trailing_lf, ..ConnectionOptions::default() };
@@ -149,7 +148,7 @@ fn connection_limits(limits: &Limits) -> ConnectionLimits {
 
 impl Adapter {
     /// For a connection that was just accepted.
-    pub(in crate::net) fn new(shared: &Shared, limits: &Limits, origin: &Origin, now: Now) -> Self {
+    pub(crate) fn new(shared: &Shared, limits: &Limits, origin: &Origin, now: Now) -> Self {
         let settings = Arc::clone(&shared.0[usize::from(origin.trailing_lf)]);
         Self {
             connection: Connection::sharing(settings, now.mono.as_millis()),
@@ -168,7 +167,7 @@ impl Adapter {
     /// Takes the frame at the front of `input`; answers that need no broker go to `answers`. `shared` is the buffer that holds
     /// `input`, if a large message may share it.
     #[inline(never)]
-    pub(in crate::net) fn next(
+    pub(crate) fn next(
         &mut self,
         input: &[u8],
         shared: Option<&Bytes>,
@@ -229,23 +228,23 @@ impl Adapter {
     }
 
     /// When [`check_deadline`](Self::check_deadline) is due; `None`: nothing is to be done by then.
-    pub(in crate::net) fn deadline(&self) -> Option<Mono> {
+    pub(crate) fn deadline(&self) -> Option<Mono> {
         self.connection.deadline().map(|millis| Mono(millis.saturating_mul(1000)))
     }
 
     /// The deadline, if it is another one since the last call.
-    pub(in crate::net) fn moved_deadline(&mut self) -> Option<Mono> {
+    pub(crate) fn moved_deadline(&mut self) -> Option<Mono> {
         if std::mem::take(&mut self.deadline_moved) { self.deadline() } else { None }
     }
 
     /// The client has logged in.
-    pub(in crate::net) fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         self.connection.is_open()
     }
 
     /// Does what is due. `excused`: the client's silence does not count, since it may not have been read. `false`: the
     /// conversation is over.
-    pub(in crate::net) fn check_deadline(
+    pub(crate) fn check_deadline(
         &mut self,
         excused: bool,
         now: Now,
@@ -270,17 +269,17 @@ impl Adapter {
     }
 
     /// The hub's names of the branches.
-    pub(in crate::net) fn branches(&mut self) -> &mut BTreeMap<u32, ConnId> {
+    pub(crate) fn branches(&mut self) -> &mut BTreeMap<u32, ConnId> {
         &mut self.work.branches
     }
 
     /// What the client is told if this answer refuses what it asked for.
-    pub(in crate::net) fn fault(refusal: &ClientEvent) -> Option<&'static str> {
+    pub(crate) fn fault(refusal: &ClientEvent) -> Option<&'static str> {
         outbound::fault(refusal)
     }
 
     /// The broker has just refused what was asked last, as `refusal` will answer: nothing that follows is heard.
-    pub(in crate::net) fn refused(&mut self, refusal: &ClientEvent, now: Now, answers: &mut Vec<u8>) {
+    pub(crate) fn refused(&mut self, refusal: &ClientEvent, now: Now, answers: &mut Vec<u8>) {
         if let Some(message) = outbound::fault(refusal) {
             let receipt = self.work.waiting.back().and_then(|asked| asked.receipt);
             self.fail(receipt, &inbound::Refused::because(message), now, answers);
@@ -288,13 +287,13 @@ impl Adapter {
     }
 
     /// Bytes have arrived, perhaps in the middle of a frame: the client is alive.
-    pub(in crate::net) fn heard(&mut self, now: Now) {
+    pub(crate) fn heard(&mut self, now: Now) {
         self.connection.resume(now.mono.as_millis());
     }
 
     /// The client has said all: it is read to its end as if it had said goodbye, and still gets its receipts. `false`: it has none
     /// to get.
-    pub(in crate::net) fn said_all(&mut self, now: Now) -> bool {
+    pub(crate) fn said_all(&mut self, now: Now) -> bool {
         if self.work.waiting.iter().all(|asked| asked.receipt.is_none()) {
             return false;
         }

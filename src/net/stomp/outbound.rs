@@ -1,5 +1,11 @@
 //! Events become STOMP frames.
 
+use tidegate_model::api::{
+    ClientCommand, ClientEvent, CloseReason, Connected, ConsumeOutcome, Delivery, PublishOutcome, Refusal,
+    ReplyTag, SessionExpiry, SubscribeOutcome, TransactOutcome,
+};
+use tidegate_model::message::Qos;
+use tidegate_model::message::fields::Dated;
 use tidegate_stomp::connection::{Acceptance, Delivery as WireDelivery, SendError, SubscriptionTag};
 use tracing::debug;
 
@@ -7,20 +13,14 @@ use super::inbound::Refused;
 use super::subscriptions::Handle;
 use super::tables::Tables;
 use super::{Adapter, Asked, SERVER, Waiting, crossing};
-use crate::api::{
-    ClientCommand, ClientEvent, CloseReason, Connected, ConsumeOutcome, Delivery, PublishOutcome, Refusal,
-    ReplyTag, SessionExpiry, SubscribeOutcome, TransactOutcome,
-};
-use crate::message::Qos;
-use crate::message::fields::Dated;
-use crate::net::adapter::{Encoded, Writer};
-use crate::net::outbox::SHARED_BYTES_MIN;
+use crate::adapter::{Encoded, Writer};
+use crate::outbox::SHARED_BYTES_MIN;
 
 impl Adapter {
     /// Puts the frames that an event of the branch leads to into the outbox. Commands may wait in
     /// [`take_commands`](Self::take_commands) afterwards.
     #[inline(never)]
-    pub(in crate::net) fn encode(&mut self, branch: u32, event: ClientEvent, to: &mut Writer<'_>) -> Encoded {
+    pub(crate) fn encode(&mut self, branch: u32, event: ClientEvent, to: &mut Writer<'_>) -> Encoded {
         match event {
             ClientEvent::Deliver(delivery) => self.deliver(branch, &delivery, to),
             ClientEvent::Connected(connected) if branch == 0 => self.connected(&connected, to),
@@ -53,12 +53,12 @@ impl Adapter {
     }
 
     /// Commands that the last events have led to.
-    pub(in crate::net) fn take_command(&mut self) -> Option<super::Routed> {
+    pub(crate) fn take_command(&mut self) -> Option<super::Routed> {
         self.work.begun()?.commands.pop_front()
     }
 
     /// The socket took `bytes`: what has left is settled.
-    pub(in crate::net) fn wrote(&mut self, bytes: usize) {
+    pub(crate) fn wrote(&mut self, bytes: usize) {
         let Some(Tables { settling, commands, .. }) = self.work.begun() else { return };
         settling.wrote(bytes, |Handle { branch, id }| {
             if let Some(delivery) = id {

@@ -65,8 +65,9 @@ impl Settling {
 
 #[cfg(test)]
 mod tests {
+    use tidegate_model::api::DeliveryId;
+
     use super::*;
-    use crate::api::DeliveryId;
 
     fn handle(id: u16) -> Handle {
         Handle { branch: 0, id: DeliveryId::new(id) }

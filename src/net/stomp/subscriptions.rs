@@ -9,11 +9,11 @@
 use std::collections::BTreeMap;
 
 use smallvec::SmallVec;
+use tidegate_model::api::DeliveryId;
+use tidegate_model::selector::{Fields, Selector};
 use tidegate_stomp::connection::SubscriptionTag;
 
 use super::SUBSCRIPTIONS_MAX;
-use crate::api::DeliveryId;
-use crate::selector::{Fields, Selector};
 
 /// Bits of a number that count, the lowest; those of the place are above. Numbers are subscription identifiers too, of 28 bits at
 /// most (MQTT 5.0, 3.8.2.1.2).

@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Deref, DerefMut};
 
+use tidegate_model::api::ConnId;
+
 use super::settling::Settling;
 use super::subscriptions::Subscriptions;
 use super::transactions::Transactions;
 use super::{Routed, Waiting};
-use crate::api::ConnId;
 
 /// Tables of one connection.
 #[derive(Debug)]

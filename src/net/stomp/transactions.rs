@@ -5,14 +5,14 @@
 
 use std::collections::BTreeMap;
 
+use tidegate_model::api::{ClientCommand, DeliveryId, TransactionAction, TransactionId};
+use tidegate_model::message::Message;
 use tidegate_stomp::connection::{Ack, Event, ReceiptTag, TransactionEnd, TransactionTag};
 
 use super::inbound::Refused;
 use super::subscriptions::Handle;
 use super::tables::Tables;
 use super::{Adapter, Asked};
-use crate::api::{ClientCommand, DeliveryId, TransactionAction, TransactionId};
-use crate::message::Message;
 
 /// Open transactions of one connection. Their number is bounded by the connection's limits.
 #[derive(Debug)]

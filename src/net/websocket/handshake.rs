@@ -1,13 +1,13 @@
 //! The opening handshake: an HTTP request that asks for a WebSocket with a sub-protocol of ours.
 
+use tidegate_model::api::protocol::Protocol;
+use tidegate_model::refusals::Cause;
 use tungstenite::error::{Error, ProtocolError};
 use tungstenite::handshake::machine::TryParse;
 use tungstenite::handshake::server::{Request, Response, create_response, write_response};
 use tungstenite::http::HeaderValue;
 
-use crate::net::origin::Protocol;
-use crate::net::spoken::Spoken;
-use crate::refusals::Cause;
+use crate::detect::Spoken;
 
 /// Longest request, in bytes.
 pub const HEAD_BYTES_MAX: usize = 8 << 10;

@@ -1,8 +1,9 @@
 //! Frames as a client sends them, cut in every way.
 
+use tidegate_model::api::protocol::Protocol;
+use tidegate_model::refusals::Cause;
+
 use super::*;
-use crate::net::origin::Protocol;
-use crate::refusals::Cause;
 
 fn client_frame(first: u8, payload: &[u8]) -> Vec<u8> {
     let mask = [0x12, 0x00, 0xfe, 0x37];
@@ -169,7 +170,7 @@ fn other_requests_are_refused_with_a_status_that_says_why() {
 }
 
 proptest::proptest! {
-    #![proptest_config(crate::random_tests::config())]
+    #![proptest_config(tidegate_model::testing::proptest_config())]
 
     #[test]
     fn random_bytes_are_never_a_panic_and_never_more_payload_than_bytes(

@@ -3,8 +3,7 @@
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
-
-use crate::settings::units::{Count, Size};
+use tidegate_model::text::units::{Count, Size};
 
 /// What holds where no rule does.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -3,8 +3,7 @@
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
-
-use crate::settings::units::Span;
+use tidegate_model::text::units::Span;
 
 /// `[admin]`
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,8 +3,7 @@
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
-
-use crate::settings::units::{Bound, Size};
+use tidegate_model::text::units::{Bound, Size};
 
 /// `[[backlog]]`
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
+use tidegate_bridge::config::{LinkConfig, Rule};
+use tidegate_model::text::units::{Bound, Count, Size, Span};
 
 use super::upstream::{RawKey, RawUpstream};
-use crate::bridge::{LinkConfig, Rule};
-use crate::settings::units::{Bound, Count, Size, Span};
 
 /// `[[bridge]]`
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,8 +1,7 @@
 //! `[fleet]`
 
 use serde::{Deserialize, Serialize};
-
-use crate::settings::units::Span;
+use tidegate_model::text::units::Span;
 
 /// `[fleet]`
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

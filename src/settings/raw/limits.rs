@@ -1,9 +1,8 @@
 //! `[limits]`
 
 use serde::{Deserialize, Serialize};
-
-use crate::limits::Limits;
-use crate::settings::units::{Bound, Count, Size, Span};
+use tidegate_model::limits::Limits;
+use tidegate_model::text::units::{Bound, Count, Size, Span};
 
 /// `[limits]`
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

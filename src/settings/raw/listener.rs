@@ -3,8 +3,7 @@
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
-
-use crate::settings::units::{Bound, Count};
+use tidegate_model::text::units::{Bound, Count};
 
 /// Whether a client shows a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,8 +1,7 @@
 //! `[queue]`, `[[queue_rule]]` and `[[queue_def]]`
 
 use serde::{Deserialize, Serialize};
-
-use crate::settings::units::{Bound, Count, Size};
+use tidegate_model::text::units::{Bound, Count, Size};
 
 /// What to do with a message that finds its queue full.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

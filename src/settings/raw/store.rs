@@ -3,9 +3,8 @@
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
-
-use crate::limits::Limits;
-use crate::settings::units::{Bound, Size, Span};
+use tidegate_model::limits::Limits;
+use tidegate_model::text::units::{Bound, Size, Span};
 
 /// `[store]`
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

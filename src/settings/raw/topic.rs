@@ -1,8 +1,7 @@
 //! `[[topic_rule]]`
 
 use serde::{Deserialize, Serialize};
-
-use crate::settings::units::{Count, Span};
+use tidegate_model::text::units::{Count, Span};
 
 /// When a message counts as safe.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

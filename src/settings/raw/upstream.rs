@@ -4,8 +4,7 @@ use std::fmt;
 
 use serde::de::{self, Deserializer, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize, Serializer};
-
-use crate::settings::units::Count;
+use tidegate_model::text::units::Count;
 
 /// `[[bridge.upstream]]`
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,12 +3,13 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use tidegate_access::password::HASH_MEMORY_BYTES_MAX;
+use tidegate_access::token::TokenTerms;
+
 use super::Check;
-use crate::access::password::HASH_MEMORY_BYTES_MAX;
-use crate::access::token::TokenTerms;
-use crate::settings::access::{AccessSettings, JwtSettings};
-use crate::settings::place::SettingsError;
-use crate::settings::raw::{RawAccess, RawDefault, RawJwt, RawSessions};
+use crate::access::{AccessSettings, JwtSettings};
+use crate::place::SettingsError;
+use crate::raw::{RawAccess, RawDefault, RawJwt, RawSessions};
 
 /// Wrong passwords that one address may send in a minute, at most.
 const FAILURES_PER_MINUTE_MAX: u64 = 1_000_000;

@@ -6,12 +6,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use tidegate_access::roles::{Member, Roles};
+
 use super::Check;
-use crate::access::staff::{Member, Roles};
-use crate::settings::listener::{ClientCertificate, Listener, ListenerTls, SOCKET_PATH_BYTES_MAX};
-use crate::settings::place::SettingsError;
-use crate::settings::raw::RawAdmin;
-use crate::settings::{AccessSettings, AdminSettings};
+use crate::listener::{ClientCertificate, Listener, ListenerTls, SOCKET_PATH_BYTES_MAX};
+use crate::place::SettingsError;
+use crate::raw::RawAdmin;
+use crate::{AccessSettings, AdminSettings};
 
 /// The words that let passwords cross a network as they are.
 const PLAIN_REMOTE: &str = "yes, passwords cross this network in plain text";

@@ -2,12 +2,13 @@
 
 use std::path::Path;
 
+use tidegate_model::limits::{BACKLOGS_MAX, BacklogFile, Limits};
+
 use super::Check;
 use super::limits::size_or_none;
-use crate::limits::{BACKLOGS_MAX, BacklogFile, Limits};
-use crate::settings::keys::nearest;
-use crate::settings::place::SettingsError;
-use crate::settings::raw::{RawBacklog, RawQueueRule};
+use crate::keys::nearest;
+use crate::place::SettingsError;
+use crate::raw::{RawBacklog, RawQueueRule};
 
 /// Smallest bound of such a file: it has room for what one checkpoint brings.
 const DISK_BYTES_MIN: u64 = 64 << 20;
@@ -93,7 +94,7 @@ pub fn apart(files: &[BacklogFile], store: &Path, check: &Check<'_>) -> Result<(
 
 #[cfg(test)]
 mod tests {
-    use crate::settings::tests::Case;
+    use crate::tests::Case;
 
     const CARD: &str = "[[backlog]]\nname = 'card'\nfile = '/mnt/card/backlog.db'\n";
 

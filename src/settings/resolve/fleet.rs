@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
+use tidegate_bridge::config::kind::Kind;
+use tidegate_bridge::config::{LinkConfig, Rule};
+use tidegate_bridge::presence::{Presence, check_state_topic};
+use tidegate_model::limits::Limits;
+use tidegate_model::message::Qos;
+use tidegate_model::topic::check_name;
+
 use super::Check;
-use crate::bridge::presence::{Presence, check_state_topic};
-use crate::bridge::{Kind, LinkConfig, Rule};
-use crate::limits::Limits;
-use crate::message::Qos;
-use crate::settings::place::SettingsError;
-use crate::settings::raw::{RawBridge, RawFleet};
-use crate::topic::check_name;
+use crate::place::SettingsError;
+use crate::raw::{RawBridge, RawFleet};
 
 const EVERY_MILLIS: std::ops::RangeInclusive<u64> = 10_000..=86_400_000;
 

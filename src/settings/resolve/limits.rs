@@ -1,15 +1,16 @@
 //! The numeric bounds, and the checks that involve more than one of them.
 
+use tidegate_model::limits::{Limits, Overflow, QueueLimits, QueueRule};
+use tidegate_model::text::units::{Bound, Count, Size};
+
 use super::Check;
 use super::backlogs::{backlogs, of_rules};
 use super::memory::fit_defaults;
 use super::queues::queue_defs;
 use super::topics::topic_rules;
-use crate::limits::{Limits, Overflow, QueueLimits, QueueRule};
-use crate::settings::Listener;
-use crate::settings::place::SettingsError;
-use crate::settings::raw::{Raw, RawLimits, RawOverflow, RawQueue, RawQueueRule, RawStore};
-use crate::settings::units::{Bound, Count, Size};
+use crate::Listener;
+use crate::place::SettingsError;
+use crate::raw::{Raw, RawLimits, RawOverflow, RawQueue, RawQueueRule, RawStore};
 
 const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;

@@ -2,16 +2,17 @@
 
 use std::path::PathBuf;
 
+use tidegate_model::api::protocol::Protocol;
+
 use super::Check;
-use crate::net::origin::Protocol;
-use crate::settings::listener::{
+use crate::listener::{
     CertificateUser, ClientCertificate, Endpoint, Listener, ListenerTls, ListenerUrl, Transport,
 };
-use crate::settings::place::SettingsError;
-use crate::settings::raw::{RawCertificateUser, RawClientCertificate, RawListener};
+use crate::place::SettingsError;
+use crate::raw::{RawCertificateUser, RawClientCertificate, RawListener};
 
 /// The words that open an unauthenticated listener to the network.
-pub(in crate::settings) const ANYONE_MAY_CONNECT: &str = "yes, anyone who reaches this address may connect";
+pub(crate) const ANYONE_MAY_CONNECT: &str = "yes, anyone who reaches this address may connect";
 /// Listeners of one broker.
 const LISTENERS_MAX: usize = 16;
 /// Permissions that a socket's file may have: read, write and execute, of which writing is what connecting takes.

@@ -4,14 +4,15 @@
 //! halved, all alike, until everything together, with listeners and bridges, takes at most half of the memory; what somebody has set
 //! stays as it is.
 
+use tidegate_bridge::config::{LinkConfig, WRITE_BUFFER_BYTES_HIGH};
+use tidegate_model::limits::Limits;
+use tidegate_model::text::units::{Count, Size};
+
 use super::Check;
-use crate::bridge::{LinkConfig, WRITE_BUFFER_BYTES_HIGH};
-use crate::limits::Limits;
-use crate::settings::Listener;
-use crate::settings::place::SettingsError;
-use crate::settings::raw::{Raw, RawBridge, RawLimits};
-use crate::settings::show::{memory_parts, memory_sum, memory_table};
-use crate::settings::units::{Count, Size};
+use crate::Listener;
+use crate::place::SettingsError;
+use crate::raw::{Raw, RawBridge, RawLimits};
+use crate::show::{memory_parts, memory_sum, memory_table};
 
 /// Machines with more memory keep the defaults, whatever is configured beside them.
 const SMALL_MACHINE_BYTES_MAX: u64 = 1 << 30;

@@ -15,16 +15,17 @@ use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
-use super::load::Environment;
-use super::place::{Origins, Place, SettingsError};
-use super::raw::{Raw, RawLog, RawLogFormat, RawStore};
-use super::units::{Count, Size, Span};
-use super::{LogFormat, LogSettings, Settings};
+use tidegate_model::text::units::{Count, Size, Span};
+
+use crate::load::Environment;
+use crate::place::{Origins, Place, SettingsError};
+use crate::raw::{Raw, RawLog, RawLogFormat, RawStore};
+use crate::{LogFormat, LogSettings, Settings};
 
 const STATE_FOLDER_OF_ROOT: &str = "/var/lib/tidegate";
 
 #[cfg(test)]
-pub(super) use listener::ANYONE_MAY_CONNECT;
+pub(crate) use listener::ANYONE_MAY_CONNECT;
 
 /// The outcome.
 pub struct Resolved {

@@ -1,12 +1,13 @@
 //! `[[queue_def]]`: what is known of named queues.
 
+use tidegate_model::limits::{Limits, QueueDef};
+use tidegate_model::topic::{self, QUEUE_PREFIX};
+
 use super::Check;
 use super::backlogs::named;
 use super::limits::{overflow, size_or_none};
-use crate::limits::{Limits, QueueDef};
-use crate::settings::place::SettingsError;
-use crate::settings::raw::RawQueueDef;
-use crate::topic::{self, QUEUE_PREFIX};
+use crate::place::SettingsError;
+use crate::raw::RawQueueDef;
 
 /// Definitions of queues.
 const QUEUE_DEFS_MAX: usize = 1000;

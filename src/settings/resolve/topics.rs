@@ -1,11 +1,12 @@
 //! `[[topic_rule]]`: how the messages of some topics are treated.
 
+use tidegate_model::limits::{Durability, Limits, Overflow, TOPIC_RULES_MAX, TopicRule, WHOLE_DISK};
+use tidegate_model::text::units::Span;
+use tidegate_model::topic::{self, Filter};
+
 use super::Check;
-use crate::limits::{Durability, Limits, Overflow, TOPIC_RULES_MAX, TopicRule, WHOLE_DISK};
-use crate::settings::place::{Place, SettingsError};
-use crate::settings::raw::{RawSafety, RawTopicRule};
-use crate::settings::units::Span;
-use crate::topic::{self, Filter};
+use crate::place::{Place, SettingsError};
+use crate::raw::{RawSafety, RawTopicRule};
 
 /// What `within` is when nobody says it, and between which times it lies, in milliseconds.
 const WITHIN_MILLIS: u64 = 1_000;
@@ -109,8 +110,8 @@ pub fn doubt(limits: &Limits) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::settings::effective_toml;
-    use crate::settings::tests::Case;
+    use crate::effective_toml;
+    use crate::tests::Case;
 
     #[test]
     fn rules_stand_in_the_order_in_which_they_decide() {

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use tidegate_access::password::{SALT_BYTES, Stored};
+use tidegate_access::policy::Access;
+use tidegate_access::roles::Staff;
+
 use super::Case;
-use crate::access::password::{SALT_BYTES, Stored};
-use crate::access::staff::Staff;
-use crate::net::hub::Access;
 
 const PLAIN: &str = "plain_remote = 'yes, passwords cross this network in plain text'\n";
 const TLS: &str = "[[listener]]\nurl = 'mqtts://127.0.0.1'\ncert_file = 's.pem'\nkey_file = 's.key'\n";

@@ -2,11 +2,13 @@
 
 use std::os::unix::fs::PermissionsExt;
 
+use tidegate_bridge::config::address::Address;
+use tidegate_bridge::config::standbys::Standbys;
+use tidegate_bridge::config::{LinkConfig, Protocol, Rule, TlsConfig};
+use tidegate_model::message::Qos;
+
 use super::Case;
-use crate::bridge::home::Standbys;
-use crate::bridge::{Address, LinkConfig, Protocol, Rule, TlsConfig};
-use crate::message::Qos;
-use crate::settings::effective_toml;
+use crate::effective_toml;
 
 const BRIDGE: &str = "[[bridge]]\nname = 'up'\nurl = 'mqtt://127.0.0.1:2'\nclient_id = 'gw'\n";
 const OUT: &str = "[[bridge.out]]\nfilter = '#'\n";

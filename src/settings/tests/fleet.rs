@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use crate::bridge::presence::Presence;
-use crate::settings::tests::Case;
+use tidegate_bridge::presence::Presence;
+
+use crate::tests::Case;
 
 const BRIDGE: &str = "[[bridge]]\nname = 'up'\nurl = 'mqtt://127.0.0.1:2'\nclient_id = 'gw'\n";
 const OUT: &str = "[[bridge.out]]\nfilter = '#'\n";

@@ -1,7 +1,7 @@
 //! Lists over several layers: what changes an element, what adds one, and where each value comes from.
 
 use super::Case;
-use crate::settings::{Settings, effective_toml};
+use crate::{Settings, effective_toml};
 
 const UP: &str = "[[bridge]]\nname = 'up'\nurl = 'mqtt://127.0.0.1:2'\nclient_id = 'gw'\npassword_file = 'p'\nusername = 'u'\n\
                   [[bridge.out]]\nfilter = 'a/#'\n";

@@ -1,7 +1,7 @@
 //! Listeners: TLS, and what goes with what.
 
 use super::Case;
-use crate::settings::{CertificateUser, ClientCertificate, Transport};
+use crate::{CertificateUser, ClientCertificate, Transport};
 
 const FILES: &str = "cert_file = 's.pem'\nkey_file = '/etc/s.key'\n";
 
@@ -51,7 +51,7 @@ fn a_unix_socket_has_the_permissions_that_are_written() {
 #[test]
 fn listeners_of_one_port_share_the_addresses_of_the_machine_or_are_refused() {
     let two = |first: &str, second: &str| {
-        let anyone = format!("allow_anonymous_remote = '{}'\n", crate::settings::resolve::ANYONE_MAY_CONNECT);
+        let anyone = format!("allow_anonymous_remote = '{}'\n", crate::resolve::ANYONE_MAY_CONNECT);
         format!(
             "[[listener]]\nurl = 'mqtt://{first}'\n{anyone}[[listener]]\nurl = 'stomp://{second}'\n{anyone}"
         )

@@ -1,8 +1,9 @@
 //! Defaults on small machines, and doubts about large sums.
 
+use tidegate_model::limits::Limits;
+
 use super::Case;
-use crate::limits::Limits;
-use crate::settings::{memory_parts, memory_sum};
+use crate::{memory_parts, memory_sum};
 
 const MIB: u64 = 1 << 20;
 

@@ -10,19 +10,20 @@ mod shipped;
 
 use std::path::{Path, PathBuf};
 
-use super::units::Size;
+use tidegate_model::limits::{Overflow, QueueLimits};
+use tidegate_model::text::units::Size;
+
 use super::*;
-use crate::limits::{Overflow, QueueLimits};
 
 /// A folder with files, and the settings loaded from its `t.toml`.
-pub(super) struct Case {
+pub(crate) struct Case {
     folder: tempfile::TempDir,
     environment: Environment,
     flags: Overrides,
 }
 
 impl Case {
-    pub(super) fn new(text: &str) -> Self {
+    pub(crate) fn new(text: &str) -> Self {
         let case = Self {
             folder: tempfile::tempdir().unwrap(),
             environment: Environment::default(),
@@ -31,7 +32,7 @@ impl Case {
         case.file("t.toml", text)
     }
 
-    pub(super) fn file(self, name: &str, text: &str) -> Self {
+    pub(crate) fn file(self, name: &str, text: &str) -> Self {
         let path = self.path(name);
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         // An empty file is a question.
@@ -39,47 +40,47 @@ impl Case {
         self
     }
 
-    pub(super) fn variable(mut self, name: &str, value: &str) -> Self {
+    pub(crate) fn variable(mut self, name: &str, value: &str) -> Self {
         self.environment.variables.insert(name.into(), value.into());
         self
     }
 
-    pub(super) fn set(mut self, flag: &str) -> Self {
+    pub(crate) fn set(mut self, flag: &str) -> Self {
         self.flags.set.push(flag.into());
         self
     }
 
-    pub(super) fn listen(mut self, url: &str) -> Self {
+    pub(crate) fn listen(mut self, url: &str) -> Self {
         self.flags.listen.push(url.into());
         self
     }
 
-    pub(super) fn memory(mut self, bytes: u64) -> Self {
+    pub(crate) fn memory(mut self, bytes: u64) -> Self {
         self.environment.memory_bytes = Some(bytes);
         self
     }
 
     /// The machine's name and its id.
-    pub(super) fn machine(mut self, host: &str, id: &str) -> Self {
+    pub(crate) fn machine(mut self, host: &str, id: &str) -> Self {
         self.environment.host_name = Some(host.into());
         self.environment.machine_id = Some(id.into());
         self
     }
 
-    pub(super) fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.folder.path().join(name)
     }
 
-    pub(super) fn load(&self) -> Result<Loaded, SettingsError> {
+    pub(crate) fn load(&self) -> Result<Loaded, SettingsError> {
         load(Some(&self.path("t.toml")), &self.environment, &self.flags)
     }
 
-    pub(super) fn settings(&self) -> Settings {
+    pub(crate) fn settings(&self) -> Settings {
         self.load().unwrap().settings
     }
 
     /// The complaint, without the folder's name.
-    pub(super) fn complaint(&self) -> String {
+    pub(crate) fn complaint(&self) -> String {
         let folder = format!("{}/", self.folder.path().display());
         self.load().unwrap_err().to_string().replace(&folder, "")
     }
@@ -392,7 +393,7 @@ fn a_queue_rule_inherits_what_it_does_not_say() {
 
 #[test]
 fn a_flag_keeps_the_permission_of_the_same_configured_listener_and_gives_none_to_another() {
-    let words = super::resolve::ANYONE_MAY_CONNECT;
+    let words = crate::resolve::ANYONE_MAY_CONNECT;
     let case =
         Case::new(&format!("[[listener]]\nurl = 'mqtt://0.0.0.0:1884'\nallow_anonymous_remote = '{words}'"));
     let case = case.listen("mqtt://0.0.0.0:1884");

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::Case;
-use crate::settings::{effective_toml, keys, placeholders};
+use crate::{effective_toml, keys, placeholders};
 
 const MACHINE: &str = "0123456789abcdef0123456789abcdef";
 const SHARED: &str = "\

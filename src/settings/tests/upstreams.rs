@@ -1,10 +1,11 @@
 //! Several central brokers for one bridge.
 
-use crate::bridge::home::Standbys;
-use crate::bridge::placement::KeyLevels;
-use crate::bridge::sharing::shares;
-use crate::settings::effective_toml;
-use crate::settings::tests::Case;
+use tidegate_bridge::config::standbys::Standbys;
+use tidegate_bridge::targets::sharding::shares;
+use tidegate_model::link::placement::KeyLevels;
+
+use crate::effective_toml;
+use crate::tests::Case;
 
 const BRIDGE: &str = "[[bridge]]\nname = 'dc'\nclient_id = 'gw'\n";
 const TWO: &str = "[[bridge.upstream]]\nname = 'a'\nurl = 'mqtt://127.0.0.1:2'\n[[bridge.upstream]]\nname = 'b'\n\

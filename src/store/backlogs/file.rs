@@ -8,20 +8,20 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use redb::TableHandle;
 
-use crate::store::cold::{Cold, META, META_KEY, Meta, damaged, redb_error};
-use crate::store::counters::Counters;
-use crate::store::error::StoreError;
-use crate::store::found::FoundFilters;
-use crate::store::guarded::guarded;
-use crate::store::known::{OWNER_KEY, Owner};
-use crate::store::layout::{
+use crate::cold::backlog_ids::{OWNER_KEY, Owner};
+use crate::cold::create::{FIRST_EPOCH, Settings};
+use crate::cold::database::catch_panic::guarded;
+use crate::cold::database::pages::Pages;
+use crate::cold::filter::pending::FoundFilters;
+use crate::cold::{Cold, META, META_KEY, Meta, damaged, redb_error};
+use crate::counters::Counters;
+use crate::error::StoreError;
+use crate::media::Media;
+use crate::media::layout::{
     BALLAST_BYTES_MAX, BLOCK_BYTES, FORMAT_WITH_BACKLOGS, RING_BYTES_MIN, Superblock,
 };
-use crate::store::media::Media;
-use crate::store::patient::Patient;
-use crate::store::recover::{self, FIRST_EPOCH, Settings};
-use crate::store::rescue::pages::Pages;
-use crate::store::rescue::read_rows;
+use crate::media::lenient::Patient;
+use crate::repair::salvage::read_rows;
 
 /// A file that is in use.
 #[derive(Debug)]
@@ -59,7 +59,7 @@ impl BacklogFile {
 
     fn open_tables(media: Arc<dyn Media>, settings: &Settings, number: u8) -> Result<Self, StoreError> {
         let counters = Arc::new(Counters::default());
-        let (superblock, cold) = recover::open_beside(&media, settings, &counters)?;
+        let (superblock, cold) = crate::cold::create::open_beside(&media, settings, &counters)?;
         let meta = Mutex::new(cold.meta()?);
         let found = FoundFilters::default();
         let is_untidy = AtomicBool::new(true);
@@ -154,7 +154,7 @@ impl Identity {
     /// # Errors
     /// Of the medium, or when its content is damaged.
     pub fn of(media: &Arc<dyn Media>) -> Result<Self, StoreError> {
-        let superblock = recover::read_afresh(&Patient(media.clone()))?;
+        let superblock = crate::cold::create::read_afresh(&Patient(media.clone()))?;
         let (rows, _) = read_rows(&Pages::open(media, superblock.cold_at())?, META.name())?;
         let meta = rows.get(META_KEY.as_bytes()).and_then(|row| Meta::decode(row));
         let meta = meta.ok_or_else(|| damaged("the checkpoint's row"))?;
@@ -174,13 +174,13 @@ pub fn fill_empty(media: &Arc<dyn Media>, settings: &Settings, store: u64) -> Re
     let superblock = Superblock {
         version: FORMAT_WITH_BACKLOGS,
         sequence: 1,
-        salt: recover::random_salt(),
+        salt: crate::cold::create::random_salt(),
         epoch: FIRST_EPOCH,
         ring_bytes: RING_BYTES_MIN,
         ballast_bytes: ballast,
     };
-    recover::create_as(media, superblock, settings)?;
-    let cold = recover::open_for_copy(media, settings)?;
+    crate::cold::create::create_as(media, superblock, settings)?;
+    let cold = crate::cold::create::open_for_copy(media, settings)?;
     {
         let access = cold.access()?;
         let mut tx = access.begin_write().map_err(redb_error("begin"))?;

@@ -1,15 +1,14 @@
 //! Gives up what a file for backlogs holds that does not come back. Only an order does that.
 
 use redb::ReadableDatabase;
-
-use super::care::has_any;
-use crate::store::cold::redb_error;
-use crate::store::contract::{QueueId, Seq};
-use crate::store::error::StoreError;
-use crate::store::rescue::{Part, count};
-use crate::store::shared::Shared;
+use tidegate_model::storage::{QueueId, Seq};
 
 use super::Backlogs;
+use super::monitor::has_any;
+use crate::cold::redb_error;
+use crate::error::StoreError;
+use crate::repair::salvage::{Part, count};
+use crate::state::Shared;
 
 impl Backlogs {
     /// From now on the store refers to nothing in the file called `name`. Returns how many messages were given up. Nobody may have the queues'

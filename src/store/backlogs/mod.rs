@@ -5,43 +5,46 @@
 //! files it ends up in. A file that is full or away takes nothing, and the store's own file takes its place. A queue may have
 //! messages in several files; each segment is older or newer than all of the others.
 //!
-//! Bound: [`BACKLOGS_MAX`](crate::limits::BACKLOGS_MAX) files.
+//! Bound: [`BACKLOGS_MAX`](tidegate_model::limits::BACKLOGS_MAX) files.
 
-mod care;
 mod file;
 mod forget;
+mod monitor;
 mod place;
 mod read;
-mod rescue;
+mod salvage;
 mod timed;
 mod timed_file;
-mod why;
+mod unavailable;
 mod write;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
-use super::cold_write::Written;
-use super::contract::{Capacity, StoreEvent};
-use super::counters::{add, set};
-use super::error::StoreError;
-use super::hot::Snapshot;
-use super::known::{self, Known, Owner};
-use super::layout::{FORMAT_WITH_BACKLOGS, Superblock};
-use super::media::Media;
-use super::recover::Settings;
-use super::shared::Shared;
-use rescue::note_damage;
+use tidegate_model::storage::{Capacity, StoreEvent};
+
+use crate::cold::backlog_ids::{self, Known, Owner};
+use crate::cold::create::Settings;
+use crate::cold::write::Written;
+use crate::counters::{add, set};
+use crate::error::StoreError;
+use crate::hot::Snapshot;
+use crate::media::Media;
+use crate::media::layout::{FORMAT_WITH_BACKLOGS, Superblock};
+use crate::state::Shared;
+use salvage::note_damage;
 use write::{Portion, write_portion};
 
+pub use crate::hot::packed::PackedPart;
 pub use file::{BacklogFile, fill_empty, survive};
 pub use place::{FilePlace, Fill, Place};
 pub use read::{Answer, ColdReader};
-pub use why::Why;
-pub use write::PackedPart;
 #[cfg(test)]
-pub use {timed::TimedDisk, timed_file::TimedFile};
+pub use timed::TimedDisk;
+#[cfg(test)]
+pub use timed_file::TimedFile;
+pub use unavailable::Why;
 
 /// redb's page cache for each of them, in bytes.
 pub const CACHE_BYTES: u64 = 1 << 20;
@@ -185,7 +188,7 @@ impl Backlogs {
                 state.written.clone().or_else(|| state.known.clone())
             };
             let known: Vec<Known> = self.all().iter().filter_map(newest).collect();
-            snapshot.known = Some(known::encode(&known));
+            snapshot.known = Some(backlog_ids::encode(&known));
         }
         moved
     }

@@ -8,13 +8,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use tidegate_files::rights::cannot_write;
+use tidegate_model::limits::BACKLOG_WAIT_SECONDS_MAX;
+
 use super::timed::{Calls, TimedDisk};
 use super::timed_file::TimedFile;
-use crate::files::rights::cannot_write;
-use crate::limits::BACKLOG_WAIT_SECONDS_MAX;
-use crate::store::error::StoreError;
-use crate::store::handle::keep_aside;
-use crate::store::media::{Media, RealFile, UNFINISHED_SUFFIX, with_suffix};
+use crate::error::StoreError;
+use crate::media::set_aside::keep_aside;
+use crate::media::{Media, RealFile, UNFINISHED_SUFFIX, with_suffix};
 
 /// Fills an empty medium.
 pub type Fill<'a> = &'a dyn Fn(&Arc<dyn Media>) -> Result<(), StoreError>;

@@ -7,12 +7,12 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use hashbrown::HashMap;
+use tidegate_model::storage::{PageEntry, Seq};
 
 use super::{BacklogFile, survive};
-use crate::store::cold_read::{ColdQuery, FileReader, Source};
-use crate::store::contract::{PageEntry, Seq};
-use crate::store::error::StoreError;
-use crate::store::shared::Shared;
+use crate::cold::read::{ColdQuery, FileReader, Source};
+use crate::error::StoreError;
+use crate::state::Shared;
 
 /// How often a file is tried that refuses everything: after a checkpoint that found no space it is opened again at once.
 const REOPEN_LOOKS_MAX: u32 = 200;

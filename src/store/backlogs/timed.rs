@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
 
-use crate::limits::BACKLOG_BYTES_PER_SECOND_MIN;
+use tidegate_model::limits::BACKLOG_BYTES_PER_SECOND_MIN;
 
 /// A disk that may hang.
 #[derive(Debug)]

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::timed::Calls;
-use crate::store::media::Media;
+use crate::media::Media;
 
 /// Another medium, behind a series of calls.
 #[derive(Debug)]

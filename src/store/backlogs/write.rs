@@ -5,30 +5,20 @@
 
 use hashbrown::HashMap;
 use redb::{Durability, ReadableTable};
+use tidegate_model::storage::{QueueId, Seq};
 
 use super::file::BacklogFile;
-use crate::store::cold::{META, META_KEY, Meta, damaged, redb_error};
-use crate::store::cold_pack::Packed;
-use crate::store::cold_write::{Tables, Written};
-use crate::store::contract::{QueueId, Seq};
-use crate::store::error::StoreError;
-use crate::store::hot::{Packing, QueueFold, Snapshot};
-use crate::store::hot_queue::Part;
-use crate::store::known::{OWNER_KEY, Owner};
-use crate::store::recover::random_salt;
-use crate::store::segment::{Index, SegmentKey, segment_key, split_key};
-use crate::store::share::Shares;
-
-/// A queue in a file whose segments were packed anew.
-#[derive(Clone, Debug)]
-pub struct PackedPart {
-    /// The file, by its number.
-    file: u8,
-    /// Everything below is settled, as far as this file goes.
-    floor: Seq,
-    /// Settled runs whose messages are still there.
-    runs: Vec<(Seq, Seq)>,
-}
+use crate::cold::backlog_ids::{OWNER_KEY, Owner};
+use crate::cold::create::random_salt;
+use crate::cold::packs::Shares;
+use crate::cold::repack::Packed;
+use crate::cold::segment::{Index, SegmentKey, segment_key, split_key};
+use crate::cold::write::{Tables, Written};
+use crate::cold::{META, META_KEY, Meta, damaged, redb_error};
+use crate::error::StoreError;
+use crate::hot::packed::PackedPart;
+use crate::hot::queue::Part;
+use crate::hot::{Packing, QueueFold, Snapshot};
 
 impl QueueFold {
     /// Another file may still have messages of this settled run.

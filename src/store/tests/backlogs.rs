@@ -3,16 +3,18 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use tidegate_model::storage::*;
+use tidegate_model::testing::Random;
+
 use super::support::*;
-use crate::store::backlogs::{BacklogOptions, ColdReader, FilePlace};
-use crate::store::cold_write::SWEEP_SEGMENTS_MAX;
-use crate::store::contract::*;
-use crate::store::layout::{FORMAT_VERSION, FORMAT_WITH_BACKLOGS, Superblock};
-use crate::store::media::RealFile;
-use crate::store::recover::{self, Opened};
-use crate::store::sim_media::{CutStyle, SimMedia};
-use crate::store::threads::{hand_over, read_page};
-use crate::store::{Media, StoreOptions, Why};
+use crate::backlogs::{BacklogOptions, ColdReader, FilePlace};
+use crate::cold::write::SWEEP_SEGMENTS_MAX;
+use crate::engine::recover::{self, Opened};
+use crate::engine::threads::{hand_over, read_page};
+use crate::media::RealFile;
+use crate::media::layout::{FORMAT_VERSION, FORMAT_WITH_BACKLOGS, Superblock};
+use crate::media::simulated::{CutStyle, SimMedia};
+use crate::{Media, StoreOptions, Why};
 
 /// Its backlog is in the second file.
 pub const IMAGES: u32 = 1;
@@ -437,7 +439,7 @@ fn a_batch_for_queues_in_both_files_is_there_whole_or_not_at_all() {
         let _ = run.store.close();
         let is_off = own.is_off();
         let style = CutStyle { grain: 512, garbage: after % 2 == 0 };
-        let mut left = |media: &SimMedia| Arc::new(media.after_power_cut(style, &mut || random.next()));
+        let mut left = |media: &SimMedia| Arc::new(media.after_power_cut(style, &mut || random.number()));
         let (own, card) = (left(&own), left(&card));
         options.backlogs = place(&card);
         let mut run = Driver::open_on(own, options.clone()).unwrap();

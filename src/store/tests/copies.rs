@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use redb::StorageBackend;
+use tidegate_model::storage::*;
 
 use super::support::*;
-use crate::store::contract::*;
-use crate::store::layout::{BLOCK_BYTES, HEADER_COPY_AT, Superblock};
-use crate::store::offset_backend::{OffsetBackend, Region};
-use crate::store::rescue::pages::tests::pages_of;
-use crate::store::sim_media::SimMedia;
-use crate::store::space::Space as Room;
-use crate::store::{Media, Store, StoreError, StoreOptions};
+use crate::cold::database::pages::tests::pages_of;
+use crate::cold::database::{OffsetBackend, Region};
+use crate::media::layout::{BLOCK_BYTES, HEADER_COPY_AT, Superblock};
+use crate::media::simulated::SimMedia;
+use crate::media::space::Space as Room;
+use crate::{Media, Store, StoreError, StoreOptions};
 
 const QUEUES: u32 = 500;
 const VITAL: [&str; 4] = ["list of tables", "meta", "queue", "row"];

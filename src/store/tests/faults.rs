@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use tidegate_model::storage::*;
+
 use super::support::*;
-use crate::store::contract::*;
-use crate::store::sim_media::SimMedia;
-use crate::store::{Media, StoreOptions};
+use crate::media::simulated::SimMedia;
+use crate::{Media, StoreOptions};
 
 const RING: u64 = 256 << 10;
 

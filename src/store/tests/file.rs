@@ -2,13 +2,14 @@
 
 use std::fs;
 
+use tidegate_model::message::{DeliveryOptions, Qos};
+use tidegate_model::storage::*;
+
 use super::support::*;
-use crate::message::{DeliveryOptions, Qos};
-use crate::store::contract::*;
-use crate::store::handle::create_media;
-use crate::store::layout::FORMAT_WITH_BACKLOGS;
-use crate::store::media::rename_by_link;
-use crate::store::{Media, RealFile, StoreError, StoreOptions};
+use crate::engine::create_media;
+use crate::media::layout::FORMAT_WITH_BACKLOGS;
+use crate::media::rename_by_link;
+use crate::{Media, RealFile, StoreError, StoreOptions};
 
 fn folder() -> (tempfile::TempDir, std::path::PathBuf) {
     let folder = tempfile::tempdir().unwrap();

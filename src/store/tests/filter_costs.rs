@@ -4,12 +4,14 @@
 
 use std::time::{Duration, Instant};
 
+use tidegate_model::message::{Message, MessageHead, Properties, Qos};
+use tidegate_model::storage::*;
+use tidegate_model::testing::Random;
+use tidegate_model::time::Wall;
+
 use super::filters::{Zipf, ask, env, processor_time};
 use super::support::*;
-use crate::message::{Message, MessageHead, Properties, Qos};
-use crate::store::StoreOptions;
-use crate::store::contract::*;
-use crate::time::Wall;
+use crate::StoreOptions;
 
 /// Messages of a commit.
 const GROUP: u64 = 500;

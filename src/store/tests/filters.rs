@@ -7,14 +7,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use tidegate_model::message::probe::Probe;
+use tidegate_model::message::{Message, MessageHead, Properties, Qos};
+use tidegate_model::selector::Selector;
+use tidegate_model::storage::indexed_headers::Asked;
+use tidegate_model::storage::*;
+use tidegate_model::testing::Random;
+use tidegate_model::time::Wall;
+
 use super::backlogs::{IMAGES, open, with_card};
 use super::support::*;
-use crate::message::probe::Probe;
-use crate::message::{Message, MessageHead, Properties, Qos};
-use crate::selector::Selector;
-use crate::store::asked::Asked;
-use crate::store::contract::*;
-use crate::time::Wall;
 
 pub(super) fn env(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().and_then(|value| value.parse().ok()).unwrap_or(default)
@@ -228,7 +230,7 @@ fn a_rare_key_is_found_by_reading_a_small_part_of_the_backlog() {
     let count = env("TIDEGATE_FILTER_MESSAGES", 20_000);
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("tidegate.db");
-    let mut run = Driver::open(crate::store::StoreOptions { ring_bytes: 8 << 20, ..options(&path) }).unwrap();
+    let mut run = Driver::open(crate::StoreOptions { ring_bytes: 8 << 20, ..options(&path) }).unwrap();
     run.commit(vec![Op::CreateQueue { queue: QueueId(1) }]);
     ask(&mut run, 1, &["key"]);
     let (zipf, mut random) = (Zipf::new(5000), Random(7));

@@ -6,13 +6,16 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use tidegate_model::message::{DeliveryOptions, Qos};
+use tidegate_model::storage::*;
+use tidegate_model::testing::Random;
+
 use super::support::*;
-use crate::message::{DeliveryOptions, Qos};
-use crate::store::contract::*;
-use crate::store::layout::{FORMAT_VERSION, Superblock};
-use crate::store::media::RealFile;
-use crate::store::sim_media::{CutStyle, SimMedia};
-use crate::store::{StoreOptions, recover};
+use crate::StoreOptions;
+use crate::engine::recover;
+use crate::media::RealFile;
+use crate::media::layout::{FORMAT_VERSION, Superblock};
+use crate::media::simulated::{CutStyle, SimMedia};
 
 const BLOCK: usize = 4096;
 const LARGE: usize = 61_000;
@@ -28,7 +31,7 @@ fn small(path: &Path) -> StoreOptions {
 }
 
 fn data(version: u32) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../tests/data/store-v{version}.img"))
+    Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../tests/data/store-v{version}.img"))
 }
 
 /// The file's content without its empty blocks.
@@ -195,7 +198,7 @@ fn an_upgrade_that_the_power_cuts_short_is_repeated_and_loses_nothing() {
                 break;
             }
             for (grain, garbage) in [(512, false), (512, true), (4096, true)] {
-                let left = media.after_power_cut(CutStyle { grain, garbage }, &mut || random.next());
+                let left = media.after_power_cut(CutStyle { grain, garbage }, &mut || random.number());
                 std::fs::write(&path, left.image()).unwrap();
                 check_sample(&mut Driver::open(small(&path)).unwrap(), version);
                 assert_eq!(

@@ -6,12 +6,13 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use tidegate_model::storage::*;
+
 use super::backlogs::{IMAGES, ORDERS, fill, numbers_of, problems, why};
 use super::support::*;
-use crate::store::backlogs::{BacklogOptions, Fill, Place, TimedDisk, TimedFile};
-use crate::store::contract::*;
-use crate::store::sim_media::SimMedia;
-use crate::store::{Media, StoreError, Why};
+use crate::backlogs::{BacklogOptions, Fill, Place, TimedDisk, TimedFile};
+use crate::media::simulated::SimMedia;
+use crate::{Media, StoreError, Why};
 
 /// Longer than a busy machine holds up a thread.
 const WAIT_MAX: Duration = Duration::from_secs(3);

@@ -4,11 +4,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use tidegate_model::storage::*;
+use tidegate_model::testing::Random;
+
 use super::support::*;
-use crate::store::StoreOptions;
-use crate::store::contract::*;
-use crate::store::shared::Outbox;
-use crate::store::sim_media::{CutStyle, SimMedia};
+use crate::StoreOptions;
+use crate::media::simulated::{CutStyle, SimMedia};
+use crate::state::Outbox;
 
 /// Commits after which any simulated disk has been quick for a while.
 const COMMITS_MAX: u64 = 50_000;
@@ -57,7 +59,7 @@ fn a_commit_made_here_is_durable_when_it_returns_and_takes_with_it_what_came_bef
         run.wait_durable(id);
     }
     let mut random = Random(7);
-    let after = media.after_power_cut(CutStyle { grain: 512, garbage: true }, &mut || random.next());
+    let after = media.after_power_cut(CutStyle { grain: 512, garbage: true }, &mut || random.number());
     drop(run);
     let mut run = Driver::open_on(Arc::new(after), small()).unwrap();
     let seqs: Vec<Seq> = run.read_all(1, 1).iter().map(|entry| entry.seq).collect();

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::backlogs::*;
-use crate::store::Why;
+use crate::Why;
 
 struct Places {
     _folder: tempfile::TempDir,

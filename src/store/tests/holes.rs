@@ -3,11 +3,12 @@
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
+use tidegate_model::storage::*;
+
 use super::support::*;
-use crate::store::StoreOptions;
-use crate::store::contract::*;
-use crate::store::layout::RING_AT;
-use crate::store::sim_media::SimMedia;
+use crate::StoreOptions;
+use crate::media::layout::RING_AT;
+use crate::media::simulated::SimMedia;
 
 const TOTAL: u64 = 12_000;
 const RUNS_MAX: usize = 256;
@@ -16,7 +17,7 @@ fn few_runs(path: &std::path::Path) -> StoreOptions {
     StoreOptions { settled_runs_max: RUNS_MAX, ..options(path) }
 }
 
-fn body(seq: Seq) -> crate::message::Message {
+fn body(seq: Seq) -> tidegate_model::message::Message {
     // Some are stored in chunks of their own.
     numbered(seq, if seq % 3000 < 2 { 70_000 } else { 60 })
 }

@@ -11,12 +11,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use tidegate_model::limits::Limits;
+use tidegate_model::storage::*;
+use tidegate_model::testing::Random;
+
 use super::support::*;
-use crate::limits::Limits;
-use crate::store::StoreOptions;
-use crate::store::contract::*;
-use crate::store::media::{Media, RealFile};
-use crate::store::offset_backend::TRICKLE_BYTES;
+use crate::StoreOptions;
+use crate::cold::database::TRICKLE_BYTES;
+use crate::media::{Media, RealFile};
 
 /// The largest page that redb writes at once for the store's rows.
 const PAGE_BYTES_MAX: u64 = 128 << 10;
@@ -117,9 +119,10 @@ impl Media for Card {
     }
 }
 
-fn noise(n: u64, len: usize) -> crate::message::Message {
+fn noise(n: u64, len: usize) -> tidegate_model::message::Message {
     let mut random = Random(n);
-    let payload: Vec<u8> = (0..len.div_ceil(8)).flat_map(|_| random.next().to_le_bytes()).take(len).collect();
+    let payload: Vec<u8> =
+        (0..len.div_ceil(8)).flat_map(|_| random.number().to_le_bytes()).take(len).collect();
     message("plant/7/line/3/temperature", &payload)
 }
 

@@ -4,14 +4,16 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
+use tidegate_model::storage::*;
+
 use super::support::*;
-use crate::store::backlogs::ColdReader;
-use crate::store::contract::*;
-use crate::store::layout::{RING_AT, Superblock};
-use crate::store::recover::{self, Opened};
-use crate::store::sim_media::{CutStyle, SimMedia};
-use crate::store::threads::read_page;
-use crate::store::{Media, StoreError, StoreOptions, loader};
+use crate::backlogs::ColdReader;
+use crate::engine::loader;
+use crate::engine::recover::{self, Opened};
+use crate::engine::threads::read_page;
+use crate::media::layout::{RING_AT, Superblock};
+use crate::media::simulated::{CutStyle, SimMedia};
+use crate::{Media, StoreError, StoreOptions};
 
 const LEN: usize = 1000;
 /// So many lead to several checkpoints.

@@ -1,7 +1,8 @@
 //! What the ring holds is in memory too, and takes more there: that has a bound of its own.
 
+use tidegate_model::storage::*;
+
 use super::support::*;
-use crate::store::contract::*;
 
 const RING_BYTES: u64 = 1 << 20;
 

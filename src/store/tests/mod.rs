@@ -18,7 +18,7 @@ mod model;
 mod numbers;
 mod oversize;
 mod power;
-mod rescue;
+mod salvage;
 mod scratch;
 pub(crate) mod support;
 mod tools;

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use super::support::{Random, enqueue, numbered, settle};
-use crate::store::contract::*;
-use crate::time::Wall;
+use tidegate_model::storage::*;
+use tidegate_model::testing::Random;
+use tidegate_model::time::Wall;
+
+use super::support::{enqueue, numbered, settle};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ModelQueue {
@@ -135,7 +137,7 @@ impl Model {
             self.rows.remove(&(space, key.clone()));
             return ops.push(Op::Delete { space, key: key.into() });
         }
-        let value = vec![random.next() as u8; random.below(200) as usize];
+        let value = vec![random.number() as u8; random.below(200) as usize];
         self.rows.insert((space, key.clone()), value.clone());
         ops.push(Op::Put { space, key: key.into(), value: value.into() });
     }

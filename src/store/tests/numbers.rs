@@ -2,8 +2,10 @@
 //!
 //! `TIDEGATE_NUMBERS_MESSAGES` and `TIDEGATE_NUMBERS_BODIES` make the runs as large as wanted.
 
+use tidegate_model::storage::*;
+use tidegate_model::testing::Random;
+
 use super::support::*;
-use crate::store::contract::*;
 
 const MIB: usize = 1 << 20;
 const PER_BATCH: u64 = 1000;
@@ -61,10 +63,11 @@ fn messages_are_in_exact_order_across_the_borders_of_16_and_32_bits() {
 }
 
 /// Every other size: 1 MiB less one byte, exactly, and one more.
-fn body(n: u64) -> crate::message::Message {
+fn body(n: u64) -> tidegate_model::message::Message {
     let mut random = Random(n);
     let len = MIB - 1 + (n % 3) as usize;
-    let payload: Vec<u8> = (0..len.div_ceil(8)).flat_map(|_| random.next().to_le_bytes()).take(len).collect();
+    let payload: Vec<u8> =
+        (0..len.div_ceil(8)).flat_map(|_| random.number().to_le_bytes()).take(len).collect();
     message("plant/7/image", &payload)
 }
 
@@ -73,7 +76,7 @@ fn bodies_around_a_mebibyte_are_the_same_byte_for_byte_after_a_restart() {
     let count = parameter("TIDEGATE_NUMBERS_BODIES", 50);
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("tidegate.db");
-    let options = || crate::store::StoreOptions { ring_bytes: 8 << 20, ..options(&path) };
+    let options = || crate::StoreOptions { ring_bytes: 8 << 20, ..options(&path) };
     let mut run = Driver::open(options()).unwrap();
     run.commit(vec![Op::CreateQueue { queue: QueueId(1) }]);
     for n in 1..=count {

@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
+use tidegate_model::storage::*;
+use tidegate_model::testing::Random;
+
 use super::support::*;
-use crate::store::StoreOptions;
-use crate::store::contract::*;
-use crate::store::sim_media::{CutStyle, SimMedia};
+use crate::StoreOptions;
+use crate::media::simulated::{CutStyle, SimMedia};
 
 const QUEUES: u32 = 3;
 const MESSAGES: Seq = 100;
@@ -40,7 +42,7 @@ fn queues_that_are_larger_than_a_record_are_there_as_soon_as_something_refers_to
         drop(run);
         assert!(acknowledged || is_off, "only the power ends the store");
         let style = CutStyle { grain: 512, garbage: false };
-        let left = Arc::new(media.after_power_cut(style, &mut || random.next()));
+        let left = Arc::new(media.after_power_cut(style, &mut || random.number()));
         let mut run = Driver::open_on(left, small()).unwrap();
         if run.recovered.rows.is_empty() {
             assert!(!acknowledged, "cut {after}: it was acknowledged");
@@ -77,7 +79,7 @@ fn a_power_cut_leaves_a_batch_with_seams_up_to_one_of_them() {
         drop(run);
         assert!(acknowledged || is_off, "only the power ends the store");
         let style = CutStyle { grain: 512, garbage: false };
-        let left = Arc::new(media.after_power_cut(style, &mut || random.next()));
+        let left = Arc::new(media.after_power_cut(style, &mut || random.number()));
         let run = Driver::open_on(left, small()).unwrap();
         let keys: Vec<u8> = run.recovered.rows.iter().map(|row| row.1[0]).collect();
         let steps = u8::try_from(keys.len() / 2).unwrap();

@@ -15,19 +15,21 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use tidegate_model::storage::*;
+use tidegate_model::testing::Random;
+
 use super::model::{Model, size};
-use super::support::{Random, SimPlace, numbered};
-use crate::store::backlogs::{BacklogOptions, ColdReader};
-use crate::store::checkpoint;
-use crate::store::contract::*;
-use crate::store::error::StoreError;
-use crate::store::hot::Snapshot;
-use crate::store::loader;
-use crate::store::media::Media;
-use crate::store::recover::{self, Opened, Settings};
-use crate::store::shared::Shared;
-use crate::store::sim_media::{CutStyle, Interlude, SimMedia};
-use crate::store::writer::{Cause, Staged, Writer};
+use super::support::{SimPlace, numbered};
+use crate::backlogs::{BacklogOptions, ColdReader};
+use crate::cold::create::Settings;
+use crate::engine::recover::{self, Opened};
+use crate::engine::writer::{Cause, Staged, Writer};
+use crate::engine::{checkpoint, loader};
+use crate::error::StoreError;
+use crate::hot::Snapshot;
+use crate::media::Media;
+use crate::media::simulated::{CutStyle, Interlude, SimMedia};
+use crate::state::Shared;
 
 const SETTINGS: Settings = Settings {
     ring_bytes: 96 << 10,
@@ -187,7 +189,7 @@ impl World {
         // The store does that after a while.
         side.writer.retry_after_full();
         if side.random.chance(10)
-            && let Ok(found) = crate::store::verify::verify(&self.shared)
+            && let Ok(found) = crate::repair::verify::verify(&self.shared)
             && found.problem_count > 0
         {
             self.problem.set(Some(format!("{:?}", found.problems)));
@@ -213,7 +215,7 @@ fn difference(world: &World, recovered: &Recovered, model: &Model) -> Option<Str
     if let Some(text) = model.difference(recovered) {
         return Some(text);
     }
-    match crate::store::verify::verify(&world.shared) {
+    match crate::repair::verify::verify(&world.shared) {
         Ok(found) if found.problem_count > 0 => return Some(format!("{:?}", found.problems)),
         Ok(_) => {}
         Err(error) => return Some(error.to_string()),
@@ -319,7 +321,7 @@ impl Torture<'_> {
             if is_kill {
                 return media.after_kill();
             }
-            media.after_power_cut(self.style, &mut || random.next())
+            media.after_power_cut(self.style, &mut || random.number())
         };
         (self.media, self.card) = (Arc::new(left(&self.media)), Arc::new(left(&self.card)));
         self.card.share_power_of(&self.media);
@@ -340,7 +342,7 @@ impl Torture<'_> {
         if self.random.chance(2) {
             self.media.cut_power_after(1 + self.random.below(RECOVERY_OPERATIONS));
         }
-        let opened = World::open(self.media.clone(), self.card.clone(), self.random.next());
+        let opened = World::open(self.media.clone(), self.card.clone(), self.random.number());
         let compared = opened.map(|(world, recovered)| {
             let all: Vec<_> = self.expected.iter().map(|m| difference(&world, &recovered, m)).collect();
             (world, all)
@@ -415,7 +417,7 @@ impl Torture<'_> {
 
 fn torture(seed: u64, cuts: u64, style: CutStyle, control: &Control) -> Tally {
     let media: Arc<dyn Media> = Arc::new(SimMedia::default());
-    recover::create(&media, &SETTINGS).unwrap();
+    crate::cold::create::create(&media, &SETTINGS).unwrap();
     let mut fresh = vec![0; media.size().unwrap() as usize];
     media.read_at(0, &mut fresh).unwrap();
     let mut torture = Torture {

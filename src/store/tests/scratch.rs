@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use tidegate_model::message::{DeliveryOptions, Message};
+use tidegate_model::storage::*;
+use tidegate_model::testing::Random;
+
 use super::support::*;
-use crate::message::{DeliveryOptions, Message};
-use crate::store::contract::*;
-use crate::store::media::Media;
-use crate::store::sim_media::SimMedia;
+use crate::media::Media;
+use crate::media::simulated::SimMedia;
 
 const SCRATCH: u32 = 1;
 const LASTING: u32 = 2;
@@ -70,7 +72,7 @@ fn scratch_queues_give_back_what_they_got_whatever_is_settled_and_deleted() {
             }
             for _ in 0..random.below(20) {
                 let len = if random.chance(40) { random.below(700_000) } else { random.below(9000) };
-                let message = noise(random.next(), len as usize);
+                let message = noise(random.number(), len as usize);
                 let targets = model.iter_mut().filter(|_| !random.chance(3)).map(|(queue, (tail, live))| {
                     *tail += 1;
                     live.insert(*tail - 1, message.clone());

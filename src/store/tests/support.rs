@@ -6,15 +6,17 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::limits::Limits;
-use crate::message::probe::Probe;
-use crate::message::{DeliveryOptions, Message, MessageHead, Qos};
-use crate::store::backlogs::{Fill, Place};
-use crate::store::contract::*;
-use crate::store::shared::Notify;
-use crate::store::sim_media::SimMedia;
-use crate::store::{Media, Store, StoreError, StoreOptions};
-use crate::time::Wall;
+use tidegate_model::limits::Limits;
+use tidegate_model::message::probe::Probe;
+use tidegate_model::message::{DeliveryOptions, Message, MessageHead, Qos};
+use tidegate_model::storage::*;
+use tidegate_model::testing::Random;
+use tidegate_model::time::Wall;
+
+use crate::backlogs::{Fill, Place};
+use crate::media::simulated::SimMedia;
+use crate::state::Notify;
+use crate::{Media, Store, StoreError, StoreOptions};
 
 /// Long enough for any event on a busy machine.
 const EVENT_WAIT: Duration = Duration::from_secs(60);
@@ -39,7 +41,7 @@ pub fn noise(n: u64, len: usize) -> Message {
     let mut random = Random(n);
     let mut payload = n.to_le_bytes().to_vec();
     while payload.len() < len {
-        payload.extend_from_slice(&random.next().to_le_bytes());
+        payload.extend_from_slice(&random.number().to_le_bytes());
     }
     payload.truncate(len.max(8));
     message("plant/7/temperature", &payload)
@@ -319,26 +321,5 @@ impl Driver {
             from = page.next;
             all.extend(page.entries);
         }
-    }
-}
-
-/// Numbers that look random and depend on the seed only.
-pub struct Random(pub u64);
-
-impl Random {
-    pub fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
-
-    pub fn below(&mut self, n: u64) -> u64 {
-        self.next() % n
-    }
-
-    pub fn chance(&mut self, one_in: u64) -> bool {
-        self.below(one_in) == 0
     }
 }

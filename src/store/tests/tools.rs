@@ -1,9 +1,10 @@
 //! Operators' requests on an open store.
 
+use tidegate_model::storage::*;
+
 use super::support::*;
-use crate::store::contract::*;
-use crate::store::layout::Superblock;
-use crate::store::media::RealFile;
+use crate::media::RealFile;
+use crate::media::layout::Superblock;
 
 const LEN: usize = 500;
 

@@ -5,10 +5,12 @@
 
 use std::path::PathBuf;
 
+use tidegate_model::limits::Limits;
+use tidegate_model::storage::*;
+use tidegate_model::testing::Random;
+
 use super::support::*;
-use crate::limits::Limits;
-use crate::store::StoreOptions;
-use crate::store::contract::*;
+use crate::StoreOptions;
 
 /// Bytes that this process had the kernel write to the disk.
 fn written_by_process() -> u64 {
@@ -32,8 +34,8 @@ struct Wear {
 }
 
 /// What a sensor says: text, of which little changes from one message to the next.
-fn reading(n: u64, len: usize) -> crate::message::Message {
-    let (line, value) = (n % 7, Random(n | 1).next() % 10_000);
+fn reading(n: u64, len: usize) -> tidegate_model::message::Message {
+    let (line, value) = (n % 7, Random(n | 1).number() % 10_000);
     let mut text = format!(
         "{{\"line\":{line},\"time\":{},\"temperature\":{}.{:02},\"unit\":\"C\",\"status\":\"ok\"",
         1_700_000_000 + n,
@@ -41,14 +43,14 @@ fn reading(n: u64, len: usize) -> crate::message::Message {
         value % 100
     );
     while text.len() + 1 < len {
-        text.push_str(&format!(",\"s{}\":{}", text.len(), Random(n + text.len() as u64).next() % 1000));
+        text.push_str(&format!(",\"s{}\":{}", text.len(), Random(n + text.len() as u64).number() % 1000));
     }
     text.truncate(len - 1);
     text.push('}');
     message(&format!("plant/7/line/{line}/temperature"), text.as_bytes())
 }
 
-type Sample = fn(u64, usize) -> crate::message::Message;
+type Sample = fn(u64, usize) -> tidegate_model::message::Message;
 
 fn outage(folder: &std::path::Path, sample: Sample, len: usize, per_commit: u64, commits: u64) -> Wear {
     let path = folder.join(format!("wear-{len}-{per_commit}.db"));

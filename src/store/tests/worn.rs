@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use tidegate_model::storage::*;
+
 use super::backlogs::*;
-use super::rescue::pages_by_kind;
+use super::salvage::pages_by_kind;
 use super::support::*;
-use crate::store::StoreOptions;
-use crate::store::backlogs::BacklogOptions;
-use crate::store::contract::*;
-use crate::store::sim_media::SimMedia;
+use crate::StoreOptions;
+use crate::backlogs::BacklogOptions;
+use crate::media::simulated::SimMedia;
 
 const TOTAL: u64 = 1500;
 

@@ -2,7 +2,7 @@
 
 use std::time::UNIX_EPOCH;
 
-use tidegate::time::{Wall, rfc3339};
+use tidegate_model::time::{Wall, rfc3339};
 
 use super::*;
 use crate::harness::DAY_SECS;

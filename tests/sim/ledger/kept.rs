@@ -5,10 +5,10 @@
 
 use std::collections::BTreeSet;
 
-use tidegate::api::{SubscribeFilter, SubscribeOptions};
-use tidegate::broker::links::LinkSession;
-use tidegate::message::Qos;
-use tidegate::session::keep_qos0::KeepQos0;
+use tidegate_broker::links::LinkSession;
+use tidegate_model::api::{SubscribeFilter, SubscribeOptions};
+use tidegate_model::link::keep_qos0::KeepQos0;
+use tidegate_model::message::Qos;
 
 use super::{Ledger, Number, Sent, Verdict};
 use crate::cast::{CLIENTS, LINK, LINK_FILTER, name};

@@ -3,7 +3,7 @@
 use super::cloud::Over;
 use super::world::config;
 use super::*;
-use crate::bridge::LinkConfig;
+use crate::config::LinkConfig;
 
 /// Messages a second that arrive from a backlog, without any setting.
 fn rate(limit: u32, over: Over, latency: u64, window: u16) -> (f64, World) {

@@ -4,7 +4,7 @@
 use super::cloud::Refusal;
 use super::world::{Looks, config};
 use super::*;
-use crate::bridge::backoff::Jitter;
+use crate::link::backoff::Jitter;
 
 /// Every reason of a DISCONNECT that a server may send, but for the one that says that somebody else has logged in.
 const DISCONNECTS: [u8; 27] = [

@@ -10,10 +10,12 @@ mod refusals;
 mod services;
 mod world;
 
-use self::cloud::Habits;
-use self::world::{SECOND, World};
-use crate::bridge::backoff::Jitter;
-use crate::bridge::{Lane, LinkConfig};
+use tidegate_model::link::priority::Lane;
+
+use crate::config::LinkConfig;
+use crate::link::backoff::Jitter;
+use cloud::Habits;
+use world::{SECOND, World};
 
 /// Messages of one run; 10,000 are a whole campaign.
 fn messages() -> u32 {

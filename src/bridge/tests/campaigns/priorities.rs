@@ -2,7 +2,7 @@
 
 use super::world::{URGENT, config};
 use super::*;
-use crate::bridge::Rule;
+use crate::config::Rule;
 
 fn with_urgent(config: LinkConfig) -> LinkConfig {
     let urgent = Rule { filter: "urgent/#".into(), priority: Lane::High, ..Rule::default() };

@@ -3,8 +3,8 @@
 use super::cloud::Refusal;
 use super::world::config;
 use super::*;
-use crate::bridge::Protocol;
-use crate::bridge::backoff::Jitter;
+use crate::config::Protocol;
+use crate::link::backoff::Jitter;
 
 const HOUR: u64 = 3_600 * SECOND;
 
@@ -94,7 +94,8 @@ fn no_cut_of_the_uplink_sets_a_message_apart() {
     for seed in seeds {
         let mut jitter = Jitter::new(seed);
         let ack_millis = [0, 20, 300][seed as usize % 3];
-        let habits = Habits { ack_millis, limit: Some(400), over: cloud::Over::Discard, ..Habits::default() };
+        let habits =
+            Habits { ack_millis, limit: Some(400), over: super::cloud::Over::Discard, ..Habits::default() };
         let habits = if seed % 2 == 0 { Habits { limit: None, ..habits } } else { habits };
         let mut world = World::new(config(100, 0), habits, messages(), &[]);
         world.latency = jitter.between(100, 100_000);

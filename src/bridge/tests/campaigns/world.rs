@@ -3,16 +3,21 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::BytesMut;
+use tidegate_model::api::{
+    Account, ClientCommand, ClientEvent, Connected, Delivery, DeliveryId, SubscribeOutcome,
+};
+use tidegate_model::link::priority::Lane;
+use tidegate_model::message::dead_letter::DETAIL;
+use tidegate_model::message::{Message, MessageHead, Qos};
+use tidegate_model::time::{Mono, Now, Wall};
 
 use super::cloud::{Cloud, Habits, Reply};
-use crate::api::{Account, ClientCommand, ClientEvent, Connected, Delivery, DeliveryId, SubscribeOutcome};
-use crate::bridge::link::Transport;
-use crate::bridge::mqtt::Credentials;
-use crate::bridge::uplink::Uplink;
-use crate::bridge::{Address, Lane, LinkConfig, LinkSnapshot, Rule};
-use crate::broker::dead::DETAIL;
-use crate::message::{Message, MessageHead, Qos};
-use crate::time::{Mono, Now, Wall};
+use crate::config::address::Address;
+use crate::config::{LinkConfig, Rule};
+use crate::link::Transport;
+use crate::status::LinkSnapshot;
+use crate::uplink::Uplink;
+use crate::upstream::mqtt::Credentials;
 
 pub const SECOND: u64 = 1_000_000;
 /// Messages of QoS 0 have numbers from here on.

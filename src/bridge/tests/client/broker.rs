@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 
-use tokio::sync::{mpsc, watch};
-
-use super::PATIENCE;
-use crate::api::{
+use tidegate_model::api::{
     ClientCommand, ClientEvent, CloseReason, ConnectRequest, Connected, Delivery, DeliveryId, PublishOutcome,
     PublishRequest, ReplyTag, SubscribeFilter, SubscribeOutcome,
 };
-use crate::message::{Message, MessageHead, Qos};
-use crate::port::{PORT_COMMANDS_MAX, PortPeer, PortRequests};
+use tidegate_model::message::{Message, MessageHead, Qos};
+use tokio::sync::{mpsc, watch};
+
+use super::PATIENCE;
+use crate::io::port::{PORT_COMMANDS_MAX, PortPeer, PortRequests};
 
 #[derive(Default)]
 pub struct State {

@@ -6,8 +6,8 @@ use tokio::net::TcpListener;
 
 use super::upstream::{Packet, Peer, Published, Upstream};
 use super::*;
-use crate::bridge::LinkState;
-use crate::bridge::home::Standbys;
+use crate::config::standbys::Standbys;
+use crate::status::LinkState;
 
 /// What DISCONNECT says that ends the session too.
 const FOR_GOOD: [u8; 7] = [0, 5, 0x11, 0, 0, 0, 0];

@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use tidegate_model::api::{PublishOutcome, ReplyTag};
+use tidegate_model::link::VIA_PROPERTY;
+use tidegate_model::message::Qos;
+
 use super::upstream::Upstream;
 use super::*;
-use crate::api::{PublishOutcome, ReplyTag};
-use crate::bridge::{LinkState, VIA_PROPERTY};
-use crate::message::Qos;
+use crate::status::LinkState;
 
 #[tokio::test]
 async fn an_inbound_message_is_acknowledged_after_the_local_commit() {

@@ -5,8 +5,8 @@ use std::time::Duration;
 use super::cases_home::{numbers, standby_in_use};
 use super::upstream::{Peer, Published, Upstream};
 use super::*;
-use crate::bridge;
-use crate::bridge::home::Standbys;
+use crate::config;
+use crate::config::standbys::Standbys;
 
 /// One of several central brokers. The others stand in for it in this order.
 fn one_of(home: &Upstream, others: &[&Upstream]) -> LinkConfig {
@@ -15,7 +15,7 @@ fn one_of(home: &Upstream, others: &[&Upstream]) -> LinkConfig {
     LinkConfig {
         addresses: std::iter::once(&home).chain(others).map(address).collect(),
         standbys: Standbys::Others,
-        upstream: Some(bridge::Upstream { name: "a".into(), weight: 1, ..bridge::Upstream::default() }),
+        upstream: Some(config::Upstream { name: "a".into(), weight: 1, ..config::Upstream::default() }),
         down_after_millis: 60,
         ack_timeout_millis: 5_000,
         connect_timeout_millis: 5_000,
@@ -46,7 +46,7 @@ async fn a_connection_and_what_is_under_way_outlive_a_change_of_the_list_behind_
     // A broker that has joined takes the place of this one.
     let away = one_of(&home, &[&second, &first]);
     drop((home, peer));
-    link.until("away", |s| s.state != bridge::LinkState::Up).await;
+    link.until("away", |s| s.state != crate::status::LinkState::Up).await;
     link.broker.enqueue_numbers(10..20);
     let (mut peer, _) = standby_in_use(&first, false, false).await;
     let under_way = peer.publishes(10).await;

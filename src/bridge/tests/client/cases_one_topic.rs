@@ -2,7 +2,8 @@
 
 use super::upstream::Upstream;
 use super::*;
-use crate::bridge::{LinkState, Template};
+use crate::config::template::Template;
+use crate::status::LinkState;
 
 fn to(protocol: Protocol, port: u16, topic: &str) -> LinkConfig {
     let remote_topic = Some(Template::parse(topic).unwrap());

@@ -9,8 +9,8 @@ use tokio::time::sleep;
 
 use super::upstream::{Peer, Upstream};
 use super::*;
-use crate::bridge::LinkState;
-use crate::bridge::backoff::Jitter;
+use crate::link::backoff::Jitter;
+use crate::status::LinkState;
 
 fn number(published: &super::upstream::Published) -> u32 {
     u32::from_be_bytes(published.payload[..4].try_into().unwrap())

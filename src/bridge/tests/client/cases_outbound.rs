@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
+use tidegate_model::link::VIA_PROPERTY;
+use tidegate_model::message::{Message, MessageHead, Properties, Qos};
+
 use super::upstream::{Peer, Published, Upstream};
 use super::*;
-use crate::bridge::{LinkState, TlsConfig, VIA_PROPERTY};
-use crate::message::{Message, MessageHead, Properties, Qos};
+use crate::config::TlsConfig;
+use crate::status::LinkState;
 
 fn numbers(published: &[Published]) -> Vec<u32> {
     published.iter().map(|p| u32::from_be_bytes(p.payload[..4].try_into().unwrap())).collect()
@@ -481,5 +484,5 @@ async fn connect_carries_credentials_and_a_password_file_is_read_anew() {
 async fn tls_settings_without_a_tls_address_are_refused() {
     let mut wrong = config(Protocol::V4, 1);
     wrong.tls = Some(TlsConfig::default());
-    assert!(crate::bridge::check(&wrong).is_err());
+    assert!(crate::config::rules::check(&wrong).is_err());
 }

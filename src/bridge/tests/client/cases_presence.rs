@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::upstream::{Peer, Upstream};
 use super::*;
-use crate::bridge::LinkState;
-use crate::bridge::presence::Presence;
+use crate::presence::Presence;
+use crate::status::LinkState;
 
 const ONLINE: &str = "tidegate/gw/online";
 const HEALTH: &str = "tidegate/gw/health";

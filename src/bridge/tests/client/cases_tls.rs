@@ -1,7 +1,7 @@
 //! TLS: who may speak with whom, and what is said when they may not. Below it the other things that may stand on the way to an upstream.
 
 mod proxy;
-mod way;
+mod tunnel;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,7 +14,8 @@ use tokio_rustls::TlsAcceptor;
 
 use super::upstream::{Peer, Upstream};
 use super::*;
-use crate::bridge::{LinkState, TlsConfig};
+use crate::config::TlsConfig;
+use crate::status::LinkState;
 
 struct Authority {
     issuer: CertifiedIssuer<'static, KeyPair>,

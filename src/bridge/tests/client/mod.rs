@@ -15,14 +15,16 @@ mod upstream;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use tidegate_model::time::{Timeline, Wall};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use self::broker::FakeBroker;
-use crate::bridge::client::Shell;
-use crate::bridge::client_connect::{Lookup, system_lookup};
-use crate::bridge::{Address, LinkClock, LinkConfig, LinkSnapshot, LinkStatus, Protocol, Rule};
-use crate::time::{Timeline, Wall};
+use crate::config::address::Address;
+use crate::config::{LinkConfig, Protocol, Rule};
+use crate::io::connect::{Lookup, system_lookup};
+use crate::io::{LinkClock, Shell};
+use crate::status::{LinkSnapshot, LinkStatus};
+use broker::FakeBroker;
 
 /// Longest wait for anything in a test.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -68,7 +70,7 @@ impl Running {
     }
 
     fn start_with(config: LinkConfig, lookup: Lookup) -> Self {
-        crate::bridge::check(&config).unwrap();
+        crate::config::rules::check(&config).unwrap();
         let (broker, ports) = FakeBroker::start();
         let status = Arc::new(LinkStatus::new(&config.name));
         let clock = LinkClock {

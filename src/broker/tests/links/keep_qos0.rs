@@ -1,9 +1,10 @@
 //! QoS 0 messages in the queue of a bridge.
 
+use tidegate_model::limits::{Durability, QueueLimits, TopicRule};
+use tidegate_model::link::keep_qos0::KeepQos0;
+use tidegate_model::storage::Capacity;
+
 use super::*;
-use crate::limits::{Durability, QueueLimits, TopicRule};
-use crate::session::keep_qos0::KeepQos0;
-use crate::store::contract::Capacity;
 
 /// The bridge forwards `a/#`, `b` and `$SYS/#`, and keeps QoS 0 of all but `b`.
 fn keeping(limits: Limits) -> (Rig, ConnId) {
@@ -102,7 +103,7 @@ fn qos_0_that_finds_no_room_is_dropped_for_the_bridge_alone_and_counted() {
         let message = rig.message("a/x", "second", Qos::AtMostOnce, false);
         let command = ClientCommand::Publish(PublishRequest { tag: ReplyTag(0), message });
         let handled = rig.broker.handle_or_wait(device, command, true, rig.now());
-        assert!(matches!(handled, crate::broker::Handled::Done), "{handled:?}");
+        assert!(matches!(handled, crate::Handled::Done), "{handled:?}");
         rig.turn();
         assert_eq!(rig.payloads(display), ["first", "second"]);
         assert_eq!((rig.queue(UP).messages, rig.queue(UP).counters.dropped_new), (1, 1));

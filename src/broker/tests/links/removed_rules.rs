@@ -1,7 +1,8 @@
 //! What waits for a rule that was removed, and names that stand for several queues.
 
+use tidegate_model::limits::{Durability, TopicRule};
+
 use super::*;
-use crate::limits::{Durability, TopicRule};
 
 const UNMATCHED: &str = "$bridge/up:unmatched";
 
@@ -161,7 +162,7 @@ fn random_changes_of_rules_lose_nothing_and_are_counted_exactly() {
         let mut model = Model { rules: TOPICS.to_vec(), ..Model::default() };
         rig.prepare(&[session(UP, &model.rules)]);
         for step in 0..60u64 {
-            let choice = crate::broker::placement::fnv(format!("{seed} {step} .").as_bytes()) >> 16;
+            let choice = tidegate_model::link::placement::fnv(format!("{seed} {step} .").as_bytes()) >> 16;
             let amount = choice / 8 % 40;
             match choice % 8 {
                 0..=2 => {

@@ -3,16 +3,19 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::access::scram::tests::answer_to;
-use crate::access::scram::{ITERATIONS_MIN, SALT_BYTES, Verifier};
-use crate::access::{Policy, Users};
-use crate::api::ConnId;
-use crate::broker::Broker;
-use crate::limits::Limits;
-use crate::net::hub::tests::rig;
-use crate::net::hub::{Access, Hub};
-use crate::net::origin::{Origin, PeerAddress, Protocol};
-use crate::time::{Mono, Now, Timeline, Wall};
+use tidegate_access::policy::Access;
+use tidegate_access::scram::answer_to;
+use tidegate_access::scram::{ITERATIONS_MIN, SALT_BYTES, Verifier};
+use tidegate_access::{Policy, Users};
+use tidegate_broker::Broker;
+use tidegate_model::api::ConnId;
+use tidegate_model::api::protocol::Protocol;
+use tidegate_model::limits::Limits;
+use tidegate_model::time::{Mono, Now, Timeline, Wall};
+
+use crate::hub::Hub;
+use crate::hub::tests::rig;
+use crate::origin::{Origin, PeerAddress};
 
 /// Steps of the model test.
 const STEPS: u64 = 4_000;

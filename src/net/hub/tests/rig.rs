@@ -2,15 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use crate::api::ConnId;
-use crate::net::hub::{Hub, Output};
-use crate::store::contract::StoreEvent;
-use crate::store::fake::FakeStore;
-use crate::time::Now;
+use tidegate_model::api::ConnId;
+use tidegate_model::storage::StoreEvent;
+use tidegate_model::storage::fake::FakeStore;
+use tidegate_model::time::Now;
+
+use crate::hub::{Hub, Output};
 
 impl Hub {
     /// Moves what is to be written to a connection to `read`: its socket takes all of it.
-    pub(in crate::net::hub) fn read_all(&mut self, id: ConnId, now: Now, read: &mut Vec<u8>) {
+    pub(crate) fn read_all(&mut self, id: ConnId, now: Now, read: &mut Vec<u8>) {
         loop {
             let before = read.len();
             match self.output(id) {
@@ -23,12 +24,7 @@ impl Hub {
     }
 
     /// Everything becomes durable, every page is served, every byte is read, until nothing is left to do.
-    pub(in crate::net::hub) fn settle(
-        &mut self,
-        store: &mut FakeStore,
-        now: Now,
-        read: &mut BTreeMap<ConnId, Vec<u8>>,
-    ) {
+    pub(crate) fn settle(&mut self, store: &mut FakeStore, now: Now, read: &mut BTreeMap<ConnId, Vec<u8>>) {
         loop {
             let mut moved = false;
             if let Some(batch) = self.take_batch(now) {
@@ -60,7 +56,7 @@ impl Hub {
 /// The seed and the number of steps of a random test, from `TIDEGATE_SEED` and `TIDEGATE_MACHINE_STEPS` or else from the clock and
 /// `usual`; printed, so that it can be repeated.
 #[cfg(test)]
-pub(in crate::net::hub) fn seed_and_steps(usual: u64) -> (u64, u64) {
+pub(crate) fn seed_and_steps(usual: u64) -> (u64, u64) {
     let env = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
     let clock = || std::time::UNIX_EPOCH.elapsed().map_or(1, |age| age.as_nanos() as u64);
     let seed = env("TIDEGATE_SEED").unwrap_or_else(clock);

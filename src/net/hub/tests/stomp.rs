@@ -2,13 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use crate::api::ConnId;
-use crate::broker::Broker;
-use crate::limits::Limits;
-use crate::net::hub::Hub;
-use crate::net::origin::{Origin, PeerAddress, Protocol};
-use crate::store::fake::FakeStore;
-use crate::time::{Mono, Now, Timeline, Wall};
+use tidegate_broker::Broker;
+use tidegate_model::api::ConnId;
+use tidegate_model::api::protocol::Protocol;
+use tidegate_model::limits::Limits;
+use tidegate_model::storage::fake::FakeStore;
+use tidegate_model::time::{Mono, Now, Timeline, Wall};
+
+use crate::hub::Hub;
+use crate::origin::{Origin, PeerAddress};
 
 struct Rig {
     hub: Hub,

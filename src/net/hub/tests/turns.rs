@@ -1,15 +1,16 @@
 //! The hub with real bytes and a store that commits when it is told to.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use crate::net::hub::tests::rig::packet;
-use crate::net::hub::*;
-use crate::net::origin::PeerAddress;
-use crate::store::contract::{BatchId, Committed, StoreEvent};
-use crate::time::{Timeline, Wall};
-
 mod reading;
 mod waiting;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tidegate_model::storage::{BatchId, Committed, StoreEvent};
+use tidegate_model::time::{Timeline, Wall};
+
+use super::rig::packet;
+use crate::hub::*;
+use crate::origin::PeerAddress;
 
 const MILLI: u64 = 1_000;
 /// Rounds without a pause: more would keep everybody else from their turn.
@@ -444,7 +445,7 @@ fn packets_arrive_whole_whatever_the_reads_cut_them_into() {
 
 #[test]
 fn nothing_overtakes_a_message_that_is_refused_by_hanging_up() {
-    let queue = crate::limits::QueueLimits { messages_max: Some(1), ..Default::default() };
+    let queue = tidegate_model::limits::QueueLimits { messages_max: Some(1), ..Default::default() };
     let mut rig = Rig::new(Limits { queue, ..Limits::default() });
     let away = rig.open();
     rig.receive(away, &connect("away", false, 0));
@@ -469,8 +470,8 @@ fn nothing_overtakes_a_message_that_is_refused_by_hanging_up() {
 fn guarded() -> Rig {
     const ANN: &str = "ann:$6$JRBA7eItBZVURG4C$nBcGA9YR23i8ZKx9rfWk1js/CGdUgoY2t8Gv2tyLtY2Dmm/eZCG9FSBojNGci1xjtrxIXeluyryDEVdSpo7E5A==";
     let mut rig = Rig::new(Limits::default());
-    let users = Some(std::sync::Arc::new(crate::access::Users::parse(ANN).unwrap()));
-    let policy = crate::access::Policy { users, ..crate::access::Policy::default() };
+    let users = Some(std::sync::Arc::new(tidegate_access::Users::parse(ANN).unwrap()));
+    let policy = tidegate_access::Policy { users, ..tidegate_access::Policy::default() };
     rig.hub.set_access(Access { policy, anonymous: vec![false], ..Access::default() }, rig.now());
     rig
 }
@@ -511,7 +512,7 @@ fn whoever_waits_for_a_hash_is_not_sent_away_for_being_late_and_whoever_says_not
     assert!(rig.hub.take_finished().contains(&silent));
     assert_eq!((rig.hub.traffic().login_timeouts, rig.hub.logins_waiting()), (1, 4));
     while let Some(job) = rig.hub.next_login_job(rig.now()) {
-        rig.hub.login_done(job.run(0, &mut crate::access::password::HashMemory::default()), rig.now());
+        rig.hub.login_done(job.run(0, &mut tidegate_access::password::HashMemory::default()), rig.now());
         // What is decided waits for the store, which has its time too.
         rig.pass(11_000);
     }

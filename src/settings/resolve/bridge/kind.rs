@@ -1,9 +1,11 @@
 //! What an upstream speaks, and the keys that belong to that.
 
-use crate::bridge::{Kind, Rule};
-use crate::settings::place::SettingsError;
-use crate::settings::raw::RawBridge;
-use crate::settings::resolve::Check;
+use tidegate_bridge::config::Rule;
+use tidegate_bridge::config::kind::Kind;
+
+use crate::place::SettingsError;
+use crate::raw::RawBridge;
+use crate::resolve::Check;
 
 /// Longest name of a virtual host, in bytes: that of RabbitMQ.
 const VIRTUAL_HOST_BYTES_MAX: usize = 255;

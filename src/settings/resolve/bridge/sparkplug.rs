@@ -4,10 +4,11 @@
 //! behind the next NBIRTH, takes the node's data for stale. The rules are tried on one topic of each message type, for each node that a
 //! filter names.
 
-use crate::bridge::rules::{Direction, RuleSet};
-use crate::bridge::sharing::key_of;
-use crate::bridge::{Lane, LinkConfig, Rule};
-use crate::topic;
+use tidegate_bridge::config::rules::{Direction, RuleSet};
+use tidegate_bridge::config::{LinkConfig, Rule};
+use tidegate_bridge::targets::sharding::key_of;
+use tidegate_model::link::priority::Lane;
+use tidegate_model::topic;
 
 const NAMESPACE: &str = "spBv1.0";
 /// What an edge node publishes. Topics of the types that begin with `D` end with a device.

@@ -1,11 +1,12 @@
 //! The addresses of a bridge beside its first one.
 
+use tidegate_bridge::config::address::{Address, parse};
+use tidegate_bridge::config::standbys::Standbys;
+use tidegate_model::link::placement;
+
 use super::Url;
-use crate::bridge::home::Standbys;
-use crate::bridge::{Address, parse_url};
-use crate::broker::placement;
-use crate::settings::raw::RawBridge;
-use crate::settings::resolve::Check;
+use crate::raw::RawBridge;
+use crate::resolve::Check;
 
 /// Home comes first, and each address is there once. With `spread` each gateway has another home.
 pub fn in_order(urls: Vec<Url>, raw: &RawBridge) -> Vec<Url> {
@@ -39,7 +40,7 @@ pub fn doubts(raw: &RawBridge, at: &str, check: &Check<'_>, warnings: &mut Vec<S
     let brokers = raw.upstream.iter().enumerate();
     let of_brokers = brokers.map(|(index, one)| (format!("{at}.upstream[{index}].urls"), &one.urls));
     for (key, urls) in std::iter::once((format!("{at}.urls"), &raw.urls)).chain(of_brokers) {
-        let read: Vec<Url> = urls.iter().filter_map(|url| parse_url(url).ok()).collect();
+        let read: Vec<Url> = urls.iter().filter_map(|url| parse(url).ok()).collect();
         for (place, url) in read.iter().enumerate() {
             if read[..place].iter().filter(|known| is_same(known, url)).count() == 1 {
                 // A query may hold a signature that nobody else is to see.

@@ -1,14 +1,16 @@
 //! Several central brokers that share the topics of one bridge: a link for each.
 
-use super::{BYTES_PER_SECOND, addresses, link, required, way};
-use crate::bridge::home::Standbys;
-use crate::bridge::placement::{KEY_LEVELS_MAX, KeyLevels, WEIGHT_MAX, backups};
-use crate::bridge::rules::remote_filters_overlap;
-use crate::bridge::{self, Address, LinkConfig, Mistake, Rule};
-use crate::settings::place::SettingsError;
-use crate::settings::raw::{RawBridge, RawKey, RawOut, RawUpstream};
-use crate::settings::resolve::Check;
-use crate::settings::units::Count;
+use tidegate_bridge::config::address::Address;
+use tidegate_bridge::config::rules::{Mistake, remote_filters_overlap};
+use tidegate_bridge::config::standbys::Standbys;
+use tidegate_bridge::config::{self, LinkConfig, Rule};
+use tidegate_model::link::placement::{KEY_LEVELS_MAX, KeyLevels, WEIGHT_MAX, backups};
+use tidegate_model::text::units::Count;
+
+use super::{BYTES_PER_SECOND, addresses, link, required, tunnel};
+use crate::place::SettingsError;
+use crate::raw::{RawBridge, RawKey, RawOut, RawUpstream};
+use crate::resolve::Check;
 
 /// Central brokers of one bridge.
 const UPSTREAMS_MAX: usize = 16;
@@ -91,7 +93,7 @@ fn stand_in(links: &mut [LinkConfig]) {
             link.addresses.push(address.clone());
             paths.push(path.clone());
         }
-        link.websockets = way::websockets(paths);
+        link.websockets = tunnel::websockets(paths);
         link.standbys = Standbys::Others;
     }
 }
@@ -109,7 +111,8 @@ fn one(
     addresses(&raw_one, own, check)?;
     let link = link(&raw_one, at, check)?;
     // Both names are parts of the link's, and each has to be a good one.
-    if let Err(Mistake { key, what }) = bridge::check(&LinkConfig { name: name.clone(), ..link.clone() })
+    if let Err(Mistake { key, what }) =
+        config::rules::check(&LinkConfig { name: name.clone(), ..link.clone() })
         && key.as_deref() == Some("name")
     {
         return check.fail(&format!("{own}.name"), what);

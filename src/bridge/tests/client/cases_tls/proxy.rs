@@ -6,7 +6,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 
-use crate::bridge::proxy::{Proxy, ProxyKind};
+use crate::config::proxy::{Proxy, ProxyKind};
 
 /// Runs until it is dropped.
 pub struct FakeProxy {

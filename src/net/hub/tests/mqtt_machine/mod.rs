@@ -9,14 +9,16 @@ mod wire;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use tidegate_broker::Broker;
+use tidegate_model::api::ConnId;
+use tidegate_model::api::protocol::Protocol;
+use tidegate_model::limits::Limits;
+use tidegate_model::storage::fake::FakeStore;
+use tidegate_model::time::{Mono, Now, Timeline, Wall};
+
 use super::rig;
-use crate::api::ConnId;
-use crate::broker::Broker;
-use crate::limits::Limits;
-use crate::net::hub::Hub;
-use crate::net::origin::{Origin, PeerAddress, Protocol};
-use crate::store::fake::FakeStore;
-use crate::time::{Mono, Now, Timeline, Wall};
+use crate::hub::Hub;
+use crate::origin::{Origin, PeerAddress};
 use model::{Expected, INFLIGHT_MAX, Model, RECEIVE_MAX, Who};
 use wire::{Login, PUBACK, PUBCOMP, PUBREC, PUBREL, Seen};
 

@@ -1,6 +1,6 @@
 //! Packets as bytes, written and read without the protocol crate: what it takes for granted is not taken for granted here.
 
-use crate::net::hub::tests::rig::packet;
+use crate::hub::tests::rig::packet;
 
 /// How a client connects.
 #[derive(Clone, Debug)]

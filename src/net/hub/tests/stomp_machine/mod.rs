@@ -11,18 +11,20 @@ mod model;
 mod raw;
 mod wire;
 
-#[cfg(feature = "simulation")]
+#[cfg(feature = "fuzzing")]
 pub use raw::fuzz_bytes;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::api::ConnId;
-use crate::broker::Broker;
-use crate::limits::{Limits, QueueDef};
-use crate::net::hub::Hub;
-use crate::net::origin::{Origin, PeerAddress, Protocol};
-use crate::store::fake::FakeStore;
-use crate::time::{Mono, Now, Timeline, Wall};
+use tidegate_broker::Broker;
+use tidegate_model::api::ConnId;
+use tidegate_model::api::protocol::Protocol;
+use tidegate_model::limits::{Limits, QueueDef};
+use tidegate_model::storage::fake::FakeStore;
+use tidegate_model::time::{Mono, Now, Timeline, Wall};
+
+use crate::hub::Hub;
+use crate::origin::{Origin, PeerAddress};
 use choices::Choices;
 use model::{Action, Expected, Mode, Model, Number, Place, Verdict, Who};
 use wire::{FORBIDDEN, Seen, frame};
@@ -492,7 +494,7 @@ impl Drop for World {
 }
 
 /// Lets a fuzzer's input choose what clients do; panics if anything comes back that must not.
-#[cfg(feature = "simulation")]
+#[cfg(feature = "fuzzing")]
 pub fn fuzz(input: &[u8]) {
     let mut world = World::new(Choices::Input(input.iter().rev().copied().collect()));
     while !world.choices.is_over() {

@@ -1,10 +1,11 @@
 //! Any bytes at all against the hub: no model, but what must hold whatever clients send.
 
-use super::wire;
-use super::{Choices, World};
-use crate::api::ConnId;
-use crate::net::origin::{Origin, PeerAddress, Protocol};
-use crate::time::Mono;
+use tidegate_model::api::ConnId;
+use tidegate_model::api::protocol::Protocol;
+use tidegate_model::time::Mono;
+
+use super::{Choices, World, wire};
+use crate::origin::{Origin, PeerAddress};
 
 /// Clients: one of each version, and one that has not logged in.
 const LOGINS: [&str; 4] = [

@@ -1,7 +1,8 @@
 //! Publishers that are not read until there is room, or until a consumer has caught up.
 
+use tidegate_model::limits::{Overflow, QueueLimits};
+
 use super::*;
-use crate::limits::{Overflow, QueueLimits};
 
 /// Queues take so many messages, and their publishers wait for room.
 fn blocking(messages_max: u64) -> QueueLimits {

@@ -1,0 +1,33 @@
+//! Everything that decides logins and rights, as one value that a reload replaces.
+
+use crate::Policy;
+use crate::roles::Roles;
+
+use crate::RuleSet;
+use std::sync::Arc;
+
+/// The rules in force.
+#[derive(Clone, Debug, Default)]
+pub struct AccessRules {
+    /// `None`: everybody may do everything.
+    pub rules: Option<Arc<RuleSet>>,
+    /// A session belongs to the user that made it.
+    pub owned_sessions: bool,
+    /// What a client is told that asks where it may have its answers sent; `%c` and `%u` stand for its names.
+    pub response_information: Option<Arc<str>>,
+}
+
+/// Who may come in, and what it may do then.
+#[derive(Clone, Debug, Default)]
+pub struct Access {
+    /// What logins are checked against.
+    pub policy: Policy,
+    /// What clients may do.
+    pub rules: AccessRules,
+    /// For each listener, whether it lets clients in that present nothing. Listeners that are not listed do.
+    pub anonymous: Vec<bool>,
+    /// Where the passwords stand, for commands that people copy.
+    pub password_file: Option<Arc<str>>,
+    /// Who of the users may open the page for operators.
+    pub roles: Arc<Roles>,
+}

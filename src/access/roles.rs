@@ -1,0 +1,161 @@
+//! Who of the users may open the page for operators, and what each may do there.
+//!
+//! The configuration names users, and groups of the access rules. Passwords are those of the password file. All of it may change with a
+//! reload, so a [`Staff`] is asked anew for each request.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::password::Stored;
+use crate::{RuleSet, Users};
+
+/// What the name of a group stands behind.
+const GROUP: &str = "group ";
+
+/// What somebody may do there.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Role {
+    /// See everything but what messages say.
+    Viewer,
+    /// Look into messages, and act.
+    Operator,
+}
+
+/// A user, or all users of a group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Member {
+    /// By its name.
+    User(Box<str>),
+    /// By the name of the group in the access rules.
+    Group(Box<str>),
+}
+
+impl Member {
+    /// Reads `ann` or `group staff`.
+    ///
+    /// # Errors
+    /// When there is no name.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let name = text.strip_prefix(GROUP).map(str::trim);
+        match name.unwrap_or(text) {
+            "" => Err("expected the name of a user, or \"group NAME\"".to_owned()),
+            found if name.is_some() => Ok(Self::Group(found.into())),
+            found => Ok(Self::User(found.into())),
+        }
+    }
+}
+
+/// Who may open the page.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Roles {
+    /// They may look into messages and act.
+    pub operators: Vec<Member>,
+    /// They may see everything but what messages say.
+    pub viewers: Vec<Member>,
+}
+
+impl Roles {
+    fn all(&self) -> impl Iterator<Item = (&'static str, &Member)> {
+        let operators = self.operators.iter().map(|member| ("admin.operators", member));
+        operators.chain(self.viewers.iter().map(|member| ("admin.viewers", member)))
+    }
+}
+
+/// The roles, with the users and groups that are in force.
+#[derive(Clone, Debug, Default)]
+pub struct Staff {
+    /// As configured.
+    pub roles: Arc<Roles>,
+    /// Whose passwords count; `None`: there are none.
+    pub users: Option<Arc<Users>>,
+    /// Where groups are defined.
+    pub rules: Option<Arc<RuleSet>>,
+    /// Where passwords stand; `None`: nobody has one.
+    pub password_file: Option<Arc<str>>,
+}
+
+impl Staff {
+    /// What a user may do; `None`: nothing.
+    #[must_use]
+    pub fn role_of(&self, user: &str) -> Option<Role> {
+        let is_in = |members: &[Member]| members.iter().any(|member| self.is_meant(member, user));
+        if is_in(&self.roles.operators) {
+            return Some(Role::Operator);
+        }
+        is_in(&self.roles.viewers).then_some(Role::Viewer)
+    }
+
+    fn is_meant(&self, member: &Member, user: &str) -> bool {
+        match member {
+            Member::User(name) => **name == *user,
+            Member::Group(group) => self.rules.as_ref().is_some_and(|rules| rules.is_member(group, user)),
+        }
+    }
+
+    /// How the password of a user is stored; `None`: it has none.
+    #[must_use]
+    pub fn stored(&self, user: &str) -> Option<&Stored> {
+        self.users.as_ref()?.find(user)
+    }
+
+    /// Somebody may log in with a password.
+    #[must_use]
+    pub fn takes_passwords(&self) -> bool {
+        self.users.is_some() && self.roles.all().next().is_some()
+    }
+
+    /// Names of the configuration that stand for nobody: a sentence for each.
+    #[must_use]
+    pub fn unknown(&self) -> Vec<String> {
+        let sentence = |(key, member): (&str, &Member)| match member {
+            Member::User(name) if self.stored(name).is_none() => Some(format!(
+                "{key}: there is no user \"{name}\" in the password file, so nobody logs in to the page by that name"
+            )),
+            Member::Group(name) if self.rules.as_ref().is_none_or(|rules| !rules.has_group(name)) => {
+                Some(format!(
+                    "{key}: there is no group \"{name}\" in access.acl_file; add a line: group {name} MEMBER…"
+                ))
+            }
+            _ => None,
+        };
+        self.roles.all().filter_map(sentence).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::password::SALT_BYTES;
+
+    fn staff() -> Staff {
+        let hash = Stored::create(b"x", &[1; SALT_BYTES]);
+        let users = Users::parse(&format!("ann:{hash}\nbob:{hash}\nsensor:{hash}\n")).unwrap();
+        let rules = RuleSet::parse("acl", "group staff bob carl\n", false).unwrap();
+        let member = |text: &str| Member::parse(text).unwrap();
+        let roles = Roles {
+            operators: vec![member("ann"), member("eve")],
+            viewers: vec![member("group staff"), member("ann"), member("group guests")],
+        };
+        let (users, rules) = (Some(Arc::new(users)), Some(Arc::new(rules)));
+        Staff { roles: Arc::new(roles), users, rules, password_file: None }
+    }
+
+    #[test]
+    fn users_and_groups_have_the_rights_that_are_configured_and_devices_have_none() {
+        let staff = staff();
+        let rights = ["ann", "bob", "sensor", "staff", ""].map(|user| staff.role_of(user));
+        assert_eq!(rights, [Some(Role::Operator), Some(Role::Viewer), None, None, None]);
+        assert!(staff.takes_passwords() && !Staff::default().takes_passwords());
+    }
+
+    #[test]
+    fn names_that_stand_for_nobody_are_told_with_their_key() {
+        let said = staff().unknown();
+        assert_eq!(said.len(), 2, "{said:?}");
+        assert!(said[0].starts_with("admin.operators: there is no user \"eve\""), "{said:?}");
+        assert!(said[1].starts_with("admin.viewers: there is no group \"guests\""), "{said:?}");
+        assert!(Member::parse("group ").is_err() && Member::parse("").is_err());
+    }
+}

@@ -1,0 +1,85 @@
+//! A table of ACLs and queries, which the tests of the broker use too.
+#![allow(clippy::unwrap_used, missing_docs, reason = "for tests")]
+
+use std::sync::Arc;
+
+use tidegate_model::limits::Limits;
+
+use crate::explain::{Question, explain};
+use crate::rights::{Action, Rights};
+use crate::rules::RuleSet;
+
+/// Rule sets, each followed by questions. A line that begins with `|` is a rule (the first is line 1 of its set), `default` names
+/// what holds without one. A question is: user (`-`: anonymous), client, action, topic, answer. Answers: `+3` allowed by line 3,
+/// `-3` denied by line 3, `+d` and `-d` by default, `-s3` and `-sd` granted by that, but shared and not readable as a whole,
+/// `-$` a topic of the broker.
+const TABLE: &str = include_str!("table.txt");
+
+/// One question of the table.
+#[derive(Clone, Debug)]
+pub struct Case {
+    pub rules: Arc<RuleSet>,
+    pub user: Option<String>,
+    pub client: String,
+    pub action: Action,
+    pub topic: String,
+    pub answer: String,
+}
+
+/// All questions of the table.
+pub fn cases() -> Vec<Case> {
+    let mut cases = Vec::new();
+    let (mut lines, mut default, mut asked) = (String::new(), false, true);
+    let mut rules = Arc::new(RuleSet::empty("acl", false));
+    for line in TABLE.lines().filter(|line| !line.trim().is_empty() && !line.starts_with('#')) {
+        if (line.starts_with('|') || line.starts_with("default ")) && std::mem::take(&mut asked) {
+            (lines, default) = (String::new(), false);
+        }
+        if let Some(rule) = line.strip_prefix('|') {
+            lines += &format!("{}\n", rule.trim());
+        } else if let Some(word) = line.strip_prefix("default ") {
+            default = word == "allow";
+        } else {
+            if !std::mem::replace(&mut asked, true) {
+                rules = Arc::new(RuleSet::parse("acl", &lines, default).unwrap());
+            }
+            let words: Vec<&str> = line.split_whitespace().collect();
+            let [user, client, action, topic, answer] = words[..] else { panic!("{line}") };
+            let action = match action {
+                "read" => Action::Read,
+                "write" => Action::Write,
+                "subscribe" => Action::Subscribe,
+                other => panic!("{other}"),
+            };
+            cases.push(Case {
+                rules: Arc::clone(&rules),
+                user: (user != "-").then(|| user.to_owned()),
+                client: client.to_owned(),
+                action,
+                topic: topic.to_owned(),
+                answer: answer.to_owned(),
+            });
+        }
+    }
+    cases
+}
+
+impl Case {
+    pub fn allowed(&self) -> bool {
+        self.answer.starts_with('+')
+    }
+
+    pub fn rights(&self) -> Rights {
+        Rights::new(&self.rules, self.user.as_deref(), &self.client, None)
+    }
+
+    pub fn explained(&self) -> crate::explain::Explanation {
+        let question = Question {
+            user: self.user.as_deref(),
+            client: &self.client,
+            action: self.action,
+            topic: &self.topic,
+        };
+        explain(&self.rights(), &question, &Limits::default()).unwrap()
+    }
+}

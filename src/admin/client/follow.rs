@@ -1,0 +1,69 @@
+//! Reads an answer that goes on, line by line, from the Unix socket.
+//!
+//! Bounds: [`LINE_BYTES_MAX`], and `SILENCE_MAX` between two lines: the server gives signs of life more often.
+
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::time::Duration;
+
+use super::ClientError;
+
+/// Longest line.
+pub const LINE_BYTES_MAX: u64 = 8 << 20;
+/// Longest silence.
+const SILENCE_MAX: Duration = Duration::from_secs(30);
+
+/// An answer that goes on.
+#[derive(Debug)]
+pub struct Answer(BufReader<UnixStream>);
+
+/// Asks for `path`.
+///
+/// # Errors
+/// See [`ClientError`].
+pub fn follow(socket: &Path, path: &str) -> Result<Answer, ClientError> {
+    let mut stream = UnixStream::connect(socket).map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => {
+            ClientError::NotRunning(socket.display().to_string())
+        }
+        _ => ClientError::Io(error),
+    })?;
+    stream.set_read_timeout(Some(SILENCE_MAX))?;
+    stream.set_write_timeout(Some(SILENCE_MAX))?;
+    // In this version the body is what comes until the end, without a frame around each piece.
+    write!(stream, "GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n")?;
+    let mut answer = Answer(BufReader::new(stream));
+    let code = answer.head()?;
+    if code == 200 {
+        return Ok(answer);
+    }
+    let mut body = String::new();
+    answer.0.take(LINE_BYTES_MAX).read_to_string(&mut body)?;
+    Err(ClientError::Refused { code, body })
+}
+
+impl Answer {
+    fn head(&mut self) -> Result<u16, ClientError> {
+        let first = self.line()?.ok_or(ClientError::BadAnswer("it is empty"))?;
+        let code = first.split(' ').nth(1).and_then(|code| code.parse().ok());
+        while self.line()?.is_some_and(|line| !line.is_empty()) {}
+        code.ok_or(ClientError::BadAnswer("its first line has no status code"))
+    }
+
+    /// The next line without its end; `None`: the answer is over.
+    ///
+    /// # Errors
+    /// Those of the socket; `InvalidData` for a line that is too long or no text.
+    pub fn line(&mut self) -> io::Result<Option<String>> {
+        let mut line = String::new();
+        let count = (&mut self.0).take(LINE_BYTES_MAX).read_line(&mut line)?;
+        if count == 0 {
+            return Ok(None);
+        }
+        if count as u64 == LINE_BYTES_MAX && !line.ends_with('\n') {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "a line is too long"));
+        }
+        Ok(Some(line.trim_end_matches(['\r', '\n']).to_owned()))
+    }
+}

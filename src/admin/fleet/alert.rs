@@ -1,0 +1,77 @@
+//! The conditions of `tidegate status --alert`, for all gateways at a time.
+
+use tidegate_model::refusals::text::grouped;
+use tidegate_model::text::{messages, span};
+
+use super::table::{Gateway, Table};
+use crate::report::overview::alert::Alert;
+
+/// Gateways that an alert names.
+const NAMED_MAX: usize = 3;
+const DAY_SECS: u64 = 86_400;
+
+/// What is the matter with this gateway, if the condition holds.
+fn holds(alert: Alert, gateway: &Gateway, now: u64) -> Option<String> {
+    let report = gateway.report.as_ref();
+    match alert {
+        Alert::Away(most) => {
+            let seconds = gateway.away_at_least(now).filter(|seconds| *seconds >= most)?;
+            Some(format!("is away for {}", span(seconds)))
+        }
+        Alert::Full(_) if report?.problems.iter().any(|problem| problem == "disk_full") => {
+            Some("has a full disk".to_owned())
+        }
+        Alert::Full(least) => {
+            let seconds = report?.full_in_d?.saturating_mul(DAY_SECS);
+            (seconds <= least).then(|| format!("has a disk that is full in {}", span(seconds)))
+        }
+        Alert::Waiting(most) => {
+            let waiting = Some(report?.waiting).filter(|waiting| *waiting >= most)?;
+            Some(format!("has {} that wait", messages(waiting)))
+        }
+    }
+}
+
+/// One line about all gateways for which one of the conditions holds.
+#[must_use]
+pub fn line(alerts: &[Alert], table: &Table, now: u64) -> Option<String> {
+    let gateways = table.worst_first();
+    let found = gateways.iter().filter_map(|(name, gateway)| {
+        let what: Vec<String> = alerts.iter().filter_map(|alert| holds(*alert, gateway, now)).collect();
+        (!what.is_empty()).then(|| format!("{name} {}", what.join(" and ")))
+    });
+    let found: Vec<String> = found.collect();
+    let named = found.iter().take(NAMED_MAX).cloned().collect::<Vec<_>>().join("; ");
+    match found.len() {
+        0 => None,
+        count @ 1..=NAMED_MAX => {
+            Some(format!("{count} of {} gateways: {named}", grouped(gateways.len() as u64)))
+        }
+        count => {
+            let (count, all) = (grouped(count as u64), grouped(gateways.len() as u64));
+            Some(format!("{count} of {all} gateways: {named}; and others"))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fleet::Report;
+
+    #[test]
+    fn one_line_names_the_first_gateways_and_their_number() {
+        let mut table = Table::default();
+        for n in 0..6 {
+            let report = Report { at: 1000, waiting: n * 10, full_in_d: Some(n), ..Report::default() };
+            table.hear(&format!("g{n}/health"), &report.to_json(), 0);
+            table.hear(&format!("g{n}/online"), if n < 4 { b"1" } else { b"0" }, 0);
+        }
+        assert_eq!(line(&[Alert::Away(5000)], &table, 2000), None);
+        assert_eq!(
+            line(&[Alert::Away(900), Alert::Waiting(50)], &table, 2000).unwrap(),
+            "2 of 6 gateways: g4 is away for 16 min; g5 is away for 16 min and has 50 messages that wait"
+        );
+        assert!(line(&[Alert::Full(7 * DAY_SECS)], &table, 2000).unwrap().ends_with("; and others"));
+    }
+}

@@ -1,0 +1,48 @@
+//! Serves the metrics of all gateways over HTTP, at `/metrics`.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use axum::Router;
+use axum::extract::State;
+use axum::http::header;
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use tokio::net::TcpListener;
+
+use super::metrics::{Seen, render};
+use crate::http::guard::Capped;
+use crate::report::metrics::CONTENT_TYPE;
+
+/// Shared between who listens to the gateways and who answers Prometheus.
+pub type Shared = Arc<Mutex<Seen>>;
+
+/// Listens on `address`.
+///
+/// # Errors
+/// Names the address: it is taken, or others reach it and there is no login.
+pub async fn bind(address: SocketAddr) -> io::Result<TcpListener> {
+    if !address.ip().is_loopback() {
+        let text = format!(
+            "{address} can be reached from other machines, and there is no login: use 127.0.0.1, and a proxy with a login in front"
+        );
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
+    }
+    let named = |error: io::Error| io::Error::new(error.kind(), format!("{address}: {error}"));
+    TcpListener::bind(address).await.map_err(named)
+}
+
+/// Answers until the process ends.
+///
+/// # Errors
+/// The system's complaint.
+pub async fn serve(listener: TcpListener, seen: Shared) -> io::Result<()> {
+    let router = Router::new().route("/metrics", get(metrics)).with_state(seen);
+    axum::serve(Capped::new(listener), router).await
+}
+
+async fn metrics(State(seen): State<Shared>) -> Response {
+    let seen = seen.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    ([(header::CONTENT_TYPE, CONTENT_TYPE)], render(seen)).into_response()
+}

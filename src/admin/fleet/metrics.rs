@@ -1,0 +1,185 @@
+//! The metrics of all gateways: one Prometheus target, with `gateway` as a label.
+//!
+//! Names start with `tidegate_gateway_`, so that they cannot be taken for those of a gateway's own `/metrics`.
+
+use std::fmt;
+
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, prometheus_text};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::registry::{Registry, Unit};
+
+use super::report::Report;
+use super::table::{Gateway, Standing, Table};
+use crate::report::metrics::PREFIX;
+
+/// What all gateways and their broker say now.
+#[derive(Clone, Debug, Default)]
+pub struct Seen {
+    /// The gateways.
+    pub table: Table,
+    /// The broker in the datacenter is connected. While it is not, nothing else here is new.
+    pub is_connected: bool,
+}
+
+/// One metric: name, unit, help, and its value for a gateway.
+type Family = (&'static str, Option<Unit>, &'static str, fn(&Gateway) -> Option<f64>);
+
+const SECONDS: Option<Unit> = Some(Unit::Seconds);
+const BYTES: Option<Unit> = Some(Unit::Bytes);
+const DAY_SECS: f64 = 86_400.0;
+const MEGABYTE: f64 = 1e6;
+
+#[rustfmt::skip]
+const FAMILIES: &[Family] = &[
+    ("gateway_up", None, "1 when the gateway's link is up, 0 when it is gone", |g| match g.standing() {
+        Standing::Unknown => None,
+        standing => Some(flag(standing != Standing::Away)),
+    }),
+    ("gateway_degraded", None, "1 when the gateway said last that something needs attention", |g| {
+        said(g, |r| flag(r.state == super::report::DEGRADED))
+    }),
+    ("gateway_report_time", SECONDS, "When the gateway's last report was made, since the Unix epoch", |g| said(g, |r| real(r.at))),
+    ("gateway_uptime", SECONDS, "Time since the gateway started, at its last report", |g| said(g, |r| real(r.up_s))),
+    ("gateway_received_messages_rate", None, "Messages from clients in a second", |g| g.report.as_ref()?.r#in),
+    ("gateway_waiting_messages", None, "Messages that wait", |g| said(g, |r| real(r.waiting))),
+    ("gateway_oldest_age", SECONDS, "Age of the oldest message that waits", |g| g.report.as_ref()?.oldest_s.map(real)),
+    ("gateway_dropped_messages", None, "Messages that bridges and full queues have dropped since the gateway started", |g| said(g, |r| real(r.dropped))),
+    ("gateway_unmatched_messages", None, "Messages that matched no bridge and no subscriber since the gateway started", |g| said(g, |r| real(r.unmatched))),
+    ("gateway_disk_full_in", SECONDS, "Time until the disk is full; absent when it does not fill", |g| {
+        g.report.as_ref()?.full_in_d.map(|days| real(days) * DAY_SECS)
+    }),
+    ("gateway_written_last_day", BYTES, "Written to the disk in the last 24 hours", |g| said(g, |r| real(r.written_mb_d) * MEGABYTE)),
+    ("gateway_devices", None, "Devices that are connected", |g| said(g, |r| real(r.devices))),
+    ("gateway_away_last_day", SECONDS, "Time in the last 24 hours in which the link was away", |g| said(g, |r| real(r.away_s_d))),
+];
+
+fn said(gateway: &Gateway, value: fn(&Report) -> f64) -> Option<f64> {
+    gateway.report.as_ref().map(value)
+}
+
+fn flag(is_set: bool) -> f64 {
+    f64::from(u8::from(is_set))
+}
+
+#[expect(clippy::cast_precision_loss, reason = "a metric needs no more than 53 bits")]
+fn real(value: u64) -> f64 {
+    value as f64
+}
+
+/// Everything in the Prometheus text format.
+#[must_use]
+pub fn render(seen: Seen) -> String {
+    let mut registry = Registry::with_prefix(PREFIX);
+    registry.register_collector(Box::new(seen));
+    let mut text = String::new();
+    prometheus_text::encode(&mut text, &registry).expect("a String takes every write");
+    text
+}
+
+impl Collector for Seen {
+    fn encode(&self, mut encoder: DescriptorEncoder) -> Result<(), fmt::Error> {
+        let gateways = self.table.worst_first();
+        let help = "1 when the broker that the gateways report to is connected";
+        let connected = encoder.encode_descriptor("fleet_connected", help, None, MetricType::Gauge)?;
+        ConstGauge::new(flag(self.is_connected)).encode(connected)?;
+        for (name, unit, help, read) in FAMILIES {
+            let samples = gateways.iter().filter_map(|(gateway, known)| {
+                Some((vec![("gateway", (*gateway).to_owned())], read(known)?))
+            });
+            encode(&mut encoder, (name, unit.as_ref(), help), samples.collect())?;
+        }
+        let problems = gateways.iter().filter_map(|(name, gateway)| Some((*name, gateway.report.as_ref()?)));
+        let problems = problems.flat_map(|(name, report)| codes(report).map(move |code| (name, code)));
+        let labels =
+            |(name, code): (&str, &str)| vec![("gateway", name.to_owned()), ("problem", code.to_owned())];
+        let problems = problems.map(|problem| (labels(problem), 1.0)).collect();
+        let help = "1 for each kind of problem that the gateway has";
+        encode(&mut encoder, ("gateway_problem", None, help), problems)?;
+        let terms = gateways.iter().flat_map(|(name, gateway)| ledgers(name, gateway)).collect();
+        let help = "The ledger of each bridge since the gateway started; a term that is 0 is absent";
+        encode(&mut encoder, ("gateway_ledger_messages", None, help), terms)?;
+        let versions = gateways.iter().filter_map(|(name, gateway)| {
+            let version = gateway.report.as_ref()?.version.clone();
+            Some((vec![("gateway", (*name).to_owned()), ("version", version)], 1.0))
+        });
+        let versions = versions.collect();
+        encode(&mut encoder, ("gateway_info", None, "Always 1; the label holds the version"), versions)
+    }
+}
+
+/// The kinds of problems of a report, each once.
+fn codes(report: &Report) -> impl Iterator<Item = &str> {
+    let mut codes: Vec<&str> =
+        report.problems.iter().map(|problem| problem.split(':').next().unwrap_or_default()).collect();
+    codes.sort_unstable();
+    codes.dedup();
+    codes.into_iter()
+}
+
+/// The terms of a gateway's ledgers.
+fn ledgers(name: &str, gateway: &Gateway) -> Vec<(Labels, f64)> {
+    let bridges = gateway.report.iter().flat_map(|report| &report.bridges);
+    let terms = bridges.flat_map(|(bridge, terms)| terms.iter().map(move |term| (bridge, term)));
+    let sample = |(bridge, (term, count)): (&String, (&String, &u64))| {
+        (vec![("gateway", name.to_owned()), ("bridge", bridge.clone()), ("term", term.clone())], real(*count))
+    };
+    terms.map(sample).collect()
+}
+
+type Labels = Vec<(&'static str, String)>;
+
+fn encode(
+    encoder: &mut DescriptorEncoder,
+    (name, unit, help): (&str, Option<&Unit>, &str),
+    samples: Vec<(Labels, f64)>,
+) -> fmt::Result {
+    if samples.is_empty() {
+        return Ok(());
+    }
+    let mut metric = encoder.encode_descriptor(name, help, unit, MetricType::Gauge)?;
+    for (labels, value) in samples {
+        ConstGauge::new(value).encode(metric.encode_family(&labels)?)?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_gateway_has_a_sample_of_what_it_said_and_none_of_what_it_does_not_know() {
+        let mut table = Table::default();
+        let report = Report {
+            at: 5,
+            state: "degraded".into(),
+            problems: vec!["login_refused:a".into(), "login_refused:b".into()],
+            full_in_d: Some(2),
+            bridges: [("dc".to_owned(), [("matched".to_owned(), 7)].into())].into(),
+            version: "0.2.0".into(),
+            ..Report::default()
+        };
+        table.hear("g\"} 1\nforged 2/online", b"0", 0);
+        table.hear("g1/online", b"1", 0);
+        table.hear("g1/health", &report.to_json(), 0);
+        let text = render(Seen { table, is_connected: true });
+        for line in [
+            "tidegate_fleet_connected 1.0",
+            r#"tidegate_gateway_ledger_messages{gateway="g1",bridge="dc",term="matched"} 7.0"#,
+            r#"tidegate_gateway_up{gateway="g1"} 1.0"#,
+            r#"tidegate_gateway_disk_full_in_seconds{gateway="g1"} 172800.0"#,
+            r#"tidegate_gateway_problem{gateway="g1",problem="login_refused"} 1.0"#,
+            r#"tidegate_gateway_info{gateway="g1",version="0.2.0"} 1.0"#,
+        ] {
+            assert!(text.lines().any(|l| l == line), "{line} is missing in\n{text}");
+        }
+        assert!(
+            !text.contains("gateway_oldest_age_seconds{") && !text.lines().any(|l| l.starts_with("forged"))
+        );
+        for (name, ..) in FAMILIES {
+            assert!(!["_bytes", "_seconds", "_total"].iter().any(|end| name.ends_with(end)), "{name}");
+        }
+    }
+}

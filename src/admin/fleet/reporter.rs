@@ -1,0 +1,244 @@
+//! Makes the reports of this gateway from its overview, and knows when the upstream should get one.
+//!
+//! A report is due after a change of state or problems, when much more or much less waits than was told, and after a fixed time. While
+//! nobody hears it, it is renewed at each look, so that the first one after an outage is fresh.
+//!
+//! Bound: one number an hour for a day.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use tidegate_model::refusals::text::plain;
+
+use super::report::{DEGRADED, LEDGERS_MAX, OTHER_BRIDGES, PROBLEM_BYTES_MAX, PROBLEMS_MAX, Report, VERSION};
+use crate::Overview;
+use crate::report::overview::{Problem, Severity};
+
+const MINUTE_MILLIS: u64 = 60_000;
+const HOUR_MILLIS: u64 = 3_600_000;
+const HOURS_MAX: usize = 24;
+const DAY_SECS: u64 = 86_400;
+/// Fewer messages than that are no news.
+const WAITING_MIN: u64 = 1_000;
+
+/// See the module's text. Times are milliseconds since 1970.
+#[derive(Clone, Debug)]
+pub struct Diary {
+    link: String,
+    every_millis: u64,
+    /// When each hour began, and for how long the link was away in it.
+    hours: VecDeque<(u64, u64)>,
+    /// The date of the start, which jumps with the system's.
+    started: Option<u64>,
+    looked: Option<u64>,
+    /// The state, and since when it is so.
+    since: Option<(bool, u64)>,
+    /// The last report that was given away, and when.
+    told: Option<(Report, u64)>,
+}
+
+impl Diary {
+    /// For the link with this name, which carries a report at least every `every`.
+    #[must_use]
+    pub fn new(link: String, every: Duration) -> Self {
+        let every_millis = u64::try_from(every.as_millis()).unwrap_or(u64::MAX);
+        Self {
+            link,
+            every_millis,
+            hours: VecDeque::new(),
+            started: None,
+            looked: None,
+            since: None,
+            told: None,
+        }
+    }
+
+    /// Takes a look. `Some`: the upstream should get this report.
+    pub fn look(&mut self, overview: &Overview) -> Option<Report> {
+        let is_up = overview.links.iter().any(|link| link.name == self.link && link.state == "connected");
+        self.follow_date(overview.gateway.started);
+        self.remember(is_up, overview.now);
+        let report = self.report(overview);
+        if is_up && !self.is_due(&report, overview.now) {
+            return None;
+        }
+        self.told = Some((report.clone(), overview.now));
+        Some(report)
+    }
+
+    /// A jump of the date is no time that has passed.
+    fn follow_date(&mut self, started: u64) {
+        let before = self.started.replace(started).unwrap_or(started);
+        let hours = self.hours.iter_mut().map(|(began, _)| began);
+        let (since, told) = (self.since.as_mut().map(|(_, at)| at), self.told.as_mut().map(|(_, at)| at));
+        for at in hours.chain(self.looked.as_mut()).chain(since).chain(told) {
+            *at = at.saturating_add(started).saturating_sub(before);
+        }
+    }
+
+    fn is_due(&self, report: &Report, now: u64) -> bool {
+        let Some((told, at)) = &self.told else { return true };
+        let passed = now.saturating_sub(*at);
+        let (less, more) = (told.waiting.min(report.waiting), told.waiting.max(report.waiting));
+        told.state != report.state
+            || told.problems != report.problems
+            || passed >= self.every_millis
+            || (passed >= MINUTE_MILLIS && more >= WAITING_MIN && more / 2 >= less)
+    }
+
+    fn remember(&mut self, is_up: bool, now: u64) {
+        if self.hours.back().is_none_or(|(began, _)| now.saturating_sub(*began) >= HOUR_MILLIS) {
+            if self.hours.len() >= HOURS_MAX {
+                self.hours.pop_front();
+            }
+            self.hours.push_back((now, 0));
+        }
+        let passed = now.saturating_sub(self.looked.replace(now).unwrap_or(now));
+        if let Some((_, away)) = self.hours.back_mut().filter(|_| !is_up) {
+            *away += passed;
+        }
+    }
+
+    fn report(&mut self, overview: &Overview) -> Report {
+        // This link carries the report, so it is there when somebody reads it.
+        let is_own = |problem: &Problem| {
+            ["link_away", "link_login"].contains(&problem.code.as_str()) && problem.subject == self.link
+        };
+        let problems: Vec<_> = overview.health.problems.iter().filter(|problem| !is_own(problem)).collect();
+        let is_degraded = problems.iter().any(|problem| problem.severity > Severity::Info);
+        let since = match self.since {
+            Some((before, since)) if before == is_degraded => since,
+            _ => overview.now,
+        };
+        self.since = Some((is_degraded, since));
+        let short = |problem: &&Problem| plain(&problem.short(), PROBLEM_BYTES_MAX).into_string();
+        let (flow, disk) = (&overview.flow, &overview.disk);
+        Report {
+            v: VERSION,
+            at: overview.now / 1000,
+            every_s: self.every_millis / 1000,
+            version: overview.gateway.version.clone(),
+            up_s: overview.now.saturating_sub(overview.gateway.started) / 1000,
+            state: if is_degraded { DEGRADED } else { "ready" }.to_owned(),
+            since: since / 1000,
+            problems: problems.iter().take(PROBLEMS_MAX).map(short).collect(),
+            r#in: flow.in_per_s.map(|rate| (rate * 10.0).round() / 10.0),
+            waiting: flow.waiting,
+            oldest_s: flow.oldest_ms.map(|millis| millis / 1000),
+            dropped: flow.dropped,
+            unmatched: flow.unmatched,
+            bridges: ledgers(overview),
+            lost: flow.lost,
+            full_in_d: disk.full_in_s.map(|seconds| seconds / DAY_SECS),
+            written_mb_d: disk.written_day_bytes / 1_000_000,
+            devices: flow.devices,
+            away_s_d: self.hours.iter().map(|(_, away)| away).sum::<u64>() / 1000,
+        }
+    }
+}
+
+fn ledgers(overview: &Overview) -> BTreeMap<String, BTreeMap<String, u64>> {
+    let mut ledgers: BTreeMap<String, BTreeMap<String, u64>> = BTreeMap::new();
+    for (at, bridge) in overview.bridges.iter().enumerate() {
+        let name = if at < LEDGERS_MAX { &bridge.name } else { OTHER_BRIDGES };
+        let terms = ledgers.entry(name.to_owned()).or_default();
+        for (term, count) in bridge.ledger.flat() {
+            *terms.entry(term).or_default() += count;
+        }
+    }
+    ledgers
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::report::overview::{BridgeView, LinkView};
+
+    fn overview(second: u64, state: &str, codes: &[&str]) -> Overview {
+        let link = LinkView { name: "up".into(), state: state.into(), ..LinkView::default() };
+        let problem = |code: &&str| {
+            let subject = if *code == "link_away" { "up" } else { "" };
+            let (code, subject) = ((*code).to_owned(), subject.to_owned());
+            Problem { code, subject, severity: Severity::Warn, ..Problem::default() }
+        };
+        let mut overview =
+            Overview { now: 1_000_000 + second * 1000, links: vec![link], ..Overview::default() };
+        overview.health.problems = codes.iter().map(problem).collect();
+        overview
+    }
+
+    fn diary() -> Diary {
+        Diary::new("up".into(), Duration::from_secs(900))
+    }
+
+    #[test]
+    fn a_jump_of_the_date_moves_what_is_remembered() {
+        let mut diary = Diary::new("up".into(), Duration::from_secs(900));
+        let mut look = |started: u64, uptime: u64| {
+            let mut overview = Overview { now: started + uptime, ..Overview::default() };
+            overview.gateway.started = started;
+            diary.look(&overview).unwrap()
+        };
+        look(5_000, 0);
+        assert_eq!(look(1_800_000_000_000, 10_000).since, 1_800_000_000);
+        assert_eq!(diary.hours, [(1_800_000_000_000, 10_000)]);
+    }
+
+    #[test]
+    fn a_report_is_due_at_once_after_a_change_and_otherwise_after_its_time() {
+        let mut diary = diary();
+        let first = diary.look(&overview(0, "connected", &[])).unwrap();
+        assert_eq!((&*first.state, first.since), ("ready", 1000));
+        assert_eq!(diary.look(&overview(10, "connected", &[])), None);
+        let second = diary.look(&overview(20, "connected", &["disk_full"])).unwrap();
+        assert_eq!((&*second.state, second.since), (DEGRADED, 1020));
+        assert_eq!(diary.look(&overview(900, "connected", &["disk_full"])), None);
+        assert_eq!(diary.look(&overview(920, "connected", &["disk_full"])).unwrap().since, 1020);
+    }
+
+    #[test]
+    fn a_backlog_that_drains_is_news_once_a_minute() {
+        let mut diary = diary();
+        let mut look = |second, waiting| {
+            let mut overview = overview(second, "connected", &[]);
+            overview.flow.waiting = waiting;
+            diary.look(&overview).is_some()
+        };
+        assert_eq!(
+            [look(0, 100_000), look(10, 40_000), look(60, 40_000), look(120, 39_000)],
+            [true, false, true, false]
+        );
+    }
+
+    #[test]
+    fn while_the_link_is_away_each_look_renews_the_report_and_the_link_itself_is_no_problem() {
+        let mut diary = diary();
+        let reports: Vec<_> =
+            (0..4).map(|n| diary.look(&overview(n * 10, "away", &["link_away"])).unwrap()).collect();
+        let last = reports.last().unwrap();
+        assert_eq!((last.away_s_d, &*last.state, last.problems.len()), (30, "ready", 0));
+    }
+
+    #[test]
+    fn the_ledgers_of_many_bridges_fit_into_a_report_and_lose_no_message() {
+        let mut overview = overview(0, "connected", &[]);
+        let mut ledger = crate::report::ledger::Terms { matched: 1 << 32, ..Default::default() };
+        ledger.dropped = tidegate_model::link::ledger::DropCause::ALL
+            .map(|cause| (cause.code().to_owned(), 1 << 32))
+            .into();
+        let bridge =
+            |n| BridgeView { name: format!("{n:064}"), ledger: ledger.clone(), ..BridgeView::default() };
+        overview.bridges = (0..16).map(bridge).collect();
+        let report = diary().look(&overview).unwrap();
+        assert!(report.to_json().len() < tidegate_bridge::presence::REPORT_BYTES_MAX);
+        assert_eq!(report.bridges.values().map(|terms| terms["dropped_queue_full"]).sum::<u64>(), 16 << 32);
+    }
+
+    #[test]
+    fn a_report_of_a_gateway_in_trouble_is_small() {
+        let report = diary().look(&overview(0, "connected", &["login_refused", "dead_letters"])).unwrap();
+        let json = report.to_json();
+        assert!(json.len() < 400, "{} bytes", json.len());
+        assert_eq!(serde_json::from_slice::<Report>(&json).unwrap(), report);
+    }
+}

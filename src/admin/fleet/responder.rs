@@ -1,0 +1,105 @@
+//! Answers what the datacenter asks this gateway through a link.
+//!
+//! Questions go to the admin interface of this process like those of a terminal, but only looks are let through, and nothing that a message
+//! says is in an answer. Bound: [`ANSWER_BYTES_MAX`](super::request::ANSWER_BYTES_MAX).
+
+use std::path::Path;
+
+use serde_json::{Value, json};
+use tidegate_model::link::ANSWERS;
+use tidegate_model::message::{Message, MessageHead, Properties};
+
+use super::request::{Question, write_answer};
+use crate::client::{self, ClientError};
+
+/// What the topics of answers have in common at the broker of the datacenter.
+const BELOW: &str = "/answers/";
+
+/// The answer to a question, as a message for the link that brought it. `None`: it is no question, or does not say where its answer is wanted.
+/// Blocks until the admin interface on `socket` has answered.
+#[must_use]
+pub fn answer(ask: &Message, socket: &Path) -> Option<Message> {
+    let (topic, question) = read(ask)?;
+    Some(message(&topic, &found(socket, &question), ask))
+}
+
+/// The topic here that becomes the one where the answer is wanted, and the question. The link's rule takes answers to one place alone, below
+/// the topic of the fleet: nobody is to have this gateway write anywhere.
+fn read(ask: &Message) -> Option<(String, Question)> {
+    let question = Question::read(ask.payload())?;
+    let named = ask.properties().and_then(|properties| properties.response_topic.as_deref());
+    let (_, rest) = named.or(question.answer_to.as_deref())?.rsplit_once(BELOW)?;
+    let is_name = !rest.is_empty() && !rest.contains(['+', '#', '\0']);
+    let topic = is_name.then(|| format!("{ANSWERS}{rest}"))?;
+    Some((topic, question))
+}
+
+fn message(topic: &str, text: &str, ask: &Message) -> Message {
+    let correlation_data = ask.properties().and_then(|properties| properties.correlation_data.clone());
+    let properties = Properties { correlation_data, ..Properties::default() };
+    let head = MessageHead {
+        published: ask.published(),
+        properties: Some(Box::new(properties)),
+        ..MessageHead::default()
+    };
+    Message::new(topic, text.as_bytes(), head)
+}
+
+fn found(socket: &Path, question: &Question) -> String {
+    if !question.is_look() {
+        let error = "from the datacenter this gateway can only be looked at, and not at what messages say";
+        return write_answer(403, &json!({ "error": error }).to_string());
+    }
+    match client::get(socket, &question.path) {
+        Ok(body) if question.path.starts_with("/queues/peek") => write_answer(200, &without_payloads(&body)),
+        Ok(body) => write_answer(200, &body),
+        Err(ClientError::Refused { code, body }) => write_answer(code, &body),
+        Err(error) => write_answer(503, &json!({ "error": error.to_string() }).to_string()),
+    }
+}
+
+/// Messages without what they say: topics, sizes and properties stay.
+fn without_payloads(body: &str) -> String {
+    let Ok(mut found) = serde_json::from_str::<Value>(body) else { return String::new() };
+    let messages = found["messages"][0].as_array_mut().into_iter().flatten();
+    messages.filter_map(Value::as_object_mut).for_each(|message| {
+        message.remove("payload");
+        message.insert("text".to_owned(), Value::Null);
+    });
+    found.to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ask(payload: &str, response_topic: Option<&str>) -> Message {
+        let properties =
+            Properties { response_topic: response_topic.map(Into::into), ..Properties::default() };
+        let head = MessageHead { properties: Some(Box::new(properties)), ..MessageHead::default() };
+        Message::new("$fleet/ask", payload.as_bytes(), head)
+    }
+
+    #[test]
+    fn an_answer_goes_below_the_answers_of_the_fleet_and_nowhere_else() {
+        let topic = |payload: &str, named: Option<&str>| read(&ask(payload, named)).map(|(topic, _)| topic);
+        let question = "GET /status\nAnswer-To: site/fleet/answers/old\n\n";
+        assert_eq!(topic(question, None).as_deref(), Some("$fleet/answers/old"));
+        assert_eq!(topic(question, Some("site/fleet/answers/new")).as_deref(), Some("$fleet/answers/new"));
+        for other in ["site/fleet/gw/ask", "valves/open", "site/fleet/answers/", "site/fleet/answers/#"] {
+            assert_eq!(topic(question, Some(other)), None, "{other}");
+        }
+        assert_eq!(topic("GET /status\n\n", None), None);
+    }
+
+    #[test]
+    fn messages_are_seen_without_what_they_say() {
+        let body = r#"{"messages":[[{"topic":"a","payload_bytes":3,"text":"abc","payload":"YWJj"}],7]}"#;
+        let seen = without_payloads(body);
+        assert!(
+            seen.contains("\"payload_bytes\":3") && seen.contains("\"topic\":\"a\"") && seen.contains(",7]"),
+            "{seen}"
+        );
+        assert!(!seen.contains("abc") && !seen.contains("YWJj"), "{seen}");
+    }
+}

@@ -1,0 +1,259 @@
+//! What is known of all gateways, from the retained topics that their links write. Pure.
+//!
+//! Whoever may write to these topics may write anything. So texts are cut and shown as texts, and numbers are only shown.
+//!
+//! Bounds: [`GATEWAYS_MAX`] gateways, each with what fits into one report.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+use tidegate_bridge::presence::REPORT_BYTES_MAX;
+use tidegate_model::refusals::text::plain;
+
+use super::report::{DEGRADED, LEDGERS_MAX, PROBLEM_BYTES_MAX, PROBLEMS_MAX, Report};
+
+/// Gateways that are remembered; those beyond are counted.
+pub const GATEWAYS_MAX: usize = 10_000;
+/// Bytes of a gateway's name.
+const NAME_BYTES_MAX: usize = 128;
+/// Bytes of a version.
+const VERSION_BYTES_MAX: usize = 24;
+/// Terms of one ledger.
+const TERMS_MAX: usize = 32;
+
+/// How a gateway is, the worst first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Standing {
+    /// Its link is gone.
+    Away,
+    /// It is there and needs a look.
+    Degraded,
+    /// The broker does not know whether it is there.
+    Unknown,
+    /// It is there and well.
+    Ready,
+}
+
+impl Standing {
+    /// The word.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Away => "away",
+            Self::Degraded => DEGRADED,
+            Self::Unknown => "unknown",
+            Self::Ready => "ready",
+        }
+    }
+}
+
+/// One gateway.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Gateway {
+    /// Whether it is there; `None`: nobody says.
+    online: Option<bool>,
+    /// When that was heard to change, in seconds since 1970.
+    changed: Option<u64>,
+    /// The last that it said of itself.
+    pub report: Option<Report>,
+}
+
+impl Gateway {
+    /// How it is.
+    #[must_use]
+    pub fn standing(&self) -> Standing {
+        match (self.online, &self.report) {
+            (Some(false), _) => Standing::Away,
+            (None, _) => Standing::Unknown,
+            (Some(true), Some(report)) if report.state == DEGRADED => Standing::Degraded,
+            (Some(true), _) => Standing::Ready,
+        }
+    }
+
+    /// Since when it is so, in seconds since 1970. Of one that is away: when it was heard of last, unless its end was heard.
+    #[must_use]
+    pub fn since(&self) -> Option<u64> {
+        match self.standing() {
+            Standing::Away => self.changed.or_else(|| Some(self.report.as_ref()?.at)),
+            _ => self.report.as_ref().map(|report| report.since),
+        }
+        .filter(|at| *at > 0)
+    }
+
+    /// For how many seconds it has been away in any case. It may have gone just before its next report was due.
+    #[must_use]
+    pub fn away_at_least(&self, now: u64) -> Option<u64> {
+        if self.standing() != Standing::Away {
+            return None;
+        }
+        let due = || self.report.as_ref().map(|report| report.at.saturating_add(report.every_s));
+        Some(self.changed.or_else(due).map_or(0, |at| now.saturating_sub(at)))
+    }
+}
+
+/// All gateways.
+#[derive(Clone, Debug, Default)]
+pub struct Table {
+    gateways: BTreeMap<Box<str>, Gateway>,
+    left_out: u64,
+}
+
+impl Table {
+    /// A topic, without what is in front of the gateway's name, has this value. `now` is in seconds since 1970.
+    pub fn hear(&mut self, topic: &str, payload: &[u8], now: u64) {
+        let Some((name, about)) = topic.rsplit_once('/') else { return };
+        let name = plain(name, NAME_BYTES_MAX);
+        if !self.gateways.contains_key(&name) && self.gateways.len() >= GATEWAYS_MAX {
+            self.left_out += 1;
+            return;
+        }
+        let gateway = self.gateways.entry(name.clone()).or_default();
+        match about {
+            "online" => gateway.hear_online(payload, now),
+            "health" => gateway.report = read(payload),
+            _ => {}
+        }
+        if *gateway == Gateway::default() {
+            self.gateways.remove(&name);
+        }
+    }
+
+    /// All of them, the worst first, and of equal ones those first that have been so for longest.
+    #[must_use]
+    pub fn worst_first(&self) -> Vec<(&str, &Gateway)> {
+        let mut all: Vec<_> = self.gateways.iter().map(|(name, gateway)| (&**name, gateway)).collect();
+        all.sort_by_key(|(name, gateway)| (gateway.standing(), gateway.since().unwrap_or(u64::MAX), *name));
+        all
+    }
+
+    /// How many there are.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.gateways.len()
+    }
+
+    /// There are none.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.gateways.is_empty()
+    }
+
+    /// Values of gateways that found no place.
+    #[must_use]
+    pub fn left_out(&self) -> u64 {
+        self.left_out
+    }
+}
+
+impl Gateway {
+    fn hear_online(&mut self, payload: &[u8], now: u64) {
+        let online = match payload {
+            b"1" => Some(true),
+            b"0" => Some(false),
+            _ => None,
+        };
+        // The first value was there before.
+        if self.online.is_some() && self.online != online {
+            self.changed = Some(now);
+        }
+        self.online = online;
+        if online.is_none() {
+            self.changed = None;
+        }
+    }
+}
+
+/// A report with texts that can be shown; `None`: it is none.
+fn read(payload: &[u8]) -> Option<Report> {
+    // A list would be read as the fields in their order.
+    if payload.len() > REPORT_BYTES_MAX || !payload.trim_ascii_start().starts_with(b"{") {
+        return None;
+    }
+    let mut report: Report = serde_json::from_slice(payload).ok()?;
+    report.problems.truncate(PROBLEMS_MAX);
+    for problem in &mut report.problems {
+        *problem = plain(problem, PROBLEM_BYTES_MAX).into_string();
+    }
+    report.problems.shrink_to_fit();
+    let shown = |name: &str| plain(name, PROBLEM_BYTES_MAX).into_string();
+    let ledgers = report.bridges.iter().take(LEDGERS_MAX + 1).map(|(bridge, terms)| {
+        (shown(bridge), terms.iter().take(TERMS_MAX).map(|(term, count)| (shown(term), *count)).collect())
+    });
+    report.bridges = ledgers.collect();
+    report.version = plain(&report.version, VERSION_BYTES_MAX).into_string();
+    report.state = if report.state == DEGRADED { DEGRADED } else { "ready" }.to_owned();
+    Some(report)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn report(at: u64, state: &str) -> Vec<u8> {
+        Report { at, since: at, every_s: 900, state: state.into(), ..Report::default() }.to_json()
+    }
+
+    #[test]
+    fn the_worst_come_first_and_of_those_the_ones_that_are_so_for_longest() {
+        let mut table = Table::default();
+        for (name, online, at, state) in
+            [("a", "1", 5, "ready"), ("b", "1", 9, DEGRADED), ("c", "0", 8, "ready"), ("d", "0", 7, DEGRADED)]
+        {
+            table.hear(&format!("{name}/online"), online.as_bytes(), 10);
+            table.hear(&format!("{name}/health"), &report(at, state), 10);
+        }
+        let order: Vec<_> =
+            table.worst_first().iter().map(|(name, gateway)| (*name, gateway.standing())).collect();
+        use Standing::{Away, Degraded, Ready};
+        assert_eq!(order, [("d", Away), ("c", Away), ("b", Degraded), ("a", Ready)]);
+    }
+
+    #[test]
+    fn a_gateway_is_away_in_any_case_since_its_next_report_was_due_or_since_its_end_was_heard() {
+        let mut table = Table::default();
+        table.hear("g/health", &report(1000, "ready"), 1000);
+        table.hear("g/online", b"0", 5000);
+        let away = |table: &Table, now| table.worst_first()[0].1.away_at_least(now);
+        assert_eq!((away(&table, 1100), away(&table, 2000)), (Some(0), Some(100)));
+        table.hear("g/online", b"1", 6000);
+        assert_eq!(away(&table, 6000), None);
+        table.hear("g/online", b"0", 7000);
+        assert_eq!(away(&table, 7010), Some(10));
+        assert_eq!(table.worst_first()[0].1.since(), Some(7000));
+    }
+
+    #[test]
+    fn a_gateway_whose_topics_are_emptied_is_forgotten() {
+        let mut table = Table::default();
+        table.hear("g/online", b"1", 0);
+        table.hear("g/health", &report(1, "ready"), 0);
+        table.hear("g/online", b"", 0);
+        assert_eq!(table.worst_first()[0].1.standing(), Standing::Unknown);
+        table.hear("g/health", b"", 0);
+        assert!(table.is_empty());
+    }
+
+    #[test]
+    fn hostile_values_stay_short_texts_and_take_bounded_room() {
+        let mut table = Table::default();
+        let evil = serde_json::json!({
+            "version": "\u{1b}[2J".repeat(40), "state": "<b>", "problems": vec!["x\n".repeat(40); 20],
+            "at": u64::MAX, "every_s": u64::MAX, "in": -1e300, "unknown": {"a": [1]},
+        });
+        table.hear("\u{1b}[31mevil/health", evil.to_string().as_bytes(), 0);
+        let all = table.worst_first();
+        let (name, report) = (all[0].0, all[0].1.report.as_ref().unwrap());
+        assert_eq!(name, "?[31mevil");
+        assert!(!report.version.contains('\u{1b}') && report.version.len() <= VERSION_BYTES_MAX);
+        assert_eq!((report.problems.len(), &*report.state), (PROBLEMS_MAX, "ready"));
+        for bad in [&b"\xff"[..], b"{", b"[]", &[b' '; REPORT_BYTES_MAX + 1]] {
+            table.hear("\u{1b}[31mevil/health", bad, 0);
+            assert!(table.is_empty());
+        }
+        for n in 0..GATEWAYS_MAX + 5 {
+            table.hear(&format!("{n}/online"), b"1", 0);
+        }
+        assert_eq!((table.len(), table.left_out()), (GATEWAYS_MAX, 5));
+    }
+}

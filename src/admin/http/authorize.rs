@@ -1,0 +1,178 @@
+//! Who may see and do what over HTTP, and what a request must carry so that no foreign page has sent it.
+//!
+//! Whoever asks from this machine may read health, metrics, status and the overview; all else needs a session (see [`login`](super::login)). A
+//! request that changes something needs the header `X-Tidegate`, which a foreign page cannot set, and an `Origin`, if it has one, that is
+//! this server's own.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+use axum::extract::{Request, State};
+use axum::http::{HeaderMap, Method, StatusCode, header};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
+use serde_json::json;
+use tidegate_access::roles::Role;
+
+use super::listener::Peer;
+use super::login::by_header;
+use super::operator_logins::People;
+use super::sessions::{Secret, Sessions, Who, read};
+
+/// The name of the cookie.
+pub(crate) const COOKIE: &str = "tidegate";
+
+/// Everybody who has logged in. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Entrance(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    sessions: Mutex<Sessions>,
+    started: Instant,
+    /// Where the page is served, as a URL; `None`: nowhere.
+    url: Option<String>,
+    /// Asks the broker about users; `None`: nobody has a password.
+    people: Option<People>,
+}
+
+/// Who acts, for the log. Without a session it is whoever holds the Unix socket.
+#[derive(Clone, Debug)]
+pub struct By(pub String);
+
+/// Who acts, if it is a user with a password: the access rules hold for what this user publishes.
+#[derive(Clone, Debug)]
+pub struct User(pub Arc<str>);
+
+impl Entrance {
+    /// Nobody has logged in; the page is served at `url`. Without `people` nobody has a password.
+    #[must_use]
+    pub fn new(url: Option<String>, people: Option<People>) -> Self {
+        Self(Arc::new(Inner { sessions: Mutex::default(), started: Instant::now(), url, people }))
+    }
+
+    pub(crate) fn sessions(&self) -> MutexGuard<'_, Sessions> {
+        // What is kept is whole between any two calls.
+        self.0.sessions.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn now(&self) -> u64 {
+        self.0.started.elapsed().as_millis() as u64
+    }
+
+    pub(crate) fn url(&self) -> Option<&str> {
+        self.0.url.as_deref()
+    }
+
+    pub(crate) fn people(&self) -> Option<&People> {
+        self.0.people.as_ref()
+    }
+
+    /// Whose request it is, with the role that this somebody has now. A session ends with the password that opened it.
+    pub(crate) async fn who(&self, headers: &HeaderMap) -> Option<Who> {
+        let secret = cookie(headers)?;
+        let who = self.sessions().who(&secret, self.now()).cloned()?;
+        let Some(password) = &who.password else { return Some(who) };
+        let staff = self.people()?.staff().await;
+        let role = staff.role_of(&who.name).filter(|_| staff.stored(&who.name) == Some(password));
+        if role.is_none() {
+            self.sessions().close(&secret);
+        }
+        Some(Who { role: role?, ..who })
+    }
+}
+
+/// An answer that refuses: a sentence for people, a word for programs.
+pub fn refuse(status: StatusCode, code: &str, error: &str) -> Response {
+    (status, Json(json!({ "error": error, "code": code }))).into_response()
+}
+
+pub(crate) fn cookie(headers: &HeaderMap) -> Option<Secret> {
+    let all = headers.get_all(header::COOKIE).into_iter().filter_map(|cookies| cookies.to_str().ok());
+    let mut pairs = all.flat_map(|cookies| cookies.split(';')).filter_map(|pair| pair.trim().split_once('='));
+    pairs.find(|(name, _)| *name == COOKIE).and_then(|(_, value)| read(value))
+}
+
+/// Refuses what a foreign page may have sent. Reading is bounded by `Host` alone.
+pub(crate) async fn own_pages_only(request: Request, next: Next) -> Response {
+    match foreign(request.headers()).filter(|_| !is_look(&request)) {
+        Some((code, error)) => refuse(StatusCode::FORBIDDEN, code, error),
+        None => next.run(request).await,
+    }
+}
+
+/// It changes nothing.
+fn is_look(request: &Request) -> bool {
+    matches!(*request.method(), Method::GET | Method::HEAD)
+}
+
+/// What tells a foreign page's request from one of ours.
+fn foreign(headers: &HeaderMap) -> Option<(&'static str, &'static str)> {
+    let text = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
+    if text("x-tidegate") != Some("1") {
+        return Some(("header", "what changes something needs the header X-Tidegate: 1"));
+    }
+    let host = text("host").unwrap_or_default();
+    let is_own = |origin: &str| origin.split_once("://").is_some_and(|(_, rest)| rest == host);
+    text("origin")
+        .is_some_and(|origin| !is_own(origin))
+        .then_some(("origin", "another page has sent this request"))
+}
+
+/// Lets in whoever asks from this machine, and others who may look.
+pub(crate) async fn neighbours(state: State<Entrance>, request: Request, next: Next) -> Response {
+    if Peer::of(&request).is_none_or(Peer::is_local) {
+        return next.run(request).await;
+    }
+    viewers(state, request, next).await
+}
+
+/// Lets in who may look; whatever is no look needs an operator.
+pub(crate) async fn viewers(state: State<Entrance>, request: Request, next: Next) -> Response {
+    let needed = if is_look(&request) { Role::Viewer } else { Role::Operator };
+    admit(state, needed, request, next).await
+}
+
+/// Lets in operators alone.
+pub(crate) async fn operators(state: State<Entrance>, request: Request, next: Next) -> Response {
+    admit(state, Role::Operator, request, next).await
+}
+
+async fn admit(State(entrance): State<Entrance>, needed: Role, mut request: Request, next: Next) -> Response {
+    let peer = Peer::of(&request).cloned();
+    let who = match entrance.who(request.headers()).await {
+        Some(who) => Some(who),
+        None => by_header(&entrance, request.headers(), peer.as_ref()).await,
+    };
+    let Some(who) = who else {
+        let error = "log in first: tidegate open, on the gateway, gives a key";
+        return refuse(StatusCode::UNAUTHORIZED, "login", error);
+    };
+    if who.role < needed {
+        return refuse(
+            StatusCode::FORBIDDEN,
+            "rights",
+            "this needs the rights of an operator: admin.operators",
+        );
+    }
+    let by = By(with_address(&who.name, peer.as_ref()));
+    request.extensions_mut().insert(by);
+    if who.password.is_some() {
+        request.extensions_mut().insert(User(who.name));
+    }
+    next.run(request).await
+}
+
+/// Somebody, and from which other machine.
+pub(crate) fn with_address(name: &str, peer: Option<&Peer>) -> String {
+    match peer.filter(|peer| !peer.is_local()) {
+        Some(peer) => format!("{name} from {}", peer.address.ip().to_canonical()),
+        None => name.to_owned(),
+    }
+}
+
+/// Who acts.
+pub(crate) fn name(by: Option<Extension<By>>) -> String {
+    by.map_or_else(|| "the terminal".to_owned(), |Extension(By(name))| name)
+}

@@ -1,0 +1,102 @@
+//! Which names the HTTP port answers to.
+//!
+//! A page of the internet may give its own name the address 127.0.0.1 and then read what is served there ("DNS rebinding"): the browser
+//! takes both for one site. Its requests name that site in `Host`. So a name that a site of the internet can have is refused. Health and
+//! metrics go to whoever asks: monitoring comes through proxies that keep the name.
+
+use std::net::{IpAddr, Ipv6Addr};
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::{Request, State};
+use axum::http::{StatusCode, header};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use serde_json::json;
+
+/// Names end so that nobody on the internet can own.
+const LOCAL_ENDS: [&str; 6] = ["localhost", "local", "lan", "home", "internal", "home.arpa"];
+
+/// Refuses requests that a page of the internet may have sent. `names` are the gateway's own.
+pub(crate) async fn known_only(
+    State(names): State<Arc<[Box<str>]>>,
+    request: Request,
+    next: Next,
+) -> Response {
+    // HTTP/1.0 knows no such header, and browsers speak no HTTP/1.0.
+    let host = request.headers().get(header::HOST).map(|host| host.to_str().unwrap_or_default());
+    if host.is_none_or(|host| is_known(host, &names)) || is_for_monitoring(request.uri().path()) {
+        return next.run(request).await;
+    }
+    let error = "this port answers to an address, to localhost and to the names in admin.names: write the name of this gateway there, or ask for its address";
+    (StatusCode::FORBIDDEN, Json(json!({ "error": error }))).into_response()
+}
+
+fn is_for_monitoring(path: &str) -> bool {
+    path == "/metrics" || path == "/health" || path.starts_with("/health/")
+}
+
+/// `host` with or without a port.
+fn is_known(host: &str, own: &[Box<str>]) -> bool {
+    if let Some(rest) = host.strip_prefix('[') {
+        return rest.split_once(']').is_some_and(|(address, port)| {
+            address.parse::<Ipv6Addr>().is_ok() && (port.is_empty() || port.starts_with(':'))
+        });
+    }
+    let name = host.split_once(':').map_or(host, |(name, _)| name);
+    let name = name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase();
+    if name.parse::<IpAddr>().is_ok() {
+        return true;
+    }
+    let is_local = |end: &&str| name.strip_suffix(*end).is_some_and(|rest| rest.ends_with('.'));
+    let is_own = || own.iter().any(|own| own.eq_ignore_ascii_case(&name));
+    !name.is_empty() && (!name.contains('.') || LOCAL_ENDS.iter().any(is_local) || is_own())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_and_local_names_are_known_and_names_of_sites_are_not() {
+        for host in [
+            "127.0.0.1",
+            "127.0.0.1:9883",
+            "localhost",
+            "LOCALHOST:9883",
+            "[::1]",
+            "[::1]:9883",
+            "tidegate",
+            "gateway-17.lan:9883",
+            "gateway-17.Home.arpa.",
+        ] {
+            assert!(is_known(host, &[]), "{host}");
+        }
+        let own = ["Pier7.example.com".into()];
+        assert!(is_known("pier7.example.com:9883", &own) && !is_known("pier7.example.com", &[]));
+        for host in [
+            "",
+            "example.com",
+            "127.0.0.1.example.com:9883",
+            "localhost.example.com",
+            "lan.example.com",
+            "planetlan.com",
+            "evil.mylan",
+            "[::1",
+            "[::1].example.com",
+            "::1x",
+        ] {
+            assert!(!is_known(host, &own), "{host}");
+        }
+    }
+
+    #[test]
+    fn health_and_metrics_are_for_whoever_asks() {
+        for path in ["/metrics", "/health", "/health/ready"] {
+            assert!(is_for_monitoring(path), "{path}");
+        }
+        for path in ["/status", "/", "/healthy", "/metrics/x"] {
+            assert!(!is_for_monitoring(path), "{path}");
+        }
+    }
+}

@@ -1,0 +1,213 @@
+//! The address of the page: plain on this machine, in TLS where others reach it.
+//!
+//! The handshake is a part of the first read, so one slow peer holds up nobody else, and the bounds of [`guard`](super::guard) hold for it. A
+//! browser that speaks without TLS to an address with TLS is sent to `https://`.
+
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, ready};
+use std::{fmt, io};
+
+use axum::extract::connect_info::Connected;
+use axum::extract::{ConnectInfo, Request};
+use axum::http::{HeaderValue, StatusCode, header};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use axum::serve::{IncomingStream, Listener};
+use rustls::ServerConfig;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::{TcpListener, TcpStream};
+use tokio_rustls::server::TlsStream;
+use tokio_rustls::{Accept, TlsAcceptor};
+
+use super::guard::Capped;
+
+/// What a connection with TLS begins with.
+const HANDSHAKE: u8 = 0x16;
+
+/// What connections are served with. It is asked for each one, because certificates are renewed.
+pub trait Certificate: fmt::Debug + Send + Sync {
+    /// As it is now.
+    fn current(&self) -> Arc<ServerConfig>;
+}
+
+/// A TCP address, with a certificate or without.
+#[derive(Debug)]
+pub(crate) struct Door {
+    pub listener: TcpListener,
+    pub certificate: Option<Arc<dyn Certificate>>,
+}
+
+/// Where a request comes from.
+#[derive(Clone, Debug)]
+pub struct Peer {
+    /// The other end.
+    pub address: SocketAddr,
+    /// The address is served with TLS.
+    pub is_secure: bool,
+    /// This peer speaks without it.
+    is_plain: Arc<AtomicBool>,
+}
+
+impl Peer {
+    /// Who has sent a request; `None`: somebody at the Unix socket.
+    #[must_use]
+    pub fn of(request: &Request) -> Option<&Self> {
+        request.extensions().get::<ConnectInfo<Self>>().map(|ConnectInfo(peer)| peer)
+    }
+
+    #[cfg(test)]
+    pub(crate) fn at(address: SocketAddr) -> Self {
+        Self { address, is_secure: false, is_plain: Arc::default() }
+    }
+
+    /// It is on this machine.
+    #[must_use]
+    pub fn is_local(&self) -> bool {
+        self.address.ip().to_canonical().is_loopback()
+    }
+}
+
+impl Connected<IncomingStream<'_, Capped<Door>>> for Peer {
+    fn connect_info(stream: IncomingStream<'_, Capped<Door>>) -> Self {
+        stream.remote_addr().clone()
+    }
+}
+
+impl Listener for Door {
+    type Io = Stream;
+    type Addr = Peer;
+
+    async fn accept(&mut self) -> (Stream, Peer) {
+        let (stream, address) = Listener::accept(&mut self.listener).await;
+        let is_plain = Arc::<AtomicBool>::default();
+        let peer = Peer { address, is_secure: self.certificate.is_some(), is_plain: Arc::clone(&is_plain) };
+        let stream = match &self.certificate {
+            Some(certificate) => Stream::Silent(stream, certificate.current(), is_plain),
+            None => Stream::Plain(stream),
+        };
+        (stream, peer)
+    }
+
+    fn local_addr(&self) -> io::Result<Peer> {
+        let address = self.listener.local_addr()?;
+        Ok(Peer { address, is_secure: self.certificate.is_some(), is_plain: Arc::default() })
+    }
+}
+
+/// A connection.
+pub(crate) enum Stream {
+    /// Without TLS.
+    Plain(TcpStream),
+    /// Its first byte will tell.
+    Silent(TcpStream, Arc<ServerConfig>, Arc<AtomicBool>),
+    /// Keys are being agreed on.
+    Greeting(Box<Accept<TcpStream>>),
+    /// With TLS.
+    Secure(Box<TlsStream<TcpStream>>),
+    /// It has failed.
+    Over,
+}
+
+impl Stream {
+    /// Goes on until it is known how the connection speaks.
+    fn settle(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        loop {
+            *self = match std::mem::replace(self, Self::Over) {
+                Self::Silent(stream, config, is_plain) => {
+                    let mut first = [0];
+                    match stream.poll_peek(context, &mut ReadBuf::new(&mut first)) {
+                        Poll::Ready(Ok(1)) if first == [HANDSHAKE] => {
+                            Self::Greeting(Box::new(TlsAcceptor::from(config).accept(stream)))
+                        }
+                        Poll::Ready(Ok(_)) => {
+                            is_plain.store(true, Ordering::Relaxed);
+                            Self::Plain(stream)
+                        }
+                        Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
+                        Poll::Pending => {
+                            *self = Self::Silent(stream, config, is_plain);
+                            return Poll::Pending;
+                        }
+                    }
+                }
+                Self::Greeting(mut accept) => match Pin::new(&mut *accept).poll(context) {
+                    Poll::Ready(Ok(stream)) => Self::Secure(Box::new(stream)),
+                    Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
+                    Poll::Pending => {
+                        *self = Self::Greeting(accept);
+                        return Poll::Pending;
+                    }
+                },
+                Self::Over => return Poll::Ready(Err(io::ErrorKind::NotConnected.into())),
+                settled @ (Self::Plain(_) | Self::Secure(_)) => {
+                    *self = settled;
+                    return Poll::Ready(Ok(()));
+                }
+            };
+        }
+    }
+}
+
+impl AsyncRead for Stream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        ready!(self.settle(context))?;
+        match &mut *self {
+            Self::Plain(stream) => Pin::new(stream).poll_read(context, buffer),
+            Self::Secure(stream) => Pin::new(&mut **stream).poll_read(context, buffer),
+            _ => Poll::Ready(Err(io::ErrorKind::NotConnected.into())),
+        }
+    }
+}
+
+impl AsyncWrite for Stream {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        ready!(self.settle(context))?;
+        match &mut *self {
+            Self::Plain(stream) => Pin::new(stream).poll_write(context, bytes),
+            Self::Secure(stream) => Pin::new(&mut **stream).poll_write(context, bytes),
+            _ => Poll::Ready(Err(io::ErrorKind::NotConnected.into())),
+        }
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match &mut *self {
+            Self::Plain(stream) => Pin::new(stream).poll_flush(context),
+            Self::Secure(stream) => Pin::new(&mut **stream).poll_flush(context),
+            // Nothing was written yet.
+            _ => Poll::Ready(Ok(())),
+        }
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match &mut *self {
+            Self::Plain(stream) | Self::Silent(stream, ..) => Pin::new(stream).poll_shutdown(context),
+            Self::Secure(stream) => Pin::new(&mut **stream).poll_shutdown(context),
+            Self::Greeting(_) | Self::Over => Poll::Ready(Ok(())),
+        }
+    }
+}
+
+/// Sends whoever speaks without TLS to where it is spoken. Nothing else is answered there.
+pub(crate) async fn in_tls_only(request: Request, next: Next) -> Response {
+    if !Peer::of(&request).is_some_and(|peer| peer.is_plain.load(Ordering::Relaxed)) {
+        return next.run(request).await;
+    }
+    let host = request.headers().get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
+    match HeaderValue::from_str(&format!("https://{host}{}", request.uri().path())) {
+        Ok(place) if !host.is_empty() => {
+            (StatusCode::TEMPORARY_REDIRECT, [(header::LOCATION, place)]).into_response()
+        }
+        _ => StatusCode::BAD_REQUEST.into_response(),
+    }
+}

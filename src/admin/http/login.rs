@@ -1,0 +1,201 @@
+//! The way in: a key of `tidegate open`, or the name and password of a user who is named in `admin.operators` or `admin.viewers`.
+//!
+//! Whoever may open the Unix socket gets a key there (`owners`). There is no password by default. Both become a session in a cookie
+//! (`router`).
+
+use axum::extract::{ConnectInfo, State};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
+use axum::{Extension, Json, Router};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use ring::rand::{SecureRandom, SystemRandom};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use tidegate_access::logins::address_key;
+use tidegate_access::roles::{Role, Staff};
+use tidegate_access::{AddressKey, Denied, Login, Method};
+use tidegate_model::refusals::text::plain;
+use tracing::info;
+
+use super::authorize::{COOKIE, Entrance, cookie, refuse, with_address};
+use super::listener::Peer;
+use super::sessions::{KEY_MILLIS, SESSION_MILLIS, Secret, Who, read, written};
+
+/// Bytes of a name in the log.
+const NAME_BYTES_MAX: usize = 64;
+
+/// A key as `tidegate open` gets it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Opened {
+    /// The key.
+    pub key: String,
+    /// Seconds that it waits for its use.
+    pub good_for_s: u64,
+    /// Where the page is served, such as `http://127.0.0.1:9883`; `None`: nowhere.
+    pub url: Option<String>,
+}
+
+/// Where a request comes from; `None`: the Unix socket.
+type Asker = Option<Extension<ConnectInfo<Peer>>>;
+
+/// For the Unix socket: `POST /api/v1/open` gives a key.
+pub(crate) fn owners(entrance: Entrance) -> Router {
+    Router::new().route("/api/v1/open", post(open)).with_state(entrance)
+}
+
+/// For everybody: `GET`, `POST /api/v1/login` and `POST /api/v1/logout`.
+pub(crate) fn router(entrance: Entrance) -> Router {
+    Router::new()
+        .route("/api/v1/login", get(whoami).post(login))
+        .route("/api/v1/logout", post(logout))
+        .with_state(entrance)
+}
+
+fn secret() -> Option<Secret> {
+    let mut secret = [0; 32];
+    SystemRandom::new().fill(&mut secret).is_ok().then_some(secret)
+}
+
+fn no_random() -> Response {
+    refuse(StatusCode::SERVICE_UNAVAILABLE, "no_random", "the system has no random bytes to give")
+}
+
+async fn open(State(entrance): State<Entrance>) -> Response {
+    let Some(key) = secret() else { return no_random() };
+    let who = Who { name: "an operator in a browser".into(), role: Role::Operator, password: None };
+    entrance.sessions().add_key(key, who, entrance.now());
+    let url = entrance.url().map(str::to_owned);
+    Json(Opened { key: written(&key), good_for_s: KEY_MILLIS / 1000, url }).into_response()
+}
+
+async fn whoami(State(entrance): State<Entrance>, headers: HeaderMap) -> Response {
+    let (name, rights) = entrance.who(&headers).await.map(|who| (who.name.to_string(), who.role)).unzip();
+    let passwords = match entrance.people() {
+        Some(people) => people.staff().await.takes_passwords(),
+        None => false,
+    };
+    Json(json!({ "api": 1, "name": name, "rights": rights, "passwords": passwords })).into_response()
+}
+
+/// A key, or a user with a password.
+#[derive(Deserialize)]
+struct Presented {
+    key: Option<String>,
+    user: Option<String>,
+    password: Option<String>,
+}
+
+async fn login(State(entrance): State<Entrance>, from: Asker, Json(presented): Json<Presented>) -> Response {
+    let peer = from.map(|Extension(ConnectInfo(peer))| peer);
+    let Some(own) = secret() else { return no_random() };
+    let who = match presented {
+        Presented { key: Some(key), .. } => {
+            let error = "this key is not good any more, or never was: get a new one with tidegate open";
+            by_key(&entrance, &key).ok_or_else(|| refuse(StatusCode::UNAUTHORIZED, "bad_key", error))
+        }
+        Presented { user: Some(user), password: Some(password), .. } => {
+            by_password(&entrance, user, password, peer.as_ref()).await
+        }
+        _ => Err(refuse(StatusCode::BAD_REQUEST, "what", "send a key, or a user and a password")),
+    };
+    let who = match who {
+        Ok(who) => who,
+        Err(response) => return response,
+    };
+    info!("{} has logged in to the page", with_address(&who.name, peer.as_ref()));
+    let answer = Json(json!({ "api": 1, "name": &*who.name, "rights": who.role }));
+    entrance.sessions().open(own, who, entrance.now());
+    with_cookie(answer.into_response(), &written(&own), SESSION_MILLIS / 1000, peer.as_ref())
+}
+
+fn by_key(entrance: &Entrance, key: &str) -> Option<Who> {
+    entrance.sessions().redeem(&read(key.trim())?, entrance.now())
+}
+
+async fn by_password(
+    entrance: &Entrance,
+    user: String,
+    password: String,
+    peer: Option<&Peer>,
+) -> Result<Who, Response> {
+    let no_passwords = || {
+        let error = "nobody logs in with a password here: name users in admin.operators, or get a key with tidegate open";
+        refuse(StatusCode::FORBIDDEN, "no_passwords", error)
+    };
+    let people = entrance.people().ok_or_else(no_passwords)?;
+    if !people.staff().await.takes_passwords() {
+        return Err(no_passwords());
+    }
+    let login = Login {
+        user: Some(user.as_str().into()),
+        password: Some(password.into_bytes().into()),
+        certificate_user: None,
+        address: peer.map_or(AddressKey(None), key_of),
+        anonymous_allowed: false,
+    };
+    let shown = with_address(&plain(&user, NAME_BYTES_MAX), peer);
+    match people.check(login).await {
+        Ok(identity) if identity.method == Method::Password => with_role(&people.staff().await, &user)
+            .ok_or_else(|| {
+                info!("{shown} has a password here and may not open the page");
+                let error = "this user may not open the page: name it in admin.operators or admin.viewers";
+                refuse(StatusCode::FORBIDDEN, "no_rights", error)
+            }),
+        Err(Denied::TooManyFailures) => {
+            let error = "too many wrong passwords came from your address: wait for a minute";
+            Err(refuse(StatusCode::TOO_MANY_REQUESTS, "too_many_tries", error))
+        }
+        Err(Denied::Busy) => {
+            let error = "too many logins wait for their passwords to be checked: try again in a moment";
+            Err(refuse(StatusCode::SERVICE_UNAVAILABLE, "busy", error))
+        }
+        Ok(_) | Err(_) => {
+            info!("{shown} could not log in to the page: unknown user or wrong password");
+            Err(refuse(StatusCode::UNAUTHORIZED, "bad_login", "unknown user or wrong password"))
+        }
+    }
+}
+
+/// Who a program is that sends a name and a password with each request, as Prometheus can; `None`: it sends none, or they are no good.
+pub(crate) async fn by_header(entrance: &Entrance, headers: &HeaderMap, peer: Option<&Peer>) -> Option<Who> {
+    let (kind, sent) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    let sent = STANDARD.decode(sent.trim()).ok().filter(|_| kind.eq_ignore_ascii_case("basic"))?;
+    let sent = String::from_utf8(sent).ok()?;
+    let (user, password) = sent.split_once(':')?;
+    by_password(entrance, user.to_owned(), password.to_owned(), peer).await.ok()
+}
+
+/// A user whose password is right; `None`: it has no business here.
+fn with_role(staff: &Staff, user: &str) -> Option<Who> {
+    let password = Some(staff.stored(user)?.clone());
+    Some(Who { name: user.into(), role: staff.role_of(user)?, password })
+}
+
+fn key_of(peer: &Peer) -> AddressKey {
+    match peer.address.ip().to_canonical() {
+        std::net::IpAddr::V4(ip) => address_key(&ip.octets()),
+        std::net::IpAddr::V6(ip) => address_key(&ip.octets()),
+    }
+}
+
+async fn logout(State(entrance): State<Entrance>, from: Asker, headers: HeaderMap) -> Response {
+    let peer = from.map(|Extension(ConnectInfo(peer))| peer);
+    if let Some(who) = entrance.who(&headers).await {
+        info!("{} has logged out of the page", with_address(&who.name, peer.as_ref()));
+    }
+    if let Some(secret) = cookie(&headers) {
+        entrance.sessions().close(&secret);
+    }
+    with_cookie(Json(json!({ "api": 1 })).into_response(), "", 0, peer.as_ref())
+}
+
+fn with_cookie(mut response: Response, value: &str, seconds: u64, peer: Option<&Peer>) -> Response {
+    let secure = if peer.is_some_and(|peer| peer.is_secure) { "; Secure" } else { "" };
+    let cookie = format!("{COOKIE}={value}; HttpOnly; SameSite=Strict; Path=/; Max-Age={seconds}{secure}");
+    let cookie = HeaderValue::from_str(&cookie).expect("hexadecimal digits and our own words are a header");
+    response.headers_mut().insert(header::SET_COOKIE, cookie);
+    response
+}

@@ -1,0 +1,154 @@
+//! Who looks at the page: keys of `tidegate open`, and the sessions that they become. In memory only.
+//!
+//! Bounds: `KEYS_MAX` keys, `SESSIONS_MAX` sessions; the oldest makes room. Times are milliseconds of one clock that never goes back.
+
+use std::fmt::Write;
+use std::sync::Arc;
+
+use subtle::ConstantTimeEq;
+use tidegate_access::password::Stored;
+use tidegate_access::roles::Role;
+
+/// Keys that wait for their use.
+const KEYS_MAX: usize = 8;
+/// How long a key waits.
+pub const KEY_MILLIS: u64 = 600_000;
+/// Sessions at a time.
+const SESSIONS_MAX: usize = 32;
+/// How long one lasts.
+pub const SESSION_MILLIS: u64 = 12 * 3_600_000;
+
+/// 32 random bytes.
+pub type Secret = [u8; 32];
+
+/// Somebody who is known.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Who {
+    /// A user, or who holds the key of `tidegate open`.
+    pub name: Arc<str>,
+    /// What it may do.
+    pub role: Role,
+    /// The password that opened its session, as it is stored; `None`: it came with a key.
+    pub password: Option<Stored>,
+}
+
+#[derive(Debug)]
+struct Entry {
+    secret: Secret,
+    who: Who,
+    until: u64,
+}
+
+/// See the module's text.
+#[derive(Debug, Default)]
+pub struct Sessions {
+    keys: Vec<Entry>,
+    open: Vec<Entry>,
+}
+
+impl Sessions {
+    /// A key is good once, for [`KEY_MILLIS`].
+    pub fn add_key(&mut self, secret: Secret, who: Who, now: u64) {
+        add(&mut self.keys, KEYS_MAX, Entry { secret, who, until: now + KEY_MILLIS }, now);
+    }
+
+    /// Uses a key up, and says whose it was.
+    pub fn redeem(&mut self, key: &Secret, now: u64) -> Option<Who> {
+        let at = find(&self.keys, key, now)?;
+        Some(self.keys.remove(at).who)
+    }
+
+    /// Opens a session.
+    pub fn open(&mut self, secret: Secret, who: Who, now: u64) {
+        add(&mut self.open, SESSIONS_MAX, Entry { secret, who, until: now + SESSION_MILLIS }, now);
+    }
+
+    /// Whose session it is.
+    #[must_use]
+    pub fn who(&self, secret: &Secret, now: u64) -> Option<&Who> {
+        find(&self.open, secret, now).map(|at| &self.open[at].who)
+    }
+
+    /// Ends a session.
+    pub fn close(&mut self, secret: &Secret) {
+        self.open.retain(|entry| !bool::from(entry.secret.ct_eq(secret)));
+    }
+}
+
+fn add(entries: &mut Vec<Entry>, most: usize, entry: Entry, now: u64) {
+    entries.retain(|entry| entry.until > now);
+    if entries.len() >= most {
+        entries.remove(0);
+    }
+    entries.push(entry);
+}
+
+fn find(entries: &[Entry], secret: &Secret, now: u64) -> Option<usize> {
+    entries.iter().position(|entry| bool::from(entry.secret.ct_eq(secret)) && entry.until > now)
+}
+
+/// As it travels.
+#[must_use]
+pub fn written(secret: &Secret) -> String {
+    secret.iter().fold(String::with_capacity(64), |mut text, byte| {
+        let _ = write!(text, "{byte:02x}");
+        text
+    })
+}
+
+/// The secret in a text; `None`: it is none.
+#[must_use]
+pub fn read(text: &str) -> Option<Secret> {
+    let bytes = text.as_bytes();
+    if bytes.len() != 64 {
+        return None;
+    }
+    let mut secret = [0; 32];
+    for (byte, pair) in secret.iter_mut().zip(bytes.chunks(2)) {
+        let digit = |at: usize| char::from(pair[at]).to_digit(16);
+        *byte = u8::try_from(digit(0)? * 16 + digit(1)?).ok()?;
+    }
+    Some(secret)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ann() -> Who {
+        Who { name: "ann".into(), role: Role::Operator, password: None }
+    }
+
+    #[test]
+    fn a_key_is_good_once_and_a_session_lasts_for_a_while() {
+        let mut sessions = Sessions::default();
+        sessions.add_key([1; 32], ann(), 0);
+        assert_eq!(sessions.redeem(&[2; 32], 1), None);
+        assert_eq!(sessions.redeem(&[1; 32], 1), Some(ann()));
+        assert_eq!(sessions.redeem(&[1; 32], 2), None, "it is used up");
+        sessions.open([9; 32], ann(), 1);
+        assert_eq!(sessions.who(&[9; 32], SESSION_MILLIS), Some(&ann()));
+        assert_eq!(sessions.who(&[9; 32], SESSION_MILLIS + 1), None);
+        sessions.add_key([3; 32], ann(), 10);
+        assert_eq!(sessions.redeem(&[3; 32], 10 + KEY_MILLIS), None, "too late");
+    }
+
+    #[test]
+    fn a_session_ends_when_it_is_told_to_and_the_oldest_makes_room() {
+        let mut sessions = Sessions::default();
+        (0..=SESSIONS_MAX as u8).for_each(|n| sessions.open([n; 32], ann(), 0));
+        assert_eq!((sessions.who(&[0; 32], 1), sessions.open.len()), (None, SESSIONS_MAX));
+        assert!(sessions.who(&[1; 32], 1).is_some());
+        sessions.close(&[1; 32]);
+        assert_eq!(sessions.who(&[1; 32], 1), None);
+    }
+
+    #[test]
+    fn a_secret_is_read_as_it_was_written() {
+        let secret: Secret = std::array::from_fn(|n| n as u8 * 8);
+        assert_eq!(read(&written(&secret)), Some(secret));
+        for wrong in ["", "ab", &"g".repeat(64), &"é".repeat(32)] {
+            assert_eq!(read(wrong), None);
+        }
+    }
+}

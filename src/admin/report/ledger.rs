@@ -1,0 +1,229 @@
+//! The ledger of each bridge and the progress of each of its connections, as parts of a [`Status`](crate::Status).
+//!
+//! [`Terms::entered`] and [`Terms::left`] name every term once. The terminal, the metrics and the fleet's
+//! health report are made from these lists, so none of them can miss a term.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use tidegate_model::link::ledger::{BridgeLedger, DropCause, Inflow, Ledger, Outflow};
+
+use super::status::ByCause;
+
+/// One bridge, with all its queues and central brokers.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BridgeStatus {
+    /// From the configuration. A removed bridge is listed while messages wait for it, or if it has dropped some.
+    pub name: String,
+    /// The local filters of its `out` rules.
+    pub filters: Vec<String>,
+    /// Messages since the start.
+    pub ledger: Terms,
+    /// The topic of the last dropped message, by cause.
+    pub dropped_topics: BTreeMap<String, String>,
+    /// Waiting messages that are in memory only.
+    pub in_memory: u64,
+    /// Waiting messages that the central broker refused and the dead-letter queue has no room for.
+    pub set_aside: u64,
+    /// Waiting messages that no rule matches any more.
+    pub no_rule: Option<NoRule>,
+    /// Age of the oldest of the other waiting messages.
+    pub oldest_ms: Option<u64>,
+    /// Deletions of retained values that the central broker may never hear of.
+    pub retained_deletions_missed: u64,
+}
+
+/// See [`BridgeStatus::no_rule`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NoRule {
+    /// The local filters of the rules that were removed.
+    pub filters: Vec<String>,
+    /// How many wait for them.
+    pub messages: u64,
+    /// The queue is still being read, so there may be more.
+    pub at_least: bool,
+}
+
+/// The terms of a [ledger](tidegate_model::link::ledger). The first four add up to the rest.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Terms {
+    /// Found in the store.
+    pub waiting_at_start: u64,
+    /// Published on a topic of an `out` rule.
+    pub matched: u64,
+    /// Moved or imported by an operator.
+    pub moved_in: u64,
+    /// Retained values that the central broker may have lacked.
+    pub retained_resent: u64,
+    /// Acknowledged by the central broker.
+    pub acknowledged: u64,
+    /// Sent with QoS 0.
+    pub sent_qos0: u64,
+    /// Queued or in flight now.
+    pub waiting: u64,
+    /// Moved to a dead-letter queue.
+    pub dead_letters: u64,
+    /// Not sent within their expiry interval.
+    pub expired: u64,
+    /// Removed by an operator.
+    pub purged: u64,
+    /// Moved to another queue by an operator.
+    pub moved_out: u64,
+    /// Lost, by [`DropCause::code`].
+    pub dropped: ByCause,
+}
+
+/// How the connection to one central broker gets on.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LinkProgress {
+    /// Time since the last connection ended. `None`: it is connected, or has not been yet.
+    pub offline_ms: Option<u64>,
+    /// Length of the last outage that is over.
+    pub last_outage_ms: u64,
+    /// The first message that was sent and is not acknowledged.
+    pub unacknowledged: Option<Unacknowledged>,
+    /// The last message that the central broker refused.
+    pub last_refusal: Option<LastRefusal>,
+    /// All that the connection has counted since it was configured.
+    pub counters: ByCause,
+}
+
+/// See [`LinkProgress::unacknowledged`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Unacknowledged {
+    /// Its local topic.
+    pub topic: String,
+    /// Time since it was sent.
+    pub age_ms: u64,
+}
+
+/// See [`LinkProgress::last_refusal`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LastRefusal {
+    /// Its local topic.
+    pub topic: String,
+    /// What the central broker said or did.
+    pub reason: String,
+    /// Time since then.
+    pub age_ms: u64,
+    /// Messages that the central broker has acknowledged since then.
+    pub acknowledged_since: u64,
+}
+
+impl BridgeStatus {
+    /// From what the broker has counted.
+    #[must_use]
+    pub fn new(counted: &BridgeLedger, filters: Vec<String>, oldest_ms: Option<u64>) -> Self {
+        let topic = |cause: DropCause| {
+            Some((cause.code().to_owned(), counted.ledger.last_dropped(cause)?.to_owned()))
+        };
+        Self {
+            name: counted.bridge.to_string(),
+            filters,
+            ledger: Terms::new(&counted.ledger, counted.waiting),
+            dropped_topics: DropCause::ALL.into_iter().filter_map(topic).collect(),
+            in_memory: counted.in_memory,
+            set_aside: counted.set_aside,
+            no_rule: None,
+            oldest_ms,
+            retained_deletions_missed: 0,
+        }
+    }
+
+    /// Waiting messages that the bridge sends when it can.
+    #[must_use]
+    pub fn backlog(&self) -> u64 {
+        self.ledger
+            .waiting
+            .saturating_sub(self.set_aside + self.no_rule.as_ref().map_or(0, |left| left.messages))
+    }
+}
+
+impl Terms {
+    fn new(ledger: &Ledger, waiting: u64) -> Self {
+        let dropped = |cause: DropCause| (cause.code().to_owned(), ledger.left(Outflow::Dropped(cause)));
+        Self {
+            waiting_at_start: ledger.entered(Inflow::Restored),
+            matched: ledger.entered(Inflow::Matched),
+            moved_in: ledger.entered(Inflow::MovedIn),
+            retained_resent: ledger.entered(Inflow::RetainedResent),
+            acknowledged: ledger.left(Outflow::Acknowledged),
+            sent_qos0: ledger.left(Outflow::SentQos0),
+            waiting,
+            dead_letters: ledger.left(Outflow::DeadLetter),
+            expired: ledger.left(Outflow::Expired),
+            purged: ledger.left(Outflow::Purged),
+            moved_out: ledger.left(Outflow::MovedOut),
+            dropped: DropCause::ALL.into_iter().map(dropped).collect(),
+        }
+    }
+
+    /// The left side of the equation, by the names of the fields.
+    #[must_use]
+    pub fn entered(&self) -> [(&'static str, u64); 4] {
+        [
+            ("waiting_at_start", self.waiting_at_start),
+            ("matched", self.matched),
+            ("moved_in", self.moved_in),
+            ("retained_resent", self.retained_resent),
+        ]
+    }
+
+    /// The right side, but for what waits and what was dropped.
+    #[must_use]
+    pub fn left(&self) -> [(&'static str, u64); 6] {
+        [
+            ("acknowledged", self.acknowledged),
+            ("sent_qos0", self.sent_qos0),
+            ("dead_letters", self.dead_letters),
+            ("expired", self.expired),
+            ("purged", self.purged),
+            ("moved_out", self.moved_out),
+        ]
+    }
+
+    /// Every term that is not 0. Drops are called `dropped_CAUSE`.
+    #[must_use]
+    pub fn flat(&self) -> ByCause {
+        let terms = self.entered().into_iter().chain(self.left()).chain([("waiting", self.waiting)]);
+        let terms = terms.map(|(name, count)| (name.to_owned(), count));
+        let dropped = self.dropped.iter().map(|(cause, count)| (format!("dropped_{cause}"), *count));
+        terms.chain(dropped).filter(|(_, count)| *count > 0).collect()
+    }
+
+    /// Messages that went to the central broker.
+    #[must_use]
+    pub fn forwarded(&self) -> u64 {
+        self.acknowledged + self.sent_qos0
+    }
+
+    /// Messages dropped for one of these causes.
+    #[must_use]
+    pub fn dropped_for(&self, causes: &[DropCause]) -> u64 {
+        causes.iter().filter_map(|cause| self.dropped.get(cause.code())).sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lists_of_terms_name_every_field_with_its_value() {
+        let serde_json::Value::Object(mut fields) = serde_json::to_value(Terms::default()).unwrap() else {
+            panic!("it is a struct")
+        };
+        fields.remove("dropped");
+        let mut expected: ByCause = fields.keys().cloned().zip(1..).collect();
+        let mut terms: Terms = serde_json::from_value(serde_json::to_value(&expected).unwrap()).unwrap();
+        terms.dropped = [("queue_full".to_owned(), 99), ("no_rule".to_owned(), 0)].into();
+        expected.insert("dropped_queue_full".to_owned(), 99);
+        assert_eq!(terms.flat(), expected);
+    }
+}

@@ -1,0 +1,120 @@
+//! Conditions under which a script wants to be told: `away=15m`, `full=7d`, `waiting=100000`.
+
+use std::str::FromStr;
+
+use tidegate_model::text::{messages, name, span};
+
+use super::Overview;
+
+/// What is wrong with the text of a condition.
+const EXPECTED: &str = "expected away=15m, full=7d or waiting=100000";
+
+/// A condition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Alert {
+    /// A link is away for so many seconds.
+    Away(u64),
+    /// The disk is full within so many seconds, or now.
+    Full(u64),
+    /// So many messages wait.
+    Waiting(u64),
+}
+
+impl FromStr for Alert {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (what, value) = text.split_once('=').ok_or(EXPECTED)?;
+        let number = |text: &str| text.parse::<u64>().map_err(|_| format!("{EXPECTED}, found {text}"));
+        let seconds = || {
+            let (number_of, unit) =
+                value.split_at(value.len() - value.chars().next_back().map_or(0, char::len_utf8));
+            let factor = match unit {
+                "s" => 1,
+                "m" => 60,
+                "h" => 3600,
+                "d" => 86_400,
+                _ => return Err(format!("{value} needs a unit: s, m, h or d, such as 15m")),
+            };
+            number(number_of)?.checked_mul(factor).ok_or_else(|| format!("{value} is too long"))
+        };
+        match what.trim() {
+            "away" => Ok(Self::Away(seconds()?)),
+            "full" => Ok(Self::Full(seconds()?)),
+            "waiting" => Ok(Self::Waiting(number(value)?)),
+            other => Err(format!("{EXPECTED}, found {other}")),
+        }
+    }
+}
+
+impl Alert {
+    /// The sentence, if the condition holds.
+    #[must_use]
+    pub fn holds(self, overview: &Overview) -> Option<String> {
+        match self {
+            Self::Away(seconds) => {
+                let away = |since: u64| overview.now.saturating_sub(since) / 1000;
+                let mut links = overview.links.iter().filter(|link| link.state == "away");
+                let link = links.find(|link| away(link.since) >= seconds)?;
+                Some(format!("no connection to {} for {}", name(&link.name), span(away(link.since))))
+            }
+            Self::Full(_) if overview.health.problems.iter().any(|problem| problem.code == "disk_full") => {
+                Some("the disk is full".to_owned())
+            }
+            Self::Full(seconds) => {
+                let full_in = overview.disk.full_in_s.filter(|full_in| *full_in <= seconds)?;
+                Some(format!("the disk is full in {}", span(full_in)))
+            }
+            Self::Waiting(count) => {
+                let waiting = overview.flow.waiting;
+                (waiting >= count).then(|| format!("{} wait", messages(waiting)))
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::report::overview::{Disk, Flow, LinkView};
+
+    #[test]
+    fn conditions_are_read_and_mistakes_say_what_was_expected() {
+        assert_eq!("away=15m".parse(), Ok(Alert::Away(900)));
+        assert_eq!("full=7d".parse(), Ok(Alert::Full(604_800)));
+        assert_eq!("waiting=100000".parse(), Ok(Alert::Waiting(100_000)));
+        for wrong in [
+            "",
+            "away",
+            "away=",
+            "away=15",
+            "away=15ü",
+            "away=xm",
+            "full=99999999999999999d",
+            "lost=1",
+            "waiting=-1",
+        ] {
+            let error = wrong.parse::<Alert>().unwrap_err();
+            assert!(
+                error.contains("expected") || error.contains("unit") || error.contains("too long"),
+                "{wrong}: {error}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_condition_holds_from_its_limit_on() {
+        let mut overview = Overview { now: 1_000_000, ..Overview::default() };
+        overview.links =
+            vec![LinkView { name: "dc".into(), state: "away".into(), since: 100_000, ..LinkView::default() }];
+        overview.flow = Flow { waiting: 7, ..Flow::default() };
+        overview.disk = Disk { full_in_s: Some(3600), ..Disk::default() };
+        let said = |alert: Alert| alert.holds(&overview);
+        assert_eq!(said(Alert::Away(900)).unwrap(), "no connection to dc for 15 min");
+        assert_eq!(said(Alert::Full(3600)).unwrap(), "the disk is full in 1 h");
+        assert_eq!(said(Alert::Waiting(7)).unwrap(), "7 messages wait");
+        for silent in [Alert::Away(901), Alert::Full(3599), Alert::Waiting(8)] {
+            assert_eq!(said(silent), None);
+        }
+    }
+}

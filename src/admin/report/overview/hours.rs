@@ -1,0 +1,219 @@
+//! Thirty days in samples of an hour, each of them a row of the store: so a restart keeps the history.
+//!
+//! A row is worth no write of its own; whoever stores it lets it go with the next commit. The place of an hour is taken by the one thirty
+//! days later, so nothing has to be deleted. Bound: [`HOURS_MAX`] samples of 32 bytes.
+
+use std::collections::VecDeque;
+
+use tidegate_model::varint::{put_varint, take_varint};
+
+use super::History;
+
+/// Thirty days.
+pub const HOURS_MAX: u32 = 720;
+/// Begins the keys of the rows.
+const KEY: &[u8] = b"history/";
+/// The version of a row's value.
+const VERSION: u8 = 1;
+const HOUR_MILLIS: u64 = 3_600_000;
+/// After so many minutes the hour that is going on is worth a row, too.
+const ROW_MINUTES: u32 = 10;
+
+/// How things stood in one hour.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Hour {
+    /// Hours since 1970.
+    pub number: u32,
+    /// Minutes that were looked at.
+    pub minutes: u32,
+    /// Of these, those in which a link was away.
+    pub away: u32,
+    /// The gateway has links.
+    pub has_links: bool,
+    /// Messages that waited, at most.
+    pub waiting: u32,
+    /// Messages from clients.
+    pub received: u32,
+    /// Messages that went out.
+    pub sent: u32,
+    /// Messages that a full queue has dropped.
+    pub dropped: u32,
+}
+
+impl Hour {
+    /// The row that holds it.
+    #[must_use]
+    pub fn row(self) -> (Box<[u8]>, Box<[u8]>) {
+        let place = (self.number % HOURS_MAX) as u16;
+        let mut value = vec![VERSION];
+        let links = u32::from(self.has_links);
+        let parts = [
+            self.number,
+            self.minutes,
+            self.away,
+            links,
+            self.waiting,
+            self.received,
+            self.sent,
+            self.dropped,
+        ];
+        parts.into_iter().for_each(|part| put_varint(&mut value, part.into()));
+        ([KEY, &place.to_be_bytes()].concat().into(), value.into())
+    }
+
+    /// What a row says; `None`: it is another one, or one of a newer program.
+    #[must_use]
+    pub fn of_row(key: &[u8], value: &[u8]) -> Option<Self> {
+        key.strip_prefix(KEY)?;
+        let (&VERSION, mut rest) = value.split_first()? else { return None };
+        let mut next = || take_varint(&mut rest).and_then(|part| u32::try_from(part).ok());
+        Some(Self {
+            number: next()?,
+            minutes: next()?,
+            away: next()?,
+            has_links: next()? > 0,
+            waiting: next()?,
+            received: next()?,
+            sent: next()?,
+            dropped: next()?,
+        })
+    }
+
+    /// A later hour without a record: what waited still did, and nothing else is known.
+    fn off(self, number: u32) -> Self {
+        Self { number, minutes: 0, away: 0, received: 0, sent: 0, dropped: 0, ..self }
+    }
+
+    /// Messages a second.
+    fn per_s(self, count: u32) -> f32 {
+        let rate = count as f32 / (self.minutes.max(1) as f32 * 60.0);
+        (rate * 100.0).round() / 100.0
+    }
+}
+
+/// The hours that are known, the oldest first and without a gap. The last one is going on.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Hours {
+    known: VecDeque<Hour>,
+    /// Worth a row.
+    ripe: Option<Hour>,
+}
+
+impl Hours {
+    /// What earlier processes have stored, in any order.
+    pub fn new(mut stored: Vec<Hour>, now: u64) -> Self {
+        let this = number(now);
+        stored.retain(|hour| hour.number <= this && this - hour.number < HOURS_MAX);
+        stored.sort_unstable_by_key(|hour| hour.number);
+        let mut hours = Self::default();
+        stored.into_iter().for_each(|hour| hours.add(hour));
+        hours
+    }
+
+    fn add(&mut self, hour: Hour) {
+        while let Some(last) = self.known.back().copied().filter(|last| last.number + 1 < hour.number) {
+            self.known.push_back(last.off(last.number + 1));
+            self.bound();
+        }
+        self.known.push_back(hour);
+        self.bound();
+    }
+
+    fn bound(&mut self) {
+        if self.known.len() > HOURS_MAX as usize {
+            self.known.pop_front();
+        }
+    }
+
+    /// Adds minutes that were all alike; `sample` has the sums of all of them.
+    pub fn note(&mut self, now: u64, sample: Hour) {
+        let number = number(now);
+        if self.known.back().is_none_or(|last| last.number < number) {
+            self.ripe =
+                self.known.back().copied().filter(|last| last.minutes % ROW_MINUTES > 0).or(self.ripe);
+            self.add(Hour { number, ..Hour::default() });
+        }
+        let Some(hour) = self.known.back_mut() else { return };
+        let before = hour.minutes / ROW_MINUTES;
+        hour.minutes = (hour.minutes + sample.minutes).min(60);
+        hour.away = (hour.away + sample.away).min(60);
+        hour.has_links = sample.has_links;
+        hour.waiting = hour.waiting.max(sample.waiting);
+        hour.received = hour.received.saturating_add(sample.received);
+        hour.sent = hour.sent.saturating_add(sample.sent);
+        hour.dropped = hour.dropped.saturating_add(sample.dropped);
+        if hour.minutes / ROW_MINUTES > before {
+            self.ripe = Some(*hour);
+        }
+    }
+
+    /// An hour that is worth a row by now.
+    pub fn take_ripe(&mut self) -> Option<Hour> {
+        self.ripe.take()
+    }
+
+    /// All of them.
+    pub fn history(&self) -> History {
+        let known = || self.known.iter();
+        History {
+            from: known().next().map_or(0, |hour| (u64::from(hour.number) + 1) * HOUR_MILLIS),
+            step_s: 3600,
+            waiting: known().map(|hour| hour.waiting).collect(),
+            in_per_s: known().map(|hour| hour.per_s(hour.received)).collect(),
+            out_per_s: known().map(|hour| hour.per_s(hour.sent)).collect(),
+            up: known().map(|hour| u8::from(hour.away == 0)).collect(),
+            offline_s: known().map(|hour| hour.away * 60).collect(),
+            known: known().map(|hour| u8::from(hour.minutes > 0)).collect(),
+        }
+    }
+}
+
+fn number(millis: u64) -> u32 {
+    u32::try_from(millis / HOUR_MILLIS).unwrap_or(u32::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: u64 = 1_798_104_902_000;
+
+    fn minute(waiting: u32) -> Hour {
+        Hour { minutes: 1, waiting, received: 60, has_links: true, away: 1, ..Hour::default() }
+    }
+
+    #[test]
+    fn an_hour_is_the_same_after_it_was_a_row_and_takes_the_place_of_an_old_one() {
+        let hour = Hour { number: 499_473, minutes: 60, waiting: u32::MAX, sent: 7, ..Hour::default() };
+        let (key, value) = hour.row();
+        assert_eq!(Hour::of_row(&key, &value), Some(hour));
+        assert_eq!(Hour { number: hour.number + HOURS_MAX, ..hour }.row().0, key);
+        assert_eq!(Hour::of_row(b"upstream/x", &value), None);
+        assert_eq!(Hour::of_row(&key, &[9, 1]), None, "a newer program has written it");
+        assert_eq!(Hour::of_row(&key, &value[..5]), None);
+    }
+
+    #[test]
+    fn a_restart_keeps_the_hours_and_shows_the_time_without_the_gateway() {
+        let mut hours = Hours::default();
+        let mut rows = std::collections::BTreeMap::new();
+        for at in 0..125 {
+            hours.note(NOW + at * 60_000, minute(at as u32));
+            rows.extend(hours.take_ripe().map(Hour::row));
+        }
+        // It began at 35 minutes past the hour: two hours have ended, and the third one is worth a row after ten minutes.
+        assert_eq!(rows.len(), 3);
+        let stored: Vec<Hour> = rows.iter().filter_map(|(key, value)| Hour::of_row(key, value)).collect();
+        let later = NOW + 6 * HOUR_MILLIS;
+        let mut hours = Hours::new(stored, later);
+        hours.note(later, Hour { minutes: 1, ..Hour::default() });
+        let history = hours.history();
+        assert_eq!(history.waiting, [24, 84, 124, 124, 124, 124, 0]);
+        assert_eq!(
+            (&history.up[..], &history.known[..]),
+            (&[0, 0, 0, 1, 1, 1, 1][..], &[1, 1, 1, 0, 0, 0, 1][..])
+        );
+        assert_eq!((history.in_per_s[1], history.in_per_s[4]), (1.0, 0.0));
+        assert!(Hours::new(vec![Hour { number: 1, ..Hour::default() }], later).known.is_empty(), "too old");
+    }
+}

@@ -1,0 +1,488 @@
+//! The overview: whether the data is safe and gets out, in sentences and in the few figures behind them.
+//!
+//! The broker makes it once from its [`Status`] and from what a [`Watch`] remembers. The page, `tidegate status`, the log and the datacenter
+//! repeat the same sentences. Health is judged here, too: [`problems`] says what needs attention, [`health`] sums it up.
+//!
+//! A driver calls [`Watch::look`] with each status that it has made, [`Watch::note_minute`] once a minute and [`Watch::take_rows`] now and then, then [`problems`] or
+//! [`Overview::new`]. Times are milliseconds since 1970. What is not known is `None`, never 0.
+
+pub mod alert;
+mod bridges;
+mod certificates;
+mod connections;
+mod damage;
+mod day;
+mod headline;
+mod hours;
+mod losses;
+pub mod problems;
+mod refused;
+mod silence;
+mod stalled;
+#[cfg(test)]
+mod tests;
+mod trend;
+mod watch;
+
+use serde::{Deserialize, Serialize};
+
+pub use bridges::BridgeView;
+pub use certificates::CertificateEnd;
+pub use problems::{health, problems};
+pub use refused::RECENT_MILLIS;
+pub use silence::{Silence, Silent};
+pub use stalled::StalledSession;
+pub use watch::Watch;
+
+use tidegate_model::topic::QUEUE_PREFIX;
+
+use super::ledger::Terms;
+use super::refused::Refused;
+use super::status::{HealthState, LinkSnapshot, QueueStatus, Status};
+
+/// Queues that are shown: the largest ones.
+pub const QUEUES_SHOWN_MAX: usize = 8;
+/// Clients that are shown: those that send most.
+pub const SENDERS_SHOWN_MAX: usize = 8;
+/// What the names of links' queues begin with.
+const LINK_PREFIX: &str = "$bridge/";
+
+/// Key and value of a row that the history keeps in the store.
+pub type Row = (Box<[u8]>, Box<[u8]>);
+
+/// What a [`Status`] does not say.
+#[derive(Clone, Debug, Default)]
+pub struct Facts {
+    /// The name of this gateway among gateways.
+    pub gateway: String,
+    /// How people call it; empty: as above.
+    pub title: String,
+    /// Who has set the clock: `ntp`, or `unset` if nobody has; `None`: not known.
+    pub clock: Option<String>,
+    /// Clients with a connection, links not counted.
+    pub devices: u64,
+    /// The disk fills.
+    pub crowding: Option<Crowding>,
+    /// Sessions that fill it and take nothing.
+    pub stalled: Vec<StalledSession>,
+    /// Who was turned away lately, the latest first.
+    pub refused: Vec<TurnedAway>,
+    /// More were turned away than are remembered.
+    pub refused_more: bool,
+    /// The busiest topic that no `out` rule matches.
+    pub busiest_unforwarded: Option<Box<str>>,
+    /// Since when the oldest prepared transaction waits for a decision.
+    pub prepared_since: Option<u64>,
+    /// Named queues that take dead letters, and how many wait there.
+    pub dead_letters: Vec<(Box<str>, u64)>,
+    /// Links whose connections do not last.
+    pub short_lived: Vec<String>,
+    /// Who sends most, the first ones.
+    pub senders: Vec<Sender>,
+    /// Processor time of this process so far, in milliseconds.
+    pub cpu_ms: u64,
+    /// Devices that were regular and have fallen silent, the latest first.
+    pub silent: Vec<Silent>,
+    /// Certificates that this gateway shows.
+    pub certificates: Vec<CertificateEnd>,
+}
+
+/// Somebody who was turned away.
+#[derive(Clone, Debug, Default)]
+pub struct TurnedAway {
+    /// Who, and why.
+    pub refused: Refused,
+    /// The client is connected now.
+    pub is_here: bool,
+}
+
+/// How full the disk is, once that is worth a word.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Crowding {
+    /// Of what messages may take.
+    pub percent: u64,
+    /// The rest is for bridges, and for consumers that acknowledge their messages.
+    pub refuses: bool,
+    /// For whom the most waits.
+    pub owners: String,
+}
+
+/// See the module's text.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Overview {
+    /// Version of the interface: 1.
+    pub api: u32,
+    /// When it was made.
+    pub now: u64,
+    /// Who speaks.
+    pub gateway: GatewayView,
+    /// How it is.
+    pub health: HealthView,
+    /// What comes, goes and waits.
+    pub flow: Flow,
+    /// The disk.
+    pub disk: Disk,
+    /// The ledger of each bridge.
+    pub bridges: Vec<BridgeView>,
+    /// Links to central brokers.
+    pub links: Vec<LinkView>,
+    /// The largest queues, at most [`QUEUES_SHOWN_MAX`].
+    pub queues: Vec<QueueView>,
+    /// All queues, shown or not.
+    pub queues_total: u64,
+    /// Named queues that take dead letters.
+    pub dead_letters: Vec<String>,
+    /// Who sends most, at most [`SENDERS_SHOWN_MAX`].
+    pub top: Vec<Sender>,
+    /// What the gateway takes of its machine.
+    pub process: ProcessView,
+    /// The last 24 hours.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub history: Option<History>,
+    /// The last 30 days, for those who ask for them in place of the last 24 hours.
+    #[serde(skip)]
+    pub month: History,
+}
+
+/// A gateway.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct GatewayView {
+    /// Its name among gateways.
+    pub id: String,
+    /// How people call it.
+    pub name: String,
+    /// Version of the program.
+    pub version: String,
+    /// When the process has started.
+    pub started: u64,
+    /// See [`Facts::clock`].
+    pub clock: Option<String>,
+}
+
+/// A process.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ProcessView {
+    /// Processor time since the start.
+    pub cpu_ms: u64,
+    /// Memory now.
+    pub memory_bytes: u64,
+    /// Bytes written to the disk since the start.
+    pub written_bytes: u64,
+}
+
+/// How a gateway is.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HealthView {
+    /// In one word.
+    pub state: HealthState,
+    /// In one sentence, without its full stop.
+    pub headline: String,
+    /// What that means for the data.
+    pub text: String,
+    /// What needs attention, the worst first.
+    pub problems: Vec<Problem>,
+}
+
+/// How bad a problem is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Severity {
+    /// Worth a look. The gateway is well all the same.
+    #[default]
+    Info,
+    /// Something does not work.
+    Warn,
+    /// Data is at risk.
+    Bad,
+}
+
+/// Something that needs attention.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Problem {
+    /// For programs, such as `link_away`; it never changes.
+    pub code: String,
+    /// How bad it is.
+    pub severity: Severity,
+    /// Since when.
+    pub since: u64,
+    /// Whom or what it concerns: a link, a queue, a client.
+    pub subject: String,
+    /// How many messages or tries; 0: there is nothing to count.
+    pub count: u64,
+    /// What is the matter: a sentence.
+    pub text: String,
+    /// What to do about it.
+    pub hint: String,
+    /// Where the page helps.
+    pub action: Option<Action>,
+}
+
+impl Problem {
+    /// `code:subject`, for programs that want one word.
+    #[must_use]
+    pub fn short(&self) -> String {
+        if self.subject.is_empty() { self.code.clone() } else { format!("{}:{}", self.code, self.subject) }
+    }
+}
+
+/// A button of the page.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Action {
+    /// What stands on it.
+    pub label: String,
+    /// Where it leads to, within the page.
+    pub href: String,
+}
+
+/// What comes, goes and waits.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Flow {
+    /// Messages from clients.
+    pub in_per_s: Option<f64>,
+    /// Messages that went to central brokers; without a link, messages to clients.
+    pub out_per_s: Option<f64>,
+    /// Messages that wait for central brokers; without a link, for anybody.
+    pub waiting: u64,
+    /// Their sizes' sum.
+    pub waiting_bytes: u64,
+    /// Age of the oldest one, whether it waits or was sent and not acknowledged.
+    pub oldest_ms: Option<u64>,
+    /// Messages that bridges and full queues have dropped since the start.
+    pub dropped: u64,
+    /// Messages that matched no bridge and no subscriber since the start.
+    pub unmatched: u64,
+    /// Acknowledged messages that a damaged store has taken along; `None`: some may be, nobody knows how many.
+    pub lost: Option<u64>,
+    /// Clients with a connection.
+    pub devices: u64,
+}
+
+/// The disk.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Disk {
+    /// Of what messages may take, the part in use.
+    pub used_bytes: u64,
+    /// The part that is left.
+    pub room_bytes: Option<u64>,
+    /// When it is full if it fills on like this; `None`: it does not fill, or nobody knows yet.
+    pub full_in_s: Option<u64>,
+    /// Bytes written in the last 24 hours, or since the start: what wears a card.
+    pub written_day_bytes: u64,
+}
+
+/// A link to a central broker.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LinkView {
+    /// From the configuration.
+    pub name: String,
+    /// The address in use or tried last.
+    pub url: String,
+    /// `connected` or `away`.
+    pub state: String,
+    /// Since when.
+    pub since: u64,
+    /// Where it fails: `lookup`, `connect`, `tls`, `login` or `subscribe`.
+    pub stage: Option<String>,
+    /// Why it is away.
+    pub error: Option<String>,
+    /// When it tries again.
+    pub next_try_ms: Option<u64>,
+    /// Messages that wait for it.
+    pub waiting: u64,
+    /// How long it takes to send them, once it is there.
+    pub drain_s: Option<u64>,
+}
+
+/// A queue.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct QueueView {
+    /// Unique: `orders`, `$bridge/datacenter`, `$client/node-red`, `$share/group/filter`.
+    pub name: String,
+    /// `queue`, `dead` (letters), `link`, `client` or `share`.
+    pub kind: String,
+    /// Messages that wait or are under way.
+    pub messages: u64,
+    /// Their sizes' sum.
+    pub bytes: u64,
+    /// Age of the oldest one.
+    pub oldest_ms: Option<u64>,
+    /// Messages that join.
+    pub in_per_s: Option<f64>,
+    /// Messages that are taken.
+    pub out_per_s: Option<f64>,
+    /// Who takes from it now.
+    pub consumers: u64,
+    /// Messages dropped because it was full, since the start.
+    pub dropped: u64,
+}
+
+/// A client that sends.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Sender {
+    /// Client identifier.
+    pub client: String,
+    /// Where it comes from; `None`: this machine.
+    pub address: Option<String>,
+    /// Messages.
+    pub per_s: f64,
+    /// Their topics and payloads.
+    pub bytes_per_s: f64,
+}
+
+/// Equal steps of time, the oldest first; all lists have the same length.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct History {
+    /// When the first step has ended.
+    pub from: u64,
+    /// Length of a step.
+    pub step_s: u64,
+    /// Messages that waited, at most.
+    pub waiting: Vec<u32>,
+    /// Messages from clients.
+    pub in_per_s: Vec<f32>,
+    /// Messages that went out.
+    pub out_per_s: Vec<f32>,
+    /// 1: all links were there; 0: one was away.
+    pub up: Vec<u8>,
+    /// For so long one was away.
+    pub offline_s: Vec<u32>,
+    /// 0: there is no record of the step, as when the gateway did not run.
+    pub known: Vec<u8>,
+}
+
+impl Overview {
+    /// Everything, from a status that `watch` has looked at.
+    #[must_use]
+    pub fn new(status: &Status, facts: &Facts, watch: &mut Watch) -> Self {
+        let now = now_of(status);
+        let problems = problems(status, facts, watch);
+        let links = status.links.iter().map(|link| watch.link_view(link, status));
+        let queues = status.queues.iter().take(QUEUES_SHOWN_MAX);
+        let mut overview = Self {
+            api: 1,
+            now,
+            gateway: GatewayView {
+                id: facts.gateway.clone(),
+                name: if facts.title.is_empty() { facts.gateway.clone() } else { facts.title.clone() },
+                version: status.version.clone(),
+                started: status.started_wall,
+                clock: facts.clock.clone(),
+            },
+            flow: flow(status, facts, watch),
+            disk: Disk {
+                used_bytes: status.store.used_bytes,
+                room_bytes: status.store.room_bytes,
+                full_in_s: watch.full_in_s(status.store.room_bytes),
+                written_day_bytes: watch.written_of_day(status.store.bytes_written_total()),
+            },
+            bridges: status.bridges.iter().map(|bridge| BridgeView::new(bridge, watch)).collect(),
+            links: links.collect(),
+            queues: queues.map(|queue| queue_view(queue, facts, watch)).collect(),
+            queues_total: status.queues_total.count,
+            dead_letters: facts.dead_letters.iter().map(|(name, _)| name.to_string()).collect(),
+            top: facts.senders.clone(),
+            process: ProcessView {
+                cpu_ms: facts.cpu_ms,
+                memory_bytes: status.memory.rss_bytes,
+                written_bytes: status.store.bytes_written_total(),
+            },
+            history: Some(watch.history(now)),
+            month: watch.month(),
+            health: HealthView { state: health(&problems).state, problems, ..HealthView::default() },
+        };
+        let evidence = headline::Evidence { overview: &overview, status, facts, watch };
+        (overview.health.headline, overview.health.text) = evidence.headline();
+        overview
+    }
+}
+
+/// When a status was made.
+fn now_of(status: &Status) -> u64 {
+    status.started_wall + status.uptime_ms
+}
+
+/// The sum of a term over all bridges.
+fn sum_of(status: &Status, term: impl Fn(&Terms) -> u64) -> u64 {
+    status.bridges.iter().map(|bridge| term(&bridge.ledger)).sum()
+}
+
+/// The connections of a bridge; none if it was removed.
+fn links_of<'a>(status: &'a Status, bridge: &'a str) -> impl Iterator<Item = &'a LinkSnapshot> {
+    status.links.iter().filter(move |link| link.bridge() == bridge)
+}
+
+/// Messages that wait, and their bytes; see [`Flow::waiting`].
+fn waiting(status: &Status) -> (u64, u64) {
+    if status.links.is_empty() {
+        return (status.queues_total.messages, status.queues_total.bytes);
+    }
+    (sum_of(status, |ledger| ledger.waiting), status.links.iter().map(|link| link.queue_bytes).sum())
+}
+
+fn flow(status: &Status, facts: &Facts, watch: &Watch) -> Flow {
+    let (waiting, waiting_bytes) = waiting(status);
+    let oldest = match status.links.is_empty() {
+        true => status.queues.iter().filter_map(|queue| queue.oldest_age_ms).max(),
+        false => status.bridges.iter().filter_map(|bridge| bridge.oldest_ms).max(),
+    };
+    Flow {
+        in_per_s: watch.in_per_s(),
+        out_per_s: watch.out_per_s(),
+        waiting,
+        waiting_bytes,
+        oldest_ms: oldest.filter(|_| waiting > 0),
+        dropped: losses::dropped(status),
+        unmatched: status.traffic.unmatched,
+        lost: damage::lost(status),
+        devices: facts.devices,
+    }
+}
+
+fn queue_view(queue: &QueueStatus, facts: &Facts, watch: &Watch) -> QueueView {
+    let (in_per_s, out_per_s) = watch.queue_per_s(&queue.name);
+    let is_dead = |name: &str| facts.dead_letters.iter().any(|(dead, _)| **dead == *name);
+    QueueView { in_per_s, out_per_s, ..QueueView::without_rates(queue, is_dead) }
+}
+
+impl QueueView {
+    /// From a status alone. `is_dead`: the named queue takes dead letters.
+    pub fn without_rates(queue: &QueueStatus, is_dead: impl Fn(&str) -> bool) -> Self {
+        let (name, kind) = place(&queue.name, is_dead);
+        let dropped = ["queue_full_oldest", "queue_full_newest"];
+        Self {
+            name,
+            kind: kind.to_owned(),
+            messages: queue.messages,
+            bytes: queue.bytes,
+            oldest_ms: queue.oldest_age_ms,
+            in_per_s: None,
+            out_per_s: None,
+            consumers: queue.consumers,
+            dropped: dropped.iter().filter_map(|cause| queue.dropped.get(*cause)).sum(),
+        }
+    }
+}
+
+/// The unique name of a queue, and its kind.
+fn place(name: &str, is_dead: impl Fn(&str) -> bool) -> (String, &'static str) {
+    if let Some(named) = name.strip_prefix(QUEUE_PREFIX) {
+        return (named.to_owned(), if is_dead(named) { "dead" } else { "queue" });
+    }
+    match name {
+        _ if name.starts_with(LINK_PREFIX) => (name.to_owned(), "link"),
+        _ if name.starts_with("$share/") => (name.to_owned(), "share"),
+        _ => (format!("$client/{name}"), "client"),
+    }
+}

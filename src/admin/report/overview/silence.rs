@@ -1,0 +1,227 @@
+//! Devices that were heard regularly, and are silent now.
+//!
+//! A driver calls [`Silence::heard`] with whoever came or sent something since the last time, once a minute, and shows
+//! [`Silence::silent`]. Times are seconds of one clock that never goes back. Bound: [`KNOWN_MAX`].
+
+use hashbrown::HashMap;
+use tidegate_model::text::{counted, name, percent, span};
+
+use super::{Action, Problem, Severity};
+
+/// Devices that are watched.
+pub const KNOWN_MAX: usize = 1000;
+/// A device must have been heard so often at about the same distance before its silence means anything.
+const REGULAR: u8 = 20;
+/// What comes sooner belongs to the same sign of life.
+const SAME_S: u32 = 30;
+/// Slack for the minute between two looks.
+const SLACK_S: u32 = 60;
+/// A silence lasts at least so many times as long as the usual pause.
+const PAUSES: u32 = 3;
+/// Who is silent for longer has been taken away.
+const GONE_S: u32 = 7 * 86_400;
+/// More silent devices than that are one problem.
+const SINGLE_MAX: usize = 3;
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Habit {
+    last_s: u32,
+    /// The usual pause.
+    pause_s: u32,
+    /// How often in a row it was heard after about that pause.
+    times: u8,
+}
+
+/// Who was heard when.
+#[derive(Debug, Default)]
+pub struct Silence(HashMap<Box<str>, Habit>);
+
+/// A device that is silent.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Silent {
+    /// Client identifier.
+    pub client: String,
+    /// For how long.
+    pub for_s: u32,
+    /// After which pause it was heard before.
+    pub every_s: u32,
+}
+
+impl Silence {
+    /// These clients were heard at these times.
+    pub fn heard(&mut self, clients: Vec<(Box<str>, u32)>, now_s: u32) {
+        self.0.retain(|_, habit| now_s.saturating_sub(habit.last_s) < GONE_S);
+        if self.0.len() + clients.len() > KNOWN_MAX {
+            // Whoever was never regular makes room.
+            self.0.retain(|_, habit| habit.times >= REGULAR || now_s - habit.last_s.min(now_s) < SLACK_S);
+        }
+        for (client, at_s) in clients {
+            let has_room = self.0.len() < KNOWN_MAX;
+            match self.0.get_mut(&client) {
+                Some(habit) => habit.note(at_s),
+                None if has_room => {
+                    self.0.insert(client, Habit { last_s: at_s, ..Habit::default() });
+                }
+                None => {}
+            }
+        }
+    }
+
+    /// Who was regular and is silent for `after_s` or longer, the latest first.
+    #[must_use]
+    pub fn silent(&self, after_s: u32, now_s: u32) -> Vec<Silent> {
+        let known = self.0.iter().map(|(client, habit)| (client, habit, now_s.saturating_sub(habit.last_s)));
+        let is_silent = |habit: &Habit, for_s: u32| {
+            habit.times >= REGULAR && for_s >= after_s.max(habit.pause_s.saturating_mul(PAUSES))
+        };
+        let mut found: Vec<Silent> = known
+            .filter(|(_, habit, for_s)| is_silent(habit, *for_s))
+            .map(|(client, habit, for_s)| Silent {
+                client: client.to_string(),
+                for_s,
+                every_s: habit.pause_s,
+            })
+            .collect();
+        found.sort_by(|a, b| (a.for_s, &a.client).cmp(&(b.for_s, &b.client)));
+        found
+    }
+}
+
+impl Habit {
+    fn note(&mut self, at_s: u32) {
+        let pause = at_s.saturating_sub(self.last_s);
+        self.last_s = self.last_s.max(at_s);
+        if pause < SAME_S {
+            return;
+        }
+        if self.pause_s > 0 && pause > self.pause_s * 2 + SLACK_S {
+            *self = Self { last_s: self.last_s, ..Self::default() };
+            return;
+        }
+        self.pause_s = if self.pause_s == 0 { pause } else { (self.pause_s * 3 + pause) / 4 };
+        self.times = self.times.saturating_add(1);
+    }
+}
+
+/// A problem for each, or one for all if they are many: then they have a cause in common.
+pub(crate) fn problems(silent: &[Silent], now: u64) -> Vec<Problem> {
+    let since = |silent: &Silent| now.saturating_sub(u64::from(silent.for_s) * 1000);
+    let problem = |subject: String, text: String, hint: &str| Problem {
+        code: "silent".to_owned(),
+        severity: Severity::Info,
+        subject,
+        text,
+        hint: hint.to_owned(),
+        ..Problem::default()
+    };
+    if silent.len() > SINGLE_MAX {
+        let names: Vec<_> = silent.iter().take(SINGLE_MAX).map(|one| name(&one.client)).collect();
+        let more = silent.len() - SINGLE_MAX;
+        let text = format!(
+            "{} that send regularly are silent: {} and {more} more.",
+            counted(silent.len() as u64, "device", "devices"),
+            names.join(", ")
+        );
+        let hint = "Look at what they have in common: a switch, a line, an access point.";
+        let found = problem(String::new(), text, hint);
+        return vec![Problem { count: silent.len() as u64, since: since(&silent[0]), ..found }];
+    }
+    let single = |one: &Silent| {
+        let shown = name(&one.client);
+        let text = format!(
+            "{shown} has been silent for {}. It was heard every {} before.",
+            span(one.for_s.into()),
+            pause(one.every_s)
+        );
+        let hint = "Look at the power and the network of the device. This note ends after a week.";
+        let action =
+            Some(Action { label: "Look".to_owned(), href: format!("#device/{}", percent(&one.client)) });
+        Problem { since: since(one), action, ..problem(shown.into(), text, hint) }
+    };
+    silent.iter().map(single).collect()
+}
+
+/// A usual pause, as exact as people want it.
+fn pause(seconds: u32) -> String {
+    match seconds {
+        0..90 => "minute".to_owned(),
+        3300..3900 => "hour".to_owned(),
+        _ => span(seconds.into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: u32 = 3600;
+
+    /// A client, and whether it is heard in a minute.
+    type Client = (&'static str, fn(u32) -> bool);
+
+    /// Looks each minute for `minutes`.
+    fn after(minutes: u32, heard: &[Client]) -> Silence {
+        let mut silence = Silence::default();
+        for minute in 0..minutes {
+            let now = heard.iter().filter(|(_, is_heard)| is_heard(minute));
+            silence.heard(now.map(|(name, _)| ((*name).into(), minute * 60)).collect(), minute * 60);
+        }
+        silence
+    }
+
+    fn names(silence: &Silence, now_s: u32) -> Vec<String> {
+        silence.silent(2 * HOUR, now_s).into_iter().map(|one| one.client).collect()
+    }
+
+    #[test]
+    fn a_regular_device_that_stops_is_silent_after_a_while_and_a_moody_one_never_is() {
+        let silence = after(
+            600,
+            &[
+                ("steady", |minute| minute < 100),
+                ("hourly", |minute| minute % 60 == 0),
+                ("button", |minute| minute < 300 && minute * minute % 37 == 1),
+                ("short", |minute| minute < 15),
+            ],
+        );
+        assert_eq!(names(&silence, 99 * 60 + 2 * HOUR - 1), Vec::<String>::new());
+        let found = silence.silent(2 * HOUR, 99 * 60 + 2 * HOUR);
+        assert_eq!(found, [Silent { client: "steady".into(), for_s: 2 * HOUR, every_s: 60 }]);
+        assert!(names(&silence, 99 * 60 + GONE_S).len() == 1, "until a week is over");
+    }
+
+    #[test]
+    fn a_device_that_comes_back_has_to_be_regular_again() {
+        let silence = after(400, &[("pump", |minute| !(100..390).contains(&minute))]);
+        assert_eq!(names(&silence, 399 * 60 + 3 * HOUR), Vec::<String>::new());
+        let hourly = after(60 * 40, &[("slow", |minute| minute % 60 == 0)]);
+        assert_eq!(
+            names(&hourly, 60 * 39 * 60 + 3 * HOUR - 1),
+            Vec::<String>::new(),
+            "three pauses at least"
+        );
+        assert_eq!(names(&hourly, 60 * 39 * 60 + 3 * HOUR), ["slow"]);
+    }
+
+    #[test]
+    fn strangers_do_not_push_regular_devices_out() {
+        let mut silence = after(30, &[("pump", |_| true)]);
+        for minute in 30..40 {
+            let crowd = (0..KNOWN_MAX as u32).map(|n| (format!("{minute}-{n}").into(), minute * 60));
+            silence.heard(crowd.collect(), minute * 60);
+            assert!(silence.0.len() <= KNOWN_MAX);
+        }
+        assert_eq!(names(&silence, 29 * 60 + 2 * HOUR), ["pump"]);
+    }
+
+    #[test]
+    fn many_at_a_time_are_one_problem() {
+        let one = |n: u32| Silent { client: format!("<b>{n}"), for_s: 7200 + n, every_s: 60 };
+        let found = problems(&(0..12).map(one).collect::<Vec<_>>(), 10_000_000);
+        let text = "12 devices that send regularly are silent: <b>0, <b>1, <b>2 and 9 more.";
+        assert_eq!((found.len(), found[0].text.as_str(), found[0].since), (1, text, 2_800_000));
+        let found = problems(&[one(0)], 10_000_000);
+        assert_eq!(found[0].text, "<b>0 has been silent for 2 h. It was heard every minute before.");
+        assert_eq!(found[0].action.as_ref().unwrap().href, "#device/%3Cb%3E0");
+    }
+}

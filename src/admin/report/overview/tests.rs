@@ -1,0 +1,398 @@
+use super::*;
+use crate::report::ledger::{BridgeStatus, LastRefusal, Unacknowledged};
+use crate::report::status::StoreCapacity;
+
+const START: u64 = 1_700_000_000_000;
+const MINUTE: u64 = 60_000;
+
+/// A gateway with one link that is up, after `minutes`.
+fn at(minutes: u64) -> Status {
+    let mut status = Status { started_wall: START, uptime_ms: minutes * MINUTE, ..Status::default() };
+    status.store.room_bytes = Some(1 << 30);
+    status.links.push(LinkSnapshot {
+        name: "dc".into(),
+        connected_since: Some(START),
+        ..LinkSnapshot::default()
+    });
+    let ledger = Terms { matched: minutes, acknowledged: minutes, ..Terms::default() };
+    status.bridges.push(BridgeStatus { name: "dc".into(), ledger, ..BridgeStatus::default() });
+    status
+}
+
+/// So many messages wait for the bridge.
+fn wait(status: &mut Status, messages: u64, oldest_ms: u64) {
+    let (link, bridge) = (&mut status.links[0], &mut status.bridges[0]);
+    (link.queue_messages, link.queue_oldest_ms) = (messages, Some(oldest_ms));
+    (bridge.ledger.waiting, bridge.oldest_ms) = (messages, Some(oldest_ms));
+}
+
+fn told(status: &Status, watch: &mut Watch) -> HealthView {
+    watch.look(status);
+    Overview::new(status, &facts(), watch).health
+}
+
+fn facts() -> Facts {
+    Facts { gateway: "gw".into(), devices: 38, ..Facts::default() }
+}
+
+/// Three minutes of calm, then an outage with 60 messages a minute and 1 MiB of them.
+fn outage(minutes: u64) -> (Status, Watch) {
+    let mut watch = Watch::default();
+    let mut last = at(0);
+    for minute in 0..minutes {
+        let mut status = at(minute);
+        status.traffic.messages_in[1] = minute * 60;
+        if minute >= 3 {
+            let away = minute - 3;
+            let link = &mut status.links[0];
+            (link.connected_since, link.last_error) = (None, Some("no route to host".into()));
+            (status.store.used_bytes, link.stage) = (away << 20, Some("connect".into()));
+            wait(&mut status, away * 60, away * MINUTE);
+        }
+        watch.note_minute(&status);
+        last = status;
+    }
+    (last, watch)
+}
+
+#[test]
+fn an_outage_is_told_with_what_waits_and_how_long_there_is_room() {
+    let (status, mut watch) = outage(20);
+    let overview = Overview::new(&status, &facts(), &mut watch);
+    assert_eq!(overview.health.headline, "No connection to dc for 16 min");
+    // A gibibyte of room at a mebibyte a minute.
+    let text = "Cause: no route to host. There is room for 17 h 4 min more. 960 messages wait on the disk, the oldest for 16 min. Nothing is lost.";
+    assert_eq!(overview.health.text, text);
+    let [disk, problem] = &overview.health.problems[..] else { panic!("{:?}", overview.health.problems) };
+    assert_eq!((disk.short().as_str(), problem.short().as_str()), ("disk_soon", "link_away:dc"));
+    assert_eq!(problem.text, "No connection to dc for 16 min: no route to host.");
+    assert_eq!((overview.flow.in_per_s, overview.health.state), (Some(1.0), HealthState::Degraded));
+    let history = overview.history.unwrap();
+    assert_eq!((history.step_s, history.waiting.len(), history.waiting[19]), (60, 20, 960));
+    assert_eq!((history.up[2], history.up[3]), (1, 0));
+    assert_eq!(history.offline_s.iter().sum::<u32>(), 16 * 60);
+}
+
+#[test]
+fn a_link_that_connects_for_the_first_time_is_no_problem_yet() {
+    let seen = |uptime_ms: u64, error: Option<&str>| {
+        let mut status = at(0);
+        status.uptime_ms = uptime_ms;
+        (status.links[0].connected_since, status.links[0].last_error) = (None, error.map(Into::into));
+        let mut watch = Watch::default();
+        watch.look(&status);
+        let health = Overview::new(&status, &facts(), &mut watch).health;
+        (health.headline, health.state, health.problems.len())
+    };
+    assert_eq!(seen(500, None), ("Connecting to dc".into(), HealthState::Ready, 0));
+    assert_eq!(seen(500, Some("no route to host")).2, 1);
+    assert_eq!(seen(10_000, None), ("No connection to dc for 10 s".into(), HealthState::Degraded, 1));
+}
+
+#[test]
+fn a_link_that_a_reload_has_added_is_away_since_then() {
+    let mut watch = Watch::default();
+    watch.look(&at(60));
+    let mut status = at(60);
+    status.uptime_ms += 20_000;
+    let refused = Some("no route to host".into());
+    status.links.push(LinkSnapshot { name: "new".into(), last_error: refused, ..LinkSnapshot::default() });
+    watch.look(&status);
+    assert_eq!(Overview::new(&status, &facts(), &mut watch).health.headline, "No connection to new for 0 s");
+}
+
+#[test]
+fn a_broker_that_does_not_let_the_gateway_in_is_told_from_one_that_is_away() {
+    let (mut status, mut watch) = outage(20);
+    status.links[0].stage = Some("login".into());
+    status.links[0].last_error =
+        Some("the upstream refused the connection: bad user name or password".into());
+    let found = problems(&status, &facts(), &mut watch);
+    let login = found.iter().find(|problem| problem.code == "link_login").unwrap();
+    let text = "dc has not let this gateway in for 16 min: the upstream refused the connection: bad user name or password.";
+    assert_eq!((login.text.as_str(), login.subject.as_str()), (text, "dc"));
+    let health = told(&status, &mut watch);
+    assert_eq!(health.headline, "No connection to dc for 16 min");
+    assert!(
+        health.text.starts_with("Cause: the upstream refused the connection: bad user name"),
+        "{health:?}"
+    );
+    assert!(login.hint.contains("password_file") && !found.iter().any(|problem| problem.code == "link_away"));
+}
+
+#[test]
+fn a_forecast_needs_five_minutes_of_growth() {
+    let (status, watch) = outage(7);
+    assert_eq!(watch.full_in_s(status.store.room_bytes), None);
+    let (status, watch) = outage(9);
+    assert_eq!(watch.full_in_s(status.store.room_bytes), Some(1024 * 60));
+    assert_eq!(watch.full_in_s(None), None);
+    let mut calm = Watch::default();
+    (0..100).for_each(|minute| calm.note_minute(&at(minute)));
+    assert_eq!(calm.full_in_s(Some(1 << 30)), None, "a disk that does not fill");
+}
+
+/// The headline after an outage, when the backlog is as given every two seconds.
+fn after_outage(backlogs: [u64; 3], sent: u64) -> HealthView {
+    let (mut status, mut watch) = outage(20);
+    status.links[0].connected_since = Some(START + 19 * MINUTE + 1000);
+    for backlog in backlogs {
+        status.uptime_ms += 2000;
+        status.links[0].acked += sent;
+        wait(&mut status, backlog, 16 * MINUTE);
+        watch.look(&status);
+    }
+    told(&status, &mut watch)
+}
+
+#[test]
+fn a_backlog_is_said_to_shrink_only_when_it_does() {
+    let health = after_outage([900, 700, 500], 200);
+    assert_eq!(health.headline, "The backlog for dc is shrinking");
+    let text = "At this rate it is sent in about 5 s. 500 messages wait on the disk, the oldest for 16 min. Nothing is lost.";
+    assert_eq!((health.text.as_str(), health.problems.len()), (text, 0));
+    let health = after_outage([900, 1000, 1100], 200);
+    assert_eq!((&*health.headline, health.state), ("The backlog for dc is growing", HealthState::Degraded));
+    assert!(health.text.starts_with("It has grown by 200 messages in the last 4 s."), "{}", health.text);
+    assert_eq!(after_outage([900; 3], 0).headline, "Messages wait for dc");
+}
+
+#[test]
+fn one_message_that_is_stuck_among_others_makes_the_headline_with_a_long_reason_in_full() {
+    let (mut watch, mut status) = (Watch::default(), at(0));
+    for minute in 1..=20 {
+        status = at(minute);
+        status.links[0].acked = minute;
+        let first = Unacknowledged { topic: "alarms/door".into(), age_ms: minute * MINUTE };
+        status.links[0].progress.unacknowledged = Some(first);
+        wait(&mut status, 1, minute * MINUTE);
+        watch.look(&status);
+    }
+    let health = told(&status, &mut watch);
+    assert_eq!((&*health.headline, health.problems[0].since), ("dc has been stuck for 20 min", START));
+    assert!(health.text.contains("a message on alarms/door"), "{}", health.text);
+    let reason = format!("{}: quota exceeded", "x".repeat(900));
+    let refusal = LastRefusal { topic: "alarms/door".into(), reason, age_ms: 0, acknowledged_since: 3 };
+    status.links[0].progress.last_refusal = Some(refusal);
+    let health = told(&status, &mut watch);
+    assert!(
+        health.headline == "dc refuses messages" && health.text.contains("x: quota exceeded."),
+        "{health:?}"
+    );
+}
+
+#[test]
+fn nothing_is_lost_is_said_only_while_no_term_says_otherwise() {
+    let changes: [fn(&mut Status); 7] = [
+        |status| status.bridges[0].ledger.dropped = [("qos0_offline".to_owned(), 1)].into(),
+        |status| status.bridges[0].ledger.expired = 1,
+        |status| status.bridges[0].ledger.dead_letters = 1,
+        |status| status.bridges[0].ledger.purged = 1,
+        |status| status.traffic.unmatched = 1,
+        |status| status.traffic.dropped = [("congested".to_owned(), 1)].into(),
+        |status| status.store.set_aside = Some("x".into()),
+    ];
+    for (number, change) in changes.into_iter().enumerate() {
+        let (cut_off, mut watch) = outage(20);
+        // Hours later the problem is over, and the ledger still has the loss.
+        for mut status in [cut_off, at(21), at(500)] {
+            change(&mut status);
+            let health = told(&status, &mut watch);
+            let said = format!("{}. {}", health.headline, health.text);
+            assert!(!said.contains("Nothing is lost") && !said.contains("get through"), "{number}: {said}");
+        }
+    }
+}
+
+#[test]
+fn a_link_whose_first_address_is_away_says_which_one_it_uses_and_why() {
+    let mut status = at(20);
+    let link = &mut status.links[0];
+    (link.address, link.home_away_since) = ("mqtt://spare:1883".into(), Some(START + 15 * MINUTE));
+    link.home_error = Some("no connection to 10.0.0.1:1883: Connection refused".into());
+    let overview = Overview::new(&status, &facts(), &mut Watch::default());
+    assert_eq!(overview.health.headline, "All messages get through");
+    let [problem] = &overview.health.problems[..] else { panic!("{:?}", overview.health.problems) };
+    assert_eq!((problem.short().as_str(), problem.since), ("link_at_standby:dc", START + 15 * MINUTE));
+    assert!(
+        problem
+            .text
+            .starts_with("dc uses mqtt://spare:1883, since its first address has not worked for 5 min: ")
+    );
+    assert_eq!(overview.health.state, HealthState::Degraded);
+}
+
+#[test]
+fn an_outage_goes_on_over_a_restart_unless_its_record_may_be_out_of_date() {
+    let (status, mut watch) = outage(20);
+    let rows = watch.take_rows(&status);
+    let headline = |rows: &[Row], minutes: u64, waiting_at_start: u64| {
+        let mut status = Status { started_wall: START + minutes * MINUTE, uptime_ms: 3000, ..at(0) };
+        (status.links[0].connected_since, status.links[0].last_error) = (None, Some("no route".into()));
+        status.bridges[0].ledger.waiting_at_start = waiting_at_start;
+        told(&status, &mut Watch::new(rows, status.started_wall)).headline
+    };
+    assert_eq!(headline(&rows, 20, 0), "No connection to dc for 17 min");
+    assert_eq!(headline(&rows, 123, 960), "No connection to dc for 2 h");
+    assert_eq!(headline(&rows, 123, 0), "No connection to dc for 3 s");
+    assert_eq!(headline(&[], 123, 960), "No connection to dc for at least 3 s");
+}
+
+#[test]
+fn setting_the_date_makes_no_outage_longer() {
+    let (mut status, mut watch) = outage(20);
+    status.started_wall += 3 * 24 * 60 * MINUTE;
+    assert_eq!(told(&status, &mut watch).headline, "No connection to dc for 16 min");
+    assert_eq!(watch.history(now_of(&status)).known, [1; 20]);
+}
+
+#[test]
+fn a_calm_gateway_says_so_in_one_sentence() {
+    let mut watch = Watch::default();
+    let overview = Overview::new(&at(1), &facts(), &mut watch);
+    assert_eq!(overview.health.headline, "All messages get through");
+    assert_eq!(overview.health.text, "38 devices are connected. 1 message forwarded to dc since the start.");
+    assert_eq!(overview.health.state, HealthState::Ready);
+    assert_eq!(overview.flow.in_per_s, None, "one look tells no rate");
+    let fresh = Status { started_wall: START, ..Status::default() };
+    let overview = Overview::new(&fresh, &Facts::default(), &mut watch);
+    assert_eq!(overview.health.headline, "Ready, and no device is connected");
+}
+
+#[test]
+fn a_full_disk_comes_before_a_link_that_is_away() {
+    let (mut status, mut watch) = outage(20);
+    (status.store.capacity, status.store.room_bytes) = (StoreCapacity::Full, Some(0));
+    let overview = Overview::new(&status, &facts(), &mut watch);
+    assert_eq!(overview.health.headline, "The disk is full");
+    assert_eq!(overview.health.problems[0].code, "disk_full");
+    let text = &overview.health.text;
+    assert!(
+        text.starts_with("New messages for long queues are refused") && !text.contains("There is room"),
+        "{text}"
+    );
+    let end = "960 messages wait on the disk, the oldest for 16 min. No connection to dc for 16 min. Nothing is lost.";
+    assert!(text.ends_with(end), "{text}");
+    assert_eq!(overview.disk.full_in_s, None);
+    let hint = &overview.health.problems[0].hint;
+    assert!(hint.contains("a larger disk") && hint.ends_with("tidegate session list"), "{hint}");
+}
+
+#[test]
+fn a_queue_that_drops_is_a_problem_for_an_hour() {
+    let mut watch = Watch::default();
+    let mut found = Vec::new();
+    for minute in 0..100 {
+        let mut status = at(minute);
+        if minute >= 10 {
+            status.traffic.dropped.insert("queue_full_oldest".into(), 7);
+            let dropped = [("queue_full_oldest".to_owned(), 7)].into();
+            status.queues.push(QueueStatus { name: "$queue/jobs".into(), dropped, ..QueueStatus::default() });
+        }
+        watch.look(&status);
+        found.push(problems(&status, &facts(), &mut watch).first().map(|problem| problem.text.clone()));
+        watch.note_minute(&status);
+    }
+    assert_eq!(found[9], None);
+    assert_eq!(
+        found[10].as_deref(),
+        Some("jobs is full and drops messages. 7 were dropped in the last hour.")
+    );
+    assert!(found[60].is_some() && found[80].is_none());
+}
+
+#[test]
+fn who_is_turned_away_is_a_problem_until_it_is_here() {
+    let refused = Refused {
+        cause: "wrong_password".into(),
+        client: "<img src=x onerror=alert(1)>".into(),
+        count: 28,
+        first: START,
+        last: START + 14 * MINUTE,
+        text: "It is turned away.".into(),
+        hint: "Correct it.".into(),
+        ..Refused::default()
+    };
+    let mut facts = Facts { refused: vec![TurnedAway { refused, is_here: false }], ..facts() };
+    let found = problems(&at(15), &facts, &mut Watch::default());
+    assert_eq!((found[0].code.as_str(), found[0].count, found[0].since), ("login_refused", 28, START));
+    assert_eq!(found[0].hint, "28 times in 14 min. Correct it.");
+    assert_eq!(health(&found).reasons, ["It is turned away."]);
+    facts.refused[0].is_here = true;
+    assert!(problems(&at(15), &facts, &mut Watch::default()).is_empty());
+}
+
+#[test]
+fn dead_letters_are_worth_a_look_and_the_gateway_is_well() {
+    let facts = Facts { dead_letters: vec![("dead-letters".into(), 12), ("other".into(), 0)], ..facts() };
+    let found = problems(&at(1), &facts, &mut Watch::default());
+    assert_eq!(found.len(), 1);
+    assert_eq!(found[0].text, "12 messages could not be worked on.");
+    assert_eq!(found[0].action.as_ref().unwrap().href, "#queue/dead-letters");
+    assert_eq!(health(&found).state, HealthState::Ready);
+}
+
+#[test]
+fn a_day_of_history_is_small_and_an_outage_stays_visible() {
+    let mut watch = Watch::default();
+    for minute in 0..3000 {
+        let mut status = at(minute);
+        if minute == 2500 {
+            (status.links[0].connected_since, status.links[0].progress.offline_ms) = (None, Some(12_000));
+            wait(&mut status, 999, 0);
+        }
+        watch.note_minute(&status);
+    }
+    let history = watch.history(START + 3000 * MINUTE);
+    assert_eq!((history.step_s, history.waiting.len()), (600, 144));
+    assert_eq!(history.waiting.iter().max(), Some(&999));
+    assert_eq!(history.up.iter().filter(|up| **up == 0).count(), 1);
+    assert_eq!(history.offline_s.iter().sum::<u32>(), 12);
+    assert!(serde_json::to_string(&history).unwrap().len() < 4000);
+}
+
+#[test]
+fn minutes_that_were_missed_are_filled_in() {
+    let mut watch = Watch::default();
+    watch.note_minute(&at(1));
+    watch.note_minute(&at(1));
+    watch.note_minute(&at(5));
+    assert_eq!(watch.history(START + 5 * MINUTE).known, [1; 6]);
+    watch.note_minute(&at(1_000_000));
+    assert_eq!(watch.history(START + 1_000_000 * MINUTE).waiting.len(), 144);
+}
+
+#[test]
+fn queues_have_unique_names() {
+    let names = ["$queue/orders", "$queue/dead", "$bridge/dc", "orders", "$share/a/b"]
+        .map(|name| place(name, |name| name == "dead"));
+    let expected = [
+        ("orders", "queue"),
+        ("dead", "dead"),
+        ("$bridge/dc", "link"),
+        ("$client/orders", "client"),
+        ("$share/a/b", "share"),
+    ];
+    assert_eq!(names, expected.map(|(name, kind)| (name.to_owned(), kind)));
+}
+
+#[test]
+fn a_restart_keeps_the_history_and_no_forecast_is_made_of_it() {
+    let mut watch = Watch::default();
+    let mut stored = std::collections::BTreeMap::new();
+    for minute in 0..300 {
+        let mut status = at(minute);
+        status.links[0].connected_since = (minute < 200).then_some(START);
+        wait(&mut status, minute.saturating_sub(200), 0);
+        watch.note_minute(&status);
+        stored.extend(watch.take_rows(&status));
+    }
+    let mut watch = Watch::new(&stored.into_iter().collect::<Vec<_>>(), START + 300 * MINUTE);
+    watch.note_minute(&Status { started_wall: START + 300 * MINUTE, ..at(0) });
+    let history = watch.history(START + 300 * MINUTE);
+    assert!((290..=360).contains(&(history.step_s * history.waiting.len() as u64 / 60)), "{history:?}");
+    assert!(history.waiting.iter().any(|waiting| *waiting >= 90), "{history:?}");
+    assert!(history.up.contains(&0) && history.up[0] == 1, "{history:?}");
+    assert_eq!(watch.full_in_s(Some(1 << 30)), None);
+    assert_eq!(watch.month().step_s, 3600);
+}

@@ -1,0 +1,199 @@
+//! How the ledger of each bridge changes: whether the backlog grows or shrinks, when a message was last
+//! dropped, and what was published since the last one that matched a rule.
+//!
+//! Times are the process's uptime. Bounds for each bridge: [`SAMPLES_MAX`] samples, one entry for each cause.
+
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, VecDeque};
+
+use super::links_of;
+use crate::report::ledger::BridgeStatus;
+use crate::report::status::Status;
+
+const SAMPLES_MAX: usize = 64;
+/// Time between two samples, at least.
+const SAMPLE_MILLIS_MIN: u64 = 900;
+/// Older samples say nothing about now.
+const SAMPLE_MILLIS_MAX: u64 = 70_000;
+/// A shorter time shows no trend.
+const TREND_MILLIS_MIN: u64 = 2000;
+/// A backlog that has gone in one direction, or stood still, for so long has left behind whatever was before.
+const SETTLED_MILLIS: u64 = 15_000;
+/// Drops that lie further apart are separate events.
+pub(crate) const DROPS_MILLIS: u64 = 3_600_000;
+
+/// All bridges, by name.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Trends(BTreeMap<String, Trend>);
+
+/// One bridge.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Trend {
+    /// Uptime and backlog while the bridge has been connected.
+    samples: VecDeque<(u64, u64)>,
+    drops: BTreeMap<String, Drops>,
+    filters: Vec<String>,
+    matched: u64,
+    /// A message has matched since the rules were last changed.
+    pub has_matched: bool,
+    /// How things stood when a message last matched.
+    pub last_match: Published,
+}
+
+/// Drops for one cause.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Drops {
+    count: u64,
+    /// When the latest series of them began.
+    pub first: u64,
+    /// When the last one was seen.
+    pub last: u64,
+}
+
+/// What clients had published at one moment.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Published {
+    pub at: u64,
+    pub messages: u64,
+    /// Those that matched no bridge and no subscriber.
+    pub unmatched: u64,
+}
+
+/// How a backlog has changed lately.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Change {
+    pub before: u64,
+    pub now: u64,
+    pub millis: u64,
+}
+
+impl Published {
+    pub fn of(status: &Status) -> Self {
+        let traffic = &status.traffic;
+        Self {
+            at: status.uptime_ms,
+            messages: traffic.messages_in.iter().sum(),
+            unmatched: traffic.unmatched,
+        }
+    }
+}
+
+impl Change {
+    /// Messages a second; negative if the backlog shrinks.
+    pub fn per_s(self) -> f64 {
+        (self.now as f64 - self.before as f64) * 1000.0 / self.millis as f64
+    }
+
+    /// When nothing waits any more if it goes on like this.
+    pub fn drain_s(self) -> Option<u64> {
+        (self.now < self.before).then(|| (self.now as f64 / -self.per_s()).ceil() as u64)
+    }
+}
+
+impl Trends {
+    /// Takes notice of a status.
+    pub fn look(&mut self, status: &Status) {
+        self.0.retain(|name, _| status.bridges.iter().any(|bridge| bridge.name == *name));
+        for bridge in &status.bridges {
+            let new = || Trend { filters: bridge.filters.clone(), ..Trend::default() };
+            let trend = self.0.entry(bridge.name.clone()).or_insert_with(new);
+            trend.sample(bridge, status);
+            trend.note_drops(bridge, status.uptime_ms);
+            trend.note_matches(bridge, status);
+        }
+    }
+
+    /// `None`: the bridge was not looked at.
+    pub fn of(&self, bridge: &BridgeStatus) -> Option<&Trend> {
+        self.0.get(&bridge.name)
+    }
+}
+
+impl Trend {
+    fn sample(&mut self, bridge: &BridgeStatus, status: &Status) {
+        let now = status.uptime_ms;
+        let Some(since) = links_of(status, &bridge.name).filter_map(|link| link.connected_since).min() else {
+            return self.samples.clear();
+        };
+        let oldest = since.saturating_sub(status.started_wall).max(now.saturating_sub(SAMPLE_MILLIS_MAX));
+        self.samples.retain(|(at, _)| *at >= oldest);
+        if self.samples.back().is_none_or(|(at, _)| now.saturating_sub(*at) >= SAMPLE_MILLIS_MIN) {
+            if self.samples.len() >= SAMPLES_MAX {
+                self.samples.pop_front();
+            }
+            self.samples.push_back((now, bridge.backlog()));
+        }
+    }
+
+    fn note_drops(&mut self, bridge: &BridgeStatus, now: u64) {
+        for (cause, &count) in bridge.ledger.dropped.iter().filter(|(_, count)| **count > 0) {
+            let drops = self.drops.entry(cause.clone()).or_default();
+            if drops.count == 0 || (drops.count != count && now.saturating_sub(drops.last) >= DROPS_MILLIS) {
+                drops.first = now;
+            }
+            if std::mem::replace(&mut drops.count, count) != count {
+                drops.last = now;
+            }
+        }
+    }
+
+    fn note_matches(&mut self, bridge: &BridgeStatus, status: &Status) {
+        if std::mem::replace(&mut self.matched, bridge.ledger.matched) != self.matched {
+            (self.has_matched, self.last_match) = (true, Published::of(status));
+        }
+        if self.filters != bridge.filters {
+            self.filters.clone_from(&bridge.filters);
+            self.has_matched = false;
+        }
+    }
+
+    /// When messages were dropped for this cause.
+    pub fn drops(&self, cause: &str) -> Option<Drops> {
+        self.drops.get(cause).copied()
+    }
+
+    /// The change since the backlog last turned. One that turns again and again, as under periodic bursts, is
+    /// judged by all samples. `None`: it is too early to say.
+    pub fn change(&self) -> Option<Change> {
+        let (mut turns, mut direction, mut turned_at, mut steady_from) = (0, Ordering::Equal, 0, 0);
+        for (at, (before, after)) in self.samples.iter().zip(self.samples.iter().skip(1)).enumerate() {
+            let step = after.1.cmp(&before.1);
+            if step != Ordering::Equal {
+                steady_from = at + 1;
+            }
+            if step != Ordering::Equal && step != direction {
+                turns += u32::from(direction != Ordering::Equal);
+                (direction, turned_at) = (step, at);
+            }
+        }
+        let (end, now) = *self.samples.back()?;
+        let since = |at: usize| Change { before: self.samples[at].1, now, millis: end - self.samples[at].0 };
+        let is_steady = since(steady_from).millis >= SETTLED_MILLIS;
+        let run = since(if is_steady { steady_from } else { turned_at });
+        let change = if turns <= 1 || run.millis >= SETTLED_MILLIS { run } else { since(0) };
+        (change.millis >= TREND_MILLIS_MIN).then_some(change)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Of a backlog that was sampled each second.
+    fn per_s(backlog: impl IntoIterator<Item = u64>) -> Option<f64> {
+        let samples = (0..).step_by(1000).zip(backlog).collect();
+        Trend { samples, ..Trend::default() }.change().map(Change::per_s)
+    }
+
+    #[test]
+    fn a_backlog_shrinks_after_one_burst_and_grows_under_bursts_that_outrun_the_uplink() {
+        assert_eq!(per_s([0, 0, 1000, 990]), None);
+        assert_eq!(per_s([0, 0, 1000, 990, 980]), Some(-10.0));
+        assert_eq!(per_s([900, 800, 700, 720, 740]), Some(20.0));
+        let bursts = || (0..21u64).map(|second| 500 + second.div_ceil(5) * 100 - second * 10);
+        assert_eq!(per_s(bursts()), Some(10.0));
+        assert_eq!(per_s(bursts().chain((1..15).map(|second| 700 - second * 10))), Some(-10.0));
+        assert_eq!(per_s([7, 7, 7]), Some(0.0));
+        assert_eq!(per_s([0].into_iter().chain([3; 16])), Some(0.0), "it grew once, long ago");
+    }
+}

@@ -1,0 +1,331 @@
+//! What the broker remembers for its overview: a sample a minute for forecasts, a few looks for rates, and since
+//! when each problem is known. It feeds `connections`, `trend`, `day` and `hours`, which remember the rest.
+//!
+//! Times are the process's uptime, so setting the date changes no rate and no duration.
+//!
+//! Bounds: [`MINUTES_MAX`] samples, [`LOOKS_MAX`] looks with [`QUEUES_SHOWN_MAX`] queues each, [`KNOWN_MAX`] problems.
+
+use std::collections::VecDeque;
+
+use tidegate_model::text::reason;
+
+use super::connections::Connections;
+use super::day::{Day, Sample};
+use super::hours::{Hour, Hours};
+use super::losses::{dropped, local_drops};
+use super::trend::Trends;
+use super::{History, LinkView, QUEUES_SHOWN_MAX, Row, now_of, sum_of, waiting};
+use crate::report::status::{LinkSnapshot, Status};
+
+/// A day.
+const MINUTES_MAX: usize = 1440;
+/// Looks that are kept for rates.
+const LOOKS_MAX: usize = 8;
+/// Looks that lie closer together say nothing about a rate.
+const LOOK_MILLIS_MIN: u64 = 2000;
+/// What is older says nothing about now.
+const LOOK_MILLIS_MAX: u64 = 70_000;
+/// Problems whose beginning is remembered.
+const KNOWN_MAX: usize = 64;
+/// A problem that is gone for less than that has not ended: it is looked for once a minute at least.
+const KNOWN_MILLIS: u64 = 150_000;
+/// Minutes that a forecast needs, and looks back at most.
+const FORECAST_MINUTES: (usize, usize) = (5, 60);
+/// Time between two renewals of the rows while messages wait, and otherwise.
+const ROWS_MILLIS: (u64, u64) = (5000, 55_000);
+/// A smaller change of the start time is rounding, not a new date.
+const REDATED_MILLIS_MIN: u64 = 1000;
+
+/// How things stood in one minute.
+#[derive(Clone, Copy, Debug, Default)]
+struct Minute {
+    used_kib: u32,
+    /// Messages that local queues have dropped since the start.
+    dropped: u32,
+    /// Written since the start.
+    written_kib: u32,
+    /// A link was away.
+    away: bool,
+}
+
+/// What had been counted at one moment, for the history.
+#[derive(Clone, Copy, Debug, Default)]
+struct Totals {
+    uptime_ms: u64,
+    received: u64,
+    sent: u64,
+    dropped: u64,
+}
+
+/// What had been counted at one moment.
+#[derive(Clone, Debug, Default)]
+struct Look {
+    at: u64,
+    received: u64,
+    sent: u64,
+    /// Names with what has joined and what was taken.
+    queues: Vec<(Box<str>, u64, u64)>,
+}
+
+#[derive(Clone, Debug)]
+struct Known {
+    short: String,
+    since: u64,
+    seen: u64,
+}
+
+/// See the module's text.
+#[derive(Debug, Default)]
+pub struct Watch {
+    minutes: VecDeque<Minute>,
+    day: Day,
+    hours: Hours,
+    pub(crate) connections: Connections,
+    pub(crate) trends: Trends,
+    /// When the process has started, by the date at the last look.
+    started: Option<u64>,
+    /// At the last look.
+    looked: Totals,
+    /// At the last minute that was noted.
+    noted: Option<Totals>,
+    /// Since then: the most that waited, and whether a link was away.
+    peak: (u32, bool),
+    /// Uptime when the rows were last renewed.
+    renewed: u64,
+    looks: VecDeque<Look>,
+    known: Vec<Known>,
+}
+
+impl Totals {
+    fn of(status: &Status) -> Self {
+        let received = status.traffic.messages_in.iter().sum();
+        Self { uptime_ms: status.uptime_ms, received, sent: sent(status), dropped: dropped(status) }
+    }
+
+    fn since(self, before: Self) -> Self {
+        Self {
+            uptime_ms: self.uptime_ms.saturating_sub(before.uptime_ms),
+            received: self.received.saturating_sub(before.received),
+            sent: self.sent.saturating_sub(before.sent),
+            dropped: self.dropped.saturating_sub(before.dropped),
+        }
+    }
+}
+
+impl Watch {
+    /// Knows what earlier processes have stored; rows of others are ignored. `now` is in milliseconds since 1970.
+    #[must_use]
+    pub fn new(stored: &[Row], now: u64) -> Self {
+        let hours = stored.iter().filter_map(|(key, value)| Hour::of_row(key, value)).collect();
+        let mut watch = Self { hours: Hours::new(hours, now), ..Self::default() };
+        for (key, value) in stored {
+            watch.day.restore(key, value);
+            watch.connections.restore(key, value);
+        }
+        watch
+    }
+
+    /// Rows for the store that are due. They are worth no write of their own.
+    pub fn take_rows(&mut self, status: &Status) -> Vec<Row> {
+        let every = if waiting(status).0 > 0 { ROWS_MILLIS.0 } else { ROWS_MILLIS.1 };
+        let is_due = status.uptime_ms.saturating_sub(self.renewed) >= every;
+        let mut rows: Vec<Row> = self.connections.take_row(now_of(status), is_due).into_iter().collect();
+        if is_due || !rows.is_empty() {
+            self.renewed = status.uptime_ms;
+            rows.extend(self.day.take_rows());
+        }
+        rows.extend(self.hours.take_ripe().map(Hour::row));
+        rows
+    }
+
+    /// The last 24 hours.
+    pub(crate) fn history(&self, now: u64) -> History {
+        self.day.history(now)
+    }
+
+    /// The last thirty days.
+    pub(crate) fn month(&self) -> History {
+        self.hours.history()
+    }
+
+    /// Takes notice of a status that needs only its times, its traffic, its bridges and its links.
+    pub fn sample(&mut self, status: &Status) {
+        let before = self.started.replace(status.started_wall);
+        if let Some(before) =
+            before.filter(|before| before.abs_diff(status.started_wall) >= REDATED_MILLIS_MIN)
+        {
+            self.day.redate(before, status.started_wall);
+        }
+        self.trends.look(status);
+        let totals = Totals::of(status);
+        let passed = totals.since(std::mem::replace(&mut self.looked, totals));
+        let sample = Sample {
+            millis: narrow(passed.uptime_ms),
+            offline_millis: narrow(self.connections.look(status)),
+            waiting: narrow(waiting(status).0),
+            received: narrow(passed.received),
+            sent: narrow(passed.sent),
+        };
+        self.peak = (self.peak.0.max(sample.waiting), self.peak.1 || sample.offline_millis > 0);
+        self.day.note(now_of(status), sample);
+    }
+
+    /// Takes notice of a whole status.
+    pub fn look(&mut self, status: &Status) {
+        self.sample(status);
+        let Totals { uptime_ms: now, received, sent, .. } = self.looked;
+        if self.looks.back().is_some_and(|last| now.saturating_sub(last.at) < LOOK_MILLIS_MIN) {
+            return;
+        }
+        let queues = status.queues.iter().take(QUEUES_SHOWN_MAX);
+        let queues = queues.map(|queue| (queue.name.as_str().into(), queue.enqueued, queue.taken)).collect();
+        self.looks.push_back(Look { at: now, received, sent, queues });
+        let is_old = |look: &Look| now.saturating_sub(look.at) > LOOK_MILLIS_MAX;
+        while self.looks.len() > LOOKS_MAX || (self.looks.len() > 2 && is_old(&self.looks[0])) {
+            self.looks.pop_front();
+        }
+    }
+
+    /// Looks, and adds the sample of this minute; minutes that were missed are as this one.
+    pub fn note_minute(&mut self, status: &Status) {
+        self.look(status);
+        let minute = |totals: Totals| totals.uptime_ms / 60_000;
+        let missed = self.noted.map_or(1, |noted| minute(self.looked).saturating_sub(minute(noted)));
+        let missed = missed.min(MINUTES_MAX as u64) as u32;
+        if missed == 0 {
+            return;
+        }
+        let passed = self.looked.since(self.noted.replace(self.looked).unwrap_or_default());
+        let (waiting, away) = std::mem::take(&mut self.peak);
+        // The first sample is taken at the start, before a minute has passed.
+        let minutes = if passed.uptime_ms < 30_000 { 0 } else { missed };
+        let hour = Hour {
+            number: 0,
+            minutes,
+            away: u32::from(away) * minutes,
+            has_links: !status.links.is_empty(),
+            waiting,
+            received: narrow(passed.received),
+            sent: narrow(passed.sent),
+            dropped: narrow(passed.dropped),
+        };
+        self.hours.note(now_of(status), hour);
+        let sample = Minute {
+            used_kib: narrow(status.store.used_bytes >> 10),
+            dropped: narrow(local_drops(status)),
+            written_kib: narrow(status.store.bytes_written_total() >> 10),
+            away: status.links.iter().any(|link| link.connected_since.is_none()),
+        };
+        self.minutes.extend((0..missed).map(|_| sample));
+        let excess = self.minutes.len().saturating_sub(MINUTES_MAX);
+        self.minutes.drain(..excess);
+    }
+
+    /// Messages from clients.
+    pub(crate) fn in_per_s(&self) -> Option<f64> {
+        self.per_s(|look| Some(look.received))
+    }
+
+    /// Messages that went out.
+    pub(crate) fn out_per_s(&self) -> Option<f64> {
+        self.per_s(|look| Some(look.sent))
+    }
+
+    /// What joins a queue and what is taken from it.
+    pub(crate) fn queue_per_s(&self, name: &str) -> (Option<f64>, Option<f64>) {
+        let find =
+            |look: &Look| look.queues.iter().find(|(known, ..)| **known == *name).map(|(_, a, b)| (*a, *b));
+        (self.per_s(|look| Some(find(look)?.0)), self.per_s(|look| Some(find(look)?.1)))
+    }
+
+    fn per_s(&self, read: impl Fn(&Look) -> Option<u64>) -> Option<f64> {
+        let last = self.looks.back()?;
+        let first = self.looks.iter().find(|look| look.at < last.at && read(look).is_some())?;
+        let count = read(last)?.saturating_sub(read(first)?);
+        Some(count as f64 * 1000.0 / (last.at - first.at) as f64)
+    }
+
+    /// When the disk is full if it goes on like this; `None` for one that is full, too.
+    pub(crate) fn full_in_s(&self, room_bytes: Option<u64>) -> Option<u64> {
+        let room_bytes = room_bytes.filter(|room| *room > 0)?;
+        let outage = self.minutes.iter().rev().take_while(|minute| minute.away).count();
+        if outage > 0 && self.connections.are_up() {
+            // What came together in the outage leaves now.
+            return None;
+        }
+        let (least, most) = FORECAST_MINUTES;
+        let last = self.minutes.len().saturating_sub(1);
+        let span = last.min(most).min(if outage > 0 { outage - 1 } else { most });
+        if span < least {
+            return None;
+        }
+        let used = |back: usize| u64::from(self.minutes[last - back].used_kib) << 10;
+        if used(0) <= used(least) {
+            return None;
+        }
+        let grown = used(0).checked_sub(used(span)).filter(|grown| *grown > 0)?;
+        Some((u128::from(room_bytes) * span as u128 * 60 / u128::from(grown)) as u64)
+    }
+
+    /// Of the bytes that were written since the start, those of the last day.
+    pub(crate) fn written_of_day(&self, written: u64) -> u64 {
+        let day_ago = self.minutes.front().filter(|_| self.minutes.len() == MINUTES_MAX);
+        written.saturating_sub(day_ago.map_or(0, |minute| u64::from(minute.written_kib) << 10))
+    }
+
+    /// Messages that local queues have dropped in the last hour, and when that began.
+    pub(crate) fn dropped_lately(&self, dropped: u64, now: u64) -> Option<(u64, u64)> {
+        let hour = self.minutes.iter().rev().take(60);
+        let before = hour.clone().next_back().map_or(0, |minute| u64::from(minute.dropped));
+        let count = dropped.checked_sub(before).filter(|count| *count > 0)?;
+        let since = hour.take_while(|minute| u64::from(minute.dropped) > before).count() as u64;
+        Some((count, now.saturating_sub(since * 60_000)))
+    }
+
+    pub(crate) fn link_view(&self, link: &LinkSnapshot, status: &Status) -> LinkView {
+        let (known, now) = (self.connections.of(link), now_of(status));
+        let is_up = link.connected_since.is_some();
+        let bridge = status.bridges.iter().find(|bridge| bridge.name == link.bridge());
+        let drain = match is_up {
+            true => bridge.and_then(|bridge| self.trends.of(bridge)?.change()?.drain_s()),
+            false => (known.best_per_s > 0.0)
+                .then(|| (link.queue_messages as f64 / known.best_per_s).ceil() as u64),
+        };
+        LinkView {
+            name: link.name.clone(),
+            url: link.address.clone(),
+            state: if is_up { "connected" } else { "away" }.to_owned(),
+            since: link.connected_since.unwrap_or(now.saturating_sub(known.offline_ms.unwrap_or(0))),
+            stage: link.stage.clone().filter(|_| !is_up),
+            error: link.last_error.as_deref().filter(|_| !is_up).map(|error| reason(error).to_owned()),
+            next_try_ms: link.next_attempt.map(|at| at.saturating_sub(now)),
+            waiting: link.queue_messages,
+            drain_s: drain.filter(|_| link.queue_messages > 0),
+        }
+    }
+
+    /// Since which uptime a problem is known by this name, which is seen at the uptime `now`.
+    pub(crate) fn since(&mut self, short: &str, now: u64) -> u64 {
+        self.known.retain(|known| now.saturating_sub(known.seen) < KNOWN_MILLIS);
+        if let Some(known) = self.known.iter_mut().find(|known| known.short == short) {
+            known.seen = now;
+            return known.since;
+        }
+        if self.known.len() < KNOWN_MAX {
+            self.known.push(Known { short: short.to_owned(), since: now, seen: now });
+        }
+        now
+    }
+}
+
+/// See [`super::Flow::out_per_s`].
+fn sent(status: &Status) -> u64 {
+    match status.links.is_empty() {
+        true => status.traffic.messages_out.iter().sum(),
+        false => sum_of(status, |ledger| ledger.forwarded()),
+    }
+}
+
+fn narrow(count: u64) -> u32 {
+    u32::try_from(count).unwrap_or(u32::MAX)
+}

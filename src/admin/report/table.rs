@@ -1,0 +1,418 @@
+//! A [`Status`] for a person at a terminal.
+
+use std::fmt::Write;
+
+use tidegate_model::link::sharding::CHANGE_MESSAGES_MAX;
+use tidegate_model::text::CAUSE_BYTES_MAX;
+
+use super::ledger::BridgeStatus;
+use super::status::{
+    BrokerShare, ByCause, HealthState, LinkSnapshot, QueueStatus, Status, StoreCapacity, UpstreamsStatus,
+};
+
+/// Queues that are shown.
+const QUEUES_SHOWN_MAX: usize = 20;
+
+/// Characters of a name that are shown.
+const NAME_CHARS_MAX: usize = 32;
+
+/// Several lines of text, the last one ended too.
+#[must_use]
+pub fn render(status: &Status) -> String {
+    let mut out = String::new();
+    head(&mut out, status);
+    out + &figures(status)
+}
+
+/// The same without version and health.
+#[must_use]
+pub fn figures(status: &Status) -> String {
+    let mut out = String::new();
+    memory(&mut out, status);
+    traffic(&mut out, status);
+    store(&mut out, status);
+    let now = status.started_wall + status.uptime_ms;
+    status.upstreams.iter().for_each(|sharing| upstreams(&mut out, sharing, now));
+    status.bridges.iter().for_each(|bridge| ledger(&mut out, bridge));
+    links(&mut out, &status.links, now);
+    queues(&mut out, status);
+    out
+}
+
+/// `1.5 MiB` and the like.
+#[must_use]
+#[expect(clippy::cast_precision_loss, reason = "one decimal is shown")]
+pub fn bytes(count: u64) -> String {
+    const UNITS: [&str; 5] = ["KiB", "MiB", "GiB", "TiB", "PiB"];
+    if count < 1024 {
+        return format!("{count} B");
+    }
+    let mut value = count as f64 / 1024.0;
+    let mut unit = 0;
+    while value >= 1023.95 && unit + 1 < UNITS.len() {
+        value /= 1024.0;
+        unit += 1;
+    }
+    format!("{value:.1} {}", UNITS[unit])
+}
+
+/// `3 d 4 h`, `2 min 5 s`, `1.5 s` and the like.
+#[must_use]
+pub fn duration(millis: u64) -> String {
+    let seconds = millis / 1000;
+    match seconds {
+        0..60 => format!("{seconds}.{} s", millis % 1000 / 100),
+        60..3600 => format!("{} min {} s", seconds / 60, seconds % 60),
+        3600..86_400 => format!("{} h {} min", seconds / 3600, seconds % 3600 / 60),
+        _ => format!("{} d {} h", seconds / 86_400, seconds % 86_400 / 3600),
+    }
+}
+
+fn line(out: &mut String, label: &str, text: &str) {
+    writeln!(out, "{label:<14}{text}").expect("a String takes every write");
+}
+
+fn head(out: &mut String, status: &Status) {
+    let state = match status.health.state {
+        HealthState::NotLive => "NOT LIVE",
+        HealthState::Live => "live, not ready",
+        HealthState::Ready => "ready",
+        HealthState::Degraded => "DEGRADED",
+    };
+    line(out, "tidegate", &format!("{}, up {}", status.version, duration(status.uptime_ms)));
+    line(out, "health", state);
+    for reason in &status.health.reasons {
+        line(out, "", &format!("- {}", printable(reason, CAUSE_BYTES_MAX)));
+    }
+}
+
+fn memory(out: &mut String, status: &Status) {
+    let memory = &status.memory;
+    let tracked: u64 = memory.tracked.values().sum();
+    let text = format!(
+        "{} resident, {} tracked, {} at worst",
+        bytes(memory.rss_bytes),
+        bytes(tracked),
+        bytes(memory.worst_case_bytes)
+    );
+    line(out, "memory", &text);
+}
+
+fn traffic(out: &mut String, status: &Status) {
+    let traffic = &status.traffic;
+    let text = format!(
+        "{} connected, {} away, {} connections, {} subscriptions, {} retained ({})",
+        status.sessions.connected,
+        status.sessions.disconnected,
+        traffic.connections,
+        status.subscriptions,
+        status.retained.messages,
+        bytes(status.retained.bytes)
+    );
+    line(out, "sessions", &text);
+    let flow = |messages: &[u64; 3], size: &[u64; 3]| {
+        let [q0, q1, q2] = messages;
+        format!("{} messages (QoS 0 {q0}, 1 {q1}, 2 {q2}), {}", q0 + q1 + q2, bytes(size.iter().sum()))
+    };
+    line(out, "received", &flow(&traffic.messages_in, &traffic.bytes_in));
+    line(out, "sent", &flow(&traffic.messages_out, &traffic.bytes_out));
+    line(out, "dropped", &causes(&traffic.dropped, u64::to_string));
+    line(out, "unmatched", &format!("{} messages matched no bridge and no subscriber", traffic.unmatched));
+    let text = format!("{} logins, {} malformed packets", traffic.auth_failures, traffic.malformed);
+    line(out, "refused", &text);
+}
+
+fn causes(counts: &ByCause, show: impl Fn(&u64) -> String) -> String {
+    if counts.values().all(|count| *count == 0) {
+        return "none".to_owned();
+    }
+    let parts: Vec<String> = counts
+        .iter()
+        .filter(|(_, count)| **count > 0)
+        .map(|(cause, count)| format!("{cause} {}", show(count)))
+        .collect();
+    parts.join(", ")
+}
+
+fn store(out: &mut String, status: &Status) {
+    let store = &status.store;
+    let room = store.room_bytes.map_or_else(String::new, |room| format!(", room for {}", bytes(room)));
+    let full = if store.capacity == StoreCapacity::Full { ", FULL" } else { "" };
+    let text = format!(
+        "{} on disk{full}{room}, ring {} of {}, {} checkpoints",
+        bytes(store.file_bytes),
+        bytes(store.ring_used_bytes),
+        bytes(store.ring_size_bytes),
+        store.checkpoints
+    );
+    line(out, "store", &text);
+    let text = format!(
+        "{} in {} commits and {} syncs, {:.0} B per message",
+        bytes(store.bytes_written_total()),
+        store.commits,
+        store.syncs_total(),
+        store.bytes_written_per_message
+    );
+    line(out, "written", &text);
+    line(out, "  by cause", &causes(&store.bytes_written, |count| bytes(*count)));
+    line(out, "  syncs", &causes(&store.syncs, u64::to_string));
+    for backlog in &store.backlogs {
+        let text = match &backlog.away {
+            Some(why) => format!("NOT IN USE: {why}"),
+            None => {
+                let full = if backlog.state == "full" { ", FULL" } else { "" };
+                format!("{} on disk{full}, {}", bytes(backlog.file_bytes), backlog.file)
+            }
+        };
+        line(out, &format!("  {}", backlog.name), &text);
+    }
+    if let Some(loss) = &store.loss {
+        line(out, "ALARM", &format!("{} Seen? tidegate store acknowledge", loss.text));
+    }
+    if let Some(path) = &store.set_aside {
+        line(out, "ALARM", &format!("a damaged store was set aside at {path}"));
+    }
+}
+
+/// Who shares the topics of a bridge, and what a changed list waits for.
+fn upstreams(out: &mut String, sharing: &UpstreamsStatus, now: u64) {
+    let label = format!("bridge {}", printable(&sharing.bridge, NAME_CHARS_MAX));
+    let since = duration(now.saturating_sub(sharing.since));
+    line(out, &label, &format!(" topics are shared by {}, for {since}", brokers(&sharing.brokers)));
+    if !sharing.next.is_empty() {
+        let when = match sharing.messages {
+            0..=CHANGE_MESSAGES_MAX => {
+                "what waits for a broker that is away has left, or in a few minutes".to_owned()
+            }
+            many => format!("at most {CHANGE_MESSAGES_MAX} messages wait ({many} do now)"),
+        };
+        line(out, "", &format!("- next {}, as soon as {when}", brokers(&sharing.next)));
+    }
+    if sharing.pauses {
+        line(out, "", "- new messages wait until those from before the last change have left");
+    }
+}
+
+fn brokers(list: &[BrokerShare]) -> String {
+    let one = |broker: &BrokerShare| match (broker.name.as_str(), broker.weight) {
+        ("", _) => "the one broker from before".to_owned(),
+        (name, 1) => printable(name, NAME_CHARS_MAX),
+        (name, weight) => format!("{}:{weight}", printable(name, NAME_CHARS_MAX)),
+    };
+    list.iter().map(one).collect::<Vec<_>>().join(", ")
+}
+
+/// Both sides of a bridge's ledger.
+fn ledger(out: &mut String, bridge: &BridgeStatus) {
+    let terms = &bridge.ledger;
+    let list = |terms: &[(&str, u64)]| {
+        let words = |name: &str| name.replace('_', " ").replace("qos0", "with QoS 0");
+        terms.iter().map(|(name, count)| format!("{} {count}", words(name))).collect::<Vec<_>>().join(", ")
+    };
+    let label = format!("ledger {}", printable(&bridge.name, NAME_CHARS_MAX));
+    line(out, &label, &format!(" in: {}", list(&terms.entered())));
+    line(out, "", &format!("out: {}", list(&terms.left())));
+    let dropped: u64 = terms.dropped.values().sum();
+    let why =
+        if dropped == 0 { String::new() } else { format!(" ({})", causes(&terms.dropped, u64::to_string)) };
+    line(out, "", &format!("waiting {}, dropped {dropped}{why}", terms.waiting));
+}
+
+fn links(out: &mut String, links: &[LinkSnapshot], now: u64) {
+    for link in links {
+        let text = format!(
+            "{}: {} messages wait ({}), sent {}, acknowledged {}, resent {}, dead letters {}, received {}, reconnects {}",
+            link.state,
+            link.queue_messages,
+            bytes(link.queue_bytes),
+            link.sent,
+            link.acked,
+            link.resent,
+            link.parked,
+            link.received,
+            link.reconnects
+        );
+        line(out, &format!("link {}", printable(&link.name, NAME_CHARS_MAX)), &format!(" {text}"));
+        line(out, "", &printable(&whereabouts(link, now), CAUSE_BYTES_MAX));
+        if let Some(error) = link.last_error.as_ref().filter(|_| link.connected_since.is_none()) {
+            line(out, "", &format!("- {}", printable(error, CAUSE_BYTES_MAX)));
+        }
+        let refused =
+            link.refused_filters.iter().map(|filter| format!("the upstream does not let {filter} in"));
+        for remark in refused.chain(link.remarks.iter().cloned()) {
+            line(out, "", &format!("- {}", printable(&remark, CAUSE_BYTES_MAX)));
+        }
+    }
+}
+
+/// Why it is not the first address that is used.
+fn home(link: &LinkSnapshot, now: u64) -> String {
+    let Some(since) = link.home_away_since else { return String::new() };
+    let why = link.home_error.as_ref().map_or_else(String::new, |error| format!(": {error}"));
+    format!(", since the first address has not worked for {}{why}", duration(now.saturating_sub(since)))
+}
+
+/// A step of a link on its way to its broker, in words.
+#[must_use]
+pub fn step(stage: &str) -> &str {
+    match stage {
+        "lookup" => "the look-up of its name",
+        "connect" => "the connection",
+        "tls" => "the TLS handshake",
+        "login" => "the login",
+        "subscribe" => "the subscriptions",
+        other => other,
+    }
+}
+
+/// Which address is in use or tried, since when, where it fails, and when it is tried again.
+fn whereabouts(link: &LinkSnapshot, now: u64) -> String {
+    let address = if link.address.is_empty() { "no address yet" } else { link.address.as_str() };
+    if let Some(since) = link.connected_since {
+        return format!(
+            "connected to {address} for {}{}",
+            duration(now.saturating_sub(since)),
+            home(link, now)
+        );
+    }
+    let mut text = format!("not connected to {address}");
+    if let Some(since) = link.address_since {
+        text.push_str(&format!(", tried for {}", duration(now.saturating_sub(since))));
+    }
+    let stage = link.stage.as_deref().map(step);
+    match (stage, link.next_attempt) {
+        (Some(stage), Some(_)) => text.push_str(&format!(", fails at {stage}")),
+        (Some(stage), None) => text.push_str(&format!(", now at {stage}")),
+        (None, _) => {}
+    }
+    if let Some(at) = link.next_attempt {
+        text.push_str(&format!(", tries again in {}", duration(at.saturating_sub(now))));
+    }
+    text
+}
+
+fn queues(out: &mut String, status: &Status) {
+    let total = &status.queues_total;
+    let text = format!(
+        "{} with {} messages, {} ({} in memory), {} in flight, {} on disk only",
+        total.count,
+        total.messages,
+        bytes(total.bytes),
+        bytes(total.in_memory_bytes),
+        total.inflight,
+        total.spilled
+    );
+    line(out, "queues", &text);
+    let shown = status.queues.len().min(QUEUES_SHOWN_MAX);
+    if shown == 0 {
+        return;
+    }
+    let head = ["messages", "size", "in flight", "oldest", "dropped"];
+    let [messages, size, inflight, oldest, dropped] = head;
+    queue_row(out, "  name", [messages, size, inflight, oldest, dropped].map(str::to_owned));
+    for queue in &status.queues[..shown] {
+        queue_row(out, &format!("  {}", printable(&queue.name, NAME_CHARS_MAX)), queue_cells(queue));
+    }
+    let rest = total.count.saturating_sub(shown as u64);
+    if rest > 0 {
+        line(out, "", &format!("and {rest} smaller ones"));
+    }
+}
+
+fn queue_cells(queue: &QueueStatus) -> [String; 5] {
+    let dropped: u64 = queue.dropped.values().sum();
+    [
+        queue.messages.to_string(),
+        bytes(queue.bytes),
+        queue.inflight.to_string(),
+        queue.oldest_age_ms.map_or_else(|| "-".to_owned(), duration),
+        dropped.to_string(),
+    ]
+}
+
+fn queue_row(out: &mut String, name: &str, [messages, size, inflight, oldest, dropped]: [String; 5]) {
+    writeln!(out, "{name:<36}{messages:>10}{size:>12}{inflight:>11}{oldest:>14}{dropped:>9}")
+        .expect("a String takes every write");
+}
+
+/// Names come from peers: control characters would reach the terminal.
+fn printable(text: &str, chars_max: usize) -> String {
+    let mut shown: String =
+        text.chars().take(chars_max).map(|c| if c.is_control() { '?' } else { c }).collect();
+    if text.chars().nth(chars_max).is_some() {
+        shown.pop();
+        shown.push('…');
+    }
+    shown
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_status_shows_alarms_links_and_the_largest_queues() {
+        let mut status = Status { version: "1.0".into(), uptime_ms: 61_000, ..Status::default() };
+        status.health.state = HealthState::Degraded;
+        status.health.reasons.push("the disk is full".into());
+        status.store.set_aside = Some("/var/lib/x.damaged".into());
+        status.links.push(LinkSnapshot {
+            name: "dc".into(),
+            state: "waiting".into(),
+            last_error: Some("connection refused".into()),
+            address: "mqtt://dc.example".into(),
+            address_since: Some(1_000),
+            stage: Some("connect".into()),
+            next_attempt: Some(71_000),
+            ..LinkSnapshot::default()
+        });
+        status.links.push(LinkSnapshot {
+            address: "mqtt://spare.example".into(),
+            connected_since: Some(31_000),
+            home_away_since: Some(1_000),
+            home_error: Some("no route".into()),
+            refused_filters: vec!["locked/#".into()],
+            ..LinkSnapshot::default()
+        });
+        status.queues_total.count = 40;
+        status.queues = (0..30)
+            .map(|i| QueueStatus { name: format!("device-{i}"), bytes: 2048, ..QueueStatus::default() })
+            .collect();
+        let text = render(&status);
+        for part in [
+            "up 1 min 1 s",
+            "DEGRADED",
+            "- the disk is full",
+            "set aside at /var/lib/x.damaged",
+            "link dc",
+            "connection refused",
+            "not connected to mqtt://dc.example, tried for 1 min 0 s, fails at the connection, tries again in 10.0 s",
+            "connected to mqtt://spare.example for 30.0 s, since the first address has not worked for 1 min 0 s: no route",
+            "does not let locked/# in",
+            "device-19",
+            "and 20 smaller ones",
+        ] {
+            assert!(text.contains(part), "{part} is missing in:\n{text}");
+        }
+        assert!(!text.contains("device-20"));
+    }
+
+    #[test]
+    fn control_characters_of_names_do_not_reach_the_terminal() {
+        let mut status = Status::default();
+        status.queues.push(QueueStatus { name: "\u{1b}[31mred\n".into(), ..QueueStatus::default() });
+        let text = render(&status);
+        assert!(!text.contains('\u{1b}') && text.contains("?[31mred?"));
+    }
+
+    #[test]
+    fn sizes_and_durations_are_short() {
+        assert_eq!(bytes(1023), "1023 B");
+        assert_eq!(bytes(1536), "1.5 KiB");
+        assert_eq!(bytes((1 << 20) - 1), "1.0 MiB");
+        assert_eq!(bytes(u64::MAX), "16384.0 PiB");
+        assert_eq!(duration(1540), "1.5 s");
+        assert_eq!(duration(3_725_000), "1 h 2 min");
+        assert_eq!(duration(90_000_000), "1 d 1 h");
+    }
+}

@@ -1,0 +1,154 @@
+//! Which messages of a queue an operator means, as they are typed: a selector, and the time in which they were published.
+
+use std::sync::Arc;
+
+use serde::Deserialize;
+use tidegate_model::selector::{Selector, SelectorError};
+use tidegate_model::time::Wall;
+
+/// What is typed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+pub struct Conditions {
+    /// A condition on headers, in the words of a STOMP selector.
+    #[serde(rename = "where")]
+    pub selector: Option<String>,
+    /// Published then or later: `2h` (ago), `2026-03-01`, `2026-03-01T06:30`, all in UTC.
+    pub since: Option<String>,
+    /// Published before.
+    pub until: Option<String>,
+}
+
+/// The same, understood.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Meant {
+    /// On headers.
+    pub selector: Option<Arc<Selector>>,
+    /// Published then or later.
+    pub since: Option<When>,
+    /// Published before.
+    pub until: Option<When>,
+}
+
+/// A moment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum When {
+    /// So many milliseconds ago.
+    Ago(u64),
+    /// Then.
+    At(Wall),
+}
+
+impl When {
+    /// The moment, if it is `now`.
+    #[must_use]
+    pub fn at(self, now: Wall) -> Wall {
+        match self {
+            Self::Ago(millis) => Wall(now.0.saturating_sub(millis)),
+            Self::At(wall) => wall,
+        }
+    }
+}
+
+/// What cannot be understood.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NotMeant {
+    /// The selector, and where.
+    #[error("the condition is wrong {0}")]
+    Selector(#[from] SelectorError),
+    /// A time.
+    #[error(
+        "{0:?} is no time: write how long ago, such as 90m, 2h or 3d, or when in UTC, such as 2026-03-01 or 2026-03-01T06:30"
+    )]
+    Time(String),
+}
+
+impl Conditions {
+    /// Nothing is typed: all messages are meant.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// What is meant by it.
+    ///
+    /// # Errors
+    /// [`NotMeant`] names the part that cannot be understood.
+    pub fn meant(&self) -> Result<Meant, NotMeant> {
+        let when = |text: &Option<String>| text.as_deref().map(when).transpose();
+        Ok(Meant {
+            selector: self.selector.as_deref().map(Selector::parse).transpose()?.map(Arc::new),
+            since: when(&self.since)?,
+            until: when(&self.until)?,
+        })
+    }
+}
+
+/// Milliseconds of the units in which people say how long ago something was.
+const UNITS: [(&str, u64); 5] =
+    [("s", 1000), ("m", 60_000), ("min", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
+
+fn when(text: &str) -> Result<When, NotMeant> {
+    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
+    let (number, unit) = text.split_at(digits);
+    let factor = UNITS.iter().find(|(name, _)| *name == unit).map(|(_, factor)| *factor);
+    let ago = factor.and_then(|factor| number.parse::<u64>().ok()?.checked_mul(factor)).map(When::Ago);
+    ago.or_else(|| date(text).map(When::At)).ok_or_else(|| NotMeant::Time(text.to_owned()))
+}
+
+/// `2026-03-01`, perhaps with `T06:30` or ` 06:30:15`, perhaps with `Z`.
+fn date(text: &str) -> Option<Wall> {
+    let text = text.strip_suffix('Z').unwrap_or(text);
+    let (date, time) = text.split_once(['T', ' ']).unwrap_or((text, "00:00"));
+    let numbers = |text: &str, sign: char| -> Option<Vec<u64>> {
+        let is_plain = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
+        text.split(sign).map(|part| part.parse().ok().filter(|_| is_plain(part))).collect()
+    };
+    let &[year, month, day] = numbers(date, '-')?.as_slice() else { return None };
+    let (hour, minute, second) = match *numbers(time, ':')?.as_slice() {
+        [hour, minute] => (hour, minute, 0),
+        [hour, minute, second] => (hour, minute, second),
+        _ => return None,
+    };
+    let is_leap = year % 4 == 0 && (year % 100 != 0 || year % 400 == 0);
+    let days = [31, if is_leap { 29 } else { 28 }, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
+    let is_date = (1970..10_000).contains(&year)
+        && (1..=12).contains(&month)
+        && (1..=days[month as usize - 1]).contains(&day);
+    if !is_date || hour > 23 || minute > 59 || second > 59 {
+        return None;
+    }
+    let leaps = |year: u64| year / 4 - year / 100 + year / 400;
+    let before = (year - 1970) * 365 + leaps(year - 1) - leaps(1969);
+    let days = before + days[..month as usize - 1].iter().sum::<u64>() + day - 1;
+    Some(Wall((((days * 24 + hour) * 60 + minute) * 60 + second) * 1000))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_read_as_people_write_them() {
+        for (text, expected) in [
+            ("2h", When::Ago(7_200_000)),
+            ("90min", When::Ago(5_400_000)),
+            ("1970-01-02", When::At(Wall(86_400_000))),
+            ("2000-02-29T00:00:01Z", When::At(Wall(951_782_401_000))),
+            ("2026-03-01 06:30", When::At(Wall(1_772_346_600_000))),
+        ] {
+            assert_eq!(when(text), Ok(expected), "{text}");
+        }
+        for text in
+            ["", "2", "h", "2 hours ago", "2026-02-29", "2026-13-01", "2026-03-01T24:00", "26-3-1", "+5h"]
+        {
+            assert_eq!(when(text), Err(NotMeant::Time(text.to_owned())));
+        }
+    }
+
+    #[test]
+    fn a_wrong_selector_says_where() {
+        let typed = Conditions { selector: Some("machine = ".to_owned()), ..Conditions::default() };
+        let error = typed.meant().unwrap_err().to_string();
+        assert!(error.starts_with("the condition is wrong at character 11: "), "{error}");
+    }
+}

@@ -1,0 +1,74 @@
+//! `GET /api/v1/acl/explain?user=&client=&action=&topic=`: what a client may do, and why, as `tidegate acl explain` says it.
+//!
+//! Without `action` it is about publishing to the topic and reading it, or about subscribing if the topic is a filter.
+
+use std::sync::Arc;
+
+use axum::extract::{Query, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use axum::{Json, Router};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tidegate_access::explain::{Question, explain, passed_over};
+use tidegate_access::{Action, Rights, RuleSet};
+use tidegate_model::limits::Limits;
+
+use crate::http::authorize::refuse;
+use crate::http::operator_logins::People;
+
+/// The rules in force, and what a topic may be.
+#[derive(Clone, Debug)]
+pub(crate) struct Rules {
+    pub people: People,
+    pub limits: Arc<Limits>,
+}
+
+/// For viewers.
+pub(crate) fn router(rules: Rules) -> Router {
+    Router::new().route("/api/v1/acl/explain", get(answer)).with_state(rules)
+}
+
+#[derive(Deserialize)]
+struct Asked {
+    user: Option<String>,
+    client: Option<String>,
+    action: Option<String>,
+    topic: String,
+}
+
+async fn answer(State(rules): State<Rules>, Query(asked): Query<Asked>) -> Response {
+    let is_filter = asked.topic.contains(['+', '#']) || asked.topic.starts_with("$share/");
+    let actions: &[(&str, Action)] = match asked.action.as_deref() {
+        None if is_filter => &[("subscribe", Action::Subscribe)],
+        None => &[("write", Action::Write), ("read", Action::Read)],
+        Some("subscribe") => &[("subscribe", Action::Subscribe)],
+        Some("write") => &[("write", Action::Write)],
+        Some("read") => &[("read", Action::Read)],
+        Some(_) => {
+            return refuse(StatusCode::BAD_REQUEST, "action", "expected the action read, write or subscribe");
+        }
+    };
+    let file = rules.people.staff().await.rules;
+    let has_rules = file.is_some();
+    let file = file.unwrap_or_else(|| Arc::new(RuleSet::empty("", true)));
+    let (user, client) = (asked.user.as_deref().filter(|user| !user.is_empty()), asked.client.as_deref());
+    let client = client.unwrap_or_default();
+    let rights = Rights::new(&file, user, client, None);
+    let mut answers: Vec<Value> = Vec::new();
+    for (word, action) in actions {
+        let question = Question { user, client, action: *action, topic: &asked.topic };
+        match explain(&rights, &question, &rules.limits) {
+            Ok(found) => answers.push(
+                json!({ "action": word, "allowed": found.allowed, "rule": found.place, "text": found.text }),
+            ),
+            Err(error) => {
+                let error = format!("nobody can use this topic: {error}");
+                return refuse(StatusCode::BAD_REQUEST, "topic", &error);
+            }
+        }
+    }
+    let notes = passed_over(&file, user, client);
+    Json(json!({ "api": 1, "answers": answers, "notes": notes, "has_rules": has_rules })).into_response()
+}

@@ -1,0 +1,170 @@
+//! The last lines of the log, for those who have no shell: `GET /api/v1/log?after=`.
+//!
+//! A process has one log, so its last lines have one place, which `logging` fills. Bounds: [`LINES_MAX`] lines and [`BYTES_MAX`] in all.
+
+use std::collections::VecDeque;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use axum::extract::Query;
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use axum::{Json, Router};
+use serde::{Deserialize, Serialize};
+use tidegate_model::refusals::text::plain;
+
+/// Lines that are kept.
+pub const LINES_MAX: usize = 500;
+/// Their memory in bytes.
+pub const BYTES_MAX: usize = 100 << 10;
+/// A longer text is cut.
+const TEXT_BYTES_MAX: usize = 2000;
+/// Memory of a line beside its texts.
+const LINE_BYTES: usize = size_of::<Line>();
+
+/// A line.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Line {
+    /// Counts from 1 at the start of the process.
+    pub number: u64,
+    /// When, in milliseconds since 1970.
+    pub at: u64,
+    /// `error`, `warn` or `info`.
+    pub level: String,
+    /// The part of the program that speaks.
+    pub part: String,
+    /// What it says, without control characters.
+    pub text: String,
+}
+
+impl Line {
+    fn bytes(&self) -> usize {
+        LINE_BYTES + self.level.len() + self.part.len() + self.text.len()
+    }
+}
+
+/// Lines as they are sent.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Lines {
+    /// Version of the interface.
+    pub api: u32,
+    /// Milliseconds since 1970.
+    pub now: u64,
+    /// The oldest first.
+    pub lines: Vec<Line>,
+    /// Lines that were to be among them and are not kept any more.
+    pub missed: u64,
+    /// For the next question: `?after=`.
+    pub next: u64,
+}
+
+/// See the module's text.
+#[derive(Debug)]
+struct Tail {
+    lines: VecDeque<Line>,
+    bytes: usize,
+    last: u64,
+}
+
+static TAIL: Mutex<Tail> = Mutex::new(Tail::new());
+
+fn tail() -> MutexGuard<'static, Tail> {
+    // Nobody panics while a line is half written.
+    TAIL.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Tail {
+    const fn new() -> Self {
+        Self { lines: VecDeque::new(), bytes: 0, last: 0 }
+    }
+
+    fn add(&mut self, line: Line) {
+        self.last += 1;
+        let line = Line { number: self.last, ..line };
+        self.bytes += line.bytes();
+        self.lines.push_back(line);
+        while self.lines.len() > LINES_MAX || self.bytes > BYTES_MAX {
+            let Some(oldest) = self.lines.pop_front() else { return };
+            self.bytes -= oldest.bytes();
+        }
+    }
+
+    /// Lines behind number `after`; all of them, if that is of another process.
+    fn after(&self, after: u64, now: u64) -> Lines {
+        let after = if after > self.last { 0 } else { after };
+        let lines: Vec<Line> = self.lines.iter().filter(|line| line.number > after).cloned().collect();
+        let first = lines.first().map_or(self.last + 1, |line| line.number);
+        let missed = if after == 0 { 0 } else { first - after - 1 };
+        Lines { api: 1, now, lines, missed, next: self.last }
+    }
+}
+
+fn millis() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
+}
+
+/// Keeps a line. Costs a moment without waiting for anybody but those who read the lines.
+pub fn keep(level: &str, part: &str, text: &str) {
+    let line = Line {
+        number: 0,
+        at: millis(),
+        level: level.to_lowercase(),
+        part: part.to_owned(),
+        text: plain(text, TEXT_BYTES_MAX).into(),
+    };
+    tail().add(line);
+}
+
+/// The lines behind number `after`; 0: all that are kept.
+#[must_use]
+pub fn lines(after: u64) -> Lines {
+    tail().after(after, millis())
+}
+
+#[derive(Deserialize)]
+struct Wanted {
+    after: Option<u64>,
+}
+
+/// For operators.
+pub(crate) fn router() -> Router {
+    Router::new().route("/api/v1/log", get(log))
+}
+
+async fn log(Query(wanted): Query<Wanted>) -> Response {
+    Json(lines(wanted.after.unwrap_or(0))).into_response()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn line(text: &str) -> Line {
+        Line { text: text.into(), ..Line::default() }
+    }
+
+    #[test]
+    fn who_asks_again_gets_what_is_new_and_hears_what_it_has_missed() {
+        let mut tail = Tail::new();
+        (0..3).for_each(|number| tail.add(line(&number.to_string())));
+        let found = tail.after(0, 7);
+        assert_eq!((found.lines.len(), found.missed, found.next, found.now), (3, 0, 3, 7));
+        assert_eq!(tail.after(2, 7).lines, [Line { number: 3, ..line("2") }]);
+        assert!(tail.after(3, 7).lines.is_empty());
+        assert_eq!(tail.after(900, 7).lines.len(), 3, "the process was started anew");
+        (0..LINES_MAX).for_each(|_| tail.add(line("x")));
+        let found = tail.after(1, 7);
+        assert_eq!((found.lines.len(), found.missed), (LINES_MAX, 2));
+        assert_eq!(tail.after(503, 7).missed, 0);
+    }
+
+    #[test]
+    fn long_lines_take_the_place_of_many() {
+        let mut tail = Tail::new();
+        (0..LINES_MAX).for_each(|_| tail.add(line(&"x".repeat(TEXT_BYTES_MAX))));
+        assert!(tail.bytes <= BYTES_MAX && tail.lines.len() < 60, "{} lines", tail.lines.len());
+        assert_eq!(tail.bytes, tail.lines.iter().map(Line::bytes).sum::<usize>());
+    }
+}

@@ -1,0 +1,169 @@
+//! What there is to ask: `/health`, `/health/live`, `/health/ready`, `/metrics`, `/status`, `/api/v1/overview` and `/api`. Everything else gets
+//! a JSON answer that lists these.
+
+pub mod clients;
+pub mod conditions;
+pub(crate) mod explain;
+pub(crate) mod live;
+pub mod log;
+pub mod messages;
+pub(crate) mod page;
+pub mod queues;
+pub(crate) mod queues_page;
+pub mod reload;
+pub mod store;
+pub(crate) mod support;
+pub mod transfer;
+pub(crate) mod users;
+pub mod watch;
+
+use std::sync::Arc;
+
+use axum::extract::{Query, State};
+use axum::http::{Method, StatusCode, Uri, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use axum::{Json, Router};
+use serde::Deserialize;
+use serde_json::json;
+
+use crate::Overview;
+use crate::report::metrics;
+use crate::report::source::StatusSource;
+use crate::report::status::{Health, HealthState};
+
+/// Every path that exists.
+pub(crate) const PATHS: [&str; 6] =
+    ["/health", "/health/live", "/health/ready", "/metrics", "/status", "/api"];
+
+/// What `GET /api` says of the routes below `/api/v1/`.
+const ROUTES: [&str; 32] = [
+    "GET overview: how the gateway is, in sentences and figures; ?history=0 leaves the last 24 hours out, ?history=30 has 30 days in their place",
+    "GET live: the overview every 2 s, as server-sent events",
+    "GET clients: who is connected, and who is away with what waits for it; ?sort=waiting, per_s, last or name, ?find=, ?limit=",
+    "GET clients/ID: all that is known of one client",
+    "POST clients/ID/disconnect: ends its connection, the session stays",
+    "DELETE clients/ID?seen=N: ends the session of a client that is away, unless more than N messages wait",
+    "GET refused: who was turned away, why, and what to do about it",
+    "GET queues: all queues, the largest first; ?limit=, ?after=",
+    "GET queues/NAME: one queue",
+    "GET queues/NAME/messages: its first messages",
+    "POST queues/NAME/move {\"to\":null,\"seen\":N}: back to where each message came from, or to a queue",
+    "POST queues/NAME/purge {\"name\":\"NAME\",\"seen\":N}: deletes what waits",
+    "GET queues/NAME/export: its messages as lines of JSON; ?where=, ?since=, ?until=",
+    "POST queues/NAME/import: puts such lines into it, and says how many found room",
+    "POST links/NAME/retry: has a link try its broker now",
+    "GET topics: what is published most, by the first levels of topics",
+    "GET watch?filter=F: messages as they pass, as server-sent events",
+    "GET retained?filter=F: the messages that are kept for those who subscribe later; ?limit=, ?after=",
+    "DELETE retained?topic=T: deletes the one of a topic",
+    "POST publish {\"topic\":\"T\",\"text\":\"…\",\"retain\":false}: publishes a message",
+    "GET log: the last lines of the log; ?after= the next of the last answer",
+    "POST reload: has the configuration read again, and says what is in force",
+    "GET config: the configuration with every default written out, without secrets, and what is wrong with it",
+    "GET support: one file for whoever is to help, as tidegate support writes it",
+    "GET users: who has a password; ?find=, ?after=, ?limit=",
+    "PUT users/NAME {\"password\":\"…\"}: sets it, or makes one and tells it",
+    "DELETE users/NAME: the user cannot log in any more",
+    "GET acl/explain?user=&client=&action=&topic=: what a client may do, and which rule says so",
+    "GET login: who you are",
+    "POST login {\"key\":\"KEY\"} or {\"user\":…,\"password\":…}: a session for a key of tidegate open, or for a password",
+    "POST logout: ends it",
+    "POST open: a key; on the Unix socket alone",
+];
+
+/// The routes over `source`.
+pub(crate) fn router(source: StatusSource) -> Router {
+    Router::new()
+        .route("/health", get(health))
+        .route("/health/live", get(health))
+        .route("/health/ready", get(health_ready))
+        .route("/metrics", get(metrics_text))
+        .route("/status", get(status))
+        .route("/api/v1/overview", get(overview))
+        .route("/api", get(async || Json(json!({ "api": 1, "routes": ROUTES }))))
+        .fallback(unknown_path)
+        .method_not_allowed_fallback(wrong_method)
+        .with_state(source)
+}
+
+async fn health(State(source): State<StatusSource>) -> Response {
+    let health = current_health(&source).await;
+    health_response(&health, health.state.is_live())
+}
+
+async fn health_ready(State(source): State<StatusSource>) -> Response {
+    let health = current_health(&source).await;
+    health_response(&health, health.state.is_ready())
+}
+
+async fn current_health(source: &StatusSource) -> Health {
+    match source.status().await {
+        Ok(status) => status.health.clone(),
+        Err(error) => Health { state: HealthState::NotLive, reasons: vec![error.to_string()] },
+    }
+}
+
+fn health_response(health: &Health, well: bool) -> Response {
+    let code = if well { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    (code, Json(health)).into_response()
+}
+
+async fn metrics_text(State(source): State<StatusSource>) -> Response {
+    match source.status().await {
+        Ok(status) => {
+            ([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], metrics::render(Arc::unwrap_or_clone(status)))
+                .into_response()
+        }
+        Err(error) => unavailable(&error.to_string()),
+    }
+}
+
+async fn status(State(source): State<StatusSource>) -> Response {
+    match source.status().await {
+        Ok(status) => Json(&*status).into_response(),
+        Err(error) => unavailable(&error.to_string()),
+    }
+}
+
+#[derive(Deserialize)]
+struct Wanted {
+    history: Option<u8>,
+}
+
+async fn overview(State(source): State<StatusSource>, Query(wanted): Query<Wanted>) -> Response {
+    match source.overview().await {
+        Ok(overview) if wanted.history == Some(0) => {
+            Json(Overview { history: None, ..Arc::unwrap_or_clone(overview) }).into_response()
+        }
+        Ok(overview) if wanted.history == Some(30) => {
+            let overview = Arc::unwrap_or_clone(overview);
+            Json(Overview { history: Some(overview.month.clone()), ..overview }).into_response()
+        }
+        Ok(overview) => Json(&*overview).into_response(),
+        Err(error) => unavailable(&error.to_string()),
+    }
+}
+
+fn unavailable(error: &str) -> Response {
+    (StatusCode::SERVICE_UNAVAILABLE, Json(json!({ "error": error }))).into_response()
+}
+
+async fn unknown_path(uri: Uri) -> Response {
+    let error = format!("there is nothing at {}", uri.path());
+    (StatusCode::NOT_FOUND, Json(json!({ "error": error, "paths": PATHS }))).into_response()
+}
+
+/// For paths that are there and are asked in another way.
+pub(crate) async fn other_method(method: Method, uri: Uri) -> Response {
+    let error = format!(
+        "{} does not take {method}: the header Allow of this answer says what it takes, and GET /api what it does",
+        uri.path()
+    );
+    (StatusCode::METHOD_NOT_ALLOWED, Json(json!({ "error": error }))).into_response()
+}
+
+async fn wrong_method() -> Response {
+    let error = "everything here is read with GET";
+    (StatusCode::METHOD_NOT_ALLOWED, Json(json!({ "error": error, "paths": PATHS }))).into_response()
+}

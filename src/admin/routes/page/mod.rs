@@ -1,0 +1,79 @@
+//! The page for operators: five files, and what browsers are told about them.
+//!
+//! Everything that is served over HTTP says that it may neither be framed nor load anything from elsewhere.
+
+use axum::Router;
+use axum::extract::Request;
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+
+/// A file of the page: its path, its type, its content.
+type File = (&'static str, &'static str, &'static [u8]);
+
+const FILES: [File; 5] = [
+    ("/", "text/html; charset=utf-8", include_bytes!("index.html")),
+    ("/app.css", "text/css; charset=utf-8", include_bytes!("app.css")),
+    ("/access.js", "text/javascript; charset=utf-8", include_bytes!("access.js")),
+    ("/messages.js", "text/javascript; charset=utf-8", include_bytes!("messages.js")),
+    ("/app.js", "text/javascript; charset=utf-8", include_bytes!("app.js")),
+];
+
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; \
+                      form-action 'self'; frame-ancestors 'none'";
+
+/// The files.
+pub(crate) fn router() -> Router {
+    FILES.into_iter().fold(Router::new(), |router, file| {
+        router.route(file.0, get(async move |headers: HeaderMap| serve(file, &headers)))
+    })
+}
+
+fn serve((_, kind, content): File, headers: &HeaderMap) -> Response {
+    let tag = format!("\"{:08x}\"", crc32c::crc32c(content));
+    let about = [(header::ETAG, tag.clone()), (header::CACHE_CONTROL, "no-cache".to_owned())];
+    if headers.get(header::IF_NONE_MATCH).is_some_and(|known| known.as_bytes() == tag.as_bytes()) {
+        return (StatusCode::NOT_MODIFIED, about).into_response();
+    }
+    (about, [(header::CONTENT_TYPE, kind)], content).into_response()
+}
+
+/// Tells browsers what the answer may do.
+pub(crate) async fn confine(request: Request, next: Next) -> Response {
+    let mut response = next.run(request).await;
+    let headers = response.headers_mut();
+    for (name, value) in [
+        (header::CONTENT_SECURITY_POLICY, POLICY),
+        (header::REFERRER_POLICY, "no-referrer"),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+    ] {
+        headers.insert(name, HeaderValue::from_static(value));
+    }
+    response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_page_is_small_and_asks_nobody_else() {
+        let bytes: usize = FILES.iter().map(|(_, _, content)| content.len()).sum();
+        assert!(bytes <= 60_000, "{bytes} bytes");
+        for (path, _, content) in FILES {
+            let text = std::str::from_utf8(content).unwrap();
+            let elsewhere = text.split("://").skip(1).filter(|rest| !rest.starts_with("www.w3.org/2000/svg"));
+            assert_eq!(elsewhere.count(), 0, "{path} names another host");
+            assert!(!text.contains("innerHTML") && !text.contains(" style="), "{path}");
+        }
+    }
+
+    #[test]
+    fn a_file_that_the_browser_has_is_not_sent_again() {
+        let first = serve(FILES[2], &HeaderMap::new());
+        let mut headers = HeaderMap::new();
+        headers.insert(header::IF_NONE_MATCH, first.headers()[header::ETAG].clone());
+        assert_eq!(serve(FILES[2], &headers).status(), StatusCode::NOT_MODIFIED);
+    }
+}

@@ -1,0 +1,260 @@
+//! Queues and links for the page, below `/api/v1/`: `queues`, `queues/NAME`, `queues/NAME/messages`, `POST queues/NAME/move`,
+//! `POST queues/NAME/purge` and `POST links/NAME/retry`.
+//!
+//! Moving and deleting do a part of the work and say how much is left: ask again until nothing is. Both want to hear how many messages were
+//! seen, and do nothing if more wait by now. Bounds: [`LIST_DEFAULT`], [`LIST_MAX`], [`MESSAGES_MAX`].
+
+use axum::extract::{Path, Query, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
+use axum::{Extension, Json, Router};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tidegate_model::link::queue_names::{UNMATCHED_SUFFIX, queues_named};
+use tidegate_model::refusals::text::plain;
+use tidegate_model::text;
+
+use super::queues::{Answer, Desk, Peeked, Question};
+use crate::http::authorize::{By, name, refuse};
+use crate::report::overview::QueueView;
+use crate::report::source::StatusSource;
+
+/// Entries of a list, if the request does not say.
+const LIST_DEFAULT: usize = 100;
+/// The most entries of a list.
+const LIST_MAX: usize = 1000;
+/// Messages that are shown at a time.
+const MESSAGES_MAX: usize = 100;
+/// Looks until a page of the store has come, and the pause between them.
+const LOOKS_MAX: usize = 40;
+const LOOK_EVERY: std::time::Duration = std::time::Duration::from_millis(50);
+/// Bytes of a name in the log.
+const NAME_BYTES_MAX: usize = 64;
+
+/// What the routes ask.
+#[derive(Clone, Debug)]
+pub(crate) struct Sources {
+    pub status: StatusSource,
+    pub desk: Desk,
+}
+
+/// For viewers.
+pub(crate) fn looks(sources: Sources) -> Router {
+    Router::new()
+        .route("/api/v1/queues", get(queues))
+        .route("/api/v1/queues/{name}", get(queue))
+        .with_state(sources)
+}
+
+/// For operators.
+pub(crate) fn acts(sources: Sources) -> Router {
+    Router::new()
+        .route("/api/v1/queues/{name}/messages", get(messages))
+        .route("/api/v1/queues/{name}/move", post(move_messages))
+        .route("/api/v1/queues/{name}/purge", post(purge))
+        .route("/api/v1/links/{name}/retry", post(retry))
+        .with_state(sources)
+}
+
+#[derive(Deserialize)]
+struct Page {
+    limit: Option<usize>,
+    after: Option<String>,
+}
+
+async fn all(sources: &Sources) -> Result<(u64, Vec<QueueView>), Response> {
+    let failed = |error: crate::report::source::NoStatus| {
+        refuse(StatusCode::SERVICE_UNAVAILABLE, "no_answer", &error.to_string())
+    };
+    let overview = sources.status.overview().await.map_err(failed)?;
+    let status = sources.status.status().await.map_err(failed)?;
+    let queues = status.queues.iter().map(|queue| {
+        // What has a rate is in the overview already.
+        let view =
+            QueueView::without_rates(queue, |name| overview.dead_letters.iter().any(|dead| dead == name));
+        overview.queues.iter().find(|known| known.name == view.name).cloned().unwrap_or(view)
+    });
+    Ok((overview.now, queues.collect()))
+}
+
+async fn queues(State(sources): State<Sources>, Query(page): Query<Page>) -> Response {
+    let (now, all) = match all(&sources).await {
+        Ok(found) => found,
+        Err(response) => return response,
+    };
+    let from =
+        page.after.and_then(|after| all.iter().position(|queue| queue.name == after)).map_or(0, |at| at + 1);
+    let limit = page.limit.unwrap_or(LIST_DEFAULT).clamp(1, LIST_MAX);
+    let shown = &all[from..all.len().min(from + limit)];
+    let next = shown.last().filter(|_| from + limit < all.len()).map(|queue| &queue.name);
+    Json(json!({ "api": 1, "now": now, "queues": shown, "next": next })).into_response()
+}
+
+async fn queue(State(sources): State<Sources>, Path(name): Path<String>) -> Response {
+    // The totals of the bridge's queues would include the messages that do have a rule.
+    if name.starts_with("$bridge/") && name.ends_with(UNMATCHED_SUFFIX) {
+        let error = "the messages of a removed rule have no totals here; ask for /messages below this path";
+        return refuse(StatusCode::NOT_FOUND, "unknown_queue", error);
+    }
+    let (now, all) = match all(&sources).await {
+        Ok(found) => found,
+        Err(response) => return response,
+    };
+    let sum = |sum: QueueView, queue: QueueView| QueueView {
+        name: name.clone(),
+        messages: sum.messages + queue.messages,
+        bytes: sum.bytes + queue.bytes,
+        oldest_ms: sum.oldest_ms.max(queue.oldest_ms),
+        in_per_s: sum.in_per_s.into_iter().chain(queue.in_per_s).reduce(|a, b| a + b),
+        out_per_s: sum.out_per_s.into_iter().chain(queue.out_per_s).reduce(|a, b| a + b),
+        dropped: sum.dropped + queue.dropped,
+        ..sum
+    };
+    match queues_named(&name, all, |queue| &queue.name).into_iter().reduce(sum) {
+        Some(queue) => Json(json!({ "api": 1, "now": now, "queue": queue })).into_response(),
+        None => unknown(&name),
+    }
+}
+
+fn unknown(name: &str) -> Response {
+    let error = format!("there is no queue \"{}\", or nothing waits in it", plain(name, NAME_BYTES_MAX));
+    refuse(StatusCode::NOT_FOUND, "unknown_queue", &error)
+}
+
+async fn messages(
+    State(sources): State<Sources>,
+    Path(name): Path<String>,
+    Query(page): Query<Page>,
+) -> Response {
+    let limit = page.limit.unwrap_or(MESSAGES_MAX).clamp(1, MESSAGES_MAX);
+    for _ in 0..LOOKS_MAX {
+        match sources.desk.question(Question::Peek(name.clone(), limit), "").await {
+            // The first page is on its way from the disk.
+            Ok(Answer::Messages(found, left)) if found.is_empty() && left > 0 => {
+                tokio::time::sleep(LOOK_EVERY).await
+            }
+            Ok(Answer::Messages(found, left)) => {
+                let found: Vec<Value> = found.iter().map(message).collect();
+                return Json(json!({ "api": 1, "messages": found, "waiting": left })).into_response();
+            }
+            Ok(_) => return unknown(&name),
+            Err(response) => return response.into_response(),
+        }
+    }
+    refuse(
+        StatusCode::SERVICE_UNAVAILABLE,
+        "no_answer",
+        "the messages did not come from the disk in time: try again",
+    )
+}
+
+fn message(one: &Peeked) -> Value {
+    let find =
+        |name: &str| one.properties.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str());
+    let own: Vec<_> = one.properties.iter().filter(|(name, _)| !name.starts_with("dead-letter-")).collect();
+    json!({
+        "topic": one.topic,
+        "at": one.published,
+        "bytes": one.payload_bytes,
+        "text": one.text,
+        "properties": own,
+        "origin": find("dead-letter-origin"),
+        "reason": find("dead-letter-reason"),
+        "detail": find("dead-letter-detail"),
+        "count": find("dead-letter-count").and_then(|count| count.parse::<u64>().ok()),
+    })
+}
+
+#[derive(Deserialize)]
+struct Wish {
+    /// Where the messages are to go; without it, back to where each came from.
+    to: Option<String>,
+    /// The queue's name once more, for what cannot be undone.
+    name: Option<String>,
+    /// How many messages were there when the decision was made.
+    seen: Option<u64>,
+}
+
+/// More messages wait than were seen: the decision was made about others.
+async fn is_outdated(sources: &Sources, name: &str, seen: Option<u64>) -> Option<Response> {
+    let seen = seen?;
+    let Ok(Answer::Queues(queues)) = sources.desk.question(Question::Queues, "").await else { return None };
+    let waiting: u64 =
+        queues_named(name, queues, |queue| &queue.name).iter().map(|queue| queue.messages).sum();
+    let error = format!("{} wait by now: look again", text::messages(waiting));
+    (waiting > seen).then(|| refuse(StatusCode::CONFLICT, "changed", &error))
+}
+
+async fn move_messages(
+    State(sources): State<Sources>,
+    Path(queue): Path<String>,
+    by: Option<Extension<By>>,
+    Json(wish): Json<Wish>,
+) -> Response {
+    if let Some(response) = is_outdated(&sources, &queue, wish.seen).await {
+        return response;
+    }
+    let done = sources.desk.question(Question::Move(queue, wish.to), &name(by)).await;
+    progress(done, "moved")
+}
+
+async fn purge(
+    State(sources): State<Sources>,
+    Path(queue): Path<String>,
+    by: Option<Extension<By>>,
+    Json(wish): Json<Wish>,
+) -> Response {
+    if wish.name.as_deref() != Some(&queue) {
+        let error = "repeat the name of the queue: its messages are gone for good";
+        return refuse(StatusCode::CONFLICT, "name", error);
+    }
+    if let Some(response) = is_outdated(&sources, &queue, wish.seen).await {
+        return response;
+    }
+    let done = sources.desk.question(Question::Purge(queue), &name(by)).await;
+    progress(done, "deleted")
+}
+
+async fn retry(
+    State(sources): State<Sources>,
+    Path(link): Path<String>,
+    by: Option<Extension<By>>,
+) -> Response {
+    match sources.desk.question(Question::Retry(link), &name(by)).await {
+        Ok(_) => Json(json!({ "api": 1 })).into_response(),
+        Err(refusal) => refusal.into_response(),
+    }
+}
+
+fn progress(done: Result<Answer, super::queues::Refusal>, what: &str) -> Response {
+    match done {
+        Ok(Answer::Progress(done, left)) => {
+            Json(json!({ "api": 1, what: done, "left": left })).into_response()
+        }
+        Ok(_) => refuse(StatusCode::SERVICE_UNAVAILABLE, "no_answer", "the broker gave another answer"),
+        Err(refusal) => refusal.into_response(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_dead_letter_says_where_it_came_from_and_why() {
+        let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
+        let peeked = Peeked {
+            topic: "factory/orders".into(),
+            properties: vec![
+                pair("dead-letter-origin", "orders"),
+                pair("dead-letter-count", "5"),
+                pair("article", "K-220"),
+            ],
+            ..Peeked::default()
+        };
+        let shown = message(&peeked);
+        assert_eq!((&shown["origin"], &shown["count"]), (&"orders".into(), &5.into()));
+        assert_eq!(shown["properties"], json!([["article", "K-220"]]));
+    }
+}

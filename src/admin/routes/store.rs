@@ -1,0 +1,233 @@
+//! The store's figures and jobs, on the Unix socket only: `GET /store/stats`, `POST /store/verify`, `POST /store/compact`, `POST /store/acknowledge`,
+//! `POST /store/backup?to=PATH` (with `&folder=ID`, only when the gateway sees the same folder there) and `GET /store/job`.
+//!
+//! A job may take minutes: it runs on a blocking thread, one at a time, and `/store/job` tells how it stands.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use axum::extract::{Query, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tidegate_files::rights::cannot_read;
+use tidegate_store::{Passwords, StoreError, StoreTools, Verification};
+use tracing::info;
+
+use crate::report::status::LossStatus;
+
+/// How the last job stands.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Job {
+    /// Its name; empty before the first one.
+    pub name: String,
+    /// It has not ended yet.
+    pub running: bool,
+    /// What it found, once it has ended well.
+    pub result: Option<Value>,
+    /// Why it failed.
+    pub error: Option<String>,
+}
+
+#[derive(Clone)]
+struct Desk {
+    tools: StoreTools,
+    /// The file in which the web UI sets passwords.
+    passwords: PathBuf,
+    job: Arc<Mutex<Job>>,
+}
+
+impl Desk {
+    fn job(&self) -> MutexGuard<'_, Job> {
+        self.job.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn begin(
+        &self,
+        name: &str,
+        work: impl FnOnce(&StoreTools) -> Result<Value, StoreError> + Send + 'static,
+    ) -> Response {
+        let mut job = self.job();
+        if job.running {
+            let error = format!("{} is running: ask again when it has ended", job.name);
+            return (StatusCode::CONFLICT, Json(json!({ "error": error }))).into_response();
+        }
+        *job = Job { name: name.to_owned(), running: true, ..Job::default() };
+        let answer = Json(job.clone()).into_response();
+        drop(job);
+        info!("the terminal has begun a {name} of the store");
+        let desk = self.clone();
+        tokio::task::spawn_blocking(move || {
+            let done = work(&desk.tools);
+            let mut job = desk.job();
+            job.running = false;
+            match done {
+                Ok(result) => job.result = Some(result),
+                Err(error) => job.error = Some(error.to_string()),
+            }
+        });
+        answer
+    }
+}
+
+/// The routes over an open store.
+pub(crate) fn router(tools: StoreTools, passwords: PathBuf) -> Router {
+    Router::new()
+        .route("/store/stats", get(stats))
+        .route("/store/job", get(job))
+        .route("/store/verify", post(verify))
+        .route("/store/compact", post(compact))
+        .route("/store/acknowledge", post(acknowledge))
+        .route("/store/backup", post(backup))
+        .with_state(Desk { tools, passwords, job: Arc::default() })
+}
+
+async fn stats(State(desk): State<Desk>) -> Json<Value> {
+    Json(stats_of(&desk.tools))
+}
+
+async fn job(State(desk): State<Desk>) -> Json<Job> {
+    Json(desk.job().clone())
+}
+
+async fn verify(State(desk): State<Desk>) -> Response {
+    desk.begin("verify", |tools| tools.verify().map(|found| verification(&found)))
+}
+
+async fn compact(State(desk): State<Desk>) -> Response {
+    desk.begin("compact", compact_in)
+}
+
+async fn acknowledge(State(desk): State<Desk>) -> Response {
+    desk.begin("loss acknowledgement", acknowledge_in)
+}
+
+#[derive(Deserialize)]
+struct Target {
+    to: PathBuf,
+    /// What whoever asks sees as its folder: [`folder_of`].
+    folder: Option<String>,
+}
+
+async fn backup(State(desk): State<Desk>, Query(target): Query<Target>) -> Response {
+    let passwords = desk.passwords.clone();
+    desk.begin("backup", move |tools| {
+        target.is_seen()?;
+        backup_in(tools, &target.to, &passwords)
+    })
+}
+
+impl Target {
+    /// A backup in a folder that only this process sees would not be found, and goes away with the service.
+    fn is_seen(&self) -> Result<(), StoreError> {
+        if self.folder.is_none() || self.folder == folder_of(&self.to) {
+            return Ok(());
+        }
+        Err(StoreError::Options(format!(
+            "the gateway does not see the folder of {}: a service has a /tmp of its own, and /home is hidden from it; name a file beside the \
+             store, and move it from there",
+            self.to.display()
+        )))
+    }
+}
+
+/// Tells the folder of a file from all others, those with the same path in another place included: services and containers have some of
+/// their own. If it is missing, the one in which it would be made stands for it. `None`: this process may not see it.
+#[must_use]
+pub fn folder_of(file: &Path) -> Option<String> {
+    let is_missing = |error: &std::io::Error| error.kind() == std::io::ErrorKind::NotFound;
+    let mut folders = file.ancestors().skip(1).map(Path::metadata);
+    let folder = folders.find(|found| !found.as_ref().is_err_and(is_missing))?.ok()?;
+    Some(format!("{}-{}", folder.dev(), folder.ino()))
+}
+
+/// All counters of a store.
+#[must_use]
+pub fn stats_of(tools: &StoreTools) -> Value {
+    tools.stats().into_iter().map(|(name, value)| (name.to_owned(), Value::from(value))).collect()
+}
+
+/// What a check of a store has found.
+#[must_use]
+pub fn verification(found: &Verification) -> Value {
+    json!({
+        "queues": found.queues,
+        "segments": found.segments,
+        "messages": found.messages,
+        "bytes": found.bytes,
+        "packs": found.packs,
+        "rows": found.rows,
+        "problem_count": found.problem_count,
+        "problems": found.problems,
+        "warnings": found.warnings,
+        "loss": found.loss.as_ref().map(LossStatus::from),
+    })
+}
+
+/// Ends the report of a loss.
+///
+/// # Errors
+/// As the store says.
+pub fn acknowledge_in(tools: &StoreTools) -> Result<Value, StoreError> {
+    let loss = tools.acknowledge_loss()?;
+    loss.iter().for_each(|loss| info!("an operator has acknowledged: {loss}"));
+    Ok(json!({ "acknowledged": loss.as_ref().map(LossStatus::from) }))
+}
+
+/// Gives a store's free space back.
+///
+/// # Errors
+/// As the store says.
+pub fn compact_in(tools: &StoreTools) -> Result<Value, StoreError> {
+    let (before, after) = tools.compact()?;
+    Ok(json!({ "file_bytes_before": before, "file_bytes_after": after }))
+}
+
+/// Copies a store, with the file in which the web UI sets `passwords`.
+///
+/// # Errors
+/// As the store says.
+pub fn backup_in(tools: &StoreTools, to: &Path, passwords: &Path) -> Result<Value, StoreError> {
+    if !to.is_absolute() {
+        return Err(StoreError::Options(format!("{} is not an absolute path", to.display())));
+    }
+    let passwords = match std::fs::read(passwords) {
+        Ok(content) => Passwords::File(content),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Passwords::Absent,
+        Err(error) => return Err(StoreError::Options(cannot_read(passwords, &error))),
+    };
+    let bytes = tools.backup_with(to, &passwords)?;
+    Ok(
+        json!({ "backup": to.display().to_string(), "file_bytes": bytes, "passwords": passwords != Passwords::Absent }),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backup_is_refused_where_the_gateway_sees_another_folder_than_whoever_asks() {
+        let here = tempfile::tempdir().unwrap();
+        let to = here.path().join("backup.db");
+        let asked = |folder: Option<String>| Target { to: to.clone(), folder }.is_seen();
+        assert!(asked(None).is_ok() && asked(folder_of(&to)).is_ok());
+        // The same path, in a place of its own.
+        let elsewhere = tempfile::tempdir().unwrap();
+        let refused = asked(folder_of(&elsewhere.path().join("backup.db"))).unwrap_err().to_string();
+        assert!(refused.contains("does not see the folder of") && refused.contains("backup.db"), "{refused}");
+    }
+
+    #[test]
+    fn a_folder_that_is_missing_is_not_made_where_only_the_gateway_sees_it() {
+        let [here, elsewhere] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let [to, other] = [&here, &elsewhere].map(|place| place.path().join("new/backup.db"));
+        let asked = |folder| Target { to: to.clone(), folder }.is_seen();
+        assert!(folder_of(&to).is_some() && asked(folder_of(&to)).is_ok());
+        assert!(asked(folder_of(&other)).is_err());
+    }
+}

@@ -1,0 +1,130 @@
+//! For those who have no shell: `GET /api/v1/support`, the bundle for whoever is to help, and `GET /api/v1/config`, the configuration.
+//!
+//! Both are what `tidegate support` writes: this program runs itself with that command, so what it reads and packs is no work of the gateway's.
+//! One at a time. It has [`EXCHANGE_MILLIS_MAX`](crate::http::guard::EXCHANGE_MILLIS_MAX) until its first byte.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::process::Stdio;
+use std::sync::Arc;
+
+use axum::body::{Body, Bytes};
+use axum::extract::State;
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use axum::{Extension, Router};
+use tokio::io::AsyncReadExt;
+use tokio::process::{Child, ChildStdout, Command};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tracing::info;
+
+use crate::http::authorize::{By, name, refuse};
+use crate::http::chunks;
+
+/// This program, also when another version of it was installed meanwhile.
+const PROGRAM: &str = "/proc/self/exe";
+/// The configuration key of the admin socket, as a variable.
+const SOCKET_VARIABLE: &str = "TIDEGATE__ADMIN__SOCKET";
+/// Bytes that are passed on at a time.
+const CHUNK_BYTES: usize = 16 << 10;
+
+/// Writes bundles.
+#[derive(Clone, Debug)]
+pub(crate) struct Source {
+    arguments: Arc<[OsString]>,
+    socket: PathBuf,
+    place: Arc<Semaphore>,
+}
+
+impl Source {
+    /// With `arguments` this program writes a bundle about the gateway behind `socket` to its standard output.
+    pub fn new(arguments: Arc<[OsString]>, socket: PathBuf) -> Self {
+        Self { arguments, socket, place: Arc::new(Semaphore::new(1)) }
+    }
+}
+
+/// For operators.
+pub(crate) fn router(source: Source) -> Router {
+    Router::new()
+        .route("/api/v1/support", get(support))
+        .route("/api/v1/config", get(configuration))
+        .with_state(source)
+}
+
+async fn support(State(source): State<Source>, by: Option<Extension<By>>) -> Response {
+    let about = [
+        (header::CONTENT_TYPE, "application/gzip"),
+        (header::CONTENT_DISPOSITION, "attachment; filename=\"tidegate-support.tar.gz\""),
+    ];
+    match written(&source, None).await {
+        Ok(body) => {
+            info!("{} has taken a support file", name(by));
+            (about, body).into_response()
+        }
+        Err(refused) => refused,
+    }
+}
+
+async fn configuration(State(source): State<Source>) -> Response {
+    match written(&source, Some("--config-only")).await {
+        Ok(body) => ([(header::CONTENT_TYPE, "text/plain; charset=utf-8")], body).into_response(),
+        Err(refused) => refused,
+    }
+}
+
+/// What the command writes, with one more argument or without.
+async fn written(source: &Source, more: Option<&str>) -> Result<Body, Response> {
+    let Ok(place) = Arc::clone(&source.place).try_acquire_owned() else {
+        let error = "a support file is being written for somebody else: try again in a moment";
+        return Err(refuse(StatusCode::TOO_MANY_REQUESTS, "busy", error));
+    };
+    let child = Command::new(PROGRAM)
+        .args(&*source.arguments)
+        .args(more)
+        .env(SOCKET_VARIABLE, &source.socket)
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::null())
+        .kill_on_drop(true)
+        .spawn();
+    let failed = |what: &str| {
+        let error = format!("this could not be written: {what}; try tidegate support on the gateway");
+        refuse(StatusCode::SERVICE_UNAVAILABLE, "not_written", &error)
+    };
+    let mut child = match child {
+        Ok(child) => child,
+        Err(error) => return Err(failed(&error.to_string())),
+    };
+    let Some(mut output) = child.stdout.take() else { return Err(failed("it has no output")) };
+    let first = match read(&mut output).await {
+        Some(first) => first,
+        None => return Err(failed("the command has failed")),
+    };
+    let (sender, body) = mpsc::channel(1);
+    tokio::spawn(pass_on(first, output, sender, (child, place)));
+    Ok(chunks::body(body))
+}
+
+/// `None`: that was all.
+async fn read(output: &mut ChildStdout) -> Option<Bytes> {
+    let mut chunk = Vec::with_capacity(CHUNK_BYTES);
+    output.read_buf(&mut chunk).await.ok().filter(|count| *count > 0)?;
+    Some(chunk.into())
+}
+
+/// Passes on what comes until that was all, or nobody takes it. Then the command ends and its place is free.
+async fn pass_on(
+    first: Bytes,
+    mut output: ChildStdout,
+    body: mpsc::Sender<Bytes>,
+    _held: (Child, OwnedSemaphorePermit),
+) {
+    let mut next = Some(first);
+    while let Some(chunk) = next {
+        if body.send(chunk).await.is_err() {
+            return;
+        }
+        next = read(&mut output).await;
+    }
+}

@@ -1,0 +1,244 @@
+//! Messages of a queue as lines of JSON, out and in again: `GET /api/v1/queues/NAME/export` and `POST /api/v1/queues/NAME/import`.
+//!
+//! An export takes nothing out; `?where=`, `?since=` and `?until=` choose messages as in a search. It is read from the disk a part at a
+//! time, no faster than its reader takes it. An import puts in what a request holds, all of it durable when the answer comes, and says how much
+//! found room: send the rest again. Bounds: `PART_MESSAGES` for a part, [`IMPORT_BYTES_MAX`] for a request on the Unix socket, and
+//! [`REQUEST_BYTES_MAX`](crate::http::guard::REQUEST_BYTES_MAX) for one over HTTP.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Bytes;
+use axum::extract::{DefaultBodyLimit, Path, Query, State};
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
+use axum::{Extension, Json, Router};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde::Deserialize;
+use serde_json::json;
+use tokio::sync::mpsc;
+
+use super::conditions::{Conditions, Meant};
+use super::queues::{Answer, Deed, Desk, FoundPart, Imported, Peeked, Question, Refusal, Search};
+use crate::http::authorize::{By, name, refuse};
+use crate::http::chunks;
+
+/// Messages that an export reads at a time.
+const PART_MESSAGES: usize = 256;
+/// A part that does not come from the disk is asked for again so often.
+const TRIES_MAX: u32 = 100;
+const TRY_EVERY: Duration = Duration::from_millis(100);
+/// Bytes of an import on the Unix socket: the largest message that an export writes is among them.
+pub const IMPORT_BYTES_MAX: usize = 8 << 20;
+
+/// For operators.
+pub(crate) fn router(desk: Desk) -> Router {
+    Router::new()
+        .route("/api/v1/queues/{name}/export", get(export))
+        .route("/api/v1/queues/{name}/import", post(import).layer(DefaultBodyLimit::max(IMPORT_BYTES_MAX)))
+        .with_state(desk)
+}
+
+/// A message as a line, without its end.
+#[must_use]
+pub fn line(message: &Peeked) -> String {
+    let bytes = message.payload.as_ref().and_then(|payload| STANDARD.decode(payload).ok());
+    let mut line = json!({
+        "number": message.number,
+        "topic": message.topic,
+        "published": message.published,
+        "properties": message.properties,
+        "payload_bytes": message.payload_bytes,
+    });
+    match bytes.map(String::from_utf8) {
+        Some(Ok(text)) => line["payload"] = text.into(),
+        Some(Err(_)) => line["payload_base64"] = message.payload.clone().into(),
+        None => {}
+    }
+    line.to_string()
+}
+
+/// The next part of an export.
+struct Place {
+    queue: String,
+    meant: Meant,
+    from: u64,
+    end: u64,
+    /// What is to be said of messages that could not be read.
+    missing: Option<String>,
+}
+
+impl Place {
+    async fn read(&mut self, desk: &Desk) -> Result<FoundPart, Refusal> {
+        for _ in 0..TRIES_MAX {
+            let search = Search {
+                queue: self.queue.clone(),
+                meant: self.meant.clone(),
+                deed: Deed::Show { whole: true },
+                count: PART_MESSAGES,
+                from: self.from,
+                end: self.end,
+            };
+            let Answer::Found(part) = desk.question(Question::Search(Box::new(search)), "").await? else {
+                return Err(Refusal::Late);
+            };
+            if part.next.is_none_or(|next| next > self.from) {
+                self.missing = self.missing.take().or_else(|| part.missing.clone());
+                (self.from, self.end) =
+                    (part.next.unwrap_or(0), if part.end > 0 { part.end } else { self.end });
+                return Ok(part);
+            }
+            tokio::time::sleep(TRY_EVERY).await;
+        }
+        Err(Refusal::Late)
+    }
+}
+
+async fn export(
+    State(desk): State<Desk>,
+    Path(queue): Path<String>,
+    Query(conditions): Query<Conditions>,
+) -> Response {
+    let meant = match conditions.meant() {
+        Ok(meant) => meant,
+        Err(error) => return refuse(StatusCode::BAD_REQUEST, "condition", &error.to_string()),
+    };
+    let file: String = queue.chars().filter(|c| c.is_ascii_alphanumeric() || "-_.".contains(*c)).collect();
+    let mut place = Place { queue, meant, from: 0, end: 0, missing: None };
+    let first = match place.read(&desk).await {
+        Ok(part) => part,
+        Err(refusal) => return refusal.into_response(),
+    };
+    let (sender, lines) = mpsc::channel(1);
+    tokio::spawn(write(desk, place, first, sender));
+    let about = [
+        (header::CONTENT_TYPE, "application/x-ndjson".to_owned()),
+        (header::CONTENT_DISPOSITION, format!("attachment; filename=\"{file}.ndjson\"")),
+    ];
+    (about, chunks::body(lines)).into_response()
+}
+
+/// Writes one part after the other, until all is written or nobody reads. An export that lacks something or cannot go on says so in its last
+/// lines.
+async fn write(desk: Desk, mut place: Place, first: FoundPart, lines: mpsc::Sender<Bytes>) {
+    let (mut part, mut too_large) = (first, 0);
+    loop {
+        too_large += part.messages.iter().filter(|message| message.payload.is_none()).count();
+        let text: String = part.messages.iter().map(|message| line(message) + "\n").collect();
+        if !text.is_empty() && lines.send(text.into()).await.is_err() {
+            return;
+        }
+        if part.next.is_none() {
+            let too_large = (too_large > 0).then(|| without_payload(too_large));
+            for error in place.missing.into_iter().chain(too_large) {
+                let _ = lines.send(format!("{}\n", json!({ "error": error })).into()).await;
+            }
+            return;
+        }
+        part = match place.read(&desk).await {
+            Ok(part) => part,
+            Err(_) => {
+                let error =
+                    json!({ "error": "the broker does not get on with the search: the rest is missing" });
+                // Whoever has left needs no word.
+                let _ = lines.send(format!("{error}\n").into()).await;
+                return;
+            }
+        };
+    }
+}
+
+/// What is said of an export of messages that are too large for it.
+#[must_use]
+pub fn without_payload(count: usize) -> String {
+    format!("lines without a payload, because their messages are too large: {count}")
+}
+
+#[derive(Deserialize)]
+struct Line {
+    topic: String,
+    published: Option<u64>,
+    #[serde(default)]
+    properties: Vec<(String, String)>,
+    payload: Option<String>,
+    payload_base64: Option<String>,
+}
+
+/// The messages of an import, or what is wrong in which line.
+fn read(body: &str) -> Result<Vec<Imported>, String> {
+    let lines = body.lines().enumerate().filter(|(_, line)| !line.trim().is_empty());
+    let message = |(number, line): (usize, &str)| {
+        let wrong = |what: &str| format!("line {}: {what}", number + 1);
+        let line: Line = serde_json::from_str(line).map_err(|error| wrong(&error.to_string()))?;
+        let payload = match (line.payload, line.payload_base64) {
+            (Some(text), None) => text.into_bytes(),
+            (None, Some(text)) => STANDARD.decode(text).map_err(|error| wrong(&error.to_string()))?,
+            _ => return Err(wrong("expected payload or payload_base64")),
+        };
+        Ok(Imported { topic: line.topic, published: line.published, properties: line.properties, payload })
+    };
+    lines.map(message).collect()
+}
+
+async fn import(
+    State(desk): State<Desk>,
+    Path(queue): Path<String>,
+    by: Option<Extension<By>>,
+    body: String,
+) -> Response {
+    let messages: Arc<[Imported]> = match read(&body) {
+        Ok(messages) => messages.into(),
+        Err(error) => return refuse(StatusCode::BAD_REQUEST, "line", &error),
+    };
+    match desk.question(Question::Import(queue, messages), &name(by)).await {
+        Ok(Answer::Progress(done, left)) => {
+            Json(json!({ "api": 1, "imported": done, "left": left })).into_response()
+        }
+        Ok(_) => Refusal::Late.into_response(),
+        Err(refusal) => refusal.into_response(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::routes::queues::desk_channel;
+
+    #[tokio::test]
+    async fn an_export_without_all_payloads_says_so_in_its_last_line() {
+        let (desk, _nobody) = desk_channel();
+        let place = Place { queue: "films".into(), meant: Meant::default(), from: 0, end: 0, missing: None };
+        let large = Peeked { topic: "film".into(), payload_bytes: 9 << 20, ..Peeked::default() };
+        let first = FoundPart { messages: vec![large], ..FoundPart::default() };
+        let (sender, mut lines) = mpsc::channel(4);
+        write(desk, place, first, sender).await;
+        let (film, end) = (lines.recv().await.unwrap(), lines.recv().await.unwrap());
+        assert!(film.starts_with(b"{") && !film.windows(9).any(|part| part == b"\"payload\""), "{film:?}");
+        assert_eq!(end, "{\"error\":\"lines without a payload, because their messages are too large: 1\"}\n");
+        assert!(lines.recv().await.is_none());
+    }
+
+    #[test]
+    fn what_was_written_is_read_again_and_a_mistake_names_its_line() {
+        let message = |payload: &[u8]| Peeked {
+            topic: "a/b".into(),
+            published: 7,
+            properties: vec![("machine".into(), "press".into())],
+            payload: Some(STANDARD.encode(payload)),
+            ..Peeked::default()
+        };
+        let text = [b"text\n".as_slice(), &[0xff, 0]].map(|payload| line(&message(payload))).join("\n\n");
+        let found = read(&text).unwrap();
+        assert_eq!([&*found[0].payload, &*found[1].payload], [b"text\n".as_slice(), &[0xff, 0]]);
+        assert_eq!((found[0].published, found[1].properties.len()), (Some(7), 1));
+        for (text, said) in [
+            ("{\"topic\":\"a\",\"payload\":\"\"}\n{", "line 2: "),
+            ("{\"topic\":\"a\"}", "line 1: expected payload or payload_base64"),
+            ("{\"topic\":\"a\",\"payload_base64\":\"?\"}", "line 1: "),
+        ] {
+            assert!(read(text).unwrap_err().starts_with(said), "{text}");
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! Users and their passwords, below `/api/v1/`: `GET users?find=&after=&limit=`, `PUT users/NAME {"password":…}` and `DELETE users/NAME`.
+//!
+//! What is changed is written into the page's own file in the data folder (see [`PasswordFiles`]), and then the configuration is read again, as
+//! `tidegate reload` does. Without a password in the request a new one is made and told, once. Bounds: `LIST_DEFAULT`, `LIST_MAX`,
+//! `FILE_BYTES_MAX`.
+
+use std::path::PathBuf;
+
+use axum::extract::{Path as Part, Query, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, put};
+use axum::{Extension, Json, Router};
+use ring::rand::{SecureRandom, SystemRandom};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tidegate_access::edit::{Change, changed, names, spoken};
+use tidegate_access::password::{PASSWORD_BYTES_MAX, SALT_BYTES, Stored};
+use tidegate_access::roles::Staff;
+use tidegate_access::scram::Verifier;
+use tidegate_access::users::check_name;
+use tidegate_files::edit;
+use tidegate_files::password_files::PasswordFiles;
+use tidegate_model::refusals::text::plain;
+use tracing::info;
+
+use super::reload::ReloadSource;
+use crate::http::authorize::{By, name, refuse};
+use crate::http::operator_logins::People;
+
+/// Users of an answer, if the request does not say.
+const LIST_DEFAULT: usize = 100;
+/// The most users of an answer.
+const LIST_MAX: usize = 1000;
+/// Size of a password file in bytes.
+const FILE_BYTES_MAX: u64 = 32 << 20;
+/// Bytes of a name in the log.
+const NAME_BYTES_MAX: usize = 64;
+
+/// What the routes need.
+#[derive(Clone, Debug)]
+pub(crate) struct Desk {
+    pub people: People,
+    pub reloads: ReloadSource,
+    /// What the page writes.
+    pub file: PathBuf,
+}
+
+impl Desk {
+    /// Where passwords stand now: a reload may bring another file. `None`: nobody has one.
+    fn files(&self, staff: &Staff) -> Option<PasswordFiles> {
+        let configured = PathBuf::from(&**staff.password_file.as_ref()?);
+        Some(PasswordFiles { configured, own: self.file.clone() })
+    }
+}
+
+/// For operators.
+pub(crate) fn router(desk: Desk) -> Router {
+    Router::new()
+        .route("/api/v1/users", get(list))
+        .route("/api/v1/users/{name}", put(set).delete(remove))
+        .with_state(desk)
+}
+
+#[derive(Deserialize)]
+struct Page {
+    find: Option<String>,
+    after: Option<String>,
+    limit: Option<usize>,
+}
+
+async fn list(State(desk): State<Desk>, Query(page): Query<Page>) -> Response {
+    let staff = desk.people.staff().await;
+    let Some((users, files)) = staff.users.as_ref().zip(desk.files(&staff)) else {
+        return Json(json!({ "api": 1, "users": [], "total": 0, "next": null, "file": null }))
+            .into_response();
+    };
+    let wanted = page.find.unwrap_or_default().to_lowercase();
+    let limit = page.limit.unwrap_or(LIST_DEFAULT).clamp(1, LIST_MAX);
+    let mut found = users.names();
+    found.retain(|name| wanted.is_empty() || name.to_lowercase().contains(&wanted));
+    let from = page.after.map_or(0, |after| found.partition_point(|name| *name <= &*after));
+    let shown = &found[from..found.len().min(from + limit)];
+    let next = shown.last().filter(|_| from + limit < found.len());
+    let line = |name: &&str| json!({ "name": name, "rights": staff.role_of(name) });
+    let lines: Vec<Value> = shown.iter().map(line).collect();
+    let file = files.configured.display().to_string();
+    Json(json!({ "api": 1, "users": lines, "total": users.len(), "next": next, "file": file }))
+        .into_response()
+}
+
+#[derive(Default, Deserialize)]
+struct Wish {
+    password: Option<String>,
+}
+
+async fn set(
+    State(desk): State<Desk>,
+    Part(user): Part<String>,
+    by: Option<Extension<By>>,
+    wish: Option<Json<Wish>>,
+) -> Response {
+    let given = wish.unwrap_or_default().0.password;
+    let (staff, shown) = (desk.people.staff().await, plain(&user, NAME_BYTES_MAX));
+    let Some(files) = desk.files(&staff) else { return everybody_may() };
+    if let Err(what) = check_name(&user).and_then(|()| given.as_deref().map_or(Ok(()), check_password)) {
+        return refuse(StatusCode::BAD_REQUEST, "bad_input", &format!("{what}; nothing was changed"));
+    }
+    let Some((made, salt)) = random::<8>().map(spoken).zip(random::<SALT_BYTES>()) else {
+        let error = "the system has no random bytes to give";
+        return refuse(StatusCode::SERVICE_UNAVAILABLE, "no_random", error);
+    };
+    let password = given.clone().unwrap_or_else(|| made.clone());
+    // Who can prove a password without sending it goes on being able to.
+    let scram = staff.stored(&user).and_then(Stored::scram).map(Verifier::iterations);
+    let write = move || {
+        let hash = match scram {
+            Some(iterations) => Verifier::create(password.as_bytes(), &salt, iterations).to_string(),
+            None => Stored::create(password.as_bytes(), &salt),
+        };
+        edit::edit(&files.own, FILE_BYTES_MAX, |text| changed(text, &user, Change::Set(&hash)))
+    };
+    if let Err(response) = written(write).await {
+        return response;
+    }
+    info!("{} has set the password of the user {shown}", name(by));
+    let made = given.is_none().then_some(made);
+    Json(json!({ "api": 1, "password": made, "trouble": taken_up(&desk).await })).into_response()
+}
+
+async fn remove(State(desk): State<Desk>, Part(user): Part<String>, by: Option<Extension<By>>) -> Response {
+    let (staff, shown) = (desk.people.staff().await, plain(&user, NAME_BYTES_MAX));
+    let Some(files) = desk.files(&staff) else { return everybody_may() };
+    if staff.stored(&user).is_none() {
+        let error = format!("there is no user \"{shown}\"");
+        return refuse(StatusCode::NOT_FOUND, "unknown_user", &error);
+    }
+    if let Err(response) = written(move || take_out(&files, &user)).await {
+        return response;
+    }
+    info!("{} has deleted the user {shown}", name(by));
+    Json(json!({ "api": 1, "trouble": taken_up(&desk).await })).into_response()
+}
+
+fn take_out(files: &PasswordFiles, user: &str) -> std::io::Result<()> {
+    let is_configured = !files.are_one() && names(&edit::read(&files.configured, FILE_BYTES_MAX)?, user);
+    let change = if is_configured { Change::Bar } else { Change::Remove };
+    edit::edit(&files.own, FILE_BYTES_MAX, |text| changed(text, user, change))
+}
+
+fn everybody_may() -> Response {
+    let error = "there are no users here: set access.password_file, then run tidegate reload";
+    refuse(StatusCode::CONFLICT, "no_users", error)
+}
+
+fn check_password(password: &str) -> Result<(), String> {
+    match password.len() {
+        0 => Err("the password is empty".into()),
+        length if length > PASSWORD_BYTES_MAX => {
+            Err(format!("the password is longer than {PASSWORD_BYTES_MAX} bytes"))
+        }
+        _ if password.chars().any(char::is_control) => Err("the password holds a control character".into()),
+        _ => Ok(()),
+    }
+}
+
+fn random<const BYTES: usize>() -> Option<[u8; BYTES]> {
+    let mut bytes = [0; BYTES];
+    SystemRandom::new().fill(&mut bytes).is_ok().then_some(bytes)
+}
+
+/// Hashing takes long, and so may a card.
+async fn written(write: impl FnOnce() -> std::io::Result<()> + Send + 'static) -> Result<(), Response> {
+    let done = tokio::task::spawn_blocking(write).await.map_err(std::io::Error::other).flatten();
+    done.map_err(|error| {
+        let error = format!("the password file of the page cannot be written: {error}; nothing was changed");
+        refuse(StatusCode::SERVICE_UNAVAILABLE, "not_written", &error)
+    })
+}
+
+/// Puts into force what was written; a sentence, if something is in the way.
+async fn taken_up(desk: &Desk) -> Option<String> {
+    let what = desk.reloads.reload().await.err()?;
+    Some(format!("It is written, and counts once the configuration is in order: {what}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn whoever_stands_in_the_configured_file_is_barred_however_that_was_saved() {
+        let folder = tempfile::tempdir().unwrap();
+        let files = PasswordFiles {
+            configured: folder.path().join("users.txt"),
+            own: folder.path().join("passwords"),
+        };
+        let text = "\u{feff}ann:$one\r\nbob:$two\r\n";
+        let wide: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for saved in [text.as_bytes(), &wide[..]] {
+            std::fs::write(&files.configured, saved).unwrap();
+            for user in ["ann", "bob"] {
+                take_out(&files, user).unwrap();
+            }
+            let own = std::fs::read_to_string(&files.own).unwrap();
+            assert!(own.ends_with("\nann:!\nbob:!\n"), "{own}");
+            std::fs::remove_file(&files.own).unwrap();
+        }
+    }
+}

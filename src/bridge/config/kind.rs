@@ -1,0 +1,205 @@
+//! Which protocol an upstream speaks, and what that asks of a link's rules. Pure.
+//!
+//! Brokers that speak no MQTT name a message by levels with dots between them. [`dotted`] gives each topic a name of its own there.
+
+use super::rules::Mistake;
+use super::template::encoded;
+use super::{LinkConfig, Rule};
+
+/// The protocol of an upstream.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Kind {
+    /// MQTT.
+    #[default]
+    Mqtt,
+    /// STOMP, as RabbitMQ and ActiveMQ speak it.
+    Stomp,
+    /// NATS, with JetStream.
+    Nats,
+}
+
+impl Kind {
+    /// What the upstream at this URL speaks, by the scheme.
+    #[must_use]
+    pub fn of(url: &str) -> Self {
+        match url.split_once("://").map(|(scheme, _)| scheme) {
+            Some("stomp" | "stomps" | "stomp+ssl") => Self::Stomp,
+            Some("nats" | "nats+tls") => Self::Nats,
+            _ => Self::Mqtt,
+        }
+    }
+
+    /// The beginning of a URL, without the `://`.
+    #[must_use]
+    pub fn scheme(self, tls: bool) -> &'static str {
+        match (self, tls) {
+            (Self::Mqtt, false) => "mqtt",
+            (Self::Mqtt, true) => "mqtts",
+            (Self::Stomp, false) => "stomp",
+            (Self::Stomp, true) => "stomps",
+            (Self::Nats, false) => "nats",
+            (Self::Nats, true) => "nats+tls",
+        }
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Mqtt => "MQTT",
+            Self::Stomp => "STOMP",
+            Self::Nats => "NATS",
+        }
+    }
+}
+
+/// The topic as a name whose levels have dots between them: `hall 1/v1.0` becomes `hall%201.v1%2E0`. Different topics stay different, and
+/// no part of them means anything to a broker.
+#[must_use]
+pub fn dotted(topic: &str) -> String {
+    let level = |level: &str| match level {
+        "" => "_".to_owned(),
+        "_" => "%5F".to_owned(),
+        _ => encoded(level).replace('.', "%2E"),
+    };
+    topic.split('/').map(level).collect::<Vec<_>>().join(".")
+}
+
+/// Refuses what an upstream of this kind cannot do.
+///
+/// # Errors
+/// The first [`Mistake`].
+pub fn check(config: &LinkConfig) -> Result<(), Mistake> {
+    let kind = config.kind;
+    if kind == Kind::Mqtt {
+        return Ok(());
+    }
+    let name = kind.name();
+    if !config.inbound.is_empty() {
+        let what = format!(
+            "over {name} messages go up only: take the rules `in` out, or add a bridge for them that reaches the same broker with mqtt://"
+        );
+        return Err(mistake("in[0]", what));
+    }
+    if config.presence.is_some() {
+        let what = format!("{name} knows no retained topics: write state_at = \"here\"");
+        return Err(mistake("state_at", what));
+    }
+    for (i, rule) in config.out.iter().enumerate() {
+        if rule.topic_property.is_some() {
+            let what = format!(
+                "over {name} each message has the topic here in its header `topic`: take this key out"
+            );
+            return Err(mistake(&format!("out[{i}].topic_property"), what));
+        }
+        let (key, text) = match &rule.remote_topic {
+            Some(template) => ("remote_topic", template.fill("t")),
+            None => ("remote_prefix", rule.remote_prefix.clone()),
+        };
+        let checked = if kind == Kind::Stomp { check_destination(&text) } else { check_subject(&text, rule) };
+        checked.map_err(|what| mistake(&format!("out[{i}].{key}"), what))?;
+    }
+    Ok(())
+}
+
+fn mistake(key: &str, what: String) -> Mistake {
+    Mistake { key: Some(key.to_owned()), what }
+}
+
+fn check_destination(text: &str) -> Result<(), String> {
+    if text.is_empty() || (text.contains('/') && !text.starts_with('/')) {
+        return Err(format!(
+            "`{text}` does not say where the broker takes the messages: write remote_topic = \"/queue/NAME\" for one queue, or \
+             remote_prefix = \"/queue/NAME.\" for one queue for each topic"
+        ));
+    }
+    Ok(())
+}
+
+fn check_subject(text: &str, rule: &Rule) -> Result<(), String> {
+    let is_whole = rule.remote_topic.is_some() || rule.filter.is_empty();
+    let inner = if is_whole { text } else { text.strip_suffix('.').unwrap_or(text) };
+    let is_fine = |token: &str| !token.is_empty() && !token.contains(['*', '>']);
+    if let Some(wrong) = text.chars().find(|c| !c.is_ascii_graphic() || *c == '/') {
+        return Err(format!(
+            "`{text}` is no subject: it must not hold {wrong:?}; levels have dots between them, such as \"sites.17.\""
+        ));
+    }
+    if !text.is_empty() && !inner.split('.').all(is_fine) {
+        return Err(format!("`{text}` is no subject: it has an empty level, * or >"));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::address::Address;
+    use crate::config::template::Template;
+    use crate::presence::Presence;
+
+    fn config(kind: Kind, rule: Rule) -> LinkConfig {
+        LinkConfig {
+            name: "central".into(),
+            client_id: "gateway-17".into(),
+            kind,
+            addresses: vec![Address { host: "h".into(), port: 1, tls: false }],
+            out: vec![Rule { is_dotted: true, ..rule }],
+            ..LinkConfig::default()
+        }
+    }
+
+    fn prefix(text: &str) -> Rule {
+        Rule { remote_prefix: text.into(), ..Rule::default() }
+    }
+
+    fn whole(text: &str) -> Rule {
+        Rule { remote_topic: Some(Template::parse(text).unwrap()), ..Rule::default() }
+    }
+
+    #[test]
+    fn each_topic_has_a_name_of_its_own_that_means_nothing_to_a_broker() {
+        for (topic, name) in [
+            ("sensors/a", "sensors.a"),
+            ("spBv1.0/hall 1/é", "spBv1%2E0.hall%201.%C3%A9"),
+            ("a,queue://b?x=1", "a%2Cqueue%3A._.b%3Fx%3D1"),
+            ("/*/>/_/", "_.%2A.%3E.%5F._"),
+            ("50%2E", "50%252E"),
+        ] {
+            assert_eq!(dotted(topic), name);
+        }
+    }
+
+    #[test]
+    fn rules_that_the_kind_of_upstream_cannot_follow_are_refused_at_their_key() {
+        let telling = Rule { topic_property: Some("topic".into()), ..prefix("/queue/") };
+        for (kind, rule, key, part) in [
+            (Kind::Stomp, prefix(""), "out[0].remote_prefix", "/queue/NAME"),
+            (Kind::Stomp, prefix("sites/17/"), "out[0].remote_prefix", "/queue/NAME"),
+            (Kind::Stomp, whole("sites/17"), "out[0].remote_topic", "/queue/NAME"),
+            (Kind::Stomp, telling, "out[0].topic_property", "header `topic`"),
+            (Kind::Nats, prefix("sites/17/"), "out[0].remote_prefix", "'/'"),
+            (Kind::Nats, prefix("sites 17."), "out[0].remote_prefix", "' '"),
+            (Kind::Nats, prefix("sites..17."), "out[0].remote_prefix", "empty level"),
+            (Kind::Nats, whole("sites.17."), "out[0].remote_topic", "empty level"),
+            (Kind::Nats, whole("sites.>"), "out[0].remote_topic", "* or >"),
+        ] {
+            let found = crate::config::rules::check(&config(kind, rule)).unwrap_err();
+            assert!(found.key.as_deref() == Some(key) && found.what.contains(part), "{found:?}");
+        }
+        let coming = LinkConfig { inbound: vec![Rule::default()], ..config(Kind::Nats, prefix("")) };
+        assert_eq!(crate::config::rules::check(&coming).unwrap_err().key.as_deref(), Some("in[0]"));
+        let told = LinkConfig { presence: Some(Presence::default()), ..config(Kind::Nats, prefix("")) };
+        assert_eq!(crate::config::rules::check(&told).unwrap_err().key.as_deref(), Some("state_at"));
+    }
+
+    #[test]
+    fn queues_exchanges_and_subjects_are_taken() {
+        for rule in
+            [prefix("/queue/"), prefix("/exchange/amq.topic/site17."), whole("/queue/a"), whole("orders")]
+        {
+            assert_eq!(crate::config::rules::check(&config(Kind::Stomp, rule)), Ok(()));
+        }
+        for rule in [prefix(""), prefix("sites.17."), prefix("x"), whole("sites.17"), whole("sites.%t")] {
+            assert_eq!(crate::config::rules::check(&config(Kind::Nats, rule)), Ok(()));
+        }
+    }
+}

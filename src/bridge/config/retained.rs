@@ -1,0 +1,73 @@
+//! What the configuration means for the retained values at the central brokers. Pure.
+
+use tidegate_model::api::{RetainHandling, SubscribeFilter};
+use tidegate_model::link::placement::fnv;
+use tidegate_model::link::priority::Lane;
+use tidegate_model::link::retained::{RetainedBridge, RetainedLink, RetainedRule};
+
+use super::kind::Kind;
+use super::rules::{Direction, RuleSet};
+use super::{LinkConfig, Rule};
+use crate::targets::sharding::mark;
+
+impl LinkConfig {
+    /// The central broker is to retain what this broker retains on the topics of the rule.
+    #[must_use]
+    pub fn syncs_retained(&self, rule: &Rule) -> bool {
+        self.kind == Kind::Mqtt && rule.keeps_retain()
+    }
+
+    /// What the link's session for a priority subscribes to here. A new filter brings the retained values
+    /// along, unless they are kept equal anyway.
+    #[must_use]
+    pub fn local_subscriptions(&self, lane: Lane) -> Vec<SubscribeFilter> {
+        let rules = RuleSet::new(Direction::Out, &self.out);
+        let mut filters = rules.local_subscriptions(lane, RetainHandling::SendIfNew);
+        for asked in &mut filters {
+            let first = rules.subscriptions().find(|(filter, _)| **filter == *asked.filter);
+            if first.is_some_and(|(_, rule)| self.syncs_retained(rule)) {
+                asked.options.retain_handling = RetainHandling::Skip;
+            }
+        }
+        filters
+    }
+
+    /// Identifies the central broker at an address, across restarts.
+    pub(crate) fn central_id(&self, address: usize) -> u64 {
+        fnv(self.url(address).unwrap_or_default().as_bytes())
+    }
+
+    fn retained_rule(&self, rule: &Rule) -> RetainedRule {
+        // The filter decides whether a topic is forwarded, not where to.
+        let destination = Rule { filter: String::new(), ..rule.clone() };
+        RetainedRule {
+            filter: format!("{}{}", rule.local_prefix, rule.filter).into(),
+            prefix: rule.local_prefix.as_str().into(),
+            target: self.syncs_retained(rule).then(|| mark(&[destination], self.via_id())),
+        }
+    }
+}
+
+/// The bridges that forward retained values, with all their links.
+#[must_use]
+pub fn bridges(links: &[LinkConfig]) -> Vec<RetainedBridge> {
+    let mut bridges: Vec<RetainedBridge> = Vec::new();
+    for first in links.iter().filter(|link| !link.is_over()) {
+        let is_known = bridges.iter().any(|bridge| *bridge.name == *first.bridge());
+        if is_known || !first.out.iter().any(|rule| first.syncs_retained(rule)) {
+            continue;
+        }
+        let of_bridge =
+            links.iter().filter(|link| link.bridge() == first.bridge()).map(|link| RetainedLink {
+                client_id: link.session_id().into(),
+                home: link.central_id(0),
+                is_over: link.is_over(),
+            });
+        bridges.push(RetainedBridge {
+            name: first.bridge().into(),
+            rules: first.out.iter().map(|rule| first.retained_rule(rule)).collect(),
+            links: of_bridge.collect(),
+        });
+    }
+    bridges
+}

@@ -1,0 +1,507 @@
+//! Which topics cross a link and under which name; which configurations would loop. Pure.
+//!
+//! A rule's filter is shared by both sides: `local_prefix + filter` is what the local broker matches, `remote_prefix + filter`
+//! what the upstream matches. A topic that crosses loses the one prefix and gains the other. The first rule that matches
+//! decides; the others do not see the message. A topic that matches only as the parent of `#` lacks the prefix and stays. A rule with
+//! `remote_topic` gives all that it matches the name that the template makes.
+//!
+//! Loops are stopped in three places: No Local at both brokers keeps a link from hearing itself; a user property lists the
+//! gateways that a message has crossed (see [`path`]), so that one that comes home over other brokers is dropped; and where the
+//! protocol has neither (MQTT 3.1.1), [`check`] refuses rules whose remote filters overlap.
+
+use std::collections::BTreeMap;
+
+use tidegate_model::api::{RetainHandling, SubscribeFilter, SubscribeOptions};
+use tidegate_model::link::goes_in_circles;
+use tidegate_model::link::keep_qos0::KeepQos0;
+use tidegate_model::link::priority::Lane;
+use tidegate_model::message::{Properties, Qos};
+use tidegate_model::topic;
+
+use super::{ADDRESSES_MAX, LinkConfig, Protocol, RULES_MAX, Rule, WINDOW_MAX, kind, stamps, template};
+
+/// Longest topic name that MQTT can carry, in bytes.
+pub(crate) const TOPIC_BYTES_MAX: usize = 65_535;
+/// The smallest packet limit that makes sense, in bytes: everything but PUBLISH fits.
+const PACKET_BYTES_MIN: u32 = 1024;
+
+/// The way a rule looks at a link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Direction {
+    /// From the local broker to the upstream.
+    Out,
+    /// From the upstream to the local broker.
+    In,
+}
+
+/// The rules of one direction, in order.
+#[derive(Clone, Debug)]
+pub struct RuleSet {
+    direction: Direction,
+    rules: Vec<(Rule, String)>,
+}
+
+impl RuleSet {
+    /// Keeps a copy of `rules`, which [`check`] has accepted.
+    #[must_use]
+    pub fn new(direction: Direction, rules: &[Rule]) -> Self {
+        let with_filter = |rule: &Rule| (rule.clone(), source_filter(direction, rule));
+        Self { direction, rules: rules.iter().map(with_filter).collect() }
+    }
+
+    /// There are no rules: nothing crosses.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.rules.is_empty()
+    }
+
+    /// Each rule with the filter to subscribe to at the side where messages come from.
+    pub fn subscriptions(&self) -> impl ExactSizeIterator<Item = (&str, &Rule)> {
+        self.rules.iter().map(|(rule, filter)| (filter.as_str(), rule))
+    }
+
+    /// What one of a link's sessions subscribes to at the local broker: each filter of its lane once, at the highest level that its
+    /// rules ask for. Rules of other lanes count too, if both match some topic: the first rule that matches decides.
+    #[must_use]
+    pub fn local_subscriptions(&self, lane: Lane, retain_handling: RetainHandling) -> Vec<SubscribeFilter> {
+        let mut levels: BTreeMap<&str, Qos> = BTreeMap::new();
+        // What is live comes from the rules of what is normal.
+        let lane = if lane == Lane::Live { Lane::Normal } else { lane };
+        let of_lane = self.subscriptions().filter(|(_, rule)| rule.priority == lane);
+        levels.extend(of_lane.map(|(filter, _)| (filter, Qos::AtMostOnce)));
+        for (filter, level) in &mut levels {
+            let counts = |(other, rule): &(&str, &Rule)| {
+                other == filter || (rule.priority != lane && topic::overlap(other, filter))
+            };
+            let asked = self.subscriptions().filter(counts).map(|(_, rule)| rule.qos).max();
+            *level = asked.unwrap_or_default().min(Qos::AtLeastOnce);
+        }
+        let filters = levels.into_iter().map(|(filter, qos)| SubscribeFilter {
+            filter: filter.into(),
+            options: SubscribeOptions { qos, no_local: true, retain_as_published: true, retain_handling },
+        });
+        filters.collect()
+    }
+
+    /// Topics that a filter matches though they do not cross: a local prefix itself, as the parent of `#`.
+    pub fn uncovered_topics(&self) -> impl Iterator<Item = Box<str>> {
+        let prefixes = self.rules.iter().map(|(rule, _)| rule.local_prefix.as_str());
+        let parents = prefixes.flat_map(|prefix| [prefix, prefix.strip_suffix('/').unwrap_or(prefix)]);
+        let is_matched = |name: &str| self.rules.iter().any(|(_, filter)| topic::matches(filter, name));
+        parents
+            .filter(move |name| !name.is_empty() && is_matched(name) && self.map(name).is_none())
+            .map(Into::into)
+    }
+
+    /// The topics on which QoS 0 messages join the bridge's queues. `None`: no rule says `keep_qos0`.
+    #[must_use]
+    pub fn keep_qos0(&self) -> Option<KeepQos0> {
+        KeepQos0::new(self.subscriptions().map(|(filter, rule)| (filter, rule.keep_qos0)))
+    }
+
+    /// The filters of the lanes that leave before this one: what they match does not join its queue.
+    #[must_use]
+    pub fn earlier_filters(&self, lane: Lane) -> Vec<Box<str>> {
+        let earlier = self.subscriptions().filter(|(_, rule)| rule.priority < lane);
+        earlier.map(|(filter, _)| filter.into()).collect()
+    }
+
+    /// The topic under which a message crosses, and the rule that says so; `None`: it does not cross. On the way up it may be longer
+    /// than MQTT can carry: then the message cannot be sent, and is set apart.
+    #[must_use]
+    pub fn map(&self, topic: &str) -> Option<(String, &Rule)> {
+        self.rules.iter().find_map(|(rule, filter)| {
+            let (from, to) = match self.direction {
+                Direction::Out => (&rule.local_prefix, &rule.remote_prefix),
+                Direction::In => (&rule.remote_prefix, &rule.local_prefix),
+            };
+            let rest = topic::matches(filter, topic).then(|| topic.strip_prefix(from.as_str()))??;
+            let mapped = match &rule.remote_topic {
+                Some(template) => template.fill(topic),
+                None if rule.is_dotted && !rule.filter.is_empty() => format!("{to}{}", kind::dotted(rest)),
+                None => format!("{to}{rest}"),
+            };
+            let is_short = mapped.len() <= TOPIC_BYTES_MAX || self.direction == Direction::Out;
+            (!mapped.is_empty() && is_short).then_some((mapped, rule))
+        })
+    }
+}
+
+fn source_filter(direction: Direction, rule: &Rule) -> String {
+    match direction {
+        Direction::Out => format!("{}{}", rule.local_prefix, rule.filter),
+        Direction::In => remote_filter(rule),
+    }
+}
+
+fn remote_filter(rule: &Rule) -> String {
+    match &rule.remote_topic {
+        Some(template) => template.filter(),
+        None => format!("{}{}", rule.remote_prefix, rule.filter),
+    }
+}
+
+/// What the path of a message from upstream says.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Path {
+    /// It may enter.
+    Fresh,
+    /// It has crossed this gateway before, or too many others.
+    Loop,
+}
+
+/// Judges the path of a message from upstream for the gateway `own_id`.
+#[must_use]
+pub fn path(properties: &Properties, own_id: &str) -> Path {
+    if goes_in_circles(properties, own_id) { Path::Loop } else { Path::Fresh }
+}
+
+/// What is wrong with the configuration of a link.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Mistake {
+    /// The key below `[[bridge]]`, such as `url` or `out[0]`. `None`: the link as a whole.
+    pub key: Option<String>,
+    /// What is wrong, and what to do.
+    pub what: String,
+}
+
+impl Mistake {
+    fn at(key: &str, what: impl Into<String>) -> Self {
+        Self { key: Some(key.to_owned()), what: what.into() }
+    }
+
+    fn of_link(what: impl Into<String>) -> Self {
+        Self { key: None, what: what.into() }
+    }
+}
+
+/// Refuses a configuration that cannot work, that would lose messages, or that would loop.
+///
+/// # Errors
+/// The first [`Mistake`].
+pub fn check(config: &LinkConfig) -> Result<(), Mistake> {
+    check_identity(config)?;
+    check_addresses(config)?;
+    check_bounds(config)?;
+    if config.out.is_empty() && config.inbound.is_empty() {
+        return Err(Mistake::of_link("no rules: add at least one [[bridge.out]] or [[bridge.in]]"));
+    }
+    for (kind, rules) in [("out", &config.out), ("in", &config.inbound)] {
+        if rules.len() > RULES_MAX {
+            let what = format!("bridge.{kind}: {} rules, at most {RULES_MAX} are allowed", rules.len());
+            return Err(Mistake::of_link(what));
+        }
+        for (i, rule) in rules.iter().enumerate() {
+            check_rule(kind, rule).map_err(|what| Mistake::at(&format!("{kind}[{i}]"), what))?;
+            check_keep_qos0(rule).map_err(|what| Mistake::at(&format!("{kind}[{i}].keep_qos0"), what))?;
+            template::check(rule, config.protocol)
+                .and_then(|()| stamps::check(rule, config))
+                .map_err(|(key, what)| Mistake::at(&format!("{kind}[{i}].{key}"), what))?;
+        }
+    }
+    kind::check(config)?;
+    match config.protocol {
+        Protocol::V4 => check_no_echo(config),
+        Protocol::V5 => Ok(()),
+    }
+}
+
+fn check_identity(config: &LinkConfig) -> Result<(), Mistake> {
+    let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
+    if config.name.is_empty() || config.name.len() > 64 || !config.name.chars().all(plain) {
+        let what = format!("`{}` must be 1 to 64 letters, digits, `-`, `_` or `.`", config.name);
+        return Err(Mistake::at("name", what));
+    }
+    if config.client_id.is_empty() || config.client_id.len() > TOPIC_BYTES_MAX {
+        return Err(Mistake::at("client_id", "must not be empty: the upstream keeps messages under it"));
+    }
+    let has_password = config.password.is_some() || config.password_file.is_some();
+    if has_password
+        && config.username.as_ref().is_none_or(String::is_empty)
+        && config.protocol == Protocol::V4
+    {
+        let what = "MQTT 3.1.1 has no password without a user name: set `username`";
+        return Err(Mistake::at("password", what));
+    }
+    Ok(())
+}
+
+fn check_addresses(config: &LinkConfig) -> Result<(), Mistake> {
+    if config.addresses.is_empty() || config.addresses.len() > ADDRESSES_MAX {
+        return Err(Mistake::at("url", format!("1 to {ADDRESSES_MAX} addresses are needed")));
+    }
+    let Some(tls) = &config.tls else { return Ok(()) };
+    if !config.addresses.iter().any(|address| address.tls) {
+        let scheme = config.kind.scheme(true);
+        let what = format!("ca_file, cert_file, key_file: no address uses TLS: write {scheme}:// in `url`");
+        return Err(Mistake::of_link(what));
+    }
+    if tls.cert_file.is_some() != tls.key_file.is_some() {
+        return Err(Mistake::of_link("cert_file, key_file: a client certificate needs both"));
+    }
+    Ok(())
+}
+
+fn check_bounds(config: &LinkConfig) -> Result<(), Mistake> {
+    let wrong = [
+        (
+            config.keep_alive_secs == 0,
+            "keep_alive_secs",
+            "must be at least 1, or a dead upstream is never noticed",
+        ),
+        (config.window == 0 || config.window > WINDOW_MAX, "window", "must be 1 to 16384"),
+        (config.inbound_window == 0, "inbound_window", "must be at least 1"),
+        (config.inflight_bytes_max == 0, "inflight_bytes_max", "must be at least 1"),
+        (config.packet_bytes_max < PACKET_BYTES_MIN, "packet_bytes_max", "must be at least 1024"),
+        (config.connect_timeout_millis == 0, "connect_timeout", "must not be 0"),
+        (config.ack_timeout_millis == 0, "ack_timeout", "must not be 0"),
+        (config.backoff_min_millis == 0, "backoff_min", "must not be 0"),
+        (
+            config.backoff_max_millis < config.backoff_min_millis,
+            "backoff_max",
+            "must not be below backoff_min",
+        ),
+    ];
+    let first = wrong.iter().find(|(is_wrong, ..)| *is_wrong);
+    first.map_or(Ok(()), |(_, key, what)| Err(Mistake::at(key, *what)))
+}
+
+fn check_rule(kind: &str, rule: &Rule) -> Result<(), String> {
+    for (key, prefix) in [("local_prefix", &rule.local_prefix), ("remote_prefix", &rule.remote_prefix)] {
+        if prefix.contains(['+', '#', '\0']) {
+            return Err(format!("{key} `{prefix}` must not hold wildcards: they belong into `filter`"));
+        }
+    }
+    // Where names have dots, only the filter here is one.
+    let sides = [("local", &rule.local_prefix), ("remote", &rule.remote_prefix)];
+    for (side, prefix) in &sides[..if rule.is_dotted { 1 } else { 2 }] {
+        let filter = format!("{prefix}{}", rule.filter);
+        if let Err(why) = valid_filter(&filter) {
+            let hint =
+                if prefix.is_empty() || prefix.ends_with('/') { "" } else { "; does the prefix lack a `/`?" };
+            return Err(format!("the {side} filter `{filter}` {why}{hint}"));
+        }
+    }
+    let local = format!("{}{}", rule.local_prefix, rule.filter);
+    if kind == "in" && local.starts_with("$SYS") {
+        return Err(format!("`{local}` would write below $SYS: set another local_prefix"));
+    }
+    Ok(())
+}
+
+fn check_keep_qos0(rule: &Rule) -> Result<(), &'static str> {
+    if rule.keep_qos0 && rule.qos == Qos::AtMostOnce {
+        return Err(
+            "cannot be used with `qos = 0`: stored messages are forwarded with QoS 1. Set `qos = 1`, or remove `keep_qos0`",
+        );
+    }
+    Ok(())
+}
+
+fn valid_filter(filter: &str) -> Result<(), &'static str> {
+    if filter.is_empty() || filter.len() > TOPIC_BYTES_MAX || filter.contains('\0') {
+        return Err("is empty, too long or holds a NUL character");
+    }
+    if filter.starts_with("$share/") {
+        return Err("is a shared subscription, which cannot keep No Local and order");
+    }
+    let mut levels = filter.split('/').peekable();
+    while let Some(level) = levels.next() {
+        if level.contains('#') && (level != "#" || levels.peek().is_some()) {
+            return Err("has `#` elsewhere than alone in the last level");
+        }
+        if level.contains('+') && level != "+" {
+            return Err("has `+` beside other characters of its level");
+        }
+    }
+    Ok(())
+}
+
+/// Messages that go out would come back in, unless the protocol prevents it.
+#[must_use]
+pub fn remote_filters_overlap(config: &LinkConfig) -> bool {
+    overlapping(config).is_some()
+}
+
+/// The first pair of rules whose filters at the upstream overlap.
+fn overlapping(config: &LinkConfig) -> Option<(usize, usize)> {
+    let overlap = |(i, k): &(usize, usize)| {
+        topic::overlap(&remote_filter(&config.out[*i]), &remote_filter(&config.inbound[*k]))
+    };
+    let pairs = (0..config.out.len()).flat_map(|i| (0..config.inbound.len()).map(move |k| (i, k)));
+    pairs.into_iter().find(overlap)
+}
+
+fn check_no_echo(config: &LinkConfig) -> Result<(), Mistake> {
+    let Some((i, k)) = overlapping(config) else { return Ok(()) };
+    let (up, down) = (remote_filter(&config.out[i]), remote_filter(&config.inbound[k]));
+    Err(Mistake::of_link(format!(
+        "bridge.out number {} publishes to `{up}` at the upstream and bridge.in number {} subscribes to `{down}` there: messages \
+         would come back. MQTT 3.1.1 cannot prevent that: set `protocol = 5`, or choose prefixes that do not overlap",
+        i + 1,
+        k + 1
+    )))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use tidegate_model::link::{HOPS_MAX, VIA_PROPERTY};
+
+    use super::*;
+    use crate::config::TlsConfig;
+    use crate::config::address::Address;
+    use crate::config::template::Template;
+
+    fn rule(filter: &str, local: &str, remote: &str) -> Rule {
+        Rule {
+            filter: filter.into(),
+            local_prefix: local.into(),
+            remote_prefix: remote.into(),
+            ..Rule::default()
+        }
+    }
+
+    fn config(out: Vec<Rule>, inbound: Vec<Rule>) -> LinkConfig {
+        LinkConfig {
+            name: "cloud".into(),
+            client_id: "gw".into(),
+            addresses: vec![Address { host: "h".into(), port: 1, tls: false }],
+            out,
+            inbound,
+            ..LinkConfig::default()
+        }
+    }
+
+    #[test]
+    fn the_first_matching_rule_decides_the_name() {
+        let rules = [rule("#", "plant/", "site7/"), rule("plant/#", "", "raw/")];
+        let out = RuleSet::new(Direction::Out, &rules);
+        assert_eq!(out.map("plant/a").unwrap().0, "site7/a");
+        assert_eq!(
+            out.map("plant").unwrap().0,
+            "raw/plant",
+            "the parent level lacks the first rule's prefix"
+        );
+        assert!(out.map("other").is_none());
+        assert_eq!(out.subscriptions().map(|s| s.0).collect::<Vec<_>>(), ["plant/#", "plant/#"]);
+    }
+
+    #[test]
+    fn an_empty_filter_gives_one_topic_another_name() {
+        let rules = vec![rule("", "pump/temp", "site 17/t")];
+        assert_eq!(check(&config(rules.clone(), rules.clone())), Ok(()));
+        let out = RuleSet::new(Direction::Out, &rules);
+        assert_eq!(out.map("pump/temp").map(|(topic, _)| topic).as_deref(), Some("site 17/t"));
+        assert_eq!(out.map("pump/temp/x"), None);
+        let inbound = RuleSet::new(Direction::In, &rules);
+        assert_eq!(inbound.map("site 17/t").map(|(topic, _)| topic).as_deref(), Some("pump/temp"));
+    }
+
+    #[test]
+    fn many_topics_go_to_one_or_into_one_level_of_it() {
+        let to = |template: &str| {
+            let remote_topic = Some(Template::parse(template).unwrap());
+            [Rule { remote_topic, ..rule("sensors/#", "", "") }]
+        };
+        let events = "devices/gw/messages/events/";
+        let out = RuleSet::new(Direction::Out, &to(events));
+        assert_eq!(out.map("sensors/a").unwrap().0, events);
+        assert_eq!(out.map("sensors/hall/b").unwrap().0, events);
+        assert!(out.map("other").is_none());
+        let out = RuleSet::new(Direction::Out, &to("devices/gw/messages/events/topic=%t"));
+        assert_eq!(out.map("sensors/a b").unwrap().0, format!("{events}topic=sensors%2Fa%20b"));
+    }
+
+    #[test]
+    fn messages_that_would_come_back_from_a_made_topic_are_refused_for_311() {
+        let remote_topic = Some(Template::parse("site/%t").unwrap());
+        let mut link =
+            config(vec![Rule { remote_topic, ..rule("#", "", "") }], vec![rule("+", "in/", "site/")]);
+        link.protocol = Protocol::V4;
+        assert!(check(&link).unwrap_err().what.contains("publishes to `site/+`"));
+    }
+
+    #[test]
+    fn a_topic_that_would_become_empty_does_not_cross_nor_come_down_too_long() {
+        let out = RuleSet::new(Direction::Out, &[rule("#", "a/", "")]);
+        assert!(out.map("a/").is_none());
+        assert_eq!(out.uncovered_topics().collect::<Vec<_>>(), ["a/".into(), "a".into()]);
+        let inbound = RuleSet::new(Direction::In, &[rule("#", &"r".repeat(65_000), "")]);
+        assert!(inbound.map(&"t".repeat(600)).is_none());
+    }
+
+    #[test]
+    fn a_message_that_came_through_here_or_through_too_many_gateways_is_a_loop() {
+        let hop = |id: &str| (VIA_PROPERTY.into(), id.into());
+        let via = |user| Properties { user, ..Properties::default() };
+        assert_eq!(path(&via(vec![hop("other"), ("x".into(), "gw".into())]), "gw"), Path::Fresh);
+        assert_eq!(path(&via(vec![hop("other"), hop("gw")]), "gw"), Path::Loop);
+        assert_eq!(path(&via(vec![hop("other"); HOPS_MAX]), "gw"), Path::Loop);
+    }
+
+    #[test]
+    fn overlapping_remote_filters_are_refused_for_311_with_both_rules_and_the_remedy() {
+        let mut overlapping = config(vec![rule("#", "", "site/")], vec![rule("cmd/#", "", "site/")]);
+        overlapping.protocol = Protocol::V4;
+        let Mistake { key, what: text } = check(&overlapping).unwrap_err();
+        assert_eq!(key, None);
+        for part in ["bridge.out number 1", "`site/#`", "bridge.in number 1", "`site/cmd/#`", "protocol = 5"]
+        {
+            assert!(text.contains(part), "{text}");
+        }
+        overlapping.protocol = Protocol::V5;
+        assert_eq!(check(&overlapping), Ok(()));
+        let mut apart = config(vec![rule("data/#", "", "up/")], vec![rule("cmd/#", "", "down/")]);
+        apart.protocol = Protocol::V4;
+        assert_eq!(check(&apart), Ok(()));
+    }
+
+    #[test]
+    fn mistakes_are_named_with_their_key() {
+        let good = config(vec![rule("#", "", "")], vec![]);
+        assert_eq!(check(&good), Ok(()));
+        type Case = (Option<&'static str>, &'static str, fn(&mut LinkConfig));
+        let cases: [Case; 13] = [
+            (None, "no rules", |c| c.out.clear()),
+            (Some("name"), "`a/b` must be", |c| c.name = "a/b".into()),
+            (Some("client_id"), "must not be empty", |c| c.client_id.clear()),
+            (Some("url"), "addresses are needed", |c| c.addresses.clear()),
+            (Some("keep_alive_secs"), "at least 1", |c| c.keep_alive_secs = 0),
+            (Some("window"), "must be 1 to", |c| c.window = 0),
+            (None, "mqtts://", |c| c.tls = Some(TlsConfig::default())),
+            (Some("out[0]"), "local_prefix `a/+/`", |c| c.out[0].local_prefix = "a/+/".into()),
+            (Some("out[0]"), "lack a `/`", |c| c.out[0].local_prefix = "a".into()),
+            (Some("out[1]"), "`a/#/b` has `#`", |c| c.out.push(rule("a/#/b", "", ""))),
+            (Some("out[0]"), "shared", |c| c.out[0].filter = "$share/g/a".into()),
+            (Some("in[0]"), "below $SYS", |c| c.inbound = vec![rule("$SYS/#", "", "")]),
+            (Some("password"), "set `username`", |c| {
+                c.protocol = Protocol::V4;
+                c.password = Some(crate::config::Secret("x".into()));
+            }),
+        ];
+        for (key, part, change) in cases {
+            let mut config = good.clone();
+            change(&mut config);
+            let mistake = check(&config).unwrap_err();
+            assert_eq!(mistake.key.as_deref(), key, "{mistake:?}");
+            assert!(mistake.what.contains(part), "{mistake:?}");
+        }
+    }
+
+    proptest! {
+        #![proptest_config(tidegate_model::testing::proptest_config())]
+
+        #[test]
+        fn coming_in_undoes_going_out(
+            topic in "[a-c/]{1,12}", local in "([a-c]{1,3}/){0,2}", remote in "([x-z]{1,3}/){0,2}"
+        ) {
+            let rules = [rule("#", &local, &remote)];
+            let (out, inbound) = (RuleSet::new(Direction::Out, &rules), RuleSet::new(Direction::In, &rules));
+            let here = format!("{local}{topic}");
+            let (there, _) = out.map(&here).expect("it matches `#` behind its prefix");
+            prop_assert_eq!(&there, &format!("{remote}{topic}"));
+            prop_assert_eq!(inbound.map(&there).map(|m| m.0), Some(here));
+        }
+    }
+}

@@ -1,0 +1,225 @@
+//! A topic at the upstream that is made of the topic here: `devices/gateway-17/messages/events/topic=%t`. Pure.
+//!
+//! `%t` stands for the topic, percent-encoded as in the query of a URL, so that it is a part of one level. `%%` is a percent sign.
+//! A user property can tell the topic instead.
+
+use std::fmt::Write;
+
+use tidegate_model::link::VIA_PROPERTY;
+use tidegate_model::message::Message;
+
+use super::rules::TOPIC_BYTES_MAX;
+use super::{Protocol, Rule};
+
+/// The topic, taken apart once.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Template {
+    /// The text around the places where the topic goes; at least one.
+    pieces: Vec<String>,
+}
+
+impl Template {
+    /// Takes `text` apart.
+    ///
+    /// # Errors
+    /// A sentence about a `%` that stands for nothing.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let mut pieces = vec![String::new()];
+        let mut rest = text.chars();
+        while let Some(c) = rest.next() {
+            let piece = pieces.last_mut().expect("it begins with one");
+            match (c, if c == '%' { rest.next() } else { None }) {
+                ('%', Some('t')) => pieces.push(String::new()),
+                ('%', Some('%')) => piece.push('%'),
+                ('%', other) => {
+                    let other = other.map(String::from).unwrap_or_default();
+                    return Err(format!(
+                        "%{other} stands for nothing: write %t for the topic, %% for a percent sign"
+                    ));
+                }
+                _ => piece.push(c),
+            }
+        }
+        Ok(Self { pieces })
+    }
+
+    /// The topic occurs in it, so that different topics stay different.
+    #[must_use]
+    pub fn holds_topic(&self) -> bool {
+        self.pieces.len() > 1
+    }
+
+    /// The name at the upstream for `topic`.
+    #[must_use]
+    pub fn fill(&self, topic: &str) -> String {
+        if self.holds_topic() { self.pieces.join(&encoded(topic)) } else { self.pieces[0].clone() }
+    }
+
+    /// A filter that matches every name that [`fill`](Self::fill) makes.
+    #[must_use]
+    pub fn filter(&self) -> String {
+        // No topic has this character, so it marks the levels with a topic in them.
+        let marked = self.pieces.join("\0");
+        let levels: Vec<&str> =
+            marked.split('/').map(|level| if level.contains('\0') { "+" } else { level }).collect();
+        levels.join("/")
+    }
+}
+
+impl Rule {
+    /// Whether RETAIN goes up. The last value of a topic that others share would belong to none of them.
+    #[must_use]
+    pub fn keeps_retain(&self) -> bool {
+        self.retain && self.remote_topic.as_ref().is_none_or(Template::holds_topic)
+    }
+
+    /// The message with its local topic in a user property, if the rule asks for it.
+    #[must_use]
+    pub fn with_topic(&self, message: &Message) -> Message {
+        let Some(name) = &self.topic_property else { return message.clone() };
+        let mut properties = message.properties().cloned().unwrap_or_default();
+        properties.user.push((name.as_str().into(), message.topic().into()));
+        message.with_properties(properties)
+    }
+}
+
+/// Checks what a rule says about the topic at the upstream.
+///
+/// # Errors
+/// The key, what is wrong with it, and the remedy.
+pub(crate) fn check(rule: &Rule, protocol: Protocol) -> Result<(), (&'static str, String)> {
+    if let Some(template) = &rule.remote_topic {
+        check_topic(template, rule).map_err(|what| ("remote_topic", what))?;
+    }
+    if let Some(name) = &rule.topic_property {
+        if protocol == Protocol::V4 {
+            let what = "MQTT 3.1.1 has no user properties: write %t into remote_topic, or set `protocol = 5`";
+            return Err(("topic_property", what.into()));
+        }
+        check_property(name, "topic").map_err(|what| ("topic_property", what))?;
+    }
+    Ok(())
+}
+
+fn check_topic(template: &Template, rule: &Rule) -> Result<(), String> {
+    let text = template.pieces.join("%t");
+    let shortest = template.fill("t").len();
+    if !rule.remote_prefix.is_empty() {
+        return Err(
+            "is the whole topic at the upstream, so remote_prefix has no meaning: remove one of them".into(),
+        );
+    }
+    if text.is_empty() {
+        return Err("is empty: write the topic at the upstream, or remove the key".into());
+    }
+    if text.contains(['+', '#', '\0']) {
+        return Err(format!("`{text}` is no topic: it must not hold +, # or a NUL character"));
+    }
+    if shortest > TOPIC_BYTES_MAX {
+        return Err(format!("makes topics of {shortest} bytes, MQTT carries at most {TOPIC_BYTES_MAX}"));
+    }
+    Ok(())
+}
+
+/// Checks the name of a user property that a rule adds.
+pub(crate) fn check_property(name: &str, example: &str) -> Result<(), String> {
+    if name.is_empty() || name.len() > TOPIC_BYTES_MAX || name.contains('\0') {
+        return Err(format!("must be the name of a user property, such as \"{example}\""));
+    }
+    if name == VIA_PROPERTY {
+        return Err(format!(
+            "{VIA_PROPERTY} tells the way of a message: choose another name, such as \"{example}\""
+        ));
+    }
+    Ok(())
+}
+
+/// Percent-encoded, as in the query of a URL.
+pub(crate) fn encoded(topic: &str) -> String {
+    let mut text = String::with_capacity(topic.len() * 2);
+    for byte in topic.bytes() {
+        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
+            text.push(char::from(byte));
+        } else {
+            write!(text, "%{byte:02X}").expect("writing into a string cannot fail");
+        }
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use tidegate_model::message::MessageHead;
+
+    use super::*;
+
+    #[test]
+    fn the_topic_is_one_percent_encoded_part_of_a_level() {
+        let template = Template::parse("devices/gw/messages/events/topic=%t&unit=100%%").unwrap();
+        assert_eq!(
+            template.fill("sensors/hall 1/ö&b"),
+            "devices/gw/messages/events/topic=sensors%2Fhall%201%2F%C3%B6%26b&unit=100%"
+        );
+        assert_eq!(template.filter(), "devices/gw/messages/events/+");
+        assert!(template.holds_topic());
+    }
+
+    #[test]
+    fn a_whole_topic_takes_everything() {
+        let template = Template::parse("devices/gw/messages/events/").unwrap();
+        assert_eq!(template.fill("sensors/a"), "devices/gw/messages/events/");
+        assert_eq!(template.filter(), "devices/gw/messages/events/");
+        assert!(!template.holds_topic());
+    }
+
+    #[test]
+    fn a_percent_sign_that_stands_for_nothing_is_refused() {
+        for bad in ["a/%x", "a/%", "%T"] {
+            let said = Template::parse(bad).unwrap_err();
+            assert!(said.contains("%t for the topic"), "{said}");
+        }
+    }
+    fn to(template: &str) -> Rule {
+        Rule { remote_topic: Some(Template::parse(template).unwrap()), ..Rule::default() }
+    }
+
+    fn telling(name: &str) -> Rule {
+        Rule { topic_property: Some(name.into()), ..Rule::default() }
+    }
+
+    #[test]
+    fn what_cannot_work_is_refused_at_its_key() {
+        for (rule, key, part) in [
+            (to(""), "remote_topic", "is empty"),
+            (to("a/+/%t"), "remote_topic", "`a/+/%t` is no topic"),
+            (to("a/#"), "remote_topic", "is no topic"),
+            (to(&"a".repeat(65_536)), "remote_topic", "topics of 65536 bytes"),
+            (Rule { remote_prefix: "x/".into(), ..to("a") }, "remote_topic", "remove one of them"),
+            (telling(""), "topic_property", "name of a user property"),
+            (telling(VIA_PROPERTY), "topic_property", "choose another name"),
+        ] {
+            let (at, what) = check(&rule, Protocol::V5).unwrap_err();
+            assert!(at == key && what.contains(part), "{at}: {what}");
+        }
+        assert_eq!(check(&Rule { topic_property: Some("topic".into()), ..to("a/%t") }, Protocol::V5), Ok(()));
+        assert_eq!(check(&to("a/%t"), Protocol::V4), Ok(()));
+        assert!(check(&telling("topic"), Protocol::V4).unwrap_err().1.contains("protocol = 5"));
+    }
+
+    #[test]
+    fn a_user_property_tells_the_local_topic_behind_those_of_the_sender() {
+        let message = Message::new("sensors/a", b"21", MessageHead::default());
+        assert!(Rule::default().with_topic(&message).properties().is_none());
+        let once = telling("topic").with_topic(&message);
+        assert_eq!((once.topic(), once.payload()), ("sensors/a", &b"21"[..]));
+        let twice = telling("b").with_topic(&once);
+        let told = [("topic".into(), "sensors/a".into()), ("b".into(), "sensors/a".into())];
+        assert_eq!(twice.properties().unwrap().user, told);
+    }
+
+    #[test]
+    fn retain_goes_up_only_while_topics_stay_apart() {
+        assert!(Rule::default().keeps_retain() && to("a/%t").keeps_retain() && !to("a").keeps_retain());
+        assert!(!Rule { retain: false, ..to("a/%t") }.keeps_retain());
+    }
+}

@@ -1,0 +1,202 @@
+//! Name lookup and opening of TCP connections, to an upstream or to the proxy in front of it.
+//!
+//! A name lookup runs on a thread of its own, since the system's resolver cannot be interrupted; never more than one at a time
+//! for a link, however long it hangs. The thread is not waited for when the process stops.
+//!
+//! Bounds: one lookup thread, [`SOCKET_ADDRESSES_MAX`] addresses of a name.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::net::{TcpSocket, TcpStream};
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+
+use crate::config::LinkConfig;
+
+/// Addresses of one name that are tried.
+const SOCKET_ADDRESSES_MAX: usize = 8;
+/// Stack of the lookup thread in bytes.
+const LOOKUP_STACK_BYTES: usize = 512 << 10;
+
+/// Turns a name and a port into addresses; may block.
+pub type Lookup = Arc<dyn Fn(&str, u16) -> io::Result<Vec<SocketAddr>> + Send + Sync>;
+
+/// The system's resolver.
+pub fn system_lookup() -> Lookup {
+    Arc::new(|host, port| Ok((host, port).to_socket_addrs()?.collect()))
+}
+
+type Answer = io::Result<Vec<SocketAddr>>;
+
+/// Looks names up, one at a time.
+pub struct Resolver {
+    lookup: Lookup,
+    pending: Option<(String, oneshot::Receiver<Answer>)>,
+}
+
+impl Resolver {
+    /// Asks `lookup`.
+    pub fn new(lookup: Lookup) -> Self {
+        Self { lookup, pending: None }
+    }
+
+    /// The addresses of `host`, within `patience`. A lookup that takes longer goes on, and the next call waits for it.
+    pub async fn resolve(
+        &mut self,
+        host: &str,
+        port: u16,
+        patience: Duration,
+    ) -> Result<Vec<SocketAddr>, String> {
+        if let Ok(ip) = host.parse::<IpAddr>() {
+            return Ok(vec![SocketAddr::new(ip, port)]);
+        }
+        if self.pending.as_mut().is_some_and(|(name, answer)| name != host && !still_hangs(answer)) {
+            self.pending = None;
+        }
+        let (name, answer) = match &mut self.pending {
+            Some(pending) => pending,
+            empty => empty.insert((host.to_owned(), start(&self.lookup, host, port)?)),
+        };
+        if name != host {
+            return Err(format!("the lookup of {name} still hangs; {host} waits for it"));
+        }
+        let Ok(result) = timeout(patience, answer).await else {
+            return Err(format!("the lookup of {host} takes longer than {} ms", patience.as_millis()));
+        };
+        self.pending = None;
+        match result {
+            // The lookup may have begun for another port of this host.
+            Ok(Ok(mut found)) if !found.is_empty() => {
+                found.iter_mut().for_each(|address| address.set_port(port));
+                Ok(found)
+            }
+            Ok(Ok(_)) => Err(format!("{host} has no address")),
+            Ok(Err(e)) => Err(format!("{host} does not resolve: {e}")),
+            Err(_) => Err(format!("the lookup of {host} ended without an answer")),
+        }
+    }
+}
+
+fn still_hangs(answer: &mut oneshot::Receiver<Answer>) -> bool {
+    matches!(answer.try_recv(), Err(oneshot::error::TryRecvError::Empty))
+}
+
+fn start(lookup: &Lookup, host: &str, port: u16) -> Result<oneshot::Receiver<Answer>, String> {
+    let (tell, answer) = oneshot::channel();
+    let (lookup, host) = (lookup.clone(), host.to_owned());
+    std::thread::Builder::new()
+        .name("lookup".to_owned())
+        .stack_size(LOOKUP_STACK_BYTES)
+        // Nobody may wait for the answer any more; then it is of no use.
+        .spawn(move || drop(tell.send(lookup(&host, port))))
+        .map_err(|e| format!("no thread for the name lookup: {e}"))?;
+    Ok(answer)
+}
+
+/// Opens a TCP connection to the first of `found` that answers. Returns its address and those behind it too.
+///
+/// # Errors
+/// A sentence about the last address tried.
+pub async fn connect(
+    found: Vec<SocketAddr>,
+    config: &LinkConfig,
+) -> Result<(TcpStream, SocketAddr, Vec<SocketAddr>), String> {
+    let mut last = "there is no address to connect to".to_owned();
+    let mut targets = found.into_iter().take(SOCKET_ADDRESSES_MAX);
+    while let Some(target) = targets.next() {
+        match connect_to(target, config).await {
+            Ok(stream) => return Ok((stream, target, targets.collect())),
+            Err(why) => last = why,
+        }
+    }
+    Err(last)
+}
+
+/// Opens a TCP connection to `target`.
+///
+/// # Errors
+/// A sentence that says what failed.
+pub async fn connect_to(target: SocketAddr, config: &LinkConfig) -> Result<TcpStream, String> {
+    let patience = Duration::from_millis(config.connect_timeout_millis);
+    let socket = socket_for(target, config)?;
+    let stream = timeout(patience, socket.connect(target))
+        .await
+        .map_err(|_| format!("{target} did not answer within {} ms", patience.as_millis()))?
+        .map_err(|e| format!("no connection to {target}: {e}"))?;
+    set_options(&stream, config).map_err(|e| format!("socket options for {target}: {e}"))?;
+    Ok(stream)
+}
+
+/// A socket that leaves this machine where the configuration wants it to.
+fn socket_for(target: SocketAddr, config: &LinkConfig) -> Result<TcpSocket, String> {
+    let socket = if target.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() };
+    let socket = socket.map_err(|e| format!("no socket for {target}: {e}"))?;
+    if let Some(interface) = &config.interface {
+        bind_interface(&socket, interface)?;
+    }
+    let Some(own) = config.local_address else { return Ok(socket) };
+    if own.is_ipv4() != target.is_ipv4() {
+        return Err(format!(
+            "{target} cannot be reached from local_address {own}: one is IPv4 and the other one IPv6"
+        ));
+    }
+    socket.bind(SocketAddr::new(own, 0)).map_err(|e| match e.kind() {
+        io::ErrorKind::AddrNotAvailable => {
+            format!("local_address {own} is not an address of this machine now: `ip address` lists them")
+        }
+        _ => format!("local_address {own} cannot be used: {e}"),
+    })?;
+    Ok(socket)
+}
+
+#[cfg(target_os = "linux")]
+fn bind_interface(socket: &TcpSocket, interface: &str) -> Result<(), String> {
+    socket.bind_device(Some(interface.as_bytes())).map_err(|e| match e.kind() {
+        io::ErrorKind::PermissionDenied => format!(
+            "interface {interface}: this kernel lets only root choose an interface: give the service AmbientCapabilities=CAP_NET_RAW, \
+             or use local_address"
+        ),
+        _ => format!("interface {interface} cannot be used: {e}: `ip link` lists the interfaces of this machine"),
+    })
+}
+
+#[cfg(not(target_os = "linux"))]
+fn bind_interface(_: &TcpSocket, interface: &str) -> Result<(), String> {
+    Err(format!("interface {interface}: only Linux lets a program choose one: use local_address"))
+}
+
+/// The kernel gives up on a peer that acknowledges no data at about the time when the link does.
+fn set_options(stream: &TcpStream, config: &LinkConfig) -> io::Result<()> {
+    stream.set_nodelay(true)?;
+    #[cfg(target_os = "linux")]
+    {
+        let patience = Duration::from_millis(config.ack_timeout_millis.saturating_mul(2));
+        socket2::SockRef::from(stream).set_tcp_user_timeout(Some(patience))?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Mutex;
+    use std::sync::mpsc::sync_channel;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_lookup_that_began_for_one_port_serves_the_others_of_its_host() {
+        let (release, released) = sync_channel::<()>(1);
+        let released = Mutex::new(released);
+        let mut resolver = Resolver::new(Arc::new(move |_, port| {
+            released.lock().unwrap().recv().unwrap();
+            Ok(vec![([127, 0, 0, 1], port).into()])
+        }));
+        assert!(resolver.resolve("cloud.invalid", 1, Duration::from_millis(10)).await.is_err());
+        release.send(()).unwrap();
+        let found = resolver.resolve("cloud.invalid", 2, Duration::from_secs(30)).await.unwrap();
+        assert_eq!(found, [SocketAddr::from(([127, 0, 0, 1], 2))]);
+    }
+}

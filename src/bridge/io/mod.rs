@@ -1,0 +1,446 @@
+//! The shell of a link: moves bytes, commands and events between the link machine, the local broker's port and the upstream's
+//! socket. It decides nothing; see [`crate::link`] and [`crate::uplink`] for the order of calls.
+//!
+//! Bounds: `EVENTS_PER_TURN` broker events in one turn, `WRITE_BUFFER_BYTES_HIGH` plus one packet in the write buffer.
+
+pub(crate) mod connect;
+mod dial;
+mod nats_tls;
+pub mod port;
+mod ports;
+mod probe;
+mod secrets;
+mod socket;
+mod tls;
+mod trust;
+mod tunnel;
+mod websocket;
+mod websocket_handshake;
+
+use std::future::Future;
+use std::hash::{BuildHasher, Hasher, RandomState};
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tidegate_files::system_clock::{READ_EVERY_MILLIS, SystemClock};
+use tidegate_model::api::{ClientEvent, CloseReason};
+use tidegate_model::link::priority::Lane;
+use tidegate_model::time::{Mono, Now, Timeline};
+use tokio::sync::watch;
+use tokio::time::{Sleep, sleep, sleep_until, timeout};
+use tracing::{debug, error, info, warn};
+
+use crate::config::LinkConfig;
+use crate::link::{Detached, Notice, Transport};
+use crate::status::LinkStatus;
+use crate::uplink::Uplink;
+use connect::{Lookup, system_lookup};
+use dial::{DialStep, Dialer, Dialing, advance};
+use port::PortRequests;
+use ports::Ports;
+use probe::{Looking, Watcher, part};
+use secrets::credentials;
+use socket::{Socket, Turn};
+use tunnel::Step;
+
+/// Broker events that one turn takes.
+const EVENTS_PER_TURN: usize = 512;
+/// Time to wait for acknowledgements before the link stops, in milliseconds.
+const SHUTDOWN_DRAIN_MILLIS_MAX: u64 = 500;
+/// Time to say goodbye on both sides, in milliseconds.
+const SHUTDOWN_FLUSH_MILLIS_MAX: u64 = 1_000;
+/// Pause before another attachment after the local broker ended one, in milliseconds.
+const ATTACH_PAUSE_MILLIS: u64 = 1_000;
+
+/// Reads both clocks for a link.
+#[derive(Clone, Copy, Debug)]
+pub struct LinkClock {
+    /// Where monotonic time starts: the process's start.
+    pub started: Instant,
+    /// The stable timeline of wall times.
+    pub timeline: Timeline,
+    /// Follows the system's date; `None`: the timeline is the date.
+    pub system: Option<&'static SystemClock>,
+}
+
+impl LinkClock {
+    /// The reading now.
+    #[must_use]
+    pub fn now(&self) -> Now {
+        self.timeline.at(Mono(u64::try_from(self.started.elapsed().as_micros()).unwrap_or(u64::MAX)))
+    }
+
+    fn instant(&self, at: Mono) -> Instant {
+        self.started + Duration::from_micros(at.0)
+    }
+}
+
+/// Runs one link until `shutdown` becomes true or its sender is gone; then it stops within about two seconds. `config` has
+/// passed [`crate::config::rules::check`]. The future is `Send` and needs a tokio runtime with IO and time; several links may share one.
+pub async fn run_link(
+    config: LinkConfig,
+    ports: PortRequests,
+    status: Arc<LinkStatus>,
+    clock: LinkClock,
+    shutdown: watch::Receiver<bool>,
+) {
+    let shell = Shell::new(config, status, clock, system_lookup());
+    shell.run(ports, shutdown).await;
+}
+
+/// How one attachment ended.
+enum Ended {
+    /// The link stops.
+    Stopped,
+    /// The local broker is done with this attachment.
+    Detached(Option<Detached>),
+}
+
+/// What woke the shell.
+enum Wake {
+    Events(Lane, usize),
+    Room,
+    Dialed(DialStep),
+    Looked(Box<Watcher>, Result<(), String>),
+    Parted,
+    Socket(std::io::Result<Turn>),
+    Timer,
+    Retry,
+    News,
+    Shutdown,
+}
+
+pub(crate) struct Shell {
+    config: Arc<LinkConfig>,
+    uplink: Uplink,
+    lookup: Lookup,
+    dialer: Dialer,
+    /// Looks at home; `None` while it does, and where there is no other address.
+    watcher: Option<Box<Watcher>>,
+    looking: Option<Looking>,
+    status: Arc<LinkStatus>,
+    clock: LinkClock,
+    /// When the date is read again.
+    date_due: Mono,
+    socket: Option<Box<Socket>>,
+    dialing: Option<Dialing>,
+    /// The last connection, which takes leave.
+    parting: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
+    events: Vec<ClientEvent>,
+}
+
+impl Shell {
+    pub(crate) fn new(config: LinkConfig, status: Arc<LinkStatus>, clock: LinkClock, lookup: Lookup) -> Self {
+        // The standard library's hash keys are random: good enough for jitter.
+        let seed = RandomState::new().build_hasher().finish();
+        let uplink = Uplink::new(config.clone(), seed);
+        let config = Arc::new(config);
+        Self {
+            uplink,
+            dialer: Dialer::new(config.clone(), lookup.clone()),
+            watcher: (config.addresses.len() > 1)
+                .then(|| Box::new(Watcher::new(config.clone(), lookup.clone(), clock))),
+            lookup,
+            looking: None,
+            parting: None,
+            config,
+            status,
+            clock,
+            date_due: Mono(0),
+            socket: None,
+            dialing: None,
+            events: Vec::new(),
+        }
+    }
+
+    pub(crate) async fn run(mut self, ports: PortRequests, mut shutdown: watch::Receiver<bool>) {
+        while !*shutdown.borrow() {
+            let lanes = self.config.lanes();
+            let open = tokio::select! {
+                open = Ports::ask(&lanes, self.config.window, &ports) => open,
+                () = stop_asked(&mut shutdown) => None,
+            };
+            let Some(open) = open else { break };
+            match self.attached(open, &mut shutdown).await {
+                Ended::Stopped => break,
+                Ended::Detached(why) => self.log_detached(why),
+            }
+            tokio::select! {
+                () = sleep(Duration::from_millis(ATTACH_PAUSE_MILLIS)) => {}
+                () = stop_asked(&mut shutdown) => {}
+            }
+        }
+        self.report(self.clock.now());
+    }
+
+    async fn attached(&mut self, mut ports: Ports, shutdown: &mut watch::Receiver<bool>) -> Ended {
+        self.uplink.link.handle_attached();
+        let mut timer = pin!(sleep_until(Instant::now().into()));
+        let mut closing: Option<Instant> = None;
+        loop {
+            self.pump(&mut ports);
+            if closing.is_some_and(|at| self.uplink.link.is_quiet() || at <= Instant::now()) {
+                self.say_goodbye(&mut ports).await;
+                return Ended::Stopped;
+            }
+            self.arm(timer.as_mut(), closing);
+            let wake = self.wait(&mut ports, shutdown, timer.as_mut(), closing.is_none()).await;
+            if let Wake::Shutdown = wake {
+                self.uplink.link.begin_shutdown();
+                closing = Some(Instant::now() + Duration::from_millis(SHUTDOWN_DRAIN_MILLIS_MAX));
+            }
+            if let Err(why) = self.handle(wake) {
+                self.uplink.link.handle_detached(self.clock.now());
+                self.pump(&mut ports);
+                return Ended::Detached(why);
+            }
+        }
+    }
+
+    async fn wait(
+        &mut self,
+        ports: &mut Ports,
+        shutdown: &mut watch::Receiver<bool>,
+        timer: Pin<&mut Sleep>,
+        may_stop: bool,
+    ) -> Wake {
+        let wants_read = self.uplink.wants_read();
+        tokio::select! {
+            () = ports.commands.room() => Wake::Room,
+            (lane, count) = ports.events.receive(&mut self.events, EVENTS_PER_TURN) => Wake::Events(lane, count),
+            step = done(&mut self.dialing) => Wake::Dialed(step),
+            (watcher, seen) = done(&mut self.looking) => Wake::Looked(watcher, seen),
+            () = done(&mut self.parting) => Wake::Parted,
+            turn = socket_turn(&mut self.socket, wants_read) => Wake::Socket(turn),
+            () = timer => Wake::Timer,
+            () = self.status.retry_asked() => Wake::Retry,
+            () = self.status.has_news() => Wake::News,
+            () = stop_asked(shutdown), if may_stop => Wake::Shutdown,
+        }
+    }
+
+    /// Sets the timer to the link's next deadline. An earlier setting may stay: waking for nothing is harmless and rarer than
+    /// deadlines that move.
+    fn arm(&self, mut timer: Pin<&mut Sleep>, closing: Option<Instant>) {
+        let link = self.uplink.next_deadline().map(|at| self.clock.instant(at));
+        let far = Instant::now() + Duration::from_secs(3600);
+        let wanted = link.into_iter().chain(closing).fold(far, Instant::min).into();
+        if timer.is_elapsed() || wanted < timer.deadline() {
+            timer.as_mut().reset(wanted);
+        }
+    }
+
+    fn handle(&mut self, wake: Wake) -> Result<(), Option<Detached>> {
+        let now = self.clock.now();
+        match wake {
+            Wake::Events(_, 0) => return Err(None),
+            Wake::Events(lane, _) => {
+                for event in self.events.drain(..) {
+                    self.uplink.handle_event(lane, event, now).map_err(Some)?;
+                }
+            }
+            Wake::Dialed(step) => self.on_dial_step(step, now),
+            Wake::Looked(mut watcher, seen) => {
+                if watcher.take_lost_session() {
+                    self.uplink.link.handle_home_forgot();
+                }
+                (self.looking, self.watcher) = (None, Some(watcher));
+                self.uplink.link.handle_look(seen, now);
+            }
+            Wake::Parted => self.parting = None,
+            Wake::Socket(Ok(Turn::Read)) => self.on_input(now),
+            Wake::Socket(Ok(Turn::Written)) | Wake::Room | Wake::Shutdown => {}
+            Wake::Socket(Ok(Turn::Closed)) => {
+                self.uplink.handle_lost("the upstream closed the connection".to_owned(), now)
+            }
+            Wake::Socket(Err(e)) => self.uplink.handle_lost(format!("the connection broke: {e}"), now),
+            Wake::Timer => self.uplink.handle_timeout(now),
+            Wake::Retry => self.uplink.link.handle_retry(now),
+            Wake::News => {
+                self.uplink.handle_report(self.status.take_report());
+                self.relist(now);
+            }
+        }
+        Ok(())
+    }
+
+    /// The list of central brokers may be another one.
+    fn relist(&mut self, now: Now) {
+        let Some(new) = self.status.take_wanted() else { return };
+        self.uplink.relist(&new, now);
+        self.config = Arc::new(self.config.with_part_of(&new));
+        self.dialer.relist(Arc::clone(&self.config));
+        // Home is the same, so whoever looks at it may go on.
+        if self.watcher.is_none() && self.looking.is_none() && self.config.addresses.len() > 1 {
+            let watcher = Watcher::new(Arc::clone(&self.config), self.lookup.clone(), self.clock);
+            self.watcher = Some(Box::new(watcher));
+        }
+    }
+
+    fn on_dial_step(&mut self, step: DialStep, now: Now) {
+        self.dialing = None;
+        match step {
+            DialStep::Resolved(index, found) => {
+                self.uplink.link.handle_connecting();
+                self.dialing = Some(self.dialer.connect(index, found));
+            }
+            DialStep::Reached(way, stream) => match way.next() {
+                Some(step) => {
+                    if step != Step::Proxy {
+                        self.uplink.link.handle_securing();
+                    }
+                    self.dialing = Some(advance(way, step, stream));
+                }
+                None => {
+                    self.socket = Some(Box::new(Socket::new(stream)));
+                    self.uplink.handle_connected(credentials(&self.config), now);
+                }
+            },
+            DialStep::Failed(why) => self.uplink.link.handle_unreachable(why, now),
+        }
+    }
+
+    fn on_input(&mut self, now: Now) {
+        if let Some(socket) = &mut self.socket {
+            self.uplink.handle_input(&mut socket.input, now);
+        }
+    }
+
+    /// Carries out whatever the link wants now.
+    fn pump(&mut self, ports: &mut Ports) {
+        let now = self.clock.now();
+        if let Some(system) = self.clock.system.filter(|_| self.date_due <= now.mono) {
+            self.date_due = now.mono.plus_millis(READ_EVERY_MILLIS);
+            self.uplink.link.set_calendar(system.calendar());
+        }
+        self.change_connection();
+        if let Some(socket) = &mut self.socket {
+            self.uplink.fill(&mut socket.output, now);
+        }
+        self.change_connection();
+        if let Some(how) = self.uplink.link.poll_look(now) {
+            // An earlier look may go on. Its answer does as well.
+            if let Some(watcher) = self.watcher.take() {
+                self.looking = Some(watcher.look(how));
+            }
+        }
+        ports.commands.tell(|| self.uplink.link.poll_local());
+        while let Some(notice) = self.uplink.link.poll_notice() {
+            self.log(notice);
+        }
+        self.report(now);
+    }
+
+    fn change_connection(&mut self) {
+        while let Some(wish) = self.uplink.poll_transport() {
+            let socket = self.socket.take();
+            self.dialing = match wish {
+                Transport::Close => None,
+                Transport::Leave => {
+                    self.parting = socket.map(|socket| Box::pin(part(*socket)) as _);
+                    None
+                }
+                Transport::Connect(index) => Some(self.dialer.resolve(index)),
+            };
+        }
+    }
+
+    /// Says goodbye on both sides, within a bound.
+    async fn say_goodbye(&mut self, ports: &mut Ports) {
+        self.uplink.link.finish_shutdown(self.status.ends_for_good(), self.clock.now());
+        self.pump(ports);
+        let flush = async {
+            ports.commands.tell_all(|| self.uplink.link.poll_local()).await;
+            while let Some(socket) = self.socket.as_mut().filter(|socket| !socket.is_flushed()) {
+                if socket.turn(false).await.is_err() {
+                    break;
+                }
+            }
+        };
+        if timeout(Duration::from_millis(SHUTDOWN_FLUSH_MILLIS_MAX), flush).await.is_err() {
+            debug!(link = %self.config.name, "stopped without saying goodbye");
+        }
+        self.socket = None;
+        self.dialing = None;
+    }
+
+    fn report(&self, now: Now) {
+        self.status.update(|snapshot| self.uplink.link.report(snapshot, now));
+    }
+
+    fn log_detached(&self, why: Option<Detached>) {
+        let link = self.config.name.as_str();
+        match why {
+            None | Some(Detached::Closed(CloseReason::ShuttingDown)) => {
+                debug!(link, "the local session ended")
+            }
+            Some(Detached::Closed(reason)) => {
+                warn!(link, ?reason, "the local broker ended the link's session")
+            }
+            Some(Detached::Refused(refusal)) => {
+                error!(link, ?refusal, "the local broker refuses the link's session")
+            }
+        }
+    }
+
+    fn log(&self, notice: Notice) {
+        let link = self.config.name.as_str();
+        match notice {
+            Notice::Up => info!(link, "the link is up"),
+            Notice::Moved { why: Some(why) } => {
+                let address = self.config.url(self.uplink.link.address()).unwrap_or_default();
+                warn!(link, "messages go to {address}, since the first address does not work: {why}");
+            }
+            Notice::Moved { why: None } => {
+                info!(link, "the first address works again, and messages go there")
+            }
+            Notice::Down { why, pause_millis, repeated: false } => {
+                warn!(link, pause_millis, "the link is down: {why}");
+            }
+            Notice::Down { why, pause_millis, .. } => {
+                debug!(link, pause_millis, "the link is still down: {why}")
+            }
+            Notice::Alarm => error!(
+                link,
+                client_id = self.config.client_id,
+                "connections end soon after the upstream accepted them: does another client use the same client_id?"
+            ),
+            Notice::Parked { topic, bytes, why } => {
+                warn!(link, topic, bytes, "a message goes to the dead letters: {why}");
+            }
+            Notice::FilterRefused { filter, why } => {
+                warn!(link, filter, "the upstream refuses the filter, so nothing comes in through it: {why}");
+            }
+            Notice::Remark(text) => warn!(link, "{text}"),
+            Notice::LocalFilterRefused { filter } => {
+                error!(link, filter, "the local broker refuses the filter: nothing goes out through it");
+            }
+            Notice::NotLetIn { topic } => {
+                debug!(link, topic, "a message from upstream is dropped: no rule brings its topic in");
+            }
+            Notice::Loop { topic } => debug!(link, topic, "a message came back and is dropped"),
+        }
+    }
+}
+
+/// Ends when there is a task and it is done. Then it must be taken away.
+async fn done<T>(task: &mut Option<Pin<Box<dyn Future<Output = T> + Send>>>) -> T {
+    match task {
+        Some(task) => task.await,
+        None => std::future::pending().await,
+    }
+}
+
+async fn socket_turn(socket: &mut Option<Box<Socket>>, want_read: bool) -> std::io::Result<Turn> {
+    match socket {
+        Some(socket) => socket.turn(want_read).await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Ends when the link is to stop.
+async fn stop_asked(shutdown: &mut watch::Receiver<bool>) {
+    // An error means that nobody can ask any more: the process is going down.
+    drop(shutdown.wait_for(|stop| *stop).await);
+}

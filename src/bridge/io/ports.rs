@@ -1,0 +1,110 @@
+//! The ports of a link to the local broker: one for each of its queues.
+//!
+//! Bounds: those of each port, and one command beside them.
+
+use std::future::poll_fn;
+use std::task::Poll;
+
+use tidegate_model::api::{ClientCommand, ClientEvent};
+use tidegate_model::link::priority::Lane;
+use tokio::sync::mpsc::error::TrySendError;
+use tokio::sync::mpsc::{Receiver, Sender};
+
+use super::port::{PortRequests, port};
+
+/// Open ports. Dropping them ends the connections of the link's sessions.
+pub struct Ports {
+    /// To the broker.
+    pub commands: Commands,
+    /// From the broker.
+    pub events: Events,
+}
+
+/// What the link tells the broker.
+pub struct Commands {
+    open: Vec<(Lane, Sender<ClientCommand>)>,
+    /// A command that found its port full.
+    stalled: Option<(Lane, ClientCommand)>,
+}
+
+/// What the broker tells the link.
+pub struct Events {
+    open: Vec<(Lane, Receiver<ClientEvent>)>,
+    /// Which one is asked first.
+    first: usize,
+}
+
+impl Ports {
+    /// Asks for a port for each lane, for so many deliveries each. `None`: nobody gives any.
+    pub async fn ask(lanes: &[Lane], window: u16, requests: &PortRequests) -> Option<Self> {
+        let (mut commands, mut events) = (Vec::new(), Vec::new());
+        for lane in lanes {
+            let (own, peer) = port(window);
+            requests.send(peer).await.ok()?;
+            commands.push((*lane, own.commands));
+            events.push((*lane, own.events));
+        }
+        Some(Self {
+            commands: Commands { open: commands, stalled: None },
+            events: Events { open: events, first: 0 },
+        })
+    }
+}
+
+impl Events {
+    /// Waits for events and appends up to `at_most` of one port. 0: the broker has closed that port.
+    pub async fn receive(&mut self, events: &mut Vec<ClientEvent>, at_most: usize) -> (Lane, usize) {
+        self.first = (self.first + 1) % self.open.len();
+        let (late, early) = self.open.split_at_mut(self.first);
+        poll_fn(|cx| {
+            for (lane, port) in early.iter_mut().chain(late.iter_mut()) {
+                if let Poll::Ready(count) = port.poll_recv_many(cx, events, at_most) {
+                    return Poll::Ready((*lane, count));
+                }
+            }
+            Poll::Pending
+        })
+        .await
+    }
+}
+
+impl Commands {
+    /// Passes commands on until one finds its port full.
+    pub fn tell(&mut self, mut next: impl FnMut() -> Option<(Lane, ClientCommand)>) {
+        while let Some((lane, command)) = self.stalled.take().or_else(&mut next) {
+            match self.port(lane).map(|port| port.try_send(command)) {
+                Some(Err(TrySendError::Full(command))) => {
+                    self.stalled = Some((lane, command));
+                    return;
+                }
+                // The end of the events tells the same.
+                Some(Err(TrySendError::Closed(_))) => return,
+                Some(Ok(())) | None => {}
+            }
+        }
+    }
+
+    /// The same, but waits for room. Ends early when the broker has closed a port.
+    pub async fn tell_all(&mut self, mut next: impl FnMut() -> Option<(Lane, ClientCommand)>) {
+        while let Some((lane, command)) = self.stalled.take().or_else(&mut next) {
+            if let Some(port) = self.port(lane)
+                && port.send(command).await.is_err()
+            {
+                return;
+            }
+        }
+    }
+
+    /// Waits until there is room for the command that waits, for ever if none does.
+    pub async fn room(&self) {
+        match self.stalled.as_ref().and_then(|(lane, _)| self.port(*lane)) {
+            // An error means that the broker has closed the port: the end of the events tells the same.
+            Some(port) => drop(port.reserve().await),
+            None => std::future::pending().await,
+        }
+    }
+
+    fn port(&self, lane: Lane) -> Option<&Sender<ClientCommand>> {
+        self.open.iter().find(|(of, _)| *of == lane).map(|(_, port)| port)
+    }
+}

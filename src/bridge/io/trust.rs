@@ -1,0 +1,185 @@
+//! Verifies the certificate of an upstream server. One that itself stands among the trusted ones is taken by its bytes.
+//!
+//! Many brokers on private networks show a certificate that they have signed themselves, one of X.509 version 1, or one with a
+//! common name only. rustls refuses them as signed by an authority. Whoever puts that very certificate into `ca_file` says more than
+//! an authority could: this key and no other. Its name and its dates count all the same.
+
+use std::sync::Arc;
+
+use rustls::client::WebPkiServerVerifier;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::verify_server_name;
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
+use rustls::pki_types::{CertificateDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use x509_parser::certificate::X509Certificate;
+use x509_parser::prelude::FromDer;
+
+/// Verifies servers by the authorities of `roots`, and by the certificates in `known` themselves.
+///
+/// # Errors
+/// When there is nothing to trust.
+pub fn verifier(
+    roots: RootCertStore,
+    known: Vec<CertificateDer<'static>>,
+) -> Result<Arc<dyn ServerCertVerifier>, String> {
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let algorithms = provider.signature_verification_algorithms;
+    let usual = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build();
+    let usual = usual.map_err(|error| format!("TLS: {error}"))?;
+    Ok(Arc::new(Verifier { usual, known, algorithms }))
+}
+
+#[derive(Debug)]
+struct Verifier {
+    usual: Arc<WebPkiServerVerifier>,
+    known: Vec<CertificateDer<'static>>,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        server_name: &ServerName<'_>,
+        ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        if self.known.iter().any(|known| known == end_entity) {
+            return is_for(end_entity, server_name, now).map(|()| ServerCertVerified::assertion());
+        }
+        self.usual.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        dss: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.usual.verify_tls12_signature(message, cert, dss)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        dss: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let (_, parsed) = X509Certificate::from_der(cert).map_err(|_| CertificateError::BadEncoding)?;
+        if parsed.version().0 > 0 {
+            return self.usual.verify_tls13_signature(message, cert, dss);
+        }
+        // Of version 1 only the key is looked at; the certificate was compared as a whole.
+        let key = SubjectPublicKeyInfoDer::from(parsed.public_key().raw);
+        verify_tls13_signature_with_raw_key(message, &key, dss, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.usual.supported_verify_schemes()
+    }
+}
+
+/// Whether a trusted certificate is one for this server at this time. Without alternative names the common name counts.
+fn is_for(der: &CertificateDer<'_>, name: &ServerName<'_>, now: UnixTime) -> Result<(), Error> {
+    let (_, certificate) = X509Certificate::from_der(der).map_err(|_| CertificateError::BadEncoding)?;
+    let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
+    if certificate.validity().not_after.timestamp() < now {
+        return Err(CertificateError::Expired.into());
+    }
+    if certificate.validity().not_before.timestamp() > now {
+        return Err(CertificateError::NotValidYet.into());
+    }
+    if let Ok(Some(_)) = certificate.subject_alternative_name() {
+        return verify_server_name(&ParsedCertificate::try_from(der)?, name);
+    }
+    let names = certificate.subject().iter_common_name().filter_map(|name| name.as_str().ok());
+    match names.into_iter().any(|common| common.eq_ignore_ascii_case(&name.to_str())) {
+        true => Ok(()),
+        false => Err(CertificateError::NotValidForName.into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair};
+    use rustls::sign::SingleCertAndKey;
+    use rustls::{ClientConfig, ClientConnection, ServerConfig, ServerConnection};
+    use tidegate_files::certificates::{authorities, certificates, identity};
+
+    use super::*;
+
+    const OLD: &str = include_str!("../../files/certificates/old.pem");
+    const OLD_KEY: &str = include_str!("../../files/certificates/old.key");
+
+    /// A handshake with a server that shows this certificate, which the client has among the trusted ones.
+    fn shaken(certificate: &str, key: &str, name: &'static str) -> Result<(), Error> {
+        let folder = tempfile::tempdir().unwrap();
+        let (cert_file, key_file) = (folder.path().join("s.pem"), folder.path().join("s.key"));
+        fs::write(&cert_file, certificate).unwrap();
+        fs::write(&key_file, key).unwrap();
+        let roots = authorities("ca_file", &cert_file).unwrap();
+        let known = certificates("ca_file", &cert_file).unwrap();
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let identity = SingleCertAndKey::from(identity(&cert_file, &key_file).unwrap());
+        let server = ServerConfig::builder_with_provider(Arc::clone(&provider))
+            .with_safe_default_protocol_versions()?
+            .with_no_client_auth()
+            .with_cert_resolver(Arc::new(identity));
+        let mut server = ServerConnection::new(Arc::new(server))?;
+        let config = ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()?
+            .dangerous()
+            .with_custom_certificate_verifier(verifier(roots, known).unwrap())
+            .with_no_client_auth();
+        let mut client = ClientConnection::new(Arc::new(config), name.try_into().unwrap())?;
+        while client.is_handshaking() || server.is_handshaking() {
+            let mut wire = Vec::new();
+            client.write_tls(&mut wire).unwrap();
+            server.read_tls(&mut &wire[..]).unwrap();
+            server.process_new_packets()?;
+            let mut wire = Vec::new();
+            while server.wants_write() {
+                server.write_tls(&mut wire).unwrap();
+            }
+            let mut wire = &wire[..];
+            while !wire.is_empty() {
+                client.read_tls(&mut wire).unwrap();
+                client.process_new_packets()?;
+            }
+        }
+        Ok(())
+    }
+
+    fn own(change: impl FnOnce(&mut CertificateParams)) -> (String, String) {
+        let key = KeyPair::generate().unwrap();
+        let mut params = CertificateParams::default();
+        params.distinguished_name.push(DnType::CommonName, "broker.local");
+        change(&mut params);
+        (params.self_signed(&key).unwrap().pem(), key.serialize_pem())
+    }
+
+    #[test]
+    fn a_certificate_among_the_trusted_ones_is_taken_whatever_its_form() {
+        assert_eq!(shaken(OLD, OLD_KEY, "localhost"), Ok(()), "version 1");
+        let (certificate, key) = own(|_| {});
+        assert_eq!(shaken(&certificate, &key, "broker.local"), Ok(()), "a common name only");
+        let (certificate, key) = own(|params| {
+            params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+            params.subject_alt_names.push(rcgen::SanType::DnsName("localhost".try_into().unwrap()));
+        });
+        assert_eq!(shaken(&certificate, &key, "localhost"), Ok(()), "as openssl req -x509 makes it");
+    }
+
+    #[test]
+    fn its_name_and_its_dates_count_all_the_same() {
+        let wrong = |error: CertificateError| Err(Error::InvalidCertificate(error));
+        assert_eq!(shaken(OLD, OLD_KEY, "broker.local"), wrong(CertificateError::NotValidForName));
+        let (certificate, key) = own(|params| params.not_after = rcgen::date_time_ymd(2020, 1, 1));
+        assert_eq!(shaken(&certificate, &key, "broker.local"), wrong(CertificateError::Expired));
+    }
+}

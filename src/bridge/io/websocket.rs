@@ -1,0 +1,157 @@
+//! A WebSocket as a stream of bytes, on top of any other connection.
+//!
+//! Bounds: one frame of [`FRAME_BYTES_MAX`] that waits for the connection below, [`PONG_BYTES_MAX`] of answers to pings, and what
+//! came with the upstream's answer to the handshake.
+
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use ring::rand::{SystemRandom, generate};
+use tidegate_model::websocket::{CLOSE_NORMAL, Framing};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tungstenite::handshake::client::generate_key;
+
+use super::socket::Wire;
+use super::websocket_handshake::{answer, request};
+use crate::config::address::Address;
+
+/// Payload of one frame to the upstream.
+const FRAME_BYTES_MAX: usize = 64 << 10;
+/// Answers to pings that may wait; further pings go unanswered.
+const PONG_BYTES_MAX: usize = 4 << 10;
+
+/// The client's side of a WebSocket.
+pub struct WebSocket {
+    below: Box<dyn Wire>,
+    framing: Framing,
+    /// Came with the upstream's answer to the handshake and is not unframed yet.
+    early: Vec<u8>,
+    /// The upstream has closed it with this code.
+    end: Option<u16>,
+    /// Frames on their way, and how much of them is written.
+    out: Vec<u8>,
+    written: usize,
+}
+
+impl WebSocket {
+    /// Asks the upstream at the other end of `below` for a WebSocket.
+    ///
+    /// # Errors
+    /// A sentence that names the remedy.
+    pub async fn open(mut below: Box<dyn Wire>, address: &Address, path: &str) -> Result<Self, String> {
+        let broken = |e: io::Error| format!("WebSocket: the connection broke: {e}");
+        let key = generate_key();
+        below.write_all(request(address, path, &key).as_bytes()).await.map_err(broken)?;
+        below.flush().await.map_err(broken)?;
+        let mut early = Vec::new();
+        loop {
+            let mut piece = [0; 1024];
+            let n = below.read(&mut piece).await.map_err(broken)?;
+            if n == 0 {
+                return Err("WebSocket: the upstream closed the connection instead of answering: check the port and the \
+                            path in `url`"
+                    .to_owned());
+            }
+            early.extend_from_slice(&piece[..n]);
+            if let Some(length) = answer(&early, &key)? {
+                early.drain(..length);
+                break;
+            }
+        }
+        let seed =
+            generate::<[u8; 8]>(&SystemRandom::new()).map_err(|_| "no random numbers for a WebSocket")?;
+        let framing = Framing::of_client(u64::from_ne_bytes(seed.expose()));
+        Ok(Self { below, framing, early, end: None, out: Vec::new(), written: 0 })
+    }
+
+    /// Writes what waits. Ready when all is written.
+    fn poll_out(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while self.written < self.out.len() {
+            let n = ready!(Pin::new(&mut self.below).poll_write(cx, &self.out[self.written..]))?;
+            if n == 0 {
+                return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
+            }
+            self.written += n;
+        }
+        self.out.clear();
+        self.written = 0;
+        Poll::Ready(Ok(()))
+    }
+
+    /// Reads once, or takes what came early.
+    fn poll_frames(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        if self.early.is_empty() {
+            return Pin::new(&mut self.below).poll_read(cx, buf);
+        }
+        let n = self.early.len().min(buf.remaining());
+        buf.put_slice(&self.early[..n]);
+        self.early.drain(..n);
+        Poll::Ready(Ok(()))
+    }
+
+    fn answer_pings(&mut self, pongs: &[u8], cx: &mut Context<'_>) -> io::Result<()> {
+        if self.out.len() - self.written + pongs.len() <= FRAME_BYTES_MAX + PONG_BYTES_MAX {
+            self.out.extend_from_slice(pongs);
+        }
+        match self.poll_out(cx) {
+            Poll::Ready(done) => done,
+            Poll::Pending => Ok(()),
+        }
+    }
+}
+
+impl AsyncRead for WebSocket {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let before = buf.filled().len();
+        while buf.filled().len() == before {
+            match self.end {
+                None => {}
+                Some(CLOSE_NORMAL) => break,
+                Some(code) => {
+                    let what = format!("the WebSocket was closed with code {code}");
+                    return Poll::Ready(Err(io::Error::other(what)));
+                }
+            }
+            ready!(self.poll_frames(cx, buf))?;
+            if buf.filled().len() == before {
+                break;
+            }
+            let mut pongs = Vec::new();
+            let taken = self.framing.take(&mut buf.filled_mut()[before..], &mut pongs);
+            buf.set_filled(before + taken.payload);
+            self.end = taken.end;
+            if !pongs.is_empty() {
+                self.answer_pings(&pongs, cx)?;
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for WebSocket {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        ready!(self.poll_out(cx))?;
+        let n = buf.len().min(FRAME_BYTES_MAX);
+        let Self { framing, out, .. } = &mut *self;
+        framing.message(&buf[..n], out);
+        // What does not fit now waits; a flush is behind every write.
+        match self.poll_out(cx) {
+            Poll::Ready(Err(e)) => Poll::Ready(Err(e)),
+            _ => Poll::Ready(Ok(n)),
+        }
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.poll_out(cx))?;
+        Pin::new(&mut self.below).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.below).poll_shutdown(cx)
+    }
+}

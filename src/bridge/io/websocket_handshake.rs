@@ -1,0 +1,124 @@
+//! The opening handshake of a WebSocket with an upstream (RFC 6455, 4.1), for the sub-protocol `mqtt` [MQTT-6.0.0-3]. Pure.
+
+use tungstenite::handshake::client::Response;
+use tungstenite::handshake::derive_accept_key;
+use tungstenite::handshake::machine::TryParse;
+
+use crate::config::address::Address;
+
+/// Longest answer to the request, in bytes.
+pub const ANSWER_BYTES_MAX: usize = 8 << 10;
+
+/// What asks the upstream for a WebSocket at `path`. `key`: 16 random bytes in base64.
+pub fn request(address: &Address, path: &str, key: &str) -> String {
+    let host = if address.host.contains(':') { format!("[{}]", address.host) } else { address.host.clone() };
+    // As browsers write it: some signatures cover this header.
+    let port = match (address.tls, address.port) {
+        (false, 80) | (true, 443) => String::new(),
+        (_, port) => format!(":{port}"),
+    };
+    format!(
+        "GET {path} HTTP/1.1\r\nHost: {host}{port}\r\nConnection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n\
+         Sec-WebSocket-Key: {key}\r\nSec-WebSocket-Protocol: mqtt\r\n\r\n"
+    )
+}
+
+/// Looks for the whole answer at the start of `input`: its length, behind which frames follow; `None`: more bytes are needed.
+///
+/// # Errors
+/// There is no WebSocket: a sentence that names the remedy.
+pub fn answer(input: &[u8], key: &str) -> Result<Option<usize>, String> {
+    let start = &b"HTTP/1."[..input.len().min(7)];
+    if !input.starts_with(start) {
+        return Err("WebSocket: what answers does not speak HTTP: check the port in `url`".to_owned());
+    }
+    match Response::try_parse(input) {
+        Ok(Some((length, response))) => check(&response, key).map(|()| Some(length)),
+        Ok(None) if input.len() < ANSWER_BYTES_MAX => Ok(None),
+        Ok(None) => Err("WebSocket: the upstream's answer has no end: check `url`".to_owned()),
+        Err(error) => Err(format!("WebSocket: the upstream's answer cannot be read: {error}")),
+    }
+}
+
+fn check(response: &Response, key: &str) -> Result<(), String> {
+    let header =
+        |name| response.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let status = response.status();
+    let remedy = match status.as_u16() {
+        101 => {
+            let is_good = header("Sec-WebSocket-Accept") == derive_accept_key(key.as_bytes());
+            let inside = header("Sec-WebSocket-Protocol");
+            return if !is_good {
+                Err("WebSocket: the answer is not to this request: does a proxy keep answers?".to_owned())
+            } else if inside.is_empty() || inside.eq_ignore_ascii_case("mqtt") {
+                Ok(())
+            } else {
+                Err("WebSocket: the upstream speaks something else than MQTT at this path: check the path in `url`"
+                    .to_owned())
+            };
+        }
+        200..=299 => "an ordinary web server answers: check the port and the path in `url`",
+        300..=399 => "the upstream sends clients to another address: write that one in `url`",
+        401 | 403 => {
+            "the upstream does not let this gateway in: check the path in `url` and the client certificate"
+        }
+        404 => {
+            "there is nothing at this path: write the right one in `url`; many brokers have /mqtt, some /ws or /"
+        }
+        400 | 426 => "no MQTT over WebSocket is spoken there: check the port and the path in `url`",
+        500..=599 => "the web server in front of the upstream does not reach it",
+        _ => "check `url`",
+    };
+    Err(format!("WebSocket: the upstream answers {status}: {remedy}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const KEY: &str = "dGhlIHNhbXBsZSBub25jZQ==";
+    const ACCEPTED: &str = "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
+        Sec-WebSocket-Accept: s3pPLMBiTxaQ9kYGzzhZRbK+xOo=\r\n";
+
+    #[test]
+    fn the_request_names_path_host_and_protocol() {
+        let text = |url: &str| {
+            let (address, path) = crate::config::address::parse(url).unwrap();
+            request(&address, &path.unwrap(), KEY)
+        };
+        assert!(text("wss://cloud.example").starts_with("GET /mqtt HTTP/1.1\r\nHost: cloud.example\r\n"));
+        let full = text("ws://[::1]:8080/$iothub/websocket?iothub-no-client-cert=true");
+        assert!(full.starts_with(
+            "GET /$iothub/websocket?iothub-no-client-cert=true HTTP/1.1\r\nHost: [::1]:8080\r\n"
+        ));
+        assert!(full.contains("Sec-WebSocket-Protocol: mqtt\r\n") && full.ends_with("\r\n\r\n"));
+    }
+
+    #[test]
+    fn an_answer_opens_the_websocket_and_frames_may_follow() {
+        let head = format!("{ACCEPTED}Sec-WebSocket-Protocol: mqtt\r\n\r\n");
+        for cut in 0..head.len() {
+            assert_eq!(answer(&head.as_bytes()[..cut], KEY), Ok(None));
+        }
+        assert_eq!(answer(format!("{head}\u{2}\0").as_bytes(), KEY), Ok(Some(head.len())));
+        assert_eq!(answer(format!("{ACCEPTED}\r\n").as_bytes(), KEY).map(|it| it.is_some()), Ok(true));
+    }
+
+    #[test]
+    fn each_other_answer_names_the_remedy() {
+        for (head, part) in [
+            ("HTTP/1.1 404 Not Found\r\n\r\n".to_owned(), "many brokers have /mqtt"),
+            ("HTTP/1.1 200 OK\r\n\r\n<html>".to_owned(), "ordinary web server"),
+            ("HTTP/1.1 302 Found\r\nLocation: /\r\n\r\n".to_owned(), "another address"),
+            ("HTTP/1.1 403 Forbidden\r\n\r\n".to_owned(), "does not let this gateway in"),
+            (format!("{ACCEPTED}Sec-WebSocket-Protocol: v12.stomp\r\n\r\n"), "something else than MQTT"),
+            (ACCEPTED.replace("s3pP", "xxxx") + "\r\n", "not to this request"),
+            ("HTTP/1.1 abc\r\n\r\n".to_owned(), "cannot be read"),
+            (" \u{2}\0\0".to_owned(), "does not speak HTTP"),
+            (format!("HTTP/1.1 101 x\r\nX: {}", "x".repeat(ANSWER_BYTES_MAX)), "has no end"),
+        ] {
+            let said = answer(head.as_bytes(), KEY).unwrap_err();
+            assert!(said.contains(part), "{said}");
+        }
+    }
+}

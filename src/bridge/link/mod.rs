@@ -1,0 +1,557 @@
+//! The link's state machine. Pure: no socket, no clock, no thread; random numbers come from a seed. It knows no protocol: it tells
+//! the upstream [`Order`]s and hears [`Outcome`]s.
+//!
+//! ```text
+//! Idle -> Resolving -> Connecting -> Handshake [-> Subscribing] -> Up
+//!            ^                 any failure, at any point            |
+//!            +------------------- Backoff <-------------------------+
+//! ```
+//! A driver calls, in this order and for ever: a `handle_*` for whatever happened; then [`Link::poll_transport`],
+//! [`Link::poll_local`], [`Link::poll_send`] (as long as its write buffer has room) and [`Link::poll_notice`] until each says
+//! `None`; then it waits for the next event, at most until [`Link::next_deadline`], and reads the socket only while
+//! [`Link::wants_read`].
+//!
+//! Invariants: a delivery is settled on the upstream's acknowledgement or given up and counted, never otherwise; nothing is
+//! published before the upstream has answered for all filters; an inbound message is acknowledged after the local broker answered;
+//! an answer to nothing changes nothing.
+//!
+//! Bounds: the window, the inbound window, [`QOS0_WAITING_MAX`] messages of QoS 0, [`NOTICES_MAX`] notices,
+//! [`LOCAL_COMMANDS_HIGH`] commands plus what one read brings.
+
+pub mod backoff;
+mod failover;
+mod inbound;
+mod inflow;
+mod learned;
+mod ledger;
+mod live_first;
+mod outflow;
+mod poison;
+mod priority_queue;
+mod rate_limit;
+mod rate_probe;
+mod reconnect;
+mod report;
+mod retained;
+mod subscribe_first;
+#[cfg(test)]
+mod tests;
+mod timeouts;
+pub(crate) mod window;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use tidegate_model::api::{ClientCommand, CloseReason, Delivery, Note, Refusal};
+use tidegate_model::link::priority::Lane;
+use tidegate_model::time::{Calendar, Mono, Now};
+
+use crate::config::LinkConfig;
+use crate::config::rules::{Direction, RuleSet};
+use crate::orders::{Cause, Order, Outcome, Receipt, Stay, Tag, Terms};
+use crate::progress;
+use crate::status::{LinkCounters, LinkStage, LinkState};
+use crate::targets::Home;
+use backoff::Backoff;
+use inbound::Inbound;
+use learned::Known;
+use poison::Suspects;
+use poison::qos0::Whispers;
+use poison::topics::Tastes;
+use priority_queue::Turns;
+use rate_limit::Allowance;
+use rate_probe::Pace;
+use retained::Confirmations;
+use subscribe_first::SubscribeFirst;
+use window::Window;
+
+/// Notices that wait for the log; beyond it new ones are dropped.
+pub const NOTICES_MAX: usize = 64;
+/// Commands for the local broker that wait for a place in its port, from which on the upstream is not read.
+pub const LOCAL_COMMANDS_HIGH: usize = 1024;
+/// Sentences about the upstream that the status shows.
+const REMARKS_MAX: usize = 8;
+
+/// What to do with the upstream connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Transport {
+    /// Give up whatever is there and open a connection to the address with this index.
+    Connect(usize),
+    /// Give up whatever is there.
+    Close,
+    /// The same, once all that was written has left.
+    Leave,
+}
+
+/// Something that an operator may want to read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Notice {
+    /// Messages flow.
+    Up,
+    /// They go to another address than before.
+    Moved {
+        /// Why home, the first address, is not used; `None`: it is used again.
+        why: Option<String>,
+    },
+    /// An attempt or a connection ended.
+    Down {
+        /// Why.
+        why: String,
+        /// The next attempt starts after so many milliseconds.
+        pause_millis: u64,
+        /// The attempt before ended for the same reason.
+        repeated: bool,
+    },
+    /// Connections do not last.
+    Alarm,
+    /// A message was given up.
+    Parked {
+        /// Its topic at the local broker.
+        topic: String,
+        /// Size of its payload.
+        bytes: usize,
+        /// Why.
+        why: String,
+    },
+    /// The upstream refused a filter.
+    FilterRefused {
+        /// The filter, as the upstream got it.
+        filter: String,
+        /// What it said.
+        why: String,
+    },
+    /// An operator should know this about the upstream.
+    Remark(String),
+    /// The local broker refused a filter.
+    LocalFilterRefused {
+        /// The filter.
+        filter: String,
+    },
+    /// A message from upstream was dropped: no rule brings it in, or the local broker refuses its topic.
+    NotLetIn {
+        /// Its topic at the upstream.
+        topic: String,
+    },
+    /// A message came back; it was dropped.
+    Loop {
+        /// Its topic at the upstream.
+        topic: String,
+    },
+}
+
+/// Why the attachment to the local broker is over.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Detached {
+    /// The session was refused.
+    Refused(Refusal),
+    /// The broker ended it.
+    Closed(CloseReason),
+}
+
+/// What one upstream connection has agreed on and where it stands.
+#[derive(Clone, Debug, Default)]
+struct Connection {
+    accepted_at: Option<Mono>,
+    no_retain: bool,
+    /// Filters that the upstream does not let in, and what it says.
+    refused_filters: BTreeMap<String, String>,
+    remarks: Vec<String>,
+    /// When an acknowledgement came last, or the wait for one began.
+    progress_at: Mono,
+    /// Messages that the upstream has answered for.
+    answered: u64,
+    /// The newest of them.
+    newest: Option<Tag>,
+    /// Messages do not wait for the answers of others any more, but for the bounds of the window.
+    is_relaxed: bool,
+    doubt: Doubt,
+    retained: Confirmations,
+}
+
+/// Whether the upstream still answers for what it gets.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Doubt {
+    /// It does.
+    #[default]
+    None,
+    /// It is asked for a sign of life.
+    Ask,
+    /// It was asked.
+    Asked,
+    /// It lives, and has read everything that was sent before this moment.
+    Alive(Mono),
+}
+
+/// One link.
+#[derive(Debug)]
+pub struct Link {
+    config: LinkConfig,
+    calendar: Arc<Calendar>,
+    out_rules: RuleSet,
+    in_rules: RuleSet,
+    state: LinkState,
+    /// Where an attempt is, or where the last one failed.
+    stage: Option<LinkStage>,
+    home: Home,
+    /// Why each address has failed last.
+    errors: BTreeMap<usize, String>,
+    /// The address of the last attempt.
+    address: usize,
+    /// When it was chosen.
+    address_since: Option<Mono>,
+    backoff: Backoff,
+    window: Window,
+    inbound: Inbound,
+    qos0: Turns<(Lane, Delivery)>,
+    connection: Connection,
+    /// What the connection before said, so that nothing is logged twice.
+    before: Connection,
+    phase_deadline: Option<Mono>,
+    patience_millis: u64,
+    /// The longest time that an answer has taken lately.
+    answer_micros: u64,
+    /// What an answer takes on average.
+    usual_micros: u64,
+    suspects: Suspects,
+    whispers: Whispers,
+    tastes: Tastes,
+    pace: Pace,
+    /// What is known of home while the link is elsewhere.
+    of_home: Known,
+    /// The last address that has taken the login.
+    met: usize,
+    /// The next message is one of QoS 0, if there is one.
+    is_whispers_turn: bool,
+    /// What has waited for the upstream follows beside what is new.
+    is_catching_up: bool,
+    /// Lists of filters that the local broker has not made durable yet.
+    notes: u32,
+    subscribe_first: SubscribeFirst,
+    /// Nothing is sent before: the upstream has refused a message for now.
+    rest_until: Mono,
+    /// When messages that wait for their time go on.
+    resume_at: Option<Mono>,
+    receipts: VecDeque<Receipt>,
+    locals: VecDeque<(Lane, ClientCommand)>,
+    transport: Option<Transport>,
+    /// What was written last has to leave first.
+    is_leaving: bool,
+    notices: VecDeque<Notice>,
+    counters: LinkCounters,
+    last_error: Option<String>,
+    /// Its time is set when it is reported.
+    last_refusal: Option<progress::Refusal>,
+    closing: bool,
+    farewell: Option<Order>,
+}
+
+impl Link {
+    /// A link that is not attached yet. `seed` feeds the jitter of its pauses.
+    #[must_use]
+    pub fn new(config: LinkConfig, seed: u64) -> Self {
+        let backoff = Backoff::new(
+            config.backoff_min_millis,
+            config.backoff_max_millis,
+            config.stable_after_millis,
+            seed,
+        );
+        Self {
+            calendar: Arc::default(),
+            out_rules: RuleSet::new(Direction::Out, &config.out),
+            in_rules: RuleSet::new(Direction::In, &config.inbound),
+            state: LinkState::Idle,
+            stage: None,
+            home: Home::new(&config),
+            errors: BTreeMap::new(),
+            address: 0,
+            address_since: None,
+            backoff,
+            window: Window::new(config.window, config.inflight_bytes_max),
+            inbound: Inbound::new(config.inbound_window, config.inflight_bytes_max),
+            qos0: Turns::default(),
+            connection: Connection::default(),
+            before: Connection::default(),
+            phase_deadline: None,
+            patience_millis: config.ack_timeout_millis,
+            answer_micros: 0,
+            usual_micros: 0,
+            suspects: Suspects::default(),
+            whispers: Whispers::default(),
+            tastes: Tastes::default(),
+            pace: Pace::new(Allowance::new(config.rate_max, config.bytes_per_second_max)),
+            of_home: Known::default(),
+            met: 0,
+            is_whispers_turn: true,
+            is_catching_up: false,
+            notes: 0,
+            subscribe_first: SubscribeFirst::default(),
+            rest_until: Mono::default(),
+            resume_at: None,
+            receipts: VecDeque::new(),
+            locals: VecDeque::new(),
+            transport: None,
+            is_leaving: false,
+            notices: VecDeque::new(),
+            counters: LinkCounters::default(),
+            last_error: None,
+            last_refusal: None,
+            closing: false,
+            farewell: None,
+            config,
+        }
+    }
+
+    /// The upstream's name is resolved; the connection is being opened.
+    pub fn handle_connecting(&mut self) {
+        if matches!(self.state, LinkState::Resolving | LinkState::Connecting) {
+            self.state = LinkState::Connecting;
+            self.stage = Some(LinkStage::Connect);
+        }
+    }
+
+    /// The TCP connection is open; the TLS session is being opened.
+    pub fn handle_securing(&mut self) {
+        if self.state == LinkState::Connecting {
+            self.stage = Some(LinkStage::Tls);
+        }
+    }
+
+    /// The connection is open, TLS included. The upstream's protocol logs in now.
+    pub fn handle_connected(&mut self, now: Now) {
+        if !matches!(self.state, LinkState::Resolving | LinkState::Connecting) {
+            return;
+        }
+        self.state = LinkState::Handshake;
+        self.stage = Some(LinkStage::Login);
+        self.phase_deadline = Some(now.mono.plus_millis(self.config.connect_timeout_millis));
+    }
+
+    /// No connection could be opened.
+    pub fn handle_unreachable(&mut self, why: String, now: Now) {
+        self.fail(Cause::LoginRefused, why, now);
+    }
+
+    /// An operator does not want to wait for the end of a pause, and may have mended the upstream: the next attempt starts now, and
+    /// every message is sent again.
+    pub fn handle_retry(&mut self, now: Now) {
+        self.forgive();
+        if self.state == LinkState::Backoff {
+            self.start_attempt(now);
+        }
+    }
+
+    /// Something that the upstream has to say.
+    pub fn handle_outcome(&mut self, outcome: Outcome, now: Now) {
+        if matches!(self.state, LinkState::Idle | LinkState::Backoff) {
+            // A rest of a connection that was given up.
+            return;
+        }
+        match outcome {
+            Outcome::Welcome(terms) => self.on_welcome(&terms, now),
+            Outcome::Ready => self.go_up(now),
+            Outcome::FilterRefused { filter, why } => self.on_filter_refused(filter, why),
+            Outcome::Remark(text) => self.on_remark(text),
+            Outcome::Taken(tag) => self.on_taken(tag, now),
+            Outcome::Refused { tag, how, why } => self.on_refused(tag, how, &why, now),
+            Outcome::Message(message) => self.on_message(message, now),
+            Outcome::Unfit { receipt, topic, why } => self.on_unfit(receipt, &topic, &why),
+            Outcome::Alive => self.on_alive(now),
+            Outcome::Stray => self.counters.stray_acks += 1,
+            Outcome::Over { cause, why } => self.fail(cause, why, now),
+        }
+    }
+
+    fn on_welcome(&mut self, terms: &Terms, now: Now) {
+        self.report_login(terms.memory);
+        if !self.arrive(terms, now) {
+            return;
+        }
+        self.counters.connects += 1;
+        self.meet_upstream();
+        self.connection =
+            Connection { accepted_at: Some(now.mono), no_retain: terms.no_retain, ..Connection::default() };
+        self.window.rewind(self.config.window.min(terms.window.unwrap_or(u16::MAX)));
+        self.suspects.begin(self.window.suspicious(), now.mono);
+        for topic in self.whispers.barred(now.mono) {
+            let what =
+                "the upstream ends the connection at messages of QoS 0 on this topic, so they are dropped";
+            self.on_remark(format!("{what}: {topic}"));
+        }
+        let barred: Vec<String> = self.tastes.barred(now.mono).map(str::to_owned).collect();
+        for topic in barred {
+            let what = "the upstream ends the connection at messages on this topic, so they go to the dead letters unsent";
+            self.on_remark(format!("{what}: {topic}"));
+        }
+        self.state = LinkState::Subscribing;
+        self.stage = Some(LinkStage::Subscribe);
+        self.phase_deadline = None;
+    }
+
+    fn on_filter_refused(&mut self, filter: String, why: String) {
+        self.counters.subscribe_refused += 1;
+        if self.before.refused_filters.get(&filter) != Some(&why) {
+            self.notice(Notice::FilterRefused { filter: filter.clone(), why: why.clone() });
+        }
+        self.connection.refused_filters.insert(filter, why);
+    }
+
+    fn on_remark(&mut self, text: String) {
+        let remarks = &mut self.connection.remarks;
+        if remarks.len() >= REMARKS_MAX || remarks.contains(&text) {
+            return;
+        }
+        remarks.push(text.clone());
+        if !self.before.remarks.contains(&text) {
+            self.notice(Notice::Remark(text));
+        }
+    }
+
+    fn go_up(&mut self, now: Now) {
+        let filters = self.in_rules.subscriptions().filter(|(_, rule)| !rule.on_demand).count();
+        let is_all = filters == self.in_rules.subscriptions().len();
+        if self.out_rules.is_empty()
+            && is_all
+            && filters > 0
+            && self.connection.refused_filters.len() >= filters
+        {
+            return self.fail(Cause::Unrelated, "the upstream refused every filter".to_owned(), now);
+        }
+        self.state = LinkState::Up;
+        self.stage = None;
+        self.connection.progress_at = now.mono;
+        self.report_up();
+        self.begin_catching_up();
+        self.publish_state(true, now);
+        self.note_address(now);
+        self.notice(Notice::Up);
+    }
+
+    /// A deadline may have passed.
+    pub fn handle_timeout(&mut self, now: Now) {
+        self.excuse_upstream(now);
+        self.resume_at = self.resume_at.filter(|at| *at > now.mono);
+        let due = self.phase_deadline.is_some_and(|at| at <= now.mono);
+        match self.state {
+            LinkState::Backoff if due => self.start_attempt(now),
+            LinkState::Resolving | LinkState::Connecting if due => {
+                let why = "no answer yet, so that another address is tried";
+                self.fail(Cause::LoginRefused, why.to_owned(), now);
+            }
+            LinkState::Handshake if due => {
+                let millis = self.config.connect_timeout_millis;
+                let why = format!("the upstream did not answer the login within {millis} ms");
+                self.fail(Cause::LoginRefused, why, now);
+            }
+            LinkState::Subscribing | LinkState::Up => self.check_liveness(now),
+            _ => {}
+        }
+        self.offer_held(now);
+    }
+
+    /// The local broker's answer made room, or a pause is over.
+    fn offer_held(&mut self, now: Now) {
+        let refused = self.inbound.retry(now.mono);
+        if !refused.is_empty() {
+            self.locals.push_back((Lane::Normal, ClientCommand::OfferAgain));
+        }
+        for (tag, message) in refused {
+            self.publish_local(tag, message);
+        }
+    }
+
+    /// When [`handle_timeout`](Self::handle_timeout) has something to do.
+    #[must_use]
+    pub fn next_deadline(&self) -> Option<Mono> {
+        let live = matches!(self.state, LinkState::Subscribing | LinkState::Up);
+        let stable = self.connection.accepted_at.filter(|_| self.backoff.is_grown());
+        [
+            self.phase_deadline,
+            self.inbound.retry_at(),
+            self.answer_deadline().filter(|_| live),
+            self.resume_at.filter(|_| live),
+            self.home.next_deadline().filter(|_| self.state == LinkState::Up),
+            stable.map(|at| at.plus_millis(self.backoff.stable_millis())).filter(|_| live),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
+    }
+
+    /// No new message is sent any more; see [`is_quiet`](Self::is_quiet).
+    pub fn begin_shutdown(&mut self) {
+        self.closing = true;
+    }
+
+    /// Nothing is under way in either direction: stopping now repeats nothing.
+    #[must_use]
+    pub fn is_quiet(&self) -> bool {
+        let is_answered = self.window.in_flight() == 0 && !self.connection.retained.awaits_probe();
+        self.state != LinkState::Up || (is_answered && self.inbound.waiting() == 0)
+    }
+
+    /// Says goodbye on both sides. Only `poll_*` calls may follow. `for_good`: the upstream is to forget the link.
+    pub fn finish_shutdown(&mut self, for_good: bool, now: Now) {
+        if self.state != LinkState::Idle {
+            self.publish_state(false, now);
+        }
+        for lane in self.config.lanes() {
+            self.locals.push_back((lane, ClientCommand::Disconnect { with_will: false, expiry: None }));
+        }
+        let farewell = if for_good { Order::Leave { forget: true } } else { Order::Goodbye };
+        self.farewell = matches!(self.state, LinkState::Up | LinkState::Subscribing).then_some(farewell);
+        self.state = LinkState::Idle;
+        self.phase_deadline = None;
+    }
+
+    /// What to do with the connection.
+    pub fn poll_transport(&mut self) -> Option<Transport> {
+        if std::mem::take(&mut self.is_leaving) {
+            return Some(Transport::Leave);
+        }
+        self.transport.take()
+    }
+
+    /// The next command for the local broker, and which of the link's sessions gives it.
+    pub fn poll_local(&mut self) -> Option<(Lane, ClientCommand)> {
+        if let Some(note) = self.home.take_note() {
+            let texts = note.map(Into::into).into_iter().collect();
+            self.locals.push_back((Lane::Normal, ClientCommand::Remember { about: Note::Apart, texts }));
+        }
+        self.locals.pop_front()
+    }
+
+    /// The next thing to log.
+    pub fn poll_notice(&mut self) -> Option<Notice> {
+        self.notices.pop_front()
+    }
+
+    /// More from the upstream can be taken now.
+    #[must_use]
+    pub fn wants_read(&self) -> bool {
+        !self.inbound.pauses_reading() && self.locals.len() < LOCAL_COMMANDS_HIGH
+    }
+
+    /// Where the link is.
+    #[must_use]
+    pub fn state(&self) -> LinkState {
+        self.state
+    }
+
+    /// The index of the address that is in use or tried last.
+    #[must_use]
+    pub fn address(&self) -> usize {
+        self.address
+    }
+
+    /// How the upstream there is to treat the link.
+    #[must_use]
+    pub fn stay(&self) -> Stay {
+        self.home.stay()
+    }
+
+    fn notice(&mut self, notice: Notice) {
+        if self.notices.len() < NOTICES_MAX {
+            self.notices.push_back(notice);
+        }
+    }
+}

@@ -1,0 +1,172 @@
+//! Topics that an upstream takes, and topics at which it ends every connection. Pure.
+//!
+//! To find one message at which the upstream hangs up costs a few connections. A device that sends such a message every second would
+//! end connections for ever. So after `VERDICTS_MAX` of them on one topic, others like them are set apart unsent for a while.
+//! "Like them" means the same topic and RETAIN flag and at least the same size. A topic on which the upstream has taken anything is
+//! never treated so, and none is before the upstream has taken something at all.
+//!
+//! Bounds: `TAKEN_SLOTS` topics that were taken, of which old ones are forgotten; `REFUSED_MAX` that were refused.
+
+use std::collections::VecDeque;
+use std::hash::BuildHasher;
+
+use hashbrown::DefaultHashBuilder;
+use tidegate_model::message::Message;
+use tidegate_model::time::Mono;
+
+/// Topics that were taken lately, by hash.
+const TAKEN_SLOTS: usize = 1024;
+/// Topics that were refused; beyond it the oldest one is forgotten.
+const REFUSED_MAX: usize = 64;
+/// Messages set apart on one topic before others like them are not sent any more.
+const VERDICTS_MAX: u32 = 32;
+/// Messages set apart on one topic from which on less evidence is enough.
+const VERDICTS_FEW: u32 = 2;
+/// After so long one message is sent again, in milliseconds; doubles up to [`BAR_MILLIS_MAX`].
+const BAR_MILLIS_MIN: u64 = 600_000;
+/// The longest such time, in milliseconds.
+const BAR_MILLIS_MAX: u64 = 3_600_000;
+
+#[derive(Clone, Debug)]
+struct Refused {
+    topic: Box<str>,
+    retain: bool,
+    /// The smallest message that was refused.
+    bytes: usize,
+    verdicts: u32,
+    barred_until: Mono,
+    bar_millis: u64,
+}
+
+/// What is known of one upstream.
+#[derive(Clone, Debug, Default)]
+pub struct Tastes {
+    hasher: DefaultHashBuilder,
+    /// Empty until something was taken.
+    taken: Vec<u64>,
+    refused: VecDeque<Refused>,
+}
+
+impl Tastes {
+    /// The upstream has taken this message.
+    pub fn took(&mut self, message: &Message, retain: bool) {
+        if self.taken.is_empty() {
+            self.taken = vec![0; TAKEN_SLOTS];
+        }
+        let hash = self.hasher.hash_one((message.topic(), retain));
+        self.taken[hash as usize % TAKEN_SLOTS] = hash;
+        if !self.refused.is_empty() {
+            self.refused.retain(|refused| !refused.is_of(message, retain));
+        }
+    }
+
+    /// The upstream ends the connection at this message, which is set apart. `true`: others on its topic were not before it.
+    pub fn refused(&mut self, message: &Message, retain: bool, now: Mono) -> bool {
+        if !self.is_strange(message, retain) {
+            return true;
+        }
+        let bytes = message.payload().len();
+        let Some(known) = self.refused.iter_mut().find(|refused| refused.is_of(message, retain)) else {
+            if self.refused.len() >= REFUSED_MAX {
+                self.refused.pop_front();
+            }
+            let (topic, barred_until) = (message.topic().into(), Mono::default());
+            let refused =
+                Refused { topic, retain, bytes, verdicts: 1, barred_until, bar_millis: BAR_MILLIS_MIN };
+            self.refused.push_back(refused);
+            return true;
+        };
+        known.bytes = known.bytes.min(bytes);
+        known.verdicts += 1;
+        if known.verdicts >= VERDICTS_MAX {
+            known.barred_until = now.plus_millis(known.bar_millis);
+            known.bar_millis = (known.bar_millis * 2).min(BAR_MILLIS_MAX);
+        }
+        false
+    }
+
+    /// The upstream takes other topics, and nothing on this one so far.
+    fn is_strange(&self, message: &Message, retain: bool) -> bool {
+        let hash = self.hasher.hash_one((message.topic(), retain));
+        self.taken.get(hash as usize % TAKEN_SLOTS).is_some_and(|taken| *taken != hash)
+    }
+
+    /// Messages like this one were set apart a few times.
+    #[must_use]
+    pub fn is_disliked(&self, message: &Message, retain: bool) -> bool {
+        self.refused.iter().any(|refused| refused.verdicts >= VERDICTS_FEW && refused.covers(message, retain))
+    }
+
+    /// The message is not to be sent: the upstream ends the connection at each one like it.
+    #[must_use]
+    pub fn is_barred(&self, message: &Message, retain: bool, now: Mono) -> bool {
+        self.refused.iter().any(|refused| now < refused.barred_until && refused.covers(message, retain))
+    }
+
+    /// Topics on which messages are not sent now.
+    pub fn barred(&self, now: Mono) -> impl Iterator<Item = &str> {
+        self.refused.iter().filter(move |refused| now < refused.barred_until).map(|refused| &*refused.topic)
+    }
+
+    /// Somebody may have mended the cause: everything is sent again.
+    pub fn forgive(&mut self) {
+        self.refused.clear();
+    }
+}
+
+impl Refused {
+    fn is_of(&self, message: &Message, retain: bool) -> bool {
+        self.retain == retain && *self.topic == *message.topic()
+    }
+
+    fn covers(&self, message: &Message, retain: bool) -> bool {
+        self.is_of(message, retain) && message.payload().len() >= self.bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tidegate_model::message::MessageHead;
+
+    use super::*;
+
+    fn message(topic: &str, bytes: usize) -> Message {
+        Message::new(topic, &vec![0; bytes], MessageHead::default())
+    }
+
+    fn refuse(tastes: &mut Tastes, message: &Message, times: u32) {
+        (0..times).for_each(|_| {
+            tastes.refused(message, false, Mono(0));
+        });
+    }
+
+    #[test]
+    fn after_many_messages_on_a_strange_topic_others_like_them_are_not_sent_for_a_while() {
+        let mut tastes = Tastes::default();
+        let (good, bad) = (message("good", 9), message("bad", 9));
+        tastes.took(&good, false);
+        refuse(&mut tastes, &bad, VERDICTS_MAX - 1);
+        assert!(tastes.is_disliked(&bad, false) && !tastes.is_barred(&bad, false, Mono(0)));
+        refuse(&mut tastes, &bad, 1);
+        assert!(tastes.is_barred(&bad, false, Mono(0)) && tastes.barred(Mono(0)).eq(["bad"]));
+        assert!(!tastes.is_barred(&message("bad", 8), false, Mono(0)), "a smaller one may pass");
+        assert!(!tastes.is_barred(&bad, true, Mono(0)), "so may a retained one");
+        let later = Mono(0).plus_millis(BAR_MILLIS_MIN);
+        assert!(!tastes.is_barred(&bad, false, later));
+        assert!(!tastes.refused(&bad, false, later));
+        assert!(tastes.is_barred(&bad, false, later.plus_millis(BAR_MILLIS_MIN)), "and for longer each time");
+        tastes.forgive();
+        assert!(!tastes.is_barred(&bad, false, later));
+    }
+
+    #[test]
+    fn a_topic_that_the_upstream_takes_is_never_barred_and_none_is_before_it_takes_anything() {
+        let mut tastes = Tastes::default();
+        let message = message("a", 9);
+        refuse(&mut tastes, &message, 50);
+        assert!(!tastes.is_barred(&message, false, Mono(0)));
+        tastes.took(&message, false);
+        refuse(&mut tastes, &message, 50);
+        assert!(!tastes.is_barred(&message, false, Mono(0)));
+    }
+}

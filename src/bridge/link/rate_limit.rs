@@ -1,0 +1,147 @@
+//! What the configuration lets a link send in a second: messages and bytes. Pure.
+//!
+//! Whatever leaves is paid for with time. The next message may leave as soon as everything before it is paid for, however large it
+//! is itself: so the largest one leaves too. A link that pauses saves up to half a second of its bytes. So what leaves at a time after a
+//! pause is at most a second's worth, or one message.
+
+use tidegate_model::time::Mono;
+
+/// What a pause saves of the bytes, in nanoseconds. A timer that is late by less costs nothing.
+const SAVED_FOR_BYTES_NANOS: u64 = 500_000_000;
+/// The same of the messages. It is short, because upstreams with a limit count by the second.
+const SAVED_FOR_MESSAGES_NANOS: u64 = 50_000_000;
+const SECOND_NANOS: u128 = 1_000_000_000;
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Purse {
+    /// `None`: any number.
+    per_second: Option<u32>,
+    saved_nanos: u64,
+    /// Everything that has left is paid for at this time, in nanoseconds.
+    paid_at: u64,
+}
+
+impl Purse {
+    fn new(per_second: Option<u32>, saved_nanos: u64) -> Self {
+        Self { per_second, saved_nanos, paid_at: 0 }
+    }
+
+    fn spend(&mut self, amount: u64, now: Mono) {
+        let Some(per_second) = self.per_second else { return };
+        let nanos = u128::from(amount) * SECOND_NANOS / u128::from(per_second.max(1));
+        let saved = now.0.saturating_mul(1000).saturating_sub(self.saved_nanos);
+        self.paid_at = self.paid_at.max(saved).saturating_add(u64::try_from(nanos).unwrap_or(u64::MAX));
+    }
+
+    fn opens_at(&self) -> Mono {
+        Mono(self.paid_at.div_ceil(1000))
+    }
+}
+
+/// What one link may send.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Allowance {
+    messages: Purse,
+    bytes: Purse,
+}
+
+impl Allowance {
+    /// So many messages and bytes a second; `None`: any number.
+    #[must_use]
+    pub fn new(messages: Option<u32>, bytes: Option<u32>) -> Self {
+        Self {
+            messages: Purse::new(messages, SAVED_FOR_MESSAGES_NANOS),
+            bytes: Purse::new(bytes, SAVED_FOR_BYTES_NANOS),
+        }
+    }
+
+    /// From now on so many. What has left is still paid for.
+    pub fn change(&mut self, messages: Option<u32>, bytes: Option<u32>) {
+        (self.messages.per_second, self.bytes.per_second) = (messages, bytes);
+    }
+
+    /// There is a bound.
+    #[must_use]
+    pub fn is_bounded(&self) -> bool {
+        self.messages.per_second.is_some() || self.bytes.per_second.is_some()
+    }
+
+    /// When the next message may leave; `None`: now.
+    #[must_use]
+    pub fn wait(&self, now: Mono) -> Option<Mono> {
+        Some(self.messages.opens_at().max(self.bytes.opens_at())).filter(|at| *at > now)
+    }
+
+    /// A message leaves. Its bytes are told to [`wrote`](Self::wrote).
+    pub fn sent(&mut self, now: Mono) {
+        self.messages.spend(1, now);
+    }
+
+    /// Bytes leave, of messages and of everything else.
+    pub fn wrote(&mut self, bytes: usize, now: Mono) {
+        self.bytes.spend(bytes as u64, now);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: u64 = 1_000_000;
+
+    /// Sends messages of these sizes by turns until `until`. Timers are late by `late`. Returns when each left.
+    fn send(
+        allowance: &mut Allowance,
+        sizes: &[usize],
+        from: u64,
+        until: u64,
+        late: u64,
+    ) -> Vec<(u64, usize)> {
+        let (mut now, mut left) = (Mono(from), Vec::new());
+        for size in sizes.iter().cycle() {
+            if let Some(at) = allowance.wait(now) {
+                now = Mono(at.0 + late);
+            }
+            if now.0 >= until {
+                break;
+            }
+            allowance.sent(now);
+            allowance.wrote(*size, now);
+            left.push((now.0, *size));
+        }
+        left
+    }
+
+    #[test]
+    fn a_minute_carries_what_is_allowed_within_a_twentieth_whatever_the_sizes_and_though_timers_are_late() {
+        for sizes in [&[100][..], &[19_999], &[64, 5_000, 2], &[30_000, 10]] {
+            for late in [0, 1_000, 200_000] {
+                let mut allowance = Allowance::new(None, Some(20_000));
+                let left = send(&mut allowance, sizes, 100 * SECOND, 160 * SECOND, late);
+                let bytes: usize = left.iter().map(|(_, size)| size).sum();
+                assert!((1_140_000..=1_260_000).contains(&bytes), "{sizes:?}, {late} µs: {bytes}");
+            }
+        }
+    }
+
+    #[test]
+    fn after_a_pause_at_most_a_seconds_worth_leaves_at_a_time_or_one_message() {
+        for size in [10, 3_000, 9_000, 10_000, 11_000, 20_000, 50_000] {
+            let mut allowance = Allowance::new(None, Some(20_000));
+            let left = send(&mut allowance, &[size], 1_000 * SECOND, 1_000 * SECOND + 1, 0);
+            let bytes: usize = left.iter().map(|(_, size)| size).sum();
+            assert!(bytes <= 20_000.max(size) && bytes >= size, "messages of {size} bytes: {bytes}");
+        }
+    }
+
+    #[test]
+    fn messages_are_counted_beside_their_bytes_and_the_tighter_bound_holds() {
+        let mut both = Allowance::new(Some(10), Some(1_000));
+        assert!(both.is_bounded());
+        let small = send(&mut both, &[20], 10 * SECOND, 70 * SECOND, 0).len();
+        assert!((600..=602).contains(&small), "{small}");
+        let large = send(&mut both, &[200], 1_000 * SECOND, 1_060 * SECOND, 0).len();
+        assert!((300..=303).contains(&large), "{large}");
+        assert_eq!(Allowance::new(None, None).wait(Mono(0)), None);
+    }
+}

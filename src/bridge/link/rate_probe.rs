@@ -1,0 +1,324 @@
+//! Finds out how many messages a second an upstream takes. Pure.
+//!
+//! Nothing is held back before the upstream has shown that it gets too much: it said so, or it answered for the older part of a
+//! burst and never for the newer one. The rate starts at what the upstream took in the last second, and is lowered until nothing is
+//! lost any more. Then it is raised in steps that grow while they work. A rate that has failed is a ceiling for a while, and for
+//! longer each time that it fails again. So a limit that was a mistake, or that somebody lifted, is forgotten soon.
+//!
+//! What the configuration allows is an [`Allowance`] beside it. It holds for every message; the rate of the upstream, which is found by
+//! answers, for those that are answered.
+
+use tidegate_model::time::Mono;
+
+use super::rate_limit::Allowance;
+
+/// Share of the messages taken in the last second that the first rate allows.
+const FIRST_SHARE: f64 = 0.95;
+/// Lowest first rate, in messages a second.
+const FIRST_MIN: f64 = 1.0;
+/// What is left of a rate that was too high.
+const LOWER: f64 = 0.8;
+/// The same for a rate that had worked for a while.
+const LOWER_A_LITTLE: f64 = 0.92;
+/// Lowest rate, in messages a second.
+const RATE_MIN: f64 = 0.2;
+/// From this rate on nothing is held back, in messages a second.
+const RATE_MAX: f64 = 20_000.0;
+/// First step upwards.
+const STEP_MIN: f64 = 0.05;
+/// Largest step upwards.
+const STEP_MAX: f64 = 1.0;
+/// Wait before a step upwards, in milliseconds.
+const HOLD_MILLIS: u64 = 4_000;
+/// Share of a ceiling that is used.
+const CEILING_SHARE: f64 = 0.96;
+/// How long a ceiling holds at first, in milliseconds.
+const CEILING_MILLIS_MIN: u64 = 60_000;
+/// The longest that one holds, in milliseconds.
+const CEILING_MILLIS_MAX: u64 = 3_600_000;
+/// A rate has worked when it was used for so long, in milliseconds, and for [`STEP_MESSAGES`].
+const STEP_MILLIS: u64 = 1_500;
+/// See [`STEP_MILLIS`].
+const STEP_MESSAGES: f64 = 20.0;
+/// Limits are counted by the second: after too much the upstream is left alone for so long, in milliseconds.
+const REST_MILLIS: u64 = 1_000;
+/// A late timer may be made up for by so much, in microseconds.
+const SLIP_MICROS: u64 = 20_000;
+/// Connections in a row that the upstream closed after about as many messages, before that counts as a limit.
+const ALIKE_MAX: u8 = 3;
+/// Each of them took at least so many messages: fewer are always about as many.
+const ALIKE_COUNT_MIN: u64 = 8;
+/// Each of them lived at most so long, in milliseconds.
+const ALIKE_MILLIS: u64 = 3_000;
+/// Width of one count of [`Recent`], in microseconds.
+const SLICE_MICROS: u64 = 100_000;
+
+/// Messages that the upstream took in the last second.
+#[derive(Clone, Debug, Default)]
+struct Recent {
+    slices: [u32; 10],
+    newest: u64,
+}
+
+impl Recent {
+    fn add(&mut self, now: Mono) {
+        let slice = now.0 / SLICE_MICROS;
+        let passed = slice.saturating_sub(self.newest).min(10);
+        for n in 1..=passed {
+            self.slices[((slice - passed + n) % 10) as usize] = 0;
+        }
+        self.newest = self.newest.max(slice);
+        self.slices[(self.newest % 10) as usize] += 1;
+    }
+
+    fn sum(&self) -> u32 {
+        self.slices.iter().sum()
+    }
+}
+
+/// The rate of one link.
+#[derive(Clone, Debug, Default)]
+pub struct Pace {
+    allowance: Allowance,
+    /// Messages a second; `None`: as fast as the window allows.
+    rate: Option<f64>,
+    /// The highest rate that has worked; 0: not known.
+    good: f64,
+    step: f64,
+    /// A rate that was too high, until when it counts, and for how long the last one did.
+    ceiling: Option<f64>,
+    ceiling_until: Mono,
+    ceiling_millis: u64,
+    /// When the rate may grow.
+    grow_at: Mono,
+    /// When the next message may go.
+    next_at: Mono,
+    sent_at: Mono,
+    /// A message had to wait since the rate was set.
+    is_felt: bool,
+    lowered_at: Option<Mono>,
+    /// The rate before it was lowered, until the lower one has worked for a while.
+    before: Option<f64>,
+    recent: Recent,
+    /// Messages that the upstream took before it closed a connection, and how many connections ended so.
+    alike: Option<(u64, u8)>,
+}
+
+impl Pace {
+    /// Nothing is known of the upstream yet.
+    #[must_use]
+    pub fn new(allowance: Allowance) -> Self {
+        Self { allowance, ..Self::default() }
+    }
+
+    /// What the configuration allows.
+    pub fn allowance(&mut self) -> &mut Allowance {
+        &mut self.allowance
+    }
+
+    /// When the upstream takes the next message; `None`: now.
+    pub fn wait(&mut self, now: Mono) -> Option<Mono> {
+        if self.next_at <= now {
+            return None;
+        }
+        self.is_felt = true;
+        Some(self.next_at)
+    }
+
+    /// Messages that may be under way when an answer takes `answer_micros`; `None`: as many as the window allows. Few, so that
+    /// not many are lost or change places when the rate is too high after all.
+    #[must_use]
+    pub fn window(&self, answer_micros: u64) -> Option<usize> {
+        self.rate.map(|rate| ((1.5 * rate * answer_micros as f64 / 1e6) as usize).max(1))
+    }
+
+    /// A message is sent.
+    pub fn sent(&mut self, now: Mono) {
+        self.sent_at = now;
+        let Some(rate) = self.rate else { return };
+        self.next_at = Mono(self.next_at.0.max(now.0.saturating_sub(SLIP_MICROS)) + (1e6 / rate) as u64);
+        if self.is_felt && self.grow_at <= now {
+            self.grow(rate, now);
+        }
+    }
+
+    fn grow(&mut self, rate: f64, now: Mono) {
+        self.good = rate;
+        self.before = None;
+        self.ceiling = self.ceiling.filter(|_| now < self.ceiling_until);
+        let most = self.ceiling.map_or(f64::MAX, |ceiling| (ceiling * CEILING_SHARE).max(rate));
+        let higher = (rate * (1.0 + self.step)).min(most);
+        self.rate = (higher < RATE_MAX).then_some(higher);
+        self.step = (self.step * 2.0).min(STEP_MAX);
+        self.grow_at = now.plus_millis(STEP_MILLIS.max((STEP_MESSAGES / higher * 1000.0) as u64));
+        self.is_felt = false;
+    }
+
+    /// The upstream has taken a message.
+    pub fn taken(&mut self, now: Mono) {
+        self.recent.add(now);
+    }
+
+    /// The upstream gets more than it takes.
+    pub fn too_much(&mut self, now: Mono) {
+        // What was sent before the rate was lowered says nothing about the new rate.
+        if self.lowered_at.is_some_and(|at| now.millis_since(at) < REST_MILLIS) {
+            return;
+        }
+        self.before = self.before.or(Some(self.rate.unwrap_or(RATE_MAX)));
+        let rate = match self.rate {
+            None => (f64::from(self.recent.sum()) * FIRST_SHARE).max(FIRST_MIN),
+            Some(rate) if rate > self.good && self.good > 0.0 => self.good.min(rate * CEILING_SHARE),
+            Some(rate) if self.good > 0.0 => rate * LOWER_A_LITTLE,
+            Some(rate) => rate * LOWER,
+        };
+        if let Some(failed) = self.rate {
+            self.set_ceiling(failed, now);
+        }
+        self.rate = Some(rate.max(RATE_MIN));
+        self.step = STEP_MIN;
+        self.grow_at = now.plus_millis(HOLD_MILLIS);
+        self.next_at = self.sent_at.plus_millis(REST_MILLIS).max(now);
+        self.is_felt = false;
+        self.lowered_at = Some(now);
+    }
+
+    fn set_ceiling(&mut self, failed: f64, now: Mono) {
+        let has_expired = self.ceiling.is_none() && self.ceiling_millis > 0;
+        let millis = if has_expired { self.ceiling_millis * 2 } else { CEILING_MILLIS_MIN };
+        self.ceiling_millis = millis.min(CEILING_MILLIS_MAX);
+        self.ceiling = Some(failed);
+        self.ceiling_until = now.plus_millis(self.ceiling_millis);
+    }
+
+    /// The upstream has closed a connection that lived for `millis`, after it had taken `count` messages. Some upstreams do so
+    /// when they get too much.
+    pub fn closed(&mut self, count: u64, millis: u64, now: Mono) {
+        if self.rate.is_some() {
+            return self.too_much(now);
+        }
+        if millis > ALIKE_MILLIS || count < ALIKE_COUNT_MIN {
+            self.alike = None;
+            return;
+        }
+        let times = match self.alike {
+            Some((before, times)) if count.abs_diff(before) <= before / 4 + 2 => times + 1,
+            _ => 1,
+        };
+        self.alike = Some((count, times));
+        if times >= ALIKE_MAX {
+            self.alike = None;
+            self.too_much(now);
+        }
+    }
+
+    /// The rate was lowered because of something else.
+    pub fn take_back(&mut self) {
+        self.alike = None;
+        if let Some(rate) = self.before.take() {
+            self.rate = (rate < RATE_MAX).then_some(rate);
+            self.ceiling = None;
+            self.next_at = Mono::default();
+        }
+    }
+
+    /// Messages a second; `None`: nothing is held back.
+    #[must_use]
+    pub fn rate(&self) -> Option<f64> {
+        self.rate
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: u64 = 1_000_000;
+
+    /// Counts like an upstream that takes `limit` messages in each second of the clock.
+    struct Limit {
+        limit: u32,
+        second: u64,
+        count: u32,
+    }
+
+    impl Limit {
+        fn takes(&mut self, now: Mono) -> bool {
+            if now.0 / SECOND != self.second {
+                (self.second, self.count) = (now.0 / SECOND, 0);
+            }
+            self.count += 1;
+            self.count <= self.limit
+        }
+    }
+
+    /// Sends `count` messages one after the other. A lost one is noticed after a second. Returns how many seconds it takes.
+    fn drain(limit: u32, count: u32, start: u64) -> f64 {
+        let (mut pace, mut upstream) = (Pace::default(), Limit { limit, second: 0, count: 0 });
+        let (mut now, mut done) = (Mono(start), 0);
+        while done < count {
+            now = pace.wait(now).unwrap_or(now);
+            pace.sent(now);
+            if upstream.takes(now) {
+                now = Mono(now.0 + 200);
+                pace.taken(now);
+                done += 1;
+            } else {
+                now = now.plus_millis(1_000);
+                pace.too_much(now);
+            }
+        }
+        (now.0 - start) as f64 / 1e6
+    }
+
+    #[test]
+    fn nearly_all_of_a_limit_is_used_wherever_its_seconds_begin() {
+        for start in [0, 300_000, 900_000, 990_000, 998_000] {
+            for (limit, count, least) in [(100, 10_000, 85.0), (10, 1_000, 8.4), (1_000, 50_000, 850.0)] {
+                let rate = f64::from(count) / drain(limit, count, 10 * SECOND + start);
+                assert!(rate >= least, "limit {limit}, start {start}: {rate}");
+            }
+        }
+    }
+
+    #[test]
+    fn nothing_is_held_back_without_cause_and_a_mistake_is_forgotten_soon() {
+        let mut pace = Pace::default();
+        let mut now = Mono(10 * SECOND);
+        for _ in 0..10 {
+            assert_eq!((pace.wait(now), pace.window(1)), (None, None));
+            pace.sent(now);
+            pace.taken(now);
+        }
+        pace.too_much(now);
+        assert_eq!(pace.rate(), Some(9.5));
+        while pace.rate().is_some() {
+            now = pace.wait(now).unwrap_or(now);
+            pace.sent(now);
+        }
+        assert!(now.0 < 60 * SECOND, "{now:?}");
+    }
+
+    #[test]
+    fn connections_that_end_after_as_many_messages_show_a_limit_and_others_do_not() {
+        let mut pace = Pace::default();
+        for count in [100, 3_000, 20, 700, 101, 0, 102, 110] {
+            pace.closed(count, 1_000, Mono(SECOND));
+        }
+        assert_eq!(pace.rate(), None);
+        (0..50).for_each(|_| pace.taken(Mono(SECOND)));
+        pace.closed(104, 1_000, Mono(SECOND));
+        assert_eq!(pace.rate(), Some(47.5));
+    }
+
+    #[test]
+    fn a_rate_that_was_lowered_for_another_reason_comes_back() {
+        let mut pace = Pace::default();
+        pace.too_much(Mono(SECOND));
+        assert_eq!(pace.rate(), Some(FIRST_MIN));
+        pace.too_much(Mono(3 * SECOND));
+        assert_eq!(pace.rate(), Some(FIRST_MIN * LOWER));
+        pace.take_back();
+        assert_eq!((pace.rate(), pace.wait(Mono(SECOND))), (None, None));
+    }
+}

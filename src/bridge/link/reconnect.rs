@@ -1,0 +1,199 @@
+//! How attempts begin and how connections end: what the end means, which address comes next, and after which pause.
+
+use tidegate_model::api::{ClientCommand, RetainedReport};
+use tidegate_model::link::ledger::{DropCause, Outflow};
+use tidegate_model::link::priority::Lane;
+use tidegate_model::time::{Mono, Now};
+
+use super::backoff::Ended;
+use super::poison::{Evidence, SOON_MILLIS};
+use super::{Connection, Link, Notice, Transport};
+use crate::orders::{Cause, Tag};
+use crate::status::{LinkStage, LinkState};
+use crate::targets::{End, Next};
+
+impl Link {
+    pub(super) fn start_attempt(&mut self, now: Now) {
+        self.state = LinkState::Resolving;
+        self.stage = Some(LinkStage::Lookup);
+        self.phase_deadline = self.home.patient_until(now.mono);
+        if self.address != self.home.address() {
+            self.address = self.home.address();
+            self.address_since = None;
+        }
+        self.address_since.get_or_insert(now.mono);
+        self.transport = Some(Transport::Connect(self.address));
+    }
+
+    pub(super) fn fail(&mut self, cause: Cause, why: String, now: Now) {
+        if matches!(self.state, LinkState::Idle | LinkState::Backoff) {
+            return;
+        }
+        self.counters.failures += 1;
+        let had_alarm = self.backoff.alarm();
+        let ended = self.ended(cause, now.mono);
+        let end = self.worth(cause, ended);
+        self.judge(cause, &why, now);
+        self.close_connection(now);
+        let pause_millis = self.next_address(cause, ended, end, now.mono);
+        if self.backoff.alarm() && !had_alarm {
+            self.notice(Notice::Alarm);
+        }
+        let repeated = self.errors.insert(self.address, why.clone()).as_ref() == Some(&why);
+        self.last_error = Some(why.clone());
+        self.notice(Notice::Down { why, pause_millis, repeated });
+        // It has let the link in, and lacks something else.
+        if cause == Cause::Unrelated && self.stage == Some(LinkStage::Login) {
+            self.stage = None;
+        }
+        self.state = LinkState::Backoff;
+        self.phase_deadline = Some(now.mono.plus_millis(pause_millis));
+    }
+
+    fn ended(&self, cause: Cause, now: Mono) -> Ended {
+        let Some(accepted_at) = self.connection.accepted_at else { return Ended::Refused };
+        let millis = now.millis_since(accepted_at);
+        let is_idle = self.window.in_flight() == 0 && !self.whispers.is_unheard();
+        match cause {
+            Cause::TakenOver => Ended::TakenOver,
+            Cause::Closed if is_idle => Ended::Idle(millis),
+            _ if is_idle => Ended::Broken(millis),
+            Cause::Closed | Cause::MessageRefused | Cause::TooMuch | Cause::Dismissed | Cause::Unanswered => {
+                Ended::Busy(millis)
+            }
+            _ => Ended::Broken(millis),
+        }
+    }
+
+    /// Finds out whether the connection ended because of a message, or because the upstream gets too much.
+    fn judge(&mut self, cause: Cause, why: &str, now: Now) {
+        let Some(accepted_at) = self.connection.accepted_at else {
+            if cause != Cause::OtherLogin {
+                self.suspects.away(now.mono);
+            }
+            return;
+        };
+        if matches!(cause, Cause::TooMuch | Cause::Unanswered) {
+            self.pace.too_much(now.mono);
+        }
+        let is_closed =
+            matches!(cause, Cause::Closed | Cause::MessageRefused | Cause::Dismissed | Cause::TooMuch);
+        let oldest = self.window.oldest();
+        // Of two that may be guilty neither is found so. What goes with care has no whispers beside it.
+        let is_whisper = oldest.is_some_and(|(_, sent_at)| self.whispers.may_be_guilty(sent_at, now.mono));
+        if is_closed {
+            self.whispers.closed(now.mono);
+        }
+        if let Some((tag, sent_at)) = oldest {
+            let evidence = self.evidence(cause, tag, now.mono.millis_since(sent_at) <= SOON_MILLIS);
+            let evidence = evidence.filter(|evidence| !is_whisper || *evidence == Evidence::Ignored);
+            let is_found = evidence.is_some_and(|evidence| {
+                self.is_guilty(tag, evidence, now.mono)
+                    && self.condemn(tag, evidence.is_clear(), &explain(evidence, why), now)
+            });
+            if is_closed && !is_found {
+                let millis = now.mono.millis_since(accepted_at);
+                self.suspects.ended(millis);
+                self.pace.closed(self.connection.answered, millis, now.mono);
+            }
+        }
+        if is_closed || cause == Cause::Unanswered {
+            self.window.suspect();
+        }
+    }
+
+    fn is_guilty(&mut self, tag: Tag, evidence: Evidence, now: Mono) -> bool {
+        let Some(entry) = self.window.sent(tag) else { return false };
+        let is_outdone = entry.is_outdone;
+        let after_millis = (evidence == Evidence::Closed).then(|| now.millis_since(entry.sent_at));
+        let points = evidence.points(self.tastes.is_disliked(&entry.message, entry.retain));
+        self.suspects.blame(tag, points, self.answer_micros / 1000, after_millis, now) || is_outdone
+    }
+
+    /// What the end of the connection says about the oldest message under way. `is_soon`: it was sent just before.
+    fn evidence(&self, cause: Cause, oldest: Tag, is_soon: bool) -> Option<Evidence> {
+        let is_alone = self.window.in_flight() == 1;
+        let is_passed_over = self.connection.newest > Some(oldest);
+        match cause {
+            Cause::MessageRefused if is_alone => Some(Evidence::Told),
+            Cause::Closed if is_alone && is_soon => Some(Evidence::Closed),
+            Cause::Dismissed | Cause::TooMuch if is_alone && is_soon => Some(Evidence::Excused),
+            Cause::Closed | Cause::MessageRefused | Cause::Unanswered | Cause::Silent if is_passed_over => {
+                Some(Evidence::Ignored)
+            }
+            Cause::Closed | Cause::MessageRefused if !is_soon => Some(Evidence::Late),
+            Cause::Unanswered if is_alone => Some(Evidence::Unheard),
+            _ => None,
+        }
+    }
+
+    /// Chooses the next address and the pause before it, in milliseconds.
+    fn next_address(&mut self, cause: Cause, ended: Ended, end: End, now: Mono) -> u64 {
+        let shortest = self.config.backoff_min_millis;
+        if cause == Cause::OtherLogin {
+            return shortest;
+        }
+        match self.home.ended(end, now) {
+            Next::Other => 0,
+            Next::Home => self.backoff.pause(ended),
+            Next::Again => {
+                let pause = self.pause_here(ended, now);
+                let left = self.home.patient_until(now).map(|until| until.millis_since(now).max(shortest));
+                pause.min(left.unwrap_or(u64::MAX))
+            }
+        }
+    }
+
+    /// The pause before another attempt at the same address.
+    fn pause_here(&mut self, ended: Ended, now: Mono) -> u64 {
+        let shortest = self.config.backoff_min_millis;
+        match ended {
+            // The upstream works, and the next connection tells more about why this one ended. Connections start at least
+            // the shortest pause apart: some upstreams count them.
+            Ended::Busy(millis)
+                if millis < self.backoff.stable_millis()
+                    && !self.backoff.alarm()
+                    && !self.suspects.is_upstream_in_doubt() =>
+            {
+                let pause = if self.suspects.has_restarted(now) { 2 * shortest } else { shortest };
+                pause.saturating_sub(millis).max(shortest / 20)
+            }
+            _ => self.backoff.pause(ended),
+        }
+    }
+
+    pub(super) fn close_connection(&mut self, now: Now) {
+        if self.state == LinkState::Up {
+            self.report_retained(RetainedReport::Down);
+            self.end_catching_up();
+            self.publish_state(false, now);
+        }
+        self.transport = Some(Transport::Close);
+        self.receipts.clear();
+        while let Some((lane, delivery)) = self.qos0.take() {
+            self.account(lane, None, Outflow::Dropped(DropCause::Qos0Offline), &delivery.message);
+        }
+        self.window.rewind(self.config.window);
+        if self.inbound.connection_ended() {
+            // What found no room comes first on the next connection too.
+            self.locals.push_back((Lane::Normal, ClientCommand::OfferAgain));
+        }
+        self.resume_at = None;
+        let ended = std::mem::take(&mut self.connection);
+        if ended.accepted_at.is_some() {
+            self.before = Connection { accepted_at: None, ..ended };
+        }
+    }
+}
+
+/// Why a message is set apart, for people.
+fn explain(evidence: Evidence, why: &str) -> String {
+    match evidence {
+        Evidence::Closed | Evidence::Told | Evidence::Excused => {
+            format!("the upstream ends the connection whenever it gets it: {why}")
+        }
+        Evidence::Unheard => "the upstream never answers for it, and works otherwise".to_owned(),
+        Evidence::Ignored => "the upstream never answers for it, but for messages behind it".to_owned(),
+        Evidence::Late => format!("connections end again and again after it was sent: {why}"),
+    }
+}

@@ -1,0 +1,218 @@
+//! What a link tells an upstream, and what it hears from it, whatever protocol they speak. Pure data.
+//!
+//! A protocol has a folder of its own beside this file. It turns an [`Order`] into bytes and bytes into an [`Outcome`].
+
+use bytes::Bytes;
+
+pub use crate::config::stamps::Stamps;
+use tidegate_model::message::{Message, Properties, Qos};
+
+/// User name and password of a login.
+#[derive(Clone, Default)]
+pub struct Credentials {
+    /// User name; empty: none.
+    pub username: String,
+    /// Password; empty: none.
+    pub password: String,
+}
+
+impl std::fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("***")
+    }
+}
+
+/// Names one message on its way to the upstream. A message keeps its tag when it is sent again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Tag(pub u64);
+
+/// Names one message from the upstream until the link has accepted it. Only the protocol knows what the number means.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Receipt(pub u32);
+
+/// A message to the upstream.
+#[derive(Clone, Debug)]
+pub struct OutMessage {
+    /// The upstream answers with this tag. `None`: no answer is wanted (QoS 0).
+    pub tag: Option<Tag>,
+    /// Its id and its time, where the rule or the protocol asks for them.
+    pub stamps: Stamps,
+    /// It may have been sent before.
+    pub duplicate: bool,
+    /// The upstream keeps it as the last value of its topic.
+    pub retain: bool,
+    /// Topic name at the upstream.
+    pub topic: String,
+    /// Payload and properties.
+    pub message: Message,
+    /// What is left of its life, in seconds.
+    pub expiry_secs: Option<u32>,
+}
+
+/// What the link wants to tell the upstream.
+#[derive(Clone, Debug)]
+pub enum Order {
+    /// Send a message.
+    Send(OutMessage),
+    /// A message from the upstream is safe here. The upstream may forget it.
+    Accept(Receipt),
+    /// Ask for a sign of life. Answered with [`Outcome::Alive`].
+    Probe,
+    /// Say goodbye.
+    Goodbye,
+    /// Say goodbye, since the link goes to another address.
+    Leave {
+        /// The upstream is to forget the link. Otherwise the link has the same session at the other address.
+        forget: bool,
+    },
+}
+
+/// What the upstream allows on this connection.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Terms {
+    /// Messages that may wait for an answer; `None`: as many as the link likes.
+    pub window: Option<u16>,
+    /// It keeps no last values.
+    pub no_retain: bool,
+    /// What it still knows of this link.
+    pub memory: Memory,
+}
+
+/// Whether an upstream knows a link from an earlier connection.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Memory {
+    /// It was not asked to remember anything.
+    #[default]
+    Unwanted,
+    /// It resumes the session.
+    Kept,
+    /// It begins a new session: there was none, or it is lost.
+    New,
+}
+
+/// How an upstream is to treat the link.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Stay {
+    /// It belongs here: the upstream remembers it for as long as the configuration says.
+    #[default]
+    Long,
+    /// It is here while its home is away: the upstream soon forgets it.
+    Short,
+    /// The same, and nothing is subscribed: another link does that.
+    Silent,
+}
+
+/// A message from the upstream.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct InMessage {
+    /// To be accepted with this receipt. `None`: it needs no answer (QoS 0).
+    pub receipt: Option<Receipt>,
+    /// Quality of service.
+    pub qos: Qos,
+    /// It is the last value of its topic.
+    pub retain: bool,
+    /// Topic name at the upstream.
+    pub topic: String,
+    /// Payload.
+    pub payload: Bytes,
+    /// What is left of its life, in seconds.
+    pub expiry_secs: Option<u32>,
+    /// Application properties.
+    pub properties: Properties,
+}
+
+/// How the upstream refuses a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Refused {
+    /// It never takes this message.
+    ForGood,
+    /// It does not say whether it would take the message another time.
+    Perhaps,
+    /// It gets more than it takes now. That says nothing about the message.
+    TooMuch,
+}
+
+/// Why a connection is over.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// The upstream refused the login, or did not answer it.
+    LoginRefused,
+    /// The login was refused as it was. Another way to log in is worth a try at the same address.
+    OtherLogin,
+    /// The upstream closed the connection, or it broke.
+    Closed,
+    /// The upstream ended the connection because of a message.
+    MessageRefused,
+    /// The upstream ended the connection because it gets too much.
+    TooMuch,
+    /// The upstream ended the connection and gave a reason that has nothing to do with messages. Some do so because of a message.
+    Dismissed,
+    /// The link ended the connection for a reason that has nothing to do with what it sent.
+    Unrelated,
+    /// Another connection with the same client identifier took the session.
+    TakenOver,
+    /// The upstream was silent for too long.
+    Silent,
+    /// The upstream lives, and never answers for some of the messages that it got.
+    Unanswered,
+    /// The upstream broke the rules of the protocol.
+    Nonsense,
+}
+
+/// What an upstream has to say.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    /// It took the login.
+    Welcome(Terms),
+    /// It has answered for all filters: messages may flow.
+    Ready,
+    /// It does not let a filter in. Nothing comes through it.
+    FilterRefused {
+        /// As the upstream got it.
+        filter: String,
+        /// What it said.
+        why: String,
+    },
+    /// An operator should know this about the upstream.
+    Remark(String),
+    /// It has taken a message over.
+    Taken(Tag),
+    /// It has refused a message.
+    Refused {
+        /// Which.
+        tag: Tag,
+        /// Whether it is worth another try.
+        how: Refused,
+        /// What it said.
+        why: String,
+    },
+    /// It sends a message.
+    Message(InMessage),
+    /// It sends a message that cannot be taken in: too large, or damaged.
+    Unfit {
+        /// To be accepted all the same, or it comes again. `None`: it needs no answer (QoS 0).
+        receipt: Option<Receipt>,
+        /// Topic name at the upstream.
+        topic: String,
+        /// What is wrong with it.
+        why: String,
+    },
+    /// It answered a [`Order::Probe`].
+    Alive,
+    /// It answered something that nobody asked.
+    Stray,
+    /// The connection is over.
+    Over {
+        /// Why, for the code.
+        cause: Cause,
+        /// Why, for people.
+        why: String,
+    },
+}
+
+impl Outcome {
+    /// The connection is over.
+    pub fn over(cause: Cause, why: impl Into<String>) -> Self {
+        Self::Over { cause, why: why.into() }
+    }
+}

@@ -1,0 +1,177 @@
+//! The conversation with one upstream over all connections of a link, whatever protocol it speaks. Pure.
+//!
+//! A driver calls [`Conversation::open`] when a connection is open, then [`receive`](Conversation::receive) with what was read until it
+//! says `None`, [`handle_timeout`](Conversation::handle_timeout) at [`next_deadline`](Conversation::next_deadline), and
+//! [`lost`](Conversation::lost) when the connection is gone. What the conversation writes by itself waits in
+//! [`take_output`](Conversation::take_output).
+
+pub(crate) mod mqtt;
+mod nats;
+pub(crate) mod plain;
+pub(crate) mod probe;
+mod stomp;
+
+use std::fmt::Debug;
+
+use bytes::{Bytes, BytesMut};
+use tidegate_model::api::Wanted;
+use tidegate_model::time::Mono;
+
+use crate::config::LinkConfig;
+use crate::config::kind::Kind;
+use crate::orders::{Credentials, Order, Outcome, Stay};
+use crate::targets::Places;
+
+/// What a link needs of a protocol.
+pub trait Conversation: Debug + Send {
+    /// A connection to the address with this index is open: logs in.
+    ///
+    /// # Errors
+    /// A sentence that says why the login cannot be written.
+    fn open(&mut self, address: usize, login: Credentials, now: Mono) -> Result<(), String>;
+
+    /// The local broker hands out the link's messages anew. Some that the link had may be gone.
+    fn attached(&mut self) {}
+
+    /// The next upstream is to treat the link like this. Without sessions there is nothing to say.
+    fn stay(&mut self, _stay: Stay, _now: Mono) {}
+
+    /// The link has given the connection up.
+    fn close(&mut self);
+
+    /// Bytes that the conversation wants to send by itself.
+    fn take_output(&mut self, out: &mut BytesMut);
+
+    /// Bytes that [`take_output`](Self::take_output) would give.
+    fn output_bytes(&self) -> usize;
+
+    /// Appends what the link wants to say to `out`.
+    ///
+    /// # Errors
+    /// The message cannot be sent to this upstream: a sentence that says why. Nothing was appended.
+    fn send(&mut self, order: &Order, now: Mono, out: &mut BytesMut) -> Result<(), String>;
+
+    /// Bytes came.
+    fn heard(&mut self, now: Mono);
+
+    /// The rest of something has to come, and `input` is what is there of it.
+    fn is_half_way(&self, input: &BytesMut) -> bool;
+
+    /// What the upstream says next; `None`: more bytes are needed.
+    fn receive(&mut self, input: &mut BytesMut, now: Mono) -> Option<Outcome>;
+
+    /// The upstream closed the connection, or it broke. [`receive`](Self::receive) says what that means.
+    fn lost(&mut self, why: String, now: Mono);
+
+    /// A deadline may have passed.
+    fn handle_timeout(&mut self, now: Mono);
+
+    /// The upstream's silence is not held against it: its answers may lie unread.
+    fn excuse(&mut self, now: Mono);
+
+    /// When [`handle_timeout`](Self::handle_timeout) has something to do.
+    fn next_deadline(&self) -> Option<Mono>;
+
+    /// The local broker says what is wanted of each rule with `on_demand`.
+    fn want(&mut self, _wanted: &[Wanted], _now: Mono) {}
+
+    /// A wanted filter waits for the answer to an earlier request.
+    fn is_subscribe_due(&self) -> bool {
+        false
+    }
+
+    /// The filters that the upstream may have, if the local broker does not remember them yet.
+    fn take_note(&mut self) -> Option<Box<[Box<str>]>> {
+        None
+    }
+
+    /// There is a newer report of the gateway's health.
+    fn report(&mut self, _report: Bytes) {}
+
+    /// The link goes on as `new`, and its addresses have other places.
+    fn relist(&mut self, _new: &LinkConfig, _places: &Places) {}
+}
+
+/// The conversation of a link that has not connected yet.
+#[must_use]
+pub fn begin(config: &LinkConfig) -> Box<dyn Conversation> {
+    match config.kind {
+        Kind::Mqtt => Box::new(mqtt::Session::new(config.clone())),
+        Kind::Stomp => Box::new(stomp::session(config)),
+        Kind::Nats => Box::new(nats::session(config)),
+    }
+}
+
+impl Conversation for mqtt::Session {
+    fn open(&mut self, address: usize, login: Credentials, now: Mono) -> Result<(), String> {
+        self.open(address, login, now)
+    }
+
+    fn stay(&mut self, stay: Stay, now: Mono) {
+        self.stay(stay, now);
+    }
+
+    fn close(&mut self) {
+        self.close();
+    }
+
+    fn take_output(&mut self, out: &mut BytesMut) {
+        self.take_output(out);
+    }
+
+    fn output_bytes(&self) -> usize {
+        self.output_bytes()
+    }
+
+    fn send(&mut self, order: &Order, now: Mono, out: &mut BytesMut) -> Result<(), String> {
+        self.send(order, now, out)
+    }
+
+    fn heard(&mut self, now: Mono) {
+        self.heard(now);
+    }
+
+    fn is_half_way(&self, input: &BytesMut) -> bool {
+        self.is_half_way(input)
+    }
+
+    fn receive(&mut self, input: &mut BytesMut, now: Mono) -> Option<Outcome> {
+        self.receive(input, now)
+    }
+
+    fn lost(&mut self, why: String, now: Mono) {
+        self.lost(why, now);
+    }
+
+    fn handle_timeout(&mut self, now: Mono) {
+        self.handle_timeout(now);
+    }
+
+    fn excuse(&mut self, now: Mono) {
+        self.excuse(now);
+    }
+
+    fn next_deadline(&self) -> Option<Mono> {
+        self.next_deadline()
+    }
+
+    fn want(&mut self, wanted: &[Wanted], now: Mono) {
+        self.want(wanted, now);
+    }
+
+    fn is_subscribe_due(&self) -> bool {
+        self.is_subscribe_due()
+    }
+
+    fn take_note(&mut self) -> Option<Box<[Box<str>]>> {
+        self.take_note()
+    }
+
+    fn report(&mut self, report: Bytes) {
+        self.report(report);
+    }
+
+    fn relist(&mut self, new: &LinkConfig, places: &Places) {
+        self.relist(new, places);
+    }
+}

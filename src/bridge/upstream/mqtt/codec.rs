@@ -1,0 +1,532 @@
+//! Translates between the words of an upstream and bytes, with `rumqttc`'s public codec; its event loop is not used.
+//!
+//! Packets of a fixed shape (acknowledgements, PINGREQ, DISCONNECT) are read and written here: the codec fails on reason codes
+//! that it does not list and on a DISCONNECT without a body, and one unknown code must not end a connection.
+//!
+//! A message that is too large or damaged is passed over and named. Whatever else cannot be read ends the connection.
+//!
+//! Bounds: a packet over `packet_bytes_max` is never gathered; a text over 65,535 bytes is refused before the codec
+//! would cut its length field.
+
+#[cfg(test)]
+mod tests;
+
+use std::num::NonZeroU16;
+
+use bytes::{Buf, BufMut, BytesMut};
+use rumqttc::mqttbytes as v4;
+use rumqttc::v5::mqttbytes as v5;
+use smallvec::SmallVec;
+
+use super::login_fallback::Manner;
+use super::packets::{ConnAck, Incoming, LoginRefused, SUCCESS};
+pub use crate::orders::Credentials;
+use crate::presence::GONE;
+use tidegate_model::link::VIA_PROPERTY;
+use tidegate_model::message::{Properties, Qos};
+
+use crate::config::{LinkConfig, Protocol};
+use crate::orders::{InMessage, OutMessage, Receipt};
+
+/// Longest text or byte string in an MQTT packet, in bytes.
+const TEXT_BYTES_MAX: usize = 65_535;
+/// Bytes of a topic that are shown when its message cannot be taken in.
+const TOPIC_SHOWN_BYTES: usize = 128;
+/// Added to the packet identifier in the receipt of a message of QoS 2.
+const RECEIPT_QOS2: u32 = 1 << 16;
+/// CONNACK code: unsupported protocol version.
+const WRONG_VERSION: u8 = 0x84;
+
+/// The codec of one connection.
+#[derive(Clone, Debug)]
+pub struct Codec {
+    protocol: Protocol,
+    packet_bytes_max: u32,
+    via: Option<String>,
+    /// The upstream is a gateway with this name: what it sends has crossed it.
+    upstream: Option<String>,
+    /// Bytes to come of a message that is too large.
+    skipped: usize,
+}
+
+impl Codec {
+    /// For a link with this configuration that speaks `protocol`.
+    pub fn new(config: &LinkConfig, protocol: Protocol) -> Self {
+        Self {
+            protocol,
+            packet_bytes_max: config.packet_bytes_max,
+            via: config.mark_path.then(|| config.via_id().to_owned()),
+            upstream: None,
+            skipped: 0,
+        }
+    }
+
+    /// The upstream has said how it is called in the path of messages. `false`: this gateway has the same name. Then both use
+    /// another one between them, or each would take what the other one sends for its own.
+    pub fn meet(&mut self, name: &str) -> bool {
+        let Some(own) = &mut self.via else { return true };
+        let is_other = own.as_str() != name;
+        if !is_other {
+            own.push('~');
+        }
+        self.upstream = Some(if is_other { name.to_owned() } else { own.clone() });
+        is_other
+    }
+
+    /// Appends PINGREQ.
+    pub fn ping(&self, out: &mut BytesMut) {
+        out.put_slice(&[0xc0, 0]);
+    }
+
+    /// Appends DISCONNECT.
+    pub fn disconnect(&self, out: &mut BytesMut) {
+        out.put_slice(&[0xe0, 0]);
+    }
+
+    /// Appends PUBACK, or PUBREC for a message of QoS 2. There is no other answer than success: an error does not make the
+    /// upstream send anything better, and some upstreams end the connection at it.
+    pub fn accept(&self, receipt: Receipt, out: &mut BytesMut) {
+        out.put_slice(&[if receipt.0 >= RECEIPT_QOS2 { 0x50 } else { 0x40 }, 2]);
+        out.put_u16((receipt.0 & 0xffff) as u16);
+    }
+
+    /// Appends PUBCOMP.
+    pub fn complete(&self, id: u16, out: &mut BytesMut) {
+        out.put_slice(&[0x70, 2]);
+        out.put_u16(id);
+    }
+
+    /// Appends PUBLISH; appends nothing on an error. `bytes_max` is the upstream's bound on the packet.
+    pub fn publish(
+        &self,
+        publish: &OutMessage,
+        id: Option<NonZeroU16>,
+        bytes_max: u32,
+        out: &mut BytesMut,
+    ) -> Result<(), String> {
+        let payload = publish.message.payload_shared();
+        let pkid = id.map_or(0, u16::from);
+        let (dup, retain) = (publish.duplicate, publish.retain);
+        check_text("topic", &publish.topic)?;
+        match self.protocol {
+            Protocol::V4 => {
+                let qos = if pkid == 0 { v4::QoS::AtMostOnce } else { v4::QoS::AtLeastOnce };
+                let topic = publish.topic.clone();
+                let packet = v4::v4::Publish { dup, qos, retain, topic, pkid, payload };
+                check_size(packet.size(), bytes_max)?;
+                packet.write(out).map(drop).map_err(|e| e.to_string())
+            }
+            Protocol::V5 => {
+                let qos = if pkid == 0 { v5::QoS::AtMostOnce } else { v5::QoS::AtLeastOnce };
+                let properties = self.properties_out(publish)?;
+                let topic = publish.topic.clone().into();
+                let packet = v5::v5::Publish { dup, qos, retain, topic, pkid, payload, properties };
+                check_size(packet.size(), bytes_max)?;
+                packet.write(out).map(drop).map_err(|e| e.to_string())
+            }
+        }
+    }
+
+    fn properties_out(&self, publish: &OutMessage) -> Result<Option<v5::v5::PublishProperties>, String> {
+        let own = publish.message.properties();
+        if own.is_none() && self.via.is_none() && publish.expiry_secs.is_none() {
+            return Ok(None);
+        }
+        let mut properties = own.map_or_else(|| Ok(v5::v5::PublishProperties::default()), translate_out)?;
+        properties.message_expiry_interval = publish.expiry_secs;
+        if let Some(id) = &self.via {
+            properties.user_properties.push((VIA_PROPERTY.to_owned(), id.clone()));
+        }
+        Ok(Some(properties))
+    }
+
+    /// Takes the next whole packet off the front of `input`; `None`: more bytes are needed.
+    pub fn decode(&mut self, input: &mut BytesMut) -> Result<Option<Incoming>, String> {
+        self.skip(input);
+        let Some((body_at, length)) = header(input)? else { return Ok(None) };
+        if length > self.packet_bytes_max as usize {
+            return self.pass_over(input, body_at, length);
+        }
+        if input.len() < body_at + length {
+            return Ok(None);
+        }
+        let frame = input.split_to(body_at + length);
+        let (kind, body) = (frame[0] >> 4, &frame[body_at..]);
+        let id = body.first_chunk().map(|bytes| u16::from_be_bytes(*bytes));
+        match (kind, id) {
+            (2, _) => self.decode_connack(frame, body_at),
+            (3, _) => self.decode_publish(frame, body_at),
+            (4, Some(id)) => Ok(Incoming::PubAck { id, reason: body.get(2).copied().unwrap_or(SUCCESS) }),
+            (6, Some(id)) => Ok(Incoming::PubRel { id }),
+            (5 | 7, Some(_)) => Ok(Incoming::Stray),
+            (11, Some(id)) => Ok(Incoming::UnsubAck { id }),
+            (9, Some(id)) => self.decode_suback(id, body),
+            (13, _) => Ok(Incoming::Pong),
+            (14, _) => Ok(Incoming::Disconnect { reason: body.first().copied().unwrap_or(SUCCESS) }),
+            _ => Err(format!("the upstream sent a packet that no client gets: type {kind}, {length} bytes")),
+        }
+        .map(Some)
+    }
+
+    fn decode_connack(&self, mut frame: BytesMut, body_at: usize) -> Result<Incoming, String> {
+        let Some(&[_, code]) = frame[body_at..].first_chunk() else {
+            return Err("the upstream's answer to CONNECT cannot be read".to_owned());
+        };
+        let of_311 = frame.len() == body_at + 2;
+        let ack = match self.protocol {
+            _ if code != SUCCESS => connack_refused(code, self.reason_string(frame)),
+            Protocol::V4 => ConnAck { session_present: frame[body_at] & 1 == 1, ..ConnAck::default() },
+            // It took the login, but as one of MQTT 3.1.1.
+            Protocol::V5 if of_311 => connack_refused(WRONG_VERSION, None),
+            Protocol::V5 => match v5::v5::Packet::read(&mut frame, Some(self.packet_bytes_max)) {
+                Ok(v5::v5::Packet::ConnAck(ack)) => connack_accepted(ack),
+                other => return Err(format!("the upstream's answer to CONNECT cannot be read: {other:?}")),
+            },
+        };
+        Ok(Incoming::ConnAck(ack))
+    }
+
+    /// What the upstream says in its own words about a refused login.
+    fn reason_string(&self, mut frame: BytesMut) -> Option<String> {
+        match v5::v5::Packet::read(&mut frame, Some(self.packet_bytes_max)) {
+            Ok(v5::v5::Packet::ConnAck(ack)) if self.protocol == Protocol::V5 => {
+                ack.properties?.reason_string
+            }
+            _ => None,
+        }
+    }
+
+    /// The rest of a message that is too large has to come.
+    pub fn is_skipping(&self) -> bool {
+        self.skipped > 0
+    }
+
+    /// Drops what is there of a message that is too large.
+    fn skip(&mut self, input: &mut BytesMut) {
+        let length = self.skipped.min(input.len());
+        input.advance(length);
+        self.skipped -= length;
+    }
+
+    /// A packet that is too large, as soon as its topic and its identifier are there.
+    fn pass_over(
+        &mut self,
+        input: &mut BytesMut,
+        body_at: usize,
+        length: usize,
+    ) -> Result<Option<Incoming>, String> {
+        let why = format!("it is larger than packet_max, which is {} bytes", self.packet_bytes_max);
+        let Some(envelope) = Envelope::read(input[0], &input[body_at..], length)? else { return Ok(None) };
+        self.skipped = body_at + length;
+        self.skip(input);
+        Ok(Some(envelope.unfit(why)))
+    }
+
+    fn decode_publish(&self, frame: BytesMut, body_at: usize) -> Result<Incoming, String> {
+        let length = frame.len() - body_at;
+        let envelope = Envelope::read(frame[0], &frame[body_at..], length)?;
+        self.decode_message(frame).or_else(|why| envelope.map(|it| it.unfit(why.clone())).ok_or(why))
+    }
+
+    fn decode_message(&self, mut frame: BytesMut) -> Result<Incoming, String> {
+        let bad = |what: String| format!("it cannot be read: {what}");
+        let publish = match self.protocol {
+            Protocol::V4 => match v4::v4::Packet::read(&mut frame, self.packet_bytes_max as usize) {
+                Ok(v4::v4::Packet::Publish(p)) => InMessage {
+                    receipt: receipt(p.pkid, p.qos as u8),
+                    qos: Qos::from_bits(p.qos as u8).unwrap_or_default(),
+                    retain: p.retain,
+                    topic: p.topic,
+                    payload: p.payload,
+                    expiry_secs: None,
+                    properties: Properties::default(),
+                },
+                other => return Err(bad(format!("{other:?}"))),
+            },
+            Protocol::V5 => match v5::v5::Packet::read(&mut frame, Some(self.packet_bytes_max)) {
+                Ok(v5::v5::Packet::Publish(p)) => {
+                    let mut message = translate_in(p).map_err(bad)?;
+                    let hop = self.upstream.as_deref().map(|name| (VIA_PROPERTY.into(), name.into()));
+                    message.properties.user.extend(hop);
+                    message
+                }
+                other => return Err(bad(format!("{other:?}"))),
+            },
+        };
+        if publish.topic.is_empty() {
+            return Err("it has no topic, or an abbreviation of one that nobody granted".to_owned());
+        }
+        Ok(Incoming::Publish(publish))
+    }
+
+    /// The codes of a SUBACK; in MQTT 5.0 they follow the properties.
+    fn decode_suback(&self, id: u16, body: &[u8]) -> Result<Incoming, String> {
+        let rest = &body[2..];
+        let codes = match self.protocol {
+            Protocol::V4 => Some(rest),
+            Protocol::V5 => variable_int(rest).and_then(|(length, width)| rest.get(width + length..)),
+        };
+        let codes = codes.ok_or("the upstream sent a SUBACK that cannot be read")?;
+        Ok(Incoming::SubAck { id, codes: codes.to_vec() })
+    }
+}
+
+impl Codec {
+    /// Appends CONNECT. Without a session that is kept, that of an earlier connection ends.
+    pub fn connect(
+        &self,
+        config: &LinkConfig,
+        manner: Manner,
+        login: Credentials,
+        out: &mut BytesMut,
+    ) -> Result<(), String> {
+        check_text("username", &login.username)?;
+        check_text("password", &login.password)?;
+        let with_login = !login.username.is_empty() || !login.password.is_empty();
+        let (client_id, keep_alive) = (config.client_id.clone(), config.keep_alive_secs);
+        let clean = !manner.keeps_session;
+        let will = config.presence.as_ref().filter(|_| manner.presence).map(|topics| &*topics.online);
+        match self.protocol {
+            Protocol::V4 => {
+                let mut connect = v4::v4::Connect::new(client_id);
+                connect.keep_alive = keep_alive;
+                // This version knows only sessions that end with the connection, and others that never do.
+                connect.clean_session = clean || config.session_expiry_secs == 0;
+                connect.last_will =
+                    will.map(|topic| v4::v4::LastWill::new(topic, GONE, v4::QoS::AtLeastOnce, true));
+                if with_login {
+                    connect.set_login(login.username, login.password);
+                }
+                connect.write(out).map(drop).map_err(|e| e.to_string())
+            }
+            Protocol::V5 => {
+                let properties = v5::v5::ConnectProperties {
+                    session_expiry_interval: (!clean).then_some(config.session_expiry_secs),
+                    receive_maximum: Some(config.inbound_window),
+                    max_packet_size: Some(config.packet_bytes_max),
+                    ..v5::v5::ConnectProperties::default()
+                };
+                let properties = Some(properties);
+                let connect = v5::v5::Connect { keep_alive, client_id, clean_start: clean, properties };
+                let login = v5::v5::Login { username: login.username, password: login.password };
+                let will =
+                    will.map(|topic| v5::v5::LastWill::new(topic, GONE, v5::QoS::AtLeastOnce, true, None));
+                connect.write(&will, &with_login.then_some(login), out).map(drop).map_err(|e| e.to_string())
+            }
+        }
+    }
+
+    /// Appends SUBSCRIBE for these filters, each with the highest quality of service that is wanted.
+    pub fn subscribe(&self, pkid: u16, filters: &[(String, Qos)], out: &mut BytesMut) -> Result<(), String> {
+        let at_most_once = |qos: Qos| qos == Qos::AtMostOnce;
+        match self.protocol {
+            Protocol::V4 => {
+                let qos = |q| if at_most_once(q) { v4::QoS::AtMostOnce } else { v4::QoS::AtLeastOnce };
+                let filter = |(path, q): &(String, Qos)| v4::v4::SubscribeFilter::new(path.clone(), qos(*q));
+                let packet = v4::v4::Subscribe { pkid, filters: filters.iter().map(filter).collect() };
+                packet.write(out).map(drop).map_err(|e| e.to_string())
+            }
+            Protocol::V5 => {
+                let qos = |q| if at_most_once(q) { v5::QoS::AtMostOnce } else { v5::QoS::AtLeastOnce };
+                let filter = |(path, q): &(String, Qos)| v5::v5::Filter {
+                    path: path.clone(),
+                    qos: qos(*q),
+                    nolocal: true,
+                    preserve_retain: true,
+                    retain_forward_rule: v5::v5::RetainForwardRule::OnNewSubscribe,
+                };
+                let filters = filters.iter().map(filter).collect();
+                let packet = v5::v5::Subscribe { pkid, filters, properties: None };
+                packet.write(out).map(drop).map_err(|e| e.to_string())
+            }
+        }
+    }
+}
+
+impl Codec {
+    /// Appends UNSUBSCRIBE.
+    pub fn unsubscribe(&self, pkid: u16, filters: &[String], out: &mut BytesMut) -> Result<(), String> {
+        let filters = filters.to_vec();
+        match self.protocol {
+            Protocol::V4 => {
+                let packet = v4::v4::Unsubscribe { pkid, topics: filters };
+                packet.write(out).map(drop).map_err(|e| e.to_string())
+            }
+            Protocol::V5 => {
+                let packet = v5::v5::Unsubscribe { pkid, filters, properties: None };
+                packet.write(out).map(drop).map_err(|e| e.to_string())
+            }
+        }
+    }
+}
+
+/// The receipt of a PUBLISH; QoS 0 has none.
+fn receipt(id: u16, qos: u8) -> Option<Receipt> {
+    let qos2 = if qos == 2 { RECEIPT_QOS2 } else { 0 };
+    (qos > 0).then_some(Receipt(u32::from(id) + qos2))
+}
+
+/// What must be known of a PUBLISH to answer it and to name it.
+struct Envelope {
+    receipt: Option<Receipt>,
+    /// The start of its topic.
+    topic: SmallVec<[u8; TOPIC_SHOWN_BYTES]>,
+}
+
+impl Envelope {
+    /// Of the packet with this first byte and what is there of its `length` bytes; `None`: more bytes are needed.
+    fn read(first: u8, body: &[u8], length: usize) -> Result<Option<Self>, String> {
+        let damaged = || format!("the upstream sent a packet of type {} with {length} bytes", first >> 4);
+        let qos = first >> 1 & 3;
+        if first >> 4 != 3 || qos == 3 || length < 2 {
+            return Err(damaged());
+        }
+        let Some(topic) = body.first_chunk().map(|bytes| usize::from(u16::from_be_bytes(*bytes))) else {
+            return Ok(None);
+        };
+        let end = 2 + topic + if qos == 0 { 0 } else { 2 };
+        if end > length {
+            return Err(damaged());
+        }
+        let Some(head) = body.get(..end) else { return Ok(None) };
+        let id = head[2 + topic..].first_chunk().map_or(0, |bytes| u16::from_be_bytes(*bytes));
+        let shown = head[2..2 + topic].iter().copied().take(TOPIC_SHOWN_BYTES).collect();
+        Ok(Some(Self { receipt: receipt(id, qos), topic: shown }))
+    }
+
+    fn unfit(&self, why: String) -> Incoming {
+        let topic = String::from_utf8_lossy(&self.topic).into_owned();
+        Incoming::Unfit { receipt: self.receipt, topic, why }
+    }
+}
+
+/// Where the body of the packet at the front of `input` begins, and its length; `None`: more bytes are needed.
+fn header(input: &[u8]) -> Result<Option<(usize, usize)>, String> {
+    // A TLS alert in the place of a packet: the upstream waits for a TLS handshake.
+    if input.starts_with(&[0x15, 0x03]) {
+        return Err("the upstream speaks TLS on this port: write mqtts:// in `url`".to_owned());
+    }
+    if input.len() < 2 {
+        return Ok(None);
+    }
+    let Some((length, width)) = variable_int(&input[1..]) else {
+        return if input.len() > 4 { Err("the upstream sent no MQTT packet".to_owned()) } else { Ok(None) };
+    };
+    Ok(Some((1 + width, length)))
+}
+
+/// A variable byte integer and its width; `None` when it is cut short or too long.
+fn variable_int(input: &[u8]) -> Option<(usize, usize)> {
+    let mut value = 0usize;
+    for (i, byte) in input.iter().take(4).enumerate() {
+        value |= usize::from(byte & 0x7f) << (7 * i);
+        if byte & 0x80 == 0 {
+            return Some((value, i + 1));
+        }
+    }
+    None
+}
+
+fn check_size(size: usize, bytes_max: u32) -> Result<(), String> {
+    if size > bytes_max as usize {
+        return Err(format!("the packet has {size} bytes, the upstream takes {bytes_max}"));
+    }
+    Ok(())
+}
+
+fn check_text(what: &str, text: &str) -> Result<(), String> {
+    if text.len() > TEXT_BYTES_MAX {
+        return Err(format!("its {what} has {} bytes, MQTT carries at most {TEXT_BYTES_MAX}", text.len()));
+    }
+    Ok(())
+}
+
+fn translate_out(own: &Properties) -> Result<v5::v5::PublishProperties, String> {
+    let text = |what: &str, value: &Option<Box<str>>| match value {
+        Some(value) => check_text(what, value).map(|()| Some(value.to_string())),
+        None => Ok(None),
+    };
+    let correlation = own.correlation_data.as_deref();
+    if correlation.is_some_and(|data| data.len() > TEXT_BYTES_MAX) {
+        return Err("its correlation data is longer than MQTT carries".to_owned());
+    }
+    for (name, value) in &own.user {
+        check_text("user property", name)?;
+        check_text("user property", value)?;
+    }
+    Ok(v5::v5::PublishProperties {
+        payload_format_indicator: (own.payload_is_text || own.payload_is_bytes)
+            .then_some(own.payload_is_text.into()),
+        content_type: text("content type", &own.content_type)?,
+        response_topic: text("response topic", &own.response_topic)?,
+        correlation_data: correlation.map(bytes::Bytes::copy_from_slice),
+        user_properties: own.user.iter().map(|(n, v)| (n.to_string(), v.to_string())).collect(),
+        ..v5::v5::PublishProperties::default()
+    })
+}
+
+fn translate_in(publish: v5::v5::Publish) -> Result<InMessage, String> {
+    let topic = String::from_utf8(publish.topic.to_vec()).map_err(|_| "its topic is not UTF-8".to_owned())?;
+    let theirs = publish.properties.unwrap_or_default();
+    Ok(InMessage {
+        receipt: receipt(publish.pkid, publish.qos as u8),
+        qos: Qos::from_bits(publish.qos as u8).unwrap_or_default(),
+        retain: publish.retain,
+        topic,
+        payload: publish.payload,
+        expiry_secs: theirs.message_expiry_interval,
+        properties: Properties {
+            payload_is_text: theirs.payload_format_indicator == Some(1),
+            payload_is_bytes: theirs.payload_format_indicator == Some(0),
+            id: None,
+            content_type: theirs.content_type.map(Into::into),
+            response_topic: theirs.response_topic.map(Into::into),
+            correlation_data: theirs.correlation_data.map(|data| data.chunk().into()),
+            user: theirs.user_properties.into_iter().map(|(n, v)| (n.into(), v.into())).collect(),
+        },
+    })
+}
+
+fn connack_refused(code: u8, own_words: Option<String>) -> ConnAck {
+    let what = match code {
+        0x01 | WRONG_VERSION => "it does not speak this version of MQTT",
+        0x02 | 0x85 => "the client identifier is not accepted",
+        0x03 | 0x88 => "it is not available",
+        0x04 | 0x86 => "user name or password is wrong",
+        0x05 | 0x87 => "not authorized",
+        0x89 => "it is busy",
+        0x8a => "this client is banned",
+        0x90 | 0x9a | 0x9b => "the will is not accepted",
+        0x97 => "a quota is used up",
+        0x9c | 0x9d => "another server must be used",
+        0x9f => "too many connections in a short time",
+        _ => "no reason that is known",
+    };
+    let own_words = own_words.map(|text| format!(", \"{text}\"")).unwrap_or_default();
+    let refused = LoginRefused {
+        version: matches!(code, 0x01 | WRONG_VERSION),
+        not_authorized: matches!(code, 0x05 | 0x87),
+        // Nothing else in a login has a topic, RETAIN or a quality of service.
+        will: matches!(code, 0x90 | 0x9a | 0x9b),
+        why: format!("{what} (0x{code:02x}{own_words})"),
+    };
+    ConnAck { refused: Some(refused), ..ConnAck::default() }
+}
+
+fn connack_accepted(ack: v5::v5::ConnAck) -> ConnAck {
+    let base = ConnAck { session_present: ack.session_present, ..ConnAck::default() };
+    let Some(theirs) = ack.properties else { return base };
+    ConnAck {
+        receive_max: theirs.receive_max,
+        packet_bytes_max: theirs.max_packet_size,
+        qos_max: theirs.max_qos,
+        no_retain: theirs.retain_available == Some(0),
+        keep_alive_secs: theirs.server_keep_alive,
+        gateway: theirs
+            .user_properties
+            .into_iter()
+            .find(|(name, _)| name == VIA_PROPERTY)
+            .map(|(_, own)| own),
+        ..base
+    }
+}

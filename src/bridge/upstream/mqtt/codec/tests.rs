@@ -1,0 +1,149 @@
+//! What the codec makes of whole, cut and damaged packets.
+
+use tidegate_model::message::{Message, MessageHead};
+
+use super::*;
+
+fn codec(protocol: Protocol) -> Codec {
+    Codec::new(&LinkConfig { client_id: "gw".into(), ..LinkConfig::default() }, protocol)
+}
+
+const ID: Option<NonZeroU16> = NonZeroU16::new(7);
+
+fn publish(properties: Option<Box<Properties>>) -> OutMessage {
+    let message = Message::new("t", b"payload", MessageHead { properties, ..MessageHead::default() });
+    let topic = "up/t".into();
+    OutMessage {
+        tag: None,
+        stamps: Default::default(),
+        duplicate: true,
+        retain: true,
+        topic,
+        message,
+        expiry_secs: Some(9),
+    }
+}
+
+#[test]
+fn properties_come_back_as_they_went() {
+    let own = Properties {
+        payload_is_text: true,
+        payload_is_bytes: false,
+        id: None,
+        content_type: Some("text/plain".into()),
+        response_topic: Some("answers".into()),
+        correlation_data: Some(b"\x00\xff"[..].into()),
+        user: vec![("a".into(), "1".into()), ("a".into(), "2".into())],
+    };
+    let mut bytes = BytesMut::new();
+    let mut codec = codec(Protocol::V5);
+    codec.publish(&publish(Some(Box::new(own.clone()))), ID, 1024, &mut bytes).unwrap();
+    let Some(Incoming::Publish(back)) = codec.decode(&mut bytes).unwrap() else { panic!("no PUBLISH") };
+    let mut user = own.user.clone();
+    user.push((VIA_PROPERTY.into(), "gw".into()));
+    assert_eq!(back.properties, Properties { user, ..own });
+    assert_eq!((back.receipt, back.retain, back.expiry_secs), (Some(Receipt(7)), true, Some(9)));
+    assert_eq!(back.topic, "up/t");
+    assert!(bytes.is_empty());
+}
+
+#[test]
+fn a_packet_over_the_bound_or_with_an_overlong_text_leaves_the_buffer_untouched() {
+    let long = Properties { user: vec![("n".into(), "v".repeat(70_000).into())], ..Properties::default() };
+    for protocol in [Protocol::V4, Protocol::V5] {
+        let mut bytes = BytesMut::new();
+        assert!(codec(protocol).publish(&publish(None), ID, 10, &mut bytes).is_err());
+        assert!(bytes.is_empty());
+    }
+    let mut bytes = BytesMut::new();
+    let message = publish(Some(Box::new(long)));
+    assert!(codec(Protocol::V5).publish(&message, ID, 1 << 20, &mut bytes).is_err());
+    assert!(bytes.is_empty());
+}
+
+#[test]
+fn acknowledgements_with_any_reason_code_are_read() {
+    let mut codec = codec(Protocol::V5);
+    for (bytes, expected) in [
+        (&[0x40, 2, 0, 7][..], Incoming::PubAck { id: 7, reason: 0 }),
+        (&[0x40, 3, 0, 7, 0xee], Incoming::PubAck { id: 7, reason: 0xee }),
+        (&[0x40, 4, 0, 7, 0x97, 0], Incoming::PubAck { id: 7, reason: 0x97 }),
+        (&[0xe0, 0], Incoming::Disconnect { reason: 0 }),
+        (&[0x62, 2, 0, 9], Incoming::PubRel { id: 9 }),
+        (&[0x50, 2, 0, 9], Incoming::Stray),
+        (&[0xd0, 0], Incoming::Pong),
+        (&[0x90, 5, 0, 1, 0, 1, 0x87], Incoming::SubAck { id: 1, codes: vec![1, 0x87] }),
+    ] {
+        let mut input = BytesMut::from(bytes);
+        assert_eq!(codec.decode(&mut input), Ok(Some(expected)));
+        assert!(input.is_empty());
+    }
+}
+
+#[test]
+fn cut_packets_wait_and_damaged_ones_are_errors() {
+    for protocol in [Protocol::V4, Protocol::V5] {
+        let mut codec = codec(protocol);
+        for waiting in
+            [&[][..], &[0x40], &[0x40, 2], &[0x40, 2, 0], &[0x30, 0x80], &[0x30, 0xff, 0xff, 0x3f, 1]]
+        {
+            let limit = codec.decode(&mut BytesMut::from(waiting));
+            assert!(limit == Ok(None) || waiting.len() == 5, "{waiting:?}");
+        }
+        for bad in [
+            &[0x40, 0][..],
+            &[0x10, 0],
+            &[0x20, 1, 0],
+            &[0x30, 1, 0],
+            &[0x32, 4, 0, 1, b'a', 0],
+            &[0x30, 0xff, 0xff, 0xff, 0xff, 1],
+            &[0x15, 0x03, 0x03, 0, 2],
+        ] {
+            assert!(codec.decode(&mut BytesMut::from(bad)).is_err(), "{bad:?}");
+        }
+    }
+}
+
+#[test]
+fn a_message_that_is_too_large_or_damaged_is_passed_over_and_what_follows_is_read() {
+    let pong = [0xd0, 0];
+    for protocol in [Protocol::V4, Protocol::V5] {
+        let config = LinkConfig { packet_bytes_max: 50, ..LinkConfig::default() };
+        let mut codec = Codec::new(&config, protocol);
+        let large = [&[0x32, 200, 1, 0, 1, b'a', 0, 9][..], &[0; 195], &pong].concat();
+        let damaged = [&[0x32, 6, 0, 1, 0xff, 0, 9, 0x80][..], &pong].concat();
+        for (bytes, topic) in [(large, "a"), (damaged, "\u{fffd}")] {
+            // In pieces of any size.
+            for size in 1..bytes.len() {
+                let (mut input, mut found) = (BytesMut::new(), vec![]);
+                for piece in bytes.chunks(size) {
+                    input.put_slice(piece);
+                    while let Some(packet) = codec.decode(&mut input).unwrap() {
+                        found.push(packet);
+                    }
+                }
+                let [Incoming::Unfit { receipt, topic: named, .. }, Incoming::Pong] = &found[..] else {
+                    panic!("{protocol:?}, {size}: {found:?}");
+                };
+                assert_eq!((*receipt, named.as_str()), (Some(Receipt(9)), topic));
+            }
+        }
+    }
+}
+
+#[test]
+fn random_bytes_never_panic() {
+    let mut jitter = crate::link::backoff::Jitter::new(11);
+    for protocol in [Protocol::V4, Protocol::V5] {
+        for _ in 0..20_000 {
+            let length = jitter.between(0, 40);
+            let bytes: Vec<u8> = (0..length).map(|_| jitter.between(0, 255) as u8).collect();
+            let mut input = BytesMut::from(&bytes[..]);
+            if let Some(second) = input.get_mut(1) {
+                *second = (length as u8).saturating_sub(2);
+            }
+            let mut codec = codec(protocol);
+            while let Ok(Some(_)) = codec.decode(&mut input) {}
+        }
+    }
+}

@@ -1,0 +1,341 @@
+//! The filters that a link subscribes to, a few at a time, and those that the upstream does not stand. Pure.
+//!
+//! Some upstreams end the connection at a filter that is forbidden, and say nothing. Then the filters of that SUBSCRIBE are asked
+//! for one by one. A filter that ends [`STRIKES_MAX`] connections by itself is left out for [`RETRY_MILLIS`].
+//!
+//! Which filters are wanted may change at any time. New ones are asked for first, and then the upstream is told which ones to forget, so that
+//! no message falls between two filters. If [`SUBSCRIPTIONS_MAX`] are there, those that no new one replaces go first.
+
+use std::collections::BTreeSet;
+
+use tidegate_model::message::Qos;
+use tidegate_model::time::Mono;
+use tidegate_model::topic;
+
+use super::demand::SUBSCRIPTIONS_MAX;
+use super::login_fallback::RETRY_MILLIS;
+use super::packets::{FAILURE, reason_text};
+
+/// Filters of one SUBSCRIBE. The strictest upstream that we know takes so many.
+pub const FILTERS_PER_SUBSCRIBE_MAX: usize = 8;
+/// Connections that may end at one filter.
+const STRIKES_MAX: u8 = 2;
+
+/// What to tell the upstream.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Request {
+    /// Send what these match.
+    Subscribe(Vec<(String, Qos)>),
+    /// Send it no more.
+    Unsubscribe(Vec<String>),
+}
+
+#[derive(Clone, Debug)]
+struct Filter {
+    name: String,
+    qos: Qos,
+    /// It was asked for on this connection.
+    is_asked: bool,
+    /// The upstream has it.
+    is_held: bool,
+    /// The upstream has ended a connection at this filter, or at one that was asked for with it.
+    is_suspect: bool,
+    strikes: u8,
+    left_out_at: Option<Mono>,
+}
+
+impl Filter {
+    fn new(name: &str, qos: Qos) -> Self {
+        let name = name.to_owned();
+        Self { name, qos, is_asked: false, is_held: false, is_suspect: false, strikes: 0, left_out_at: None }
+    }
+
+    /// It has to be asked for.
+    fn is_due(&self) -> bool {
+        !self.is_asked && self.left_out_at.is_none()
+    }
+}
+
+/// The filters of one link.
+#[derive(Clone, Debug)]
+pub struct Filters {
+    all: Vec<Filter>,
+    /// Asked for and not answered.
+    asked: Vec<String>,
+    /// The upstream may have them, and nobody wants them.
+    over: BTreeSet<String>,
+    /// The upstream was told to forget them, and has not answered.
+    given_up: Vec<String>,
+}
+
+impl Filters {
+    /// Nothing is known about them. The upstream may have those of `before`.
+    pub fn new(filters: &[(String, Qos)], before: &[String]) -> Self {
+        let all = filters.iter().map(|(name, qos)| Filter::new(name, *qos)).collect();
+        let mut new = Self { all, asked: Vec::new(), over: BTreeSet::new(), given_up: Vec::new() };
+        new.may_have(before.iter().map(String::as_str));
+        new
+    }
+
+    /// The upstream may have these from another time.
+    pub fn may_have<'a>(&mut self, names: impl Iterator<Item = &'a str>) {
+        let others = names.filter(|name| !self.all.iter().any(|filter| filter.name == **name));
+        self.over.extend(others.map(str::to_owned));
+    }
+
+    /// All that the upstream has, may have or is to have.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.all.iter().map(|filter| &*filter.name).chain(self.over.iter().map(String::as_str))
+    }
+
+    /// From now on these are wanted and no others. [`next`](Self::next) says what follows from that.
+    pub fn want(&mut self, filters: &[(String, Qos)]) {
+        for filter in std::mem::take(&mut self.all) {
+            if filters.iter().any(|(name, _)| *name == filter.name) {
+                self.all.push(filter);
+            } else if filter.is_held || self.asked.contains(&filter.name) {
+                self.over.insert(filter.name);
+            }
+        }
+        for (name, qos) in filters {
+            match self.all.iter_mut().find(|filter| filter.name == *name) {
+                Some(filter) if filter.qos == *qos => {}
+                Some(filter) => (filter.qos, filter.is_asked) = (*qos, false),
+                None => {
+                    let is_held = self.over.remove(name) && !self.given_up.contains(name);
+                    self.given_up.retain(|other| other != name);
+                    self.all.push(Filter { is_held, ..Filter::new(name, *qos) });
+                }
+            }
+        }
+    }
+
+    /// A new connection: all are asked for again. Returns those that are left out. `is_resumed`: the upstream has what it had.
+    pub fn begin(&mut self, is_resumed: bool, now: Mono) -> Vec<String> {
+        self.asked.clear();
+        self.given_up.clear();
+        if !is_resumed {
+            self.over.clear();
+        }
+        for filter in &mut self.all {
+            filter.is_asked = false;
+            filter.is_held &= is_resumed;
+            if filter.left_out_at.is_some_and(|at| now.millis_since(at) >= RETRY_MILLIS) {
+                // One more connection is enough to know it again.
+                filter.left_out_at = None;
+                filter.strikes = STRIKES_MAX - 1;
+            }
+        }
+        self.all.iter().filter(|f| f.left_out_at.is_some()).map(|f| f.name.clone()).collect()
+    }
+
+    /// Some filters have to be asked for.
+    pub fn is_due(&self) -> bool {
+        self.all.iter().any(Filter::is_due)
+    }
+
+    /// What to tell the upstream next; `None`: it knows everything. What it did not answer in time counts as done.
+    pub fn next(&mut self) -> Option<Request> {
+        for name in std::mem::take(&mut self.asked) {
+            self.all.iter_mut().filter(|filter| filter.name == name).for_each(|filter| filter.is_held = true);
+        }
+        for name in std::mem::take(&mut self.given_up) {
+            self.over.remove(&name);
+        }
+        let asked = self.ask();
+        if !asked.is_empty() {
+            self.asked = asked.iter().map(|(name, _)| name.clone()).collect();
+            return Some(Request::Subscribe(asked));
+        }
+        self.given_up = self.give_up();
+        (!self.given_up.is_empty()).then(|| Request::Unsubscribe(self.given_up.clone()))
+    }
+
+    fn ask(&mut self) -> Vec<(String, Qos)> {
+        let held = self.over.len() + self.all.iter().filter(|filter| filter.is_held).count();
+        // A configuration may have more rules. Then it is the upstream's to say so.
+        let mut room = if self.over.is_empty() { usize::MAX } else { SUBSCRIPTIONS_MAX.saturating_sub(held) };
+        let mut asked = Vec::new();
+        for filter in self.all.iter_mut().filter(|filter| filter.is_due()) {
+            let is_full = asked.len() == FILTERS_PER_SUBSCRIBE_MAX || (room == 0 && !filter.is_held);
+            if is_full || (filter.is_suspect && !asked.is_empty()) {
+                break;
+            }
+            room = room.saturating_sub(usize::from(!filter.is_held));
+            filter.is_asked = true;
+            asked.push((filter.name.clone(), filter.qos));
+            if filter.is_suspect {
+                break;
+            }
+        }
+        asked
+    }
+
+    /// Filters for the upstream to forget. Those come last whose messages will come through another one that is not there yet.
+    fn give_up(&self) -> Vec<String> {
+        let due: Vec<&Filter> = self.all.iter().filter(|filter| filter.is_due()).collect();
+        let is_free = |name: &&String| !due.iter().any(|filter| topic::overlap(&filter.name, name));
+        let (free, others): (Vec<&String>, Vec<&String>) = self.over.iter().partition(is_free);
+        let next = if free.is_empty() { others } else { free };
+        next.into_iter().take(FILTERS_PER_SUBSCRIBE_MAX).cloned().collect()
+    }
+
+    /// The upstream has answered for the filters that were asked for last. Returns those that it refuses, and why.
+    pub fn answered(&mut self, codes: &[u8]) -> Vec<(String, String)> {
+        let mut refused = Vec::new();
+        for (name, code) in std::mem::take(&mut self.asked).into_iter().zip(codes) {
+            if let Some(filter) = self.all.iter_mut().find(|filter| filter.name == name) {
+                (filter.is_suspect, filter.strikes, filter.is_held) = (false, 0, *code < FAILURE);
+            }
+            if *code >= FAILURE {
+                refused.push((name, reason_text(*code)));
+            }
+        }
+        refused
+    }
+
+    /// The upstream has ended the connection instead of answering. Returns the filter that is left out from now on.
+    pub fn closed(&mut self, now: Mono) -> Option<String> {
+        let asked = std::mem::take(&mut self.asked);
+        let mut asked: Vec<&mut Filter> = self.all.iter_mut().filter(|f| asked.contains(&f.name)).collect();
+        asked.iter_mut().for_each(|filter| filter.is_suspect = true);
+        let [alone] = &mut asked[..] else { return None };
+        alone.strikes += 1;
+        if alone.strikes < STRIKES_MAX {
+            return None;
+        }
+        alone.left_out_at = Some(now);
+        Some(alone.name.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn wanted(names: &[&str]) -> Vec<(String, Qos)> {
+        names.iter().map(|name| ((*name).to_owned(), Qos::AtLeastOnce)).collect()
+    }
+
+    fn filters(count: usize) -> Filters {
+        let names: Vec<String> = (0..count).map(|n| format!("f/{n}")).collect();
+        Filters::new(&wanted(&names.iter().map(String::as_str).collect::<Vec<_>>()), &[])
+    }
+
+    /// What is asked for next.
+    fn asks(filters: &mut Filters) -> Vec<String> {
+        match filters.next() {
+            Some(Request::Subscribe(asked)) => asked.into_iter().map(|(name, _)| name).collect(),
+            _ => Vec::new(),
+        }
+    }
+
+    /// Subscribes on connections that the upstream ends at one of `forbidden`. Returns how many it took, and what was granted.
+    fn subscribe(filters: &mut Filters, forbidden: &[&str]) -> (usize, Vec<String>) {
+        for connection in 1.. {
+            filters.begin(true, Mono(0));
+            let mut granted = Vec::new();
+            loop {
+                let asked = asks(filters);
+                if asked.is_empty() {
+                    return (connection, granted);
+                }
+                assert!(asked.len() <= FILTERS_PER_SUBSCRIBE_MAX);
+                if asked.iter().any(|name| forbidden.contains(&name.as_str())) {
+                    filters.closed(Mono(0));
+                    break;
+                }
+                filters.answered(&vec![1; asked.len()]);
+                granted.extend(asked);
+            }
+        }
+        unreachable!("connections do not end")
+    }
+
+    #[test]
+    fn filters_go_in_groups_of_eight() {
+        let mut filters = filters(19);
+        let sizes: Vec<usize> = std::iter::from_fn(|| Some(asks(&mut filters).len())).take(4).collect();
+        assert_eq!(sizes, [8, 8, 3, 0]);
+    }
+
+    #[test]
+    fn filters_at_which_the_upstream_hangs_up_are_found_and_the_others_are_granted() {
+        let mut filters = filters(20);
+        let (connections, granted) = subscribe(&mut filters, &["f/9", "f/10", "f/19"]);
+        assert_eq!(granted.len(), 17);
+        assert!(connections <= 9, "{connections}");
+        assert_eq!(filters.begin(true, Mono(0)), ["f/9", "f/10", "f/19"]);
+        assert!(filters.begin(true, Mono(0).plus_millis(RETRY_MILLIS)).is_empty(), "they are tried again");
+        assert_eq!(subscribe(&mut filters, &[]).1.len(), 20);
+    }
+
+    #[test]
+    fn a_refused_filter_is_named_with_the_reason() {
+        let mut filters = filters(3);
+        filters.next();
+        assert_eq!(
+            filters.answered(&[1, 0x87, 0]),
+            [("f/1".to_owned(), "reason 0x87, not authorized".to_owned())]
+        );
+    }
+
+    fn gives_up(filters: &mut Filters) -> Vec<String> {
+        match filters.next() {
+            Some(Request::Unsubscribe(names)) => names,
+            None => Vec::new(),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn new_filters_are_asked_for_before_the_old_ones_are_given_up() {
+        let mut filters = filters(0);
+        filters.want(&wanted(&["a", "b"]));
+        assert_eq!(asks(&mut filters), ["a", "b"]);
+        filters.want(&wanted(&["b", "c"]));
+        filters.answered(&[1, 1]);
+        assert_eq!(asks(&mut filters), ["c"]);
+        filters.answered(&[1]);
+        assert_eq!(gives_up(&mut filters), ["a"]);
+        assert_eq!(filters.next(), None);
+        filters.want(&wanted(&["c"]));
+        assert_eq!(gives_up(&mut filters), ["b"]);
+        filters.want(&wanted(&["b", "c"]));
+        assert_eq!(asks(&mut filters), ["b"], "it was given up and is wanted again");
+        filters.answered(&[1]);
+        assert_eq!(filters.next(), None);
+        filters.want(&[]);
+        filters.begin(true, Mono(0));
+        assert_eq!(gives_up(&mut filters), ["b", "c"], "the session at the upstream still has them");
+    }
+
+    #[test]
+    fn the_upstream_never_has_more_than_it_allows_and_no_topic_is_without_a_filter() {
+        let names =
+            |text: &str, count: usize| -> Vec<String> { (0..count).map(|n| format!("{n}/{text}")).collect() };
+        let want = |filters: &mut Filters, names: &[String]| {
+            filters.want(&wanted(&names.iter().map(String::as_str).collect::<Vec<_>>()));
+        };
+        let mut filters = filters(0);
+        let mut held: BTreeSet<String> = BTreeSet::new();
+        for (text, count, was_there) in
+            [("x", 40, false), ("+", 40, true), ("x", 40, true), ("y", 40, false), ("#", 3, false)]
+        {
+            want(&mut filters, &names(text, count));
+            while let Some(request) = filters.next() {
+                match request {
+                    Request::Subscribe(asked) => {
+                        filters.answered(&vec![1; asked.len()]);
+                        held.extend(asked.into_iter().map(|(name, _)| name));
+                    }
+                    Request::Unsubscribe(names) => held.retain(|name| !names.contains(name)),
+                }
+                assert!(held.len() <= SUBSCRIPTIONS_MAX, "{}", held.len());
+                let is_there = |topic: &String| held.iter().any(|filter| topic::matches(filter, topic));
+                assert!(!was_there || names("x", count).iter().all(is_there), "{held:?}");
+            }
+            assert_eq!(held, names(text, count).into_iter().collect());
+        }
+    }
+}

@@ -1,0 +1,416 @@
+//! How to log in at an upstream that refuses the way that the configuration wants: an older version of MQTT, a session that
+//! ends with its connection, or no word about the gateway itself ([`presence`](crate::presence)). Pure.
+//!
+//! Old brokers answer a CONNECT of MQTT 5.0 with a refusal, or close the connection without a word. A word is believed at once.
+//! Silence is not: a broker that starts, or a load balancer in front of it, is silent too. So a way that works after a silent
+//! refusal is only kept when the wanted one is refused once more.
+//!
+//! A login without a session deletes what waits at the upstream for this client, so it comes last: at once only where the upstream says no and
+//! has never taken a session, see [`Rounds::may_forget`]. A link that only fetches what waits never tries it.
+//!
+//! What was found out holds for [`RETRY_MILLIS`]. The first login after that starts with the wanted way again.
+
+use tidegate_model::time::Mono;
+
+use crate::config::Protocol;
+use crate::targets::Places;
+
+/// The wanted way is tried again after so many milliseconds.
+pub const RETRY_MILLIS: u64 = 3_600_000;
+/// For so long an upstream must end each login without a word before one is tried that deletes the session there.
+const SILENCE_MILLIS: u64 = 60_000;
+/// And so often.
+const SILENCES_MIN: u32 = 5;
+/// Connections in a row that may end while the upstream is told about the gateway.
+const STRIKES_MAX: u8 = 2;
+
+/// One way to log in.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Manner {
+    /// MQTT version.
+    pub protocol: Protocol,
+    /// The upstream keeps a session while the link is away.
+    pub keeps_session: bool,
+    /// The upstream is told about the gateway itself, by the will too.
+    pub presence: bool,
+}
+
+impl Manner {
+    fn quieter(self) -> Self {
+        Self { presence: false, ..self }
+    }
+}
+
+/// How a login was refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Refusal {
+    /// The connection was closed without an answer.
+    Silent,
+    /// The version is not spoken.
+    Version,
+    /// The user, or what the login asks for, is not allowed.
+    NotAuthorized,
+    /// The will is not allowed.
+    Will,
+    /// For a reason that no other way to log in would change.
+    Other,
+}
+
+/// What is known of the session at one address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stored {
+    /// Another program, or an earlier run of this one, may have left a session there.
+    Perhaps,
+    /// The upstream has taken a login with a session: messages may wait there.
+    Surely,
+    /// The upstream has taken a login without one: there is nothing to lose.
+    Nothing,
+}
+
+/// Logins with a session that were refused since the last one that was taken.
+#[derive(Clone, Copy, Debug)]
+struct Rounds {
+    stored: Stored,
+    count: u32,
+    since: Mono,
+}
+
+impl Rounds {
+    fn refused(&mut self, now: Mono) {
+        if self.count == 0 {
+            self.since = now;
+        }
+        self.count = self.count.saturating_add(1);
+    }
+
+    /// Whether so much speaks against a session that a login may be tried which deletes it.
+    fn may_forget(&self, how: Refusal, now: Mono) -> bool {
+        let lasts = |millis| self.count >= SILENCES_MIN && now.millis_since(self.since) >= millis;
+        match self.stored {
+            Stored::Nothing => true,
+            Stored::Perhaps => how != Refusal::Silent || lasts(SILENCE_MILLIS),
+            Stored::Surely => lasts(RETRY_MILLIS),
+        }
+    }
+}
+
+/// What is known of one address.
+#[derive(Clone, Copy, Debug)]
+struct Known {
+    manner: Manner,
+    /// The upstream has taken a login of this manner.
+    is_proven: bool,
+    /// Only silence speaks against the wanted manner.
+    by_silence: bool,
+    /// This manner has worked after a silent refusal of the wanted one, which is tried once more.
+    fallback: Option<Manner>,
+    since: Mono,
+    rounds: Rounds,
+    /// Connections in a row that ended while the upstream was told about the gateway.
+    strikes: u8,
+}
+
+impl Known {
+    fn nothing(wanted: Manner) -> Self {
+        let since = Mono::default();
+        let rounds = Rounds { stored: Stored::Perhaps, count: 0, since };
+        Self {
+            manner: wanted,
+            is_proven: false,
+            by_silence: false,
+            fallback: None,
+            since,
+            rounds,
+            strikes: 0,
+        }
+    }
+}
+
+/// The manners for all addresses of a link.
+#[derive(Clone, Debug)]
+pub struct Manners {
+    wanted: Manner,
+    /// MQTT 3.1.1 is no choice: messages would go in circles.
+    needs_v5: bool,
+    /// The link is there only for what waits at the upstream.
+    needs_session: bool,
+    /// Standbys hear of the gateway from this link too.
+    are_standbys_told: bool,
+    known: Vec<Known>,
+}
+
+impl Manners {
+    /// Everything is tried as `wanted` first.
+    pub fn new(wanted: Manner, needs_v5: bool, addresses: usize) -> Self {
+        let known = vec![Known::nothing(wanted); addresses.max(1)];
+        Self { wanted, needs_v5, needs_session: false, are_standbys_told: true, known }
+    }
+
+    /// The link is there only for what waits at the upstream: a login that deletes it is none.
+    pub fn keep_session(&mut self) {
+        self.needs_session = true;
+    }
+
+    /// The standbys hear of the gateway from links of their own, and nothing from this one.
+    pub fn leave_standbys_alone(&mut self) {
+        self.are_standbys_told = false;
+        self.known.iter_mut().skip(1).for_each(|known| known.manner = known.manner.quieter());
+    }
+
+    /// How to log in at this address if the upstream takes it.
+    pub fn wanted(&self, address: usize) -> Manner {
+        if address == 0 || self.are_standbys_told { self.wanted } else { self.wanted.quieter() }
+    }
+
+    /// There are so many addresses now, and those that were there before have these places.
+    pub fn relist(&mut self, addresses: usize, places: &Places) {
+        let known = (0..addresses.max(1)).map(|address| Known::nothing(self.wanted(address))).collect();
+        for (before, known) in std::mem::replace(&mut self.known, known).into_iter().enumerate() {
+            if let Some(now) = places.now(before) {
+                self.known[now] = known;
+            }
+        }
+    }
+
+    /// How to log in at this address now.
+    pub fn choose(&mut self, address: usize, now: Mono) -> Manner {
+        let wanted = self.wanted(address);
+        let known = &mut self.known[address];
+        if known.is_proven && known.manner != wanted && now.millis_since(known.since) >= RETRY_MILLIS {
+            known.manner = wanted;
+            known.is_proven = false;
+        }
+        known.manner
+    }
+
+    /// The upstream has taken the login. `false`: the wanted manner must be tried once more before this one is believed.
+    pub fn accepted(&mut self, address: usize, now: Mono) -> bool {
+        let wanted = self.wanted(address);
+        let known = &mut self.known[address];
+        let stored = if known.manner.keeps_session { Stored::Surely } else { Stored::Nothing };
+        known.rounds = Rounds { stored, count: 0, since: now };
+        if known.manner != wanted && known.by_silence && known.fallback.is_none() {
+            known.fallback = Some(known.manner);
+            known.manner = wanted;
+            return false;
+        }
+        if !known.is_proven {
+            known.since = now;
+        }
+        known.is_proven = true;
+        known.by_silence = false;
+        known.fallback = None;
+        true
+    }
+
+    /// The upstream has refused the login. `true`: another manner is worth a try at the same address.
+    pub fn refused(&mut self, address: usize, how: Refusal, now: Mono) -> bool {
+        let (wanted, needs_v5) = (self.wanted(address), self.needs_v5);
+        let known = &mut self.known[address];
+        if known.manner.keeps_session {
+            known.rounds.refused(now);
+        }
+        let may_forget = !self.needs_session && known.rounds.may_forget(how, now);
+        // Whatever else is tried, it is tried with the word about the gateway first.
+        let older = |manner: Manner| Manner { protocol: Protocol::V4, presence: wanted.presence, ..manner };
+        let shorter = |manner: Manner| Manner { keeps_session: false, presence: wanted.presence, ..manner };
+        let manner = known.manner;
+        let is_doubtful = how == Refusal::Silent || how == Refusal::NotAuthorized && manner.presence;
+        let next = match how {
+            Refusal::Silent if known.is_proven => return false,
+            _ if is_doubtful && known.fallback.is_some() && manner == wanted => known.fallback,
+            Refusal::Silent | Refusal::NotAuthorized | Refusal::Will if manner.presence => {
+                Some(manner.quieter())
+            }
+            Refusal::Silent | Refusal::Version if manner.protocol == Protocol::V5 && !needs_v5 => {
+                Some(older(manner))
+            }
+            Refusal::Silent if manner.keeps_session && may_forget => {
+                Some(Manner { protocol: wanted.protocol, ..shorter(manner) })
+            }
+            Refusal::NotAuthorized if manner.keeps_session && may_forget => Some(shorter(manner)),
+            _ => None,
+        };
+        known.by_silence |= is_doubtful && next.is_some();
+        known.is_proven = false;
+        known.manner = next.unwrap_or(wanted);
+        if next.is_none() {
+            known.by_silence = false;
+            known.fallback = None;
+        }
+        next.is_some()
+    }
+
+    /// The connection ended before the upstream had answered for what it was told about the gateway.
+    pub fn closed_at_presence(&mut self, address: usize, now: Mono) {
+        let known = &mut self.known[address];
+        known.strikes += 1;
+        if known.strikes >= STRIKES_MAX {
+            let rounds = known.rounds;
+            *known = Known { is_proven: true, since: now, rounds, ..Known::nothing(known.manner.quieter()) };
+        }
+    }
+
+    /// The upstream has answered for it, whatever it said.
+    pub fn stood_presence(&mut self, address: usize) {
+        self.known[address].strikes = 0;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const WANTED: Manner = Manner { protocol: Protocol::V5, keeps_session: true, presence: false };
+    const OLD: Manner = Manner { protocol: Protocol::V4, ..WANTED };
+    const SHORT: Manner = Manner { keeps_session: false, ..WANTED };
+    const TELLING: Manner = Manner { presence: true, ..WANTED };
+
+    fn manners() -> Manners {
+        Manners::new(WANTED, false, 2)
+    }
+
+    #[test]
+    fn a_refused_version_is_followed_by_the_older_one_at_once_and_for_an_hour() {
+        let mut manners = manners();
+        assert!(manners.refused(1, Refusal::Version, Mono(0)));
+        assert_eq!((manners.choose(0, Mono(0)), manners.choose(1, Mono(0))), (WANTED, OLD));
+        assert!(manners.accepted(1, Mono(0)));
+        assert_eq!(manners.choose(1, Mono(0).plus_millis(RETRY_MILLIS - 1)), OLD);
+        assert_eq!(manners.choose(1, Mono(0).plus_millis(RETRY_MILLIS)), WANTED);
+    }
+
+    #[test]
+    fn silence_must_be_repeated_before_the_older_version_is_kept() {
+        let mut manners = manners();
+        assert!(manners.refused(0, Refusal::Silent, Mono(0)));
+        assert_eq!(manners.choose(0, Mono(0)), OLD);
+        assert!(!manners.accepted(0, Mono(0)), "the upstream may just have started");
+        assert_eq!(manners.choose(0, Mono(0)), WANTED);
+        assert!(manners.refused(0, Refusal::Silent, Mono(0)));
+        assert_eq!(manners.choose(0, Mono(0)), OLD);
+        assert!(manners.accepted(0, Mono(0)));
+    }
+
+    #[test]
+    fn an_upstream_that_was_only_starting_is_spoken_to_as_wanted() {
+        let mut manners = manners();
+        assert!(manners.refused(0, Refusal::Silent, Mono(0)));
+        assert!(!manners.accepted(0, Mono(0)));
+        assert!(manners.accepted(0, Mono(0)));
+        assert_eq!(manners.choose(0, Mono(0)), WANTED);
+        assert!(!manners.refused(0, Refusal::Silent, Mono(0)), "it has taken such a login before");
+        assert_eq!(manners.choose(0, Mono(0)), WANTED);
+    }
+
+    #[test]
+    fn a_refused_session_is_followed_by_one_that_ends_with_the_connection() {
+        let mut manners = manners();
+        assert!(manners.refused(0, Refusal::NotAuthorized, Mono(0)));
+        assert_eq!(manners.choose(0, Mono(0)), SHORT);
+        assert!(!manners.refused(0, Refusal::NotAuthorized, Mono(0)), "then it is the user that is refused");
+        assert_eq!(manners.choose(0, Mono(0)), WANTED);
+    }
+
+    #[test]
+    fn every_manner_is_tried_when_the_upstream_says_nothing_and_rules_may_forbid_the_older_version() {
+        let tried = |needs_v5| {
+            let mut manners = Manners::new(WANTED, needs_v5, 1);
+            assert!(!silences(&mut manners, 59).iter().any(|manner| !manner.keeps_session));
+            let now = Mono(0).plus_millis(SILENCE_MILLIS);
+            let mut tried = vec![manners.choose(0, now)];
+            while manners.refused(0, Refusal::Silent, now) {
+                tried.push(manners.choose(0, now));
+            }
+            assert_eq!(manners.choose(0, now), WANTED);
+            tried
+        };
+        assert_eq!(tried(false), [WANTED, OLD, SHORT, Manner { keeps_session: false, ..OLD }]);
+        assert_eq!(tried(true), [WANTED, SHORT]);
+    }
+
+    /// What is tried at an upstream that says nothing, one round in each of the first `seconds`.
+    fn silences(manners: &mut Manners, seconds: u64) -> Vec<Manner> {
+        let mut tried = vec![];
+        for now in (0..=seconds).map(|second| Mono(0).plus_millis(second * 1000)) {
+            tried.push(manners.choose(0, now));
+            while manners.refused(0, Refusal::Silent, now) {
+                tried.push(manners.choose(0, now));
+            }
+        }
+        tried
+    }
+
+    #[test]
+    fn what_waits_at_an_upstream_is_not_deleted_because_it_is_away_or_refuses_everybody_for_a_while() {
+        let keeps = |tried: &[Manner]| tried.iter().all(|manner| manner.keeps_session);
+        let mut manners = Manners::new(OLD, false, 1);
+        assert!(manners.accepted(0, Mono(0)));
+        assert!(keeps(&silences(&mut manners, RETRY_MILLIS / 1000 - 1)));
+        assert!(!manners.refused(0, Refusal::NotAuthorized, Mono(0).plus_millis(RETRY_MILLIS - 1)));
+        assert!(manners.refused(0, Refusal::NotAuthorized, Mono(0).plus_millis(RETRY_MILLIS)));
+        assert!(manners.accepted(0, Mono(0).plus_millis(RETRY_MILLIS)), "a rule of the upstream has changed");
+
+        let mut last = Manners::new(OLD, false, 1);
+        last.keep_session();
+        assert!(keeps(&silences(&mut last, 2 * RETRY_MILLIS / 1000)));
+        assert!(!last.refused(0, Refusal::NotAuthorized, Mono(0).plus_millis(3 * RETRY_MILLIS)));
+    }
+
+    #[test]
+    fn an_upstream_that_is_known_to_keep_no_session_is_not_waited_for_again() {
+        let mut manners = Manners::new(OLD, false, 1);
+        let shorter = Manner { keeps_session: false, ..OLD };
+        let at = |seconds: u64| Mono(0).plus_millis(seconds * 1000);
+        assert_eq!(silences(&mut manners, 59).last(), Some(&OLD));
+        assert!(manners.refused(0, Refusal::Silent, at(60)));
+        assert_eq!(manners.choose(0, at(60)), shorter);
+        assert!(!manners.accepted(0, at(60)) && manners.refused(0, Refusal::Silent, at(60)));
+        assert!(manners.accepted(0, at(60)));
+        let later = at(60).plus_millis(RETRY_MILLIS);
+        assert_eq!(manners.choose(0, later), OLD);
+        assert!(manners.refused(0, Refusal::Silent, later));
+        assert_eq!(manners.choose(0, later), shorter);
+    }
+
+    #[test]
+    fn a_will_that_is_refused_is_left_out_after_the_second_time_and_tried_again_after_an_hour() {
+        for how in [Refusal::NotAuthorized, Refusal::Silent] {
+            let mut manners = Manners::new(TELLING, false, 1);
+            assert!(manners.refused(0, how, Mono(0)));
+            assert_eq!(manners.choose(0, Mono(0)), WANTED);
+            assert!(!manners.accepted(0, Mono(0)), "{how:?}: it may have been another reason");
+            assert_eq!(manners.choose(0, Mono(0)), TELLING);
+            assert!(manners.refused(0, how, Mono(0)));
+            assert!(manners.accepted(0, Mono(0)));
+            assert_eq!(manners.choose(0, Mono(0).plus_millis(RETRY_MILLIS - 1)), WANTED);
+            assert_eq!(manners.choose(0, Mono(0).plus_millis(RETRY_MILLIS)), TELLING);
+        }
+    }
+
+    #[test]
+    fn a_will_is_not_given_up_for_a_session_or_a_version_that_is_refused() {
+        let mut manners = Manners::new(TELLING, false, 1);
+        assert!(manners.refused(0, Refusal::Version, Mono(0)));
+        assert_eq!(manners.choose(0, Mono(0)), Manner { presence: true, ..OLD });
+        let mut manners = Manners::new(TELLING, false, 1);
+        assert!(
+            manners.refused(0, Refusal::NotAuthorized, Mono(0))
+                && manners.refused(0, Refusal::NotAuthorized, Mono(0))
+        );
+        assert_eq!(manners.choose(0, Mono(0)), Manner { presence: true, ..SHORT });
+    }
+
+    #[test]
+    fn an_upstream_that_ends_two_connections_at_the_topics_is_told_nothing_for_an_hour() {
+        let mut manners = Manners::new(TELLING, false, 1);
+        manners.closed_at_presence(0, Mono(0));
+        manners.stood_presence(0);
+        manners.closed_at_presence(0, Mono(0));
+        assert_eq!(manners.choose(0, Mono(0)), TELLING);
+        manners.closed_at_presence(0, Mono(0));
+        assert_eq!(manners.choose(0, Mono(0)), WANTED);
+        assert!(manners.accepted(0, Mono(0)));
+        assert_eq!(manners.choose(0, Mono(0).plus_millis(RETRY_MILLIS)), TELLING);
+    }
+}

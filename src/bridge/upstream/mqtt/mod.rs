@@ -1,0 +1,581 @@
+//! MQTT 3.1.1 and 5.0 as the protocol of an upstream: packets below, outcomes above. Pure.
+//!
+//! | file | owns |
+//! |---|---|
+//! | `packets` | packets in words that belong to no codec; what reason codes mean |
+//! | `codec` | packets to bytes and back |
+//! | `manners` | which version and which kind of session the upstream takes |
+//! | `demand` | which filters are wanted |
+//! | `wants` | what follows from it for the session |
+//! | `filters` | subscriptions, a few at a time, and those that the upstream does not stand |
+//! | `herald` | what the upstream is told about this gateway, before messages flow |
+//!
+//! A driver calls [`Session::open`] when a connection is open, then [`Session::receive`] with what was read until it says `None`,
+//! [`Session::handle_timeout`] at [`Session::next_deadline`], and [`Session::lost`] when the connection is gone. What the session
+//! writes by itself waits in [`Session::take_output`].
+//!
+//! Packet identifiers follow from tags, so that a message keeps its identifier when it is sent again: the tags under way lie
+//! within [`WINDOW_MAX`](crate::config::WINDOW_MAX) of each other.
+
+mod codec;
+mod demand;
+mod filters;
+mod login_fallback;
+mod packets;
+mod presence;
+#[cfg(test)]
+mod tests;
+mod wants;
+
+use std::collections::{BTreeSet, VecDeque};
+use std::num::NonZeroU16;
+
+use bytes::BytesMut;
+
+use codec::Codec;
+pub use codec::Credentials;
+use tidegate_model::time::Mono;
+
+use crate::config::rules::{Direction, RuleSet, remote_filters_overlap};
+use crate::config::standbys::Standbys;
+use crate::config::{LinkConfig, Protocol};
+use crate::orders::{Cause, Memory, Order, OutMessage, Outcome, Stay, Tag, Terms};
+use crate::presence::{Herald, Presence};
+use crate::targets::Places;
+use demand::Demand;
+use filters::{Filters, Request};
+use login_fallback::{Manner, Manners, Refusal};
+use packets::{ConnAck, Incoming, LoginRefused, disconnection, reason_text, refusal};
+
+/// Packet identifiers of messages; those above are for SUBSCRIBE.
+const MESSAGE_IDS: u64 = 65_000;
+
+/// Why a filter is left out.
+const HANGS_UP: &str = "the upstream ends the connection at it";
+
+/// Where a connection stands.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Stage {
+    /// There is none.
+    #[default]
+    Closed,
+    /// CONNECT waits for its answer.
+    Login,
+    /// SUBSCRIBE waits for its answer.
+    Subscribing,
+    /// What the upstream was told about the gateway waits for its answers.
+    Introducing,
+    /// Messages flow.
+    Open,
+}
+
+/// The conversation with one upstream, over all connections of a link.
+#[derive(Debug)]
+pub struct Session {
+    config: LinkConfig,
+    codec: Codec,
+    manners: Manners,
+    manner: Manner,
+    demand: Demand,
+    filters: Filters,
+    /// Those of the session at home while the link is elsewhere, or the other way round.
+    elsewhere: Filters,
+    stay: Stay,
+    /// Filters that the local broker remembers for the next run of the link.
+    noted: BTreeSet<Box<str>>,
+    /// They may be others now.
+    is_changed: bool,
+    /// The upstream has taken a login.
+    is_known: bool,
+    /// Filters of an earlier run, until the first address has been asked to drop those that are not wanted.
+    inherited: Vec<String>,
+    /// A login that was given up has made a new session at this address.
+    renewed_at: Option<usize>,
+    herald: Herald,
+    /// The upstream takes only messages without an answer.
+    is_qos0: bool,
+    address: usize,
+    stage: Stage,
+    outcomes: VecDeque<Outcome>,
+    output: BytesMut,
+    packet_bytes_max: u32,
+    subscribe_id: u16,
+    /// When SUBSCRIBE must be answered.
+    answer_by: Option<Mono>,
+    /// The upstream has not answered a SUBSCRIBE in time. Messages do not wait for its answers any more.
+    is_mute: bool,
+    /// The highest tag that was sent.
+    newest: u64,
+    life: Life,
+}
+
+/// When a connection was heard of last.
+#[derive(Clone, Debug, Default)]
+struct Life {
+    keep_alive_millis: u64,
+    sent_at: Mono,
+    received_at: Mono,
+    /// A PINGREQ waits for any sign of life since then.
+    ping_at: Option<Mono>,
+    /// PINGRESPs that have to come.
+    pongs: u32,
+}
+
+impl Session {
+    /// For a link that has not connected yet.
+    #[must_use]
+    pub fn new(config: LinkConfig) -> Self {
+        let rules = RuleSet::new(Direction::In, &config.inbound);
+        let wanted = Manner {
+            protocol: config.protocol,
+            // Session Present tells whether the upstream still has its retained values.
+            keeps_session: true,
+            presence: config.presence.is_some(),
+        };
+        let mut manners = Manners::new(wanted, remote_filters_overlap(&config), config.addresses.len());
+        if config.standbys == Standbys::Others && config.presence.as_ref().is_some_and(Presence::is_shared) {
+            manners.leave_standbys_alone();
+        }
+        if config.says_farewell() {
+            manners.keep_session();
+        }
+        // A link that is over wants nothing. What it has asked for is given up once it is quiet.
+        let wanted_rules = if config.is_over() { &[][..] } else { &config.inbound };
+        let demand = Demand::new(wanted_rules, &config.asked_before);
+        let mut filters = Filters::new(demand.fixed(), &config.asked_before);
+        if config.is_over() {
+            filters.may_have(rules.subscriptions().map(|(filter, _)| filter));
+        }
+        Self {
+            codec: Codec::new(&config, config.protocol),
+            manners,
+            manner: wanted,
+            filters,
+            elsewhere: Filters::new(&[], &[]),
+            stay: Stay::Long,
+            demand,
+            noted: config.asked_before.iter().map(|name| name.as_str().into()).collect(),
+            is_changed: false,
+            is_known: false,
+            inherited: config.asked_before.clone(),
+            renewed_at: None,
+            herald: Herald::new(config.presence.clone()),
+            is_qos0: false,
+            address: 0,
+            stage: Stage::Closed,
+            outcomes: VecDeque::new(),
+            output: BytesMut::new(),
+            packet_bytes_max: config.packet_bytes_max,
+            subscribe_id: 0,
+            answer_by: None,
+            is_mute: false,
+            newest: 0,
+            life: Life::default(),
+            config,
+        }
+    }
+
+    /// The link goes on as `new`, and its addresses have other places.
+    pub fn relist(&mut self, new: &LinkConfig, places: &Places) {
+        self.config = self.config.with_part_of(new);
+        self.manners.relist(new.addresses.len(), places);
+        self.address = places.now(self.address).unwrap_or(0);
+    }
+
+    /// A connection to the address with this index is open: logs in.
+    ///
+    /// # Errors
+    /// A sentence that says why the login cannot be written.
+    pub fn open(&mut self, address: usize, login: Credentials, now: Mono) -> Result<(), String> {
+        self.close();
+        self.address = address;
+        self.manner = self.manners.choose(address, now);
+        self.codec = Codec::new(&self.config, self.manner.protocol);
+        let config = self.config_here();
+        self.codec.connect(&config, self.manner, login, &mut self.output)?;
+        self.stage = Stage::Login;
+        self.life = Life { sent_at: now, received_at: now, ..Life::default() };
+        Ok(())
+    }
+
+    /// The link has given the connection up.
+    pub fn close(&mut self) {
+        self.stage = Stage::Closed;
+        self.outcomes.clear();
+        self.output.clear();
+        self.answer_by = None;
+        self.herald.closed();
+    }
+
+    /// Bytes that the session wants to send by itself.
+    pub fn take_output(&mut self, out: &mut BytesMut) {
+        if !self.output.is_empty() {
+            out.extend_from_slice(&self.output);
+            self.output.clear();
+        }
+    }
+
+    /// Bytes that [`take_output`](Self::take_output) would give.
+    #[must_use]
+    pub fn output_bytes(&self) -> usize {
+        self.output.len()
+    }
+
+    /// Appends what the link wants to say to `out`.
+    ///
+    /// # Errors
+    /// The message cannot be sent to this upstream: a sentence that says why. Nothing was appended.
+    pub fn send(&mut self, order: &Order, now: Mono, out: &mut BytesMut) -> Result<(), String> {
+        match order {
+            Order::Send(message) => self.send_message(message, out)?,
+            Order::Accept(receipt) => self.codec.accept(*receipt, out),
+            Order::Probe => {
+                self.life.pongs += 1;
+                self.codec.ping(out);
+            }
+            Order::Goodbye => {
+                self.tell_end(out);
+                self.codec.disconnect(out);
+            }
+            Order::Leave { forget } => self.leave(*forget, out),
+        }
+        self.life.sent_at = now;
+        Ok(())
+    }
+
+    fn send_message(&mut self, message: &OutMessage, out: &mut BytesMut) -> Result<(), String> {
+        self.codec.publish(message, message.tag.map(packet_id), self.packet_bytes_max, out)?;
+        if let Some(Tag(tag)) = message.tag {
+            self.newest = self.newest.max(tag);
+        }
+        Ok(())
+    }
+
+    /// Bytes came. A large packet may take longer than the keep-alive interval.
+    pub fn heard(&mut self, now: Mono) {
+        self.life.received_at = now;
+        self.life.ping_at = None;
+    }
+
+    /// The rest of a packet has to come, and `input` is what is there of it.
+    #[must_use]
+    pub fn is_half_way(&self, input: &BytesMut) -> bool {
+        !input.is_empty() || self.codec.is_skipping()
+    }
+
+    /// What the upstream says next; `None`: more bytes are needed.
+    pub fn receive(&mut self, input: &mut BytesMut, now: Mono) -> Option<Outcome> {
+        loop {
+            if let Some(outcome) = self.outcomes.pop_front() {
+                return Some(outcome);
+            }
+            if self.stage == Stage::Closed {
+                return None;
+            }
+            match self.codec.decode(input) {
+                Ok(Some(packet)) => self.on_packet(packet, now),
+                Ok(None) => return None,
+                Err(why) => self.end(Cause::Nonsense, why),
+            }
+        }
+    }
+
+    fn on_packet(&mut self, packet: Incoming, now: Mono) {
+        match (self.stage, packet) {
+            (Stage::Login, Incoming::ConnAck(ack)) => self.on_connack(ack, now),
+            (Stage::Login, other) => {
+                self.end(
+                    Cause::Nonsense,
+                    format!("the upstream sent {} before its answer to CONNECT", other.name()),
+                );
+            }
+            (_, Incoming::ConnAck(_)) => {
+                self.end(Cause::Nonsense, "the upstream answered CONNECT twice".to_owned())
+            }
+            (_, Incoming::PubAck { id, reason }) => self.on_puback(id, reason),
+            (_, Incoming::Publish(message)) => self.outcomes.push_back(Outcome::Message(message)),
+            (_, Incoming::Unfit { receipt, topic, why }) => {
+                self.outcomes.push_back(Outcome::Unfit { receipt, topic, why });
+            }
+            (_, Incoming::PubRel { id }) => self.codec.complete(id, &mut self.output),
+            (_, Incoming::SubAck { id, codes }) => self.on_suback(id, &codes, now),
+            (_, Incoming::UnsubAck { id }) => self.on_unsuback(id, now),
+            (_, Incoming::Disconnect { reason }) => self.on_disconnect(reason, now),
+            (_, Incoming::Pong) => self.on_pong(),
+            (_, Incoming::Stray) => self.outcomes.push_back(Outcome::Stray),
+        }
+    }
+
+    fn end(&mut self, cause: Cause, why: String) {
+        self.close();
+        self.outcomes.push_back(Outcome::Over { cause, why });
+    }
+
+    fn on_connack(&mut self, ack: ConnAck, now: Mono) {
+        if let Some(refused) = ack.refused {
+            return self.on_login_refused(&refused, now);
+        }
+        if ack.qos_max == Some(0) && !self.config.out.is_empty() {
+            let why = "the upstream takes only QoS 0, which would lose messages".to_owned();
+            return self.end(Cause::LoginRefused, why);
+        }
+        let is_resumed = self.renewed_at.take_if(|at| *at == self.address).is_none() && ack.session_present;
+        if !self.manners.accepted(self.address, now) {
+            self.renewed_at = (!is_resumed).then_some(self.address);
+            let why =
+                format!("the upstream takes {}; the wanted login is tried once more", self.manner_text());
+            return self.end(Cause::OtherLogin, why);
+        }
+        // A server keep-alive of 0 switches off the server's check, not ours.
+        let server = ack.keep_alive_secs.filter(|secs| *secs > 0).unwrap_or(u16::MAX);
+        self.life.keep_alive_millis = u64::from(server.min(self.config.keep_alive_secs)) * 1000;
+        self.packet_bytes_max = ack.packet_bytes_max.unwrap_or(u32::MAX).min(self.config.packet_bytes_max);
+        let memory = match (self.manner.keeps_session, is_resumed) {
+            (false, _) => Memory::Unwanted,
+            (true, true) => Memory::Kept,
+            (true, false) => Memory::New,
+        };
+        self.is_qos0 = ack.qos_max == Some(0);
+        let terms = Terms { window: ack.receive_max, no_retain: ack.no_retain, memory };
+        self.outcomes.push_back(Outcome::Welcome(terms));
+        self.remark_on_manner();
+        self.meet(ack.gateway.as_deref());
+        self.begin_filters(memory == Memory::Kept, now);
+        self.stage = Stage::Subscribing;
+        self.subscribe(now);
+    }
+
+    /// A sentence for people when the upstream did not take the login that the configuration wants.
+    fn remark_on_manner(&mut self) {
+        if self.manner.protocol != self.config.protocol {
+            let text =
+                "the upstream does not speak MQTT 5.0: MQTT 3.1.1 is used, without properties of messages";
+            self.outcomes.push_back(Outcome::Remark(text.to_owned()));
+        }
+        self.remark_on_presence();
+        if !self.manner.keeps_session && !self.config.inbound.is_empty() {
+            let text = "the upstream keeps no session for this client: what is sent there while the link is away does not arrive";
+            self.outcomes.push_back(Outcome::Remark(text.to_owned()));
+        }
+    }
+
+    fn meet(&mut self, gateway: Option<&str>) {
+        if let Some(name) = gateway.filter(|name| !self.codec.meet(name)) {
+            let text = format!(
+                "the upstream is a gateway that is called {name} too: give each gateway a gateway_id of its own, or messages that \
+                 cross several gateways may be taken for ones that came back"
+            );
+            self.outcomes.push_back(Outcome::Remark(text));
+        }
+    }
+
+    fn manner_text(&self) -> &'static str {
+        if self.is_quiet() {
+            return "a login without a will";
+        }
+        match (self.manner.protocol, self.manner.keeps_session) {
+            (Protocol::V4, true) => "a login of MQTT 3.1.1",
+            (Protocol::V4, false) => "a login of MQTT 3.1.1 without a session that lasts",
+            (Protocol::V5, _) => "a login without a session that lasts",
+        }
+    }
+
+    fn on_login_refused(&mut self, refused: &LoginRefused, now: Mono) {
+        let how = match refused {
+            LoginRefused { version: true, .. } => Refusal::Version,
+            LoginRefused { will: true, .. } => Refusal::Will,
+            LoginRefused { not_authorized: true, .. } => Refusal::NotAuthorized,
+            _ => Refusal::Other,
+        };
+        let mut why = format!("the upstream refused the connection: {}", refused.why);
+        let has_other = self.manners.refused(self.address, how, now);
+        if how == Refusal::Version && !has_other && self.manner.protocol == Protocol::V5 {
+            why.push_str(
+                "; MQTT 3.1.1 cannot be used, because rules for both directions overlap and messages would come back",
+            );
+        }
+        self.end(if has_other { Cause::OtherLogin } else { Cause::LoginRefused }, why);
+    }
+
+    /// Asks for the next filters, or says that all are answered.
+    fn subscribe(&mut self, now: Mono) {
+        self.is_changed = true;
+        let Some(request) = self.next_request() else {
+            self.answer_by = None;
+            if self.address == 0 {
+                self.inherited.clear();
+            }
+            return self.be_ready(now);
+        };
+        self.subscribe_id = self.subscribe_id % 500 + 1;
+        let id = MESSAGE_IDS as u16 + self.subscribe_id;
+        let (written, is_last) = match &request {
+            Request::Subscribe(filters) => (self.codec.subscribe(id, filters, &mut self.output), false),
+            Request::Unsubscribe(filters) => {
+                (self.codec.unsubscribe(id, filters, &mut self.output), !self.filters.is_due())
+            }
+        };
+        if let Err(why) = written {
+            return self.end(Cause::Nonsense, format!("SUBSCRIBE cannot be written: {why}"));
+        }
+        self.answer_by = Some(now.plus_millis(self.config.ack_timeout_millis));
+        if self.is_mute || is_last {
+            self.be_ready(now);
+        }
+    }
+
+    /// The filters are answered, or not waited for.
+    fn be_ready(&mut self, now: Mono) {
+        if self.stage == Stage::Subscribing {
+            self.introduce(now);
+        }
+    }
+
+    fn on_suback(&mut self, id: u16, codes: &[u8], now: Mono) {
+        if self.answer_by.is_none() || id != MESSAGE_IDS as u16 + self.subscribe_id {
+            return self.outcomes.push_back(Outcome::Stray);
+        }
+        self.is_mute = false;
+        for (filter, why) in self.filters.answered(codes) {
+            let outcome = self.on_filter_refused(filter, why, now);
+            self.outcomes.push_back(outcome);
+        }
+        self.subscribe(now);
+    }
+
+    fn on_unsuback(&mut self, id: u16, now: Mono) {
+        if self.answer_by.is_none() || id != MESSAGE_IDS as u16 + self.subscribe_id {
+            return self.outcomes.push_back(Outcome::Stray);
+        }
+        self.subscribe(now);
+    }
+
+    fn on_puback(&mut self, id: u16, reason: u8) {
+        if let Some(about) = presence::about(id) {
+            return self.on_introduced(about, reason);
+        }
+        let outcome = match self.tag(id) {
+            None => Outcome::Stray,
+            Some(tag) if reason < packets::FAILURE => Outcome::Taken(tag),
+            Some(tag) => Outcome::Refused { tag, how: refusal(reason), why: reason_text(reason) },
+        };
+        self.outcomes.push_back(outcome);
+    }
+
+    /// The tag whose packet identifier this is: the newest one that fits.
+    fn tag(&self, id: u16) -> Option<Tag> {
+        let place = u64::from(id).checked_sub(1).filter(|place| *place < MESSAGE_IDS)?;
+        let back = (self.newest % MESSAGE_IDS + MESSAGE_IDS - place) % MESSAGE_IDS;
+        self.newest.checked_sub(back).map(Tag)
+    }
+
+    fn on_disconnect(&mut self, reason: u8, now: Mono) {
+        let why = format!("the upstream ended the connection: {}", reason_text(reason));
+        let cause = disconnection(reason);
+        if matches!(cause, Cause::Closed | Cause::MessageRefused) && self.stage == Stage::Subscribing {
+            return self.on_closed_at_filters(why, now);
+        }
+        if matches!(cause, Cause::Closed | Cause::MessageRefused) && self.stage == Stage::Introducing {
+            return self.on_closed_at_presence(&why, now);
+        }
+        self.end(cause, why);
+    }
+
+    fn on_closed_at_filters(&mut self, why: String, now: Mono) {
+        let named = self.filters.closed(now);
+        self.end(Cause::OtherLogin, format!("{why}, instead of answering SUBSCRIBE"));
+        if let Some(filter) = named {
+            let outcome = self.on_filter_refused(filter, HANGS_UP.to_owned(), now);
+            self.outcomes.push_front(outcome);
+        }
+    }
+
+    fn on_pong(&mut self) {
+        self.life.pongs = self.life.pongs.saturating_sub(1);
+        if self.life.pongs == 0 {
+            self.outcomes.push_back(Outcome::Alive);
+        }
+    }
+
+    /// The upstream closed the connection, or it broke. [`receive`](Self::receive) says what that means.
+    pub fn lost(&mut self, why: String, now: Mono) {
+        match self.stage {
+            Stage::Closed => {}
+            Stage::Login => {
+                let cause = match self.manners.refused(self.address, Refusal::Silent, now) {
+                    true => Cause::OtherLogin,
+                    false => Cause::LoginRefused,
+                };
+                self.end(cause, format!("{why}, instead of answering CONNECT"));
+            }
+            Stage::Subscribing => self.on_closed_at_filters(why, now),
+            Stage::Introducing => self.on_closed_at_presence(&why, now),
+            Stage::Open => self.end(Cause::Closed, why),
+        }
+    }
+
+    /// A deadline may have passed.
+    pub fn handle_timeout(&mut self, now: Mono) {
+        if self.demand.next_deadline().is_some_and(|at| at <= now) {
+            self.want_again(now);
+        }
+        let millis = self.config.ack_timeout_millis;
+        if self.answer_by.is_some_and(|at| at <= now) {
+            self.is_mute = true;
+            let text = format!(
+                "the upstream did not answer SUBSCRIBE within {millis} ms: messages go out all the same"
+            );
+            self.outcomes.push_back(Outcome::Remark(text));
+            self.subscribe(now);
+        }
+        if self.herald.waits_until().is_some_and(|at| at <= now) {
+            self.herald.give_up();
+            self.flow();
+        }
+        if !self.is_logged_in() {
+            return;
+        }
+        if let Some(sent) = self.life.ping_at {
+            if sent.plus_millis(millis) <= now {
+                self.end(Cause::Silent, format!("the upstream did not answer PINGREQ within {millis} ms"));
+            }
+        } else if self.ping_due() <= now {
+            self.life.ping_at = Some(now);
+            self.life.sent_at = now;
+            self.life.pongs += 1;
+            self.codec.ping(&mut self.output);
+        }
+    }
+
+    /// While the upstream is not read, its answers may lie unread: that wait is ours and is not held against it.
+    pub fn excuse(&mut self, now: Mono) {
+        self.life.received_at = now;
+        self.life.ping_at = self.life.ping_at.map(|_| now);
+    }
+
+    /// When [`handle_timeout`](Self::handle_timeout) has something to do.
+    #[must_use]
+    pub fn next_deadline(&self) -> Option<Mono> {
+        let live = self.is_logged_in();
+        let pong = self.life.ping_at.map(|at| at.plus_millis(self.config.ack_timeout_millis));
+        let ping = live.then(|| pong.unwrap_or_else(|| self.ping_due()));
+        let others = [self.answer_by, self.herald.waits_until(), self.demand.next_deadline()];
+        ping.into_iter().chain(others.into_iter().flatten()).min()
+    }
+
+    fn is_logged_in(&self) -> bool {
+        matches!(self.stage, Stage::Subscribing | Stage::Introducing | Stage::Open)
+    }
+
+    /// A ping is due when either direction was silent for three quarters of the keep-alive interval: the one side keeps the
+    /// upstream content, the other finds out that it is gone.
+    fn ping_due(&self) -> Mono {
+        let since = self.life.sent_at.min(self.life.received_at);
+        since.plus_millis(self.life.keep_alive_millis / 4 * 3)
+    }
+}
+
+fn packet_id(tag: Tag) -> NonZeroU16 {
+    let id = u16::try_from(tag.0 % MESSAGE_IDS + 1).expect("the range of identifiers is smaller");
+    NonZeroU16::new(id).expect("identifiers start at 1")
+}

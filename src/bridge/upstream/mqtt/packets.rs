@@ -1,0 +1,162 @@
+//! The packets of the upstream in words that belong to no codec, and what reason codes mean. Pure data.
+
+use crate::orders::{Cause, InMessage, Receipt, Refused};
+
+/// Reason code: success.
+pub const SUCCESS: u8 = 0x00;
+/// SUBACK code of MQTT 3.1.1, and the first code that is an error in MQTT 5.0.
+pub const FAILURE: u8 = 0x80;
+
+/// The upstream's answer to CONNECT.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ConnAck {
+    /// It resumes an earlier session.
+    pub session_present: bool,
+    /// It is a gateway too, with this name in the path of messages.
+    pub gateway: Option<String>,
+    /// `None`: accepted.
+    pub refused: Option<LoginRefused>,
+    /// Receive Maximum.
+    pub receive_max: Option<u16>,
+    /// Maximum Packet Size.
+    pub packet_bytes_max: Option<u32>,
+    /// Maximum QoS.
+    pub qos_max: Option<u8>,
+    /// RETAIN is not supported.
+    pub no_retain: bool,
+    /// Server Keep Alive in seconds.
+    pub keep_alive_secs: Option<u16>,
+}
+
+/// Why the upstream refused the login.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LoginRefused {
+    /// It does not speak this version of MQTT.
+    pub version: bool,
+    /// It does not allow it: the user, or what the login asks for.
+    pub not_authorized: bool,
+    /// It does not take the will.
+    pub will: bool,
+    /// For people.
+    pub why: String,
+}
+
+/// A packet from the upstream.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Incoming {
+    /// CONNACK.
+    ConnAck(ConnAck),
+    /// SUBACK.
+    SubAck {
+        /// Packet identifier.
+        id: u16,
+        /// One for each filter; [`FAILURE`] and above: refused.
+        codes: Vec<u8>,
+    },
+    /// UNSUBACK.
+    UnsubAck {
+        /// Packet identifier.
+        id: u16,
+    },
+    /// PUBLISH.
+    Publish(InMessage),
+    /// PUBLISH that cannot be taken in.
+    Unfit {
+        /// To be answered all the same, or it comes again. `None`: QoS 0.
+        receipt: Option<Receipt>,
+        /// Topic name.
+        topic: String,
+        /// What is wrong with it.
+        why: String,
+    },
+    /// PUBACK.
+    PubAck {
+        /// Packet identifier.
+        id: u16,
+        /// Reason code; success in MQTT 3.1.1.
+        reason: u8,
+    },
+    /// PUBREL.
+    PubRel {
+        /// Packet identifier.
+        id: u16,
+    },
+    /// PINGRESP.
+    Pong,
+    /// DISCONNECT (MQTT 5.0).
+    Disconnect {
+        /// Reason code.
+        reason: u8,
+    },
+    /// A packet that answers nothing that a link sends (PUBREC, PUBCOMP).
+    Stray,
+}
+
+impl Incoming {
+    /// For people.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::ConnAck(_) => "CONNACK",
+            Self::SubAck { .. } => "SUBACK",
+            Self::UnsubAck { .. } => "UNSUBACK",
+            Self::Publish(_) | Self::Unfit { .. } => "PUBLISH",
+            Self::PubAck { .. } => "PUBACK",
+            Self::PubRel { .. } => "PUBREL",
+            Self::Pong => "PINGRESP",
+            Self::Disconnect { .. } => "DISCONNECT",
+            Self::Stray => "an acknowledgement",
+        }
+    }
+}
+
+/// How a PUBACK with an error is meant: 0x87 not authorized, 0x90 topic name invalid, 0x99 payload format invalid, 0x97 quota
+/// exceeded. The others do not say whether the message is at fault.
+pub fn refusal(reason: u8) -> Refused {
+    match reason {
+        0x87 | 0x90 | 0x99 => Refused::ForGood,
+        0x96 | 0x97 => Refused::TooMuch,
+        _ => Refused::Perhaps,
+    }
+}
+
+/// How a DISCONNECT is meant.
+pub fn disconnection(reason: u8) -> Cause {
+    match reason {
+        0x8e => Cause::TakenOver,
+        // Malformed packet, protocol error, not authorized, topic, packet size, payload format, RETAIN, quality of service.
+        0x81 | 0x82 | 0x87 | 0x90 | 0x95 | 0x99 | 0x9a | 0x9b => Cause::MessageRefused,
+        // Receive Maximum, message rate, quota.
+        0x93 | 0x96 | 0x97 => Cause::TooMuch,
+        // Busy, shutting down, keep-alive, administrative, other server, connection rate, connect time.
+        0x89 | 0x8b | 0x8d | 0x98 | 0x9c | 0x9d | 0x9f | 0xa0 => Cause::Dismissed,
+        _ => Cause::Closed,
+    }
+}
+
+/// A reason code with its meaning.
+pub fn reason_text(reason: u8) -> String {
+    let meaning = match reason {
+        0x81 => "a packet is malformed",
+        0x82 => "protocol error",
+        0x87 => "not authorized",
+        0x89 => "it is busy",
+        0x8b => "it stops",
+        0x8d => "it heard nothing within the keep-alive time",
+        0x8e => "another client uses the same client identifier",
+        0x8f => "the filter is not accepted",
+        0x90 => "the topic is not accepted",
+        0x93 => "too many messages under way",
+        0x95 => "a packet is too large",
+        0x96 => "too many messages",
+        0x97 => "a quota is used up",
+        0x98 => "an operator asked for it",
+        0x99 => "the payload is not what its format says",
+        0x9a => "RETAIN is not supported",
+        0x9b => "the quality of service is not supported",
+        0x9e => "shared subscriptions are not supported",
+        0xa1 => "subscription identifiers are not supported",
+        0xa2 => "wildcards are not supported",
+        _ => return format!("reason 0x{reason:02x}"),
+    };
+    format!("reason 0x{reason:02x}, {meaning}")
+}

@@ -1,0 +1,128 @@
+//! Which filters the session wants of its upstream, and what the local broker remembers of them.
+//!
+//! A link that stands at another address for a while has another session there. What its own session has is kept in mind meanwhile.
+
+use std::collections::BTreeSet;
+
+use bytes::{BufMut, BytesMut};
+use tidegate_model::api::Wanted;
+use tidegate_model::time::Mono;
+
+use super::filters::Request;
+use super::{HANGS_UP, Session};
+use crate::config::{LinkConfig, Protocol};
+use crate::orders::{Outcome, Stay};
+
+/// How long a standby keeps the session of a link whose home is away, in seconds. Older commands are out of date.
+const STANDBY_EXPIRY_SECS_MAX: u32 = 600;
+/// Packet identifier of the last UNSUBSCRIBE of a session.
+const LAST_ID: u16 = 65_503;
+/// DISCONNECT of MQTT 5.0 with a Session Expiry Interval of 0.
+const DISCONNECT_FOR_GOOD: [u8; 9] = [0xe0, 7, 0, 5, 0x11, 0, 0, 0, 0];
+
+impl Session {
+    /// The local broker says what is wanted of each rule with `on_demand`.
+    pub fn want(&mut self, wanted: &[Wanted], now: Mono) {
+        self.demand.hear(wanted, now);
+        self.want_again(now);
+    }
+
+    pub(super) fn want_again(&mut self, now: Mono) {
+        self.filters.want(&self.demand.filters(now));
+        self.is_changed = true;
+        if self.is_logged_in() && self.answer_by.is_none() {
+            self.subscribe(now);
+        }
+    }
+
+    /// A wanted filter waits for the answer to an earlier request. Nothing waits for an upstream that never answers.
+    #[must_use]
+    pub fn is_subscribe_due(&self) -> bool {
+        self.answer_by.is_some() && !self.is_mute && self.filters.is_due()
+    }
+
+    /// The filters that the upstream may have, if the local broker does not remember them yet. A later run
+    /// unsubscribes from those whose rule is gone.
+    pub fn take_note(&mut self) -> Option<Box<[Box<str>]>> {
+        if !std::mem::take(&mut self.is_changed) {
+            return None;
+        }
+        let inherited = self.inherited.iter().map(String::as_str);
+        let names = self.filters.names().chain(self.elsewhere.names()).chain(inherited);
+        let names: BTreeSet<Box<str>> = names.map(Into::into).collect();
+        if names == self.noted {
+            return None;
+        }
+        self.noted = names;
+        Some(self.noted.iter().cloned().collect())
+    }
+
+    pub(super) fn begin_filters(&mut self, is_resumed: bool, now: Mono) {
+        if is_resumed && !self.is_known {
+            // The rule may have got its `on_demand` since then.
+            self.filters.may_have(self.demand.wholes());
+        }
+        self.is_known = true;
+        if self.stay != Stay::Silent {
+            self.filters.may_have(self.inherited.iter().map(String::as_str));
+        }
+        for filter in self.filters.begin(is_resumed, now) {
+            self.outcomes.push_back(Outcome::FilterRefused { filter, why: HANGS_UP.to_owned() });
+        }
+    }
+
+    /// There may be other filters in the place of one that the upstream does not let in.
+    pub(super) fn on_filter_refused(&mut self, filter: String, why: String, now: Mono) -> Outcome {
+        if !self.demand.refuse(&filter, now) {
+            return Outcome::FilterRefused { filter, why };
+        }
+        self.filters.want(&self.demand.filters(now));
+        Outcome::Remark(format!("the upstream refuses the filter {filter}, so others take its place: {why}"))
+    }
+
+    /// The next upstream is to treat the link like this.
+    pub fn stay(&mut self, stay: Stay, now: Mono) {
+        if (stay == Stay::Long) != (self.stay == Stay::Long) {
+            std::mem::swap(&mut self.filters, &mut self.elsewhere);
+            self.filters.want(&self.demand.filters(now));
+        }
+        self.stay = stay;
+    }
+
+    /// What the login says of the session.
+    pub(super) fn config_here(&self) -> LinkConfig {
+        let most = match (self.stay, self.manner.protocol) {
+            (Stay::Long, _) => u32::MAX,
+            // This version knows only sessions that end with the connection, and others that never do.
+            (_, Protocol::V4) => 0,
+            (_, Protocol::V5) => STANDBY_EXPIRY_SECS_MAX,
+        };
+        let session_expiry_secs = self.config.session_expiry_secs.min(most);
+        LinkConfig { session_expiry_secs, ..self.config.clone() }
+    }
+
+    /// The link goes to another address, or ends for good. `forget`: the session ends. In MQTT 3.1.1 the login has said whether it does; one that
+    /// stays is to collect nothing more.
+    pub(super) fn leave(&self, forget: bool, out: &mut BytesMut) {
+        if forget {
+            self.tell_end(out);
+        }
+        match self.manner.protocol {
+            Protocol::V5 if forget => out.put_slice(&DISCONNECT_FOR_GOOD),
+            _ => {
+                let names: Vec<String> = self.filters.names().map(str::to_owned).collect();
+                if forget && self.stay == Stay::Long && !names.is_empty() {
+                    // They were written before, in SUBSCRIBE.
+                    let _too_long = self.codec.unsubscribe(LAST_ID, &names, out);
+                }
+                self.codec.disconnect(out);
+            }
+        }
+    }
+
+    /// What to tell the upstream about filters next.
+    pub(super) fn next_request(&mut self) -> Option<Request> {
+        let is_left_as_it_is = self.config.says_farewell() && !self.config.is_quiet();
+        if self.stay == Stay::Silent || is_left_as_it_is { None } else { self.filters.next() }
+    }
+}

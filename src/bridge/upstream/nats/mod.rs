@@ -1,0 +1,329 @@
+//! NATS with JetStream as the protocol of an upstream. Pure.
+//!
+//! Each message asks for an answer, and the stream that stores it gives one: JSON with its place there, or an error. The answer goes to a
+//! subject that ends with the message's tag. A header carries the message's id, so a stream drops a repetition.
+//!
+//! | the upstream | the link |
+//! |---|---|
+//! | no stream takes the subject, or the stream is full | waits, and tries again. It is never the message's fault. |
+//! | the message is too large, or its subject forbidden | the message is refused |
+//!
+//! While the link waits, each connection begins with the one message that no stream took. The link hears of the connection when a stream
+//! has taken it, and then sends it as well: the stream knows it by its name. A standby that takes it says nothing of the stream at home, so home is
+//! asked with the same message.
+//!
+//! Bounds: those of the codec; the messages under way, and one that waits.
+
+mod codec;
+#[cfg(test)]
+mod tests;
+
+use std::collections::VecDeque;
+
+use bytes::BytesMut;
+use serde::Deserialize;
+
+use super::plain::{self, Heard, Pulse, Session, Words, shown};
+use crate::config::LinkConfig;
+use crate::orders::{Cause, Credentials, Order, OutMessage, Outcome, Refused, Tag};
+use codec::{Connect, Info, Said};
+
+/// Longest subject, in bytes. A server takes lines of 4096 bytes, the place for the answer included.
+const SUBJECT_BYTES_MAX: usize = 3800;
+/// A header with this name tells a stream what it has already.
+const MESSAGE_ID: &str = "Nats-Msg-Id";
+/// The number of the subscription to answers.
+const ANSWERS: u8 = 1;
+/// Status: nobody takes the message.
+const NO_RESPONDERS: u16 = 503;
+/// Error of a stream: the message is larger than it takes.
+const TOO_LARGE: u32 = 10_054;
+/// Error of a server: it gets too much.
+const TOO_MUCH: u16 = 429;
+
+/// The conversation of a link with this configuration.
+#[must_use]
+pub fn session(config: &LinkConfig) -> Session<Nats> {
+    Session::new(Nats::new(config))
+}
+
+/// Turns orders into messages for a stream, and its answers into outcomes.
+#[derive(Debug)]
+pub struct Nats {
+    config: LinkConfig,
+    login: Option<Credentials>,
+    is_tls: bool,
+    payload_bytes_max: u64,
+    /// The beginning of the subjects that answers come to.
+    inbox: String,
+    is_open: bool,
+    /// Messages without an answer, in the order in which they left.
+    asked: VecDeque<(Tag, OutMessage)>,
+    /// No stream took this message. Connections begin with it until it is taken at home, or the link sends something itself.
+    waiting: Option<OutMessage>,
+    /// The connection is one to the first address.
+    is_home: bool,
+}
+
+/// What a stream answers.
+#[derive(Debug, Deserialize)]
+struct Answer {
+    /// Its name.
+    stream: Option<String>,
+    /// The place of the message in it.
+    seq: Option<u64>,
+    error: Option<Fault>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct Fault {
+    code: u16,
+    err_code: u32,
+    description: String,
+}
+
+impl Answer {
+    /// Somebody else may answer too. Only a stream speaks of a place, or of what is wrong with it.
+    fn is_of_stream(&self) -> bool {
+        self.error.is_some() || (self.stream.is_some() && self.seq.is_some())
+    }
+}
+
+impl Nats {
+    fn new(config: &LinkConfig) -> Self {
+        Self {
+            config: config.clone(),
+            login: None,
+            is_tls: false,
+            payload_bytes_max: 0,
+            inbox: String::new(),
+            is_open: false,
+            asked: VecDeque::new(),
+            waiting: None,
+            is_home: true,
+        }
+    }
+
+    fn publish(&mut self, message: &OutMessage, out: &mut BytesMut) -> Result<(), String> {
+        let subject = &message.topic;
+        if subject.len() > SUBJECT_BYTES_MAX {
+            let (size, most) = (subject.len(), SUBJECT_BYTES_MAX);
+            return Err(format!("its subject has {size} bytes, NATS takes {most}"));
+        }
+        if subject.split('.').any(str::is_empty) {
+            return Err(format!("its subject {} has an empty level, which no stream takes", shown(subject)));
+        }
+        let id = message.stamps.id.iter().map(|id| (MESSAGE_ID, id.as_str()));
+        let others = plain::headers(message);
+        let headers = codec::headers(id.chain(others.iter().map(|(name, value)| (&**name, &**value))));
+        let payload = message.message.payload();
+        let size = (headers.len() + payload.len()) as u64;
+        let most = self.payload_bytes_max.min(self.config.packet_bytes_max.into());
+        if size > most {
+            return Err(format!("the message has {size} bytes with its headers, the upstream takes {most}"));
+        }
+        let reply = message.tag.map(|Tag(tag)| format!("{}{tag}", self.inbox));
+        codec::publish(subject, reply.as_deref(), &headers, payload, out);
+        self.asked.extend(message.tag.map(|tag| (tag, message.clone())));
+        Ok(())
+    }
+
+    /// The server has introduced itself: logs in.
+    fn on_info(&mut self, info: &Info, out: &mut BytesMut) -> Result<Heard, String> {
+        self.payload_bytes_max = if info.max_payload == 0 { u64::MAX } else { info.max_payload };
+        let Some(Credentials { username, password }) = self.login.take() else { return Ok(Heard::Nothing) };
+        if info.tls_required && !self.is_tls {
+            return Ok(over(Cause::LoginRefused, "it wants TLS: write nats+tls:// in `url`"));
+        }
+        if !info.headers {
+            return Ok(over(
+                Cause::LoginRefused,
+                "messages may have no headers there: NATS 2.2 or later is needed",
+            ));
+        }
+        self.inbox = format!("_INBOX.{}.{}.", info.server_id, info.client_id);
+        let user = Some(&*username).filter(|name| !name.is_empty());
+        let secret = Some(&*password).filter(|text| !text.is_empty());
+        let connect = Connect {
+            tls_required: self.is_tls,
+            name: &self.config.client_id,
+            lang: "rust",
+            version: env!("CARGO_PKG_VERSION"),
+            protocol: 1,
+            headers: true,
+            no_responders: true,
+            user,
+            pass: secret.filter(|_| user.is_some()),
+            auth_token: secret.filter(|_| user.is_none()),
+            ..Connect::default()
+        };
+        codec::connect(&connect, out)?;
+        codec::subscribe(&format!("{}*", self.inbox), ANSWERS, out);
+        // Its answer comes behind whatever is wrong with the login.
+        codec::ping(out);
+        Ok(Heard::Nothing)
+    }
+
+    fn on_pong(&mut self, out: &mut BytesMut) -> Heard {
+        if self.is_open || self.inbox.is_empty() {
+            return Heard::Nothing;
+        }
+        match self.waiting.clone() {
+            Some(message) if self.publish(&message, out).is_ok() => Heard::Nothing,
+            _ => self.welcome(),
+        }
+    }
+
+    fn welcome(&mut self) -> Heard {
+        self.is_open = true;
+        let every = u64::from(self.config.keep_alive_secs) * 1000 / 4 * 3;
+        let silence_max = Some(every + self.config.ack_timeout_millis);
+        Heard::Welcome(Pulse { every: Some(every), silence_max }, Vec::new())
+    }
+
+    /// Before the link knows of the connection, any verdict about the message that has waited is a reason to go on.
+    fn tell(&mut self, outcome: Outcome) -> Heard {
+        match outcome {
+            Outcome::Taken(_) | Outcome::Refused { .. } if !self.is_open => {
+                self.waiting = self.waiting.take().filter(|_| !self.is_home);
+                self.welcome()
+            }
+            Outcome::Stray if !self.is_open => Heard::Nothing,
+            outcome => Heard::Outcome(outcome),
+        }
+    }
+
+    fn on_message(&mut self, subject: &str, status: Option<u16>, payload: &[u8]) -> Outcome {
+        let tag = subject.strip_prefix(&self.inbox).and_then(|tag| tag.parse().ok()).map(Tag);
+        let Some(at) = self.asked.iter().position(|(asked, _)| Some(*asked) == tag) else {
+            return Outcome::Stray;
+        };
+        let answer = match status {
+            Some(NO_RESPONDERS) => None,
+            _ => match serde_json::from_slice::<Answer>(payload) {
+                Ok(answer) if answer.is_of_stream() => Some(answer),
+                _ => return Outcome::Stray,
+            },
+        };
+        let Some((tag, message)) = self.asked.remove(at) else { return Outcome::Stray };
+        let outcome = match answer {
+            None => Outcome::over(
+                Cause::Unrelated,
+                format!(
+                    "no stream of the upstream takes the subject {}: make a stream with it there, or take the topic out of the bridge",
+                    message.topic
+                ),
+            ),
+            Some(Answer { error: Some(fault), stream, .. }) => refused(tag, &fault, stream.as_deref()),
+            Some(_) => Outcome::Taken(tag),
+        };
+        if matches!(outcome, Outcome::Over { .. }) {
+            self.waiting = Some(message);
+        }
+        outcome
+    }
+
+    fn on_error(&mut self, why: &str) -> Outcome {
+        let forbidden =
+            why.strip_prefix("Permissions Violation for Publish to ").map(|text| text.trim_matches('"'));
+        if let Some(subject) = forbidden {
+            let at = self.asked.iter().position(|(_, asked)| asked.topic == subject);
+            return match at.and_then(|at| self.asked.remove(at)) {
+                Some((tag, _)) => Outcome::Refused { tag, how: Refused::ForGood, why: shown(why) },
+                None => Outcome::Remark(format!(
+                    "the upstream forbids this gateway the subject {}",
+                    shown(subject)
+                )),
+            };
+        }
+        if why.starts_with("Permissions Violation for Subscription") {
+            let why = format!("{}: let this user subscribe to _INBOX.>, where a stream answers", shown(why));
+            return Outcome::over(Cause::LoginRefused, why);
+        }
+        let is_of_message = ["Maximum Payload", "Maximum Control Line", "Parser Error", "Unknown Protocol"];
+        let is_of_message = is_of_message.iter().any(|start| why.starts_with(start));
+        Outcome::over(if is_of_message { Cause::MessageRefused } else { Cause::Dismissed }, shown(why))
+    }
+}
+
+impl Words for Nats {
+    fn relist(&mut self, new: &LinkConfig) {
+        self.config = self.config.with_part_of(new);
+    }
+
+    fn attached(&mut self) {
+        self.waiting = None;
+    }
+
+    fn begin(&mut self, address: usize, login: Credentials, _out: &mut BytesMut) -> Result<(), String> {
+        self.login = Some(login);
+        self.is_tls = self.config.addresses.get(address).is_some_and(|address| address.tls);
+        self.is_home = address == 0;
+        self.is_open = false;
+        self.inbox.clear();
+        self.asked.clear();
+        Ok(())
+    }
+
+    fn say(&mut self, order: &Order, out: &mut BytesMut) -> Result<(), String> {
+        match order {
+            Order::Send(message) => {
+                self.waiting = None;
+                self.publish(message, out)?;
+            }
+            // The server lives while its stream is slow, so only `ack_timeout` counts.
+            Order::Probe => self.beat(out),
+            // NATS has no word for the end, and nothing comes from it that could be accepted.
+            Order::Goodbye | Order::Leave { .. } | Order::Accept(_) => {}
+        }
+        Ok(())
+    }
+
+    fn beat(&self, out: &mut BytesMut) {
+        codec::ping(out);
+    }
+
+    fn hear(&mut self, input: &mut BytesMut, out: &mut BytesMut) -> Result<Heard, String> {
+        let Some(said) = codec::decode(input)? else { return Ok(Heard::Part) };
+        Ok(match said {
+            Said::Info(info) => self.on_info(&info, out)?,
+            Said::Ping => {
+                codec::pong(out);
+                Heard::Nothing
+            }
+            Said::Pong => self.on_pong(out),
+            Said::Ok => Heard::Nothing,
+            Said::Message { subject, status, payload } => {
+                let outcome = self.on_message(&subject, status, &payload);
+                self.tell(outcome)
+            }
+            Said::Error(why) => {
+                let outcome = self.on_error(&why);
+                self.tell(outcome)
+            }
+        })
+    }
+}
+
+fn over(cause: Cause, why: &str) -> Heard {
+    Heard::Outcome(Outcome::over(cause, why))
+}
+
+/// A stream that has no room, or no leader, takes the message later.
+fn refused(tag: Tag, fault: &Fault, stream: Option<&str>) -> Outcome {
+    let Fault { code, err_code, description } = fault;
+    let why = format!("{} ({err_code})", shown(description));
+    match (*code, *err_code) {
+        (_, TOO_LARGE) => Outcome::Refused { tag, how: Refused::ForGood, why },
+        (TOO_MUCH, _) => Outcome::Refused { tag, how: Refused::TooMuch, why },
+        (400..500, code) if !WAITS.contains(&code) => Outcome::Refused { tag, how: Refused::Perhaps, why },
+        _ => {
+            let stream = stream.map(|name| format!(" {}", shown(name))).unwrap_or_default();
+            Outcome::over(Cause::Unrelated, format!("the stream{stream} takes no messages now: {why}"))
+        }
+    }
+}
+
+/// Errors below 500 that have nothing to do with the message: the resources of the account are used up.
+const WAITS: [u32; 1] = [10_002];

@@ -1,0 +1,266 @@
+//! The protocol alone, with a server whose lines are written by hand.
+
+use bytes::BytesMut;
+use tidegate_model::message::{Message, MessageHead};
+use tidegate_model::time::{Mono, Wall};
+
+use super::*;
+use crate::config::Rule;
+use crate::config::address::Address;
+use crate::orders::Stamps;
+use crate::upstream::Conversation;
+
+const SECOND: u64 = 1_000_000;
+const INFO: &str = "INFO {\"server_id\":\"S\",\"client_id\":7,\"max_payload\":300,\"headers\":true}\r\n";
+
+fn config() -> LinkConfig {
+    LinkConfig {
+        name: "dc".into(),
+        client_id: "gateway-17".into(),
+        addresses: vec![Address { host: "h".into(), port: 1, tls: false }],
+        ack_timeout_millis: 20_000,
+        out: vec![Rule { is_dotted: true, ..Rule::default() }],
+        ..LinkConfig::default()
+    }
+}
+
+fn written(session: &mut Session<Nats>) -> String {
+    let mut out = BytesMut::new();
+    session.take_output(&mut out);
+    String::from_utf8(out.to_vec()).unwrap()
+}
+
+fn hear(session: &mut Session<Nats>, text: &str) -> Vec<Outcome> {
+    let mut input = BytesMut::from(text.as_bytes());
+    std::iter::from_fn(|| session.receive(&mut input, Mono(0))).collect()
+}
+
+fn login(username: &str, password: &str) -> Credentials {
+    Credentials { username: username.into(), password: password.into() }
+}
+
+fn open() -> Session<Nats> {
+    let mut session = session(&config());
+    session.open(0, login("gateway", "s\"ecret"), Mono(0)).unwrap();
+    assert_eq!(written(&mut session), "", "the server speaks first");
+    assert_eq!(hear(&mut session, INFO), []);
+    let said = written(&mut session);
+    assert!(said.starts_with("CONNECT {") && said.ends_with("}\r\nSUB _INBOX.S.7.* 1\r\nPING\r\n"), "{said}");
+    assert!(said.contains("\"no_responders\":true,\"user\":\"gateway\",\"pass\":\"s\\\"ecret\"}"), "{said}");
+    let outcomes = hear(&mut session, "PONG\r\n");
+    assert!(matches!(&outcomes[..], [Outcome::Welcome(_), Outcome::Ready]), "{outcomes:?}");
+    session
+}
+
+fn message(tag: u64, number: u16, payload: &[u8]) -> Order {
+    let head = MessageHead { published: Wall(1_797_844_500_000), ..MessageHead::default() };
+    Order::Send(OutMessage {
+        tag: Some(Tag(tag)),
+        stamps: Stamps { id: Some(format!("run-{number}")), ..Stamps::default() },
+        duplicate: false,
+        retain: false,
+        topic: format!("plant.{tag}"),
+        message: Message::new(&format!("plant/{tag}"), payload, head),
+        expiry_secs: None,
+    })
+}
+
+fn send(session: &mut Session<Nats>, tag: u64) {
+    session.send(&message(tag, 1, b""), Mono(0), &mut BytesMut::new()).unwrap();
+}
+
+fn answer(tag: u64, text: &str) -> String {
+    format!("MSG _INBOX.S.7.{tag} 1 {}\r\n{text}\r\n", text.len())
+}
+
+#[test]
+fn a_message_carries_its_id_in_the_header_that_streams_read() {
+    let mut out = BytesMut::new();
+    open().send(&message(3, 41, b"21"), Mono(0), &mut out).unwrap();
+    let text = String::from_utf8(out.to_vec()).unwrap();
+    assert!(text.starts_with("HPUB plant.3 _INBOX.S.7.3 "), "{text}");
+    assert!(text.ends_with("\r\nNats-Msg-Id: run-41\r\ntopic: plant/3\r\n\r\n21\r\n"), "{text}");
+}
+
+#[test]
+fn the_answer_of_the_stream_decides_what_becomes_of_a_message() {
+    let refused = |how| Outcome::Refused { tag: Tag(1), how, why: "why not (10054)".into() };
+    for (text, expected) in [
+        ("{\"stream\":\"S\",\"seq\":1}", Some(Outcome::Taken(Tag(1)))),
+        ("{\"stream\":\"S\",\"seq\":1,\"duplicate\":true}", Some(Outcome::Taken(Tag(1)))),
+        (
+            "{\"error\":{\"code\":400,\"err_code\":10054,\"description\":\"why\\nnot\"}}",
+            Some(refused(Refused::ForGood)),
+        ),
+        (
+            "{\"error\":{\"code\":503,\"err_code\":10077,\"description\":\"maximum messages exceeded\"},\"stream\":\"S\"}",
+            None,
+        ),
+        ("{\"error\":{\"code\":400,\"err_code\":10002,\"description\":\"resource limits exceeded\"}}", None),
+    ] {
+        let mut session = open();
+        send(&mut session, 1);
+        let found = hear(&mut session, &answer(1, text));
+        match expected {
+            Some(expected) => assert_eq!(found, [expected]),
+            None => {
+                assert!(matches!(&found[..], [Outcome::Over { cause: Cause::Unrelated, .. }]), "{found:?}")
+            }
+        }
+    }
+}
+
+#[test]
+fn a_subject_without_a_stream_makes_the_link_wait_and_say_which() {
+    let mut session = open();
+    send(&mut session, 1);
+    let found = hear(&mut session, "HMSG _INBOX.S.7.1 1 16 16\r\nNATS/1.0 503\r\n\r\n\r\n");
+    let [Outcome::Over { cause: Cause::Unrelated, why }] = &found[..] else { panic!("{found:?}") };
+    assert!(why.contains("no stream of the upstream takes the subject plant.1"), "{why}");
+}
+
+#[test]
+fn while_a_link_waits_for_a_stream_each_connection_costs_one_message_and_the_link_hears_of_the_last_one() {
+    let mut session = open();
+    (1..=9).for_each(|tag| send(&mut session, tag));
+    let full = "{\"error\":{\"code\":503,\"err_code\":10077,\"description\":\"full\"}}";
+    let first = hear(&mut session, &answer(1, full));
+    for answered in [full, full, "{\"stream\":\"S\",\"seq\":1}"] {
+        session.open(0, login("", ""), Mono(0)).unwrap();
+        assert_eq!(hear(&mut session, &format!("{INFO}PONG\r\n")), []);
+        let said = written(&mut session);
+        assert_eq!(
+            (said.matches("HPUB").count(), said.matches("HPUB plant.1 _INBOX.S.7.1 ").count()),
+            (1, 1)
+        );
+        let found = hear(&mut session, &answer(1, answered));
+        match answered == full {
+            true => assert_eq!(found, first, "the same words, so that they are logged once"),
+            false => assert!(matches!(found[..], [Outcome::Welcome(_), Outcome::Ready]), "{found:?}"),
+        }
+    }
+    send(&mut session, 1);
+    let known = answer(1, "{\"stream\":\"S\",\"seq\":1,\"duplicate\":true}");
+    assert_eq!(hear(&mut session, &known), [Outcome::Taken(Tag(1))]);
+}
+
+#[test]
+fn a_standby_that_takes_a_message_does_not_hide_that_no_stream_takes_it_at_home() {
+    let (full, taken) = (
+        "{\"error\":{\"code\":503,\"err_code\":10077,\"description\":\"full\"}}",
+        "{\"stream\":\"S\",\"seq\":1}",
+    );
+    let mut session = open();
+    send(&mut session, 1);
+    hear(&mut session, &answer(1, full));
+    // Before the link stays at a standby, it asks home once more.
+    for (address, answered) in [(1, taken), (0, full), (1, taken)] {
+        session.open(address, login("", ""), Mono(0)).unwrap();
+        assert_eq!(hear(&mut session, &format!("{INFO}PONG\r\n")), [], "address {address}");
+        let found = hear(&mut session, &answer(1, answered));
+        assert_eq!(found.contains(&Outcome::Ready), answered == taken, "{found:?}");
+    }
+}
+
+#[test]
+fn a_message_that_waits_for_a_stream_and_is_thrown_away_here_does_not_arrive_later() {
+    let mut session = open();
+    send(&mut session, 1);
+    hear(&mut session, "HMSG _INBOX.S.7.1 1 16 16\r\nNATS/1.0 503\r\n\r\n\r\n");
+    session.attached();
+    session.open(0, login("", ""), Mono(0)).unwrap();
+    let found = hear(&mut session, &format!("{INFO}PONG\r\n"));
+    assert!(matches!(found[..], [Outcome::Welcome(_), Outcome::Ready]), "{found:?}");
+    assert!(!written(&mut session).contains("HPUB"));
+}
+
+#[test]
+fn what_others_answer_counts_for_nothing() {
+    let mut session = open();
+    send(&mut session, 1);
+    for text in ["thanks", "{}", "{\"stream\":\"S\"}", "null"] {
+        assert_eq!(hear(&mut session, &answer(1, text)), [Outcome::Stray], "{text}");
+    }
+    assert_eq!(hear(&mut session, &answer(2, "{\"stream\":\"S\",\"seq\":1}")), [Outcome::Stray]);
+    let twice = answer(1, "{\"stream\":\"S\",\"seq\":1}").repeat(2);
+    assert_eq!(hear(&mut session, &twice), [Outcome::Taken(Tag(1)), Outcome::Stray]);
+}
+
+#[test]
+fn a_forbidden_subject_is_the_fault_of_its_message_alone() {
+    let mut session = open();
+    (1..=3).for_each(|tag| send(&mut session, tag));
+    let text = "-ERR 'Permissions Violation for Publish to \"plant.2\"'\r\n";
+    let [Outcome::Refused { tag: Tag(2), how: Refused::ForGood, .. }] = hear(&mut session, text)[..] else {
+        panic!("not refused")
+    };
+    assert!(matches!(hear(&mut session, text)[..], [Outcome::Remark(_)]), "a message of QoS 0");
+    let ends = |session: &mut Session<Nats>, text: &str| match &hear(session, text)[..] {
+        [Outcome::Over { cause, .. }] => *cause,
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(ends(&mut session, "-ERR 'Maximum Payload Violation'\r\n"), Cause::MessageRefused);
+    assert_eq!(ends(&mut open(), "-ERR 'Stale Connection'\r\n"), Cause::Dismissed);
+    assert_eq!(ends(&mut open(), "GET / HTTP/1.1\r\n"), Cause::Nonsense);
+}
+
+#[test]
+fn a_message_that_is_too_large_is_never_sent() {
+    let mut session = open();
+    let mut out = BytesMut::new();
+    let large = session.send(&message(1, 1, &[0; 300]), Mono(0), &mut out).unwrap_err();
+    assert!(large.ends_with("the upstream takes 300") && out.is_empty(), "{large}");
+}
+
+#[test]
+fn a_subject_that_no_stream_can_take_is_the_fault_of_its_message_alone() {
+    let mut session = open();
+    let mut out = BytesMut::new();
+    // What `remote_topic = "sites.%t"` makes of topics with dots.
+    for topic in ["sites.a%2Fb.", "sites..", "sites.a..b"] {
+        let Order::Send(message) = message(1, 1, b"") else { panic!("it is sent") };
+        let order = Order::Send(OutMessage { topic: topic.into(), ..message });
+        let why = session.send(&order, Mono(0), &mut out).unwrap_err();
+        assert!(why.contains(topic) && out.is_empty(), "{why}");
+    }
+}
+
+#[test]
+fn a_login_that_cannot_work_says_what_to_do() {
+    let refuse = |info: &str, rest: &str, login: Credentials| {
+        let mut session = session(&config());
+        session.open(0, login, Mono(0)).unwrap();
+        let mut found = hear(&mut session, info);
+        found.extend(hear(&mut session, rest));
+        let Some(Outcome::Over { cause: Cause::LoginRefused, why }) = found.pop() else {
+            panic!("{found:?}")
+        };
+        why
+    };
+    let tls = INFO.replace("}", ",\"tls_required\":true}");
+    assert!(refuse(&tls, "", login("", "")).contains("nats+tls://"));
+    assert!(refuse(&INFO.replace("true", "false"), "", login("", "")).contains("NATS 2.2"));
+    assert!(
+        refuse(INFO, "-ERR 'Authorization Violation'\r\n", login("a", "b"))
+            .contains("Authorization Violation")
+    );
+    let answers = "-ERR 'Permissions Violation for Subscription to \"_INBOX.S.7.*\"'\r\n";
+    assert!(refuse(INFO, answers, login("a", "b")).contains("_INBOX.>"));
+    let mut token = session(&config());
+    token.open(0, login("", "t"), Mono(0)).unwrap();
+    hear(&mut token, INFO);
+    assert!(written(&mut token).contains("\"auth_token\":\"t\"}"));
+}
+
+#[test]
+fn both_sides_ask_for_signs_of_life() {
+    let mut session = open();
+    assert_eq!(hear(&mut session, "PING\r\n"), []);
+    assert_eq!(written(&mut session), "PONG\r\n");
+    assert_eq!(session.next_deadline(), Some(Mono(45 * SECOND)));
+    session.handle_timeout(Mono(45 * SECOND));
+    assert_eq!(written(&mut session), "PING\r\n");
+    assert_eq!(session.next_deadline(), Some(Mono(65 * SECOND)));
+    session.handle_timeout(Mono(65 * SECOND));
+    assert!(matches!(hear(&mut session, "")[..], [Outcome::Over { cause: Cause::Silent, .. }]));
+}

@@ -1,0 +1,286 @@
+//! A conversation in which the upstream takes a login, then messages, and answers for each. Pure. STOMP and NATS are two
+//! [`Words`] for it.
+//!
+//! Both sides send a sign of life when nothing else is to be said. An upstream of which nothing is heard for too long is gone.
+
+use std::borrow::Cow;
+use std::collections::VecDeque;
+use std::fmt::Debug;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use bytes::BytesMut;
+use tidegate_model::time::Mono;
+
+use super::Conversation;
+use crate::config::LinkConfig;
+use crate::orders::{Cause, Credentials, Memory, Order, OutMessage, Outcome, Terms};
+use crate::targets::Places;
+
+/// Longest text of an upstream that people are shown, in characters.
+const SHOWN_CHARS_MAX: usize = 200;
+/// Before the name of a user property. Many names mean something to a broker, and nobody on site may say such things to it.
+pub(crate) const USER_PROPERTY: &str = "user-property-";
+
+/// How a protocol says it.
+pub trait Words: Debug + Send {
+    /// A connection to the address with this index is open. Appends what the upstream hears first.
+    ///
+    /// # Errors
+    /// A sentence that says why the login cannot be written.
+    fn begin(&mut self, address: usize, login: Credentials, out: &mut BytesMut) -> Result<(), String>;
+
+    /// Appends what the link wants to say.
+    ///
+    /// # Errors
+    /// The message cannot be sent to this upstream: a sentence that says why. Nothing was appended.
+    fn say(&mut self, order: &Order, out: &mut BytesMut) -> Result<(), String>;
+
+    /// The link goes on as `new`, whose addresses may be others.
+    fn relist(&mut self, _new: &LinkConfig) {}
+
+    /// As [`Conversation::attached`].
+    fn attached(&mut self) {}
+
+    /// Appends a sign of life.
+    fn beat(&self, out: &mut BytesMut);
+
+    /// Takes the next thing off the front of `input`. An answer that it needs goes to `out`.
+    ///
+    /// # Errors
+    /// It cannot be read: a sentence that says why.
+    fn hear(&mut self, input: &mut BytesMut, out: &mut BytesMut) -> Result<Heard, String>;
+}
+
+/// What an upstream has said.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Heard {
+    /// More bytes are needed.
+    Part,
+    /// Nothing that the link has to know.
+    Nothing,
+    /// It took the login. An operator should know these sentences about it.
+    Welcome(Pulse, Vec<String>),
+    /// Something else.
+    Outcome(Outcome),
+}
+
+/// Signs of life, in milliseconds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Pulse {
+    /// After so long without a word a side has to send one; `None`: it need not.
+    pub every: Option<u64>,
+    /// An upstream that is silent for so long is gone; `None`: it may be silent.
+    pub silence_max: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Stage {
+    /// There is no connection.
+    #[default]
+    Closed,
+    /// The login waits for its answer.
+    Login,
+    /// Messages flow.
+    Open,
+}
+
+/// The conversation with one upstream.
+#[derive(Debug)]
+pub struct Session<W> {
+    words: W,
+    stage: Stage,
+    outcomes: VecDeque<Outcome>,
+    output: BytesMut,
+    pulse: Pulse,
+    sent_at: Mono,
+    received_at: Mono,
+    beat_at: Mono,
+}
+
+impl<W: Words> Session<W> {
+    /// For a link that has not connected yet.
+    #[must_use]
+    pub fn new(words: W) -> Self {
+        Self {
+            words,
+            stage: Stage::Closed,
+            outcomes: VecDeque::new(),
+            output: BytesMut::new(),
+            pulse: Pulse::default(),
+            sent_at: Mono::default(),
+            received_at: Mono::default(),
+            beat_at: Mono::default(),
+        }
+    }
+
+    fn end(&mut self, cause: Cause, why: String) {
+        self.close();
+        self.outcomes.push_back(Outcome::Over { cause, why });
+    }
+
+    fn on_heard(&mut self, heard: Heard) {
+        match heard {
+            Heard::Part | Heard::Nothing => {}
+            Heard::Welcome(pulse, remarks) => {
+                self.stage = Stage::Open;
+                self.pulse = pulse;
+                let terms = Terms { window: None, no_retain: true, memory: Memory::Unwanted };
+                self.outcomes.push_back(Outcome::Welcome(terms));
+                self.outcomes.extend(remarks.into_iter().map(Outcome::Remark));
+                self.outcomes.push_back(Outcome::Ready);
+            }
+            Heard::Outcome(Outcome::Over { cause, why })
+                if self.stage == Stage::Login && cause != Cause::Unrelated =>
+            {
+                self.end(Cause::LoginRefused, format!("the upstream refused the login: {why}"));
+            }
+            Heard::Outcome(Outcome::Over { cause, why }) => self.end(cause, why),
+            Heard::Outcome(outcome) => self.outcomes.push_back(outcome),
+        }
+    }
+
+    /// When a sign of life is due: one side was silent for long, and no other sign was sent since.
+    fn beat_due(&self) -> Option<Mono> {
+        let since = self.sent_at.min(self.received_at).max(self.beat_at);
+        self.pulse.every.map(|millis| since.plus_millis(millis))
+    }
+
+    fn gone_at(&self) -> Option<Mono> {
+        self.pulse.silence_max.map(|millis| self.received_at.plus_millis(millis))
+    }
+}
+
+impl<W: Words> Conversation for Session<W> {
+    fn open(&mut self, address: usize, login: Credentials, now: Mono) -> Result<(), String> {
+        self.close();
+        self.words.begin(address, login, &mut self.output)?;
+        self.stage = Stage::Login;
+        (self.sent_at, self.received_at, self.beat_at) = (now, now, now);
+        Ok(())
+    }
+
+    fn close(&mut self) {
+        self.stage = Stage::Closed;
+        self.outcomes.clear();
+        self.output.clear();
+        self.pulse = Pulse::default();
+    }
+
+    fn take_output(&mut self, out: &mut BytesMut) {
+        if !self.output.is_empty() {
+            out.extend_from_slice(&self.output);
+            self.output.clear();
+        }
+    }
+
+    fn output_bytes(&self) -> usize {
+        self.output.len()
+    }
+
+    fn send(&mut self, order: &Order, now: Mono, out: &mut BytesMut) -> Result<(), String> {
+        self.words.say(order, out)?;
+        self.sent_at = now;
+        Ok(())
+    }
+
+    fn heard(&mut self, now: Mono) {
+        self.received_at = now;
+    }
+
+    fn is_half_way(&self, input: &BytesMut) -> bool {
+        !input.is_empty()
+    }
+
+    fn receive(&mut self, input: &mut BytesMut, _now: Mono) -> Option<Outcome> {
+        loop {
+            if let Some(outcome) = self.outcomes.pop_front() {
+                return Some(outcome);
+            }
+            if self.stage == Stage::Closed {
+                return None;
+            }
+            match self.words.hear(input, &mut self.output) {
+                Ok(Heard::Part) => return None,
+                Ok(heard) => self.on_heard(heard),
+                Err(why) => self.end(Cause::Nonsense, why),
+            }
+        }
+    }
+
+    fn lost(&mut self, why: String, _now: Mono) {
+        match self.stage {
+            Stage::Closed => {}
+            Stage::Login => self.end(Cause::LoginRefused, format!("{why}, instead of answering the login")),
+            Stage::Open => self.end(Cause::Closed, why),
+        }
+    }
+
+    fn handle_timeout(&mut self, now: Mono) {
+        if self.gone_at().is_some_and(|at| at <= now) {
+            let millis = now.millis_since(self.received_at);
+            return self.end(Cause::Silent, format!("nothing was heard of the upstream for {millis} ms"));
+        }
+        if self.beat_due().is_some_and(|at| at <= now) {
+            self.words.beat(&mut self.output);
+            (self.sent_at, self.beat_at) = (now, now);
+        }
+    }
+
+    fn excuse(&mut self, now: Mono) {
+        self.received_at = now;
+    }
+
+    fn relist(&mut self, new: &LinkConfig, _places: &Places) {
+        self.words.relist(new);
+    }
+
+    fn attached(&mut self) {
+        self.words.attached();
+    }
+
+    fn next_deadline(&self) -> Option<Mono> {
+        self.beat_due().into_iter().chain(self.gone_at()).min()
+    }
+}
+
+/// A text of the upstream in one line, and not too long.
+pub fn shown(text: &str) -> String {
+    let plain = text.split(|c: char| c.is_control() || c.is_whitespace()).filter(|word| !word.is_empty());
+    let line = plain.collect::<Vec<_>>().join(" ");
+    match line.char_indices().nth(SHOWN_CHARS_MAX) {
+        Some((at, _)) => format!("{}…", &line[..at]),
+        None => line,
+    }
+}
+
+/// What a message carries beside its payload, as headers. `topic` is the one here.
+pub fn headers(out: &OutMessage) -> Vec<(Cow<'_, str>, Cow<'_, str>)> {
+    let message = &out.message;
+    let mut headers = vec![("topic".into(), message.topic().into())];
+    headers.extend(
+        out.stamps.headers.iter().map(|(name, value)| (Cow::Borrowed(&**name), Cow::Borrowed(&**value))),
+    );
+    let Some(properties) = message.properties() else { return headers };
+    if let Some(content_type) = &properties.content_type {
+        headers.push(("content-type".into(), Cow::Borrowed(content_type)));
+    }
+    if let Some(data) = &properties.correlation_data {
+        match std::str::from_utf8(data) {
+            Ok(text) if !text.contains(char::is_control) => {
+                headers.push(("correlation-id".into(), text.into()))
+            }
+            _ => {
+                headers.push(("correlation-id".into(), BASE64.encode(data).into()));
+                headers.push(("correlation-id-encoding".into(), "base64".into()));
+            }
+        }
+    }
+    if let Some(topic) = &properties.response_topic {
+        headers.push(("response-topic".into(), Cow::Borrowed(topic)));
+    }
+    let user = properties.user.iter();
+    headers
+        .extend(user.map(|(name, value)| (format!("{USER_PROPERTY}{name}").into(), Cow::Borrowed(&**value))));
+    headers
+}

@@ -1,0 +1,203 @@
+//! STOMP 1.0 to 1.2 as the protocol of an upstream, such as RabbitMQ and ActiveMQ. Pure.
+//!
+//! Each message is a SEND that asks for a receipt. The receipt names the message's tag. An ERROR that names a receipt is about that message
+//! alone; any other one is the end of the connection.
+//!
+//! Bounds: [`LIMITS`] for what the upstream says.
+
+#[cfg(test)]
+mod tests;
+
+use bytes::{Buf, BufMut, BytesMut};
+use tidegate_stomp::client::{Client, Login};
+use tidegate_stomp::{Command, DecodeLimits, Decoded, EncodeError, Frame, FrameWriter, HeartBeat, Version};
+
+use super::plain::{Heard, Pulse, Session, Words, headers, shown};
+use crate::config::{LinkConfig, Rule};
+use crate::orders::{Cause, Credentials, Order, OutMessage, Outcome, Refused, Tag};
+
+/// An upstream sends receipts and short complaints.
+const LIMITS: DecodeLimits = DecodeLimits {
+    command_bytes_max: 64,
+    header_line_bytes_max: 16 << 10,
+    header_bytes_max: 64 << 10,
+    headers_max: 100,
+    body_bytes_max: 256 << 10,
+};
+/// RabbitMQ's first virtual host. Other brokers do not look at it.
+const VIRTUAL_HOST: &str = "/";
+/// The longest life of a message that RabbitMQ understands, in milliseconds.
+const EXPIRATION_MILLIS_MAX: u64 = u32::MAX as u64;
+/// Destinations whose receipt says nothing about a queue.
+const WITHOUT_QUEUE: [&str; 3] = ["/topic/", "/exchange/", "/amq/queue/"];
+
+/// The conversation of a link with this configuration.
+#[must_use]
+pub fn session(config: &LinkConfig) -> Session<Stomp> {
+    Session::new(Stomp::new(config))
+}
+
+/// Turns orders into frames and frames into outcomes.
+#[derive(Debug)]
+pub struct Stomp {
+    client: Client,
+    virtual_host: String,
+    keep_alive_millis: u32,
+    frame_bytes_max: u32,
+    remarks: Vec<String>,
+}
+
+impl Stomp {
+    fn new(config: &LinkConfig) -> Self {
+        Self {
+            client: Client::new(LIMITS),
+            virtual_host: config.virtual_host.clone().unwrap_or_else(|| VIRTUAL_HOST.to_owned()),
+            keep_alive_millis: u32::from(config.keep_alive_secs) * 1000,
+            frame_bytes_max: config.packet_bytes_max,
+            remarks: worth(&config.out).into_iter().collect(),
+        }
+    }
+
+    fn head(&self, message: &OutMessage, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+        let payload = message.message.payload().len();
+        let mut frame = FrameWriter::new(out, self.client.version(), Command::Send)?;
+        frame.content_length(payload)?.header("destination", &message.topic)?;
+        if let Some(Tag(tag)) = message.tag {
+            frame.header("persistent", "true")?.display("receipt", format_args!("{tag}"))?;
+        }
+        let millis = message.expiry_secs.map(|secs| u64::from(secs) * 1000);
+        if let Some(millis) = millis.filter(|millis| *millis <= EXPIRATION_MILLIS_MAX) {
+            frame.display("expiration", format_args!("{millis}"))?;
+        }
+        frame.headers(headers(message))?;
+        frame.end_headers(payload)
+    }
+
+    fn send(&self, message: &OutMessage, out: &mut BytesMut) -> Result<(), String> {
+        let mut head = Vec::with_capacity(256);
+        self.head(message, &mut head).map_err(|e| format!("STOMP cannot carry it: {e}"))?;
+        let payload = message.message.payload();
+        let (size, most) = (head.len() + payload.len() + 1, self.frame_bytes_max);
+        if size > most as usize {
+            return Err(format!("the frame has {size} bytes, the upstream takes {most}"));
+        }
+        out.reserve(size);
+        out.put_slice(&head);
+        out.put_slice(payload);
+        out.put_u8(tidegate_stomp::codec::END_OF_FRAME);
+        Ok(())
+    }
+
+    fn on_frame(&self, frame: &Frame<'_>) -> Heard {
+        let receipt = frame.headers.get("receipt-id").and_then(|id| id.parse().ok()).map(Tag);
+        Heard::Outcome(match (frame.command, receipt) {
+            (Command::Connected, _) => {
+                let theirs = frame.headers.get("heart-beat").and_then(|text| HeartBeat::parse(&text));
+                return Heard::Welcome(self.pulse(theirs.unwrap_or_default()), self.remarks.clone());
+            }
+            (Command::Receipt, Some(tag)) => Outcome::Taken(tag),
+            (Command::Error, Some(tag)) => {
+                Outcome::Refused { tag, how: Refused::Perhaps, why: complaint(frame) }
+            }
+            (Command::Error, None) => {
+                let why = complaint(frame);
+                Outcome::over(cause(&why), why)
+            }
+            _ => Outcome::Stray,
+        })
+    }
+
+    /// Half of the interval is left for the way, and an upstream may be late once.
+    fn pulse(&self, theirs: HeartBeat) -> Pulse {
+        let ours = self.heart_beat();
+        let interval = |millis: u32| Some(u64::from(millis)).filter(|millis| *millis > 0);
+        Pulse {
+            every: interval(ours.interval_to(theirs)).map(|millis| millis / 2),
+            silence_max: interval(theirs.interval_to(ours)).map(|millis| millis * 2),
+        }
+    }
+
+    fn heart_beat(&self) -> HeartBeat {
+        HeartBeat { send_ms: self.keep_alive_millis, receive_ms: self.keep_alive_millis }
+    }
+}
+
+impl Words for Stomp {
+    fn begin(&mut self, _address: usize, login: Credentials, out: &mut BytesMut) -> Result<(), String> {
+        self.client = Client::new(LIMITS);
+        let mut frame = Vec::new();
+        let words = Login {
+            versions: &Version::ALL,
+            host: &self.virtual_host,
+            login: (!login.username.is_empty()).then_some((&login.username, &login.password)),
+            heart_beat: self.heart_beat(),
+        };
+        let written = self.client.connect(&mut frame, &words);
+        written.map_err(|e| format!("username, password or virtual_host: STOMP cannot carry it: {e}"))?;
+        out.put_slice(&frame);
+        Ok(())
+    }
+
+    fn say(&mut self, order: &Order, out: &mut BytesMut) -> Result<(), String> {
+        match order {
+            Order::Send(message) => self.send(message, out)?,
+            Order::Goodbye | Order::Leave { .. } => {
+                let mut frame = Vec::new();
+                self.client.disconnect(&mut frame, "goodbye").map_err(|e| e.to_string())?;
+                out.put_slice(&frame);
+            }
+            // Nothing answers a sign of life, so only `ack_timeout` counts.
+            Order::Probe => self.beat(out),
+            // Nothing comes from this upstream that could be accepted.
+            Order::Accept(_) => {}
+        }
+        Ok(())
+    }
+
+    fn beat(&self, out: &mut BytesMut) {
+        out.put_u8(b'\n');
+    }
+
+    fn hear(&mut self, input: &mut BytesMut, _out: &mut BytesMut) -> Result<Heard, String> {
+        let decoded = self.client.receive(input);
+        let (consumed, heard) = match decoded.map_err(|e| format!("the upstream sent no STOMP: {e}"))? {
+            Decoded::Frame { frame, consumed } => (consumed, self.on_frame(&frame)),
+            Decoded::Gap { consumed } => (consumed, Heard::Nothing),
+            Decoded::Incomplete { .. } => return Ok(Heard::Part),
+        };
+        input.advance(consumed);
+        Ok(heard)
+    }
+}
+
+/// What an upstream says in an ERROR.
+fn complaint(frame: &Frame<'_>) -> String {
+    let message = frame.headers.get("message").unwrap_or_default();
+    match (shown(&message), shown(&String::from_utf8_lossy(frame.body))) {
+        (message, body) if body.is_empty() => message,
+        // Some say the same twice.
+        (message, body) if body.contains(&message) => body,
+        (message, body) => format!("{message}: {body}"),
+    }
+}
+
+/// An upstream that stops says so in the way in which it refuses messages.
+fn cause(why: &str) -> Cause {
+    let why = why.to_ascii_lowercase();
+    let is_stopping = ["shut", "forced", "stopp"].iter().any(|word| why.contains(word));
+    if is_stopping { Cause::Dismissed } else { Cause::MessageRefused }
+}
+
+/// What people should know about receipts for these rules.
+fn worth(rules: &[Rule]) -> Option<String> {
+    let destination = |rule: &Rule| match &rule.remote_topic {
+        Some(template) => template.fill("TOPIC"),
+        None => rule.remote_prefix.clone(),
+    };
+    let all = rules.iter().map(destination);
+    let found = all.into_iter().find(|to| WITHOUT_QUEUE.iter().any(|start| to.starts_with(start)))?;
+    Some(format!(
+        "the broker gives a receipt for messages to {found} even when no queue takes them there: make sure that a durable queue does, or write \
+         \"/queue/NAME\""
+    ))
+}

@@ -1,0 +1,162 @@
+//! The protocol alone, with an upstream whose frames are written by hand.
+
+use tidegate_model::message::{Message, MessageHead, Properties};
+use tidegate_model::time::Mono;
+
+use super::*;
+use crate::config::Rule;
+use crate::config::template::Template;
+use crate::orders::{Memory, Terms};
+use crate::upstream::Conversation;
+
+const SECOND: u64 = 1_000_000;
+const WELCOME: Outcome = Outcome::Welcome(Terms { window: None, no_retain: true, memory: Memory::Unwanted });
+
+fn config(remote_topic: &str) -> LinkConfig {
+    let remote_topic = Some(Template::parse(remote_topic).unwrap());
+    LinkConfig {
+        client_id: "gateway-17".into(),
+        keep_alive_secs: 60,
+        packet_bytes_max: 1024,
+        out: vec![Rule { remote_topic, is_dotted: true, ..Rule::default() }],
+        ..LinkConfig::default()
+    }
+}
+
+fn written(session: &mut Session<Stomp>) -> String {
+    let mut out = BytesMut::new();
+    session.take_output(&mut out);
+    String::from_utf8(out.to_vec()).unwrap()
+}
+
+fn hear(session: &mut Session<Stomp>, text: &str) -> Vec<Outcome> {
+    let mut input = BytesMut::from(text.as_bytes());
+    std::iter::from_fn(|| session.receive(&mut input, Mono(0))).collect()
+}
+
+/// A session whose login was taken with these headers.
+fn open(config: &LinkConfig, headers: &str) -> Session<Stomp> {
+    let mut session = session(config);
+    let login = Credentials { username: "gateway".into(), password: "s:ecret".into() };
+    session.open(0, login, Mono(0)).unwrap();
+    let connect = written(&mut session);
+    let (version, host) = ("accept-version:1.0,1.1,1.2\n", "host:/\n");
+    assert!(
+        connect.starts_with("CONNECT\n") && connect.contains(version) && connect.contains(host),
+        "{connect}"
+    );
+    assert!(
+        connect.contains("login:gateway\npasscode:s:ecret\n") && connect.contains("heart-beat:60000,60000\n")
+    );
+    let outcomes = hear(&mut session, &format!("CONNECTED\n{headers}\n\0\n"));
+    assert_eq!((&outcomes[0], outcomes.last()), (&WELCOME, Some(&Outcome::Ready)));
+    session
+}
+
+fn message(tag: Option<u64>, payload: &[u8], properties: Properties) -> Order {
+    let head = MessageHead { properties: Some(Box::new(properties)), ..MessageHead::default() };
+    Order::Send(OutMessage {
+        tag: tag.map(Tag),
+        stamps: Default::default(),
+        duplicate: false,
+        retain: false,
+        topic: "/queue/sensors".into(),
+        message: Message::new("hall 1/a", payload, head),
+        expiry_secs: Some(7),
+    })
+}
+
+#[test]
+fn a_message_asks_for_a_receipt_and_says_nothing_to_the_broker_that_a_device_wants() {
+    let mut session = open(&config("/queue/sensors"), "version:1.2\n");
+    let user = vec![("auto-delete".into(), "true".into()), ("a:b".into(), "1\n2".into())];
+    let properties = Properties { user, correlation_data: Some([0xff].into()), ..Properties::default() };
+    let mut out = BytesMut::new();
+    session.send(&message(Some(41), b"2\x001", properties), Mono(0), &mut out).unwrap();
+    let expected = "SEND\ncontent-length:3\ndestination:/queue/sensors\npersistent:true\nreceipt:41\nexpiration:7000\n\
+        topic:hall 1/a\ncorrelation-id:/w==\ncorrelation-id-encoding:base64\nuser-property-auto-delete:true\n\
+        user-property-a\\cb:1\\n2\n\n2\x001\0";
+    assert_eq!(std::str::from_utf8(&out), Ok(expected));
+    out.clear();
+    session.send(&message(None, b"", Properties::default()), Mono(0), &mut out).unwrap();
+    assert!(!String::from_utf8_lossy(&out).contains("receipt"), "nothing waits for QoS 0");
+}
+
+#[test]
+fn what_the_upstream_cannot_take_is_refused_before_it_is_sent() {
+    let mut session = open(&config("/queue/sensors"), "version:1.2\n");
+    let mut out = BytesMut::new();
+    let large = session.send(&message(Some(1), &[b'x'; 1024], Properties::default()), Mono(0), &mut out);
+    assert!(large.unwrap_err().contains("the upstream takes 1024"));
+    let user = vec![("a".into(), "\0".into())];
+    let damaged =
+        session.send(&message(Some(1), b"", Properties { user, ..Properties::default() }), Mono(0), &mut out);
+    assert!(damaged.unwrap_err().contains("NUL"));
+    assert!(out.is_empty());
+}
+
+#[test]
+fn receipts_and_complaints_name_their_message() {
+    let mut session = open(&config("/queue/sensors"), "version:1.1\nheart-beat:0,0\n");
+    let text = "RECEIPT\nreceipt-id:41\n\n\0\n\nRECEIPT\nreceipt-id:goodbye\n\n\0ERROR\nreceipt-id:42\nmessage:not\\nallowed\n\n\0";
+    let why = "not allowed".to_owned();
+    let refused = Outcome::Refused { tag: Tag(42), how: Refused::Perhaps, why };
+    assert_eq!(hear(&mut session, text), [Outcome::Taken(Tag(41)), Outcome::Stray, refused]);
+    for cut in 1..text.len() {
+        let mut input = BytesMut::from(&text.as_bytes()[..cut]);
+        let early = std::iter::from_fn(|| session.receive(&mut input, Mono(0))).count();
+        input.extend_from_slice(&text.as_bytes()[cut..]);
+        let late = std::iter::from_fn(|| session.receive(&mut input, Mono(0))).count();
+        assert_eq!(early + late, 3, "cut at {cut}");
+    }
+    assert_eq!(session.next_deadline(), None, "nobody wants signs of life");
+}
+
+#[test]
+fn an_end_is_told_with_the_words_of_the_broker() {
+    for (text, cause, part) in [
+        (
+            "ERROR\nmessage:Invalid destination\n\n'/a/b' is not\nvalid\0",
+            Cause::MessageRefused,
+            "destination: '/a/b' is not valid",
+        ),
+        ("ERROR\n\nbroker forced connection closure\0", Cause::Dismissed, "broker forced"),
+        ("HTTP/1.1 400 Bad Request\r\n\r\n", Cause::Nonsense, "no STOMP"),
+    ] {
+        let mut session = open(&config("/queue/sensors"), "version:1.2\n");
+        let [Outcome::Over { cause: found, why }] = &hear(&mut session, text)[..] else { panic!("{text}") };
+        assert!(*found == cause && why.contains(part), "{found:?} {why}");
+    }
+    let mut session = session(&config("/queue/sensors"));
+    session.open(0, Credentials::default(), Mono(0)).unwrap();
+    assert!(!written(&mut session).contains("login:"), "a certificate may say who it is");
+    let [Outcome::Over { cause: Cause::LoginRefused, why }] =
+        &hear(&mut session, "ERROR\nmessage:Bad CONNECT\n\nAccess refused\0")[..]
+    else {
+        panic!("not refused")
+    };
+    assert_eq!(why, "the upstream refused the login: Bad CONNECT: Access refused");
+}
+
+#[test]
+fn people_hear_when_a_receipt_does_not_mean_that_a_queue_has_the_message() {
+    let told = |topic: &str| worth(&config(topic).out);
+    assert!(told("/topic/site17").unwrap().contains("no queue takes them"));
+    assert!(told("/exchange/amq.topic/%t").is_some());
+    assert!(told("/amq/queue/x").is_some(), "RabbitMQ does not say that this queue is missing");
+    assert_eq!((told("/queue/site17"), told("orders")), (None, None));
+}
+
+#[test]
+fn both_sides_give_signs_of_life_and_a_silent_upstream_is_gone() {
+    let mut session = open(&config("/queue/sensors"), "version:1.2\nheart-beat:10000,20000\n");
+    assert_eq!(session.next_deadline(), Some(Mono(30 * SECOND)), "half of a minute");
+    session.handle_timeout(Mono(30 * SECOND));
+    assert_eq!(written(&mut session), "\n");
+    session.heard(Mono(31 * SECOND));
+    session.handle_timeout(Mono(60 * SECOND));
+    assert_eq!(written(&mut session), "\n");
+    session.handle_timeout(Mono(151 * SECOND));
+    let [Outcome::Over { cause, why }] = &hear(&mut session, "")[..] else { panic!("it lives") };
+    assert_eq!((*cause, why.as_str()), (Cause::Silent, "nothing was heard of the upstream for 120000 ms"));
+}

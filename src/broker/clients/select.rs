@@ -1,0 +1,99 @@
+//! Selectors of sessions: a durable subscription does not store what its client does not want.
+//!
+//! The selector of the last SUBSCRIBE holds, whether its client is there or not, until the next one. What is stored already stays, and whoever
+//! delivers it asks the selector that holds then. The selector is a row of [`Space::Broker`], which older programs leave alone: they store
+//! everything. Bound: selectors count as memory of subscriptions; where there is none left, everything is stored.
+
+use std::sync::Arc;
+
+use tidegate_model::api::table::SessionKey;
+use tidegate_model::message::Message;
+use tidegate_model::message::fields::Dated;
+use tidegate_model::selector::Selector;
+use tidegate_model::storage::{QueueId, Space};
+
+use crate::Broker;
+use crate::session::Session;
+
+/// Begins the keys of these rows.
+const KEY: &[u8] = b"selects/";
+
+fn key_of(session: QueueId) -> Box<[u8]> {
+    [KEY, &session.0.to_be_bytes()].concat().into()
+}
+
+impl Session {
+    /// Memory of its selector, in bytes.
+    pub(crate) fn selector_memory(&self) -> usize {
+        self.selector.as_ref().map_or(0, |selector| selector.memory())
+    }
+}
+
+impl Broker {
+    /// From now on only what the selector wants is stored for the session; `None`: everything.
+    pub(crate) fn select(&mut self, key: SessionKey, selector: Option<&str>) {
+        let selector = selector.and_then(|text| Selector::parse(text).ok()).map(Arc::new);
+        let before = self.sessions[key].selector_memory();
+        let free =
+            self.limits.subscriptions_bytes_max.saturating_sub((self.subscription_memory() - before) as u64);
+        let selector = selector.filter(|selector| selector.memory() as u64 <= free);
+        let session = &mut self.sessions[key];
+        if session.selector == selector {
+            return;
+        }
+        if let Some(number) = session.number {
+            match &selector {
+                Some(selector) => {
+                    self.journal.put(Space::Broker, key_of(number), selector.text().as_bytes().into());
+                }
+                None => self.journal.delete(Space::Broker, key_of(number)),
+            }
+            session.selected_at = self.journal.moment();
+        }
+        self.subscription_bytes += selector.as_ref().map_or(0, |selector| selector.memory());
+        self.subscription_bytes -= before;
+        session.selector = selector;
+    }
+
+    /// The message is to be stored for the session, as far as its selector says.
+    #[inline]
+    pub(crate) fn selects(&self, key: SessionKey, message: &Message) -> bool {
+        self.sessions[key]
+            .selector
+            .as_ref()
+            .is_none_or(|selector| selector.selects(&Dated(message, &self.calendar)))
+    }
+
+    /// Takes up a session's selector. `None`: the row is another one.
+    pub(crate) fn restore_selector(
+        &mut self,
+        row: &[u8],
+        text: &[u8],
+        find: impl FnOnce(QueueId) -> Option<SessionKey>,
+    ) -> Option<()> {
+        let number = QueueId(u32::from_be_bytes(row.strip_prefix(KEY)?.try_into().ok()?));
+        let selector = std::str::from_utf8(text).ok().and_then(|text| Selector::parse(text).ok());
+        match find(number) {
+            Some(key) => {
+                // What a newer program understood and this one does not wants everything.
+                let selector = selector.map(Arc::new);
+                self.subscription_bytes += selector.as_ref().map_or(0, |selector| selector.memory());
+                self.sessions[key].selector = selector;
+            }
+            // An older program has ended the session.
+            None => self.journal.delete(Space::Broker, row.into()),
+        }
+        Some(())
+    }
+
+    /// The session ends.
+    pub(crate) fn forget_selector(&mut self, key: SessionKey) {
+        let session = &mut self.sessions[key];
+        self.subscription_bytes -= session.selector_memory();
+        if session.selector.take().is_some()
+            && let Some(number) = session.number
+        {
+            self.journal.delete(Space::Broker, key_of(number));
+        }
+    }
+}

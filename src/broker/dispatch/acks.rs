@@ -1,0 +1,254 @@
+//! Answers and acknowledgements: what may leave at once and what waits for the store, and what clients acknowledge.
+
+use tidegate_model::api::table::{QueueKey, SessionKey};
+use tidegate_model::api::{ClientEvent, ConsumeOutcome, DeliveryId, ReplyTag};
+use tidegate_model::link::ledger::Outflow;
+use tidegate_model::storage::Space;
+use tidegate_model::time::Now;
+
+use super::effects::Effect;
+use crate::Broker;
+use crate::journal::{Moment, Patience};
+use crate::queue::QueueRef;
+use crate::queue::window::entry_memory;
+use crate::session::inflight::{Slot, Stage};
+use crate::session::rows::{encode_outbound, qos2_key};
+
+impl Broker {
+    /// Sends the answer `event` at the moment `after`, and never before an earlier answer of the same connection. `true`: it is on its
+    /// way already.
+    pub(crate) fn answer(&mut self, key: SessionKey, after: Moment, event: ClientEvent) -> bool {
+        let session = &mut self.sessions[key];
+        let Some(conn) = session.conn else { return false };
+        if session.waiting == 0 && self.journal.is_durable(after) {
+            self.effects.push(Effect::Client(conn, event));
+            return true;
+        }
+        session.waiting += 1;
+        self.journal.wait(key, conn, after, event);
+        false
+    }
+
+    /// Sends the acknowledgement of a message when the batch being built is durable, or when everybody has settled the message, which is all
+    /// that it waits for: it stands at `place` of the batch. With [`Patience::Early`] it leaves at once if the store keeps up.
+    pub(crate) fn answer_held(
+        &mut self,
+        key: SessionKey,
+        place: Option<usize>,
+        patience: Patience,
+        event: ClientEvent,
+    ) {
+        let session = &mut self.sessions[key];
+        let Some(conn) = session.conn else { return };
+        if let Patience::Early(within_millis, since) = patience
+            && self.journal.owe(within_millis, since)
+            && session.waiting == 0
+        {
+            self.effects.push(Effect::Client(conn, event));
+            return;
+        }
+        let is_first = session.waiting == 0 && session.held == 0;
+        session.waiting += 1;
+        self.journal.wait_for_message((key, conn, is_first), place, patience, event);
+    }
+
+    /// Sends the delivery `event` at the moment `after`, and never before an earlier delivery of the session.
+    #[inline(always)]
+    pub(crate) fn send_ordered(&mut self, key: SessionKey, after: Moment, event: ClientEvent) {
+        let session = &mut self.sessions[key];
+        let Some(conn) = session.conn else { return };
+        if session.held == 0 && self.journal.is_durable(after) {
+            self.effects.push(Effect::Client(conn, event));
+            return;
+        }
+        session.held += 1;
+        self.journal.wait(key, conn, after, event);
+    }
+
+    /// Sends the events whose moment has come.
+    pub(crate) fn release_waiters(&mut self, now: Now) {
+        while let Some(waiter) = self.journal.next_event(now) {
+            let Some(session) = self.sessions.get_mut(waiter.session) else { continue };
+            if session.conn != Some(waiter.conn) {
+                continue;
+            }
+            let opens = matches!(waiter.event, ClientEvent::Connected(_));
+            let consumes = match waiter.event {
+                ClientEvent::Consuming { consumer, outcome: ConsumeOutcome::Started, .. } => Some(consumer),
+                _ => None,
+            };
+            match waiter.event {
+                ClientEvent::Deliver(_)
+                | ClientEvent::DeliverRelease { .. }
+                | ClientEvent::BrowseEnd { .. } => session.held -= 1,
+                _ => session.waiting -= 1,
+            }
+            let answered = session.waiting == 0;
+            self.effects.push(Effect::Client(waiter.conn, waiter.event));
+            if opens {
+                self.open(waiter.session, now);
+            } else if let Some(consumer) = consumes {
+                self.consumer_knows(waiter.session, consumer, now);
+            }
+            if answered && !opens {
+                self.wake_retained(waiter.session);
+            }
+        }
+        self.run_retained(now);
+        self.forget_followers();
+        if !self.spills.is_idle() {
+            self.go_on_moving();
+        }
+    }
+
+    /// PUBACK, or a refusal.
+    #[inline]
+    pub(crate) fn settle(&mut self, key: SessionKey, id: DeliveryId, accepted: bool, now: Now) {
+        self.settle_as(key, id, Outflow::settled(accepted), now);
+    }
+
+    /// The delivery is done with, and its message leaves the queue as `outflow`.
+    pub(crate) fn settle_as(&mut self, key: SessionKey, id: DeliveryId, outflow: Outflow, now: Now) {
+        let session = &mut self.sessions[key];
+        match session.inflight.get(id).map(|slot| slot.stage) {
+            Some(Stage::AwaitAck) => {}
+            Some(Stage::AwaitReceived) if outflow.is_refusal() => {}
+            Some(Stage::AwaitReceived | Stage::AwaitCompleted) if !outflow.is_refusal() => {
+                return self.violation(key, now);
+            }
+            _ => {
+                self.stats.acknowledgements_ignored += 1;
+                return;
+            }
+        }
+        let Some(slot) = session.inflight.remove(id) else { return };
+        if slot.has_row
+            && let Some(number) = session.number
+        {
+            self.journal.delete(Space::OutboundQos2, qos2_key(number, id.get()));
+        }
+        let leaves_batch = self.settle_in_queue(&slot, outflow);
+        if slot.held.is_some() {
+            self.free_consumer(key, &slot);
+        }
+        if leaves_batch {
+            self.release_waiters(now);
+        }
+        self.pump_session(key, now);
+        self.settled_upstream(key, now);
+    }
+
+    /// `true`: the message leaves the batch being built, so its publisher may be told.
+    pub(crate) fn settle_in_queue(&mut self, slot: &Slot, outflow: Outflow) -> bool {
+        let accepted = !outflow.is_refusal();
+        if let Some(held) = &slot.held {
+            self.budget.sub(entry_memory(&held.message), false);
+        }
+        let Some(queue) = self.queues.get_mut(slot.queue.key) else { return false };
+        if queue.serial() != slot.queue.serial {
+            return false;
+        }
+        if accepted {
+            self.stats.settled += 1;
+        } else {
+            self.stats.settled_refused += 1;
+        }
+        queue.settle(slot.size, outflow, &mut self.budget);
+        let is_part = self.journal.whole().is_some() || (!accepted && slot.held.is_some());
+        let leaves_batch = !is_part && queue.settle_in(&mut self.journal, slot.seq, slot.size);
+        if is_part {
+            // What its end is a part of, or the dead letter that takes its place, is not durable yet.
+            queue.settle_stored_in(&mut self.journal, slot.seq, slot.size);
+        }
+        self.stats.never_written += u64::from(leaves_batch);
+        if slot.held.is_some() {
+            self.forget_returns(slot.queue.key, slot.seq);
+        }
+        self.demote_queue(slot.queue.key);
+        leaves_batch
+    }
+
+    /// Answers when what was asked for before is durable: in the batch being built, if there is anything in it.
+    pub(crate) fn sync(&mut self, key: SessionKey, tag: ReplyTag) {
+        self.answer(key, self.journal.all(), ClientEvent::Synced { tag });
+    }
+
+    /// PUBREC. The message is settled and the new stage stored in one batch; PUBREL leaves after it.
+    pub(crate) fn received(&mut self, key: SessionKey, id: DeliveryId, now: Now) {
+        let session = &mut self.sessions[key];
+        let (stage, stored_at) =
+            session.inflight.get(id).map_or((None, Moment::PAST), |s| (Some(s.stage), s.stored_at));
+        match stage {
+            Some(Stage::AwaitReceived) => {}
+            Some(Stage::AwaitAck) => return self.violation(key, now),
+            Some(Stage::Parked) => {
+                self.stats.acknowledgements_ignored += 1;
+                return;
+            }
+            // The peer's handshake is to end, even if nothing is known here of its beginning.
+            Some(Stage::AwaitCompleted) | None => {
+                let known = stage.is_some();
+                return self.send_ordered(
+                    key,
+                    stored_at,
+                    ClientEvent::DeliverRelease { delivery: id, known },
+                );
+            }
+        }
+        let Some(slot) = session.inflight.get(id).cloned() else { return };
+        let (mut after, mut stored_at) = (Moment::PAST, slot.stored_at);
+        if slot.has_row
+            && let Some(number) = session.number
+        {
+            let row = encode_outbound(Stage::AwaitCompleted, slot.seq);
+            self.journal.put(Space::OutboundQos2, qos2_key(number, id.get()), row);
+            after = self.journal.moment();
+            (stored_at, session.qos2_stored_at) = (after, after);
+        }
+        session.inflight.set_stage(id, Stage::AwaitCompleted, stored_at);
+        self.settle_in_queue(&slot, Outflow::Acknowledged);
+        self.send_ordered(key, after, ClientEvent::DeliverRelease { delivery: id, known: true });
+        self.pump_session(key, now);
+    }
+
+    /// PUBCOMP.
+    pub(crate) fn completed(&mut self, key: SessionKey, id: DeliveryId, now: Now) {
+        let session = &mut self.sessions[key];
+        match session.inflight.get(id).map(|slot| slot.stage) {
+            Some(Stage::AwaitCompleted) => {}
+            Some(Stage::AwaitAck | Stage::AwaitReceived) => return self.violation(key, now),
+            Some(Stage::Parked) | None => {
+                self.stats.acknowledgements_ignored += 1;
+                return;
+            }
+        }
+        if let Some(slot) = session.inflight.remove(id)
+            && slot.has_row
+            && let Some(number) = session.number
+        {
+            self.journal.delete(Space::OutboundQos2, qos2_key(number, id.get()));
+        }
+        self.pump_session(key, now);
+    }
+
+    /// PUBREL.
+    pub(crate) fn release_inbound(&mut self, key: SessionKey, tag: ReplyTag) {
+        let session = &mut self.sessions[key];
+        let received = session.inbound.release(tag);
+        let known = received.is_some();
+        let mut after = Moment::PAST;
+        if let Some(received) = received.filter(|received| received.is_written)
+            && let Some(number) = session.number
+            && !received.row.is_some_and(|row| self.journal.take_back(row))
+        {
+            self.journal.delete(Space::InboundQos2, qos2_key(number, tag.0));
+            after = self.journal.moment();
+        }
+        self.answer(key, after, ClientEvent::Released { tag, known });
+    }
+
+    /// What tells the queue at `key` apart from later ones in its place.
+    pub(crate) fn queue_ref(&self, key: QueueKey) -> QueueRef {
+        QueueRef { key, serial: self.queues[key].serial() }
+    }
+}

@@ -1,0 +1,46 @@
+//! Queues whose backlogs are in a file of their own. The store hears which they are; the queues hear when that file
+//! is away and comes back.
+//!
+//! A queue keeps its order. If its next messages are in a file that is away, it waits for that file, and takes new messages meanwhile.
+
+use tidegate_model::api::table::QueueKey;
+use tidegate_model::storage::Page;
+use tidegate_model::time::Now;
+
+use crate::Broker;
+use crate::queue::{Load, Owner};
+
+impl Broker {
+    /// What waits long in the queue goes to the file that its rule names.
+    pub(crate) fn place_queue(&mut self, key: QueueKey) {
+        let queue = &self.queues[key];
+        if let (Some(id), Some(backlog)) = (queue.id().filter(|_| queue.is_lasting()), queue.backlog()) {
+            self.journal.place(id, backlog);
+        }
+    }
+
+    /// A page could not be read, because its file is away. The queue waits until it is back.
+    pub(crate) fn page_is_away(&mut self, page: &Page, now: Now) {
+        if let Some(&key) = self.queue_keys.get(&page.queue)
+            && self.queues[key].wait_for_file(page.from, &mut self.budget)
+        {
+            self.loads -= 1;
+            self.go_on_with_pass(key, now);
+            if let Owner::Session(session) = self.queues[key].owner() {
+                // What it has in memory alone does not wait for the file.
+                self.pump_session(session, now);
+            }
+        }
+        self.serve_wanted();
+    }
+
+    /// A file is back: queues that wait for one try again.
+    pub(crate) fn try_files_again(&mut self, now: Now) {
+        let waiting = self.queues.iter().filter(|(_, queue)| queue.load() == Load::Away);
+        let waiting: Vec<QueueKey> = waiting.map(|(key, _)| key as QueueKey).collect();
+        for key in waiting {
+            self.queues[key].try_again();
+            self.pump_queue(key, now);
+        }
+    }
+}

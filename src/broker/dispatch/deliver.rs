@@ -1,0 +1,361 @@
+//! Delivery: from a queue to a client's window.
+
+use tidegate_model::api::table::{QueueKey, SessionKey};
+use tidegate_model::api::{ClientEvent, Delivery, DeliveryId};
+use tidegate_model::limits::Overflow;
+use tidegate_model::link::ledger::{DropCause, Inflow};
+use tidegate_model::message::{DeliveryOptions, Message, Qos};
+use tidegate_model::storage::{Seq, Space};
+use tidegate_model::time::Now;
+
+use super::classes::is_memory;
+use super::effects::Effect;
+use crate::Broker;
+use crate::journal::Moment;
+use crate::queue::overflow::VOLATILE_QUEUE_BYTES_MAX;
+use crate::queue::window::{added_memory, entry_memory};
+use crate::queue::{Discard, Owner, QueueRef};
+use crate::session::inflight::{Held, Slot, Stage};
+use crate::session::rows::{encode_outbound, qos2_key};
+
+/// A queue without a copy in the store may hold this part of the memory for queues before it gets one.
+const VOLATILE_SHARE: usize = 8;
+
+/// A message on its way from a queue to a client.
+#[derive(Debug)]
+pub(crate) struct Outgoing<'a> {
+    pub(crate) queue: QueueRef,
+    pub(crate) seq: Seq,
+    pub(crate) message: &'a Message,
+    pub(crate) options: DeliveryOptions,
+    /// For a shared subscription's message.
+    pub(crate) held: Option<Box<Held>>,
+    /// It must not leave before this batch is durable.
+    pub(crate) after: Moment,
+}
+
+impl Broker {
+    /// QoS 0: now or never.
+    #[inline]
+    pub(crate) fn deliver_unqueued(&mut self, key: SessionKey, message: &Message, options: DeliveryOptions) {
+        self.deliver_unqueued_as(key, Inflow::Matched, message, options);
+    }
+
+    /// The same; the ledger of a bridge counts the message as `inflow`.
+    pub(crate) fn deliver_unqueued_as(
+        &mut self,
+        key: SessionKey,
+        inflow: Inflow,
+        message: &Message,
+        options: DeliveryOptions,
+    ) {
+        if self.sessions[key].internal && self.count_unqueued(key, inflow, message) {
+            return;
+        }
+        let session = &mut self.sessions[key];
+        let Some(conn) = session.ready() else {
+            session.dropped_qos0 += 1;
+            if session.conn.is_some() {
+                self.stats.dropped_congested += 1;
+            } else {
+                self.stats.dropped_offline += 1;
+            }
+            return;
+        };
+        self.stats.delivered[0] += 1;
+        self.stats.delivered_bytes += u64::from(message.size());
+        let delivery = Delivery {
+            id: None,
+            message: message.clone(),
+            qos: Qos::AtMostOnce,
+            retain: options.retain,
+            duplicate: false,
+            subscription_ids: options.subscription_ids,
+            consumer: None,
+            redeliveries: 0,
+        };
+        if let Some(after) = self.journal.whole().or(self.behind.sending) {
+            self.behind.note_delivery();
+            return self.send_ordered(key, after, ClientEvent::Deliver(delivery));
+        }
+        self.effects.push(Effect::Client(conn, ClientEvent::Deliver(delivery)));
+    }
+
+    /// The newest message of a session's queue: straight to the client if nothing is before it, otherwise it waits.
+    pub(crate) fn offer(&mut self, key: SessionKey, seq: Seq, message: &Message, options: DeliveryOptions) {
+        let session = &self.sessions[key];
+        let queue = &mut self.queues[session.queue];
+        if let Some(whole) = self.journal.whole() {
+            queue.joins(seq, whole);
+        }
+        let is_next = queue.window_len() == 0 && queue.spilled_below(seq) == 0 && seq < session.held_from();
+        if is_next && session.takes(message.size(), self.limits.inflight_bytes_max) {
+            queue.pass(seq);
+            let queue = QueueRef { key: session.queue, serial: queue.serial() };
+            self.send(key, Outgoing { queue, seq, message, options, held: None, after: Moment::PAST });
+            return;
+        }
+        let (queue, online) = (session.queue, session.conn.is_some());
+        self.keep_or_spill(queue, seq, message, options, online);
+    }
+
+    /// The newest message of a queue stays in memory if it may; a durable queue's message is in the store anyway.
+    pub(crate) fn keep_or_spill(
+        &mut self,
+        key: QueueKey,
+        seq: Seq,
+        message: &Message,
+        options: DeliveryOptions,
+        online: bool,
+    ) {
+        let queue = &mut self.queues[key];
+        if queue.is_volatile() {
+            if self.is_in_memory(key) {
+                self.make_room_in_memory(key, message);
+            } else if !self.full && self.is_short_of_memory(key, message) {
+                self.queues[key].keep(seq, message.clone(), options, &mut self.budget);
+                self.promote_queue(key, true);
+                return self.lags_behind(key);
+            }
+            if !self.make_volatile_room(key, added_memory(message)) {
+                self.queues[key].drop_appended(seq, message, &mut self.budget);
+                self.stats.dropped_new += 1;
+                self.stats.enqueued -= 1;
+                return;
+            }
+        } else {
+            let is_next = online && queue.spilled_below(seq) == 0;
+            let own = queue.window_memory() + entry_memory(message);
+            if !is_next
+                || !self.budget.has_room(added_memory(message))
+                || own > self.window_max(&self.queues[key])
+            {
+                return;
+            }
+        }
+        self.queues[key].keep(seq, message.clone(), options, &mut self.budget);
+        if online {
+            self.note_fill(key);
+        }
+    }
+
+    /// A queue without a copy in the store has outgrown its share of the memory, or there is none left: its messages go to disk
+    /// before any of them would have to be dropped.
+    pub(crate) fn is_short_of_memory(&self, key: QueueKey, message: &Message) -> bool {
+        let share =
+            (self.budget.bytes_max() / VOLATILE_SHARE).max(self.limits.queue_window_bytes_max as usize);
+        let queue = &self.queues[key];
+        // A single message may be larger than that.
+        let has_outgrown = queue.window_len() > 0 && queue.window_memory() + entry_memory(message) > share;
+        has_outgrown || !self.budget.has_volatile_room(added_memory(message))
+    }
+
+    /// Room for one more message of a queue that has no copy in the store. Memory is first taken from windows that can be
+    /// loaded again; then the largest such queue pays, so that a slow client does not cost others.
+    fn make_volatile_room(&mut self, key: QueueKey, memory: usize) -> bool {
+        let queue = &self.queues[key];
+        let drops_oldest = queue.overflow() == Overflow::DropHead;
+        let own_room = queue.bytes() <= VOLATILE_QUEUE_BYTES_MAX;
+        if own_room && self.budget.has_volatile_room(memory) {
+            return true;
+        }
+        self.reclaim(memory);
+        if own_room && self.budget.has_volatile_room(memory) {
+            return true;
+        }
+        while drops_oldest && self.drop_oldest(key, DropCause::MemoryFull) {
+            let queue = &self.queues[key];
+            if queue.bytes() <= VOLATILE_QUEUE_BYTES_MAX && self.budget.has_volatile_room(memory) {
+                return true;
+            }
+        }
+        own_room
+            && (self.reclaim_in_memory() || self.reclaim_volatile(key))
+            && self.budget.has_volatile_room(memory)
+    }
+
+    /// Drops the oldest message of a queue that waits and was not under way before; `false` when none is in memory.
+    pub(crate) fn drop_oldest(&mut self, key: QueueKey, cause: DropCause) -> bool {
+        self.drop_waiting(key, None, cause)
+    }
+
+    /// The message was not under way before.
+    pub(crate) fn may_be_dropped(&self, key: QueueKey, seq: Seq) -> bool {
+        match self.queues[key].owner() {
+            Owner::Session(session) => !self.sessions[session].resend.contains_key(&seq),
+            Owner::Group(_) => true,
+        }
+    }
+
+    /// As [`drop_oldest`](Self::drop_oldest), for the message `only`, if it is given.
+    pub(crate) fn drop_waiting(&mut self, key: QueueKey, only: Option<Seq>, cause: DropCause) -> bool {
+        let queue = &mut self.queues[key];
+        let is_meant = |seq: Seq| only.is_none_or(|only| only == seq);
+        let dropped = match queue.owner() {
+            Owner::Session(session) => {
+                let resend = &self.sessions[session].resend;
+                let may_go = |seq| is_meant(seq) && !resend.contains_key(&seq);
+                queue.discard(&mut self.budget, Discard::Full(cause), may_go)
+            }
+            Owner::Group(_) => queue.discard(&mut self.budget, Discard::Full(cause), is_meant),
+        };
+        let Some(entry) = dropped else {
+            if queue.is_spilled() {
+                self.request_load(key);
+            }
+            return false;
+        };
+        self.stats.dropped_oldest += 1;
+        queue.settle_in(&mut self.journal, entry.seq, entry.message.size());
+        self.forget_returns(key, entry.seq);
+        true
+    }
+
+    /// The front of the queue leaves it because its time is over.
+    pub(crate) fn drop_expired_front(&mut self, key: QueueKey, now: Now) {
+        let queue = &mut self.queues[key];
+        if let Some(entry) = queue.discard(&mut self.budget, Discard::Expired, |_| true) {
+            self.stats.dropped_expired += 1;
+            self.settle_expired(key, &entry, now);
+        }
+    }
+
+    /// Delivers what waits for the session while its window is free. Its own queue and its shared subscriptions take turns in
+    /// coming first, but what is to be sent again comes before everything else.
+    pub(crate) fn pump_session(&mut self, key: SessionKey, now: Now) {
+        let has_older_first = self.has_older_first(key);
+        let session = &mut self.sessions[key];
+        if session.groups.is_empty() {
+            self.pump_own(key, now);
+        } else {
+            session.groups_first = !session.groups_first;
+            let groups_first = session.groups_first && session.resend.is_empty() && !has_older_first;
+            if groups_first {
+                self.pump_groups(key, now);
+            }
+            self.pump_own(key, now);
+            if !groups_first {
+                self.pump_groups(key, now);
+            }
+        }
+        self.wake_retained(key);
+    }
+
+    fn pump_groups(&mut self, key: SessionKey, now: Now) {
+        let session = &self.sessions[key];
+        if session.takes(0, self.limits.inflight_bytes_max) {
+            for group in session.groups.clone() {
+                if is_memory(&self.groups[group]) {
+                    self.pump_memory(group, now);
+                } else {
+                    self.pump_group(group, now);
+                }
+            }
+        }
+    }
+
+    fn pump_own(&mut self, key: SessionKey, now: Now) {
+        let bytes_max = self.limits.inflight_bytes_max;
+        let own = self.sessions[key].queue;
+        loop {
+            let session = &self.sessions[key];
+            let queue = &mut self.queues[own];
+            let Some(front) = queue.front() else { break };
+            if front.seq >= session.held_from() || !session.takes(front.message.size(), bytes_max) {
+                break;
+            }
+            if front.message.is_expired(&self.calendar, now.wall) && !session.resend.contains_key(&front.seq)
+            {
+                self.drop_expired_front(own, now);
+                continue;
+            }
+            if queue.is_unmatched(front) {
+                self.skip_unmatched(own);
+                continue;
+            }
+            if session.filtered {
+                let topic = front.message.topic().to_owned();
+                if !self.may_read(key, &topic) {
+                    self.drop_denied_front(key);
+                    continue;
+                }
+            }
+            let queue = &mut self.queues[own];
+            let Some(entry) = queue.hand_out(&mut self.budget) else { break };
+            let after = queue.joined(entry.seq);
+            let queue = QueueRef { key: own, serial: queue.serial() };
+            let (seq, message, options) = (entry.seq, &entry.message, entry.options);
+            self.send(key, Outgoing { queue, seq, message, options, held: None, after });
+        }
+        self.refill(own);
+        self.consumer_moved(own, now);
+    }
+
+    /// Puts a message under way to a session that takes it.
+    pub(crate) fn send(&mut self, key: SessionKey, out: Outgoing<'_>) {
+        let qos = out.options.qos;
+        let session = &mut self.sessions[key];
+        let parked = if out.held.is_none() && !session.resend.is_empty() {
+            session.resend.remove(&out.seq).and_then(|id| session.inflight.remove(id))
+        } else {
+            None
+        };
+        let own = out.held.is_none() && out.queue.key == session.queue;
+        let id = match &parked {
+            Some(slot) => slot.id,
+            None if own => session.inflight.id_for(out.seq).expect("the window leaves identifiers free"),
+            None => session.inflight.next_id().expect("the window leaves identifiers free"),
+        };
+        // A level 2 message that was sent before is parked, whatever happened since.
+        let repeated = own && out.seq < session.repeated_below && qos == Qos::AtLeastOnce;
+        let (mut stage, mut has_row, mut after) = (Stage::AwaitAck, false, out.after);
+        if qos == Qos::ExactlyOnce {
+            stage = Stage::AwaitReceived;
+            has_row = session.is_durable();
+            after = after.and(self.remember(key, id, out.seq, parked.as_ref()));
+        }
+        let (consumer, redeliveries) =
+            out.held.as_ref().map_or((None, 0), |held| (held.consumer, held.redeliveries));
+        let slot = Slot {
+            id,
+            stage,
+            has_row,
+            size: out.message.size(),
+            published: out.message.published(),
+            seq: out.seq,
+            queue: out.queue,
+            stored_at: after,
+            held: out.held,
+        };
+        self.sessions[key].inflight.insert(slot);
+        self.stats.delivered[qos as usize] += 1;
+        self.stats.delivered_bytes += u64::from(out.message.size());
+        let duplicate = parked.is_some() || repeated || redeliveries > 0;
+        self.stats.redelivered += u64::from(duplicate);
+        let delivery = Delivery {
+            id: Some(id),
+            message: out.message.clone(),
+            qos,
+            retain: out.options.retain && self.keeps_retain(key, out.message),
+            duplicate,
+            subscription_ids: out.options.subscription_ids,
+            consumer,
+            redeliveries,
+        };
+        let after = after.and(self.journal.whole().unwrap_or(Moment::PAST));
+        self.send_ordered(key, after, ClientEvent::Deliver(delivery));
+    }
+
+    /// Stores the identifier of a durable session's QoS 2 delivery, unless that was done before; returns when the delivery may
+    /// leave.
+    fn remember(&mut self, key: SessionKey, id: DeliveryId, seq: Seq, parked: Option<&Slot>) -> Moment {
+        let session = &mut self.sessions[key];
+        let Some(number) = session.number else { return Moment::PAST };
+        if !parked.is_some_and(|slot| slot.has_row) {
+            let row = encode_outbound(Stage::AwaitReceived, seq);
+            self.journal.put(Space::OutboundQos2, qos2_key(number, id.get()), row);
+            session.qos2_stored_at = self.journal.moment();
+        }
+        session.qos2_stored_at
+    }
+}

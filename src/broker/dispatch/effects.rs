@@ -1,0 +1,13 @@
+//! What the broker hands to its driver beside the batches.
+
+use tidegate_model::api::{ClientEvent, ConnId};
+use tidegate_model::storage::PageRequest;
+
+/// Something for the driver to do, in order.
+#[derive(Clone, Debug)]
+pub enum Effect {
+    /// Send this to the connection.
+    Client(ConnId, ClientEvent),
+    /// Ask the store for messages; the answer comes back as `StoreEvent::Page`.
+    Load(PageRequest),
+}

@@ -1,0 +1,70 @@
+//! Gives an id to each message that goes to a bridge which sends ids. Other messages pay nothing for it.
+//!
+//! The id is a part of the message and is stored with it, so every queue, dead letter and retained copy has
+//! the same one. Numbers need no write of their own: after a restart they belong to another run.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use tidegate_model::api::table::{QueueKey, SessionKey};
+use tidegate_model::message::{Message, MessageId};
+
+use crate::Broker;
+use crate::queue::Owner;
+use crate::router::{Route, Sink};
+
+/// The ids of this run.
+#[derive(Debug)]
+pub(crate) struct Ids {
+    last: MessageId,
+    /// Client identifiers of the sessions of those bridges.
+    wanted_by: BTreeSet<Arc<str>>,
+}
+
+impl Ids {
+    pub(crate) fn new(run: u64) -> Self {
+        Self { last: MessageId { run, number: 0 }, wanted_by: BTreeSet::new() }
+    }
+
+    #[inline]
+    pub(crate) fn are_wanted(&self) -> bool {
+        !self.wanted_by.is_empty()
+    }
+
+    fn identify(&mut self, message: &Message) -> Option<Message> {
+        message.id().is_none().then(|| {
+            self.last.number += 1;
+            message.with_id(self.last)
+        })
+    }
+}
+
+impl Broker {
+    /// Sets the random part of this run's ids, before anything is published.
+    pub fn set_id_run(&mut self, run: u64) {
+        self.ids.last.run = run;
+    }
+
+    /// From now on messages for the bridge sessions with these client identifiers get an id.
+    pub fn give_ids_for(&mut self, sessions: impl IntoIterator<Item = Arc<str>>) {
+        self.ids.wanted_by = sessions.into_iter().collect();
+    }
+
+    /// The message with an id, if it lacks one and needs it on one of its routes.
+    #[inline(never)]
+    pub(crate) fn with_id_for_routes(&mut self, message: &Message, routes: &[Route]) -> Option<Message> {
+        let wants = |route: &Route| matches!(route.sink, Sink::Session(key) if self.wants_ids(key));
+        routes.iter().any(wants).then(|| self.ids.identify(message))?
+    }
+
+    /// The message with an id, if it lacks one and needs it in this queue.
+    pub(crate) fn with_id_for_queue(&mut self, message: &Message, queue: QueueKey) -> Option<Message> {
+        let Owner::Session(key) = self.queues[queue].owner() else { return None };
+        self.wants_ids(key).then(|| self.ids.identify(message))?
+    }
+
+    fn wants_ids(&self, key: SessionKey) -> bool {
+        let session = &self.sessions[key];
+        session.internal && self.ids.wanted_by.contains(&session.client_id)
+    }
+}

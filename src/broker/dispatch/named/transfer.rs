@@ -1,0 +1,58 @@
+//! One way for a message from queue to queue: dead letters, and what operators move.
+//!
+//! The copy joins its new queue in the batch in which the original leaves the old one, and is delivered when that batch is durable: it
+//! is in one of them, never in both, never in neither.
+
+use tidegate_model::api::table::QueueKey;
+use tidegate_model::link::ledger::Inflow;
+use tidegate_model::message::{DeliveryOptions, Message, Qos};
+use tidegate_model::storage::Targets;
+use tidegate_model::time::Now;
+
+use crate::Broker;
+use crate::queue::Owner;
+use crate::queue::overflow::Verdict;
+
+impl Broker {
+    /// The queue takes one more message, for which others may have to go, as its overflow policy says. Within a transaction too:
+    /// that has planned its own messages alone.
+    pub(crate) fn makes_room_for(&mut self, target: QueueKey, message: &Message) -> bool {
+        self.takes_transfer(target) && self.makes_room_within_bounds(target, message)
+    }
+
+    /// The same, whatever the disk says.
+    pub(crate) fn makes_room_within_bounds(&mut self, target: QueueKey, message: &Message) -> bool {
+        let Ok(verdict) = self.fate_alone(target, message, true) else { return false };
+        verdict != Verdict::DropNew && self.admit(target, verdict, message)
+    }
+
+    /// A message of another queue joins this one, which [has room](Self::makes_room_for) for it.
+    pub(crate) fn join_from_elsewhere(
+        &mut self,
+        target: QueueKey,
+        message: &Message,
+        options: &DeliveryOptions,
+        now: Now,
+    ) {
+        let with_id = self.with_id_for_queue(message, target);
+        let message = with_id.as_ref().unwrap_or(message);
+        let owner = self.queues[target].owner();
+        let (qos, retain) = match owner {
+            Owner::Group(_) => (options.qos, false),
+            // The level at which links take everything that waits for them.
+            Owner::Session(_) => (Qos::AtLeastOnce, options.retain),
+        };
+        let options = DeliveryOptions { qos, retain, subscription_ids: None };
+        let mut targets = Targets::new();
+        let seq = self.append(target, Inflow::MovedIn, message, &options, &mut targets);
+        if self.space.is_tight() {
+            self.count_on_way(target, message);
+        }
+        self.journal.enqueue(message.clone(), targets);
+        // Otherwise it could leave, come again and have no mark, if the power failed in between.
+        self.as_one(|broker| match owner {
+            Owner::Group(group) => broker.offer_group(group, seq, message, options, now),
+            Owner::Session(session) => broker.offer(session, seq, message, options),
+        });
+    }
+}

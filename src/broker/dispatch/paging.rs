@@ -1,0 +1,306 @@
+//! Reading back what lives in the store alone, within the memory budget.
+//!
+//! One page is under way per queue, and [`LOADS_MAX`] altogether. Its memory is reserved when it is asked for. When memory is
+//! short, windows that can be loaded again are cut down and pages are small; if that is not enough, the request waits, but when
+//! no page is under way at all, a single message is asked for: so every queue moves on.
+
+use std::sync::Arc;
+
+use tidegate_model::api::table::{QueueKey, SessionKey};
+use tidegate_model::link::ledger::DropCause;
+use tidegate_model::message::probe::Probe;
+use tidegate_model::storage::{Page, PageRequest, Seq};
+use tidegate_model::time::Now;
+
+use super::effects::Effect;
+use crate::Broker;
+use crate::queue::window::ENTRY_OVERHEAD_BYTES;
+use crate::queue::{Load, Owner};
+
+/// Pages under way at a time.
+const LOADS_MAX: u32 = 64;
+/// Messages of one page.
+const PAGE_MESSAGES_MAX: u32 = 512;
+/// Bytes of one page, whatever the configured window.
+const PAGE_BYTES_MIN: u32 = 4 << 10;
+/// A page for a consumer that takes more may have this part of the memory that is free.
+const PAGE_PART: usize = 8;
+
+/// Bounds of one page.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PageSize {
+    bytes_max: u32,
+    messages_max: u32,
+}
+
+impl PageSize {
+    /// What it may take in memory, but for the last message, which may be larger.
+    pub(crate) fn memory(self) -> usize {
+        self.bytes_max as usize + self.messages_max as usize * ENTRY_OVERHEAD_BYTES
+    }
+}
+
+impl Broker {
+    /// Asks for more of a spilled queue: because its consumer could take a message and none is in memory, or ahead of need
+    /// while memory is plentiful. Other windows are cut down for the former alone: a page that nobody can take yet must not
+    /// push out another that nobody can take yet, without end.
+    #[inline]
+    pub(crate) fn refill(&mut self, key: QueueKey) {
+        let queue = &self.queues[key];
+        if queue.is_spilled() && queue.load() == Load::Idle {
+            self.refill_spilled(key);
+        }
+    }
+
+    #[inline(never)]
+    fn refill_spilled(&mut self, key: QueueKey) {
+        let queue = &self.queues[key];
+        let (ready, takes) = self.consumer(queue.owner());
+        // What waits for older messages in other queues need not be in memory yet.
+        let is_held = |session: SessionKey| self.sessions[session].held_from() <= queue.spilled_from();
+        let is_held = matches!(queue.owner(), Owner::Session(session) if is_held(session));
+        if queue.window_len() == 0 && takes && !is_held {
+            return self.request_load(key);
+        }
+        let low = self.limits.queue_window_bytes_max as usize / 2;
+        let page = self.page_for(key);
+        if ready
+            && queue.window_memory() <= low
+            && self.loads < LOADS_MAX
+            && self.budget.has_room(page.memory())
+        {
+            self.ask(key, page);
+        }
+    }
+
+    /// Somebody consumes the queue; somebody has room in a window.
+    fn consumer(&self, owner: Owner) -> (bool, bool) {
+        let one = |session: SessionKey| {
+            let session = &self.sessions[session];
+            (session.ready().is_some(), session.takes(0, self.limits.inflight_bytes_max))
+        };
+        match owner {
+            Owner::Session(session) => one(session),
+            Owner::Group(group) => {
+                let members = self.groups[group].members().iter();
+                members.fold((false, false), |(ready, takes), member| {
+                    let (is_ready, has_room) = one(member.session);
+                    (ready || is_ready, takes || has_room)
+                })
+            }
+        }
+    }
+
+    /// Asks for the next page of a spilled queue, now or when there is memory for it.
+    pub(crate) fn request_load(&mut self, key: QueueKey) {
+        let queue = &self.queues[key];
+        if queue.load() != Load::Idle || !queue.is_spilled() {
+            return;
+        }
+        let Some(page) = self.page_size(self.page_for(key)) else {
+            let wanted = self.queue_ref(key);
+            self.queues[key].set_wanted(true);
+            self.loads_wanted.push_back(wanted);
+            return;
+        };
+        self.ask(key, page);
+    }
+
+    pub(crate) fn ask(&mut self, key: QueueKey, page: PageSize) {
+        self.budget.reserve(page.memory());
+        self.loads += 1;
+        self.stats.loads += 1;
+        let queue = &mut self.queues[key];
+        let from = queue.asked(page.memory());
+        let id = queue.id().expect("only durable queues are spilled");
+        let PageSize { bytes_max, messages_max } = page;
+        // The page is to hold what the batch holds.
+        self.journal.end_hold();
+        self.effects.push(Effect::Load(PageRequest {
+            queue: id,
+            from,
+            bytes_max,
+            messages_max,
+            probe: None,
+            is_look: false,
+        }));
+    }
+
+    /// Asks for a page that is looked at and thrown away, now or when there is memory for it. With a `probe` it holds what that may be true of.
+    pub(crate) fn ask_probe(&mut self, key: QueueKey, from: Seq, probe: Option<Arc<Probe>>) {
+        let Some(page) = self.page_size(self.full_page()) else {
+            let wanted = self.queue_ref(key);
+            self.queues[key].set_wanted(true);
+            self.loads_wanted.push_back(wanted);
+            return;
+        };
+        self.budget.reserve(page.memory());
+        self.loads += 1;
+        self.stats.loads += 1;
+        let queue = &mut self.queues[key];
+        queue.probed_from(from, page.memory(), probe.is_some());
+        let id = queue.id().expect("only durable queues are spilled");
+        self.journal.end_hold();
+        let PageSize { bytes_max, messages_max } = page;
+        self.effects.push(Effect::Load(PageRequest {
+            queue: id,
+            from,
+            bytes_max,
+            messages_max,
+            probe,
+            is_look: false,
+        }));
+    }
+
+    /// The page that memory allows: a full one, a small one, and a single message when nothing else is under way.
+    fn page_size(&mut self, full: PageSize) -> Option<PageSize> {
+        if self.loads >= LOADS_MAX {
+            return None;
+        }
+        if !self.budget.has_room(full.memory()) {
+            self.reclaim(full.memory());
+        }
+        let small = PageSize { bytes_max: full.bytes_max / 8, messages_max: (full.messages_max / 8).max(1) };
+        let fitting = [full, small].into_iter().find(|page| self.budget.has_room(page.memory()));
+        let single = (self.loads == 0).then_some(PageSize { bytes_max: 1, messages_max: 1 });
+        fitting.or(single)
+    }
+
+    pub(crate) fn full_page(&self) -> PageSize {
+        let bytes_max = (self.limits.queue_window_bytes_max / 4).max(PAGE_BYTES_MIN);
+        let messages_max = PAGE_MESSAGES_MAX.min(bytes_max / ENTRY_OVERHEAD_BYTES as u32);
+        PageSize { bytes_max, messages_max }
+    }
+
+    /// What is worth a wait for the disk: a client that takes much gets much at a time while memory is plentiful.
+    fn page_for(&self, key: QueueKey) -> PageSize {
+        let full = self.full_page();
+        let owner = self.queues[key].owner();
+        if !self.consumer(owner).1 {
+            return full;
+        }
+        let lent = if self.limits.queue_window_is_set() {
+            self.limits.queue_window_bytes_max as usize / 2
+        } else {
+            self.budget.free(false) / PAGE_PART
+        };
+        let bytes_max = u32::try_from(lent).unwrap_or(u32::MAX).min(self.limits.inflight_bytes_max);
+        let bytes_max = bytes_max.max(full.bytes_max);
+        PageSize { bytes_max, messages_max: PAGE_MESSAGES_MAX.min(bytes_max / ENTRY_OVERHEAD_BYTES as u32) }
+    }
+
+    /// A page is there. It may belong to a queue that is gone or whose cursor has moved meanwhile.
+    pub(crate) fn page(&mut self, page: Page, now: Now) {
+        if page.is_look {
+            return self.take_in_look(page);
+        }
+        if page.is_away {
+            return self.page_is_away(&page, now);
+        }
+        let page = if self.spills.is_idle() { Some(page) } else { self.move_page(page, now) };
+        let Some(page) = page else { return };
+        if let Some(&key) = self.queue_keys.get(&page.queue) {
+            let queue = &mut self.queues[key];
+            let page = queue.completed(page);
+            if let Owner::Group(group) = queue.owner()
+                && queue.is_probing()
+            {
+                self.look_at_page(group, page, now);
+                self.pump_queue(key, now);
+                return self.serve_wanted();
+            }
+            if !queue.ingest(page, &mut self.budget) {
+                return;
+            }
+            self.loads -= 1;
+            while self.queues[key].is_over_bound() && self.drop_oldest(key, DropCause::QueueFull) {}
+            self.go_on_with_pass(key, now);
+            if self.space.is_tight() {
+                self.pay(key);
+            }
+            self.pump_queue(key, now);
+        }
+        self.serve_wanted();
+    }
+
+    pub(crate) fn pump_queue(&mut self, key: QueueKey, now: Now) {
+        match self.queues[key].owner() {
+            Owner::Session(session) => self.pump_session(session, now),
+            Owner::Group(group) => {
+                self.pump_group(group, now);
+                self.refill(key);
+            }
+        }
+    }
+
+    /// Page requests that had to wait: as many as there is room for.
+    pub(crate) fn serve_wanted(&mut self) {
+        for _ in 0..self.loads_wanted.len() {
+            if self.loads >= LOADS_MAX {
+                return;
+            }
+            let Some(wanted) = self.loads_wanted.pop_front() else { return };
+            let Some(queue) = self.queues.get_mut(wanted.key) else { continue };
+            if queue.serial() != wanted.serial || queue.load() != Load::Wanted {
+                continue;
+            }
+            queue.set_wanted(false);
+            if queue.is_over_bound() {
+                self.request_load(wanted.key);
+            } else {
+                self.refill(wanted.key);
+                self.probe_again(wanted.key);
+            }
+            if self.queues[wanted.key].load() == Load::Wanted {
+                return;
+            }
+        }
+    }
+
+    /// Cuts windows that can be loaded again, the largest first, until `memory` bytes more fit and a part of the budget is
+    /// free again, so that this is rarely done.
+    pub(crate) fn reclaim(&mut self, memory: usize) {
+        let spare = self.budget.bytes_max() / 4;
+        if self.budget.reclaimable() <= spare {
+            return;
+        }
+        let mut windows: Vec<(usize, QueueKey)> = self
+            .queues
+            .iter()
+            .filter(|(_, queue)| !queue.is_volatile() && queue.window_len() > 0)
+            .map(|(key, queue)| (queue.window_memory(), key as QueueKey))
+            .collect();
+        windows.sort_unstable_by(|a, b| b.cmp(a));
+        for part in [2, usize::MAX] {
+            for &(held, key) in &windows {
+                if self.budget.has_room(memory + spare) {
+                    return;
+                }
+                self.stats.windows_trimmed += 1;
+                self.queues[key].trim(held / part, &mut self.budget);
+            }
+        }
+    }
+
+    /// Takes a quarter of the largest queue that has no copy in the store, unless `but` is large itself.
+    pub(crate) fn reclaim_volatile(&mut self, but: QueueKey) -> bool {
+        let large = self.budget.bytes_max() / 16;
+        if self.queues[but].window_memory() >= large {
+            return false;
+        }
+        let largest = self
+            .queues
+            .iter()
+            .filter(|(_, queue)| queue.is_volatile())
+            .map(|(key, queue)| (queue.window_memory(), key))
+            .max();
+        let Some((held, key)) = largest.filter(|(held, key)| *held >= large || *key != but) else {
+            return false;
+        };
+        let queue = &mut self.queues[key];
+        while queue.window_memory() > held / 4 * 3 && queue.discard_newest(&mut self.budget) {
+            self.stats.dropped_oldest += 1;
+        }
+        true
+    }
+}

@@ -1,0 +1,541 @@
+//! Publishing: from a message to the queues that get it.
+//!
+//! A message is planned first, changing nothing, so that a refusal leaves no copy anywhere; then it joins all queues in one
+//! operation; then each copy is offered to its consumer. A QoS 0 message that nothing can refuse is passed on without a plan.
+
+use std::sync::Arc;
+
+use tidegate_model::api::table::{GroupKey, QueueKey, SessionKey};
+use tidegate_model::api::{ClientCommand, ClientEvent, PublishOutcome, PublishRequest, ReplyTag};
+use tidegate_model::link::ledger::{DropCause, Inflow};
+use tidegate_model::message::{DeliveryOptions, Message, Qos};
+use tidegate_model::storage::{Seq, Space, Target, Targets};
+use tidegate_model::time::Now;
+use tidegate_model::topic;
+
+use super::classes::{Treatment, is_memory};
+use crate::Broker;
+use crate::journal::{Moment, Patience};
+use crate::queue::overflow::{DROP_OVERSHOOT_MESSAGES_MAX, Verdict};
+use crate::router::{Grant, Route, SetOutcome, Sink};
+use crate::session::rows::{encode_inbound, qos2_key};
+
+/// Topics of the broker's own: published by this process alone, never stored.
+pub(crate) const SYS_PREFIX: &str = "$SYS/";
+
+/// The topic is one of the broker's own.
+pub(crate) fn is_sys(topic: &str) -> bool {
+    topic.as_bytes().starts_with(SYS_PREFIX.as_bytes())
+}
+
+/// One copy of a message on its way into a queue, or straight to a client.
+#[derive(Debug)]
+pub(crate) struct Planned {
+    pub(crate) sink: Sink,
+    pub(crate) queue: QueueKey,
+    /// It joins the queue.
+    pub(crate) queued: bool,
+    /// It has QoS 0, and joins the queue of a bridge with `keep_qos0`.
+    pub(crate) is_kept: bool,
+    /// 0: it has not joined a queue.
+    seq: Seq,
+    options: DeliveryOptions,
+    pub(crate) fate: Verdict,
+}
+
+impl Planned {
+    /// The message has joined the queue.
+    pub(crate) fn joined(&self) -> bool {
+        self.seq > 0
+    }
+}
+
+/// What became of a message that was not refused.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Distributed {
+    outcome: PublishOutcome,
+    /// Something of it is in the batch being built.
+    stored: bool,
+    /// That is one operation, at this place: its joining the queues.
+    place: Option<usize>,
+    /// What its publisher waits for, if anything is stored.
+    patience: Patience,
+    /// Its publisher's part is not written either, unless something else of it is.
+    in_memory: bool,
+}
+
+impl Distributed {
+    /// Nobody gets it, or nothing was done.
+    fn not_stored(outcome: PublishOutcome) -> Self {
+        Self { outcome, stored: false, place: None, patience: Patience::No, in_memory: false }
+    }
+}
+
+impl Broker {
+    pub(crate) fn publish(&mut self, key: SessionKey, request: PublishRequest, now: Now) {
+        if self.follows_a_move(key) || self.must_wait_behind(key, &request.message) {
+            self.given_back = Some(Box::new(ClientCommand::Publish(request)));
+            return;
+        }
+        let PublishRequest { tag, message } = request;
+        let qos = message.qos();
+        let session = &self.sessions[key];
+        if qos == Qos::ExactlyOnce
+            && let Some(at) = session.inbound.durable_at(tag)
+        {
+            self.stats.published_again += 1;
+            let event = ClientEvent::Published { tag, qos, outcome: PublishOutcome::Accepted };
+            self.answer(key, at, event);
+            return;
+        }
+        let topic = message.topic();
+        let may_be_sys = session.internal || is_sys(topic) && self.tells_own_state(key, topic);
+        let mut result = if !self.topic_is_valid(topic, may_be_sys) {
+            Err(PublishOutcome::TopicInvalid)
+        } else if !self.may_publish_to(key, topic) {
+            Err(PublishOutcome::NotAuthorized)
+        } else if qos != Qos::AtMostOnce && self.comes_behind_refused(key, topic) {
+            Err(PublishOutcome::QuotaExceeded)
+        } else if !session.internal && self.has_been_here(&message) {
+            self.came_back += 1;
+            Ok(Distributed::not_stored(PublishOutcome::NoSubscribers))
+        } else if self.takes_ask(key, &message) {
+            Ok(Distributed::not_stored(PublishOutcome::NoSubscribers))
+        } else {
+            self.distribute_behind(&message, topic, key, now)
+        };
+        if matches!(result, Err(PublishOutcome::QuotaExceeded)) && self.waits_for_room(&message) {
+            let command = ClientCommand::Publish(PublishRequest { tag, message });
+            self.given_back = Some(Box::new(command));
+            return;
+        }
+        if let Err(refused) = result {
+            self.notice_publish(key, &message, refused);
+            // Of QoS 0 messages a link does not hear, so it never offers them again.
+            if refused == PublishOutcome::QuotaExceeded
+                && qos != Qos::AtMostOnce
+                && self.sessions[key].internal
+            {
+                self.no_room.entry(key).or_default().insert(message.topic().into());
+            }
+        }
+        self.count_published(&message, result.err());
+        if qos != Qos::AtMostOnce {
+            if let Ok(done) = &mut result
+                && done.stored
+                && let Some(until) = self.journal.gives_way(done.patience, key, message.memory(), now.mono)
+            {
+                (done.patience, done.place) = (Patience::Until(until), None);
+            }
+            self.answer_publish(key, tag, qos, result);
+        }
+    }
+
+    /// An earlier message of this link on the same topic found no room. It comes first when the link offers it again.
+    fn comes_behind_refused(&self, key: SessionKey, topic: &str) -> bool {
+        self.no_room.get(&key).is_some_and(|topics| topics.contains(topic))
+    }
+
+    fn count_published(&mut self, message: &Message, refused: Option<PublishOutcome>) {
+        self.stats.published[message.qos() as usize] += 1;
+        self.stats.published_bytes += u64::from(message.size());
+        match refused {
+            Some(PublishOutcome::QuotaExceeded) => self.stats.refused_quota += 1,
+            Some(PublishOutcome::NotAuthorized) => self.stats.denied_publishes += 1,
+            Some(_) => self.stats.refused_topic += 1,
+            None => {}
+        }
+    }
+
+    pub(crate) fn topic_is_valid(&self, topic: &str, internal: bool) -> bool {
+        topic::check_name(topic, &self.limits).is_ok() && (internal || !is_sys(topic))
+    }
+
+    fn answer_publish(
+        &mut self,
+        key: SessionKey,
+        tag: ReplyTag,
+        qos: Qos,
+        result: Result<Distributed, PublishOutcome>,
+    ) {
+        let mut done = result.unwrap_or_else(Distributed::not_stored);
+        if qos == Qos::ExactlyOnce && result.is_ok() {
+            self.note_received(key, tag, &mut done);
+        }
+        let event = ClientEvent::Published { tag, qos, outcome: done.outcome };
+        if result.is_err() {
+            self.note_refusal(&event);
+        }
+        if done.stored {
+            self.answer_held(key, done.place, done.patience, event);
+        } else {
+            self.answer(key, Moment::PAST, event);
+        }
+    }
+
+    /// A QoS 2 message was accepted: its identifier is known until it is released, over a restart too if the session is.
+    fn note_received(&mut self, key: SessionKey, tag: ReplyTag, done: &mut Distributed) {
+        let session = &mut self.sessions[key];
+        let mut row = None;
+        let is_written = done.stored || !done.in_memory;
+        if let Some(number) = session.number.filter(|_| is_written) {
+            row = self.journal.put_for_now(Space::InboundQos2, qos2_key(number, tag.0), encode_inbound());
+            (done.stored, done.place) = (true, None);
+        }
+        match done.patience {
+            Patience::Early(..) => session.inbound.insert_early(tag, row, is_written),
+            _ if done.stored => session.inbound.insert(tag, self.journal.moment()),
+            _ => session.inbound.insert(tag, Moment::PAST),
+        }
+    }
+
+    /// Gives `message`, whose topic is `topic`, to everybody who wants it. `publisher` is told when it is refused; a will, which has none, is not
+    /// refused by a full queue but dropped there.
+    pub(crate) fn distribute(
+        &mut self,
+        message: &Message,
+        topic: &str,
+        publisher: Option<SessionKey>,
+        now: Now,
+    ) -> Result<Distributed, PublishOutcome> {
+        let to_queue = topic::is_queue(topic);
+        if to_queue {
+            self.named_queue(topic)?;
+        }
+        let (routes, decides) = self.router.route_and_rule(topic);
+        let with_id = if self.ids.are_wanted() { self.with_id_for_routes(message, &routes) } else { None };
+        let message = with_id.as_ref().unwrap_or(message);
+        let treatment = self.treatment(decides);
+        if treatment.in_memory {
+            self.make_memory_queues(&routes);
+        }
+        let result = if self.needs_no_plan(message, &routes) {
+            let is_wanted = self.pass_on(&routes, message, publisher);
+            Ok(Distributed::not_stored(self.outcome_of(is_wanted, topic)))
+        } else {
+            let mut plan = std::mem::take(&mut self.plan);
+            let mut result = self.plan_routes(&routes, treatment, message, publisher, &mut plan);
+            let is_kept = message.qos() == Qos::AtMostOnce && plan.iter().any(|planned| planned.is_kept);
+            let patience =
+                if is_kept { self.patience_of_kept(decides, now) } else { self.patience(decides, now) };
+            if result.is_ok() && message.retain() && !to_queue {
+                result = self.retain(message, treatment, publisher.is_none(), now);
+            }
+            let result = result.map(|retained| {
+                let place = self.enqueue_planned(message, &mut plan, patience);
+                if is_kept && place.is_some() {
+                    self.owe_kept(patience);
+                }
+                if message.retain() && !to_queue && !self.retained_sync.is_unused() {
+                    self.note_retained(message, publisher, &plan, now);
+                }
+                self.offer_planned(message, &mut plan, now);
+                let outcome = self.outcome_of(!plan.is_empty(), topic);
+                let stored = place.is_some() || retained;
+                let place = place.filter(|_| !retained);
+                Distributed { outcome, stored, place, patience, in_memory: treatment.in_memory }
+            });
+            plan.clear();
+            self.plan = plan;
+            result
+        };
+        if let Some(key) = publisher.filter(|_| result.is_ok()) {
+            self.note_topic(key, topic, now);
+        }
+        if self.tap.is_open() && result.is_ok() {
+            let publisher = publisher.and_then(|key| self.sessions.get(key));
+            self.tap.see(message, publisher.map(|session| &session.client_id), now);
+        }
+        result
+    }
+
+    /// What the publisher hears of a message that was not refused. Counts those that nobody wants.
+    fn outcome_of(&mut self, is_wanted: bool, topic: &str) -> PublishOutcome {
+        if is_wanted {
+            return PublishOutcome::Accepted;
+        }
+        self.stats.published_to_nobody += u64::from(!is_sys(topic));
+        PublishOutcome::NoSubscribers
+    }
+
+    /// The message joins no queue and is not retained, so nothing can refuse it.
+    #[inline(always)]
+    fn needs_no_plan(&self, message: &Message, routes: &[Route]) -> bool {
+        let is_direct = |route: &Route| match route.sink {
+            // A rule with `keep_qos0` subscribes with QoS 1.
+            Sink::Session(key) => {
+                route.grant.qos == Qos::AtMostOnce || self.sessions[key].keep_qos0.is_none()
+            }
+            Sink::Group(_) => false,
+        };
+        message.qos() == Qos::AtMostOnce && !message.retain() && routes.iter().all(is_direct)
+    }
+
+    /// Delivers a message that [needs no plan](Self::needs_no_plan). Says whether anybody wants it.
+    fn pass_on(&mut self, routes: &[Route], message: &Message, publisher: Option<SessionKey>) -> bool {
+        let mut is_wanted = false;
+        for route in routes {
+            if let Sink::Session(key) = route.sink
+                && let Some(grant) = self.grant_for(key, route, message, publisher)
+            {
+                let subscription_ids = grant.subscription_ids.clone();
+                let options = DeliveryOptions { qos: Qos::AtMostOnce, retain: false, subscription_ids };
+                self.deliver_unqueued(key, message, options);
+                is_wanted = true;
+            }
+        }
+        is_wanted
+    }
+
+    /// How the session at the end of a route gets the message. `None`: it does not want it, or may not read it.
+    #[inline(always)]
+    fn grant_for<'a>(
+        &self,
+        key: SessionKey,
+        route: &'a Route,
+        message: &Message,
+        publisher: Option<SessionKey>,
+    ) -> Option<&'a Grant> {
+        let grant = if self.is_same_client(publisher, key) { route.own.as_ref()? } else { &route.grant };
+        (self.may_deliver(key, message) && self.selects(key, message)).then_some(grant)
+    }
+
+    /// Who gets the message, and how. Changes nothing.
+    pub(crate) fn plan_routes(
+        &self,
+        routes: &[Route],
+        treatment: Treatment,
+        message: &Message,
+        publisher: Option<SessionKey>,
+        plan: &mut Vec<Planned>,
+    ) -> Result<bool, PublishOutcome> {
+        let qos_max = if message.topic_bytes().starts_with(SYS_PREFIX.as_bytes()) {
+            Qos::AtMostOnce
+        } else {
+            message.qos()
+        };
+        for route in routes {
+            let mut planned = match route.sink {
+                Sink::Session(key) => {
+                    let Some(grant) = self.grant_for(key, route, message, publisher) else { continue };
+                    let (sink, queue) = self.queue_of_session(key, treatment);
+                    // An exactly-once handshake would have to be written.
+                    let own_max = if treatment.in_memory { Qos::AtLeastOnce } else { qos_max };
+                    let is_kept = qos_max == Qos::AtMostOnce && self.keeps_qos0(key, message.topic());
+                    let options = DeliveryOptions {
+                        qos: if is_kept { Qos::AtLeastOnce } else { grant.qos.min(qos_max).min(own_max) },
+                        retain: grant.retain_as_published && message.retain(),
+                        subscription_ids: grant.subscription_ids.clone(),
+                    };
+                    let queued = options.qos != Qos::AtMostOnce;
+                    let sink = if queued { sink } else { route.sink };
+                    Planned { sink, queue, queued, is_kept, seq: 0, options, fate: Verdict::Accept }
+                }
+                Sink::Group(key) => self.plan_group(key, message, qos_max),
+            };
+            if planned.queued {
+                planned.fate = self.fate(planned.queue, message, publisher.is_some() && !planned.is_kept)?;
+            }
+            plan.push(planned);
+        }
+        if self.space.is_tight() {
+            self.plan_space(plan, message, treatment, publisher.is_some())?;
+        }
+        Ok(false)
+    }
+
+    /// A named queue takes every message, QoS 0 too, but for those that are never stored.
+    fn plan_group(&self, key: GroupKey, message: &Message, qos_max: Qos) -> Planned {
+        let group = &self.groups[key];
+        let is_named = group.is_named();
+        let qos = if is_named { qos_max } else { group.qos_max().min(qos_max) };
+        let queued = qos != Qos::AtMostOnce || (is_named && !is_sys(message.topic()));
+        let options = DeliveryOptions { qos, retain: message.retain(), subscription_ids: None };
+        let (sink, queue) = (Sink::Group(key), group.queue());
+        Planned { sink, queue, queued, is_kept: false, seq: 0, options, fate: Verdict::Accept }
+    }
+
+    /// What the queue's own bounds make of the message; an error when the publisher is to keep it.
+    fn fate(&self, queue: QueueKey, message: &Message, can_refuse: bool) -> Result<Verdict, PublishOutcome> {
+        let Some(whole) = self.journal.whole() else { return self.fate_alone(queue, message, can_refuse) };
+        // It was planned as a part of its transaction: nothing of that is refused any more, and a queue gets all of it or nothing.
+        let since = self.spills.moving_since().unwrap_or(whole);
+        match self.fate_alone(queue, message, true) {
+            Err(_) => Ok(Verdict::Accept),
+            Ok(Verdict::DropNew) if self.queues[queue].has_joined_since(since) => Ok(Verdict::Accept),
+            fate => fate,
+        }
+    }
+
+    /// As [`fate`](Self::fate) of a message that is no part of a transaction.
+    pub(crate) fn fate_alone(
+        &self,
+        queue: QueueKey,
+        message: &Message,
+        can_refuse: bool,
+    ) -> Result<Verdict, PublishOutcome> {
+        let queue = &self.queues[queue];
+        match queue.verdict(message.size()) {
+            Verdict::Refuse if can_refuse => Err(PublishOutcome::QuotaExceeded),
+            Verdict::Refuse => Ok(Verdict::DropNew),
+            Verdict::DropOldest if queue.is_spilled() && queue.overshoot() >= DROP_OVERSHOOT_MESSAGES_MAX => {
+                Ok(Verdict::DropNew)
+            }
+            verdict => Ok(verdict),
+        }
+    }
+
+    /// The message can take its place among the retained ones, if it is to be one of them.
+    pub(crate) fn can_retain(&self, message: &Message, treatment: Treatment) -> bool {
+        let is_kept = message.retain() && !message.payload().is_empty() && !topic::is_queue(message.topic());
+        let finds_full = self.full && !treatment.in_memory && !is_sys(message.topic());
+        !is_kept || !finds_full && self.retained.has_room_for(message) && !self.is_too_large_to_keep(message)
+    }
+
+    /// The store writes a retained message twice: for its consumers, and as the last value of its topic.
+    fn is_too_large_to_keep(&self, message: &Message) -> bool {
+        u64::from(message.size()) * 2 > self.limits.storable_bytes_max()
+    }
+
+    /// Keeps or removes the topic's retained message; `true` when the store is to know.
+    fn retain(
+        &mut self,
+        message: &Message,
+        treatment: Treatment,
+        is_will: bool,
+        now: Now,
+    ) -> Result<bool, PublishOutcome> {
+        let stored = !is_sys(message.topic()) && !treatment.in_memory;
+        let key: Box<[u8]> = message.topic_bytes().into();
+        if message.payload().is_empty() {
+            let existed = self.retained.remove(message.topic()).is_some();
+            // What is gone already may be gone in memory alone, and what is not here may be in the store.
+            let changes =
+                stored && (existed || self.retains_more || !self.journal.is_durable(self.retained_at));
+            if changes {
+                self.retained_at = self.journal.moment();
+                self.journal.delete(Space::Retained, key);
+            }
+            return Ok(changes);
+        }
+        // A topic's last value takes the place of the one before, so it is kept while others find the disk full. And a will takes the place of
+        // its own row.
+        let finds_full = self.full && stored && !is_will;
+        let room = !(finds_full || stored && self.is_too_large_to_keep(message));
+        if !room || matches!(self.retained.set(message.clone()), SetOutcome::Refused(_)) {
+            self.stats.retained_refused += 1;
+            let can_refuse = !is_will && self.journal.whole().is_none();
+            return if can_refuse { Err(PublishOutcome::QuotaExceeded) } else { Ok(false) };
+        }
+        if message.expires().is_some() {
+            self.plan_retained_expiry(now);
+        }
+        if stored {
+            let mut value = Vec::with_capacity(message.size() as usize);
+            message.encode(&mut value);
+            self.retained_at = self.journal.moment();
+            self.journal.put(Space::Retained, key, value.into());
+            self.stats.retained_stored += 1;
+        }
+        Ok(stored)
+    }
+
+    /// Joins all queues in one operation; returns its place in the batch when it has to be durable.
+    fn enqueue_planned(
+        &mut self,
+        message: &Message,
+        plan: &mut [Planned],
+        patience: Patience,
+    ) -> Option<usize> {
+        let is_tight = self.space.is_tight();
+        if is_tight {
+            self.displace_for(plan, message);
+        }
+        let mut targets = Targets::new();
+        for planned in plan.iter_mut().filter(|planned| planned.queued) {
+            if !self.admit(planned.queue, planned.fate, message) {
+                continue;
+            }
+            planned.seq =
+                self.append(planned.queue, Inflow::Matched, message, &planned.options, &mut targets);
+        }
+        if targets.is_empty() {
+            return None;
+        }
+        if is_tight {
+            self.count_joined(plan, message);
+        }
+        let place = self.journal.enqueue(message.clone(), targets);
+        if patience != Patience::No {
+            self.journal.note_place(place);
+        }
+        // What is stored for want of memory alone need not be durable before it is acknowledged.
+        let lasts = |planned: &Planned| planned.joined() && self.queues[planned.queue].is_lasting();
+        let waits = plan.iter().any(lasts) || !self.journal.need_not_wait(message.size());
+        waits.then_some(place)
+    }
+
+    /// Carries out a verdict; `false` when the message is dropped for this queue.
+    pub(crate) fn admit(&mut self, queue: QueueKey, verdict: Verdict, message: &Message) -> bool {
+        match verdict {
+            Verdict::DropNew | Verdict::Refuse => {
+                self.drop_new(queue, self.cause_of_no_room(queue, message), message);
+                return false;
+            }
+            Verdict::DropOldest => self.make_room(queue, message.size()),
+            Verdict::Accept | Verdict::Replace | Verdict::ReplaceLike => {}
+        }
+        true
+    }
+
+    /// The message joins one queue's tail; a durable queue becomes one more target.
+    pub(crate) fn append(
+        &mut self,
+        queue: QueueKey,
+        inflow: Inflow,
+        message: &Message,
+        options: &DeliveryOptions,
+        targets: &mut Targets,
+    ) -> Seq {
+        let queue = &mut self.queues[queue];
+        let seq = queue.append(inflow, message.size(), message.published(), self.journal.moment());
+        self.stats.enqueued += 1;
+        if let Some(id) = queue.id() {
+            targets.push(Target { queue: id, seq, options: options.clone() });
+        }
+        seq
+    }
+
+    pub(crate) fn offer_planned(&mut self, message: &Message, plan: &mut [Planned], now: Now) {
+        for planned in plan {
+            let options = std::mem::take(&mut planned.options);
+            match (planned.sink, planned.queued) {
+                (Sink::Session(key), false) => self.deliver_unqueued(key, message, options),
+                (Sink::Group(key), false) => self.deliver_unqueued_to_member(key, message),
+                _ if planned.seq == 0 => {}
+                (Sink::Session(key), _) => self.offer(key, planned.seq, message, options),
+                (Sink::Group(key), _) if is_memory(&self.groups[key]) => {
+                    self.offer_in_memory(key, planned.seq, message, options, now);
+                }
+                (Sink::Group(key), _) => self.offer_group(key, planned.seq, message, options, now),
+            }
+            if let Some(at) = message.expires().filter(|_| planned.seq > 0) {
+                self.note_expiry(planned.queue, at, now);
+            }
+        }
+    }
+
+    /// Drops the oldest waiting messages of a queue until one of `size` bytes fits.
+    fn make_room(&mut self, queue: QueueKey, size: u32) {
+        while self.queues[queue].verdict(size) == Verdict::DropOldest {
+            if !self.drop_oldest(queue, DropCause::QueueFull) {
+                break;
+            }
+        }
+    }
+}
+
+/// Subscription identifiers of one subscription.
+pub(crate) fn one_id(id: Option<u32>) -> Option<Arc<[u32]>> {
+    id.map(|id| Arc::from([id]))
+}

@@ -1,0 +1,175 @@
+//! Sending retained messages to new subscriptions, a slice at a time.
+//!
+//! A subscription to a hundred thousand retained topics must neither stop the broker nor fill a client's outbox: slices come
+//! one per turn, and a session whose queue already holds a backlog or is half full, or whose connection is slow, waits.
+
+use tidegate_model::api::table::SessionKey;
+use tidegate_model::link::ledger::Inflow;
+use tidegate_model::message::{DeliveryOptions, Message, Qos};
+use tidegate_model::storage::Targets;
+use tidegate_model::time::Now;
+
+use crate::Broker;
+use crate::operate::tap::WatchError;
+use crate::router::{RetainedSlice, Sink};
+use crate::session::RetainedJob;
+
+/// Messages of one slice.
+const SLICE_MESSAGES_MAX: usize = 128;
+/// Bytes of one slice; one message is always sent.
+const SLICE_BYTES_MAX: u64 = 64 << 10;
+/// Slices of one turn.
+const SLICES_PER_TURN_MAX: usize = 8;
+/// Unsettled messages of a session from which on its retained messages wait.
+const BACKLOG_MESSAGES_MAX: u64 = 1024;
+
+impl Broker {
+    /// Some of the retained messages that `filter` matches, behind the topic `after`, for an operator. There may be more even if it is none:
+    /// see [`Retained::matching_after`](crate::router::Retained::matching_after).
+    ///
+    /// # Errors
+    /// When it is no filter of messages.
+    pub fn look_at_retained(
+        &self,
+        filter: &str,
+        after: Option<&str>,
+        messages_max: usize,
+        now: Now,
+    ) -> Result<RetainedSlice, WatchError> {
+        let filter = self.filter_to_watch(filter)?;
+        let mut slice = self.retained.matching_after(&filter, after, messages_max.max(1));
+        slice.messages.retain(|message| !message.is_expired(&self.calendar, now.wall));
+        Ok(slice)
+    }
+
+    /// The session may have retained messages to send, and may be able to take them.
+    #[inline]
+    pub(crate) fn wake_retained(&mut self, key: SessionKey) {
+        let session = &self.sessions[key];
+        if session.retained_jobs.is_empty() || session.retained_queued || !self.takes_retained(key) {
+            return;
+        }
+        self.sessions[key].retained_queued = true;
+        self.retained_ready.push_back(key);
+    }
+
+    fn takes_retained(&self, key: SessionKey) -> bool {
+        let session = &self.sessions[key];
+        let queue = &self.queues[session.queue];
+        let qos = session.retained_jobs.front().map_or(Qos::AtMostOnce, |job| job.qos);
+        let stored = qos != Qos::AtMostOnce;
+        session.ready().is_some()
+            && session.waiting == 0
+            && queue.messages_to_send() < BACKLOG_MESSAGES_MAX
+            && (self.memory_of_session(key) as u64) < SLICE_BYTES_MAX
+            && !(self.full && stored && !queue.is_volatile())
+            && self.slice_messages_max(key, qos) > 0
+    }
+
+    /// Messages of the next slice; 0: the client's queue is half full. If it is a quarter full, there is one at a time: each acknowledgement makes
+    /// room for one, and a look for more would be in vain.
+    pub(crate) fn slice_messages_max(&self, key: SessionKey, qos: Qos) -> usize {
+        let session = &self.sessions[key];
+        let in_memory = session.memory.map(|group| self.groups[group].queue());
+        let have_room = |times: u64| {
+            let mut queues = [Some(session.queue), in_memory].into_iter().flatten();
+            queues.all(|queue| self.queues[queue].has_room_to_spare(times, 0))
+        };
+        if qos == Qos::AtMostOnce || have_room(4) { SLICE_MESSAGES_MAX } else { usize::from(have_room(2)) }
+    }
+
+    /// Sends some slices; sessions take turns.
+    pub(crate) fn run_retained(&mut self, now: Now) {
+        for _ in 0..SLICES_PER_TURN_MAX {
+            let Some(key) = self.retained_ready.pop_front() else { return };
+            let Some(session) = self.sessions.get_mut(key) else { continue };
+            if !std::mem::take(&mut session.retained_queued) {
+                continue;
+            }
+            if self.takes_retained(key) && self.send_slice(key, now) {
+                self.wake_retained(key);
+            }
+        }
+    }
+
+    /// Returns whether more may follow at once. Otherwise it waits until the client has taken something.
+    fn send_slice(&mut self, key: SessionKey, now: Now) -> bool {
+        let Some(mut job) = self.sessions[key].retained_jobs.pop_front() else { return true };
+        let most = self.slice_messages_max(key, job.qos).max(1);
+        let RetainedSlice { messages, mut resume } =
+            self.retained.matching_after(&job.filter, job.after.as_deref(), most);
+        let (mut bytes, mut has_room) = (0, true);
+        for (at, message) in messages.iter().enumerate() {
+            if message.is_expired(&self.calendar, now.wall) {
+                continue;
+            }
+            has_room = self.send_retained(key, message, &job, now);
+            if !has_room {
+                resume = if at > 0 { Some(messages[at - 1].topic().into()) } else { job.after.take() };
+                break;
+            }
+            bytes += u64::from(message.size());
+            if bytes >= SLICE_BYTES_MAX && at + 1 < messages.len() {
+                resume = Some(message.topic().into());
+                break;
+            }
+        }
+        if resume.is_some() || !has_room {
+            job.after = resume;
+            self.sessions[key].retained_jobs.push_front(job);
+        }
+        has_room
+    }
+
+    /// `false`: the client's queue is half full. The rest is for what is new, which would be refused or dropped there.
+    fn send_retained(&mut self, key: SessionKey, message: &Message, job: &RetainedJob, now: Now) -> bool {
+        if !self.may_deliver(key, message) {
+            return true;
+        }
+        let sys = super::publish::is_sys(message.topic());
+        let is_kept = message.qos() == Qos::AtMostOnce && self.keeps_qos0(key, message.topic());
+        let published = if is_kept { Qos::AtLeastOnce } else { message.qos() };
+        let qos = if sys { Qos::AtMostOnce } else { job.qos.min(published) };
+        let options = DeliveryOptions { qos, retain: true, subscription_ids: job.ids.clone() };
+        if qos == Qos::AtMostOnce {
+            self.deliver_unqueued_as(key, Inflow::RetainedResent, message, options);
+            return true;
+        }
+        self.enqueue_retained(key, message, options, now)
+    }
+
+    /// A retained value joins the queue that newer values join, so that none of them comes first. `false`: that is
+    /// half full.
+    pub(crate) fn enqueue_retained(
+        &mut self,
+        key: SessionKey,
+        message: &Message,
+        mut options: DeliveryOptions,
+        now: Now,
+    ) -> bool {
+        let mut treatment = self.treatment_of(message.topic());
+        treatment.in_memory |= super::publish::is_sys(message.topic());
+        if treatment.in_memory {
+            self.make_memory_queue(key);
+            options.qos = Qos::AtLeastOnce;
+        }
+        let (sink, queue) = self.queue_of_session(key, treatment);
+        if !self.queues[queue].has_room_to_spare(2, message.size()) {
+            return false;
+        }
+        let verdict = self.queues[queue].verdict(message.size());
+        if !self.admit(queue, verdict, message) {
+            return true;
+        }
+        let mut targets = Targets::new();
+        let seq = self.append(queue, Inflow::RetainedResent, message, &options, &mut targets);
+        if !targets.is_empty() {
+            self.journal.enqueue(message.clone(), targets);
+        }
+        match sink {
+            Sink::Group(group) => self.offer_in_memory(group, seq, message, options, now),
+            Sink::Session(key) => self.offer(key, seq, message, options),
+        }
+        true
+    }
+}

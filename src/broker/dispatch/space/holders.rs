@@ -1,0 +1,282 @@
+//! Watches the queues that hold much: removes what has expired there, and finds the clients that take nothing.
+//!
+//! Bounds: an entry for each queue that is not nearly empty. All queues are looked at when a disk's percentage changes, and once a second while a
+//! disk is half full.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use tidegate_model::api::table::{QueueKey, SessionKey};
+use tidegate_model::api::{CloseReason, SessionExpiry};
+use tidegate_model::refusals::Cause;
+use tidegate_model::storage::Room;
+use tidegate_model::time::{Mono, Now};
+
+use super::files::FileId;
+use super::{FILLING_PERCENT, NEARLY_EMPTY_BYTES, SCARCE_PERCENT};
+use crate::Broker;
+use crate::queue::expiry::Pass;
+use crate::queue::{Load, Owner, Queue};
+
+/// Time between two looks at a disk that is watched.
+const LOOK_MILLIS: u64 = 1_000;
+/// A consumer that acknowledges nothing for so long is stalled.
+const STALL_MILLIS: u64 = 30_000;
+/// It is sooner, if a quarter of the room has joined its queue meanwhile.
+const FLOODED_STALL_MILLIS: u64 = 3_000;
+/// A consumer takes next to nothing if its queue grows by so many times what it acknowledges.
+const TRICKLE_TIMES: u64 = 10;
+/// A queue holds much from this part of the room on.
+const MUCH_PART: u64 = 20;
+/// A session gives way until the disk is so many percent below the mark at which it began.
+const SLACK_PERCENT: u8 = 3;
+/// The largest queues, whose first messages stay in memory for a look at their expiry.
+const SWEPT_MAX: usize = 16;
+
+/// The queues that are not nearly empty, as of the last look.
+#[derive(Debug, Default)]
+pub(super) struct Holders {
+    all: BTreeMap<QueueKey, Holder>,
+    /// The largest ones on disks that are watched.
+    swept: Vec<QueueKey>,
+    /// Some disk is watched.
+    is_watching: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Holder {
+    serial: u32,
+    /// When it became a holder.
+    first: Progress,
+    /// When its consumer was last seen to acknowledge something, or to be offline.
+    last: Progress,
+    is_stalled: bool,
+    /// It is a stalled session's, and fills the disk.
+    is_to_give_way: bool,
+    /// While its file is full: what its consumer acknowledges beyond so many bytes is room for new messages of this queue.
+    freed_from: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Progress {
+    at: Mono,
+    bytes: u64,
+    settled_bytes: u64,
+    /// Its consumer is connected, and its next messages are not in a file that is away.
+    can_take: bool,
+}
+
+impl Holders {
+    pub(super) fn keys(&self) -> impl Iterator<Item = QueueKey> {
+        self.all.keys().copied()
+    }
+
+    /// Its consumer is connected and acknowledges nothing.
+    pub(super) fn is_stalled(&self, key: QueueKey, queue: &Queue) -> bool {
+        self.get(key, queue).is_some_and(|holder| holder.is_stalled && holder.has_not_moved(queue))
+    }
+
+    /// Bytes that the queue's consumer has freed since the file is full, and that no new message has taken.
+    pub(super) fn freed_bytes(&self, key: QueueKey, queue: &Queue) -> u64 {
+        let from = self.get(key, queue).and_then(|holder| holder.freed_from);
+        from.map_or(0, |from| queue.settled_bytes().saturating_sub(from))
+    }
+
+    /// A message has joined the queue.
+    pub(super) fn use_freed(&mut self, key: QueueKey, queue: &Queue, size: u32) {
+        if let Some(from) = self.all.get_mut(&key).and_then(|holder| holder.freed_from.as_mut()) {
+            *from = (*from + u64::from(size)).min(queue.settled_bytes());
+        }
+    }
+
+    fn get(&self, key: QueueKey, queue: &Queue) -> Option<&Holder> {
+        self.all.get(&key).filter(|holder| holder.serial == queue.serial())
+    }
+}
+
+impl Holder {
+    fn new(serial: u32, now: Progress) -> Self {
+        Self { serial, first: now, last: now, is_stalled: false, is_to_give_way: false, freed_from: None }
+    }
+
+    fn has_not_moved(&self, queue: &Queue) -> bool {
+        self.last.settled_bytes == queue.settled_bytes()
+    }
+
+    fn follow(&mut self, now: Progress, room: Option<Room>, is_full: bool) {
+        if !now.can_take || !self.last.can_take || now.settled_bytes != self.last.settled_bytes {
+            self.last = now;
+        }
+        let has_waited = |millis| now.at >= self.last.at.plus_millis(millis);
+        let is_flooded = room.is_some_and(|room| now.bytes.saturating_sub(self.last.bytes) > room.total / 4);
+        self.is_stalled = has_waited(STALL_MILLIS)
+            || is_flooded && (now.settled_bytes == 0 || has_waited(FLOODED_STALL_MILLIS));
+        self.freed_from = is_full.then(|| self.freed_from.unwrap_or(now.settled_bytes));
+    }
+
+    fn takes_next_to_nothing(&self, queue: &Queue) -> bool {
+        let taken = queue.settled_bytes() - self.first.settled_bytes;
+        taken.saturating_mul(TRICKLE_TIMES) < queue.bytes().saturating_sub(self.first.bytes)
+    }
+}
+
+impl Broker {
+    /// Looks after the disks, if that is due.
+    #[inline]
+    pub(crate) fn tick_space(&mut self, now: Now) {
+        if self.space.next_look.is_some_and(|at| at <= now.mono) {
+            self.space.next_look = None;
+            self.space.has_moved = false;
+            self.note_durable(now);
+            self.look_after_space(now);
+            self.make_room_for_waiting();
+        }
+    }
+
+    /// Some disk is so full that expired messages are worth a look each second.
+    pub(crate) fn is_short_of_disk(&self) -> bool {
+        self.space.holders.is_watching
+    }
+
+    /// The queue's first messages are looked at each second, whoever consumes it.
+    pub(crate) fn is_swept(&self, key: QueueKey) -> bool {
+        self.space.holders.swept.contains(&key)
+    }
+
+    /// The queue is a session's that fills its disk, and is still offline or has acknowledged nothing since.
+    pub(super) fn is_to_give_way(&self, key: QueueKey) -> bool {
+        let Some(queue) = self.queues.get(key) else { return false };
+        let holder = self.space.holders.get(key, queue).filter(|holder| holder.is_to_give_way);
+        holder.is_some_and(|holder| {
+            holder.has_not_moved(queue) && (holder.is_stalled || !self.is_connected(key))
+        })
+    }
+
+    /// The first three steps of the rule.
+    #[inline(never)]
+    pub(super) fn look_after_space(&mut self, now: Now) {
+        if self.failed || self.stopping {
+            return;
+        }
+        let largest = self.find_holders(now);
+        let watched = self.space.files.all().filter(|(_, file)| self.space.is_watched(file));
+        let watched: Vec<FileId> = watched.map(|(id, _)| id).collect();
+        let swept = largest.iter().filter(|(_, file)| watched.contains(file)).take(SWEPT_MAX);
+        self.space.holders.swept = swept.map(|(key, _)| *key).collect();
+        let was_watching = std::mem::replace(&mut self.space.holders.is_watching, !watched.is_empty());
+        if watched.is_empty() {
+            self.space.holders.all.values_mut().for_each(|holder| holder.is_to_give_way = false);
+            self.space.debts.forgive_all();
+            self.space.next_look = None;
+            return;
+        }
+        self.space.next_look.get_or_insert(now.mono.plus_millis(LOOK_MILLIS));
+        if !was_watching {
+            self.hasten_passes(now);
+        }
+        self.space.holders.swept.clone().into_iter().for_each(|key| self.begin_pass_now(key, now));
+        for id in self.space.files.all().map(|(id, _)| id).collect::<Vec<_>>() {
+            let there = largest.iter().filter(|(_, file)| *file == id).map(|(key, _)| *key);
+            self.find_stalled(id, &there.collect::<Vec<_>>());
+        }
+        largest.into_iter().for_each(|(key, id)| self.disconnect_if_stalled(key, id, now));
+    }
+
+    /// Brings the list up to date. Returns the holders with their files, the largest first.
+    fn find_holders(&mut self, now: Now) -> Vec<(QueueKey, FileId)> {
+        let before = std::mem::take(&mut self.space.holders.all);
+        let holds = |queue: &Queue| !queue.is_volatile() && queue.bytes() >= NEARLY_EMPTY_BYTES;
+        let mut found = Vec::new();
+        for (key, queue) in self.queues.iter().filter(|(_, queue)| holds(queue)) {
+            let (bytes, settled_bytes) = (queue.bytes(), queue.settled_bytes());
+            let progress = Progress {
+                at: now.mono,
+                bytes,
+                settled_bytes,
+                can_take: self.is_connected(key) && queue.load() != Load::Away,
+            };
+            let known = before.get(&key).copied().filter(|holder| holder.serial == queue.serial());
+            let mut holder = known.unwrap_or_else(|| Holder::new(queue.serial(), progress));
+            let id = self.file_of(queue);
+            holder.follow(progress, self.space.files[id].room(), self.space.files[id].is_full());
+            self.space.holders.all.insert(key, holder);
+            found.push((key, id));
+        }
+        // Among equals a session holds the most.
+        found.sort_by_key(|(key, _)| (Reverse(self.queues[*key].bytes()), !self.is_of_sessions(*key)));
+        found
+    }
+
+    /// Finds the sessions that are to give way in one file. `there`: its holders, the largest first.
+    fn find_stalled(&mut self, id: FileId, there: &[QueueKey]) {
+        let (room, percent) =
+            (self.space.files[id].room().unwrap_or_default(), self.space.files[id].percent());
+        let bytes_of = |key: &QueueKey| self.queues.get(*key).map_or(0, Queue::bytes);
+        let much = (there.first().map_or(0, bytes_of) / 8 * 7).min(room.total / MUCH_PART);
+        // Only those that give way hold more.
+        let mut holds_most = true;
+        for &key in there {
+            let Some((queue, holder)) = self.queues.get(key).zip(self.space.holders.all.get(&key)) else {
+                continue;
+            };
+            let is_stalled = queue.is_lasting()
+                && self.is_of_sessions(key)
+                && (holder.is_stalled || !self.is_connected(key));
+            let fills =
+                holds_half(queue, room) || percent >= FILLING_PERCENT && holds_most && queue.bytes() >= much;
+            let gives_way = match holder.is_to_give_way {
+                true => is_stalled && (fills || percent >= FILLING_PERCENT - SLACK_PERCENT),
+                // What has expired goes first.
+                false => is_stalled && fills && queue.pass != Pass::Reading,
+            };
+            holds_most &= gives_way;
+            self.space.holders.all.entry(key).and_modify(|holder| holder.is_to_give_way = gives_way);
+        }
+    }
+
+    /// Ends the connections of clients that have nothing but a connection to lose, hold much, and take nothing.
+    fn disconnect_if_stalled(&mut self, key: QueueKey, id: FileId, now: Now) {
+        let Some(queue) = self.queues.get(key) else { return };
+        let Some(holder) = self.space.holders.get(key, queue) else { return };
+        let (room, percent) =
+            (self.space.files[id].room().unwrap_or_default(), self.space.files[id].percent());
+        let is_short = holds_half(queue, room) || percent >= FILLING_PERCENT.min(self.space.lowest_part);
+        let trickles = percent >= SCARCE_PERCENT
+            && queue.bytes() >= room.total / MUCH_PART
+            && holder.takes_next_to_nothing(queue);
+        if !(holder.is_stalled && is_short || trickles) || queue.pass == Pass::Reading {
+            return;
+        }
+        let detail = format!("{} messages wait for it, and the disk is {percent} % full", queue.messages());
+        for session in self.transient_consumers(key) {
+            self.notice(session, "", |_| (Cause::Stalled, detail.clone()));
+            self.close(session, CloseReason::QuotaExceeded, now);
+            self.journal.make_urgent();
+        }
+    }
+
+    /// The sessions with whose connections the queue ends.
+    fn transient_consumers(&self, key: QueueKey) -> Vec<SessionKey> {
+        let ends = |session: SessionKey| self.sessions[session].expiry == SessionExpiry::WithConnection;
+        match self.queues[key].owner() {
+            Owner::Session(session) if ends(session) && !self.is_of_bridge(key) => vec![session],
+            Owner::Group(group) if self.queues[key].is_scratch() => {
+                self.groups[group].members().iter().map(|member| member.session).collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    /// The queue is a client's, or a shared subscription's: neither a bridge's nor a named one.
+    fn is_of_sessions(&self, key: QueueKey) -> bool {
+        match self.queues[key].owner() {
+            Owner::Session(_) => !self.is_of_bridge(key),
+            Owner::Group(group) => !self.groups[group].is_named(),
+        }
+    }
+}
+
+/// Compressed messages take less of the disk than their size.
+fn holds_half(queue: &Queue, room: Room) -> bool {
+    room.total > 0 && queue.bytes().min(room.used) >= room.total / 2
+}

@@ -1,0 +1,114 @@
+//! Volatile queues that get a copy in the store: because somebody who outlives the process takes part, or for want of memory.
+
+use tidegate_model::api::DeliveryId;
+use tidegate_model::api::table::{QueueKey, SessionKey};
+use tidegate_model::storage::{QueueId, Seq, Target, Targets};
+
+use crate::Broker;
+use crate::queue::window::Entry;
+use crate::queue::{Owner, Queue};
+use crate::session::transaction::Action;
+
+/// So many queues at a time wait in the scratch file, where each has its own copy of a message.
+const SCRATCH_FILE_QUEUES_MAX: usize = 4;
+
+/// A message that is under way: its number, its session and its delivery.
+type Held = (Seq, SessionKey, DeliveryId);
+
+/// A message that is under way has another number: its session, its delivery, the number that it had and the new one.
+type Renumbered = (SessionKey, DeliveryId, Seq, Seq);
+
+impl Broker {
+    /// The messages of a volatile queue are stored from now on, under new numbers. A session's own deliveries under way are
+    /// not: if its connection breaks, they end with it. With `scratch` the copy is for want of memory only.
+    pub(crate) fn promote_queue(&mut self, key: QueueKey, scratch: bool) {
+        let id = self.next_queue;
+        self.next_queue = QueueId(id.0.checked_add(1).expect("a queue each second lasts 136 years"));
+        if scratch && self.may_use_scratch_file(key) {
+            self.journal.create_scratch(id);
+        } else {
+            self.journal.create_queue(id);
+        }
+        self.queue_keys.insert(id, key);
+        let (held, entries, mut renumbered) = self.held_of(key);
+        let queue = &mut self.queues[key];
+        let unstored = u64::from(queue.unsettled()) - entries.len() as u64;
+        let all = queue.promote(id, scratch, entries, unstored, &mut self.budget);
+        for (at, mut entry) in all.into_iter().enumerate() {
+            let old = std::mem::replace(&mut entry.seq, at as Seq + 1);
+            let target = Target { queue: id, seq: entry.seq, options: entry.options.clone() };
+            self.journal.enqueue(entry.message.clone(), Targets::from_elem(target, 1));
+            let holder = held.binary_search_by_key(&old, |(seq, ..)| *seq).ok().map(|at| held[at]);
+            if let Some((_, session, delivery)) = holder {
+                renumbered.push((session, delivery, old, entry.seq));
+            }
+            queue.readmit(entry, holder.is_some(), self.journal.moment(), &mut self.budget);
+        }
+        self.renumber(key, renumbered);
+        self.place_queue(key);
+    }
+
+    /// The queue ends with the process whatever happens, and few others have copies of the same messages in the scratch file. In the ring many
+    /// queues share one.
+    fn may_use_scratch_file(&self, key: QueueKey) -> bool {
+        let is_own = |queue: &Queue| matches!(queue.owner(), Owner::Session(_));
+        let others = self.queues.iter().filter(|(_, queue)| queue.is_scratch() && is_own(queue));
+        is_own(&self.queues[key]) && others.count() < SCRATCH_FILE_QUEUES_MAX
+    }
+
+    /// What is under way of a queue and may come back to it. What may not come back is to get the number 0.
+    fn held_of(&self, key: QueueKey) -> (Vec<Held>, Vec<Entry>, Vec<Renumbered>) {
+        let queue_ref = self.queue_ref(key);
+        let own = match self.queues[key].owner() {
+            Owner::Session(session) => Some(session),
+            Owner::Group(_) => None,
+        };
+        let (mut held, mut entries, mut gone) = (Vec::<Held>::new(), Vec::new(), Vec::new());
+        let sessions = self.sessions.iter().filter(|(session, _)| own.is_none_or(|own| own == *session));
+        for (session_key, session) in sessions {
+            for slot in session.inflight.iter().filter(|slot| slot.queue == queue_ref) {
+                let Some(kept) = &slot.held else {
+                    gone.push((session_key, slot.id, slot.seq, 0));
+                    continue;
+                };
+                held.push((slot.seq, session_key, slot.id));
+                let (message, options) = (kept.message.clone(), kept.options.clone());
+                entries.push(Entry { seq: slot.seq, message, options });
+            }
+        }
+        held.sort_unstable();
+        (held, entries, gone)
+    }
+
+    /// Tells the new numbers of the queue's messages to those who hold them, and to open transactions that are going to settle them.
+    fn renumber(&mut self, key: QueueKey, mut renumbered: Vec<Renumbered>) {
+        for &(session, delivery, _, new) in &renumbered {
+            self.sessions[session].inflight.set_seq(delivery, new);
+        }
+        renumbered.sort_unstable();
+        let (queue_ref, conns) = (self.queue_ref(key), &self.conns);
+        for (own, session) in self.sessions.iter_mut() {
+            let transactions = session.transactions.iter_mut().flat_map(|all| all.values_mut());
+            for action in transactions.flat_map(|transaction| transaction.actions.iter_mut()) {
+                let Action::Settle { of, delivery, queue, seq, .. } = action else { continue };
+                let holder = of.map_or(Some(own), |conn| conns.get(&conn).copied());
+                let is_meant = |&(session, id, old, _): &Renumbered| {
+                    (Some(session), id, old).cmp(&(holder, *delivery, *seq))
+                };
+                if *queue == queue_ref
+                    && let Ok(at) = renumbered.binary_search_by(is_meant)
+                {
+                    *seq = renumbered[at].3;
+                }
+            }
+        }
+    }
+
+    /// A scratch queue that has become empty, or fits into memory again, needs the store no longer.
+    pub(crate) fn demote_queue(&mut self, key: QueueKey) {
+        if let Some(id) = self.queues[key].demote(&mut self.budget) {
+            self.queue_keys.remove(&id);
+            self.journal.delete_queue(id);
+        }
+    }
+}

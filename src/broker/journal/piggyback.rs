@@ -1,0 +1,84 @@
+//! Rows that are worth no write of their own: they go with the next batch that somebody waits for, which is written anyway.
+//!
+//! Bound: [`RIDERS_MAX`] rows; the newest value of each.
+
+use tidegate_model::storage::{Op, Space};
+
+use super::Journal;
+
+/// Rows that may wait for a batch. The oldest one makes room.
+const RIDERS_MAX: usize = 64;
+
+impl Journal {
+    /// As [`put`](Self::put), but nothing is written for the sake of this row alone. It is lost if nothing else is written any more.
+    pub fn put_with_next(&mut self, space: Space, key: Box<[u8]>, value: Box<[u8]>) {
+        let is_same = |op: &Op| matches!(op, Op::Put { space: other, key: known, .. } if *other == space && *known == key);
+        self.riders.retain(|op| !is_same(op));
+        if self.riders.len() >= RIDERS_MAX {
+            self.riders.remove(0);
+        }
+        self.riders.push(Op::Put { space, key, value });
+    }
+
+    /// Nothing is written for the sake of these operations, and nothing is written without them.
+    pub fn set_preamble(&mut self, ops: Vec<Op>) {
+        self.preamble = ops;
+    }
+
+    #[cold]
+    pub(super) fn take_preamble(&mut self, ops: &mut Vec<Op>) {
+        ops.splice(..0, std::mem::take(&mut self.preamble));
+    }
+
+    /// A batch goes: the riders go with it.
+    pub(super) fn take_riders(&mut self, ops: &mut Vec<Op>) {
+        for op in self.riders.drain(..) {
+            if let Op::Put { key, value, .. } = &op {
+                self.memory += size_of::<Op>() + key.len() + value.len();
+            }
+            ops.push(op);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tidegate_model::time::Now;
+
+    use super::*;
+
+    #[test]
+    fn a_preamble_waits_for_the_next_batch_of_any_kind_and_comes_first() {
+        let mut journal = Journal::new(0);
+        journal.set_preamble(vec![Op::Delete { space: Space::Broker, key: [7].into() }]);
+        assert!(journal.take_batch(Now::default()).is_none());
+        journal.put(Space::Broker, [1].into(), [0].into());
+        assert!(matches!(
+            journal.take_batch(Now::default()).unwrap().ops[..],
+            [Op::Delete { .. }, Op::Put { .. }]
+        ));
+        assert!(journal.preamble.is_empty());
+    }
+
+    #[test]
+    fn a_row_that_is_worth_no_write_goes_with_the_next_one() {
+        let mut journal = Journal::new(0);
+        for value in [1, 2] {
+            journal.put_with_next(Space::Broker, [7].into(), [value].into());
+        }
+        assert!(journal.take_batch(Now::default()).is_none() && journal.memory() == 0);
+        journal.put(Space::Broker, [1].into(), [0].into());
+        assert_eq!(journal.take_batch(Now::default()).unwrap().ops.len(), 1, "nobody waits for this one");
+        journal.put(Space::Broker, [1].into(), [1].into());
+        journal.make_urgent();
+        let batch = journal.take_batch(Now::default()).unwrap();
+        let values = batch.ops.iter().map(|op| match op {
+            Op::Put { value, .. } => value[0],
+            other => panic!("{other:?}"),
+        });
+        assert_eq!(values.collect::<Vec<_>>(), [1, 2]);
+        assert!(journal.riders.is_empty(), "it goes once");
+        (0..100).for_each(|key| journal.put_with_next(Space::Broker, [key].into(), [0].into()));
+        assert_eq!(journal.riders.len(), RIDERS_MAX);
+    }
+}

@@ -1,0 +1,251 @@
+//! What sessions here want below the filters that a link watches, so that the link asks its upstream for that and for nothing more.
+//!
+//! Each watched filter has the filters that its messages are wanted by, each with the number of subscriptions. Beyond
+//! [`WANTED_MAX`] of them only the subscriptions are counted; the filters are collected anew once few are left. The link hears of a
+//! change when it has asked, so at most one answer is under way. Subscriptions of links count for nothing.
+//!
+//! Bounds: [`WANTED_MAX`] filters for each watched one, of which a link has as many as it has rules.
+
+use std::collections::BTreeMap;
+
+use tidegate_model::api::table::SessionKey;
+use tidegate_model::api::{ClientEvent, ConnId};
+use tidegate_model::link::priority::Lane;
+use tidegate_model::time::Now;
+use tidegate_model::topic;
+
+use crate::Broker;
+use crate::dispatch::effects::Effect;
+use crate::journal::Moment;
+
+/// Filters below a watched one that are told apart.
+const WANTED_MAX: usize = 64;
+
+/// Everything that is watched.
+#[derive(Debug, Default)]
+pub(crate) struct Demand {
+    watchers: Vec<Watcher>,
+}
+
+#[derive(Debug)]
+struct Watcher {
+    session: SessionKey,
+    conn: ConnId,
+    watched: Vec<Watched>,
+    /// It waits for an answer.
+    is_asking: bool,
+    /// It has not heard of the last change.
+    is_news: bool,
+    /// It knows that an answer with a change is to come.
+    is_announced: bool,
+    /// Answers so far.
+    answers: u64,
+    /// When the subscriptions that it has not heard of are durable, and answered: then they have got the last values that are here.
+    after: Moment,
+}
+
+#[derive(Debug)]
+struct Watched {
+    filter: Box<str>,
+    wanted: Wanted,
+}
+
+#[derive(Debug)]
+enum Wanted {
+    /// By these filters, from so many subscriptions each.
+    Few(BTreeMap<Box<str>, usize>),
+    /// By so many subscriptions.
+    Many(usize),
+    /// By few again, which have to be collected.
+    Unknown,
+}
+
+impl Watched {
+    fn new(filter: &str) -> Self {
+        Self { filter: filter.into(), wanted: Wanted::Few(BTreeMap::new()) }
+    }
+
+    /// A subscription has come. `true`: the link would hear another answer now.
+    fn add(&mut self, filter: &str) -> bool {
+        let Some(both) = topic::intersection(&self.filter, filter) else { return false };
+        let filters = match &mut self.wanted {
+            Wanted::Unknown => return false,
+            Wanted::Many(subscriptions) => {
+                *subscriptions += 1;
+                return false;
+            }
+            Wanted::Few(filters) => filters,
+        };
+        let subscriptions = filters.entry(both.into()).or_default();
+        *subscriptions += 1;
+        let is_news = *subscriptions == 1;
+        if filters.len() > WANTED_MAX {
+            self.wanted = Wanted::Many(filters.values().sum());
+        }
+        is_news
+    }
+
+    /// A subscription has gone. `true`: the link would hear another answer now.
+    fn remove(&mut self, filter: &str) -> bool {
+        let Some(both) = topic::intersection(&self.filter, filter) else { return false };
+        match &mut self.wanted {
+            Wanted::Unknown => false,
+            Wanted::Many(subscriptions) => {
+                *subscriptions = subscriptions.saturating_sub(1);
+                // Half of the bound, so that one subscription more or less does not change the answer each time.
+                let are_few = *subscriptions <= WANTED_MAX / 2;
+                if are_few {
+                    self.wanted = Wanted::Unknown;
+                }
+                are_few
+            }
+            Wanted::Few(filters) => {
+                let Some(subscriptions) = filters.get_mut(&*both) else { return false };
+                *subscriptions -= 1;
+                let is_last = *subscriptions == 0;
+                if is_last {
+                    filters.remove(&*both);
+                }
+                is_last
+            }
+        }
+    }
+
+    /// What the link hears; `None`: too many filters to name them.
+    fn answer(&self) -> Option<Box<[Box<str>]>> {
+        match &self.wanted {
+            Wanted::Few(filters) => Some(filters.keys().cloned().collect()),
+            Wanted::Many(_) | Wanted::Unknown => None,
+        }
+    }
+}
+
+impl Broker {
+    /// A link wants to know who wants what below `filters`. The first answer of a connection comes at once, each other one when there
+    /// is news.
+    pub(crate) fn watch(&mut self, key: SessionKey, filters: &[Box<str>]) {
+        let Some(conn) = self.sessions[key].conn.filter(|_| self.sessions[key].internal) else { return };
+        match self.demand.watchers.iter_mut().find(|watcher| watcher.conn == conn) {
+            Some(watcher) => watcher.is_asking = true,
+            None => {
+                let watched = filters.iter().map(|filter| self.collect_demand(filter)).collect();
+                let watcher = Watcher {
+                    session: key,
+                    conn,
+                    watched,
+                    is_asking: true,
+                    is_news: true,
+                    is_announced: false,
+                    answers: 0,
+                    after: Moment::PAST,
+                };
+                self.demand.watchers.push(watcher);
+            }
+        }
+        self.tell_demand(Moment::PAST);
+    }
+
+    /// A subscription has joined the session.
+    pub(crate) fn is_wanted(&mut self, key: SessionKey, subscription: &str) {
+        self.note_demand(key, subscription, Watched::add);
+    }
+
+    /// A subscription has left the session.
+    pub(crate) fn is_unwanted(&mut self, key: SessionKey, subscription: &str) {
+        self.note_demand(key, subscription, Watched::remove);
+    }
+
+    fn note_demand(&mut self, key: SessionKey, subscription: &str, note: fn(&mut Watched, &str) -> bool) {
+        if self.demand.watchers.is_empty() || self.sessions[key].internal {
+            return;
+        }
+        for watcher in &mut self.demand.watchers {
+            for watched in &mut watcher.watched {
+                watcher.is_news |= note(watched, proper(subscription));
+            }
+        }
+    }
+
+    /// Tells links at once that new subscriptions have changed what they watch. The answer itself may wait for
+    /// the link or for the store, and later messages would overtake it.
+    pub(crate) fn announce_demand(&mut self, now: Now) {
+        for watcher in
+            self.demand.watchers.iter_mut().filter(|watcher| watcher.is_news && !watcher.is_announced)
+        {
+            if self.conns.get(&watcher.conn) != Some(&watcher.session) {
+                continue;
+            }
+            watcher.is_announced = true;
+            let link = &self.sessions[watcher.session].client_id;
+            let keys = Lane::ALL.into_iter().filter_map(|lane| self.clients.get(&*lane.queue_of(link)));
+            for conn in keys.filter_map(|key| self.sessions[*key].conn) {
+                let event = ClientEvent::WantedChanged { answer: watcher.answers + 1, at: now.wall };
+                self.effects.push(Effect::Client(conn, event));
+            }
+        }
+    }
+
+    /// Answers the links that have asked and for which there is news. To be called when all changes of a command are noted,
+    /// which are durable at the moment `after`.
+    pub(crate) fn tell_demand(&mut self, after: Moment) {
+        let mut watchers = std::mem::take(&mut self.demand.watchers);
+        // A link that is gone watches no more.
+        watchers.retain(|watcher| self.conns.get(&watcher.conn) == Some(&watcher.session));
+        for watcher in watchers.iter_mut().filter(|watcher| watcher.is_news) {
+            watcher.after = watcher.after.and(after);
+            if !watcher.is_asking {
+                continue;
+            }
+            (watcher.is_asking, watcher.is_news, watcher.is_announced) = (false, false, false);
+            watcher.answers += 1;
+            for watched in &mut watcher.watched {
+                if matches!(watched.wanted, Wanted::Unknown) {
+                    *watched = self.collect_demand(&watched.filter);
+                }
+            }
+            let filters = watcher.watched.iter().map(Watched::answer).collect();
+            let after = std::mem::replace(&mut watcher.after, Moment::PAST);
+            self.answer(watcher.session, after, ClientEvent::Wanted { filters });
+        }
+        self.demand.watchers = watchers;
+    }
+
+    /// Goes through all subscriptions but those of links, and through what named queues are bound to.
+    fn collect_demand(&self, filter: &str) -> Watched {
+        let mut watched = Watched::new(filter);
+        let clients = self.sessions.iter().filter(|(_, session)| !session.internal);
+        for subscription in clients.flat_map(|(_, session)| session.subscriptions.keys()) {
+            watched.add(proper(subscription));
+        }
+        for bound in self.limits.queue_defs.iter().flat_map(|def| &def.bind) {
+            watched.add(bound);
+        }
+        watched
+    }
+
+    /// Compares what is counted with a full scan.
+    #[cfg(any(test, feature = "simulation"))]
+    pub(crate) fn check_demand(&self) {
+        for watched in self.demand.watchers.iter().flat_map(|watcher| &watcher.watched) {
+            match (&watched.wanted, &self.collect_demand(&watched.filter).wanted) {
+                (Wanted::Few(counted), Wanted::Few(found)) => {
+                    assert_eq!(counted, found, "{}", watched.filter)
+                }
+                (Wanted::Many(counted), Wanted::Many(found)) => {
+                    assert_eq!(counted, found, "{}", watched.filter)
+                }
+                (Wanted::Many(counted), Wanted::Few(found)) => {
+                    assert_eq!(*counted, found.values().sum::<usize>(), "{}", watched.filter);
+                }
+                (Wanted::Few(_), _) => panic!("there are more than few below {}", watched.filter),
+                (Wanted::Unknown, _) | (_, Wanted::Unknown) => {}
+            }
+        }
+    }
+}
+
+/// The filter of a subscription, which may be a shared one.
+fn proper(subscription: &str) -> &str {
+    let shared = subscription.strip_prefix("$share/").and_then(|rest| rest.split_once('/'));
+    shared.map_or(subscription, |(_, filter)| filter)
+}

@@ -1,0 +1,66 @@
+//! What the datacenter asks this gateway through a link, and the answers.
+//!
+//! A question comes in as a message to [`ASK`], which no client can send and no client gets. A driver takes it with
+//! [`Broker::take_asks`] and answers with [`Broker::answer_ask`]: the answer goes to the link that brought the question and to nobody else.
+//! Neither is ever stored. Bounds: `ASKS_MAX` questions of `ASK_BYTES_MAX`.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use tidegate_model::api::table::SessionKey;
+use tidegate_model::link::ASK;
+use tidegate_model::message::{DeliveryOptions, Message};
+
+use crate::Broker;
+
+/// Questions that wait for the driver. More are forgotten: whoever asks hears nothing and asks again.
+const ASKS_MAX: usize = 8;
+/// Longest question.
+const ASK_BYTES_MAX: usize = 4096;
+
+/// A question.
+#[derive(Clone, Debug)]
+pub struct Ask {
+    /// The session of the link that brought it.
+    pub link: Arc<str>,
+    /// As it came.
+    pub message: Message,
+}
+
+/// Questions that wait.
+#[derive(Debug, Default)]
+pub(crate) struct Asks(VecDeque<Ask>);
+
+impl Broker {
+    /// The message is a question for the gateway itself. `false`: it goes its way.
+    #[inline]
+    pub(crate) fn takes_ask(&mut self, key: SessionKey, message: &Message) -> bool {
+        let session = &self.sessions[key];
+        if !session.internal || message.topic_bytes() != ASK.as_bytes() {
+            return false;
+        }
+        if self.asks.0.len() < ASKS_MAX && message.payload().len() <= ASK_BYTES_MAX {
+            self.asks.0.push_back(Ask { link: Arc::clone(&session.client_id), message: message.clone() });
+        }
+        true
+    }
+
+    /// A question waits.
+    #[must_use]
+    #[inline]
+    pub fn is_asked(&self) -> bool {
+        !self.asks.0.is_empty()
+    }
+
+    /// Questions since the last call.
+    pub fn take_asks(&mut self) -> impl Iterator<Item = Ask> + '_ {
+        self.asks.0.drain(..)
+    }
+
+    /// Gives an answer to a link, which loses it if its upstream is away. Its topic begins with [`ANSWERS`].
+    pub fn answer_ask(&mut self, link: &str, answer: &Message) {
+        if let Some(&key) = self.clients.get(link).filter(|key| self.sessions[**key].internal) {
+            self.deliver_unqueued(key, answer, DeliveryOptions::default());
+        }
+    }
+}

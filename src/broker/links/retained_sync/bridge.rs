@@ -1,0 +1,261 @@
+//! What one bridge knows about the retained values of its central brokers.
+
+use std::collections::BTreeSet;
+
+use smallvec::SmallVec;
+use tidegate_model::link::placement::fnv;
+use tidegate_model::link::retained::RetainedRule;
+use tidegate_model::link::sharding::BrokerList;
+use tidegate_model::storage::Space;
+use tidegate_model::time::Wall;
+
+use super::gaps::{CentralId, Change, Gaps};
+use super::prepare::target_of;
+use super::reports::Connection;
+use super::rows;
+use crate::journal::Journal;
+
+/// A central broker that never resumes a session gets all values at most once in this time, in milliseconds.
+const SWEEP_PAUSE_MILLIS: u64 = 3_600_000;
+/// Topics that a sweep remembers as confirmed. Further ones are sent twice.
+const SWEEP_SKIPS_MAX: usize = 32_768;
+
+/// One bridge that forwards retained values.
+#[derive(Debug)]
+pub(super) struct Bridge {
+    pub(super) name: Box<str>,
+    pub(super) rules: Vec<RetainedRule>,
+    /// The list of central brokers for which the gaps are complete.
+    pub(super) list: BrokerList,
+    pub(super) links: Vec<Link>,
+    pub(super) gaps: Gaps,
+    /// Forwarded topics whose present value came in over this bridge.
+    pub(super) inbound: BTreeSet<Box<str>>,
+    pub(super) deletions_missed: u64,
+    /// The bridge's row as the store has it.
+    pub(super) stored: Box<[u8]>,
+}
+
+/// One link of a bridge.
+#[derive(Debug)]
+pub(super) struct Link {
+    pub(super) client_id: Box<str>,
+    /// It only drains its queues.
+    pub(super) is_over: bool,
+    pub(super) home: Target,
+    /// Where the link was connected last, if not at home.
+    pub(super) standby: Option<Target>,
+    pub(super) connection: Option<Connection>,
+}
+
+/// A central broker as one link knows it.
+#[derive(Debug)]
+pub(super) struct Target {
+    pub(super) central: CentralId,
+    /// It may lack any value of the link's topics.
+    pub(super) sweep: Option<Sweep>,
+    /// It has lost the session again, and gets its sweep when the pause is over.
+    pub(super) is_deferred: bool,
+    /// It has resumed a session at some time, so a lost one is evidence.
+    pub(super) resumes: bool,
+    /// When a lost session last caused a sweep.
+    pub(super) swept_at: Option<Wall>,
+    /// It has said that it keeps no retained values.
+    pub(super) lacks_retain: bool,
+}
+
+/// The progress of sending all values. A restart begins it anew.
+#[derive(Debug, Default)]
+pub(super) struct Sweep {
+    /// The last topic that is done.
+    pub(super) after: Option<Box<str>>,
+    /// Hashes of the topics that were confirmed since it began.
+    confirmed: BTreeSet<u64>,
+}
+
+impl Sweep {
+    pub(super) fn confirm(&mut self, topic: &str) {
+        if self.confirmed.len() < SWEEP_SKIPS_MAX {
+            self.confirmed.insert(fnv(topic.as_bytes()));
+        }
+    }
+
+    pub(super) fn is_confirmed(&self, topic: &str) -> bool {
+        self.confirmed.contains(&fnv(topic.as_bytes()))
+    }
+}
+
+impl Target {
+    /// A central broker of which nothing is known.
+    pub(super) fn new(central: CentralId) -> Self {
+        let sweep = Some(Sweep::default());
+        Self { central, sweep, is_deferred: false, resumes: false, swept_at: None, lacks_retain: false }
+    }
+
+    /// Every value is still to be sent.
+    pub(super) fn awaits_everything(&self) -> bool {
+        self.sweep.as_ref().is_some_and(|sweep| sweep.after.is_none() && sweep.confirmed.is_empty())
+    }
+
+    /// It has accepted a login.
+    pub(super) fn login(&mut self, is_resumed: bool, now: Wall) {
+        self.resumes |= is_resumed;
+        self.is_deferred |= !is_resumed && !self.awaits_everything();
+        self.start_deferred(now);
+    }
+
+    /// Starts the sweep for a lost session if it is time. Otherwise returns the milliseconds until then.
+    pub(super) fn start_deferred(&mut self, now: Wall) -> Option<u64> {
+        if !self.is_deferred {
+            return None;
+        }
+        let passed = self.swept_at.filter(|_| !self.resumes).map(|at| now.millis_since(at));
+        if let Some(passed) = passed.filter(|passed| *passed < SWEEP_PAUSE_MILLIS) {
+            return Some(SWEEP_PAUSE_MILLIS - passed);
+        }
+        (self.sweep, self.is_deferred, self.swept_at) = (Some(Sweep::default()), false, Some(now));
+        None
+    }
+}
+
+impl Link {
+    /// The central broker in use, or used last.
+    pub(super) fn target(&self) -> &Target {
+        self.standby.as_ref().unwrap_or(&self.home)
+    }
+
+    pub(super) fn target_mut(&mut self) -> &mut Target {
+        self.standby.as_mut().unwrap_or(&mut self.home)
+    }
+
+    /// The central brokers for which the link's gaps are kept.
+    pub(super) fn targets(&self) -> impl Iterator<Item = &Target> {
+        std::iter::once(&self.home).chain(&self.standby)
+    }
+}
+
+impl Bridge {
+    pub(super) fn new(name: &str) -> Self {
+        Self {
+            name: name.into(),
+            rules: Vec::new(),
+            list: Vec::new(),
+            links: Vec::new(),
+            gaps: Gaps::new(name),
+            inbound: BTreeSet::new(),
+            deletions_missed: 0,
+            stored: Box::default(),
+        }
+    }
+
+    /// Its rules forward the topic with RETAIN.
+    pub(super) fn forwards(&self, topic: &str) -> bool {
+        target_of(&self.rules, topic).is_some()
+    }
+
+    /// It forwards the topic, and the present value did not come in over it.
+    pub(super) fn syncs(&self, topic: &str) -> bool {
+        self.forwards(topic) && !self.inbound.contains(topic)
+    }
+
+    /// Notes whether the present value of a topic came in over this bridge.
+    pub(super) fn set_inbound(
+        &mut self,
+        topic: &str,
+        is_inbound: bool,
+        is_stored: bool,
+        journal: &mut Journal,
+    ) {
+        if !is_inbound && self.inbound.remove(topic) {
+            journal.delete(Space::Broker, rows::inbound_key(&self.name, topic));
+        } else if is_inbound && !self.inbound.contains(topic) {
+            self.inbound.insert(topic.into());
+            if is_stored {
+                journal.put(Space::Broker, rows::inbound_key(&self.name, topic), [rows::VERSION].into());
+            }
+        }
+    }
+
+    /// The central brokers that need a change on a topic of this link. Any other one gets a sweep before it
+    /// is used for the topic, which brings values but no deletions.
+    pub(super) fn centrals_to_tell(&self, link: usize, is_deletion: bool) -> SmallVec<[CentralId; 4]> {
+        let link = &self.links[link];
+        let own = link.targets().filter(|target| !target.lacks_retain).map(|target| target.central);
+        let is_other = |id: CentralId| link.targets().all(|target| target.central != id);
+        let others =
+            self.gaps.centrals().filter(|(id, has_strays)| is_deletion && *has_strays && is_other(*id));
+        own.chain(others.map(|(id, _)| id)).collect()
+    }
+
+    /// Opens a gap. Without room a value is left to a sweep, and a deletion is missed.
+    pub(super) fn open(
+        &mut self,
+        central: CentralId,
+        topic: &str,
+        change: Change,
+        has_room: bool,
+        journal: &mut Journal,
+    ) {
+        if has_room || self.gaps.get(central, topic).is_some() {
+            self.gaps.open(central, topic, change, journal);
+        } else if change.is_deletion {
+            self.deletions_missed += u64::from(change.queue.is_none());
+        } else {
+            self.restart_sweeps(central);
+            self.save(journal);
+        }
+    }
+
+    pub(super) fn close(&mut self, central: CentralId, topic: &str, journal: &mut Journal) {
+        self.gaps.close(central, topic, journal);
+        for link in self.links.iter_mut().filter(|link| link.target().central == central) {
+            link.connection.iter_mut().for_each(|connection| connection.schedule.remove(topic));
+        }
+    }
+
+    pub(super) fn close_everywhere(&mut self, topic: &str, journal: &mut Journal) {
+        let open = self.gaps.centrals().map(|(id, _)| id).filter(|id| self.gaps.get(*id, topic).is_some());
+        for central in open.collect::<SmallVec<[CentralId; 4]>>() {
+            self.close(central, topic, journal);
+        }
+    }
+
+    /// Makes room for gaps. Sweeps take the place of all values. Of the deletions those go first that wait in
+    /// a queue anyway, then those for central brokers that are not in use.
+    pub(super) fn shrink(&mut self, bytes: usize, journal: &mut Journal) {
+        let values = self.gaps.iter().filter(|(_, _, gap)| !gap.is_deletion());
+        for central in values.map(|(central, _, _)| central).collect::<BTreeSet<_>>() {
+            self.restart_sweeps(central);
+        }
+        self.save(journal);
+        self.gaps.retain(journal, |_, _, gap| gap.is_deletion());
+        self.gaps.shed(bytes, journal, |_, gap| gap.queue().is_some());
+        let in_use: Vec<CentralId> = self.links.iter().map(|link| link.target().central).collect();
+        self.deletions_missed += self.gaps.shed(bytes, journal, |central, _| !in_use.contains(&central));
+        self.deletions_missed += self.gaps.shed(bytes, journal, |_, _| true);
+        for link in &mut self.links {
+            let central = link.target().central;
+            let Some(connection) = &mut link.connection else { continue };
+            connection.schedule.retain(|topic| self.gaps.get(central, topic).is_some());
+        }
+    }
+
+    fn restart_sweeps(&mut self, central: CentralId) {
+        let targets =
+            self.links.iter_mut().flat_map(|link| std::iter::once(&mut link.home).chain(&mut link.standby));
+        targets
+            .filter(|target| target.central == central)
+            .for_each(|target| target.sweep = Some(Sweep::default()));
+    }
+
+    /// Writes the bridge's row if it has changed, and says whether it has.
+    pub(super) fn save(&mut self, journal: &mut Journal) -> bool {
+        let row = rows::encode_bridge(self);
+        let is_news = row != self.stored;
+        if is_news {
+            journal.put(Space::Broker, rows::bridge_key(&self.name), row.clone());
+            self.stored = row;
+        }
+        is_news
+    }
+}

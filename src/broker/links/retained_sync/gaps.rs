@@ -1,0 +1,208 @@
+//! The topics on which the central brokers of one bridge may differ from this broker.
+//!
+//! Invariant: the rows of the store follow the gaps of stored topics.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use tidegate_model::storage::{QueueId, Space};
+
+use super::rows;
+use crate::journal::Journal;
+
+/// Memory of a gap without its topic: its entries in the map and in its link's schedule.
+const GAP_BYTES: usize = 136;
+
+/// Identifies a central broker: the hash of its URL.
+pub(super) type CentralId = u64;
+
+/// A change of a retained value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Change {
+    pub(super) is_deletion: bool,
+    /// The topic's value survives a restart, so its gap must.
+    pub(super) is_stored: bool,
+    /// The queue that the message has joined. `None`: none.
+    pub(super) queue: Option<QueueId>,
+}
+
+/// One topic on which one central broker may differ.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Gap {
+    /// The last change. Its queue is `None` unless all changes since the gap opened have joined the same one.
+    change: Change,
+    /// The serial number under which the present value was sent, if it was the last one sent.
+    pub(super) in_flight: Option<u64>,
+    /// How often the present value was queued again on this connection.
+    pub(super) resends: u8,
+}
+
+impl Gap {
+    fn new(change: Change) -> Self {
+        Self { change, in_flight: None, resends: 0 }
+    }
+
+    pub(super) fn is_deletion(&self) -> bool {
+        self.change.is_deletion
+    }
+
+    /// The one queue that all changes have joined.
+    pub(super) fn queue(&self) -> Option<QueueId> {
+        self.change.queue
+    }
+}
+
+#[derive(Debug, Default)]
+struct Central {
+    gaps: BTreeMap<Arc<str>, Gap>,
+    /// It may hold values of topics that go elsewhere now, so it needs their deletions when they come back.
+    has_strays: bool,
+}
+
+/// The gaps of one bridge.
+#[derive(Debug)]
+pub(super) struct Gaps {
+    bridge: Box<str>,
+    centrals: BTreeMap<CentralId, Central>,
+    bytes: usize,
+}
+
+impl Gaps {
+    pub(super) fn new(bridge: &str) -> Self {
+        Self { bridge: bridge.into(), centrals: BTreeMap::new(), bytes: 0 }
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// The known central brokers, and whether each may hold values of topics that go elsewhere now.
+    pub(super) fn centrals(&self) -> impl Iterator<Item = (CentralId, bool)> {
+        self.centrals.iter().map(|(id, central)| (*id, central.has_strays))
+    }
+
+    pub(super) fn add_central(&mut self, id: CentralId, has_strays: bool) {
+        self.centrals.entry(id).or_default().has_strays |= has_strays;
+    }
+
+    pub(super) fn remove_central(&mut self, id: CentralId, journal: &mut Journal) {
+        self.retain(journal, |central, _, _| central != id);
+        self.centrals.remove(&id);
+    }
+
+    pub(super) fn expect_strays_everywhere(&mut self) {
+        self.centrals.values_mut().for_each(|central| central.has_strays = true);
+    }
+
+    pub(super) fn get(&self, central: CentralId, topic: &str) -> Option<&Gap> {
+        self.centrals.get(&central)?.gaps.get(topic)
+    }
+
+    pub(super) fn get_mut(&mut self, central: CentralId, topic: &str) -> Option<&mut Gap> {
+        self.centrals.get_mut(&central)?.gaps.get_mut(topic)
+    }
+
+    /// The shared copy of an open gap's topic.
+    pub(super) fn topic(&self, central: CentralId, topic: &str) -> Option<Arc<str>> {
+        Some(self.centrals.get(&central)?.gaps.get_key_value(topic)?.0.clone())
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (CentralId, &Arc<str>, &Gap)> {
+        let centrals = self.centrals.iter();
+        centrals.flat_map(|(id, central)| central.gaps.iter().map(|(topic, gap)| (*id, topic, gap)))
+    }
+
+    /// Opens a gap, or adds a change to an open one.
+    pub(super) fn open(
+        &mut self,
+        central: CentralId,
+        topic: &str,
+        mut change: Change,
+        journal: &mut Journal,
+    ) {
+        let before = self.get(central, topic).map(|gap| gap.change);
+        if let Some(before) = before {
+            change.queue = change.queue.filter(|_| before.queue == change.queue);
+            change.is_stored |= before.is_stored;
+        }
+        if change.is_stored && before != Some(change) {
+            journal.put(Space::Broker, rows::gap_key(&self.bridge, central, topic), rows::encode_gap(change));
+        }
+        self.insert(central, topic, change);
+    }
+
+    /// As [`open`](Self::open), for a gap that the store has.
+    pub(super) fn insert(&mut self, central: CentralId, topic: &str, change: Change) {
+        let gaps = &mut self.centrals.entry(central).or_default().gaps;
+        if let Some(gap) = gaps.get_mut(topic) {
+            *gap = Gap::new(change);
+        } else {
+            gaps.insert(topic.into(), Gap::new(change));
+            self.bytes += GAP_BYTES + topic.len();
+        }
+    }
+
+    /// Where a gap is open, it stands for a deletion from now on.
+    pub(super) fn turn_into_deletion(&mut self, topic: &str, journal: &mut Journal) {
+        for (id, central) in &mut self.centrals {
+            let Some(Gap { change, .. }) = central.gaps.get_mut(topic) else { continue };
+            change.is_deletion = true;
+            if change.is_stored {
+                journal.put(
+                    Space::Broker,
+                    rows::gap_key(&self.bridge, *id, topic),
+                    rows::encode_gap(*change),
+                );
+            }
+        }
+    }
+
+    pub(super) fn close(&mut self, central: CentralId, topic: &str, journal: &mut Journal) {
+        let Some(gap) = self.centrals.get_mut(&central).and_then(|central| central.gaps.remove(topic)) else {
+            return;
+        };
+        self.bytes -= GAP_BYTES + topic.len();
+        if gap.change.is_stored {
+            journal.delete(Space::Broker, rows::gap_key(&self.bridge, central, topic));
+        }
+    }
+
+    /// Drops the gaps that `keep` does not want. It sets seams, so it must not be part of an atomic step.
+    pub(super) fn retain(
+        &mut self,
+        journal: &mut Journal,
+        mut keep: impl FnMut(CentralId, &str, &Gap) -> bool,
+    ) {
+        for (id, central) in &mut self.centrals {
+            central.gaps.retain(|topic, gap| {
+                if keep(*id, topic, gap) {
+                    return true;
+                }
+                self.bytes -= GAP_BYTES + topic.len();
+                if gap.change.is_stored {
+                    journal.delete_leftover(Space::Broker, rows::gap_key(&self.bridge, *id, topic));
+                }
+                false
+            });
+        }
+    }
+
+    /// Drops the gaps that `may_go` names until at most `bytes` are left. Returns how many.
+    pub(super) fn shed(
+        &mut self,
+        bytes: usize,
+        journal: &mut Journal,
+        may_go: impl Fn(CentralId, &Gap) -> bool,
+    ) -> u64 {
+        let (mut excess, mut dropped) = (self.bytes.saturating_sub(bytes), 0);
+        self.retain(journal, |central, topic, gap| {
+            let goes = excess > 0 && may_go(central, gap);
+            if goes {
+                excess = excess.saturating_sub(GAP_BYTES + topic.len());
+                dropped += 1;
+            }
+            !goes
+        });
+        dropped
+    }
+}

@@ -1,0 +1,150 @@
+//! The rows of [`Space::Broker`](tidegate_model::storage::Space::Broker). Older programs leave them as they
+//! are.
+//!
+//! ```text
+//! retained/b/<bridge>                            version | rules | list in force | central brokers | links
+//! retained/g/<bridge> 0 <central u64> <topic>    version | is a deletion | queue (0: none)
+//! retained/i/<bridge> 0 <topic>                  version; the value came in over the bridge
+//! ```
+//! Numbers are varints, and texts and lists begin with their lengths. A bridge without a readable row is new.
+
+use tidegate_model::link::retained::RetainedRule;
+use tidegate_model::storage::QueueId;
+use tidegate_model::time::Wall;
+use tidegate_model::varint::{put_bytes, put_varint, take_bytes, take_varint};
+
+use super::RetainedSync;
+use super::bridge::{Bridge, Link, Sweep, Target};
+use super::gaps::{CentralId, Change};
+
+pub(super) const VERSION: u8 = 1;
+const BRIDGE: &[u8] = b"retained/b/";
+const GAP: &[u8] = b"retained/g/";
+const INBOUND: &[u8] = b"retained/i/";
+
+pub(super) fn bridge_key(bridge: &str) -> Box<[u8]> {
+    [BRIDGE, bridge.as_bytes()].concat().into()
+}
+
+pub(super) fn gap_key(bridge: &str, central: CentralId, topic: &str) -> Box<[u8]> {
+    [GAP, bridge.as_bytes(), &[0], &central.to_be_bytes(), topic.as_bytes()].concat().into()
+}
+
+pub(super) fn inbound_key(bridge: &str, topic: &str) -> Box<[u8]> {
+    [INBOUND, bridge.as_bytes(), &[0], topic.as_bytes()].concat().into()
+}
+
+pub(super) fn encode_gap(change: Change) -> Box<[u8]> {
+    let mut out = vec![VERSION, change.is_deletion.into()];
+    put_varint(&mut out, change.queue.map_or(0, |queue| queue.0.into()));
+    out.into()
+}
+
+pub(super) fn encode_bridge(bridge: &Bridge) -> Box<[u8]> {
+    let mut out = vec![VERSION];
+    put_list(&mut out, &bridge.rules, |out, rule| {
+        put_bytes(out, rule.filter.as_bytes());
+        put_bytes(out, rule.prefix.as_bytes());
+        put_list(out, rule.target.as_slice(), |out, target| put_varint(out, *target));
+    });
+    put_list(&mut out, &bridge.list, |out, (name, weight)| {
+        put_bytes(out, name.as_bytes());
+        put_varint(out, (*weight).into());
+    });
+    put_list(&mut out, &bridge.gaps.centrals().collect::<Vec<_>>(), |out, (central, has_strays)| {
+        put_varint(out, *central);
+        put_varint(out, (*has_strays).into());
+    });
+    put_list(&mut out, &bridge.links, |out, link| {
+        put_bytes(out, link.client_id.as_bytes());
+        put_target(out, &link.home);
+        put_list(out, link.standby.as_slice(), put_target);
+    });
+    out.into()
+}
+
+impl RetainedSync {
+    /// Takes up a row if it is one of these.
+    pub(crate) fn restore(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
+        let (&VERSION, mut rest) = value.split_first()? else { return None };
+        if let Some(name) = key.strip_prefix(BRIDGE) {
+            let at = self.bridge_named(std::str::from_utf8(name).ok()?);
+            decode_bridge(&mut self.bridges[at], rest)?;
+            self.bridges[at].stored = value.into();
+        } else if let Some(key) = key.strip_prefix(GAP) {
+            let (name, key) = split_name(key)?;
+            let (central, topic) = key.split_first_chunk()?;
+            let is_deletion = take_varint(&mut rest)? != 0;
+            let queue = Some(QueueId(take_varint(&mut rest)?.try_into().ok()?)).filter(|queue| queue.0 != 0);
+            let (at, change) = (self.bridge_named(name), Change { is_deletion, is_stored: true, queue });
+            self.bridges[at].gaps.insert(
+                u64::from_be_bytes(*central),
+                std::str::from_utf8(topic).ok()?,
+                change,
+            );
+        } else {
+            let (name, topic) = split_name(key.strip_prefix(INBOUND)?)?;
+            let at = self.bridge_named(name);
+            self.bridges[at].inbound.insert(std::str::from_utf8(topic).ok()?.into());
+        }
+        Some(())
+    }
+
+    /// The index of a bridge, which is added if it is unknown.
+    pub(super) fn bridge_named(&mut self, name: &str) -> usize {
+        self.bridges.iter().position(|bridge| *bridge.name == *name).unwrap_or_else(|| {
+            self.bridges.push(Bridge::new(name));
+            self.bridges.len() - 1
+        })
+    }
+}
+
+fn decode_bridge(bridge: &mut Bridge, mut input: &[u8]) -> Option<()> {
+    let input = &mut input;
+    let rules = take_list(input, |input| {
+        let (filter, prefix) = (take_text(input)?, take_text(input)?);
+        Some(RetainedRule { filter, prefix, target: take_list(input, take_varint)?.pop() })
+    })?;
+    let list = take_list(input, |input| Some((take_text(input)?, take_varint(input)?.try_into().ok()?)))?;
+    let centrals = take_list(input, |input| Some((take_varint(input)?, take_varint(input)? != 0)))?;
+    bridge.links = take_list(input, |input| {
+        let (client_id, home) = (take_text(input)?, take_target(input)?);
+        let standby = take_list(input, take_target)?.pop();
+        Some(Link { client_id, is_over: false, home, standby, connection: None })
+    })?;
+    (bridge.rules, bridge.list) = (rules, list);
+    centrals.into_iter().for_each(|(central, has_strays)| bridge.gaps.add_central(central, has_strays));
+    Some(())
+}
+
+fn put_target(out: &mut Vec<u8>, target: &Target) {
+    put_varint(out, target.central);
+    out.extend([target.sweep.is_some(), target.is_deferred, target.resumes].map(u8::from));
+    put_list(out, target.swept_at.as_slice(), |out, at| put_varint(out, at.0));
+}
+
+fn take_target(input: &mut &[u8]) -> Option<Target> {
+    let central = take_varint(input)?;
+    let mut flag = || Some(take_varint(input)? != 0);
+    let (sweep, is_deferred, resumes) = (flag()?.then(Sweep::default), flag()?, flag()?);
+    let swept_at = take_list(input, take_varint)?.pop().map(Wall);
+    Some(Target { central, sweep, is_deferred, resumes, swept_at, lacks_retain: false })
+}
+
+fn put_list<T>(out: &mut Vec<u8>, items: &[T], put: impl Fn(&mut Vec<u8>, &T)) {
+    put_varint(out, items.len() as u64);
+    items.iter().for_each(|item| put(out, item));
+}
+
+fn take_list<T>(input: &mut &[u8], take: impl Fn(&mut &[u8]) -> Option<T>) -> Option<Vec<T>> {
+    (0..take_varint(input)?).map(|_| take(input)).collect()
+}
+
+fn take_text(input: &mut &[u8]) -> Option<Box<str>> {
+    std::str::from_utf8(take_bytes(input)?).ok().map(Box::from)
+}
+
+fn split_name(key: &[u8]) -> Option<(&str, &[u8])> {
+    let end = key.iter().position(|byte| *byte == 0)?;
+    Some((std::str::from_utf8(&key[..end]).ok()?, &key[end + 1..]))
+}

@@ -1,0 +1,130 @@
+//! What outlives a restart of how the central brokers of a bridge share its topics: the list in force, and where it began. Pure.
+//!
+//! One row of [`Space::Broker`] for each bridge, `placement/<bridge>`. Older programs leave it as it is.
+
+use std::collections::BTreeMap;
+
+use tidegate_model::link::sharding::BrokerList;
+use tidegate_model::storage::{Seq, Space};
+use tidegate_model::time::Wall;
+use tidegate_model::varint::{put_bytes, put_varint, take_bytes, take_varint};
+
+/// Begins the keys of these rows.
+const KEY: &str = "placement/";
+/// The version of a row's value.
+const VERSION: u8 = 1;
+/// Central brokers of one list.
+const BROKERS_MAX: u64 = 64;
+
+/// Where messages of something new begin in one session: in its queue, and in the one that is never written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Note {
+    pub(super) queue: Seq,
+    /// 1: everything there is new, as after a restart.
+    pub(super) memory: Seq,
+}
+
+/// By the client identifiers of the sessions.
+pub(super) type Notes = BTreeMap<Box<str>, Note>;
+
+/// How things stand for one bridge.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Standing {
+    /// Topics are shared by this list.
+    pub(super) list: BrokerList,
+    /// What else decides about a topic's broker: it changes with the rules.
+    pub(super) mark: u64,
+    /// Since when this list is in force.
+    pub(super) since: Wall,
+    /// Changes that wait for what is older, the oldest first.
+    pub(super) notes: Vec<Notes>,
+}
+
+impl Standing {
+    /// The key of a bridge's row in [`Space::Broker`].
+    pub(super) fn key(bridge: &str) -> Box<[u8]> {
+        format!("{KEY}{bridge}").into_bytes().into()
+    }
+
+    /// The bridge whose row this is; `None`: it is something else.
+    pub(super) fn bridge_of(space: Space, key: &[u8]) -> Option<&str> {
+        let name = key.strip_prefix(KEY.as_bytes()).filter(|_| space == Space::Broker)?;
+        std::str::from_utf8(name).ok()
+    }
+
+    /// The row's value. What is never written is not in it.
+    pub(super) fn encode(&self) -> Box<[u8]> {
+        let mut out = vec![VERSION];
+        put_varint(&mut out, self.mark);
+        put_varint(&mut out, self.since.0);
+        put_varint(&mut out, self.list.len() as u64);
+        for (name, weight) in &self.list {
+            put_bytes(&mut out, name.as_bytes());
+            out.push(*weight);
+        }
+        for notes in &self.notes {
+            put_varint(&mut out, notes.len() as u64);
+            for (queue, note) in notes {
+                put_bytes(&mut out, queue.as_bytes());
+                put_varint(&mut out, note.queue);
+            }
+        }
+        out.into()
+    }
+
+    /// What a value says. `None`: a newer program has written it.
+    pub(super) fn decode(value: &[u8]) -> Option<Self> {
+        let (&VERSION, mut rest) = value.split_first()? else { return None };
+        let (mark, since) = (take_varint(&mut rest)?, Wall(take_varint(&mut rest)?));
+        let brokers = take_varint(&mut rest).filter(|count| *count <= BROKERS_MAX)?;
+        let broker = |_| {
+            let name = text(&mut rest)?;
+            let (weight, left) = rest.split_first()?;
+            rest = left;
+            Some((name, *weight))
+        };
+        let list = (0..brokers).map(broker).collect::<Option<BrokerList>>()?;
+        let mut notes = Vec::new();
+        while !rest.is_empty() {
+            let queues = take_varint(&mut rest)?;
+            let note = |_| {
+                let queue = text(&mut rest)?;
+                Some((queue, Note { queue: take_varint(&mut rest)?, memory: 1 }))
+            };
+            notes.push((0..queues).map(note).collect::<Option<Notes>>()?);
+        }
+        Some(Self { list, mark, since, notes })
+    }
+}
+
+fn text(rest: &mut &[u8]) -> Option<Box<str>> {
+    std::str::from_utf8(take_bytes(rest)?).ok().map(Box::from)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_row_says_again_what_was_written_and_a_damaged_or_newer_one_says_nothing() {
+        let note = |queue| Note { queue, memory: 1 };
+        let standing = Standing {
+            list: vec![("a".into(), 1), ("".into(), 100)],
+            mark: u64::MAX,
+            since: Wall(1_700_000_000_000),
+            notes: vec![
+                [("$bridge/dc/a".into(), note(7)), ("$bridge/dc".into(), note(1))].into(),
+                [("$bridge/dc/a".into(), note(9))].into(),
+            ],
+        };
+        let value = standing.encode();
+        assert_eq!(Standing::decode(&value), Some(standing));
+        for end in 0..value.len() {
+            // Cut between two changes it is a whole row.
+            assert!(Standing::decode(&value[..end]).is_none_or(|cut| cut.notes.len() < 2), "{end}");
+        }
+        assert_eq!(Standing::decode(&[2, 0, 0, 0]), None);
+        assert_eq!(Standing::bridge_of(Space::Broker, &Standing::key("dc")), Some("dc"));
+        assert_eq!(Standing::bridge_of(Space::Broker, b"upstream/dc"), None);
+    }
+}

@@ -1,0 +1,41 @@
+//! Operators put messages into a queue, as an export has written them.
+
+use tidegate_model::message::{DeliveryOptions, Message};
+use tidegate_model::time::Now;
+
+use super::DeskError;
+use crate::Broker;
+use crate::dispatch::classes::Treatment;
+use crate::dispatch::space::Claim;
+
+impl Broker {
+    /// Puts messages into a queue, which is made if need be. Gives how many found their place; the others wait for another call.
+    ///
+    /// # Errors
+    /// [`DeskError`] says why not even the first one did.
+    pub fn import_some(&mut self, name: &str, messages: &[Message], now: Now) -> Result<u64, DeskError> {
+        let mut done = 0;
+        for message in messages {
+            match self.import_one(name, message, now) {
+                Ok(()) => done += 1,
+                Err(error) if done == 0 => return Err(error),
+                Err(_) => break,
+            }
+        }
+        Ok(done)
+    }
+
+    fn import_one(&mut self, name: &str, message: &Message, now: Now) -> Result<(), DeskError> {
+        if !self.topic_is_valid(message.topic(), true) {
+            return Err(DeskError::BadTopic);
+        }
+        let target = self.desk_target(name, None, message)?;
+        let lacks_disk = self.lack(target, Claim::of(message, Treatment::default())).is_some();
+        if lacks_disk || !self.makes_room_for(target, message) {
+            return Err(DeskError::TargetFull);
+        }
+        let options = DeliveryOptions { qos: message.qos(), ..DeliveryOptions::default() };
+        self.join_from_elsewhere(target, message, &options, now);
+        Ok(())
+    }
+}

@@ -1,0 +1,319 @@
+//! What operators do to named queues and to those of links: look into them, empty them, move their messages, end them.
+//!
+//! Each call does a bounded part of a long job, with what is in memory, and asks for the next page: so a queue of a million
+//! messages is emptied in a thousand turns, none of which holds up the others. What is under way to consumers is never touched.
+
+mod import;
+mod link_queues;
+mod names;
+mod parts;
+mod search;
+pub(crate) mod stats;
+pub mod tap;
+pub(crate) mod topics;
+
+use tidegate_model::api::table::{GroupKey, QueueKey};
+use tidegate_model::limits::QueueDef;
+use tidegate_model::message::dead_letter::ORIGIN;
+use tidegate_model::message::{Message, MessageHead};
+use tidegate_model::time::Now;
+use tidegate_model::topic::QUEUE_PREFIX;
+
+use crate::Broker;
+use crate::dispatch::named::dead_letters::is_dead_letter_property;
+use crate::journal::Moment;
+use crate::queue::window::Entry;
+use crate::queue::{Discard, Load, Owner};
+use names::Selection;
+pub(crate) use parts::Look;
+pub use search::{Condition, Deed, Found, Stretch};
+
+/// Messages that one call moves or removes.
+pub const DESK_MESSAGES_MAX: usize = 1000;
+/// Bytes of messages that one call moves.
+pub const DESK_BYTES_MAX: u64 = 256 << 10;
+
+/// How far a job has come.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Progress {
+    /// Messages that this call dealt with.
+    pub done: u64,
+    /// Messages that still wait; 0: the job is finished.
+    pub left: u64,
+}
+
+/// Why nothing was done.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum DeskError {
+    /// No queue of that name.
+    #[error("there is no queue of that name")]
+    NoSuchQueue,
+    /// It has consumers, or messages under way.
+    #[error("the queue has consumers or messages under way: end those first")]
+    InUse,
+    /// It is defined.
+    #[error("the queue is defined in the configuration: take it out there first")]
+    Defined,
+    /// A message has no origin.
+    #[error("a message does not say where it comes from: name a queue to move it to")]
+    NoOrigin,
+    /// The link that a message is to go to does not exist.
+    #[error("there is no link of that name any more: name a queue to move the messages to")]
+    NoSuchLink,
+    /// The link that a message is to go to does not carry its topic.
+    #[error("no `out` rule of that link covers the topic of a message: add one, or name another queue")]
+    NotCovered,
+    /// The queue belongs to a link that is configured.
+    #[error(
+        "the queue belongs to a link: take the bridge out of the configuration first, or purge the queue"
+    )]
+    OfLink,
+    /// Its next messages are in a file that is away.
+    #[error(
+        "the next messages are in the file of a backlog that is not in use: tidegate status says why, and what to do"
+    )]
+    Away,
+    /// The target is the queue itself.
+    #[error("a message cannot be moved to the queue that it is in")]
+    SameQueue,
+    /// An imported message has no topic that could be one.
+    #[error("the topic of a message cannot be one")]
+    BadTopic,
+    /// The target takes nothing.
+    #[error("the queue to move to cannot be made or takes no more")]
+    TargetFull,
+}
+
+impl DeskError {
+    /// Other messages of the same queue may be moved.
+    fn is_of_one_message(self) -> bool {
+        matches!(self, Self::NoOrigin | Self::NoSuchLink | Self::NotCovered | Self::SameQueue)
+    }
+}
+
+impl Broker {
+    /// The queue's next messages can be read.
+    fn check_readable(&self, key: QueueKey) -> Result<(), DeskError> {
+        let queue = &self.queues[key];
+        let is_away = queue.load() == Load::Away && queue.window_len() == 0;
+        if is_away { Err(DeskError::Away) } else { Ok(()) }
+    }
+
+    /// Begins a step of work on the first of the queues that is not empty.
+    fn begin_work(&mut self, selection: &Selection, now: Now) -> Result<QueueKey, DeskError> {
+        let first = selection.keys().min_by_key(|key| self.queues[*key].messages() == 0);
+        let key = first.ok_or(DeskError::NoSuchQueue)?;
+        self.check_readable(key)?;
+        self.rest_all(selection, now);
+        Ok(key)
+    }
+
+    /// A bridge gives back what it holds of these queues, and sends nothing of them while an operator works.
+    fn rest_all(&mut self, selection: &Selection, now: Now) {
+        for key in &selection.sessions {
+            if self.has_backlog(*key) {
+                self.rest(*key, now);
+            }
+        }
+    }
+
+    /// The work is done: consumers go on.
+    fn end_work(&mut self, selection: &Selection, now: Now) {
+        selection.sessions.iter().for_each(|key| self.end_rest(*key, now));
+        for key in selection.keys().filter(|_| selection.sessions.is_empty()) {
+            if let Owner::Group(group) = self.queues[key].owner() {
+                self.pump_group(group, now);
+                self.idle_group(group, now);
+            }
+        }
+    }
+
+    fn named_desk_queue(&self, name: &str) -> Result<(GroupKey, QueueKey), DeskError> {
+        let topic = format!("{QUEUE_PREFIX}{name}");
+        let key = *self.group_keys.get(&*topic).ok_or(DeskError::NoSuchQueue)?;
+        Ok((key, self.groups[key].queue()))
+    }
+
+    /// How many messages wait. If none of them is in memory, some are on their way there.
+    fn waiting_in(&mut self, key: QueueKey) -> u64 {
+        let queue = &self.queues[key];
+        let waiting = queue.messages() - u64::from(queue.unsettled());
+        if waiting > 0 && queue.window_len() == 0 {
+            self.request_load(key);
+        }
+        waiting
+    }
+
+    /// Ends a step of work, and the whole work if nothing waits any more.
+    fn desk_progress(&mut self, selection: &Selection, done: u64, now: Now) -> Progress {
+        let left = selection.keys().map(|key| self.waiting_in(key)).sum();
+        if left == 0 {
+            self.end_work(selection, now);
+        }
+        Progress { done, left }
+    }
+
+    /// Removes some of what waits in the queue.
+    ///
+    /// # Errors
+    /// [`DeskError`] says why nothing was done.
+    pub fn purge_some(&mut self, name: &str, now: Now) -> Result<Progress, DeskError> {
+        let selection = self.select_queues(name)?;
+        if selection.only_unmatched {
+            return self.work_on_unmatched(name, Deed::Purge, now);
+        }
+        let key = self.begin_work(&selection, now)?;
+        let mut done = 0;
+        while done < DESK_MESSAGES_MAX as u64 {
+            let queue = &mut self.queues[key];
+            let Some(entry) = queue.discard(&mut self.budget, Discard::Purged, |_| true) else { break };
+            queue.settle_stored_in(&mut self.journal, entry.seq, entry.message.size());
+            self.forget_delivery(key, entry.seq);
+            self.stats.purged += 1;
+            done += 1;
+        }
+        Ok(self.desk_progress(&selection, done, now))
+    }
+
+    /// Moves some of what waits to the queue `to`, or dead letters to where they come from.
+    ///
+    /// # Errors
+    /// [`DeskError`] says why nothing, or nothing more, was done.
+    pub fn move_some(&mut self, name: &str, to: Option<&str>, now: Now) -> Result<Progress, DeskError> {
+        let selection = self.select_queues(name)?;
+        if selection.only_unmatched {
+            return self.work_on_unmatched(name, Deed::Move(to), now);
+        }
+        let key = self.begin_work(&selection, now)?;
+        if !self.may_move() {
+            return Ok(self.desk_progress(&selection, 0, now));
+        }
+        let (mut done, mut bytes, mut next, mut stays) = (0, 0, 0, None);
+        while done < DESK_MESSAGES_MAX as u64 && bytes < DESK_BYTES_MAX {
+            let Some(entry) = self.queues[key].next_waiting(next).cloned() else { break };
+            next = entry.seq + 1;
+            match self.move_one(key, name, to, &entry, now) {
+                Ok(()) => {}
+                // Others may go all the same.
+                Err(error) if error.is_of_one_message() => {
+                    stays.get_or_insert(error);
+                    continue;
+                }
+                Err(error) if done == 0 => return Err(error),
+                Err(_) => break,
+            }
+            bytes += u64::from(entry.message.size());
+            done += 1;
+        }
+        match stays {
+            Some(error) if done == 0 => Err(error),
+            _ => Ok(self.desk_progress(&selection, done, now)),
+        }
+    }
+
+    fn move_one(
+        &mut self,
+        from: QueueKey,
+        name: &str,
+        to: Option<&str>,
+        entry: &Entry,
+        now: Now,
+    ) -> Result<(), DeskError> {
+        let target = match to {
+            Some(to) => to,
+            None => origin(&entry.message)?,
+        };
+        if target == name {
+            return Err(DeskError::SameQueue);
+        }
+        let message = revived(&entry.message);
+        let target = self.desk_target(target, Some(from), &message)?;
+        if target == from {
+            return Err(DeskError::SameQueue);
+        }
+        if !self.has_room_to_move(from, target) || !self.makes_room_within_bounds(target, &message) {
+            return Err(DeskError::TargetFull);
+        }
+        if !self.take_out(from, entry, Discard::Moved) {
+            return Err(DeskError::TargetFull);
+        }
+        self.stats.moved += 1;
+        self.space.note_move();
+        self.join_from_elsewhere(target, &message, &entry.options, now);
+        // It is counted once, where it was published.
+        self.stats.enqueued -= 1;
+        Ok(())
+    }
+
+    /// The queue that a message is to go to, which is made if it is a named one.
+    fn desk_target(
+        &mut self,
+        name: &str,
+        from: Option<QueueKey>,
+        message: &Message,
+    ) -> Result<QueueKey, DeskError> {
+        if let Some(link) = self.target_link(name, from) {
+            return self.link_target(&link, message);
+        }
+        let key = self.named_queue(&format!("{QUEUE_PREFIX}{name}")).map_err(|_| DeskError::TargetFull)?;
+        Ok(self.groups[key].queue())
+    }
+
+    /// Ends a queue that nobody uses, with everything in it; returns how many messages that were.
+    ///
+    /// # Errors
+    /// [`DeskError`] says why it stays.
+    pub fn delete_queue(&mut self, name: &str) -> Result<u64, DeskError> {
+        let (key, queue_key) = self.named_desk_queue(name)?;
+        let queue = &self.queues[queue_key];
+        if self.limits.queue_defs.iter().any(|def: &QueueDef| &*def.name == name) {
+            return Err(DeskError::Defined);
+        }
+        if !self.groups[key].members().is_empty() || queue.unsettled() > 0 {
+            return Err(DeskError::InUse);
+        }
+        let messages = queue.messages();
+        self.delete_group(key);
+        Ok(messages)
+    }
+
+    /// Everything done so far is written at once; gives when that is done, for [`is_written`](Self::is_written).
+    pub fn write_at_once(&mut self) -> Moment {
+        self.journal.write_at_once()
+    }
+
+    /// What [`write_at_once`](Self::write_at_once) was asked for is durable, as far as it is to be written at all.
+    pub fn is_written(&mut self, asked: Moment) -> bool {
+        self.journal.is_written(asked)
+    }
+
+    /// Consumers of a named queue, subscriptions included; `None`: there is no such queue.
+    #[must_use]
+    pub fn consumers_of(&self, topic: &str) -> Option<usize> {
+        let key = *self.group_keys.get(topic)?;
+        Some(self.groups[key].members().len())
+    }
+}
+
+/// The queue that a dead letter comes from.
+fn origin(message: &Message) -> Result<&str, DeskError> {
+    let user = message.properties().map_or(&[][..], |properties| &properties.user);
+    let origin = user.iter().rev().find(|(name, _)| &**name == ORIGIN).map(|(_, value)| &**value);
+    origin.ok_or(DeskError::NoOrigin)
+}
+
+/// The message without the story of its death.
+fn revived(message: &Message) -> Message {
+    let properties = message.properties().map(|properties| {
+        let mut properties = properties.clone();
+        properties.user.retain(|(name, _)| !is_dead_letter_property(name));
+        Box::new(properties)
+    });
+    message.with_head(MessageHead {
+        qos: message.qos(),
+        retain: false,
+        published: message.published(),
+        expires: message.expires(),
+        properties,
+    })
+}

@@ -1,0 +1,134 @@
+//! Reads a part of a queue past its consumers, for operators and for counting.
+//!
+//! The page comes from the store, and what leaves the queue while it is read is remembered, so that nothing is done to a message that somebody
+//! else has taken. Bound: one page at a time for all readers.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
+
+use tidegate_model::api::table::QueueKey;
+use tidegate_model::message::probe::Probe;
+use tidegate_model::storage::{Page, PageRequest, QueueId, Seq};
+use tidegate_model::time::{Mono, Now};
+
+use super::{Condition, DESK_BYTES_MAX};
+use crate::Broker;
+use crate::dispatch::effects::Effect;
+use crate::queue::window::Entry;
+use crate::queue::{Owner, Queue, QueueRef};
+
+/// Messages of one part.
+const PART_MESSAGES_MAX: u32 = 512;
+/// After this time another reader takes the place of one that nobody asks for any more, in milliseconds.
+const FORGOTTEN_MILLIS: u64 = 2000;
+
+/// Unsettled messages of a queue, in order.
+#[derive(Debug)]
+pub(crate) struct Part {
+    pub(crate) entries: Vec<Entry>,
+    /// Where the next part begins.
+    pub(crate) next: Seq,
+    /// Messages are missing: they are in a backlog file that is not in use.
+    pub(crate) is_away: bool,
+}
+
+/// The page that a reader has asked the store for.
+#[derive(Debug)]
+pub(crate) struct Look {
+    queue: QueueRef,
+    id: QueueId,
+    from: Seq,
+    /// The queue's tail when the page was asked for.
+    tail: Seq,
+    probe: Option<Arc<Probe>>,
+    asked: Mono,
+    page: Option<Page>,
+}
+
+impl Broker {
+    /// A page has come that a reader asked for.
+    pub(crate) fn take_in_look(&mut self, page: Page) {
+        if let Some(look) = self.look.as_mut().filter(|look| (look.id, look.from) == (page.queue, page.from))
+        {
+            look.page = Some(page);
+        }
+    }
+
+    /// The first part of `range` of a queue in memory, with what is in flight.
+    pub(super) fn memory_part(&self, key: QueueKey, range: Range<Seq>) -> Part {
+        let queue = &self.queues[key];
+        let waiting =
+            std::iter::successors(queue.next_waiting(range.start), |last| queue.next_waiting(last.seq + 1));
+        let mut entries: Vec<Entry> = waiting.take(PART_MESSAGES_MAX as usize).cloned().collect();
+        let next = entries.last().map_or(range.end, |last| range.end.min(last.seq + 1));
+        if let Owner::Group(group) = queue.owner() {
+            let members = self.groups[group].members().iter();
+            let slots = members.flat_map(|member| self.sessions[member.session].inflight.iter());
+            entries.extend(slots.filter(|slot| slot.queue.key == key).filter_map(|slot| {
+                let held = slot.held.as_ref()?;
+                Some(Entry { seq: slot.seq, message: held.message.clone(), options: held.options.clone() })
+            }));
+        }
+        entries.retain(|entry| (range.start..next).contains(&entry.seq));
+        entries.sort_unstable_by_key(|entry| entry.seq);
+        Part { entries, next, is_away: false }
+    }
+
+    /// The first part of `range` of a stored queue, without what `condition` cannot be true of. `None`: it is on its way, ask again.
+    pub(crate) fn stored_part(
+        &mut self,
+        key: QueueKey,
+        range: Range<Seq>,
+        condition: &Condition,
+        now: Now,
+    ) -> Option<Part> {
+        let (queue, probe) = (self.queue_ref(key), self.probe_of_condition(condition).map(Arc::new));
+        if let Some(look) = &mut self.look {
+            let is_it = look.queue == queue && look.from == range.start && look.probe == probe;
+            let page = look.page.take_if(|_| is_it);
+            if page.is_none() && now.mono.millis_since(look.asked) < FORGOTTEN_MILLIS {
+                return None;
+            }
+            let (asked, tail) = (look.queue, look.tail);
+            let queue = self.queues.get_mut(asked.key).filter(|queue| queue.serial() == asked.serial);
+            if let (Some(page), Some(gone)) = (page, queue.and_then(Queue::end_look)) {
+                self.look = None;
+                return Some(part_of(page, &gone, range.end.min(tail)));
+            }
+        }
+        self.ask_for_look(queue, range.start, probe, now);
+        None
+    }
+
+    fn ask_for_look(&mut self, queue: QueueRef, from: Seq, probe: Option<Arc<Probe>>, now: Now) {
+        if let (Owner::Group(group), Some(probe)) = (self.queues[queue.key].owner(), &probe) {
+            self.note_asked(group, probe);
+        }
+        let Some(id) = self.queues[queue.key].id() else { return };
+        self.queues[queue.key].begin_look();
+        // The page is to hold what the batch holds.
+        self.journal.end_hold();
+        self.effects.push(Effect::Load(PageRequest {
+            queue: id,
+            from,
+            bytes_max: DESK_BYTES_MAX as u32,
+            messages_max: PART_MESSAGES_MAX,
+            probe: probe.clone(),
+            is_look: true,
+        }));
+        let tail = self.queues[queue.key].tail();
+        self.look = Some(Look { queue, id, from, tail, probe, asked: now.mono, page: None });
+    }
+}
+
+/// What a page holds below `end`, without what is `gone` since it was asked for.
+fn part_of(page: Page, gone: &BTreeSet<Seq>, end: Seq) -> Part {
+    // The store does not know of messages behind its last one that were settled before they were written.
+    let is_past_all = page.entries.is_empty() && page.next <= page.from && !page.is_away;
+    let next = if is_past_all { end } else { page.next.min(end) }.max(page.from + 1);
+    let entries = page.entries.into_iter().filter(|entry| entry.seq < end && !gone.contains(&entry.seq));
+    let entries =
+        entries.map(|entry| Entry { seq: entry.seq, message: entry.message, options: entry.options });
+    Part { entries: entries.collect(), next, is_away: page.is_away }
+}

@@ -1,0 +1,344 @@
+//! What operators see of the messages that pass: the beginnings of some of them for whoever watches a filter, and how often topics occur.
+//! Nobody who publishes waits for either, and while nobody looks a message costs one comparison.
+//!
+//! A driver calls [`Broker::watch_messages`] and then [`Broker::take_seen`] a few times a second, or [`Broker::top_topics`] every few
+//! seconds. Bounds: [`WATCHERS_MAX`], [`SEEN_PER_S_MAX`], [`SEEN_BYTES_MAX`], `WAITING_BYTES_MAX`, `TOPICS_MAX`.
+
+use std::sync::Arc;
+
+use hashbrown::HashMap;
+use tidegate_model::message::{Message, Qos};
+use tidegate_model::time::{Mono, Now, Wall};
+use tidegate_model::topic::{Filter, TopicError, matches};
+
+use crate::Broker;
+
+/// Who may watch at a time.
+pub const WATCHERS_MAX: usize = 8;
+/// Messages that one sees in a second. The others are counted.
+pub const SEEN_PER_S_MAX: u32 = 20;
+/// Bytes of a payload that are shown.
+pub const SEEN_BYTES_MAX: usize = 1024;
+/// Bytes that wait for a watcher who does not take them. What comes beyond them is counted.
+const WAITING_BYTES_MAX: usize = 64 << 10;
+/// Beginnings of topics that are counted at a time.
+const TOPICS_MAX: usize = 256;
+/// Levels that tell a topic from others.
+const LEVELS_MAX: usize = 3;
+/// Counts lie at least so far apart, in milliseconds.
+const COUNT_MILLIS_MIN: u64 = 2_000;
+/// Nothing is counted any more when nobody has asked for so long.
+const COUNT_MILLIS_MAX: u64 = 15_000;
+
+/// A message that has passed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Seen {
+    /// When.
+    pub at: Wall,
+    /// Who has sent it; `None`: it is a will.
+    pub client: Option<Arc<str>>,
+    /// Its topic.
+    pub topic: Box<str>,
+    /// Its quality of service.
+    pub qos: Qos,
+    /// Its RETAIN flag.
+    pub retain: bool,
+    /// Bytes of its payload.
+    pub bytes: usize,
+    /// The first of them.
+    pub start: Box<[u8]>,
+}
+
+/// Topics that begin alike.
+#[derive(Clone, Debug, PartialEq)]
+pub struct TopicRate {
+    /// A topic, or a filter for all that begin so.
+    pub topic: Box<str>,
+    /// Messages a second.
+    pub per_s: f64,
+    /// Their sizes.
+    pub bytes_per_s: f64,
+}
+
+/// Why nobody can watch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum WatchError {
+    /// It is no filter.
+    #[error("the filter {0}")]
+    Filter(#[from] TopicError),
+    /// A shared subscription is no filter of messages.
+    #[error("the filter is one of a shared subscription: leave out $share/ and the name behind it")]
+    Shared,
+    /// There are [`WATCHERS_MAX`].
+    #[error("{WATCHERS_MAX} others watch already: end one of them first")]
+    Full,
+}
+
+#[derive(Debug)]
+struct Watcher {
+    id: u64,
+    filter: Box<str>,
+    /// The second in which `shown` messages were.
+    second: u64,
+    shown: u32,
+    waiting: Vec<Seen>,
+    waiting_bytes: usize,
+    skipped: u64,
+}
+
+impl Watcher {
+    fn see(&mut self, message: &Message, client: Option<&Arc<str>>, now: Now) {
+        let second = now.mono.as_millis() / 1000;
+        if self.second != second {
+            (self.second, self.shown) = (second, 0);
+        }
+        let payload = message.payload();
+        let start = &payload[..payload.len().min(SEEN_BYTES_MAX)];
+        let bytes = start.len() + message.topic_bytes().len();
+        if self.shown >= SEEN_PER_S_MAX || self.waiting_bytes + bytes > WAITING_BYTES_MAX {
+            self.skipped += 1;
+            return;
+        }
+        self.shown += 1;
+        self.waiting_bytes += bytes;
+        self.waiting.push(Seen {
+            at: now.wall,
+            client: client.cloned(),
+            topic: message.topic().into(),
+            qos: message.qos(),
+            retain: message.retain(),
+            bytes: payload.len(),
+            start: start.into(),
+        });
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Count {
+    messages: u32,
+    bytes: u64,
+}
+
+/// Keeps the topics that occur most: a new one takes the place and the count of the rarest.
+#[derive(Debug)]
+struct Counts {
+    asked: Mono,
+    since: Mono,
+    /// By the beginning of the topic; one that ends with `/` stands for all below it.
+    topics: HashMap<Box<str>, Count>,
+    /// What was counted before `since`.
+    rates: Option<Vec<TopicRate>>,
+}
+
+impl Counts {
+    fn add(&mut self, message: &Message) {
+        let beginning = beginning(message.topic());
+        let mut before = Count::default();
+        if !self.topics.contains_key(beginning) {
+            if self.topics.len() >= TOPICS_MAX {
+                let rarest = self.topics.iter().min_by_key(|(_, count)| count.messages);
+                let rarest = rarest.map(|(topic, _)| topic.clone());
+                before = rarest.and_then(|topic| self.topics.remove(&topic)).unwrap_or_default();
+            }
+            self.topics.insert(beginning.into(), before);
+        }
+        if let Some(count) = self.topics.get_mut(beginning) {
+            count.messages = count.messages.saturating_add(1);
+            count.bytes += u64::from(message.size());
+        }
+    }
+
+    fn look(&mut self, now: Mono) {
+        self.asked = now;
+        let millis = now.millis_since(self.since);
+        if millis < COUNT_MILLIS_MIN {
+            return;
+        }
+        let per_s = |count: f64| count * 1000.0 / millis as f64;
+        let rate = |(topic, count): (Box<str>, Count)| TopicRate {
+            topic: if topic.ends_with('/') { format!("{topic}#").into() } else { topic },
+            per_s: per_s(count.messages.into()),
+            bytes_per_s: per_s(count.bytes as f64),
+        };
+        let mut rates: Vec<TopicRate> = self.topics.drain().map(rate).collect();
+        rates.sort_by(|a, b| b.per_s.total_cmp(&a.per_s).then_with(|| a.topic.cmp(&b.topic)));
+        (self.since, self.rates) = (now, Some(rates));
+    }
+}
+
+/// The first [`LEVELS_MAX`] levels; with a `/` at their end if there are more.
+fn beginning(topic: &str) -> &str {
+    topic.match_indices('/').nth(LEVELS_MAX - 1).map_or(topic, |(at, _)| &topic[..=at])
+}
+
+/// Who looks.
+#[derive(Debug, Default)]
+pub(crate) struct Tap {
+    is_open: bool,
+    watchers: Vec<Watcher>,
+    last_id: u64,
+    counts: Option<Counts>,
+}
+
+impl Tap {
+    /// Somebody wants to see messages.
+    #[inline]
+    pub(crate) fn is_open(&self) -> bool {
+        self.is_open
+    }
+
+    /// A message passes. `client`: who has sent it.
+    #[cold]
+    pub(crate) fn see(&mut self, message: &Message, client: Option<&Arc<str>>, now: Now) {
+        let watching = self.watchers.iter_mut().filter(|watcher| matches(&watcher.filter, message.topic()));
+        watching.for_each(|watcher| watcher.see(message, client, now));
+        let Some(counts) = &mut self.counts else { return };
+        if now.mono.millis_since(counts.asked) > COUNT_MILLIS_MAX {
+            self.counts = None;
+            self.update();
+        } else {
+            counts.add(message);
+        }
+    }
+
+    fn update(&mut self) {
+        self.is_open = !self.watchers.is_empty() || self.counts.is_some();
+    }
+}
+
+impl Broker {
+    /// Somebody watches the messages that `filter` matches; gives the watcher's number.
+    ///
+    /// # Errors
+    /// [`WatchError`] says why nobody can.
+    pub fn watch_messages(&mut self, filter: &str) -> Result<u64, WatchError> {
+        let filter = self.filter_to_watch(filter)?;
+        if self.tap.watchers.len() >= WATCHERS_MAX {
+            return Err(WatchError::Full);
+        }
+        self.tap.last_id += 1;
+        self.tap.watchers.push(Watcher {
+            id: self.tap.last_id,
+            filter,
+            second: 0,
+            shown: 0,
+            waiting: Vec::new(),
+            waiting_bytes: 0,
+            skipped: 0,
+        });
+        self.tap.update();
+        Ok(self.tap.last_id)
+    }
+
+    /// The filter, if it is one of messages.
+    pub(crate) fn filter_to_watch(&self, filter: &str) -> Result<Box<str>, WatchError> {
+        let filter = Filter::parse(filter, &self.limits)?;
+        if filter.is_shared() { Err(WatchError::Shared) } else { Ok(filter.filter) }
+    }
+
+    /// What a watcher has seen since the last call, and how many messages it was not shown.
+    pub fn take_seen(&mut self, watcher: u64) -> (Vec<Seen>, u64) {
+        let Some(watcher) = self.tap.watchers.iter_mut().find(|known| known.id == watcher) else {
+            return (Vec::new(), 0);
+        };
+        watcher.waiting_bytes = 0;
+        (std::mem::take(&mut watcher.waiting), std::mem::take(&mut watcher.skipped))
+    }
+
+    /// Nobody watches there any more.
+    pub fn end_watch(&mut self, watcher: u64) {
+        self.tap.watchers.retain(|known| known.id != watcher);
+        self.tap.update();
+    }
+
+    /// The topics that occur most, the first levels of them; `None`: counting has just begun.
+    pub fn top_topics(&mut self, now: Now) -> Option<&[TopicRate]> {
+        let fresh = || Counts { asked: now.mono, since: now.mono, topics: HashMap::new(), rates: None };
+        let is_old = |counts: &Counts| now.mono.millis_since(counts.asked) > COUNT_MILLIS_MAX;
+        if self.tap.counts.as_ref().is_some_and(is_old) {
+            self.tap.counts = None;
+        }
+        let counts = self.tap.counts.get_or_insert_with(fresh);
+        counts.look(now.mono);
+        self.tap.is_open = true;
+        self.tap.counts.as_ref()?.rates.as_deref()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tidegate_model::limits::Limits;
+    use tidegate_model::message::MessageHead;
+
+    use super::*;
+
+    fn at(millis: u64) -> Now {
+        Now { mono: Mono(millis * 1000), wall: Wall(millis) }
+    }
+
+    fn pass(broker: &mut Broker, topic: &str, payload: &[u8], millis: u64) {
+        let message = Message::new(topic, payload, MessageHead::default());
+        assert!(broker.distribute(&message, topic, None, at(millis)).is_ok());
+    }
+
+    #[test]
+    fn a_watcher_sees_some_messages_of_its_filter_and_hears_how_many_it_did_not_see() {
+        let mut broker = Broker::new(Limits::default(), 1);
+        let watcher = broker.watch_messages("a/+").unwrap();
+        pass(&mut broker, "b", b"", 0);
+        for number in 0..=SEEN_PER_S_MAX {
+            pass(&mut broker, "a/b", &[number as u8; 5000], 0);
+        }
+        let (seen, skipped) = broker.take_seen(watcher);
+        assert_eq!((seen.len(), skipped), (SEEN_PER_S_MAX as usize, 1));
+        assert_eq!((seen[1].bytes, &*seen[1].start), (5000, &[1; SEEN_BYTES_MAX][..]));
+        pass(&mut broker, "a/c", b"x", 1000);
+        assert_eq!(&*broker.take_seen(watcher).0[0].topic, "a/c");
+        broker.end_watch(watcher);
+        assert!(!broker.tap.is_open());
+    }
+
+    #[test]
+    fn who_does_not_take_what_it_sees_costs_a_bounded_amount_of_memory() {
+        let mut broker = Broker::new(Limits::default(), 1);
+        let watcher = broker.watch_messages("#").unwrap();
+        (0..100).for_each(|second| pass(&mut broker, "a", &[0; SEEN_BYTES_MAX], second * 1000));
+        let (seen, skipped) = broker.take_seen(watcher);
+        assert_eq!((seen.len(), skipped), (63, 37));
+    }
+
+    #[test]
+    fn what_cannot_be_watched_is_refused_with_the_remedy() {
+        let mut broker = Broker::new(Limits::default(), 1);
+        let said = |broker: &mut Broker, filter: &str| broker.watch_messages(filter).unwrap_err().to_string();
+        assert!(said(&mut broker, "a/#/b").contains("wildcard"));
+        assert!(said(&mut broker, "$share/g/a").contains("leave out $share/"));
+        (0..WATCHERS_MAX).for_each(|_| assert!(broker.watch_messages("#").is_ok()));
+        assert!(said(&mut broker, "#").contains("end one of them"));
+    }
+
+    #[test]
+    fn topics_are_counted_by_their_first_levels_while_somebody_asks() {
+        let mut broker = Broker::new(Limits::default(), 1);
+        assert_eq!(broker.top_topics(at(0)), None);
+        (0..8).for_each(|number| pass(&mut broker, &format!("hall/1/pump/{number}"), b"", 100));
+        (0..4).for_each(|_| pass(&mut broker, "hall/1", b"", 100));
+        let rates = broker.top_topics(at(4000)).unwrap().to_vec();
+        let shown: Vec<_> = rates.iter().map(|rate| (&*rate.topic, rate.per_s)).collect();
+        assert_eq!(shown, [("hall/1/pump/#", 2.0), ("hall/1", 1.0)]);
+        pass(&mut broker, "a", b"", 4001 + COUNT_MILLIS_MAX);
+        assert!(!broker.tap.is_open(), "nobody asks any more");
+    }
+
+    #[test]
+    fn of_more_topics_than_are_counted_the_most_frequent_stay() {
+        let mut broker = Broker::new(Limits::default(), 1);
+        broker.top_topics(at(0));
+        for number in 0..2000 {
+            pass(&mut broker, &format!("rare/{number}"), b"", 1);
+            pass(&mut broker, "often", b"", 1);
+        }
+        let rates = broker.top_topics(at(2000)).unwrap();
+        assert_eq!((rates.len(), &*rates[0].topic, rates[0].per_s), (TOPICS_MAX, "often", 1000.0));
+    }
+}

@@ -1,0 +1,202 @@
+//! Which topics clients have published to lately, for operators.
+//!
+//! Of the messages that a client sends in a second the first [`ALL_PER_S_MAX`] are counted, and then ever fewer: of each doubling one, and each
+//! second another one. So who sends slowly is counted exactly, who sends thousands costs no more than a few, and a client that sends its fifty
+//! topics each second in the same order is known with all of them after a while. What is known of a client outlives its session. Bounds: `SETS` times `WAYS` topics of all clients together, of
+//! which the one that was not seen for longest makes room, and `TOPIC_BYTES_MAX` of each.
+
+use std::collections::BTreeMap;
+use std::hash::BuildHasher;
+
+use hashbrown::DefaultHashBuilder;
+use tidegate_model::api::table::SessionKey;
+use tidegate_model::refusals::text::plain;
+use tidegate_model::time::{Now, Wall};
+
+use crate::Broker;
+
+/// As long as a client sends no more messages in a second, each is counted.
+pub const ALL_PER_S_MAX: u32 = 4;
+/// Topics that are told of one client.
+pub const TOLD_MAX: usize = 10;
+/// Places for topics: each topic has a few to choose from.
+const SETS: usize = 256;
+const WAYS: usize = 4;
+/// A longer topic is cut.
+const TOPIC_BYTES_MAX: usize = 256;
+
+/// A topic that a client has published to.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SentTo {
+    /// The topic, without control characters.
+    pub topic: Box<str>,
+    /// Messages that were counted.
+    pub count: u32,
+    /// When the last of them came.
+    pub last: Wall,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Place {
+    client: u64,
+    /// Of client and topic.
+    hash: u64,
+    sent: SentTo,
+}
+
+/// See the module's text.
+#[derive(Debug, Default)]
+pub(crate) struct Topics {
+    hasher: DefaultHashBuilder,
+    /// Empty until the first message.
+    places: Vec<Place>,
+}
+
+impl Topics {
+    #[cold]
+    fn add(&mut self, client_id: &str, topic: &str, now: Wall) {
+        if self.places.is_empty() {
+            self.places = vec![Place::default(); SETS * WAYS];
+        }
+        let client = self.hasher.hash_one(client_id);
+        let hash = self.hasher.hash_one((client, topic));
+        let first = hash as usize % SETS * WAYS;
+        let set = &mut self.places[first..first + WAYS];
+        let known = set.iter().position(|place| place.hash == hash && place.sent.count > 0);
+        let oldest = || (0..WAYS).min_by_key(|way| set[*way].sent.last);
+        let Some(way) = known.or_else(oldest) else { return };
+        let place = &mut set[way];
+        if known.is_none() {
+            let sent = SentTo { topic: plain(topic, TOPIC_BYTES_MAX), ..SentTo::default() };
+            *place = Place { client, hash, sent };
+        }
+        place.sent.count = place.sent.count.saturating_add(1);
+        place.sent.last = now;
+    }
+
+    fn of(&self, client_id: &str) -> Vec<SentTo> {
+        let client = self.hasher.hash_one(client_id);
+        let own = self.places.iter().filter(|place| place.client == client && place.sent.count > 0);
+        let mut found: Vec<SentTo> = own.map(|place| place.sent.clone()).collect();
+        found.sort_by(|a, b| b.last.cmp(&a.last).then_with(|| a.topic.cmp(&b.topic)));
+        found.truncate(TOLD_MAX);
+        found
+    }
+}
+
+/// Bits that number the messages of a second.
+const NUMBER_BITS: u32 = 20;
+/// Spreads the seconds over the numbers: 2^32 divided by the golden ratio.
+const SPREAD: u32 = 0x9e37_79b9;
+
+/// A client has sent one more message: whether it is counted. `noted` holds the second and how many came in it.
+#[inline]
+fn is_counted(noted: &mut u32, now: Now) -> bool {
+    let second = (now.mono.0 / 1_000_000) as u32;
+    let begun = second << NUMBER_BITS;
+    let number = noted.wrapping_sub(begun);
+    if number >= 1 << NUMBER_BITS {
+        *noted = begun + 1;
+        return true;
+    }
+    if number == (1 << NUMBER_BITS) - 1 {
+        return false;
+    }
+    *noted += 1;
+    if number < ALL_PER_S_MAX {
+        return true;
+    }
+    let (wanted, below) = (second.wrapping_mul(SPREAD) >> (32 - NUMBER_BITS), (1 << number.ilog2()) - 1);
+    (number ^ wanted) & below == 0
+}
+
+impl Broker {
+    /// A client has published to the topic.
+    #[inline]
+    pub(crate) fn note_topic(&mut self, key: SessionKey, topic: &str, now: Now) {
+        let session = &mut self.sessions[key];
+        if is_counted(&mut session.counted, now) {
+            self.topics.add(&session.client_id, topic, now.wall);
+        }
+    }
+
+    /// The topic that clients have published to most, of those that none of `filters` matches. The counts are
+    /// samples, so of two that are almost equally busy either may be named.
+    #[must_use]
+    pub fn busiest_topic_outside(&self, filters: &[&str]) -> Option<Box<str>> {
+        let links = self.sessions.iter().filter(|(_, session)| session.internal);
+        let links: Vec<u64> = links.map(|(_, link)| self.topics.hasher.hash_one(&*link.client_id)).collect();
+        let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
+        for place in
+            self.topics.places.iter().filter(|place| place.sent.count > 0 && !links.contains(&place.client))
+        {
+            *counts.entry(&place.sent.topic).or_default() += u64::from(place.sent.count);
+        }
+        let mut topics: Vec<(&str, u64)> =
+            counts.into_iter().filter(|(name, _)| !name.starts_with('$')).collect();
+        topics.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
+        let is_outside =
+            |name: &&str| !filters.iter().any(|filter| tidegate_model::topic::matches(filter, name));
+        topics.into_iter().map(|(name, _)| name).find(is_outside).map(Into::into)
+    }
+
+    /// The last topics that a client has published to, the latest first.
+    #[must_use]
+    pub fn topics_of(&self, client_id: &str) -> Vec<SentTo> {
+        self.topics.of(client_id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tidegate_model::time::Mono;
+
+    use super::*;
+
+    fn at(millis: u64) -> Now {
+        Now { mono: Mono(millis * 1000), wall: Wall(millis) }
+    }
+
+    #[test]
+    fn who_sends_slowly_is_counted_exactly_and_of_a_flood_a_few_are() {
+        let mut noted = 0;
+        let mut counted =
+            |millis: u64, sent: usize| (0..sent).filter(|_| is_counted(&mut noted, at(millis))).count();
+        assert_eq!([0, 1000, 2500, 5_000_000_000].map(|millis| counted(millis, 4)), [4; 4]);
+        assert_eq!([100, 1_100_000].map(|sent| counted(7_000_000_000 + sent as u64 * 1000, sent)), [9, 22]);
+    }
+
+    #[test]
+    fn each_topic_of_a_client_that_sends_them_in_the_same_order_is_seen_after_a_while() {
+        let (mut noted, mut seen) = (0, std::collections::BTreeSet::new());
+        for second in 0..200 {
+            seen.extend((0..50).filter(|_| is_counted(&mut noted, at(second * 1000 + 30))));
+        }
+        assert_eq!(seen.len(), 50);
+    }
+
+    #[test]
+    fn the_last_topics_of_a_client_are_told_with_their_counts_and_those_of_others_are_not() {
+        let mut topics = Topics::default();
+        for number in 0..12 {
+            topics.add("pump", &format!("plant/{number}"), Wall(number));
+            topics.add("lamp", "hall", Wall(number));
+        }
+        topics.add("pump", "plant/3", Wall(20));
+        let found = topics.of("pump");
+        assert_eq!((found.len(), &*found[0].topic, found[0].count), (TOLD_MAX, "plant/3", 2));
+        assert_eq!(topics.of("lamp"), [SentTo { topic: "hall".into(), count: 12, last: Wall(11) }]);
+        assert_eq!(topics.of("nobody"), []);
+    }
+
+    #[test]
+    fn ever_new_topics_take_no_more_memory_and_the_latest_stay() {
+        let mut topics = Topics::default();
+        for number in 0..5000 {
+            topics.add("scanner", &format!("{number}/{}\u{1b}", "x".repeat(600)), Wall(number));
+        }
+        let bytes: usize = topics.places.iter().map(|place| place.sent.topic.len()).sum();
+        assert!(bytes <= SETS * WAYS * TOPIC_BYTES_MAX && topics.places.len() == SETS * WAYS, "{bytes}");
+        assert!(topics.of("scanner")[0].topic.starts_with("4999/"));
+    }
+}

@@ -1,0 +1,295 @@
+//! How a queue's consumer keeps up with those who publish to it, and how long they wait for it. What the broker makes of it is in
+//! `broker::waiting::pace`.
+//!
+//! Bounds: publishers wait `PATIENCE_MICROS` at a time for a consumer that settles less than `PROGRESS_BYTES` meanwhile; others that
+//! the same publishers feed go without for `DEBT_MICROS` and a tenth of the time.
+
+use hashbrown::HashMap;
+use tidegate_model::api::table::SessionKey;
+use tidegate_model::time::Mono;
+
+use super::QueueRef;
+
+/// How long publishers wait for a consumer before it has to show that it gets on.
+const PATIENCE_MICROS: u64 = 1_000_000;
+/// What it must settle in that time. Less than this, and what a publisher sends behind a full socket buffer, a PINGREQ for instance, would
+/// be heard too late.
+const PROGRESS_BYTES: u64 = 512 << 10;
+/// How long other consumers may have nothing to do for its sake, beside a tenth of the time.
+const DEBT_MICROS: u64 = 50_000;
+/// Time between two looks that counts at most as such: nobody looked, or the process did not run.
+const LOOK_MICROS_MAX: u64 = 20_000;
+/// Nobody waits for so long for a consumer that was waited for in vain; twice as long each time.
+const REST_MICROS: u64 = 200_000;
+/// How often that time doubles: to some seconds, since it may have come to its senses.
+const LAPSES_MAX: u32 = 4;
+/// A consumer that has kept up for so long since its last rest begins anew.
+const FORGIVEN_MICROS: u64 = 60_000_000;
+
+/// Who waits for whom.
+#[derive(Debug, Default)]
+pub(crate) struct Waits {
+    /// Queues that are awaited, or were at the last look.
+    pub(crate) list: Vec<QueueRef>,
+    /// Queues that are awaited now.
+    pub(crate) awaited: usize,
+    pub(crate) publishers: HashMap<SessionKey, Publisher>,
+    /// What the command in hand waits for.
+    pub(crate) look_at: Option<Mono>,
+    pub(crate) moved: u64,
+}
+
+/// What is known of a publisher while anybody is waited for.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Publisher {
+    /// The last queue that it fed without waiting, and when.
+    pub(crate) fed: Option<(QueueRef, Mono)>,
+    /// It does not wait before.
+    pub(crate) free_until: Mono,
+}
+
+/// What a publisher that is not read waits for.
+#[derive(Clone, Copy, Debug)]
+pub struct Wait {
+    pub(crate) queue: QueueRef,
+    pub(crate) since: Mono,
+    /// Its connection also consumes in another session's name: it owes acknowledgements.
+    pub owes: bool,
+}
+
+impl Wait {
+    /// The same publisher waits for another queue now, or for the same one again.
+    #[must_use]
+    pub fn renewed(self, again: &Self) -> Self {
+        Self { queue: again.queue, ..self }
+    }
+}
+
+/// How the consumer keeps up.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Footing {
+    /// What waits has room in memory.
+    #[default]
+    KeepsUp,
+    /// More waits than the queue may have in memory: publishers wait for the consumer.
+    Awaited,
+    /// It was waited for in vain: what does not fit into the queue's own share goes to disk.
+    Lags,
+}
+
+/// What a queue knows of its consumer's pace.
+#[derive(Debug, Default)]
+pub struct Pace {
+    /// How it keeps up.
+    pub footing: Footing,
+    /// Most queues never need them.
+    clocks: Option<Box<Clocks>>,
+}
+
+/// How long who has waited.
+#[derive(Debug, Default)]
+pub struct Clocks {
+    /// A publisher waits: said again before each look.
+    pub asked: bool,
+    /// Another queue that the same publishers feed.
+    pub other: Option<QueueRef>,
+    /// What it had settled at the last look at its hunger, and what it has settled hungry, less what it has settled with more to do.
+    hunger: Option<(u64, u64)>,
+    /// It is in the broker's list.
+    pub listed: bool,
+    /// Since when publishers wait, and what had been settled then.
+    waiting: Option<(Mono, u64)>,
+    looked: Mono,
+    /// How long others went without, less a tenth of the time.
+    debt: u64,
+    lapses: u32,
+    /// Nobody waits for it before.
+    rests_until: Mono,
+}
+
+/// What a look finds.
+#[derive(Clone, Copy, Debug)]
+pub struct Look {
+    /// The time.
+    pub now: Mono,
+    /// What the consumer has settled so far, in bytes.
+    pub settled: u64,
+    /// What is still to be read from the disk, in bytes.
+    pub on_disk: u64,
+    /// Another consumer that the same publishers feed has nothing to do.
+    pub others_starve: bool,
+}
+
+impl Pace {
+    /// The clocks, which start now if there were none.
+    pub fn clocks(&mut self) -> &mut Clocks {
+        self.clocks.get_or_insert_default()
+    }
+
+    /// Publishers may wait for the consumer, as far as the past tells.
+    #[must_use]
+    pub fn is_rested(&self, now: Mono) -> bool {
+        self.clocks.as_ref().is_none_or(|clocks| now >= clocks.rests_until)
+    }
+
+    /// What waits has room in memory again.
+    pub fn caught_up(&mut self) {
+        self.footing = Footing::KeepsUp;
+        if let Some(clocks) = &mut self.clocks {
+            (clocks.waiting, clocks.hunger) = (None, None);
+        }
+    }
+
+    /// Looks whether waiting goes on; `false`: the consumer lags.
+    pub fn look(&mut self, look: Look) -> bool {
+        let goes_on = self.clocks().look(look);
+        if !goes_on {
+            self.footing = Footing::Lags;
+        }
+        goes_on
+    }
+}
+
+impl Clocks {
+    fn look(&mut self, look: Look) -> bool {
+        let elapsed = look.now.0.saturating_sub(self.looked.0);
+        self.looked = look.now;
+        self.debt = self.debt.saturating_sub(elapsed / 10);
+        if !std::mem::take(&mut self.asked) {
+            self.waiting = None;
+            return true;
+        }
+        let Some((since, mark)) = self.waiting else {
+            self.waiting = Some((look.now, look.settled));
+            return true;
+        };
+        if look.others_starve {
+            self.debt += elapsed.min(LOOK_MICROS_MAX);
+        }
+        let is_over = look.now.0.saturating_sub(since.0) >= PATIENCE_MICROS;
+        // What is on disk is worth waiting for if that is soon over.
+        let gets_on = look.settled - mark >= PROGRESS_BYTES.max(look.on_disk / 2);
+        if self.debt > DEBT_MICROS || (is_over && !gets_on) {
+            self.rest(look.now);
+            return false;
+        }
+        if is_over {
+            self.waiting = Some((look.now, look.settled));
+        }
+        true
+    }
+
+    /// The consumer has settled so much so far, and `is_hungry` if the disk gives it less than it takes. Says how much more it has settled
+    /// hungry than otherwise.
+    pub fn hunger(&mut self, settled: u64, is_hungry: bool) -> u64 {
+        let (seen, hungry) = self.hunger.unwrap_or((settled, 0));
+        let more = settled - seen;
+        let hungry = if is_hungry { hungry + more } else { hungry.saturating_sub(more) };
+        self.hunger = Some((settled, hungry));
+        hungry
+    }
+
+    fn rest(&mut self, now: Mono) {
+        if now.0.saturating_sub(self.rests_until.0) > FORGIVEN_MICROS {
+            self.lapses = 0;
+        }
+        self.rests_until = Mono(now.0 + (REST_MICROS << self.lapses));
+        self.lapses = (self.lapses + 1).min(LAPSES_MAX);
+        (self.waiting, self.debt, self.hunger) = (None, 0, None);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MILLI: u64 = 1000;
+
+    struct Consumer {
+        pace: Pace,
+        now: u64,
+        settled: u64,
+        on_disk: u64,
+    }
+
+    impl Consumer {
+        fn new() -> Self {
+            let pace = Pace { footing: Footing::Awaited, clocks: None };
+            Self { pace, now: 100_000_000, settled: 0, on_disk: 0 }
+        }
+
+        /// Publishers wait for so long while it settles `rate` bytes a second; says after how many milliseconds they wait no longer.
+        fn wait(&mut self, millis: u64, rate: u64, others_starve: bool) -> Option<u64> {
+            for at in (0..=millis).step_by(10) {
+                self.pace.clocks().asked = true;
+                let (now, settled) = (Mono(self.now), self.settled);
+                if !self.pace.look(Look { now, settled, on_disk: self.on_disk, others_starve }) {
+                    return Some(at);
+                }
+                self.now += 10 * MILLI;
+                self.settled += rate / 100;
+            }
+            None
+        }
+    }
+
+    #[test]
+    fn who_stands_still_is_waited_for_once_and_then_rests_for_longer_each_time() {
+        let mut consumer = Consumer::new();
+        for rest in [200, 400, 800] {
+            assert_eq!(consumer.wait(5000, 0, false), Some(1000));
+            assert_eq!(consumer.pace.footing, Footing::Lags);
+            assert!(!consumer.pace.is_rested(Mono(consumer.now + (rest - 1) * MILLI)));
+            consumer.now += rest * MILLI;
+            assert!(consumer.pace.is_rested(Mono(consumer.now)));
+            consumer.pace.footing = Footing::Awaited;
+        }
+        consumer.now += 100_000 * MILLI;
+        consumer.wait(1000, 0, false);
+        assert!(consumer.pace.is_rested(Mono(consumer.now + 200 * MILLI)), "long ago is forgotten");
+    }
+
+    #[test]
+    fn who_mostly_has_nothing_to_do_is_hungry_and_who_always_has_something_is_not() {
+        let (mut quick, mut slow) = (Clocks::default(), Clocks::default());
+        for settled in (0..100_000).step_by(1000) {
+            quick.hunger(settled, settled % 4000 > 0);
+            slow.hunger(settled, settled % 4000 == 0);
+        }
+        assert_eq!((quick.hunger(100_000, false), slow.hunger(100_000, false)), (50_000, 0));
+    }
+
+    #[test]
+    fn who_gets_on_is_waited_for_as_long_as_it_takes() {
+        assert_eq!(Consumer::new().wait(60_000, 600 << 10, false), None);
+        assert_eq!(Consumer::new().wait(60_000, 400 << 10, false), Some(1000));
+    }
+
+    #[test]
+    fn who_makes_others_starve_is_not_waited_for() {
+        assert_eq!(Consumer::new().wait(5000, 100 << 20, true), Some(60));
+        let mut now_and_then = Consumer::new();
+        for _ in 0..1000 {
+            assert_eq!(now_and_then.wait(0, 100 << 20, true), None);
+            assert_eq!(now_and_then.wait(200, 100 << 20, false), None);
+        }
+    }
+
+    #[test]
+    fn a_backlog_on_disk_is_waited_for_if_it_is_soon_over() {
+        let mut quick = Consumer { on_disk: 30 << 20, ..Consumer::new() };
+        assert_eq!(quick.wait(1500, 20 << 20, false), None);
+        let mut slow = Consumer { on_disk: 30 << 20, ..Consumer::new() };
+        assert_eq!(slow.wait(1500, 2 << 20, false), Some(1000));
+    }
+
+    #[test]
+    fn time_in_which_nobody_waits_does_not_count() {
+        let mut consumer = Consumer::new();
+        assert_eq!(consumer.wait(900, 0, false), None);
+        let look = Look { now: Mono(consumer.now), settled: 0, on_disk: 0, others_starve: true };
+        assert!(consumer.pace.look(look));
+        consumer.now += 10 * MILLI;
+        assert_eq!(consumer.wait(900, 0, false), None);
+    }
+}

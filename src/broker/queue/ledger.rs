@@ -1,0 +1,93 @@
+//! The part of a bridge's [`Ledger`] that one of its queues keeps.
+//!
+//! QoS 0 messages that bypass the queue count here too: as waiting from when the bridge gets them until it
+//! reports what became of them.
+
+use tidegate_model::link::ledger::{DropCause, Inflow, Ledger, Outflow};
+use tidegate_model::message::Message;
+
+use super::{Discard, Queue};
+
+/// What only the queue of a bridge has.
+#[derive(Debug, Default)]
+pub(super) struct Account {
+    pub(super) ledger: Ledger,
+    /// Unqueued messages that the bridge has not reported on.
+    unqueued: u64,
+}
+
+impl From<Discard> for Outflow {
+    fn from(discard: Discard) -> Self {
+        match discard {
+            Discard::Expired => Self::Expired,
+            Discard::Full(cause) => Self::Dropped(cause),
+            Discard::Moved => Self::MovedOut,
+            Discard::Purged => Self::Purged,
+            Discard::Denied => Self::Dropped(DropCause::Denied),
+        }
+    }
+}
+
+impl Queue {
+    /// From now on the queue keeps a ledger. What it holds counts as restored.
+    pub fn open_ledger(&mut self) {
+        let mut account = Box::<Account>::default();
+        account.ledger.enter(Inflow::Restored, self.messages);
+        self.counters.account = Some(account);
+    }
+
+    /// Its ledger with the messages that wait, unqueued ones included. `None`: it belongs to no bridge.
+    #[must_use]
+    pub fn ledger(&self) -> Option<(&Ledger, u64)> {
+        self.counters.account.as_ref().map(|account| (&account.ledger, self.messages + account.unqueued))
+    }
+
+    /// The queue is about to be removed: all that it holds leaves as `outflow`. Returns the final ledger.
+    pub fn close_ledger(&mut self, outflow: Outflow) -> Option<Ledger> {
+        self.unqueued_left(Outflow::Dropped(DropCause::Qos0Offline), u64::MAX);
+        let mut ledger = self.counters.account.take()?.ledger;
+        ledger.leave(outflow, self.messages);
+        Some(ledger)
+    }
+
+    /// A QoS 0 message goes to the bridge without joining the queue.
+    pub fn unqueued_entered(&mut self, inflow: Inflow) {
+        if let Some(account) = &mut self.counters.account {
+            account.ledger.enter(inflow, 1);
+            account.unqueued += 1;
+        }
+    }
+
+    /// Up to `messages` of those have left the bridge.
+    pub fn unqueued_left(&mut self, outflow: Outflow, messages: u64) {
+        if let Some(account) = &mut self.counters.account {
+            let messages = messages.min(account.unqueued);
+            account.unqueued -= messages;
+            account.ledger.leave(outflow, messages);
+        }
+    }
+
+    /// A matched message is dropped before it joins.
+    pub fn count_dropped_new(&mut self, cause: DropCause, message: &Message) {
+        self.counters.seldom().dropped_new += 1;
+        self.unqueued_entered(Inflow::Matched);
+        self.unqueued_left(Outflow::Dropped(cause), 1);
+        self.note_topic(Outflow::Dropped(cause), message);
+    }
+
+    /// For a test that must notice it: the ledger does not hear of what `work` does.
+    #[cfg(any(test, feature = "simulation"))]
+    pub fn past_ledger<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
+        let account = self.counters.account.take();
+        let done = work(self);
+        self.counters.account = account;
+        done
+    }
+
+    /// Remembers the topic of a message that has left as `outflow`, if that is a drop.
+    pub fn note_topic(&mut self, outflow: Outflow, message: &Message) {
+        if let (Some(account), Outflow::Dropped(_)) = (&mut self.counters.account, outflow) {
+            account.ledger.note_topic(outflow, message.topic());
+        }
+    }
+}

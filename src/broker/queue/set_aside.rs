@@ -1,0 +1,49 @@
+//! Messages that their consumer does not take and that have nowhere else to go: they stay unsettled in their queue, out of its way,
+//! until it is read from there again.
+
+use tidegate_model::storage::Seq;
+
+use super::Queue;
+
+/// What was set aside since the queue was last read from the start.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Aside {
+    /// The oldest of them.
+    pub(super) first: Option<Seq>,
+    /// How many.
+    pub(super) messages: u64,
+    /// How many of them because no rule matches them.
+    unmatched: u64,
+}
+
+impl Queue {
+    /// A message that was handed out stays in the queue. It is handed out again after the next [`rewind`](Self::rewind).
+    pub fn set_aside(&mut self, seq: Seq) {
+        assert!(self.unsettled > 0 && !self.is_volatile(), "only what was handed out and is stored stays");
+        self.unsettled -= 1;
+        self.aside.messages += 1;
+        self.aside.first = Some(self.aside.first.map_or(seq, |first| first.min(seq)));
+    }
+
+    /// As [`set_aside`](Self::set_aside), for a message that no rule of its bridge matches.
+    pub fn set_aside_unmatched(&mut self, seq: Seq) {
+        self.set_aside(seq);
+        self.aside.unmatched += 1;
+    }
+
+    /// Messages that were set aside because their consumer refused them.
+    #[must_use]
+    pub fn messages_aside(&self) -> u64 {
+        self.aside.messages - self.aside.unmatched
+    }
+
+    /// Many messages would find room here: as many as `wanted`, or half of what may be in it.
+    #[must_use]
+    pub fn has_much_room(&self, wanted: u64) -> bool {
+        let fits = |max: Option<u64>, held: u64| {
+            max.is_none_or(|max| held.saturating_add(wanted.min(max / 2)) <= max)
+        };
+        fits(self.limits.messages_max, self.messages)
+            && self.limits.bytes_max.is_none_or(|max| self.bytes <= max / 2)
+    }
+}

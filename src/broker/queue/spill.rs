@@ -1,0 +1,69 @@
+//! A volatile queue gets a copy in the store, and a scratch queue gives it up.
+
+use tidegate_model::storage::{QueueId, Seq};
+
+use super::flow_control::Footing;
+use super::window::{Budget, Entry};
+use super::{Load, Queue};
+use crate::journal::Moment;
+
+impl Queue {
+    /// Gives a volatile queue a copy in the store, with the same messages under new numbers; `held` are those that were handed
+    /// out and may come back, `unstored` counts those that were handed out for good. Returns the entries in order: the caller
+    /// enqueues them and tells the holders the new numbers (1, 2, ...; what is not stored has the number 0).
+    pub fn promote(
+        &mut self,
+        id: QueueId,
+        scratch: bool,
+        held: Vec<Entry>,
+        unstored: u64,
+        budget: &mut Budget,
+    ) -> Vec<Entry> {
+        assert!(self.is_volatile(), "a queue becomes durable once");
+        let mut all = held;
+        while let Some(entry) = self.window.remove(0, budget, true) {
+            all.push(entry);
+        }
+        all.sort_by_key(|entry| entry.seq);
+        assert!(all.len() as u64 + unstored == self.messages, "nothing is forgotten");
+        self.id = Some(id);
+        self.scratch = scratch;
+        self.tail = all.len() as Seq + 1;
+        self.loaded_to = self.tail;
+        self.handed_to = 1;
+        all
+    }
+
+    /// A scratch queue is volatile again when it is empty, or when its consumer has caught up and all that waits is in memory. Returns the
+    /// identifier that it no longer has.
+    pub fn demote(&mut self, budget: &mut Budget) -> Option<QueueId> {
+        if !self.scratch || self.load != Load::Idle || (self.messages > 0 && !self.fits_in_memory(budget)) {
+            return None;
+        }
+        budget.become_volatile(self.window.len());
+        self.scratch = false;
+        self.loaded_to = self.tail;
+        if self.window.len() == 0 {
+            self.handed_to = self.tail;
+        }
+        self.marks.forget_batch();
+        self.id.take()
+    }
+
+    fn fits_in_memory(&self, budget: &Budget) -> bool {
+        self.pace.footing == Footing::KeepsUp
+            && !self.is_spilled()
+            && self.ahead.is_none()
+            && self.window.memory() <= budget.free(true)
+    }
+
+    /// After [`promote`](Self::promote): the message `entry`, under its new number, waits or is `held` by a consumer.
+    pub fn readmit(&mut self, entry: Entry, held: bool, at: Moment, budget: &mut Budget) {
+        self.marks.enqueue(entry.seq, at);
+        if held {
+            self.handed_to = self.handed_to.max(entry.seq + 1);
+        } else {
+            self.window.push_back(entry, budget, false);
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! Messages in a bridge's queue that no `out` rule matches any more. They keep their place and are not handed out.
+//!
+//! A stored queue sets them aside as it reaches them. A queue in memory hands out what is behind them.
+//!
+//! Invariant: `messages` is the number of unmatched messages below `counted_to`. Bound: the filters of one bridge.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use tidegate_model::storage::Seq;
+use tidegate_model::topic;
+
+use super::Queue;
+use super::window::{Budget, Entry};
+
+/// The local filters of a bridge's `out` rules.
+pub type OutFilters = Arc<[Box<str>]>;
+
+/// What a queue knows after a rule was removed.
+#[derive(Debug)]
+pub(super) struct Unmatched {
+    filters: OutFilters,
+    /// No unmatched message lies outside of this range. It ends at the queue's tail when the rules changed.
+    range: Range<Seq>,
+    counted_to: Seq,
+    messages: u64,
+    /// Of a queue in memory: all that waits below this place is unmatched.
+    skipped_to: Seq,
+}
+
+impl Unmatched {
+    fn has(&self, entry: &Entry) -> bool {
+        let topic = entry.message.topic();
+        entry.seq < self.range.end && !self.filters.iter().any(|filter| topic::matches(filter, topic))
+    }
+}
+
+impl Queue {
+    /// Of the messages that wait now, only those that `filters` match are handed out. `None`: all are. Nothing may be in flight or set aside.
+    pub fn set_out_filters(&mut self, filters: Option<OutFilters>) {
+        let range = 1..self.tail;
+        self.unmatched = filters
+            .map(|filters| Box::new(Unmatched { filters, range, counted_to: 1, messages: 0, skipped_to: 0 }));
+        if self.is_volatile() {
+            let messages = self.window.iter().filter(|entry| self.is_unmatched(entry)).count();
+            self.count_unmatched(messages as u64, self.tail);
+        }
+    }
+
+    /// As they were [set](Self::set_out_filters).
+    #[must_use]
+    pub fn out_filters(&self) -> Option<&OutFilters> {
+        self.unmatched.as_ref().map(|unmatched| &unmatched.filters)
+    }
+
+    /// No rule matches this message of the queue.
+    #[must_use]
+    #[inline]
+    pub fn is_unmatched(&self, entry: &Entry) -> bool {
+        self.unmatched.as_ref().is_some_and(|unmatched| unmatched.has(entry))
+    }
+
+    /// Unmatched messages, as far as they are counted.
+    #[must_use]
+    pub fn messages_unmatched(&self) -> u64 {
+        self.unmatched.as_ref().map_or(0, |unmatched| unmatched.messages)
+    }
+
+    /// Unsettled messages that are not known to be unmatched.
+    #[must_use]
+    pub fn messages_to_send(&self) -> u64 {
+        self.messages.saturating_sub(self.messages_unmatched())
+    }
+
+    /// The part of the queue in which unmatched messages are still to be counted.
+    #[must_use]
+    pub fn uncounted(&self) -> Option<Range<Seq>> {
+        let uncounted = self.unmatched.as_ref().map(|unmatched| unmatched.counted_to..unmatched.range.end);
+        uncounted.filter(|range| !range.is_empty() && self.messages > 0)
+    }
+
+    /// The first [uncounted](Self::uncounted) part, up to `to`, holds so many unmatched messages.
+    pub fn count_unmatched(&mut self, messages: u64, to: Seq) {
+        if let Some(unmatched) = &mut self.unmatched {
+            (unmatched.messages, unmatched.counted_to) = (unmatched.messages + messages, to);
+        }
+    }
+
+    /// Where unmatched messages may be. `None`: there are none.
+    #[must_use]
+    pub fn unmatched_range(&self) -> Option<Range<Seq>> {
+        let may_have_some = self.messages_unmatched() > 0 || self.uncounted().is_some();
+        self.unmatched.as_ref().filter(|_| may_have_some).map(|unmatched| unmatched.range.clone())
+    }
+
+    /// No unmatched message lies in `clear`. A later search skips that part if nothing is before it.
+    pub fn narrow_unmatched(&mut self, clear: Range<Seq>) {
+        if let Some(unmatched) = self.unmatched.as_mut().filter(|known| clear.contains(&known.range.start)) {
+            unmatched.range.start = clear.end;
+        }
+    }
+
+    /// The message has left the queue without being delivered.
+    pub fn uncount_unmatched(&mut self, entry: &Entry) {
+        if let Some(unmatched) = &mut self.unmatched
+            && entry.seq < unmatched.counted_to
+            && unmatched.has(entry)
+        {
+            unmatched.messages = unmatched.messages.saturating_sub(1);
+        }
+    }
+
+    /// Of a queue in memory: the first waiting message that is not unmatched.
+    #[must_use]
+    pub fn next_matched(&self) -> Option<&Entry> {
+        let Some(unmatched) = &self.unmatched else { return self.front() };
+        let next = |entry: &&Entry| self.window.from(entry.seq + 1);
+        std::iter::successors(self.window.from(unmatched.skipped_to), next)
+            .find(|entry| !unmatched.has(entry))
+    }
+
+    /// Hands out the [`next_matched`](Self::next_matched) message of a queue in memory.
+    pub fn hand_out_matched(&mut self, budget: &mut Budget) -> Option<Entry> {
+        let entry = self.window.take(self.next_matched()?.seq, budget, true)?;
+        self.handed_to = self.handed_to.max(entry.seq + 1);
+        self.unsettled += 1;
+        self.skip_unmatched_to(entry.seq);
+        Some(entry)
+    }
+
+    /// The search for the next matched message begins at `seq`.
+    pub(super) fn skip_unmatched_to(&mut self, seq: Seq) {
+        if let Some(unmatched) = &mut self.unmatched {
+            unmatched.skipped_to = seq;
+        }
+    }
+}

@@ -1,0 +1,321 @@
+//! Taking up what the store has recovered.
+//!
+//! Costs O(queues + rows): no message is loaded but the retained ones. What nobody owns any more (rows or queues that a crash or a bug left
+//! behind) is deleted. Sessions whose time is over end in the first turns, a bounded number in each.
+
+mod salvage;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use hashbrown::HashMap;
+use tidegate_model::api::table::{QueueKey, SessionKey};
+use tidegate_model::limits::Limits;
+use tidegate_model::message::{BadRecord, Message};
+use tidegate_model::storage::indexed_headers::Asked;
+use tidegate_model::storage::{QueueId, Recovered, RecoveredQueue, Row, SALVAGE_KEY, Space};
+use tidegate_model::time::{Now, Wall};
+use tidegate_model::topic::{self, Filter};
+
+use crate::Broker;
+use crate::clients::wills::PendingWill;
+use crate::dispatch::classes::stored_mark;
+use crate::journal::Moment;
+use crate::queue::group::Group;
+use crate::queue::{Owner, Queue, QueueRef};
+use crate::router::SetOutcome;
+use crate::session::Session;
+use crate::session::inflight::{Slot, Stage};
+use crate::session::rows::{
+    BadRow, SessionRow, decode_group, decode_named, decode_outbound, decode_subscription, decode_will,
+    split_key, tag_of,
+};
+
+/// Why a recovered state cannot be taken up.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RestoreError {
+    /// A row does not decode.
+    #[error("{0}")]
+    Row(#[from] BadRow),
+    /// A retained message does not decode.
+    #[error("retained message: {0}")]
+    Retained(#[from] BadRecord),
+    /// A key is no text.
+    #[error("a key of {0:?} is not UTF-8")]
+    Key(Space),
+    /// A session or a shared subscription without its queue.
+    #[error("queue {0} is missing")]
+    MissingQueue(u32),
+}
+
+/// What is needed while rows refer to each other.
+struct Restoring {
+    queues: HashMap<QueueId, RecoveredQueue>,
+    sessions: HashMap<QueueId, SessionKey>,
+    now: Now,
+}
+
+impl Broker {
+    /// Takes up what the store has recovered. The first call of a run, before any command.
+    ///
+    /// # Errors
+    /// [`RestoreError`] when a row cannot be read: then the store is not one that this build wrote.
+    ///
+    /// # Panics
+    /// When the broker is not empty.
+    pub fn restore(&mut self, mut recovered: Recovered, now: Now) -> Result<(), RestoreError> {
+        assert!(self.sessions.is_empty() && self.conns.is_empty(), "the first call of a run");
+        self.next_queue = recovered.next_queue.max(QueueId(1));
+        let salvage = recovered.salvage.take();
+        salvage.iter().for_each(|salvage| self.mend(&mut recovered, salvage));
+        let mut state = Restoring {
+            queues: recovered.queues.into_iter().map(|queue| (queue.queue, queue)).collect(),
+            sessions: HashMap::new(),
+            now,
+        };
+        let rules = stored_mark(&recovered.rows);
+        // Subscriptions refer to sessions and to groups, so groups come before their place in the order of rows.
+        let (groups, rows): (Vec<Row>, Vec<Row>) =
+            recovered.rows.into_iter().partition(|row| matches!(row.0, Space::Group | Space::NamedQueue));
+        for (space, key, value) in rows.iter().take_while(|row| row.0 == Space::Session) {
+            self.restore_session(&mut state, text(*space, key)?, value)?;
+        }
+        for (space, key, value) in &groups {
+            let name = text(*space, key)?;
+            match space {
+                Space::NamedQueue => self.restore_named_queue(&mut state, name, value)?,
+                _ => self.restore_group(&mut state, name, value)?,
+            }
+        }
+        for (space, key, value) in rows {
+            let find = |queue| state.queues.remove(&queue);
+            match space {
+                Space::Moving => self.restore_move(&key, &value, find)?,
+                Space::Prepared => self.restore_prepared(&key, &value, find, now)?,
+                _ => self.restore_row(&state, space, &key, &value)?,
+            }
+        }
+        self.delete_leftovers(state, salvage.is_some());
+        self.compare_rules(rules);
+        self.define_queues();
+        self.plan_retained_expiry(now);
+        let keys: Vec<QueueKey> = self.queue_keys.values().copied().collect();
+        keys.into_iter().for_each(|key| self.note_absence(key, now));
+        Ok(())
+    }
+
+    fn restore_queue(
+        &mut self,
+        state: &mut Restoring,
+        id: QueueId,
+        owner: Owner,
+        name: &str,
+    ) -> Result<QueueKey, RestoreError> {
+        let found = state.queues.remove(&id).ok_or(RestoreError::MissingQueue(id.0))?;
+        self.next_serial += 1;
+        self.stats.restored += found.messages;
+        let queue = Queue::recovered(owner, self.next_serial, &found, self.limits_of_queue(name));
+        let key = self.add_queue(queue);
+        self.ledgers.open(name, key, &mut self.queues[key]);
+        self.place_queue(key);
+        Ok(key)
+    }
+
+    fn restore_session(
+        &mut self,
+        state: &mut Restoring,
+        client_id: &str,
+        value: &[u8],
+    ) -> Result<(), RestoreError> {
+        let row = SessionRow::decode(value)?;
+        let key = self.sessions.next_key();
+        let queue = self.restore_queue(state, row.queue, Owner::Session(key), client_id)?;
+        let tail = self.queues[queue].tail();
+        let client_id: Arc<str> = client_id.into();
+        let owner = row.owner.clone();
+        let mut session = Session::new(client_id.clone(), queue, Some(row.queue));
+        session.expiry = row.expiry;
+        // What was sent to a client that was there at the end is not known: anything may have been.
+        session.sent_below = if row.connected { tail } else { row.sent_below };
+        session.repeated_below = session.sent_below;
+        // Nothing tells until when the client was there: an idle gateway stores no time. Its interval must not end early.
+        session.disconnected = if row.connected { state.now.wall } else { row.disconnected };
+        self.sessions.insert(session);
+        self.plan_session_end(key, state.now);
+        self.clients.insert(client_id, key);
+        state.sessions.insert(row.queue, key);
+        if let Some(owner) = owner {
+            self.restore_owner(key, owner);
+        }
+        if row.connected {
+            self.put_session_row(key);
+            self.journal.seam();
+        }
+        Ok(())
+    }
+
+    fn restore_group(&mut self, state: &mut Restoring, name: &str, value: &[u8]) -> Result<(), RestoreError> {
+        let id = decode_group(value)?;
+        let filter = stored_filter(Space::Group, name)?;
+        let key = self.groups.next_key();
+        let queue = self.restore_queue(state, id, Owner::Group(key), name)?;
+        self.add_group(Group::new(name, &filter.filter, queue));
+        Ok(())
+    }
+
+    fn restore_named_queue(
+        &mut self,
+        state: &mut Restoring,
+        topic: &str,
+        value: &[u8],
+    ) -> Result<(), RestoreError> {
+        let (id, mark) = decode_named(value)?;
+        if !topic::is_queue(topic) {
+            return Err(BadRow("named queue's topic").into());
+        }
+        let key = self.groups.next_key();
+        let queue = self.restore_queue(state, id, Owner::Group(key), topic)?;
+        self.restore_named(topic, queue, mark);
+        Ok(())
+    }
+
+    fn restore_row(
+        &mut self,
+        state: &Restoring,
+        space: Space,
+        key: &[u8],
+        value: &[u8],
+    ) -> Result<(), RestoreError> {
+        match space {
+            Space::Subscription | Space::InboundQos2 | Space::OutboundQos2 => {
+                let (number, rest) = split_key(key)?;
+                match state.sessions.get(&number) {
+                    Some(&session) => self.restore_part(session, space, key, rest, value)?,
+                    None => self.journal.delete_leftover(space, key.into()),
+                }
+            }
+            Space::Retained => {
+                let message = Message::decode(&Bytes::copy_from_slice(value))?;
+                if matches!(self.retained.set(message), SetOutcome::Refused(_)) {
+                    self.stats.retained_refused += 1;
+                    self.retains_more = true;
+                }
+            }
+            Space::Will => self.restore_will(text(space, key)?, value, state.now)?,
+            Space::Decided => self.restore_decision(key, value)?,
+            Space::Broker => {
+                self.restore_link_note(key, value);
+                self.restore_standing(key, value);
+                self.retained_sync.restore(key, value);
+                if let Some(queue) = Asked::queue_of(space, key) {
+                    self.restore_asked(queue, value);
+                } else {
+                    // Rows that a newer program has written are left alone.
+                    let _ = self.restore_selector(key, value, |number| state.sessions.get(&number).copied());
+                }
+            }
+            Space::Session | Space::Group | Space::NamedQueue | Space::Moving | Space::Prepared => {}
+        }
+        Ok(())
+    }
+
+    fn restore_part(
+        &mut self,
+        session: SessionKey,
+        space: Space,
+        key: &[u8],
+        rest: &[u8],
+        value: &[u8],
+    ) -> Result<(), RestoreError> {
+        match space {
+            Space::Subscription => {
+                let filter = text(space, rest)?;
+                let (options, id) = decode_subscription(value)?;
+                let parsed = stored_filter(space, filter)?;
+                self.add_subscription(session, filter, &parsed, options, id);
+            }
+            Space::InboundQos2 => {
+                let tag = tag_of(rest)?;
+                self.sessions[session].inbound.insert(tag, Moment::PAST);
+            }
+            _ => self.restore_outbound(session, key, rest, value)?,
+        }
+        Ok(())
+    }
+
+    fn restore_outbound(
+        &mut self,
+        key: SessionKey,
+        row: &[u8],
+        rest: &[u8],
+        value: &[u8],
+    ) -> Result<(), RestoreError> {
+        let (id, stage, seq) = decode_outbound(rest, value)?;
+        let session = &mut self.sessions[key];
+        let queue = &self.queues[session.queue];
+        let waits = queue.spilled_from() <= seq && seq < queue.tail();
+        let queue = QueueRef { key: session.queue, serial: queue.serial() };
+        let slot = Slot {
+            id,
+            stage,
+            has_row: true,
+            size: 0,
+            published: Wall(0),
+            seq,
+            queue,
+            stored_at: Moment::PAST,
+            held: None,
+        };
+        if stage == Stage::Parked && !waits || !session.inflight.restore(slot) {
+            self.journal.delete_leftover(Space::OutboundQos2, row.into());
+        } else if stage == Stage::Parked {
+            session.resend.insert(seq, id);
+        }
+        Ok(())
+    }
+
+    fn restore_will(&mut self, client_id: &str, value: &[u8], now: Now) -> Result<(), RestoreError> {
+        let will = decode_will(value)?;
+        let client_id: Arc<str> = client_id.into();
+        let grace = now.mono.plus_millis(u64::from(self.limits.will_grace_secs) * 1000);
+        let delay = now.mono.plus_millis(u64::from(will.delay_secs) * 1000);
+        let pending = PendingWill { will, owner: None, has_row: true, due: None, grace_until: Some(grace) };
+        self.wills.insert(client_id.clone(), pending);
+        self.schedule_will(&client_id, grace.max(delay));
+        Ok(())
+    }
+
+    /// After damage, a queue without an owner may have lost its row: its messages become dead letters.
+    fn delete_leftovers(&mut self, state: Restoring, is_damaged: bool) {
+        let is_lonely = |group: &Group| group.members().is_empty() && !group.is_named();
+        let lonely: Vec<_> =
+            self.groups.iter().filter(|(_, group)| is_lonely(group)).map(|(key, _)| key).collect();
+        for key in lonely {
+            self.delete_group(key);
+            self.journal.seam();
+        }
+        let mut orphans: Vec<RecoveredQueue> = state.queues.into_values().collect();
+        orphans.sort_unstable_by_key(|orphan| orphan.queue);
+        for orphan in orphans {
+            if is_damaged && orphan.messages > 0 {
+                self.move_to_dead_letters(&orphan);
+            } else {
+                self.journal.delete_queue(orphan.queue);
+            }
+            self.journal.seam();
+        }
+        if is_damaged {
+            self.journal.delete(Space::Broker, SALVAGE_KEY.into());
+        }
+    }
+}
+
+fn text(space: Space, key: &[u8]) -> Result<&str, RestoreError> {
+    std::str::from_utf8(key).map_err(|_| RestoreError::Key(space))
+}
+
+/// A filter that was taken before. The limits may be narrower now: it stays all the same, with what waits for it.
+fn stored_filter(space: Space, filter: &str) -> Result<Filter, RestoreError> {
+    let wide = Limits { topic_levels_max: u16::MAX, topic_bytes_max: u16::MAX, ..Limits::default() };
+    Filter::parse(filter, &wide).map_err(|_| RestoreError::Key(space))
+}

@@ -1,0 +1,120 @@
+//! Makes sense of a store that has lost records, before it is taken up.
+//!
+//! Rows and queues that were written together may be there without each other. A row whose queue was never seen gets an
+//! empty one. The messages of a queue that no row owns become dead letters. A prepared transaction that is not whole is
+//! rolled back, and what it would have published becomes dead letters too.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tidegate_model::message::{DeliveryOptions, Message};
+use tidegate_model::storage::{
+    QueueId, Recovered, RecoveredQueue, Row, Salvage, Seq, Space, Target, Targets,
+};
+
+use crate::Broker;
+use crate::session::inflight::Stage;
+use crate::session::prepared_rows::{StoredPart, read_part, split_part_key};
+use crate::session::rows::{SessionRow, decode_group, decode_named, decode_outbound, split_key};
+
+type Queues = BTreeMap<QueueId, RecoveredQueue>;
+
+impl Broker {
+    /// Afterwards every row of `recovered` has its queue, and every prepared transaction is whole.
+    pub(crate) fn mend(&mut self, recovered: &mut Recovered, salvage: &Salvage) {
+        let known: Queues = recovered.queues.iter().map(|queue| (queue.queue, queue.clone())).collect();
+        let broken = broken_transactions(&recovered.rows, &known, salvage);
+        let mut unpublished = Vec::new();
+        for row in std::mem::take(&mut recovered.rows) {
+            let is_broken = row.0 == Space::Prepared
+                && split_part_key(&row.1).is_ok_and(|(number, _)| broken.contains(&number));
+            let missing = queue_of(&row).filter(|id| !known.contains_key(id));
+            // An older queue was deleted, and so was its row.
+            let is_deleted = missing.is_some_and(|id| id < salvage.first_new);
+            let is_stale = delivery_of(&row).is_some_and(|(id, seq)| !waits(known.get(&id), seq, salvage));
+            if is_broken || is_deleted || is_stale {
+                if is_broken && let Ok(StoredPart::Publish(message)) = read_part(&row.2) {
+                    unpublished.push(message);
+                }
+                self.journal.delete(row.0, row.1);
+                continue;
+            }
+            if let Some(queue) = missing {
+                self.journal.create_queue(queue);
+                recovered.queues.push(RecoveredQueue { queue, head: 1, tail: 1, messages: 0, bytes: 0 });
+            }
+            recovered.rows.push(row);
+        }
+        if !unpublished.is_empty() {
+            recovered.queues.push(self.ownerless_queue(unpublished));
+        }
+        self.journal.seam();
+    }
+
+    fn ownerless_queue(&mut self, messages: Vec<Message>) -> RecoveredQueue {
+        let queue = self.next_queue;
+        self.next_queue = QueueId(queue.0.checked_add(1).expect("a queue each second lasts 136 years"));
+        self.journal.create_queue(queue);
+        let mut made = RecoveredQueue { queue, head: 1, tail: 1, messages: 0, bytes: 0 };
+        for message in messages {
+            let target = Target { queue, seq: made.tail, options: DeliveryOptions::default() };
+            (made.tail, made.messages) = (made.tail + 1, made.messages + 1);
+            made.bytes += u64::from(message.size());
+            self.journal.enqueue(message, Targets::from_elem(target, 1));
+        }
+        made
+    }
+}
+
+/// The queue that a row owns.
+fn queue_of((space, _, value): &Row) -> Option<QueueId> {
+    match space {
+        Space::Session => SessionRow::decode(value).ok().map(|row| row.queue),
+        Space::Group => decode_group(value).ok(),
+        Space::NamedQueue => decode_named(value).ok().map(|(queue, _)| queue),
+        _ => None,
+    }
+}
+
+/// The message that a row holds in flight: for a prepared transaction, or for a session with QoS 2.
+fn delivery_of((space, key, value): &Row) -> Option<(QueueId, Seq)> {
+    match space {
+        Space::Prepared if split_part_key(key).ok()?.1 > 0 => match read_part(value).ok()? {
+            StoredPart::Settle(_, queue, seq, _) => Some((queue, seq)),
+            _ => None,
+        },
+        Space::OutboundQos2 => {
+            let (queue, rest) = split_key(key).ok()?;
+            let (_, stage, seq) = decode_outbound(rest, value).ok()?;
+            (stage == Stage::Parked).then_some((queue, seq))
+        }
+        _ => None,
+    }
+}
+
+/// The queue has this message.
+fn waits(queue: Option<&RecoveredQueue>, seq: Seq, salvage: &Salvage) -> bool {
+    queue.is_some_and(|queue| {
+        let run = salvage.gone.range((queue.queue, 0)..=(queue.queue, seq)).next_back();
+        (queue.head..queue.tail).contains(&seq) && run.is_none_or(|(_, end)| *end <= seq)
+    })
+}
+
+/// Numbers of the prepared transactions that cannot be committed as a whole.
+fn broken_transactions(rows: &[Row], queues: &Queues, salvage: &Salvage) -> BTreeSet<u32> {
+    let is_broken = |number: u32, space: Space, value: &[u8]| match (space, read_part(value)) {
+        // A checkpoint has the decision, and the ring has lost its effects.
+        (Space::Decided, _) => true,
+        (_, Ok(StoredPart::Spill(queue, _))) => {
+            let may_lack_end =
+                salvage.prepared_later.contains(&number) && !salvage.continued.contains(&queue);
+            may_lack_end || queues.get(&queue).is_none_or(|found| found.messages + 1 != found.tail)
+        }
+        _ => false,
+    };
+    let of_transactions = rows.iter().filter(|row| matches!(row.0, Space::Prepared | Space::Decided));
+    let broken = of_transactions.filter_map(|(space, key, value)| {
+        let (number, part) = split_part_key(key).ok()?;
+        ((part > 0 || *space == Space::Decided) && is_broken(number, *space, value)).then_some(number)
+    });
+    broken.collect()
+}

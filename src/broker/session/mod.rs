@@ -1,0 +1,216 @@
+//! A session: a client's subscriptions, its unsettled deliveries and its QoS 2 state, with or without a connection.
+//!
+//! A session is *durable* when it was opened with an expiry: then it has rows and a durable queue, and survives restarts. A
+//! *transient* one lives and dies with its connection and nothing of it is stored.
+//!
+//! Invariants: `resend` names exactly the parked deliveries; no delivery is under way without a connection, except those that
+//! wait for PUBCOMP.
+
+pub(crate) mod access;
+mod inbound;
+pub(crate) mod inflight;
+pub(crate) mod prepared_rows;
+pub(crate) mod rows;
+pub(crate) mod share;
+pub(crate) mod transaction;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use smallvec::SmallVec;
+use tidegate_model::api::table::{GroupKey, QueueKey};
+use tidegate_model::api::{ConnId, ConsumerId, DeliveryId, SessionExpiry, SubscribeOptions};
+use tidegate_model::message::Qos;
+use tidegate_model::selector::Selector;
+use tidegate_model::storage::{QueueId, Seq};
+use tidegate_model::time::{Mono, Wall};
+
+use crate::journal::Moment;
+use access::SessionAccess;
+use inbound::Inbound;
+use inflight::InFlight;
+use transaction::Transactions;
+
+/// One subscription of a session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Subscription {
+    /// As granted.
+    pub options: SubscribeOptions,
+    /// Subscription Identifier.
+    pub id: Option<u32>,
+    /// The group, if it is shared.
+    pub group: Option<GroupKey>,
+}
+
+/// Retained messages that a new subscription is still to get.
+#[derive(Clone, Debug)]
+pub struct RetainedJob {
+    /// Which topics.
+    pub filter: Box<str>,
+    /// Where the last slice ended.
+    pub after: Option<Box<str>>,
+    /// Granted quality of service.
+    pub qos: Qos,
+    /// Subscription identifier.
+    pub ids: Option<Arc<[u32]>>,
+}
+
+/// One session. See the module's text.
+#[derive(Debug)]
+pub struct Session {
+    /// Who.
+    pub client_id: Arc<str>,
+    /// Part of this process.
+    pub internal: bool,
+    /// Its queue's place.
+    pub queue: QueueKey,
+    /// What it has in memory alone, if there ever was any.
+    pub memory: Option<GroupKey>,
+    /// Messages of its queue below this place were stored under other rules for topics, and come before what it has in memory alone.
+    pub older_to: Seq,
+    /// Its number, if it is durable.
+    pub number: Option<QueueId>,
+    /// Life after the connection.
+    pub expiry: SessionExpiry,
+    /// The connection.
+    pub conn: Option<ConnId>,
+    /// The connection was told so: deliveries may go out.
+    pub open: bool,
+    /// The connection cannot take more at the moment.
+    pub congested: bool,
+    /// Deliveries that may be under way.
+    pub window_max: u16,
+    /// Answers of this connection that wait for the store.
+    pub waiting: u32,
+    /// Deliveries to this connection that wait for the store.
+    pub held: u32,
+    /// Unsettled deliveries.
+    pub inflight: InFlight,
+    /// Deliveries to be repeated under their old identifiers.
+    pub resend: BTreeMap<Seq, DeliveryId>,
+    /// Messages of the own queue below this place were sent to the client at some time.
+    pub sent_below: Seq,
+    /// Of these, an earlier process sent those below this place, if not more: nothing tells whether they arrived.
+    pub repeated_below: Seq,
+    /// QoS 2 messages received and not released.
+    pub inbound: Inbound,
+    /// When the last change of a row of an outbound QoS 2 delivery is durable.
+    pub qos2_stored_at: Moment,
+    /// By filter, as subscribed to.
+    pub subscriptions: BTreeMap<Box<str>, Subscription>,
+    /// What is stored for it; `None`: everything that it subscribes to.
+    pub selector: Option<Arc<Selector>>,
+    /// When that is durable.
+    pub selected_at: Moment,
+    /// Shared subscriptions and named queues that it is a member of.
+    pub groups: SmallVec<[GroupKey; 1]>,
+    /// Its consumers and their queues; `None`: it never had any.
+    pub consumers: Option<Box<BTreeMap<ConsumerId, GroupKey>>>,
+    /// Shared subscriptions get the next free place in the window before the own queue: they take turns.
+    pub groups_first: bool,
+    /// Its open transactions; `None`: it never had any.
+    pub(crate) transactions: Option<Box<Transactions>>,
+    /// It belongs to a link with several queues, or to a bridge with several links.
+    pub share: Option<Box<share::Share>>,
+    /// It belongs to a bridge that queues QoS 0 messages on these topics.
+    pub keep_qos0: Option<Arc<tidegate_model::link::keep_qos0::KeepQos0>>,
+    /// An operator works on its queue: until then nothing leaves it.
+    pub rests_until: Option<Mono>,
+    /// When it ends, if nobody connects.
+    pub end_at: Option<Mono>,
+    /// When its connection ended.
+    pub disconnected: Wall,
+    /// Retained messages still to be sent.
+    pub retained_jobs: VecDeque<RetainedJob>,
+    /// It is in the broker's list of sessions with such work.
+    pub retained_queued: bool,
+    /// Who its client is and what it may do; `None`: anonymous, and everything.
+    pub access: Option<Box<SessionAccess>>,
+    /// Messages to it are checked one by one, since it may not read all that it subscribes to.
+    pub filtered: bool,
+    /// QoS 0 messages that were not sent: nobody connected, or too slow.
+    pub dropped_qos0: u64,
+    /// Messages of the last second whose topics were counted for operators, as the broker notes it.
+    pub counted: u32,
+}
+
+impl Session {
+    /// A session without a connection.
+    #[must_use]
+    pub fn new(client_id: Arc<str>, queue: QueueKey, number: Option<QueueId>) -> Self {
+        Self {
+            client_id,
+            internal: false,
+            queue,
+            memory: None,
+            older_to: 0,
+            number,
+            expiry: SessionExpiry::WithConnection,
+            conn: None,
+            open: false,
+            congested: false,
+            window_max: 1,
+            waiting: 0,
+            held: 0,
+            inflight: InFlight::default(),
+            resend: BTreeMap::new(),
+            sent_below: 0,
+            repeated_below: 0,
+            inbound: Inbound::default(),
+            qos2_stored_at: Moment::PAST,
+            subscriptions: BTreeMap::new(),
+            selector: None,
+            selected_at: Moment::PAST,
+            groups: SmallVec::new(),
+            consumers: None,
+            transactions: None,
+            groups_first: false,
+            share: None,
+            keep_qos0: None,
+            rests_until: None,
+            end_at: None,
+            disconnected: Wall(0),
+            retained_jobs: VecDeque::new(),
+            retained_queued: false,
+            access: None,
+            filtered: false,
+            dropped_qos0: 0,
+            counted: 0,
+        }
+    }
+
+    /// It survives its connection, and restarts.
+    #[must_use]
+    #[inline]
+    pub fn is_durable(&self) -> bool {
+        self.number.is_some()
+    }
+
+    /// Its part in the group rests: it may not read all of it.
+    #[must_use]
+    #[inline]
+    pub fn is_suspended(&self, group: GroupKey) -> bool {
+        self.access.as_ref().is_some_and(|access| access.is_suspended(group))
+    }
+
+    /// The connection that takes deliveries now.
+    #[must_use]
+    #[inline]
+    pub fn ready(&self) -> Option<ConnId> {
+        if self.open && !self.congested && self.rests_until.is_none() { self.conn } else { None }
+    }
+
+    /// Messages of its queue from here on wait for older ones in other queues.
+    #[must_use]
+    #[inline]
+    pub fn held_from(&self) -> Seq {
+        self.share.as_ref().map_or(Seq::MAX, |share| share.held_from)
+    }
+
+    /// A delivery of `size` bytes may go out now.
+    #[must_use]
+    #[inline]
+    pub fn takes(&self, size: u32, bytes_max: u32) -> bool {
+        self.ready().is_some() && self.inflight.has_room(size, self.window_max, bytes_max)
+    }
+}

@@ -1,0 +1,47 @@
+//! What the queue of a link leaves to other queues: those of the same link, and those for other central brokers of the same bridge.
+
+use tidegate_model::api::table::SessionKey;
+use tidegate_model::storage::Seq;
+use tidegate_model::topic;
+
+/// One session of a link that has several, or whose bridge has several links.
+#[derive(Clone, Debug)]
+pub struct Share {
+    /// The session that publishes for all of them. What it publishes comes back to none.
+    pub speaker: SessionKey,
+    /// Messages on topics that one of these filters matches join another queue of the link.
+    pub others: Vec<Box<str>>,
+    /// It gets messages only while this is what [`leads`](Self::leads) says of the speaker's share. `None`: always.
+    pub live: Option<bool>,
+    /// What is live goes to a queue of its own for now. Only the speaker's share knows.
+    pub leads: bool,
+    /// The place of its bridge among those whose topics are shared by several central brokers.
+    pub upstreams: Option<usize>,
+    /// Messages of its queue from here on wait for older ones in other queues. [`Seq::MAX`]: none do.
+    pub held_from: Seq,
+    /// The same for what it has in memory alone.
+    pub memory_held_from: Seq,
+}
+
+impl Share {
+    /// The session of a link that leaves nothing to others.
+    #[must_use]
+    pub fn of(speaker: SessionKey) -> Self {
+        Self {
+            speaker,
+            others: Vec::new(),
+            live: None,
+            leads: false,
+            upstreams: None,
+            held_from: Seq::MAX,
+            memory_held_from: Seq::MAX,
+        }
+    }
+
+    /// A message on this topic may join the session's queue. `leads`: as the speaker's share says.
+    #[must_use]
+    pub fn has(&self, topic: &str, leads: bool) -> bool {
+        self.live.is_none_or(|live| live == leads)
+            && !self.others.iter().any(|filter| topic::matches(filter, topic))
+    }
+}

@@ -1,0 +1,344 @@
+//! Transactions that outgrow the memory for them: their messages wait in the store.
+//!
+//! Once its own share or that of all transactions is used up, what a transaction publishes goes to a queue of the store that belongs to
+//! nobody else: a *spill*. Recovery throws away what no row names, so a crash before the commit is an abort; to prepare the
+//! transaction is to write a row that names it. The commit is one batch: what was in memory is carried out, and a row says that the
+//! spill belongs to its targets from now on. After that the
+//! messages *move*, a page in each batch, through the same code as any message; a crash in the middle goes on where it was. The
+//! answer leaves when everything has moved, and until then the publisher's next messages are given back, so that they overtake nothing.
+//!
+//! Bounds: `transaction_disk_bytes_max` for one spill, `transactions_disk_bytes_max` for all, one page of [`PAGE_BYTES_MAX`] in memory,
+//! since one transaction moves at a time. Whether there is room at its commit is asked for [`PLANNED_TOPICS_MAX`] of its topics; its
+//! queues may exceed their bounds by it.
+
+use std::collections::VecDeque;
+
+use tidegate_model::api::table::{GroupKey, SessionKey};
+use tidegate_model::api::{ConnId, ReplyTag, TransactOutcome};
+use tidegate_model::limits::DEAD_LETTERS;
+use tidegate_model::message::{DeliveryOptions, Message, MessageHead};
+use tidegate_model::storage::{Page, PageRequest, QueueId, RecoveredQueue, Seq, Space, Target, Targets};
+use tidegate_model::time::{Mono, Now};
+use tidegate_model::topic::{self, QUEUE_PREFIX};
+
+use crate::Broker;
+use crate::dispatch::effects::Effect;
+use crate::journal::Moment;
+use crate::session::rows::BadRow;
+use crate::session::transaction::Spill;
+
+/// Bytes of a page, but for its last message.
+const PAGE_BYTES_MAX: u32 = 128 << 10;
+/// Messages of a page.
+const PAGE_MESSAGES_MAX: u32 = 512;
+/// Topics of a spill that are asked for room at the commit.
+const PLANNED_TOPICS_MAX: usize = 8;
+/// The value of a row of [`Space::Moving`].
+const VERSION: u8 = 1;
+/// Its value for a queue that has lost its owner to damage, and moves to the dead letters.
+const OWNERLESS: u8 = 2;
+
+/// A committed spill on its way to its targets.
+#[derive(Debug)]
+pub(crate) struct Move {
+    queue: QueueId,
+    next: Seq,
+    end: Seq,
+    bytes: u64,
+    /// Whom to answer; `None`: the process that committed it is gone, or nobody who waits has decided it.
+    publisher: Option<(SessionKey, ConnId, ReplyTag)>,
+    /// It was committed with this batch.
+    since: Moment,
+    /// What moved last is durable with this batch.
+    at: Moment,
+    /// A page is on its way.
+    asked: bool,
+    /// Its messages become dead letters.
+    is_ownerless: bool,
+}
+
+/// What is spilled, and what moves.
+#[derive(Debug, Default)]
+pub(crate) struct Spills {
+    /// Sizes' sum of everything that open and committed transactions have in the store.
+    bytes: u64,
+    moves: VecDeque<Move>,
+    /// A page moves now, of a transaction that was committed then.
+    moving_since: Option<Moment>,
+}
+
+impl Spills {
+    /// What they take of the disk.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// When the transaction was committed of which a page moves now, if one does.
+    pub(crate) fn moving_since(&self) -> Option<Moment> {
+        self.moving_since
+    }
+
+    /// Nothing is committed and on its way.
+    #[inline]
+    pub(crate) fn is_idle(&self) -> bool {
+        self.moves.is_empty()
+    }
+
+    /// Nobody waits for the end of some of it.
+    fn are_taken_up(&self) -> bool {
+        self.moves.iter().any(|m| m.publisher.is_none())
+    }
+
+    fn of_session(&self, key: SessionKey, conn: Option<ConnId>) -> bool {
+        self.moves
+            .iter()
+            .any(|m| m.publisher.is_some_and(|(session, of, _)| session == key && Some(of) == conn))
+    }
+}
+
+impl Broker {
+    /// The message goes to a transaction's spill; returns the memory that this takes.
+    pub(crate) fn spill(
+        &mut self,
+        spill: &mut Option<Box<Spill>>,
+        message: Message,
+    ) -> Result<u64, TransactOutcome> {
+        let size = u64::from(message.size());
+        let own = spill.as_ref().map_or(0, |spill| spill.bytes);
+        if self.full
+            || own + size > self.limits.transaction_disk_bytes_max
+            || self.spills.bytes + size > self.limits.transactions_disk_bytes_max
+        {
+            return Err(TransactOutcome::LimitExceeded);
+        }
+        if spill.is_none() {
+            *spill = Some(Box::new(self.new_spill()));
+        }
+        let Some(spill) = spill else { return Err(TransactOutcome::LimitExceeded) };
+        let mut memory = 0;
+        let is_known = spill.topics.iter().any(|known| known.topic() == message.topic());
+        if !is_known && spill.topics.len() < PLANNED_TOPICS_MAX {
+            let head = MessageHead { qos: message.qos(), ..MessageHead::default() };
+            let sample = Message::new(message.topic(), b"", head);
+            memory = sample.memory() as u64;
+            spill.topics.push(sample);
+        } else if !is_known && topic::is_queue(message.topic()) {
+            // Nobody asks at the commit whether there may be such a queue.
+            self.named_queue(message.topic()).map_err(|reason| TransactOutcome::Refused(reason.into()))?;
+        }
+        spill.messages += 1;
+        spill.bytes += size;
+        self.spills.bytes += size;
+        let target =
+            Target { queue: spill.queue, seq: spill.messages as Seq, options: DeliveryOptions::default() };
+        self.journal.enqueue(message, Targets::from_elem(target, 1));
+        Ok(memory)
+    }
+
+    fn new_spill(&mut self) -> Spill {
+        let queue = self.next_queue;
+        self.next_queue = QueueId(queue.0.checked_add(1).expect("a queue each second lasts 136 years"));
+        self.journal.create_queue(queue);
+        self.stats.transactions_spilled += 1;
+        Spill { queue, messages: 0, bytes: 0, topics: Vec::new() }
+    }
+
+    /// The transaction ends without effect.
+    pub(crate) fn drop_spill(&mut self, spill: Option<Box<Spill>>) {
+        if let Some(spill) = spill {
+            self.spills.bytes -= spill.bytes;
+            self.journal.delete_queue(spill.queue);
+        }
+    }
+
+    /// The transaction is committed with the batch being built; its spill moves, and then its client is answered.
+    pub(crate) fn commit_spill(&mut self, key: SessionKey, tag: ReplyTag, spill: &Spill) {
+        let conn = self.sessions[key].conn;
+        self.start_move(spill, conn.map(|conn| (key, conn, tag)));
+    }
+
+    /// The spill belongs to its targets with the batch being built. `publisher` is answered when it has got there; `None`: nobody,
+    /// and everybody who can waits for it.
+    pub(crate) fn start_move(&mut self, spill: &Spill, publisher: Option<(SessionKey, ConnId, ReplyTag)>) {
+        self.journal.put(Space::Moving, moving_key(spill.queue), [VERSION].into());
+        self.journal.make_urgent();
+        self.spills.moves.push_back(Move {
+            queue: spill.queue,
+            next: 1,
+            end: spill.messages as Seq + 1,
+            bytes: spill.bytes,
+            publisher,
+            since: self.journal.moment(),
+            at: self.journal.moment(),
+            asked: false,
+            is_ownerless: false,
+        });
+    }
+
+    /// A message of this client would overtake what it, or anybody before a restart, has committed before: it is to wait, if its
+    /// client can. On a full disk, where nothing moves, only the client itself waits.
+    #[inline]
+    pub(crate) fn follows_a_move(&self, key: SessionKey) -> bool {
+        !self.spills.is_idle()
+            && self.may_wait != crate::dispatch::backpressure::MayWait::No
+            && (self.spills.of_session(key, self.sessions[key].conn)
+                || (!self.full && self.spills.are_taken_up()))
+    }
+
+    /// The first move can go on.
+    pub(crate) fn next_move_is_due(&self) -> Option<Mono> {
+        let first = self.spills.moves.front()?;
+        (!first.asked && !self.full && !self.stopping && self.journal.is_durable(first.at)).then_some(Mono(0))
+    }
+
+    /// Asks for the next page when what moved before is durable.
+    pub(crate) fn go_on_moving(&mut self) {
+        if self.next_move_is_due().is_none() {
+            return;
+        }
+        let Some(first) = self.spills.moves.front_mut() else { return };
+        first.asked = true;
+        let (queue, from) = (first.queue, first.next);
+        self.stats.loads += 1;
+        // The page is to hold what the batch holds.
+        self.journal.end_hold();
+        let (bytes_max, messages_max) = (PAGE_BYTES_MAX, PAGE_MESSAGES_MAX);
+        self.effects.push(Effect::Load(PageRequest {
+            queue,
+            from,
+            bytes_max,
+            messages_max,
+            probe: None,
+            is_look: false,
+        }));
+    }
+
+    /// A page of the first move. `Some`: it is none.
+    pub(crate) fn move_page(&mut self, page: Page, now: Now) -> Option<Page> {
+        let first = self.spills.moves.front_mut();
+        let Some(first) = first.filter(|first| first.queue == page.queue && first.next == page.from) else {
+            return Some(page);
+        };
+        first.asked = false;
+        if self.full {
+            // It is asked for again when there is room.
+            return None;
+        }
+        let mut dead_letters = None;
+        if first.is_ownerless {
+            let Ok(target) = self.named_queue(&format!("{QUEUE_PREFIX}{DEAD_LETTERS}")) else {
+                // There may be no further queue. Its row stays, and the next start tries again.
+                self.spills.bytes -= self.spills.moves.pop_front()?.bytes;
+                self.budget.make_room();
+                return None;
+            };
+            dead_letters = Some(target);
+        }
+        self.move_entries(&page, dead_letters, now);
+        None
+    }
+
+    /// The messages of a page of the first move go to their targets, or to `dead_letters`.
+    fn move_entries(&mut self, page: &Page, dead_letters: Option<GroupKey>, now: Now) {
+        let Some(first) = self.spills.moves.front_mut() else { return };
+        first.next = page.next.max(page.from + 1);
+        first.at = self.journal.moment();
+        self.spills.moving_since = Some(first.since);
+        let (queue, is_last) = (first.queue, first.next >= first.end);
+        let publisher = first.publisher.map(|(key, conn, _)| (key, conn));
+        let key = publisher.filter(|(_, conn)| self.conns.contains_key(conn)).map(|(key, _)| key);
+        self.journal.make_urgent();
+        self.as_one(|broker| {
+            page.entries.iter().for_each(|entry| match dead_letters {
+                Some(target) => broker.put_ownerless(target, &entry.message, now),
+                None => broker.publish_committed(&entry.message, key, now),
+            });
+        });
+        self.spills.moving_since = None;
+        self.follow_commit(key);
+        for run in page.entries.chunk_by(|a, b| a.seq + 1 == b.seq) {
+            let bytes = run.iter().map(|entry| u64::from(entry.message.size())).sum();
+            self.journal.settle_run(queue, run[0].seq, run.len() as u64, bytes);
+        }
+        if is_last {
+            self.end_move();
+        }
+    }
+
+    /// Everything has moved.
+    fn end_move(&mut self) {
+        let Some(done) = self.spills.moves.pop_front() else { return };
+        self.spills.bytes -= done.bytes;
+        self.journal.delete(Space::Moving, moving_key(done.queue));
+        self.journal.delete_queue(done.queue);
+        // Who waits for the end may go on.
+        self.budget.make_room();
+        if let Some((key, conn, tag)) = done.publisher
+            && self.conns.get(&conn) == Some(&key)
+        {
+            self.answer_transacted(key, self.journal.moment(), tag, TransactOutcome::Done);
+        }
+    }
+
+    /// Takes up the spill of a prepared transaction.
+    pub(crate) fn restore_spill(&mut self, found: &RecoveredQueue, topics: Vec<Message>) -> Box<Spill> {
+        self.spills.bytes += found.bytes;
+        let messages = usize::try_from(found.messages).expect("actions are bounded");
+        Box::new(Spill { queue: found.queue, messages, bytes: found.bytes, topics })
+    }
+
+    /// Takes up a move that an earlier process did not finish.
+    pub(crate) fn restore_move(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        find: impl FnOnce(QueueId) -> Option<RecoveredQueue>,
+    ) -> Result<(), BadRow> {
+        let queue = <[u8; 4]>::try_from(key).map_err(|_| BadRow("transaction's queue"))?;
+        let queue = QueueId(u32::from_be_bytes(queue));
+        if value != [VERSION] && value != [OWNERLESS] {
+            return Err(BadRow("unknown version"));
+        }
+        let Some(found) = find(queue) else {
+            self.journal.delete(Space::Moving, key.into());
+            return Ok(());
+        };
+        self.go_on_with(&found, value == [OWNERLESS]);
+        Ok(())
+    }
+
+    /// The messages of a queue that damage has left without an owner become dead letters.
+    pub(crate) fn move_to_dead_letters(&mut self, found: &RecoveredQueue) {
+        self.journal.put(Space::Moving, moving_key(found.queue), [OWNERLESS].into());
+        self.journal.make_urgent();
+        self.go_on_with(found, true);
+    }
+
+    fn go_on_with(&mut self, found: &RecoveredQueue, is_ownerless: bool) {
+        self.spills.bytes += found.bytes;
+        self.spills.moves.push_back(Move {
+            queue: found.queue,
+            next: found.head.max(1),
+            end: found.tail,
+            bytes: found.bytes,
+            publisher: None,
+            since: Moment::PAST,
+            at: if is_ownerless { self.journal.all() } else { Moment::PAST },
+            asked: false,
+            is_ownerless,
+        });
+    }
+
+    /// Transactions that have a part in the store, open, prepared or on their way, for checks.
+    #[cfg(test)]
+    pub(crate) fn spilled(&self) -> usize {
+        let open = self.sessions.iter().filter_map(|(_, session)| session.transactions.as_deref());
+        let open = open.flat_map(|own| own.values()).filter(|transaction| transaction.spill.is_some());
+        let prepared = self.prepared.open.values().filter(|prepared| prepared.spill.is_some());
+        open.count() + prepared.count() + self.spills.moves.len()
+    }
+}
+
+fn moving_key(queue: QueueId) -> Box<[u8]> {
+    queue.0.to_be_bytes().into()
+}

@@ -1,0 +1,127 @@
+//! What a client sends after a commit must not overtake the commit's QoS 0 messages.
+//!
+//! QoS 0 messages leave at once, but for those of a transaction, which leave when its commit is durable. Until then the client's next
+//! QoS 0 messages are given back, as if there were no room for them; if it cannot wait, they leave behind the commit as well.
+//! Nothing is asked of anybody else's message than whether the list is empty. Bounds: an entry for each client with such a commit on
+//! its way to the disk, and [`BEHIND_BYTES_MAX`] of messages from clients that cannot wait; what exceeds it is dropped.
+
+use tidegate_model::api::PublishOutcome;
+use tidegate_model::api::table::SessionKey;
+use tidegate_model::message::{DeliveryOptions, Message, Qos};
+use tidegate_model::time::Now;
+
+use crate::Broker;
+use crate::dispatch::backpressure::MayWait;
+use crate::dispatch::publish::Distributed;
+use crate::journal::{Journal, Moment};
+
+/// Messages that leave behind a commit because their clients cannot wait for it, in bytes.
+const BEHIND_BYTES_MAX: usize = 1 << 20;
+
+/// Commits with QoS 0 messages that are not durable.
+#[derive(Debug, Default)]
+pub(crate) struct Behind {
+    /// Who has committed, and when the last such commit is durable.
+    list: Vec<(SessionKey, Moment)>,
+    /// The commit in hand has delivered a QoS 0 message.
+    delivered: bool,
+    /// The message in hand leaves after this moment.
+    pub(crate) sending: Option<Moment>,
+    /// Memory of what leaves behind the commits in the list.
+    bytes: usize,
+}
+
+impl Behind {
+    /// A QoS 0 message is delivered when a commit is durable.
+    pub(crate) fn note_delivery(&mut self) {
+        self.delivered = true;
+    }
+
+    /// The batch being built will not be submitted, since nothing is left of it: its commits wait for what was before it alone.
+    pub(crate) fn bring_forward(&mut self, journal: &Journal) {
+        self.list.iter_mut().for_each(|(_, at)| journal.bring_forward(at));
+    }
+
+    fn durable_at(&self, key: SessionKey) -> Option<Moment> {
+        self.list.iter().find(|(other, _)| *other == key).map(|(_, at)| *at)
+    }
+}
+
+impl Broker {
+    /// A commit of the client, if it is one's, has been carried out with the batch being built.
+    pub(crate) fn follow_commit(&mut self, client: Option<SessionKey>) {
+        let delivered = std::mem::take(&mut self.behind.delivered);
+        if let Some(key) = client.filter(|_| delivered) {
+            self.behind.list.retain(|(other, _)| *other != key);
+            self.behind.list.push((key, self.journal.moment()));
+        }
+    }
+
+    /// The message would overtake its client's last commit, and the client can wait.
+    #[inline]
+    pub(crate) fn must_wait_behind(&self, key: SessionKey, message: &Message) -> bool {
+        !self.behind.list.is_empty()
+            && self.may_wait != MayWait::No
+            && message.qos() == Qos::AtMostOnce
+            && self.behind.durable_at(key).is_some()
+    }
+
+    /// As [`distribute`](Self::distribute) for a message of the client `key`: nobody gets it before what the client has committed.
+    #[inline(always)]
+    pub(crate) fn distribute_behind(
+        &mut self,
+        message: &Message,
+        topic: &str,
+        key: SessionKey,
+        now: Now,
+    ) -> Result<Distributed, PublishOutcome> {
+        if self.behind.list.is_empty() || message.qos() != Qos::AtMostOnce {
+            return self.distribute(message, topic, Some(key), now);
+        }
+        self.behind.sending = self.behind.durable_at(key);
+        if self.behind.sending.is_some() {
+            if self.behind.bytes + message.memory() > BEHIND_BYTES_MAX {
+                self.behind.sending = None;
+                return Err(PublishOutcome::QuotaExceeded);
+            }
+            self.behind.bytes += message.memory();
+        }
+        let result = self.distribute(message, topic, Some(key), now);
+        (self.behind.sending, self.behind.delivered) = (None, false);
+        result
+    }
+
+    /// As [`deliver_unqueued`](Self::deliver_unqueued) for a message that has waited in a queue. It has `joined` that at this moment, perhaps
+    /// in a commit that is not durable yet, and what comes behind it does not overtake it.
+    pub(crate) fn deliver_unqueued_after(
+        &mut self,
+        joined: Moment,
+        key: SessionKey,
+        message: &Message,
+        options: DeliveryOptions,
+    ) {
+        let waits = self.sessions[key].held > 0 || !self.journal.is_durable(joined);
+        if self.journal.whole().is_some() || !waits {
+            return self.deliver_unqueued(key, message, options);
+        }
+        self.behind.sending = Some(joined);
+        self.deliver_unqueued(key, message, options);
+        (self.behind.sending, self.behind.delivered) = (None, false);
+    }
+
+    /// Those whose commits are durable need not wait any longer.
+    #[inline]
+    pub(crate) fn forget_followers(&mut self) {
+        if self.behind.list.is_empty() {
+            return;
+        }
+        let before = self.behind.list.len();
+        self.behind.list.retain(|(_, at)| !self.journal.is_durable(*at));
+        if self.behind.list.len() < before {
+            self.budget.make_room();
+        }
+        if self.behind.list.is_empty() {
+            self.behind.bytes = 0;
+        }
+    }
+}

@@ -1,0 +1,213 @@
+//! `tidegate import-mosquitto`: reads the files, writes what came out, tells what became of each line.
+
+use std::fs::{self, OpenOptions};
+use std::io::{Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use anyhow::{Context, bail};
+use clap::Args;
+use tidegate_files::text;
+
+use super::{CONFIG_NAME, Files, Import, OutFile, Target};
+use crate::setup::service;
+use crate::{EXIT_INCOMPLETE, import, say};
+
+/// Size of one file in bytes.
+const FILE_BYTES_MAX: u64 = 16 << 20;
+/// Files in one folder.
+const FOLDER_FILES_MAX: usize = 1000;
+/// What is written may hold passwords.
+const MODE: u32 = 0o600;
+/// Former files of one name that are kept.
+const KEPT_MAX: usize = 99;
+
+/// What to read and where to write.
+#[derive(Clone, Debug, Args)]
+#[command(after_help = "\
+Without --output the configuration goes to standard output, and files beside it (rules, passwords) are not written. What became \
+of each line is told on standard error as FILE:LINE: OPTION: and what was done.
+
+Exit codes: 0 everything was carried over, 1 failure, 2 the files cannot be read, 3 something was NOT carried over.")]
+pub struct ImportArgs {
+    /// Mosquitto's configuration, such as /etc/mosquitto/mosquitto.conf; what it includes is read too.
+    file: PathBuf,
+    /// Folder for tidegate.toml, the access rules and the password files.
+    #[arg(long, value_name = "DIR")]
+    output: Option<PathBuf>,
+    /// Takes the place of files in the folder, which are kept as NAME.old1 and so on.
+    #[arg(long, requires = "output")]
+    force: bool,
+}
+
+/// Does it.
+pub fn import(args: &ImportArgs) -> anyhow::Result<ExitCode> {
+    let target = if args.output.is_some() { Target::Folder } else { Target::Text };
+    let import = import::import(&args.file, &Disk, target)?;
+    match &args.output {
+        None => say(&import.config)?,
+        Some(folder) => write(folder, &import, args.force)?,
+    }
+    eprint!("{}", import.report);
+    if let Some(folder) = &args.output {
+        let config = folder.join(CONFIG_NAME);
+        eprintln!("written to {}; next: tidegate check --config {}", folder.display(), config.display());
+    }
+    Ok(if import.report.is_complete() { ExitCode::SUCCESS } else { ExitCode::from(EXIT_INCOMPLETE) })
+}
+
+/// All or nothing as far as existing files are concerned: they are looked for before anything is written. They are kept, because
+/// users may have been added to them since they were written.
+fn write(folder: &Path, import: &Import, force: bool) -> anyhow::Result<()> {
+    let is_new = !folder.exists();
+    fs::create_dir_all(folder)
+        .with_context(|| format!("the folder {} cannot be created", folder.display()))?;
+    if is_new {
+        fs::File::open(folder)
+            .and_then(|opened| service::open_to_group(&opened))
+            .with_context(|| format!("the folder {} cannot be opened to the service", folder.display()))?;
+    }
+    let config = OutFile { name: CONFIG_NAME.into(), content: import.config.clone() };
+    let files: Vec<_> = import.files.iter().chain([&config]).collect();
+    if !force && let Some(there) = files.iter().map(|file| folder.join(&file.name)).find(|path| path.exists())
+    {
+        bail!("{} exists already; choose another folder, or replace it with --force", there.display());
+    }
+    let draft = folder.join(format!(".import-{}", std::process::id()));
+    let done = put(folder, &draft, &files);
+    let _nothing_is_left = fs::remove_dir_all(&draft);
+    done
+}
+
+/// Writes all files in a folder of their own first: a disk that is full leaves those that are there as they are.
+fn put(folder: &Path, draft: &Path, files: &[&OutFile]) -> anyhow::Result<()> {
+    let failed = |file: &OutFile| {
+        format!("{} cannot be written; nothing was changed", folder.join(&file.name).display())
+    };
+    fs::create_dir(draft)
+        .with_context(|| format!("{} cannot be made; nothing was changed", draft.display()))?;
+    for file in files {
+        write_one(&draft.join(&file.name), &file.content).with_context(|| failed(file))?;
+    }
+    for file in files {
+        let path = folder.join(&file.name);
+        if let Some(kept) = set_aside(&path, &file.content)? {
+            eprintln!("{} is kept as {}", path.display(), kept.display());
+        }
+        fs::rename(draft.join(&file.name), &path)
+            .with_context(|| format!("{} cannot be written", path.display()))?;
+    }
+    Ok(())
+}
+
+/// Moves a file out of the way of another one with `content`, and says where to. One that is the same needs no copy.
+pub(crate) fn set_aside(path: &Path, content: &str) -> anyhow::Result<Option<PathBuf>> {
+    if !path.exists() {
+        return Ok(None);
+    }
+    if fs::read(path).is_ok_and(|old| old == content.as_bytes()) {
+        // The mode of a file that is there would stay as it is.
+        fs::remove_file(path).with_context(|| format!("{} cannot be replaced", path.display()))?;
+        return Ok(None);
+    }
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let kept = (1..=KEPT_MAX)
+        .map(|number| path.with_file_name(format!("{name}.old{number}")))
+        .find(|kept| !kept.exists())
+        .with_context(|| format!("{}: there are {KEPT_MAX} old ones; remove some", path.display()))?;
+    fs::rename(path, &kept).with_context(|| format!("{} cannot be set aside", path.display()))?;
+    Ok(Some(kept))
+}
+
+pub(crate) fn write_one(path: &Path, content: &str) -> std::io::Result<()> {
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(MODE).open(path)?;
+    file.write_all(content.as_bytes())?;
+    service::open_to_group(&file)?;
+    file.sync_all()
+}
+
+/// The files of this machine.
+pub(crate) struct Disk;
+
+impl Files for Disk {
+    fn read(&self, path: &Path) -> Result<String, String> {
+        let explain = |error: std::io::Error| match error.kind() {
+            std::io::ErrorKind::NotFound => "there is no such file".to_owned(),
+            std::io::ErrorKind::PermissionDenied => "it may not be read; run this command as root".to_owned(),
+            std::io::ErrorKind::IsADirectory => "is a folder; name the file in it".to_owned(),
+            _ => format!("cannot be read: {error}"),
+        };
+        let file = fs::File::open(path).map_err(explain)?;
+        let mut bytes = Vec::new();
+        file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(explain)?;
+        if bytes.len() as u64 > FILE_BYTES_MAX {
+            return Err(format!("is larger than {FILE_BYTES_MAX} bytes; this cannot be a configuration"));
+        }
+        text::decode(&bytes).map_err(|fault| fault.to_string())
+    }
+
+    fn list(&self, folder: &Path) -> Result<Vec<PathBuf>, String> {
+        let explain = |error: std::io::Error| match error.kind() {
+            std::io::ErrorKind::NotFound => {
+                "there is no such folder; create it or remove the line".to_owned()
+            }
+            _ => format!("cannot be read: {error}"),
+        };
+        let mut found = Vec::new();
+        for entry in fs::read_dir(folder).map_err(explain)? {
+            found.push(entry.map_err(explain)?.path());
+            if found.len() > FOLDER_FILES_MAX {
+                return Err(format!("holds more than {FOLDER_FILES_MAX} files"));
+            }
+        }
+        Ok(found)
+    }
+
+    fn absolute(&self, path: &Path) -> PathBuf {
+        std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
+    }
+
+    fn hostname(&self) -> Option<String> {
+        let name = rustix::system::uname().nodename().to_str().ok()?.to_owned();
+        Some(name).filter(|name| !name.is_empty())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn where_one_file_cannot_be_written_none_is_replaced() {
+        let folder = tempfile::tempdir().unwrap();
+        fs::write(folder.path().join("acl"), "mine").unwrap();
+        let file = |name: &str| OutFile { name: name.into(), content: "new".into() };
+        // A folder that is missing stands in for a disk that is full.
+        let files = [file("acl"), file("missing/passwords")];
+        let draft = folder.path().join("draft");
+        let error = put(folder.path(), &draft, &files.each_ref()).unwrap_err().to_string();
+        assert!(error.ends_with("missing/passwords cannot be written; nothing was changed"), "{error}");
+        assert_eq!(fs::read_to_string(folder.path().join("acl")).unwrap(), "mine");
+        fs::remove_dir_all(&draft).unwrap();
+        put(folder.path(), &draft, &[&files[0]]).unwrap();
+        let read = |name: &str| fs::read_to_string(folder.path().join(name)).unwrap();
+        assert_eq!((&*read("acl"), &*read("acl.old1")), ("new", "mine"));
+    }
+
+    #[test]
+    fn a_file_that_is_replaced_is_kept_unless_it_is_the_same() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("passwords");
+        assert_eq!(set_aside(&path, "new").unwrap(), None);
+        for (content, kept) in
+            [("first", Some("passwords.old1")), ("second", Some("passwords.old2")), ("new", None)]
+        {
+            fs::write(&path, content).unwrap();
+            let moved = set_aside(&path, "new").unwrap();
+            assert_eq!(moved, kept.map(|name| folder.path().join(name)));
+            assert!(!path.exists());
+            assert!(moved.is_none_or(|moved| fs::read_to_string(moved).unwrap() == content));
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! The two options with which Mosquitto keeps QoS 0 messages for a bridge that is offline. Both become `keep_qos0`.
+
+use tidegate_bridge::config::Rule;
+use tidegate_model::message::Qos;
+
+use super::report::Report;
+use super::source::{Line, Source};
+use super::value;
+
+/// Queues QoS 0 messages like others.
+const QUEUE: &str = "queue_qos0_messages";
+/// Raises each message to the QoS of the subscription, so that a `topic` line with QoS 1 or 2 queues all.
+const UPGRADE: &str = "upgrade_outgoing_qos";
+
+/// The lines that switch these options on.
+#[derive(Clone, Copy, Debug)]
+pub struct Qos0<'a> {
+    queue: Option<&'a Line>,
+    upgrade: Option<&'a Line>,
+}
+
+impl<'a> Qos0<'a> {
+    /// Reports the lines that say `false`, or nothing that is understood.
+    pub fn read(source: &'a Source, report: &mut Report) -> Self {
+        let mut switched_on = |name: &str| {
+            let line = source.general.get(name)?;
+            match value::boolean(&line.value) {
+                Ok(true) => return Some(line),
+                Ok(false) => report.same(line.id, "this is what holds"),
+                Err(what) => report.dropped(line.id, what),
+            }
+            None
+        };
+        Self { queue: switched_on(QUEUE), upgrade: switched_on(UPGRADE) }
+    }
+
+    /// The `out` rule that keeps through an outage what Mosquitto keeps.
+    pub fn apply(self, rule: Rule) -> Rule {
+        let keep_qos0 = self.queue.is_some() || (self.upgrade.is_some() && rule.qos != Qos::AtMostOnce);
+        let qos = if keep_qos0 { rule.qos.max(Qos::AtLeastOnce) } else { rule.qos };
+        Rule { qos, keep_qos0, ..rule }
+    }
+
+    /// Reports the other lines. `is_used`: a rule with `keep_qos0` was written.
+    pub fn report(self, is_used: bool, report: &mut Report) {
+        let for_clients = [
+            (self.queue, "QoS 0 messages are not kept for clients that are offline"),
+            (self.upgrade, "a client never gets a message with a higher QoS than it was published with"),
+        ];
+        for (line, what) in for_clients {
+            match line {
+                Some(line) if is_used => {
+                    report.differs(line.id, format!("keep_qos0 = true in [[bridge.out]]; {what}"));
+                }
+                Some(line) => report.dropped(line.id, format!("{what}; publish with QoS 1")),
+                None => {}
+            }
+        }
+    }
+}

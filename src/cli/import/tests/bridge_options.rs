@@ -1,0 +1,99 @@
+//! Every option that mosquitto.conf(5) has in "Configuring Bridges", of all versions up to 2.1, with a value that needs something done.
+
+use super::{imported, said};
+use crate::import::Verdict::{self, Carried, Differs, Dropped, Same};
+
+/// Option, value, and what becomes of it.
+const OPTIONS: [(&str, &str, Verdict); 49] = [
+    ("address", "up.example.com:1884", Carried),
+    ("addresses", "up.example.com:1884", Carried),
+    ("bridge_alpn", "x-amzn-mqtt-ca", Dropped),
+    ("bridge_attempt_unsubscribe", "true", Differs),
+    ("bridge_bind_address", "192.0.2.7", Dropped),
+    ("bridge_cafile", "/ca.pem", Carried),
+    ("bridge_capath", "/certs", Dropped),
+    ("bridge_certfile", "/c.pem\nbridge_keyfile /c.key", Carried),
+    ("bridge_ciphers", "DEFAULT", Dropped),
+    ("bridge_ciphers_tls1.3", "TLS_AES_128_GCM_SHA256", Dropped),
+    ("bridge_identity", "gw\nbridge_psk 1234", Dropped),
+    ("bridge_insecure", "true", Dropped),
+    ("bridge_keyfile", "/c.key\nbridge_certfile /c.pem", Carried),
+    ("bridge_max_packet_size", "65536", Carried),
+    ("bridge_max_topic_alias", "5", Same),
+    ("bridge_outgoing_retain", "false", Carried),
+    ("bridge_protocol_version", "mqttv50", Carried),
+    ("bridge_psk", "1234\nbridge_identity gw", Dropped),
+    ("bridge_receive_maximum", "30", Carried),
+    ("bridge_reload_type", "immediate", Same),
+    ("bridge_require_ocsp", "true", Dropped),
+    ("bridge_session_expiry_interval", "60\nbridge_protocol_version mqttv50", Carried),
+    ("bridge_tcp_keepalive", "60 10 3", Dropped),
+    ("bridge_tcp_user_timeout", "30000", Dropped),
+    ("bridge_tls_use_os_certs", "true", Carried),
+    ("bridge_tls_version", "tlsv1.3", Same),
+    ("cleansession", "true", Differs),
+    ("clientid", "gw", Carried),
+    ("connection", "second", Differs),
+    ("idle_timeout", "60", Dropped),
+    ("keepalive_interval", "30", Carried),
+    ("local_cleansession", "true", Differs),
+    ("local_clientid", "local", Same),
+    ("local_password", "secret", Same),
+    ("local_username", "bridge", Same),
+    ("notification_topic", "gateway/state", Carried),
+    ("notifications", "true", Carried),
+    ("notifications_local_only", "true", Carried),
+    ("password", "secret\nusername gw", Carried),
+    ("remote_clientid", "gw", Carried),
+    ("remote_password", "secret\nremote_username gw", Carried),
+    ("remote_username", "gw", Carried),
+    ("restart_timeout", "5 60", Carried),
+    ("round_robin", "false\naddress up.example.com other.example.com", Same),
+    ("start_type", "lazy", Dropped),
+    ("threshold", "10", Dropped),
+    ("topic", "cmd/# in 1", Carried),
+    ("try_private", "true", Differs),
+    ("username", "gw", Carried),
+];
+
+/// What the manual says is left out.
+fn left_out_in_the_manual() -> Vec<&'static str> {
+    let manual = include_str!("../../../../docs/mosquitto.md");
+    let (_, list) =
+        manual.split_once("## Options of bridges that are left out").expect("the manual has the list");
+    let rows =
+        list.lines().skip_while(|line| !line.starts_with('|')).take_while(|line| line.starts_with('|'));
+    let names = rows.filter_map(|row| row.split('|').nth(1));
+    // A name may have the value behind it that is left out.
+    let options = names.flat_map(|cell| cell.split('`').skip(1).step_by(2));
+    options.filter_map(|option| option.split(' ').next()).collect()
+}
+
+#[test]
+fn each_option_of_a_bridge_is_carried_over_or_named_with_its_remedy_and_in_the_manual() {
+    let (mut left_out, mut wrong) = (Vec::new(), Vec::new());
+    for (option, value, expected) in OPTIONS {
+        let base = match option {
+            "address" | "addresses" | "round_robin" => "connection up\ntopic # out 1\n",
+            "connection" => "connection up\naddress up.example.com\ntopic # out 1\n",
+            "bridge_alpn" => {
+                "connection up\naddress up.example.com\nbridge_tls_use_os_certs true\ntopic # out 1\n"
+            }
+            _ => "connection up\naddress up.example.com\ntopic a/# out 1\n",
+        };
+        let more = if option == "connection" { "\naddress other.example.com\ntopic # out 1" } else { "" };
+        let (import, _) = imported(&format!("{base}{option} {value}{more}\n"));
+        let (verdict, text) = said(&import, option);
+        if verdict != expected {
+            wrong.push(format!("{option}: {verdict:?}, not {expected:?}: {text}"));
+        }
+        if verdict == Dropped {
+            assert!(text.len() > 20, "{option} is left out without a remedy: {text}");
+            left_out.push(option);
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    let mut manual = left_out_in_the_manual();
+    manual.sort_unstable();
+    assert_eq!(manual, left_out, "docs/mosquitto.md names what is left out");
+}

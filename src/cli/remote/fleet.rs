@@ -1,0 +1,274 @@
+//! `tidegate fleet`: all gateways at a glance, from the datacenter.
+
+use std::hash::{BuildHasher, RandomState};
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use clap::Args;
+use serde_json::json;
+use tidegate_admin::fleet::exporter::{self, Shared};
+use tidegate_admin::fleet::listen::{Ear, listen, now};
+use tidegate_admin::fleet::metrics::Seen;
+use tidegate_admin::fleet::{Table, alert, show};
+use tidegate_admin::report::overview::alert::Alert;
+use tidegate_bridge::config::address::Address;
+use tidegate_bridge::config::standbys::Standbys;
+use tidegate_bridge::config::{self, LinkConfig, Secret, TlsConfig};
+use tidegate_model::message::Message;
+use tokio::time::{Instant, timeout};
+
+use crate::{EXIT_USAGE, say};
+
+/// The broker has so long to take the login.
+const LOGIN: Duration = Duration::from_secs(15);
+/// Failures after which another try is not waited for.
+const FAILURES_MAX: u64 = 4;
+/// The broker has sent all that it keeps when nothing comes for so long.
+const QUIET: Duration = Duration::from_millis(700);
+/// Somebody may write all the time.
+const GATHER: Duration = Duration::from_secs(60);
+/// Time between two looks at the connection.
+const LOOK: Duration = Duration::from_millis(50);
+
+/// Which broker to ask, and how to show what the gateways say there.
+#[derive(Clone, Debug, Args)]
+#[command(after_help = "\
+Each gateway writes its state to the broker in the datacenter when [fleet] is set in its configuration. This command reads it there.
+
+Examples:
+  tidegate fleet --url mqtts://broker.example.com --username ops --password-file ops.password
+  tidegate fleet --url mqtt://127.0.0.1 --alert away=1h --alert full=7d
+  tidegate fleet --url mqtt://127.0.0.1 --metrics 127.0.0.1:9884
+
+Exit codes: 0 success, 1 failure, 2 an alert holds.")]
+pub struct FleetArgs {
+    /// Broker that the gateways forward to, such as mqtts://broker.example.com; may be repeated: the next one is asked while the first is away.
+    #[arg(long, value_name = "URL", required = true)]
+    url: Vec<String>,
+    /// User name at the broker.
+    #[arg(long, value_name = "NAME")]
+    username: Option<String>,
+    /// File with the password.
+    #[arg(long, value_name = "FILE", requires = "username")]
+    password_file: Option<PathBuf>,
+    /// Certificates of the authorities to trust (PEM), in place of the system's.
+    #[arg(long, value_name = "FILE")]
+    ca_file: Option<PathBuf>,
+    /// Own certificate (PEM), if the broker asks for one.
+    #[arg(long, value_name = "FILE", requires = "key_file")]
+    cert_file: Option<PathBuf>,
+    /// Its private key (PEM).
+    #[arg(long, value_name = "FILE", requires = "cert_file")]
+    key_file: Option<PathBuf>,
+    /// Client identifier, if the broker wants a certain one.
+    #[arg(long, value_name = "ID")]
+    client_id: Option<String>,
+    /// The gateways' `fleet.topic`.
+    #[arg(long, value_name = "TOPIC", default_value = "tidegate")]
+    topic: String,
+    /// Lists the gateways that are well too.
+    #[arg(long)]
+    all: bool,
+    /// Prints all that is known, for programs.
+    #[arg(long, conflicts_with_all = ["all", "alert"])]
+    json: bool,
+    /// Prints one line and exits with 2 if a gateway is in this state: away=15m, full=7d or waiting=100000; may be repeated.
+    #[arg(long, value_name = "WHAT=VALUE")]
+    alert: Vec<Alert>,
+    /// Goes on listening, and serves Prometheus on this address of this machine.
+    #[arg(long, value_name = "ADDRESS:PORT", conflicts_with_all = ["json", "alert", "all"])]
+    metrics: Option<SocketAddr>,
+}
+
+/// Asks the broker.
+pub fn fleet(args: &FleetArgs) -> anyhow::Result<ExitCode> {
+    let config = config(args)?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let done = runtime.block_on(async {
+        match args.metrics {
+            Some(address) => serve(config, args, address).await,
+            None => once(config, args).await,
+        }
+    });
+    // A name lookup that hangs is not waited for.
+    runtime.shutdown_background();
+    done
+}
+
+fn config(args: &FleetArgs) -> anyhow::Result<LinkConfig> {
+    check_topic(&args.topic)?;
+    let login = Login {
+        urls: &args.url,
+        username: args.username.as_ref(),
+        password_file: args.password_file.as_ref(),
+        ca_file: args.ca_file.as_ref(),
+        certificate: args.cert_file.as_ref().zip(args.key_file.as_ref()),
+        client_id: args.client_id.as_ref(),
+    };
+    login.config()
+}
+
+/// Refuses what cannot be the gateways' `fleet.topic`.
+pub(crate) fn check_topic(topic: &str) -> anyhow::Result<()> {
+    if topic.is_empty() || topic.contains(['+', '#']) {
+        bail!("--topic: expected the topic that the gateways have as fleet.topic, found \"{topic}\"");
+    }
+    Ok(())
+}
+
+/// A broker in the datacenter, and who asks there.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Login<'a> {
+    /// Where it is, and others that know the same.
+    pub urls: &'a [String],
+    pub username: Option<&'a String>,
+    pub password_file: Option<&'a PathBuf>,
+    pub ca_file: Option<&'a PathBuf>,
+    /// With its key.
+    pub certificate: Option<(&'a PathBuf, &'a PathBuf)>,
+    pub client_id: Option<&'a String>,
+}
+
+/// A word that nobody else has.
+pub(crate) fn word() -> String {
+    format!("{:016x}", RandomState::new().hash_one(std::process::id()))
+}
+
+impl Login<'_> {
+    fn addresses(self) -> anyhow::Result<Vec<Address>> {
+        self.urls.iter().map(|url| Address::parse(url).map_err(|what| anyhow::anyhow!("{what}"))).collect()
+    }
+
+    /// For a link that leaves nothing behind at the broker.
+    pub fn config(self) -> anyhow::Result<LinkConfig> {
+        let tls = TlsConfig {
+            ca_file: self.ca_file.cloned(),
+            cert_file: self.certificate.map(|(cert_file, _)| cert_file.clone()),
+            key_file: self.certificate.map(|(_, key_file)| key_file.clone()),
+            server_name: None,
+            ..TlsConfig::default()
+        };
+        let client_id = self.client_id.cloned().unwrap_or_else(|| format!("tidegate-fleet-{}", word()));
+        let config = LinkConfig {
+            name: "fleet".into(),
+            addresses: self.addresses()?,
+            // Each broker tells all that it knows to whoever comes, so nothing is lost by going to another one.
+            standbys: Standbys::Cluster,
+            down_after_millis: 0,
+            gateway_id: client_id.clone(),
+            client_id,
+            username: self.username.cloned(),
+            password: None::<Secret>,
+            password_file: self.password_file.cloned(),
+            backoff_min_millis: 200,
+            session_expiry_secs: 0,
+            tls: (tls != TlsConfig::default()).then_some(tls),
+            inbound: vec![config::Rule::default()],
+            ..LinkConfig::default()
+        };
+        config::rules::check(&config).map_err(|mistake| anyhow::anyhow!(mistake.what))?;
+        Ok(config)
+    }
+}
+
+async fn once(config: LinkConfig, args: &FleetArgs) -> anyhow::Result<ExitCode> {
+    let mut ear = listen(config, &args.topic);
+    let gathered = gather(&mut ear, args.url.len() as u32).await;
+    ear.close().await;
+    let table = gathered?;
+    let now = now();
+    if !args.alert.is_empty() {
+        let Some(line) = alert::line(&args.alert, &table, now) else { return Ok(ExitCode::SUCCESS) };
+        say(&format!("{line}\n"))?;
+        return Ok(ExitCode::from(EXIT_USAGE));
+    }
+    say(&if args.json { json(&table, now)? } else { show::render(&table, args.all, now) })?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// What the first of so many brokers that answers keeps of all gateways.
+async fn gather(ear: &mut Ear, brokers: u32) -> anyhow::Result<Table> {
+    let (mut table, began) = (Table::default(), Instant::now());
+    let mut quiet_since = began;
+    loop {
+        if let Ok(Some(message)) = timeout(LOOK, ear.hear()).await {
+            hear(&mut table, &message);
+            quiet_since = Instant::now();
+        }
+        let link = ear.status.snapshot();
+        if link.connected_since_millis.is_none() {
+            quiet_since = Instant::now();
+            // Before another broker is believed, the first one is asked again.
+            if began.elapsed() > LOGIN * brokers
+                || link.counters.failures >= FAILURES_MAX * u64::from(brokers)
+            {
+                let why = link.last_error.unwrap_or_else(|| "it did not answer in time".into());
+                bail!("no connection to the broker: {why}");
+            }
+        }
+        if let Some(filter) = link.refused_filters.first() {
+            bail!(
+                "the broker does not let this user read {filter}: allow it there, or log in as another user"
+            );
+        }
+        if quiet_since.elapsed() > QUIET || began.elapsed() > GATHER {
+            return Ok(table);
+        }
+    }
+}
+
+fn hear(table: &mut Table, message: &Message) {
+    table.hear(message.topic(), message.payload(), now());
+}
+
+fn json(table: &Table, now: u64) -> anyhow::Result<String> {
+    let gateways = table.worst_first().into_iter().map(|(name, gateway)| {
+        json!({
+            "gateway": name,
+            "state": gateway.standing(),
+            "since": gateway.since(),
+            "away_at_least_s": gateway.away_at_least(now),
+            "report": gateway.report,
+        })
+    });
+    let gateways: Vec<_> = gateways.collect();
+    let answer = json!({ "api": 1, "now": now.saturating_mul(1000), "gateways": gateways });
+    Ok(serde_json::to_string(&answer).context("the answer cannot be written")? + "\n")
+}
+
+/// Listens for ever, for Prometheus.
+async fn serve(config: LinkConfig, args: &FleetArgs, address: SocketAddr) -> anyhow::Result<ExitCode> {
+    let listener = exporter::bind(address).await?;
+    eprintln!("serving http://{address}/metrics; end with Ctrl-C");
+    let seen: Shared = Arc::new(Mutex::new(Seen::default()));
+    let mut ear = listen(config, &args.topic);
+    let listens = async {
+        let mut told = None;
+        loop {
+            let message = timeout(Duration::from_secs(1), ear.hear()).await;
+            let link = ear.status.snapshot();
+            if link.last_error != told {
+                if let Some(why) = &link.last_error {
+                    eprintln!("the connection to the broker: {why}");
+                }
+                told = link.last_error;
+            }
+            let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
+            seen.is_connected = link.connected_since_millis.is_some();
+            if let Ok(Some(message)) = message {
+                hear(&mut seen.table, &message);
+            }
+        }
+    };
+    tokio::select! {
+        served = exporter::serve(listener, Arc::clone(&seen)) => served?,
+        () = listens => {}
+        stopped = tokio::signal::ctrl_c() => stopped?,
+    }
+    ear.close().await;
+    Ok(ExitCode::SUCCESS)
+}

@@ -1,0 +1,37 @@
+//! Which broker of this machine a command is for.
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+use crate::SettingsArgs;
+
+/// A broker that runs here.
+#[derive(Clone, Debug, Args)]
+pub struct Here {
+    /// Configuration file of the broker.
+    #[arg(long, short, value_name = "FILE", global = true)]
+    config: Option<PathBuf>,
+    /// Data folder of the broker.
+    #[arg(long, value_name = "DIR", global = true)]
+    data_dir: Option<PathBuf>,
+}
+
+impl Here {
+    /// Its settings, to be loaded.
+    pub(crate) fn settings(&self) -> SettingsArgs {
+        SettingsArgs {
+            config: self.config.clone(),
+            data_dir: self.data_dir.clone(),
+            ..SettingsArgs::default()
+        }
+    }
+
+    /// Its admin socket.
+    ///
+    /// # Errors
+    /// When its configuration cannot be read.
+    pub fn socket(&self) -> anyhow::Result<PathBuf> {
+        Ok(self.settings().load()?.settings.admin.socket)
+    }
+}

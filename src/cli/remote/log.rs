@@ -1,0 +1,91 @@
+//! `tidegate log`: the last lines of a running broker, for those who have no journal at hand.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::Context;
+use clap::Args;
+use tidegate_admin::routes::log::{Line, Lines};
+use tidegate_model::refusals::text::plain;
+
+use super::local::Here;
+use super::via_upstream::FarArgs;
+use crate::say;
+
+/// Between two questions of `--follow`.
+const EVERY: Duration = Duration::from_secs(1);
+
+/// Which broker to ask, and for what.
+#[derive(Clone, Debug, Args)]
+pub struct LogArgs {
+    /// Goes on with what is new, until Ctrl-C.
+    #[arg(long, short)]
+    follow: bool,
+    /// Prints each line as JSON, for programs.
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    here: Here,
+    #[command(flatten)]
+    far: FarArgs,
+}
+
+/// Prints the lines that the broker keeps: the last 500 from `info` up.
+pub fn log(args: &LogArgs) -> anyhow::Result<ExitCode> {
+    let reach = args.far.reach(&args.here.settings())?;
+    let mut after = 0;
+    loop {
+        let body = reach.get(&format!("/api/v1/log?after={after}"))?;
+        let found: Lines = serde_json::from_str(&body).context("the answer does not fit this version")?;
+        say(&shown(&found, args.json)?)?;
+        if !args.follow {
+            return Ok(ExitCode::SUCCESS);
+        }
+        after = found.next;
+        std::thread::sleep(EVERY);
+    }
+}
+
+fn shown(found: &Lines, json: bool) -> anyhow::Result<String> {
+    let mut out = String::new();
+    if found.missed > 0 && !json {
+        out += &format!("({} lines are not kept any more)\n", found.missed);
+    }
+    for line in &found.lines {
+        out += &if json { serde_json::to_string(line)? } else { written(line) };
+        out.push('\n');
+    }
+    Ok(out)
+}
+
+/// `2026-12-24 09:15:02Z  warn  bridge  text`
+pub fn written(line: &Line) -> String {
+    let Line { at, level, part, text, .. } = line;
+    format!(
+        "{}  {:<5}  {:<7}  {}",
+        crate::text::utc(*at),
+        plain(level, 9),
+        plain(part, 20),
+        plain(text, 4000)
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_says_when_how_grave_and_who() {
+        let line = Line {
+            at: 1_798_104_902_000,
+            level: "warn".into(),
+            part: "bridge".into(),
+            text: "away\u{1b}".into(),
+            ..Line::default()
+        };
+        assert_eq!(written(&line), "2026-12-24 09:35:02Z  warn   bridge   away?");
+        let found = Lines { missed: 2, lines: vec![line], ..Lines::default() };
+        assert!(shown(&found, false).unwrap().starts_with("(2 lines"));
+        assert!(shown(&found, true).unwrap().starts_with('{'));
+    }
+}

@@ -1,0 +1,16 @@
+//! Commands that talk to a running gateway.
+
+pub(crate) mod fleet;
+pub(crate) mod local;
+pub(crate) mod log;
+pub(crate) mod open;
+pub(crate) mod publish;
+pub(crate) mod queue;
+pub(crate) mod reload;
+pub(crate) mod retained;
+pub(crate) mod session;
+pub(crate) mod status;
+pub(crate) mod store;
+pub(crate) mod via_upstream;
+pub(crate) mod watch;
+pub(crate) mod why;

@@ -1,0 +1,157 @@
+//! `tidegate open`: the way to the page for operators, without a password.
+
+mod lan;
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::process::ExitCode;
+
+use anyhow::Context;
+use clap::Args;
+use qrcodegen::{QrCode, QrCodeEcc};
+use tidegate_admin::client;
+use tidegate_admin::http::login::Opened;
+
+use super::local::Here;
+use crate::{EXIT_FAILURE, say, text};
+
+/// The broker whose page is to be opened.
+#[derive(Clone, Debug, Args)]
+pub struct OpenArgs {
+    #[command(flatten)]
+    here: Here,
+}
+
+/// Gets a key from the running broker and says where it fits.
+pub fn open(args: &OpenArgs) -> anyhow::Result<ExitCode> {
+    let socket = args.here.socket()?;
+    let answer = client::post(&socket, "/api/v1/open")?;
+    let opened: Opened = serde_json::from_str(&answer).context("the answer does not fit this version")?;
+    let Some(url) = &opened.url else {
+        say(
+            "The page is switched off, or another program has its port. Write this into the configuration, and start the gateway again:\n\n  \
+             [admin]\n  http = \"127.0.0.1:9883\"\n",
+        )?;
+        return Ok(ExitCode::from(EXIT_FAILURE));
+    };
+    let place = Place::of(url).context("the answer does not fit this version")?;
+    let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    say(&told(&opened, &place, &lan::addresses(), &host))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Where the page is served.
+struct Place<'a> {
+    scheme: &'a str,
+    address: SocketAddr,
+}
+
+impl<'a> Place<'a> {
+    fn of(url: &'a str) -> Option<Self> {
+        let (scheme, address) = url.split_once("://")?;
+        Some(Self { scheme, address: address.parse().ok()? })
+    }
+
+    /// Where this machine finds it.
+    fn here(&self) -> String {
+        let port = self.address.port();
+        match self.address.ip() {
+            ip if ip.is_unspecified() => format!("127.0.0.1:{port}"),
+            _ => self.address.to_string(),
+        }
+    }
+
+    /// Where others in its network find it, of which this machine has `own` addresses.
+    fn there(&self, own: &[Ipv4Addr]) -> Vec<String> {
+        match self.address.ip() {
+            ip if ip.is_loopback() => Vec::new(),
+            ip if ip.is_unspecified() => {
+                own.iter().map(|ip| format!("{ip}:{}", self.address.port())).collect()
+            }
+            _ => vec![self.address.to_string()],
+        }
+    }
+}
+
+fn told(opened: &Opened, place: &Place<'_>, own: &[Ipv4Addr], host: &str) -> String {
+    let url = |address: &str| format!("{}://{address}/#key={}", place.scheme, opened.key);
+    let (here, there) = (place.here(), place.there(own));
+    let mut text = format!("Open this address in a browser on this machine:\n\n  {}\n\n", url(&here));
+    match there.first() {
+        None => {
+            let port = place.address.port();
+            text += &text::wrapped(
+                "From another computer, run this there first, and open the same address there:",
+                0,
+            );
+            text += &format!("\n  ssh -L {port}:{here} USER@{host}\n\n");
+        }
+        Some(first) => {
+            text += "On a phone or a computer in the same network:\n\n";
+            there.iter().for_each(|address| text += &format!("  {}\n", url(address)));
+            text += &format!("\n{}", code(&url(first)));
+            if place.scheme == "https" {
+                text += &text::wrapped(
+                    "The browser warns if the certificate of this gateway does not name that address.",
+                    0,
+                );
+            }
+        }
+    }
+    let good_for = tidegate_model::text::span(opened.good_for_s);
+    text + &text::wrapped(&format!("The key is good once, and for {good_for}. Give it to nobody."), 0)
+}
+
+/// Light modules around a code: readers need them.
+const BORDER: i32 = 2;
+
+/// A text for the camera of a phone, two rows of it in each line. Dark is what the terminal leaves dark, so light is drawn.
+fn code(text: &str) -> String {
+    let Ok(code) = QrCode::encode_text(text, QrCodeEcc::Low) else { return String::new() };
+    let places = -BORDER..code.size() + BORDER;
+    let mut out = String::new();
+    for y in places.clone().step_by(2) {
+        let halves = places.clone().map(|x| match (code.get_module(x, y), code.get_module(x, y + 1)) {
+            (false, false) => '█',
+            (false, true) => '▀',
+            (true, false) => '▄',
+            (true, true) => ' ',
+        });
+        out.extend("  ".chars().chain(halves).chain(['\n']));
+    }
+    out + "\n"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn shown(url: &str) -> String {
+        let opened = Opened { key: "ab12".into(), good_for_s: 600, url: None };
+        told(&opened, &Place::of(url).unwrap(), &[Ipv4Addr::new(192, 168, 1, 20)], "gateway-17")
+    }
+
+    #[test]
+    fn the_address_can_be_copied_and_the_way_from_another_computer_too() {
+        let text = shown("http://127.0.0.1:9883");
+        for part in [
+            "\n  http://127.0.0.1:9883/#key=ab12\n",
+            "\n  ssh -L 9883:127.0.0.1:9883 USER@gateway-17\n",
+            "for 10 min",
+        ] {
+            assert!(text.contains(part), "{part} is missing in\n{text}");
+        }
+    }
+
+    #[test]
+    fn a_page_that_others_reach_is_shown_with_their_address_and_as_a_code() {
+        let text = shown("https://0.0.0.0:9883");
+        for part in
+            ["\n  https://127.0.0.1:9883/#key=ab12\n", "\n  https://192.168.1.20:9883/#key=ab12\n", "█▀"]
+        {
+            assert!(text.contains(part), "{part} is missing in\n{text}");
+        }
+        assert!(!text.contains("ssh"), "{text}");
+        assert!(text.lines().all(|line| line.chars().count() <= 80), "{text}");
+        assert!(shown("https://[2001:db8::7]:1").contains("  https://[2001:db8::7]:1/#key=ab12\n"));
+    }
+}

@@ -1,0 +1,170 @@
+//! Commands that deal with some messages of a queue: those that a condition means.
+
+use std::time::{Duration, Instant};
+
+use anyhow::bail;
+use clap::Args;
+use tidegate_admin::routes::conditions::{Conditions, NotMeant};
+use tidegate_admin::routes::queues::{Answer, FoundPart, Peeked};
+use tidegate_admin::routes::transfer;
+
+use super::{Common, STUCK_AFTER, after, percent, queue_table};
+use crate::{EXIT_FAILURE, EXIT_USAGE, say};
+
+/// Pause when a part has not been read in time.
+const PAUSE: Duration = Duration::from_millis(50);
+/// Messages that an export asks for at a time.
+const EXPORT_COUNT: usize = 256;
+
+/// Which messages are meant.
+#[derive(Clone, Debug, Default, Args)]
+pub struct Only {
+    /// Only those whose headers fit, in the words of a STOMP selector: "machine = 'press-7' AND size > 10".
+    #[arg(long = "where", value_name = "SELECTOR")]
+    selector: Option<String>,
+    /// Only those published since: 90m, 2h or 3d ago, or a time in UTC such as 2026-03-01T06:30.
+    #[arg(long, value_name = "TIME")]
+    since: Option<String>,
+    /// Only those published before.
+    #[arg(long, value_name = "TIME")]
+    until: Option<String>,
+}
+
+impl Only {
+    pub(super) fn is_all(&self) -> bool {
+        self.selector.is_none() && self.since.is_none() && self.until.is_none()
+    }
+
+    /// What cannot be understood is said before anything is asked of the broker; `false`: it was.
+    pub(super) fn is_understood(&self) -> bool {
+        let typed = Conditions {
+            selector: self.selector.clone(),
+            since: self.since.clone(),
+            until: self.until.clone(),
+        };
+        let Err(error) = typed.meant() else { return true };
+        eprintln!("tidegate: {error}");
+        if let (NotMeant::Selector(error), Some(text)) = (&error, &self.selector) {
+            eprintln!("{}", pointed_at(text, error.position));
+        }
+        false
+    }
+
+    fn query(&self) -> String {
+        let parts = [("where", &self.selector), ("since", &self.since), ("until", &self.until)];
+        let parts = parts.into_iter().filter_map(|(name, value)| value.as_ref().map(|value| (name, value)));
+        parts.map(|(name, value)| format!("&{name}={}", percent(value))).collect()
+    }
+}
+
+/// The text with a mark below the character that is meant, counted from 1.
+fn pointed_at(text: &str, position: usize) -> String {
+    let shown: String = text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
+    format!("  {shown}\n  {}^", " ".repeat(position.saturating_sub(1)))
+}
+
+/// For a condition that was not understood.
+pub(super) fn usage() -> std::process::ExitCode {
+    std::process::ExitCode::from(EXIT_USAGE)
+}
+
+/// What was shown is not all of it.
+fn incomplete(missing: &str) -> std::process::ExitCode {
+    eprintln!("tidegate: {missing}");
+    std::process::ExitCode::from(EXIT_FAILURE)
+}
+
+impl Common {
+    /// Shows the first messages that are meant.
+    pub(super) fn peek_only(
+        &self,
+        queue: &str,
+        count: usize,
+        only: &Only,
+    ) -> anyhow::Result<std::process::ExitCode> {
+        let (mut seen, mut missing): (Vec<Peeked>, _) = (Vec::new(), None);
+        let path = format!("/queues/search?queue={}{}&count={count}", percent(queue), only.query());
+        self.each_part(&path, false, |part| {
+            seen.extend(part.messages);
+            missing = missing.take().or(part.missing);
+            Ok(seen.len() < count)
+        })?;
+        seen.truncate(count);
+        let count = seen.len() as u64;
+        let told = self.tell(&Answer::Messages(seen, count), queue_table)?;
+        Ok(missing.map_or(told, |missing| incomplete(&missing)))
+    }
+
+    /// Moves or removes the messages that are meant.
+    pub(super) fn work_on(&self, path: &str, only: &Only) -> anyhow::Result<std::process::ExitCode> {
+        let (mut done, mut stay, mut why) = (0, 0, None);
+        let path = format!("{path}{}", only.query());
+        let result = self.each_part(&path, true, |part| {
+            (done, stay) = (done + part.done, stay + part.stay);
+            why = why.take().or(part.why);
+            Ok(true)
+        });
+        result.map_err(|error| after(done, error))?;
+        self.tell(&Answer::Progress(done, stay), queue_table)?;
+        match why {
+            Some(why) => bail!("{stay} messages stay: {why}"),
+            None => Ok(std::process::ExitCode::SUCCESS),
+        }
+    }
+
+    /// Writes the messages that are meant as lines of JSON.
+    pub(super) fn export(&self, queue: &str, only: &Only) -> anyhow::Result<std::process::ExitCode> {
+        let (mut too_large, mut missing) = (0, None);
+        let path = format!(
+            "/queues/search?queue={}{}&count={EXPORT_COUNT}&whole=true",
+            percent(queue),
+            only.query()
+        );
+        self.each_part(&path, false, |part| {
+            let mut lines = String::new();
+            for message in &part.messages {
+                too_large += usize::from(message.payload.is_none());
+                lines.push_str(&transfer::line(message));
+                lines.push('\n');
+            }
+            say(&lines)?;
+            missing = missing.take().or(part.missing);
+            Ok(true)
+        })?;
+        if too_large > 0 {
+            eprintln!("tidegate: {}", transfer::without_payload(too_large));
+            return Ok(std::process::ExitCode::from(EXIT_FAILURE));
+        }
+        Ok(missing.map_or(std::process::ExitCode::SUCCESS, |missing| incomplete(&missing)))
+    }
+
+    /// Asks for one part after the other until everything is searched or `each` has enough.
+    fn each_part(
+        &self,
+        path: &str,
+        is_order: bool,
+        mut each: impl FnMut(FoundPart) -> anyhow::Result<bool>,
+    ) -> anyhow::Result<()> {
+        let (mut from, mut end, mut since) = (0, 0, Instant::now());
+        loop {
+            let path = format!("{path}&from={from}&end={end}");
+            let answer = if is_order { self.post(&path)? } else { self.get(&path)? };
+            let Answer::Found(part) = answer else { bail!("an unexpected answer") };
+            let next = part.next;
+            if part.end > 0 {
+                end = part.end;
+            }
+            if !each(part)? {
+                return Ok(());
+            }
+            match next {
+                None => return Ok(()),
+                Some(next) if next > from => (from, since) = (next, Instant::now()),
+                Some(_) if since.elapsed() > STUCK_AFTER => {
+                    bail!("the broker does not get on with the search")
+                }
+                Some(_) => std::thread::sleep(PAUSE),
+            }
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! `tidegate retained`: the messages that the broker keeps for those who subscribe later.
+
+use std::fmt::Write as _;
+use std::process::ExitCode;
+
+use anyhow::{Context, anyhow};
+use clap::{Args, Subcommand};
+use tidegate_admin::client;
+use tidegate_admin::routes::messages::{Kept, KeptPart};
+use tidegate_model::refusals::text::plain;
+use tidegate_model::text::percent;
+
+use super::local::Here;
+use super::watch::safe;
+use crate::say;
+use crate::text::utc;
+
+/// Messages of one question.
+const PART_MESSAGES: usize = 500;
+/// Bytes of a payload that are printed.
+const TEXT_BYTES_MAX: usize = 200;
+
+/// What to do with the retained messages of which broker.
+#[derive(Clone, Debug, Args)]
+pub struct RetainedArgs {
+    #[command(subcommand)]
+    what: RetainedJob,
+    #[command(flatten)]
+    here: Here,
+}
+
+#[derive(Clone, Debug, Subcommand)]
+enum RetainedJob {
+    /// Lists them with the beginnings of what they say.
+    List {
+        /// Filter of topics, in quotes because of the shell; without it, all but those that begin with $.
+        #[arg(default_value = "#")]
+        filter: String,
+        /// Prints each message as a line of JSON, for programs.
+        #[arg(long)]
+        json: bool,
+    },
+    /// Deletes the one of a topic. Whoever subscribes to the topic gets an empty message, as MQTT has it.
+    Delete {
+        /// The topic.
+        topic: String,
+    },
+}
+
+/// `tidegate retained`.
+pub fn retained(args: &RetainedArgs) -> anyhow::Result<ExitCode> {
+    let socket = args.here.socket()?;
+    match &args.what {
+        RetainedJob::Delete { topic } => {
+            let path = format!("/api/v1/retained?topic={}", percent(topic));
+            client::delete(&socket, &path).map_err(|error| anyhow!(error.sentence()))?;
+            say("It is deleted.\n")?;
+        }
+        RetainedJob::List { filter, json } => {
+            let mut after = String::new();
+            loop {
+                let path =
+                    format!("/api/v1/retained?filter={}&limit={PART_MESSAGES}{after}", percent(filter));
+                let body = client::get(&socket, &path).map_err(|error| anyhow!(error.sentence()))?;
+                let found: KeptPart =
+                    serde_json::from_str(&body).context("the answer does not fit this version")?;
+                say(&shown(&found.retained, *json)?)?;
+                let Some(next) = found.next else { break };
+                after = format!("&after={}", percent(&next));
+            }
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn shown(messages: &[Kept], json: bool) -> anyhow::Result<String> {
+    let mut out = String::new();
+    for message in messages {
+        if json {
+            out += &safe(&serde_json::to_string(message)?);
+            out.push('\n');
+            continue;
+        }
+        let text = match (&message.text, &message.hex) {
+            (Some(text), _) => text.replace(['\n', '\r', '\t'], " "),
+            (None, Some(hex)) => format!("0x{hex}"),
+            (None, None) => String::new(),
+        };
+        let (topic, text) = (plain(&message.topic, 400), plain(&text, TEXT_BYTES_MAX));
+        let _ = writeln!(out, "{}  {topic}  {} B  {text}", utc(message.at), message.bytes);
+    }
+    Ok(out)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_retained_message_is_one_line_whatever_it_holds() {
+        let message = Kept {
+            topic: "plant/\u{9b}mode".into(),
+            at: 1_798_104_902_000,
+            bytes: 6,
+            text: Some("a\nb\u{1b}[2".into()),
+            ..Kept::default()
+        };
+        let line = shown(std::slice::from_ref(&message), false).unwrap();
+        assert_eq!(line, "2026-12-24 09:35:02Z  plant/?mode  6 B  a b?[2\n");
+        let json = shown(std::slice::from_ref(&message), true).unwrap();
+        assert_eq!(serde_json::from_str::<Kept>(&json).unwrap(), message);
+    }
+}

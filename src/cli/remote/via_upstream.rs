@@ -1,0 +1,98 @@
+//! Where a command asks: at the gateway that runs here, or, through the broker in the datacenter, at one far away.
+
+use std::path::PathBuf;
+
+use anyhow::Context;
+use clap::Args;
+use tidegate_admin::client::{self, ClientError};
+use tidegate_admin::fleet::requester::Gateway;
+
+use super::fleet::{Login, check_topic, word};
+use crate::SettingsArgs;
+
+/// HTTP status of an answer.
+const OK: u16 = 200;
+
+/// A gateway that is reached through the broker in the datacenter.
+#[derive(Clone, Debug, Default, Args)]
+#[command(next_help_heading = "Another gateway, through the broker that it forwards to")]
+pub struct FarArgs {
+    /// The gateway, as `tidegate fleet` names it. It must have fleet.remote = "see".
+    #[arg(long, value_name = "NAME", requires = "via", global = true)]
+    gateway: Option<String>,
+    /// The broker, such as mqtts://broker.example.com.
+    #[arg(long, value_name = "URL", requires = "gateway", global = true)]
+    via: Option<String>,
+    /// User name at the broker.
+    #[arg(long, value_name = "NAME", requires = "via", global = true)]
+    username: Option<String>,
+    /// File with the password.
+    #[arg(long, value_name = "FILE", requires = "username", global = true)]
+    password_file: Option<PathBuf>,
+    /// Certificates of the authorities to trust (PEM), in place of the system's.
+    #[arg(long, value_name = "FILE", requires = "via", global = true)]
+    ca_file: Option<PathBuf>,
+    /// Own certificate (PEM), if the broker asks for one.
+    #[arg(long, value_name = "FILE", requires = "key_file", global = true)]
+    cert_file: Option<PathBuf>,
+    /// Its private key (PEM).
+    #[arg(long, value_name = "FILE", requires = "cert_file", global = true)]
+    key_file: Option<PathBuf>,
+    /// The gateways' `fleet.topic`.
+    #[arg(long, value_name = "TOPIC", default_value = "tidegate", global = true)]
+    topic: String,
+}
+
+/// Whom a command asks.
+#[derive(Clone, Debug)]
+pub enum Reach {
+    /// The gateway behind this socket.
+    Here(PathBuf),
+    /// One far away.
+    Far(Box<Gateway>),
+}
+
+impl FarArgs {
+    /// The gateway far away, if one is named, or the one whose settings these are.
+    pub fn reach(&self, here: &SettingsArgs) -> anyhow::Result<Reach> {
+        let (Some(name), Some(url)) = (&self.gateway, &self.via) else {
+            return Ok(Reach::Here(here.load()?.settings.admin.socket));
+        };
+        check_topic(&self.topic)?;
+        if name.is_empty() || name.contains(['/', '+', '#']) {
+            anyhow::bail!("--gateway: expected the name of a gateway, found \"{name}\"");
+        }
+        let login = Login {
+            urls: std::slice::from_ref(url),
+            username: self.username.as_ref(),
+            password_file: self.password_file.as_ref(),
+            ca_file: self.ca_file.as_ref(),
+            certificate: self.cert_file.as_ref().zip(self.key_file.as_ref()),
+            client_id: None,
+        };
+        let broker = login.config().context("--via")?;
+        Ok(Reach::Far(Box::new(Gateway { broker, topic: self.topic.clone(), name: name.clone() })))
+    }
+}
+
+impl Reach {
+    /// The body at `path`.
+    ///
+    /// # Errors
+    /// As [`client::get`]; `Io` if a gateway far away says nothing.
+    pub fn get(&self, path: &str) -> Result<String, ClientError> {
+        let gateway = match self {
+            Self::Here(socket) => return client::get(socket, path),
+            Self::Far(gateway) => gateway,
+        };
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let answer = runtime.block_on(gateway.get(path, &word()));
+        // A name lookup that hangs is not waited for.
+        runtime.shutdown_background();
+        match answer {
+            Ok((OK, body)) => Ok(body),
+            Ok((code, body)) => Err(ClientError::Refused { code, body }),
+            Err(error) => Err(ClientError::Io(std::io::Error::other(error))),
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! `tidegate watch`: messages as they pass.
+
+use std::process::ExitCode;
+
+use anyhow::Context;
+use clap::Args;
+use serde_json::Value;
+use tidegate_admin::client::follow::follow;
+use tidegate_admin::routes::watch::Passed;
+use tidegate_model::refusals::text::plain;
+use tidegate_model::text::percent;
+
+use super::local::Here;
+use crate::{say, text};
+
+/// Bytes of a payload that are printed.
+const TEXT_BYTES_MAX: usize = 1024;
+
+/// What to watch, at which broker.
+#[derive(Clone, Debug, Args)]
+#[command(after_help = "\
+It shows 20 messages a second and the first 1,024 bytes of each, and says how many it has skipped. No device waits for it. \
+It ends after 10 minutes, or with Ctrl-C.
+
+Examples:
+  tidegate watch 'sensors/#'
+  tidegate watch --json 'sensors/+/temperature'")]
+pub struct WatchArgs {
+    /// Filter of topics, in quotes because of the shell; without it, everything.
+    #[arg(default_value = "#")]
+    filter: String,
+    /// Prints each message as a line of JSON, for programs.
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    here: Here,
+}
+
+/// Prints what the running broker sees.
+pub fn watch(args: &WatchArgs) -> anyhow::Result<ExitCode> {
+    let socket = args.here.socket()?;
+    let path = format!("/api/v1/watch?filter={}", percent(&args.filter));
+    let mut answer = follow(&socket, &path).map_err(|error| anyhow::anyhow!(error.sentence()))?;
+    eprintln!("tidegate: watching {}", plain(&args.filter, 200));
+    let mut event = String::new();
+    while let Some(line) = answer.line()? {
+        if let Some(name) = line.strip_prefix("event: ") {
+            name.clone_into(&mut event);
+        } else if let Some(data) = line.strip_prefix("data: ") {
+            if event == "end" {
+                eprintln!("tidegate: 10 minutes are over");
+                return Ok(ExitCode::SUCCESS);
+            }
+            say(&if args.json { safe(data) + "\n" } else { shown(&event, data)? })?;
+        }
+    }
+    anyhow::bail!("the gateway has stopped")
+}
+
+/// JSON in which control characters are written out that JSON itself allows.
+pub(crate) fn safe(json: &str) -> String {
+    let safe = |c: char| match c.is_control() {
+        true => format!("\\u{:04x}", c as u32),
+        false => c.to_string(),
+    };
+    json.chars().map(safe).collect()
+}
+
+fn shown(event: &str, data: &str) -> anyhow::Result<String> {
+    if event == "skipped" {
+        let skipped: Value = serde_json::from_str(data)?;
+        return Ok(format!("skipped: {}\n", skipped["skipped"]));
+    }
+    let message: Passed = serde_json::from_str(data).context("the answer does not fit this version")?;
+    let time = text::utc(message.at);
+    let client = message.client.as_deref().unwrap_or("(a will)");
+    let text = match (&message.text, &message.hex) {
+        (Some(text), _) => text.replace(['\n', '\r', '\t'], " "),
+        (None, Some(hex)) => format!("0x{hex}"),
+        (None, None) => String::new(),
+    };
+    let (topic, text) = (plain(&message.topic, 400), plain(&text, TEXT_BYTES_MAX));
+    let (client, bytes) = (plain(client, 60), message.bytes);
+    Ok(format!("{}  {client}  {topic}  {bytes} B  {text}\n", time.split(' ').nth(1).unwrap_or(&time)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_is_one_line_whatever_it_holds() {
+        let message = Passed {
+            at: 1_798_104_902_000,
+            topic: "a/\u{9b}b".into(),
+            client: Some("pump-3".into()),
+            bytes: 9000,
+            text: Some("{\n \"t\": 21.5\u{1b}[2J}".into()),
+            ..Passed::default()
+        };
+        let json = serde_json::to_string(&message).unwrap();
+        let line = shown("message", &json).unwrap();
+        assert_eq!(line, "09:35:02Z  pump-3  a/?b  9000 B  {  \"t\": 21.5?[2J}\n");
+        assert!(json.contains('\u{9b}') && !safe(&json).contains('\u{9b}'));
+        assert_eq!(serde_json::from_str::<Passed>(&safe(&json)).unwrap(), message);
+        assert_eq!(shown("skipped", "{\"skipped\":7}").unwrap(), "skipped: 7\n");
+    }
+}

@@ -1,0 +1,219 @@
+//! `tidegate why`: who was turned away lately, or all that is known of one device, in sentences.
+
+use std::process::ExitCode;
+
+use anyhow::{Context, bail};
+use clap::Args;
+use tidegate_admin::report::refused::Refused;
+use tidegate_admin::report::table::{bytes, duration};
+use tidegate_admin::routes::clients::{Answer, Client, Framed, Known};
+use tidegate_model::refusals::text::plain;
+use tidegate_model::text::percent;
+
+use super::local::Here;
+use super::via_upstream::FarArgs;
+use crate::say;
+use crate::text::{counted, times, wrapped};
+
+/// Filters and rules that are shown.
+const LINES_MAX: usize = 12;
+/// Bytes of a name, a filter or a rule that are shown.
+const TEXT_BYTES_MAX: usize = 200;
+
+/// About whom to ask which broker.
+#[derive(Clone, Debug, Args)]
+pub struct WhyArgs {
+    /// A client identifier or a user name; without it, whoever was turned away lately.
+    name: Option<String>,
+    #[command(flatten)]
+    here: Here,
+    /// Prints the answer as it comes, for programs.
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    far: FarArgs,
+}
+
+/// Asks the running broker and says what it knows.
+pub fn why(args: &WhyArgs) -> anyhow::Result<ExitCode> {
+    let path = match &args.name {
+        Some(name) => format!("/api/v1/clients/{}", percent(name)),
+        None => "/api/v1/refused".to_owned(),
+    };
+    let body = args.far.reach(&args.here.settings())?.get(&path)?;
+    if args.json {
+        say(&format!("{body}\n"))?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    let framed: Framed = serde_json::from_str(&body).context("the answer does not fit this version")?;
+    let text = match (&framed.answer, &args.name) {
+        (Answer::Refused(refused), _) => lately(refused, framed.now),
+        (Answer::Client(known), Some(name)) => about(name, known, framed.now),
+        _ => bail!("an unexpected answer"),
+    };
+    say(&text)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn lately(refused: &[Refused], now: u64) -> String {
+    if refused.is_empty() {
+        return "Nobody was turned away since the start of the gateway.\n".to_owned();
+    }
+    let entries: Vec<String> = refused.iter().map(|refused| entry(refused, now)).collect();
+    entries.join("\n")
+}
+
+fn entry(refused: &Refused, now: u64) -> String {
+    let times = times(refused.count, refused.first, refused.last, now);
+    [wrapped(&refused.text, 0), wrapped(&times, 2), wrapped(&refused.hint, 2)].concat()
+}
+
+pub(crate) fn about(name: &str, known: &Known, now: u64) -> String {
+    let name = plain(name, TEXT_BYTES_MAX);
+    let mut out = String::new();
+    match &known.client {
+        Some(client) => {
+            out += &wrapped(&presence(&name, client, now), 0);
+            out += &wrapped(&queue(client), 0);
+        }
+        None if known.refused.is_empty() && known.topics.is_empty() => {
+            out += &wrapped(
+                &format!(
+                    "Nothing is known of {name}: it has no session, and it was not turned away since the start of the \
+                     gateway. Look whether the device has the address and the port of this gateway, and whether a \
+                     firewall is between them."
+                ),
+                0,
+            );
+            return out;
+        }
+        None => out += &wrapped(&format!("{name} has no session."), 0),
+    }
+    if !known.topics.is_empty() {
+        out += "\nIt has published to (of more than 4 messages in a second some are counted):\n";
+        out += &list(known.topics.iter().map(|sent| {
+            let ago = duration(now.saturating_sub(sent.last));
+            format!("{}: {}, the last {ago} ago", sent.topic, counted(sent.count, "message", "messages"))
+        }));
+    }
+    if !known.subscriptions.is_empty() {
+        out += "\nIt subscribes to:\n";
+        out += &list(known.subscriptions.iter().map(|one| format!("{} (QoS {})", one.filter, one.qos)));
+    }
+    out += &rules(known);
+    for refused in &known.refused {
+        out += "\n";
+        out += &entry(refused, now);
+    }
+    out
+}
+
+fn presence(name: &str, client: &Client, now: u64) -> String {
+    let user = client
+        .user
+        .as_ref()
+        .map_or_else(String::new, |user| format!(" as the user {}", plain(user, TEXT_BYTES_MAX)));
+    if client.link {
+        return format!("{name} is a link of this gateway.");
+    }
+    if client.connected {
+        let from = client.address.as_deref().unwrap_or("this machine");
+        let protocol = client.protocol.as_deref().unwrap_or("an unknown protocol");
+        return format!("{name} is connected from {from}{user}, over {protocol}.");
+    }
+    let since = client
+        .away_since
+        .map_or_else(String::new, |since| format!(" for {}", duration(now.saturating_sub(since))));
+    let kept = match client.kept_s {
+        Some(seconds) => format!("kept for {} after its connection", duration(seconds * 1000)),
+        None => "kept until somebody ends it".to_owned(),
+    };
+    format!("{name} has been away{since}. Its session is {kept}.")
+}
+
+fn queue(client: &Client) -> String {
+    if client.waiting == 0 {
+        return "No message waits for it.".to_owned();
+    }
+    let oldest =
+        client.oldest_ms.map_or_else(String::new, |age| format!(", the oldest for {}", duration(age)));
+    let under_way = match client.under_way {
+        0 => String::new(),
+        sent => format!(" {} sent and not acknowledged yet.", counted(sent, "of them was", "of them were")),
+    };
+    let waiting = counted(client.waiting, "message waits", "messages wait");
+    format!("{waiting} for it ({}){oldest}.{under_way}", bytes(client.waiting_bytes))
+}
+
+fn rules(known: &Known) -> String {
+    let Some(rules) = &known.rules else {
+        return "\nThere are no access rules: it may do everything.\n".to_owned();
+    };
+    let default = if known.allowed_by_default { "allowed" } else { "denied" };
+    if rules.is_empty() {
+        return format!("\nNo access rule applies to it: everything is {default}.\n");
+    }
+    let rules = list(rules.iter().cloned());
+    format!(
+        "\nThese access rules apply to it; the first that matches decides:\n{rules}  everything else is {default}\n"
+    )
+}
+
+/// The first ones, and how many there are beside them.
+fn list(texts: impl ExactSizeIterator<Item = String>) -> String {
+    let more = texts.len().saturating_sub(LINES_MAX);
+    let mut out: String =
+        texts.take(LINES_MAX).map(|text| format!("  {}\n", plain(&text, TEXT_BYTES_MAX))).collect();
+    if more > 0 {
+        out += &format!("  and {more} more\n");
+    }
+    out
+}
+
+#[cfg(test)]
+mod tests {
+    use tidegate_admin::routes::clients::{SentTo, Subscription};
+
+    use super::*;
+
+    #[test]
+    fn a_device_that_is_away_is_described_with_what_waits_and_why_it_does_not_come() {
+        let client = Client {
+            client: "pump-3".into(),
+            away_since: Some(1_000),
+            waiting: 3404,
+            waiting_bytes: 2048,
+            ..Client::default()
+        };
+        let refused = Refused {
+            text: "pump-3 is turned away: wrong password.".into(),
+            hint: "Correct it.".into(),
+            count: 2,
+            first: 1000,
+            last: 61_000,
+            ..Refused::default()
+        };
+        let subscriptions = vec![Subscription { filter: "a/\u{1b}#".into(), qos: 1 }];
+        let topics = vec![SentTo { topic: "plant/pump".into(), count: 1420, last: 59_000 }];
+        let refused = vec![refused];
+        let known = Known { client: Some(client), subscriptions, topics, refused, ..Known::default() };
+        let text = about("pump-3", &known, 61_000);
+        for part in [
+            "pump-3 has been away for 1 min 0 s. Its session is kept until somebody ends it.",
+            "3,404 messages wait for it (2.0 KiB).",
+            "  plant/pump: 1,420 messages, the last 2.0 s ago\n",
+            "  a/?# (QoS 1)",
+            "it may do everything",
+            "  2 times in 1 min 0 s, the last time 0.0 s ago.\n  Correct it.",
+        ] {
+            assert!(text.contains(part), "{part} is missing in\n{text}");
+        }
+    }
+
+    #[test]
+    fn a_device_that_never_came_is_told_from_one_that_was_turned_away() {
+        let text = about("pump-4", &Known::default(), 0);
+        assert!(text.contains("Nothing is known of pump-4") && text.contains("firewall"), "{text}");
+        assert!(text.lines().all(|line| line.len() <= 80), "{text}");
+    }
+}

@@ -1,0 +1,107 @@
+//! `tidegate bridge`: what the configuration makes of topics on their way to central brokers.
+
+use std::fmt::Write;
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use tidegate_bridge::config::LinkConfig;
+use tidegate_bridge::targets::sharding::{Destination, destinations, shares};
+use tidegate_model::refusals::text::plain;
+use tidegate_model::topic;
+use tidegate_settings::SettingsError;
+
+use crate::{SettingsArgs, say};
+
+/// Longest topic that is repeated in the answer, in bytes.
+const TOPIC_BYTES_MAX: usize = 256;
+
+/// What to tell.
+#[derive(Clone, Debug, Args)]
+pub struct BridgeArgs {
+    #[command(subcommand)]
+    question: Question,
+}
+
+#[derive(Clone, Debug, Subcommand)]
+enum Question {
+    /// Says which central broker gets a topic, and which ones stand in for it, in their order.
+    Where {
+        /// The topic here, such as sensors/a.
+        topic: String,
+        #[command(flatten)]
+        settings: SettingsArgs,
+    },
+}
+
+/// Answers.
+pub fn bridge(args: &BridgeArgs) -> anyhow::Result<ExitCode> {
+    let Question::Where { topic, settings } = &args.question;
+    let settings = settings.load()?.settings;
+    let shown = plain(topic, TOPIC_BYTES_MAX);
+    if let Err(error) = topic::check_name(topic, &settings.limits) {
+        return Err(SettingsError::whole(format!("\"{shown}\" {error}")).into());
+    }
+    let found = destinations(&settings.bridges, topic);
+    if found.is_empty() {
+        say("there is no [[bridge]] in this configuration\n")?;
+    }
+    found.iter().try_for_each(|destination| say(&sentence(destination)))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn sentence(destination: &Destination) -> String {
+    let bridge = &destination.bridge;
+    let Some(topic) = &destination.topic else {
+        return format!("{bridge}: no `out` rule carries this topic\n");
+    };
+    let there = plain(topic, TOPIC_BYTES_MAX);
+    match destination.brokers.split_first() {
+        None => format!("{bridge}: goes to the central broker as {there}\n"),
+        Some((own, [])) => format!("{bridge}: goes to {own} as {there}\n"),
+        Some((own, others)) => {
+            format!(
+                "{bridge}: goes to {own} as {there}; while {own} is away, to {}\n",
+                others.join(", then ")
+            )
+        }
+    }
+}
+
+/// Who gets which part of the topics, as comments for `tidegate check`.
+#[must_use]
+pub fn table(links: &[LinkConfig]) -> String {
+    let mut out = String::new();
+    for (bridge, shares) in shares(links) {
+        write!(out, "\n# {} central brokers share the topics of bridge {bridge}:\n", shares.len())
+            .expect("a String takes every write");
+        for share in shares {
+            let others = match &share.backups[..] {
+                [] => String::new(),
+                backups => format!("; while it is away: {}", backups.join(", then ")),
+            };
+            let (broker, percent, client) = (&share.broker, share.percent, plain(&share.client_id, 60));
+            writeln!(out, "#   {broker:<12} {percent:>3} % of the topics, as client {client}{others}")
+                .expect("a String takes every write");
+        }
+    }
+    out
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_answer_is_a_sentence_for_each_bridge() {
+        let destination = |topic: Option<&str>, brokers: &[&str]| {
+            let brokers = brokers.iter().map(|name| (*name).to_owned()).collect();
+            sentence(&Destination { bridge: "dc".into(), topic: topic.map(str::to_owned), brokers })
+        };
+        assert_eq!(destination(None, &[]), "dc: no `out` rule carries this topic\n");
+        assert_eq!(destination(Some("s/a"), &[]), "dc: goes to the central broker as s/a\n");
+        assert_eq!(
+            destination(Some("s/a"), &["b", "c", "a"]),
+            "dc: goes to b as s/a; while b is away, to c, then a\n"
+        );
+    }
+}

@@ -1,0 +1,272 @@
+//! `tidegate check`: finds what `run` would stumble over, as the user that the service runs as, and ends with a verdict.
+
+use std::io;
+use std::net::TcpListener;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::process::ExitCode;
+
+use anyhow::Context;
+use clap::Args;
+use rustix::fs::Access;
+use rustix::io::Errno;
+use rustix::process::geteuid;
+use tidegate_admin::client;
+use tidegate_bridge::config::LinkConfig;
+use tidegate_files::rights;
+use tidegate_settings::certificates::{link_findings, listener_doubts, server_config};
+use tidegate_settings::{
+    Endpoint, Environment, Loaded, Settings, SettingsError, effective_toml, memory_parts, memory_table,
+};
+
+use super::service::{self, Account, Unit};
+use crate::{EXIT_USAGE, SettingsArgs, say};
+
+/// What to check, and for whom.
+#[derive(Clone, Debug, Default, Args)]
+#[command(after_help = "\
+Run as root, it judges as the user of the systemd service, since root may read everything. The last line is the verdict.
+
+Exit codes: 0 the broker would start and work as configured (warnings are told), 2 it would not.")]
+pub struct CheckArgs {
+    #[command(flatten)]
+    settings: SettingsArgs,
+    /// Judges as this user; for root alone. Default: the user of the service, if one is installed.
+    #[arg(long, value_name = "NAME")]
+    user: Option<String>,
+    /// Checks nothing, and says which [[topic_rule]] decides about messages on this topic.
+    #[arg(long, value_name = "TOPIC", conflicts_with = "user")]
+    topic: Option<String>,
+}
+
+/// What was found.
+#[derive(Debug, Default)]
+struct Findings {
+    /// The effective configuration and the memory sum.
+    text: String,
+    /// What keeps the broker, or a part of it, from working.
+    faults: Vec<String>,
+    warnings: Vec<String>,
+}
+
+/// Prints the effective configuration as TOML, the memory sum in comments below it, faults and warnings on standard error, and the
+/// verdict.
+pub fn check(args: &CheckArgs) -> anyhow::Result<ExitCode> {
+    if let Some(topic) = &args.topic {
+        return super::topic::tell(&args.settings, topic);
+    }
+    let root = service::root();
+    let unit = Unit::installed(&root);
+    let account = judge(args, unit.as_ref(), &root)?;
+    let other = account.as_ref().filter(|account| account.uid != geteuid());
+    let doubt = match other.map(|account| (account, account.run_this().map(|status| status.code()))) {
+        Some((_, Ok(Some(0)))) => return Ok(ExitCode::SUCCESS),
+        Some((_, Ok(Some(2)))) => return Ok(ExitCode::from(EXIT_USAGE)),
+        Some((Account { name, .. }, ended)) => {
+            let why = match ended {
+                Ok(Some(code)) => format!("the program ended with {code}"),
+                Ok(None) => "the program was ended by a signal".to_owned(),
+                Err(error) => error.to_string(),
+            };
+            Some(format!("user {name} could not judge for itself, so its rights are not known: {why}"))
+        }
+        None => None,
+    };
+    let mut found = look(&args.settings, &environment(account.as_ref().and(unit.as_ref())), unit.as_ref());
+    if let Ok(found) = &mut found {
+        found.warnings.extend(doubt);
+    }
+    tell(found, &rights::user_name(geteuid().as_raw()))
+}
+
+/// Whose rights count; `None`: those of this process.
+fn judge(args: &CheckArgs, unit: Option<&Unit>, root: &Path) -> anyhow::Result<Option<Account>> {
+    let judge = std::env::var(service::JUDGE).ok();
+    match judge.as_ref().or(args.user.as_ref()) {
+        Some(name) => {
+            let account =
+                Account::find(name, root).with_context(|| format!("there is no user \"{name}\""))?;
+            Ok(Some(account))
+        }
+        None if geteuid().is_root() => Ok(Account::of_service(unit, root)),
+        None => Ok(None),
+    }
+}
+
+/// What the service's process will find around it.
+fn environment(unit: Option<&Unit>) -> Environment {
+    let mut environment = Environment::of_this_process();
+    let Some(unit) = unit else { return environment };
+    if let Some(folder) = unit.state_folder() {
+        environment.variables.entry("STATE_DIRECTORY".into()).or_insert(folder);
+    }
+    environment.memory_bytes = environment.memory_bytes.map(|machine| unit.memory_of(machine));
+    environment
+}
+
+fn tell(found: Result<Findings, SettingsError>, judge: &str) -> anyhow::Result<ExitCode> {
+    let found =
+        found.unwrap_or_else(|error| Findings { faults: vec![error.to_string()], ..Findings::default() });
+    say(&found.text)?;
+    found.warnings.iter().for_each(|warning| eprintln!("tidegate: warning: {warning}"));
+    found.faults.iter().for_each(|fault| eprintln!("tidegate: {fault}"));
+    let count = |count: usize, what: &str| format!("{count} {what}{}", if count == 1 { "" } else { "s" });
+    if found.faults.is_empty() {
+        let warnings = match found.warnings.len() {
+            0 => String::new(),
+            some => format!(", with {}", count(some, "warning")),
+        };
+        say(&format!("# OK: the broker starts with this configuration as user {judge}{warnings}\n"))?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    eprintln!("NOT OK: {} to correct, judged as user {judge}", count(found.faults.len(), "mistake"));
+    Ok(ExitCode::from(EXIT_USAGE))
+}
+
+/// Everything is looked at, so that one run tells all mistakes; only a configuration that cannot be read hides others.
+fn look(
+    args: &SettingsArgs,
+    environment: &Environment,
+    unit: Option<&Unit>,
+) -> Result<Findings, SettingsError> {
+    let loaded = args.load_in(environment)?;
+    let settings = &loaded.settings;
+    let mut found =
+        Findings { text: shown(&loaded)?, warnings: loaded.warnings.clone(), ..Findings::default() };
+    found.warnings.extend(settings.access.exposed_files());
+    match settings.read_access() {
+        Ok(access) => found.warnings.extend(settings.access.empty_files(&access)),
+        Err(error) => found.faults.push(error.to_string()),
+    }
+    listeners(settings, unit, &mut found);
+    page(settings, &mut found);
+    bridges(settings, &mut found);
+    backlogs(settings, unit, &mut found);
+    let folder = std::path::absolute(&settings.data_dir).unwrap_or_else(|_| settings.data_dir.clone());
+    found.faults.extend(rights::cannot_write(&folder));
+    found.faults.extend(unit.and_then(|unit| unit.forbids(&folder)));
+    Ok(found)
+}
+
+fn shown(loaded: &Loaded) -> Result<String, SettingsError> {
+    let mut text =
+        String::from("# The effective configuration: every default and derived value written out.\n");
+    text +=
+        &effective_toml(loaded).map_err(|error| SettingsError::whole(format!("cannot be shown: {error}")))?;
+    text += &super::bridge::table(&loaded.settings.bridges);
+    let parts = memory_parts(&loaded.settings.limits, &loaded.settings.bridges, &loaded.settings.listeners);
+    let machine = loaded.memory_bytes.map(|bytes| format!(" (the broker may use {} MiB here)", bytes >> 20));
+    text += &format!("\n# The most memory that these limits allow{}:\n", machine.unwrap_or_default());
+    for line in memory_table(&parts).lines() {
+        text += &format!("#{line}\n");
+    }
+    Ok(text)
+}
+
+fn listeners(settings: &Settings, unit: Option<&Unit>, found: &mut Findings) {
+    let runs = client::get(&settings.admin.socket, "/health").is_ok();
+    for listener in &settings.listeners {
+        let at = |what: String| format!("listener {}: {what}", listener.url);
+        if let Some(files) = &listener.tls {
+            found.faults.extend(server_config(files).err().map(at));
+            found.warnings.extend(listener_doubts(files).into_iter().map(at));
+        }
+        if let Endpoint::Path(path) = &listener.endpoint {
+            socket(path, unit, &at, found);
+        }
+        let Some(addr) = listener.addr() else { continue };
+        let Err(error) = TcpListener::bind(addr) else { continue };
+        let what = at(format!("{error}; {}", rights::cannot_listen(&error, addr)));
+        match Errno::from_io_error(&error) {
+            // The broker itself.
+            Some(Errno::ADDRINUSE) if runs => {}
+            Some(Errno::ACCESS) if unit.is_some_and(Unit::opens_low_ports) => {}
+            Some(Errno::ADDRINUSE) => found.warnings.push(what),
+            Some(Errno::ADDRNOTAVAIL) => found.warnings.push(at(format!(
+                "this machine does not have the address {} now; the listener serves as soon as it comes",
+                addr.ip()
+            ))),
+            _ => found.faults.push(what),
+        }
+    }
+}
+
+/// The page for operators: without it everybody is served all the same.
+fn page(settings: &Settings, found: &mut Findings) {
+    let Some(files) = &settings.admin.tls else { return };
+    let at = |what: String| format!("admin.http: {what}");
+    found.faults.extend(server_config(files).err().map(at));
+    found.warnings.extend(listener_doubts(files).into_iter().map(at));
+}
+
+/// A Unix socket, about which `at` says whose it is.
+fn socket(path: &Path, unit: Option<&Unit>, at: &impl Fn(String) -> String, found: &mut Findings) {
+    let folder = path.parent().unwrap_or(path);
+    if let Some(what) = rights::not_a_socket(path) {
+        found.faults.push(at(what.to_owned()));
+    } else if let Some(what) = unit.and_then(|unit| unit.forbids(folder)) {
+        found.faults.push(at(what));
+    } else if unit.is_some_and(|unit| unit.makes(folder)) {
+        // It is there when the service starts.
+    } else if !folder.exists() {
+        found
+            .warnings
+            .push(at(format!("{}; the listener serves as soon as it comes", rights::no_folder(path))));
+    } else if let Err(error) = rustix::fs::access(folder, Access::WRITE_OK | Access::EXEC_OK) {
+        found.faults.push(at(format!("{}; {}", io::Error::from(error), rights::remedy(folder, true))));
+    }
+}
+
+/// Files for backlogs. Without them the broker works, and uses them as soon as it can.
+fn backlogs(settings: &Settings, unit: Option<&Unit>, found: &mut Findings) {
+    let disk = |path: &Path| path.ancestors().find_map(|part| part.metadata().ok()).map(|of| of.dev());
+    for file in &settings.limits.backlogs {
+        let folder = file.path.parent().unwrap_or(&file.path);
+        let doubt = if !folder.exists() {
+            Some(format!("there is no folder {} yet; the file is used as soon as it comes", folder.display()))
+        } else if let Some(what) =
+            rights::cannot_write(folder).or_else(|| unit.and_then(|unit| unit.forbids(folder)))
+        {
+            Some(what)
+        } else if disk(folder) == disk(&settings.data_dir) {
+            Some(format!(
+                "{} lies on the same disk as the store; if it is to have another one, mount that first",
+                file.path.display()
+            ))
+        } else {
+            None
+        };
+        found.warnings.extend(doubt.map(|what| format!("backlog \"{}\": {what}", file.name)));
+    }
+}
+
+fn bridges(settings: &Settings, found: &mut Findings) {
+    // Several central brokers of one bridge have the same files.
+    let mut links: Vec<&LinkConfig> = settings.bridges.iter().collect();
+    links.dedup_by_key(|link| link.bridge());
+    for link in links {
+        let tls = link.tls.clone().unwrap_or_default();
+        // Of a missing file there is a warning already.
+        let is_missing = |path: &Path| !path.exists();
+        let files = [&tls.ca_file, &tls.cert_file, &tls.key_file, &link.password_file];
+        if files.into_iter().flatten().any(|path| is_missing(path)) {
+            continue;
+        }
+        let at = |what: String| format!("bridge \"{}\": {what}", link.bridge());
+        for finding in link_findings(&tls) {
+            match finding {
+                Ok(doubt) => found.warnings.push(at(doubt)),
+                Err(fault) => found.faults.push(at(fault)),
+            }
+        }
+        if let Some(path) = &link.password_file
+            && let Err(error) = std::fs::File::open(path)
+        {
+            found.faults.push(at(format!(
+                "password_file {}: {}",
+                path.display(),
+                rights::cannot_read(path, &error)
+            )));
+        }
+    }
+}

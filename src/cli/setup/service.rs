@@ -1,0 +1,299 @@
+//! The systemd service of this machine, as its files describe it: the user that the broker runs as, what it may write, and its memory.
+//!
+//! The files are read, not systemd asked: that works in an image that is not running yet, too.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitStatus};
+
+use rustix::process::{Gid, Uid};
+
+/// Where units lie; the first file found is the unit, and drop-ins of all folders count.
+const FOLDERS: [&str; 5] = [
+    "etc/systemd/system",
+    "run/systemd/system",
+    "usr/local/lib/systemd/system",
+    "usr/lib/systemd/system",
+    "lib/systemd/system",
+];
+const UNIT: &str = "tidegate.service";
+/// Tells a command that runs again as another user who that is.
+pub const JUDGE: &str = "TIDEGATE_JUDGE";
+/// The user that the package makes.
+const USER: &str = "tidegate";
+
+/// The `[Service]` section: values of one key in their order.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Unit(BTreeMap<String, Vec<String>>);
+
+/// Whom the broker runs as.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Account {
+    /// Its name.
+    pub name: String,
+    /// Its number.
+    pub uid: Uid,
+    /// Its own group.
+    pub gid: Gid,
+    /// All its groups.
+    pub groups: Vec<Gid>,
+}
+
+impl Unit {
+    /// The unit with its drop-ins below `root`; `None`: it is not installed.
+    pub fn installed(root: &Path) -> Option<Self> {
+        let folders = FOLDERS.map(|folder| root.join(folder));
+        let main = folders.iter().find_map(|folder| fs::read_to_string(folder.join(UNIT)).ok())?;
+        let mut drop_ins = BTreeMap::new();
+        for folder in folders.iter().rev() {
+            let entries = fs::read_dir(folder.join(format!("{UNIT}.d"))).into_iter().flatten().flatten();
+            let files = entries
+                .map(|entry| entry.path())
+                .filter(|path| path.extension().is_some_and(|e| e == "conf"));
+            drop_ins.extend(files.filter_map(|path| Some((path.file_name()?.to_owned(), path))));
+        }
+        let texts = drop_ins.values().filter_map(|path| fs::read_to_string(path).ok());
+        let mut unit = Self::default();
+        [main].into_iter().chain(texts).for_each(|text| unit.read(&text));
+        Some(unit)
+    }
+
+    fn read(&mut self, text: &str) {
+        let text = text.replace("\\\n", " ");
+        let mut is_ours = false;
+        for line in text.lines().map(str::trim).filter(|line| !line.starts_with(['#', ';'])) {
+            match line.split_once('=') {
+                _ if line.starts_with('[') => is_ours = line == "[Service]",
+                Some((key, "")) if is_ours => drop(self.0.remove(key.trim())),
+                Some((key, value)) if is_ours => {
+                    self.0.entry(key.trim().to_owned()).or_default().push(value.trim().to_owned());
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// The value that holds.
+    fn last(&self, key: &str) -> Option<&str> {
+        self.0.get(key)?.last().map(String::as_str)
+    }
+
+    /// The words of all values.
+    fn words(&self, key: &str) -> impl Iterator<Item = &str> {
+        self.0.get(key).into_iter().flatten().flat_map(|value| value.split_whitespace())
+    }
+
+    /// The folder that `$STATE_DIRECTORY` will name.
+    pub fn state_folder(&self) -> Option<String> {
+        self.words("StateDirectory").next().map(|name| format!("/var/lib/{name}"))
+    }
+
+    /// The broker may open ports below 1024.
+    pub fn opens_low_ports(&self) -> bool {
+        self.words("AmbientCapabilities").any(|word| word == "CAP_NET_BIND_SERVICE")
+    }
+
+    /// What the unit leaves of so many bytes of memory.
+    pub fn memory_of(&self, machine: u64) -> u64 {
+        let limit = |text: &str| {
+            if let Some(percent) = text.strip_suffix('%') {
+                return Some(machine / 100 * percent.parse::<u64>().ok()?.min(100));
+            }
+            let (digits, shift) = match text.chars().last()? {
+                'K' => (&text[..text.len() - 1], 10),
+                'M' => (&text[..text.len() - 1], 20),
+                'G' => (&text[..text.len() - 1], 30),
+                _ => (text, 0),
+            };
+            digits.parse::<u64>().ok()?.checked_shl(shift)
+        };
+        self.last("MemoryMax").and_then(limit).map_or(machine, |limit| limit.min(machine))
+    }
+
+    /// The folder is one that systemd makes for the broker, or lies in one.
+    pub fn makes(&self, folder: &Path) -> bool {
+        [("StateDirectory", "/var/lib"), ("CacheDirectory", "/var/cache"), ("RuntimeDirectory", "/run")]
+            .iter()
+            .any(|(key, root)| self.words(key).any(|name| folder.starts_with(Path::new(root).join(name))))
+    }
+
+    /// Why the broker cannot write into a folder although its user may, and what to do.
+    pub fn forbids(&self, folder: &Path) -> Option<String> {
+        let below = |roots: &[&str]| roots.iter().any(|root| folder.starts_with(root));
+        let shown = folder.display();
+        let opened = self.words("ReadWritePaths").chain(self.words("BindPaths"));
+        let mut opened =
+            opened.map(|path| path.trim_start_matches(['-', '+']).split(':').next_back().unwrap_or_default());
+        if self.makes(folder) || opened.any(|path| folder.starts_with(path)) {
+            return None;
+        }
+        let hides_home =
+            matches!(self.last("ProtectHome"), Some("yes" | "true" | "on" | "1" | "tmpfs" | "read-only"));
+        if hides_home && below(&["/home", "/root", "/run/user"]) {
+            return Some(format!(
+                "the systemd unit hides {shown} from the broker (ProtectHome): choose a folder outside of /home, such as one below \
+                 /mnt or /srv"
+            ));
+        }
+        if matches!(self.last("PrivateTmp"), Some("yes" | "true" | "on" | "1"))
+            && below(&["/tmp", "/var/tmp"])
+        {
+            return Some(format!(
+                "what lies in {shown} goes away with the service (PrivateTmp): choose another folder"
+            ));
+        }
+        let is_closed = match self.last("ProtectSystem") {
+            Some("strict") => true,
+            Some("full") => below(&["/usr", "/boot", "/efi", "/etc"]),
+            Some("yes" | "true" | "on" | "1") => below(&["/usr", "/boot", "/efi"]),
+            _ => false,
+        };
+        is_closed.then(|| {
+            format!(
+                "the systemd unit does not let the broker write {shown} (ProtectSystem): run systemctl edit tidegate and write \
+                 [Service] and ReadWritePaths={shown}, each on its line"
+            )
+        })
+    }
+}
+
+impl Account {
+    /// The user of the service below `root`: the unit's, or the one that the package makes. `None`: there is no such user.
+    pub fn of_service(unit: Option<&Unit>, root: &Path) -> Option<Self> {
+        let name = unit.and_then(|unit| unit.last("User")).unwrap_or(USER);
+        let mut account = Self::find(name, root)?;
+        let more = unit.into_iter().flat_map(|unit| unit.words("SupplementaryGroups"));
+        account.groups.extend(more.filter_map(|name| group(name, root)));
+        if let Some(own) = unit.and_then(|unit| unit.last("Group")).and_then(|name| group(name, root)) {
+            account.gid = own;
+            account.groups.push(own);
+        }
+        Some(account)
+    }
+
+    /// A user by its name.
+    pub fn find(name: &str, root: &Path) -> Option<Self> {
+        let users = fs::read_to_string(root.join("etc/passwd")).ok()?;
+        let parts: Vec<_> =
+            users.lines().find(|line| line.split(':').next() == Some(name))?.split(':').collect();
+        let (uid, gid) = (parts.get(2)?.parse().ok()?, parts.get(3)?.parse().ok()?);
+        let groups = fs::read_to_string(root.join("etc/group")).unwrap_or_default();
+        let is_member = |line: &&str| {
+            line.rsplit(':').next().is_some_and(|members| members.split(',').any(|m| m == name))
+        };
+        let others = groups.lines().filter(is_member).filter_map(|line| line.split(':').nth(2)?.parse().ok());
+        let groups = others.chain([gid]).map(Gid::from_raw).collect();
+        Some(Self { name: name.to_owned(), uid: Uid::from_raw(uid), gid: Gid::from_raw(gid), groups })
+    }
+
+    /// Runs this very command line again as this user, with its groups, and says how that ended. Takes root. `setpriv` of util-linux
+    /// changes the user, since a process of several threads cannot do that safely by itself.
+    ///
+    /// # Errors
+    /// When `setpriv` is missing.
+    pub fn run_this(&self) -> io::Result<ExitStatus> {
+        let groups: Vec<_> = self.groups.iter().map(|group| group.as_raw().to_string()).collect();
+        Command::new("setpriv")
+            .arg(format!("--reuid={}", self.uid.as_raw()))
+            .arg(format!("--regid={}", self.gid.as_raw()))
+            .arg(format!("--groups={}", groups.join(",")))
+            .arg(std::env::current_exe()?)
+            .args(std::env::args_os().skip(1))
+            .env(JUDGE, &self.name)
+            .status()
+    }
+}
+
+/// Lets the group of the service read what root has just made for it, file or folder, and nobody else. Without root or without a
+/// service it stays its owner's.
+pub fn open_to_group(made: &File) -> io::Result<()> {
+    if !rustix::process::geteuid().is_root() {
+        return Ok(());
+    }
+    let root = root();
+    let Some(account) = Account::of_service(Unit::installed(&root).as_ref(), &root) else { return Ok(()) };
+    rustix::fs::fchown(made, None, Some(account.gid))?;
+    let mode = if made.metadata()?.is_dir() { 0o750 } else { 0o640 };
+    made.set_permissions(fs::Permissions::from_mode(mode))
+}
+
+fn group(name: &str, root: &Path) -> Option<Gid> {
+    let groups = fs::read_to_string(root.join("etc/group")).ok()?;
+    let line = groups.lines().find(|line| line.split(':').next() == Some(name))?;
+    line.split(':').nth(2)?.parse().ok().map(Gid::from_raw)
+}
+
+/// The root of this machine's files.
+pub fn root() -> PathBuf {
+    PathBuf::from("/")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SHIPPED: &str = include_str!("../../../config/system/tidegate.service");
+
+    #[test]
+    fn the_unit_does_not_restart_a_gateway_whose_configuration_is_wrong() {
+        assert!(SHIPPED.contains(&format!("\nRestartPreventExitStatus={}\n", crate::EXIT_USAGE)));
+    }
+
+    fn machine(drop_in: &str) -> tempfile::TempDir {
+        let root = tempfile::tempdir().unwrap();
+        let put = |name: &str, text: &str| {
+            let path = root.path().join(name);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+        };
+        put("usr/lib/systemd/system/tidegate.service", SHIPPED);
+        put("etc/systemd/system/tidegate.service.d/override.conf", drop_in);
+        put(
+            "etc/passwd",
+            "root:x:0:0::/:/bin/sh\ntidegate:x:997:996::/:/bin/false\nbroker:x:7:8::/:/bin/false\n",
+        );
+        put("etc/group", "root:x:0:\ntidegate:x:996:\nssl-cert:x:110:www,tidegate\nbroker:x:8:\ndisk:x:6:\n");
+        root
+    }
+
+    #[test]
+    fn the_shipped_unit_lets_data_lie_on_another_disk() {
+        let root = machine("");
+        let unit = Unit::installed(root.path()).unwrap();
+        for folder in ["/var/lib/tidegate", "/mnt/usb/tidegate", "/media/disk", "/srv/data"] {
+            assert_eq!(unit.forbids(Path::new(folder)), None, "{folder}");
+        }
+        assert!(unit.forbids(Path::new("/home/pi/data")).unwrap().contains("ProtectHome"));
+        assert!(unit.forbids(Path::new("/tmp/data")).unwrap().contains("PrivateTmp"));
+        assert!(unit.forbids(Path::new("/etc/tidegate")).unwrap().contains("ReadWritePaths=/etc/tidegate"));
+        assert_eq!(unit.state_folder().as_deref(), Some("/var/lib/tidegate"));
+        assert_eq!((unit.memory_of(1000), unit.opens_low_ports()), (750, false));
+    }
+
+    #[test]
+    fn drop_ins_change_what_holds() {
+        let root = machine(
+            "[Unit]\nUser=nobody\n[Service]\nProtectSystem=strict\nReadWritePaths=-/mnt/usb \\\n /data\nMemoryMax=\nUser=broker\n\
+             Group=disk\nAmbientCapabilities=CAP_NET_BIND_SERVICE\n",
+        );
+        let unit = Unit::installed(root.path()).unwrap();
+        assert_eq!(unit.forbids(Path::new("/mnt/usb/tidegate")), None);
+        assert_eq!(unit.forbids(Path::new("/data")), None);
+        assert!(unit.forbids(Path::new("/mnt/other")).unwrap().contains("ReadWritePaths=/mnt/other"));
+        assert_eq!((unit.memory_of(1000), unit.opens_low_ports()), (1000, true));
+        let account = Account::of_service(Some(&unit), root.path()).unwrap();
+        assert_eq!((account.uid.as_raw(), account.gid.as_raw()), (7, 6));
+    }
+
+    #[test]
+    fn the_user_of_the_package_has_its_groups() {
+        let root = machine("");
+        let account = Account::of_service(None, root.path()).unwrap();
+        let groups: Vec<_> = account.groups.iter().map(|group| group.as_raw()).collect();
+        assert_eq!((account.uid.as_raw(), groups), (997, vec![110, 996]));
+        assert_eq!(Account::find("nobody-here", root.path()), None);
+    }
+}

@@ -1,0 +1,75 @@
+//! `tidegate check --topic`: which rule decides about a topic.
+
+use std::process::ExitCode;
+
+use tidegate_model::limits::{Durability, Limits, TopicRule, WHOLE_DISK};
+use tidegate_model::refusals::text::plain;
+use tidegate_model::topic;
+use tidegate_settings::SettingsError;
+
+use crate::{SettingsArgs, say};
+
+/// Longest topic that is repeated in the answer, in bytes.
+const TOPIC_BYTES_MAX: usize = 256;
+
+/// Says how messages on `topic` are treated, and by which rule.
+pub fn tell(args: &SettingsArgs, topic: &str) -> anyhow::Result<ExitCode> {
+    let limits = args.load()?.settings.limits;
+    let shown = plain(topic, TOPIC_BYTES_MAX);
+    if let Err(error) = topic::check_name(topic, &limits) {
+        return Err(SettingsError::whole(format!("--topic: \"{shown}\" {error}")).into());
+    }
+    say(&format!("{shown}: {}\n", decision(&limits, topic)))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn decision(limits: &Limits, topic: &str) -> String {
+    // They stand in the order in which they decide.
+    match limits.topic_rules.iter().find(|rule| topic::matches(&rule.filter, topic)) {
+        Some(rule) => {
+            format!("{}{}, by the rule for \"{}\"", words(rule.durability), part(rule), rule.filter)
+        }
+        None if limits.hold_millis > 0 => {
+            format!("group within {} ms, by durability.hold: no rule matches", limits.hold_millis)
+        }
+        None => "sync: no rule matches".to_owned(),
+    }
+}
+
+fn words(durability: Durability) -> String {
+    match durability {
+        Durability::Sync => "sync".to_owned(),
+        Durability::Group(millis) => format!("group within {millis} ms"),
+        Durability::Relaxed(millis) => format!("relaxed within {millis} ms"),
+        Durability::Memory(_) => "memory".to_owned(),
+    }
+}
+
+fn part(rule: &TopicRule) -> String {
+    if rule.disk_part == WHOLE_DISK {
+        return String::new();
+    }
+    format!(", while less than {} % of the disk are in use", rule.disk_part)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_most_specific_rule_is_named_and_without_one_what_holds_for_all() {
+        let rule =
+            |filter: &str, durability, disk_part| TopicRule { filter: filter.into(), durability, disk_part };
+        let rules =
+            vec![rule("a/b/#", Durability::Sync, 70), rule("a/#", Durability::Relaxed(1000), WHOLE_DISK)];
+        let mut limits = Limits { topic_rules: rules, ..Limits::default() };
+        assert_eq!(
+            decision(&limits, "a/b/c"),
+            "sync, while less than 70 % of the disk are in use, by the rule for \"a/b/#\""
+        );
+        assert_eq!(decision(&limits, "a/c"), "relaxed within 1000 ms, by the rule for \"a/#\"");
+        assert_eq!(decision(&limits, "b"), "sync: no rule matches");
+        limits.hold_millis = 50;
+        assert_eq!(decision(&limits, "b"), "group within 50 ms, by durability.hold: no rule matches");
+    }
+}

@@ -1,0 +1,50 @@
+//! What the parser's complaint does not say: how a configuration is named, and which commands work on the gateway alone.
+
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+
+/// Flags that name a gateway far away.
+const FLAGS: [&str; 2] = ["--gateway", "--via"];
+
+/// What to add to the parser's complaint; `None`: it says enough.
+pub fn hint(error: &clap::Error) -> Option<String> {
+    let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidArg) else { return None };
+    if error.kind() != ErrorKind::UnknownArgument {
+        return None;
+    }
+    if !word.starts_with('-') && word.ends_with(".toml") {
+        return Some(format!("\nThe configuration is named by a flag: --config {word}\n"));
+    }
+    FLAGS.iter().any(|far| word.starts_with(far)).then(|| {
+        "\nThis command works on the gateway alone: log in there (ssh) and run it without --gateway and --via.\n\
+         From afar: status, top, why, log, queue list and queue peek.\n"
+            .to_owned()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_word_too_many_names_the_way() {
+        let said = |line: &str| {
+            let error = crate::command().try_get_matches_from(line.split(' ')).unwrap_err();
+            hint(&error)
+        };
+        for command in
+            ["watch", "publish a b", "session list", "support", "open", "store stats", "retained list"]
+        {
+            let said = said(&format!("tidegate {command} --gateway pump-1 --via mqtt://host"));
+            assert!(said.is_some_and(|said| said.contains("(ssh)")), "{command}");
+        }
+        for command in ["check", "run", "status", "reload"] {
+            let said = said(&format!("tidegate {command} /etc/tidegate/tidegate.toml"));
+            assert!(
+                said.is_some_and(|said| said.contains("--config /etc/tidegate/tidegate.toml")),
+                "{command}"
+            );
+        }
+        assert_eq!(said("tidegate watch --unheard-of"), None);
+        assert_eq!(said("tidegate top --gateway pump-1"), None, "--via is missing");
+    }
+}

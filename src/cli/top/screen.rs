@@ -1,0 +1,273 @@
+//! What the gateway was asked. Rates that it does not keep are the difference of two looks.
+//!
+//! Bound: [`PASTS_MAX`] earlier figures, and the counters of one earlier list of queues.
+
+use std::collections::{HashMap, VecDeque};
+
+use anyhow::Context;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use tidegate_admin::client::{self, ClientError};
+use tidegate_admin::report::overview::QueueView;
+use tidegate_admin::report::refused::Refused;
+use tidegate_admin::routes::clients::{Answer, Client, Framed};
+use tidegate_admin::routes::watch::{Topic, Topics};
+use tidegate_admin::{Overview, Status};
+use tidegate_model::refusals::text::plain;
+use tidegate_model::text::percent;
+
+use super::app::{Deed, Subject};
+use super::views::View;
+use crate::remote::via_upstream::Reach;
+use crate::remote::why;
+use crate::text::counted;
+
+/// Earlier looks that a rate reaches back.
+const PASTS_MAX: usize = 10;
+/// Queues that are shown at most.
+const QUEUES_MAX: usize = 200;
+
+/// What to ask for.
+#[derive(Clone, Debug)]
+pub struct Wish {
+    /// The list.
+    pub view: View,
+    /// As the interface calls the order of devices.
+    pub sort: &'static str,
+    /// Only these devices.
+    pub find: String,
+    /// Lines of the screen.
+    pub rows: usize,
+}
+
+/// What was found.
+#[derive(Clone, Debug, Default)]
+pub struct Look {
+    /// The gateway.
+    pub overview: Overview,
+    /// What the machine does for it, since some looks ago.
+    pub pace: Pace,
+    /// The list that was asked for.
+    pub list: List,
+}
+
+/// A list.
+#[derive(Clone, Debug, Default)]
+pub enum List {
+    /// It is in the overview.
+    #[default]
+    Links,
+    /// Devices.
+    Devices(Vec<Client>),
+    /// Queues.
+    Queues(Vec<QueueView>),
+    /// Topics; `None`: counting has just begun.
+    Topics(Option<Vec<Topic>>),
+    /// Those who were turned away.
+    Refused(Vec<Refused>),
+}
+
+/// Differences a second; `None`: there was one look alone.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct Pace {
+    /// Messages that wait.
+    pub waiting: Option<f64>,
+    /// Of one core.
+    pub cpu_percent: Option<f64>,
+    /// Bytes written to the disk.
+    pub written: Option<f64>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Past {
+    at: u64,
+    waiting: u64,
+    cpu_ms: u64,
+    written: u64,
+}
+
+/// The figures of several looks.
+#[derive(Debug, Default)]
+pub struct Pasts(VecDeque<Past>);
+
+impl Pasts {
+    /// Adds a look; gives what has changed since the oldest one that is kept.
+    pub fn pace(&mut self, overview: &Overview) -> Pace {
+        let now = Past {
+            at: overview.now,
+            waiting: overview.flow.waiting,
+            cpu_ms: overview.process.cpu_ms,
+            written: overview.process.written_bytes,
+        };
+        // The gateway was started anew: what it has counted before is gone.
+        if self.0.back().is_some_and(|last| last.cpu_ms > now.cpu_ms || last.at > now.at) {
+            self.0.clear();
+        }
+        let oldest = self.0.front().copied().filter(|oldest| oldest.at < now.at);
+        self.0.push_back(now);
+        if self.0.len() > PASTS_MAX {
+            self.0.pop_front();
+        }
+        let Some(oldest) = oldest else { return Pace::default() };
+        let seconds = (now.at - oldest.at) as f64 / 1000.0;
+        let per_s = |now: u64, then: u64| Some((now as f64 - then as f64) / seconds);
+        Pace {
+            waiting: per_s(now.waiting, oldest.waiting),
+            cpu_percent: per_s(now.cpu_ms, oldest.cpu_ms).map(|millis| millis / 10.0),
+            written: per_s(now.written, oldest.written),
+        }
+    }
+}
+
+/// What had joined and left each queue at a moment.
+#[derive(Debug, Default)]
+pub struct Counted {
+    at: u64,
+    queues: HashMap<String, (u64, u64)>,
+}
+
+impl Counted {
+    /// The queues with what has joined and left them since the last call.
+    pub fn rates(&mut self, status: &Status) -> Vec<QueueView> {
+        let at = status.started_wall + status.uptime_ms;
+        let seconds = at.saturating_sub(self.at) as f64 / 1000.0;
+        let mut found = Vec::new();
+        let mut queues = HashMap::new();
+        for queue in status.queues.iter().take(QUEUES_MAX) {
+            let before = self.queues.get(&queue.name).filter(|_| seconds > 0.0);
+            let per_s = |now: u64, then: u64| now.saturating_sub(then) as f64 / seconds;
+            found.push(QueueView {
+                in_per_s: before.map(|(joined, _)| per_s(queue.enqueued, *joined)),
+                out_per_s: before.map(|(_, taken)| per_s(queue.taken, *taken)),
+                ..QueueView::without_rates(queue, |_| false)
+            });
+            queues.insert(queue.name.clone(), (queue.enqueued, queue.taken));
+        }
+        *self = Self { at, queues };
+        found
+    }
+}
+
+/// The gateway.
+#[derive(Debug)]
+pub struct Source {
+    reach: Reach,
+    pasts: Pasts,
+    counted: Counted,
+}
+
+impl Source {
+    /// That one.
+    pub fn new(reach: Reach) -> Self {
+        Self { reach, pasts: Pasts::default(), counted: Counted::default() }
+    }
+
+    fn get<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
+        let body = self.reach.get(path)?;
+        serde_json::from_str(&body).context("the answer does not fit this version")
+    }
+
+    /// Looks once.
+    ///
+    /// # Errors
+    /// When the gateway does not answer.
+    pub fn look(&mut self, wish: &Wish) -> anyhow::Result<Look> {
+        let overview: Overview = self.get("/api/v1/overview?history=0")?;
+        let list = match wish.view {
+            View::Links => List::Links,
+            View::Devices => {
+                let (sort, find, limit) = (wish.sort, percent(&wish.find), wish.rows);
+                let path = format!("/api/v1/clients?sort={sort}&find={find}&limit={limit}");
+                let Answer::Clients(clients) = self.get::<Framed>(&path)?.answer else {
+                    anyhow::bail!("an unexpected answer")
+                };
+                List::Devices(clients)
+            }
+            // Where an answer may not be long there are the largest ones.
+            View::Queues if matches!(self.reach, Reach::Far(_)) => List::Queues(overview.queues.clone()),
+            View::Queues => {
+                let status = self.get::<Status>("/status")?;
+                List::Queues(self.counted.rates(&status))
+            }
+            View::Topics => List::Topics(self.get::<Topics>("/api/v1/topics")?.topics),
+            View::Refused => {
+                let Answer::Refused(refused) = self.get::<Framed>("/api/v1/refused")?.answer else {
+                    anyhow::bail!("an unexpected answer")
+                };
+                List::Refused(refused)
+            }
+        };
+        Ok(Look { pace: self.pasts.pace(&overview), overview, list })
+    }
+
+    /// All that is known of one of them, as text.
+    pub fn closer(&self, subject: &Subject) -> String {
+        let found = match subject {
+            Subject::Known(text) => Ok(text.clone()),
+            Subject::Client(name) => self.client(name),
+            Subject::Queue(name) => self.messages(name),
+        };
+        found.unwrap_or_else(|error| format!("{error}\n"))
+    }
+
+    fn client(&self, name: &str) -> anyhow::Result<String> {
+        let framed: Framed = self.get(&format!("/api/v1/clients/{}", percent(name)))?;
+        let Answer::Client(known) = framed.answer else { anyhow::bail!("an unexpected answer") };
+        Ok(why::about(name, &known, framed.now))
+    }
+
+    fn messages(&self, name: &str) -> anyhow::Result<String> {
+        let found: Value = self
+            .get(&format!("/api/v1/queues/{}/messages?limit=50", percent(name)))
+            .map_err(|error| told(&error))?;
+        let messages = found["messages"].as_array().map_or(&[][..], Vec::as_slice);
+        let mut out = format!("{} in {}. The first ones:\n\n", waiting(&found), plain(name, 60));
+        for message in messages {
+            let text = |key: &str| plain(message[key].as_str().unwrap_or("(not text)"), 200);
+            out += &format!("{}  {} bytes  {}\n", text("topic"), message["bytes"], text("text"));
+        }
+        Ok(out)
+    }
+
+    /// Does what was asked for; says what came of it.
+    pub fn carry_out(&self, deed: &Deed) -> String {
+        let Reach::Here(socket) = &self.reach else {
+            let command = match deed {
+                Deed::Disconnect(_) => "session disconnect",
+                Deed::End(..) => "session end",
+                Deed::Retry(_) => "queue retry",
+            };
+            return format!(
+                "From here a gateway can only be looked at. On the gateway: sudo tidegate {command}"
+            );
+        };
+        let (done, said) = match deed {
+            Deed::Disconnect(name) => (
+                client::post(socket, &format!("/api/v1/clients/{}/disconnect", percent(name))),
+                format!("{} is disconnected. It may come back at once.", plain(name, 60)),
+            ),
+            Deed::End(name, seen) => (
+                client::delete(socket, &format!("/api/v1/clients/{}?seen={seen}", percent(name))),
+                format!("The session of {} has ended.", plain(name, 60)),
+            ),
+            Deed::Retry(link) => (
+                client::post(socket, &format!("/api/v1/links/{}/retry", percent(link))),
+                format!("{} tries its broker now.", plain(link, 60)),
+            ),
+        };
+        match done {
+            Ok(_) => said,
+            Err(error) => told(&error.into()).to_string(),
+        }
+    }
+}
+
+fn waiting(found: &Value) -> String {
+    counted(found["waiting"].as_u64().unwrap_or(0), "message waits", "messages wait")
+}
+
+/// The gateway's own sentence, if it gave one.
+fn told(error: &anyhow::Error) -> anyhow::Error {
+    let sentence = error.downcast_ref::<ClientError>().map(ClientError::sentence);
+    anyhow::anyhow!(sentence.unwrap_or_else(|| error.to_string()))
+}

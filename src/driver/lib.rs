@@ -1,0 +1,276 @@
+//! The IO shell: threads, sockets and clocks around the [`Hub`]. It moves bytes and decides nothing.
+//!
+//! One tokio `current_thread` runtime carries all client sockets and the broker. The store writes on its own thread, links and the
+//! admin interface live on the background thread. Order of a round: sockets are read (each read is a turn of the hub), then the flusher
+//! submits the round's operations to the store and only then writes every dirty outbox once. A lone batch on a quick disk is the
+//! exception: the flusher commits it itself, after it has written the outboxes.
+#![cfg_attr(test, allow(clippy::unwrap_used))]
+
+mod background_thread;
+mod links;
+mod listen;
+pub mod logging;
+mod opening;
+mod reactor;
+mod reload;
+mod requests;
+mod ring_fit;
+mod signals;
+mod transport;
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::Context;
+use ring::rand::{SecureRandom, SystemRandom};
+use tidegate_access::policy::Access;
+use tidegate_admin::http::listener::Certificate;
+use tidegate_broker::Broker;
+use tidegate_files::system_clock::SystemClock;
+use tidegate_model::storage::Recovered;
+use tidegate_net::hub::Hub;
+use tidegate_settings::Settings;
+use tokio::runtime::{Builder, LocalOptions};
+use tokio::sync::{Notify, mpsc, watch};
+use tokio::task::JoinHandle;
+use tracing::{info, warn};
+
+use background_thread::SideParts;
+use listen::accept::Listeners;
+use opening::{Opened, Plan};
+use reactor::admission::Gate;
+use reactor::{Clock, Shell};
+use reload::Reloader;
+use requests::certificate_expiry::{Ends, LinkFiles};
+use signals::Signals;
+use transport::tls::ListenerCertificates;
+
+pub use reload::{Load, Reload};
+
+/// How long clients get to take their last bytes at shutdown.
+const GOODBYE_MAX: Duration = Duration::from_secs(3);
+/// Descriptors that are no clients': files, listeners, links, the admin interface, handshakes.
+const OWN_DESCRIPTORS: u64 = 128;
+/// Links that may ask for a port at a time.
+const PORT_REQUESTS_MAX: usize = 16;
+
+/// Runs the broker until a signal ends it. `standby`: as long as another one has the store, it waits and serves nobody.
+///
+/// # Errors
+/// When it cannot start (a port in use, a store in use or of a newer version) or the store fails while it runs.
+pub fn run(settings: Settings, access: Access, reload: Reload, standby: bool) -> anyhow::Result<()> {
+    let descriptors = signals::raise_descriptor_limit();
+    signals::abort_on_panic();
+    let runtime = Builder::new_current_thread()
+        .enable_all()
+        .thread_name("blocking")
+        .build_local(LocalOptions::default())?;
+    let plan = Plan { settings, access, standby };
+    let served = runtime.block_on(serve(plan, reload, descriptors));
+    // A thread that still reads the store may take minutes, and nothing depends on it.
+    runtime.shutdown_background();
+    served
+}
+
+/// More connections than descriptors would only be promised.
+fn fit_connections(settings: &mut Settings, descriptors: u64) {
+    let most = u32::try_from(descriptors.saturating_sub(OWN_DESCRIPTORS).max(1)).unwrap_or(u32::MAX);
+    let configured = settings.limits.connections_max;
+    if configured > most {
+        warn!(
+            configured,
+            descriptors,
+            "limits.connections_max is lowered to {most}: this process may not open more descriptors; raise the hard \
+             limit (LimitNOFILE= in the systemd unit, `ulimit -Hn` in a shell)"
+        );
+        settings.limits.connections_max = most;
+    }
+}
+
+async fn serve(plan: Plan, reload: Reload, descriptors: Option<u64>) -> anyhow::Result<()> {
+    tokio::task::spawn_local(signals::feed_watchdog());
+    let mut signals = Signals::watch();
+    let hangups = Rc::new(Notify::new());
+    let (wake, standby) = (Arc::new(Notify::new()), plan.standby);
+    let opened = tokio::select! {
+        name = signals.wait_for_stop(&hangups) => {
+            info!(signal = name, "stopped before the store was open");
+            return Ok(());
+        }
+        opened = opening::open(plan, &reload, &wake) => opened?,
+    };
+    let Opened { mut settings, access, store, recovered, since: started } = opened;
+    // A reload compares with what was configured.
+    let connections_max = settings.limits.connections_max;
+    if let Some(descriptors) = descriptors {
+        fit_connections(&mut settings, descriptors);
+    }
+    ring_fit::fit_to_ring(&mut settings, store.ring_bytes()).iter().for_each(|warning| warn!("{warning}"));
+    let reload = Reload { load: ring_fit::fitted(reload.load, store.ring_bytes()), ..reload };
+    // Nobody is answered before there is something to serve.
+    let listeners = opening::bind(&settings.listeners, standby).await?;
+    let queues = recovered.queues.len();
+    let waiting: u64 = recovered.queues.iter().map(|q| q.messages).sum();
+    let (mut broker, clock) = new_broker(&settings, &recovered, started)?;
+    let history = requests::status::stored_history(&recovered);
+    broker.restore(recovered, clock.now()).context("the store holds rows that this version cannot read")?;
+    links::recall(&broker, &mut settings.bridges);
+    links::prepare(&mut broker, &mut settings.bridges, clock.now());
+    info!(queues, messages = waiting, millis = started.elapsed().as_millis() as u64, "store open");
+
+    let tools = store.tools();
+    let mut hub = Hub::new(broker, settings.limits.clone());
+    hub.set_login_seed(&random_seed()?);
+    let login_threads = reactor::logins::threads();
+    hub.set_login_threads(login_threads);
+    hub.set_access(access, clock.now());
+    let shell = Rc::new(Shell::new(hub, store, clock, settings.limits.store_queue_bytes_max));
+    let (port_tx, port_rx) = mpsc::channel(PORT_REQUESTS_MAX);
+    let (source, status_rx) = tidegate_admin::report::source::status_channel();
+    let (reloads, requests) = tidegate_admin::routes::reload::reload_channel();
+    let (desk, desk_rx) = tidegate_admin::routes::queues::desk_channel();
+    let (links, orders) = links::tasks::links_channel();
+    let (stop_tx, stop) = watch::channel(false);
+    let stop_doors = stop.clone();
+    let mut certificates = listeners.certificates.clone();
+    let page = settings.admin.tls.as_ref();
+    let page = page.map(|files| ListenerCertificates::of(settings.admin.url().unwrap_or_default(), files));
+    page.iter().for_each(|page| certificates.add(page));
+    let link_files = LinkFiles::default();
+    link_files.note(&settings.bridges);
+    let ends = Ends::new(certificates.clone(), link_files.clone());
+    let store = tools.clone();
+    let parts = SideParts {
+        ports: port_tx,
+        tools,
+        desk,
+        source,
+        reloads,
+        stop,
+        orders,
+        clock: clock.for_links(),
+        certificate: page.map(|page| page as Arc<dyn Certificate>),
+        page_file: settings.access.page_file.clone(),
+        limits: Arc::new(settings.limits.clone()),
+    };
+    let side = background_thread::start(&settings, parts).context("the background thread could not start")?;
+    let names: Vec<String> = settings.bridges.iter().map(|link| link.name.clone()).collect();
+    links.start(settings.bridges.clone(), &names).await;
+    let gate = Arc::new(Gate::new(&settings.listeners, &settings.limits));
+    let reporter =
+        Rc::new(requests::status::Reporter::new(&settings, links.clone(), store, Arc::clone(&gate)));
+    reporter.remember(history, shell.calendar().date(clock.now().wall));
+
+    tokio::task::spawn_local(reactor::flush::run(Rc::clone(&shell)));
+    tokio::task::spawn_local(reactor::flush::timers(Rc::clone(&shell)));
+    tokio::task::spawn_local(reactor::flush::store_events(Rc::clone(&shell), wake));
+    for _ in 0..login_threads {
+        tokio::task::spawn_local(reactor::logins::serve(Rc::clone(&shell)));
+    }
+    tokio::task::spawn_local(requests::serve(Rc::clone(&shell), port_rx));
+    tokio::task::spawn_local(requests::queues::serve(Rc::clone(&shell), links.clone(), desk_rx));
+    tokio::task::spawn_local(requests::status::serve(Rc::clone(&shell), Rc::clone(&reporter), status_rx));
+    tokio::task::spawn_local(requests::remote::serve(Rc::clone(&shell), settings.admin.socket.clone()));
+    tokio::task::spawn_local(requests::status::remember(Rc::clone(&shell), Rc::clone(&reporter), ends));
+    if let Some(interval) = settings.admin.sys_interval {
+        tokio::task::spawn_local(requests::sys::run(Rc::clone(&shell), reporter, interval));
+    }
+    let accepting = start_accepting(&shell, listeners, &settings, &gate, stop_doors)?;
+    let running = RefCell::new(settings.bridges.clone());
+    settings.limits.connections_max = connections_max;
+    let hangups_of_reloader = Rc::clone(&hangups);
+    let reloader = Reloader {
+        reload,
+        requests,
+        hangups: hangups_of_reloader,
+        certificates,
+        link_files,
+        started_with: settings,
+        links,
+        running,
+    };
+    tokio::task::spawn_local(reloader.serve(Rc::clone(&shell)));
+    signals::notify_ready();
+
+    let ended = tokio::select! {
+        name = signals.wait_for_stop(&hangups) => { info!(signal = name, "stopping"); Ok(()) }
+        reason = shell.failed() => Err(anyhow::anyhow!("the store failed and nothing can be acknowledged any more: {reason}. Restart after the disk is in order: everything acknowledged is in the file")),
+    };
+    signals::notify_stopping();
+    accepting.iter().for_each(JoinHandle::abort);
+    let _ = stop_tx.send(true);
+    side.join(GOODBYE_MAX).await;
+    if ended.is_ok() {
+        goodbye(&shell).await;
+        shell.close_store().context("the store could not be closed cleanly; nothing acknowledged is lost")?;
+        info!("stopped");
+    } else {
+        warn!("stopped after a failure of the store");
+    }
+    ended
+}
+
+/// A broker whose time goes on where the store's has ended, and its clock.
+fn new_broker(
+    settings: &Settings,
+    recovered: &Recovered,
+    started: Instant,
+) -> anyhow::Result<(Broker, Clock)> {
+    let random = random_seed()?;
+    let number = |at: usize| u64::from_le_bytes(random.as_chunks().0[at]);
+    let mut broker = Broker::new(settings.limits.clone(), number(0));
+    broker.set_id_run(number(1));
+    let start = SystemClock::read_start(started);
+    let timeline = broker.resume_time(recovered, start);
+    let system = SystemClock::new(started, start, timeline, Arc::clone(broker.calendar()));
+    // All threads read it until the process ends.
+    Ok((broker, Clock::new(started, timeline, Box::leak(Box::new(system)))))
+}
+
+fn start_accepting(
+    shell: &Rc<Shell>,
+    listeners: Listeners,
+    settings: &Settings,
+    gate: &Arc<Gate>,
+    stop: watch::Receiver<bool>,
+) -> anyhow::Result<Vec<JoinHandle<()>>> {
+    let rate_max = settings.limits.accept_rate_max;
+    let plain = listeners.plain.into_iter();
+    let mut accepting: Vec<_> = plain
+        .map(|listener| {
+            tokio::task::spawn_local(listen::accept::run(
+                Rc::clone(shell),
+                listener,
+                rate_max,
+                Arc::clone(gate),
+            ))
+        })
+        .collect();
+    if !listeners.doors.is_empty() {
+        let (admitted_tx, admitted) = mpsc::channel(listen::handshakes::ADMITTED_MAX);
+        listen::handshakes::start(listeners.doors, &settings.limits, Arc::clone(gate), admitted_tx, stop)
+            .context("the thread for handshakes could not start")?;
+        accepting.push(tokio::task::spawn_local(listen::accept::receive(Rc::clone(shell), admitted)));
+    }
+    Ok(accepting)
+}
+
+/// What nobody can guess.
+fn random_seed() -> anyhow::Result<[u8; 32]> {
+    let mut seed = [0; 32];
+    let filled = SystemRandom::new().fill(&mut seed);
+    filled.map_err(|_| anyhow::anyhow!("the system has no random bytes to give")).map(|()| seed)
+}
+
+/// Tells every client that the broker stops and gives it a moment to hear it.
+async fn goodbye(shell: &Rc<Shell>) {
+    shell.shutdown();
+    let until = tokio::time::Instant::now() + GOODBYE_MAX;
+    while !shell.is_quiet() {
+        if tokio::time::timeout_at(until, shell.drained.notified()).await.is_err() {
+            return;
+        }
+    }
+}

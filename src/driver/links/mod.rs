@@ -1,0 +1,287 @@
+//! The links of the configuration: what they want of the broker before they are started, and how they change while it runs.
+
+pub(crate) mod tasks;
+#[cfg(test)]
+mod tests;
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use tidegate_admin::routes::reload::{BridgeChange, Waiting};
+use tidegate_bridge::config::LinkConfig;
+use tidegate_bridge::config::rules::{Direction, RuleSet};
+use tidegate_bridge::targets::sharding;
+use tidegate_broker::Broker;
+use tidegate_broker::links::LinkSession;
+use tidegate_model::api::Note;
+use tidegate_model::link::LINK_PREFIX;
+use tidegate_model::link::priority::Lane;
+use tidegate_model::time::Now;
+use tracing::{info, warn};
+
+use crate::reactor::Shell;
+use tasks::Links;
+
+/// At the start of the process. Since the last run the configuration may have given this gateway another name at a central broker. Adds the links that
+/// take in what waits there under the old one.
+pub(crate) fn recall(broker: &Broker, links: &mut Vec<LinkConfig>) {
+    let of_link = |(session, noted): (&str, _)| Some((session.strip_prefix(LINK_PREFIX)?.to_owned(), noted));
+    let recalled = sharding::recalled(broker.link_notes(Note::Known).filter_map(of_link), links);
+    links.extend(recalled);
+}
+
+/// Gives each link its sessions and their subscriptions, and the gateway its name. A queue of a link in which messages wait though no
+/// rule uses it any more is entered into the link's configuration, so that the link drains it, and so is what the link has asked its upstream for. Returns what waits for links that are gone.
+pub(crate) fn prepare(broker: &mut Broker, links: &mut Vec<LinkConfig>, now: Now) -> Vec<Waiting> {
+    let left = leftovers(broker, links);
+    links.extend(left);
+    // All links have the same name for this gateway.
+    if let Some(link) = links.first() {
+        broker.set_gateway(link.via_id());
+    }
+    let wanted: Vec<LinkSession> = links.iter().flat_map(sessions).collect();
+    for link in links.iter_mut() {
+        link.asked_before = broker.link_note(Note::Asked, &link.session_id());
+        link.noted = broker.link_note(Note::Apart, &link.session_id()).pop();
+    }
+    let mut waiting = Vec::new();
+    let with_ids = links.iter().filter(|link| link.sends_ids());
+    broker.give_ids_for(with_ids.flat_map(sessions).map(|session| session.client_id));
+    let abandoned = broker.prepare_links(&wanted, now);
+    for link in links.iter() {
+        broker.renew_link_note(Note::Known, &link.session_id(), &link.known_as());
+    }
+    broker.prepare_upstreams(sharding::wanted(links), now);
+    broker.prepare_retained(tidegate_bridge::config::retained::bridges(links), now);
+    for left in abandoned {
+        let owner = Lane::split(&left.client_id)
+            .and_then(|(name, lane)| Some((links.iter_mut().find(|link| link.session_id() == name)?, lane)));
+        if let Some((link, lane)) = owner {
+            link.leftover.push(lane);
+            continue;
+        }
+        warn!(
+            queue = %left.client_id,
+            messages = left.messages,
+            "messages wait for a bridge that is not in the configuration any more: add it again, or see `tidegate queue --help` to \
+             move them to another queue or to delete the queue"
+        );
+        waiting.push(Waiting { queue: left.client_id.to_string(), messages: left.messages });
+    }
+    waiting
+}
+
+/// Links for central brokers that are not in the configuration any more, and for which messages wait. None twice.
+fn leftovers(broker: &Broker, links: &[LinkConfig]) -> Vec<LinkConfig> {
+    let mut left = sharding::leftovers(links, |bridge| broker.brokers_in_use(bridge).into_iter().collect());
+    left.retain(|link| links.iter().all(|known| known.name != link.name));
+    left
+}
+
+/// A central broker that is not in the configuration any more needs its link no longer. `is_at_home`: a link has reached its own one.
+pub(crate) fn has_idle(broker: &Broker, links: &[LinkConfig], is_at_home: impl Fn(&str) -> bool) -> bool {
+    let is_idle = |link: &LinkConfig| {
+        (!link.says_farewell() || link.is_quiet() && is_at_home(&link.name))
+            && !broker.brokers_in_use(link.bridge()).contains(link.broker())
+    };
+    links.iter().any(|link| link.is_over() && is_idle(link))
+}
+
+/// Has links that say farewell get nothing new, where others have taken their place. `false`: there are none.
+pub(crate) fn quieten(links: &Links, running: &mut [LinkConfig]) -> bool {
+    let quiet = sharding::quietened(running, |name| links.is_at_home(name));
+    for link in running.iter_mut() {
+        if let Some(other) = quiet.iter().find(|other| other.name == link.name) {
+            link.clone_from(other);
+        }
+    }
+    links.relist(quiet.iter().cloned());
+    !quiet.is_empty()
+}
+
+/// Links of `old` beside the configured ones: those that say farewell, and those for which messages wait.
+fn beside(
+    broker: &Broker,
+    old: &[LinkConfig],
+    new: &[LinkConfig],
+    is_at_home: impl Fn(&str) -> bool,
+) -> Vec<LinkConfig> {
+    let mut beside = sharding::farewells(old, new, is_at_home);
+    let left = leftovers(broker, new);
+    beside.extend(
+        left.into_iter()
+            .filter(|link| beside.iter().all(|known| known.name != link.name))
+            .collect::<Vec<_>>(),
+    );
+    beside
+}
+
+/// The links of the configuration, as it wrote them.
+pub(crate) fn configured(running: &[LinkConfig]) -> Vec<LinkConfig> {
+    running.iter().filter(|link| !link.is_over()).map(as_configured).collect()
+}
+
+/// What was left over when a link was started is no part of the configuration.
+fn as_configured(running: &LinkConfig) -> LinkConfig {
+    LinkConfig { leftover: Vec::new(), asked_before: Vec::new(), noted: None, ..running.clone() }
+}
+
+/// The link's own session comes first.
+fn sessions(link: &LinkConfig) -> Vec<LinkSession> {
+    let rules = RuleSet::new(Direction::Out, &link.out);
+    let mut lanes = link.lanes();
+    lanes.sort_by_key(|lane| *lane != Lane::Normal);
+    let session = |lane: Lane| LinkSession {
+        client_id: Arc::from(lane.queue_of(&link.session_id())),
+        filters: match link.leftover.contains(&lane) {
+            true => Vec::new(),
+            false => link.local_subscriptions(lane),
+        },
+        others: rules.earlier_filters(lane).into_iter().chain(rules.uncovered_topics()).collect(),
+        live: match lane {
+            Lane::Live => Some(true),
+            Lane::Normal if link.live_first => Some(false),
+            _ => None,
+        },
+        keep_qos0: rules.keep_qos0(),
+    };
+    lanes.into_iter().map(session).collect()
+}
+
+/// What one list of links makes of another.
+#[derive(Debug, Default, PartialEq)]
+struct Plan {
+    changes: Vec<BridgeChange>,
+    /// Links that end, some of them to start anew.
+    ending: Vec<String>,
+    /// Links that start.
+    starting: Vec<String>,
+    /// Links that go on, with another part among the central brokers of their bridge.
+    relisted: Vec<String>,
+    /// All links from now on. Those that go on are as they were started, but for that part.
+    links: Vec<LinkConfig>,
+}
+
+impl Plan {
+    fn new(old: &[LinkConfig], new: &[LinkConfig]) -> Self {
+        let mut plan = Self::default();
+        for link in new {
+            let before = old.iter().find(|before| before.name == link.name);
+            if let Some(before) = before.filter(|before| as_configured(before).can_become(link)) {
+                plan.go_on(before, link);
+                continue;
+            }
+            let same = before.filter(|before| as_configured(before) == *link);
+            plan.links.push(same.unwrap_or(link).clone());
+            if same.is_some() {
+                continue;
+            }
+            plan.starting.push(link.name.clone());
+            plan.ending.extend(before.map(|before| before.name.clone()));
+            let what = match before {
+                // What waits for it goes to the others.
+                _ if link.is_over() => "removed",
+                Some(before) if !before.is_over() => "changed",
+                _ => "added",
+            };
+            plan.changes.push(told(&link.name, what));
+        }
+        for link in old.iter().filter(|link| !new.iter().any(|other| other.name == link.name)) {
+            plan.ending.push(link.name.clone());
+            // That of a link that was left over was told before.
+            if !link.is_over() {
+                plan.changes.push(told(&link.name, "removed"));
+            }
+        }
+        plan.tell_of_others(old);
+        plan
+    }
+
+    /// The link keeps its connection. Only its weight is its own; the rest follows from what has changed elsewhere in the list.
+    fn go_on(&mut self, before: &LinkConfig, link: &LinkConfig) {
+        if as_configured(before) != *link {
+            self.relisted.push(link.name.clone());
+        }
+        if before.upstream != link.upstream {
+            self.changes.push(told(&link.name, "changed"));
+        }
+        self.links.push(before.with_part_of(link));
+    }
+
+    fn is_idle(&self) -> bool {
+        self.ending.is_empty() && self.starting.is_empty() && self.relisted.is_empty()
+    }
+
+    /// Links of `old` that end while their bridge goes on without their central broker. It would collect commands that nobody wants.
+    fn ending_for_good(&self, old: &[LinkConfig]) -> Vec<String> {
+        let bridge_of = |name: &str| name.split('/').next().unwrap_or_default().to_owned();
+        let goes_on = |name: &&String| self.links.iter().any(|link| link.bridge() == bridge_of(name));
+        let is_wanted = |name: &String| {
+            self.links.iter().any(|link| link.name == *name && (!link.is_over() || link.says_farewell()))
+        };
+        // The central broker has one session for both.
+        let has_heir =
+            |name: &String| old.iter().any(|link| link.name == *name && link.has_namesake(&self.links));
+        let is_last = |name: &&String| !is_wanted(name) && !has_heir(name);
+        self.ending.iter().filter(goes_on).filter(is_last).cloned().collect()
+    }
+
+    /// Once the links of `ending` have ended, the broker hears of the new list. Returns what waits for links that are gone.
+    fn tell_broker(&mut self, broker: &mut Broker, now: Now) -> Vec<Waiting> {
+        let planned = self.links.len();
+        let waiting = prepare(broker, &mut self.links, now);
+        // Meanwhile messages may have come for a link that was to end.
+        self.starting.extend(self.links[planned..].iter().map(|link| link.name.clone()));
+        waiting
+    }
+
+    fn links_of(&self, names: &[String]) -> Vec<LinkConfig> {
+        self.links.iter().filter(|link| names.contains(&link.name)).cloned().collect()
+    }
+
+    /// Where nothing else has changed in a bridge, what its links share has.
+    fn tell_of_others(&mut self, old: &[LinkConfig]) {
+        let bridge =
+            |name: &str| old.iter().chain(&self.links).find(|link| link.name == name).map(LinkConfig::bridge);
+        let is_told = |name: &&String| self.changes.iter().any(|told| bridge(&told.name) == bridge(name));
+        let others: Vec<_> = self.relisted.iter().filter(|name| !is_told(name)).collect();
+        let others: Vec<_> = others.into_iter().map(|name| told(name, "changed")).collect();
+        self.changes.extend(others);
+    }
+}
+
+fn told(name: &str, what: &str) -> BridgeChange {
+    BridgeChange { name: name.to_owned(), change: what.to_owned() }
+}
+
+/// Puts another list of links into force. Those that stay as they are notice nothing. Returns what has changed, what waits for links that
+/// are gone, and the links as they run now.
+pub(crate) async fn change(
+    shell: &Rc<Shell>,
+    links: &Links,
+    old: &[LinkConfig],
+    new: &[LinkConfig],
+) -> (Vec<BridgeChange>, Vec<Waiting>, Vec<LinkConfig>) {
+    let beside = beside(shell.hub.borrow().broker(), old, new, |name| links.has_taken_all(name));
+    let mut plan = Plan::new(old, &[new, &beside].concat());
+    if plan.is_idle() {
+        return (plan.changes, Vec::new(), plan.links);
+    }
+    let for_good = plan.ending_for_good(old);
+    links.end(std::mem::take(&mut plan.ending), &for_good).await;
+    let waiting = {
+        let now = shell.now();
+        let mut hub = shell.hub.borrow_mut();
+        let waiting = plan.tell_broker(hub.broker_mut(), now);
+        hub.finish_turn(now);
+        waiting
+    };
+    shell.flush.ring();
+    links.relist(plan.links_of(&plan.relisted));
+    let names: Vec<String> = plan.links.iter().map(|link| link.name.clone()).collect();
+    links.start(plan.links_of(&plan.starting), &names).await;
+    for BridgeChange { name, change } in &plan.changes {
+        info!(bridge = name, "the bridge is {change}");
+    }
+    (plan.changes, waiting, plan.links)
+}

@@ -1,0 +1,193 @@
+//! The running links: a task for each on the background thread, started and ended from the broker's thread.
+//!
+//! [`Links`] is the broker's end, [`serve`] the other one.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tidegate_admin::fleet::Diary;
+use tidegate_admin::fleet::notify::tell;
+use tidegate_admin::report::source::StatusSource;
+use tidegate_bridge::config::LinkConfig;
+use tidegate_bridge::io::port::PortRequests;
+use tidegate_bridge::io::{LinkClock, run_link};
+use tidegate_bridge::status::{LinkSnapshot, LinkState, LinkStatus};
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::JoinHandle;
+
+/// Orders that may wait for the background thread.
+const ORDERS_MAX: usize = 4;
+/// A link that tells its upstream how the gateway is waits so long for the first report.
+const FIRST_REPORT_MAX: Duration = Duration::from_secs(2);
+/// A central broker from which nothing comes for so long has sent all that waited there.
+const SILENCE_MIN: Duration = Duration::from_secs(9);
+
+/// What is to become of links.
+#[derive(Debug)]
+pub enum Order {
+    /// They run from now on.
+    Start(Vec<(LinkConfig, Arc<LinkStatus>)>),
+    /// Those with these names end; the answer comes when they have.
+    End(Vec<String>, oneshot::Sender<()>),
+}
+
+/// All links of this process. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Links {
+    statuses: Arc<Mutex<Vec<Arc<LinkStatus>>>>,
+    orders: mpsc::Sender<Order>,
+}
+
+/// Makes both ends.
+pub fn links_channel() -> (Links, mpsc::Receiver<Order>) {
+    let (orders, receiver) = mpsc::channel(ORDERS_MAX);
+    (Links { statuses: Arc::default(), orders }, receiver)
+}
+
+impl Links {
+    /// Their statuses, in the order of the configuration.
+    #[must_use]
+    pub fn all(&self) -> Vec<Arc<LinkStatus>> {
+        self.lock().clone()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Vec<Arc<LinkStatus>>> {
+        // Nobody panics while the list is half changed.
+        self.statuses.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Starts links. `names` are those of all links from now on, in their order.
+    pub async fn start(&self, configs: Vec<LinkConfig>, names: &[String]) {
+        let started: Vec<_> = configs
+            .into_iter()
+            .map(|config| {
+                let status = Arc::new(LinkStatus::new(&config.name));
+                (config, status)
+            })
+            .collect();
+        let name_of = |status: &Arc<LinkStatus>| status.snapshot().name;
+        let mut all = self.all();
+        all.retain(|old| !started.iter().any(|(config, _)| config.name == name_of(old)));
+        all.extend(started.iter().map(|(_, status)| Arc::clone(status)));
+        all.retain(|status| names.contains(&name_of(status)));
+        all.sort_by_key(|status| names.iter().position(|name| *name == name_of(status)));
+        *self.lock() = all;
+        // An error means that the process is going down.
+        let _ = self.orders.send(Order::Start(started)).await;
+    }
+
+    /// Has running links go on as these, which they [can become](LinkConfig::can_become).
+    pub fn relist(&self, configs: impl IntoIterator<Item = LinkConfig>) {
+        let all = self.all();
+        for config in configs {
+            if let Some(link) = all.iter().find(|link| link.snapshot().name == config.name) {
+                link.relist(config);
+            }
+        }
+    }
+
+    /// The link is up, at its own central broker.
+    #[must_use]
+    pub fn is_at_home(&self, name: &str) -> bool {
+        let is_it = |link: LinkSnapshot| link.name == name && link.state == LinkState::Up && link.is_at_home;
+        self.all().iter().map(|status| status.snapshot()).any(is_it)
+    }
+
+    /// The link is at its own central broker, and has taken in what waited there.
+    #[must_use]
+    pub fn has_taken_all(&self, name: &str) -> bool {
+        let all = self.all();
+        let own = all.iter().find(|link| link.snapshot().name == name);
+        self.is_at_home(name) && own.is_some_and(|link| link.silence() >= SILENCE_MIN)
+    }
+
+    /// Ends links, and waits until they have said goodbye. `for_good`: the central brokers of these are to forget them.
+    pub async fn end(&self, names: Vec<String>, for_good: &[String]) {
+        for status in self.all().iter().filter(|status| for_good.contains(&status.snapshot().name)) {
+            status.end_for_good();
+        }
+        let (ended, answer) = oneshot::channel();
+        // An error means that the process is going down.
+        if self.orders.send(Order::End(names, ended)).await.is_ok() {
+            let _ = answer.await;
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Running {
+    name: String,
+    stop: watch::Sender<bool>,
+    task: JoinHandle<()>,
+}
+
+impl Running {
+    fn start(
+        config: LinkConfig,
+        status: Arc<LinkStatus>,
+        ports: PortRequests,
+        clock: LinkClock,
+        source: StatusSource,
+    ) -> Self {
+        let (stop, stopped) = watch::channel(false);
+        let name = config.name.clone();
+        let reports = config.presence.as_ref().filter(|presence| presence.health.is_some());
+        let diary = reports.map(|presence| Diary::new(name.clone(), presence.every));
+        let link = run_link(config, ports, Arc::clone(&status), clock, stopped.clone());
+        let task = tokio::task::spawn_local(async move {
+            let Some(diary) = diary else { return link.await };
+            let (first, reported) = oneshot::channel();
+            let link = async {
+                // The upstream hears how the gateway is before it gets the backlog.
+                let _first_report = tokio::time::timeout(FIRST_REPORT_MAX, reported).await;
+                link.await;
+            };
+            tokio::join!(tell(source, status, diary, first, stopped), link);
+        });
+        Self { name, stop, task }
+    }
+}
+
+/// Ends all of them at a time.
+async fn end(links: Vec<Running>) {
+    for link in &links {
+        // An error means that it has ended.
+        let _ = link.stop.send(true);
+    }
+    for link in links {
+        // A link that panicked has ended the process.
+        let _ = link.task.await;
+    }
+}
+
+/// Carries orders out until `stop` becomes true; then it ends all links.
+pub async fn serve(
+    mut orders: mpsc::Receiver<Order>,
+    ports: PortRequests,
+    clock: LinkClock,
+    source: StatusSource,
+    mut stop: watch::Receiver<bool>,
+) {
+    let mut running: Vec<Running> = Vec::new();
+    loop {
+        let order = tokio::select! {
+            order = orders.recv() => order,
+            _ = stop.wait_for(|stopped| *stopped) => None,
+        };
+        match order {
+            Some(Order::Start(links)) => {
+                let start =
+                    |(config, status)| Running::start(config, status, ports.clone(), clock, source.clone());
+                running.extend(links.into_iter().map(start));
+            }
+            Some(Order::End(names, ended)) => {
+                let (over, others) = running.into_iter().partition(|link| names.contains(&link.name));
+                running = others;
+                end(over).await;
+                // The asker may have given up.
+                let _ = ended.send(());
+            }
+            None => return end(running).await,
+        }
+    }
+}

@@ -1,0 +1,5 @@
+//! The broker and its bridges together, in virtual time.
+
+mod plan;
+mod retained;
+mod ring;

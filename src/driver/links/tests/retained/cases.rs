@@ -1,0 +1,303 @@
+//! Single situations, each with exactly what the central broker may get.
+
+use tidegate_bridge::config::template::Template;
+use tidegate_model::api::{SubscribeFilter, SubscribeOptions};
+
+use super::*;
+
+const QOS0: Qos = Qos::AtMostOnce;
+const QOS1: Qos = Qos::AtLeastOnce;
+
+/// A site whose bridge is up, and a device there.
+fn site(hosts: &str, bridge: &LinkConfig) -> (World, ConnId) {
+    let mut world = World::new(1, Limits::default(), links(hosts, bridge));
+    let device = world.connect("device", None);
+    world.run(MINUTE);
+    (world, device)
+}
+
+impl World {
+    /// What a central broker has got since the last call, a minute from now. `!` marks RETAIN.
+    fn arrivals(&mut self, host: &str) -> Vec<String> {
+        self.run(MINUTE);
+        let received = std::mem::take(&mut self.central(host).received);
+        let line = |(topic, payload, retain)| format!("{topic}={payload}{}", if retain { "!" } else { "" });
+        received.into_iter().map(line).collect()
+    }
+
+    fn kill(&mut self) -> ConnId {
+        self.restart(configured(&self.configs()));
+        self.connect("device", None)
+    }
+}
+
+#[test]
+fn a_broker_that_has_forgotten_nothing_gets_nothing_again() {
+    let (mut world, device) = site("a", &bridge());
+    world.retain(device, "s/1", "one", QOS1);
+    world.run(SECOND);
+    world.retain(device, "s/2", "two", QOS0);
+    assert_eq!(world.arrivals("a"), ["s/1=one!", "s/2=two!"]);
+    world.cut(None, SECOND);
+    assert_eq!(world.arrivals("a"), [""; 0], "after a cut");
+    world.kill();
+    assert_eq!(world.arrivals("a"), [""; 0], "after a kill");
+    let mut other = bridge();
+    other.out[0].priority = Lane::High;
+    world.reload(&links("a", &LinkConfig { live_first: true, ..other }));
+    assert_eq!(world.arrivals("a"), [""; 0], "after a reload");
+}
+
+#[test]
+fn a_plain_backlog_arrives_once_and_keeps_retain_also_after_a_kill() {
+    let mut world = World::new(1, Limits::default(), links("a", &bridge()));
+    world.cut(None, 20 * SECOND);
+    let device = world.connect("device", None);
+    ["1", "", "3"].into_iter().for_each(|value| world.retain(device, "s/1", value, QOS1));
+    world.run(SECOND);
+    world.kill();
+    assert_eq!(world.arrivals("a"), ["s/1=1!", "s/1=!", "s/1=3!"]);
+}
+
+#[test]
+fn what_an_outage_has_dropped_follows_the_backlog_also_after_a_kill() {
+    let (mut world, device) = site("a", &bridge());
+    world.retain(device, "s/old", "x", QOS1);
+    world.arrivals("a");
+    world.cut(None, 20 * SECOND);
+    world.run(SECOND);
+    world.retain(device, "s/lwt", "Offline", QOS1);
+    world.retain(device, "s/lwt", "Online", QOS0);
+    world.retain(device, "s/old", "", QOS0);
+    world.run(2 * SECOND);
+    world.kill();
+    assert_eq!(world.arrivals("a"), ["s/lwt=Offline", "s/lwt=Online!", "s/old=!"]);
+}
+
+#[test]
+fn an_overtaken_message_does_not_replace_the_newer_value() {
+    // The first one is with the link already, the second one still in the queue.
+    for place in [1, 30] {
+        let (mut world, device) = site("a", &LinkConfig { window: 10, rate_max: Some(2), ..bridge() });
+        world.cut(None, SECOND);
+        (0..place + 5).for_each(|_| {
+            world.publish(device, "t/x", "", MessageHead { qos: QOS1, ..MessageHead::default() })
+        });
+        world.retain(device, "s/1", "old", QOS1);
+        while world.messages_received() == 0 {
+            world.run(SECOND / 10);
+        }
+        world.retain(device, "s/1", "new", QOS0);
+        let mut arrivals = world.arrivals("a");
+        arrivals.retain(|line| line.starts_with("s/"));
+        assert_eq!(arrivals, ["s/1=new!", "s/1=old"], "behind {place}");
+    }
+}
+
+#[test]
+fn with_live_first_the_backlog_replaces_no_newer_value_and_brings_the_others_also_across_a_reload() {
+    let bridge = LinkConfig { live_first: true, window: 10, rate_max: Some(10), ..bridge() };
+    for is_reloaded in [false, true] {
+        let (mut world, device) = site("a", &bridge);
+        world.cut(None, SECOND);
+        let head = MessageHead { qos: QOS1, ..MessageHead::default() };
+        (0..60).for_each(|_| world.publish(device, "t/x", "", head.clone()));
+        world.retain(device, "s/1", "old", QOS1);
+        world.retain(device, "s/2", "only", QOS1);
+        while world.messages_received() == 0 {
+            world.run(SECOND / 10);
+        }
+        world.retain(device, "s/1", "new", QOS1);
+        world.run(2 * SECOND);
+        world.reload(&links("a", &LinkConfig { live_first: !is_reloaded, ..bridge.clone() }));
+        let mut arrivals = world.arrivals("a");
+        arrivals.retain(|line| line.starts_with("s/"));
+        assert_eq!(arrivals, ["s/1=new!", "s/1=old", "s/2=only!"], "reloaded: {is_reloaded}");
+    }
+}
+
+#[test]
+fn a_broker_that_never_resumes_a_session_gets_the_values_once_an_hour() {
+    let (mut world, device) = site("a", &bridge());
+    world.retain(device, "s/1", "one", QOS1);
+    world.arrivals("a");
+    let mut minutes = Vec::new();
+    for minute in 0..70 {
+        world.cut(None, SECOND);
+        world.central("a").forget();
+        if minute == 30 {
+            world.kill();
+        }
+        minutes.extend(world.arrivals("a").into_iter().map(|_| minute));
+    }
+    assert!(matches!(minutes[..], [0, 60 | 61]), "{minutes:?}");
+    world.run(60 * MINUTE);
+    assert_eq!(world.central("a").retained.len(), 1, "without another connection");
+}
+
+#[test]
+fn a_broker_that_has_resumed_before_gets_the_values_each_time_it_forgets() {
+    let (mut world, device) = site("a", &bridge());
+    world.retain(device, "s/1", "one", QOS1);
+    world.arrivals("a");
+    world.cut(None, SECOND);
+    world.run(MINUTE);
+    for _ in 0..3 {
+        world.cut(None, SECOND);
+        world.central("a").forget();
+        assert_eq!(world.arrivals("a"), ["s/1=one!"]);
+    }
+}
+
+#[test]
+fn a_spare_gets_all_values_and_the_main_broker_only_what_it_has_missed() {
+    let (mut world, device) = site("a,b", &bridge());
+    ["s/1", "s/2", "s/3"].into_iter().for_each(|topic| world.retain(device, topic, "x", QOS1));
+    world.arrivals("a");
+    world.cut(Some("a"), 90 * SECOND);
+    assert_eq!(world.arrivals("b"), ["s/1=x!", "s/2=x!", "s/3=x!"]);
+    world.retain(device, "s/1", "y", QOS1);
+    world.retain(device, "s/2", "", QOS0);
+    world.run(2 * MINUTE);
+    assert_eq!(world.arrivals("a"), ["s/1=y!", "s/2=!"]);
+    world.retain(device, "s/3", "", QOS1);
+    world.arrivals("b");
+    world.cut(Some("a"), u64::MAX);
+    assert_eq!(world.arrivals("b"), ["s/3=!", "s/1=y!"]);
+}
+
+#[test]
+fn only_the_values_of_a_broker_that_leaves_the_ring_are_sent_again() {
+    let (mut world, device) = site("a b c", &bridge());
+    (0..30).for_each(|number| world.retain(device, &format!("s/{number}"), "x", QOS1));
+    let [_, _, mut of_c] = ["a", "b", "c"].map(|host| world.arrivals(host));
+    world.reload(&links("a b", &bridge()));
+    let mut again = [world.arrivals("a"), world.arrivals("b")].concat();
+    again.sort();
+    of_c.sort();
+    assert!(!of_c.is_empty() && again == of_c, "{again:?} for {of_c:?}");
+}
+
+#[test]
+fn a_new_rule_brings_its_values_once_and_exempt_rules_bring_none_again() {
+    let plain = Rule { retain: false, ..rule("plain/#") };
+    let many = Rule { remote_topic: Some(Template::parse("all").unwrap()), ..rule("many/#") };
+    let mut bridge = LinkConfig { out: vec![plain, many, rule("s/#")], ..bridge() };
+    let (mut world, device) = site("a", &bridge);
+    ["plain/1", "many/1", "s/1", "t/1"].into_iter().for_each(|topic| world.retain(device, topic, "x", QOS1));
+    assert_eq!(world.arrivals("a"), ["plain/1=x", "all=x", "s/1=x!"]);
+    bridge.out.push(rule("t/#"));
+    world.reload(&links("a", &bridge));
+    assert_eq!(world.arrivals("a"), ["t/1=x!"]);
+    world.cut(None, SECOND);
+    world.central("a").forget();
+    assert_eq!(world.arrivals("a"), ["s/1=x!", "t/1=x!"]);
+}
+
+#[test]
+fn a_value_that_has_expired_in_an_outage_takes_the_older_one_with_it() {
+    let (mut world, device) = site("a", &bridge());
+    world.retain(device, "s/1", "for ever", QOS1);
+    world.arrivals("a");
+    world.cut(None, 20 * SECOND);
+    world.run(SECOND);
+    let expires = Some(world.at().wall.plus_secs(5));
+    world.publish(
+        device,
+        "s/1",
+        "short",
+        MessageHead { qos: QOS1, retain: true, expires, ..MessageHead::default() },
+    );
+    assert_eq!(world.arrivals("a"), ["s/1=!"]);
+}
+
+#[test]
+fn past_the_bound_all_values_are_sent_again_and_missed_deletions_are_counted() {
+    // Long topics reach the bound with few messages.
+    let topic = |number: usize| format!("s/{number}/{}", "x".repeat(20_000));
+    let limits = Limits { topic_bytes_max: u16::MAX, ..Limits::default() };
+    let mut world = World::new(1, limits, links("a", &bridge()));
+    let device = world.connect("device", None);
+    let outage = |world: &mut World, payload: &str| {
+        world.run(MINUTE);
+        world.cut(None, 30 * SECOND);
+        world.run(SECOND);
+        for number in 0..300 {
+            world.retain(device, &topic(number), payload, QOS0);
+            world.run(1_000);
+        }
+        world.run(2 * MINUTE);
+        let missed = world.broker.retained_deletions_missed().map(|(_, count)| count).sum::<u64>();
+        (world.central("a").retained.len() as u64, missed)
+    };
+    assert_eq!(outage(&mut world, "x"), (300, 0));
+    let (left, missed) = outage(&mut world, "");
+    assert!(missed > 0 && missed < 200 && left == missed, "{left} left, {missed} counted");
+}
+
+#[test]
+fn a_subscribe_on_demand_leaves_before_what_is_published_after_it() {
+    for (priority, qos) in [(Lane::Normal, QOS1), (Lane::High, QOS1), (Lane::Normal, QOS0)] {
+        let inbound = vec![Rule { on_demand: true, ..rule("answers/#") }];
+        let (mut world, _) =
+            site("a", &LinkConfig { out: vec![Rule { priority, ..rule("ask") }], inbound, ..bridge() });
+        let mut asked = 0;
+        for step in 0..600 {
+            if step < 100 && step % 5 == 0 {
+                let (conn, filter) =
+                    (world.connect(&format!("program{step}"), None), format!("answers/{step}"));
+                let filters = vec![SubscribeFilter {
+                    filter: filter.as_str().into(),
+                    options: SubscribeOptions::default(),
+                }];
+                let subscribe = ClientCommand::Subscribe { tag: ReplyTag(1), subscription_id: None, filters };
+                world.broker.handle(conn, subscribe, world.at());
+                world.publish(conn, "ask", &filter, MessageHead { qos, ..MessageHead::default() });
+            }
+            world.run(1_000);
+            let central = world.central("a");
+            for (_, filter, _) in std::mem::take(&mut central.received) {
+                assert!(
+                    central.sessions["gateway"].filters.contains(&filter),
+                    "{filter} comes after its request"
+                );
+                asked += 1;
+            }
+        }
+        assert_eq!(asked, 20, "{priority:?}, {qos:?}");
+    }
+}
+
+#[test]
+fn a_changed_list_and_then_a_changed_priority_keep_the_order_of_what_waits() {
+    let with = |priority| LinkConfig { out: vec![Rule { priority, ..rule("s/#") }], window: 4, ..bridge() };
+    let lanes = [Lane::High, Lane::Normal, Lane::Low];
+    for (before, after) in lanes.into_iter().flat_map(|before| lanes.map(|after| (before, after))) {
+        let (mut world, device) = site("a b", &with(before));
+        let say = |world: &mut World, round: u32| {
+            let head = MessageHead { qos: QOS1, ..MessageHead::default() };
+            (0..30).for_each(|topic| {
+                world.publish(device, &format!("s/{topic}"), &round.to_string(), head.clone())
+            });
+            world.run(SECOND);
+        };
+        world.cut(None, 10 * SECOND);
+        say(&mut world, 1);
+        world.reload(&links("a b c", &with(before)));
+        say(&mut world, 2);
+        world.reload(&links("a b c", &with(after)));
+        let mut seen: BTreeMap<String, String> = BTreeMap::new();
+        for _ in 0..3_000 {
+            world.run(10_000);
+            for (topic, round, _) in
+                world.centrals.values_mut().flat_map(|central| central.received.drain(..))
+            {
+                *seen.entry(topic).or_default() += &round;
+            }
+        }
+        assert!(
+            seen.len() == 30 && seen.values().all(|rounds| rounds == "12"),
+            "{before:?}, {after:?}: {seen:?}"
+        );
+    }
+}

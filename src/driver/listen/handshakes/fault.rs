@@ -1,0 +1,161 @@
+//! Why a handshake fails, in words for an operator.
+
+use std::io;
+
+use rustls::{AlertDescription, CertificateError, Error, PeerIncompatible};
+use tidegate_model::refusals::Cause;
+use tidegate_net::detect::Spoken;
+
+/// Why a connection is not let in.
+#[derive(Debug)]
+pub enum Fault {
+    /// The socket is broken, or the peer has left.
+    Left(String),
+    /// The peer broke the rules of TLS, or its certificate is not accepted.
+    Tls(Error),
+    /// All that is known.
+    Known(Cause, String),
+}
+
+impl From<io::Error> for Fault {
+    fn from(error: io::Error) -> Self {
+        Self::Left(error.to_string())
+    }
+}
+
+impl Fault {
+    /// The peer has closed its side.
+    pub fn left() -> Self {
+        Self::Left("the peer left in the middle of the handshake".to_owned())
+    }
+
+    /// `said_nothing`: there was TLS, and nothing inside. Whoever leaves then has often not liked the certificate.
+    pub fn early(self, said_nothing: bool) -> Self {
+        match self {
+            Self::Left(_) if said_nothing => {
+                Self::Known(Cause::TlsLeft, "right behind the TLS handshake".to_owned())
+            }
+            fault => fault,
+        }
+    }
+
+    /// What is known of a failure in the handshake of TLS, when the peer began with these bytes.
+    pub fn of_tls(self, first: &[u8]) -> Self {
+        match (&self, Spoken::of(first)) {
+            (Self::Known(..), _) => self,
+            (_, Some(spoken)) if spoken != Spoken::Tls => {
+                Self::Known(Cause::PlainOnTls, spoken.name().to_owned())
+            }
+            (Self::Tls(error), _) => {
+                let (cause, detail) = about(error);
+                Self::Known(cause, detail)
+            }
+            // Whoever says nothing at all only looks whether the port is open.
+            (Self::Left(_), None) => self,
+            (Self::Left(_), Some(_)) => {
+                Self::Known(Cause::TlsLeft, "in the middle of the TLS handshake".to_owned())
+            }
+        }
+    }
+}
+
+fn about(error: &Error) -> (Cause, String) {
+    match error {
+        Error::AlertReceived(alert) => about_alert(*alert),
+        Error::NoCertificatesPresented => (Cause::TlsNoCertificate, String::new()),
+        Error::InvalidCertificate(why) => about_certificate(why),
+        Error::PeerIncompatible(why) => (Cause::Tls, about_versions(why)),
+        error => (Cause::Tls, error.to_string()),
+    }
+}
+
+/// What the client thinks of our certificate, or of the handshake.
+fn about_alert(alert: AlertDescription) -> (Cause, String) {
+    let why = match alert {
+        AlertDescription::UnknownCA => "it does not know the authority that has signed it",
+        AlertDescription::CertificateExpired => {
+            "it takes it for expired: renew it if tidegate check says so too, else look at the clock of the device"
+        }
+        AlertDescription::CertificateRevoked => "it takes it for revoked",
+        AlertDescription::UnsupportedCertificate => "it cannot read certificates of this kind",
+        AlertDescription::BadCertificate | AlertDescription::CertificateUnknown => {
+            "the name, the time or the authority does not please it"
+        }
+        AlertDescription::ProtocolVersion => {
+            return (Cause::Tls, "it knows only older versions of TLS".into());
+        }
+        AlertDescription::HandshakeFailure | AlertDescription::InsufficientSecurity => {
+            return (Cause::Tls, "it has no cipher in common with this gateway".into());
+        }
+        other => return (Cause::Tls, format!("the client says {other:?}")),
+    };
+    (Cause::TlsUntrusted, why.to_owned())
+}
+
+/// What is wrong with the client's certificate.
+fn about_certificate(why: &CertificateError) -> (Cause, String) {
+    match why {
+        CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
+            (Cause::TlsExpired, "has expired".to_owned())
+        }
+        CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
+            (Cause::TlsExpired, "is not valid yet".to_owned())
+        }
+        CertificateError::Revoked => (Cause::TlsRevoked, String::new()),
+        CertificateError::UnknownIssuer | CertificateError::BadSignature => {
+            (Cause::TlsAuthority, String::new())
+        }
+        // An error of the library below, which has a name and no kind of its own.
+        why if format!("{why:?}").contains("UnsupportedCertVersion") => {
+            let what = "its certificate is of X.509 version 1, and version 3 is needed: add -copy_extensions copy, or an \
+                        -extfile, to the openssl x509 command that signs it";
+            (Cause::Tls, what.to_owned())
+        }
+        why => (Cause::Tls, format!("its certificate is not accepted: {why}")),
+    }
+}
+
+fn about_versions(why: &PeerIncompatible) -> String {
+    match why {
+        PeerIncompatible::SupportedVersionsExtensionRequired
+        | PeerIncompatible::Tls12NotOffered
+        | PeerIncompatible::Tls12NotOfferedOrEnabled
+        | PeerIncompatible::ServerDoesNotSupportTls12Or13 => {
+            "it offers neither TLS 1.2 nor TLS 1.3".to_owned()
+        }
+        PeerIncompatible::NoCipherSuitesInCommon => "it has no cipher in common with this gateway".to_owned(),
+        why => format!("the client offers too little: {why:?}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn known(fault: Fault, first: &[u8]) -> Option<(Cause, String)> {
+        match fault.of_tls(first) {
+            Fault::Known(cause, detail) => Some((cause, detail)),
+            _ => None,
+        }
+    }
+
+    #[test]
+    fn a_certificate_that_the_client_takes_for_expired_may_really_be() {
+        let expired = Fault::Tls(Error::AlertReceived(AlertDescription::CertificateExpired));
+        let (cause, detail) = known(expired, b"\x16\x03\x01").unwrap();
+        assert_eq!(cause, Cause::TlsUntrusted);
+        assert!(detail.contains("renew it") && detail.contains("clock of the device"), "{detail}");
+    }
+
+    #[test]
+    fn the_first_bytes_tell_who_speaks_without_tls_from_who_dislikes_the_certificate() {
+        let hello = b"\x16\x03\x01";
+        let unknown = || Fault::Tls(Error::AlertReceived(AlertDescription::UnknownCA));
+        assert_eq!(known(unknown(), hello).unwrap().0, Cause::TlsUntrusted);
+        let garbage = || Fault::Tls(Error::General("x".into()));
+        assert_eq!(known(garbage(), b"\x10\x0c\0\x04MQTT"), Some((Cause::PlainOnTls, "MQTT".into())));
+        assert_eq!(known(Fault::left(), b"GET / HTTP/1.1"), Some((Cause::PlainOnTls, "HTTP".into())));
+        assert_eq!(known(Fault::left(), hello).unwrap().0, Cause::TlsLeft);
+        assert_eq!(known(Fault::left(), b""), None, "somebody has looked whether the port is open");
+    }
+}

@@ -1,0 +1,155 @@
+//! One connection on its way through PROXY header, TLS and WebSocket handshake.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tidegate_model::api::protocol::Protocol;
+use tidegate_model::limits::Limits;
+use tidegate_model::refusals::Cause;
+use tidegate_model::websocket::Framing;
+use tidegate_net::origin::{Origin, PeerAddress};
+use tidegate_net::proxy_protocol::{self, Parsed};
+use tidegate_net::websocket::{protocol_inside, upgrade};
+use tidegate_settings::{Listener, Transport};
+use tokio::io::AsyncReadExt;
+use tokio::time::timeout;
+
+use super::Admitted;
+use super::carrier::Carrier;
+use super::fault::Fault;
+use crate::reactor::admission::Pass;
+use crate::transport::stream::Stream;
+use crate::transport::tls::ListenerCertificates;
+use crate::transport::{Layers, WebSocket};
+
+/// How long a peer that is refused may take to read why.
+const REFUSAL_MAX: Duration = Duration::from_secs(2);
+/// Frames longer than so many of the largest packets are refused. They would cost nothing, but nobody honest sends them; and a
+/// packet that is too large should be answered by its own protocol.
+const FRAME_PACKETS_MAX: u64 = 4;
+
+/// Longest WebSocket frame.
+pub fn frame_bytes_max(limits: &Limits) -> u64 {
+    u64::from(limits.packet_bytes_max) * FRAME_PACKETS_MAX
+}
+
+/// A listener and its certificates.
+pub struct Parts {
+    /// Its place in the configuration.
+    pub index: u16,
+    /// Its settings.
+    pub listener: Listener,
+    /// There exactly where it has TLS.
+    pub certificates: Option<Arc<ListenerCertificates>>,
+}
+
+impl Parts {
+    /// All handshakes.
+    ///
+    /// # Errors
+    /// Why the connection is closed.
+    pub async fn admit(
+        &self,
+        mut stream: Stream,
+        mut from: PeerAddress,
+        mut pass: Option<Box<Pass>>,
+        frame_bytes_max: u64,
+    ) -> Result<Admitted, Fault> {
+        if self.listener.proxy_protocol {
+            if let Some(told) = proxy_header(&mut stream).await? {
+                from = PeerAddress::Ip(told);
+            }
+            if let (Some(pass), PeerAddress::Ip(address)) = (&mut pass, from) {
+                pass.comes_from(address.ip()).map_err(|full| Fault::Known(Cause::Full, full.to_string()))?;
+            }
+        }
+        let mut carrier = match &self.certificates {
+            Some(certificates) => Carrier::secure(stream, certificates.current()).await?,
+            None => Carrier::plain(stream),
+        };
+        let user = match &self.certificates {
+            Some(certificates) => {
+                let user = certificates.user(carrier.peer_certificates());
+                user.map_err(|what| Fault::Known(Cause::Tls, what))?
+            }
+            None => None,
+        };
+        let framed = match self.listener.transport.is_websocket() {
+            true => {
+                let opened = open_websocket(&mut carrier, self.listener.path.as_deref()).await;
+                Some(opened.map_err(|fault| fault.early(carrier.is_secure() && carrier.heard().is_empty()))?)
+            }
+            false => None,
+        };
+        let Some(protocol) = framed.or(self.listener.protocol) else {
+            return Err(Fault::Left("no protocol was agreed on".to_owned()));
+        };
+        let origin = Origin {
+            peer: from,
+            listener: self.index,
+            secure: carrier.is_secure() || self.listener.transport == Transport::Unix,
+            trailing_lf: self.listener.trailing_lf,
+            user,
+        };
+        let websocket = framed.map(|protocol| {
+            let text = protocol == Protocol::Stomp;
+            WebSocket { framing: Framing::new(text, frame_bytes_max), text }
+        });
+        let (stream, tls, early) = carrier.into_parts();
+        let layered = tls.is_some() || websocket.is_some();
+        Ok(Admitted {
+            socket: stream.detach()?,
+            layers: layered.then(|| Box::new(Layers::new(tls, websocket))),
+            early,
+            protocol,
+            origin,
+            pass,
+        })
+    }
+}
+
+async fn proxy_header(stream: &mut Stream) -> Result<Option<std::net::SocketAddr>, Fault> {
+    let mut header = Vec::with_capacity(proxy_protocol::PREFIX_BYTES);
+    loop {
+        let parsed = proxy_protocol::parse(&header);
+        match parsed.map_err(|error| Fault::Known(Cause::ProxyHeader, error.to_string()))? {
+            Parsed::Done(from) => return Ok(from),
+            Parsed::More(n) => {
+                let have = header.len();
+                header.resize(have + n, 0);
+                stream.read_exact(&mut header[have..]).await?;
+            }
+        }
+    }
+}
+
+/// The WebSocket handshake; what follows it stays in the carrier.
+async fn open_websocket(carrier: &mut Carrier, path: Option<&str>) -> Result<Protocol, Fault> {
+    loop {
+        match upgrade(carrier.heard(), path) {
+            Ok(Some(upgrade)) => {
+                carrier.take(upgrade.used);
+                carrier.say(&upgrade.response).await?;
+                return match upgrade.protocol {
+                    Some(protocol) => Ok(protocol),
+                    None => protocol_of_first_message(carrier).await,
+                };
+            }
+            Ok(None) => carrier.listen().await?,
+            Err(refused) => {
+                // Whether the peer takes the answer or not, it was refused.
+                let _ = timeout(REFUSAL_MAX, carrier.refuse(&refused.answer)).await;
+                return Err(Fault::Known(refused.cause, refused.detail));
+            }
+        }
+    }
+}
+
+async fn protocol_of_first_message(carrier: &mut Carrier) -> Result<Protocol, Fault> {
+    loop {
+        match protocol_inside(carrier.heard()) {
+            Some(protocol) => return Ok(protocol),
+            None => carrier.listen().await?,
+        }
+    }
+}

@@ -1,0 +1,391 @@
+//! Listening sockets, and accepting from them.
+
+pub(crate) mod accept;
+mod accept_rate;
+pub(crate) mod handshakes;
+
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use std::{fs, io};
+
+use anyhow::{Context, anyhow};
+use rustix::io::Errno;
+use socket2::{Domain, SockAddr, Socket, TcpKeepalive, Type};
+use tidegate_files::rights;
+use tidegate_model::time::Mono;
+use tidegate_net::origin::PeerAddress;
+use tidegate_settings::{Endpoint, Listener};
+use tokio::net::{TcpListener, UnixListener};
+use tracing::{debug, info, warn};
+
+use crate::reactor::admission::{Gate, count};
+use crate::transport::stream::Stream;
+use accept_rate::Pace;
+
+/// Connections that the kernel keeps for us before they are accepted.
+const BACKLOG: i32 = 1024;
+/// Pause after `accept` failed for want of descriptors or memory.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// Between two looks for the folder of a Unix socket.
+const FOLDER_PAUSE: Duration = Duration::from_secs(1);
+/// Silence after which the kernel starts to probe a peer, for clients without an MQTT keep-alive.
+const TCP_KEEPALIVE_IDLE: Duration = Duration::from_secs(120);
+const TCP_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
+
+/// A bound socket that no event loop knows yet.
+#[derive(Debug)]
+pub enum Bound {
+    /// TCP.
+    Tcp(std::net::TcpListener),
+    /// TCP on both addresses of `localhost`.
+    Pair(std::net::TcpListener, std::net::TcpListener),
+    /// A Unix socket.
+    Unix(std::os::unix::net::UnixListener),
+    /// A Unix socket whose folder does not exist yet.
+    Awaited(Box<Listener>),
+}
+
+/// Binds a configured address. One that this machine does not have yet (DHCP, a VPN, Wi-Fi) is bound all the same, and serves when it
+/// comes. `None`: it is one of IPv6, which this machine does not have.
+///
+/// # Errors
+/// Names the address that cannot be bound, why, and what to do.
+pub fn bind(listener: &Listener) -> anyhow::Result<Option<Bound>> {
+    match &listener.endpoint {
+        Endpoint::Ip(addr) => bind_tcp(*addr, listener).map_err(|error| {
+            anyhow!(
+                "cannot listen on {} ({addr}): {error}; {}",
+                listener.url,
+                rights::cannot_listen(&error, *addr)
+            )
+        }),
+        Endpoint::Path(path) if path.parent().is_some_and(|folder| !folder.exists()) => {
+            // Folders below /run are gone after each boot, until the program that they belong to makes them again.
+            warn!(
+                url = listener.url,
+                "{}: the listener serves as soon as it comes, the others serve now",
+                rights::no_folder(path)
+            );
+            Ok(Some(Bound::Awaited(Box::new(listener.clone()))))
+        }
+        Endpoint::Path(path) => {
+            let bound = bind_unix(path, listener).map(Bound::Unix);
+            bound.map(Some).with_context(|| format!("cannot listen on {}", listener.url))
+        }
+    }
+}
+
+fn bind_tcp(addr: SocketAddr, listener: &Listener) -> io::Result<Option<Bound>> {
+    let first = match listen_on(addr, listener.ipv6_only) {
+        Err(error) if Errno::from_io_error(&error) == Some(Errno::AFNOSUPPORT) => {
+            if listener.ipv6_only || !addr.ip().is_unspecified() {
+                warn!(
+                    url = listener.url,
+                    "this machine has no IPv6: nobody can use the listener, the others serve"
+                );
+                return Ok(None);
+            }
+            warn!(url = listener.url, "this machine has no IPv6: the listener serves IPv4 alone");
+            listen_on((Ipv4Addr::UNSPECIFIED, addr.port()).into(), false)?
+        }
+        opened => opened?,
+    };
+    let address = first.local_addr()?;
+    match listener.protocol {
+        Some(protocol) => info!(%address, url = listener.url, "listening for {protocol}"),
+        None => info!(%address, url = listener.url, "listening for WebSockets"),
+    }
+    if !listener.both_loopbacks {
+        return Ok(Some(Bound::Tcp(first)));
+    }
+    let second = SocketAddr::from((Ipv6Addr::LOCALHOST, address.port()));
+    match open(second, false, false) {
+        Ok(second) => Ok(Some(Bound::Pair(first, second))),
+        Err(error) => {
+            if Errno::from_io_error(&error) == Some(Errno::ADDRINUSE) {
+                warn!(
+                    url = listener.url,
+                    "another program listens on {second}: clients that choose IPv6 for localhost reach that one"
+                );
+            }
+            Ok(Some(Bound::Tcp(first)))
+        }
+    }
+}
+
+fn listen_on(addr: SocketAddr, ipv6_only: bool) -> io::Result<std::net::TcpListener> {
+    match open(addr, ipv6_only, false) {
+        Err(error) if Errno::from_io_error(&error) == Some(Errno::ADDRNOTAVAIL) => {
+            let opened = open(addr, ipv6_only, true)?;
+            warn!(
+                "this machine does not have the address {} yet: the listener on it serves as soon as it comes, the others serve now",
+                addr.ip()
+            );
+            Ok(opened)
+        }
+        opened => opened,
+    }
+}
+
+/// A listening socket. With `is_awaited` the address may come later.
+fn open(addr: SocketAddr, ipv6_only: bool, is_awaited: bool) -> io::Result<std::net::TcpListener> {
+    let socket = Socket::new(Domain::for_address(addr), Type::STREAM, Some(socket2::Protocol::TCP))?;
+    socket.set_reuse_address(true)?;
+    socket.set_nonblocking(true)?;
+    // Small packets leave at once, and dead peers are found. Linux gives both to each connection that it accepts here.
+    socket.set_tcp_nodelay(true)?;
+    let keepalive = TcpKeepalive::new().with_time(TCP_KEEPALIVE_IDLE).with_interval(TCP_KEEPALIVE_INTERVAL);
+    socket.set_tcp_keepalive(&keepalive)?;
+    if ipv6_only {
+        socket.set_only_v6(true)?;
+    }
+    match addr {
+        SocketAddr::V4(_) if is_awaited => socket.set_freebind_v4(true)?,
+        SocketAddr::V6(_) if is_awaited => socket.set_freebind_v6(true)?,
+        _ => {}
+    }
+    socket.bind(&addr.into())?;
+    socket.listen(BACKLOG)?;
+    Ok(socket.into())
+}
+
+/// Replaces a socket on which nobody answers.
+fn bind_unix(path: &Path, listener: &Listener) -> anyhow::Result<std::os::unix::net::UnixListener> {
+    if let Some(what) = rights::not_a_socket(path) {
+        anyhow::bail!(what);
+    }
+    match fs::symlink_metadata(path) {
+        Ok(_) => match std::os::unix::net::UnixStream::connect(path) {
+            Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => fs::remove_file(path)?,
+            _ => anyhow::bail!("another process answers on this socket"),
+        },
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+        Err(error) => return Err(error.into()),
+    }
+    let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
+    socket.set_nonblocking(true)?;
+    socket.bind(&SockAddr::unix(path)?).map_err(|error| {
+        let folder = path.parent().unwrap_or(Path::new("/"));
+        match error.kind() {
+            io::ErrorKind::PermissionDenied => anyhow!("{error}; {}", rights::remedy(folder, true)),
+            io::ErrorKind::NotFound => anyhow!(rights::no_folder(path)),
+            _ => error.into(),
+        }
+    })?;
+    if let Some(mode) = listener.mode {
+        // Before anybody can connect: nobody can until the socket listens.
+        fs::set_permissions(path, fs::Permissions::from_mode(mode))
+            .context("its permissions cannot be set")?;
+    }
+    socket.listen(BACKLOG)?;
+    info!(path = %path.display(), url = listener.url, "listening for {}", listener.protocol.map_or("WebSockets".into(), |p| p.to_string()));
+    Ok(socket.into())
+}
+
+/// Binds a Unix socket as soon as its folder is there.
+async fn bind_later(path: &Path, listener: &Listener) -> UnixListener {
+    let mut told = false;
+    loop {
+        tokio::time::sleep(FOLDER_PAUSE).await;
+        if path.parent().is_some_and(|folder| !folder.exists()) {
+            continue;
+        }
+        match bind_unix(path, listener).and_then(|bound| Ok(UnixListener::from_std(bound)?)) {
+            Ok(bound) => return bound,
+            Err(error) if !std::mem::replace(&mut told, true) => {
+                warn!("cannot listen on {} yet: {error:#}", listener.url);
+            }
+            Err(_) => {}
+        }
+    }
+}
+
+#[derive(Debug)]
+enum Socketed {
+    Tcp(TcpListener),
+    Pair(TcpListener, TcpListener),
+    Unix(UnixListener),
+    Awaited(Box<Listener>),
+}
+
+/// A listening socket of this thread's event loop.
+#[derive(Debug)]
+pub struct Listening {
+    socket: Socketed,
+    pace: Pace,
+    started: Instant,
+    gate: Arc<Gate>,
+    /// `accept` failed the last time: it was told already.
+    failing: bool,
+}
+
+impl Listening {
+    /// Joins this thread's event loop.
+    ///
+    /// # Errors
+    /// When the system refuses.
+    pub fn new(bound: Bound, rate_max: Option<u32>, gate: Arc<Gate>) -> io::Result<Self> {
+        let socket = match bound {
+            Bound::Tcp(listener) => Socketed::Tcp(TcpListener::from_std(listener)?),
+            Bound::Pair(first, second) => {
+                Socketed::Pair(TcpListener::from_std(first)?, TcpListener::from_std(second)?)
+            }
+            Bound::Unix(listener) => Socketed::Unix(UnixListener::from_std(listener)?),
+            Bound::Awaited(listener) => Socketed::Awaited(listener),
+        };
+        Ok(Self { socket, pace: Pace::new(rate_max), started: Instant::now(), gate, failing: false })
+    }
+
+    /// The next connection, at the listener's pace.
+    pub async fn next(&mut self) -> (Stream, PeerAddress) {
+        if let Socketed::Awaited(listener) = &self.socket
+            && let Endpoint::Path(path) = &listener.endpoint
+        {
+            self.socket = Socketed::Unix(bind_later(path, listener).await);
+        }
+        loop {
+            match self.accept().await {
+                Ok((stream, from)) => {
+                    self.failing = false;
+                    self.keep_pace().await;
+                    return (stream, from);
+                }
+                Err(error) if concerns_one_connection(&error) => {
+                    debug!(%error, "a peer left before it was accepted");
+                }
+                Err(error) => {
+                    count(&self.gate.refusals.accept_failed);
+                    if !std::mem::replace(&mut self.failing, true) {
+                        warn!(%error, "connections cannot be accepted; they wait until the system has room again");
+                    }
+                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                }
+            }
+        }
+    }
+
+    async fn accept(&self) -> io::Result<(Stream, PeerAddress)> {
+        let (stream, from) = match &self.socket {
+            Socketed::Tcp(listener) => listener.accept().await?,
+            Socketed::Pair(first, second) => tokio::select! {
+                accepted = first.accept() => accepted?,
+                accepted = second.accept() => accepted?,
+            },
+            Socketed::Unix(listener) => {
+                return Ok((Stream::Unix(listener.accept().await?.0), PeerAddress::Local));
+            }
+            // `next` has bound it.
+            Socketed::Awaited(_) => return Err(io::ErrorKind::NotConnected.into()),
+        };
+        Ok((Stream::Tcp(stream), PeerAddress::Ip(from)))
+    }
+
+    async fn keep_pace(&mut self) {
+        let now = Mono(self.started.elapsed().as_micros() as u64);
+        if let Some(at) = self.pace.next(now) {
+            count(&self.gate.refusals.accept_delayed);
+            tokio::time::sleep(Duration::from_micros(at.0 - now.0)).await;
+        }
+    }
+}
+
+/// The error belongs to the connection that was about to be accepted, not to us: the next one may be well. See accept(2).
+fn concerns_one_connection(error: &io::Error) -> bool {
+    const OF_ONE: [Errno; 11] = [
+        Errno::CONNABORTED,
+        Errno::CONNRESET,
+        Errno::PROTO,
+        Errno::NETDOWN,
+        Errno::NOPROTOOPT,
+        Errno::HOSTDOWN,
+        Errno::HOSTUNREACH,
+        Errno::OPNOTSUPP,
+        Errno::NETUNREACH,
+        Errno::PERM,
+        Errno::INTR,
+    ];
+    Errno::from_io_error(error).is_some_and(|code| OF_ONE.contains(&code))
+}
+
+#[cfg(test)]
+mod tests {
+    use tidegate_settings::Settings;
+
+    use super::*;
+
+    fn listener(addr: &str) -> Listener {
+        let mut listener = Settings::default().listeners.remove(0);
+        listener.both_loopbacks = false;
+        listener.endpoint = Endpoint::Ip(addr.parse().unwrap());
+        listener
+    }
+
+    #[test]
+    fn an_address_that_comes_later_is_bound_now() {
+        // Addresses that are for documents alone: no machine has them.
+        for addr in ["192.0.2.7:0", "[2001:db8::7]:0"] {
+            match bind(&listener(addr)) {
+                Ok(Some(Bound::Tcp(bound))) => {
+                    assert_eq!(bound.local_addr().unwrap().ip(), addr.parse::<SocketAddr>().unwrap().ip())
+                }
+                // A kernel without IPv6.
+                other => assert!(addr.starts_with('[') && matches!(other, Ok(None)), "{other:?}"),
+            }
+        }
+    }
+
+    #[test]
+    fn localhost_is_both_of_its_addresses() {
+        let mut both = listener("127.0.0.1:0");
+        both.both_loopbacks = true;
+        let has_ipv6 = open((Ipv6Addr::LOCALHOST, 0).into(), false, false).is_ok();
+        match bind(&both).unwrap().unwrap() {
+            Bound::Pair(first, second) => {
+                let (first, second) = (first.local_addr().unwrap(), second.local_addr().unwrap());
+                assert!(first.is_ipv4() && second.is_ipv6() && first.port() == second.port());
+            }
+            _ => assert!(!has_ipv6),
+        }
+    }
+
+    #[test]
+    fn all_addresses_of_ipv4_and_of_ipv6_may_have_a_listener_each() {
+        let first = bind(&listener("0.0.0.0:0")).unwrap().unwrap();
+        let Bound::Tcp(first) = first else { panic!("{first:?}") };
+        let mut second = listener(&format!("[::]:{}", first.local_addr().unwrap().port()));
+        second.ipv6_only = true;
+        assert!(matches!(bind(&second), Ok(Some(Bound::Tcp(_)) | None)));
+    }
+
+    #[test]
+    fn an_accepted_connection_sends_at_once_and_probes_a_silent_peer() {
+        let listening = open(([127, 0, 0, 1], 0).into(), false, false).unwrap();
+        listening.set_nonblocking(false).unwrap();
+        let _client = std::net::TcpStream::connect(listening.local_addr().unwrap()).unwrap();
+        let accepted = Socket::from(listening.accept().unwrap().0);
+        assert!(accepted.tcp_nodelay().unwrap() && accepted.keepalive().unwrap());
+        assert_eq!(accepted.tcp_keepalive_time().unwrap(), TCP_KEEPALIVE_IDLE);
+        assert_eq!(accepted.tcp_keepalive_interval().unwrap(), TCP_KEEPALIVE_INTERVAL);
+    }
+
+    #[test]
+    fn the_remedy_fits_the_error() {
+        let taken = open(([127, 0, 0, 1], 0).into(), false, false).unwrap();
+        let said = bind(&listener(&taken.local_addr().unwrap().to_string())).unwrap_err().to_string();
+        assert!(said.contains("another program listens there (ss -ltnp"), "{said}");
+    }
+
+    #[test]
+    fn only_want_of_means_pauses_accepting() {
+        let of_one = |code: Errno| concerns_one_connection(&io::Error::from(code));
+        for code in [Errno::MFILE, Errno::NFILE, Errno::NOMEM, Errno::NOBUFS] {
+            assert!(!of_one(code), "{code}");
+        }
+        for code in [Errno::CONNABORTED, Errno::PROTO, Errno::PERM] {
+            assert!(of_one(code), "{code}");
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! Keeps the last lines from `info` up for operators, beside what goes to standard error.
+
+use std::fmt::{Debug, Write};
+
+use tidegate_admin::routes::log;
+use tracing::field::{Field, Visit};
+use tracing::{Event, Level, Subscriber};
+use tracing_subscriber::Layer;
+use tracing_subscriber::layer::Context;
+
+/// The layer. What the log's filter leaves out does not reach it.
+pub(super) struct LastLines;
+
+impl<S: Subscriber> Layer<S> for LastLines {
+    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+        let about = event.metadata();
+        if *about.level() > Level::INFO {
+            return;
+        }
+        let mut said = Said::default();
+        event.record(&mut said);
+        log::keep(about.level().as_str(), part(about.target()), &(said.message + &said.fields));
+    }
+}
+
+/// `bridge` of `tidegate_bridge::io`.
+fn part(target: &str) -> &str {
+    match target.strip_prefix(tidegate_settings::CRATE_PREFIX) {
+        Some(ours) => ours.split("::").next().unwrap_or(ours),
+        None => target.split("::").nth(1).unwrap_or(target),
+    }
+}
+
+/// An event as text.
+#[derive(Default)]
+struct Said {
+    message: String,
+    fields: String,
+}
+
+impl Visit for Said {
+    fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
+        // A String takes every write.
+        let _ = match field.name() {
+            "message" => write!(self.message, "{value:?}"),
+            name => write!(self.fields, " {name}={value:?}"),
+        };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tracing_subscriber::layer::SubscriberExt;
+
+    use super::*;
+
+    #[test]
+    fn lines_from_info_up_are_kept_with_their_fields() {
+        let subscriber = tracing_subscriber::registry().with(LastLines);
+        tracing::subscriber::with_default(subscriber, || {
+            tracing::debug!("not this one");
+            tracing::warn!(queue = "a\u{1b}", error = %"b", "nearly full of last lines");
+        });
+        let lines = log::lines(0).lines;
+        let line = lines.iter().find(|line| line.text.contains("last lines")).unwrap();
+        assert_eq!((line.level.as_str(), line.part.as_str()), ("warn", "logging"));
+        assert_eq!(line.text, "nearly full of last lines queue=\"a\\u{1b}\" error=b");
+        assert!(lines.iter().all(|line| !line.text.contains("not this one")));
+    }
+}

@@ -1,0 +1,365 @@
+//! What the tasks of the broker's thread share.
+
+pub(crate) mod admission;
+pub(crate) mod connection;
+pub(crate) mod flush;
+pub(crate) mod logins;
+mod waker;
+
+use std::cell::{Cell, RefCell};
+use std::net::Shutdown;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tidegate_bridge::io::LinkClock;
+use tidegate_files::system_clock::{READ_EVERY_MILLIS, SystemClock};
+use tidegate_model::api::{ClientEvent, ConnId};
+use tidegate_model::storage::{Batch, StoreEvent};
+use tidegate_model::time::{Calendar, Mono, Now, Timeline};
+use tidegate_net::hub::{COARSE_READ_BYTES_MAX, Hub};
+use tidegate_store::{Store, StoreError};
+use tokio::sync::{Notify, mpsc};
+
+use crate::transport::Layers;
+use crate::transport::stream::WriteHalf;
+use admission::Pass;
+use waker::Bell;
+
+/// What an operator has ordered must be durable within this time, or the answer says that nothing is sure.
+const CONFIRM_MAX: Duration = Duration::from_secs(3);
+
+/// The process's clock.
+#[derive(Clone, Copy, Debug)]
+pub struct Clock {
+    started: Instant,
+    timeline: Timeline,
+    system: &'static SystemClock,
+}
+
+impl Clock {
+    /// Counts from `started`.
+    #[must_use]
+    pub fn new(started: Instant, timeline: Timeline, system: &'static SystemClock) -> Self {
+        Self { started, timeline, system }
+    }
+
+    /// The same clock for the thread of the bridges.
+    #[must_use]
+    pub fn for_links(&self) -> LinkClock {
+        LinkClock { started: self.started, timeline: self.timeline, system: Some(self.system) }
+    }
+
+    /// A reading.
+    #[must_use]
+    pub fn now(&self) -> Now {
+        self.timeline.at(Mono(self.started.elapsed().as_micros() as u64))
+    }
+
+    /// When `mono` is.
+    #[must_use]
+    pub fn instant(&self, mono: Mono) -> Instant {
+        self.started + Duration::from_micros(mono.0)
+    }
+}
+
+/// The layers of a connection, for its reader and for the flusher.
+pub type SharedLayers = Rc<RefCell<Layers>>;
+
+/// How a connection is written to.
+#[derive(Debug)]
+pub enum PeerIo {
+    /// A client's socket.
+    Socket {
+        /// Its writing half.
+        half: WriteHalf,
+        /// What is between it and the protocol; `None`: nothing.
+        layers: Option<SharedLayers>,
+        /// A task waits for it to take more.
+        blocked: Cell<bool>,
+        /// Its reader may go on, or must see that the connection ends.
+        resume: Notify,
+        /// The places that the connection holds.
+        _pass: Option<Box<Pass>>,
+    },
+    /// A link inside this process.
+    Port(mpsc::Sender<ClientEvent>),
+}
+
+type Place = (ConnId, Rc<PeerIo>);
+
+/// Shared by all tasks of the broker's thread. Borrows are never held across an await.
+pub struct Shell {
+    /// Connections and broker.
+    pub hub: RefCell<Hub>,
+    /// One read buffer for all sockets.
+    pub scratch: RefCell<Box<[u8]>>,
+    /// One buffer for what layers decrypt.
+    pub plain: RefCell<Vec<u8>>,
+    /// One buffer for what the store tells.
+    pub events: RefCell<Vec<StoreEvent>>,
+    /// Something is to be submitted or written.
+    pub flush: Bell,
+    /// A flush is done.
+    pub drained: Notify,
+    /// The store took some of what was waiting, or has confirmed some.
+    pub room: Notify,
+    /// A new subscription to `$SYS/` waits for its first values.
+    pub sys_asked: Notify,
+    /// The datacenter asks something.
+    pub asked: Notify,
+    /// A deadline has come in front of the one that the timers sleep for.
+    pub tick: Notify,
+    /// When the timers wake up by themselves.
+    pub asleep_until: Cell<Mono>,
+    /// Before this time nobody gets another head start on a flood.
+    pub next_head_start: Cell<Mono>,
+    /// Logins wait to be checked.
+    pub logins: Notify,
+    /// By the slot number in the identifier; an entry counts only if the whole identifier fits.
+    peers: RefCell<Vec<Option<Place>>>,
+    store: RefCell<Option<Store>>,
+    failure: RefCell<Option<String>>,
+    failing: Notify,
+    clock: Clock,
+    /// When the date is read again.
+    date_due: Cell<Mono>,
+    store_queue_bytes_max: u64,
+}
+
+impl Shell {
+    /// Around a hub and an open store.
+    #[must_use]
+    pub fn new(hub: Hub, store: Store, clock: Clock, store_queue_bytes_max: u64) -> Self {
+        Self {
+            hub: RefCell::new(hub),
+            scratch: RefCell::new(vec![0; COARSE_READ_BYTES_MAX].into_boxed_slice()),
+            plain: RefCell::default(),
+            events: RefCell::default(),
+            flush: Bell::default(),
+            drained: Notify::new(),
+            room: Notify::new(),
+            sys_asked: Notify::new(),
+            asked: Notify::new(),
+            tick: Notify::new(),
+            asleep_until: Cell::default(),
+            next_head_start: Cell::default(),
+            logins: Notify::new(),
+            peers: RefCell::new(Vec::new()),
+            store: RefCell::new(Some(store)),
+            failure: RefCell::new(None),
+            failing: Notify::new(),
+            clock,
+            date_due: Cell::default(),
+            store_queue_bytes_max,
+        }
+    }
+
+    /// The time. The broker hears here of a jump of the date; the timers ask once a second at least.
+    #[must_use]
+    pub fn now(&self) -> Now {
+        let now = self.clock.now();
+        if self.date_due.get() <= now.mono {
+            self.follow_date(now);
+        }
+        now
+    }
+
+    #[inline(never)]
+    fn follow_date(&self, now: Now) {
+        let Ok(mut hub) = self.hub.try_borrow_mut() else { return };
+        self.date_due.set(now.mono.plus_millis(READ_EVERY_MILLIS));
+        let calendar = self.clock.system.calendar();
+        if !Arc::ptr_eq(&calendar, hub.broker().calendar()) {
+            hub.broker_mut().set_calendar(calendar, now);
+            self.flush.ring();
+        }
+    }
+
+    /// The broker's calendar.
+    #[must_use]
+    pub fn calendar(&self) -> Arc<Calendar> {
+        Arc::clone(self.hub.borrow().broker().calendar())
+    }
+
+    /// When `mono` is, for timers.
+    #[must_use]
+    pub fn instant(&self, mono: Mono) -> tokio::time::Instant {
+        self.clock.instant(mono).into()
+    }
+
+    /// Wakes the timers if they would sleep beyond the next deadline. To be called wherever the hub may have set one.
+    pub fn watch_deadlines(&self, hub: &Hub) {
+        if hub.next_deadline().is_some_and(|at| at < self.asleep_until.get()) {
+            self.tick.notify_one();
+        }
+    }
+
+    /// Calls `f` with the store, unless it is closed.
+    pub fn with_store<T>(&self, f: impl FnOnce(&Store) -> T) -> Option<T> {
+        self.store.borrow().as_ref().map(f)
+    }
+
+    /// Hands the round's operations to the store, then the page requests, which must see them.
+    pub fn submit(&self, hub: &mut Hub, now: Now) {
+        self.submit_by(hub, now, Store::submit);
+    }
+
+    /// A lone batch is to be committed on this thread, after what can be written before it.
+    pub fn commits_here(&self, hub: &mut Hub, now: Now) -> bool {
+        hub.is_calm(now) && self.with_store(Store::is_quick) == Some(true)
+    }
+
+    /// As [`submit`](Self::submit), and the batch is durable afterwards, if all goes well. The caller must fetch the store's
+    /// events next: nobody is woken for them.
+    pub fn commit_here(&self, hub: &mut Hub, now: Now) {
+        self.with_store(Store::promise_poll);
+        self.submit_by(hub, now, Store::commit_here);
+    }
+
+    fn submit_by(&self, hub: &mut Hub, now: Now, submit: impl FnOnce(&Store, Batch)) {
+        self.with_store(|store| {
+            if let Some(batch) = hub.take_batch(now) {
+                store.set_flooded(hub.broker().is_flooded(now));
+                submit(store, batch);
+            }
+            if hub.take_hurry() {
+                store.hurry();
+            }
+            hub.take_loads().for_each(|request| store.load(request));
+        });
+    }
+
+    /// As [`submit`](Self::submit), once the operations are many.
+    pub fn submit_if_large(&self, hub: &mut Hub, now: Now) {
+        if hub.batch_is_large() {
+            self.submit(hub, now);
+        }
+    }
+
+    /// The store is so far behind that nothing more may be read.
+    #[must_use]
+    pub fn store_is_behind(&self) -> bool {
+        self.store.borrow().as_ref().is_some_and(|store| store.pending_memory() > self.store_queue_bytes_max)
+    }
+
+    /// Has everything done so far written, and waits until it is durable. `false`: the store has not confirmed it in time.
+    pub async fn confirm(&self) -> bool {
+        let asked = self.hub.borrow_mut().broker_mut().write_at_once();
+        self.flush.ring();
+        let waits = async {
+            loop {
+                // A batch of which nothing is left is forgotten by the flusher. The store never hears of it.
+                let (heard, flushed) = (self.room.notified(), self.drained.notified());
+                if self.hub.borrow_mut().broker_mut().is_written(asked) {
+                    return;
+                }
+                tokio::select! {
+                    () = heard => {}
+                    () = flushed => {}
+                }
+            }
+        };
+        tokio::time::timeout(CONFIRM_MAX, waits).await.is_ok()
+    }
+
+    /// Remembers how to write to a connection.
+    pub fn add_peer(&self, id: ConnId, io: PeerIo) {
+        let key = index(id);
+        let mut peers = self.peers.borrow_mut();
+        if peers.len() <= key {
+            peers.resize_with(key + 1, || None);
+        }
+        peers[key] = Some((id, Rc::new(io)));
+    }
+
+    /// How to write to a connection.
+    #[must_use]
+    pub fn peer(&self, id: ConnId) -> Option<Rc<PeerIo>> {
+        match self.peers.borrow().get(index(id)) {
+            Some(Some((owner, io))) if *owner == id => Some(Rc::clone(io)),
+            _ => None,
+        }
+    }
+
+    /// Nothing waits between the connection's outbox and its socket.
+    #[must_use]
+    pub fn layers_are_empty(&self, id: ConnId) -> bool {
+        self.peer(id).is_none_or(|peer| match &*peer {
+            PeerIo::Socket { layers: Some(layers), .. } => !layers.borrow().has_output(),
+            PeerIo::Socket { layers: None, .. } | PeerIo::Port(_) => true,
+        })
+    }
+
+    /// Nothing more is written to a connection.
+    pub fn forget_peer(&self, id: ConnId) {
+        let mut peers = self.peers.borrow_mut();
+        if let Some(place) = peers.get_mut(index(id))
+            && place.as_ref().is_some_and(|(owner, _)| *owner == id)
+        {
+            *place = None;
+        }
+    }
+
+    /// The connection is over: the hub and the socket table forget it.
+    pub fn remove(&self, id: ConnId) {
+        let now = self.now();
+        self.hub.borrow_mut().closed(id, now);
+        if let Some(peer) = self.peer(id)
+            && let PeerIo::Socket { half, blocked, .. } = &*peer
+            && blocked.get()
+        {
+            // A task waits for the peer to take more, which may never happen, and holds the socket.
+            half.shutdown(Shutdown::Both);
+        }
+        self.forget_peer(id);
+        self.flush.ring();
+        self.drained.notify_waiters();
+    }
+
+    /// The store reported a failure.
+    pub fn fail(&self, reason: String) {
+        self.failure.borrow_mut().get_or_insert(reason);
+        self.failing.notify_one();
+    }
+
+    /// Waits for a failure of the store.
+    pub async fn failed(&self) -> String {
+        loop {
+            if let Some(reason) = self.failure.borrow().clone() {
+                return reason;
+            }
+            self.failing.notified().await;
+        }
+    }
+
+    /// Tells every client that the process stops.
+    pub fn shutdown(&self) {
+        let now = self.now();
+        self.hub.borrow_mut().shutdown(now);
+        self.flush.ring();
+    }
+
+    /// No connection is left.
+    #[must_use]
+    pub fn is_quiet(&self) -> bool {
+        self.hub.borrow().connections() == 0
+    }
+
+    /// Closes the store after everything was submitted.
+    ///
+    /// # Errors
+    /// When its last commit fails.
+    pub fn close_store(&self) -> Result<(), StoreError> {
+        let Some(store) = self.store.borrow_mut().take() else { return Ok(()) };
+        self.follow_date(self.clock.now());
+        if let Some(batch) = self.hub.borrow_mut().take_batch(self.clock.now()) {
+            store.submit(batch);
+        }
+        store.close()
+    }
+}
+
+fn index(id: ConnId) -> usize {
+    (id.0 & u64::from(u32::MAX)) as usize
+}

@@ -1,0 +1,284 @@
+//! Reads the configuration again while the broker runs: on SIGHUP, and when the admin interface asks.
+//!
+//! Everything new is read and checked on another thread first; then it is put into force in one turn of the hub. Anything that is
+//! wrong leaves everything as it was. Links that have changed end before and start after that turn.
+
+mod unmatched;
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tidegate_access::Users;
+use tidegate_access::policy::Access;
+use tidegate_admin::routes::reload::{ReloadReport, ReloadRequests};
+use tidegate_bridge::config::LinkConfig;
+use tidegate_model::limits::Limits;
+use tidegate_settings::{Listener, Loaded, Settings, SettingsError};
+use tokio::sync::Notify;
+use tracing::{error, info, warn};
+
+use crate::links;
+use crate::links::tasks::Links;
+use crate::logging::LevelSwitch;
+use crate::reactor::Shell;
+use crate::requests::certificate_expiry::LinkFiles;
+use crate::transport::tls::{Certificates, Renewal};
+
+/// Users that are named in a warning; of the others there is the number.
+const NAMES_MAX: usize = 5;
+/// Time between two looks whether a link that is not in the configuration any more has become idle.
+const IDLE_LINKS_LOOK: Duration = Duration::from_secs(5);
+/// The same while such a link gets what another one gets too.
+const FAREWELL_LOOK: Duration = Duration::from_millis(100);
+
+/// Loads the configuration as the process did when it started.
+pub type Load = Arc<dyn Fn() -> Result<Loaded, SettingsError> + Send + Sync>;
+
+/// What reading again takes.
+pub struct Reload {
+    /// Loads the configuration.
+    pub load: Load,
+    /// Changes what is logged.
+    pub log: LevelSwitch,
+}
+
+/// The task that reads again.
+pub struct Reloader {
+    /// What it takes.
+    pub reload: Reload,
+    /// Who asks for it.
+    pub requests: ReloadRequests,
+    /// SIGHUP arrived.
+    pub hangups: Rc<Notify>,
+    /// Those of the listeners.
+    pub certificates: Certificates,
+    /// Those of the links.
+    pub link_files: LinkFiles,
+    /// What the process was started with.
+    pub started_with: Settings,
+    /// The running links.
+    pub links: Links,
+    /// As they were started.
+    pub running: RefCell<Vec<LinkConfig>>,
+}
+
+impl Reloader {
+    /// Reads again whenever it is asked to, for ever.
+    pub async fn serve(mut self, shell: Rc<Shell>) {
+        loop {
+            let (has_leftovers, pause) = (self.has_leftovers(), self.look_pause());
+            tokio::select! {
+                request = self.requests.recv() => {
+                    let Some(answer) = request else { return };
+                    // The asker may have given up; what was done is in the log.
+                    let _ = answer.send(self.run(&shell).await);
+                }
+                () = self.hangups.notified() => {
+                    let _logged = self.run(&shell).await;
+                }
+                () = tokio::time::sleep(pause), if has_leftovers => {
+                    self.end_idle_links(&shell).await;
+                }
+            }
+        }
+    }
+
+    /// Links run for central brokers that are not in the configuration any more.
+    fn has_leftovers(&self) -> bool {
+        self.running.borrow().iter().any(LinkConfig::is_over)
+    }
+
+    fn look_pause(&self) -> Duration {
+        let is_waiting = |link: &LinkConfig| link.says_farewell() && !link.is_quiet();
+        if self.running.borrow().iter().any(is_waiting) { FAREWELL_LOOK } else { IDLE_LINKS_LOOK }
+    }
+
+    /// Ends those for which nothing waits any more.
+    async fn end_idle_links(&self, shell: &Rc<Shell>) {
+        if links::quieten(&self.links, &mut self.running.borrow_mut()) {
+            return;
+        }
+        let is_at_home = |name: &str| self.links.has_taken_all(name);
+        if !links::has_idle(shell.hub.borrow().broker(), &self.running.borrow(), is_at_home) {
+            return;
+        }
+        let old = self.running.take();
+        let (_, _, running) = links::change(shell, &self.links, &old, &links::configured(&old)).await;
+        self.running.replace(running);
+    }
+
+    async fn run(&self, shell: &Rc<Shell>) -> Result<ReloadReport, String> {
+        let done = self.try_run(shell).await;
+        match &done {
+            Ok(report) => {
+                let restart = report.needs_restart.join(", ");
+                info!(
+                    users = report.users,
+                    rules = report.rules,
+                    needs_restart = restart,
+                    "configuration read again"
+                );
+                report.warnings.iter().for_each(|warning| warn!("{warning}"));
+                report.unmatched.iter().for_each(|unmatched| warn!("{unmatched}"));
+            }
+            Err(error) => error!(%error, "the configuration was not read again: the old one stays in force"),
+        }
+        done
+    }
+
+    async fn try_run(&self, shell: &Rc<Shell>) -> Result<ReloadReport, String> {
+        let load = Arc::clone(&self.reload.load);
+        let certificates = self.certificates.clone();
+        let old = shell.hub.borrow().staff();
+        let read = move || -> Result<(Loaded, Access, Renewal), String> {
+            let loaded = load().map_err(|error| error.to_string())?;
+            let access = loaded.settings.read_access_again(&old).map_err(|error| error.to_string())?;
+            Ok((loaded, access, certificates.read()?))
+        };
+        let read = tokio::task::spawn_blocking(read).await.map_err(|error| error.to_string())?;
+        let (loaded, mut access, renewal) = read?;
+        let settings = &loaded.settings;
+        let level = self.reload.log.prepare(&settings.log.level).map_err(|error| error.to_string())?;
+        access.anonymous = self.anonymous(settings);
+        let mut report = ReloadReport {
+            users: access.policy.users.as_ref().map(|users| users.len() as u64),
+            rules: access.rules.rules.as_ref().map(|rules| rules.len() as u64),
+            log_level: level.as_str().to_owned(),
+            needs_restart: self.needs_restart(settings),
+            bridges: Vec::new(),
+            waiting: Vec::new(),
+            unmatched: Vec::new(),
+            warnings: [
+                loaded.warnings.clone(),
+                settings.access.exposed_files(),
+                settings.access.empty_files(&access),
+                self.waiting(settings),
+                losses(shell.hub.borrow().users().as_deref(), access.policy.users.as_deref()),
+            ]
+            .concat(),
+        };
+        // Nothing fails from here on.
+        self.reload.log.set(level);
+        renewal.put_into_force();
+        let now = shell.now();
+        shell.hub.borrow_mut().set_access(access, now);
+        shell.logins.notify_one();
+        shell.flush.ring();
+        let old = self.running.take();
+        let (bridges, waiting, running) = links::change(shell, &self.links, &old, &settings.bridges).await;
+        self.running.replace(running);
+        self.link_files.note(&settings.bridges);
+        (report.bridges, report.waiting) = (bridges, waiting);
+        report.unmatched = unmatched::counted(shell).await;
+        Ok(report)
+    }
+
+    /// For each listener that is open, whether it takes anonymous clients now.
+    fn anonymous(&self, new: &Settings) -> Vec<bool> {
+        let open = self.started_with.listeners.iter();
+        open.map(|open| {
+            let same = new.listeners.iter().find(|listener| listener.endpoint == open.endpoint);
+            same.unwrap_or(open).anonymous
+        })
+        .collect()
+    }
+
+    /// Listeners that wait for the next start: a sentence for each.
+    fn waiting(&self, new: &Settings) -> Vec<String> {
+        let old = &self.started_with;
+        let listeners = |settings: &Settings| -> Vec<_> {
+            let listeners = settings.listeners.iter().cloned();
+            listeners
+                .map(|listener| (listener.url.clone(), Listener { anonymous: true, ..listener }))
+                .collect()
+        };
+        compared("listener", &listeners(old), &listeners(new))
+    }
+
+    /// Sections that have changed and are read at start alone.
+    fn needs_restart(&self, new: &Settings) -> Vec<String> {
+        let old = &self.started_with;
+        let open = |settings: &Settings| -> Vec<_> {
+            let listeners = settings.listeners.iter().cloned();
+            listeners.map(|listener| Listener { anonymous: true, ..listener }).collect()
+        };
+        let place = |settings: &Settings| (settings.data_dir.clone(), settings.store_path.clone());
+        let (before, now) = (&old.limits, &new.limits);
+        let sections = [
+            ("listener", open(old) != open(new)),
+            ("store", place(old) != place(new) || of_store(before) != of_store(now)),
+            ("durability", before.hold_millis != now.hold_millis),
+            ("topic_rule", before.topic_rules != now.topic_rules),
+            ("backlog", before.backlogs != now.backlogs),
+            ("queue", before.queue != now.queue),
+            ("queue_rule", before.queue_rules != now.queue_rules),
+            ("queue_def", before.queue_defs != now.queue_defs),
+            ("limits", without_sections(before) != without_sections(now)),
+            ("admin", old.admin != new.admin),
+            ("log.format", old.log.format != new.log.format),
+        ];
+        sections.into_iter().filter(|(_, changed)| *changed).map(|(name, _)| name.to_owned()).collect()
+    }
+}
+
+/// What `[store]` says beside the place of the store.
+fn of_store(limits: &Limits) -> (u64, u64, Option<u64>, u64, u32, bool) {
+    let Limits { ring_bytes, store_cache_bytes, disk_bytes_max, disk_reserve_bytes, .. } = *limits;
+    let (linger, give_way) = (limits.store_linger_millis, limits.stalled_sessions_give_way);
+    (ring_bytes, store_cache_bytes, disk_bytes_max, disk_reserve_bytes, linger, give_way)
+}
+
+/// What `[limits]` itself says. How much a password takes is part of what is read again.
+fn without_sections(limits: &Limits) -> Limits {
+    let plain = Limits::default();
+    Limits {
+        queue: plain.queue,
+        queue_rules: plain.queue_rules,
+        queue_defs: plain.queue_defs,
+        topic_rules: plain.topic_rules,
+        backlogs: plain.backlogs,
+        ring_bytes: plain.ring_bytes,
+        store_cache_bytes: plain.store_cache_bytes,
+        disk_bytes_max: plain.disk_bytes_max,
+        disk_reserve_bytes: plain.disk_reserve_bytes,
+        stalled_sessions_give_way: plain.stalled_sessions_give_way,
+        store_linger_millis: plain.store_linger_millis,
+        hold_millis: plain.hold_millis,
+        hash_memory_bytes_max: plain.hash_memory_bytes_max,
+        ..limits.clone()
+    }
+}
+
+/// Which of the named things are new, gone or changed.
+fn compared<T: PartialEq>(kind: &str, old: &[(String, T)], new: &[(String, T)]) -> Vec<String> {
+    fn find<'a, T>(list: &'a [(String, T)], name: &str) -> Option<&'a T> {
+        list.iter().find(|(known, _)| known == name).map(|(_, what)| what)
+    }
+    let gone = old.iter().filter(|(name, _)| find(new, name).is_none());
+    let gone = gone.map(|(name, _)| {
+        format!("{kind} {name} is gone from the configuration, and goes on until the next start")
+    });
+    let others = new.iter().filter_map(|(name, what)| match find(old, name) {
+        None => Some(format!("{kind} {name} is new, and comes with the next start")),
+        Some(before) if before != what => {
+            Some(format!("{kind} {name} has changed, and is as before until the next start"))
+        }
+        Some(_) => None,
+    });
+    gone.chain(others).collect()
+}
+
+/// What users lose with the new password file: a slip of the pen must not shut anybody out unnoticed.
+fn losses(old: Option<&Users>, new: Option<&Users>) -> Vec<String> {
+    let Some(old) = old else { return Vec::new() };
+    let (gone, scram) = old.lost_with(new);
+    let told = |users: &[&str], what: &str| {
+        let shown = users[..users.len().min(NAMES_MAX)].join(", ");
+        let more = if users.len() > NAMES_MAX { ", ..." } else { "" };
+        (!users.is_empty()).then(|| format!("{what} {} of the users there were: {shown}{more}", users.len()))
+    };
+    let gone = told(&gone, "the password file no longer has");
+    gone.into_iter().chain(told(&scram, "SCRAM no longer works for")).collect()
+}

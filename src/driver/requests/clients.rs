@@ -1,0 +1,191 @@
+//! Says what is known of single clients, and ends the sessions of those that will not come back.
+
+use std::rc::Rc;
+
+use tidegate_admin::report::refused::Refused;
+use tidegate_admin::routes::clients::{
+    Answer, CLIENTS_LISTED_MAX, Client, Declined, Framed, Known, Question, Reply, SentTo, Sort, Subscription,
+    Wish,
+};
+use tidegate_broker::{Broker, SessionStatus};
+use tidegate_model::api::SessionExpiry;
+use tidegate_model::refusals::Entry;
+use tidegate_model::time::{Now, Wall};
+use tidegate_net::hub::Hub;
+use tidegate_net::origin::{Origin, PeerAddress};
+
+use crate::reactor::Shell;
+
+/// Answers one question; the answer to an act comes when that is durable.
+pub fn answer(shell: &Rc<Shell>, question: Question, reply: Reply) {
+    let now = shell.now();
+    shell.hub.borrow().look_at_senders(now.mono);
+    let result = match question {
+        Question::Refused => Ok(Answer::Refused(refused(&shell.hub.borrow(), |_| true))),
+        Question::Clients(wish) => Ok(Answer::Clients(clients(&shell.hub.borrow(), &wish, now))),
+        Question::Client(name) => Ok(Answer::Client(Box::new(known(&shell.hub.borrow(), &name, now)))),
+        Question::Disconnect(name) => {
+            disconnect(&mut shell.hub.borrow_mut(), &name, now).inspect(|_| shell.flush.ring())
+        }
+        Question::End(name, seen) => {
+            return drop(tokio::task::spawn_local(end(Rc::clone(shell), name, seen, reply)));
+        }
+    };
+    // The asker may have given up.
+    let _ = reply.send(result.map(|answer| framed(shell, answer, now)));
+}
+
+fn framed(shell: &Shell, answer: Answer, now: Now) -> Framed {
+    Framed { api: 1, now: shell.calendar().date(now.wall).0, answer }
+}
+
+/// Those who were turned away, the latest first.
+pub fn refused(hub: &Hub, wanted: impl Fn(&Entry) -> bool) -> Vec<Refused> {
+    let entries = hub.refusals().entries().into_iter().filter(|entry| wanted(entry));
+    entries
+        .map(|entry| Refused {
+            cause: entry.cause.code().to_owned(),
+            client: entry.client.to_string(),
+            user: entry.user.to_string(),
+            address: entry.address.map(|address| address.to_string()),
+            detail: entry.detail(),
+            first: hub.broker().calendar().date(entry.first).0,
+            last: hub.broker().calendar().date(entry.last).0,
+            count: entry.count,
+            text: entry.text(),
+            hint: entry.hint(),
+        })
+        .collect()
+}
+
+fn clients(hub: &Hub, wish: &Wish, now: Now) -> Vec<Client> {
+    let all = hub.broker().sessions();
+    let is_meant = |session: &SessionStatus<'_>| {
+        let from = || address(hub.origin(session.conn?)?);
+        let from = if wish.find.is_empty() { None } else { from() };
+        wish.means(&[Some(session.client_id), session.user, from.as_deref()])
+    };
+    let mut sessions: Vec<SessionStatus<'_>> = all.filter(is_meant).collect();
+    let place = |session: &SessionStatus<'_>| {
+        let sent = session.conn.and_then(|conn| hub.sent_by(conn));
+        match wish.sort {
+            Sort::Waiting => u64::MAX - session.queued_bytes,
+            // A thousandth of a message is enough to tell two apart.
+            Sort::PerS => u64::MAX - (sent.unwrap_or_default().per_s * 1000.0) as u64,
+            Sort::Last => sent
+                .map_or_else(|| now.wall.millis_since(session.disconnected), |sent| sent.silent_millis(now)),
+            Sort::Name => 0,
+        }
+    };
+    sessions.sort_by_cached_key(|session| (place(session), session.client_id));
+    let most = wish.limit.unwrap_or(CLIENTS_LISTED_MAX).min(CLIENTS_LISTED_MAX);
+    sessions.iter().take(most).map(|session| client(hub, session, now)).collect()
+}
+
+fn client(hub: &Hub, session: &SessionStatus<'_>, now: Now) -> Client {
+    let origin = session.conn.and_then(|conn| hub.origin(conn));
+    let sent = session.conn.and_then(|conn| hub.sent_by(conn)).unwrap_or_default();
+    Client {
+        client: session.client_id.to_owned(),
+        connected: session.conn.is_some(),
+        address: origin.and_then(address),
+        protocol: session.conn.and_then(|conn| hub.protocol(conn)).map(|protocol| protocol.to_string()),
+        user: session.user.map(str::to_owned),
+        link: session.internal,
+        away_since: (session.conn.is_none() && session.disconnected > Wall(0))
+            .then_some(hub.broker().calendar().date(session.disconnected).0),
+        kept: session.durable,
+        kept_s: match session.expiry {
+            SessionExpiry::Never => None,
+            SessionExpiry::After(seconds) => Some(seconds.into()),
+            SessionExpiry::WithConnection => Some(0),
+        },
+        waiting: session.queued,
+        waiting_bytes: session.queued_bytes,
+        oldest_ms: session.waiting_since.map(|since| hub.broker().calendar().age_millis(since, now.wall)),
+        under_way: session.inflight.into(),
+        subscriptions: session.subscriptions as u64,
+        per_s: sent.per_s.into(),
+        bytes_per_s: sent.bytes_per_s.into(),
+        gets_per_s: sent.given_per_s.into(),
+        last_ms: session.conn.map(|_| sent.silent_millis(now)),
+    }
+}
+
+/// Where a connection comes from; `None`: this machine.
+pub fn address(origin: &Origin) -> Option<String> {
+    match origin.peer {
+        PeerAddress::Ip(address) => Some(address.ip().to_canonical().to_string()),
+        PeerAddress::Local => None,
+    }
+}
+
+fn known(hub: &Hub, name: &str, now: Now) -> Known {
+    let broker = hub.broker();
+    let session = broker.session(name);
+    let shown = Entry::shown_client(name);
+    let refused = refused(hub, |entry| entry.client == shown || (*entry.user == *name && !name.is_empty()));
+    let user = session.as_ref().and_then(|session| session.user);
+    let user = user.or_else(|| refused.iter().map(|refused| &*refused.user).find(|user| !user.is_empty()));
+    let rules = broker.rules_about(name, user);
+    let subscriptions = broker
+        .subscriptions_of(name)
+        .map(|(filter, qos)| Subscription { filter: filter.to_owned(), qos: qos as u8 });
+    let topics = broker.topics_of(name).into_iter();
+    let topics = topics.map(|sent| SentTo {
+        topic: sent.topic.into(),
+        count: sent.count.into(),
+        last: hub.broker().calendar().date(sent.last).0,
+    });
+    Known {
+        topics: topics.collect(),
+        client: session.map(|session| client(hub, &session, now)),
+        subscriptions: subscriptions.collect(),
+        allowed_by_default: rules.as_ref().is_none_or(|(_, default)| *default),
+        rules: rules.map(|(rules, _)| rules),
+        refused,
+    }
+}
+
+/// Ends the connection of a client; its session stays.
+fn disconnect(hub: &mut Hub, name: &str, now: Now) -> Result<Answer, Declined> {
+    let is_over = hub.broker().connection_of(name).is_some_and(|conn| hub.disconnect(conn, now));
+    if is_over {
+        Ok(Answer::Disconnected(true))
+    } else {
+        Err(Declined::Unknown(format!("\"{name}\" is not connected")))
+    }
+}
+
+async fn end(shell: Rc<Shell>, name: String, seen: Option<u64>, reply: Reply) {
+    let now = shell.now();
+    let mut ended = {
+        let mut hub = shell.hub.borrow_mut();
+        let ended = end_session(hub.broker_mut(), &name, seen, now);
+        hub.finish_turn(now);
+        ended
+    };
+    if ended.is_ok() && !shell.confirm().await {
+        ended = Err(Declined::Conflict("the store has not confirmed it yet".to_owned()));
+    }
+    let _ = reply.send(ended.map(|messages| framed(&shell, Answer::Ended(messages), now)));
+}
+
+/// Ends the session of a client that is away; says how many messages go with it.
+fn end_session(broker: &mut Broker, name: &str, seen: Option<u64>, now: Now) -> Result<u64, Declined> {
+    let unknown = || Declined::Unknown(format!("there is no session \"{name}\""));
+    let session = broker.session(name).ok_or_else(unknown)?;
+    let messages = session.queued;
+    if session.internal {
+        let what = "it belongs to a link of this gateway: take the link out of the configuration instead";
+        return Err(Declined::Conflict(what.to_owned()));
+    }
+    if session.conn.is_some() {
+        let what = "the client is connected, so nothing is left behind: switch it off first";
+        return Err(Declined::Conflict(what.to_owned()));
+    }
+    if seen.is_some_and(|seen| messages > seen) {
+        return Err(Declined::Conflict(format!("{messages} messages wait for it by now: look again")));
+    }
+    if broker.delete_session(name, now) { Ok(messages) } else { Err(unknown()) }
+}

@@ -1,0 +1,213 @@
+//! Tells the log how full the disk is and who fills it. Who gives way is the broker's to decide.
+
+use std::cmp::Reverse;
+use std::rc::Rc;
+use std::time::Duration;
+
+use tidegate_admin::report::overview::StalledSession;
+use tidegate_admin::report::table::bytes;
+use tidegate_broker::{Broker, FILLING_PERCENT, QueueStatus, SCARCE_PERCENT};
+use tidegate_model::refusals::text::{owner, plain, word};
+use tidegate_model::storage::Room;
+use tidegate_model::text::messages;
+use tracing::{info, warn};
+
+use crate::reactor::Shell;
+
+/// So far below a mark the disk must be before the mark counts as left.
+const SLACK_PERCENT: u8 = 3;
+/// Queues that a warning names.
+const NAMED_MAX: usize = 3;
+/// Bytes of a name in a warning.
+const NAME_BYTES_MAX: usize = 48;
+/// Time between two looks.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// How full it is, as last told.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Level {
+    /// There is room.
+    #[default]
+    Well,
+    /// Above [`FILLING_PERCENT`].
+    Filling,
+    /// Above [`SCARCE_PERCENT`].
+    Scarce,
+    /// Only the reserve is left, if that.
+    Full,
+}
+
+impl Level {
+    /// The level that follows this one when the disk is so full.
+    #[must_use]
+    pub fn next(self, percent: u8) -> Self {
+        let is_above =
+            |mark: u8, level: Self| percent >= if self >= level { mark - SLACK_PERCENT } else { mark };
+        match () {
+            () if percent >= 100 => Self::Full,
+            () if is_above(SCARCE_PERCENT, Self::Scarce) => Self::Scarce,
+            () if is_above(FILLING_PERCENT, Self::Filling) => Self::Filling,
+            () => Self::Well,
+        }
+    }
+}
+
+/// Looks for ever.
+pub async fn watch(shell: Rc<Shell>) {
+    let (mut level, mut told, mut stalled) = (Level::Well, Level::Well, Vec::new());
+    loop {
+        tokio::time::sleep(LOOK_EVERY).await;
+        let hub = shell.hub.borrow();
+        let broker = hub.broker();
+        let Some(room) = broker.room() else { continue };
+        level = if broker.is_full() { Level::Full } else { level.next(room.percent()) };
+        if is_news(told, level) {
+            // A small disk passes several marks between two looks.
+            let passed =
+                [Level::Filling, Level::Scarce].into_iter().filter(|mark| told < *mark && *mark < level);
+            passed.chain([level]).for_each(|now| tell(broker, &room, told, now));
+            told = level;
+        }
+        stalled = tell_stalled(&stalled, stalled_sessions(broker));
+    }
+}
+
+/// The sessions that fill a disk, the largest first.
+#[must_use]
+pub fn stalled_sessions(broker: &Broker) -> Vec<StalledSession> {
+    let gives_way = broker.limits().stalled_sessions_give_way;
+    let of_one = |queue: QueueStatus<'_>| StalledSession {
+        name: owner(queue.name, NAME_BYTES_MAX),
+        word: (!queue.name.starts_with('$')).then(|| as_word(queue.name)),
+        is_connected: queue.connected,
+        waiting: queue.messages,
+        missed: gives_way.then_some(queue.counters.dropped_new),
+    };
+    largest_of(broker.stalled_sessions()).into_iter().map(of_one).collect()
+}
+
+fn tell_stalled(before: &[StalledSession], now: Vec<StalledSession>) -> Vec<StalledSession> {
+    let is_in =
+        |list: &[StalledSession], one: &StalledSession| list.iter().any(|other| other.name == one.name);
+    for problem in now.iter().filter(|one| !is_in(before, one)).map(StalledSession::problem) {
+        warn!("{} {}", problem.text, problem.hint);
+    }
+    for one in before.iter().filter(|one| now.len() < NAMED_MAX && !is_in(&now, one)) {
+        if let Some(missed) = one.missed {
+            info!("{} no longer gives way; it has missed at least {}", one.name, messages(missed));
+        }
+    }
+    now
+}
+
+/// A full store tries again and again whether there is room, and is not full meanwhile: that is no news.
+fn is_news(told: Level, now: Level) -> bool {
+    now > told || now < told.min(Level::Scarce)
+}
+
+fn tell(broker: &Broker, room: &Room, before: Level, now: Level) {
+    let (percent, used, total) = (room.percent(), bytes(room.used), bytes(room.total));
+    if now < before {
+        return info!(
+            "the disk has room again: {percent} % of what messages may take is in use, {used} of {total}"
+        );
+    }
+    let owners = largest(broker);
+    let remedy = remedy(broker);
+    match now {
+        Level::Full => warn!(
+            "the disk is full: new messages are refused, or dropped where a rule says so, unless their consumers keep up. The most waits \
+             for {owners}. {remedy}"
+        ),
+        Level::Scarce => warn!(
+            "the disk is nearly full: {percent} % of what messages may take is in use, {used} of {total}. The rest is for \
+             bridges and for consumers that acknowledge their messages. The most waits for {owners}. {remedy}"
+        ),
+        _ => warn!(
+            "the disk is filling: {percent} % of what messages may take is in use, {used} of {total}. The most waits for {owners}. \
+             {remedy}"
+        ),
+    }
+}
+
+/// Those for whom the most bytes wait.
+#[must_use]
+pub fn largest(broker: &Broker) -> String {
+    let names: Vec<String> = largest_queues(broker)
+        .iter()
+        .map(|queue| {
+            format!(
+                "{} ({}, {})",
+                owner(queue.name, NAME_BYTES_MAX),
+                bytes(queue.bytes),
+                messages(queue.messages)
+            )
+        })
+        .collect();
+    if names.is_empty() {
+        "nobody: it is retained messages and what was deleted lately".to_owned()
+    } else {
+        names.join(", ")
+    }
+}
+
+/// Those on a disk, the scratch file included.
+fn largest_queues(broker: &Broker) -> Vec<QueueStatus<'_>> {
+    largest_of(broker.queues().filter(|queue| queue.id.is_some() && queue.messages > 0))
+}
+
+fn largest_of<'a>(queues: impl Iterator<Item = QueueStatus<'a>>) -> Vec<QueueStatus<'a>> {
+    let mut queues: Vec<QueueStatus<'a>> = queues.collect();
+    queues.sort_by_key(|queue| (Reverse(queue.bytes), queue.name));
+    queues.truncate(NAMED_MAX);
+    queues
+}
+
+fn as_word(client: &str) -> String {
+    let mut name = String::new();
+    word(&plain(client, NAME_BYTES_MAX), "CLIENT", &mut name);
+    name
+}
+
+/// What to do about it: the largest queue whose client is away is most likely forgotten.
+fn remedy(broker: &Broker) -> String {
+    let queues = largest_queues(broker);
+    let forgotten = queues.iter().find(|queue| !queue.connected && !queue.name.starts_with('$'));
+    match forgotten {
+        Some(queue) => {
+            let name = as_word(queue.name);
+            format!(
+                "If {} does not come back: tidegate session end {name}",
+                owner(queue.name, NAME_BYTES_MAX)
+            )
+        }
+        None => "See all of them: tidegate session list".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_level_is_left_only_clearly_below_its_mark() {
+        let levels: Vec<Level> = [79, 80, 78, 95, 93, 91, 76]
+            .into_iter()
+            .scan(Level::Well, |level, percent| {
+                *level = level.next(percent);
+                Some(*level)
+            })
+            .collect();
+        use Level::{Filling, Scarce, Well};
+        assert_eq!(levels, [Well, Filling, Filling, Scarce, Scarce, Filling, Well]);
+    }
+
+    #[test]
+    fn a_disk_that_stays_full_is_told_once() {
+        use Level::{Filling, Full, Scarce, Well};
+        let mut told = Well;
+        let levels = [Filling, Full, Scarce, Full, Scarce, Full, Filling, Scarce, Well];
+        let news = levels.map(|now| is_news(told, now).then(|| told = now).is_some());
+        assert_eq!(news, [true, true, false, false, false, false, true, true, true]);
+    }
+}

@@ -1,0 +1,199 @@
+//! Gathers what the overview has to know beside the status, and keeps what it remembers.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tidegate_admin::report::overview::{
+    self, CertificateEnd, Crowding, Facts, Overview, RECENT_MILLIS, Row, SENDERS_SHOWN_MAX, Sender, Silence,
+    Silent, TurnedAway, Watch,
+};
+use tidegate_admin::report::status::{Health, Status};
+use tidegate_bridge::status::LinkStatus;
+use tidegate_broker::Broker;
+use tidegate_model::limits::DEAD_LETTERS;
+use tidegate_model::link::LINK_PREFIX;
+use tidegate_model::refusals::ENTRIES_MAX;
+use tidegate_model::time::Mono;
+use tidegate_model::topic::QUEUE_PREFIX;
+use tidegate_net::hub::Hub;
+use tidegate_settings::Settings;
+
+use super::{clients, disk};
+
+/// See the module's text.
+#[derive(Debug)]
+pub struct Observer {
+    watch: RefCell<Watch>,
+    silence: RefCell<Silence>,
+    /// How long a regular device may be silent, in seconds; `None`: for ever.
+    silent_after_s: Option<u32>,
+    certificates: RefCell<Vec<CertificateEnd>>,
+    gateway: String,
+    title: String,
+    dead_letters: Vec<Box<str>>,
+}
+
+impl Observer {
+    /// For a process that has just started.
+    pub fn new(settings: &Settings) -> Self {
+        let of_links = settings.bridges.first().map(|link| link.via_id().to_owned());
+        let host = || rustix::system::uname().nodename().to_string_lossy().into_owned();
+        let defined = settings.limits.queue_defs.iter().filter_map(|queue| queue.dead_letter.clone());
+        let mut dead_letters: Vec<Box<str>> = defined.chain([DEAD_LETTERS.into()]).collect();
+        dead_letters.sort_unstable();
+        dead_letters.dedup();
+        Self {
+            watch: RefCell::default(),
+            silence: RefCell::default(),
+            silent_after_s: settings.admin.silent_after.map(|after| after.as_secs() as u32),
+            certificates: RefCell::default(),
+            title: settings.admin.name.clone(),
+            gateway: of_links.filter(|name| !name.is_empty()).unwrap_or_else(host),
+            dead_letters,
+        }
+    }
+
+    /// What `/health` says of a status.
+    pub fn health(&self, status: &Status, hub: &Hub, links: &[Arc<LinkStatus>]) -> Health {
+        let facts = self.facts(status, hub, links);
+        let mut watch = self.watch.borrow_mut();
+        watch.look(status);
+        overview::health(&overview::problems(status, &facts, &mut watch))
+    }
+
+    /// The overview of a status.
+    pub fn overview(&self, status: &Status, hub: &Hub, links: &[Arc<LinkStatus>]) -> Overview {
+        let facts = self.facts(status, hub, links);
+        let mut watch = self.watch.borrow_mut();
+        watch.look(status);
+        Overview::new(status, &facts, &mut watch)
+    }
+
+    /// What earlier processes have stored belongs to the history. `now` is in milliseconds since 1970.
+    pub fn remember(&self, stored: &[Row], now: u64) {
+        self.watch.replace(Watch::new(stored, now));
+    }
+
+    /// Adds a sample to the history; gives the rows that are due.
+    pub fn note_minute(&self, status: &Status) -> Vec<Row> {
+        let mut watch = self.watch.borrow_mut();
+        watch.note_minute(status);
+        watch.take_rows(status)
+    }
+
+    /// Takes notice of the bridges between two minutes; gives the rows that are due.
+    pub fn sample(&self, status: &Status) -> Vec<Row> {
+        let mut watch = self.watch.borrow_mut();
+        watch.sample(status);
+        watch.take_rows(status)
+    }
+
+    fn facts(&self, status: &Status, hub: &Hub, links: &[Arc<LinkStatus>]) -> Facts {
+        hub.look_at_senders(Mono(status.uptime_ms * 1000));
+        let broker = hub.broker();
+        let own = links.iter().map(|link| format!("{LINK_PREFIX}{}", link.snapshot().name));
+        let sessions = own.flat_map(|link| broker.queues_of_link(&link));
+        let attached = sessions.filter(|session| session.conn.is_some()).count() as u64;
+        let short_lived = links.iter().map(|link| link.snapshot()).filter(|link| link.alarm);
+        let filters: Vec<&str> =
+            status.bridges.iter().flat_map(|bridge| &bridge.filters).map(String::as_str).collect();
+        let refused = refused(hub, status.started_wall + status.uptime_ms);
+        Facts {
+            refused_more: refused.len() >= ENTRIES_MAX,
+            refused,
+            busiest_unforwarded: broker.busiest_topic_outside(&filters),
+            gateway: self.gateway.clone(),
+            title: self.title.clone(),
+            clock: clock(broker),
+            devices: status.sessions.connected.saturating_sub(attached),
+            crowding: crowding(broker),
+            stalled: disk::stalled_sessions(broker),
+            prepared_since: broker
+                .prepared_transactions()
+                .map(|prepared| broker.calendar().date(prepared.since).0)
+                .min(),
+            dead_letters: self.dead_letters(broker),
+            short_lived: short_lived.map(|link| link.name).collect(),
+            senders: senders(hub),
+            cpu_ms: cpu_millis(),
+            silent: self.silent((status.uptime_ms / 1000) as u32),
+            certificates: self.certificates.borrow().clone(),
+        }
+    }
+
+    fn silent(&self, now_s: u32) -> Vec<Silent> {
+        self.silent_after_s.map_or_else(Vec::new, |after| self.silence.borrow().silent(after, now_s))
+    }
+
+    /// These clients were heard since the last time.
+    pub fn note_heard(&self, clients: Vec<(Box<str>, u32)>, now_s: u32) {
+        if self.silent_after_s.is_some() {
+            self.silence.borrow_mut().heard(clients, now_s);
+        }
+    }
+
+    /// When certificates end.
+    pub fn note_certificates(&self, ends: Vec<CertificateEnd>) {
+        self.certificates.replace(ends);
+    }
+
+    fn dead_letters(&self, broker: &Broker) -> Vec<(Box<str>, u64)> {
+        let named = broker
+            .queues()
+            .filter_map(|queue| Some((queue.name.strip_prefix(QUEUE_PREFIX)?, queue.messages)));
+        let dead = named.filter(|(name, _)| self.dead_letters.iter().any(|dead| **dead == **name));
+        dead.map(|(name, messages)| (name.into(), messages)).collect()
+    }
+}
+
+fn senders(hub: &Hub) -> Vec<Sender> {
+    let top = hub.top_senders(SENDERS_SHOWN_MAX).into_iter();
+    let named = top.filter_map(|(conn, sent)| Some((conn, hub.broker().client_id(conn)?, sent)));
+    named
+        .map(|(conn, client, sent)| Sender {
+            client: client.to_string(),
+            address: hub.origin(conn).and_then(clients::address),
+            per_s: tenth(sent.per_s),
+            bytes_per_s: tenth(sent.bytes_per_s),
+        })
+        .collect()
+}
+
+/// More digits would only be noise.
+fn tenth(rate: f32) -> f64 {
+    (f64::from(rate) * 10.0).round() / 10.0
+}
+
+fn refused(hub: &Hub, now: u64) -> Vec<TurnedAway> {
+    let calendar = hub.broker().calendar();
+    let recent =
+        clients::refused(hub, |entry| now.saturating_sub(calendar.date(entry.last).0) < RECENT_MILLIS);
+    let is_here = |client: &str| !client.is_empty() && hub.broker().connection_of(client).is_some();
+    recent.into_iter().map(|refused| TurnedAway { is_here: is_here(&refused.client), refused }).collect()
+}
+
+/// The disk is filling: how far, and for whom the most waits.
+fn crowding(broker: &Broker) -> Option<Crowding> {
+    let percent = if broker.is_full() { 100 } else { broker.room()?.percent() };
+    let level = disk::Level::Well.next(percent);
+    let refuses = level >= disk::Level::Scarce;
+    (level > disk::Level::Well).then(|| Crowding {
+        percent: percent.into(),
+        refuses,
+        owners: disk::largest(broker),
+    })
+}
+
+/// Processor time of this process so far.
+fn cpu_millis() -> u64 {
+    let time = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
+    Duration::try_from(time).map_or(0, |time| time.as_millis() as u64)
+}
+
+fn clock(broker: &Broker) -> Option<String> {
+    if !broker.calendar().is_set() {
+        return Some("unset".to_owned());
+    }
+    tidegate_files::system_clock::is_synchronized().then(|| "ntp".to_owned())
+}

@@ -1,0 +1,64 @@
+//! Publishes what an operator has written. It goes the way of any client's message, as that of a client which is there for it alone.
+
+use std::rc::Rc;
+
+use tidegate_admin::routes::messages::{Draft, PublishReply};
+use tidegate_bridge::io::port::{Port, port};
+use tidegate_broker::Broker;
+use tidegate_model::api::{
+    ClientCommand, ClientEvent, ConnectRequest, PublishOutcome, PublishRequest, ReplyTag, SessionExpiry,
+};
+use tidegate_model::message::{Message, MessageHead, Qos};
+
+use crate::reactor::{PeerIo, Shell};
+
+/// Publishes the message and says what became of it, when it is as safe as the gateway makes it. Ends when nobody waits for the answer.
+pub(super) async fn publish(shell: Rc<Shell>, draft: Draft, mut reply: PublishReply) {
+    let outcome = tokio::select! {
+        outcome = published(&shell, &draft) => outcome,
+        () = reply.closed() => return,
+    };
+    // The asker may have given up just now.
+    let _ = reply.send(outcome);
+}
+
+async fn published(shell: &Rc<Shell>, draft: &Draft) -> Option<PublishOutcome> {
+    let mut port = attach(shell);
+    let hello = ConnectRequest {
+        client_id: free_name(shell.hub.borrow().broker()).into(),
+        clean_start: true,
+        expiry: SessionExpiry::WithConnection,
+        receive_max: 1,
+        will: None,
+        // Who may publish what was decided before.
+        internal: true,
+    };
+    port.commands.send(ClientCommand::Connect(Box::new(hello))).await.ok()?;
+    let ClientEvent::Connected(_) = port.events.recv().await? else { return None };
+    let head = MessageHead {
+        qos: Qos::AtLeastOnce,
+        retain: draft.retain,
+        published: shell.now().wall,
+        ..MessageHead::default()
+    };
+    let message = Message::new(&draft.topic, draft.text.as_bytes(), head);
+    port.commands.send(ClientCommand::Publish(PublishRequest { tag: ReplyTag(1), message })).await.ok()?;
+    match port.events.recv().await? {
+        ClientEvent::Published { outcome, .. } => Some(outcome),
+        _ => None,
+    }
+}
+
+fn attach(shell: &Rc<Shell>) -> Port {
+    let (port, peer) = port(1);
+    let id = shell.hub.borrow_mut().open_port();
+    shell.add_peer(id, PeerIo::Port(peer.events));
+    tokio::task::spawn_local(super::run(Rc::clone(shell), id, peer.commands));
+    port
+}
+
+/// A name that no client has.
+fn free_name(broker: &Broker) -> String {
+    let mut names = (1u64..).map(|number| format!("operator-{number}"));
+    names.find(|name| broker.session(name).is_none()).expect("there are more numbers than clients")
+}

@@ -1,0 +1,81 @@
+//! The parts of a status that tell of bridges, and the task that samples them between requests.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use tidegate_admin::Status;
+use tidegate_admin::report::ledger::{BridgeStatus, LastRefusal, LinkProgress, NoRule, Unacknowledged};
+use tidegate_admin::report::status::ByCause;
+use tidegate_bridge::status::LinkSnapshot;
+use tidegate_broker::Broker;
+use tidegate_model::link::ledger::BridgeLedger;
+use tidegate_model::time::Now;
+
+use super::{Reporter, snapshot};
+use crate::reactor::Shell;
+
+/// Between two samples while messages wait for a bridge.
+const BUSY: Duration = Duration::from_secs(1);
+/// Between two samples otherwise.
+const IDLE: Duration = Duration::from_secs(5);
+
+/// The ledger of each bridge.
+pub(super) fn ledgers(broker: &Broker, now: Now) -> Vec<BridgeStatus> {
+    let unmatched = broker.unmatched();
+    let one = |counted: BridgeLedger| {
+        let oldest = counted.waiting_since.map(|since| broker.calendar().age_millis(since, now.wall));
+        let no_rule = unmatched.iter().find(|left| *left.bridge == *counted.bridge).map(|left| NoRule {
+            filters: left.filters.iter().cloned().collect(),
+            messages: left.messages,
+            at_least: left.is_counting,
+        });
+        let missed = broker.retained_deletions_missed().find(|(bridge, _)| **bridge == *counted.bridge);
+        BridgeStatus {
+            no_rule,
+            retained_deletions_missed: missed.map_or(0, |(_, count)| count),
+            ..BridgeStatus::new(&counted, broker.filters_of_bridge(&counted.bridge), oldest)
+        }
+    };
+    broker.ledgers().map(one).collect()
+}
+
+/// How a connection gets on.
+pub(super) fn progress(link: &LinkSnapshot, now: Now) -> LinkProgress {
+    let progress = &link.progress;
+    let unacknowledged = progress.unacknowledged.as_ref().map(|first| Unacknowledged {
+        topic: first.topic.clone(),
+        age_ms: now.mono.as_millis().saturating_sub(first.sent_at.as_millis()),
+    });
+    let last_refusal = progress.refusal.as_ref().map(|refusal| LastRefusal {
+        topic: refusal.topic.clone(),
+        reason: refusal.reason.clone(),
+        age_ms: now.mono.millis_since(refusal.at),
+        acknowledged_since: link.counters.acked.saturating_sub(refusal.acked),
+    });
+    let counters = serde_json::to_value(link.counters).and_then(serde_json::from_value::<ByCause>);
+    LinkProgress {
+        offline_ms: progress.offline_since.map(|since| now.mono.millis_since(since)),
+        last_outage_ms: progress.last_outage_millis,
+        unacknowledged,
+        last_refusal,
+        counters: counters.expect("counters are numbers with names"),
+    }
+}
+
+/// Shows the observer the bridges every few seconds, for ever. So the first request finds trends, and times
+/// that are exact, whoever has asked before.
+pub(super) async fn sample(shell: Rc<Shell>, reporter: Rc<Reporter>) {
+    loop {
+        let status: Status =
+            snapshot(&shell, &reporter, |reporter, hub, _, now| reporter.of_bridges(hub, now));
+        if status.links.is_empty() {
+            tokio::time::sleep(IDLE).await;
+            continue;
+        }
+        for (key, value) in reporter.observer.sample(&status) {
+            shell.hub.borrow_mut().broker_mut().keep_with_next(key, value);
+        }
+        let is_busy = status.bridges.iter().any(|bridge| bridge.backlog() > 0);
+        tokio::time::sleep(if is_busy { BUSY } else { IDLE }).await;
+    }
+}

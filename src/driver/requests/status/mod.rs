@@ -1,0 +1,466 @@
+//! Answers the admin interface's requests for a snapshot.
+
+mod bridges;
+mod events;
+
+use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use tidegate_admin::Overview;
+use tidegate_admin::report::ledger::BridgeStatus;
+use tidegate_admin::report::overview::{QUEUES_SHOWN_MAX, Row};
+use tidegate_admin::report::source::{StatusRequest, StatusRequests};
+use tidegate_admin::report::status::{
+    BacklogSnapshot, BrokerShare, ByCause, LargestQueues, LinkSnapshot, Memory, QUEUES_LISTED_MAX,
+    QueueStatus, QueueTotals, Retained, Sessions, Status, StoreCapacity, StoreStatus, Traffic,
+    UpstreamsStatus, Work,
+};
+use tidegate_bridge::status::LinkStatus;
+use tidegate_broker::Broker;
+use tidegate_broker::links::sharding::SharingStatus;
+use tidegate_model::limits::{CONNECTION_BYTES, SESSION_BYTES};
+use tidegate_model::link::LINK_PREFIX;
+use tidegate_model::link::ledger::DropCause;
+use tidegate_model::link::sharding::BrokerList;
+use tidegate_model::storage::{Recovered, Space};
+use tidegate_model::time::{Now, Wall};
+use tidegate_model::topic::QUEUE_PREFIX;
+use tidegate_net::hub::Hub;
+use tidegate_settings::{Settings, memory_parts, memory_sum};
+use tidegate_store::{BacklogStatus, Counters, StoreTools, Why};
+use tokio::time::MissedTickBehavior;
+
+use super::certificate_expiry::Ends;
+use super::observer::Observer;
+use crate::links::tasks::Links;
+use crate::reactor::Shell;
+use crate::reactor::admission::Gate;
+
+/// After a snapshot, so many times as long passes before the next one.
+const PAUSE_FACTOR: u32 = 100;
+
+/// The longest such pause.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// Between two samples of the history.
+const MINUTE: Duration = Duration::from_secs(60);
+
+/// What the snapshot says beside what the hub and the store know.
+#[derive(Debug)]
+pub struct Reporter {
+    worst_case_bytes: u64,
+    links: Links,
+    store: StoreTools,
+    gate: Arc<Gate>,
+    store_path: PathBuf,
+    observer: Observer,
+}
+
+impl Reporter {
+    /// For a process that has just started.
+    #[must_use]
+    pub fn new(settings: &Settings, links: Links, store: StoreTools, gate: Arc<Gate>) -> Self {
+        let parts = memory_parts(&settings.limits, &settings.bridges, &settings.listeners);
+        let worst_case_bytes = memory_sum(&parts);
+        let store_path = settings.store_path.clone();
+        let observer = Observer::new(settings);
+        Self { worst_case_bytes, links, store, gate, store_path, observer }
+    }
+
+    /// The history goes on where an earlier process has left it.
+    pub fn remember(&self, stored: Vec<Row>, date: Wall) {
+        self.observer.remember(&stored, date.0);
+    }
+
+    /// Everything.
+    pub(crate) fn status(&self, hub: &Hub, counters: Option<&Counters>, now: Now) -> Status {
+        let mut status = self.figures(hub, counters, QUEUES_LISTED_MAX, now);
+        status.health = self.observer.health(&status, hub, &self.links.all());
+        status
+    }
+
+    /// What matters, in sentences.
+    fn overview(&self, hub: &Hub, counters: Option<&Counters>, now: Now) -> Overview {
+        let status = self.figures(hub, counters, QUEUES_SHOWN_MAX, now);
+        self.observer.overview(&status, hub, &self.links.all())
+    }
+
+    /// A status without a judgement, with the largest queues alone.
+    fn figures(&self, hub: &Hub, counters: Option<&Counters>, queues_max: usize, now: Now) -> Status {
+        let broker = hub.broker();
+        let gauges = broker.gauges();
+        let (queues, queues_total) = queues(broker, queues_max, now.wall);
+        let store = counters.map_or_else(StoreStatus::default, |c| self.store(c, broker));
+        Status {
+            version: env!("CARGO_PKG_VERSION").into(),
+            queues,
+            queues_total,
+            sessions: Sessions {
+                connected: (gauges.sessions - gauges.sessions_away) as u64,
+                disconnected: gauges.sessions_away as u64,
+                connected_max: broker.stats().connected_max,
+                expired: broker.stats().sessions_expired,
+            },
+            subscriptions: gauges.subscriptions as u64,
+            shared_subscriptions: gauges.groups as u64,
+            work: work(broker, &gauges),
+            retained: Retained { messages: gauges.retained as u64, bytes: gauges.retained_bytes },
+            store,
+            upstreams: broker.sharings().map(|sharing| upstreams(sharing, broker)).collect(),
+            memory: self.memory(hub, &gauges, counters),
+            ..self.of_bridges(hub, now)
+        }
+    }
+
+    /// The part of a status that takes no look at every queue and session.
+    fn of_bridges(&self, hub: &Hub, now: Now) -> Status {
+        let broker = hub.broker();
+        let bridges = bridges::ledgers(broker, now);
+        Status {
+            uptime_ms: now.mono.as_millis(),
+            started_wall: broker.calendar().date(now.wall).0.saturating_sub(now.mono.as_millis()),
+            traffic: traffic(hub, &self.gate, &bridges),
+            bridges,
+            links: self.links.all().iter().map(|link| link_snapshot(link, broker, now)).collect(),
+            ..Status::default()
+        }
+    }
+
+    fn store(&self, c: &Counters, broker: &Broker) -> StoreStatus {
+        let get = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        let bytes = causes([
+            ("ring", get(&c.ring_bytes)),
+            ("checkpoint", get(&c.cold_bytes)),
+            ("header", get(&c.header_bytes)),
+            ("scratch", get(&c.scratch_bytes)),
+        ]);
+        let enqueued = get(&c.messages_enqueued);
+        let written: u64 = bytes.values().sum();
+        let messages = enqueued + broker.stats().retained_stored;
+        let (room, is_full) = (broker.room(), broker.is_full());
+        let file = std::fs::metadata(&self.store_path);
+        let loss = self.store.loss();
+        StoreStatus {
+            commits: get(&c.commits),
+            commits_here: get(&c.commits_here),
+            syncs: causes([
+                ("ring", get(&c.ring_syncs)),
+                ("checkpoint", get(&c.cold_syncs)),
+                ("header", get(&c.header_syncs)),
+            ]),
+            bytes_written: bytes,
+            messages_enqueued: enqueued,
+            messages_settled: get(&c.messages_settled),
+            message_bytes: get(&c.message_bytes_enqueued),
+            bytes_written_per_message: if messages == 0 { 0.0 } else { written as f64 / messages as f64 },
+            ring_used_bytes: get(&c.ring_used_bytes),
+            ring_size_bytes: get(&c.ring_size_bytes),
+            checkpoints: get(&c.checkpoints),
+            file_bytes: file.map_or_else(|_| get(&c.file_bytes), |file| file.blocks() * 512),
+            used_bytes: room.map_or(0, |room| room.used),
+            // What a full store has left is for its own work.
+            room_bytes: room.map(|room| if is_full { 0 } else { room.total.saturating_sub(room.used) }),
+            capacity: if is_full { StoreCapacity::Full } else { StoreCapacity::Free },
+            set_aside: loss.as_ref().and_then(|loss| Some(loss.set_aside.as_ref()?.display().to_string())),
+            loss: loss.as_ref().map(Into::into),
+            backlogs: self.store.backlogs().iter().map(|backlog| backlog_snapshot(backlog, broker)).collect(),
+        }
+    }
+
+    fn memory(&self, hub: &Hub, gauges: &tidegate_broker::Gauges, counters: Option<&Counters>) -> Memory {
+        let (outboxes, reading) = hub.buffered();
+        let (ring, pending) = counters.map_or((0, 0), |c| {
+            (c.ring_used_bytes.load(Ordering::Relaxed), c.pending_bytes.load(Ordering::Relaxed))
+        });
+        let tracked = [
+            ("outboxes", outboxes),
+            ("read_buffers", reading),
+            ("connections", hub.connections() as u64 * CONNECTION_BYTES),
+            ("sessions", gauges.sessions as u64 * SESSION_BYTES),
+            ("subscriptions", gauges.subscription_memory as u64),
+            ("transactions", gauges.transaction_memory),
+            ("queue_windows", gauges.queue_memory as u64),
+            ("retained", gauges.retained_bytes),
+            ("ring", ring),
+            ("waiting_for_store", pending),
+        ];
+        Memory { tracked: causes(tracked), rss_bytes: rss_bytes(), worst_case_bytes: self.worst_case_bytes }
+    }
+}
+
+fn backlog_snapshot(backlog: &BacklogStatus, broker: &Broker) -> BacklogSnapshot {
+    let state = match &backlog.away {
+        Some(why) => why.word(),
+        None if backlog.is_full || broker.backlog_is_full(&backlog.name) => "full",
+        None => "in_use",
+    };
+    let remedy = |why: &Why| format!("{}. {}", sentence(why), why.remedy(&backlog.name, &backlog.path));
+    BacklogSnapshot {
+        name: backlog.name.to_string(),
+        file: backlog.path.display().to_string(),
+        state: state.to_owned(),
+        away: backlog.away.as_ref().map(remedy),
+        stored_bytes: backlog.stored_bytes,
+        file_bytes: backlog.file_bytes,
+        bytes_written: backlog.written_bytes,
+        queues: backlog.queues,
+    }
+}
+
+/// With a capital letter in front.
+fn sentence(why: &Why) -> String {
+    let text = why.to_string();
+    let mut letters = text.chars();
+    letters.next().map_or_else(String::new, |first| first.to_uppercase().chain(letters).collect())
+}
+
+fn link_snapshot(link: &LinkStatus, broker: &Broker, now: Now) -> LinkSnapshot {
+    let snapshot = link.snapshot();
+    let (progress, now) = (bridges::progress(&snapshot, now), now.wall);
+    let queues = broker.queues_of_link(&format!("{LINK_PREFIX}{}", snapshot.name));
+    let oldest = queues.iter().filter_map(|queue| queue.waiting_since).min();
+    let counters = snapshot.counters;
+    let date = |at: Option<u64>| at.map(|at| broker.calendar().date(Wall(at)).0);
+    LinkSnapshot {
+        state: format!("{:?}", snapshot.state).to_lowercase(),
+        connected_since: date(snapshot.connected_since_millis),
+        address: snapshot.address,
+        address_since: date(snapshot.address_since_millis),
+        at_home: snapshot.is_at_home,
+        home_away_since: date(snapshot.home_away_since_millis),
+        home_error: snapshot.home_error,
+        handovers: causes([("away", counters.fail_overs), ("back", counters.returns)]),
+        stage: snapshot.stage.map(|stage| format!("{stage:?}").to_lowercase()),
+        next_attempt: date(snapshot.backoff_until_millis),
+        refused_filters: snapshot.refused_filters,
+        remarks: snapshot.remarks,
+        reconnects: counters.connects.saturating_sub(1),
+        sent: counters.sent,
+        acked: counters.acked,
+        resent: counters.resent,
+        parked: counters.parked,
+        received: counters.received,
+        last_error: snapshot.last_error,
+        queue_messages: queues.iter().map(|queue| queue.queued).sum(),
+        queue_bytes: queues.iter().map(|queue| queue.queued_bytes).sum(),
+        queue_oldest_ms: oldest.map(|since| broker.calendar().age_millis(since, now)),
+        name: snapshot.name,
+        progress,
+    }
+}
+
+fn upstreams(sharing: SharingStatus, broker: &Broker) -> UpstreamsStatus {
+    let list = |list: BrokerList| {
+        list.into_iter().map(|(name, weight)| BrokerShare { name: name.into(), weight }).collect()
+    };
+    UpstreamsStatus {
+        bridge: sharing.bridge.into(),
+        brokers: list(sharing.in_force),
+        since: broker.calendar().date(sharing.since).0,
+        next: sharing.wanted.map(list).unwrap_or_default(),
+        messages: sharing.messages,
+        pauses: sharing.pauses,
+        paused_ms: sharing.paused_millis,
+    }
+}
+
+fn causes<const N: usize>(pairs: [(&str, u64); N]) -> ByCause {
+    pairs.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
+}
+
+/// Every message that was dropped anywhere, once. Full queues of bridges count with all other queues.
+fn dropped(hub: &Hub, bridges: &[BridgeStatus]) -> BTreeMap<String, u64> {
+    let (seen, stats) = (hub.traffic(), hub.broker().stats());
+    let by_bridges =
+        |causes: &[DropCause]| bridges.iter().map(|bridge| bridge.ledger.dropped_for(causes)).sum();
+    causes([
+        ("offline", stats.dropped_offline),
+        ("congested", stats.dropped_congested),
+        ("expired", stats.dropped_expired + stats.expired_in_bridge),
+        ("queue_full_oldest", stats.dropped_oldest),
+        ("queue_full_newest", stats.dropped_new),
+        ("session_ended", stats.dropped_with_session),
+        ("refused_quota", stats.refused_quota),
+        ("refused_topic", stats.refused_topic),
+        ("oversized_for_client", seen.oversized_for_client),
+        ("link_busy", by_bridges(&[DropCause::Qos0Congested])),
+        ("link_offline", by_bridges(&[DropCause::Qos0Offline])),
+        ("link_refused", by_bridges(&[DropCause::Qos0Refused, DropCause::Refused])),
+        ("link_no_rule", by_bridges(&[DropCause::NoRule])),
+        ("came_back", hub.broker().came_back()),
+        ("retained_full", stats.retained_refused),
+    ])
+}
+
+fn traffic(hub: &Hub, gate: &Gate, bridges: &[BridgeStatus]) -> Traffic {
+    let (seen, stats) = (hub.traffic(), hub.broker().stats());
+    let mut refused = causes(gate.refusals.by_cause());
+    refused.insert("connections_max".to_owned(), seen.refused_connections);
+    refused.insert("login_late".to_owned(), seen.login_timeouts);
+    Traffic {
+        messages_in: seen.messages_in,
+        messages_out: seen.messages_out,
+        bytes_in: seen.message_bytes_in,
+        bytes_out: seen.message_bytes_out,
+        packets_in: seen.packets_in,
+        packets_out: seen.packets_out,
+        waiting_for_room: hub.waiting_for_room() as u64,
+        waited_for_room: seen.waited_for_room,
+        socket_bytes_in: seen.bytes_in,
+        socket_bytes_out: seen.bytes_out,
+        sockets: seen.accepted,
+        connects: stats.connects,
+        disconnects: seen.closed,
+        connections: hub.connections() as u64,
+        auth_failures: stats.connects_refused + seen.denied_logins,
+        denied: causes([
+            ("login", seen.denied_logins),
+            ("publish", stats.denied_publishes),
+            ("subscribe", stats.denied_subscribes),
+            ("deliver", stats.dropped_denied),
+            ("login_ended", stats.logins_ended),
+        ]),
+        malformed: seen.malformed + seen.packet_too_large,
+        refused_connections: refused,
+        dropped: dropped(hub, bridges),
+        unmatched: stats.published_to_nobody,
+        events: events::events(hub),
+    }
+}
+
+fn work(broker: &Broker, gauges: &tidegate_broker::Gauges) -> Work {
+    let stats = broker.stats();
+    Work {
+        named_queues: gauges.named_queues as u64,
+        transactions_open: gauges.transactions_open as u64,
+        transactions_prepared: gauges.transactions_prepared as u64,
+        transactions_disk_bytes: gauges.transaction_disk_bytes,
+        transactions: causes([
+            ("committed", stats.transactions_committed),
+            ("aborted", stats.transactions_aborted),
+            ("timed_out", stats.prepared_timed_out),
+            ("spilled", stats.transactions_spilled),
+        ]),
+        dead_letters: stats.dead_letters,
+        returned: stats.returned,
+    }
+}
+
+fn queues(broker: &Broker, most: usize, wall: Wall) -> (Vec<QueueStatus>, QueueTotals) {
+    let mut largest = LargestQueues::new(most);
+    let mut total = QueueTotals::default();
+    for queue in broker.queues() {
+        total.count += 1;
+        total.messages += queue.messages;
+        total.bytes += queue.bytes;
+        total.in_memory_bytes += queue.in_memory_bytes as u64;
+        total.inflight += u64::from(queue.inflight);
+        total.spilled += u64::from(queue.spilled);
+        largest.offer(queue.bytes, || QueueStatus {
+            name: queue.name.to_owned(),
+            messages: queue.messages,
+            bytes: queue.bytes,
+            in_memory_bytes: queue.in_memory_bytes as u64,
+            inflight: u64::from(queue.inflight),
+            oldest_age_ms: queue.waiting_since.map(|since| broker.calendar().age_millis(since, wall)),
+            spilled: queue.spilled,
+            dropped: causes([
+                ("denied", queue.counters.denied),
+                ("expired", queue.counters.expired),
+                ("queue_full_oldest", queue.counters.dropped_oldest),
+                ("queue_full_newest", queue.counters.dropped_new),
+                ("refused_by_client", queue.counters.refused),
+            ]),
+            enqueued: queue.counters.enqueued,
+            taken: queue.counters.delivered,
+            consumers: consumers(broker, &queue),
+        });
+    }
+    (largest.into_vec(), total)
+}
+
+/// Who takes from a queue now.
+fn consumers(broker: &Broker, queue: &tidegate_broker::QueueStatus<'_>) -> u64 {
+    let named = queue.name.starts_with(QUEUE_PREFIX).then(|| broker.consumers_of(queue.name)).flatten();
+    named.map_or(queue.connected.into(), |count| count as u64)
+}
+
+/// The process's resident set; 0 where the system does not tell.
+fn rss_bytes() -> u64 {
+    let pages = std::fs::read_to_string("/proc/self/statm")
+        .ok()
+        .and_then(|text| text.split(' ').nth(1)?.parse::<u64>().ok());
+    pages.unwrap_or(0) * rustix::param::page_size() as u64
+}
+
+/// The rows of a store that the history is among.
+pub fn stored_history(recovered: &Recovered) -> Vec<Row> {
+    let rows = recovered.rows.iter().filter(|(space, ..)| *space == Space::Broker);
+    rows.map(|(_, key, value)| (key.clone(), value.clone())).collect()
+}
+
+/// Answers for ever. Snapshots take at most one part in [`PAUSE_FACTOR`] of the broker thread's time, however many ask: who asks in the
+/// pause after a snapshot shares the next one. So nobody gets a snapshot from before the question.
+pub async fn serve(shell: Rc<Shell>, reporter: Rc<Reporter>, mut requests: StatusRequests) {
+    while let Some(first) = requests.recv().await {
+        let before = thread_time();
+        let (mut status, mut overview) = (None, None);
+        let rest = std::iter::from_fn(|| requests.try_recv().ok());
+        for request in std::iter::once(first).chain(rest) {
+            // The asker may have given up.
+            match request {
+                StatusRequest::Status(asker) => {
+                    let status =
+                        status.get_or_insert_with(|| Arc::new(snapshot(&shell, &reporter, Reporter::status)));
+                    let _ = asker.send(Arc::clone(status));
+                }
+                StatusRequest::Overview(asker) => {
+                    let make = || Arc::new(snapshot(&shell, &reporter, Reporter::overview));
+                    let _ = asker.send(Arc::clone(overview.get_or_insert_with(make)));
+                }
+            }
+        }
+        let pause = thread_time().saturating_sub(before) * PAUSE_FACTOR;
+        tokio::time::sleep(pause.min(PAUSE_MAX)).await;
+    }
+}
+
+/// Notes once a minute how things stand, for ever.
+pub async fn remember(shell: Rc<Shell>, reporter: Rc<Reporter>, mut ends: Ends) {
+    tokio::task::spawn_local(bridges::sample(Rc::clone(&shell), Rc::clone(&reporter)));
+    let mut minutes = tokio::time::interval(MINUTE);
+    minutes.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        minutes.tick().await;
+        let now = shell.now();
+        let heard = shell.hub.borrow_mut().take_heard(now);
+        reporter.observer.note_certificates(ends.look().await);
+        reporter.observer.note_heard(heard, (now.mono.as_millis() / 1000) as u32);
+        let rows = snapshot(&shell, &reporter, |reporter, hub, counters, now| {
+            reporter.observer.note_minute(&reporter.figures(hub, counters, QUEUES_SHOWN_MAX, now))
+        });
+        for (key, value) in rows {
+            shell.hub.borrow_mut().broker_mut().keep_with_next(key, value);
+        }
+    }
+}
+
+type Make<T> = fn(&Reporter, &Hub, Option<&Counters>, Now) -> T;
+
+fn snapshot<T>(shell: &Shell, reporter: &Reporter, make: Make<T>) -> T {
+    let (now, hub) = (shell.now(), shell.hub.borrow());
+    shell
+        .with_store(|store| make(reporter, &hub, Some(store.counters()), now))
+        .unwrap_or_else(|| make(reporter, &hub, None, now))
+}
+
+/// Processor time of this thread so far.
+fn thread_time() -> Duration {
+    let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
+    Duration::try_from(time).unwrap_or_default()
+}

@@ -1,0 +1,151 @@
+//! Shows messages that pass to whoever watches, which topics occur most, and what is retained.
+
+use std::fmt::Write as _;
+use std::rc::Rc;
+use std::time::Duration;
+
+use tidegate_admin::routes::messages::{Glance, Kept, KeptPart};
+use tidegate_admin::routes::watch::{Passed, Question, Sight, Topic};
+use tidegate_broker::Broker;
+use tidegate_broker::operate::tap::{SEEN_BYTES_MAX, Seen, TopicRate};
+use tidegate_model::message::Message;
+use tidegate_model::time::{Calendar, Now};
+use tokio::sync::mpsc;
+
+use super::publish::publish;
+use crate::reactor::Shell;
+
+/// Time between two looks at what a watcher has seen.
+const EVERY: Duration = Duration::from_millis(200);
+/// Bytes of retained messages that one answer shows; one message is always shown.
+const RETAINED_BYTES_MAX: usize = 256 << 10;
+
+/// Answers one question.
+pub fn answer(shell: &Rc<Shell>, question: Question) {
+    let now = shell.now();
+    let mut hub = shell.hub.borrow_mut();
+    let broker = hub.broker_mut();
+    match question {
+        Question::Topics(reply) => {
+            let topics = broker.top_topics(now).map(|topics| topics.iter().map(topic).collect());
+            // The asker may have given up.
+            let _ = reply.send(topics);
+        }
+        Question::Watch(filter, reply) => match broker.watch_messages(&filter) {
+            Ok(watcher) => {
+                let (sights, receiver) = mpsc::channel(1);
+                // Whoever has given up has closed the channel.
+                let _ = reply.send(Ok(receiver));
+                tokio::task::spawn_local(show(Rc::clone(shell), watcher, sights));
+            }
+            Err(error) => drop(reply.send(Err(error.to_string()))),
+        },
+        Question::Retained(glance, reply) => drop(reply.send(retained(broker, &glance, now))),
+        Question::Publish(draft, reply) => {
+            drop(tokio::task::spawn_local(publish(Rc::clone(shell), draft, reply)));
+        }
+    }
+}
+
+fn retained(broker: &Broker, glance: &Glance, now: Now) -> Result<KeptPart, String> {
+    let found = broker.look_at_retained(&glance.filter, glance.after.as_deref(), glance.count, now);
+    let found = found.map_err(|error| error.to_string())?;
+    let (mut part, mut bytes) = (KeptPart::default(), 0);
+    let mut messages = found.messages.iter().peekable();
+    while let Some(message) = messages.next() {
+        part.retained.push(kept(message, broker.calendar()));
+        bytes += message.topic_bytes().len() + message.payload().len().min(SEEN_BYTES_MAX);
+        if bytes > RETAINED_BYTES_MAX && messages.peek().is_some() {
+            part.next = Some(message.topic().to_owned());
+            return Ok(part);
+        }
+    }
+    part.next = found.resume.map(String::from);
+    Ok(part)
+}
+
+fn kept(message: &Message, calendar: &Calendar) -> Kept {
+    let payload = message.payload();
+    let (text, hex) = shown(&payload[..payload.len().min(SEEN_BYTES_MAX)], payload.len());
+    Kept {
+        topic: message.topic().to_owned(),
+        at: calendar.date(message.published()).0,
+        expires: message.expiry_date(calendar).map(|wall| wall.0),
+        qos: message.qos() as u8,
+        bytes: payload.len() as u64,
+        text,
+        hex,
+    }
+}
+
+fn topic(rate: &TopicRate) -> Topic {
+    Topic { topic: rate.topic.to_string(), per_s: rate.per_s, bytes_per_s: rate.bytes_per_s }
+}
+
+/// Hands over what the watcher has seen, until nobody takes it any more. The broker bounds what waits meanwhile.
+async fn show(shell: Rc<Shell>, watcher: u64, sights: mpsc::Sender<Sight>) {
+    loop {
+        tokio::select! {
+            () = tokio::time::sleep(EVERY) => {}
+            () = sights.closed() => break,
+        }
+        let (seen, skipped) = shell.hub.borrow_mut().broker_mut().take_seen(watcher);
+        let calendar = shell.calendar();
+        let sight =
+            Sight { messages: seen.into_iter().map(|seen| passed(seen, &calendar)).collect(), skipped };
+        if sight != Sight::default() && sights.send(sight).await.is_err() {
+            break;
+        }
+    }
+    shell.hub.borrow_mut().broker_mut().end_watch(watcher);
+}
+
+/// The beginning of a payload of so many bytes as text, or else in hexadecimal digits.
+fn shown(start: &[u8], bytes: usize) -> (Option<String>, Option<String>) {
+    let text = text(start, start.len() < bytes);
+    let hex = text.is_none().then(|| {
+        start.iter().fold(String::new(), |mut hex, byte| {
+            let _ = write!(hex, "{byte:02x}");
+            hex
+        })
+    });
+    (text, hex)
+}
+
+fn passed(seen: Seen, calendar: &Calendar) -> Passed {
+    let (text, hex) = shown(&seen.start, seen.bytes);
+    Passed {
+        at: calendar.date(seen.at).0,
+        topic: seen.topic.into(),
+        client: seen.client.map(|client| client.to_string()),
+        qos: seen.qos as u8,
+        retain: seen.retain,
+        bytes: seen.bytes as u64,
+        text,
+        hex,
+    }
+}
+
+/// The bytes as text. If more follow, the last character may be cut.
+fn text(start: &[u8], is_cut: bool) -> Option<String> {
+    match std::str::from_utf8(start) {
+        Ok(text) => Some(text.to_owned()),
+        Err(error) if is_cut && error.error_len().is_none() => {
+            std::str::from_utf8(&start[..error.valid_up_to()]).ok().map(str::to_owned)
+        }
+        Err(_) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_text_that_is_cut_within_a_character_is_still_a_text() {
+        assert_eq!(text("aä".as_bytes(), false).as_deref(), Some("aä"));
+        assert_eq!(text(&"aä".as_bytes()[..2], true).as_deref(), Some("a"));
+        assert_eq!(text(&"aä".as_bytes()[..2], false), None);
+        assert_eq!(text(&[0xff, b'a'], true), None);
+    }
+}

@@ -1,0 +1,446 @@
+//! TLS of listeners: rustls with ring. Certificates can be replaced while the broker runs; connections keep what they began with.
+
+use std::fmt::Write;
+use std::sync::{Arc, PoisonError, RwLock};
+use std::time::{Duration, Instant};
+
+use rustls::ServerConfig;
+use rustls::pki_types::CertificateDer;
+use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
+use tidegate_admin::http::listener::Certificate;
+use tidegate_admin::report::overview::CertificateEnd;
+use tidegate_files::certificates::end;
+use tidegate_settings::certificates::{listener_doubts, server_config};
+use tidegate_settings::{CertificateUser, Listener, ListenerTls};
+use tracing::{error, info, warn};
+use x509_parser::certificate::X509Certificate;
+use x509_parser::extensions::GeneralName;
+use x509_parser::prelude::FromDer;
+use x509_parser::x509::AttributeTypeAndValue;
+
+/// Longest user name that a certificate may give, in bytes.
+const USER_BYTES_MAX: usize = 1024;
+/// Files that were no good are looked at again with a new connection, but not more often.
+const LOOK_AGAIN: Duration = Duration::from_secs(5);
+
+/// The certificates of one listener, as they are now.
+#[derive(Debug)]
+pub struct ListenerCertificates {
+    url: String,
+    files: ListenerTls,
+    current: RwLock<Current>,
+}
+
+/// What connections are served with.
+#[derive(Clone, Debug)]
+struct Current {
+    config: Arc<ServerConfig>,
+    /// The files were no good at this time, and every handshake fails.
+    refused: Option<Instant>,
+    /// When the certificate ends, in milliseconds since 1970.
+    ends: Option<u64>,
+}
+
+impl Current {
+    fn good(config: ServerConfig, files: &ListenerTls) -> Self {
+        Self { config: Arc::new(config), refused: None, ends: end(&files.cert_file) }
+    }
+
+    /// Without a certificate no handshake succeeds.
+    fn none() -> Self {
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let builder = ServerConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .expect("the provider has what the versions need");
+        let config = builder.with_no_client_auth().with_cert_resolver(Arc::new(NoCertificate));
+        Self { config: Arc::new(config), refused: Some(Instant::now()), ends: None }
+    }
+}
+
+#[derive(Debug)]
+struct NoCertificate;
+
+impl ResolvesServerCert for NoCertificate {
+    fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        None
+    }
+}
+
+/// The certificates of all listeners that have some.
+#[derive(Clone, Debug, Default)]
+pub struct Certificates(Vec<Arc<ListenerCertificates>>);
+
+impl ListenerCertificates {
+    /// Reads the listener's files; `None`: it has no TLS. Files that are no good are told, and the listener lets nobody in until they
+    /// are: clients of other listeners are not to suffer from them.
+    ///
+    /// # Errors
+    /// None at present.
+    pub fn load(listener: &Listener) -> Result<Option<Arc<Self>>, String> {
+        Ok(listener.tls.as_ref().map(|files| Self::of(listener.url.clone(), files)))
+    }
+
+    /// As [`load`](Self::load), for what is served at a URL.
+    pub fn of(url: String, files: &ListenerTls) -> Arc<Self> {
+        let current = match server_config(files) {
+            Ok(config) => {
+                listener_doubts(files).iter().for_each(|doubt| warn!("listener {url}: {doubt}"));
+                Current::good(config, files)
+            }
+            Err(what) => {
+                error!("listener {url} lets nobody in until this is put right: {what}");
+                Current::none()
+            }
+        };
+        Arc::new(Self { url, files: files.clone(), current: RwLock::new(current) })
+    }
+
+    /// What the next connection is served with.
+    #[must_use]
+    pub fn current(&self) -> Arc<ServerConfig> {
+        // The lock guards values that are whole whoever panicked.
+        let current = self.current.read().unwrap_or_else(PoisonError::into_inner).clone();
+        match current.refused {
+            Some(at) if at.elapsed() >= LOOK_AGAIN => self.look_again(),
+            _ => current.config,
+        }
+    }
+
+    fn look_again(&self) -> Arc<ServerConfig> {
+        let current = match server_config(&self.files) {
+            Ok(config) => {
+                info!("listener {}: its certificates are in order now, and it lets clients in", self.url);
+                Current::good(config, &self.files)
+            }
+            Err(_) => Current::none(),
+        };
+        let config = Arc::clone(&current.config);
+        self.put(current);
+        config
+    }
+
+    fn put(&self, current: Current) {
+        *self.current.write().unwrap_or_else(PoisonError::into_inner) = current;
+    }
+
+    /// The user name that the certificate shown by a client gives it.
+    ///
+    /// # Errors
+    /// A certificate that was shown and has no such name.
+    pub fn user(&self, chain: Option<&[CertificateDer<'_>]>) -> Result<Option<Box<str>>, String> {
+        match (self.files.user, chain.and_then(<[_]>::first)) {
+            (Some(which), Some(certificate)) => user_name(certificate, which).map(Some),
+            _ => Ok(None),
+        }
+    }
+}
+
+impl Certificate for ListenerCertificates {
+    fn current(&self) -> Arc<ServerConfig> {
+        self.current()
+    }
+}
+
+impl Certificates {
+    /// Adds a listener's.
+    pub fn add(&mut self, certificates: &Arc<ListenerCertificates>) {
+        self.0.push(Arc::clone(certificates));
+    }
+
+    /// When those end that are in force.
+    #[must_use]
+    pub fn ends(&self) -> Vec<CertificateEnd> {
+        let of = |listener: &Arc<ListenerCertificates>| {
+            let ends = listener.current.read().unwrap_or_else(PoisonError::into_inner).ends?;
+            let file = listener.files.cert_file.display().to_string();
+            Some(CertificateEnd { owner: format!("the listener {}", listener.url), file, ends })
+        };
+        self.0.iter().filter_map(of).collect()
+    }
+
+    /// Reads all files again and changes nothing yet.
+    ///
+    /// # Errors
+    /// A sentence that names the listener, the file and the remedy.
+    pub fn read(&self) -> Result<Renewal, String> {
+        let read = |listener: &Arc<ListenerCertificates>| match server_config(&listener.files) {
+            Ok(config) => Ok((Arc::clone(listener), config)),
+            Err(what) => Err(format!("listener {}: {what}", listener.url)),
+        };
+        self.0.iter().map(read).collect::<Result<_, _>>().map(Renewal)
+    }
+}
+
+/// Certificates that were read and found in order.
+#[derive(Debug)]
+pub struct Renewal(Vec<(Arc<ListenerCertificates>, ServerConfig)>);
+
+impl Renewal {
+    /// New connections get these from now on.
+    pub fn put_into_force(self) {
+        for (listener, config) in self.0 {
+            let current = Current::good(config, &listener.files);
+            listener.put(current);
+            info!(listener = listener.url, "certificates read again");
+        }
+    }
+}
+
+fn user_name(certificate: &CertificateDer<'_>, which: CertificateUser) -> Result<Box<str>, String> {
+    let (_, certificate) = X509Certificate::from_der(certificate)
+        .map_err(|error| format!("the client's certificate cannot be read: {error}"))?;
+    let name = match which {
+        CertificateUser::CommonName => {
+            certificate.subject().iter_common_name().find_map(|name| name.as_str().ok()).map(str::to_owned)
+        }
+        CertificateUser::Subject => Some(subject(&certificate)),
+        CertificateUser::AlternativeName => {
+            let names = certificate.subject_alternative_name().ok().flatten();
+            names.and_then(|names| names.value.general_names.iter().find_map(alternative_name))
+        }
+    };
+    let usable = |name: &String| {
+        !name.is_empty() && name.len() <= USER_BYTES_MAX && !name.chars().any(char::is_control)
+    };
+    name.filter(usable)
+        .map(Into::into)
+        .ok_or_else(|| "the client's certificate has no name that can be a user name".to_owned())
+}
+
+/// The subject in the form of RFC 2253, letter by letter as OpenSSL writes it, and so Mosquitto: the most special part first, bytes
+/// outside of ASCII as `\C3\A9`, the value of an attribute without a name as `#` and its encoding.
+fn subject(certificate: &X509Certificate<'_>) -> String {
+    let mut parts = Vec::new();
+    for rdn in certificate.subject().iter_rdn() {
+        let mut values: Vec<_> = rdn.iter().map(attribute).collect();
+        values.reverse();
+        parts.push(values.join("+"));
+    }
+    parts.reverse();
+    parts.join(",")
+}
+
+fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
+    let oid = attribute.attr_type().to_id_string();
+    let name = SHORT_NAMES.iter().find(|(known, _)| oid == *known);
+    match name.and_then(|(_, name)| Some((name, text(attribute)?))) {
+        Some((name, text)) => format!("{name}={}", escaped(&text)),
+        None => format!("{}=#{}", name.map_or(oid.as_str(), |(_, name)| name), encoding(attribute)),
+    }
+}
+
+/// The characters of a value, whatever kind of string it is; `None`: it is none.
+fn text(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
+    let value = attribute.attr_value();
+    let bytes = value.data;
+    let wide = |size: usize| {
+        let number = |unit: &[u8]| unit.iter().fold(0, |number, byte| number << 8 | u32::from(*byte));
+        bytes.chunks(size).map(|unit| char::from_u32(number(unit))).collect::<Option<String>>()
+    };
+    match value.header.tag().0 {
+        // UTF8String; BMPString; UniversalString; strings of single bytes.
+        12 => str::from_utf8(bytes).ok().map(str::to_owned),
+        30 => wide(2),
+        28 => wide(4),
+        18 | 19 | 20 | 22 | 23 | 24 | 26 => Some(bytes.iter().map(|byte| char::from(*byte)).collect()),
+        _ => None,
+    }
+}
+
+/// The value as it stands in the certificate, in hexadecimal digits.
+fn encoding(attribute: &AttributeTypeAndValue<'_>) -> String {
+    let value = attribute.attr_value();
+    let length = value.data.len().to_be_bytes();
+    let length = &length[length.iter().take_while(|byte| **byte == 0).count()..];
+    let mut bytes = vec![value.header.tag().0 as u8];
+    match value.data.len() {
+        short @ 0..=127 => bytes.push(short as u8),
+        _ => {
+            bytes.push(0x80 | length.len() as u8);
+            bytes.extend(length);
+        }
+    }
+    bytes.extend(value.data);
+    bytes.iter().fold(String::new(), |mut text, byte| {
+        let _never_fails = write!(text, "{byte:02X}");
+        text
+    })
+}
+
+/// The names that OpenSSL has for attributes of people, machines and firms.
+const SHORT_NAMES: [(&str, &str); 29] = [
+    ("2.5.4.3", "CN"),
+    ("2.5.4.4", "SN"),
+    ("2.5.4.5", "serialNumber"),
+    ("2.5.4.6", "C"),
+    ("2.5.4.7", "L"),
+    ("2.5.4.8", "ST"),
+    ("2.5.4.9", "street"),
+    ("2.5.4.10", "O"),
+    ("2.5.4.11", "OU"),
+    ("2.5.4.12", "title"),
+    ("2.5.4.13", "description"),
+    ("2.5.4.15", "businessCategory"),
+    ("2.5.4.17", "postalCode"),
+    ("2.5.4.18", "postOfficeBox"),
+    ("2.5.4.20", "telephoneNumber"),
+    ("2.5.4.41", "name"),
+    ("2.5.4.42", "GN"),
+    ("2.5.4.43", "initials"),
+    ("2.5.4.44", "generationQualifier"),
+    ("2.5.4.45", "x500UniqueIdentifier"),
+    ("2.5.4.46", "dnQualifier"),
+    ("2.5.4.65", "pseudonym"),
+    ("2.5.4.72", "role"),
+    ("2.5.4.97", "organizationIdentifier"),
+    ("0.9.2342.19200300.100.1.1", "UID"),
+    ("0.9.2342.19200300.100.1.3", "mail"),
+    ("0.9.2342.19200300.100.1.25", "DC"),
+    ("1.2.840.113549.1.9.1", "emailAddress"),
+    ("1.2.840.113549.1.9.2", "unstructuredName"),
+];
+
+fn escaped(value: &str) -> String {
+    let mut out = String::with_capacity(value.len());
+    let last = value.len().saturating_sub(1);
+    for (at, byte) in value.bytes().enumerate() {
+        let at_edge = (at == 0 && matches!(byte, b' ' | b'#')) || (at == last && byte == b' ');
+        match byte {
+            b'"' | b'+' | b',' | b';' | b'<' | b'>' | b'\\' => out.extend(['\\', char::from(byte)]),
+            _ if at_edge => out.extend(['\\', char::from(byte)]),
+            b' '..=b'~' => out.push(char::from(byte)),
+            _ => {
+                let _never_fails = write!(out, "\\{byte:02X}");
+            }
+        }
+    }
+    out
+}
+
+fn alternative_name(name: &GeneralName<'_>) -> Option<String> {
+    match name {
+        GeneralName::RFC822Name(text) | GeneralName::DNSName(text) | GeneralName::URI(text) => {
+            Some((*text).to_owned())
+        }
+        GeneralName::IPAddress(bytes) => match <[u8; 4]>::try_from(*bytes) {
+            Ok(four) => Some(std::net::Ipv4Addr::from(four).to_string()),
+            Err(_) => Some(std::net::Ipv6Addr::from(<[u8; 16]>::try_from(*bytes).ok()?).to_string()),
+        },
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use rcgen::{CertificateParams, DnType, KeyPair, SanType};
+    use tidegate_settings::ClientCertificate;
+
+    use super::*;
+
+    fn certificate(change: impl FnOnce(&mut CertificateParams)) -> CertificateDer<'static> {
+        let mut params = CertificateParams::default();
+        params.distinguished_name.remove(DnType::CommonName);
+        change(&mut params);
+        params.self_signed(&KeyPair::generate().unwrap()).unwrap().der().clone()
+    }
+
+    #[test]
+    fn the_name_comes_from_the_part_that_was_asked_for() {
+        let der = certificate(|params| {
+            params.distinguished_name.push(DnType::OrganizationName, "Water, Works");
+            params.distinguished_name.push(DnType::CommonName, "pump-3");
+            params.subject_alt_names.push(SanType::DnsName("pump.example".try_into().unwrap()));
+        });
+        let name = |which| user_name(&der, which).unwrap();
+        assert_eq!(&*name(CertificateUser::CommonName), "pump-3");
+        assert_eq!(&*name(CertificateUser::Subject), "CN=pump-3,O=Water\\, Works");
+        assert_eq!(&*name(CertificateUser::AlternativeName), "pump.example");
+        let by_ip = certificate(|p| p.subject_alt_names.push(SanType::IpAddress([10, 0, 0, 7].into())));
+        assert_eq!(&*user_name(&by_ip, CertificateUser::AlternativeName).unwrap(), "10.0.0.7");
+    }
+
+    #[test]
+    fn a_certificate_without_a_usable_name_gives_none() {
+        let nameless = certificate(|_| {});
+        assert!(user_name(&nameless, CertificateUser::CommonName).is_err());
+        assert!(user_name(&nameless, CertificateUser::AlternativeName).is_err());
+        assert!(user_name(&nameless, CertificateUser::Subject).is_err());
+        let odd = certificate(|p| p.distinguished_name.push(DnType::CommonName, "a\nb"));
+        assert!(user_name(&odd, CertificateUser::CommonName).is_err());
+        assert!(user_name(&CertificateDer::from(vec![1, 2, 3]), CertificateUser::CommonName).is_err());
+    }
+
+    #[test]
+    fn a_subject_is_written_as_openssl_and_mosquitto_write_it() {
+        let custom = |oid: &[u64]| DnType::CustomDnType(oid.to_vec());
+        let der = certificate(|params| {
+            let name = &mut params.distinguished_name;
+            name.push(DnType::CountryName, "DE");
+            name.push(DnType::StateOrProvinceName, "Würz, burg");
+            name.push(DnType::OrganizationName, "Water \"Works\" <x>");
+            name.push(DnType::OrganizationalUnitName, "#a b");
+            name.push(custom(&[2, 5, 4, 5]), "17");
+            name.push(custom(&[1, 2, 840, 113_549, 1, 9, 1]), "a@b.example");
+            name.push(custom(&[2, 3, 4, 5]), "odd");
+            name.push(DnType::CommonName, "pümp+3");
+        });
+        // What `openssl x509 -noout -subject -nameopt RFC2253` prints.
+        let printed = r#"CN=p\C3\BCmp\+3,2.3.4.5=#0C036F6464,emailAddress=a@b.example,serialNumber=17,OU=\#a b,O=Water \"Works\" \<x\>,ST=W\C3\BCrz\, burg,C=DE"#;
+        assert_eq!(&*user_name(&der, CertificateUser::Subject).unwrap(), printed);
+    }
+
+    fn write_pair(folder: &Path) {
+        let key = KeyPair::generate().unwrap();
+        let certificate = CertificateParams::default().self_signed(&key).unwrap();
+        std::fs::write(folder.join("s.pem"), certificate.pem()).unwrap();
+        std::fs::write(folder.join("s.key"), key.serialize_pem()).unwrap();
+    }
+
+    fn certificates(folder: &Path) -> Arc<ListenerCertificates> {
+        let mut listener = tidegate_settings::Settings::default().listeners.remove(0);
+        listener.tls = Some(ListenerTls {
+            cert_file: folder.join("s.pem"),
+            key_file: folder.join("s.key"),
+            client_ca_file: None,
+            client_crl_file: None,
+            client_certificate: ClientCertificate::None,
+            user: None,
+        });
+        ListenerCertificates::load(&listener).unwrap().unwrap()
+    }
+
+    #[test]
+    fn a_bad_new_file_keeps_the_old_certificates_in_force_and_is_named() {
+        let folder = tempfile::tempdir().unwrap();
+        write_pair(folder.path());
+        let first = certificates(folder.path());
+        let mut all = Certificates::default();
+        all.add(&first);
+        let before = first.current();
+        for (bad, said) in [("nothing", "holds no certificate"), ("-----BEGIN CERTIFICATE-----", "s.pem: ")] {
+            std::fs::write(folder.path().join("s.pem"), bad).unwrap();
+            let error = all.read().unwrap_err();
+            assert!(error.contains(said), "{error}");
+        }
+        std::fs::remove_file(folder.path().join("s.pem")).unwrap();
+        assert!(all.read().unwrap_err().contains("cannot be opened"));
+        assert!(Arc::ptr_eq(&before, &first.current()));
+        write_pair(folder.path());
+        all.read().unwrap().put_into_force();
+        assert!(!Arc::ptr_eq(&before, &first.current()));
+    }
+
+    #[test]
+    fn a_listener_without_good_files_opens_and_lets_clients_in_once_they_are_good() {
+        let folder = tempfile::tempdir().unwrap();
+        let listener = certificates(folder.path());
+        let refused = |listener: &ListenerCertificates| listener.current.read().unwrap().refused.is_some();
+        assert!(refused(&listener));
+        write_pair(folder.path());
+        listener.look_again();
+        assert!(!refused(&listener));
+    }
+}

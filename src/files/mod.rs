@@ -1,9 +1,0 @@
-//! Files as people save them: texts in any encoding, certificates and keys, and what keeps the gateway from reading or writing them.
-//!
-//! Every fault is a sentence that names the file and the remedy.
-
-pub mod certificates;
-pub mod edit;
-pub mod mounts;
-pub mod rights;
-pub mod text;

@@ -1,7 +1,0 @@
-//! The tidegate executable.
-
-use std::process::ExitCode;
-
-fn main() -> ExitCode {
-    tidegate::cli::main()
-}

@@ -1,0 +1,19 @@
+//! The types that all other crates share: messages, topics, time, limits, and the contracts between broker,
+//! store, protocol adapters and bridges. No IO.
+#![cfg_attr(test, allow(clippy::unwrap_used))]
+
+pub mod api;
+pub mod glob;
+pub mod limits;
+pub mod link;
+pub mod message;
+pub mod refusals;
+pub mod selector;
+pub mod storage;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+pub mod text;
+pub mod time;
+pub mod topic;
+pub mod varint;
+pub mod websocket;

@@ -1,0 +1,250 @@
+//! The ledger of a bridge: how many messages entered its queues since the start, and where each one went. Pure.
+//!
+//! ```text
+//! restored + matched + moved in + retained resent
+//!     = acknowledged + sent with QoS 0 + waiting + dead letters + expired + purged + moved out + dropped
+//! ```
+//! Each queue of a bridge keeps a [`Ledger`] and counts in the two functions through which its messages
+//! enter and leave, so the equation needs no care elsewhere. Nothing of it is stored.
+//!
+//! Bounds: one counter for each term, and one topic of [`TOPIC_BYTES_MAX`] for each [`DropCause`].
+
+use crate::time::Wall;
+
+/// A longer topic of a dropped message is truncated.
+pub const TOPIC_BYTES_MAX: usize = 256;
+
+/// How a message came to a bridge.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Inflow {
+    /// It was in the store when the process started.
+    Restored,
+    /// It was published and matched an `out` rule.
+    Matched,
+    /// An operator moved or imported it.
+    MovedIn,
+    /// It is a retained value that the central broker may lack.
+    RetainedResent,
+}
+
+/// How a message left a queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outflow {
+    /// The consumer acknowledged it. For a bridge that is the central broker.
+    Acknowledged,
+    /// It was sent with QoS 0, so nothing confirms that it arrived.
+    SentQos0,
+    /// It is in a dead-letter queue.
+    DeadLetter,
+    /// Its expiry interval passed before it was sent.
+    Expired,
+    /// An operator removed it.
+    Purged,
+    /// It is in another queue.
+    MovedOut,
+    /// It is lost.
+    Dropped(DropCause),
+}
+
+/// Why a message was dropped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum DropCause {
+    /// It was not queued, because of its QoS 0, and the bridge was not connected.
+    Qos0Offline,
+    /// It was not queued, because of its QoS 0, and the uplink was slower than the publishers.
+    Qos0Congested,
+    /// It has QoS 0, and is too large for the central broker or makes it close the connection.
+    Qos0Refused,
+    /// It has QoS 0, and the disk had no room for such messages.
+    Qos0DiskFull,
+    /// The queue was at `messages_max` or `bytes_max`.
+    QueueFull,
+    /// The disk, or the topic's share of it, was full.
+    DiskFull,
+    /// It was queued in memory only, and the memory was full.
+    MemoryFull,
+    /// It was not stored, and its rule was removed.
+    NoRule,
+    /// The consumer refused it, and it has no dead-letter queue.
+    Refused,
+    /// The ACL no longer lets the consumer read it.
+    Denied,
+}
+
+/// See the module's text.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Ledger {
+    inflows: [u64; Inflow::ALL.len()],
+    outflows: [u64; Outflow::DROPPED_FROM + DropCause::ALL.len()],
+    last_dropped: [String; DropCause::ALL.len()],
+}
+
+impl Inflow {
+    /// Every variant.
+    pub const ALL: [Self; 4] = [Self::Restored, Self::Matched, Self::MovedIn, Self::RetainedResent];
+}
+
+impl Outflow {
+    const DROPPED_FROM: usize = 6;
+
+    /// What a consumer's positive or negative acknowledgement means.
+    #[must_use]
+    #[inline]
+    pub fn settled(accepted: bool) -> Self {
+        if accepted { Self::Acknowledged } else { Self::Dropped(DropCause::Refused) }
+    }
+
+    /// The consumer did not take the message.
+    #[must_use]
+    #[inline]
+    pub fn is_refusal(self) -> bool {
+        matches!(self, Self::DeadLetter | Self::Dropped(DropCause::Refused))
+    }
+
+    fn index(self) -> usize {
+        match self {
+            Self::Acknowledged => 0,
+            Self::SentQos0 => 1,
+            Self::DeadLetter => 2,
+            Self::Expired => 3,
+            Self::Purged => 4,
+            Self::MovedOut => 5,
+            Self::Dropped(cause) => Self::DROPPED_FROM + cause as usize,
+        }
+    }
+}
+
+impl DropCause {
+    /// Every variant, in the order of declaration.
+    pub const ALL: [Self; 10] = [
+        Self::Qos0Offline,
+        Self::Qos0Congested,
+        Self::Qos0Refused,
+        Self::Qos0DiskFull,
+        Self::QueueFull,
+        Self::DiskFull,
+        Self::MemoryFull,
+        Self::NoRule,
+        Self::Refused,
+        Self::Denied,
+    ];
+
+    /// Its name in JSON and in metrics, which never changes.
+    #[must_use]
+    pub fn code(self) -> &'static str {
+        match self {
+            Self::Qos0Offline => "qos0_offline",
+            Self::Qos0Congested => "qos0_congested",
+            Self::Qos0Refused => "qos0_refused",
+            Self::Qos0DiskFull => "qos0_disk_full",
+            Self::QueueFull => "queue_full",
+            Self::DiskFull => "disk_full",
+            Self::MemoryFull => "memory_full",
+            Self::NoRule => "no_rule",
+            Self::Refused => "refused",
+            Self::Denied => "denied",
+        }
+    }
+}
+
+impl Ledger {
+    /// Counts messages that enter.
+    #[inline]
+    pub fn enter(&mut self, inflow: Inflow, messages: u64) {
+        self.inflows[inflow as usize] += messages;
+    }
+
+    /// Counts messages that leave.
+    pub fn leave(&mut self, outflow: Outflow, messages: u64) {
+        self.outflows[outflow.index()] += messages;
+    }
+
+    /// Remembers the topic of a message that left, if it was dropped.
+    pub fn note_topic(&mut self, outflow: Outflow, topic: &str) {
+        let Outflow::Dropped(cause) = outflow else { return };
+        let end = (0..=topic.len().min(TOPIC_BYTES_MAX)).rfind(|at| topic.is_char_boundary(*at));
+        topic[..end.unwrap_or(0)].clone_into(&mut self.last_dropped[cause as usize]);
+    }
+
+    /// Adds the ledger of another queue.
+    pub fn add(&mut self, other: &Self) {
+        self.inflows.iter_mut().zip(other.inflows).for_each(|(sum, count)| *sum += count);
+        self.outflows.iter_mut().zip(other.outflows).for_each(|(sum, count)| *sum += count);
+        let topics = self.last_dropped.iter_mut().zip(&other.last_dropped);
+        topics.filter(|(_, topic)| !topic.is_empty()).for_each(|(own, topic)| own.clone_from(topic));
+    }
+
+    /// Messages that entered this way.
+    #[must_use]
+    pub fn entered(&self, inflow: Inflow) -> u64 {
+        self.inflows[inflow as usize]
+    }
+
+    /// Messages that left this way.
+    #[must_use]
+    pub fn left(&self, outflow: Outflow) -> u64 {
+        self.outflows[outflow.index()]
+    }
+
+    /// Messages dropped for any cause.
+    #[must_use]
+    pub fn dropped(&self) -> u64 {
+        self.outflows[Outflow::DROPPED_FROM..].iter().sum()
+    }
+
+    /// The topic of the last message that was dropped for this cause, if it is known.
+    #[must_use]
+    pub fn last_dropped(&self, cause: DropCause) -> Option<&str> {
+        Some(self.last_dropped[cause as usize].as_str()).filter(|topic| !topic.is_empty())
+    }
+
+    /// The equation holds with so many messages waiting.
+    #[must_use]
+    pub fn balances(&self, waiting: u64) -> bool {
+        self.inflows.iter().sum::<u64>() == self.outflows.iter().sum::<u64>() + waiting
+    }
+}
+
+/// One bridge as an operator sees it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BridgeLedger {
+    /// The bridge's name in the configuration.
+    pub bridge: Box<str>,
+    /// What has entered and left since the start.
+    pub ledger: Ledger,
+    /// Messages that are queued or in flight.
+    pub waiting: u64,
+    /// Of these, those that no disk has.
+    pub in_memory: u64,
+    /// Of these, those that the central broker refused and the dead-letter queue has no room for.
+    pub set_aside: u64,
+    /// When the oldest message that is to be sent was published, if that is known without reading the disk.
+    pub waiting_since: Option<Wall>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_cause_has_a_counter_and_a_code_of_its_own() {
+        let mut ledger = Ledger::default();
+        for (at, cause) in DropCause::ALL.into_iter().enumerate() {
+            assert_eq!(cause as usize, at, "{cause:?}");
+            assert_eq!(DropCause::ALL.iter().filter(|other| other.code() == cause.code()).count(), 1);
+            ledger.enter(Inflow::Matched, 2);
+            ledger.leave(Outflow::Dropped(cause), 1);
+            assert_eq!(ledger.left(Outflow::Dropped(cause)), 1);
+        }
+        assert!(ledger.balances(ledger.dropped()) && !ledger.balances(0));
+    }
+
+    #[test]
+    fn a_long_topic_is_truncated_between_characters() {
+        let (mut ledger, cause) = (Ledger::default(), DropCause::QueueFull);
+        ledger.note_topic(Outflow::Expired, "a");
+        assert_eq!(ledger.last_dropped(cause), None);
+        ledger.note_topic(Outflow::Dropped(cause), &"€".repeat(100));
+        assert_eq!(ledger.last_dropped(cause), Some("€".repeat(85).as_str()));
+    }
+}

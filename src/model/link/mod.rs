@@ -1,0 +1,58 @@
+//! What broker and bridge both know: names of queues and topics, priorities, sharding, the ledger.
+//!
+//! A *link* is one connection of a bridge to one central broker, with its queues.
+
+pub mod keep_qos0;
+pub mod ledger;
+pub mod placement;
+pub mod priority;
+pub mod queue_names;
+pub mod retained;
+pub mod sharding;
+
+use crate::message::Properties;
+
+use crate::message::{Message, Qos};
+
+/// Where a link puts a question.
+pub const ASK: &str = "$fleet/ask";
+
+/// Begins the topics of answers.
+pub const ANSWERS: &str = "$fleet/answers/";
+
+/// The message is an answer of this gateway. No ledger counts it: nobody has published it.
+#[must_use]
+pub fn is_answer(message: &Message) -> bool {
+    message.qos() == Qos::AtMostOnce && message.topic_bytes().starts_with(ANSWERS.as_bytes())
+}
+
+/// Client identifiers of the links inside this process.
+pub const LINK_PREFIX: &str = "$bridge/";
+
+/// Below it everybody can read which bridges are up: `<name>/state` holds `1` or `0`.
+const STATE_PREFIX: &str = "$SYS/broker/connection/";
+
+/// The topic that tells whether the link with this name is up.
+#[must_use]
+pub fn state_topic(link: &str) -> String {
+    format!("{STATE_PREFIX}{link}/state")
+}
+
+/// The topic tells whether the connection of the client called `client_id` is up. A bridge of Mosquitto keeps it by its will.
+pub fn is_own_state(client_id: &str, topic: &str) -> bool {
+    let name = topic.strip_prefix(STATE_PREFIX).and_then(|rest| rest.strip_suffix("/state"));
+    name == Some(client_id)
+}
+
+/// The user property that lists the gateways a message has crossed, one property for each.
+pub const VIA_PROPERTY: &str = "tidegate-via";
+
+/// Gateways that a message may have crossed; one more hop and it is dropped.
+pub const HOPS_MAX: usize = 16;
+
+/// A message with this path has crossed the gateway `own` before, or too many others.
+#[must_use]
+pub fn goes_in_circles(properties: &Properties, own: &str) -> bool {
+    let hops = || properties.user.iter().filter(|(name, _)| &**name == VIA_PROPERTY);
+    hops().count() >= HOPS_MAX || hops().any(|(_, gateway)| &**gateway == own)
+}

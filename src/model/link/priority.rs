@@ -1,0 +1,48 @@
+//! The priorities of a bridge, and the names of their queues.
+
+use super::LINK_PREFIX;
+
+/// One of a link's queues, by the order in which they leave.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Lane {
+    /// What does not wait behind the rest.
+    High,
+    /// What is published while the link catches up after an outage.
+    Live,
+    /// The link's own queue.
+    #[default]
+    Normal,
+    /// What can wait.
+    Low,
+}
+
+impl Lane {
+    /// All, in their order.
+    pub const ALL: [Self; 4] = [Self::High, Self::Live, Self::Normal, Self::Low];
+
+    pub(crate) fn suffix(self) -> &'static str {
+        match self {
+            Self::High => ":high",
+            Self::Live => ":live",
+            Self::Normal => "",
+            Self::Low => ":low",
+        }
+    }
+
+    /// The queue of this lane, where `link` is the link's own queue.
+    #[must_use]
+    pub fn queue_of(self, link: &str) -> String {
+        format!("{link}{}", self.suffix())
+    }
+
+    /// The link's own queue, and the lane of the queue called `name`. `None`: it is not the queue of a link.
+    #[must_use]
+    pub fn split(name: &str) -> Option<(&str, Self)> {
+        if !name.starts_with(LINK_PREFIX) {
+            return None;
+        }
+        let lane = Self::ALL.into_iter().find(|lane| *lane != Self::Normal && name.ends_with(lane.suffix()));
+        let lane = lane.unwrap_or_default();
+        Some((name.strip_suffix(lane.suffix())?, lane))
+    }
+}

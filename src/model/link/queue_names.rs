@@ -1,0 +1,78 @@
+//! Which queues of a bridge a name stands for in an operator's command.
+
+use super::LINK_PREFIX;
+use super::priority::Lane;
+
+/// Ends the name of what waits for removed rules.
+pub const UNMATCHED_SUFFIX: &str = ":unmatched";
+
+/// A name that stands for queues of a bridge.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BridgeQueues<'a> {
+    /// The bridge, or one of its central brokers: `dc`, `dc/a`.
+    pub link: &'a str,
+    /// `None`: all priorities.
+    lane: Option<Lane>,
+    /// Only messages that wait for a removed rule.
+    pub only_unmatched: bool,
+}
+
+impl<'a> BridgeQueues<'a> {
+    /// Reads a name with or without `$bridge/`. `None`: it has an unknown suffix.
+    #[must_use]
+    pub fn parse(name: &'a str) -> Option<Self> {
+        let name = name.strip_prefix(LINK_PREFIX).unwrap_or(name);
+        let (link, suffix) = name.split_at(name.find(':').unwrap_or(name.len()));
+        let lane = match suffix {
+            "" | UNMATCHED_SUFFIX => None,
+            ":normal" => Some(Lane::Normal),
+            _ => Some(Lane::ALL.into_iter().find(|lane| lane.suffix() == suffix)?),
+        };
+        Some(Self { link, lane, only_unmatched: suffix == UNMATCHED_SUFFIX })
+    }
+
+    /// The queue called `queue` is among them.
+    #[must_use]
+    pub fn contains(&self, queue: &str) -> bool {
+        let Some((link, lane)) = Lane::split(queue) else { return false };
+        let broker = link.strip_prefix(LINK_PREFIX).and_then(|link| link.strip_prefix(self.link));
+        broker.is_some_and(|broker| broker.is_empty() || broker.starts_with('/'))
+            && self.lane.is_none_or(|wanted| wanted == lane)
+    }
+}
+
+/// Those of a list of queues that `name` stands for.
+pub fn queues_named<T>(name: &str, mut all: Vec<T>, name_of: impl Fn(&T) -> &str) -> Vec<T> {
+    let is_named = !name.starts_with(LINK_PREFIX) && all.iter().any(|queue| name_of(queue) == name);
+    match BridgeQueues::parse(name).filter(|_| !is_named) {
+        Some(bridge) => all.retain(|queue| bridge.contains(name_of(queue))),
+        None => all.retain(|queue| name_of(queue) == name),
+    }
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_name_of_a_bridge_stands_for_all_of_its_queues() {
+        let all =
+            ["$bridge/dc/a", "$bridge/dc/a:high", "$bridge/dc/b", "$bridge/dc2", "$bridge/jobs", "jobs"];
+        for (name, expected) in [
+            ("dc", &all[..3]),
+            ("$bridge/dc", &all[..3]),
+            ("$bridge/dc:unmatched", &all[..3]),
+            ("$bridge/dc/a", &all[..2]),
+            ("$bridge/dc/a:normal", &all[..1]),
+            ("dc:high", &all[1..2]),
+            ("$bridge/jobs", &all[4..5]),
+            ("jobs", &all[5..]),
+            ("$bridge/dc:hihg", &[]),
+            ("$bridge/", &[]),
+            ("d", &[]),
+        ] {
+            assert_eq!(queues_named(name, all.to_vec(), |queue| *queue), expected, "{name}");
+        }
+    }
+}

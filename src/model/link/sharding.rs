@@ -1,0 +1,41 @@
+//! How the topics of a bridge are sharded over several central brokers.
+
+use std::fmt::Debug;
+use std::sync::Arc;
+
+/// Messages that may wait in all queues of a bridge when its list changes.
+pub const CHANGE_MESSAGES_MAX: u64 = 1000;
+
+/// Says what a topic is placed by.
+pub trait TopicKeys: Debug + Send + Sync {
+    /// The hash of the topic's key, and how many masters it has.
+    fn key(&self, topic: &str) -> (u64, u8);
+}
+
+/// What the configuration says of the central brokers of one bridge.
+#[derive(Clone, Debug)]
+pub struct Wanted {
+    /// The name of the bridge.
+    pub bridge: Box<str>,
+    /// Its brokers.
+    pub list: BrokerList,
+    /// The hash of this gateway's name, for topics with several masters.
+    pub gateway: u64,
+    /// What topics are placed by.
+    pub keys: Arc<dyn TopicKeys>,
+    /// Another number whenever a topic may get another broker though the list is the same.
+    pub mark: u64,
+    /// A link that is away for so long, while others are up, holds up what they could send no longer, in milliseconds.
+    pub patience_millis: u64,
+}
+
+impl Wanted {
+    /// The bridge has one central broker, without a name.
+    #[must_use]
+    pub fn is_plain(&self) -> bool {
+        matches!(&self.list[..], [(name, _)] if name.is_empty())
+    }
+}
+
+/// Central brokers by name, with their weights. The one without a name has the bridge's own queue: it is the only one of a plain bridge.
+pub type BrokerList = Vec<(Box<str>, u8)>;

@@ -1,0 +1,282 @@
+//! Refusals: who was turned away, limited, cut off or thrown out, why, and what to do about it.
+//!
+//! A client that tries again and again has one entry for each cause, with a count. The driver writes a line to the log when
+//! [`Refusals::note`] says so: the first time, when something new is refused for the same cause, and then once an hour.
+//!
+//! Bounds: [`ENTRIES_MAX`] entries of at most 400 bytes, of which the one that was not seen for longest makes room;
+//! [`LINES_PER_MINUTE_MAX`] lines of the log, so that a crowd of refused clients does not fill it.
+
+mod causes;
+mod takeovers;
+#[cfg(test)]
+mod tests;
+pub mod text;
+
+use core::net::IpAddr;
+use std::fmt::Write;
+use std::sync::Arc;
+
+pub use causes::Cause;
+
+use crate::time::{Mono, Now, Wall};
+use takeovers::Takeovers;
+use text::plain;
+
+/// Entries that are kept.
+pub const ENTRIES_MAX: usize = 128;
+/// Lines of the log in a minute.
+pub const LINES_PER_MINUTE_MAX: u32 = 30;
+/// Bytes that are kept of a client identifier.
+const CLIENT_BYTES_MAX: usize = 64;
+/// Bytes that are kept of a user name.
+const USER_BYTES_MAX: usize = 40;
+/// Bytes that are kept of what was refused.
+const DETAIL_BYTES_MAX: usize = 160;
+/// Different things that one entry names.
+const DETAILS_MAX: usize = 3;
+const MINUTE_MILLIS: u64 = 60_000;
+const HOUR_MILLIS: u64 = 3_600_000;
+
+/// Whom it befell, as far as is known. Names are as the peer has sent them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Who<'a> {
+    /// Client identifier.
+    pub client: Option<&'a str>,
+    /// User name.
+    pub user: Option<&'a str>,
+    /// Where it comes from; `None`: this machine, over a Unix socket, or several places.
+    pub address: Option<IpAddr>,
+}
+
+/// What is known of one client and one cause.
+#[derive(Clone, Debug)]
+pub struct Entry {
+    /// Why.
+    pub cause: Cause,
+    /// Client identifier; empty: not known.
+    pub client: Box<str>,
+    /// User name; empty: not known.
+    pub user: Box<str>,
+    /// Where it comes from.
+    pub address: Option<IpAddr>,
+    /// What was refused lately, the latest one last.
+    details: Vec<Box<str>>,
+    /// The first time.
+    pub first: Wall,
+    /// The last time.
+    pub last: Wall,
+    /// How often.
+    pub count: u64,
+    seen: Mono,
+    told: Option<Mono>,
+    /// Lines of the log since one was due in any case.
+    lines: usize,
+    passwords: Option<Arc<str>>,
+}
+
+/// A line for the log.
+#[derive(Clone, Copy, Debug)]
+pub struct Line<'a> {
+    /// What to tell.
+    pub entry: &'a Entry,
+    /// Lines that were left out since the last one.
+    pub left_out: u64,
+}
+
+/// See the module's text.
+#[derive(Debug, Default)]
+pub struct Refusals {
+    entries: Vec<Entry>,
+    takeovers: Takeovers,
+    passwords: Option<Arc<str>>,
+    /// The minute that lines are counted in, and how many it had.
+    minute: (u64, u32),
+    left_out: u64,
+}
+
+impl Refusals {
+    /// The password file, for commands that people copy.
+    pub fn set_password_file(&mut self, path: Option<Arc<str>>) {
+        self.passwords = path;
+    }
+
+    /// It happened `count` times. Returns what the log is to be told.
+    pub fn note(
+        &mut self,
+        cause: Cause,
+        who: Who<'_>,
+        detail: &str,
+        count: u64,
+        now: Now,
+    ) -> Option<Line<'_>> {
+        let client = plain(who.client.unwrap_or_default(), CLIENT_BYTES_MAX);
+        let address = who.address.map(|address| address.to_canonical());
+        let is_same =
+            |entry: &Entry| entry.cause == cause && entry.address == address && entry.client == client;
+        let at = match self.entries.iter().position(is_same) {
+            Some(at) => at,
+            None => self.add(Entry {
+                cause,
+                client,
+                user: Box::default(),
+                address,
+                details: Vec::new(),
+                first: now.wall,
+                last: now.wall,
+                count: 0,
+                seen: now.mono,
+                told: None,
+                lines: 0,
+                passwords: None,
+            }),
+        };
+        let entry = &mut self.entries[at];
+        entry.count = entry.count.saturating_add(count);
+        (entry.last, entry.seen) = (now.wall, now.mono);
+        entry.user = plain(who.user.unwrap_or_default(), USER_BYTES_MAX);
+        entry.passwords.clone_from(&self.passwords);
+        let is_new = entry.add_detail(plain(detail, DETAIL_BYTES_MAX));
+        if entry.told.is_none_or(|told| now.mono.millis_since(told) >= HOUR_MILLIS) {
+            entry.lines = 0;
+        } else if !is_new || entry.lines >= DETAILS_MAX {
+            return None;
+        }
+        self.tell(at, now.mono)
+    }
+
+    /// A connection has taken over another one of the same client. `true`: that happens again and again.
+    pub fn note_takeover(&mut self, client: &str, now: Now) -> bool {
+        self.takeovers.note(client, now.mono)
+    }
+
+    /// All entries, the latest first.
+    #[must_use]
+    pub fn entries(&self) -> Vec<&Entry> {
+        let mut entries: Vec<&Entry> = self.entries.iter().collect();
+        entries.sort_by_key(|entry| std::cmp::Reverse(entry.seen));
+        entries
+    }
+
+    fn add(&mut self, entry: Entry) -> usize {
+        if self.entries.len() < ENTRIES_MAX {
+            self.entries.push(entry);
+            return self.entries.len() - 1;
+        }
+        let oldest = (0..self.entries.len()).min_by_key(|at| self.entries[*at].seen);
+        let at = oldest.expect("a full list has entries");
+        self.entries[at] = entry;
+        at
+    }
+
+    fn tell(&mut self, at: usize, now: Mono) -> Option<Line<'_>> {
+        let minute = now.as_millis() / MINUTE_MILLIS;
+        if self.minute.0 != minute {
+            self.minute = (minute, 0);
+        }
+        if self.minute.1 >= LINES_PER_MINUTE_MAX {
+            self.left_out += 1;
+            return None;
+        }
+        self.minute.1 += 1;
+        self.entries[at].told = Some(now);
+        self.entries[at].lines += 1;
+        Some(Line { entry: &self.entries[at], left_out: std::mem::take(&mut self.left_out) })
+    }
+}
+
+impl Entry {
+    /// A client identifier as entries have it.
+    #[must_use]
+    pub fn shown_client(client: &str) -> Box<str> {
+        plain(client, CLIENT_BYTES_MAX)
+    }
+
+    /// `true`: the entry did not name it.
+    fn add_detail(&mut self, detail: Box<str>) -> bool {
+        if detail.is_empty() {
+            return false;
+        }
+        if let Some(at) = self.details.iter().position(|known| *known == detail) {
+            // The last one is the latest.
+            self.details[at..].rotate_left(1);
+            return false;
+        }
+        let kept: usize = self.details.iter().map(|detail| detail.len()).sum();
+        if self.details.len() < DETAILS_MAX && kept + detail.len() <= DETAIL_BYTES_MAX {
+            self.details.push(detail);
+            return true;
+        }
+        while self.details.len() > 1
+            && self.details.iter().map(|detail| detail.len()).sum::<usize>() > DETAIL_BYTES_MAX - detail.len()
+        {
+            self.details.pop();
+        }
+        match self.details.last_mut() {
+            Some(last) => *last = detail,
+            None => self.details.push(detail),
+        }
+        true
+    }
+
+    /// What was refused; empty where the cause says all. Several names are listed, of sentences the latest counts.
+    #[must_use]
+    pub fn detail(&self) -> String {
+        match self.cause.lists_names() {
+            true => self.details.join("; "),
+            false => self.details.last().map_or_else(String::new, ToString::to_string),
+        }
+    }
+
+    /// What happened: a sentence.
+    #[must_use]
+    pub fn text(&self) -> String {
+        self.fill_in(self.cause.words().0)
+    }
+
+    /// What to do about it.
+    #[must_use]
+    pub fn hint(&self) -> String {
+        self.fill_in(self.cause.words().1)
+    }
+
+    fn fill_in(&self, template: &str) -> String {
+        let mut out = String::with_capacity(template.len() + 64);
+        let mut rest = template;
+        while let Some((before, behind)) = rest.split_once('{')
+            && let Some((place, after)) = behind.split_once('}')
+        {
+            out.push_str(before);
+            self.put(place, &mut out);
+            rest = after;
+        }
+        out.push_str(rest);
+        out
+    }
+
+    fn put(&self, place: &str, out: &mut String) {
+        match place {
+            "who" => self.put_who(out),
+            "client" => text::name(&self.client, out),
+            "user" => text::name(&self.user, out),
+            "detail" => out.push_str(&self.detail()),
+            "client!" => text::word(&self.client, "CLIENT", out),
+            "user!" => text::word(&self.user, "USER", out),
+            "passwords!" => text::word(self.passwords.as_deref().unwrap_or_default(), "FILE", out),
+            other => unreachable!("the table names {other}"),
+        }
+    }
+
+    fn put_who(&self, out: &mut String) {
+        if !self.client.is_empty() {
+            text::name(&self.client, out);
+        } else if !self.user.is_empty() {
+            out.push_str("The user ");
+            text::name(&self.user, out);
+        } else {
+            out.push_str("A client");
+        }
+        if let Some(address) = self.address {
+            let _ = write!(out, " at {address}");
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! Selectors of consumers, as the broker asks them.
+
+use crate::api;
+use crate::message::fields::Dated;
+use crate::message::probe::Probe;
+use crate::selector::{Field, Fields, Selector};
+
+/// A message in a queue, with how often it came back.
+struct Queued<'m> {
+    message: Dated<'m>,
+    redeliveries: u32,
+}
+
+impl Fields for Queued<'_> {
+    fn field(&self, name: &str) -> Option<Field<'_>> {
+        match name {
+            "redelivery-count" => Some(Field::Number(i64::from(self.redeliveries))),
+            "redelivered" | "JMSRedelivered" => Some(Field::Bool(self.redeliveries > 0)),
+            "JMSXDeliveryCount" => Some(Field::Number(i64::from(self.redeliveries) + 1)),
+            _ => self.message.field(name),
+        }
+    }
+}
+
+impl api::Selector for Selector {
+    fn wants(&self, message: Dated<'_>, redeliveries: u32) -> bool {
+        self.selects(&Queued { message, redeliveries })
+    }
+
+    fn memory(&self) -> usize {
+        Selector::memory(self)
+    }
+
+    fn probe(&self) -> Option<Probe> {
+        Selector::probe(self)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::message::probe::KNOWN_TO_QUEUES;
+    use crate::message::{Message, MessageHead};
+    use crate::time::Calendar;
+
+    use super::*;
+
+    #[test]
+    fn what_only_the_queue_knows_is_never_looked_for_in_a_summary_of_messages() {
+        let message = Message::new("t", b"", MessageHead::default());
+        let calendar = Calendar::default();
+        let queued = Queued { message: Dated(&message, &calendar), redeliveries: 1 };
+        for name in KNOWN_TO_QUEUES {
+            assert!(queued.field(name).is_some() && message.field(name).is_none(), "{name}");
+            let selector = Selector::parse(&format!("{name} = 1")).unwrap();
+            assert_eq!(selector.probe(), None, "{name}");
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! Which headers consumers ask a queue for: checkpoints make filters for these.
+//!
+//! The broker says so in a row of [`Space::Broker`], which the store reads as well. Programs that know nothing of it leave such rows as they
+//! are. Bound: [`NAMES_MAX`] names for each queue, the last ones that were asked for, and the topic always.
+
+use super::{QueueId, Space};
+use crate::varint::{put_bytes, take_bytes};
+
+/// Names of one queue beside the topic.
+pub const NAMES_MAX: usize = 8;
+
+/// What the topic is called.
+pub const TOPIC: &str = "topic";
+
+/// Begins the keys of these rows.
+const KEY: &[u8] = b"asked/";
+
+/// The version of a row's value.
+const VERSION: u8 = 1;
+
+/// Headers that a queue is asked for, the latest last.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Asked(Vec<Box<str>>);
+
+impl Asked {
+    /// Notes that these are asked for; `true` when that is news.
+    pub fn note<'a>(&mut self, names: impl Iterator<Item = &'a str>) -> bool {
+        let mut is_news = false;
+        for name in names.filter(|name| *name != TOPIC) {
+            let known = self.0.iter().position(|known| **known == *name);
+            is_news |= known.is_none();
+            let name = known.map_or_else(|| name.into(), |at| self.0.remove(at));
+            self.0.push(name);
+        }
+        self.0.drain(..self.0.len().saturating_sub(NAMES_MAX));
+        is_news
+    }
+
+    /// All of them, with the topic.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        std::iter::once(TOPIC).chain(self.0.iter().map(|name| &**name))
+    }
+
+    /// The key of a queue's row in [`Space::Broker`].
+    #[must_use]
+    pub fn key(queue: QueueId) -> Box<[u8]> {
+        [KEY, &queue.0.to_be_bytes()].concat().into()
+    }
+
+    /// The row's value.
+    #[must_use]
+    pub fn encode(&self) -> Box<[u8]> {
+        let mut out = vec![VERSION];
+        self.0.iter().for_each(|name| put_bytes(&mut out, name.as_bytes()));
+        out.into()
+    }
+
+    /// The queue whose row this is; `None`: it is something else.
+    #[must_use]
+    pub fn queue_of(space: Space, key: &[u8]) -> Option<QueueId> {
+        let key = key.strip_prefix(KEY).filter(|_| space == Space::Broker)?;
+        Some(QueueId(u32::from_be_bytes(key.try_into().ok()?)))
+    }
+
+    /// What a value says; nothing, if a newer program has written it.
+    #[must_use]
+    pub fn decode(value: &[u8]) -> Self {
+        let Some((&VERSION, mut rest)) = value.split_first() else { return Self::default() };
+        let mut names = Vec::new();
+        while names.len() < NAMES_MAX
+            && let Some(name) = take_bytes(&mut rest)
+            && let Ok(name) = std::str::from_utf8(name)
+        {
+            names.push(name.into());
+        }
+        Self(names)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_names_asked_for_are_kept_and_a_row_tells_them_again() {
+        let mut asked = Asked::default();
+        assert!(asked.note(["a", "topic", "b"].into_iter()) && !asked.note(["b", "a"].into_iter()));
+        let more: Vec<String> = (0..7).map(|n| n.to_string()).collect();
+        assert!(asked.note(more.iter().map(|name| &**name)));
+        assert_eq!(asked.names().collect::<Vec<_>>(), ["topic", "a", "0", "1", "2", "3", "4", "5", "6"]);
+        assert_eq!(Asked::decode(&asked.encode()), asked);
+        assert_eq!(Asked::queue_of(Space::Broker, &Asked::key(QueueId(7))), Some(QueueId(7)));
+        assert_eq!(Asked::queue_of(Space::Broker, b"asked/"), None);
+        assert_eq!(Asked::decode(&[2, 1, b'a']), Asked::default());
+    }
+}

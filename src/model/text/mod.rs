@@ -1,0 +1,125 @@
+//! Numbers and times as people say them.
+
+pub mod units;
+
+use std::net::SocketAddr;
+
+use std::fmt::Write as _;
+
+/// Far more than any real reason has: the end of it is often the part that matters.
+pub const CAUSE_BYTES_MAX: usize = 2000;
+
+/// `34 s`, `14 min`, `3 h 12 min`, `30 h`, `12 days`, `5 months`, `3 years`.
+#[must_use]
+pub fn span(seconds: u64) -> String {
+    const HOUR: u64 = 3600;
+    const DAY: u64 = 24 * HOUR;
+    match seconds {
+        0..60 => format!("{seconds} s"),
+        60..HOUR => format!("{} min", seconds / 60),
+        HOUR..DAY if seconds % HOUR >= 60 => format!("{} h {} min", seconds / HOUR, seconds % HOUR / 60),
+        HOUR..172_800 => format!("{} h", seconds / HOUR),
+        172_800..5_184_000 => format!("{} days", seconds / DAY),
+        5_184_000..63_072_000 => format!("{} months", seconds / (30 * DAY)),
+        _ => format!("{} years", seconds / (365 * DAY)),
+    }
+}
+
+/// `1 message`, `48,210 messages`.
+#[must_use]
+pub fn messages(count: u64) -> String {
+    counted(count, "message", "messages")
+}
+
+/// `1 message waits`, `48,210 messages wait`.
+#[must_use]
+pub fn waiting(count: u64) -> String {
+    counted(count, "message waits", "messages wait")
+}
+
+/// One or many.
+#[must_use]
+pub fn counted(count: u64, one: &str, many: &str) -> String {
+    let number = crate::refusals::text::grouped(count);
+    format!("{number} {}", if count == 1 { one } else { many })
+}
+
+/// A reason without the system's number for it, and without a full stop.
+#[must_use]
+pub fn reason(text: &str) -> &str {
+    let text = text.trim_end_matches('.');
+    match text.rsplit_once(" (os error ") {
+        Some((reason, number)) if number.ends_with(')') => reason,
+        _ => text,
+    }
+}
+
+/// A [`reason`] that a peer has given, to stand in a sentence.
+#[must_use]
+pub fn cause(text: &str) -> Box<str> {
+    crate::refusals::text::plain(reason(text), CAUSE_BYTES_MAX)
+}
+
+/// A topic or a filter, bounded and without what cannot be seen.
+#[must_use]
+pub fn topic(text: &str) -> Box<str> {
+    crate::refusals::text::plain(text, crate::link::ledger::TOPIC_BYTES_MAX)
+}
+
+/// A name that peers or people have chosen, bounded and without what cannot be seen.
+#[must_use]
+pub fn name(text: &str) -> Box<str> {
+    crate::refusals::text::plain(text, 60)
+}
+
+/// A name as a part of a path: everything but letters, digits and a few signs as %XX.
+#[must_use]
+pub fn percent(text: &str) -> String {
+    let mut out = String::new();
+    for byte in text.bytes() {
+        if byte.is_ascii_alphanumeric() || b"_-".contains(&byte) {
+            out.push(char::from(byte));
+        } else {
+            let _ = write!(out, "%{byte:02X}");
+        }
+    }
+    out
+}
+
+/// An address as a URL.
+#[must_use]
+pub fn url_of(address: SocketAddr, is_secure: bool) -> String {
+    format!("{}://{address}", if is_secure { "https" } else { "http" })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reason_is_for_people() {
+        assert_eq!(reason("Connection refused (os error 111)"), "Connection refused");
+        assert_eq!(reason("no route."), "no route");
+        assert_eq!(reason("refused (os error 1), again"), "refused (os error 1), again");
+    }
+
+    #[test]
+    fn times_are_as_exact_as_people_want_them() {
+        let spans =
+            [0, 59, 60, 3599, 3600, 11_520, 86_399, 90_000, 172_800, 14_428_800, 100_000_000].map(span);
+        let said = [
+            "0 s",
+            "59 s",
+            "1 min",
+            "59 min",
+            "1 h",
+            "3 h 12 min",
+            "23 h 59 min",
+            "25 h",
+            "2 days",
+            "5 months",
+            "3 years",
+        ];
+        assert_eq!(spans, said);
+    }
+}

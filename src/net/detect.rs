@@ -1,0 +1,103 @@
+//! What a peer speaks, by its first bytes: most who break the rules in their first packet have the wrong port.
+
+use tidegate_model::api::protocol::Protocol;
+use tidegate_model::refusals::Cause;
+
+/// How a PROXY protocol header of version 2 begins.
+const PROXY_V2: &[u8] = b"\r\n\r\n\0\r\nQUIT\n";
+const HTTP_METHODS: [&[u8]; 7] = [b"GET ", b"POST ", b"PUT ", b"HEAD ", b"OPTIONS ", b"DELETE ", b"PRI * "];
+
+/// A protocol that can be told from its first bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Spoken {
+    /// TLS, whatever is inside.
+    Tls,
+    /// HTTP; a WebSocket begins with it.
+    Http,
+    /// MQTT.
+    Mqtt,
+    /// STOMP.
+    Stomp,
+    /// The header of a proxy.
+    Proxy,
+}
+
+impl Spoken {
+    /// `None`: nothing that is known.
+    #[must_use]
+    pub fn of(bytes: &[u8]) -> Option<Self> {
+        let begins = |start: &[u8]| bytes.starts_with(start);
+        let is_mqtt = || bytes.iter().take(7).skip(2).any(|byte| *byte == b'M');
+        match bytes.first()? {
+            0x16 if bytes.get(1).is_none_or(|major| *major == 3) => Some(Self::Tls),
+            0x10 if is_mqtt() => Some(Self::Mqtt),
+            _ if HTTP_METHODS.iter().any(|method| begins(method)) => Some(Self::Http),
+            _ if begins(b"CONNECT\n") || begins(b"CONNECT\r") || begins(b"STOMP\n") || begins(b"STOMP\r") => {
+                Some(Self::Stomp)
+            }
+            _ if begins(b"PROXY ") || begins(PROXY_V2) => Some(Self::Proxy),
+            _ => None,
+        }
+    }
+
+    /// For a sentence.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Tls => "TLS",
+            Self::Http => "HTTP",
+            Self::Mqtt => "MQTT",
+            Self::Stomp => "STOMP",
+            Self::Proxy => "the PROXY protocol",
+        }
+    }
+}
+
+/// Why somebody that sends these bytes first has the wrong port, if that is so, on a port for `wanted` without TLS.
+#[must_use]
+pub fn wrong_port(bytes: &[u8], wanted: Protocol) -> Option<(Cause, String)> {
+    let spoken = Spoken::of(bytes)?;
+    match (spoken, wanted) {
+        (Spoken::Tls, _) => Some((Cause::TlsOnPlain, String::new())),
+        (Spoken::Mqtt, Protocol::Mqtt) | (Spoken::Stomp, Protocol::Stomp) => None,
+        (Spoken::Proxy, _) => Some((
+            Cause::OtherProtocol,
+            "a PROXY protocol header, and this listener has no proxy_protocol = true".into(),
+        )),
+        (Spoken::Http, _) => {
+            Some((Cause::OtherProtocol, format!("an HTTP request, and this port is for {wanted}")))
+        }
+        (other, _) => {
+            Some((Cause::OtherProtocol, format!("{}, and this port is for {wanted}", other.name())))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn peers_with_the_wrong_port_are_told_apart() {
+        let cases: [(&[u8], Option<Spoken>); 12] = [
+            (b"\x16\x03\x01\x02\x00\x01", Some(Spoken::Tls)),
+            (b"\x16", Some(Spoken::Tls)),
+            (b"GET / HTTP/1.1\r\n", Some(Spoken::Http)),
+            (b"POST /x HTTP/1.1\r\n", Some(Spoken::Http)),
+            (b"\x10\x13\0\x04MQTT\x04", Some(Spoken::Mqtt)),
+            (b"\x10\xff\x01\0\x06MQIsdp\x03", Some(Spoken::Mqtt)),
+            (b"CONNECT\naccept-version:1.2", Some(Spoken::Stomp)),
+            (b"PROXY TCP4 10.0.0.1", Some(Spoken::Proxy)),
+            (b"\r\n\r\n\0\r\nQUIT\n!", Some(Spoken::Proxy)),
+            (b"", None),
+            (b"SSH-2.0-", None),
+            (b"\x16\x99", None),
+        ];
+        for (bytes, spoken) in cases {
+            assert_eq!(Spoken::of(bytes), spoken, "{bytes:?}");
+        }
+        assert_eq!(wrong_port(b"\x10\x13\0\x04MQTT\x04", Protocol::Mqtt), None);
+        let (cause, detail) = wrong_port(b"\x10\x13\0\x04MQTT\x04", Protocol::Stomp).unwrap();
+        assert_eq!((cause, &*detail), (Cause::OtherProtocol, "MQTT, and this port is for STOMP"));
+    }
+}

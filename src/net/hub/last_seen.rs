@@ -1,0 +1,49 @@
+//! Who was heard lately, for telling who has fallen silent: clients that came, and those that are there and have sent something.
+//!
+//! Bound: [`ARRIVALS_MAX`] between two calls of [`Hub::take_heard`].
+
+use tidegate_model::time::Now;
+
+use super::Hub;
+
+/// Clients that are remembered for having come.
+pub const ARRIVALS_MAX: usize = 1024;
+
+/// Since the last call.
+#[derive(Debug, Default)]
+pub(super) struct Heard {
+    /// Client identifiers, and when they came, in seconds since the start.
+    arrivals: Vec<(Box<str>, u32)>,
+    asked_s: u32,
+}
+
+impl Hub {
+    /// A client is let in under a name of its own.
+    pub(super) fn note_arrival(&mut self, client: &str, now: Now) {
+        let arrivals = &mut self.heard.arrivals;
+        if arrivals.len() < ARRIVALS_MAX && !client.is_empty() {
+            arrivals.push((client.into(), seconds(now)));
+        }
+    }
+
+    /// Clients that came or sent a message since the last call, and when, in seconds since the start. One may be named twice.
+    pub fn take_heard(&mut self, now: Now) -> Vec<(Box<str>, u32)> {
+        let mut found = std::mem::take(&mut self.heard.arrivals);
+        let since = std::mem::replace(&mut self.heard.asked_s, seconds(now));
+        for (_, slot) in &self.slots {
+            let spoke = slot.sent.get().spoke_s();
+            if spoke > 0
+                && spoke >= since
+                && slot.origin.is_some()
+                && let Some(client) = self.broker.client_id(slot.id)
+            {
+                found.push(((*client).into(), spoke));
+            }
+        }
+        found
+    }
+}
+
+fn seconds(now: Now) -> u32 {
+    (now.mono.as_millis() / 1000) as u32
+}

@@ -1,0 +1,72 @@
+//! In words for an operator: what a client did that ends its connection.
+
+use tidegate_model::api::protocol::Protocol;
+use tidegate_model::refusals::Cause;
+use tidegate_model::refusals::text::{grouped, plain};
+use tidegate_mqtt::DecodeError;
+use tidegate_mqtt::connection::Violation;
+use tidegate_mqtt::error::LimitExceeded;
+
+use crate::adapter::Complaint;
+use crate::detect::wrong_port;
+
+/// Bytes of a topic that a sentence names.
+const TOPIC_BYTES_MAX: usize = 64;
+
+/// About the packet at the front of `input`. `is_open`: the client has logged in.
+#[cold]
+pub(super) fn complaint(violation: &Violation, input: &[u8], is_open: bool) -> Box<Complaint> {
+    if !is_open && let Some((cause, detail)) = wrong_port(input, Protocol::Mqtt) {
+        return Box::new(Complaint { cause, detail });
+    }
+    Box::new(match violation {
+        Violation::Decode(DecodeError::LimitExceeded(LimitExceeded::PacketBytes { bytes, bytes_max })) => {
+            let key = if is_open { "limits.packet_max" } else { "limits.packet_before_login_max" };
+            let to = topic(input).map_or_else(String::new, |topic| format!(" for the topic {topic}"));
+            let (bytes, bytes_max) = (grouped((*bytes).into()), grouped((*bytes_max).into()));
+            let detail = format!("a packet of {bytes} bytes{to}, and {key} is {bytes_max}");
+            Complaint { cause: Cause::TooLarge, detail }
+        }
+        other => Complaint { cause: Cause::Protocol, detail: other.to_string() },
+    })
+}
+
+/// The topic of a PUBLISH whose end has not arrived.
+fn topic(input: &[u8]) -> Option<Box<str>> {
+    let (first, rest) = input.split_first()?;
+    let length = rest.iter().position(|byte| byte & 0x80 == 0)? + 1;
+    let rest = rest.get(length..)?;
+    let bytes = usize::from(u16::from_be_bytes([*rest.first()?, *rest.get(1)?]));
+    let topic = std::str::from_utf8(rest.get(2..2 + bytes)?).ok()?;
+    (first >> 4 == 3 && !topic.is_empty()).then(|| plain(topic, TOPIC_BYTES_MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn too_large() -> Violation {
+        let limit = LimitExceeded::PacketBytes { bytes: 1_500_040, bytes_max: 1 << 20 };
+        Violation::Decode(DecodeError::LimitExceeded(limit))
+    }
+
+    #[test]
+    fn a_packet_that_is_too_large_is_named_with_its_size_its_topic_and_the_key() {
+        let start = b"\x30\xe4\xc6\x5b\0\x0dzigbee/bridge[{\"a\":1";
+        let about = complaint(&too_large(), start, true);
+        assert_eq!(about.cause, Cause::TooLarge);
+        let expected =
+            "a packet of 1,500,040 bytes for the topic zigbee/bridge, and limits.packet_max is 1,048,576";
+        assert_eq!(about.detail, expected);
+        let cut = complaint(&too_large(), &start[..9], true);
+        assert_eq!(cut.detail, "a packet of 1,500,040 bytes, and limits.packet_max is 1,048,576");
+        assert!(complaint(&too_large(), start, false).detail.contains("packet_before_login_max"));
+    }
+
+    #[test]
+    fn whoever_speaks_something_else_has_the_wrong_port_until_it_has_logged_in() {
+        let violation = Violation::SecondConnect;
+        assert_eq!(complaint(&violation, b"\x16\x03\x01", false).cause, Cause::TlsOnPlain);
+        assert_eq!(complaint(&violation, b"\x16\x03\x01", true).cause, Cause::Protocol);
+    }
+}

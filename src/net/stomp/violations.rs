@@ -1,0 +1,102 @@
+//! In words for an operator: what a client did in vain, or what ends its connection.
+
+use tidegate_model::api::protocol::Protocol;
+use tidegate_model::refusals::Cause;
+use tidegate_model::refusals::text::{grouped, plain};
+use tidegate_stomp::DecodeError;
+use tidegate_stomp::connection::Violation;
+use tidegate_stomp::error::LimitExceeded;
+
+use super::Adapter;
+use super::inbound::Refused;
+use crate::adapter::Complaint;
+use crate::detect::wrong_port;
+
+/// Bytes of a destination that a sentence names.
+const DESTINATION_BYTES_MAX: usize = 80;
+/// Bytes of several complaints of one read.
+const COMPLAINT_BYTES_MAX: usize = 160;
+
+impl Adapter {
+    /// What is wrong with what the client did, once.
+    #[inline]
+    pub(crate) fn take_complaint(&mut self) -> Option<Box<Complaint>> {
+        self.complaint.take()
+    }
+
+    #[cold]
+    fn complain(&mut self, cause: Cause, detail: String) {
+        match &mut self.complaint {
+            Some(earlier) if earlier.cause == cause => {
+                if earlier.detail.len() + detail.len() < COMPLAINT_BYTES_MAX {
+                    earlier.detail = [&earlier.detail, "; ", &*detail].concat();
+                }
+            }
+            complaint => *complaint = Some(Box::new(Complaint { cause, detail })),
+        }
+    }
+
+    /// The frame at the front of `input` ends the conversation.
+    #[cold]
+    pub(super) fn complain_of_violation(&mut self, violation: &Violation, input: &[u8]) {
+        let is_open = self.connection.is_open();
+        if !is_open && let Some((cause, detail)) = wrong_port(input, Protocol::Stomp) {
+            return self.complain(cause, detail);
+        }
+        match violation {
+            Violation::Decode(DecodeError::LimitExceeded(LimitExceeded::BodyBytes { max })) => {
+                let max = grouped((*max).into());
+                self.complain(
+                    Cause::TooLarge,
+                    format!("a frame whose body is larger than limits.packet_max, {max} bytes"),
+                );
+            }
+            Violation::Timeout if is_open => {
+                self.complain(Cause::Silent, "longer than its heart-beat allows".to_owned());
+            }
+            Violation::Timeout => {
+                self.complain(Cause::NoLogin, "the time of limits.login_timeout".to_owned())
+            }
+            other => self.complain(Cause::Protocol, other.to_string()),
+        }
+    }
+
+    /// The frame is answered with ERROR, which ends the conversation.
+    #[cold]
+    pub(super) fn complain_of_frame(&mut self, refused: &Refused) {
+        let what = if refused.detail.is_empty() { refused.message } else { &refused.detail };
+        let about = match &refused.destination {
+            Some(destination) => format!("{}: {what}", plain(destination, DESTINATION_BYTES_MAX)),
+            None => what.to_owned(),
+        };
+        self.complain(Cause::StompError, about);
+    }
+
+    /// The subscription may not be what the client means: here its destination is a plain name.
+    pub(super) fn check_pattern(&mut self, destination: &str) {
+        if is_foreign_pattern(destination) {
+            self.complain(Cause::ForeignWildcard, plain(destination, DESTINATION_BYTES_MAX).into());
+        }
+    }
+}
+
+/// A pattern as ActiveMQ, Artemis and RabbitMQ write it: levels are parted by dots, `*` is one of them, `>` all that follow.
+fn is_foreign_pattern(destination: &str) -> bool {
+    destination.contains(['*', '>'])
+        && destination.split(['.', '/']).any(|level| matches!(level, "*" | ">" | "**"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn patterns_of_other_brokers_are_told_from_names() {
+        for pattern in ["/topic/rates.*", "/topic/rates.metal.>", "/topic/>", "/topic/a/*/c", "/queue/a.*"] {
+            assert!(is_foreign_pattern(pattern), "{pattern}");
+        }
+        for name in ["/topic/a/+/c", "/topic/a/#", "/topic/a.b", "/topic/5*3", "/queue/a->b"] {
+            assert!(!is_foreign_pattern(name), "{name}");
+        }
+    }
+}

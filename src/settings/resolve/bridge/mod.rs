@@ -1,0 +1,384 @@
+//! Links to upstream brokers.
+
+mod kind;
+mod sparkplug;
+mod standbys;
+mod tunnel;
+mod upstreams;
+
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
+
+use tidegate_bridge::config::address::Address;
+use tidegate_bridge::config::rules::Mistake;
+use tidegate_bridge::config::stamps::StampNames;
+use tidegate_bridge::config::standbys::Standbys;
+use tidegate_bridge::config::template::Template;
+use tidegate_bridge::config::{self, LinkConfig, Protocol, Rule, Secret, TlsConfig, WINDOW_MAX};
+use tidegate_model::limits::Limits;
+use tidegate_model::link::priority::Lane;
+use tidegate_model::message::Qos;
+use tidegate_model::text::units::{Count, Size};
+use tidegate_model::topic;
+
+use super::{Check, fleet};
+use crate::Listener;
+use crate::place::{Place, SettingsError};
+use crate::raw::{RawBridge, RawIn, RawOut, RawRule};
+
+/// Links of one broker; each one has a thread.
+const BRIDGES_MAX: usize = 16;
+/// Most messages a second that a link can be held to.
+const RATE_MAX: u64 = 1_000_000;
+/// Fewest and most bytes a second that a link can be held to.
+const BYTES_PER_SECOND: RangeInclusive<u64> = 50..=GIB;
+const KIB: u64 = 1 << 10;
+const MIB: u64 = 1 << 20;
+const GIB: u64 = 1 << 30;
+const HOUR_MILLIS: u64 = 3_600_000;
+const YEAR_SECS: u64 = 365 * 86_400;
+
+/// What the links are checked against.
+pub struct Surroundings<'a> {
+    pub check: &'a Check<'a>,
+    pub limits: &'a Limits,
+    pub listeners: &'a [Listener],
+}
+
+/// All links; fills derived values into `raw` and adds what is doubtful to `warnings`.
+pub fn bridges(
+    raw: &mut [RawBridge],
+    around: &Surroundings<'_>,
+    warnings: &mut Vec<String>,
+) -> Result<Vec<LinkConfig>, SettingsError> {
+    if raw.len() > BRIDGES_MAX {
+        return around
+            .check
+            .fail("bridge", format!("expected at most {BRIDGES_MAX} bridges, found {}", raw.len()));
+    }
+    let gateway = raw.iter().find_map(|b| b.gateway_id.clone()).or_else(|| raw.first()?.client_id.clone());
+    let mut links: Vec<LinkConfig> = Vec::with_capacity(raw.len());
+    for (index, bridge) in raw.iter_mut().enumerate() {
+        let at = format!("bridge[{index}]");
+        bridge.gateway_id = bridge.gateway_id.take().or_else(|| gateway.clone());
+        bridge.packet_max = bridge.packet_max.or(Some(Size(around.limits.packet_bytes_max.into())));
+        absolute_paths(bridge, &at, around.check);
+        let own = upstreams::links(bridge, &at, around.check)?;
+        for (place, link) in own.iter().enumerate() {
+            let of_bridge = LinkConfig { name: link.bridge().to_owned(), ..link.clone() };
+            config::rules::check(&of_bridge).or_else(|Mistake { key, what }| match key {
+                Some(key) => around.check.fail(&format!("{at}.{key}"), what),
+                None => around.check.fail(&at, what),
+            })?;
+            beside_others(link, &links, &at, around)?;
+            let of_url =
+                if bridge.upstream.is_empty() { at.clone() } else { format!("{at}.upstream[{place}]") };
+            not_ourselves(link, &of_url, around)?;
+        }
+        doubts(&upstreams::as_one(&own), &at, around.check, warnings);
+        sparkplug::doubts(&own, warnings);
+        upstreams::doubts(&own, warnings);
+        standbys::doubts(bridge, &at, around.check, warnings);
+        links.extend(own);
+    }
+    Ok(links)
+}
+
+fn absolute_paths(raw: &mut RawBridge, at: &str, check: &Check<'_>) {
+    let files = [
+        ("password_file", &mut raw.password_file),
+        ("proxy_password_file", &mut raw.proxy_password_file),
+        ("ca_file", &mut raw.ca_file),
+        ("cert_file", &mut raw.cert_file),
+        ("key_file", &mut raw.key_file),
+    ];
+    for (key, file) in files {
+        if let Some(path) = file {
+            *path = check.path(&format!("{at}.{key}"), path);
+        }
+    }
+}
+
+fn link(raw: &RawBridge, at: &str, check: &Check<'_>) -> Result<LinkConfig, SettingsError> {
+    let key = |name: &str| format!("{at}.{name}");
+    tunnel::alpn(raw, at, check)?;
+    let urls = standbys::in_order(addresses(raw, at, check)?, raw);
+    let (addresses, websockets) = urls.into_iter().unzip();
+    let kind = kind::of(raw, at, check)?;
+    let (own_state_topic, presence) = fleet::state(raw, at, check)?;
+    Ok(LinkConfig {
+        name: required(&raw.name, &key("name"), "a short name, such as \"datacenter\"", check)?,
+        kind,
+        addresses,
+        websockets: tunnel::websockets(websockets),
+        proxy: tunnel::proxy(raw, at, check)?,
+        local_address: tunnel::local_address(raw, at, check)?,
+        interface: tunnel::interface(raw, at, check)?,
+        protocol: protocol(raw.protocol, &key("protocol"), check)?,
+        virtual_host: kind::virtual_host(raw, kind, at, check)?,
+        client_id: required(
+            raw.client_id.as_deref().unwrap_or_default(),
+            &key("client_id"),
+            "a client identifier that no other gateway uses at the upstream, such as \"gateway-17\"",
+            check,
+        )?,
+        gateway_id: raw.gateway_id.clone().unwrap_or_default(),
+        username: raw.username.clone(),
+        password: raw.password.clone().map(Secret),
+        password_file: raw.password_file.clone(),
+        keep_alive_secs: check.seconds(&key("keep_alive"), raw.keep_alive, 1..=65_535)?,
+        window: check.count(&key("window"), raw.window, 1..=WINDOW_MAX.into())?,
+        inflight_bytes_max: check.size(
+            &key("inflight_bytes_max"),
+            raw.inflight_bytes_max,
+            KIB..=256 * MIB,
+        )?,
+        rate_max: raw.rate_max.0.map(|n| check.count(&key("rate_max"), n, 1..=RATE_MAX)).transpose()?,
+        bytes_per_second_max: raw
+            .bytes_per_second_max
+            .0
+            .map(|size| check.size(&key("bytes_per_second_max"), size, BYTES_PER_SECOND))
+            .transpose()?,
+        inbound_window: check.count(&key("inbound_window"), raw.inbound_window, 1..=65_535)?,
+        packet_bytes_max: match raw.packet_max {
+            Some(size) => check.size(&key("packet_max"), size, KIB..=256 * MIB)?,
+            None => LinkConfig::default().packet_bytes_max,
+        },
+        connect_timeout_millis: check.millis(
+            &key("connect_timeout"),
+            raw.connect_timeout,
+            100..=HOUR_MILLIS,
+        )?,
+        ack_timeout_millis: check.millis(&key("ack_timeout"), raw.ack_timeout, 1000..=HOUR_MILLIS)?,
+        backoff_min_millis: check.millis(&key("backoff_min"), raw.backoff_min, 50..=HOUR_MILLIS)?,
+        backoff_max_millis: check.millis(&key("backoff_max"), raw.backoff_max, 50..=24 * HOUR_MILLIS)?,
+        stable_after_millis: check.millis(&key("stable_after"), raw.stable_after, 100..=24 * HOUR_MILLIS)?,
+        down_after_millis: check.millis(&key("down_after"), raw.down_after, 0..=24 * HOUR_MILLIS)?,
+        back_after_millis: check.millis(&key("back_after"), raw.back_after, 0..=24 * HOUR_MILLIS)?,
+        standbys: standbys::kind(raw),
+        session_expiry_secs: check.seconds(
+            &key("session_expiry"),
+            raw.session_expiry,
+            0..=100 * YEAR_SECS,
+        )?,
+        mark_path: raw.mark_path,
+        own_state_topic,
+        presence,
+        tls: tls(raw),
+        live_first: raw.live_first,
+        out: kind::rules(kind, out_rules(&raw.out, &key("out"), check)?),
+        leftover: Vec::new(),
+        inbound: in_rules(&raw.r#in, &key("in"), check)?,
+        asked_before: Vec::new(),
+        noted: None,
+        upstream: None,
+    })
+}
+
+fn required(text: &str, key: &str, what: &str, check: &Check<'_>) -> Result<String, SettingsError> {
+    if text.is_empty() {
+        return check.fail(key, format!("is missing; give it {what}"));
+    }
+    Ok(text.to_owned())
+}
+
+/// An address, and the path of a WebSocket there.
+type Url = (Address, Option<String>);
+
+fn addresses(raw: &RawBridge, at: &str, check: &Check<'_>) -> Result<Vec<Url>, SettingsError> {
+    let (key, urls) = match (&raw.url, &raw.urls[..]) {
+        (Some(url), []) => ("url", std::slice::from_ref(url)),
+        (None, [_, ..]) => ("urls", &raw.urls[..]),
+        (None, []) => {
+            return check
+                .fail(&format!("{at}.url"), "is missing; write url = \"mqtts://broker.example.com\"");
+        }
+        (Some(_), _) => return check.fail(&format!("{at}.urls"), "set `url` or `urls`, not both"),
+    };
+    let key = format!("{at}.{key}");
+    urls.iter().map(|url| config::address::parse(url).or_else(|what| check.fail(&key, what))).collect()
+}
+
+fn protocol(value: Count, key: &str, check: &Check<'_>) -> Result<Protocol, SettingsError> {
+    match value.0 {
+        5 => Ok(Protocol::V5),
+        4 => Ok(Protocol::V4),
+        other => check.fail(key, format!("expected 5 (MQTT 5.0) or 4 (MQTT 3.1.1), found {other}")),
+    }
+}
+
+fn tls(raw: &RawBridge) -> Option<TlsConfig> {
+    let tls = TlsConfig {
+        ca_file: raw.ca_file.clone(),
+        cert_file: raw.cert_file.clone(),
+        key_file: raw.key_file.clone(),
+        server_name: raw.server_name.clone(),
+        alpn: raw.alpn.clone(),
+    };
+    (tls != TlsConfig::default()).then_some(tls)
+}
+
+fn rules(raw: &[RawRule], at: &str, check: &Check<'_>) -> Result<Vec<Rule>, SettingsError> {
+    let rule = |(index, rule): (usize, &RawRule)| {
+        let key = |name: &str| format!("{at}[{index}].{name}");
+        let qos: u8 = check.count(&key("qos"), rule.qos, 0..=2)?;
+        Ok(Rule {
+            filter: filter(rule, &key("filter"), check)?,
+            local_prefix: rule.local_prefix.clone(),
+            remote_prefix: rule.remote_prefix.clone(),
+            qos: Qos::from_bits(qos).unwrap_or_default(),
+            retain: rule.retain,
+            ..Rule::default()
+        })
+    };
+    raw.iter().enumerate().map(rule).collect()
+}
+
+fn in_rules(raw: &[RawIn], at: &str, check: &Check<'_>) -> Result<Vec<Rule>, SettingsError> {
+    let plain: Vec<RawRule> = raw.iter().map(RawIn::rule).collect();
+    let on_demand = |(index, rule): (usize, Rule)| {
+        let on_demand = raw[index].on_demand;
+        if on_demand && topic::is_queue(&format!("{}{}", rule.local_prefix, rule.filter)) {
+            let what = "a queue wants its messages whether or not somebody reads it: take `on_demand` out, or bring them to a topic \
+                        and `bind` the queue to that";
+            return check.fail(&format!("{at}[{index}].on_demand"), what);
+        }
+        Ok(Rule { on_demand, ..rule })
+    };
+    rules(&plain, at, check)?.into_iter().enumerate().map(on_demand).collect()
+}
+
+fn out_rules(raw: &[RawOut], at: &str, check: &Check<'_>) -> Result<Vec<Rule>, SettingsError> {
+    let plain: Vec<RawRule> = raw.iter().map(RawOut::rule).collect();
+    let with_the_rest = |(index, rule): (usize, Rule)| {
+        let (raw, key) = (&raw[index], |name: &str| format!("{at}[{index}].{name}"));
+        let remote_topic = raw.remote_topic.as_deref().map(Template::parse).transpose();
+        let (placed_by, masters) = upstreams::placed_by(raw, &format!("{at}[{index}]"), check)?;
+        Ok(Rule {
+            priority: priority(&raw.priority, &key("priority"), check)?,
+            remote_topic: remote_topic.or_else(|what| check.fail(&key("remote_topic"), what))?,
+            keep_qos0: raw.keep_qos0,
+            topic_property: raw.topic_property.clone(),
+            stamps: StampNames {
+                time_property: raw.time_property.clone(),
+                id_property: raw.id_property.clone(),
+                time_field: raw.time_field.clone(),
+            },
+            key: placed_by,
+            masters,
+            ..rule
+        })
+    };
+    rules(&plain, at, check)?.into_iter().enumerate().map(with_the_rest).collect()
+}
+
+fn priority(word: &str, key: &str, check: &Check<'_>) -> Result<Lane, SettingsError> {
+    match word.trim().to_ascii_lowercase().as_str() {
+        "high" => Ok(Lane::High),
+        "normal" => Ok(Lane::Normal),
+        "low" => Ok(Lane::Low),
+        _ => check.fail(key, format!("expected \"high\", \"normal\" or \"low\", found \"{word}\"")),
+    }
+}
+
+/// An empty filter between two prefixes stands for one topic, which has another name on the other side.
+fn filter(rule: &RawRule, key: &str, check: &Check<'_>) -> Result<String, SettingsError> {
+    match rule.filter.as_deref() {
+        Some("") if !rule.local_prefix.is_empty() && !rule.remote_prefix.is_empty() => Ok(String::new()),
+        filter => required(filter.unwrap_or_default(), key, "a topic filter, such as \"#\"", check),
+    }
+}
+
+/// What no link can know by itself.
+fn beside_others(
+    link: &LinkConfig,
+    others: &[LinkConfig],
+    at: &str,
+    around: &Surroundings<'_>,
+) -> Result<(), SettingsError> {
+    for other in others {
+        if other.bridge() == link.bridge() {
+            return around
+                .check
+                .fail(&format!("{at}.name"), format!("another bridge is named \"{}\"", link.bridge()));
+        }
+        let shared = link.addresses.iter().find(|address| other.addresses.contains(address));
+        if let (true, Some(address)) = (other.client_id == link.client_id, shared) {
+            let what = format!(
+                "bridge \"{}\" uses the same client_id at {address}; each would throw the other out",
+                other.name
+            );
+            return around.check.fail(&format!("{at}.client_id"), what);
+        }
+    }
+    Ok(())
+}
+
+fn not_ourselves(link: &LinkConfig, at: &str, around: &Surroundings<'_>) -> Result<(), SettingsError> {
+    // Behind a proxy an address of this machine may be one of the proxy's.
+    let own = if link.standbys == Standbys::Others { 1 } else { link.addresses.len() };
+    let addresses = link.addresses.iter().take(own).filter(|_| link.proxy.is_none());
+    match addresses.into_iter().find(|address| is_ours(address, around.listeners)) {
+        Some(address) => {
+            around.check.fail(&format!("{at}.url"), format!("{address} is a listener of this broker itself"))
+        }
+        None => Ok(()),
+    }
+}
+
+fn is_ours(address: &Address, listeners: &[Listener]) -> bool {
+    let ip = if address.host == "localhost" { "127.0.0.1" } else { &address.host };
+    let Ok(ip) = ip.parse::<std::net::IpAddr>() else { return false };
+    listeners.iter().filter_map(Listener::addr).any(|addr| {
+        let all_of_this_machine = addr.ip().is_unspecified() && ip.is_loopback();
+        addr.port() == address.port && (addr.ip() == ip || all_of_this_machine)
+    })
+}
+
+/// What works and is probably not meant.
+fn doubts(link: &LinkConfig, at: &str, check: &Check<'_>, warnings: &mut Vec<String>) {
+    let name = &link.name;
+    let proxy_password = link.proxy.as_ref().and_then(|proxy| proxy.password.as_ref());
+    for (key, password) in [("password", link.password.as_ref()), ("proxy_password", proxy_password)] {
+        if password.is_some()
+            && let Place::Line(file, line) = check.origins.of(&format!("{at}.{key}"))
+            && readable_by_all(&file)
+        {
+            warnings.push(format!(
+                "{}:{line}: the {key} of bridge \"{name}\" lies in a file that every user can read; chmod it to 640, or \
+                 use `{key}_file`",
+                file.display()
+            ));
+        }
+    }
+    let tls = link.tls.clone().unwrap_or_default();
+    let proxy_password = link.proxy.as_ref().and_then(|proxy| proxy.password_file.clone());
+    for file in [&link.password_file, &proxy_password, &tls.key_file].into_iter().flatten() {
+        if readable_by_all(file) {
+            warnings
+                .push(format!("bridge \"{name}\": every user can read {}; chmod it to 640", file.display()));
+        }
+    }
+    let files = [&link.password_file, &proxy_password, &tls.ca_file, &tls.cert_file, &tls.key_file];
+    for file in files.into_iter().flatten().filter(|file| !file.exists()) {
+        let file = file.display();
+        warnings.push(format!(
+            "bridge \"{name}\": {file} cannot be found; the link stays down until it is there"
+        ));
+    }
+    let secret = link.password.is_some() || link.password_file.is_some();
+    if let Some(at) = link.addresses.iter().position(|a| !a.tls && !is_loopback(a)).filter(|_| secret) {
+        let (address, scheme) = (link.url(at).unwrap_or_default(), link.kind.scheme(true));
+        warnings
+            .push(format!("bridge \"{name}\": the password goes to {address} unencrypted; use {scheme}://"));
+    }
+}
+
+fn is_loopback(address: &Address) -> bool {
+    address.host == "localhost" || address.host.parse().is_ok_and(|ip: std::net::IpAddr| ip.is_loopback())
+}
+
+fn readable_by_all(file: &Path) -> bool {
+    use std::os::unix::fs::MetadataExt;
+    PathBuf::from(file).metadata().is_ok_and(|metadata| metadata.mode() & 0o004 != 0)
+}

@@ -1,0 +1,330 @@
+//! Finds files for backlogs at the start and while the store is in use, and notices when one goes.
+
+use std::path::Path;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::time::{Duration, Instant};
+
+use tidegate_model::storage::{Capacity, QueueId, StoreEvent};
+
+use super::file::{Identity, fill_empty};
+use super::salvage::note_damage;
+use super::{
+    Backlog, BacklogFile, BacklogOptions, BacklogStatus, Backlogs, CACHE_BYTES, FilePlace, State, Why,
+};
+use crate::cold::backlog_ids::Known;
+use crate::cold::create::Settings;
+use crate::error::StoreError;
+use crate::hot::queue::HotQueue;
+use crate::state::Shared;
+
+/// The longest pause between two looks at a file that fails again and again.
+const PAUSE_MAX: Duration = Duration::from_secs(300);
+
+/// The shortest one, for a file that has failed.
+const PAUSE_MIN: Duration = Duration::from_secs(5);
+
+impl BacklogOptions {
+    /// For a file that is made on the store's own file system.
+    #[must_use]
+    pub fn same_disk_warning(&self) -> String {
+        same_disk_warning(&self.name, &self.place.path())
+    }
+}
+
+fn same_disk_warning(name: &str, path: &Path) -> String {
+    format!(
+        "backlog \"{name}\": {} is made on the store's own file system, so its disk is probably not mounted. A disk \
+         that is mounted there later hides the file and its messages: stop the gateway, and move the file onto it",
+        path.display()
+    )
+}
+
+impl Backlogs {
+    /// The files that the store knew when it was opened.
+    #[must_use]
+    pub fn known(&self) -> &[Known] {
+        &self.known
+    }
+
+    /// Which files there are, in the order of the configuration. To be called once, before the store is in use.
+    pub fn set_up(&self, shared: &Shared, options: &[BacklogOptions], settings: &Settings) {
+        let mut numbers: Vec<u8> = self.known.iter().map(|known| known.number).collect();
+        let mut list: Vec<Backlog> = Vec::with_capacity(options.len());
+        for ((index, option), known) in (0u8..).zip(options).zip(self.meant_by(shared, options)) {
+            let free = || (1..=u8::MAX).find(|number| !numbers.contains(number)).expect("files are few");
+            let number = known.as_ref().map_or_else(free, |known| known.number);
+            numbers.push(number);
+            list.push(Backlog::new(option, number, Some(index), known, settings));
+        }
+        let taken: Vec<u8> = list.iter().map(|backlog| backlog.number).collect();
+        for known in self.known.iter().filter(|known| !taken.contains(&known.number)) {
+            if queues_in(shared, known.number) == 0 {
+                self.is_news.store(true, Ordering::Release);
+                continue;
+            }
+            let place = FilePlace::new(&known.path, &known.path);
+            let option =
+                BacklogOptions { name: known.name.clone(), place: Arc::new(place), disk_bytes_max: None };
+            list.push(Backlog::new(&option, known.number, None, Some(known.clone()), settings));
+        }
+        // A second call would find it set.
+        let _ = self.list.set(list.into());
+    }
+
+    /// What the store knows of the file that each section of the configuration means. The place of a file tells more than its name, which
+    /// may have changed; and one that was moved has kept its name.
+    fn meant_by(&self, shared: &Shared, options: &[BacklogOptions]) -> Vec<Option<Known>> {
+        let mut left: Vec<&Known> = self.known.iter().collect();
+        left.sort_by_key(|known| queues_in(shared, known.number) == 0);
+        let mut take = |is_it: &dyn Fn(&Known) -> bool| {
+            let at = left.iter().position(|known| is_it(known))?;
+            Some(left.remove(at).clone())
+        };
+        let in_place: Vec<Option<Known>> =
+            options.iter().map(|option| take(&|known| known.path == option.place.path())).collect();
+        let or_moved = |(option, known): (&BacklogOptions, Option<Known>)| {
+            let known = known.or_else(|| take(&|known| known.name == option.name))?;
+            if known.name != option.name {
+                self.is_news.store(true, Ordering::Release);
+            }
+            Some(Known { name: option.name.clone(), ..known })
+        };
+        options.iter().zip(in_place).map(or_moved).collect()
+    }
+
+    /// The name of another backlog to whose file this salt belongs, and which has messages in it.
+    fn other_with(&self, shared: &Shared, number: u8, salt: u64) -> Option<Box<str>> {
+        let has_salt =
+            |backlog: &&Backlog| backlog.state().known.as_ref().is_some_and(|known| known.salt == salt);
+        let mut others = self.all().iter().filter(|other| other.number != number).filter(has_salt);
+        others.find(|other| queues_in(shared, other.number) > 0).map(|other| other.name.clone())
+    }
+
+    /// Takes up files that are there again, and lets go of those that are not. Nobody may run a checkpoint meanwhile.
+    pub fn look(&self, shared: &Shared) {
+        for backlog in self.all() {
+            backlog.look(shared, self);
+        }
+        if !self.all().is_empty() {
+            shared.check_capacity();
+        }
+    }
+
+    /// The next look is at all files, also at those that have failed a moment ago: a simulation has a clock of its own.
+    #[cfg(any(test, feature = "simulation"))]
+    pub fn forget_pauses(&self) {
+        self.all().iter().for_each(|backlog| backlog.state().next_look = Instant::now());
+    }
+
+    /// The file could not be read.
+    pub fn fail(&self, shared: &Shared, number: u8, error: &StoreError) {
+        if let Some(backlog) = self.all().iter().find(|backlog| backlog.number == number) {
+            backlog.file().iter().for_each(|file| note_damage(&*file.media, error));
+            backlog.lose(shared, Why::Failed(error.to_string()));
+        }
+    }
+
+    /// How they are.
+    #[must_use]
+    pub fn status(&self, shared: &Shared) -> Vec<BacklogStatus> {
+        self.all().iter().map(|backlog| backlog.status(shared)).collect()
+    }
+}
+
+/// Queues that have messages in the file.
+fn queues_in(shared: &Shared, number: u8) -> u64 {
+    shared.hot().queues.values().filter(|queue| has_part(queue, number)).count() as u64
+}
+
+fn has_part(queue: &HotQueue, number: u8) -> bool {
+    queue.parts.iter().any(|part| part.file == number && part.end > queue.floor)
+}
+
+impl Backlog {
+    fn new(
+        options: &BacklogOptions,
+        number: u8,
+        index: Option<u8>,
+        known: Option<Known>,
+        settings: &Settings,
+    ) -> Self {
+        let state = State {
+            known,
+            written: None,
+            away: None,
+            capacity: Capacity::Free,
+            next_look: Instant::now(),
+            pause: PAUSE_MIN,
+        };
+        Self {
+            name: options.name.clone(),
+            number,
+            index,
+            place: options.place.clone(),
+            settings: Settings {
+                cache_bytes: CACHE_BYTES,
+                disk_bytes_max: options.disk_bytes_max,
+                ..*settings
+            },
+            file: RwLock::default(),
+            state: Mutex::new(state),
+        }
+    }
+
+    fn look(&self, shared: &Shared, all: &Backlogs) {
+        if let Some(file) = self.file() {
+            if !file.media.is_in_place() {
+                return self.lose(shared, Why::Missing);
+            }
+            let mut state = self.state();
+            if state.next_look.elapsed() > PAUSE_MAX {
+                state.pause = PAUSE_MIN;
+            }
+            drop(state);
+            return self.look_at_space(shared, &file);
+        }
+        let is_waited_for = self.state().away == Some(Why::Hangs) && self.place.hangs();
+        if is_waited_for || Instant::now() < self.state().next_look {
+            return;
+        }
+        match self.take_up(shared, all) {
+            Ok(file) => self.begin(shared, file),
+            Err(_) if self.place.hangs() => self.note_absence(Why::Hangs),
+            Err(why) => self.note_absence(why),
+        }
+    }
+
+    /// Opens the file, if it is the right one.
+    fn take_up(&self, shared: &Shared, all: &Backlogs) -> Result<BacklogFile, Why> {
+        let store = all.store;
+        let is_empty = queues_in(shared, self.number) == 0;
+        let Some(media) = self.place.find()? else {
+            return if is_empty && self.may_make() { self.make(store) } else { Err(Why::Missing) };
+        };
+        let noted = |error: &StoreError| note_damage(&*media, error);
+        let found = Identity::of(&media).inspect_err(noted)?;
+        let owner = found.owner.filter(|owner| owner.salt == store).ok_or(Why::Foreign)?;
+        if owner.serial > shared.meta().serial + 1 {
+            return Err(Why::Ahead);
+        }
+        if let Some(other) = all.other_with(shared, self.number, found.salt) {
+            return Err(Why::Taken(other));
+        }
+        match self.fault_of(&found) {
+            None => Ok(BacklogFile::open(media.clone(), &self.settings, self.number).inspect_err(noted)?),
+            // A newer store may come back and need it.
+            Some(Why::Ahead) => Err(Why::Ahead),
+            Some(_) if is_empty => {
+                // The store refers to nothing in any file of this name.
+                drop(media);
+                self.make(store)
+            }
+            Some(why) => Err(why),
+        }
+    }
+
+    /// Why this is not the file, or not the state of it, to which the store refers.
+    pub(super) fn fault_of(&self, found: &Identity) -> Option<Why> {
+        match &self.state().known {
+            None if found.continues(0) => None,
+            None => Some(Why::Exchanged),
+            Some(known) if known.salt != found.salt => Some(Why::Exchanged),
+            Some(known) if found.continues(known.serial) => None,
+            Some(known) if found.serial < known.serial => Some(Why::Stale),
+            Some(_) => Some(Why::Ahead),
+        }
+    }
+
+    /// Where the last file was on a disk of its own, no new one is made on the store's disk: the other one may not be mounted yet.
+    fn may_make(&self) -> bool {
+        let was_elsewhere = self.state().known.as_ref().is_some_and(|known| known.is_elsewhere);
+        self.index.is_some() && (!was_elsewhere || self.place.is_elsewhere())
+    }
+
+    fn make(&self, store: u64) -> Result<BacklogFile, Why> {
+        let fill = |media: &_| fill_empty(media, &self.settings, store);
+        let media = self.place.make(&fill)?;
+        if !self.place.is_elsewhere() {
+            tracing::warn!("{}", same_disk_warning(&self.name, &self.place.path()));
+        }
+        self.state().forget();
+        Ok(BacklogFile::open(media, &self.settings, self.number)?)
+    }
+
+    /// The file is in use from now on.
+    fn begin(&self, shared: &Shared, file: BacklogFile) {
+        let file = Arc::new(file);
+        *self.file.write().unwrap_or_else(PoisonError::into_inner) = Some(file.clone());
+        let mut hot = shared.hot();
+        hot.wants_standing = true;
+        let ours: Vec<QueueId> =
+            hot.queues.iter().filter(|(_, queue)| has_any(queue, self.number)).map(|(id, _)| *id).collect();
+        for id in ours {
+            // What was settled meanwhile is still there.
+            if let Some(queue) = hot.queues.get_mut(&id) {
+                queue.swept = 0;
+            }
+            hot.touch(id);
+        }
+        drop(hot);
+        if self.state().away.take().is_some() {
+            tracing::info!(backlog = &*self.name, path = %self.place.path().display(), "the file for backlogs is in use again");
+        }
+        self.look_at_space(shared, &file);
+        shared.backlogs.returns.fetch_add(1, Ordering::AcqRel);
+        shared.outbox.push(StoreEvent::Back);
+    }
+
+    /// The file is not in use any more. Its queues go on in the store's own file.
+    pub(super) fn lose(&self, shared: &Shared, why: Why) {
+        let Some(file) = self.take_file() else { return };
+        self.set_capacity(shared, Capacity::Free);
+        // After a hang everything fails, each in its own words.
+        self.note_absence(if file.media.has_hung() { Why::Hangs } else { why });
+    }
+
+    fn note_absence(&self, why: Why) {
+        let path = self.place.path();
+        let mut state = self.state();
+        if state.away.as_ref() != Some(&why) {
+            tracing::warn!(
+                backlog = &*self.name, path = %path.display(),
+                "the file for backlogs is not in use: {why}. What it holds waits, and everything else goes on. {}",
+                why.remedy(&self.name, &path)
+            );
+        }
+        if let Why::Failed(_) | Why::Hangs = &why {
+            state.next_look = Instant::now() + state.pause;
+            state.pause = (state.pause * 2).min(PAUSE_MAX);
+        }
+        state.away = Some(why);
+    }
+
+    fn status(&self, shared: &Shared) -> BacklogStatus {
+        let file = self.file();
+        let read = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
+        let state = self.state();
+        let (away, is_full) = (state.away.clone(), state.capacity == Capacity::Full);
+        drop(state);
+        let room = file.as_ref().map(|file| file.cold.region().space().room(0));
+        let is_full = is_full || room.is_some_and(|room| room.used >= room.total);
+        let written =
+            |file: &BacklogFile| read(&file.counters.cold_bytes) + read(&file.counters.header_bytes);
+        BacklogStatus {
+            name: self.name.clone(),
+            path: self.place.path(),
+            away,
+            is_full,
+            stored_bytes: file.as_ref().map_or(0, |file| file.meta().stored_bytes),
+            file_bytes: file.as_ref().map_or(0, |file| read(&file.counters.file_bytes)),
+            written_bytes: file.as_ref().map_or(0, |file| written(file)),
+            queues: queues_in(shared, self.number),
+        }
+    }
+}
+
+/// The queue has a part in the file, settled or not.
+pub fn has_any(queue: &HotQueue, number: u8) -> bool {
+    queue.parts.iter().any(|part| part.file == number)
+}

@@ -1,0 +1,125 @@
+//! A file for backlogs of which a part cannot be read: what can be read is copied to a new one, as it is done for the store's own file.
+//!
+//! That waits for the next start. Later the broker has counted the messages that are lost.
+
+use std::path::PathBuf;
+use std::time::Instant;
+
+use tidegate_model::storage::{QueueId, Recovered};
+
+use super::file::Identity;
+use super::monitor::has_any;
+use super::{Backlog, Backlogs, Why, survive};
+use crate::error::{StoreError, is_unreadable};
+use crate::media::Media;
+use crate::repair::loss::{Damage, Loss};
+use crate::repair::salvage::copy_readable;
+use crate::state::Shared;
+
+/// A file that takes more is not copied: everything else would wait for it.
+const COPIED_BYTES_MAX: u64 = 2 << 30;
+
+/// Remembers beyond this process that a part of the file cannot be read.
+pub(super) fn note_damage(media: &dyn Media, error: &StoreError) {
+    let is_damage = match error {
+        StoreError::Io { source, .. } => is_unreadable(source),
+        StoreError::Damaged(_) => true,
+        _ => false,
+    };
+    if is_damage && media.is_in_place() {
+        media.note_unreadable(true);
+    }
+}
+
+impl Backlogs {
+    /// The first look for the files, before there is a broker. What cannot be read of them is no longer counted, and
+    /// returned as a loss.
+    pub fn begin(&self, shared: &Shared, recovered: &mut Recovered) -> Option<Loss> {
+        let (mut tried, mut replaced) = (Vec::new(), Vec::new());
+        // The second time for files that cannot even be opened.
+        for _ in 0..2 {
+            self.replace_damaged(&mut tried, &mut replaced);
+            self.look(shared);
+        }
+        let lost = self.settle_missing(shared, &replaced);
+        if lost > 0 {
+            recovered.queues = shared.hot().recovered_queues();
+        }
+        (!replaced.is_empty()).then(|| Loss::of(Damage::Backlog, lost))
+    }
+
+    /// Puts new files in the place of damaged ones, and adds their numbers to `replaced`. Each file is `tried` once.
+    fn replace_damaged(&self, tried: &mut Vec<u8>, replaced: &mut Vec<u8>) {
+        for backlog in self.all() {
+            if tried.contains(&backlog.number) {
+                continue;
+            }
+            let name = &*backlog.name;
+            match backlog.replace_if_damaged(self.store) {
+                Ok(None) => continue,
+                Ok(Some(aside)) => {
+                    tracing::error!(backlog = name, moved_to = %aside.display(), "a part of the file for backlogs could not be read: it was set aside, and a new file has everything else");
+                    replaced.push(backlog.number);
+                }
+                Err(why) => {
+                    tracing::warn!(backlog = name, %why, "a part of the file for backlogs could not be read, and everything else could not be copied");
+                }
+            }
+            tried.push(backlog.number);
+        }
+    }
+
+    /// What queues count and none of their files holds is settled from now on; returns how many messages that are.
+    fn settle_missing(&self, shared: &Shared, files: &[u8]) -> u64 {
+        let _no_checkpoint = shared.folding();
+        let mut lost = 0;
+        for file in files {
+            let ours: Vec<QueueId> = {
+                let hot = shared.hot();
+                let ours = hot.queues.iter().filter(|(_, queue)| has_any(queue, *file));
+                ours.map(|(id, _)| *id).collect()
+            };
+            for id in ours {
+                match self.recount(shared, id, None) {
+                    Ok(0) => {}
+                    Ok(missing) => {
+                        tracing::error!(
+                            queue = id.0,
+                            lost = missing,
+                            "messages of a queue could not be read"
+                        );
+                        lost += missing;
+                    }
+                    Err(error) => {
+                        tracing::warn!(queue = id.0, %error, "the messages of a queue could not be counted");
+                    }
+                }
+            }
+        }
+        shared.hot().count();
+        lost
+    }
+}
+
+impl Backlog {
+    /// Returns where the damaged file is now; `None`: it is as it was.
+    fn replace_if_damaged(&self, store: u64) -> Result<Option<PathBuf>, Why> {
+        if self.file().is_some() {
+            return Ok(None);
+        }
+        let Some(media) = self.place.find()?.filter(|media| media.is_noted_unreadable()) else {
+            return Ok(None);
+        };
+        let found = Identity::of(&media)?;
+        if found.owner.is_none_or(|owner| owner.salt != store) || self.fault_of(&found).is_some() {
+            return Ok(None);
+        }
+        if media.occupied().map_err(StoreError::io("read its file's size"))? > COPIED_BYTES_MAX {
+            return Err(Why::Failed("it is too large for that: the gateway would start much later".into()));
+        }
+        let aside = survive(|| self.place.replace(&|target| copy_readable(&media, target, &self.settings)))?;
+        media.note_unreadable(false);
+        self.state().next_look = Instant::now();
+        Ok(Some(aside))
+    }
+}

@@ -1,0 +1,89 @@
+//! Why a file for backlogs is not in use, and what to do about it.
+
+use std::path::Path;
+
+use crate::error::StoreError;
+
+/// The reason.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Why {
+    /// There is no file, and the store has used one.
+    #[error("the file is not there")]
+    Missing,
+    /// The file has another identity than the one that the store has used.
+    #[error("another file is in its place")]
+    Exchanged,
+    /// The file is that of another backlog, which has messages in it.
+    #[error("the file of the backlog \"{0}\" is in its place, with messages in it")]
+    Taken(Box<str>),
+    /// The store has seen a newer state of the file.
+    #[error("the file is an older copy of itself")]
+    Stale,
+    /// The file was used with a newer state of the store.
+    #[error("the file was used with a newer state of the store than this one")]
+    Ahead,
+    /// The file belongs to another store.
+    #[error("the file belongs to another store")]
+    Foreign,
+    /// A call to its disk has taken too long.
+    #[error("its disk does not answer")]
+    Hangs,
+    /// The system or the file's content is at fault.
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl From<StoreError> for Why {
+    fn from(error: StoreError) -> Self {
+        Self::Failed(error.to_string())
+    }
+}
+
+impl Why {
+    /// In one word, for programs.
+    #[must_use]
+    pub fn word(&self) -> &'static str {
+        match self {
+            Self::Missing => "missing",
+            Self::Exchanged | Self::Taken(_) => "exchanged",
+            Self::Stale => "stale",
+            Self::Ahead => "ahead",
+            Self::Foreign => "foreign",
+            Self::Hangs | Self::Failed(_) => "failed",
+        }
+    }
+
+    /// What to do. `name` is the file's in the configuration.
+    #[must_use]
+    pub fn remedy(&self, name: &str, path: &Path) -> String {
+        let path = path.display();
+        let give_up = format!("To give up what it holds, stop the gateway: tidegate store forget {name}");
+        match self {
+            Self::Missing => {
+                format!("Mount its disk, or bring {path} back; it is taken up by itself. {give_up}")
+            }
+            Self::Exchanged | Self::Stale => {
+                format!("Bring the right disk or file back to {path}; it is taken up by itself. {give_up}")
+            }
+            Self::Taken(other) => {
+                format!(
+                    "Mount the disks of both where they were, or give `file` of \"{name}\" another path than that of \"{other}\". Nothing is lost."
+                )
+            }
+            Self::Ahead => {
+                format!(
+                    "Bring the newer store back, or, if this one is to stay, move {path} away: a new file is made."
+                )
+            }
+            Self::Foreign => {
+                format!("Move {path} away, and a new file is made, or give `file` another path.")
+            }
+            Self::Hangs => format!(
+                "Look at the disk of {path} and its cable (dmesg). The file is taken up by itself when the disk answers. {give_up}"
+            ),
+            Self::Failed(_) => format!(
+                "Look at the disk of {path}; the file is tried again. If a part of it cannot be read, start the gateway anew: it copies everything else. {give_up}"
+            ),
+        }
+    }
+}

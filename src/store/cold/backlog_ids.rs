@@ -1,0 +1,128 @@
+//! What the store's own file knows of the files for backlogs: enough to tell each of them from any other file, and from an older copy of
+//! itself. And what such a file knows of the store.
+
+use std::ffi::OsString;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::path::PathBuf;
+
+use tidegate_model::varint::{put_bytes, put_varint, take_bytes, take_varint};
+
+/// In the store's own file, beside the checkpoint: the list of [`Known`] files.
+pub const KNOWN_KEY: &str = "backlogs";
+
+/// In a file for backlogs, beside its checkpoint: its [`Owner`].
+pub const OWNER_KEY: &str = "owner";
+
+/// The first byte of both rows.
+const VERSION: u8 = 1;
+
+/// A file for backlogs, as the store's own file knows it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Known {
+    /// By this number queues' rows refer to it. Never 0.
+    pub number: u8,
+    /// Its name in the configuration.
+    pub name: Box<str>,
+    /// Where it was last.
+    pub path: PathBuf,
+    /// Its salt, which no other file has.
+    pub salt: u64,
+    /// Its newest checkpoint to which the store refers.
+    pub serial: u64,
+    /// It lay on another disk than the store.
+    pub is_elsewhere: bool,
+}
+
+/// The stored form.
+#[must_use]
+pub fn encode(list: &[Known]) -> Vec<u8> {
+    let mut out = vec![VERSION];
+    for known in list {
+        out.extend_from_slice(&[known.number, u8::from(known.is_elsewhere)]);
+        put_bytes(&mut out, known.name.as_bytes());
+        put_bytes(&mut out, known.path.as_os_str().as_bytes());
+        put_varint(&mut out, known.salt);
+        put_varint(&mut out, known.serial);
+    }
+    out
+}
+
+/// Reads the stored form; `None` when it is none.
+#[must_use]
+pub fn decode(raw: &[u8]) -> Option<Vec<Known>> {
+    let (&VERSION, mut rest) = raw.split_first()? else { return None };
+    let mut list = Vec::new();
+    while let Some((&[number, is_elsewhere], mut input)) = rest.split_first_chunk() {
+        list.push(Known {
+            number,
+            is_elsewhere: is_elsewhere == 1,
+            name: std::str::from_utf8(take_bytes(&mut input)?).ok()?.into(),
+            path: PathBuf::from(OsString::from_vec(take_bytes(&mut input)?.to_vec())),
+            salt: take_varint(&mut input)?,
+            serial: take_varint(&mut input)?,
+        });
+        rest = input;
+    }
+    rest.is_empty().then_some(list)
+}
+
+/// The store to which a file for backlogs belongs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Owner {
+    /// The salt of the store's own file.
+    pub salt: u64,
+    /// The checkpoint of the store for which the newest one here was made.
+    pub serial: u64,
+    /// The checkpoint here to which the store referred then. `None`: the program knew nothing of that.
+    pub referred: Option<u64>,
+}
+
+impl Owner {
+    /// The stored form.
+    #[must_use]
+    pub fn encode(self) -> Vec<u8> {
+        let mut out = vec![VERSION];
+        put_varint(&mut out, self.salt);
+        put_varint(&mut out, self.serial);
+        self.referred.into_iter().for_each(|referred| put_varint(&mut out, referred));
+        out
+    }
+
+    /// Reads the stored form; `None` when it is none.
+    #[must_use]
+    pub fn decode(raw: &[u8]) -> Option<Self> {
+        let (&VERSION, mut rest) = raw.split_first()? else { return None };
+        let (salt, serial) = (take_varint(&mut rest)?, take_varint(&mut rest)?);
+        Some(Self { salt, serial, referred: take_varint(&mut rest) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_known_of_other_files_round_trips_and_a_cut_row_is_none() {
+        let known = |number: u8| Known {
+            number,
+            name: format!("card {number}").into(),
+            path: PathBuf::from(OsString::from_vec(vec![b'/', number, 0xff])),
+            salt: u64::MAX / u64::from(number),
+            serial: 7,
+            is_elsewhere: number == 2,
+        };
+        let list = vec![known(1), known(2)];
+        let raw = encode(&list);
+        assert_eq!(decode(&raw), Some(list.clone()));
+        let whole = encode(&list[..1]).len();
+        for cut in 0..raw.len() {
+            let found = decode(&raw[..cut]);
+            assert_eq!(found.is_some(), cut == 1 || cut == whole, "{cut}");
+        }
+        for referred in [None, Some(0), Some(1 << 50)] {
+            let owner = Owner { salt: 5, serial: 1 << 40, referred };
+            assert_eq!(Owner::decode(&owner.encode()), Some(owner));
+        }
+        assert_eq!(Owner::decode(&[VERSION, 5]), None);
+    }
+}

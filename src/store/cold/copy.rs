@@ -1,0 +1,173 @@
+//! Copies the cold tier's tables from one read transaction to another file, and brings those of several files together in one.
+
+use redb::{Database, ReadTransaction, ReadableTable};
+use tidegate_model::storage::{QueueId, Seq};
+
+use super::backlog_ids::{self, KNOWN_KEY, Known, OWNER_KEY};
+use super::create::FIRST_EPOCH;
+use super::segment::{SegmentKey, segment_key};
+use super::{
+    BODY, DOOMED, FILTER, META, META_KEY, Meta, QUEUE, ROW, SEGMENT, SEGMENT_INDEX, SHARE, damaged,
+    decode_queue, encode_queue, redb_error,
+};
+use crate::error::StoreError;
+use crate::hot::queue::Part;
+
+/// Values that a copy writes in one transaction; each has at most 65,000 bytes.
+const COPIED_AT_ONCE_MAX: usize = 256;
+
+/// Copies one table, a few values at a time.
+macro_rules! copy_table {
+    ($source:expr, $target:expr, $table:expr) => {{
+        let from = $source.open_table($table).map_err(redb_error("open a table"))?;
+        let mut rest = from.iter().map_err(redb_error("read"))?.peekable();
+        while rest.peek().is_some() {
+            let mut tx = $target.begin_write().map_err(redb_error("begin"))?;
+            tx.set_quick_repair(true);
+            {
+                let mut to = tx.open_table($table).map_err(redb_error("open a table"))?;
+                for item in rest.by_ref().take(COPIED_AT_ONCE_MAX) {
+                    let (key, value) = item.map_err(redb_error("read"))?;
+                    to.insert(key.value(), value.value()).map_err(redb_error("write"))?;
+                }
+            }
+            tx.commit().map_err(redb_error("commit"))?;
+        }
+    }};
+}
+
+/// Copies everything; the checkpoint's row comes last. `epoch` replaces its epoch, for a ring that has no record yet: the copy is then a store
+/// of its own, and knows of no other files.
+pub fn copy_tables(
+    source: &ReadTransaction,
+    target: &Database,
+    epoch: Option<u64>,
+) -> Result<(), StoreError> {
+    copy_messages(source, target)?;
+    copy_table!(source, target, QUEUE);
+    copy_table!(source, target, ROW);
+    let from = source.open_table(META).map_err(redb_error("open a table"))?;
+    let meta = read_meta(&from)?;
+    let meta = Meta { epoch: epoch.unwrap_or(meta.epoch), ..meta };
+    let mut tx = target.begin_write().map_err(redb_error("begin"))?;
+    tx.set_quick_repair(true);
+    {
+        let mut to = tx.open_table(META).map_err(redb_error("open a table"))?;
+        to.insert(META_KEY, meta.encode().as_slice()).map_err(redb_error("write"))?;
+        for key in [KNOWN_KEY, OWNER_KEY].into_iter().filter(|_| epoch.is_none()) {
+            if let Some(row) = from.get(key).map_err(redb_error("read"))? {
+                to.insert(key, row.value()).map_err(redb_error("write"))?;
+            }
+        }
+    }
+    tx.commit().map_err(redb_error("commit"))
+}
+
+fn read_meta(table: &impl ReadableTable<&'static str, &'static [u8]>) -> Result<Meta, StoreError> {
+    let meta = table.get(META_KEY).map_err(redb_error("read"))?;
+    meta.and_then(|raw| Meta::decode(raw.value())).ok_or_else(|| damaged("the checkpoint's row"))
+}
+
+fn copy_messages(source: &ReadTransaction, target: &Database) -> Result<(), StoreError> {
+    copy_table!(source, target, SEGMENT);
+    copy_table!(source, target, SEGMENT_INDEX);
+    // A store that no program has written to that knows of filters has no such table.
+    if source.open_table(FILTER).is_ok() {
+        copy_table!(source, target, FILTER);
+    }
+    copy_table!(source, target, BODY);
+    copy_table!(source, target, SHARE);
+    copy_table!(source, target, DOOMED);
+    Ok(())
+}
+
+/// Adds what a file for backlogs holds to a copy of the store that refers to it. [`forget_others`] has to follow. Their numbers are in
+/// nobody's way: no two files have the same segment or the same pack.
+pub fn add_backlog(source: &ReadTransaction, target: &Database) -> Result<(), StoreError> {
+    copy_messages(source, target)?;
+    let stored = read_meta(&source.open_table(META).map_err(redb_error("open a table"))?)?.stored_bytes;
+    change_meta(target, |meta| Meta { stored_bytes: meta.stored_bytes + stored, ..meta })
+}
+
+/// All that the store's queues have is in its own file from now on.
+pub fn forget_others(target: &Database) -> Result<(), StoreError> {
+    let mut tx = target.begin_write().map_err(redb_error("begin"))?;
+    tx.set_quick_repair(true);
+    {
+        let index = tx.open_table(SEGMENT_INDEX).map_err(redb_error("open a table"))?;
+        let mut queues = tx.open_table(QUEUE).map_err(redb_error("open a table"))?;
+        let mut changed = Vec::new();
+        for item in queues.iter().map_err(redb_error("read"))? {
+            let (id, raw) = item.map_err(redb_error("read"))?;
+            let queue = decode_queue(raw.value()).ok_or_else(|| damaged("a queue's row"))?;
+            if let Some(stamp) = queue.written.filter(|_| !queue.parts.is_empty()) {
+                let (from, to) =
+                    (segment_key(QueueId(id.value()), 0), segment_key(QueueId(id.value()), Seq::MAX));
+                let segments = index.range::<&SegmentKey>(&from..=&to).map_err(redb_error("read"))?.count();
+                let runs: Vec<(Seq, Seq)> = queue.runs.iter().map(|(start, end)| (*start, *end)).collect();
+                changed.push((id.value(), encode_queue(&stamp, segments as u64, &runs, &[])));
+            }
+        }
+        for (id, row) in changed {
+            queues.insert(id, row.as_slice()).map_err(redb_error("write"))?;
+        }
+    }
+    tx.commit().map_err(redb_error("commit"))
+}
+
+/// Copies a store and its backlog files, `others`, to two new files: all messages to `second`, which is the backlog
+/// file `known`, and everything else to `own`.
+pub fn copy_apart(
+    source: &ReadTransaction,
+    others: &[ReadTransaction],
+    (own, second): (&Database, &Database),
+    known: &Known,
+) -> Result<(), StoreError> {
+    copy_table!(source, own, ROW);
+    let mut row_bytes = 0;
+    for item in
+        source.open_table(ROW).map_err(redb_error("open a table"))?.iter().map_err(redb_error("read"))?
+    {
+        let (key, value) = item.map_err(redb_error("read"))?;
+        row_bytes += (key.value().len() + value.value().len()) as u64;
+    }
+    std::iter::once(source).chain(others).try_for_each(|from| add_backlog(from, second))?;
+    let meta = read_meta(&source.open_table(META).map_err(redb_error("open a table"))?)?;
+    change_meta(second, |found| Meta { stored_bytes: found.stored_bytes - row_bytes, ..found })?;
+    change_meta(own, |_| Meta { epoch: FIRST_EPOCH, stored_bytes: row_bytes, ..meta })?;
+    let mut tx = own.begin_write().map_err(redb_error("begin"))?;
+    tx.set_quick_repair(true);
+    {
+        let from = source.open_table(QUEUE).map_err(redb_error("open a table"))?;
+        let mut to = tx.open_table(QUEUE).map_err(redb_error("open a table"))?;
+        for item in from.iter().map_err(redb_error("read"))? {
+            let (id, raw) = item.map_err(redb_error("read"))?;
+            let row = row_in_file(raw.value(), known.number).ok_or_else(|| damaged("a queue's row"))?;
+            to.insert(id.value(), row.as_slice()).map_err(redb_error("write"))?;
+        }
+        let mut meta = tx.open_table(META).map_err(redb_error("open a table"))?;
+        let row = backlog_ids::encode(std::slice::from_ref(known));
+        meta.insert(KNOWN_KEY, row.as_slice()).map_err(redb_error("write"))?;
+    }
+    tx.commit().map_err(redb_error("commit"))
+}
+
+/// A queue's row once all of its segments are in the backlog file with this number.
+fn row_in_file(raw: &[u8], file: u8) -> Option<Vec<u8>> {
+    let queue = decode_queue(raw)?;
+    let stamp = queue.written?;
+    let runs: Vec<(Seq, Seq)> = queue.runs.iter().map(|(start, end)| (*start, *end)).collect();
+    let part = (queue.segments > 0 || !queue.parts.is_empty()).then_some(Part { file, end: stamp.tail });
+    Some(encode_queue(&stamp, 0, &runs, part.as_slice()))
+}
+
+fn change_meta(target: &Database, change: impl FnOnce(Meta) -> Meta) -> Result<(), StoreError> {
+    let mut tx = target.begin_write().map_err(redb_error("begin"))?;
+    tx.set_quick_repair(true);
+    {
+        let mut to = tx.open_table(META).map_err(redb_error("open a table"))?;
+        let meta = change(read_meta(&to)?);
+        to.insert(META_KEY, meta.encode().as_slice()).map_err(redb_error("write"))?;
+    }
+    tx.commit().map_err(redb_error("commit"))
+}

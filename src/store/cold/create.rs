@@ -1,0 +1,178 @@
+//! Creates a store's file, and opens its cold tier.
+
+use super::Cold;
+use super::database::Region;
+use super::database::probe::restore_header;
+use crate::counters::Counters;
+use crate::error::StoreError;
+use crate::media::Media;
+use crate::media::layout::{
+    BALLAST_BYTES_MAX, BLOCK_BYTES, FORMAT_VERSION, RING_AT, RING_BYTES_MAX, RING_BYTES_MIN, Superblock,
+};
+use crate::media::space::Space;
+use std::hash::{BuildHasher, Hasher};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// What recovery needs to know.
+#[derive(Clone, Copy, Debug)]
+pub struct Settings {
+    /// Size of a new file's ring.
+    pub ring_bytes: u64,
+    /// redb's page cache.
+    pub cache_bytes: u64,
+    /// Bound on the file.
+    pub disk_bytes_max: Option<u64>,
+    /// Space left to others.
+    pub disk_reserve_bytes: u64,
+    /// Batches that may wait for the writer.
+    pub queue_bytes_max: u64,
+    /// How long a checkpoint pauses after each step of its trickle.
+    pub pause: Duration,
+    /// Part of the checksums of a new file.
+    pub salt: u64,
+    /// Settled runs that are remembered.
+    pub runs_max: usize,
+}
+
+impl Settings {
+    /// The ring's size, checked.
+    ///
+    /// # Errors
+    /// [`StoreError::Options`].
+    pub fn checked_ring_bytes(&self) -> Result<u64, StoreError> {
+        if (RING_BYTES_MIN..=RING_BYTES_MAX).contains(&self.ring_bytes) {
+            return Ok(self.ring_bytes.next_multiple_of(BLOCK_BYTES));
+        }
+        Err(StoreError::Options(format!(
+            "the ring's size of {} bytes is not between {RING_BYTES_MIN} and {RING_BYTES_MAX}",
+            self.ring_bytes
+        )))
+    }
+}
+
+/// What redb takes at least.
+const COLD_BYTES_MIN: u64 = 2 << 20;
+
+/// The epoch of a new file.
+pub const FIRST_EPOCH: u64 = 1;
+
+/// Opens the cold tier of a store that was just made, to be filled.
+///
+/// # Errors
+/// Of the medium or of redb.
+pub fn open_for_copy(media: &Arc<dyn Media>, settings: &Settings) -> Result<Cold, StoreError> {
+    let superblock = Superblock::read(&**media)?;
+    open_cold(media, &superblock, settings, &Arc::new(Counters::default()))
+}
+
+/// Opens a file that lies beside the store's own and has no ring of its own to replay.
+///
+/// # Errors
+/// Of the medium, or when its content is damaged.
+pub fn open_beside(
+    media: &Arc<dyn Media>,
+    settings: &Settings,
+    counters: &Arc<Counters>,
+) -> Result<(Superblock, Cold), StoreError> {
+    let superblock = read_afresh(&**media)?;
+    restore_header(media, superblock.cold_at())?;
+    Ok((superblock, open_cold(media, &superblock, settings, counters)?))
+}
+
+/// The seeds of the standard library's hash maps come from the system's random numbers.
+#[must_use]
+pub fn random_salt() -> u64 {
+    std::hash::RandomState::new().build_hasher().finish()
+}
+
+/// Makes an empty store on an empty medium. Everything is durable when it returns.
+///
+/// # Errors
+/// Of the medium or of redb.
+pub fn create(media: &Arc<dyn Media>, settings: &Settings) -> Result<(), StoreError> {
+    let ring_bytes = settings.checked_ring_bytes()?;
+    let ballast = ring_bytes.saturating_add(settings.queue_bytes_max).min(BALLAST_BYTES_MAX);
+    let superblock = Superblock {
+        version: FORMAT_VERSION,
+        sequence: 1,
+        salt: settings.salt,
+        epoch: FIRST_EPOCH,
+        ring_bytes,
+        ballast_bytes: ballast.next_multiple_of(BLOCK_BYTES),
+    };
+    create_as(media, superblock, settings)
+}
+
+/// As [`create`], with the parts, the salt and the epoch of another store.
+///
+/// # Errors
+/// Of the medium or of redb.
+pub fn create_as(
+    media: &Arc<dyn Media>,
+    superblock: Superblock,
+    settings: &Settings,
+) -> Result<(), StoreError> {
+    check_length(&**media, superblock.cold_at() + COLD_BYTES_MIN)?;
+    let failed = "create its file";
+    let zeroes = vec![0; 1 << 18];
+    let end = superblock.ballast_at();
+    media.set_len(superblock.cold_at()).map_err(StoreError::io(failed))?;
+    // Written, not just extended: the ring must never run out of space.
+    let mut at = 0;
+    while at < end {
+        let n = (end - at).min(zeroes.len() as u64);
+        media.write_at(at, &zeroes[..n as usize]).map_err(StoreError::io(failed))?;
+        at += n;
+    }
+    media.sync_data().map_err(StoreError::io(failed))?;
+    let counters = Arc::new(Counters::default());
+    let cold = open_cold(media, &superblock, settings, &counters)?;
+    cold.create_tables()?;
+    cold.close()?;
+    // The superblock comes last: a file without one was never complete.
+    superblock.write(&**media).map_err(StoreError::io(failed))?;
+    Superblock { sequence: superblock.sequence + 1, ..superblock }
+        .write(&**media)
+        .map_err(StoreError::io(failed))?;
+    media.sync_data().map_err(StoreError::io(failed))
+}
+
+/// The system ends a process that writes behind the length that it allows: better not to begin.
+pub(crate) fn check_length(media: &dyn Media, wanted: u64) -> Result<(), StoreError> {
+    match media.size_max() {
+        Some(most) if wanted > most => Err(StoreError::Options(format!(
+            "the store's file needs {wanted} bytes, and files may have {most} here: raise the limit (LimitFSIZE= in the systemd unit, \
+             `ulimit -f` in a shell), or use a disk with another file system than FAT"
+        ))),
+        _ => Ok(()),
+    }
+}
+
+pub(crate) fn open_cold(
+    media: &Arc<dyn Media>,
+    superblock: &Superblock,
+    settings: &Settings,
+    counters: &Arc<Counters>,
+) -> Result<Cold, StoreError> {
+    let base = superblock.cold_at();
+    let (max, reserve) = (settings.disk_bytes_max, settings.disk_reserve_bytes);
+    let space = Space::new(media.clone(), superblock, max, reserve);
+    let region = Region::new(media.clone(), base, space, counters.clone(), settings.pause)
+        .map_err(StoreError::io("read its database"))?;
+    let cache = usize::try_from(settings.cache_bytes).unwrap_or(usize::MAX);
+    Cold::open(Arc::new(region), cache)
+}
+
+/// Reads the superblock, and lets everything that decides what is durable come from the disk: both tiers' heads and the ring.
+/// What a failed commit may have left in the system's cache behind redb's first page belongs to no commit that is on the disk.
+/// So the cost does not grow with the backlog.
+///
+/// # Errors
+/// When there is none.
+pub fn read_afresh(media: &dyn Media) -> Result<Superblock, StoreError> {
+    media.forget_cached(RING_AT);
+    let superblock = Superblock::read(media)?;
+    media.forget_cached(superblock.cold_at() + BLOCK_BYTES);
+    Ok(superblock)
+}

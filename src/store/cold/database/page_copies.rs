@@ -1,0 +1,293 @@
+//! Second copies of the pages on which everything else hangs.
+//!
+//! Who looks for a message needs redb's list of tables, the checkpoint's row, its queue's row and its session's. If the disk cannot read the page of
+//! one of these, all that hangs on it would be lost with it. So each such page is copied before a commit counts that has it. The copies lie before
+//! the ring or right behind it, far from the database:
+//!
+//! ```text
+//! trailer       of each copy of redb's page 0: parts, one after the other. It is written anyway, so they cost nothing.
+//! spare pages   a part each, for what finds no room in the trailer. It is written once.
+//! part          bytes that the page uses u32 | bytes that follow u32 | these bytes, squeezed if that makes them fewer
+//! ```
+//! A copy has neither name nor age. The parent of a page names its checksum, and what has this checksum is the page. So copies that are out of date are
+//! never taken for anything, whoever has left them there.
+//!
+//! Copies are an addition: where there is no room for one, the store goes on without it. With rings of the usual size there is room for the rows of 5,000
+//! sessions, or of 20,000 queues.
+
+use std::collections::HashSet;
+use std::ops::{Range, RangeInclusive};
+use std::sync::Arc;
+
+use hashbrown::HashMap;
+use lz4_flex::block::{compress, decompress};
+use redb::TableHandle;
+use tidegate_model::storage::Space;
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::HeaderCopy;
+use super::pages::{Copies, Pages, VitalRows};
+use crate::cold::{META, QUEUE, ROW};
+use crate::media::Media;
+use crate::media::layout::{BLOCK_BYTES, Superblock, le32};
+use crate::media::lenient::Patient;
+
+/// Lengths before each part.
+const HEAD_BYTES: usize = 8;
+
+/// No page that is copied is larger.
+const PAGE_BYTES_MAX: usize = 64 << 10;
+
+/// A trailer hardly ever has room for more.
+const TRAILER_PAGES_MAX: u64 = 16;
+
+/// Places of copies on spare pages, by the checksums of what they hold.
+type Places = HashMap<u128, Range<u64>>;
+
+/// The copies of one open database.
+#[derive(Debug, Default)]
+pub struct SecondCopies {
+    /// What the trailers carry. These pages may have become unreadable since.
+    parts: Vec<u8>,
+    /// Where the spare pages are.
+    room: Range<u64>,
+    /// `None`: nobody has needed them yet.
+    places: Option<Places>,
+    /// Pages that were vital at the last call: their commit may still be the newest one that is durable.
+    last: HashSet<u128>,
+}
+
+impl SecondCopies {
+    /// Takes up what a file has; `room` is where its spare pages are.
+    #[must_use]
+    pub fn new(room: Range<u64>, trailers: &[HeaderCopy]) -> Self {
+        let parts = trailers.iter().flat_map(|copy| whole_parts(&copy.parts)).copied().collect();
+        Self { parts, room, ..Self::default() }
+    }
+
+    /// Copies what is vital once `first` is the first page of the database at `base`. What the trailer is to hold, of `bytes_max` at most, is in
+    /// [`parts`](Self::parts) then; everything else is written, and durable with the next sync. Returns how many bytes were written.
+    pub fn renew(&mut self, media: &Arc<dyn Media>, base: u64, first: &[u8], bytes_max: usize) -> u64 {
+        let mut known = Copies::new();
+        read_parts(&self.parts, &mut known);
+        let Some(pages) = Pages::at_commit(media, base, first, known) else { return 0 };
+        let mut vital = pages.vital(&vital_rows());
+        // The others have none, so that there is room for what changes. Queues' rows come first.
+        let most = (self.room.end - self.room.start) / BLOCK_BYTES * 3 / 4;
+        vital.truncate(most.max(TRAILER_PAGES_MAX) as usize);
+        let needed: HashSet<u128> = vital.iter().map(|page| page.sum).collect();
+        let (mut parts, mut written) = (Vec::new(), 0);
+        for page in &vital {
+            if self.places.as_ref().is_some_and(|places| places.contains_key(&page.sum)) {
+                continue;
+            }
+            let Some(part) = pages.content(page).map(|content| part_of(&content)) else { continue };
+            if parts.len() + part.len() <= bytes_max {
+                parts.extend(part);
+                continue;
+            }
+            let is_small = part.len() <= BLOCK_BYTES as usize;
+            match self.spare(&**media, page.sum, part, &needed) {
+                Some(bytes) => written += bytes,
+                // The others are not even read.
+                None if is_small => break,
+                None => {}
+            }
+        }
+        (self.parts, self.last) = (parts, needed);
+        written
+    }
+
+    /// For the next trailer.
+    #[must_use]
+    pub fn parts(&self) -> &[u8] {
+        &self.parts
+    }
+
+    /// Writes a part to spare pages that nobody needs, unless it is there already. Returns the bytes written; `None`: there is no room.
+    fn spare(
+        &mut self,
+        media: &dyn Media,
+        sum: u128,
+        mut part: Vec<u8>,
+        needed: &HashSet<u128>,
+    ) -> Option<u64> {
+        let places = self.places.get_or_insert_with(|| find_places(media, &self.room));
+        if places.contains_key(&sum) {
+            return Some(0);
+        }
+        let bytes = (part.len() as u64).next_multiple_of(BLOCK_BYTES);
+        let is_needed = |sum: &u128| needed.contains(sum) || self.last.contains(sum);
+        let at = free_place(places, &self.room, bytes, is_needed)?;
+        part.resize(bytes as usize, 0);
+        places.retain(|_, place| place.end <= at || at + bytes <= place.start);
+        // A full disk has no room either.
+        media.write_at(at, &part).ok()?;
+        places.insert(sum, at..at + bytes);
+        Some(bytes)
+    }
+}
+
+/// The first place of so many bytes on which nothing lies that is needed.
+fn free_place(
+    places: &Places,
+    room: &Range<u64>,
+    bytes: u64,
+    is_needed: impl Fn(&u128) -> bool,
+) -> Option<u64> {
+    let mut taken: Vec<_> =
+        places.iter().filter(|(sum, _)| is_needed(sum)).map(|(_, place)| (place.start, place.end)).collect();
+    taken.sort_unstable();
+    let mut at = room.start;
+    for (start, end) in taken {
+        if at + bytes <= start {
+            break;
+        }
+        at = at.max(end);
+    }
+    (at + bytes <= room.end).then_some(at)
+}
+
+/// Which rows are vital. Nothing hangs on retained messages and wills, and there may be many of them.
+fn vital_rows() -> [VitalRows; 3] {
+    fn is_vital(spaces: RangeInclusive<u8>) -> bool {
+        *spaces.start() < Space::Retained as u8 || *spaces.end() > Space::Will as u8
+    }
+    [(META.name(), |_| true), (QUEUE.name(), |_| true), (ROW.name(), is_vital)]
+}
+
+/// All copies that a file has, of which a part may be unreadable.
+#[must_use]
+pub fn read_all(media: &Arc<dyn Media>, trailers: &[HeaderCopy]) -> Copies {
+    let mut copies = Copies::new();
+    trailers.iter().for_each(|copy| read_parts(&copy.parts, &mut copies));
+    let media = Patient(media.clone());
+    if let Ok(superblock) = Superblock::read(&media) {
+        each_spare(&media, &superblock.spare_pages(), |_, page| {
+            copies.insert(xxh3_128(&page), page);
+        });
+    }
+    copies
+}
+
+fn find_places(media: &dyn Media, room: &Range<u64>) -> Places {
+    let mut places = Places::new();
+    each_spare(media, room, |place, page| {
+        places.insert(xxh3_128(&page), place);
+    });
+    places
+}
+
+/// Calls `each` for what spare pages hold. Something newer may lie on the rest of an old part, so a part may begin on every page.
+fn each_spare(media: &dyn Media, room: &Range<u64>, mut each: impl FnMut(Range<u64>, Vec<u8>)) {
+    for at in room.clone().step_by(BLOCK_BYTES as usize) {
+        let mut raw = vec![0; BLOCK_BYTES as usize];
+        if media.read_at(at, &mut raw).is_err() {
+            continue;
+        }
+        let Some((_, stored)) = lengths(&raw) else { continue };
+        let end = at + ((HEAD_BYTES + stored) as u64).next_multiple_of(BLOCK_BYTES);
+        raw.resize((end - at) as usize, 0);
+        if end <= room.end
+            && media.read_at(at, &mut raw).is_ok()
+            && let Some((page, _)) = take_part(&raw)
+        {
+            each(at..end, page);
+        }
+    }
+}
+
+fn part_of(page: &[u8]) -> Vec<u8> {
+    let squeezed = compress(page);
+    let stored = if squeezed.len() < page.len() { &squeezed } else { page };
+    let lengths = [page, stored].map(|bytes| (bytes.len() as u32).to_le_bytes());
+    [lengths.as_flattened(), stored].concat()
+}
+
+/// What a part says of its page's length and its own; `None`: there is none.
+fn lengths(raw: &[u8]) -> Option<(usize, usize)> {
+    let head = raw.get(..HEAD_BYTES)?;
+    let (page, stored) = (le32(head) as usize, le32(&head[4..]) as usize);
+    ((1..=PAGE_BYTES_MAX).contains(&page) && stored <= page).then_some((page, stored))
+}
+
+/// The page in the part at the front, and what follows.
+fn take_part(raw: &[u8]) -> Option<(Vec<u8>, &[u8])> {
+    let (len, stored) = lengths(raw)?;
+    let (stored, rest) = raw[HEAD_BYTES..].split_at_checked(stored)?;
+    let page = if stored.len() == len { stored.to_vec() } else { decompress(stored, len).ok()? };
+    Some((page, rest))
+}
+
+fn read_parts(mut raw: &[u8], copies: &mut Copies) {
+    while let Some((page, rest)) = take_part(raw) {
+        copies.insert(xxh3_128(&page), page);
+        raw = rest;
+    }
+}
+
+/// The parts without what follows the last one.
+fn whole_parts(raw: &[u8]) -> &[u8] {
+    let mut end = 0;
+    while let Some((_, stored)) =
+        lengths(&raw[end..]).filter(|(_, stored)| end + HEAD_BYTES + stored <= raw.len())
+    {
+        end += HEAD_BYTES + stored;
+    }
+    &raw[..end]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::media::simulated::SimMedia;
+    use crate::tests::support::noise;
+
+    fn page(n: u64, len: usize) -> Vec<u8> {
+        noise(n, len).payload().to_vec()
+    }
+
+    #[test]
+    fn parts_round_trip_and_garbage_is_none() {
+        let pages = [page(1, 300), vec![7; 4096], page(2, 4096)];
+        let parts: Vec<u8> = pages.iter().flat_map(|page| part_of(page)).collect();
+        assert!(parts.len() < 300 + 4096 + 200, "what can be squeezed is squeezed");
+        let mut trailer = parts.clone();
+        trailer.resize(parts.len() + 50, 0);
+        assert_eq!(whole_parts(&trailer), parts);
+        let mut found = Copies::new();
+        read_parts(&trailer, &mut found);
+        assert!(found.len() == 3 && pages.iter().all(|page| found.get(&xxh3_128(page)) == Some(page)));
+        for cut in 0..parts.len() {
+            let mut found = Copies::new();
+            read_parts(&parts[..cut], &mut found);
+            assert!(found.len() < 3 && found.values().all(|found| pages.contains(found)));
+        }
+        for seed in 0..200 {
+            read_parts(&page(seed, 60), &mut Copies::new());
+        }
+    }
+
+    #[test]
+    fn spare_pages_that_are_needed_are_not_written_again() {
+        let media = SimMedia::default();
+        media.set_len(20 * BLOCK_BYTES).unwrap();
+        let room = 2 * BLOCK_BYTES..10 * BLOCK_BYTES;
+        let mut copies = SecondCopies::new(room.clone(), &[]);
+        let needed: HashSet<u128> = (0..4).map(|n| xxh3_128(&page(n, 4000))).collect();
+        // Some take one page, and some two.
+        let mut put = |n: u64, len: usize, needed: &HashSet<u128>| {
+            let page = page(n, len);
+            copies.spare(&media, xxh3_128(&page), part_of(&page), needed)
+        };
+        assert!((0..4).all(|n| put(n, 4000, &needed) == Some(BLOCK_BYTES)));
+        assert_eq!(put(3, 4000, &needed), Some(0), "it is there");
+        assert!((10..20).all(|n| put(n, 7000, &needed) == Some(2 * BLOCK_BYTES)));
+        let found: HashSet<u128> = find_places(&media, &room).into_keys().collect();
+        assert!(found.is_superset(&needed) && found.contains(&xxh3_128(&page(19, 7000))));
+        // Another process goes on, and finds all places taken that it needs.
+        let mut copies = SecondCopies::new(room, &[]);
+        let all: HashSet<u128> = found.into_iter().chain([5]).collect();
+        assert_eq!(copies.spare(&media, 5, part_of(&page(30, 30_000)), &all), None);
+    }
+}

@@ -1,0 +1,115 @@
+//! Counts the pages that are in use and finds the free ones, by what redb notes down with each commit. redb itself tells that only after
+//! reading every page.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::header::Header;
+use super::lost::{COMMIT, OLDER, REGION, REGIONS};
+use super::node::{PageId, u16_at, u64_at};
+use super::set::FreeMaps;
+use super::{Copies, Pages, Table};
+use crate::media::Media;
+use crate::media::layout::BLOCK_BYTES;
+
+/// What is in use after a commit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PageCount {
+    /// Bytes of all pages that the next commit cannot write to.
+    pub used_bytes: u64,
+    /// Some of them are in use only because somebody was reading an older commit.
+    pub is_pinned: bool,
+}
+
+/// redb's notes of its newest commit.
+#[derive(Debug)]
+pub struct Allocation {
+    pages: Pages,
+    notes: BTreeMap<String, Table>,
+}
+
+impl Allocation {
+    /// Of the database at `base` whose first page is `first`. `None`: they cannot be read.
+    pub fn read(media: &Arc<dyn Media>, base: u64, first: &[u8]) -> Option<Self> {
+        let header = Header::parse(first, media.size().ok()?.saturating_sub(base), false)?;
+        let pages =
+            Pages { media: media.clone(), base, header, tables: BTreeMap::new(), copies: Copies::new() };
+        let notes = pages.tables_of(header.commit.system)?;
+        Some(Self { pages, notes })
+    }
+
+    /// Counts. `None`: the newest commit has left no notes.
+    pub fn count(&self) -> Option<PageCount> {
+        let (mut used, mut is_pinned) = (1u64, false);
+        self.each_region(&mut |_, maps| used += maps.used())?;
+        self.each_older(&mut |commit, pages| {
+            if commit == self.pages.header.commit.number {
+                used = used.saturating_sub(pages.end - pages.start);
+            } else {
+                is_pinned = true;
+            }
+        });
+        Some(PageCount { used_bytes: used * BLOCK_BYTES, is_pinned })
+    }
+
+    /// Shows `visit` where free pages lie in the database, in bytes, until it says `false`: first those that redb would use last.
+    /// `with_older`: also those that only older commits need.
+    pub fn each_free(&self, with_older: bool, visit: &mut dyn FnMut(Range<u64>) -> bool) {
+        if self.each_region(&mut |_, _| {}).is_none() {
+            return;
+        }
+        let regions = self.pages.header.regions;
+        let mut goes_on = true;
+        let mut show = |pages: Range<u64>| {
+            let at = regions.offset(pages.start);
+            goes_on = goes_on && visit(at..at + (pages.end - pages.start) * BLOCK_BYTES);
+            goes_on
+        };
+        self.each_region(&mut |first, maps| {
+            let _ = maps.free().all(|pages| show(first + pages.start..first + pages.end));
+        });
+        if with_older {
+            self.each_older(&mut |_, pages| {
+                show(pages);
+            });
+        }
+    }
+
+    /// Shows the first page and the maps of each region. `None`: they are not those of the newest commit.
+    fn each_region(&self, visit: &mut dyn FnMut(u64, &FreeMaps<'_>)) -> Option<()> {
+        let (header, table) = (&self.pages.header, self.notes.get(REGIONS)?);
+        let (mut commit, mut entries, mut is_sound) = (None, 0, true);
+        let read = self.pages.entries(*table.roots.first()?, table.widths, &mut |key, value| {
+            entries += 1;
+            match key.split_first() {
+                Some((&REGION, number)) => match number.try_into().ok().zip(FreeMaps::parse(value)) {
+                    Some((number, maps)) => {
+                        visit(header.regions.first_of(u32::from_le_bytes(number).into()), &maps);
+                    }
+                    None => is_sound = false,
+                },
+                Some((&COMMIT, _)) => commit = u64_at(value, 0),
+                _ => {}
+            }
+            Ok(())
+        });
+        let is_whole = read.is_ok() && is_sound && entries == table.count;
+        (is_whole && commit == Some(header.commit.number)).then_some(())
+    }
+
+    /// Shows the pages that only older commits need, each with the commit that has replaced it.
+    fn each_older(&self, visit: &mut dyn FnMut(u64, Range<u64>)) {
+        let tables = OLDER.iter().filter_map(|name| self.notes.get(*name));
+        for (root, widths) in tables.filter_map(|table| Some((*table.roots.first()?, table.widths))) {
+            // What cannot be read stays in use.
+            let _ = self.pages.entries(root, widths, &mut |key, list| {
+                let count = u16_at(list, 0).map_or(0, usize::from);
+                let pages = (0..count).filter_map(|n| PageId::decode(list, 2 + 8 * n));
+                let spans = pages.filter_map(|page| self.pages.header.regions.span(page));
+                spans.for_each(|span| visit(u64_at(key, 0).unwrap_or(0), span));
+                Ok(())
+            });
+        }
+    }
+}

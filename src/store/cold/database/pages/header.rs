@@ -1,0 +1,124 @@
+//! redb's first page: where its regions are, and its newest commit.
+//!
+//! ```text
+//! page 0   magic 9 bytes | flags u8 | unused u16 | page size u32 | head of a region in pages u32 | pages of a region u32 | ...
+//! 64       commit 0, 128 bytes: version u8 | has data u8 | has system u8 | unused | data tree 32 bytes | system tree 32 bytes | unused | number u64
+//!          | checksum u128 of what comes before
+//! 192      commit 1
+//! flags    bit 0: the newest commit is commit 1; bit 2: it was durable before these flags were written
+//! ```
+
+use std::ops::Range;
+
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::node::{Link, PageId, u32_at, u64_at, u128_at};
+use crate::media::layout::BLOCK_BYTES;
+
+const MAGIC: &[u8] = b"redb\x1a\x0a\xa9\x0d\x0a";
+const FLAGS_AT: usize = 9;
+const IS_SECOND: u8 = 1;
+const IS_SAFE: u8 = 4;
+const COMMITS_AT: [usize; 2] = [64, 192];
+const COMMIT_BYTES: usize = 128;
+const VERSION: u8 = 3;
+/// The largest order of a page.
+pub const ORDER_MAX: u32 = 20;
+const REGION_PAGES_MAX: u64 = 1 << ORDER_MAX;
+
+/// Where pages lie. Pages of 4 KiB are counted over all regions.
+#[derive(Clone, Copy, Debug)]
+pub struct Regions {
+    head: u64,
+    pages: u64,
+    /// All that the file has.
+    pub count: u64,
+}
+
+impl Regions {
+    fn new(head: u64, pages: u64, len: u64) -> Option<Self> {
+        if !(1..=REGION_PAGES_MAX).contains(&pages) || head > REGION_PAGES_MAX {
+            return None;
+        }
+        let there = (len / BLOCK_BYTES).checked_sub(1)?;
+        let (full, rest) = (there / (head + pages), there % (head + pages));
+        Some(Self { head, pages, count: full * pages + rest.saturating_sub(head) })
+    }
+
+    /// The first page of a region, counted over all.
+    pub fn first_of(&self, region: u64) -> u64 {
+        region.saturating_mul(self.pages)
+    }
+
+    /// The pages of 4 KiB that a page takes; `None`: the file has no such page.
+    pub fn span(&self, page: PageId) -> Option<Range<u64>> {
+        let (first, len) = (page.index.checked_shl(page.order)?, 1u64.checked_shl(page.order)?);
+        let start = self.first_of(page.region).checked_add(first)?;
+        let is_there = page.order <= ORDER_MAX && first + len <= self.pages && start + len <= self.count;
+        is_there.then(|| start..start + len)
+    }
+
+    /// The page that begins here and has so many bytes; `None`: none of that size begins here.
+    pub fn page_at(&self, number: u64, len: usize) -> Option<PageId> {
+        let pages = (len as u64).div_ceil(BLOCK_BYTES).next_power_of_two();
+        let (region, index) = (number / self.pages, number % self.pages);
+        let page = PageId { region, index: index / pages, order: pages.trailing_zeros() };
+        index.is_multiple_of(pages).then_some(page)
+    }
+
+    /// Where a page of 4 KiB begins in the database.
+    pub fn offset(&self, number: u64) -> u64 {
+        let (region, index) = (number / self.pages, number % self.pages);
+        (1 + region * (self.head + self.pages) + self.head + index) * BLOCK_BYTES
+    }
+}
+
+/// A commit: the roots of two trees that list tables.
+#[derive(Clone, Copy, Debug)]
+pub struct Commit {
+    /// The larger, the newer.
+    pub number: u64,
+    /// Our tables.
+    pub data: Option<Link>,
+    /// redb's own.
+    pub system: Option<Link>,
+}
+
+impl Commit {
+    fn decode(raw: &[u8]) -> Option<Self> {
+        let end = COMMIT_BYTES - 16;
+        if raw.first() != Some(&VERSION) || u128_at(raw, end)? != xxh3_128(raw.get(..end)?) {
+            return None;
+        }
+        let root = |flag: usize, at: usize| if raw[flag] == 0 { None } else { Link::decode(&raw[at..]) };
+        Some(Self { number: u64_at(raw, 104)?, data: root(1, 8), system: root(2, 40) })
+    }
+}
+
+/// What the first page says.
+#[derive(Clone, Copy, Debug)]
+pub struct Header {
+    /// Where pages are.
+    pub regions: Regions,
+    /// The newest commit.
+    pub commit: Commit,
+}
+
+impl Header {
+    /// Reads the first page of a database of `len` bytes. A copy of it was made before the page was written: by then its newest commit was durable,
+    /// whatever its flags say.
+    pub fn parse(page: &[u8], len: u64, is_copy: bool) -> Option<Self> {
+        if !page.starts_with(MAGIC) || u32_at(page, 12)? as u64 != BLOCK_BYTES {
+            return None;
+        }
+        let regions = Regions::new(u32_at(page, 16)? as u64, u32_at(page, 20)? as u64, len)?;
+        let [first, second] = COMMITS_AT.map(|at| page.get(at..at + COMMIT_BYTES).and_then(Commit::decode));
+        let flags = page[FLAGS_AT];
+        let commit = if flags & IS_SAFE != 0 && !is_copy {
+            if flags & IS_SECOND == 0 { first } else { second }
+        } else {
+            first.into_iter().chain(second).max_by_key(|commit| commit.number)
+        };
+        Some(Self { regions, commit: commit? })
+    }
+}

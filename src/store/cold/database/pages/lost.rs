@@ -1,0 +1,192 @@
+//! Finds pages whose parent cannot be read.
+//!
+//! redb notes down with each commit which pages are in use, and which of these hold only older commits. What is left, and is not reached from any
+//! root, hangs on a page that cannot be read. So no page of an older commit passes for one of the newest. Without these notes nothing is looked for.
+
+use hashbrown::HashMap;
+
+use super::node::{ANY, Leaf, Link, Node, PageId, Widths, is_leaf, links, u16_at, u64_at};
+use super::set::{PageSet, add_used};
+use super::{Pages, Table};
+use crate::media::layout::BLOCK_BYTES;
+
+/// redb's tables, by their names: which pages of each region are free, and pages that only older commits need.
+pub(super) const REGIONS: &str = "allocator_state";
+pub(super) const OLDER: [&str; 2] = ["data_pages_unreachable", "system_pages_unreachable"];
+
+/// Keys of the first one: a region's number follows, or nothing.
+pub(super) const REGION: u8 = 3;
+pub(super) const COMMIT: u8 = 5;
+
+/// Behind a page that cannot be read nothing is looked for up to the next multiple of this: it may be the rest of a page.
+const PAGE_SPAN: u64 = 16;
+
+/// A table's name, and what tells whether a leaf may be one of it.
+pub type PagesOf = (&'static str, fn(&Leaf<'_>) -> bool);
+
+impl Pages {
+    /// Looks for what hangs on pages that cannot be read, and gives it to the first of these tables that lacks pages and to which it may belong.
+    pub fn find_lost(&mut self, kinds: &[PagesOf]) {
+        let mut reached = PageSet::new(self.header.regions.count);
+        let mut torn = Vec::new();
+        for (name, table) in &self.tables {
+            let is_whole = table.roots.iter().all(|root| self.reach(*root, table.widths, &mut reached));
+            torn.extend((!is_whole).then(|| name.clone()));
+        }
+        if torn.is_empty() {
+            return;
+        }
+        let Some(unreached) = self.unreached(&mut reached) else {
+            tracing::warn!(
+                "the database's notes of its pages cannot be read: what hangs on a damaged page is not looked for"
+            );
+            return;
+        };
+        let kinds = kinds.iter().filter(|(name, _)| torn.iter().any(|torn| torn == name));
+        let kinds: Vec<(PagesOf, Widths)> =
+            kinds.filter_map(|kind| Some((*kind, self.tables.get(kind.0)?.widths))).collect();
+        for top in self.tops(&unreached, &kinds) {
+            let owner = kinds.iter().find(|((_, belongs), widths)| self.is_of(top, *widths, *belongs));
+            if let Some(table) = owner.and_then(|((name, _), _)| self.tables.get_mut(*name)) {
+                table.roots.push(top);
+            }
+        }
+    }
+
+    /// Adds all pages of a tree; `false`: some cannot be read.
+    pub(super) fn reach(&self, root: Link, widths: Widths, reached: &mut PageSet) -> bool {
+        let (mut todo, mut is_whole) = (vec![root], true);
+        while let Some(link) = todo.pop() {
+            let Some(span) =
+                self.header.regions.span(link.page).filter(|span| !reached.has_all(span.clone()))
+            else {
+                is_whole = false;
+                continue;
+            };
+            reached.insert(span.clone());
+            // Whether the rest of a large leaf can be read is seen when it is copied.
+            let mut head = [0; BLOCK_BYTES as usize];
+            if link.page.order > 0 && self.read_at(span.start, &mut head) && is_leaf(&head) {
+                continue;
+            }
+            let page = self.read(&link);
+            match page.as_ref().and_then(|page| Node::parse(page, widths, link.sum)) {
+                Some(Node::Branch(links)) => todo.extend(links),
+                Some(Node::Leaf(_)) => {}
+                None => is_whole = false,
+            }
+        }
+        is_whole
+    }
+
+    /// Pages in use that hang on none of those that were reached; `None`: the notes of them cannot be read.
+    pub(super) fn unreached(&self, reached: &mut PageSet) -> Option<PageSet> {
+        let commit = &self.header.commit;
+        let notes = self.tables_of(commit.system)?;
+        let trees = notes.values().flat_map(|table| table.roots.iter().map(|root| (*root, table.widths)));
+        let lists = commit.data.into_iter().chain(commit.system).map(|root| (root, ANY));
+        let mut trees = lists.chain(trees);
+        if !trees.all(|(root, widths)| self.reach(root, widths, reached)) {
+            return None;
+        }
+        let mut used = self.used(notes.get(REGIONS)?)?;
+        for table in OLDER.iter().filter_map(|name| notes.get(*name)) {
+            self.remove_older(table, &mut used)?;
+        }
+        used.remove_all(reached);
+        Some(used)
+    }
+
+    /// Pages in use, if the note of them was made by the newest commit.
+    fn used(&self, table: &Table) -> Option<PageSet> {
+        let regions = self.header.regions;
+        let (mut used, mut commit, mut is_sound) = (PageSet::new(regions.count), None, true);
+        self.entries(*table.roots.first()?, table.widths, &mut |key, value| {
+            match key.split_first() {
+                Some((&REGION, number)) => {
+                    let number = number.try_into().map(u32::from_le_bytes).unwrap_or(u32::MAX);
+                    is_sound &= add_used(value, regions.first_of(number.into()), &mut used).is_some();
+                }
+                Some((&COMMIT, _)) => commit = u64_at(value, 0),
+                _ => {}
+            }
+            Ok(())
+        })
+        .ok()?;
+        (is_sound && commit == Some(self.header.commit.number)).then_some(used)
+    }
+
+    /// Takes out the pages that a table lists: for each entry a count u16 and so many numbers.
+    fn remove_older(&self, table: &Table, used: &mut PageSet) -> Option<()> {
+        let mut is_sound = true;
+        for root in &table.roots {
+            self.entries(*root, table.widths, &mut |_, list| {
+                let count = u16_at(list, 0).map_or(0, usize::from);
+                for n in 0..count {
+                    match PageId::decode(list, 2 + 8 * n).and_then(|page| self.header.regions.span(page)) {
+                        Some(span) => used.remove(span),
+                        None => is_sound = false,
+                    }
+                }
+                Ok(())
+            })
+            .ok()?;
+        }
+        is_sound.then_some(())
+    }
+
+    /// The pages among these that hang on none of them.
+    fn tops(&self, unreached: &PageSet, kinds: &[(PagesOf, Widths)]) -> Vec<Link> {
+        let regions = self.header.regions;
+        let mut found = HashMap::new();
+        let mut below = PageSet::new(regions.count);
+        let mut next = 0;
+        while let Some(number) = unreached.next(next) {
+            next = number + 1;
+            let mut head = [0; BLOCK_BYTES as usize];
+            if !self.read_at(number, &mut head) {
+                next = (number / PAGE_SPAN + 1) * PAGE_SPAN;
+                continue;
+            }
+            let spans = |links: Vec<Link>| {
+                links.iter().map(|link| regions.span(link.page)).collect::<Option<Vec<_>>>()
+            };
+            let is_ours =
+                |spans: &Vec<std::ops::Range<u64>>| spans.iter().all(|span| unreached.has_all(span.clone()));
+            let length = match links(&head).and_then(spans).filter(is_ours) {
+                Some(spans) => {
+                    spans.into_iter().for_each(|span| below.insert(span));
+                    Some(head.len())
+                }
+                None => kinds.iter().find_map(|(_, widths)| Leaf::length(&head, *widths)),
+            };
+            let page = length.and_then(|length| regions.page_at(number, length));
+            let Some((page, span)) = page.and_then(|page| Some((page, regions.span(page)?))) else {
+                continue;
+            };
+            if unreached.has_all(span.clone()) {
+                next = span.end;
+                found.insert(number, Link { page, sum: None });
+            }
+        }
+        let mut tops: Vec<_> =
+            found.into_iter().filter(|(number, _)| !below.has_all(*number..number + 1)).collect();
+        tops.sort_unstable_by_key(|(number, _)| *number);
+        tops.into_iter().map(|(_, link)| link).collect()
+    }
+
+    /// The first leaf below `top` may belong to a table.
+    fn is_of(&self, top: Link, widths: Widths, belongs: fn(&Leaf<'_>) -> bool) -> bool {
+        let mut link = top;
+        // No tree is deeper.
+        for _ in 0..32 {
+            let page = self.read(&link);
+            match page.as_ref().and_then(|page| Node::parse(page, widths, link.sum)) {
+                Some(Node::Leaf(leaf)) => return belongs(&leaf),
+                Some(Node::Branch(links)) => link = links[0],
+                None => return false,
+            }
+        }
+        false
+    }
+}

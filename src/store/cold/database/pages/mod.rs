@@ -1,0 +1,177 @@
+//! A damaged database, read without redb.
+//!
+//! redb refuses a database, or panics over it, once a page on its way cannot be read. The other pages are still there, so this reads them one by one:
+//! the first page, the trees of tables, their leaves. Each page is compared with its checksum, which stands in its parent, so what decays
+//! counts as unreadable. Where a parent itself is gone, see [`lost`]; of pages on which much hangs there are [second copies](super::page_copies).
+//! Formats: [`header`], [`node`], [`set`]. It is the file format 3 of redb.
+//!
+//! Bounds: one page at a time, and two bits of memory for each 4 KiB of the file.
+
+mod free;
+mod header;
+mod lost;
+mod node;
+mod set;
+mod system_tables;
+mod vital;
+
+#[cfg(test)]
+pub(crate) mod tests;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+pub use free::{Allocation, PageCount};
+use hashbrown::HashMap;
+
+use header::Header;
+pub use lost::PagesOf;
+pub use node::Leaf;
+use node::{ANY, Link, Node, Widths, u32_at, u64_at};
+pub use vital::VitalRows;
+
+use super::{page_copies, read_copies};
+use crate::cold::damaged;
+use crate::error::StoreError;
+use crate::media::Media;
+use crate::media::layout::BLOCK_BYTES;
+use crate::media::lenient::Patient;
+
+/// What pages hold, as far as they are in use, by their checksums.
+pub type Copies = HashMap<u128, Vec<u8>>;
+
+/// Entries of a table: key and value.
+pub type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<(), StoreError>;
+
+/// A table of the database.
+#[derive(Debug)]
+struct Table {
+    widths: Widths,
+    /// Its root, and what was found below pages that cannot be read.
+    roots: Vec<Link>,
+    /// Entries that it had.
+    count: u64,
+}
+
+/// The database.
+#[derive(Debug)]
+pub struct Pages {
+    media: Arc<dyn Media>,
+    base: u64,
+    header: Header,
+    tables: BTreeMap<String, Table>,
+    copies: Copies,
+}
+
+impl Pages {
+    /// Finds the tables of the database that begins at `base`.
+    ///
+    /// # Errors
+    /// When the list of tables is lost.
+    pub fn open(media: &Arc<dyn Media>, base: u64) -> Result<Self, StoreError> {
+        let failed = "read its database";
+        let len = media.size().map_err(StoreError::io(failed))?.saturating_sub(base);
+        let copies = read_copies(&Patient(media.clone())).map_err(StoreError::io(failed))?;
+        let mut first = vec![0; BLOCK_BYTES as usize];
+        // What cannot be read is no first page.
+        let own = media.read_at(base, &mut first).is_ok().then(|| Header::parse(&first, len, false));
+        let copied = copies.iter().map(|copy| Header::parse(&copy.page[..], len, true));
+        // An older commit would bring back what is settled: if the newest one has lost its list of tables, there is nothing to read.
+        let header = own.into_iter().chain(copied).flatten().next();
+        let header = header.ok_or_else(|| damaged("the database's first page"))?;
+        let pages = Self::with(media, base, header, page_copies::read_all(media, &copies));
+        pages.ok_or_else(|| damaged("the database's list of tables"))
+    }
+
+    /// `None`: the list of tables is lost.
+    fn with(media: &Arc<dyn Media>, base: u64, header: Header, copies: Copies) -> Option<Self> {
+        let mut pages = Self { media: media.clone(), base, header, tables: BTreeMap::new(), copies };
+        pages.tables = pages.tables_of(header.commit.data)?;
+        Some(pages)
+    }
+
+    /// Calls `visit` for the entries of a table that can be read: those of each tree in order, and there may be several trees.
+    ///
+    /// # Errors
+    /// Those of `visit`.
+    pub fn each(&self, table: &str, visit: Visit<'_>) -> Result<(), StoreError> {
+        match self.tables.get(table) {
+            Some(table) => table.roots.iter().try_for_each(|root| self.entries(*root, table.widths, visit)),
+            None => Ok(()),
+        }
+    }
+
+    /// Entries that the table had.
+    pub fn count(&self, table: &str) -> u64 {
+        self.tables.get(table).map_or(0, |table| table.count)
+    }
+
+    fn entries(&self, root: Link, widths: Widths, visit: Visit<'_>) -> Result<(), StoreError> {
+        let mut todo = vec![root];
+        let mut left = self.header.regions.count;
+        while let Some(link) = todo.pop().filter(|_| left > 0) {
+            left -= 1;
+            let Some(page) = self.read(&link) else { continue };
+            match Node::parse(&page, widths, link.sum) {
+                Some(Node::Leaf(leaf)) => leaf.entries().try_for_each(|(key, value)| visit(key, value))?,
+                Some(Node::Branch(links)) => todo.extend(links.into_iter().rev()),
+                None => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// The tables that a tree lists; `None`: some of the list cannot be read.
+    fn tables_of(&self, root: Option<Link>) -> Option<BTreeMap<String, Table>> {
+        let mut tables = BTreeMap::new();
+        let Some(root) = root else { return Some(tables) };
+        let mut todo = vec![root];
+        while let Some(link) = todo.pop() {
+            let page = self.read(&link)?;
+            match Node::parse(&page, ANY, link.sum)? {
+                Node::Branch(links) => todo.extend(links),
+                Node::Leaf(leaf) => {
+                    for (name, definition) in leaf.entries() {
+                        tables.insert(std::str::from_utf8(name).ok()?.to_owned(), table_of(definition)?);
+                    }
+                }
+            }
+        }
+        Some(tables)
+    }
+
+    /// A page as a whole, or what is in use of it; `None`: it cannot be read.
+    fn read(&self, link: &Link) -> Option<Vec<u8>> {
+        // What has the right checksum is the page, wherever it lies.
+        if let Some(copy) = link.sum.and_then(|sum| self.copies.get(&sum)) {
+            return Some(copy.clone());
+        }
+        let span = self.header.regions.span(link.page)?;
+        let mut page = vec![0; usize::try_from((span.end - span.start) * BLOCK_BYTES).ok()?];
+        self.read_at(span.start, &mut page).then_some(page)
+    }
+
+    /// Reads from this page of 4 KiB on.
+    fn read_at(&self, number: u64, buffer: &mut [u8]) -> bool {
+        self.media.read_at(self.base + self.header.regions.offset(number), buffer).is_ok()
+    }
+}
+
+/// Reads the definition of a table.
+///
+/// ```text
+/// kind u8, 3: one value for each key | entries u64 | has entries u8 | root 32 bytes | has keys of one width u8 | width u32 | the same for values | ...
+/// ```
+fn table_of(raw: &[u8]) -> Option<Table> {
+    const PLAIN: u8 = 3;
+    let width = |at: usize| match raw.get(at)? {
+        0 => Some(None),
+        _ => u32_at(raw, at + 1).map(Some),
+    };
+    if raw.first() != Some(&PLAIN) {
+        return None;
+    }
+    let widths = Widths { key: width(42)?, value: width(47)? };
+    let root = if *raw.get(9)? == 0 { None } else { Some(Link::decode(raw.get(10..42)?)?) };
+    Some(Table { widths, roots: root.into_iter().collect(), count: u64_at(raw, 1)? })
+}

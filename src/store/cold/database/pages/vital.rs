@@ -1,0 +1,99 @@
+//! The pages on which the rest of a database hangs: its list of tables, and leaves of those tables that say what is in the others.
+
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use super::header::Header;
+use super::node::{ANY, Link, Node, Widths, first_bytes, is_leaf};
+use super::{Copies, Pages};
+use crate::media::Media;
+
+/// A table, and whether those of its rows count whose keys begin with such a byte.
+pub type VitalRows = (&'static str, fn(RangeInclusive<u8>) -> bool);
+
+/// Larger pages, by their order, have one large value and hardly anything beside it.
+const ORDER_MAX: u32 = 4;
+
+/// One of these pages.
+#[derive(Clone, Copy, Debug)]
+pub struct VitalPage {
+    /// Its checksum.
+    pub sum: u128,
+    link: Link,
+    widths: Widths,
+    counts: fn(RangeInclusive<u8>) -> bool,
+}
+
+impl Pages {
+    /// The database as it is once `first` is its first page. `copies` stand in for pages that cannot be read.
+    pub fn at_commit(media: &Arc<dyn Media>, base: u64, first: &[u8], copies: Copies) -> Option<Self> {
+        let len = media.size().ok()?.saturating_sub(base);
+        Self::with(media, base, Header::parse(first, len, false)?, copies)
+    }
+
+    /// All vital pages, in the order of the tables. They are found by what their parents say, and need not be readable.
+    pub fn vital(&self, rows: &[VitalRows]) -> Vec<VitalPage> {
+        let mut found = Vec::new();
+        let mut lists: Vec<Link> = self.header.commit.data.into_iter().collect();
+        while let Some(link) = lists.pop() {
+            add(&mut found, link, ANY, |_| true);
+            let page = self.read(&link).unwrap_or_default();
+            if let Some(Node::Branch(links)) = Node::parse(&page, ANY, link.sum) {
+                lists.extend(links);
+            }
+        }
+        for (name, counts) in rows {
+            let Some(table) = self.tables.get(*name) else { continue };
+            table.roots.iter().for_each(|root| self.add_leaves(*root, table.widths, *counts, &mut found));
+        }
+        found
+    }
+
+    /// Adds the leaves of a tree that may hold rows which count, the last one first. Only branches are read, and one leaf below each.
+    fn add_leaves(
+        &self,
+        root: Link,
+        widths: Widths,
+        counts: fn(RangeInclusive<u8>) -> bool,
+        found: &mut Vec<VitalPage>,
+    ) {
+        let mut todo = vec![(root, 0..=u8::MAX)];
+        while let Some((link, range)) = todo.pop() {
+            let page = self.read(&link).unwrap_or_default();
+            let Some(Node::Branch(links)) = Node::parse(&page, widths, link.sum) else {
+                add(found, link, widths, counts);
+                continue;
+            };
+            let firsts = first_bytes(&page, widths.key).unwrap_or_default();
+            let from = |n: usize| n.checked_sub(1).and_then(|n| firsts.get(n)).unwrap_or(range.start());
+            let range_of = |n: usize| *from(n)..=*firsts.get(n).unwrap_or(range.end());
+            // All leaves are equally deep.
+            let ends_here = links.iter().find_map(|link| self.read(link)).is_some_and(|page| is_leaf(&page));
+            let below = links.iter().enumerate().filter(|(n, _)| counts(range_of(*n)));
+            if ends_here {
+                below.rev().for_each(|(_, link)| add(found, *link, widths, counts));
+            } else {
+                todo.extend(below.map(|(n, link)| (*link, range_of(n))));
+            }
+        }
+    }
+
+    /// What the page holds, as far as it is in use; `None`: it cannot be read, or none of its rows counts.
+    pub fn content(&self, vital: &VitalPage) -> Option<Vec<u8>> {
+        let mut page = self.read(&vital.link)?;
+        let (node, end) = Node::parse_used(&page, vital.widths, vital.link.sum)?;
+        let first_counts = |key: &[u8]| key.first().is_some_and(|first| (vital.counts)(*first..=*first));
+        let counts = match node {
+            Node::Leaf(leaf) => leaf.entries().any(|(key, _)| first_counts(key)),
+            Node::Branch(_) => true,
+        };
+        page.truncate(end);
+        counts.then_some(page)
+    }
+}
+
+fn add(found: &mut Vec<VitalPage>, link: Link, widths: Widths, counts: fn(RangeInclusive<u8>) -> bool) {
+    if let Some(sum) = link.sum.filter(|_| link.page.order <= ORDER_MAX) {
+        found.push(VitalPage { sum, link, widths, counts });
+    }
+}

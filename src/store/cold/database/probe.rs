@@ -1,0 +1,163 @@
+//! Tries to open redb without writing: an overlay keeps what redb would write in memory.
+//!
+//! At start-up, and after an error, this tells whether page 0 was torn, and which copy of it opens.
+
+use std::collections::HashMap;
+use std::io;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use redb::{Builder, StorageBackend};
+
+use super::catch_panic::{abandon, guarded};
+use super::pages::Pages;
+use super::read_copies;
+use crate::cold::open_database;
+use crate::error::StoreError;
+use crate::media::Media;
+use crate::media::layout::{BLOCK_BYTES, RING_AT};
+
+const BLOCK: usize = BLOCK_BYTES as usize;
+
+/// redb's cache for a look: its pages are dropped at once.
+const CACHE_BYTES: usize = 1 << 20;
+
+/// Puts the newest copy of redb's page 0 that opens in place of one that does not.
+///
+/// # Errors
+/// When none opens, or of the medium.
+pub fn restore_header(media: &Arc<dyn Media>, base: u64) -> Result<(), StoreError> {
+    debug_assert!(base > RING_AT);
+    let failed = "read its database";
+    if opens_at_once(Overlay::new(media.clone(), base, None).map_err(StoreError::io(failed))?) {
+        return Ok(());
+    }
+    // redb looks through all pages now, and would take the system's word for some that the disk does not have.
+    media.forget_cached(u64::MAX);
+    let Err(error) = probe(media, base, None) else { return Ok(()) };
+    for copy in read_copies(&**media).map_err(StoreError::io(failed))? {
+        if probe(media, base, Some(&copy.page)).is_ok() {
+            tracing::warn!(%error, "the database's first page was torn; a copy of it takes its place");
+            media.write_at(base, &copy.page[..]).map_err(StoreError::io("repair its database"))?;
+            return media.sync_database().map_err(StoreError::io("repair its database"));
+        }
+    }
+    Err(error)
+}
+
+/// It opens, and redb need not look through all of its pages for that.
+fn opens_at_once(overlay: Overlay) -> bool {
+    let mut builder = Builder::new();
+    builder.set_cache_size(CACHE_BYTES).set_repair_callback(|session| session.abort());
+    // To abandon a database brings 0.7 MiB of the program's tables for unwinding into memory. A sound one is dropped instead.
+    let let_go = if overlay.may_have_wrong_books() { abandon } else { drop };
+    guarded(|| builder.create_with_backend(overlay).map(let_go).is_ok()).unwrap_or(false)
+}
+
+fn probe(media: &Arc<dyn Media>, base: u64, page: Option<&[u8; BLOCK]>) -> Result<(), StoreError> {
+    let overlay = Overlay::new(media.clone(), base, page).map_err(StoreError::io("read its database"))?;
+    open_database(overlay, CACHE_BYTES).map(abandon)
+}
+
+/// The region of a file, with changes that stay in memory.
+#[derive(Debug)]
+pub struct Overlay {
+    media: Arc<dyn Media>,
+    base: u64,
+    changes: Mutex<Changes>,
+}
+
+#[derive(Debug)]
+struct Changes {
+    len: u64,
+    /// What the file still backs: less after a cut.
+    backed: u64,
+    blocks: HashMap<u64, Box<[u8; BLOCK]>>,
+}
+
+impl Overlay {
+    /// The region from `base` on; `page` stands in for its first page.
+    ///
+    /// # Errors
+    /// As the medium says.
+    pub fn new(media: Arc<dyn Media>, base: u64, page: Option<&[u8; BLOCK]>) -> io::Result<Self> {
+        let len = media.size()?.saturating_sub(base);
+        let blocks = page.map(|page| (0, Box::new(*page))).into_iter().collect();
+        Ok(Self { media, base, changes: Mutex::new(Changes { len, backed: len, blocks }) })
+    }
+
+    /// See [`Pages::has_wrong_books`]. A region that is still empty has none.
+    fn may_have_wrong_books(&self) -> bool {
+        let changes = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_sound = |page: Box<[u8; BLOCK]>| !Pages::has_wrong_books(&self.media, self.base, &page[..]);
+        changes.len > 0 && !self.block(&changes, 0).is_ok_and(is_sound)
+    }
+
+    fn block(&self, changes: &Changes, number: u64) -> io::Result<Box<[u8; BLOCK]>> {
+        if let Some(block) = changes.blocks.get(&number) {
+            return Ok(block.clone());
+        }
+        let mut block = Box::new([0; BLOCK]);
+        let at = number * BLOCK_BYTES;
+        let n = usize::try_from(changes.backed.saturating_sub(at)).map_or(BLOCK, |n| n.min(BLOCK));
+        self.media.read_at(self.base + at, &mut block[..n])?;
+        Ok(block)
+    }
+}
+
+impl StorageBackend for Overlay {
+    fn len(&self) -> io::Result<u64> {
+        Ok(self.changes.lock().unwrap_or_else(PoisonError::into_inner).len)
+    }
+
+    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        let changes = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
+        let end = offset + out.len() as u64;
+        if end > changes.len {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        let numbers = offset / BLOCK_BYTES..end.div_ceil(BLOCK_BYTES);
+        if end <= changes.backed && !numbers.clone().any(|n| changes.blocks.contains_key(&n)) {
+            return self.media.read_at(self.base + offset, out);
+        }
+        for number in numbers {
+            let block = self.block(&changes, number)?;
+            let (from, to) = overlap(number, offset, end);
+            let at = usize::try_from(number * BLOCK_BYTES + from as u64 - offset).expect("inside the buffer");
+            out[at..at + to - from].copy_from_slice(&block[from..to]);
+        }
+        Ok(())
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        let mut changes = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
+        changes.blocks.retain(|number, _| number * BLOCK_BYTES < len);
+        changes.backed = changes.backed.min(len);
+        changes.len = len;
+        Ok(())
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        let mut changes = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
+        let end = offset + data.len() as u64;
+        for number in offset / BLOCK_BYTES..end.div_ceil(BLOCK_BYTES) {
+            let mut block = self.block(&changes, number)?;
+            let (from, to) = overlap(number, offset, end);
+            let at = usize::try_from(number * BLOCK_BYTES + from as u64 - offset).expect("inside the buffer");
+            block[from..to].copy_from_slice(&data[at..at + to - from]);
+            changes.blocks.insert(number, block);
+        }
+        Ok(())
+    }
+}
+
+/// Which bytes of a block lie in `offset..end`.
+fn overlap(number: u64, offset: u64, end: u64) -> (usize, usize) {
+    let start = number * BLOCK_BYTES;
+    let from = offset.saturating_sub(start);
+    let to = (end - start).min(BLOCK_BYTES);
+    (from as usize, to as usize)
+}

@@ -1,0 +1,401 @@
+//! What the messages of a segment hold, in about a byte for each: selectors pass over what cannot match.
+//!
+//! ```text
+//! filter   version u16 = 2, little-endian | last number less the first one varint | messages varint
+//!          first publishing time varint | last one less the first one varint
+//!          names u8: their number, and 16 times the bits of a mark
+//!          for each name: hash u32, little-endian | kind u8 | if kind has bit 1: least number zigzag varint, greatest less least varint
+//!          for each bucket: the set of its items, see `marks`
+//! kind     bit 0: the name's values are in the buckets; bit 1: some are numbers, between these
+//! ```
+//! A bucket is 256 messages; the last one of a segment has half as many more at most, or half as many less. It has the distinct [`item`](tidegate_model::message::values::item)s of its messages. Where they would take more than a byte and a half for each
+//! message, their marks get shorter, and then the name with most distinct values is left out.
+//!
+//! A filter belongs to a segment as it was when the filter was made: where the numbers at its front are not the segment's, it says nothing.
+//! Nor does one of another version, or one that does not decode: then the segment is read.
+
+mod hash_set;
+pub(crate) mod pending;
+pub(super) mod table;
+
+use tidegate_model::message::Message;
+use tidegate_model::message::fields::Fields;
+use tidegate_model::message::probe::{Probe, Summary};
+use tidegate_model::message::values::{Header, name_hash};
+use tidegate_model::storage::Seq;
+use tidegate_model::storage::indexed_headers::{Asked, NAMES_MAX, TOPIC};
+use tidegate_model::time::Wall;
+use tidegate_model::varint::{put_varint, take_varint};
+
+use super::segment::{Index, SEGMENT_MESSAGES_MAX};
+use hash_set::{MARK_BITS_MAX, Marks, bytes_for, put_marks};
+
+const VERSION: u16 = 2;
+
+/// Messages of a bucket, but the last one.
+pub const BUCKET_MESSAGES: usize = 256;
+
+/// Buckets of a segment, one bit for each.
+pub type Buckets = u8;
+
+/// All of them.
+pub const ALL: Buckets = Buckets::MAX;
+
+/// Buckets of a segment with so many messages.
+fn buckets_of(messages: usize) -> usize {
+    ((messages + BUCKET_MESSAGES / 2) / BUCKET_MESSAGES).max(1)
+}
+
+const _: () = assert!(SEGMENT_MESSAGES_MAX / BUCKET_MESSAGES == Buckets::BITS as usize);
+
+/// Segments with fewer messages have no filter: it would be longer than it is worth.
+const MESSAGES_MIN: usize = 12;
+/// From so many messages on there is room for every name that is asked for, with or without its values.
+const MESSAGES_FOR_NAMES: u32 = 64;
+/// What a name takes beside its values, about.
+const NAME_BYTES: usize = 9;
+/// With shorter marks a name would hide too little to be worth its room.
+const MARK_BITS_MIN: u32 = 6;
+
+const _: () = assert!(NAMES_MAX + 1 < 16, "their number shares a byte with the bits of a mark");
+
+const HAS_ITEMS: u8 = 1;
+const HAS_NUMBERS: u8 = 2;
+
+/// What is known of one name.
+struct Gathered<'a> {
+    name: &'a str,
+    header: Header,
+    numbers: Option<(i64, i64)>,
+    /// Distinct items of each bucket.
+    items: Vec<Vec<u64>>,
+    /// The topic that was noted last in this bucket.
+    topic: Option<&'a [u8]>,
+}
+
+impl<'a> Gathered<'a> {
+    fn new(name: &'a str) -> Self {
+        Self { name, header: Header::named(name), numbers: None, items: Vec::new(), topic: None }
+    }
+
+    fn begin_bucket(&mut self, messages: usize) {
+        self.items.push(Vec::with_capacity(messages));
+        self.topic = None;
+    }
+
+    fn note(&mut self, message: &'a Message) {
+        if self.name == TOPIC && message.user_property(TOPIC).is_none() {
+            // Many messages have the topic of the one before.
+            let topic = Some(message.topic_bytes());
+            if self.topic == topic {
+                return;
+            }
+            self.topic = topic;
+        }
+        let Some(value) = message.field(self.name) else { return };
+        let (item, bounds) = self.header.describe(value);
+        self.items.last_mut().expect("a bucket has begun").push(item);
+        if let Some((low, high)) = bounds {
+            self.numbers = Some(self.numbers.map_or((low, high), |(l, h)| (l.min(low), h.max(high))));
+        }
+    }
+
+    fn end_bucket(&mut self) {
+        keep_distinct(self.items.last_mut().expect("a bucket has begun"));
+    }
+
+    fn distinct(&self) -> usize {
+        self.items.iter().map(Vec::len).sum()
+    }
+
+    fn put(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&name_hash(self.name).to_le_bytes());
+        let kind = if self.items.is_empty() { 0 } else { HAS_ITEMS };
+        match self.numbers {
+            None => out.push(kind),
+            Some((least, greatest)) => {
+                out.push(kind | HAS_NUMBERS);
+                put_varint(out, (least << 1 ^ least >> 63).cast_unsigned());
+                put_varint(out, greatest.wrapping_sub(least).cast_unsigned());
+            }
+        }
+    }
+}
+
+/// Takes repetitions out of the items of a bucket. Items are hashes, so each one names its own place in a table that is mostly empty.
+fn keep_distinct(items: &mut Vec<u64>) {
+    const PLACES: usize = 16 * BUCKET_MESSAGES;
+    const FREE: u16 = u16::MAX;
+    assert!(items.len() < PLACES, "a message has one item for each name");
+    let (mut table, mut kept) = ([FREE; PLACES], 0);
+    for at in 0..items.len() {
+        let item = items[at];
+        // A free place compares the item with itself. So the processor need not guess whether it is new.
+        items[usize::from(kept)] = item;
+        let mut place = item as usize % PLACES;
+        while items[usize::from(table[place].min(kept))] != item {
+            place = (place + 1) % PLACES;
+        }
+        table[place] = table[place].min(kept);
+        kept += u16::from(table[place] == kept);
+    }
+    items.truncate(kept.into());
+}
+
+/// The filter of a segment that begins with `first` and holds these messages; `None`: it is not worth one.
+#[must_use]
+pub fn build(asked: &Asked, (first, last): (Seq, Seq), messages: &[&Message]) -> Option<Vec<u8>> {
+    if messages.len() < MESSAGES_MIN {
+        return None;
+    }
+    let bytes_max = messages.len() * 3 / 2;
+    let mut out = VERSION.to_le_bytes().to_vec();
+    put_varint(&mut out, last - first);
+    put_varint(&mut out, messages.len() as u64);
+    let times = || messages.iter().map(|message| message.published().0);
+    let earliest = times().min().unwrap_or(0);
+    put_varint(&mut out, earliest);
+    put_varint(&mut out, times().max().unwrap_or(0) - earliest);
+    let mut names = gather(asked, messages);
+    let buckets = buckets_of(messages.len());
+    let head = out.len() + 1 + names.len() * NAME_BYTES + buckets * 2;
+    if head > bytes_max {
+        names.clear();
+    }
+    let mark_bits = leave_out(&mut names, bytes_max.saturating_sub(head));
+    out.push(names.len() as u8 | (mark_bits as u8) << 4);
+    names.iter().for_each(|name| name.put(&mut out));
+    let mut items = Vec::new();
+    for bucket in 0..buckets {
+        items.clear();
+        names.iter().filter_map(|name| name.items.get(bucket)).for_each(|of_name| items.extend(of_name));
+        put_marks(&mut out, &items, mark_bits);
+    }
+    Some(out)
+}
+
+fn gather<'a>(asked: &'a Asked, messages: &[&'a Message]) -> Vec<Gathered<'a>> {
+    let mut names: Vec<Gathered> = asked.names().map(Gathered::new).collect();
+    let buckets = buckets_of(messages.len());
+    for bucket in 0..buckets {
+        let end = if bucket + 1 == buckets { messages.len() } else { (bucket + 1) * BUCKET_MESSAGES };
+        let bucket = &messages[bucket * BUCKET_MESSAGES..end];
+        names.iter_mut().for_each(|name| name.begin_bucket(bucket.len()));
+        for message in bucket {
+            names.iter_mut().for_each(|name| name.note(message));
+        }
+        names.iter_mut().for_each(Gathered::end_bucket);
+    }
+    names
+}
+
+/// Takes out the items of the names with most of them, until the rest fits; returns the bits of a mark.
+fn leave_out(names: &mut [Gathered<'_>], bytes_max: usize) -> u32 {
+    loop {
+        let distinct: usize = names.iter().map(Gathered::distinct).sum();
+        let fits = |bits: &u32| bytes_for(distinct, *bits) <= bytes_max || distinct == 0;
+        if let Some(bits) = (MARK_BITS_MIN..=MARK_BITS_MAX).rev().find(fits) {
+            return bits;
+        }
+        if let Some(most) = names.iter_mut().max_by_key(|name| name.distinct()) {
+            most.items.clear();
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Name {
+    hash: u32,
+    has_items: bool,
+    numbers: Option<(i64, i64)>,
+}
+
+/// A filter, read.
+#[derive(Debug)]
+pub struct Filter<'a> {
+    messages: u32,
+    published: (u64, u64),
+    names: Vec<Name>,
+    buckets: Vec<Marks<'a>>,
+}
+
+impl<'a> Filter<'a> {
+    /// Reads the filter of the segment that begins with `first`; `None`: it is not one that can be understood, or belongs to the segment as it
+    /// was before.
+    #[must_use]
+    pub fn read(raw: &'a [u8], first: Seq, index: &Index) -> Option<Self> {
+        let (version, mut input) = raw.split_first_chunk::<2>()?;
+        let mut number = || take_varint(&mut input);
+        let (last, messages, earliest, span) = (number()?, number()?, number()?, number()?);
+        let fits = first.checked_add(last) == Some(index.last) && messages == u64::from(index.count);
+        if u16::from_le_bytes(*version) != VERSION || !fits {
+            return None;
+        }
+        let (count, mut input) = input.split_first()?;
+        let (count, mark_bits) = (count & 15, u32::from(count >> 4));
+        let names = (0..count).map(|_| take_name(&mut input)).collect::<Option<Vec<_>>>()?;
+        let buckets = buckets_of(index.count as usize);
+        let buckets = (0..buckets).map(|_| Marks::take(&mut input, mark_bits)).collect::<Option<Vec<_>>>()?;
+        let published = (earliest, earliest.checked_add(span)?);
+        input.is_empty().then_some(Self { messages: index.count, published, names, buckets })
+    }
+
+    /// The buckets in which the probe may be true of a message.
+    #[must_use]
+    pub fn buckets(&self, probe: &Probe) -> Buckets {
+        let may_match = |at: &usize| probe.may_match(&Bucket { filter: self, marks: self.buckets[*at] });
+        let last = self.buckets.len() - 1;
+        // What lies behind the last one belongs to it.
+        let bits = |at: usize| if at == last { ALL << at } else { 1 << at };
+        (0..=last).filter(may_match).fold(0, |all, at| all | bits(at))
+    }
+
+    /// Another filter would not tell more of what the probe asks for.
+    #[must_use]
+    pub fn knows(&self, probe: &Probe) -> bool {
+        self.messages < MESSAGES_FOR_NAMES || probe.names().all(|name| self.name(name_hash(name)).is_some())
+    }
+
+    fn name(&self, hash: u32) -> Option<&Name> {
+        self.names.iter().find(|name| name.hash == hash)
+    }
+}
+
+fn take_name(input: &mut &[u8]) -> Option<Name> {
+    let (hash, rest) = input.split_first_chunk::<4>()?;
+    let (&kind, rest) = rest.split_first()?;
+    *input = rest;
+    let mut numbers = None;
+    if kind & HAS_NUMBERS != 0 {
+        let zigzag = take_varint(input)?;
+        let least = (zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed();
+        numbers = Some((least, least.wrapping_add(take_varint(input)?.cast_signed())));
+    }
+    Some(Name { hash: u32::from_le_bytes(*hash), has_items: kind & HAS_ITEMS != 0, numbers })
+}
+
+struct Bucket<'a> {
+    filter: &'a Filter<'a>,
+    marks: Marks<'a>,
+}
+
+impl Summary for Bucket<'_> {
+    fn may_have(&self, name: u32, item: u64) -> bool {
+        let is_told = self.filter.name(name).is_some_and(|name| name.has_items);
+        !is_told || self.marks.may_have(item)
+    }
+
+    fn may_have_number(&self, name: u32, low: i64, high: i64) -> bool {
+        let Some(name) = self.filter.name(name) else { return true };
+        name.numbers.is_some_and(|(least, greatest)| least <= high && greatest >= low)
+    }
+
+    fn may_be_from(&self, from: Wall, until: Wall) -> bool {
+        let (first, last) = self.filter.published;
+        first < until.0 && last >= from.0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tidegate_model::message::{MessageHead, Properties};
+    use tidegate_model::selector::Selector;
+
+    use super::*;
+
+    fn message(n: u64) -> Message {
+        let user = vec![
+            ("key".into(), format!("k{}", n / 40).into()),
+            ("n".into(), n.to_string().into()),
+            ("id".into(), format!("{n:x}").into()),
+        ];
+        let properties = Some(Box::new(Properties { user, ..Properties::default() }));
+        Message::new(
+            "plant/7",
+            b"",
+            MessageHead { published: Wall(1000 + n), properties, ..MessageHead::default() },
+        )
+    }
+
+    fn index(first: Seq, count: u64) -> Index {
+        let count = u32::try_from(count).unwrap();
+        let last = first + u64::from(count) - 1;
+        Index { last, count, chunked: 0, stored: 0, min_expiry: 0, packs: vec![] }
+    }
+
+    fn asked(names: &[&str]) -> Asked {
+        let mut asked = Asked::default();
+        asked.note(names.iter().copied());
+        asked
+    }
+
+    fn probe(text: &str) -> Probe {
+        Selector::parse(text).unwrap().probe().unwrap()
+    }
+
+    #[test]
+    fn each_key_is_found_in_its_bucket_and_hardly_anywhere_else() {
+        let all: Vec<Message> = (0..2000).map(message).collect();
+        let raw = build(&asked(&["key", "n"]), (5, 2004), &all.iter().collect::<Vec<_>>()).unwrap();
+        assert!(raw.len() <= 3000, "{} bytes for 2000 messages", raw.len());
+        let index = index(5, 2000);
+        let filter = Filter::read(&raw, 5, &index).unwrap();
+        let mut more = 0;
+        for key in 0..50usize {
+            let buckets = filter.buckets(&probe(&format!("key = 'k{key}'")));
+            let own = [key * 40 / 256, (key * 40 + 39) / 256].into_iter().fold(0, |all, at| all | 1 << at);
+            assert_eq!(buckets & own, own, "key {key}");
+            more += (buckets & !own).count_ones();
+        }
+        assert!(more < 20, "{more} of 350 buckets are read in vain");
+        assert_eq!(filter.buckets(&probe("key = 'none' AND topic = 'plant/7'")), 0);
+        assert_eq!((filter.buckets(&probe("n = 2000")), filter.buckets(&probe("n > 1999.5"))), (0, 0));
+        assert_eq!(filter.buckets(&probe("n BETWEEN -3 AND 0")), ALL);
+        assert_eq!(filter.buckets(&Probe::published(Wall(0), Wall(1000))), 0);
+        assert_eq!(filter.buckets(&Probe::published(Wall(2999), Wall(3000))), ALL);
+        assert!(filter.knows(&probe("key = 'x'")) && !filter.knows(&probe("other = 'x'")));
+        assert_eq!(filter.buckets(&probe("other = 'x'")), ALL, "what is not known is read");
+    }
+
+    #[test]
+    fn each_item_is_kept_once_also_where_many_want_one_place() {
+        for step in [1, 1 << 40] {
+            let distinct: Vec<u64> = (0..128).map(|n| u64::MAX - n * step).collect();
+            let mut items: Vec<u64> =
+                (0..128).flat_map(|n| [distinct[n], distinct[n / 2], distinct[0]]).collect();
+            keep_distinct(&mut items);
+            assert_eq!(items, distinct);
+        }
+    }
+
+    #[test]
+    fn the_names_with_most_values_are_left_out_where_there_is_no_room() {
+        let all: Vec<Message> = (0..512).map(message).collect();
+        let raw = build(&asked(&["key", "id", "n"]), (1, 512), &all.iter().collect::<Vec<_>>()).unwrap();
+        assert!(raw.len() <= 768, "{} bytes", raw.len());
+        let index = index(1, 512);
+        let filter = Filter::read(&raw, 1, &index).unwrap();
+        assert_eq!(filter.buckets(&probe("key = 'none'")), 0);
+        assert!(filter.knows(&probe("id = 'none'")), "it would be left out again");
+    }
+
+    #[test]
+    fn a_filter_that_is_cut_or_belongs_to_another_segment_says_nothing() {
+        let all: Vec<Message> = (0..300).map(message).collect();
+        let raw = build(&asked(&["key"]), (1, 300), &all.iter().collect::<Vec<_>>()).unwrap();
+        let right = index(1, 300);
+        assert!(Filter::read(&raw, 1, &right).is_some());
+        for cut in 0..raw.len() {
+            assert!(Filter::read(&raw[..cut], 1, &right).is_none(), "cut at {cut}");
+        }
+        for (first, count) in [(1, 299), (1, 301), (7, 12)] {
+            assert!(Filter::read(&raw, first, &index(first, count)).is_none());
+        }
+        // The first form, with Bloom filters, is made anew, and so is what a later program has made.
+        for version in [1, 3] {
+            let other = [&[version, 0], &raw[2..]].concat();
+            assert!(Filter::read(&other, 1, &right).is_none());
+        }
+        assert!(build(&asked(&["key"]), (1, 5), &all.iter().take(5).collect::<Vec<_>>()).is_none());
+    }
+}

@@ -1,0 +1,192 @@
+//! Filters that are not in the file yet. Checkpoints make them for new segments. The loader makes them for older ones that have none, or one that
+//! tells less, so the first search pays for all.
+//!
+//! Filters are short, and whoever adds some to their table writes some pages of it again. So they wait here until that is worth it or the store
+//! closes. Readers find them here meanwhile. A kill takes what waits; the next search makes it again.
+//!
+//! Bounds: [`WORTH_BYTES`] of checkpoints. What readers make beyond [`BYTES_MAX`] is made again by the next search.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use hashbrown::HashMap;
+use tidegate_model::message::Message;
+use tidegate_model::storage::Seq;
+use tidegate_model::storage::indexed_headers::Asked;
+
+use crate::cold::filter;
+use crate::cold::segment::{Index, SegmentKey, split_key};
+
+/// So many bytes of filters are worth the pages that are written again for them.
+const WORTH_BYTES: usize = 32 << 10;
+
+/// Filters that wait, in bytes.
+const BYTES_MAX: usize = 512 << 10;
+
+const _: () = assert!(WORTH_BYTES < BYTES_MAX / 2, "only readers fill half of the room");
+
+/// A filter for the segment with this key, if that still has as many messages and the same last one.
+#[derive(Clone, Debug)]
+pub struct FoundFilter {
+    /// The segment.
+    pub key: SegmentKey,
+    /// Its last message.
+    pub last: Seq,
+    /// Its messages.
+    pub count: u32,
+    /// The filter.
+    pub filter: Arc<[u8]>,
+}
+
+impl FoundFilter {
+    /// Makes the filter of a segment that holds these messages; `None`: it is not worth one.
+    #[must_use]
+    pub fn make(asked: &Asked, key: &SegmentKey, index: &Index, messages: &[&Message]) -> Option<Self> {
+        let filter = filter::build(asked, (split_key(key).1, index.last), messages)?;
+        Some(Self { key: *key, last: index.last, count: index.count, filter: filter.into() })
+    }
+
+    fn size(&self) -> usize {
+        self.filter.len() + size_of::<Self>()
+    }
+}
+
+#[derive(Debug, Default)]
+struct Waiting {
+    filters: HashMap<SegmentKey, FoundFilter>,
+    bytes: usize,
+    /// Somebody has read segments for some of them.
+    has_read: bool,
+}
+
+impl Waiting {
+    fn put(&mut self, found: FoundFilter) {
+        self.remove(&found.key);
+        self.bytes += found.size();
+        self.filters.insert(found.key, found);
+    }
+
+    fn remove(&mut self, key: &SegmentKey) {
+        self.bytes -= self.filters.remove(key).map_or(0, |old| old.size());
+    }
+}
+
+/// Those that wait.
+#[derive(Debug, Default)]
+pub struct FoundFilters(Mutex<Waiting>);
+
+impl FoundFilters {
+    fn lock(&self) -> MutexGuard<'_, Waiting> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Adds one that a reader has made, if there is room.
+    pub fn add(&self, found: FoundFilter) {
+        let mut waiting = self.lock();
+        if waiting.bytes < BYTES_MAX {
+            waiting.put(found);
+            waiting.has_read = true;
+        }
+    }
+
+    /// The segment's filter, if it waits here.
+    #[must_use]
+    pub fn find(&self, key: &SegmentKey) -> Option<Arc<[u8]>> {
+        self.lock().filters.get(key).map(|found| found.filter.clone())
+    }
+
+    /// Lends them to a checkpoint: they stay here until it is durable.
+    #[must_use]
+    pub fn take(&self) -> Taken<'_> {
+        Taken(self)
+    }
+
+    /// None waits.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.lock().filters.is_empty()
+    }
+
+    /// Readers have made some: when there is nothing else to do, they are worth a checkpoint.
+    #[must_use]
+    pub fn has_read(&self) -> bool {
+        self.lock().has_read
+    }
+
+    /// Readers have made so many that they are worth a checkpoint at once.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        self.lock().bytes >= BYTES_MAX / 2
+    }
+}
+
+/// What waits, for the one checkpoint that is under way.
+#[derive(Debug)]
+pub struct Taken<'a>(&'a FoundFilters);
+
+impl Taken<'_> {
+    /// Takes what a checkpoint has made. Returns what it is to write, in the order of the keys: everything, or nothing yet. `is_last`: there may be
+    /// no later one. Once it is durable, [`forget`](Self::forget) has to follow.
+    #[must_use]
+    pub fn join(&self, made: Vec<FoundFilter>, is_last: bool) -> Vec<FoundFilter> {
+        let mut waiting = self.0.lock();
+        let bytes = waiting.bytes + made.iter().map(FoundFilter::size).sum::<usize>();
+        if !is_last && !waiting.has_read && bytes < WORTH_BYTES {
+            made.into_iter().for_each(|found| waiting.put(found));
+            return Vec::new();
+        }
+        // If the disk is full, they wait for a checkpoint that others need too.
+        waiting.has_read = false;
+        // A segment that was packed anew may begin where the old one did: its own filter comes last.
+        let mut due: Vec<FoundFilter> = waiting.filters.values().cloned().chain(made).collect();
+        due.sort_by_key(|found| found.key);
+        due
+    }
+
+    /// These are durable.
+    pub fn forget(&self, written: &[FoundFilter]) {
+        let mut waiting = self.0.lock();
+        for found in written {
+            if waiting.filters.get(&found.key).is_some_and(|here| Arc::ptr_eq(&here.filter, &found.filter)) {
+                waiting.remove(&found.key);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn found(n: u8, len: usize) -> FoundFilter {
+        FoundFilter { key: [n; 12], last: 1, count: 1, filter: vec![n; len].into() }
+    }
+
+    #[test]
+    fn filters_of_new_segments_wait_until_there_are_many_and_are_found_meanwhile() {
+        let filters = FoundFilters::default();
+        assert!(filters.take().join(vec![found(2, 300)], false).is_empty());
+        assert_eq!(filters.find(&[2; 12]).as_deref(), Some(&[2; 300][..]));
+        assert!(!filters.has_read() && !filters.is_full() && !filters.is_empty());
+        let due = filters.take().join(vec![found(3, WORTH_BYTES), found(1, 9)], false);
+        assert!(due.iter().map(|found| found.key[0]).eq([1, 2, 3]), "in the order of their keys");
+        assert!(filters.find(&[2; 12]).is_some(), "it is not durable yet");
+        filters.take().forget(&due);
+        assert!(filters.is_empty());
+        assert_eq!(filters.lock().bytes, 0);
+        assert_eq!(filters.take().join(vec![found(1, 9)], true).len(), 1, "there may be no later checkpoint");
+    }
+
+    #[test]
+    fn what_readers_have_made_goes_with_the_next_checkpoint() {
+        let filters = FoundFilters::default();
+        filters.add(found(1, 9));
+        assert!(filters.has_read());
+        let due = filters.take().join(vec![], false);
+        // Made while that was written.
+        filters.add(found(2, 9));
+        filters.take().forget(&due);
+        assert!(due.len() == 1 && filters.has_read() && filters.find(&[1; 12]).is_none());
+        (3..200).for_each(|n| filters.add(found(n, BYTES_MAX / 100)));
+        assert!(filters.is_full() && filters.lock().bytes < BYTES_MAX + BYTES_MAX / 50);
+    }
+}

@@ -1,0 +1,125 @@
+//! Filters in the cold tier: written with their segments or later, asked by readers, removed when an older program has left them behind.
+
+use std::ops::Bound;
+
+use redb::{CursorError, ReadableTable};
+use tidegate_model::message::Message;
+use tidegate_model::storage::indexed_headers::Asked;
+
+use super::pending::{FoundFilter, FoundFilters, Taken};
+use super::{ALL, Buckets, Filter};
+use crate::cold::read::{ColdQuery, Tables as ReadTables};
+use crate::cold::redb_error;
+use crate::cold::segment::{Index, SegmentKey, split_key};
+use crate::cold::write::{Tables, Written};
+use crate::error::StoreError;
+
+/// Filters that one checkpoint looks at, to see whether their segments are still there.
+const STALE_PER_CHECKPOINT: usize = 1024;
+
+/// What a query wants of a segment.
+pub struct Wanted {
+    /// These buckets; 0: nothing of it.
+    pub buckets: Buckets,
+    /// Its filter tells less than one that is made now would.
+    pub is_blind: bool,
+}
+
+/// What the query wants of a segment, as far as its filter tells.
+pub fn wanted(
+    tables: &ReadTables,
+    found: &FoundFilters,
+    query: &ColdQuery,
+    key: &SegmentKey,
+    index: &Index,
+) -> Result<Wanted, StoreError> {
+    let Some(probe) = &query.probe else { return Ok(Wanted { buckets: ALL, is_blind: false }) };
+    let found = found.find(key);
+    let stored = match &tables.filter {
+        Some(table) if found.is_none() => table.get(key).map_err(redb_error("read"))?,
+        _ => None,
+    };
+    let raw = found.as_deref().or_else(|| stored.as_ref().map(|raw| raw.value()));
+    let filter = raw.and_then(|raw| Filter::read(raw, split_key(key).1, index));
+    let Some(filter) = filter else { return Ok(Wanted { buckets: ALL, is_blind: query.asked.is_some() }) };
+    let is_asked = |name: &str| query.asked.as_ref().is_some_and(|asked| asked.names().any(|n| n == name));
+    let is_blind = !filter.knows(probe) && probe.names().all(is_asked);
+    Ok(Wanted { buckets: filter.buckets(probe), is_blind })
+}
+
+impl Tables<'_> {
+    /// Makes the filter of a new segment, if it is worth one.
+    pub fn make_filter(&mut self, asked: &Asked, key: &SegmentKey, index: &Index, messages: &[&Message]) {
+        self.made.extend(FoundFilter::make(asked, key, index, messages));
+    }
+
+    /// Writes the filters that are due, with those that this checkpoint has made. Whoever commits tells `found` that they are durable.
+    pub fn write_filters(
+        &mut self,
+        found: &Taken<'_>,
+        is_last: bool,
+        written: &mut Written,
+    ) -> Result<Vec<FoundFilter>, StoreError> {
+        let due = found.join(std::mem::take(&mut self.made), is_last);
+        let mut rest = Vec::with_capacity(due.len());
+        for filter in &due {
+            if self.has_segment_of(filter)? {
+                rest.push(filter);
+            }
+        }
+        written.filter_bytes += rest.iter().map(|found| found.filter.len() as u64).sum::<u64>();
+        let mut rest = rest.as_slice();
+        while !rest.is_empty() {
+            rest = &rest[self.insert_run(rest)?..];
+        }
+        Ok(due)
+    }
+
+    /// The filter's segment has neither changed nor gone since.
+    fn has_segment_of(&self, found: &FoundFilter) -> Result<bool, StoreError> {
+        let index = self.index.get(&found.key).map_err(redb_error("read"))?;
+        let index = index.and_then(|raw| Index::decode(raw.value()));
+        Ok(index.is_some_and(|index| index.last == found.last && index.count == found.count))
+    }
+
+    /// Inserts the first filter, and those behind it up to the next one that is there already; returns how many. Together they fill their pages,
+    /// wherever in the table they go.
+    fn insert_run(&mut self, filters: &[&FoundFilter]) -> Result<usize, StoreError> {
+        let first = filters[0].key;
+        self.filter.remove(&first).map_err(redb_error("remove"))?;
+        let mut cursor = self.filter.lower_bound_mut(Bound::Included(&first)).map_err(redb_error("write"))?;
+        let mut count = 0;
+        for found in filters {
+            match cursor.insert_before(&found.key, &*found.filter) {
+                Ok(()) => count += 1,
+                Err(CursorError::UnorderedKey) if count > 0 => break,
+                Err(error) => return Err(redb_error("write")(error)),
+            }
+        }
+        cursor.close().map_err(redb_error("write"))?;
+        Ok(count)
+    }
+
+    /// Removes some of the filters from `from` on whose segments are gone; returns where to go on.
+    pub fn remove_stale_filters(
+        &mut self,
+        from: Option<SegmentKey>,
+    ) -> Result<Option<SegmentKey>, StoreError> {
+        let Some(from) = from else { return Ok(None) };
+        let (mut stale, mut seen, mut last) = (Vec::new(), 0, from);
+        for item in self.filter.range::<&SegmentKey>(&from..).map_err(redb_error("read"))? {
+            last = *item.map_err(redb_error("read"))?.0.value();
+            if self.index.get(&last).map_err(redb_error("read"))?.is_none() {
+                stale.push(last);
+            }
+            seen += 1;
+            if seen == STALE_PER_CHECKPOINT {
+                break;
+            }
+        }
+        for key in &stale {
+            self.filter.remove(key).map_err(redb_error("remove"))?;
+        }
+        Ok((seen == STALE_PER_CHECKPOINT).then_some(last))
+    }
+}

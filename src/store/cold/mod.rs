@@ -1,0 +1,473 @@
+//! The cold tier: redb tables in the file's last region.
+//!
+//! One handle per store. Checkpoints write, page loads read, both through a shared lock; giving space back and reopening after
+//! an error take it exclusively. What the tables hold is consistent as of the last checkpoint, whose place in the ring is part
+//! of the same commit.
+
+pub(crate) mod backlog_ids;
+mod compress;
+pub(crate) mod copy;
+pub(crate) mod create;
+pub(crate) mod database;
+pub(crate) mod filter;
+pub(crate) mod packs;
+pub(crate) mod read;
+pub(crate) mod repack;
+pub(crate) mod segment;
+pub(crate) mod upgrade;
+pub(crate) mod write;
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{
+    Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, TryLockError,
+};
+
+use redb::{Builder, Database, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition};
+use tidegate_model::storage::{QueueId, Row, Seq, Space};
+use tidegate_model::time::Wall;
+use tidegate_model::varint::{put_varint, take_varint};
+
+use crate::error::StoreError;
+use crate::hot::queue::{HotQueue, Part, Stamp};
+use backlog_ids::Known;
+use database::catch_panic::{abandon, guarded};
+use database::{OffsetBackend, Region};
+use segment::SegmentKey;
+
+/// Packed messages, see [`self::segment`].
+pub const SEGMENT: TableDefinition<&SegmentKey, &[u8]> = TableDefinition::new("segment");
+/// What is known of each segment without reading it.
+pub const SEGMENT_INDEX: TableDefinition<&SegmentKey, &[u8]> = TableDefinition::new("segment_index");
+/// What selectors pass over segments by, see [`self::filter`].
+pub const FILTER: TableDefinition<&SegmentKey, &[u8]> = TableDefinition::new("segment_filter");
+/// Chunks of large messages.
+pub const BODY: TableDefinition<&[u8; 16], &[u8]> = TableDefinition::new("body");
+/// How many segments refer to a pack, and its stored size.
+pub const SHARE: TableDefinition<u64, &[u8]> = TableDefinition::new("share");
+/// Settled state and counters of each queue.
+pub const QUEUE: TableDefinition<u32, &[u8]> = TableDefinition::new("queue");
+/// Deleted queues some of whose segments are still there.
+pub const DOOMED: TableDefinition<u32, ()> = TableDefinition::new("doomed");
+/// Space byte and key of each row.
+pub const ROW: TableDefinition<&[u8], &[u8]> = TableDefinition::new("row");
+/// The checkpoint.
+pub const META: TableDefinition<&str, &[u8]> = TableDefinition::new("meta");
+
+/// The only key of [`META`].
+pub const META_KEY: &str = "checkpoint";
+
+/// Beside it: the number of the last checkpoint whose program knows of filters. An older program removes segments and leaves their filters.
+pub const FILTERS_KEY: &str = "filters";
+
+/// Passes of one compaction: where large pages lie in the way, one is not enough.
+const COMPACT_PASSES_MAX: u32 = 4;
+
+/// What belongs to the cold tier as a whole.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Meta {
+    /// Counts checkpoints.
+    pub serial: u64,
+    /// LSN of the checkpoint.
+    pub lsn: u64,
+    /// Epoch of the record there.
+    pub epoch: u64,
+    /// The lowest identifier that no queue ever had.
+    pub next_queue: u32,
+    /// The newest time seen.
+    pub newest_wall: Wall,
+    /// Bytes of segments, chunks, packs and rows.
+    pub stored_bytes: u64,
+    /// The lowest number that no pack ever had.
+    pub next_pack: u64,
+}
+
+impl Meta {
+    /// The stored form: varints in the order of the fields.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        let numbers = [
+            self.serial,
+            self.lsn,
+            self.epoch,
+            u64::from(self.next_queue),
+            self.newest_wall.0,
+            self.stored_bytes,
+            self.next_pack,
+        ];
+        numbers.into_iter().for_each(|n| put_varint(&mut out, n));
+        out
+    }
+
+    pub(crate) fn decode(mut raw: &[u8]) -> Option<Self> {
+        let mut next = || take_varint(&mut raw);
+        Some(Self {
+            serial: next()?,
+            lsn: next()?,
+            epoch: next()?,
+            next_queue: u32::try_from(next()?).ok()?,
+            newest_wall: Wall(next()?),
+            stored_bytes: next()?,
+            // Format 1 has no packs.
+            next_pack: next().unwrap_or(0),
+        })
+    }
+}
+
+/// A queue's stored row: varints, the number of runs, then each run's start and length. If it has messages in other files, their number
+/// follows, and each file's number and the queue's end there.
+#[must_use]
+pub fn encode_queue(stamp: &Stamp, segments: u64, runs: &[(Seq, Seq)], parts: &[Part]) -> Vec<u8> {
+    let mut out = Vec::new();
+    let numbers = [stamp.floor, stamp.tail, stamp.messages, stamp.bytes, segments, runs.len() as u64];
+    numbers.into_iter().for_each(|n| put_varint(&mut out, n));
+    for (start, end) in runs {
+        put_varint(&mut out, *start);
+        put_varint(&mut out, end - start);
+    }
+    if !parts.is_empty() {
+        put_varint(&mut out, parts.len() as u64);
+    }
+    for part in parts {
+        put_varint(&mut out, part.file.into());
+        put_varint(&mut out, part.end);
+    }
+    out
+}
+
+pub(crate) fn decode_queue(mut raw: &[u8]) -> Option<HotQueue> {
+    let mut next = || take_varint(&mut raw);
+    let floor = next()?;
+    let tail = next()?;
+    let mut queue = HotQueue {
+        hot_first: tail,
+        tail,
+        floor,
+        cold_messages: next()?,
+        cold_bytes: next()?,
+        segments: next()?,
+        ..HotQueue::default()
+    };
+    for _ in 0..next()? {
+        let start = next()?;
+        queue.runs.insert(start, start.checked_add(next()?)?);
+    }
+    for _ in 0..next().unwrap_or(0) {
+        queue.parts.push(Part { file: u8::try_from(next()?).ok()?, end: next()? });
+    }
+    let stamp = Stamp {
+        floor,
+        tail,
+        messages: queue.cold_messages,
+        bytes: queue.cold_bytes,
+        runs_changed: queue.runs_changed,
+    };
+    queue.written = Some(stamp);
+    queue.pass_empty_segments();
+    Some(queue)
+}
+
+/// Everything that is in memory while the store is open.
+#[derive(Debug, Default)]
+pub struct Loaded {
+    /// The checkpoint.
+    pub meta: Meta,
+    /// All queues as of the checkpoint (settled state may be ahead of it).
+    pub queues: Vec<(QueueId, HotQueue)>,
+    /// All rows, in order.
+    pub rows: Vec<Row>,
+    /// The files for backlogs that the store has used.
+    pub known: Vec<Known>,
+}
+
+/// The open database.
+#[derive(Debug)]
+pub struct Cold {
+    region: Arc<Region>,
+    cache_bytes: usize,
+    database: RwLock<Option<Database>>,
+    /// Counts checkpoints that took something out of segments, or segments away.
+    thinned: AtomicU64,
+    /// From here on there may be filters whose segments are gone.
+    stale_filters: Mutex<Option<SegmentKey>>,
+}
+
+/// Shared access to the open database.
+pub struct Access<'a>(RwLockReadGuard<'a, Option<Database>>);
+
+impl std::ops::Deref for Access<'_> {
+    type Target = Database;
+
+    fn deref(&self) -> &Database {
+        self.0.as_ref().expect("checked when the access was given")
+    }
+}
+
+impl Cold {
+    /// Opens the region's database, or makes an empty one in an empty region.
+    ///
+    /// # Errors
+    /// As redb says.
+    pub fn open(region: Arc<Region>, cache_bytes: usize) -> Result<Self, StoreError> {
+        let database = open_database(OffsetBackend(region.clone()), cache_bytes)?;
+        region.count_pages();
+        Ok(Self {
+            region,
+            cache_bytes,
+            database: RwLock::new(Some(database)),
+            thinned: AtomicU64::new(0),
+            stale_filters: Mutex::new(None),
+        })
+    }
+
+    /// Changes whenever segments that somebody has read are no longer what they were.
+    #[must_use]
+    pub fn thinned(&self) -> u64 {
+        self.thinned.load(Ordering::Acquire)
+    }
+
+    /// From where on filters are to be looked at that may have lost their segments.
+    pub fn stale_filters(&self) -> MutexGuard<'_, Option<SegmentKey>> {
+        self.stale_filters.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// A checkpoint is durable that took something out of segments. To be called before the index forgets the runs that told so.
+    pub fn note_thinned(&self) {
+        self.thinned.fetch_add(1, Ordering::AcqRel);
+    }
+
+    /// The region below.
+    #[must_use]
+    pub fn region(&self) -> &Region {
+        &self.region
+    }
+
+    /// For reading and writing.
+    ///
+    /// # Errors
+    /// After a failed reopening.
+    pub fn access(&self) -> Result<Access<'_>, StoreError> {
+        let guard = self.database.read().unwrap_or_else(PoisonError::into_inner);
+        if guard.is_some() { Ok(Access(guard)) } else { Err(closed()) }
+    }
+
+    /// Creates all tables.
+    ///
+    /// # Errors
+    /// As redb says.
+    pub fn create_tables(&self) -> Result<(), StoreError> {
+        let database = self.access()?;
+        let mut tx = database.begin_write().map_err(redb_error("begin"))?;
+        tx.set_quick_repair(true);
+        {
+            let failed = "create its tables";
+            tx.open_table(SEGMENT).map_err(redb_error(failed))?;
+            tx.open_table(SEGMENT_INDEX).map_err(redb_error(failed))?;
+            tx.open_table(BODY).map_err(redb_error(failed))?;
+            tx.open_table(SHARE).map_err(redb_error(failed))?;
+            tx.open_table(QUEUE).map_err(redb_error(failed))?;
+            tx.open_table(DOOMED).map_err(redb_error(failed))?;
+            tx.open_table(ROW).map_err(redb_error(failed))?;
+            let mut meta = tx.open_table(META).map_err(redb_error(failed))?;
+            meta.insert(META_KEY, Meta::default().encode().as_slice()).map_err(redb_error(failed))?;
+        }
+        tx.commit().map_err(redb_error("commit"))
+    }
+
+    /// The checkpoint that is durable.
+    ///
+    /// # Errors
+    /// As redb says, or damaged.
+    pub fn meta(&self) -> Result<Meta, StoreError> {
+        let tx = self.access()?.begin_read().map_err(redb_error("begin"))?;
+        let table = tx.open_table(META).map_err(redb_error("open a table"))?;
+        let raw = table.get(META_KEY).map_err(redb_error("read"))?;
+        raw.and_then(|raw| Meta::decode(raw.value())).ok_or_else(|| damaged("the checkpoint's row"))
+    }
+
+    /// Reads what is in memory while the store is open: all queues, all rows, no message.
+    ///
+    /// # Errors
+    /// As redb says, or damaged.
+    pub fn load(&self) -> Result<Loaded, StoreError> {
+        let mut loaded = Loaded { meta: self.meta()?, ..Loaded::default() };
+        let tx = self.access()?.begin_read().map_err(redb_error("begin"))?;
+        let table = tx.open_table(META).map_err(redb_error("open a table"))?;
+        let seen = table.get(FILTERS_KEY).map_err(redb_error("read"))?;
+        let is_ours = seen.is_some_and(|seen| seen.value() == loaded.meta.serial.to_le_bytes());
+        *self.stale_filters() = (!is_ours).then_some(SegmentKey::default());
+        if table.get(backlog_ids::OWNER_KEY).map_err(redb_error("read"))?.is_some() {
+            return Err(StoreError::Options(
+                "the file holds backlogs of another store, and is none by itself: look at `file` of [[backlog]] and at store.file".into(),
+            ));
+        }
+        if let Some(raw) = table.get(backlog_ids::KNOWN_KEY).map_err(redb_error("read"))? {
+            loaded.known = backlog_ids::decode(raw.value())
+                .ok_or_else(|| damaged("the row of the files for backlogs"))?;
+        }
+        let table = tx.open_table(QUEUE).map_err(redb_error("open a table"))?;
+        for item in table.iter().map_err(redb_error("read"))? {
+            let (id, raw) = item.map_err(redb_error("read"))?;
+            let queue = decode_queue(raw.value()).ok_or_else(|| damaged("a queue's row"))?;
+            loaded.queues.push((QueueId(id.value()), queue));
+        }
+        let table = tx.open_table(ROW).map_err(redb_error("open a table"))?;
+        for item in table.iter().map_err(redb_error("read"))? {
+            let (key, value) = item.map_err(redb_error("read"))?;
+            let (&space, key) = key.value().split_first().ok_or_else(|| damaged("a row's key"))?;
+            let space = Space::from_u8(space).ok_or_else(|| damaged("a row's key"))?;
+            loaded.rows.push((space, key.into(), value.value().into()));
+        }
+        Ok(loaded)
+    }
+
+    /// Closes and opens the database again, as the disk has it: redb refuses everything after an error. Where not even that finds space, it
+    /// is tried as often as `try_again` says so, and page loads wait.
+    ///
+    /// # Errors
+    /// As redb says; the cold tier is then closed.
+    pub fn reopen(&self, mut try_again: impl FnMut() -> bool) -> Result<(), StoreError> {
+        let mut guard = self.database.write().unwrap_or_else(PoisonError::into_inner);
+        let _ = self.shut(guard.take());
+        loop {
+            match self.open_from_disk() {
+                Err(error) if error.is_no_space() && try_again() => {}
+                opened => {
+                    *guard = Some(opened?);
+                    self.region.count_pages();
+                    self.region.give_all_back();
+                    return Ok(());
+                }
+            }
+        }
+    }
+
+    fn open_from_disk(&self) -> Result<Database, StoreError> {
+        self.region.read_from_disk()?;
+        open_database(OffsetBackend(self.region.clone()), self.cache_bytes)
+    }
+
+    /// Closes the database, lets `change` put another file below it, and opens it again.
+    ///
+    /// # Errors
+    /// Of `change`, or as redb says; then the cold tier is closed.
+    pub fn exchange(&self, change: impl FnOnce() -> Result<(), StoreError>) -> Result<(), StoreError> {
+        let mut guard = self.database.write().unwrap_or_else(PoisonError::into_inner);
+        let _ = self.shut(guard.take());
+        if let Err(error) = change() {
+            // The old file is still below, and nobody has heard whether closing it went well.
+            *guard = Some(self.open_from_disk()?);
+            return Err(error);
+        }
+        self.region.read_again().map_err(StoreError::io("read its database"))?;
+        self.region.space().release();
+        *guard = Some(open_database(OffsetBackend(self.region.clone()), self.cache_bytes)?);
+        self.region.count_pages();
+        Ok(())
+    }
+
+    /// Moves everything to the front and cuts the file. Page loads and checkpoints wait meanwhile: the caller makes sure that
+    /// little is stored.
+    ///
+    /// # Errors
+    /// As redb says.
+    pub fn compact(&self) -> Result<(), StoreError> {
+        self.compact_held(self.database.write().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// As [`compact`](Self::compact), unless somebody is at work in the database; returns whether it was done.
+    ///
+    /// # Errors
+    /// As redb says.
+    pub fn compact_if_idle(&self) -> Result<bool, StoreError> {
+        match self.database.try_write() {
+            Ok(guard) => self.compact_held(guard).map(|()| true),
+            Err(TryLockError::Poisoned(poisoned)) => self.compact_held(poisoned.into_inner()).map(|()| true),
+            Err(TryLockError::WouldBlock) => Ok(false),
+        }
+    }
+
+    fn compact_held(&self, mut guard: RwLockWriteGuard<'_, Option<Database>>) -> Result<(), StoreError> {
+        self.region.check_books()?;
+        let database = guard.as_mut().ok_or_else(closed)?;
+        for _ in 0..COMPACT_PASSES_MAX {
+            if !database.compact().map_err(redb_error("give space back"))? {
+                break;
+            }
+        }
+        // Compaction leaves no record of the free pages; without one the next opening after a power cut reads everything.
+        let mut tx = database.begin_write().map_err(redb_error("begin"))?;
+        tx.set_quick_repair(true);
+        tx.commit().map_err(redb_error("commit"))?;
+        self.region.count_pages();
+        Ok(())
+    }
+
+    /// Closes the database cleanly. Where the disk is too full for what redb notes down on closing, nothing is lost: it is left
+    /// as a kill would leave it, with its last commit, and the next start looks after it.
+    ///
+    /// # Errors
+    /// As redb says, but for a full disk.
+    pub fn close(&self) -> Result<(), StoreError> {
+        let mut guard = self.database.write().unwrap_or_else(PoisonError::into_inner);
+        match self.shut(guard.take()) {
+            Err(error) if error.is_no_space() => {
+                tracing::warn!(
+                    "the disk is full: the store is left as a kill would leave it, and loses nothing"
+                );
+                Ok(())
+            }
+            closed => closed,
+        }
+    }
+
+    /// Closes the database, if it is open. That is a commit, which one with wrong books does not get.
+    fn shut(&self, database: Option<Database>) -> Result<(), StoreError> {
+        let Some(database) = database else { return Ok(()) };
+        if let Err(error) = self.region.check_books() {
+            abandon(database);
+            return Err(error);
+        }
+        let closed = guarded(|| database.close()).ok_or_else(|| damaged("a page of the database"))?;
+        closed.map_err(redb_error("close"))
+    }
+}
+
+impl Drop for Cold {
+    fn drop(&mut self) {
+        // Closing may find damage once more. After `close` there is nothing left to do.
+        let database = self.database.get_mut().unwrap_or_else(PoisonError::into_inner).take();
+        let _ = self.shut(database);
+    }
+}
+
+/// Opens a database on any storage.
+///
+/// # Errors
+/// As redb says; a panic inside redb, which a damaged file may cause, counts as damage.
+pub fn open_database(backend: impl StorageBackend, cache_bytes: usize) -> Result<Database, StoreError> {
+    match guarded(|| Builder::new().set_cache_size(cache_bytes).create_with_backend(backend)) {
+        Some(result) => result.map_err(redb_error("open")),
+        None => Err(damaged("redb's pages")),
+    }
+}
+
+/// Wraps any error of redb; `what` completes "cannot ...".
+pub(crate) fn redb_error<E: Into<redb::Error>>(what: &'static str) -> impl FnOnce(E) -> StoreError {
+    move |error| {
+        match error.into() {
+            // The system's fault, or the content's: the kind tells, see `StoreError::is_damage`.
+            redb::Error::Io(source) => StoreError::Io { what, source },
+            redb::Error::PreviousIo | redb::Error::DatabaseClosed => StoreError::Interrupted { what },
+            error => StoreError::Database { what, detail: error.to_string() },
+        }
+    }
+}
+
+pub(crate) fn damaged(what: &str) -> StoreError {
+    StoreError::Damaged(format!("{what} cannot be read"))
+}
+
+fn closed() -> StoreError {
+    StoreError::Database { what: "be used", detail: "it is closed".to_owned() }
+}

@@ -1,0 +1,448 @@
+//! Reads pages of messages from the cold tier, keeping the last few segments decoded: a queue that is drained in small pages
+//! reads each of its segments about once.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Weak};
+
+use bytes::Bytes;
+use redb::{ReadOnlyTable, ReadTransaction, ReadableDatabase, ReadableTable};
+use tidegate_model::message::Message;
+use tidegate_model::message::probe::Probe;
+use tidegate_model::storage::indexed_headers::Asked;
+use tidegate_model::storage::{PageEntry, QueueId, Seq};
+
+use super::filter::pending::{FoundFilter, FoundFilters};
+use super::filter::table::{Wanted, wanted};
+use super::filter::{ALL, Buckets};
+use super::packs::Place;
+use super::repack::inline;
+use super::segment::{
+    Index, PACKS, SegmentKey, StoredBody, StoredEntry, VALUE_BYTES_MAX, chunk_key, segment_key, split_key,
+    unpack_buckets,
+};
+use super::write::decode_share;
+use super::{BODY, Cold, FILTER, SEGMENT, SEGMENT_INDEX, SHARE, damaged, redb_error};
+use crate::counters::{Counters, add};
+use crate::error::StoreError;
+use crate::hot::queue::Part;
+
+/// Decoded segments that are kept: each takes at most about twice 65,000 bytes, more for messages of a few bytes.
+const SEGMENTS_KEPT: usize = 8;
+
+/// Filters that are asked for one page: others wait for theirs.
+const FILTERS_PER_PAGE_MAX: usize = 4096;
+
+/// Room made at once for a large message; a damaged length asks for no more.
+const MESSAGE_BYTES_MAX: usize = 256 << 20;
+
+/// Packs of shared messages that are kept: each takes at most 65,000 bytes.
+const PACKS_KEPT: usize = 8;
+
+/// Large shared messages that are found again while somebody still has their bytes, an outbox perhaps.
+const LARGE_FOUND_MAX: usize = 64;
+
+/// What is wanted of a queue's cold messages.
+#[derive(Debug)]
+pub struct ColdQuery {
+    /// The queue.
+    pub queue: QueueId,
+    /// From here on; unsettled by the caller's knowledge.
+    pub from: Seq,
+    /// Up to here (exclusive).
+    pub until: Seq,
+    /// Settled runs from `from` on, in order.
+    pub runs: Vec<(Seq, Seq)>,
+    /// What the queue has in other files than the store's own.
+    pub parts: Vec<Part>,
+    /// Somebody looks into the queue: what is away is left out.
+    pub is_look: bool,
+    /// Stop after the message that reaches this many bytes.
+    pub bytes_max: u64,
+    /// Never more messages.
+    pub messages_max: usize,
+    /// Messages of which this cannot be true may be left out.
+    pub probe: Option<Arc<Probe>>,
+    /// What new filters are to tell of the queue.
+    pub asked: Option<Arc<Asked>>,
+}
+
+#[derive(Debug)]
+struct Kept {
+    queue: QueueId,
+    first: Seq,
+    last: Seq,
+    /// What of it is there.
+    buckets: Buckets,
+    /// All that this may be true of is there, and the whole segment without one.
+    probe: Option<Arc<Probe>>,
+    entries: Arc<Vec<StoredEntry>>,
+}
+
+/// One file that is read.
+#[derive(Clone, Copy)]
+pub struct Source<'a> {
+    /// Its tables.
+    pub cold: &'a Cold,
+    /// Filters that wait to be written, and where those go that are made while reading.
+    pub found: &'a FoundFilters,
+    /// What was done.
+    pub counters: &'a Counters,
+}
+
+/// The loader's memory of one file.
+#[derive(Debug, Default)]
+pub struct FileReader {
+    kept: Vec<Kept>,
+    packs: Vec<(u64, Bytes)>,
+    /// By their packs, the latest last: consumers of one large message share one copy of it.
+    large: VecDeque<(u64, Weak<Vec<u8>>)>,
+    /// What [`Cold::thinned`](super::Cold::thinned) said when the segments were read.
+    thinned: u64,
+}
+
+/// What comes next.
+enum Found {
+    /// A decoded segment, and where the next one may begin.
+    Segment(Arc<Vec<StoredEntry>>, Seq),
+    /// Enough filters were asked for one page: nothing before this number is wanted.
+    Passed(Seq),
+    /// No segment of the query is left.
+    End,
+}
+
+/// One query on its way.
+struct Reading<'a> {
+    source: &'a Source<'a>,
+    database: &'a redb::Database,
+    tables: Option<Tables>,
+    query: &'a ColdQuery,
+    /// Nothing from here on.
+    until: Seq,
+}
+
+/// The tables that are read.
+pub(crate) struct Tables {
+    segment: ReadOnlyTable<&'static SegmentKey, &'static [u8]>,
+    /// Absent in a store that no program has written to that knows of filters.
+    pub(crate) filter: Option<ReadOnlyTable<&'static SegmentKey, &'static [u8]>>,
+    pub(crate) index: ReadOnlyTable<&'static SegmentKey, &'static [u8]>,
+    body: ReadOnlyTable<&'static [u8; 16], &'static [u8]>,
+    share: ReadOnlyTable<u64, &'static [u8]>,
+    _tx: ReadTransaction,
+}
+
+impl FileReader {
+    /// Where the queue's segment begins that holds `next` or, if none does, the first one behind it.
+    ///
+    /// # Errors
+    /// As redb says.
+    pub fn first_from(
+        &self,
+        source: &Source<'_>,
+        queue: QueueId,
+        next: Seq,
+    ) -> Result<Option<Seq>, StoreError> {
+        let access = source.cold.access()?;
+        let tx = access.begin_read().map_err(redb_error("begin"))?;
+        let index = tx.open_table(SEGMENT_INDEX).map_err(redb_error("open a table"))?;
+        Ok(find(&index, queue, next)?.map(|(key, _)| split_key(&key).1))
+    }
+
+    /// Unsettled messages below `until` in ascending order, and where to go on: everything unsettled and wanted before is among them.
+    ///
+    /// # Errors
+    /// As redb says. A damaged segment is counted and skipped.
+    pub fn read(
+        &mut self,
+        source: &Source<'_>,
+        query: &ColdQuery,
+        until: Seq,
+    ) -> Result<(Vec<PageEntry>, Seq), StoreError> {
+        let access = source.cold.access()?;
+        // Asked before anything is read: what is read later is newer. The runs that tell what is settled in older segments may be gone.
+        let thinned = source.cold.thinned();
+        if std::mem::replace(&mut self.thinned, thinned) != thinned {
+            self.kept.clear();
+        }
+        let mut reading = Reading { source, database: &access, tables: None, query, until };
+        let mut out = Vec::new();
+        let mut bytes = 0;
+        let mut runs = query.runs.as_slice();
+        let mut next = query.from;
+        while next < until {
+            let (entries, after) = match self.segment_at(&mut reading, next)? {
+                Found::Segment(entries, after) => (entries, after),
+                Found::Passed(to) => return Ok((out, to.min(until))),
+                Found::End => return Ok((out, until)),
+            };
+            let begin = entries.partition_point(|entry| entry.seq < next);
+            for entry in &entries[begin..] {
+                if entry.seq >= until {
+                    return Ok((out, until));
+                }
+                if is_settled(&mut runs, entry.seq) {
+                    continue;
+                }
+                let full = out.len() >= query.messages_max || bytes >= query.bytes_max;
+                if full && !out.is_empty() {
+                    return Ok((out, entry.seq));
+                }
+                let Some(message) = self.body_of(&mut reading, entry)? else { continue };
+                bytes += u64::from(message.size());
+                out.push(PageEntry { seq: entry.seq, options: entry.options.clone(), message });
+            }
+            next = after;
+        }
+        Ok((out, until))
+    }
+
+    /// The segment that holds `next` or, if none does, the first one behind it that may hold something wanted.
+    fn segment_at(&mut self, reading: &mut Reading<'_>, next: Seq) -> Result<Found, StoreError> {
+        let query = reading.query;
+        // Most pages go on in the segment where the one before has ended: its filter has been asked.
+        let is_for_it =
+            |kept: &Kept| kept.probe == query.probe || (query.probe.is_none() && kept.buckets == ALL);
+        let holds = |kept: &Kept| kept.first <= next && next <= kept.last && is_for_it(kept);
+        if let Some(found) = self.kept_with(query.queue, holds) {
+            return Ok(found);
+        }
+        let tables = open(reading.database, &mut reading.tables)?;
+        let mut next = next;
+        for _ in 0..FILTERS_PER_PAGE_MAX {
+            let found = find(&tables.index, query.queue, next)?;
+            let Some((key, index)) = found.filter(|(key, _)| split_key(key).1 < reading.until) else {
+                return Ok(Found::End);
+            };
+            let wanted = wanted(tables, reading.source.found, query, &key, &index)?;
+            if wanted.buckets != 0 {
+                return self.segment(reading, &key, &index, &wanted);
+            }
+            add(&reading.source.counters.segments_skipped, 1);
+            next = index.last + 1;
+        }
+        Ok(Found::Passed(next))
+    }
+
+    fn kept_with(&mut self, queue: QueueId, holds: impl Fn(&Kept) -> bool) -> Option<Found> {
+        let at = self.kept.iter().position(|kept| kept.queue == queue && holds(kept))?;
+        self.kept[at..].rotate_left(1);
+        let kept = self.kept.last().expect("one was found");
+        Some(Found::Segment(kept.entries.clone(), kept.last + 1))
+    }
+
+    /// What is wanted of this segment, decoded.
+    fn segment(
+        &mut self,
+        reading: &mut Reading<'_>,
+        key: &SegmentKey,
+        index: &Index,
+        wanted: &Wanted,
+    ) -> Result<Found, StoreError> {
+        let (queue, first) = split_key(key);
+        let has = |kept: &Kept| kept.first == first && kept.buckets & wanted.buckets == wanted.buckets;
+        if let Some(found) = self.kept_with(queue, has) {
+            return Ok(found);
+        }
+        let buckets = if wanted.is_blind { ALL } else { wanted.buckets };
+        let tables = open(reading.database, &mut reading.tables)?;
+        let value = tables.segment.get(key).map_err(redb_error("read"))?;
+        let entries = value.and_then(|value| unpack_buckets(first, value.value(), buckets).ok());
+        let counters = reading.source.counters;
+        let entries = Arc::new(entries.unwrap_or_else(|| {
+            add(&counters.segments_damaged, 1);
+            tracing::error!(queue = queue.0, first, "a stored segment is damaged: its messages are lost");
+            Vec::new()
+        }));
+        add(&counters.segments_read, 1);
+        if wanted.is_blind
+            && let Some(asked) = &reading.query.asked
+            && let Some(messages) = inline(&entries)
+            && let Some(found) = FoundFilter::make(asked, key, index, &messages)
+        {
+            reading.source.found.add(found);
+        }
+        if self.kept.len() >= SEGMENTS_KEPT {
+            self.kept.remove(0);
+        }
+        let probe = reading.query.probe.clone();
+        self.kept.push(Kept { queue, first, last: index.last, buckets, probe, entries: entries.clone() });
+        Ok(Found::Segment(entries, index.last + 1))
+    }
+
+    /// An entry's message; `None` when its bytes are damaged, or when it was settled since the query was made, and its bytes removed.
+    fn body_of(
+        &mut self,
+        reading: &mut Reading<'_>,
+        entry: &StoredEntry,
+    ) -> Result<Option<Message>, StoreError> {
+        let (database, queue) = (reading.database, reading.query.queue);
+        let message = self.stored_body(database, &mut reading.tables, queue, entry)?;
+        if message.is_none() && reading.source.cold.thinned() == self.thinned {
+            add(&reading.source.counters.segments_damaged, 1);
+            tracing::error!(queue = queue.0, seq = entry.seq, "a stored message is damaged and lost");
+        }
+        Ok(message)
+    }
+
+    fn stored_body(
+        &mut self,
+        database: &redb::Database,
+        tables: &mut Option<Tables>,
+        queue: QueueId,
+        entry: &StoredEntry,
+    ) -> Result<Option<Message>, StoreError> {
+        match &entry.body {
+            StoredBody::Inline(message) => Ok(Some(message.clone())),
+            StoredBody::Chunked(len) => {
+                let record = read_chunks(open(database, tables)?, queue, entry.seq, *len)?;
+                Ok(record.and_then(|record| Message::decode(&record.into()).ok()))
+            }
+            StoredBody::Shared(place) if place.len as usize > VALUE_BYTES_MAX => {
+                self.large_body(database, tables, place)
+            }
+            StoredBody::Shared(place) => {
+                let pack = self.pack(database, tables, place)?;
+                let end = u64::from(place.at) + u64::from(place.len);
+                let Some(pack) = pack.filter(|pack| end <= pack.len() as u64) else { return Ok(None) };
+                let record = pack.slice(place.at as usize..end as usize);
+                // A copy of its own, unless it is all there is: the consumer may hold one message of the pack for long.
+                let record = if record.len() < pack.len() { Bytes::copy_from_slice(&record) } else { record };
+                Ok(Message::decode(&record).ok())
+            }
+        }
+    }
+
+    /// A large message, which has a pack of its own.
+    fn large_body(
+        &mut self,
+        database: &redb::Database,
+        tables: &mut Option<Tables>,
+        place: &Place,
+    ) -> Result<Option<Message>, StoreError> {
+        let known = self.large.iter().find(|(pack, _)| *pack == place.pack);
+        let record = match known.and_then(|(_, record)| record.upgrade()) {
+            Some(record) => record,
+            None => {
+                let len = u64::from(place.len);
+                let Some(record) = read_chunks(open(database, tables)?, PACKS, place.pack, len)? else {
+                    return Ok(None);
+                };
+                let record = Arc::new(record);
+                self.large.retain(|(pack, record)| *pack != place.pack && record.strong_count() > 0);
+                if self.large.len() >= LARGE_FOUND_MAX {
+                    self.large.pop_front();
+                }
+                self.large.push_back((place.pack, Arc::downgrade(&record)));
+                record
+            }
+        };
+        Ok(Message::decode(&Bytes::from_owner(Owner(record))).ok())
+    }
+
+    fn pack(
+        &mut self,
+        database: &redb::Database,
+        tables: &mut Option<Tables>,
+        place: &Place,
+    ) -> Result<Option<Bytes>, StoreError> {
+        if let Some(at) = self.packs.iter().position(|(id, _)| *id == place.pack) {
+            self.packs[at..].rotate_left(1);
+            return Ok(self.packs.last().map(|(_, pack)| pack.clone()));
+        }
+        let tables = open(database, tables)?;
+        let row = tables.share.get(place.pack).map_err(redb_error("read"))?;
+        let Some((_, bytes)) = row.and_then(|row| decode_share(row.value())) else { return Ok(None) };
+        let pack = read_chunks(tables, PACKS, place.pack, bytes)?.map(Bytes::from);
+        if let Some(pack) = &pack {
+            if self.packs.len() >= PACKS_KEPT {
+                self.packs.remove(0);
+            }
+            self.packs.push((place.pack, pack.clone()));
+        }
+        Ok(pack)
+    }
+}
+
+/// Keeps a record's bytes for everybody who has a part of them.
+struct Owner(Arc<Vec<u8>>);
+
+impl AsRef<[u8]> for Owner {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+fn open<'a>(database: &redb::Database, tables: &'a mut Option<Tables>) -> Result<&'a Tables, StoreError> {
+    if tables.is_none() {
+        let tx = database.begin_read().map_err(redb_error("begin"))?;
+        *tables = Some(Tables {
+            segment: tx.open_table(SEGMENT).map_err(redb_error("open a table"))?,
+            filter: tx.open_table(FILTER).ok(),
+            index: tx.open_table(SEGMENT_INDEX).map_err(redb_error("open a table"))?,
+            body: tx.open_table(BODY).map_err(redb_error("open a table"))?,
+            share: tx.open_table(SHARE).map_err(redb_error("open a table"))?,
+            _tx: tx,
+        });
+    }
+    Ok(tables.as_ref().expect("just opened"))
+}
+
+/// The segment that holds `next` or, if none does, the first one behind it.
+pub(crate) fn find(
+    table: &impl ReadableTable<&'static SegmentKey, &'static [u8]>,
+    queue: QueueId,
+    next: Seq,
+) -> Result<Option<(SegmentKey, Index)>, StoreError> {
+    let here = segment_key(queue, next);
+    let start = segment_key(queue, 0);
+    let before = table.range::<&SegmentKey>(&start..=&here).map_err(redb_error("read"))?.next_back();
+    if let Some(item) = before {
+        let (key, raw) = item.map_err(redb_error("read"))?;
+        let index = Index::decode(raw.value()).ok_or_else(|| damaged("a segment's index"))?;
+        if index.last >= next {
+            return Ok(Some((*key.value(), index)));
+        }
+    }
+    let end = segment_key(queue, Seq::MAX);
+    match table.range::<&SegmentKey>(&here..=&end).map_err(redb_error("read"))?.next() {
+        Some(item) => {
+            let (key, raw) = item.map_err(redb_error("read"))?;
+            let index = Index::decode(raw.value()).ok_or_else(|| damaged("a segment's index"))?;
+            Ok(Some((*key.value(), index)))
+        }
+        None => Ok(None),
+    }
+}
+
+/// Whether a run holds `seq`. Drops runs that end before it: calls come in ascending order.
+pub(crate) fn is_settled(runs: &mut &[(Seq, Seq)], seq: Seq) -> bool {
+    while let Some(((start, end), rest)) = runs.split_first() {
+        if seq < *start {
+            return false;
+        }
+        if seq < *end {
+            return true;
+        }
+        *runs = rest;
+    }
+    false
+}
+
+/// The `len` bytes in the chunks of one large message or pack; `None` when they are not there.
+fn read_chunks(
+    tables: &Tables,
+    queue: QueueId,
+    number: u64,
+    len: u64,
+) -> Result<Option<Vec<u8>>, StoreError> {
+    let (from, to) = (chunk_key(queue, number, 0), chunk_key(queue, number, u32::MAX));
+    let mut record = Vec::new();
+    for item in tables.body.range::<&[u8; 16]>(&from..=&to).map_err(redb_error("read"))? {
+        let (_, chunk) = item.map_err(redb_error("read"))?;
+        if record.is_empty() {
+            record.reserve_exact(usize::try_from(len).unwrap_or(0).min(MESSAGE_BYTES_MAX));
+        }
+        record.extend_from_slice(chunk.value());
+    }
+    Ok((record.len() as u64 == len).then_some(record))
+}

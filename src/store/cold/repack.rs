@@ -1,0 +1,299 @@
+//! Packs segments anew that consumers have left holes in.
+//!
+//! Consumers that choose leave settled messages between others. Each such run has to be remembered, since its messages are still there to
+//! be read; and the space of a segment returns only with its last message. So a checkpoint takes what is settled out of segments, the
+//! ones with most runs first, and joins what is left. A settled message that is in no segment cannot be read again, and nobody has to
+//! know its number: its run goes, from memory and from the queue's row.
+//!
+//! That holds only where no record of the ring settles the same message once more at the next start: such a checkpoint stands at the
+//! ring's head. Older programs read what it leaves like any other store. Bounds: [`SEGMENTS_MAX`] for each checkpoint, and the
+//! messages of two segments in memory.
+
+use std::cmp::Reverse;
+use std::ops::Range;
+use std::sync::Arc;
+
+use redb::ReadableTable;
+use tidegate_model::message::Message;
+use tidegate_model::storage::indexed_headers::Asked;
+use tidegate_model::storage::{QueueId, Seq};
+
+use super::packs::Shares;
+use super::read::{find, is_settled};
+use super::segment::{
+    Index, SEGMENT_MESSAGES_MAX, SegmentKey, StoredBody, StoredEntry, VALUE_BYTES_MAX, segment_key,
+    split_key, unpack,
+};
+use super::write::{Tables, Written, decode_share, encode_share};
+use super::{damaged, redb_error};
+use crate::error::StoreError;
+use crate::hot::{PackedQueue, Packing, QueueFold};
+
+/// Segments that one checkpoint packs anew.
+const SEGMENTS_MAX: u64 = 512;
+
+/// What became of a queue.
+pub struct Packed {
+    /// Everything below is settled.
+    pub floor: Seq,
+    /// Runs that are still to be remembered.
+    pub runs: Vec<(Seq, Seq)>,
+    /// New segments.
+    pub added: u64,
+    /// Segments that are gone.
+    pub removed: u64,
+}
+
+/// A segment in whose range settled runs lie.
+struct Holey {
+    key: SegmentKey,
+    index: Index,
+    /// Those runs, by their places.
+    runs: Range<usize>,
+    is_half_empty: bool,
+}
+
+/// What was taken out of segments and is to be written again.
+struct Repack {
+    queue: QueueId,
+    asked: Option<Arc<Asked>>,
+    /// Everything below is settled, whatever the runs say.
+    floor: Seq,
+    entries: Vec<StoredEntry>,
+    bytes: usize,
+    /// Behind the last segment that was taken.
+    end: Seq,
+    /// Another file may have messages between any two segments: none are joined.
+    is_scattered: bool,
+    /// Packs to which the old segments referred, once for each.
+    released: Vec<u64>,
+    added: u64,
+    removed: u64,
+}
+
+impl Tables<'_> {
+    /// Packs segments of the queue anew, as far as the checkpoint is to do so; its new segments are written already.
+    pub fn pack_queue(
+        &mut self,
+        fold: &QueueFold,
+        written: &mut Written,
+    ) -> Result<Option<Packed>, StoreError> {
+        let Some((stamp, runs)) = &fold.row else { return Ok(None) };
+        let Some(packing) = self.packing.filter(|packing| packing.excess > 0 && !runs.is_empty()) else {
+            return Ok(None);
+        };
+        // What this checkpoint has written has no settled message in it.
+        let fresh = fold.entries.first().map_or(Seq::MAX, |entry| entry.seq);
+        let holey = self.holey_segments(fold.queue, runs, fresh)?;
+        let chosen = choose(&holey, packing, SEGMENTS_MAX.saturating_sub(written.packed_segments));
+        let mut stay: Vec<bool> = runs.iter().map(|run| fold.is_needed_elsewhere(run)).collect();
+        let mut repack = Repack::new(fold, stamp.floor);
+        for (segment, is_chosen) in holey.iter().zip(chosen) {
+            if !is_chosen || !self.take_segment(&mut repack, segment, &runs[segment.runs.clone()], written)? {
+                stay[segment.runs.clone()].fill(true);
+            }
+        }
+        self.write_rest(&mut repack, written)?;
+        repack.released.iter().try_for_each(|pack| self.release_pack(*pack, written))?;
+        // With segments in several files the first one here tells nothing of the queue.
+        let first = if fold.is_scattered { Some(0) } else { self.first_segment(fold.queue)? };
+        let first = first.unwrap_or(stamp.tail);
+        let floor = floor_of(stamp.floor.max(first), runs).min(fold.floor_elsewhere(stamp.floor));
+        let (kept, forgotten): (Vec<_>, Vec<_>) = runs.iter().zip(stay).partition(|(_, stays)| *stays);
+        let plain =
+            |runs: Vec<(&(Seq, Seq), bool)>| runs.into_iter().map(|(run, _)| *run).collect::<Vec<_>>();
+        let (mut runs, forgotten) = (plain(kept), plain(forgotten));
+        runs.retain(|(start, _)| *start > floor);
+        self.packing = Some(Packing { excess: packing.excess.saturating_sub(forgotten.len()), ..packing });
+        written.packed_segments += repack.removed;
+        written.packed.push(PackedQueue { queue: fold.queue, floor, forgotten });
+        Ok(Some(Packed { floor, runs, added: repack.added, removed: repack.removed }))
+    }
+
+    /// The segments below `fresh` in whose ranges some of the runs lie, in order.
+    fn holey_segments(
+        &self,
+        queue: QueueId,
+        runs: &[(Seq, Seq)],
+        fresh: Seq,
+    ) -> Result<Vec<Holey>, StoreError> {
+        let (mut found, mut at, mut next) = (Vec::new(), 0, 0);
+        loop {
+            at += runs[at..].partition_point(|(_, end)| *end <= next);
+            let Some((start, _)) = runs.get(at) else { return Ok(found) };
+            let Some((key, index)) = find(&self.index, queue, next.max(*start))? else { return Ok(found) };
+            let (_, first) = split_key(&key);
+            if first >= fresh {
+                return Ok(found);
+            }
+            next = index.last + 1;
+            let from = at + runs[at..].partition_point(|(_, end)| *end <= first);
+            let until = from + runs[from..].partition_point(|(start, _)| *start < next);
+            if from < until {
+                let inside = |(start, end): &(Seq, Seq)| end.min(&next) - start.max(&first);
+                let settled: u64 = runs[from..until].iter().map(inside).sum();
+                let is_half_empty = settled * 2 >= u64::from(index.count);
+                found.push(Holey { key, index, runs: from..until, is_half_empty });
+            }
+        }
+    }
+
+    /// Takes a segment out of its table, with what is not settled. One without a settled message stays as it is. `false`: it cannot be
+    /// read, so its runs are still needed.
+    fn take_segment(
+        &mut self,
+        repack: &mut Repack,
+        segment: &Holey,
+        mut runs: &[(Seq, Seq)],
+        written: &mut Written,
+    ) -> Result<bool, StoreError> {
+        let Holey { key, index, .. } = segment;
+        let (queue, first) = split_key(key);
+        let value = self.segment.get(key).map_err(redb_error("read"))?;
+        let Some(entries) = value.and_then(|value| unpack(first, value.value()).ok()) else {
+            return Ok(false);
+        };
+        let (settled, live): (Vec<_>, Vec<_>) = entries
+            .into_iter()
+            .partition(|entry| entry.seq < repack.floor || is_settled(&mut runs, entry.seq));
+        if settled.is_empty() {
+            return Ok(true);
+        }
+        let between = segment_key(queue, repack.end)..*key;
+        let is_next = !repack.is_scattered
+            && repack.end <= first
+            && self
+                .index
+                .range::<&SegmentKey>(&between.start..&between.end)
+                .map_err(redb_error("read"))?
+                .next()
+                .is_none();
+        if !is_next {
+            self.write_rest(repack, written)?;
+        }
+        for entry in settled.iter().filter(|entry| matches!(entry.body, StoredBody::Chunked(_))) {
+            self.remove_bodies(queue, entry.seq, entry.seq)?;
+        }
+        self.segment.remove(key).map_err(redb_error("remove"))?;
+        self.index.remove(key).map_err(redb_error("remove"))?;
+        self.filter.remove(key).map_err(redb_error("remove"))?;
+        written.meta.stored_bytes = written.meta.stored_bytes.saturating_sub(index.stored);
+        repack.take(live, index);
+        while repack.is_full() {
+            self.write_one(repack, written)?;
+        }
+        Ok(true)
+    }
+
+    fn write_rest(&mut self, repack: &mut Repack, written: &mut Written) -> Result<(), StoreError> {
+        while !repack.entries.is_empty() {
+            self.write_one(repack, written)?;
+        }
+        Ok(())
+    }
+
+    /// Writes a segment of the first entries.
+    fn write_one(&mut self, repack: &mut Repack, written: &mut Written) -> Result<(), StoreError> {
+        let mut packer = std::mem::take(&mut self.packer);
+        let key = segment_key(repack.queue, repack.entries[0].seq);
+        let (count, index, value) = packer.pack(&repack.entries, &Shares::default());
+        self.insert_segment(&key, &index, value, &mut written.meta)?;
+        self.packer = packer;
+        index.packs.iter().try_for_each(|pack| self.retain_pack(*pack))?;
+        if let Some(asked) = &repack.asked
+            && let Some(messages) = inline(&repack.entries[..count])
+        {
+            self.make_filter(asked, &key, &index, &messages);
+        }
+        let gone: usize = repack.entries.drain(..count).map(|entry| weight(&entry)).sum();
+        repack.bytes -= gone;
+        repack.added += 1;
+        Ok(())
+    }
+
+    /// One more segment refers to a pack.
+    fn retain_pack(&mut self, pack: u64) -> Result<(), StoreError> {
+        let row = self.share.get(pack).map_err(redb_error("read"))?;
+        let (references, bytes) =
+            row.and_then(|row| decode_share(row.value())).ok_or_else(|| damaged("a pack's count"))?;
+        let row = encode_share(references + 1, bytes);
+        self.share.insert(pack, row.as_slice()).map_err(redb_error("write"))?;
+        Ok(())
+    }
+
+    /// Where the queue's first segment begins.
+    fn first_segment(&self, queue: QueueId) -> Result<Option<Seq>, StoreError> {
+        Ok(find(&self.index, queue, 0)?.map(|(key, _)| split_key(&key).1))
+    }
+}
+
+impl Repack {
+    fn new(fold: &QueueFold, floor: Seq) -> Self {
+        Self {
+            queue: fold.queue,
+            asked: fold.asked.clone(),
+            floor,
+            entries: Vec::new(),
+            bytes: 0,
+            end: 0,
+            is_scattered: fold.is_scattered,
+            released: Vec::new(),
+            added: 0,
+            removed: 0,
+        }
+    }
+
+    fn take(&mut self, live: Vec<StoredEntry>, index: &Index) {
+        self.bytes += live.iter().map(weight).sum::<usize>();
+        self.entries.extend(live);
+        self.end = index.last + 1;
+        self.released.extend(&index.packs);
+        self.removed += 1;
+    }
+
+    /// There is more than one segment takes.
+    fn is_full(&self) -> bool {
+        self.bytes > VALUE_BYTES_MAX || self.entries.len() > SEGMENT_MESSAGES_MAX
+    }
+}
+
+/// The messages, if the segment holds all of each.
+pub(crate) fn inline(entries: &[StoredEntry]) -> Option<Vec<&Message>> {
+    let mut messages = Vec::with_capacity(entries.len());
+    for entry in entries {
+        let StoredBody::Inline(message) = &entry.body else { return None };
+        messages.push(message);
+    }
+    Some(messages)
+}
+
+/// What an entry takes of a segment, about.
+fn weight(entry: &StoredEntry) -> usize {
+    const HEAD_BYTES: usize = 8;
+    match &entry.body {
+        StoredBody::Inline(message) => HEAD_BYTES + message.size() as usize,
+        StoredBody::Chunked(_) | StoredBody::Shared(_) => 2 * HEAD_BYTES,
+    }
+}
+
+/// Which segments are to be packed: those with most runs, until enough of these go.
+fn choose(holey: &[Holey], packing: Packing, most: u64) -> Vec<bool> {
+    let runs = |at: &usize| holey[*at].runs.len();
+    let mut order: Vec<usize> =
+        (0..holey.len()).filter(|at| packing.full_too || holey[*at].is_half_empty).collect();
+    order.sort_by_key(|at| Reverse(runs(at)));
+    let (mut chosen, mut sum) = (vec![false; holey.len()], 0);
+    for at in order.into_iter().take(usize::try_from(most).unwrap_or(usize::MAX)) {
+        if sum >= packing.excess {
+            break;
+        }
+        sum += runs(&at);
+        chosen[at] = true;
+    }
+    chosen
+}
+
+/// `floor`, or behind the runs that begin there.
+fn floor_of(floor: Seq, runs: &[(Seq, Seq)]) -> Seq {
+    runs.iter().take_while(|(start, _)| *start <= floor).fold(floor, |floor, (_, end)| floor.max(*end))
+}

@@ -1,0 +1,419 @@
+//! One checkpoint's transaction: moves messages to segments, writes changed queues and rows, removes settled segments.
+
+use std::sync::atomic::Ordering;
+
+use hashbrown::HashMap;
+use redb::{Durability, ReadableTable, Table, WriteTransaction};
+use tidegate_model::message::Message;
+use tidegate_model::storage::{QueueId, Seq};
+use tidegate_model::varint::{put_varint, take_varint};
+
+use super::backlog_ids::KNOWN_KEY;
+use super::filter::pending::{FoundFilter, Taken};
+use super::packs::Shares;
+use super::segment::{
+    INLINE_BYTES_MAX, Index, PACKS, Packer, SegmentKey, VALUE_BYTES_MAX, chunk_key, segment_key, split_key,
+};
+use super::{
+    BODY, Cold, DOOMED, FILTER, FILTERS_KEY, META, META_KEY, Meta, QUEUE, ROW, SEGMENT, SEGMENT_INDEX, SHARE,
+    damaged, encode_queue, redb_error,
+};
+use crate::error::StoreError;
+use crate::hot::queue::Stamp;
+use crate::hot::{FoldEntry, FoldedQueue, PackedQueue, Packing, QueueFold, Snapshot};
+
+/// Segments that one checkpoint removes at most; the rest is left for the next one.
+pub const SWEEP_SEGMENTS_MAX: usize = 2048;
+
+/// What a checkpoint has done.
+#[derive(Debug, Default)]
+pub struct Written {
+    /// Per queue of the snapshot.
+    pub queues: Vec<FoldedQueue>,
+    /// Settled segments are left.
+    pub again: bool,
+    /// Messages moved.
+    pub messages: u64,
+    /// Segments removed.
+    pub removed: u64,
+    /// Packs of shared messages written.
+    pub packs: u64,
+    /// Queues some of whose segments were packed anew.
+    pub packed: Vec<PackedQueue>,
+    /// Segments that were.
+    pub packed_segments: u64,
+    /// Bytes of filters written.
+    pub filter_bytes: u64,
+    /// The checkpoint's row.
+    pub meta: Meta,
+}
+
+/// Writes the snapshot as checkpoint number `before.serial + 1`.
+///
+/// # Errors
+/// As redb says. It is then unknown whether the checkpoint is durable.
+pub fn write_checkpoint(
+    cold: &Cold,
+    before: &Meta,
+    snapshot: &Snapshot,
+    found: &Taken<'_>,
+) -> Result<Written, StoreError> {
+    let database = cold.access()?;
+    cold.region().check_books()?;
+    cold.region().begin_commit();
+    let mut tx = database.begin_write().map_err(redb_error("begin"))?;
+    tx.set_durability(Durability::Immediate).map_err(redb_error("begin"))?;
+    tx.set_quick_repair(true);
+    let meta = Meta {
+        serial: before.serial + 1,
+        lsn: snapshot.point.lsn,
+        epoch: snapshot.point.epoch,
+        next_queue: snapshot.next_queue,
+        newest_wall: snapshot.newest_wall,
+        stored_bytes: before.stored_bytes,
+        next_pack: before.next_pack,
+    };
+    let mut written = Written { meta, ..Written::default() };
+    let stale = *cold.stale_filters();
+    let (filters, still_stale);
+    {
+        let mut tables = Tables::open(&tx)?;
+        tables.packing = snapshot.packing;
+        tables.gives_way = cold.region().gives_way.load(Ordering::Relaxed);
+        tables.shares = Shares::plan(&snapshot.queues, written.meta.next_pack);
+        tables.write_packs(&mut written)?;
+        for fold in &snapshot.queues {
+            let done = tables.write_queue(fold, &mut written)?;
+            written.queues.push(done);
+        }
+        tables.write_shares()?;
+        filters = tables.write_filters(found, snapshot.is_last, &mut written)?;
+        still_stale = tables.remove_stale_filters(stale)?;
+        tables.remove_queues(&snapshot.deleted, &mut written)?;
+        // In the table's order each page is written once. In another one the small cache writes a page for nearly every row.
+        let mut rows: Vec<_> = snapshot.rows.iter().collect();
+        rows.sort_unstable_by_key(|((space, key), _)| (*space as u8, key));
+        for ((space, key), value) in rows {
+            tables.write_row(*space as u8, key, value.as_deref(), &mut written.meta)?;
+        }
+        let mut table = tx.open_table(META).map_err(redb_error("open a table"))?;
+        table.insert(META_KEY, written.meta.encode().as_slice()).map_err(redb_error("write"))?;
+        let serial = written.meta.serial.to_le_bytes();
+        table.insert(FILTERS_KEY, serial.as_slice()).map_err(redb_error("write"))?;
+        if let Some(known) = &snapshot.known {
+            table.insert(KNOWN_KEY, known.as_slice()).map_err(redb_error("write"))?;
+        }
+    }
+    tx.commit().map_err(redb_error("commit"))?;
+    found.forget(&filters);
+    *cold.stale_filters() = still_stale;
+    Ok(written)
+}
+
+/// The tables of one checkpoint's transaction.
+pub(crate) struct Tables<'tx> {
+    pub(crate) segment: Table<'tx, &'static SegmentKey, &'static [u8]>,
+    pub(crate) filter: Table<'tx, &'static SegmentKey, &'static [u8]>,
+    pub(crate) index: Table<'tx, &'static SegmentKey, &'static [u8]>,
+    body: Table<'tx, &'static [u8; 16], &'static [u8]>,
+    pub(crate) share: Table<'tx, u64, &'static [u8]>,
+    queue: Table<'tx, u32, &'static [u8]>,
+    pub(crate) doomed: Table<'tx, u32, ()>,
+    row: Table<'tx, &'static [u8], &'static [u8]>,
+    pub(crate) shares: Shares,
+    /// Segments that refer to each new pack.
+    references: HashMap<u64, u64>,
+    pub(crate) packer: Packer,
+    /// Filters of new segments.
+    pub(crate) made: Vec<FoundFilter>,
+    buffer: Vec<u8>,
+    sweeps_left: usize,
+    /// Threads that wait for this core get it after each segment.
+    gives_way: bool,
+    /// What is left to do of packing segments anew.
+    pub(crate) packing: Option<Packing>,
+}
+
+impl<'tx> Tables<'tx> {
+    pub(crate) fn open(tx: &'tx WriteTransaction) -> Result<Self, StoreError> {
+        let failed = "open a table";
+        Ok(Self {
+            segment: tx.open_table(SEGMENT).map_err(redb_error(failed))?,
+            filter: tx.open_table(FILTER).map_err(redb_error(failed))?,
+            index: tx.open_table(SEGMENT_INDEX).map_err(redb_error(failed))?,
+            body: tx.open_table(BODY).map_err(redb_error(failed))?,
+            share: tx.open_table(SHARE).map_err(redb_error(failed))?,
+            queue: tx.open_table(QUEUE).map_err(redb_error(failed))?,
+            doomed: tx.open_table(DOOMED).map_err(redb_error(failed))?,
+            row: tx.open_table(ROW).map_err(redb_error(failed))?,
+            shares: Shares::default(),
+            references: HashMap::new(),
+            packer: Packer::default(),
+            made: Vec::new(),
+            buffer: Vec::new(),
+            sweeps_left: SWEEP_SEGMENTS_MAX,
+            gives_way: false,
+            packing: None,
+        })
+    }
+
+    fn write_queue(&mut self, fold: &QueueFold, written: &mut Written) -> Result<FoldedQueue, StoreError> {
+        let mut done = self.write_messages(fold, written)?;
+        if let Some((stamp, runs)) = &fold.row {
+            let row = match self.pack_queue(fold, written)? {
+                Some(packed) => {
+                    done.segments = (done.segments + packed.added).saturating_sub(packed.removed);
+                    let stamp = Stamp { floor: packed.floor, ..*stamp };
+                    encode_queue(&stamp, done.segments, &packed.runs, &fold.parts)
+                }
+                None => encode_queue(stamp, done.segments, runs, &fold.parts),
+            };
+            self.queue.insert(fold.queue.0, row.as_slice()).map_err(redb_error("write"))?;
+        }
+        Ok(done)
+    }
+
+    /// Writes the queue's new segments, and removes settled ones.
+    pub(crate) fn write_messages(
+        &mut self,
+        fold: &QueueFold,
+        written: &mut Written,
+    ) -> Result<FoldedQueue, StoreError> {
+        let mut segments = fold.segments + self.write_segments(fold, written)?;
+        written.messages += fold.entries.len() as u64;
+        let mut swept = (!fold.is_unswept).then_some(fold.floor);
+        for (start, end) in &fold.sweeps {
+            let removed = self.sweep(fold.queue, *start, *end, written)?;
+            segments = segments.saturating_sub(removed);
+            if self.sweeps_left == 0 {
+                swept = None;
+                written.again = true;
+                break;
+            }
+        }
+        Ok(FoldedQueue { queue: fold.queue, segments, parts: fold.parts.clone(), swept })
+    }
+
+    fn write_segments(&mut self, fold: &QueueFold, written: &mut Written) -> Result<u64, StoreError> {
+        let (queue, mut entries) = (fold.queue, fold.entries.as_slice());
+        let mut segments = 0;
+        let mut packer = std::mem::take(&mut self.packer);
+        while let Some(first) = entries.first() {
+            let key = segment_key(queue, first.seq);
+            let (count, index, value) = packer.pack(entries, &self.shares);
+            let (now, rest) = entries.split_at(count);
+            if index.chunked > 0 {
+                self.write_chunks(queue, now)?;
+            }
+            self.insert_segment(&key, &index, value, &mut written.meta)?;
+            if let Some(asked) = &fold.asked {
+                let messages: Vec<&Message> = now.iter().map(|entry| &entry.message).collect();
+                self.make_filter(asked, &key, &index, &messages);
+            }
+            index.packs.iter().for_each(|pack| *self.references.entry(*pack).or_default() += 1);
+            entries = rest;
+            segments += 1;
+            if self.gives_way {
+                std::thread::yield_now();
+            }
+        }
+        self.packer = packer;
+        Ok(segments)
+    }
+
+    pub(crate) fn insert_segment(
+        &mut self,
+        key: &SegmentKey,
+        index: &Index,
+        value: &[u8],
+        meta: &mut Meta,
+    ) -> Result<(), StoreError> {
+        self.segment.insert(key, value).map_err(redb_error("write"))?;
+        self.index.insert(key, index.encode().as_slice()).map_err(redb_error("write"))?;
+        meta.stored_bytes += index.stored;
+        Ok(())
+    }
+
+    fn write_chunks(&mut self, queue: QueueId, entries: &[FoldEntry]) -> Result<(), StoreError> {
+        for entry in entries.iter().filter(|e| e.message.size() as usize > INLINE_BYTES_MAX) {
+            if self.shares.place(&entry.message).is_none() {
+                self.write_large(queue, entry.seq, &entry.message)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes a message's chunks straight from its payload: only the first one is put together in memory.
+    fn write_large(&mut self, queue: QueueId, number: u64, message: &Message) -> Result<(), StoreError> {
+        let mut first = Vec::with_capacity(VALUE_BYTES_MAX);
+        message.encode_head(&mut first);
+        let mut payload = message.payload();
+        if first.len() < VALUE_BYTES_MAX {
+            let (front, rest) = payload.split_at(payload.len().min(VALUE_BYTES_MAX - first.len()));
+            first.extend_from_slice(front);
+            payload = rest;
+        }
+        let parts = first.chunks(VALUE_BYTES_MAX).chain(payload.chunks(VALUE_BYTES_MAX));
+        for (chunk, part) in (0u32..).zip(parts) {
+            let key = chunk_key(queue, number, chunk);
+            self.body.insert(&key, part).map_err(redb_error("write"))?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn write_packs(&mut self, written: &mut Written) -> Result<(), StoreError> {
+        let shares = std::mem::take(&mut self.shares);
+        let mut buffer = std::mem::take(&mut self.buffer);
+        for pack in shares.packs() {
+            buffer.clear();
+            match pack.messages.as_slice() {
+                [large] if large.size() as usize > INLINE_BYTES_MAX => {
+                    self.write_large(PACKS, pack.id, large)?
+                }
+                messages => {
+                    messages.iter().for_each(|message| message.encode(&mut buffer));
+                    let key = chunk_key(PACKS, pack.id, 0);
+                    self.body.insert(&key, buffer.as_slice()).map_err(redb_error("write"))?;
+                }
+            }
+            written.meta.next_pack = pack.id + 1;
+            written.meta.stored_bytes += pack.bytes();
+            written.packs += 1;
+        }
+        (self.shares, self.buffer) = (shares, buffer);
+        Ok(())
+    }
+
+    /// Each new pack's count; called once all segments that refer to it are written.
+    pub(crate) fn write_shares(&mut self) -> Result<(), StoreError> {
+        for pack in self.shares.packs() {
+            let references = self.references.get(&pack.id).copied().unwrap_or(0);
+            assert!(references > 0, "a pack is made for segments of this checkpoint");
+            let row = encode_share(references, pack.bytes());
+            self.share.insert(pack.id, row.as_slice()).map_err(redb_error("write"))?;
+        }
+        Ok(())
+    }
+
+    /// A segment that refers to `pack` is gone.
+    pub(crate) fn release_pack(&mut self, pack: u64, written: &mut Written) -> Result<(), StoreError> {
+        let row = self.share.get(pack).map_err(redb_error("read"))?;
+        let (references, bytes) =
+            row.and_then(|row| decode_share(row.value())).ok_or_else(|| damaged("a pack's count"))?;
+        if references > 1 {
+            let row = encode_share(references - 1, bytes);
+            self.share.insert(pack, row.as_slice()).map_err(redb_error("write"))?;
+            return Ok(());
+        }
+        self.share.remove(pack).map_err(redb_error("remove"))?;
+        written.meta.stored_bytes = written.meta.stored_bytes.saturating_sub(bytes);
+        self.remove_bodies(PACKS, pack, pack)
+    }
+
+    pub(crate) fn remove_bodies(&mut self, queue: QueueId, first: u64, last: u64) -> Result<(), StoreError> {
+        let (from, to) = (chunk_key(queue, first, 0), chunk_key(queue, last, u32::MAX));
+        self.body.retain_in::<&[u8; 16], _>(&from..=&to, |_, _| false).map_err(redb_error("remove"))
+    }
+
+    /// Removes the segments that lie in `start..end` as a whole, from the first one on, as many as are allowed.
+    pub(crate) fn sweep(
+        &mut self,
+        queue: QueueId,
+        start: Seq,
+        end: Seq,
+        written: &mut Written,
+    ) -> Result<u64, StoreError> {
+        let mut found = Vec::new();
+        let range = segment_key(queue, start)..segment_key(queue, end);
+        for item in self.index.range::<&SegmentKey>(&range.start..&range.end).map_err(redb_error("read"))? {
+            if found.len() >= self.sweeps_left {
+                break;
+            }
+            let (key, raw) = item.map_err(redb_error("read"))?;
+            let index = Index::decode(raw.value()).ok_or_else(|| damaged("a segment's index"))?;
+            if index.last >= end {
+                break;
+            }
+            found.push((*key.value(), index));
+        }
+        for (key, index) in &found {
+            self.remove_segment(key, index, written)?;
+            written.meta.stored_bytes = written.meta.stored_bytes.saturating_sub(index.stored);
+        }
+        self.sweeps_left -= found.len();
+        written.removed += found.len() as u64;
+        Ok(found.len() as u64)
+    }
+
+    pub(crate) fn remove_segment(
+        &mut self,
+        key: &SegmentKey,
+        index: &Index,
+        written: &mut Written,
+    ) -> Result<(), StoreError> {
+        self.segment.remove(key).map_err(redb_error("remove"))?;
+        self.index.remove(key).map_err(redb_error("remove"))?;
+        self.filter.remove(key).map_err(redb_error("remove"))?;
+        if index.chunked > 0 {
+            let (queue, first) = split_key(key);
+            self.remove_bodies(queue, first, index.last)?;
+        }
+        index.packs.iter().try_for_each(|pack| self.release_pack(*pack, written))
+    }
+
+    pub(crate) fn remove_queues(
+        &mut self,
+        deleted: &[QueueId],
+        written: &mut Written,
+    ) -> Result<(), StoreError> {
+        for queue in deleted {
+            self.queue.remove(queue.0).map_err(redb_error("remove"))?;
+            self.doomed.insert(queue.0, ()).map_err(redb_error("write"))?;
+        }
+        while self.sweeps_left > 0 {
+            let Some(queue) = self.doomed.first().map_err(redb_error("read"))?.map(|(id, _)| id.value())
+            else {
+                return Ok(());
+            };
+            self.sweep(QueueId(queue), 0, Seq::MAX, written)?;
+            if self.sweeps_left > 0 {
+                self.doomed.remove(queue).map_err(redb_error("remove"))?;
+            }
+        }
+        written.again |= self.doomed.first().map_err(redb_error("read"))?.is_some();
+        Ok(())
+    }
+
+    fn write_row(
+        &mut self,
+        space: u8,
+        key: &[u8],
+        value: Option<&[u8]>,
+        meta: &mut Meta,
+    ) -> Result<(), StoreError> {
+        let mut name = Vec::with_capacity(key.len() + 1);
+        name.push(space);
+        name.extend_from_slice(key);
+        let old = match value {
+            Some(value) => self.row.insert(name.as_slice(), value).map_err(redb_error("write"))?,
+            None => self.row.remove(name.as_slice()).map_err(redb_error("remove"))?,
+        };
+        let old = old.map_or(0, |old| old.value().len() + name.len());
+        meta.stored_bytes = meta.stored_bytes.saturating_sub(old as u64);
+        meta.stored_bytes += value.map_or(0, |value| value.len() + name.len()) as u64;
+        Ok(())
+    }
+}
+
+/// A pack's row: varints.
+pub(crate) fn encode_share(references: u64, bytes: u64) -> Vec<u8> {
+    let mut out = Vec::new();
+    put_varint(&mut out, references);
+    put_varint(&mut out, bytes);
+    out
+}
+
+/// How many segments refer to a pack, and its stored size.
+pub(crate) fn decode_share(mut raw: &[u8]) -> Option<(u64, u64)> {
+    Some((take_varint(&mut raw)?, take_varint(&mut raw)?))
+}

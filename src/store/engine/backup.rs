@@ -1,0 +1,101 @@
+//! What a backup is: a store of its own, with an empty ring, the messages of all backlog files, and one more table for
+//! the passwords that were set in the web UI. A program that does not know this table opens the file all the same.
+
+use std::sync::{Arc, MutexGuard};
+
+use redb::{Database, ReadTransaction, ReadableDatabase, TableDefinition, TableError};
+
+use crate::backlogs::BacklogFile;
+use crate::cold::copy::{add_backlog, copy_tables, forget_others};
+use crate::cold::create::Settings;
+use crate::cold::{Access, redb_error};
+use crate::error::StoreError;
+use crate::media::Media;
+use crate::state::Shared;
+
+/// Files of the data folder, by name.
+pub(crate) const FILES: TableDefinition<&str, &[u8]> = TableDefinition::new("backup_files");
+const PASSWORDS_KEY: &str = "passwords";
+
+/// What a backup says of the passwords that were set in the web UI.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Passwords {
+    /// Nothing: an older program made it, or it is a store.
+    #[default]
+    Unknown,
+    /// There were none.
+    Absent,
+    /// The content of their file.
+    File(Vec<u8>),
+}
+
+/// One checkpoint of a store and of its backlog files.
+pub(crate) struct Source<'a> {
+    /// The store's own file.
+    pub own: ReadTransaction,
+    /// The backlog files.
+    pub others: Vec<ReadTransaction>,
+    /// Nobody may compact or reopen a database under its transaction.
+    _accesses: Vec<Access<'a>>,
+}
+
+impl<'a> Source<'a> {
+    /// The last checkpoint. `_alone` is [`Shared::folding`]: no other one comes between the files.
+    pub fn begin(
+        shared: &'a Shared,
+        files: &'a [Arc<BacklogFile>],
+        _alone: MutexGuard<'_, ()>,
+    ) -> Result<Self, StoreError> {
+        let all = std::iter::once(&shared.cold).chain(files.iter().map(|file| &file.cold));
+        let accesses = all.map(|cold| cold.access()).collect::<Result<Vec<_>, _>>()?;
+        let begun = accesses.iter().map(|access| access.begin_read().map_err(redb_error("begin")));
+        let mut others = begun.collect::<Result<Vec<_>, _>>()?;
+        Ok(Self { own: others.remove(0), others, _accesses: accesses })
+    }
+
+    /// Writes all of it to an empty medium, as one store, durably.
+    pub fn write(
+        &self,
+        media: &Arc<dyn Media>,
+        settings: &Settings,
+        passwords: &Passwords,
+    ) -> Result<(), StoreError> {
+        crate::cold::create::create(media, settings)?;
+        let target = crate::cold::create::open_for_copy(media, settings)?;
+        copy_tables(&self.own, &*target.access()?, Some(crate::cold::create::FIRST_EPOCH))?;
+        for other in &self.others {
+            add_backlog(other, &*target.access()?)?;
+        }
+        if !self.others.is_empty() {
+            forget_others(&*target.access()?)?;
+        }
+        put_passwords(&*target.access()?, passwords)?;
+        target.close()?;
+        media.sync_data().map_err(StoreError::io("sync the copy"))
+    }
+
+    /// What it says of passwords, if it is a backup.
+    pub fn passwords(&self) -> Result<Passwords, StoreError> {
+        let files = match self.own.open_table(FILES) {
+            Err(TableError::TableDoesNotExist(_)) => return Ok(Passwords::Unknown),
+            other => other.map_err(redb_error("open a table"))?,
+        };
+        let file = files.get(PASSWORDS_KEY).map_err(redb_error("read"))?;
+        Ok(file.map_or(Passwords::Absent, |file| Passwords::File(file.value().to_vec())))
+    }
+}
+
+fn put_passwords(target: &Database, passwords: &Passwords) -> Result<(), StoreError> {
+    if *passwords == Passwords::Unknown {
+        return Ok(());
+    }
+    let mut tx = target.begin_write().map_err(redb_error("begin"))?;
+    tx.set_quick_repair(true);
+    {
+        let mut files = tx.open_table(FILES).map_err(redb_error("open a table"))?;
+        if let Passwords::File(content) = passwords {
+            files.insert(PASSWORDS_KEY, content.as_slice()).map_err(redb_error("write"))?;
+        }
+    }
+    tx.commit().map_err(redb_error("commit"))
+}

@@ -1,0 +1,156 @@
+//! Runs checkpoints and gives space back. One at a time: the writer takes the snapshot and waits for the outcome.
+
+use std::sync::atomic::Ordering;
+
+use crate::backlogs::survive;
+use crate::cold::write::{Written, write_checkpoint};
+use crate::cold::{Cold, Meta};
+use crate::counters::{add, set};
+use crate::error::StoreError;
+use crate::hot::Snapshot;
+use crate::media::Media;
+use crate::media::layout::BLOCK_BYTES;
+use crate::ring::Point;
+use crate::state::Shared;
+
+/// The file must be this many times larger than what it holds before space is given back.
+const COMPACT_RATIO: u64 = 4;
+
+/// Space that is not worth the effort of giving it back.
+const COMPACT_BYTES_MIN: u64 = 16 << 20;
+
+/// More live data than this is not moved while the store is in use: page loads wait meanwhile.
+const COMPACT_LIVE_BYTES_MAX: u64 = 16 << 20;
+
+/// How a checkpoint ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    /// It is durable: the ring is free up to here. `again`: settled segments are left to remove.
+    Done {
+        /// Where it stands.
+        point: Point,
+        /// Another one should follow.
+        again: bool,
+    },
+    /// The disk is full: nothing has changed.
+    NoSpace,
+}
+
+/// Writes the snapshot and forgets what it moved.
+///
+/// # Errors
+/// Any failure but a full disk: the store must stop.
+pub fn run(shared: &Shared, mut snapshot: Snapshot) -> Result<Outcome, StoreError> {
+    // What other files take is durable there before this one refers to it.
+    let moved = shared.backlogs.write(shared, &mut snapshot);
+    let before = Meta { next_pack: moved.next_pack, ..*shared.meta() };
+    match write_own(shared, &before, &snapshot) {
+        Ok(mut written) => {
+            written.again |= moved.again;
+            Ok(finish(shared, &snapshot, &written))
+        }
+        Err(error) if error.is_no_space() => {
+            shared.backlogs.leave_untidy(shared);
+            no_space(shared, snapshot, before.serial + 1)
+        }
+        Err(error) => Err(error),
+    }
+}
+
+fn write_own(shared: &Shared, before: &Meta, snapshot: &Snapshot) -> Result<Written, StoreError> {
+    if snapshot.queues.iter().any(|fold| !fold.parts.is_empty()) {
+        shared.backlogs.mark_format(&*shared.media)?;
+    }
+    shared.make_room(shared.need_of(&snapshot.queues));
+    write_checkpoint(&shared.cold, before, snapshot, &shared.found.take())
+}
+
+fn finish(shared: &Shared, snapshot: &Snapshot, written: &Written) -> Outcome {
+    *shared.meta() = written.meta;
+    shared.is_meta_whole.store(snapshot.is_last, Ordering::Release);
+    shared.backlogs.end_checkpoint(true);
+    if written.removed > 0 || !written.packed.is_empty() {
+        shared.cold.note_thinned();
+    }
+    let count = shared.cold.region().page_count();
+    let mut hot = shared.hot();
+    // Under one lock: what has moved is never counted twice, nor not at all.
+    shared.cold.region().space().note_pages(count);
+    hot.finish(snapshot.point, &written.queues);
+    if let Some(packing) = snapshot.packing {
+        hot.forget_packed(packing, &written.packed);
+    }
+    drop(hot);
+    add(&shared.counters.checkpoints, 1);
+    add(&shared.counters.messages_folded, written.messages);
+    add(&shared.counters.packs_written, written.packs);
+    add(&shared.counters.segments_removed, written.removed);
+    add(&shared.counters.filter_bytes, written.filter_bytes);
+    add(&shared.counters.segments_packed, written.packed_segments);
+    shared.make_room(0);
+    shared.check_capacity();
+    // redb notes pages as free one commit later, and only then can they be given to a ballast that lacks them.
+    let lacks_ballast = || shared.cold.region().space().excess(shared.scratch.bytes(), 0) > 0;
+    Outcome::Done { point: snapshot.point, again: written.again || written.removed > 0 && lacks_ballast() }
+}
+
+/// redb must be opened again. The commit that failed may be durable all the same; its serial number tells. Then it counts as
+/// done, with a count of segments that is too high rather than too low and the sweeps to be repeated.
+fn no_space(shared: &Shared, snapshot: Snapshot, serial: u64) -> Result<Outcome, StoreError> {
+    add(&shared.counters.checkpoints_failed, 1);
+    shared.cold.reopen(|| shared.wait_for_space())?;
+    shared.make_room(0);
+    shared.note_no_space();
+    let meta = shared.cold.meta()?;
+    if meta.serial != serial {
+        shared.backlogs.end_checkpoint(false);
+        shared.hot().put_back(snapshot);
+        return Ok(Outcome::NoSpace);
+    }
+    let queues = snapshot.queues.iter().map(|fold| crate::hot::FoldedQueue {
+        queue: fold.queue,
+        segments: fold.segments + fold.entries.len() as u64,
+        parts: fold.parts.clone(),
+        swept: None,
+    });
+    let written = Written { queues: queues.collect(), again: true, meta, ..Written::default() };
+    Ok(finish(shared, &snapshot, &written))
+}
+
+/// Gives space back to the disk if the file is much larger than what it holds and little has to be moved for it.
+///
+/// # Errors
+/// Any failure but a full disk.
+pub fn give_space_back(shared: &Shared) -> Result<bool, StoreError> {
+    for file in shared.backlogs.files() {
+        if is_mostly_free(&*file.media, &file.cold, file.meta().stored_bytes).unwrap_or(false)
+            && let Err(error) = survive(|| file.cold.compact_if_idle())
+        {
+            shared.backlogs.fail(shared, file.number, &error);
+        }
+    }
+    if !is_mostly_free(&*shared.media, &shared.cold, shared.meta().stored_bytes)? {
+        return Ok(false);
+    }
+    match shared.cold.compact_if_idle() {
+        Ok(true) => {}
+        Ok(false) => return Ok(false),
+        Err(error) if error.is_no_space() => {
+            shared.cold.reopen(|| shared.wait_for_space())?;
+            return Ok(false);
+        }
+        Err(error) => return Err(error),
+    }
+    add(&shared.counters.compactions, 1);
+    set(&shared.counters.file_bytes, shared.media.size().unwrap_or(0));
+    shared.check_capacity();
+    Ok(true)
+}
+
+/// The file is much larger than what it holds, and that is little.
+fn is_mostly_free(media: &dyn Media, cold: &Cold, stored: u64) -> Result<bool, StoreError> {
+    let file = media.size().map_err(StoreError::io("read its file's length"))?;
+    let file = file.saturating_sub(cold.region().base());
+    let live = stored + stored / 2 + 64 * BLOCK_BYTES;
+    Ok(live <= COMPACT_LIVE_BYTES_MAX && file >= COMPACT_BYTES_MIN + COMPACT_RATIO * live)
+}

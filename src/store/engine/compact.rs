@@ -1,0 +1,141 @@
+//! Gives space back by writing the store anew beside itself: until the new file has the old one's name, the old one is as it was. A
+//! process that is killed on the way leaves a store that opens as after any other kill.
+//!
+//! Checkpoints wait meanwhile, commits and page loads go on; for the change from one file to the other commits wait as long as it takes
+//! to copy what the ring holds.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use redb::ReadableDatabase;
+
+use super::worker::Worker;
+use crate::backlogs::BacklogFile;
+use crate::cold::copy::copy_tables;
+use crate::cold::create::Settings;
+use crate::cold::{Cold, redb_error};
+use crate::error::StoreError;
+use crate::media::Media;
+use crate::media::layout::{BLOCK_BYTES, RING_AT, Superblock};
+use crate::state::Shared;
+
+/// Bytes of the ring that are copied at once.
+const COPY_BYTES: u64 = 256 << 10;
+
+/// Writes the store anew. `false`: the medium has no place for a second store beside the first; nothing has changed.
+///
+/// # Errors
+/// Of the medium or of redb. The store goes on with the old file, unless it says that it has failed.
+pub fn renew(
+    shared: &Shared,
+    worker: &Mutex<Option<Worker>>,
+    settings: &Settings,
+) -> Result<bool, StoreError> {
+    let _no_checkpoint = shared.folding();
+    let superblock = Superblock::read(&*shared.media)?;
+    if !has_room(&*shared.media, shared.meta().stored_bytes, settings, &superblock) {
+        return Ok(false);
+    }
+    let Some(successor) = shared.media.successor().map_err(StoreError::io("create a copy of its file"))?
+    else {
+        return Ok(false);
+    };
+    let copied = copy_cold(&shared.cold, &successor, &superblock, settings);
+    let result = copied.and_then(|()| take_over(shared, worker, &successor, &superblock));
+    if result.is_err() {
+        shared.media.drop_successor();
+    }
+    shared.check_capacity();
+    result.map(|()| true)
+}
+
+/// The same for a file for backlogs, whose ring is empty.
+///
+/// # Errors
+/// Of the medium or of redb. The file is as it was.
+pub fn renew_backlog(shared: &Shared, file: &BacklogFile, settings: &Settings) -> Result<bool, StoreError> {
+    let _no_checkpoint = shared.folding();
+    let superblock = Superblock::read(&*file.media)?;
+    if !has_room(&*file.media, file.meta().stored_bytes, settings, &superblock) {
+        return Ok(false);
+    }
+    let Some(successor) = file.media.successor().map_err(StoreError::io("create a copy of its file"))? else {
+        return Ok(false);
+    };
+    let copied = copy_cold(&file.cold, &successor, &superblock, settings);
+    let result = copied.and_then(|()| {
+        file.cold.exchange(|| {
+            successor.sync_data().map_err(StoreError::io("copy its file"))?;
+            file.media.succeed().map_err(StoreError::io("give the copy of its file its name"))
+        })
+    });
+    if result.is_err() {
+        file.media.drop_successor();
+    }
+    result.map(|()| true)
+}
+
+fn has_room(media: &dyn Media, stored: u64, settings: &Settings, superblock: &Superblock) -> bool {
+    let need = superblock.ring_bytes + stored + stored / 2 + 64 * BLOCK_BYTES;
+    let reserve = settings.disk_reserve_bytes + superblock.ballast_bytes;
+    media.free_space().is_ok_and(|free| free >= need.saturating_add(reserve))
+}
+
+fn copy_cold(
+    cold: &Cold,
+    successor: &Arc<dyn Media>,
+    superblock: &Superblock,
+    settings: &Settings,
+) -> Result<(), StoreError> {
+    crate::cold::create::create_as(successor, *superblock, settings)?;
+    let target = crate::cold::create::open_for_copy(successor, settings)?;
+    let access = cold.access()?;
+    let source = access.begin_read().map_err(redb_error("begin"))?;
+    copy_tables(&source, &*target.access()?, None)?;
+    // What copying has left free goes too. Nobody needs this file yet.
+    target.compact()?;
+    target.close()
+}
+
+/// The change from one file to the other.
+fn take_over(
+    shared: &Shared,
+    worker: &Mutex<Option<Worker>>,
+    successor: &Arc<dyn Media>,
+    superblock: &Superblock,
+) -> Result<(), StoreError> {
+    shared.cold.exchange(|| {
+        // Whoever has the worker writes no record meanwhile.
+        let worker = worker.lock().unwrap_or_else(PoisonError::into_inner);
+        let writer = worker.as_ref().map(|worker| &worker.writer);
+        let writer = writer.ok_or_else(|| StoreError::Options("the store was closed".to_owned()))?;
+        let failed = "copy its ring";
+        copy_ring(&*shared.media, &**successor, superblock.ring_bytes, writer.needed())
+            .map_err(StoreError::io(failed))?;
+        successor.sync_data().map_err(StoreError::io(failed))?;
+        shared.media.succeed().map_err(StoreError::io("give the copy of its file its name")).inspect_err(
+            |error| {
+                // Which of the two files has the name after a power cut is open now: nothing may be acknowledged.
+                shared.fail(&error.to_string());
+            },
+        )
+    })
+}
+
+/// Copies the blocks that hold `from..to`, absolute places of the ring.
+fn copy_ring(
+    source: &dyn Media,
+    target: &dyn Media,
+    ring: u64,
+    (from, to): (u64, u64),
+) -> std::io::Result<()> {
+    let mut at = from;
+    let mut buffer = vec![0; COPY_BYTES as usize];
+    while at < to {
+        let place = at % ring;
+        let part = &mut buffer[..(to - at).min(ring - place).min(COPY_BYTES) as usize];
+        source.read_at(RING_AT + place, part)?;
+        target.write_at(RING_AT + place, part)?;
+        at += part.len() as u64;
+    }
+    Ok(())
+}

@@ -1,0 +1,159 @@
+//! Tells the broker how much room the store's own file has, and keeps a file within its bound while a checkpoint writes.
+//!
+//! In use are redb's pages, the scratch file, and the pages that the messages in the ring will take.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
+
+use tidegate_model::limits::BACKLOGS_MAX;
+use tidegate_model::storage::{Capacity, Room, StoreEvent, disk_bytes};
+
+use crate::counters::set;
+use crate::hot::sums::Sums;
+use crate::hot::{Hot, QueueFold};
+use crate::state::Shared;
+
+/// In a file that is three quarters full, settled messages are worth a checkpoint when they take this part of its reserve.
+const SWEEP_RESERVE_PART: u64 = 8;
+/// In another one, this part of its room.
+const SWEEP_ROOM_PART: u64 = 64;
+/// A checkpoint that frees less writes as much itself.
+const SWEEP_BYTES_MIN: u64 = 32 << 10;
+
+/// What was last said about room.
+#[derive(Debug)]
+pub struct Gauge {
+    /// To the broker: of the store's own file, then of each file for backlogs.
+    told: Mutex<[Option<Room>; BACKLOGS_MAX + 1]>,
+    /// A write has found no space since the last look at the disk.
+    is_refused: AtomicBool,
+    /// Some file is three quarters full.
+    is_tight: AtomicBool,
+    sweep_bytes: AtomicU64,
+}
+
+impl Default for Gauge {
+    fn default() -> Self {
+        Self {
+            told: Mutex::default(),
+            is_refused: AtomicBool::default(),
+            is_tight: AtomicBool::default(),
+            sweep_bytes: AtomicU64::new(u64::MAX),
+        }
+    }
+}
+
+impl Gauge {
+    /// Some file is three quarters full.
+    #[must_use]
+    pub fn is_tight(&self) -> bool {
+        self.is_tight.load(Ordering::Relaxed)
+    }
+
+    /// So many settled bytes are worth a checkpoint for the sake of the room that they take.
+    #[must_use]
+    pub fn sweep_bytes(&self) -> u64 {
+        self.sweep_bytes.load(Ordering::Relaxed)
+    }
+
+    fn note(&self, rooms: &[Option<Room>]) {
+        let is_tight = |room: &Room| room.used >= room.total / 4 * 3;
+        let worth = |room: &Room| match is_tight(room) {
+            true => room.reserve / SWEEP_RESERVE_PART,
+            false => room.total / SWEEP_ROOM_PART,
+        };
+        let least = rooms.iter().flatten().map(worth).min().unwrap_or(u64::MAX);
+        self.sweep_bytes.store(least.max(SWEEP_BYTES_MIN), Ordering::Relaxed);
+        self.is_tight.store(rooms.iter().flatten().any(is_tight), Ordering::Relaxed);
+    }
+}
+
+impl Shared {
+    /// Looks at the disk and tells the driver about a change.
+    pub fn check_capacity(&self) -> Capacity {
+        self.cold.region().space().look(self.scratch.bytes(), 0);
+        self.gauge.is_refused.store(false, Ordering::Relaxed);
+        set(&self.counters.file_bytes, self.media.size().unwrap_or(0));
+        set(&self.counters.cold_stored_bytes, self.meta().stored_bytes);
+        self.tell_room();
+        self.capacity()
+    }
+
+    /// A write has found no space, whatever was counted: the store is full until the next look at the disk.
+    pub fn note_no_space(&self) {
+        self.gauge.is_refused.store(true, Ordering::Relaxed);
+        self.tell_room();
+    }
+
+    /// Tells the driver what has changed. Does not touch a disk.
+    pub fn tell_room(&self) {
+        let mut told = self.gauge.told.lock().unwrap_or_else(PoisonError::into_inner);
+        let rooms = self.rooms();
+        for (at, (before, now)) in (0u8..).zip(told.iter_mut().zip(rooms)) {
+            if std::mem::replace(before, now) != now {
+                self.outbox.push(StoreEvent::Room(at.checked_sub(1), now));
+            }
+        }
+        self.gauge.note(&rooms);
+        // What waits in memory for the scratch file is to be written before more comes.
+        let is_refused = self.gauge.is_refused.load(Ordering::Relaxed) || self.scratch.is_stuck();
+        self.set_capacity(if is_refused { Capacity::Full } else { rooms[0].unwrap_or_default().capacity() });
+    }
+
+    /// The store's own file has room for the messages in the ring.
+    #[must_use]
+    pub fn ring_fits(&self) -> bool {
+        let coming = self.capped(self.hot().sums.disk_bytes());
+        self.cold.region().space().fits(coming + self.scratch.bytes_in_use())
+    }
+
+    /// Gives back what is free in the store's own file and the scratch file, as far as `need` more bytes ask for it. Nobody may be writing to
+    /// the database.
+    pub fn make_room(&self, need: u64) {
+        let region = self.cold.region();
+        if region.space().excess(self.scratch.bytes(), need) > 0 {
+            self.scratch.release_unused();
+        }
+        region.make_room(self.scratch.bytes(), need);
+    }
+
+    /// The most that a checkpoint of these queues adds to a file.
+    #[must_use]
+    pub fn need_of(&self, queues: &[QueueFold]) -> u64 {
+        let entries = queues.iter().flat_map(|fold| &fold.entries);
+        self.capped(entries.map(|entry| disk_bytes(entry.message.size())).sum())
+    }
+
+    fn rooms(&self) -> [Option<Room>; BACKLOGS_MAX + 1] {
+        let mut rooms = [None; BACKLOGS_MAX + 1];
+        let hot = self.hot();
+        let (mut own, placed) = (hot.sums.disk_bytes(), placed_bytes(&hot));
+        let pages = self.cold.region().space().room(0);
+        drop(hot);
+        for backlog in self.backlogs.all() {
+            let Some((index, file)) = backlog.index().map(usize::from).zip(backlog.file()) else { continue };
+            rooms[index + 1] = Some(file.cold.region().space().room(self.capped(placed[index])));
+            if !backlog.is_full() {
+                own -= placed[index];
+            }
+        }
+        rooms[0] = Some(Room { used: pages.used + self.capped(own) + self.scratch.bytes_in_use(), ..pages });
+        rooms
+    }
+
+    /// Bytes that were counted for each queue, though a message is stored once. No page is less than half full.
+    fn capped(&self, bytes: u64) -> u64 {
+        bytes.min(2 * self.counters.ring_used_bytes.load(Ordering::Relaxed))
+    }
+}
+
+/// What the messages in the ring will take in each file for backlogs.
+fn placed_bytes(hot: &Hot) -> [u64; BACKLOGS_MAX] {
+    let mut bytes = [0; BACKLOGS_MAX];
+    for (id, place) in &hot.places {
+        if let Some((sum, queue)) = bytes.get_mut(usize::from(*place)).zip(hot.queues.get(id)) {
+            *sum += Sums::of(queue).disk_bytes();
+        }
+    }
+    bytes
+}

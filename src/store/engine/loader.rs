@@ -1,0 +1,136 @@
+//! Answers page requests: cold messages first, then hot ones.
+//!
+//! The index is looked at *before* the database: what a checkpoint moves in between is then found in the database, and never
+//! neither here nor there.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use tidegate_model::storage::indexed_headers::Asked;
+use tidegate_model::storage::{Page, PageEntry, PageRequest, Seq};
+
+use crate::backlogs::{Answer, ColdReader};
+use crate::cold::read::ColdQuery;
+use crate::counters::add;
+use crate::error::StoreError;
+use crate::hot::queue::HotQueue;
+use crate::state::Shared;
+use crate::state::scratch_read::read_scratch;
+
+/// Sparse runs that one page looks past; behind them the next page goes on.
+const RUNS_PER_PAGE_MAX: usize = 1024;
+
+/// Serves one request.
+///
+/// # Errors
+/// When the database cannot be read.
+pub fn serve(shared: &Shared, reader: &mut ColdReader, request: &PageRequest) -> Result<Page, StoreError> {
+    let (queue, from, is_look) = (request.queue, request.from, request.is_look);
+    let (entries, next, is_away) = match load(shared, reader, request)? {
+        Answer::Page(entries, next) => (entries, next, false),
+        Answer::Part(entries, next) => (entries, next, true),
+        Answer::Away => {
+            return Ok(Page { queue, from, is_look, entries: Vec::new(), next: from, is_away: true });
+        }
+    };
+    add(&shared.counters.pages_loaded, 1);
+    add(&shared.counters.page_messages, entries.len() as u64);
+    Ok(Page { queue, from, is_look, entries, next, is_away })
+}
+
+/// What the index says about the request.
+enum Plan {
+    Hot(Vec<PageEntry>, Seq),
+    Cold(ColdQuery),
+    /// The same in the scratch file, at these places of the queue's trail.
+    Scratch(ColdQuery, Range<u64>),
+}
+
+fn load(shared: &Shared, reader: &mut ColdReader, request: &PageRequest) -> Result<Answer, StoreError> {
+    let mut request = request.clone();
+    let mut is_whole = true;
+    let answer = |is_whole, entries, next| {
+        if is_whole { Answer::Page(entries, next) } else { Answer::Part(entries, next) }
+    };
+    let _reading = shared.scratch.reading();
+    loop {
+        let plan = {
+            let hot = shared.hot();
+            match hot.queues.get(&request.queue) {
+                Some(queue) => {
+                    let asked = request.probe.as_ref().and_then(|_| hot.asked.get(&request.queue).cloned());
+                    plan(queue, &request, asked)
+                }
+                None => return Ok(Answer::Page(Vec::new(), request.from)),
+            }
+        };
+        let (entries, next) = match plan {
+            Plan::Hot(entries, next) => return Ok(answer(is_whole, entries, next)),
+            Plan::Cold(query) => match reader.read(shared, &query)? {
+                Answer::Page(entries, next) => (entries, next),
+                Answer::Part(entries, next) => {
+                    is_whole = false;
+                    (entries, next)
+                }
+                Answer::Away => return Ok(Answer::Away),
+            },
+            Plan::Scratch(query, written) => read_scratch(shared, &query, written)?,
+        };
+        // A long search is done in many pages, so that others get theirs in between.
+        if !entries.is_empty() || request.probe.is_some() {
+            return Ok(answer(is_whole, entries, next));
+        }
+        // All of it was settled: go on behind.
+        request.from = next;
+    }
+}
+
+fn plan(queue: &HotQueue, request: &PageRequest, asked: Option<Arc<Asked>>) -> Plan {
+    let mut from = request.from.max(queue.floor);
+    if let Some((_, end)) = queue.runs.range(..=from).next_back().filter(|(_, end)| from < **end) {
+        from = *end;
+    }
+    if from >= queue.hot_first {
+        return hot_page(queue, from, request);
+    }
+    let mut until = queue.hot_first;
+    let mut runs: Vec<_> =
+        queue.runs.range(from..).take(RUNS_PER_PAGE_MAX + 1).map(|(s, e)| (*s, *e)).collect();
+    if runs.len() > RUNS_PER_PAGE_MAX
+        && let Some((start, _)) = runs.pop()
+    {
+        until = until.min(start);
+    }
+    let query = ColdQuery {
+        queue: request.queue,
+        from,
+        until,
+        runs,
+        parts: queue.parts.clone(),
+        is_look: request.is_look,
+        bytes_max: u64::from(request.bytes_max),
+        messages_max: request.messages_max as usize,
+        probe: request.probe.clone(),
+        asked,
+    };
+    match &queue.trail {
+        Some(trail) => Plan::Scratch(query, trail.find(from)..trail.end()),
+        None => Plan::Cold(query),
+    }
+}
+
+fn hot_page(queue: &HotQueue, from: Seq, request: &PageRequest) -> Plan {
+    let mut entries = Vec::new();
+    let mut bytes = 0;
+    let skip = usize::try_from(from - queue.hot_first).unwrap_or(usize::MAX).min(queue.entries.len());
+    for (entry, seq) in queue.entries.range(skip..).zip(queue.hot_first + skip as u64..) {
+        let Some(message) = &entry.message else { continue };
+        let full = entries.len() >= request.messages_max as usize || bytes >= u64::from(request.bytes_max);
+        if full && !entries.is_empty() {
+            return Plan::Hot(entries, seq);
+        }
+        bytes += u64::from(message.size());
+        entries.push(PageEntry { seq, options: entry.options.clone(), message: message.clone() });
+    }
+    Plan::Hot(entries, queue.tail.max(request.from))
+}

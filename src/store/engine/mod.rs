@@ -1,0 +1,517 @@
+//! The store's handle: opens the file, starts the threads, and is what the driver talks to.
+
+pub(crate) mod backup;
+pub(crate) mod checkpoint;
+mod compact;
+pub(crate) mod free_space;
+mod inbox;
+mod load_queue;
+pub(crate) mod loader;
+pub(crate) mod oversize;
+pub(crate) mod read_only;
+pub(crate) mod recover;
+pub mod restore;
+mod sync_latency;
+pub(crate) mod threads;
+pub(crate) mod tools;
+mod worker;
+pub(crate) mod writer;
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, mpsc};
+use std::thread::{Builder, JoinHandle};
+use std::time::Duration;
+
+use tidegate_model::limits::{BacklogFile, Limits};
+use tidegate_model::storage::{Batch, PageRequest, Recovered, StoreEvent};
+
+use crate::backlogs::{BacklogOptions, FilePlace};
+use crate::cold::create::Settings;
+use crate::counters::{Counters, add};
+use crate::error::StoreError;
+use crate::hot::SETTLED_RUNS_MAX;
+use crate::media::set_aside::{free_suffix, keep_as};
+use crate::media::{Media, RealFile, UNFINISHED_SUFFIX, with_suffix};
+use crate::repair::live_copy::{self, is_copy_of_open_store};
+use crate::repair::loss::{Damage, Loss};
+use crate::repair::salvage;
+use crate::state::{Notify, Shared};
+use inbox::{Ending, Gate};
+use load_queue::load_queue;
+use recover::Opened;
+use threads::{WriterThread, run_checkpoints, run_loader};
+use tools::StoreTools;
+use worker::Worker;
+
+const MIB: u64 = 1 << 20;
+
+/// Pause of a checkpoint after each step of its trickle.
+const TRICKLE_PAUSE: Duration = Duration::from_millis(1);
+
+/// How to open a store.
+#[derive(Clone, Debug)]
+pub struct StoreOptions {
+    /// The file; made if it does not exist.
+    pub path: PathBuf,
+    /// Size of a new file's write-ahead ring; an existing file keeps its own.
+    pub ring_bytes: u64,
+    /// redb's page cache.
+    pub cache_bytes: u64,
+    /// Largest size of the file; `None`: what the disk has.
+    pub disk_bytes_max: Option<u64>,
+    /// Free space that is left to others.
+    pub disk_reserve_bytes: u64,
+    /// How long a batch that is not urgent may wait.
+    pub linger_millis: u32,
+    /// Bound on the memory of batches that wait for the writer; the driver keeps it.
+    pub queue_bytes_max: u64,
+    /// Settled runs of messages that are remembered, about; see `SETTLED_RUNS_MAX`.
+    pub settled_runs_max: usize,
+    /// Other files for what waits long, in the order in which [`Op::Place`](tidegate_model::storage::Op::Place) names them.
+    pub backlogs: Vec<BacklogOptions>,
+}
+
+impl StoreOptions {
+    /// The options that `limits` ask for.
+    #[must_use]
+    pub fn new(path: PathBuf, limits: &Limits) -> Self {
+        let backlogs = backlogs_of(&path, limits);
+        Self {
+            path,
+            ring_bytes: limits.ring_bytes,
+            cache_bytes: limits.store_cache_bytes,
+            disk_bytes_max: limits.disk_bytes_max,
+            disk_reserve_bytes: limits.disk_reserve_bytes,
+            linger_millis: limits.store_linger_millis,
+            queue_bytes_max: limits.store_queue_bytes_max,
+            settled_runs_max: SETTLED_RUNS_MAX,
+            backlogs,
+        }
+    }
+
+    pub(crate) fn settings(&self) -> Settings {
+        Settings {
+            ring_bytes: self.ring_bytes,
+            cache_bytes: self.cache_bytes,
+            disk_bytes_max: self.disk_bytes_max,
+            disk_reserve_bytes: self.disk_reserve_bytes,
+            queue_bytes_max: self.queue_bytes_max,
+            pause: TRICKLE_PAUSE,
+            salt: crate::cold::create::random_salt(),
+            runs_max: self.settled_runs_max,
+        }
+    }
+}
+
+/// An open store.
+///
+/// The driver calls [`submit`](Self::submit) and [`load`](Self::load) in the order of the broker's effects, and
+/// [`poll_events`](Self::poll_events) after it was notified. A store that is dropped without [`close`](Self::close) stops at
+/// once, as if the process had been killed: what was committed is recovered at the next opening.
+pub struct Store {
+    shared: Arc<Shared>,
+    gate: Arc<Gate>,
+    worker: Arc<Mutex<Option<Worker>>>,
+    settings: Settings,
+    ring_bytes: u64,
+    threads: Vec<JoinHandle<()>>,
+}
+
+impl Store {
+    /// Opens the file, brings it back to the last acknowledged commit and starts the threads. `notify` is called from any of
+    /// them when events are waiting, and then not again before [`poll_events`](Self::poll_events).
+    ///
+    /// A file whose content is damaged is kept as `<name>.damaged-<n>`, and the store starts with what can be read of it.
+    ///
+    /// # Errors
+    /// When the file is in use, from a newer program, or the system refuses.
+    pub fn open(
+        options: StoreOptions,
+        notify: Arc<dyn Fn() + Send + Sync>,
+    ) -> Result<(Self, Recovered), StoreError> {
+        let settings = options.settings();
+        settings.checked_ring_bytes()?;
+        Self::start(open_file(&options.path, &settings, notify)?, settings, &options)
+    }
+
+    /// Opens a store that exists; a damaged one is an error and stays where it is.
+    ///
+    /// # Errors
+    /// As [`open`](Self::open).
+    pub fn open_existing(
+        options: StoreOptions,
+        notify: Arc<dyn Fn() + Send + Sync>,
+    ) -> Result<(Self, Recovered), StoreError> {
+        let settings = options.settings();
+        let opened = recover::open(Arc::new(RealFile::open(&options.path)?), &settings, notify)?;
+        Self::start(opened, settings, &options)
+    }
+
+    /// Opens a store on any medium; an empty one gets a new store. The medium's owner sees to it that nobody else has it.
+    ///
+    /// # Errors
+    /// As [`open`](Self::open); a damaged one is an error.
+    pub fn open_on(
+        media: Arc<dyn Media>,
+        options: StoreOptions,
+        notify: Arc<dyn Fn() + Send + Sync>,
+    ) -> Result<(Self, Recovered), StoreError> {
+        let settings = options.settings();
+        if media.size().map_err(StoreError::io("read its file's length"))? == 0 {
+            crate::cold::create::create(&media, &settings)?;
+        }
+        Self::start(recover::open(media, &settings, notify)?, settings, &options)
+    }
+
+    /// Opens what can be read of one medium on another, an empty one.
+    #[cfg(test)]
+    pub(crate) fn open_rescued_on(
+        damaged: Arc<dyn Media>,
+        media: Arc<dyn Media>,
+        options: StoreOptions,
+        notify: Notify,
+    ) -> Result<(Self, Recovered), StoreError> {
+        let settings = options.settings();
+        Self::start(
+            open_readable(&damaged, &media, &settings, notify, Loss::of(Damage::File, 0))?,
+            settings,
+            &options,
+        )
+    }
+
+    fn start(
+        mut opened: Opened,
+        settings: Settings,
+        options: &StoreOptions,
+    ) -> Result<(Self, Recovered), StoreError> {
+        opened.take_up_backlogs(&options.backlogs, &settings)?;
+        let Opened { shared, writer, recovered, new_loss } = opened;
+        match (new_loss, shared.loss.current()) {
+            (Some(loss), _) => tracing::error!("{loss} {}", loss.remedy()),
+            (None, Some(loss)) => tracing::warn!("not acknowledged yet (tidegate store acknowledge): {loss}"),
+            (None, None) => {}
+        }
+        let linger = Duration::from_millis(options.linger_millis.into());
+        let ring_bytes = writer.ring_bytes();
+        let gate = Arc::new(Gate::default());
+        let (jobs_tx, jobs) = mpsc::sync_channel(1);
+        let (loads_tx, loads) = load_queue();
+        let worker = Worker::new(writer, shared.clone(), jobs_tx, loads_tx, linger);
+        let worker = Arc::new(Mutex::new(Some(worker)));
+        let writer = WriterThread { worker: worker.clone(), shared: shared.clone(), gate: gate.clone() };
+        shared.check_capacity();
+        let (of_store, threads) = (shared.clone(), Vec::new());
+        let mut store = Self { shared: of_store, gate: gate.clone(), worker, settings, ring_bytes, threads };
+        store.spawn("store-write", move || writer.run())?;
+        let (checkpoint_shared, checkpoint_gate) = (shared.clone(), gate);
+        store.spawn("store-fold", move || run_checkpoints(&checkpoint_shared, &checkpoint_gate, &jobs))?;
+        store.spawn("store-load", move || run_loader(&shared, &loads))?;
+        Ok((store, recovered))
+    }
+
+    /// Starts a thread; a panic in it fails the store.
+    fn spawn(&mut self, name: &str, body: impl FnOnce() + Send + 'static) -> Result<(), StoreError> {
+        let (shared, gate) = (self.shared.clone(), self.gate.clone());
+        let guarded = move || {
+            if std::panic::catch_unwind(std::panic::AssertUnwindSafe(body)).is_err() {
+                shared.fail("a store thread panicked");
+                gate.wake();
+            }
+        };
+        let thread = Builder::new().name(name.to_owned()).spawn(guarded);
+        self.threads.push(thread.map_err(StoreError::io("start a thread"))?);
+        Ok(())
+    }
+
+    /// Hands over a batch; never blocks. The receipt is a [`StoreEvent::Committed`].
+    pub fn submit(&self, batch: Batch) {
+        if self.shared.has_failed() {
+            return;
+        }
+        add(&self.shared.counters.pending_bytes, batch.memory as u64);
+        self.gate.submit(batch);
+    }
+
+    /// The disk is quick and has nothing else to do: a lone batch takes less time with [`commit_here`](Self::commit_here).
+    #[must_use]
+    #[inline]
+    pub fn is_quick(&self) -> bool {
+        self.shared.may_lend.load(Ordering::Relaxed)
+    }
+
+    /// As [`submit`](Self::submit), but if the disk [is quick](Self::is_quick), the batch and all before it are committed on the
+    /// caller's thread: one write and one sync, and no switch to the store's thread and back. If its disk stalls just then, the
+    /// caller stalls with it, once: then the disk is no longer quick.
+    pub fn commit_here(&self, batch: Batch) {
+        if self.shared.has_failed() {
+            return;
+        }
+        add(&self.shared.counters.pending_bytes, batch.memory as u64);
+        let mut lent = self.worker.try_lock().ok();
+        let Some(worker) = lent.as_mut().and_then(|lent| lent.as_mut()).filter(|w| w.may_be_lent()) else {
+            return self.gate.submit(batch);
+        };
+        self.gate.pass(batch, &mut worker.queue);
+        match worker.lent_turn() {
+            Ok(true) => self.gate.change(),
+            Ok(false) => {}
+            Err(error) => {
+                self.shared.fail(&error.to_string());
+                self.gate.wake();
+            }
+        }
+    }
+
+    /// Somebody waits for what was submitted before, urgent or not; never blocks.
+    pub fn hurry(&self) {
+        self.gate.hurry();
+    }
+
+    /// Whether a flood gives way to publishers that wait for the disk. Then its checkpoints do so too.
+    #[inline]
+    pub fn set_flooded(&self, is_flooded: bool) {
+        self.shared.cold.region().gives_way.store(is_flooded, Ordering::Relaxed);
+    }
+
+    /// Asks for a page; never blocks. It is answered by a [`StoreEvent::Page`] that reflects every batch submitted before.
+    pub fn load(&self, request: PageRequest) {
+        self.gate.load(request);
+    }
+
+    /// Moves all waiting events to `out`.
+    #[inline]
+    pub fn poll_events(&self, out: &mut Vec<StoreEvent>) {
+        self.shared.outbox.take(out);
+    }
+
+    /// The caller is about to call [`poll_events`](Self::poll_events). Until then the store wakes nobody.
+    #[inline]
+    pub fn promise_poll(&self) {
+        self.shared.outbox.promise_take();
+    }
+
+    /// Sum of [`Batch::memory`] of what was submitted and is not applied yet. Above its bound the driver reads no sockets.
+    #[must_use]
+    #[inline]
+    pub fn pending_memory(&self) -> u64 {
+        self.shared.counters.pending_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Size of the ring that the file was made with. Whatever is submitted at a time has to fit into it.
+    #[must_use]
+    pub fn ring_bytes(&self) -> u64 {
+        self.ring_bytes
+    }
+
+    /// What the store has done.
+    #[must_use]
+    pub fn counters(&self) -> &Counters {
+        &self.shared.counters
+    }
+
+    /// For an operator's requests, from any thread, as long as the store is open.
+    #[must_use]
+    pub fn tools(&self) -> StoreTools {
+        StoreTools::new(self.shared.clone(), self.gate.clone(), self.worker.clone(), self.settings)
+    }
+
+    /// Commits everything, takes a last checkpoint and closes the file. Takes as long as writing the ring's content once.
+    ///
+    /// # Errors
+    /// When the store had failed or the last writes fail.
+    pub fn close(mut self) -> Result<(), StoreError> {
+        self.shared.end();
+        self.gate.end(Ending::Close);
+        self.join();
+        if self.shared.has_failed() {
+            return Err(StoreError::Options("the store had failed before it was closed".to_owned()));
+        }
+        self.shared.backlogs.close();
+        self.shared.cold.close()?;
+        self.shared.media.sync_database().map_err(StoreError::io("sync its file"))?;
+        live_copy::note_closed(&*self.shared.media);
+        Ok(())
+    }
+
+    /// Places in queues of messages that are in the ring.
+    #[cfg(test)]
+    pub(crate) fn hot_places(&self) -> usize {
+        self.shared.hot().sums.places
+    }
+
+    /// Settled runs that are remembered.
+    #[cfg(test)]
+    pub(crate) fn settled_runs(&self) -> usize {
+        self.shared.hot().sums.runs
+    }
+
+    /// Bytes of all filters that are stored.
+    #[cfg(test)]
+    pub(crate) fn filter_bytes(&self) -> u64 {
+        use redb::{ReadableDatabase, ReadableTable};
+        let access = self.shared.cold.access().unwrap();
+        let table = access.begin_read().unwrap().open_table(crate::cold::FILTER).unwrap();
+        table.iter().unwrap().map(|row| row.unwrap().1.value().len() as u64).sum()
+    }
+
+    /// What the store does every few seconds.
+    #[cfg(test)]
+    pub(crate) fn look_at_backlogs(&self) {
+        let _no_checkpoint = self.shared.folding();
+        self.shared.backlogs.look(&self.shared);
+    }
+
+    /// The same for files that have failed a moment ago.
+    #[cfg(test)]
+    pub(crate) fn look_at_backlogs_at_once(&self) {
+        self.shared.backlogs.forget_pauses();
+        self.look_at_backlogs();
+    }
+
+    #[cfg(test)]
+    pub(crate) fn superblock(&self) -> crate::media::layout::Superblock {
+        crate::media::layout::Superblock::read(&*self.shared.media).unwrap()
+    }
+
+    #[cfg(test)]
+    pub(crate) fn give_space_back_now(&self) -> Result<bool, StoreError> {
+        checkpoint::give_space_back(&self.shared)
+    }
+
+    fn join(&mut self) {
+        for thread in self.threads.drain(..) {
+            // Panics were caught inside the thread.
+            let _ = thread.join();
+        }
+    }
+}
+
+impl Drop for Store {
+    fn drop(&mut self) {
+        if !self.threads.is_empty() {
+            self.shared.end();
+            self.gate.end(Ending::Abandon);
+            self.join();
+        }
+    }
+}
+
+/// Where the files for backlogs of a store are.
+fn backlogs_of(store: &Path, limits: &Limits) -> Vec<BacklogOptions> {
+    let of_one = |file: &BacklogFile| {
+        let place = FilePlace::new(&file.path, store);
+        let (name, disk_bytes_max) = (file.name.clone(), file.disk_bytes_max);
+        BacklogOptions { name, place: Arc::new(place), disk_bytes_max }
+    };
+    limits.backlogs.iter().map(of_one).collect()
+}
+
+fn open_file(path: &Path, settings: &Settings, notify: Notify) -> Result<Opened, StoreError> {
+    if !path.try_exists().map_err(StoreError::io("look for its file"))? {
+        return create_file(path, settings, notify);
+    }
+    let media: Arc<dyn Media> = Arc::new(RealFile::open(path)?);
+    if media.is_noted_unreadable() {
+        let noted = "a part of it could not be read when it was last in use".to_owned();
+        return replace_damaged(path, &media, (&StoreError::Damaged(noted), Damage::File), settings, notify);
+    }
+    let cause = if is_copy_of_open_store(&*media) { Damage::Copy } else { Damage::File };
+    match recover::open(media.clone(), settings, notify.clone()) {
+        Err(error) if error.is_damage() => replace_damaged(path, &media, (&error, cause), settings, notify),
+        other => other,
+    }
+}
+
+/// Makes the file under another name first: under its own name it is always complete.
+fn create_file(path: &Path, settings: &Settings, notify: Notify) -> Result<Opened, StoreError> {
+    let file = create_media(path)?;
+    let media: Arc<dyn Media> = file.clone();
+    let leave = || std::fs::remove_file(with_suffix(path, UNFINISHED_SUFFIX));
+    crate::cold::create::create(&media, settings).map_err(|error| {
+        let _ = leave();
+        if error.is_no_space() { no_room_for(path, settings) } else { error }
+    })?;
+    if let Err(error) = file.rename(path, false) {
+        let _ = leave();
+        return Err(match error.kind() {
+            // Another process has made its own meanwhile.
+            ErrorKind::AlreadyExists => StoreError::InUse { path: path.to_owned() },
+            _ => StoreError::io("create its file")(error),
+        });
+    }
+    recover::open(media, settings, notify)
+}
+
+fn no_room_for(path: &Path, settings: &Settings) -> StoreError {
+    let folder = path.parent().unwrap_or(Path::new("/")).display();
+    let need = (settings.ring_bytes + settings.disk_reserve_bytes).div_ceil(MIB) + 2;
+    StoreError::Options(format!(
+        "the disk of {folder} is full: make room for {need} MiB at least (df -h {folder} shows what there is), or give store.data_dir a \
+         folder on another disk"
+    ))
+}
+
+/// A new store with what can be read of a damaged one takes its name; the damaged one is kept under another.
+///
+/// It stays locked until then: nobody else sets it aside too. At every moment a store has the name.
+fn replace_damaged(
+    path: &Path,
+    damaged: &Arc<dyn Media>,
+    (error, cause): (&StoreError, Damage),
+    settings: &Settings,
+    notify: Notify,
+) -> Result<Opened, StoreError> {
+    tracing::error!(%error, path = %path.display(), "the store's file is damaged: what can be read of it is copied to a new one, which takes long for a large file");
+    let aside = with_suffix(path, &free_suffix("damaged", &[path])?);
+    let mut loss = Loss::of(cause, 0);
+    loss.set_aside = Some(aside.clone());
+    let file = create_media(path)?;
+    let media: Arc<dyn Media> = file.clone();
+    let mut opened = match open_readable(damaged, &media, settings, notify.clone(), loss.clone()) {
+        Ok(opened) => opened,
+        Err(why) if why.is_no_space() => {
+            // The damaged file holds what can be saved later: it keeps its name.
+            let _ = std::fs::remove_file(with_suffix(path, UNFINISHED_SUFFIX));
+            let need = damaged.occupied().unwrap_or(0) / MIB + 1;
+            return Err(StoreError::Options(format!(
+                "its file is damaged, and the disk has no room for a copy of what can be read of it: make room for {need} MiB beside \
+                 {}, or move that file to a larger disk (store.data_dir); nothing is lost meanwhile",
+                path.display()
+            )));
+        }
+        Err(why) => {
+            tracing::error!(%why, "nothing can be read of the damaged store: the new one is empty");
+            media.set_len(0).map_err(StoreError::io("create its file"))?;
+            crate::cold::create::create(&media, settings)?;
+            recover::open_rescued(media, settings, notify, loss)?
+        }
+    };
+    keep_as(path, &aside)?;
+    file.rename(path, true).map_err(StoreError::io("set its damaged file aside"))?;
+    damaged.note_unreadable(false);
+    tracing::error!(moved_to = %aside.display(), "the damaged store was set aside: keep it until you miss nothing");
+    opened.recovered.set_aside = Some(aside);
+    Ok(opened)
+}
+
+/// Copies what can be read of one medium to another, an empty one, and opens that.
+fn open_readable(
+    damaged: &Arc<dyn Media>,
+    media: &Arc<dyn Media>,
+    settings: &Settings,
+    notify: Notify,
+    loss: Loss,
+) -> Result<Opened, StoreError> {
+    salvage::copy_readable(damaged, media, settings)?;
+    recover::open_rescued(media.clone(), settings, notify, loss)
+}
+
+/// An empty, locked file with the other name.
+pub(crate) fn create_media(path: &Path) -> Result<Arc<RealFile>, StoreError> {
+    if let Some(folder) = path.parent() {
+        std::fs::create_dir_all(folder).map_err(StoreError::io("create its folder"))?;
+    }
+    Ok(Arc::new(RealFile::create(&with_suffix(path, UNFINISHED_SUFFIX))?))
+}

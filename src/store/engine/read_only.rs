@@ -1,0 +1,171 @@
+//! A store that is opened without a change to any of its files: what recovery writes stays in memory.
+//!
+//! Bound: recovery writes no more than a checkpoint of the ring.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use redb::StorageBackend;
+
+use super::StoreOptions;
+use super::recover::{self, Opened};
+use crate::backlogs::{BacklogOptions, Fill, Place};
+use crate::cold::create::Settings;
+use crate::cold::database::catch_panic::guard_pages;
+use crate::cold::database::probe::Overlay;
+use crate::error::StoreError;
+use crate::media::{Media, RealFile};
+use crate::repair::live_copy::{COPIED_IN_USE, is_copy_of_open_store};
+use crate::repair::verify::{Verification, verify};
+
+/// Checks a store that no gateway has open, with its ring and its backlog files, and changes nothing.
+///
+/// # Errors
+/// When the file is in use or cannot be opened. Damage is no error but part of the result.
+pub fn verify_file(options: &StoreOptions) -> Result<Verification, StoreError> {
+    open_checked(options).map(|(found, _)| found)
+}
+
+/// As [`verify_file`]; also the open store, unless damage prevents that.
+pub(crate) fn open_checked(options: &StoreOptions) -> Result<(Verification, Option<Opened>), StoreError> {
+    let file = Arc::new(RealFile::open_to_read(&options.path)?);
+    let is_copy = is_copy_of_open_store(&*file);
+    let checked = open(Unchanged::over(file.clone())?, options)
+        .and_then(|opened| Ok((guard_pages(|| verify(&opened.shared))?, opened)));
+    let (mut found, opened) = match checked {
+        Ok((found, opened)) => (found, Some(opened)),
+        Err(error) if error.is_damage() => {
+            let mut found = Verification::default();
+            found.problem(format!(
+                "{error}. A gateway that starts on it copies what can be read to a new file"
+            ));
+            (found, None)
+        }
+        Err(error) => return Err(error),
+    };
+    if let Some(loss) = opened.as_ref().and_then(|opened| opened.new_loss.as_ref()) {
+        found.problem(format!("{loss} A gateway that starts on it keeps everything else. {}", loss.remedy()));
+    }
+    if file.is_noted_unreadable() {
+        found.problem("a part of the file could not be read when it was last in use".to_owned());
+    }
+    found.warnings.extend(is_copy.then(|| COPIED_IN_USE.to_owned()));
+    Ok((found, opened))
+}
+
+fn open(media: Arc<dyn Media>, options: &StoreOptions) -> Result<Opened, StoreError> {
+    let settings = Settings { disk_bytes_max: None, disk_reserve_bytes: 0, ..options.settings() };
+    let opened = recover::open(media, &settings, Arc::new(|| {}))?;
+    let shared = &opened.shared;
+    let mut files: Vec<(Box<str>, PathBuf)> =
+        options.backlogs.iter().map(|file| (file.name.clone(), file.place.path())).collect();
+    // The store would open those for writing that the configuration does not name.
+    for known in shared.backlogs.known() {
+        if !files.iter().any(|(name, path)| *name == known.name || *path == known.path) {
+            files.push((known.name.clone(), known.path.clone()));
+        }
+    }
+    let read_only =
+        |(name, path)| BacklogOptions { name, place: Arc::new(ReadOnly(path)), disk_bytes_max: None };
+    shared.backlogs.set_up(shared, &files.into_iter().map(read_only).collect::<Vec<_>>(), &settings);
+    shared.backlogs.look(shared);
+    Ok(opened)
+}
+
+/// The place of a backlog file that is only read.
+#[derive(Debug)]
+struct ReadOnly(PathBuf);
+
+impl Place for ReadOnly {
+    fn path(&self) -> PathBuf {
+        self.0.clone()
+    }
+
+    fn find(&self) -> Result<Option<Arc<dyn Media>>, StoreError> {
+        let open = |path: &Path| Unchanged::over(Arc::new(RealFile::open_to_read(path)?));
+        self.0.exists().then(|| open(&self.0)).transpose()
+    }
+
+    fn make(&self, _: Fill<'_>) -> Result<Arc<dyn Media>, StoreError> {
+        Err(StoreError::io("make a backlog file")(io::ErrorKind::ReadOnlyFilesystem.into()))
+    }
+
+    fn replace(&self, fill: Fill<'_>) -> Result<PathBuf, StoreError> {
+        self.make(fill).map(|_| self.path())
+    }
+
+    fn is_elsewhere(&self) -> bool {
+        true
+    }
+}
+
+/// A medium that reads a file and keeps all writes in memory.
+#[derive(Debug)]
+struct Unchanged {
+    file: Arc<dyn Media>,
+    overlay: Overlay,
+}
+
+impl Unchanged {
+    fn over(file: Arc<dyn Media>) -> Result<Arc<dyn Media>, StoreError> {
+        let overlay =
+            Overlay::new(file.clone(), 0, None).map_err(StoreError::io("read its file's length"))?;
+        Ok(Arc::new(Self { file, overlay }))
+    }
+}
+
+impl Media for Unchanged {
+    fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<()> {
+        self.overlay.read(offset, buf)
+    }
+
+    fn write_at(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        let end = offset + data.len() as u64;
+        if end > self.size()? {
+            self.set_len(end)?;
+        }
+        self.overlay.write(offset, data)
+    }
+
+    fn forget_cached(&self, len: u64) {
+        self.file.forget_cached(len);
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.overlay.set_len(len)
+    }
+
+    fn size(&self) -> io::Result<u64> {
+        self.overlay.len()
+    }
+
+    fn reserve(&self, _: u64, _: u64) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn release(&self, _: u64, _: u64) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn occupied(&self) -> io::Result<u64> {
+        self.file.occupied()
+    }
+
+    fn free_space(&self) -> io::Result<u64> {
+        // No disk fills up. Half, so that sums with it do not overflow.
+        Ok(u64::MAX / 2)
+    }
+
+    fn birth(&self) -> Option<u64> {
+        self.file.birth()
+    }
+
+    fn closed_in(&self) -> Option<u64> {
+        self.file.closed_in()
+    }
+}

@@ -1,0 +1,242 @@
+//! Makes a new file, or brings an existing one back to the last acknowledged commit.
+//!
+//! Order: superblock, redb's page 0 (restored from a copy if it was torn), redb's tables, replay of the ring from the
+//! checkpoint to its last sound record (see `salvage`), then the next epoch, synced: only from then on is the store served. The
+//! cost is the ring plus the queues' rows, whatever the backlog. After damage a checkpoint follows, which notes the loss.
+
+use std::sync::Arc;
+
+use tidegate_model::message::BadRecord;
+use tidegate_model::storage::{QueueId, Recovered, Row, SALVAGE_KEY, Salvage, Space as RowSpace};
+
+use super::checkpoint;
+use super::writer::{Cause, Writer};
+use crate::backlogs::{BacklogOptions, Backlogs};
+use crate::cold::create::{Settings, check_length, open_cold, read_afresh};
+use crate::cold::database::catch_panic::{guard_pages, guarded};
+use crate::cold::database::probe::restore_header;
+use crate::cold::{Cold, Loaded, damaged, upgrade};
+use crate::counters::{Counters, add};
+use crate::error::StoreError;
+use crate::hot::Hot;
+use crate::media::Media;
+use crate::media::layout::{BLOCK_BYTES, FORMAT_VERSION, FORMAT_WITH_BACKLOGS, Superblock};
+use crate::repair::live_copy::{COPIED_IN_USE, is_copy_of_open_store};
+use crate::repair::loss::{Damage, LOSS_KEY, Loss, LossRecord};
+use crate::repair::ring_gap::{decode_salvage, encode_salvage, salvage};
+use crate::repair::salvage;
+use crate::ring::record::{Item, decode_body};
+use crate::ring::{Point, Ring};
+use crate::state::{Notify, Shared};
+
+/// A store brought back.
+pub struct Opened {
+    /// For all threads.
+    pub shared: Arc<Shared>,
+    /// For the writer's thread.
+    pub writer: Writer,
+    /// For the broker.
+    pub recovered: Recovered,
+    /// What damage has cost that this opening has found.
+    pub new_loss: Option<Loss>,
+}
+
+impl Opened {
+    /// Looks for the backlog files, and rescues damaged ones.
+    ///
+    /// # Errors
+    /// As [`checkpoint`](Self::checkpoint).
+    pub fn take_up_backlogs(
+        &mut self,
+        files: &[BacklogOptions],
+        settings: &Settings,
+    ) -> Result<(), StoreError> {
+        self.shared.backlogs.set_up(&self.shared, files, settings);
+        let loss = self.shared.backlogs.begin(&self.shared, &mut self.recovered);
+        loss.map_or(Ok(()), |loss| self.note_loss(loss))
+    }
+
+    /// Moves everything in the ring to the cold tier. On a full disk it stays where it is.
+    ///
+    /// # Errors
+    /// Any failure but a full disk.
+    pub fn checkpoint(&mut self) -> Result<(), StoreError> {
+        let Some(snapshot) = self.writer.start_checkpoint(Cause::Close) else { return Ok(()) };
+        let outcome = guard_pages(|| checkpoint::run(&self.shared, snapshot))
+            .inspect_err(|_| self.shared.cold.region().stop())?;
+        self.writer.end_checkpoint(outcome);
+        Ok(())
+    }
+
+    /// Makes a loss durable, together with the state that it has left.
+    fn note_loss(&mut self, loss: Loss) -> Result<(), StoreError> {
+        self.shared.loss.add(&self.shared, loss.clone());
+        self.new_loss.get_or_insert_default().add(loss);
+        self.checkpoint()
+    }
+}
+
+/// Opens the store on a medium that holds one. The caller has locked the file.
+///
+/// # Errors
+/// [`StoreError::Damaged`] or [`StoreError::Database`] when the content cannot be used, others when the system failed.
+pub fn open(media: Arc<dyn Media>, settings: &Settings, notify: Notify) -> Result<Opened, StoreError> {
+    let is_copy = is_copy_of_open_store(&*media);
+    if is_copy {
+        tracing::warn!("{COPIED_IN_USE}");
+    }
+    media.note_closed(None);
+    open_with(media, settings, notify, Found::InPlace(if is_copy { Damage::Copy } else { Damage::Ring }))
+}
+
+/// As [`open`], for what was copied from a damaged store: messages that are counted and not there count as settled.
+/// They are added to `loss`.
+///
+/// # Errors
+/// As [`open`].
+pub fn open_rescued(
+    media: Arc<dyn Media>,
+    settings: &Settings,
+    notify: Notify,
+    loss: Loss,
+) -> Result<Opened, StoreError> {
+    open_with(media, settings, notify, Found::Rescued(loss))
+}
+
+/// What is known of a file before it is opened.
+enum Found {
+    /// Nothing is wrong so far. A gap in its ring would be this damage.
+    InPlace(Damage),
+    /// It has what could be read of a damaged one.
+    Rescued(Loss),
+}
+
+fn open_with(
+    media: Arc<dyn Media>,
+    settings: &Settings,
+    notify: Notify,
+    found: Found,
+) -> Result<Opened, StoreError> {
+    check_length(&*media, media.size().map_err(StoreError::io("read its file's length"))?)?;
+    let superblock = read_afresh(&*media)?;
+    let counters = Arc::new(Counters::default());
+    restore_header(&media, superblock.cold_at())?;
+    let cold = open_cold(&media, &superblock, settings, &counters)?;
+    upgrade::run(&cold, superblock.version)?;
+    let (cold, Loaded { meta, queues, rows, known }) = load(cold)?;
+    let has_others = queues.iter().any(|(_, queue)| !queue.parts.is_empty());
+    let mut hot = Hot::with_runs_max(settings.runs_max);
+    (hot.next_queue, hot.newest_wall) = (meta.next_queue, meta.newest_wall);
+    queues.into_iter().for_each(|(id, queue)| hot.take_up(id, queue));
+    hot.count();
+    rows.iter().for_each(|(space, key, value)| hot.note_asked(*space, key, value));
+    let mut ring = Ring::new(media.clone(), &superblock, Point { lsn: meta.lsn, epoch: meta.epoch });
+    let records = replay(&mut ring, &mut hot)?;
+    let loss = account(&mut ring, &mut hot, (&cold, &rows), (found, QueueId(meta.next_queue)))?;
+    hot.forget_unasked();
+    let superblock = next_epoch(&media, superblock, has_others, &counters)?;
+    ring.set_epoch(superblock.epoch);
+    tracing::debug!(records, epoch = superblock.epoch, "the store's ring was replayed");
+    let (recovered, stored) = recovered(&hot, rows);
+    // The checkpoint that was to remove this gap has found no space.
+    let counted = stored.as_ref().map_or(0, |stored| stored.counted_through);
+    let loss = loss.filter(|loss| loss.set_aside.is_some() || counted == 0 || loss.counted_through > counted);
+    let mut shared = Shared::new(media, hot, cold, meta, counters, notify);
+    (shared.backlogs, shared.loss) = (Backlogs::new(superblock.salt, known), LossRecord::new(stored));
+    let shared = Arc::new(shared);
+    let writer = Writer::new(shared.clone(), ring);
+    let mut opened = Opened { shared, writer, recovered, new_loss: None };
+    loss.map_or(Ok(()), |loss| opened.note_loss(loss)).map(|()| opened)
+}
+
+/// Goes on behind damage in the ring, and settles what a rescued file lacks. Returns what is lost, and leaves the row
+/// that tells the broker. `first_new` is the lowest queue that the checkpoint does not know.
+fn account(
+    ring: &mut Ring,
+    hot: &mut Hot,
+    (cold, rows): (&Cold, &[Row]),
+    (found, first_new): (Found, QueueId),
+) -> Result<Option<Loss>, StoreError> {
+    let salvaged = salvage(ring, hot, rows, first_new)?;
+    let is_rescued = matches!(found, Found::Rescued(_));
+    let mut loss = match found {
+        Found::InPlace(_) if salvaged.is_none() => return Ok(None),
+        Found::InPlace(damage) => Loss::of(damage, 0),
+        Found::Rescued(loss) => loss,
+    };
+    let mut told = Salvage { first_new, ..Salvage::default() };
+    if let Some(salvaged) = salvaged {
+        (loss.messages, loss.counted_through, told) = (salvaged.messages, salvaged.through, salvaged.salvage);
+    }
+    if is_rescued {
+        loss.messages += salvage::settle_missing(cold, hot)?;
+    }
+    hot.rows.insert((RowSpace::Broker, SALVAGE_KEY.into()), Some(encode_salvage(&told)));
+    Ok(Some(loss))
+}
+
+/// What the broker is told, and the loss of earlier runs. The store's own rows are not among the broker's.
+fn recovered(hot: &Hot, stored: Vec<Row>) -> (Recovered, Option<Loss>) {
+    let mut rows = hot.recovered_rows(stored);
+    let mut take = |key: &[u8]| {
+        let at = rows.binary_search_by(|row| (row.0, &*row.1).cmp(&(RowSpace::Broker, key))).ok()?;
+        Some(rows.remove(at).2)
+    };
+    let loss = take(LOSS_KEY).and_then(|raw| Loss::decode(&raw));
+    let salvage = take(SALVAGE_KEY).and_then(|raw| decode_salvage(&raw, hot));
+    let (queues, next_queue) = (hot.recovered_queues(), QueueId(hot.next_queue.max(1)));
+    (Recovered { queues, rows, next_queue, newest_wall: hot.newest_wall, set_aside: None, salvage }, loss)
+}
+
+/// Reads what is in memory while the store is open. A page that holds something else is no end of the process: what lies beside it can be copied.
+fn load(cold: Cold) -> Result<(Cold, Loaded), StoreError> {
+    let loaded = guarded(|| cold.load()).unwrap_or_else(|| Err(damaged("the queues' rows")));
+    match loaded {
+        Ok(loaded) => Ok((cold, loaded)),
+        Err(error) => {
+            if error.is_damage() {
+                cold.region().stop();
+            }
+            Err(error)
+        }
+    }
+}
+
+fn replay(ring: &mut Ring, hot: &mut Hot) -> Result<u64, StoreError> {
+    ring.replay(|lsn, body| {
+        decode_body(&body, |item| {
+            match item {
+                Item::Op(op) => hot.apply(op, lsn, true)?,
+                Item::Skip => {}
+                Item::Wall(wall) => hot.newest_wall = hot.newest_wall.max(wall),
+            }
+            Ok::<(), StoreError>(())
+        })
+    })
+}
+
+impl From<BadRecord> for StoreError {
+    fn from(bad: BadRecord) -> Self {
+        Self::Damaged(bad.to_string())
+    }
+}
+
+/// Begins a new epoch, in the current format: an upgrade is complete with it. The sync makes what was replayed durable too: it may have been in the page cache only.
+fn next_epoch(
+    media: &Arc<dyn Media>,
+    superblock: Superblock,
+    has_others: bool,
+    counters: &Counters,
+) -> Result<Superblock, StoreError> {
+    let version = if has_others { FORMAT_WITH_BACKLOGS } else { FORMAT_VERSION };
+    let mut next = Superblock { version, epoch: superblock.epoch + 1, ..superblock };
+    // An older program refuses a file if one of the two superblocks has a newer format.
+    for _ in 0..if superblock.version > version { 2 } else { 1 } {
+        next.sequence += 1;
+        next.write(&**media).map_err(StoreError::io("write its superblock"))?;
+        media.sync_data().map_err(StoreError::io("write its superblock"))?;
+        add(&counters.header_bytes, BLOCK_BYTES);
+        add(&counters.header_syncs, 1);
+    }
+    Ok(next)
+}

@@ -1,0 +1,245 @@
+//! Puts a backup in the place of a store.
+//!
+//! Order: lock what is there, check the backup, write all new files under other names, and only then give them their
+//! names. What they replace is kept as `<name>.replaced-<n>`, with one `n` for all. A restore that was interrupted is
+//! run again; until then no file of one store is used with the other.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use tidegate_files::mounts::MissingDisk;
+
+use super::backup::{Passwords, Source};
+use super::read_only::open_checked;
+use super::recover::Opened;
+use super::{StoreOptions, create_media};
+use crate::backlogs::{BacklogOptions, Backlogs, fill_empty};
+use crate::cold::backlog_ids::Known;
+use crate::cold::copy::copy_apart;
+use crate::cold::create::Settings;
+use crate::error::StoreError;
+use crate::media::layout::Superblock;
+use crate::media::set_aside::{free_suffix, keep_as};
+use crate::media::{Media, RealFile, UNFINISHED_SUFFIX, sync_folder_of, with_suffix};
+
+/// What a restore has done.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Restored {
+    /// Queues of the new store.
+    pub queues: u64,
+    /// Messages in them.
+    pub messages: u64,
+    /// The file that holds these messages.
+    pub messages_in: PathBuf,
+    /// The backup had passwords of the web UI.
+    pub passwords: bool,
+    /// Where the files are that were replaced.
+    pub kept: Vec<PathBuf>,
+    /// For the operator.
+    pub warnings: Vec<String>,
+}
+
+/// Checks the backup `from` and makes it the store of `options`. `passwords` is the file of the web UI.
+///
+/// # Errors
+/// While a gateway has the store, when the backup is damaged, or when the system refuses. Nothing is replaced
+/// before all new files are complete.
+pub fn restore(from: &Path, options: &StoreOptions, passwords: &Path) -> Result<Restored, StoreError> {
+    let backlogs: Vec<PathBuf> = options.backlogs.iter().map(|file| file.place.path()).collect();
+    let all = || [&*options.path, passwords].into_iter().chain(backlogs.iter().map(PathBuf::as_path));
+    let _old_store = lock(&options.path)?;
+    all().try_for_each(|path| can_replace(path, from))?;
+    let (mut backup, warnings) = check(from, options)?;
+    let mut restored = Restored { warnings, ..Restored::default() };
+    let mut new = NewFiles::default();
+    let replaces_passwords = write(&mut backup, options, passwords, (&mut new, &mut restored))?;
+    drop(backup);
+    let _old_backlogs = backlogs.iter().map(|path| lock(path)).collect::<Result<Vec<_>, _>>()?;
+    let suffix = free_suffix("replaced", &all().collect::<Vec<_>>())?;
+    for path in all().filter(|path| *path != passwords || replaces_passwords) {
+        restored.kept.extend(new.put_in_place(path, &suffix)?);
+    }
+    let beside = options.backlogs.iter().filter(|file| !file.place.is_elsewhere());
+    restored.warnings.extend(beside.map(BacklogOptions::same_disk_warning));
+    Ok(restored)
+}
+
+/// `None`: there is no such file.
+fn lock(path: &Path) -> Result<Option<RealFile>, StoreError> {
+    match path.exists().then(|| RealFile::open(path)).transpose() {
+        Err(StoreError::InUse { .. }) => Err(StoreError::Options(format!(
+            "a gateway runs on {}: stop it first (sudo systemctl stop tidegate)",
+            path.display()
+        ))),
+        other => other,
+    }
+}
+
+fn can_replace(path: &Path, from: &Path) -> Result<(), StoreError> {
+    let (shown, identity) =
+        (path.display(), |path: &Path| path.metadata().ok().map(|of| (of.dev(), of.ino())));
+    if identity(path).is_some() && identity(path) == identity(from) {
+        return Err(StoreError::Options(format!("{shown} is the gateway's own file: name a backup")));
+    }
+    match path.parent().and_then(MissingDisk::of) {
+        Some(disk) => Err(StoreError::Options(format!(
+            "the disk for {} is not mounted, and {shown} is to lie on it: mount it first",
+            disk.point.display()
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Opens a backup in which nothing is wrong. Also returns warnings.
+fn check(from: &Path, options: &StoreOptions) -> Result<(Opened, Vec<String>), StoreError> {
+    let of_backup = StoreOptions { path: from.to_owned(), backlogs: Vec::new(), ..options.clone() };
+    match open_checked(&of_backup)? {
+        (found, Some(opened)) if found.problem_count == 0 => Ok((opened, found.warnings)),
+        (found, _) => {
+            let said: Vec<&str> = found.warnings.iter().chain(found.problems.first()).map(|s| &**s).collect();
+            Err(StoreError::Options(format!(
+                "it is no complete backup, and nothing was replaced: {}",
+                said.join("; ")
+            )))
+        }
+    }
+}
+
+/// Writes the new files. Returns whether the backup decides about the passwords.
+fn write(
+    backup: &mut Opened,
+    options: &StoreOptions,
+    passwords: &Path,
+    (new, restored): (&mut NewFiles, &mut Restored),
+) -> Result<bool, StoreError> {
+    // A store that was not closed has messages in its ring.
+    backup.checkpoint()?;
+    let (shared, settings) = (&*backup.shared, options.settings());
+    let files = shared.backlogs.files();
+    let source = Source::begin(shared, &files, shared.folding())?;
+    restored.queues = backup.recovered.queues.len() as u64;
+    restored.messages = backup.recovered.queues.iter().map(|queue| queue.messages).sum();
+    let stored = shared.meta().stored_bytes + files.iter().map(|file| file.meta().stored_bytes).sum::<u64>();
+    let own = new.create(&options.path)?;
+    let room = |path: &Path, most: Option<u64>| has_room(path, most, stored, &settings);
+    let fits = room(&options.path, options.disk_bytes_max);
+    let second = options.backlogs.iter().find(|file| !fits && room(&file.place.path(), file.disk_bytes_max));
+    restored.messages_in = second.map_or(options.path.clone(), |file| file.place.path());
+    let written = match second {
+        Some(file) => write_apart(&source, &own, (file, &new.create(&file.place.path())?), &settings),
+        None => source.write(&own, &settings, &Passwords::Unknown),
+    };
+    written
+        .map_err(|error| if error.is_no_space() { no_room(&restored.messages_in, stored) } else { error })?;
+    if !fits && second.is_none() {
+        let warning = "the messages fill the store: publishers may be refused until some are delivered";
+        restored.warnings.push(warning.to_owned());
+    }
+    let found = source.passwords()?;
+    if let Passwords::File(content) = &found {
+        let file = new.create(passwords)?;
+        let written = file.write_at(0, content).and_then(|()| file.sync_data());
+        written.map_err(StoreError::io("write the passwords"))?;
+        restored.passwords = true;
+    }
+    Ok(found != Passwords::Unknown)
+}
+
+/// A file at `path` can hold messages of `stored` bytes, and take new ones.
+fn has_room(path: &Path, bytes_max: Option<u64>, stored: u64, settings: &Settings) -> bool {
+    let need = stored + stored / 2 + 2 * settings.ring_bytes + settings.queue_bytes_max;
+    let disk = path.parent().and_then(|folder| rustix::fs::statvfs(folder).ok());
+    let free = disk.map_or(0, |disk| disk.f_bavail.saturating_mul(disk.f_frsize));
+    need <= free.saturating_sub(settings.disk_reserve_bytes).min(bytes_max.unwrap_or(u64::MAX))
+}
+
+fn no_room(path: &Path, stored: u64) -> StoreError {
+    StoreError::Options(format!(
+        "the disk of {} is full, and nothing was replaced: make room for {} MiB and a ring. The files that a \
+         restore replaces are kept, so move them to another disk first",
+        path.display(),
+        ((stored + stored / 2) >> 20) + 1
+    ))
+}
+
+/// Writes queues and rows to the store's own file, and all messages to a backlog file.
+fn write_apart(
+    source: &Source<'_>,
+    own: &Arc<dyn Media>,
+    (backlog, second): (&BacklogOptions, &Arc<dyn Media>),
+    settings: &Settings,
+) -> Result<(), StoreError> {
+    crate::cold::create::create(own, settings)?;
+    Backlogs::default().mark_format(&**own)?;
+    let of_second = Settings { disk_bytes_max: backlog.disk_bytes_max, ..*settings };
+    fill_empty(second, &of_second, settings.salt)?;
+    let known = Known {
+        number: 1,
+        name: backlog.name.clone(),
+        path: backlog.place.path(),
+        salt: Superblock::read(&**second)?.salt,
+        serial: 0,
+        is_elsewhere: backlog.place.is_elsewhere(),
+    };
+    let targets = [
+        crate::cold::create::open_for_copy(own, settings)?,
+        crate::cold::create::open_for_copy(second, &of_second)?,
+    ];
+    copy_apart(&source.own, &source.others, (&*targets[0].access()?, &*targets[1].access()?), &known)?;
+    targets.iter().try_for_each(|target| target.close())?;
+    [own, second].iter().try_for_each(|media| media.sync_data()).map_err(StoreError::io("sync the copy"))
+}
+
+/// Files that do not have their names yet. They are removed if they never get them.
+#[derive(Default)]
+struct NewFiles(Vec<(PathBuf, Arc<RealFile>)>);
+
+impl NewFiles {
+    /// An empty file that the gateway's user can open, though root restores.
+    fn create(&mut self, path: &Path) -> Result<Arc<dyn Media>, StoreError> {
+        let file = create_media(path)?;
+        self.0.push((path.to_owned(), file.clone()));
+        let (unfinished, failed) = (with_suffix(path, UNFINISHED_SUFFIX), "give a new file to its user");
+        let old = path.metadata().ok();
+        let mode = old.as_ref().map_or(0o600, |old| old.mode() & 0o777);
+        // FAT knows neither modes nor owners.
+        let _ = fs::set_permissions(&unfinished, Permissions::from_mode(mode));
+        let like = old.or_else(|| path.parent()?.metadata().ok());
+        let made = unfinished.metadata().map_err(StoreError::io(failed))?;
+        if let Some(like) =
+            like.filter(|like| like.uid() != made.uid() && rustix::process::geteuid().is_root())
+        {
+            std::os::unix::fs::chown(&unfinished, Some(like.uid()), Some(like.gid()))
+                .map_err(StoreError::io(failed))?;
+        }
+        Ok(file)
+    }
+
+    /// The new file, or none, takes the place of what is at `path`. Returns where that is kept.
+    fn put_in_place(&mut self, path: &Path, suffix: &str) -> Result<Option<PathBuf>, StoreError> {
+        let failed = "replace its file";
+        let kept = path.exists().then(|| with_suffix(path, suffix));
+        match (self.0.iter().find(|(name, _)| name == path), &kept) {
+            (Some((_, file)), _) => {
+                kept.iter().try_for_each(|kept| keep_as(path, kept))?;
+                file.rename(path, kept.is_some()).map_err(StoreError::io(failed))?;
+            }
+            (None, Some(kept)) => {
+                fs::rename(path, kept).and_then(|()| sync_folder_of(path)).map_err(StoreError::io(failed))?;
+            }
+            (None, None) => {}
+        }
+        RealFile::forget_unreadable(path);
+        Ok(kept)
+    }
+}
+
+impl Drop for NewFiles {
+    fn drop(&mut self) {
+        for (path, _) in &self.0 {
+            let _has_its_name = fs::remove_file(with_suffix(path, UNFINISHED_SUFFIX));
+        }
+    }
+}

@@ -1,0 +1,213 @@
+//! The threads around the store's logic.
+//!
+//! `writer` takes whatever is queued, commits it, and answers; `checkpoint` runs one checkpoint at a time and looks after disk
+//! space in between; `loader` reads pages. They decide nothing that the modules they call could decide.
+
+use std::collections::VecDeque;
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use tidegate_model::storage::{Page, PageRequest, StoreEvent};
+
+use super::checkpoint::{self, Outcome};
+use super::inbox::{Ending, Gate, Waiting, Wish};
+use super::load_queue::LoadReceiver;
+use super::loader;
+use super::worker::{DISK_CHECK_EVERY, Job, Worker};
+use super::writer::Cause;
+use crate::backlogs::ColdReader;
+use crate::cold::database::catch_panic::guard_pages;
+use crate::counters::add;
+use crate::error::StoreError;
+use crate::state::Shared;
+
+/// How often the file's size is compared with its content.
+const SPACE_CHECK_EVERY: Duration = Duration::from_secs(30);
+
+/// How long a page waits for a database that refuses everything: after a checkpoint that found no space it is opened again at once.
+const REOPEN_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// How often it is tried meanwhile.
+const REOPEN_LOOK_EVERY: Duration = Duration::from_millis(5);
+
+/// How long closing waits for a full disk.
+const CLOSE_WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// The writer's thread.
+pub struct WriterThread {
+    /// What it works with, unless the driver has borrowed it; `None` once the thread has ended.
+    pub worker: Arc<Mutex<Option<Worker>>>,
+    /// For all threads.
+    pub shared: Arc<Shared>,
+    /// Where work comes from.
+    pub gate: Arc<Gate>,
+}
+
+impl WriterThread {
+    /// Runs until the store is closed, abandoned or has failed.
+    pub fn run(&self) {
+        if let Err(error) = self.serve() {
+            self.shared.fail(&error.to_string());
+        }
+        // The other threads end when nobody can send them anything any more.
+        *self.worker() = None;
+        // What waits will never be done; the memory is free.
+        self.shared.counters.pending_bytes.store(0, Ordering::Relaxed);
+    }
+
+    /// A panic while somebody held it has failed the store already.
+    fn worker(&self) -> MutexGuard<'_, Option<Worker>> {
+        self.worker.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn serve(&self) -> Result<(), StoreError> {
+        let mut closing_since = None;
+        loop {
+            let Some(wish) = self.worker().as_ref().map(Worker::wish) else { return Ok(()) };
+            self.gate.wait(wish);
+            let timed_out = Instant::now() >= wish.until;
+            let mut guard = self.worker();
+            let Some(worker) = guard.as_mut() else { return Ok(()) };
+            let taken = self.gate.take(&mut worker.queue);
+            if taken.ending == Ending::Abandon || self.shared.has_failed() {
+                return Ok(());
+            }
+            let is_done = matches!(taken.outcome, Some(Outcome::Done { .. }));
+            match taken.outcome {
+                Some(outcome) => worker.writer.end_checkpoint(outcome),
+                None if worker.is_blocked() && timed_out => worker.writer.retry_after_full(),
+                None => {}
+            }
+            worker.catch_up();
+            worker.turn(taken.ending == Ending::Close)?;
+            if taken.wanted {
+                worker.checkpoint(Cause::Close);
+            }
+            if is_done && self.shared.gauge.is_tight() {
+                // What was settled meanwhile is room that somebody may be waiting for.
+                worker.checkpoint(Cause::Threshold);
+            }
+            if (timed_out && worker.is_idle()) || self.shared.found.is_full() {
+                worker.checkpoint(Cause::Idle);
+            }
+            if taken.ending == Ending::Close {
+                if !worker.is_blocked() && worker.queue.is_empty() {
+                    return self.last_checkpoint(worker);
+                }
+                let since = *closing_since.get_or_insert_with(Instant::now);
+                if since.elapsed() > CLOSE_WAIT_MAX {
+                    return Err(StoreError::Options("closing found no room for the last batches".to_owned()));
+                }
+            }
+        }
+    }
+
+    fn last_checkpoint(&self, worker: &mut Worker) -> Result<(), StoreError> {
+        self.wait_for_checkpoint(worker);
+        worker.checkpoint(Cause::Close);
+        self.wait_for_checkpoint(worker);
+        Ok(())
+    }
+
+    fn wait_for_checkpoint(&self, worker: &mut Worker) {
+        let until = Instant::now() + CLOSE_WAIT_MAX;
+        while worker.writer.checkpoint_under_way() && Instant::now() < until && !self.shared.has_failed() {
+            let soon = Instant::now() + Duration::from_millis(200);
+            self.gate.wait(Wish { waiting: Waiting::No, until: soon.min(until), may_end: false });
+            if let Some(outcome) = self.gate.take(&mut VecDeque::new()).outcome {
+                worker.writer.end_checkpoint(outcome);
+            }
+        }
+    }
+}
+
+/// The checkpoint's thread: ends when the writer's is gone.
+pub fn run_checkpoints(shared: &Shared, gate: &Gate, jobs: &Receiver<Job>) {
+    let (mut looked_at_space, mut looked_at_files) = (Instant::now(), Instant::now());
+    let region = shared.cold.region();
+    loop {
+        // A compaction may take minutes, and the disk is to be looked at meanwhile.
+        if looked_at_files.elapsed() >= DISK_CHECK_EVERY
+            && let Some(_alone) = shared.try_folding()
+        {
+            looked_at_files = Instant::now();
+            shared.backlogs.look(shared);
+        }
+        let result = match jobs.recv_timeout(DISK_CHECK_EVERY) {
+            Ok(job) => {
+                let _alone = shared.folding();
+                region.trickle.store(!job.hurry, Ordering::Relaxed);
+                guard_pages(|| checkpoint::run(shared, job.snapshot)).map(|outcome| gate.put_outcome(outcome))
+            }
+            Err(RecvTimeoutError::Timeout) => {
+                shared.scratch.tidy();
+                if let Some(_alone) = shared.try_folding() {
+                    shared.make_room(0);
+                }
+                shared.check_capacity();
+                if looked_at_space.elapsed() < SPACE_CHECK_EVERY {
+                    continue;
+                }
+                looked_at_space = Instant::now();
+                let _alone = shared.folding();
+                region.trickle.store(true, Ordering::Relaxed);
+                guard_pages(|| checkpoint::give_space_back(shared)).map(|_| ())
+            }
+            Err(RecvTimeoutError::Disconnected) => break,
+        };
+        region.trickle.store(false, Ordering::Relaxed);
+        if let Err(error) = result {
+            shared.fail_reading(&error);
+            gate.wake();
+            break;
+        }
+    }
+}
+
+/// Reads a page, if need be after the database was opened again.
+///
+/// # Errors
+/// When the database cannot be read.
+pub fn read_page(
+    shared: &Shared,
+    reader: &mut ColdReader,
+    request: &PageRequest,
+) -> Result<Page, StoreError> {
+    let until = Instant::now() + REOPEN_WAIT_MAX;
+    loop {
+        match loader::serve(shared, reader, request) {
+            Err(StoreError::Interrupted { .. }) if !shared.has_failed() && Instant::now() < until => {
+                std::thread::sleep(REOPEN_LOOK_EVERY);
+            }
+            other => return other,
+        }
+    }
+}
+
+/// Hands a page to the driver. `returns`: how often files had come back before it was read. If one has come back since, the driver may have
+/// heard of that too early: a queue that waits from this page on would wait for ever.
+pub fn hand_over(shared: &Shared, page: Page, returns: u64) {
+    let is_away = page.is_away;
+    shared.outbox.push(StoreEvent::Page(page));
+    if is_away && shared.backlogs.returns() != returns {
+        shared.outbox.push(StoreEvent::Back);
+    }
+}
+
+/// The loader's thread: ends when the writer's is gone.
+pub fn run_loader(shared: &Shared, loads: &LoadReceiver) {
+    let mut reader = ColdReader::default();
+    while let Some(request) = loads.recv() {
+        let returns = shared.backlogs.returns();
+        match guard_pages(|| read_page(shared, &mut reader, &request)) {
+            Ok(page) => hand_over(shared, page, returns),
+            Err(error) => {
+                add(&shared.counters.segments_damaged, 1);
+                shared.fail_reading(&error);
+                break;
+            }
+        }
+    }
+}

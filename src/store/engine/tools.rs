@@ -1,0 +1,283 @@
+//! What an operator may ask of an open store: figures, a full check, a backup, space back. Everything here blocks and belongs
+//! on a thread where that costs nobody anything; the store goes on meanwhile.
+
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::{Duration, Instant};
+
+use rustix::fs::{Access, access};
+use rustix::io::Errno;
+use rustix::process::geteuid;
+use tidegate_files::mounts::MissingDisk;
+use tidegate_files::rights::user_name;
+
+use super::backup::{Passwords, Source};
+use super::compact::{renew, renew_backlog};
+use super::create_media;
+use super::inbox::Gate;
+use super::worker::Worker;
+use crate::backlogs::{BacklogFile, BacklogStatus};
+use crate::cold::create::Settings;
+use crate::cold::database::catch_panic::guard_pages;
+use crate::error::StoreError;
+use crate::media::{Media, RealFile, UNFINISHED_SUFFIX, with_suffix};
+use crate::repair::loss::{self, Loss};
+use crate::repair::verify::{Verification, verify};
+use crate::state::Shared;
+
+/// How long a backup waits for the checkpoint that it begins with.
+const CHECKPOINT_WAIT_MAX: Duration = Duration::from_secs(300);
+
+/// How often it looks whether that is done.
+const CHECKPOINT_LOOK_EVERY: Duration = Duration::from_millis(20);
+
+/// A handle for an operator's requests. Cheap to clone.
+#[derive(Clone)]
+pub struct StoreTools {
+    shared: Arc<Shared>,
+    gate: Arc<Gate>,
+    worker: Arc<Mutex<Option<Worker>>>,
+    settings: Settings,
+}
+
+impl std::fmt::Debug for StoreTools {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("StoreTools")
+    }
+}
+
+impl StoreTools {
+    pub(crate) fn new(
+        shared: Arc<Shared>,
+        gate: Arc<Gate>,
+        worker: Arc<Mutex<Option<Worker>>>,
+        settings: Settings,
+    ) -> Self {
+        Self { shared, gate, worker, settings }
+    }
+
+    /// All counters and gauges.
+    #[must_use]
+    pub fn stats(&self) -> Vec<(&'static str, u64)> {
+        self.shared.check_capacity();
+        self.shared.counters.all()
+    }
+
+    /// Scans everything in the cold tier and compares it with what is counted.
+    ///
+    /// # Errors
+    /// When the database cannot be read.
+    pub fn verify(&self) -> Result<Verification, StoreError> {
+        guard_pages(|| verify(&self.shared))
+    }
+
+    /// Gives free space inside the file back to the disk: the store is written anew beside the old file. Where the disk has no room for
+    /// that, pages are moved inside the file: then page loads wait, and a process that is killed meanwhile reads everything at its next
+    /// start. Returns the file's size before and after.
+    ///
+    /// # Errors
+    /// As redb says.
+    pub fn compact(&self) -> Result<(u64, u64), StoreError> {
+        let files = self.shared.backlogs.files();
+        let size = || {
+            let all = files.iter().map(|file| &file.media).chain([&self.shared.media]);
+            let sizes = all.map(|media| media.size().map_err(StoreError::io("read its file's length")));
+            sizes.sum::<Result<u64, StoreError>>()
+        };
+        let before = size()?;
+        for file in &files {
+            if !renew_backlog(&self.shared, file, &self.settings)? {
+                let _no_checkpoint = self.shared.folding();
+                file.cold.compact()?;
+            }
+        }
+        if renew(&self.shared, &self.worker, &self.settings)? {
+            return Ok((before, size()?));
+        }
+        tracing::warn!(
+            "the disk has no room for a copy of the store, so pages are moved inside its file: do not stop the broker meanwhile, or its next start takes long"
+        );
+        let _no_checkpoint = self.shared.folding();
+        if let Err(error) = self.shared.cold.compact() {
+            // redb may refuse everything now.
+            self.shared.cold.reopen(|| self.shared.wait_for_space())?;
+            return Err(error);
+        }
+        self.shared.check_capacity();
+        Ok((before, size()?))
+    }
+
+    /// Writes a store with everything that was acknowledged before this call to `to`, which must not exist; it appears under
+    /// that name when it is complete and durable. It begins with a checkpoint; then one read transaction is copied, so the
+    /// backup is the state of one moment. Returns its size.
+    ///
+    /// # Errors
+    /// When `to` exists, the system refuses, or the checkpoint does not come (the disk is full).
+    pub fn backup(&self, to: &Path) -> Result<u64, StoreError> {
+        self.backup_with(to, &Passwords::Unknown)
+    }
+
+    /// As [`backup`](Self::backup), with the passwords that were set in the web UI.
+    ///
+    /// # Errors
+    /// As [`backup`](Self::backup).
+    pub fn backup_with(&self, to: &Path, passwords: &Passwords) -> Result<u64, StoreError> {
+        can_be_made(to).map_err(StoreError::Options)?;
+        let alone = self.whole_checkpoint()?;
+        let files = self.shared.backlogs.files();
+        if let Some(away) =
+            self.shared.backlogs.status(&self.shared).iter().find(|b| b.away.is_some() && b.queues > 0)
+        {
+            return Err(StoreError::Options(format!(
+                "the backup would lack the messages in {}, which is not in use: bring that back first, or give them up with `tidegate store forget {}`",
+                away.path.display(),
+                away.name
+            )));
+        }
+        let source = Source::begin(&self.shared, &files, alone)?;
+        let file = create_media(to)?;
+        self.copy_to(to, &file, &source, passwords).map_err(|error| {
+            // Nobody can use a part of a backup, and it would keep the disk full.
+            let _ = std::fs::remove_file(with_suffix(to, UNFINISHED_SUFFIX));
+            if error.is_no_space() { self.no_room_for_backup(to, &files) } else { error }
+        })
+    }
+
+    /// Copies one moment of the store and of the files beside it to a new file, which then gets its name.
+    fn copy_to(
+        &self,
+        to: &Path,
+        file: &Arc<RealFile>,
+        source: &Source<'_>,
+        passwords: &Passwords,
+    ) -> Result<u64, StoreError> {
+        if matches!(passwords, Passwords::File(_)) {
+            // Not for everybody's eyes. FAT knows no modes.
+            let unfinished = with_suffix(to, UNFINISHED_SUFFIX);
+            let mode = unfinished.metadata().map_or(0o600, |file| file.permissions().mode() & 0o770);
+            let _ = std::fs::set_permissions(unfinished, Permissions::from_mode(mode));
+        }
+        let media: Arc<dyn Media> = file.clone();
+        source.write(&media, &self.settings, passwords)?;
+        file.rename(to, false).map_err(StoreError::io("give the backup its name"))?;
+        media.size().map_err(StoreError::io("read the backup's length"))
+    }
+
+    fn no_room_for_backup(&self, to: &Path, files: &[Arc<BacklogFile>]) -> StoreError {
+        let all = files.iter().map(|file| &file.media).chain([&self.shared.media]);
+        let need: u64 = all.map(|media| media.occupied().unwrap_or(0)).sum();
+        StoreError::Options(format!(
+            "the disk of {} is full: a backup takes up to {} MiB, and nothing of this one is left; make room, or name a file on another disk",
+            to.display(),
+            (need >> 20) + 1
+        ))
+    }
+
+    /// What damage has cost, until an operator acknowledges it.
+    #[must_use]
+    pub fn loss(&self) -> Option<Loss> {
+        self.shared.loss.current()
+    }
+
+    /// An operator has seen the loss: it is reported no more. Returns it.
+    ///
+    /// # Errors
+    /// When that cannot be made durable; the next start reports it again.
+    pub fn acknowledge_loss(&self) -> Result<Option<Loss>, StoreError> {
+        let loss = self.shared.loss.take(&self.shared);
+        self.checkpoint_until(|| Ok(!loss::is_stored(&self.shared)?)).map(|_| loss)
+    }
+
+    /// How other files are that queues have messages in.
+    #[must_use]
+    pub fn backlogs(&self) -> Vec<BacklogStatus> {
+        self.shared.backlogs.status(&self.shared)
+    }
+
+    /// Gives up what the file for backlogs called `name` holds, which does not come back; returns how many messages that are. For a store
+    /// without a broker.
+    ///
+    /// # Errors
+    /// When the file is there, or unknown.
+    pub fn forget(&self, name: &str) -> Result<u64, StoreError> {
+        self.shared.backlogs.forget(&self.shared, name)
+    }
+
+    /// Removes a pack and a segment behind everybody's back.
+    #[cfg(test)]
+    pub(crate) fn lose_something(&self) -> Result<(), StoreError> {
+        use crate::cold::{SEGMENT, SHARE, redb_error};
+        let tx = self.shared.cold.access()?.begin_write().map_err(redb_error("begin"))?;
+        {
+            let mut share = tx.open_table(SHARE).map_err(redb_error("open a table"))?;
+            share.pop_first().map_err(redb_error("remove"))?;
+            let mut segment = tx.open_table(SEGMENT).map_err(redb_error("open a table"))?;
+            segment.pop_last().map_err(redb_error("remove"))?;
+        }
+        tx.commit().map_err(redb_error("commit"))
+    }
+
+    /// Waits for a checkpoint that has everything that is in the ring now, and is the state of one moment. No other
+    /// one follows while the guard lives.
+    fn whole_checkpoint(&self) -> Result<MutexGuard<'_, ()>, StoreError> {
+        let shared = &self.shared;
+        let target = shared.head.load(Ordering::Acquire);
+        self.checkpoint_until(|| {
+            let lsn = shared.meta().lsn;
+            let is_whole =
+                shared.is_meta_whole.load(Ordering::Acquire) || lsn == shared.head.load(Ordering::Acquire);
+            let is_tidy = shared.backlogs.files().iter().all(|file| !file.is_untidy.load(Ordering::Acquire));
+            Ok(lsn >= target && is_whole && is_tidy)
+        })
+    }
+
+    /// Asks for checkpoints until `is_done` says so between two of them.
+    fn checkpoint_until(
+        &self,
+        is_done: impl Fn() -> Result<bool, StoreError>,
+    ) -> Result<MutexGuard<'_, ()>, StoreError> {
+        let until = Instant::now() + CHECKPOINT_WAIT_MAX;
+        loop {
+            let alone = self.shared.folding();
+            if is_done()? {
+                return Ok(alone);
+            }
+            drop(alone);
+            if self.shared.has_failed() || Instant::now() > until {
+                return Err(StoreError::Options(
+                    "the store has made no checkpoint: is its disk full?".into(),
+                ));
+            }
+            self.gate.want_checkpoint();
+            std::thread::sleep(CHECKPOINT_LOOK_EVERY);
+        }
+    }
+}
+
+/// Why there can be no new file `to`, and what to do. Its folder is made if it is missing, but not in the place of a disk that is not mounted.
+fn can_be_made(to: &Path) -> Result<(), String> {
+    let folder = to.parent().unwrap_or(to);
+    let shown = folder.display();
+    if let Some(disk) = MissingDisk::of(folder) {
+        let point = disk.point.display();
+        return Err(format!(
+            "the disk for {point} is not mounted, and {shown} is to lie on it: mount it, or name another file"
+        ));
+    }
+    let user = user_name(geteuid().as_raw());
+    match access(folder, Access::WRITE_OK | Access::EXEC_OK) {
+        Ok(()) if to.exists() => Err(format!("{} exists already: name another file", to.display())),
+        Ok(()) => Ok(()),
+        Err(Errno::NOENT) => {
+            tracing::warn!(folder = %shown, "the folder of a backup is not there and is made");
+            Ok(())
+        }
+        Err(error) => Err(format!(
+            "user {user} may not write into {shown}: {}; name a file beside the store, and move it from there",
+            std::io::Error::from(error)
+        )),
+    }
+}

@@ -1,0 +1,222 @@
+//! Where the messages of one scratch queue are in the scratch file.
+//!
+//! What is written for a queue is one endless run of bytes, cut into extents that lie anywhere in the file. An extent goes when everything
+//! that begins in it, and in those before it, is settled. Bound: 16 bytes of memory for each [`EXTENT_BYTES`] that wait.
+
+use std::collections::VecDeque;
+
+use tidegate_model::storage::Seq;
+
+/// The file is given out in parts of this length.
+pub const EXTENT_BYTES: u64 = 256 << 10;
+
+/// No message begins in the extent: it lies within a large one.
+const NONE: u32 = u32::MAX;
+
+/// A part of the file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Extent {
+    /// Its number in the file.
+    place: u32,
+    /// Where its first message begins.
+    begins: u32,
+    /// No message that begins here or behind has a lower number.
+    first: Seq,
+}
+
+/// A queue's extents, in order.
+#[derive(Clone, Debug, Default)]
+pub struct Trail {
+    extents: VecDeque<Extent>,
+    /// Where the first extent begins in everything that was ever written for the queue.
+    start: u64,
+    /// Where the next message begins.
+    end: u64,
+    /// A message that was not read yet, and where it begins.
+    cursor: (Seq, u64),
+}
+
+impl Trail {
+    /// Where the next message begins.
+    #[must_use]
+    pub fn end(&self) -> u64 {
+        self.end
+    }
+
+    fn extents_end(&self) -> u64 {
+        self.start + self.extents.len() as u64 * EXTENT_BYTES
+    }
+
+    /// The message `seq` of `len` bytes is to be written at the end; `place` gives a part of the file.
+    pub fn append(&mut self, seq: Seq, len: u64, mut place: impl FnMut() -> u32) {
+        let begins = (self.end % EXTENT_BYTES) as u32;
+        if self.end == self.extents_end() {
+            self.extents.push_back(Extent { place: place(), begins, first: seq });
+        } else if let Some(last) = self.extents.back_mut().filter(|last| last.begins == NONE) {
+            (last.begins, last.first) = (begins, seq);
+        }
+        self.end += len;
+        while self.extents_end() < self.end {
+            self.extents.push_back(Extent { place: place(), begins: NONE, first: seq + 1 });
+        }
+    }
+
+    /// An empty trail that goes on where this one ends, in the same extent. What is appended to it counts once it is [joined](Self::join).
+    #[must_use]
+    pub fn continued(&self) -> Self {
+        let last = self.extents.back().filter(|_| self.end < self.extents_end());
+        let start = self.extents_end() - if last.is_some() { EXTENT_BYTES } else { 0 };
+        Self { extents: last.copied().into_iter().collect(), start, end: self.end, cursor: (0, 0) }
+    }
+
+    /// Takes over what was appended to `more`, which was continued from here.
+    pub fn join(&mut self, more: Self) {
+        if more.start < self.extents_end() {
+            self.extents.pop_back();
+        }
+        self.extents.extend(more.extents);
+        self.end = more.end;
+    }
+
+    /// Where in the file the byte `at` is, and how many follow it there.
+    #[must_use]
+    pub fn place(&self, at: u64) -> Option<(u64, u64)> {
+        let index = usize::try_from(at.checked_sub(self.start)? / EXTENT_BYTES).ok()?;
+        let within = at % EXTENT_BYTES;
+        let extent = self.extents.get(index)?;
+        Some((u64::from(extent.place) * EXTENT_BYTES + within, EXTENT_BYTES - within))
+    }
+
+    /// The places and lengths of up to `len` written bytes from `at` on.
+    #[must_use]
+    pub fn parts(&self, at: u64, len: u64) -> Vec<(u64, u64)> {
+        let (mut at, end) = (at, self.end.min(at.saturating_add(len)));
+        let mut parts = Vec::new();
+        while at < end
+            && let Some((offset, room)) = self.place(at)
+        {
+            let now = room.min(end - at);
+            parts.push((offset, now));
+            at += now;
+        }
+        parts
+    }
+
+    /// A place at or before which the message `seq` begins, and no message before the extent that holds it.
+    #[must_use]
+    pub fn find(&self, seq: Seq) -> u64 {
+        let after = self.extents.partition_point(|extent| extent.first <= seq);
+        let begins = |at: usize| {
+            let extent = self.extents.get(at).filter(|extent| extent.begins != NONE)?;
+            Some(self.start + at as u64 * EXTENT_BYTES + u64::from(extent.begins))
+        };
+        // Within a large message nothing begins: then it is the next one that does.
+        let found = (after.saturating_sub(1)..self.extents.len()).find_map(begins).unwrap_or(self.end);
+        let (read_to, at) = self.cursor;
+        if read_to <= seq && at > found { at } else { found }
+    }
+
+    /// The message `seq`, or the first one behind it, begins at `at`.
+    pub fn note(&mut self, seq: Seq, at: u64) {
+        self.cursor = (seq, at);
+    }
+
+    /// Everything below `floor` is settled, and `all` of what was written. Gives back the parts of the file that hold nothing else.
+    pub fn forget_below(&mut self, floor: Seq, all: bool, freed: &mut Vec<u32>) {
+        while self.extents.get(1).is_some_and(|next| next.first <= floor) || (all && !self.extents.is_empty())
+        {
+            freed.extend(self.extents.pop_front().map(|extent| extent.place));
+            self.start += EXTENT_BYTES;
+        }
+        if self.extents.is_empty() {
+            self.end = self.start;
+        }
+    }
+
+    /// All parts of the file that the queue has.
+    pub fn places(&self) -> impl Iterator<Item = u32> {
+        self.extents.iter().map(|extent| extent.place)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tidegate_model::testing::Random;
+
+    use super::*;
+
+    /// Where the messages `from..to` begin, and how long they are.
+    type Written = Vec<(Seq, u64, u64)>;
+
+    fn size(random: &mut Random) -> u64 {
+        match random.below(20) {
+            0 => 1 + random.below(4 * EXTENT_BYTES),
+            1 => EXTENT_BYTES,
+            _ => 17 + random.below(20_000),
+        }
+    }
+
+    /// Every unsettled message is found, and its bytes are in extents of its queue.
+    fn check(trail: &Trail, written: &Written, floor: Seq) {
+        for (seq, begins, len) in written.iter().filter(|(seq, ..)| *seq >= floor) {
+            let found = trail.find(*seq);
+            let begins_there = written.iter().any(|(_, begins, _)| *begins == found);
+            assert!(begins_there && found <= *begins, "{seq} begins at {begins}, reading at {found}");
+            let sum: u64 = trail.parts(*begins, *len).iter().map(|(_, len)| len).sum();
+            assert_eq!(sum, *len, "message {seq}");
+        }
+    }
+
+    #[test]
+    fn each_message_is_found_until_it_is_settled_and_each_extent_is_given_back_once() {
+        for seed in 0..200 {
+            let mut random = Random(seed);
+            let (mut trail, mut written, mut in_use, mut freed) =
+                (Trail::default(), Written::new(), Vec::new(), Vec::new());
+            let (mut seq, mut floor, mut places) = (1, 1, 0..);
+            for _ in 0..100 {
+                let mut more = trail.continued();
+                for _ in 0..random.below(8) {
+                    seq += random.below(3);
+                    let len = size(&mut random);
+                    written.push((seq, more.end(), len));
+                    more.append(seq, len, || {
+                        in_use.extend(places.next());
+                        in_use[in_use.len() - 1]
+                    });
+                    seq += 1;
+                }
+                if random.chance(5) {
+                    // The disk was full: it is written again later.
+                    seq = written
+                        .iter()
+                        .rfind(|(_, at, _)| *at < trail.end())
+                        .map_or(floor, |(seq, ..)| seq + 1);
+                    written.retain(|(_, at, _)| *at < trail.end());
+                    in_use = trail.places().collect();
+                } else {
+                    trail.join(more);
+                }
+                if random.chance(3) {
+                    floor += random.below(seq + 1 - floor);
+                    if random.chance(4) {
+                        floor = seq;
+                    }
+                    trail.forget_below(floor, floor == seq, &mut freed);
+                    let before = in_use.len();
+                    in_use.retain(|place| !freed.contains(place));
+                    assert_eq!(before - in_use.len(), freed.len());
+                    freed.clear();
+                }
+                let unread = written.partition_point(|(seq, ..)| *seq < floor) + random.below(5) as usize;
+                if let Some((seq, at, _)) = written.get(unread) {
+                    trail.note(*seq, *at);
+                }
+                assert_eq!(trail.places().collect::<Vec<_>>(), in_use);
+                check(&trail, &written, floor);
+            }
+            trail.forget_below(seq, true, &mut freed);
+            assert_eq!((freed, trail.places().count()), (in_use, 0));
+        }
+    }
+}

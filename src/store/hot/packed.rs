@@ -1,0 +1,14 @@
+//! The part of a checkpoint that goes to a backlog file.
+
+use tidegate_model::storage::Seq;
+
+/// A queue in a file whose segments were packed anew.
+#[derive(Clone, Debug)]
+pub struct PackedPart {
+    /// The file, by its number.
+    pub(crate) file: u8,
+    /// Everything below is settled, as far as this file goes.
+    pub(crate) floor: Seq,
+    /// Settled runs whose messages are still there.
+    pub(crate) runs: Vec<(Seq, Seq)>,
+}

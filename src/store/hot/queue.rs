@@ -1,0 +1,450 @@
+//! What memory knows of one queue: which messages are settled, and the messages whose records the ring still needs.
+//!
+//! `entries` holds `hot_first..tail` without gaps; a settled one leaves an empty place until it reaches the front. Everything
+//! unsettled below `hot_first` is in the cold tier. A number there that is in no segment is settled, whether a run says so or not:
+//! checkpoints forget such runs when there are many (see `cold_pack`). Bounds: entries by the ring's size, see `writer` (a checkpoint takes what it passes),
+//! runs of all queues together by [`SETTLED_RUNS_MAX`](super::SETTLED_RUNS_MAX).
+
+use std::collections::{BTreeMap, VecDeque};
+
+use tidegate_model::message::{DeliveryOptions, Message};
+use tidegate_model::storage::{Seq, disk_bytes};
+
+use super::extents::Trail;
+use crate::ring::record::Lsn;
+
+/// Starts of settled runs that changed since the last checkpoint, beyond which their segments wait for the floor.
+const TOUCHED_RUNS_MAX: usize = 256;
+
+/// Numbers that may be left out at once behind unsettled messages; the broker keeps to much less.
+pub const SKIPPED_MAX: u64 = 1 << 20;
+
+/// Places for so many entries may stay allocated though few or none are in use.
+const SPARE_PLACES_MAX: usize = 1024;
+
+/// A message whose record is in the ring.
+#[derive(Debug)]
+pub struct HotEntry {
+    /// Its record.
+    pub lsn: Lsn,
+    /// How it is to be delivered.
+    pub options: DeliveryOptions,
+    /// The message; `None` once it is settled.
+    pub message: Option<Message>,
+}
+
+/// The numbers of a queue that its stored row holds; equal numbers need no new row.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Stamp {
+    /// Everything below is settled.
+    pub floor: Seq,
+    /// One more than the last message before the checkpoint.
+    pub tail: Seq,
+    /// Unsettled messages in the cold tier.
+    pub messages: u64,
+    /// Sum of their sizes.
+    pub bytes: u64,
+    /// Counts changes of the sparse runs.
+    pub runs_changed: u64,
+}
+
+/// What a queue has in a file for backlogs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Part {
+    /// The file, by the number that the store has given it.
+    pub file: u8,
+    /// One more than its last message there. What lies behind is left from a checkpoint that never became complete, and counts as absent.
+    pub end: Seq,
+}
+
+/// One queue.
+#[derive(Debug)]
+pub struct HotQueue {
+    /// Messages from `hot_first` on.
+    pub entries: VecDeque<HotEntry>,
+    /// Sequence number of the first entry.
+    pub hot_first: Seq,
+    /// The next message's number.
+    pub tail: Seq,
+    /// Everything below is settled.
+    pub floor: Seq,
+    /// Settled runs above the floor, start to end (exclusive); never adjacent.
+    pub runs: BTreeMap<Seq, Seq>,
+    /// Unsettled messages in the cold tier.
+    pub cold_messages: u64,
+    /// Sum of their sizes.
+    pub cold_bytes: u64,
+    /// Unsettled entries.
+    pub hot_messages: u64,
+    /// Sum of their sizes.
+    pub hot_bytes: u64,
+    /// What they will take on the disk beyond that.
+    pub padding_bytes: u64,
+    /// Segments in the store's own file, settled ones included until a checkpoint removes them.
+    pub segments: u64,
+    /// What it has in other files, as of the last checkpoint.
+    pub parts: Vec<Part>,
+    /// The floor up to which settled segments were removed.
+    pub swept: Seq,
+    /// Starts of runs that grew since the last checkpoint, below `hot_first`.
+    pub touched: Vec<Seq>,
+    /// Counts changes of `runs`.
+    pub runs_changed: u64,
+    /// What the stored row says.
+    pub written: Option<Stamp>,
+    /// The next checkpoint looks at this queue.
+    pub dirty: bool,
+    /// Of a scratch queue: where its messages are in the scratch file, which is its cold tier. Nothing of it is in the ring.
+    pub trail: Option<Box<Trail>>,
+}
+
+/// A settle operation that contradicts the queue's state.
+#[derive(Debug)]
+pub struct Contradiction(pub &'static str);
+
+impl Default for HotQueue {
+    fn default() -> Self {
+        Self {
+            entries: VecDeque::new(),
+            hot_first: 1,
+            tail: 1,
+            floor: 1,
+            runs: BTreeMap::new(),
+            cold_messages: 0,
+            cold_bytes: 0,
+            hot_messages: 0,
+            hot_bytes: 0,
+            padding_bytes: 0,
+            segments: 0,
+            parts: Vec::new(),
+            swept: 0,
+            touched: Vec::new(),
+            runs_changed: 0,
+            written: None,
+            dirty: false,
+            trail: None,
+        }
+    }
+}
+
+impl HotQueue {
+    /// Appends a message. A number below the tail was seen before a restart and is skipped; numbers left out before it count
+    /// as settled.
+    pub fn enqueue(
+        &mut self,
+        seq: Seq,
+        lsn: Lsn,
+        options: DeliveryOptions,
+        message: Message,
+    ) -> Result<(), Contradiction> {
+        if seq < self.tail {
+            return Ok(());
+        }
+        if seq > self.tail {
+            self.skip_to(seq, lsn)?;
+        }
+        let settled = self.is_settled(seq);
+        self.tail = seq + 1;
+        if !settled {
+            self.hot_messages += 1;
+            self.hot_bytes += u64::from(message.size());
+            self.padding_bytes += padding(&message);
+        }
+        let options = if settled { DeliveryOptions::default() } else { options };
+        self.entries.push_back(HotEntry { lsn, options, message: (!settled).then_some(message) });
+        self.drop_below_floor();
+        Ok(())
+    }
+
+    /// The numbers up to `seq` were settled before they got here. Behind unsettled messages they take places like others.
+    pub fn skip_to(&mut self, seq: Seq, lsn: Lsn) -> Result<(), Contradiction> {
+        let first = self.tail;
+        if self.floor >= first {
+            (self.tail, self.hot_first) = (seq, seq);
+            self.entries.clear();
+            self.add_settled(first, seq);
+            return Ok(());
+        }
+        if seq - first > SKIPPED_MAX {
+            return Err(Contradiction("a queue's numbers have a gap"));
+        }
+        for _ in first..seq {
+            self.entries.push_back(HotEntry { lsn, options: DeliveryOptions::default(), message: None });
+        }
+        self.tail = seq;
+        self.add_settled(first, seq);
+        self.drop_below_floor();
+        Ok(())
+    }
+
+    /// Of the cold tier's messages only so many are there, with so many bytes in all; those in `holes`, start to end, count as settled.
+    pub fn lose(&mut self, holes: &[(Seq, Seq)], messages: u64, bytes: u64) {
+        holes.iter().for_each(|(first, end)| self.add_settled(*first, *end));
+        (self.cold_messages, self.cold_bytes) = (messages, bytes);
+        self.drop_below_floor();
+    }
+
+    /// `first..end` counts as settled. After a restart runs of the cold tier may lie there already, and beyond.
+    fn add_settled(&mut self, first: Seq, end: Seq) {
+        let (mut start, mut end) = (first, end);
+        while let Some((s, e)) = self.runs.range(..=end).next_back().map(|(s, e)| (*s, *e))
+            && e >= start
+        {
+            self.runs.remove(&s);
+            (start, end) = (start.min(s), end.max(e));
+        }
+        self.runs_changed += 1;
+        if start <= self.floor {
+            self.floor = self.floor.max(end);
+        } else {
+            self.runs.insert(start, end);
+        }
+    }
+
+    /// One message is settled.
+    #[must_use]
+    pub fn is_settled(&self, seq: Seq) -> bool {
+        seq < self.floor || self.runs.range(..=seq).next_back().is_some_and(|(_, end)| seq < *end)
+    }
+
+    /// All of `first..end` is settled, by one run.
+    pub fn is_settled_whole(&self, first: Seq, end: Seq) -> bool {
+        end <= self.floor || self.runs.range(..=first).next_back().is_some_and(|(_, e)| end <= *e)
+    }
+
+    /// Some of `first..end` is settled.
+    pub fn is_settled_partly(&self, first: Seq, end: Seq) -> bool {
+        first < self.floor || self.runs.range(..end).next_back().is_some_and(|(_, e)| first < *e)
+    }
+
+    /// Settles `count` messages. Returns the bytes that became dead in the cold tier.
+    pub fn settle(&mut self, first: Seq, count: u64, bytes: u64) -> Result<u64, Contradiction> {
+        let end = first.checked_add(count).ok_or(Contradiction("a settled run is too long"))?;
+        if count == 0 || self.is_settled_whole(first, end) {
+            return Ok(0);
+        }
+        if self.is_settled_partly(first, end) {
+            return Err(Contradiction("a settled run overlaps an earlier one"));
+        }
+        // Only what was enqueued can be settled, and replay sees enqueues first.
+        if end > self.tail {
+            return Err(Contradiction("a settled run ends behind the queue's tail"));
+        }
+        let hot = self.settle_hot(first, end)?;
+        let cold_count = end.min(self.hot_first).saturating_sub(first);
+        let cold = bytes.checked_sub(hot).ok_or(Contradiction("a settled run's bytes are too few"))?;
+        if (cold_count == 0) != (cold == 0) {
+            return Err(Contradiction("a settled run's bytes are not its messages' sizes"));
+        }
+        let too_many = Contradiction("a settled run is larger than the queue");
+        self.cold_messages = self.cold_messages.checked_sub(cold_count).ok_or(too_many)?;
+        let too_many = Contradiction("a settled run is larger than the queue");
+        self.cold_bytes = self.cold_bytes.checked_sub(cold).ok_or(too_many)?;
+        self.extend_settled(first, end);
+        self.pass_empty_segments();
+        self.drop_below_floor();
+        Ok(cold)
+    }
+
+    /// Without an unsettled message in the cold tier everything there is settled, also what no run remembers.
+    pub fn pass_empty_segments(&mut self) {
+        if self.cold_messages == 0 && self.floor < self.hot_first {
+            self.raise_floor(self.hot_first);
+        }
+    }
+
+    /// Everything below `to` is settled.
+    pub fn raise_floor(&mut self, to: Seq) {
+        if to <= self.floor {
+            return;
+        }
+        self.floor = to;
+        while let Some(run) = self.runs.first_entry().filter(|run| *run.key() <= self.floor) {
+            self.floor = self.floor.max(run.remove());
+            self.runs_changed += 1;
+        }
+        self.drop_below_floor();
+    }
+
+    /// No segment holds a message of these runs any more, so nobody will ask for their numbers. A run that has grown meanwhile stays.
+    pub fn forget_runs(&mut self, runs: &[(Seq, Seq)]) {
+        for (start, end) in runs {
+            if self.runs.get(start) == Some(end) {
+                self.runs.remove(start);
+            }
+        }
+    }
+
+    /// Empties the places of the entries in `first..end`; returns their bytes.
+    fn settle_hot(&mut self, first: Seq, end: Seq) -> Result<u64, Contradiction> {
+        let mut bytes = 0;
+        for seq in first.max(self.hot_first)..end.max(self.hot_first) {
+            let entry =
+                &mut self.entries[usize::try_from(seq - self.hot_first).expect("entries are in memory")];
+            let message = entry.message.take().ok_or(Contradiction("a message is settled twice"))?;
+            entry.options = DeliveryOptions::default();
+            bytes += u64::from(message.size());
+            self.padding_bytes -= padding(&message);
+            self.hot_messages -= 1;
+        }
+        self.hot_bytes -= bytes;
+        Ok(bytes)
+    }
+
+    fn extend_settled(&mut self, first: Seq, end: Seq) {
+        if first == self.floor {
+            self.floor = end;
+            if let Some(next) = self.runs.remove(&end) {
+                self.floor = next;
+                self.runs_changed += 1;
+            }
+            return;
+        }
+        self.runs_changed += 1;
+        let end = self.runs.remove(&end).unwrap_or(end);
+        let before =
+            self.runs.range(..first).next_back().filter(|(_, e)| **e == first).map(|(start, _)| *start);
+        let start = before.unwrap_or(first);
+        self.runs.insert(start, end);
+        if start < self.hot_first && self.touched.len() < TOUCHED_RUNS_MAX && !self.touched.contains(&start) {
+            self.touched.push(start);
+        }
+    }
+
+    fn drop_below_floor(&mut self) {
+        while self.hot_first < self.floor && self.entries.pop_front().is_some() {
+            self.hot_first += 1;
+        }
+        if self.entries.is_empty() {
+            self.hot_first = self.tail;
+        }
+        // A queue that once had a long backlog in the ring does not keep the memory for ever, though some message is always there.
+        let (used, places) = (self.entries.len(), self.entries.capacity());
+        if places > SPARE_PLACES_MAX && used < places / 8 {
+            self.entries.shrink_to((2 * used).max(64));
+        }
+    }
+
+    /// How many entries have records before `lsn`.
+    #[must_use]
+    pub fn entries_before(&self, lsn: Lsn) -> usize {
+        self.entries.partition_point(|entry| entry.lsn < lsn)
+    }
+
+    /// A checkpoint at `lsn` is durable: the entries before it are in the cold tier now.
+    pub fn forget_before(&mut self, lsn: Lsn) {
+        for _ in 0..self.entries_before(lsn) {
+            let Some(entry) = self.entries.pop_front() else { break };
+            self.hot_first += 1;
+            if let Some(message) = entry.message {
+                let size = u64::from(message.size());
+                self.hot_messages -= 1;
+                self.hot_bytes -= size;
+                self.padding_bytes -= padding(&message);
+                self.cold_messages += 1;
+                self.cold_bytes += size;
+            }
+        }
+        self.drop_below_floor();
+        self.pass_empty_segments();
+    }
+
+    /// Unsettled messages and their bytes.
+    #[must_use]
+    pub fn total(&self) -> (u64, u64) {
+        (self.cold_messages + self.hot_messages, self.cold_bytes + self.hot_bytes)
+    }
+}
+
+#[inline]
+fn padding(message: &Message) -> u64 {
+    disk_bytes(message.size()) - u64::from(message.size())
+}
+
+#[cfg(test)]
+mod tests {
+    use tidegate_model::message::MessageHead;
+
+    use super::*;
+
+    fn filled(n: u64) -> (HotQueue, u64) {
+        let mut queue = HotQueue::default();
+        let message = Message::new("t", b"payload", MessageHead::default());
+        let size = u64::from(message.size());
+        for seq in 1..=n {
+            queue.enqueue(seq, seq * 4096, DeliveryOptions::default(), message.clone()).unwrap();
+        }
+        (queue, size)
+    }
+
+    #[test]
+    fn settling_in_any_order_ends_with_an_empty_queue_and_no_runs() {
+        let (mut queue, size) = filled(10);
+        for seq in [5, 7, 6, 1, 10, 2, 3, 9, 8, 4] {
+            queue.settle(seq, 1, size).unwrap();
+            assert!(queue.is_settled(seq));
+        }
+        assert_eq!((queue.floor, queue.tail, queue.total()), (11, 11, (0, 0)));
+        assert!(queue.runs.is_empty() && queue.entries.is_empty());
+    }
+
+    #[test]
+    fn a_run_that_is_settled_again_changes_nothing_and_an_overlap_is_refused() {
+        let (mut queue, size) = filled(10);
+        queue.settle(4, 3, 3 * size).unwrap();
+        queue.settle(5, 1, size).unwrap();
+        assert_eq!(queue.total(), (7, 7 * size));
+        assert!(queue.settle(6, 2, 2 * size).is_err());
+    }
+
+    #[test]
+    fn numbers_that_are_left_out_count_as_settled() {
+        let (mut queue, size) = filled(3);
+        let message = Message::new("t", b"payload", MessageHead::default());
+        queue.enqueue(7, 9 * 4096, DeliveryOptions::default(), message.clone()).unwrap();
+        assert!((4..7).all(|seq| queue.is_settled(seq)) && !queue.is_settled(7));
+        assert_eq!((queue.tail, queue.total()), (8, (4, 4 * size)));
+        queue.settle(1, 3, 3 * size).unwrap();
+        assert_eq!((queue.floor, queue.entries.len()), (7, 1));
+        queue.settle(7, 1, size).unwrap();
+        queue.enqueue(5_000_000, 10 * 4096, DeliveryOptions::default(), message).unwrap();
+        assert_eq!((queue.floor, queue.tail, queue.total()), (5_000_000, 5_000_001, (1, size)));
+        assert!(queue.runs.is_empty());
+    }
+
+    #[test]
+    fn a_queue_whose_runs_were_forgotten_is_empty_once_its_last_message_is_settled() {
+        let (mut queue, size) = filled(9);
+        queue.forget_before(10 * 4096);
+        for seq in [2, 4, 6, 8] {
+            queue.settle(seq, 1, size).unwrap();
+        }
+        queue.settle(1, 1, size).unwrap();
+        queue.forget_runs(&[(4, 5), (6, 7), (8, 9)]);
+        assert!(queue.runs.is_empty() && queue.floor == 3);
+        for seq in [3, 5, 9, 7] {
+            assert!(queue.floor <= 4, "a message that waits is not passed");
+            queue.settle(seq, 1, size).unwrap();
+        }
+        assert_eq!((queue.floor, queue.tail, queue.total()), (10, 10, (0, 0)));
+        assert!(queue.runs.is_empty());
+    }
+
+    #[test]
+    fn a_queue_that_never_runs_empty_gives_back_the_memory_of_a_burst() {
+        let (mut queue, _) = filled(20_000);
+        queue.forget_before(19_990 * 4096);
+        assert_eq!(queue.entries.len(), 11);
+        assert!(queue.entries.capacity() <= SPARE_PLACES_MAX, "{} places", queue.entries.capacity());
+    }
+
+    #[test]
+    fn a_run_across_the_border_is_counted_on_both_sides() {
+        let (mut queue, size) = filled(10);
+        queue.forget_before(6 * 4096);
+        assert_eq!((queue.cold_messages, queue.hot_messages, queue.hot_first), (5, 5, 6));
+        assert_eq!(queue.settle(4, 4, 4 * size).unwrap(), 2 * size);
+        assert_eq!((queue.cold_messages, queue.hot_messages), (3, 3));
+        assert_eq!((queue.cold_bytes, queue.hot_bytes), (3 * size, 3 * size));
+    }
+}

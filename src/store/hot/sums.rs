@@ -1,0 +1,43 @@
+//! Sums over all queues, kept up to date with each change of one.
+
+use super::queue::HotQueue;
+
+/// What queues have in memory.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Sums {
+    /// Sizes of unsettled messages whose records are in the ring, each counted for every queue.
+    pub live_bytes: u64,
+    /// What they will take on the disk beyond their sizes.
+    pub padding_bytes: u64,
+    /// Places of messages whose records are in the ring, settled ones included that the queue still has a place for.
+    pub places: usize,
+    /// Settled runs.
+    pub runs: usize,
+}
+
+impl Sums {
+    /// Of one queue; a scratch queue has nothing in the ring.
+    #[must_use]
+    pub fn of(queue: &HotQueue) -> Self {
+        if queue.trail.is_some() {
+            return Self::default();
+        }
+        let (live_bytes, padding_bytes) = (queue.hot_bytes, queue.padding_bytes);
+        Self { live_bytes, padding_bytes, places: queue.entries.len(), runs: queue.runs.len() }
+    }
+
+    /// What the unsettled messages in the ring will take on the disk.
+    #[must_use]
+    pub fn disk_bytes(&self) -> u64 {
+        self.live_bytes + self.padding_bytes
+    }
+
+    /// A queue that had `before` has changed.
+    pub fn change(&mut self, before: Self, queue: &HotQueue) {
+        let after = Self::of(queue);
+        self.live_bytes = self.live_bytes + after.live_bytes - before.live_bytes;
+        self.padding_bytes = self.padding_bytes + after.padding_bytes - before.padding_bytes;
+        self.places = self.places + after.places - before.places;
+        self.runs = self.runs + after.runs - before.runs;
+    }
+}

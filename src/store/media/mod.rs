@@ -1,0 +1,570 @@
+//! The store's only way to the disk: positioned reads and writes, syncs and lengths behind one small trait, so that tests can
+//! put a simulated medium with power cuts, full disks and errors in its place.
+
+#[cfg(any(test, feature = "simulation"))]
+mod faults;
+pub(crate) mod file_systems;
+pub(crate) mod layout;
+pub(crate) mod lenient;
+pub(crate) mod set_aside;
+#[cfg(any(test, feature = "simulation"))]
+pub(crate) mod simulated;
+pub(crate) mod space;
+
+use std::fmt::Debug;
+use std::fs::{File, OpenOptions, TryLockError};
+use std::io;
+use std::num::NonZeroU64;
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
+use std::time::{Duration, Instant};
+
+use rustix::fs::{CWD, FallocateFlags, RenameFlags, renameat_with};
+use rustix::io::Errno;
+
+use crate::error::StoreError;
+use crate::repair::live_copy;
+
+/// One file on some medium. All methods may be called from several threads.
+///
+/// The store assumes: after [`sync_data`](Self::sync_data) returned without an error, everything written before it and the
+/// length survive a power cut; before that, any part of it may be missing, and a page that was being written may hold anything.
+pub trait Media: Debug + Send + Sync + 'static {
+    /// Fills `buf` from `offset` on.
+    ///
+    /// # Errors
+    /// Also when the range does not lie within the length.
+    fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<()>;
+
+    /// Writes all of `data` at `offset`.
+    ///
+    /// # Errors
+    /// Some part of the range may then have been written.
+    fn write_at(&self, offset: u64, data: &[u8]) -> io::Result<()>;
+
+    /// As [`write_at`](Self::write_at), for whole blocks that are written once and read back only after a crash: keeping them
+    /// out of the page cache saves the cache's work and, where pages come in large folios, writing the neighbours again.
+    ///
+    /// # Errors
+    /// Some part of the range may then have been written.
+    fn append_at(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.write_at(offset, data)
+    }
+
+    /// At least the first `len` bytes are read from the disk the next time, not from a cache: after a write error a cache may hold what
+    /// the disk does not. What is still to be written stays. Only a hint; costs time in proportion to what is cached.
+    fn forget_cached(&self, len: u64) {
+        let _ = len;
+    }
+
+    /// Makes everything written so far durable. For the ring, and while nobody else is there yet.
+    ///
+    /// # Errors
+    /// It is then unknown what is durable. What was lost is not written again by itself: the next sync may succeed without it, and
+    /// reads may still show it.
+    fn sync_data(&self) -> io::Result<()>;
+
+    /// As [`sync_data`](Self::sync_data), for the database behind the ring. The system tells each handle of a write error once, and not what
+    /// was lost. So each of the two has its own, and hears of every error.
+    ///
+    /// # Errors
+    /// As [`sync_data`](Self::sync_data).
+    fn sync_database(&self) -> io::Result<()> {
+        self.sync_data()
+    }
+
+    /// How long the longest [`sync_data`](Self::sync_data) took since this was last asked; `None`: nobody measures it.
+    fn longest_sync(&self) -> Option<Duration> {
+        None
+    }
+
+    /// Cuts or extends (with zeroes, without using space) the file.
+    ///
+    /// # Errors
+    /// As the system says.
+    fn set_len(&self, len: u64) -> io::Result<()>;
+
+    /// The file's length in bytes.
+    ///
+    /// # Errors
+    /// As the system says.
+    fn size(&self) -> io::Result<u64>;
+
+    /// Takes blocks for the range without writing it or changing the length. A medium that cannot do that does nothing.
+    ///
+    /// # Errors
+    /// Storage full, or as the system says.
+    fn reserve(&self, offset: u64, len: u64) -> io::Result<()>;
+
+    /// Gives the range's blocks back; it reads as zeroes. A medium that cannot do that does nothing.
+    ///
+    /// # Errors
+    /// As the system says.
+    fn release(&self, offset: u64, len: u64) -> io::Result<()>;
+
+    /// Bytes that the file occupies on the medium.
+    ///
+    /// # Errors
+    /// As the system says.
+    fn occupied(&self) -> io::Result<u64>;
+
+    /// Bytes that the medium has left.
+    ///
+    /// # Errors
+    /// As the system says.
+    fn free_space(&self) -> io::Result<u64>;
+
+    /// The largest length that the file may have, where the file system or the process has such a limit.
+    fn size_max(&self) -> Option<u64> {
+        None
+    }
+
+    /// An empty medium that can take this one's place; `None` where there is no such thing.
+    ///
+    /// # Errors
+    /// As the system says.
+    fn successor(&self) -> io::Result<Option<Arc<dyn Media>>> {
+        Ok(None)
+    }
+
+    /// The successor, which is complete and synced, takes this one's place: everything that is done from now on is done to it.
+    ///
+    /// # Errors
+    /// As the system says. It is then unknown which of the two the next process finds.
+    fn succeed(&self) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// There will be no succession.
+    fn drop_successor(&self) {}
+
+    /// An empty medium in the same place that is gone when this process ends, however that ends.
+    ///
+    /// # Errors
+    /// As the system says; where there is no such thing.
+    fn nameless(&self) -> io::Result<Arc<dyn Media>> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// It still has its name: nobody has moved it away or put another one in its place.
+    fn is_in_place(&self) -> bool {
+        true
+    }
+
+    /// An operation has taken too long and was given up. Every later one fails.
+    fn has_hung(&self) -> bool {
+        false
+    }
+
+    /// Remembers beyond this process whether something of it could not be read. Only a hint.
+    fn note_unreadable(&self, unreadable: bool) {
+        let _ = unreadable;
+    }
+
+    /// What was noted last.
+    fn is_noted_unreadable(&self) -> bool {
+        false
+    }
+
+    /// When the file was created, in nanoseconds. A copy has another time.
+    fn birth(&self) -> Option<u64> {
+        None
+    }
+
+    /// Remembers beside the content in which epoch the store was closed; `None`: it is open. Only a hint.
+    fn note_closed(&self, epoch: Option<u64>) {
+        let _ = epoch;
+    }
+
+    /// What was noted last.
+    fn closed_in(&self) -> Option<u64> {
+        None
+    }
+}
+
+/// A file of the operating system, locked for this process as long as it is open.
+#[derive(Debug)]
+pub struct RealFile {
+    open: RwLock<OpenFile>,
+    path: Mutex<PathBuf>,
+    successor: Mutex<Option<Arc<Self>>>,
+    longest_sync_micros: AtomicU64,
+}
+
+#[derive(Debug)]
+struct OpenFile {
+    file: File,
+    /// A handle of its own for the database's syncs.
+    database: Option<File>,
+    /// The same file past the page cache; `None` where the file system does not offer that.
+    direct: Mutex<Option<Direct>>,
+}
+
+/// Added to the file's name: a copy that is to take its place.
+const SUCCESSOR_SUFFIX: &str = ".compact";
+/// Added to the file's name: what waits for want of memory. Nobody sees a file of this name for longer than a moment.
+const SCRATCH_SUFFIX: &str = ".scratch";
+/// Added to the file's name: it is not complete yet.
+pub(crate) const UNFINISHED_SUFFIX: &str = ".tmp";
+/// Added to the file's name: something of it could not be read.
+const UNREADABLE_SUFFIX: &str = ".unreadable";
+
+/// Alignment of memory, offset and length that direct writes need.
+const DIRECT_ALIGN: usize = 4096;
+/// Bytes of one direct write: longer runs take several.
+const DIRECT_BYTES_MAX: usize = 256 << 10;
+
+/// The system's cache holds files in pieces of up to so many pages, and forgets only whole ones.
+const CACHED_PIECE_PAGES_MAX: u64 = 2048;
+
+/// A second handle for direct writes, with its aligned buffer.
+#[derive(Debug)]
+struct Direct {
+    file: File,
+    buffer: Vec<u8>,
+}
+
+impl Direct {
+    fn open(path: &Path) -> Option<Self> {
+        let flags = i32::try_from(rustix::fs::OFlags::DIRECT.bits()).ok()?;
+        let file = OpenOptions::new().write(true).custom_flags(flags).open(path).ok()?;
+        Some(Self { file, buffer: Vec::new() })
+    }
+
+    /// Writes whole blocks; `false`: the file system refuses, nothing was written.
+    fn write(&mut self, offset: u64, data: &[u8]) -> io::Result<bool> {
+        let part_max = DIRECT_BYTES_MAX.min(data.len());
+        if self.buffer.len() < part_max + DIRECT_ALIGN {
+            self.buffer = vec![0; part_max + DIRECT_ALIGN];
+        }
+        let skip = self.buffer.as_ptr().align_offset(DIRECT_ALIGN);
+        let mut at = offset;
+        for part in data.chunks(DIRECT_BYTES_MAX) {
+            let place = &mut self.buffer[skip..skip + part.len()];
+            place.copy_from_slice(part);
+            match self.file.write_all_at(place, at) {
+                Err(e) if e.kind() == io::ErrorKind::InvalidInput && at == offset => return Ok(false),
+                other => other?,
+            }
+            at += part.len() as u64;
+        }
+        Ok(true)
+    }
+}
+
+/// How long a file that is locked is waited for. A process that was killed has it until its last write has ended.
+const LOCK_WAIT_MAX: Duration = Duration::from_secs(1);
+/// How often it is tried meanwhile.
+const LOCK_POLL: Duration = Duration::from_millis(10);
+
+impl RealFile {
+    /// Opens and locks an existing file, if need be after a short wait: the process that had it may have been killed a moment ago.
+    ///
+    /// # Errors
+    /// [`StoreError::InUse`] when another process, or another store in this one, has it.
+    pub fn open(path: &Path) -> Result<Self, StoreError> {
+        let until = Instant::now() + LOCK_WAIT_MAX;
+        loop {
+            let file = OpenOptions::new().read(true).write(true).open(path);
+            match Self::lock(file.map_err(StoreError::io("open its file"))?, path) {
+                Err(StoreError::InUse { .. }) if Instant::now() < until => std::thread::sleep(LOCK_POLL),
+                Ok(file) => {
+                    // Whoever has the lock may compact; a copy that is there was left by a process that was killed.
+                    let _ = std::fs::remove_file(with_suffix(path, SUCCESSOR_SUFFIX));
+                    file.drop_second_name(path);
+                    return Ok(file);
+                }
+                other => return other,
+            }
+        }
+    }
+
+    /// Opens and locks an existing file for reading alone.
+    ///
+    /// # Errors
+    /// As [`open`](Self::open).
+    pub fn open_to_read(path: &Path) -> Result<Self, StoreError> {
+        let file = File::open(path).map_err(StoreError::io("open its file"))?;
+        let until = Instant::now() + LOCK_WAIT_MAX;
+        while matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)) {
+            if Instant::now() >= until {
+                return Err(StoreError::InUse { path: path.to_owned() });
+            }
+            std::thread::sleep(LOCK_POLL);
+        }
+        Ok(Self::plain(file, path.to_owned()))
+    }
+
+    /// With one handle for everything.
+    fn plain(file: File, path: PathBuf) -> Self {
+        Self {
+            open: RwLock::new(OpenFile { file, database: None, direct: Mutex::new(None) }),
+            path: Mutex::new(path),
+            successor: Mutex::default(),
+            longest_sync_micros: AtomicU64::new(0),
+        }
+    }
+
+    /// Another file has this name now: what was noted of the last one does not hold for it.
+    pub(crate) fn forget_unreadable(path: &Path) {
+        let _ = std::fs::remove_file(with_suffix(path, UNREADABLE_SUFFIX));
+    }
+
+    /// Creates (or takes over from an interrupted creation), locks and empties a file.
+    ///
+    /// # Errors
+    /// As [`open`](Self::open).
+    pub fn create(path: &Path) -> Result<Self, StoreError> {
+        let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path);
+        let file = Self::lock(file.map_err(StoreError::io("create its file"))?, path)?;
+        file.set_len(0).map_err(StoreError::io("create its file"))?;
+        file_systems::write_in_place(&file.now().file);
+        Ok(file)
+    }
+
+    /// Gives the file another name. `replace`: whoever has it now loses it.
+    ///
+    /// # Errors
+    /// As the system says; when somebody has the name and is not to lose it.
+    pub fn rename(&self, to: &Path, replace: bool) -> io::Result<()> {
+        let mut path = self.path();
+        let renamed = match renameat_with(CWD, &*path, CWD, to, RenameFlags::NOREPLACE) {
+            Err(Errno::EXIST | Errno::INVAL | Errno::NOSYS) if replace => std::fs::rename(&*path, to),
+            // NFS cannot do that.
+            Err(Errno::INVAL | Errno::NOSYS) => rename_by_link(&path, to),
+            other => other.map_err(Into::into),
+        };
+        renamed?;
+        to.clone_into(&mut path);
+        sync_folder_of(to)
+    }
+
+    /// A process that was killed in [`rename_by_link`] has left two names, and whoever writes a new file would write this one.
+    fn drop_second_name(&self, path: &Path) {
+        let unfinished = with_suffix(path, UNFINISHED_SUFFIX);
+        if is_named(&self.now().file, &unfinished).unwrap_or(false) {
+            let _ = std::fs::remove_file(unfinished);
+        }
+    }
+
+    fn now(&self) -> RwLockReadGuard<'_, OpenFile> {
+        self.open.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn timed(&self, sync: impl FnOnce(&OpenFile) -> io::Result<()>) -> io::Result<()> {
+        let begun = Instant::now();
+        let result = sync(&self.now());
+        let micros = u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX);
+        self.longest_sync_micros.fetch_max(micros, Ordering::Relaxed);
+        result
+    }
+
+    fn path(&self) -> MutexGuard<'_, PathBuf> {
+        self.path.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn beside(&self, suffix: &str) -> PathBuf {
+        with_suffix(&self.path(), suffix)
+    }
+
+    /// Whoever had the file until now may have renamed it: it counts only if it still has its name.
+    pub(crate) fn lock(file: File, path: &Path) -> Result<Self, StoreError> {
+        match file.try_lock() {
+            Ok(()) if !is_named(&file, path).map_err(StoreError::io("look for its file"))? => {
+                Err(StoreError::InUse { path: path.to_owned() })
+            }
+            Ok(()) => {
+                let direct = Mutex::new(Direct::open(path));
+                let database = OpenOptions::new().read(true).write(true).open(path);
+                let database = Some(database.map_err(StoreError::io("open its file"))?);
+                Ok(Self {
+                    open: RwLock::new(OpenFile { file, database, direct }),
+                    path: Mutex::new(path.to_owned()),
+                    successor: Mutex::default(),
+                    longest_sync_micros: AtomicU64::new(0),
+                })
+            }
+            Err(TryLockError::WouldBlock) => Err(StoreError::InUse { path: path.to_owned() }),
+            Err(TryLockError::Error(source)) => Err(StoreError::Io { what: "lock its file", source }),
+        }
+    }
+}
+
+/// A link never takes a name from somebody else, as a rename does: another gateway may have made its store a moment ago.
+pub(crate) fn rename_by_link(from: &Path, to: &Path) -> io::Result<()> {
+    match std::fs::hard_link(from, to) {
+        Ok(()) => std::fs::remove_file(from),
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Err(error),
+        // No links either.
+        Err(_) => std::fs::rename(from, to),
+    }
+}
+
+/// Another process has the file.
+#[must_use]
+pub fn is_in_use(path: &Path) -> bool {
+    let file = OpenOptions::new().read(true).write(true).open(path);
+    file.is_ok_and(|file| matches!(file.try_lock(), Err(TryLockError::WouldBlock)))
+}
+
+fn is_named(file: &File, path: &Path) -> io::Result<bool> {
+    let (open, named) = (file.metadata()?, std::fs::metadata(path)?);
+    Ok((open.dev(), open.ino()) == (named.dev(), named.ino()))
+}
+
+impl Media for RealFile {
+    fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<()> {
+        self.now().file.read_exact_at(buf, offset)
+    }
+
+    fn write_at(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.now().file.write_all_at(data, offset)
+    }
+
+    fn append_at(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        let aligned = offset.is_multiple_of(DIRECT_ALIGN as u64) && data.len().is_multiple_of(DIRECT_ALIGN);
+        let open = self.now();
+        let mut direct = open.direct.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(writer) = direct.as_mut().filter(|_| aligned) {
+            if writer.write(offset, data)? {
+                return Ok(());
+            }
+            *direct = None;
+        }
+        open.file.write_all_at(data, offset)
+    }
+
+    fn forget_cached(&self, len: u64) {
+        let piece = CACHED_PIECE_PAGES_MAX * rustix::param::page_size() as u64;
+        // `None`: to the end of the file.
+        let len = len.checked_next_multiple_of(piece).and_then(NonZeroU64::new);
+        let _ = rustix::fs::fadvise(&self.now().file, 0, len, rustix::fs::Advice::DontNeed);
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.timed(|open| open.file.sync_data())
+    }
+
+    fn sync_database(&self) -> io::Result<()> {
+        self.timed(|open| open.database.as_ref().unwrap_or(&open.file).sync_data())
+    }
+
+    fn longest_sync(&self) -> Option<Duration> {
+        Some(Duration::from_micros(self.longest_sync_micros.swap(0, Ordering::Relaxed)))
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.now().file.set_len(len)
+    }
+
+    fn size(&self) -> io::Result<u64> {
+        Ok(self.now().file.metadata()?.len())
+    }
+
+    fn reserve(&self, offset: u64, len: u64) -> io::Result<()> {
+        fallocate(&self.now().file, FallocateFlags::KEEP_SIZE, offset, len)
+    }
+
+    fn release(&self, offset: u64, len: u64) -> io::Result<()> {
+        fallocate(&self.now().file, FallocateFlags::KEEP_SIZE | FallocateFlags::PUNCH_HOLE, offset, len)
+    }
+
+    fn occupied(&self) -> io::Result<u64> {
+        use std::os::unix::fs::MetadataExt;
+        Ok(self.now().file.metadata()?.blocks() * 512)
+    }
+
+    fn free_space(&self) -> io::Result<u64> {
+        let stat = rustix::fs::fstatvfs(&self.now().file)?;
+        Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
+    }
+
+    fn size_max(&self) -> Option<u64> {
+        file_systems::file_bytes_max(&self.now().file)
+    }
+
+    fn successor(&self) -> io::Result<Option<Arc<dyn Media>>> {
+        let file = Self::create(&self.beside(SUCCESSOR_SUFFIX)).map_err(io::Error::other)?;
+        let file = Arc::new(file);
+        *self.successor.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::clone(&file));
+        Ok(Some(file))
+    }
+
+    fn succeed(&self) -> io::Result<()> {
+        let successor = self.successor.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let successor = successor.ok_or(io::ErrorKind::NotFound)?;
+        successor.rename(&self.path(), true)?;
+        let mut theirs = successor.open.write().unwrap_or_else(PoisonError::into_inner);
+        std::mem::swap(&mut *self.open.write().unwrap_or_else(PoisonError::into_inner), &mut *theirs);
+        Ok(())
+    }
+
+    fn drop_successor(&self) {
+        if self.successor.lock().unwrap_or_else(PoisonError::into_inner).take().is_some() {
+            let _ = std::fs::remove_file(self.beside(SUCCESSOR_SUFFIX));
+        }
+    }
+
+    fn nameless(&self) -> io::Result<Arc<dyn Media>> {
+        let path = self.beside(SCRATCH_SUFFIX);
+        // A process that was killed just here has left an empty one.
+        let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).open(&path)?;
+        std::fs::remove_file(&path)?;
+        Ok(Arc::new(Self::plain(file, path)))
+    }
+
+    fn is_in_place(&self) -> bool {
+        is_named(&self.now().file, &self.path()).unwrap_or(false)
+    }
+
+    fn note_unreadable(&self, unreadable: bool) {
+        let note = self.beside(UNREADABLE_SUFFIX);
+        let _ = if unreadable { File::create(note).map(drop) } else { std::fs::remove_file(note) };
+    }
+
+    fn is_noted_unreadable(&self) -> bool {
+        self.beside(UNREADABLE_SUFFIX).exists()
+    }
+
+    fn birth(&self) -> Option<u64> {
+        live_copy::birth_of(&self.now().file)
+    }
+
+    fn note_closed(&self, epoch: Option<u64>) {
+        live_copy::set_closed_in(&self.now().file, epoch);
+    }
+
+    fn closed_in(&self) -> Option<u64> {
+        live_copy::closed_in(&self.now().file)
+    }
+}
+
+/// The path with something added to its name.
+#[must_use]
+pub fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(suffix);
+    PathBuf::from(name)
+}
+
+/// Some file systems know nothing of reservations; the check of the free space must do there.
+fn fallocate(file: &File, flags: FallocateFlags, offset: u64, len: u64) -> io::Result<()> {
+    match rustix::fs::fallocate(file, flags, offset, len).map_err(io::Error::from) {
+        Err(e) if matches!(e.kind(), io::ErrorKind::Unsupported | io::ErrorKind::InvalidInput) => Ok(()),
+        other => other,
+    }
+}
+
+/// Makes a name change in `path`'s folder durable.
+///
+/// # Errors
+/// As the system says.
+pub fn sync_folder_of(path: &Path) -> io::Result<()> {
+    let folder = match path.parent() {
+        Some(parent) if !parent.as_os_str().is_empty() => parent,
+        _ => Path::new("."),
+    };
+    File::open(folder)?.sync_all()
+}

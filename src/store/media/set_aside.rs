@@ -1,0 +1,29 @@
+//! Keeps a damaged or replaced file under another name.
+
+use super::{sync_folder_of, with_suffix};
+use crate::error::StoreError;
+use std::path::{Path, PathBuf};
+
+/// Damaged files that are kept beside the store, beyond which opening fails instead of making one more.
+const SET_ASIDE_MAX: u32 = 100;
+
+/// Keeps a damaged file under a name of its own, which is returned.
+pub(crate) fn keep_aside(path: &Path) -> Result<PathBuf, StoreError> {
+    let aside = with_suffix(path, &free_suffix("damaged", &[path])?);
+    keep_as(path, &aside).map(|()| aside)
+}
+
+/// The first `.<word>-<n>` with which none of the paths exists.
+pub(crate) fn free_suffix(word: &str, paths: &[&Path]) -> Result<String, StoreError> {
+    let mut suffixes = (1..=SET_ASIDE_MAX).map(|n| format!(".{word}-{n}"));
+    suffixes.find(|suffix| paths.iter().all(|path| !with_suffix(path, suffix).exists())).ok_or_else(|| {
+        let beside = paths.first().map_or(String::new(), |path| path.display().to_string());
+        StoreError::Options(format!("{SET_ASIDE_MAX} {word} files are kept beside {beside}: move them away"))
+    })
+}
+
+/// Gives the file a second name, or, where the file system knows no second names, another one.
+pub(crate) fn keep_as(path: &Path, aside: &Path) -> Result<(), StoreError> {
+    let named = std::fs::hard_link(path, aside).or_else(|_| std::fs::rename(path, aside));
+    named.and_then(|()| sync_folder_of(path)).map_err(StoreError::io("set its old file aside"))
+}

@@ -1,0 +1,566 @@
+//! A medium in memory that can lose power, run out of space, fail and lie.
+//!
+//! Writes and length changes since the last sync are kept apart. A power cut applies a random part of them, block by block,
+//! and may turn a page that was being written into garbage. The power fails after a set number of operations: from then on
+//! everything fails, and what would have reached the disk is in [`SimMedia::after_power_cut`].
+//!
+//! A sync that fails is that of Linux: pages that could not be written are dropped and written no more, readers see them all the same until
+//! the cache forgets them, and the ring's handle and the database's are told once each.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use super::Media;
+use super::faults::{Errors, Power, comes_due, power_is_off};
+
+const PAGE: u64 = 4096;
+
+/// Called between two writes to the cold region, to let something else happen there.
+pub type Interlude = Arc<dyn Fn() + Send + Sync>;
+
+/// How a power cut treats what was not synced.
+#[derive(Clone, Copy, Debug)]
+pub struct CutStyle {
+    /// Blocks of this many bytes are written whole or not at all.
+    pub grain: u64,
+    /// A page that was being written may hold anything.
+    pub garbage: bool,
+}
+
+#[derive(Clone, Debug)]
+enum Change {
+    Write { offset: u64, data: Vec<u8> },
+    SetLen(u64),
+}
+
+#[derive(Clone, Default)]
+struct State {
+    /// As readers see it.
+    now: Vec<u8>,
+    /// As of the last sync.
+    durable: Vec<u8>,
+    unsynced: Vec<Change>,
+    power: Power,
+    /// Syncs until one fails.
+    sync_error_in: Option<u64>,
+    errors: Errors,
+    /// Writes until the system writes back by itself and drops pages; whether it finds no space then.
+    drops_in: (Option<u64>, bool),
+    /// Readers see pages that were dropped.
+    is_stale: bool,
+    /// Writes until one fails.
+    write_error_in: Option<u64>,
+    /// Syncs and writes that failed.
+    failures: u64,
+    /// Every so manieth sync does nothing.
+    lie_every: Option<u64>,
+    syncs: u64,
+    /// Bytes the medium has; space is used in pages.
+    capacity: Option<u64>,
+    used: BTreeSet<u64>,
+    /// Pages that were ever written.
+    written: BTreeSet<u64>,
+    interlude: Option<(u64, Interlude)>,
+    /// Where pages begin that cannot be read.
+    unreadable: BTreeSet<u64>,
+    /// Somebody has noted that.
+    is_noted: bool,
+    /// Another file, or none, has its name. Whoever has it open goes on.
+    is_moved: bool,
+    /// Its disk was pulled out under whoever has it open.
+    is_pulled_out: bool,
+}
+
+/// The medium.
+#[derive(Default)]
+pub struct SimMedia {
+    state: Mutex<State>,
+    /// What this process has beside it on the same disk.
+    nameless: Mutex<Option<Arc<SimMedia>>>,
+}
+
+impl std::fmt::Debug for SimMedia {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("SimMedia")
+    }
+}
+
+impl State {
+    fn is_off(&self) -> bool {
+        self.power.is_off()
+    }
+
+    /// Without power or without the disk nothing can be done.
+    fn check(&self) -> io::Result<()> {
+        if self.is_off() {
+            return Err(power_is_off());
+        }
+        if self.is_pulled_out { Err(rustix::io::Errno::IO.into()) } else { Ok(()) }
+    }
+
+    fn use_pages(&mut self, offset: u64, len: u64) -> io::Result<()> {
+        let capacity = self.capacity.unwrap_or(u64::MAX);
+        let pages = offset / PAGE..(offset + len).div_ceil(PAGE);
+        let new = pages.clone().filter(|page| !self.used.contains(page)).count() as u64;
+        if (self.used.len() as u64 + new) * PAGE > capacity {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        self.used.extend(pages);
+        Ok(())
+    }
+
+    /// Writes back what is not durable, but for pages that `is_written` has no luck with.
+    fn write_back(&mut self, is_written: impl Fn(u64) -> bool) {
+        for change in &std::mem::take(&mut self.unsynced) {
+            copy_pages(&mut self.durable, &self.now, change, &is_written);
+        }
+        self.durable.resize(self.now.len(), 0);
+    }
+
+    fn drop_pages(&mut self, is_full: bool, is_written: impl Fn(u64) -> bool) {
+        self.write_back(is_written);
+        self.is_stale = true;
+        self.failures += u64::from(!is_full);
+        self.errors = Errors { count: self.errors.count + 1, is_full, ..self.errors };
+    }
+
+    /// Every other page is dropped, each time other ones.
+    fn drop_some_pages(&mut self, is_full: bool) {
+        let seed = self.errors.count;
+        self.drop_pages(is_full, |page| (page ^ seed).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 63 == 0);
+    }
+
+    fn sync(&mut self, handle: usize) -> io::Result<()> {
+        self.check()?;
+        self.power.burn()?;
+        if comes_due(&mut self.sync_error_in) {
+            self.drop_some_pages(false);
+            return self.errors.tell(handle);
+        }
+        self.syncs += 1;
+        if self.lie_every.is_some_and(|n| self.syncs.is_multiple_of(n)) {
+            return Ok(());
+        }
+        self.write_back(|_| true);
+        self.errors.tell(handle)
+    }
+}
+
+/// Gives `image` the pages of `now` that hold `change`.
+fn copy_pages(image: &mut Vec<u8>, now: &[u8], change: &Change, is_written: impl Fn(u64) -> bool) {
+    let Change::Write { offset, data } = change else { return apply(image, change) };
+    for page in offset / PAGE..(offset + data.len() as u64).div_ceil(PAGE) {
+        let (from, to) = ((page * PAGE) as usize, ((page + 1) * PAGE) as usize);
+        // What was cut off since then is gone.
+        if let Some(there) = now.get(from..to.min(now.len())).filter(|_| is_written(page)) {
+            let there = Change::Write { offset: page * PAGE, data: there.to_vec() };
+            apply(image, &there);
+        }
+    }
+}
+
+fn apply(image: &mut Vec<u8>, change: &Change) {
+    match change {
+        Change::SetLen(len) => image.resize(*len as usize, 0),
+        Change::Write { offset, data } => {
+            let at = *offset as usize;
+            if image.len() < at + data.len() {
+                image.resize(at + data.len(), 0);
+            }
+            image[at..at + data.len()].copy_from_slice(data);
+        }
+    }
+}
+
+impl SimMedia {
+    /// A medium that holds `image`, all of it durable.
+    #[must_use]
+    pub fn holding(image: Vec<u8>) -> Self {
+        let used: BTreeSet<u64> = (0..(image.len() as u64).div_ceil(PAGE)).collect();
+        let written = used.clone();
+        let state = State { now: image.clone(), durable: image, used, written, ..State::default() };
+        Self { state: Mutex::new(state), nameless: Mutex::default() }
+    }
+
+    fn nameless_now(&self) -> Option<Arc<Self>> {
+        self.nameless.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The power fails at the `operations`th write, sync or length change from now on.
+    pub fn cut_power_after(&self, operations: u64) {
+        self.state().power.set(operations.max(1));
+    }
+
+    /// Takes over what the other one holds, at once and durably: a file gets the name of this one.
+    ///
+    /// # Errors
+    /// When the power is off.
+    #[cfg(test)]
+    pub fn become_like(&self, other: &Self) -> io::Result<()> {
+        let image = other.image();
+        let mut state = self.state();
+        state.power.burn()?;
+        state.used = (0..(image.len() as u64).div_ceil(PAGE)).collect();
+        state.written = state.used.clone();
+        state.unsynced.clear();
+        state.unreadable.clear();
+        state.is_stale = false;
+        (state.now, state.durable) = (image.clone(), image);
+        Ok(())
+    }
+
+    /// From now on the power fails here when it fails there.
+    pub fn share_power_of(&self, other: &Self) {
+        let power = other.state().power.clone();
+        self.state().power = power;
+    }
+
+    /// As readers see it now.
+    #[must_use]
+    pub fn image(&self) -> Vec<u8> {
+        self.state().now.clone()
+    }
+
+    /// The power has failed.
+    #[must_use]
+    pub fn is_off(&self) -> bool {
+        self.state().is_off()
+    }
+
+    /// The page that begins at `offset` cannot be read until it is written again: then the disk puts another one in its place.
+    #[cfg(test)]
+    pub fn make_unreadable(&self, offset: u64) {
+        self.state().unreadable.insert(offset);
+    }
+
+    /// The `n`th sync from now on fails.
+    pub fn fail_sync(&self, n: u64) {
+        self.state().sync_error_in = Some(n);
+    }
+
+    /// A sync or a write has failed.
+    #[must_use]
+    pub fn has_failed_once(&self) -> bool {
+        self.state().failures > 0 || self.nameless_now().is_some_and(|beside| beside.has_failed_once())
+    }
+
+    /// The system writes back everything that is not durable now, and drops what is at or behind `from`. `is_full`: there was no space.
+    #[cfg(test)]
+    pub fn drop_unsynced(&self, from: u64, is_full: bool) {
+        self.state().drop_pages(is_full, |page| page < from / PAGE);
+    }
+
+    /// The system writes back after the `n`th write from now on, and drops every other page.
+    #[cfg(test)]
+    pub fn drop_pages_after(&self, n: u64, is_full: bool) {
+        self.state().drops_in = (Some(n), is_full);
+    }
+
+    /// Whoever syncs takes the news from the others.
+    #[cfg(test)]
+    pub fn use_one_handle(&self) {
+        self.state().errors.is_one_handle = true;
+    }
+
+    /// Times that pages were dropped.
+    #[cfg(test)]
+    pub fn drops(&self) -> u64 {
+        self.state().errors.count
+    }
+
+    /// Every `n`th sync does nothing and says otherwise.
+    pub fn lie_every(&self, n: u64) {
+        self.state().lie_every = Some(n);
+    }
+
+    /// Bounds the medium; what is written already counts.
+    pub fn set_capacity(&self, bytes: Option<u64>) {
+        self.state().capacity = bytes;
+        if let Some(beside) = self.nameless_now() {
+            beside.set_capacity(bytes);
+        }
+    }
+
+    /// Nothing is left, and what was reserved is gone as well: only pages up to the file's end that were written stay.
+    pub fn fill_up(&self) {
+        let mut state = self.state();
+        let written = state.written.clone();
+        state.used = written;
+        state.capacity = Some(state.used.len() as u64 * PAGE);
+        drop(state);
+        if let Some(beside) = self.nameless_now() {
+            beside.fill_up();
+        }
+    }
+
+    /// Calls `interlude` after each write at or behind `from`, but not from inside itself.
+    pub fn set_interlude(&self, from: u64, interlude: Option<Interlude>) {
+        self.state().interlude = interlude.map(|call| (from, call));
+    }
+
+    /// What the disk holds after the power failed: `random` decides.
+    pub fn after_power_cut(&self, style: CutStyle, random: &mut dyn FnMut() -> u64) -> Self {
+        let state = self.state();
+        let mut image = state.durable.clone();
+        for change in &state.unsynced {
+            match change {
+                Change::SetLen(_) if random().is_multiple_of(2) => {}
+                Change::SetLen(_) => apply(&mut image, change),
+                Change::Write { offset, data } => apply_part(&mut image, *offset, data, style, random),
+            }
+        }
+        Self::holding(image)
+    }
+
+    /// What the next process finds after this one was killed: everything written, synced or not.
+    #[must_use]
+    pub fn after_kill(&self) -> Self {
+        let state = self.state();
+        let kept = State {
+            now: state.now.clone(),
+            durable: state.durable.clone(),
+            unsynced: state.unsynced.clone(),
+            lie_every: state.lie_every,
+            syncs: state.syncs,
+            capacity: state.capacity,
+            used: state.used.clone(),
+            written: state.written.clone(),
+            is_noted: state.is_noted,
+            is_stale: state.is_stale,
+            // Whoever opens the file hears of an error of which nobody has heard yet.
+            errors: Errors { told: [state.errors.told[0].max(state.errors.told[1]); 2], ..state.errors },
+            ..State::default()
+        };
+        Self { state: Mutex::new(kept), nameless: Mutex::default() }
+    }
+}
+
+/// For whole processes on the medium.
+#[cfg(feature = "simulation")]
+impl SimMedia {
+    /// The power fails now.
+    pub fn cut_power(&self) {
+        self.state().power.set(0);
+    }
+
+    /// The power will not fail.
+    pub fn keep_power(&self) {
+        self.state().power.keep();
+    }
+
+    /// The file has its name, or somebody has moved it away. Whoever has it open goes on with it.
+    pub fn put_in_place(&self, is_there: bool) {
+        self.state().is_moved = !is_there;
+    }
+
+    /// Its disk is pulled out: nothing works any more for whoever has it open.
+    pub fn pull_out(&self) {
+        self.state().is_pulled_out = true;
+    }
+
+    /// The `n`th write from now on fails half done; where there are two files, in one of them.
+    pub fn fail_write(&self, n: u64) {
+        match self.nameless_now().filter(|_| n.is_multiple_of(2)) {
+            Some(beside) => beside.fail_write(n),
+            None => self.state().write_error_in = Some(n),
+        }
+    }
+
+    /// A sync or a write is still to fail, or one has failed.
+    #[must_use]
+    pub fn is_failing(&self) -> bool {
+        let state = self.state();
+        let fails = state.sync_error_in.is_some() || state.write_error_in.is_some() || state.failures > 0;
+        drop(state);
+        fails || self.nameless_now().is_some_and(|beside| beside.is_failing())
+    }
+
+    /// Space in use.
+    #[must_use]
+    pub fn occupied_bytes(&self) -> u64 {
+        self.state().used.len() as u64 * PAGE
+    }
+
+    /// No sync and no write fails any more.
+    pub fn stop_failing(&self) {
+        let mut state = self.state();
+        (state.sync_error_in, state.write_error_in) = (None, None);
+        drop(state);
+        if let Some(beside) = self.nameless_now() {
+            beside.stop_failing();
+        }
+    }
+}
+
+fn apply_part(
+    image: &mut Vec<u8>,
+    offset: u64,
+    data: &[u8],
+    style: CutStyle,
+    random: &mut dyn FnMut() -> u64,
+) {
+    let end = offset + data.len() as u64;
+    let mut at = offset;
+    while at < end {
+        let next = ((at / style.grain + 1) * style.grain).min(end);
+        if random().is_multiple_of(2) {
+            let part = &data[(at - offset) as usize..(next - offset) as usize];
+            apply(image, &Change::Write { offset: at, data: part.to_vec() });
+        } else if style.garbage && random().is_multiple_of(8) {
+            let page = (at / PAGE * PAGE) as usize;
+            let page_end = (page + PAGE as usize).min(image.len());
+            for byte in image.get_mut(page..page_end).into_iter().flatten() {
+                *byte = random() as u8;
+            }
+        }
+        at = next;
+    }
+}
+
+impl Media for SimMedia {
+    fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<()> {
+        let state = self.state();
+        state.check()?;
+        if state.unreadable.range(offset / PAGE * PAGE..offset + buf.len() as u64).next().is_some() {
+            return Err(rustix::io::Errno::IO.into());
+        }
+        let at = offset as usize;
+        let bytes = state.now.get(at..at + buf.len()).ok_or(io::ErrorKind::UnexpectedEof)?;
+        buf.copy_from_slice(bytes);
+        Ok(())
+    }
+
+    fn write_at(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        let interlude = {
+            let mut state = self.state();
+            state.check()?;
+            state.use_pages(offset, data.len() as u64)?;
+            if comes_due(&mut state.write_error_in) {
+                state.failures += 1;
+                let change = Change::Write { offset, data: data[..data.len() / 2].to_vec() };
+                apply(&mut state.now, &change);
+                state.unsynced.push(change);
+                return Err(io::Error::other("the medium failed"));
+            }
+            let end = offset + data.len() as u64;
+            state.written.extend(offset / PAGE..end.div_ceil(PAGE));
+            state.unreadable.retain(|page| *page < offset || page + PAGE > end);
+            let change = Change::Write { offset, data: data.to_vec() };
+            apply(&mut state.now, &change);
+            state.unsynced.push(change);
+            if comes_due(&mut state.drops_in.0) {
+                let is_full = state.drops_in.1;
+                state.drop_some_pages(is_full);
+            }
+            state.power.burn()?;
+            // Taken out while it runs: it writes itself.
+            match &state.interlude {
+                Some((from, _)) if offset >= *from => state.interlude.take(),
+                _ => None,
+            }
+        };
+        if let Some((from, call)) = interlude {
+            call();
+            self.set_interlude(from, Some(call));
+        }
+        Ok(())
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.state().sync(0)
+    }
+
+    fn sync_database(&self) -> io::Result<()> {
+        self.state().sync(1)
+    }
+
+    fn forget_cached(&self, len: u64) {
+        let state = &mut *self.state();
+        if !state.is_stale {
+            return;
+        }
+        let mut image = state.durable.clone();
+        for change in &state.unsynced {
+            copy_pages(&mut image, &state.now, change, |_| true);
+        }
+        image.resize(state.now.len(), 0);
+        let len = usize::try_from(len).map_or(image.len(), |len| len.min(image.len()));
+        state.is_stale = len < image.len();
+        state.now[..len].copy_from_slice(&image[..len]);
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        let mut state = self.state();
+        state.check()?;
+        apply(&mut state.now, &Change::SetLen(len));
+        state.unsynced.push(Change::SetLen(len));
+        state.used.retain(|page| page * PAGE < len);
+        state.written.retain(|page| page * PAGE < len);
+        state.power.burn()
+    }
+
+    fn size(&self) -> io::Result<u64> {
+        Ok(self.state().now.len() as u64)
+    }
+
+    fn reserve(&self, offset: u64, len: u64) -> io::Result<()> {
+        let mut state = self.state();
+        state.check()?;
+        state.use_pages(offset, len)
+    }
+
+    fn release(&self, offset: u64, len: u64) -> io::Result<()> {
+        let mut state = self.state();
+        state.check()?;
+        for page in offset / PAGE..(offset + len) / PAGE {
+            state.used.remove(&page);
+            if state.written.remove(&page) {
+                // Durable at once, which is the worst that can happen to a page that is still needed.
+                let State { now, durable, .. } = &mut *state;
+                let bytes = (page * PAGE) as usize..((page + 1) * PAGE) as usize;
+                [now, durable]
+                    .into_iter()
+                    .filter_map(|image| image.get_mut(bytes.clone()))
+                    .for_each(|old| old.fill(0));
+            }
+        }
+        Ok(())
+    }
+
+    fn nameless(&self) -> io::Result<Arc<dyn Media>> {
+        let beside = Arc::new(Self::default());
+        beside.set_capacity(self.state().capacity);
+        *self.nameless.lock().unwrap_or_else(PoisonError::into_inner) = Some(beside.clone());
+        Ok(beside)
+    }
+
+    fn note_unreadable(&self, unreadable: bool) {
+        let mut state = self.state();
+        if state.check().is_ok() {
+            state.is_noted = unreadable;
+        }
+    }
+
+    fn is_noted_unreadable(&self) -> bool {
+        self.state().is_noted
+    }
+
+    fn is_in_place(&self) -> bool {
+        let state = self.state();
+        !state.is_moved && !state.is_pulled_out
+    }
+
+    fn occupied(&self) -> io::Result<u64> {
+        Ok(self.state().used.len() as u64 * PAGE)
+    }
+
+    fn free_space(&self) -> io::Result<u64> {
+        let state = self.state();
+        Ok(state.capacity.map_or(u64::MAX, |c| c.saturating_sub(state.used.len() as u64 * PAGE)))
+    }
+}

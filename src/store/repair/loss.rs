@@ -1,0 +1,213 @@
+//! What damage has cost. It is a row of the store, so it is reported across restarts until an operator acknowledges it.
+//!
+//! ```text
+//! store/loss -> 1 | messages varint | at least u8 | causes, a bit each, u8 | counted through varint | path of the file set aside
+//! ```
+//! The row never passes through the ring: the checkpoint that removes the traces of the damage writes it.
+
+use std::ffi::OsStr;
+use std::fmt;
+use std::os::unix::ffi::OsStrExt;
+use std::path::PathBuf;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use redb::ReadableDatabase;
+use tidegate_model::storage::Space;
+use tidegate_model::varint::{put_varint, take_varint};
+
+use crate::cold::{ROW, redb_error};
+use crate::error::StoreError;
+use crate::ring::record::Lsn;
+use crate::state::Shared;
+
+/// The key of the row, in [`Space::Broker`].
+pub(crate) const LOSS_KEY: &[u8] = b"store/loss";
+
+const VERSION: u8 = 1;
+
+/// What was damaged. The discriminant is its bit in the row.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub enum Damage {
+    /// Records of the write-ahead ring.
+    Ring = 1,
+    /// The store's file, which was set aside.
+    File = 2,
+    /// A backlog file, which was set aside.
+    Backlog = 4,
+    /// The file was copied while it was in use. The disk is not at fault.
+    Copy = 8,
+}
+
+impl Damage {
+    const ALL: [Self; 4] = [Self::Copy, Self::File, Self::Ring, Self::Backlog];
+
+    /// Its name in JSON.
+    #[must_use]
+    pub fn code(self) -> &'static str {
+        match self {
+            Self::Ring => "ring",
+            Self::File => "file",
+            Self::Backlog => "backlog",
+            Self::Copy => "copy",
+        }
+    }
+
+    fn sentence(self) -> &'static str {
+        match self {
+            Self::Ring => "A part of the store's write-ahead ring is damaged.",
+            Self::File => "The store's file was damaged and was set aside; a new one has what could be read.",
+            Self::Backlog => {
+                "A backlog file was damaged and was set aside; a new one has what could be read."
+            }
+            Self::Copy => {
+                "The store is an inconsistent copy, made with cp or the like while its gateway ran."
+            }
+        }
+    }
+}
+
+/// All damage that no operator has acknowledged.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Loss {
+    /// Messages that are missing from their queues.
+    pub messages: u64,
+    /// More may be missing.
+    pub at_least: bool,
+    /// Where the store's damaged file is kept.
+    pub set_aside: Option<PathBuf>,
+    causes: u8,
+    /// Damage of the ring before this place is counted already.
+    pub(crate) counted_through: Lsn,
+}
+
+impl Loss {
+    /// Damage that has cost so many messages. Only of a backlog file is the number exact: the store's own file
+    /// may have lost what would tell.
+    #[must_use]
+    pub fn of(damage: Damage, messages: u64) -> Self {
+        Self { messages, at_least: damage != Damage::Backlog, causes: damage as u8, ..Self::default() }
+    }
+
+    /// What was damaged.
+    pub fn causes(&self) -> impl Iterator<Item = Damage> + '_ {
+        Damage::ALL.into_iter().filter(|damage| self.causes & *damage as u8 != 0)
+    }
+
+    /// What to do about the cause.
+    #[must_use]
+    pub fn remedy(&self) -> &'static str {
+        if self.causes == Damage::Copy as u8 {
+            "The disk is not at fault. Make copies with `tidegate store backup`, and put them back with `tidegate store restore`."
+        } else {
+            "The card or disk may be failing: look at dmesg, and replace it."
+        }
+    }
+
+    pub(crate) fn add(&mut self, more: Self) {
+        self.messages += more.messages;
+        self.at_least |= more.at_least;
+        self.causes |= more.causes;
+        self.set_aside = more.set_aside.or(self.set_aside.take());
+        self.counted_through = self.counted_through.max(more.counted_through);
+    }
+
+    fn encode(&self) -> Box<[u8]> {
+        let mut out = vec![VERSION];
+        put_varint(&mut out, self.messages);
+        out.extend([u8::from(self.at_least), self.causes]);
+        put_varint(&mut out, self.counted_through);
+        out.extend(self.set_aside.iter().flat_map(|path| path.as_os_str().as_bytes()));
+        out.into()
+    }
+
+    pub(crate) fn decode(raw: &[u8]) -> Option<Self> {
+        let mut rest = raw.strip_prefix(&[VERSION])?;
+        let messages = take_varint(&mut rest)?;
+        let (&[at_least, causes], mut rest) = rest.split_first_chunk()?;
+        let counted_through = take_varint(&mut rest)?;
+        let set_aside = (!rest.is_empty()).then(|| OsStr::from_bytes(rest).into());
+        Some(Self { messages, at_least: at_least != 0, set_aside, causes, counted_through })
+    }
+}
+
+impl fmt::Display for Loss {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.causes().try_for_each(|damage| write!(f, "{} ", damage.sentence()))?;
+        match (self.at_least, self.messages) {
+            (true, 0) => write!(f, "Messages may be lost; their number is not known."),
+            (true, 1) => write!(f, "At least 1 message is lost."),
+            (true, many) => write!(f, "At least {many} messages are lost."),
+            (false, 1) => write!(f, "1 message is lost."),
+            (false, many) => write!(f, "{many} messages are lost."),
+        }
+    }
+}
+
+/// The loss of an open store.
+#[derive(Debug, Default)]
+pub struct LossRecord(Mutex<Option<Loss>>);
+
+impl LossRecord {
+    /// As the store's row has it.
+    #[must_use]
+    pub fn new(stored: Option<Loss>) -> Self {
+        Self(Mutex::new(stored))
+    }
+
+    /// `None`: nothing is lost, or an operator has acknowledged it.
+    #[must_use]
+    pub fn current(&self) -> Option<Loss> {
+        self.lock().clone()
+    }
+
+    /// Adds to it. The next checkpoint makes that durable.
+    pub fn add(&self, shared: &Shared, more: Loss) {
+        let mut current = self.lock();
+        let loss = current.get_or_insert_default();
+        loss.add(more);
+        shared.hot().rows.insert((Space::Broker, LOSS_KEY.into()), Some(loss.encode()));
+    }
+
+    /// Ends it, and returns what it was. The next checkpoint makes that durable.
+    pub fn take(&self, shared: &Shared) -> Option<Loss> {
+        let mut current = self.lock();
+        let loss = current.take()?;
+        shared.hot().rows.insert((Space::Broker, LOSS_KEY.into()), None);
+        Some(loss)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<Loss>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The last checkpoint has the row.
+///
+/// # Errors
+/// As redb says.
+pub fn is_stored(shared: &Shared) -> Result<bool, StoreError> {
+    let access = shared.cold.access()?;
+    let tx = access.begin_read().map_err(redb_error("begin"))?;
+    let rows = tx.open_table(ROW).map_err(redb_error("open a table"))?;
+    let key = [&[Space::Broker as u8], LOSS_KEY].concat();
+    Ok(rows.get(key.as_slice()).map_err(redb_error("read"))?.is_some())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn losses_add_up_and_round_trip() {
+        let mut loss = Loss::of(Damage::Backlog, 7);
+        assert!(loss.to_string().ends_with(". 7 messages are lost."), "{loss}");
+        assert_eq!(Loss::decode(&loss.encode()).as_ref(), Some(&loss));
+        loss.add(Loss { set_aside: Some("/a/b".into()), counted_through: 9, ..Loss::of(Damage::File, 2) });
+        loss.add(Loss::of(Damage::Ring, 1));
+        assert!(loss.to_string().ends_with("At least 10 messages are lost."), "{loss}");
+        assert_eq!(loss.causes().collect::<Vec<_>>(), [Damage::File, Damage::Ring, Damage::Backlog]);
+        assert_eq!(loss.set_aside, Some("/a/b".into()));
+        assert_eq!(Loss::decode(&loss.encode()), Some(loss));
+    }
+}

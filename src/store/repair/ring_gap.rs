@@ -1,0 +1,419 @@
+//! Replays the records that lie behind a damaged part of the ring, a *gap*.
+//!
+//! Each record is durable before the next one is written, so a sound record behind a gap proves that the gap held
+//! acknowledged ones. They may have held any operation:
+//!
+//! | lost | outcome |
+//! |---|---|
+//! | an enqueue | Its number is missing, and counts as settled. |
+//! | a settlement | The message is delivered again. |
+//! | the creation of a queue | The queue is made. If no row owns it, the broker makes dead letters of its messages. |
+//! | the release of a QoS 2 message | All older such states end: a stale one would swallow a new message. |
+//! | the commit of a transaction on disk | What it has moved since goes back to its queue, which has no owner. |
+//! | a step of such a move | The move goes on with what that step held. |
+//!
+//! Bound: the records behind the first gap are in memory together, at most the ring.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use hashbrown::{HashMap, HashSet};
+use tidegate_model::message::{DeliveryOptions, Message};
+use tidegate_model::storage::{Op, QueueId, Row, Salvage, Seq, Space, Target};
+use tidegate_model::varint::{put_varint, take_varint};
+
+use crate::error::StoreError;
+use crate::hot::Hot;
+use crate::hot::queue::{Contradiction, HotQueue, SKIPPED_MAX};
+use crate::hot::sums::Sums;
+use crate::ring::Ring;
+use crate::ring::record::{Item, Lsn, decode_body};
+
+/// No enqueue takes fewer bytes of a record.
+const ENQUEUE_BYTES_MIN: u64 = 8;
+
+/// Nor does the creation of a queue.
+const CREATE_BYTES_MIN: u64 = 2;
+
+const VERSION: u8 = 1;
+
+/// What the damage of a ring amounts to.
+#[derive(Debug)]
+pub struct Salvaged {
+    /// A lower bound on the messages that are lost.
+    pub messages: u64,
+    /// Where the last gap ends.
+    pub through: Lsn,
+    /// For the broker.
+    pub salvage: Salvage,
+}
+
+/// A sound record behind a gap.
+struct Record {
+    lsn: Lsn,
+    body: Bytes,
+    /// Bytes of the gap right before it; 0: there is none.
+    gap_bytes: u64,
+}
+
+/// Goes on where the replay of `ring` has ended. `stored` are the checkpoint's rows, `first_new` is the lowest
+/// queue that it does not know. `None`: the ring is whole.
+///
+/// # Errors
+/// Of the medium, or when a sound record contradicts the state in a way that no gap explains.
+pub fn salvage(
+    ring: &mut Ring,
+    hot: &mut Hot,
+    stored: &[Row],
+    first_new: QueueId,
+) -> Result<Option<Salvaged>, StoreError> {
+    let records = records_behind_gaps(ring)?;
+    if records.is_empty() && !hot.queues.values().any(|queue| settled_end(queue) > queue.tail) {
+        return Ok(None);
+    }
+    let moving: HashSet<QueueId> =
+        keys_of(Space::Moving, stored, hot).filter_map(|key| id_of(&key)).collect();
+    let uncommitted = uncommitted(&records, moving.clone())?;
+    let mut replay = Replay { hot, stored, moving, uncommitted, found: Findings::default(), first_new };
+    for record in &records {
+        replay.record(record)?;
+    }
+    let through = records.iter().rfind(|record| record.gap_bytes > 0).map_or(ring.head(), |last| last.lsn);
+    replay.finish(ring.head()).map(|(messages, salvage)| Some(Salvaged { messages, through, salvage }))
+}
+
+fn records_behind_gaps(ring: &mut Ring) -> Result<Vec<Record>, StoreError> {
+    let mut records = Vec::new();
+    while let Some(mut gap_bytes) = ring.skip_gap() {
+        ring.replay(|lsn, body| {
+            records.push(Record { lsn, body, gap_bytes: std::mem::take(&mut gap_bytes) });
+            Ok(())
+        })?;
+    }
+    Ok(records)
+}
+
+/// Transactions on disk whose moves end without having begun: a gap held their commits.
+fn uncommitted(
+    records: &[Record],
+    mut moving: HashSet<QueueId>,
+) -> Result<HashMap<QueueId, Vec<Message>>, StoreError> {
+    let mut found = HashMap::new();
+    for record in records {
+        decode_body(&record.body, |item| {
+            match item {
+                Item::Op(Op::Put { space: Space::Moving, key, .. }) => moving.extend(id_of(&key)),
+                Item::Op(Op::Delete { space: Space::Moving, key }) => {
+                    found.extend(id_of(&key).filter(|id| !moving.remove(id)).map(|id| (id, Vec::new())));
+                }
+                _ => {}
+            }
+            Ok::<(), StoreError>(())
+        })?;
+    }
+    Ok(found)
+}
+
+/// Numbers that a queue lacks.
+struct Hole {
+    numbers: Range<Seq>,
+    /// A consumer has settled the numbers below.
+    settled_below: Seq,
+    /// The gaps have room for so many messages.
+    fits: bool,
+}
+
+#[derive(Default)]
+struct Findings {
+    gap_bytes: u64,
+    holes: HashMap<QueueId, Vec<Hole>>,
+    /// Queues with an enqueue behind the last gap, or made there.
+    continued: HashSet<QueueId>,
+    /// Moves that were going on at a gap.
+    interrupted: HashSet<QueueId>,
+    prepared_later: HashSet<u32>,
+}
+
+struct Replay<'a> {
+    hot: &'a mut Hot,
+    stored: &'a [Row],
+    first_new: QueueId,
+    /// Queues of committed transactions.
+    moving: HashSet<QueueId>,
+    /// Queues of transactions whose commits are lost, and what was taken back from their targets.
+    uncommitted: HashMap<QueueId, Vec<Message>>,
+    found: Findings,
+}
+
+impl Replay<'_> {
+    fn record(&mut self, record: &Record) -> Result<(), StoreError> {
+        if record.gap_bytes > 0 {
+            self.gap(record.gap_bytes);
+        }
+        let mut ops = Vec::new();
+        decode_body(&record.body, |item| {
+            match item {
+                Item::Op(op) => ops.push(op),
+                Item::Wall(wall) => self.hot.newest_wall = self.hot.newest_wall.max(wall),
+                Item::Skip => {}
+            }
+            Ok::<(), StoreError>(())
+        })?;
+        let taken_back = self.moved_without_commit(&ops);
+        for (at, op) in ops.into_iter().enumerate() {
+            match (op, taken_back.get(&at)) {
+                (Op::Enqueue { message, targets }, Some(origin)) => {
+                    self.uncommitted.entry(*origin).or_default().push(message);
+                    for target in targets {
+                        self.reach(target.queue, target.seq, record.lsn)?;
+                        self.skip(target.queue, target.seq + 1, record.lsn)?;
+                    }
+                }
+                (op, _) => self.apply(op, record.lsn)?,
+            }
+        }
+        Ok(())
+    }
+
+    fn gap(&mut self, bytes: u64) {
+        self.found.gap_bytes += bytes;
+        self.found.continued.clear();
+        self.found.interrupted.extend(&self.moving);
+        let stale: Vec<_> = keys_of(Space::InboundQos2, self.stored, self.hot).collect();
+        self.hot.rows.extend(stale.into_iter().map(|key| ((Space::InboundQos2, key), None)));
+    }
+
+    /// The enqueues that belong to a transaction without a commit, by their places, with its queue. A step of a move
+    /// is its enqueues and then its settlement. Where some of its messages had no queue, others take their place:
+    /// those become dead letters too, and are not lost.
+    fn moved_without_commit(&self, ops: &[Op]) -> HashMap<usize, QueueId> {
+        let (mut found, mut enqueues) = (HashMap::new(), Vec::new());
+        for (at, op) in ops.iter().enumerate() {
+            match op {
+                Op::Enqueue { .. } => enqueues.push(at),
+                Op::Settle { queue, count, .. }
+                    if self.uncommitted.contains_key(queue) && self.hot.queues.contains_key(queue) =>
+                {
+                    let kept = enqueues.len().saturating_sub(usize::try_from(*count).unwrap_or(usize::MAX));
+                    found.extend(enqueues.drain(kept..).map(|at| (at, *queue)));
+                }
+                _ => {}
+            }
+        }
+        found
+    }
+
+    fn apply(&mut self, op: Op, lsn: Lsn) -> Result<(), StoreError> {
+        match &op {
+            Op::Enqueue { targets, .. } => {
+                targets.iter().try_for_each(|target| self.reach(target.queue, target.seq, lsn))?;
+            }
+            Op::Settle { queue, first, count, bytes } => {
+                return self.settle(*queue, *first..first.saturating_add(*count), *bytes, lsn);
+            }
+            Op::CreateQueue { queue } => drop(self.found.continued.insert(*queue)),
+            Op::DeleteQueue { queue } => return self.delete_queue(*queue, lsn),
+            Op::Put { space: Space::Moving, key, .. } => self.moving.extend(id_of(key)),
+            Op::Put { space: Space::Prepared, key, .. } => {
+                self.found.prepared_later.extend(key.first_chunk().copied().map(u32::from_be_bytes));
+            }
+            Op::Delete { space: Space::Moving, key } => match id_of(key) {
+                Some(id) if self.is_unfinished(id) => return Ok(()),
+                id => drop(id.map(|id| self.moving.remove(&id))),
+            },
+            _ => {}
+        }
+        self.hot.apply(op, lsn, true)
+    }
+
+    /// A gap held a step of this move.
+    fn is_unfinished(&self, id: QueueId) -> bool {
+        let has_messages = self.hot.queues.get(&id).is_some_and(|queue| queue.total().0 > 0);
+        has_messages && self.found.interrupted.contains(&id)
+    }
+
+    fn delete_queue(&mut self, id: QueueId, lsn: Lsn) -> Result<(), StoreError> {
+        let is_unfinished = self.is_unfinished(id);
+        self.found.interrupted.remove(&id);
+        let tail = self.hot.queues.get(&id).map(|queue| queue.tail);
+        match (self.uncommitted.remove(&id), tail) {
+            (Some(messages), Some(tail)) => (tail..).zip(messages).try_for_each(|(seq, message)| {
+                let targets = [Target { queue: id, seq, options: DeliveryOptions::default() }];
+                self.hot.apply(Op::Enqueue { message, targets: targets.into_iter().collect() }, lsn, true)
+            }),
+            _ if is_unfinished => Ok(()),
+            _ => self.hot.apply(Op::DeleteQueue { queue: id }, lsn, true),
+        }
+    }
+
+    /// Makes the queue ready for the message `seq`. The numbers that it lacks before that are a hole, if a gap
+    /// explains them.
+    fn reach(&mut self, id: QueueId, seq: Seq, lsn: Lsn) -> Result<(), StoreError> {
+        // The checkpoint knows that an older one is deleted.
+        if id >= self.first_new && !self.hot.queues.contains_key(&id) {
+            self.hot.apply(Op::CreateQueue { queue: id }, lsn, true)?;
+        }
+        let Some(tail) = self.hot.queues.get(&id).map(|queue| queue.tail) else { return Ok(()) };
+        let is_first = self.found.continued.insert(id);
+        let fits = seq.saturating_sub(tail) <= self.found.gap_bytes / ENQUEUE_BYTES_MIN;
+        if is_first && seq > tail {
+            self.found.holes.entry(id).or_default().push(Hole { numbers: tail..seq, settled_below: 0, fits });
+        }
+        if !fits && seq - tail > SKIPPED_MAX {
+            // The broker leaves out so many numbers only when nothing waits: a gap held the settlements.
+            self.settle_in_ring(id, 0..tail, lsn)?;
+            self.change(id, |queue| queue.lose(&[(queue.floor.min(tail), tail)], 0, 0));
+        }
+        self.skip(id, seq, lsn)
+    }
+
+    /// The queue's next number is `seq` at least.
+    fn skip(&mut self, id: QueueId, seq: Seq, lsn: Lsn) -> Result<(), StoreError> {
+        let skipped = self.change(id, |queue| {
+            while queue.tail < seq {
+                let is_empty = queue.floor >= queue.tail;
+                queue.skip_to(if is_empty { seq } else { seq.min(queue.tail + SKIPPED_MAX) }, lsn)?;
+            }
+            Ok(())
+        });
+        let damaged = |what: Contradiction| StoreError::Damaged(what.0.to_owned());
+        skipped.unwrap_or(Ok(())).map_err(damaged)
+    }
+
+    fn change<T>(&mut self, id: QueueId, work: impl FnOnce(&mut HotQueue) -> T) -> Option<T> {
+        let queue = self.hot.queues.get_mut(&id)?;
+        let before = Sums::of(queue);
+        let done = work(queue);
+        self.hot.sums.change(before, queue);
+        self.hot.touch(id);
+        Some(done)
+    }
+
+    fn settle(&mut self, id: QueueId, run: Range<Seq>, bytes: u64, lsn: Lsn) -> Result<(), StoreError> {
+        let is_new = id >= self.first_new && !self.hot.queues.contains_key(&id);
+        if is_new || self.hot.queues.get(&id).is_some_and(|queue| run.end > queue.tail) {
+            self.reach(id, run.end, lsn)?;
+            // The gap may have held further messages.
+            self.found.continued.remove(&id);
+        }
+        let holes = self.found.holes.get_mut(&id).into_iter().flatten();
+        for hole in holes.filter(|hole| hole.numbers.start < run.end && run.start < hole.numbers.end) {
+            hole.settled_below = hole.settled_below.max(run.end);
+        }
+        if self.hot.queues.get(&id).is_some_and(|queue| !queue.is_settled_partly(run.start, run.end)) {
+            let op = Op::Settle { queue: id, first: run.start, count: run.end - run.start, bytes };
+            return self.hot.apply(op, lsn, true);
+        }
+        // `bytes` counts messages that are not there, so it tells nothing of the cold tier's part: that stays.
+        self.settle_in_ring(id, run, lsn)
+    }
+
+    fn settle_in_ring(&mut self, id: QueueId, run: Range<Seq>, lsn: Lsn) -> Result<(), StoreError> {
+        let Some(queue) = self.hot.queues.get(&id) else { return Ok(()) };
+        let size = |seq: Seq| {
+            let entry = queue.entries.get(usize::try_from(seq - queue.hot_first).ok()?)?;
+            Some((seq, u64::from(entry.message.as_ref()?.size())))
+        };
+        let waiting: Vec<_> =
+            (run.start.max(queue.hot_first)..run.end.min(queue.tail)).filter_map(size).collect();
+        waiting.into_iter().try_for_each(|(first, bytes)| {
+            self.hot.apply(Op::Settle { queue: id, first, count: 1, bytes }, lsn, true)
+        })
+    }
+
+    /// Returns a lower bound on the lost messages, and what the broker has to know.
+    fn finish(mut self, head: Lsn) -> Result<(u64, Salvage), StoreError> {
+        // A checkpoint knows of settlements beyond its place in the ring. New messages must not get these numbers.
+        let ahead = self.hot.queues.iter().filter(|(_, queue)| settled_end(queue) > queue.tail);
+        for (id, end) in ahead.map(|(id, queue)| (*id, settled_end(queue))).collect::<Vec<_>>() {
+            self.skip(id, end, head)?;
+        }
+        // Nor may a new queue get the number of one that rows behind the gap refer to.
+        let unknown = u32::try_from(self.found.gap_bytes / CREATE_BYTES_MIN).unwrap_or(u32::MAX);
+        self.hot.next_queue = self.hot.next_queue.max(1).saturating_add(unknown);
+        // One message may have been in all queues, so the largest number is the bound, not the sum.
+        let mut messages: u64 = 0;
+        for (id, holes) in &self.found.holes {
+            let Some(queue) = self.hot.queues.get(id) else { continue };
+            let lost: u64 = holes.iter().map(|hole| hole.lost(queue)).sum();
+            if lost > 0 {
+                tracing::error!(
+                    queue = id.0,
+                    at_least = lost,
+                    "messages of a queue are lost in the damaged ring"
+                );
+            }
+            messages = messages.max(lost);
+        }
+        // What an unfinished move holds gets to its targets after all.
+        let moves = self.moving.iter().filter_map(|id| self.hot.queues.get(id));
+        let messages = messages.saturating_sub(moves.map(|queue| queue.total().0).sum::<u64>());
+        let Findings { continued, prepared_later, .. } = self.found;
+        let salvage = Salvage {
+            first_new: self.first_new,
+            continued: continued.into_iter().collect(),
+            prepared_later: prepared_later.into_iter().collect(),
+            ..Salvage::default()
+        };
+        Ok((messages, salvage))
+    }
+}
+
+impl Hole {
+    /// Messages that are surely lost. Numbers are also left out for messages that a consumer took before they
+    /// were written, so all of them count only while the consumer stood before the hole.
+    fn lost(&self, queue: &HotQueue) -> u64 {
+        let Range { start, end } = self.numbers;
+        if !self.fits || self.settled_below >= end || queue.is_settled(end) {
+            return 0;
+        }
+        if queue.is_settled(start - 1) || self.settled_below > start { 1 } else { end - start }
+    }
+}
+
+/// One more than the last settled number.
+fn settled_end(queue: &HotQueue) -> Seq {
+    queue.runs.last_key_value().map_or(queue.floor, |(_, end)| *end)
+}
+
+/// The keys of all rows in `space`, with the ring's changes.
+fn keys_of<'a>(space: Space, stored: &'a [Row], hot: &'a Hot) -> impl Iterator<Item = Box<[u8]>> + 'a {
+    let old = stored.iter().filter(move |row| row.0 == space).map(|row| row.1.clone());
+    let old = old.filter(move |key| !hot.rows.contains_key(&(space, key.clone())));
+    let new = hot.rows.iter().filter(move |((of, _), value)| *of == space && value.is_some());
+    old.chain(new.map(|((_, key), _)| key.clone()))
+}
+
+/// The queue that a key of [`Space::Moving`] names.
+fn id_of(key: &[u8]) -> Option<QueueId> {
+    key.try_into().ok().map(|raw| QueueId(u32::from_be_bytes(raw)))
+}
+
+/// The stored form: a version, `first_new`, and the two sets, each with its length; all varints.
+pub(crate) fn encode_salvage(salvage: &Salvage) -> Box<[u8]> {
+    let sets: [Vec<u32>; 2] =
+        [salvage.continued.iter().map(|id| id.0).collect(), salvage.prepared_later.iter().copied().collect()];
+    let mut out = vec![VERSION];
+    put_varint(&mut out, salvage.first_new.0.into());
+    for set in sets {
+        put_varint(&mut out, set.len() as u64);
+        set.into_iter().for_each(|number| put_varint(&mut out, number.into()));
+    }
+    out.into()
+}
+
+/// Reads the stored form. What is gone comes from `hot`.
+pub(crate) fn decode_salvage(raw: &[u8], hot: &Hot) -> Option<Salvage> {
+    let mut rest = raw.strip_prefix(&[VERSION])?;
+    let mut next = || take_varint(&mut rest).and_then(|number| u32::try_from(number).ok());
+    let first_new = QueueId(next()?);
+    let mut set = || (0..next()?).map(|_| next()).collect::<Option<Vec<u32>>>();
+    let runs =
+        hot.queues.iter().flat_map(|(id, queue)| queue.runs.iter().map(|(at, end)| ((*id, *at), *end)));
+    Some(Salvage {
+        first_new,
+        gone: runs.collect(),
+        continued: set()?.into_iter().map(QueueId).collect(),
+        prepared_later: set()?.into_iter().collect(),
+    })
+}

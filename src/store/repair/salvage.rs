@@ -1,0 +1,412 @@
+//! Copies what can be read of a damaged store to a new one.
+//!
+//! The database is read page by page (see [`pages`]), so a page that cannot be read costs what it held. What is missing counts as settled afterwards.
+//! Rows of queues and the checkpoint belong together: without any of them there is nothing to save, so their pages have [second
+//! copies](crate::cold::database::page_copies). The ring is copied as it is, with zeroes where it cannot be read: replay goes on behind them. Nowhere else are zeroes put in: part
+//! of a message would pass for all of it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use hashbrown::{HashMap, HashSet};
+use redb::{Database, ReadTransaction, ReadableDatabase, TableHandle};
+use tidegate_model::storage::{QueueId, Seq, Space};
+
+use crate::cold::backlog_ids::{KNOWN_KEY, OWNER_KEY};
+use crate::cold::create::Settings;
+use crate::cold::database::pages::{Leaf, Pages, PagesOf};
+use crate::cold::packs::Shares;
+use crate::cold::segment::{
+    Index, PACKS, SegmentKey, StoredBody, StoredEntry, VALUE_BYTES_MAX, chunk_key, index_of, segment_key,
+    split_key, unpack,
+};
+use crate::cold::write::encode_share;
+use crate::cold::{
+    BODY, Cold, META, META_KEY, Meta, QUEUE, ROW, SEGMENT, SEGMENT_INDEX, SHARE, damaged, decode_queue,
+    redb_error,
+};
+use crate::error::StoreError;
+use crate::hot::Hot;
+use crate::hot::queue::HotQueue;
+use crate::media::Media;
+use crate::media::layout::{BLOCK_BYTES, RING_AT, Superblock};
+use crate::media::lenient::Patient;
+
+/// Bytes that are gathered for one transaction.
+const BATCH_BYTES: usize = 1 << 20;
+
+/// Bytes of the ring that are copied at once.
+const RING_STEP: usize = 256 << 10;
+
+/// Fills the empty medium `target` with what can be read of `source`. [`settle_missing`] has to follow when it is opened.
+///
+/// # Errors
+/// When there is nothing to save, or `target` fails.
+pub fn copy_readable(
+    source: &Arc<dyn Media>,
+    target: &Arc<dyn Media>,
+    settings: &Settings,
+) -> Result<(), StoreError> {
+    let patient = Patient(source.clone());
+    let superblock = newest_superblock(&**source, &patient)?;
+    crate::cold::create::create_as(target, superblock, settings)?;
+    copy_ring(&patient, &**target, superblock.ring_bytes).map_err(StoreError::io("copy its ring"))?;
+    let mut pages = Pages::open(source, superblock.cold_at())?;
+    pages.find_lost(&kinds());
+    let cold = crate::cold::create::open_for_copy(target, settings)?;
+    copy_cold(&pages, &*cold.access()?)?;
+    cold.close()?;
+    target.sync_data().map_err(StoreError::io("sync its file"))
+}
+
+/// If one of the two superblocks cannot be read, it may have begun the newest run: that run's records count then too.
+fn newest_superblock(source: &dyn Media, patient: &Patient) -> Result<Superblock, StoreError> {
+    let found = Superblock::read(patient)?;
+    let can_read = |slot: u64| source.read_at(slot * BLOCK_BYTES, &mut [0; BLOCK_BYTES as usize]).is_ok();
+    let missing = (0..2).filter(|slot| !can_read(*slot)).count() as u64;
+    Ok(Superblock { epoch: found.epoch + missing, ..found })
+}
+
+fn copy_ring(source: &dyn Media, target: &dyn Media, bytes: u64) -> std::io::Result<()> {
+    let mut buffer = vec![0; RING_STEP];
+    for at in (0..bytes).step_by(RING_STEP) {
+        let part = &mut buffer[..(bytes - at).min(RING_STEP as u64) as usize];
+        source.read_at(RING_AT + at, part)?;
+        target.write_at(RING_AT + at, part)?;
+    }
+    Ok(())
+}
+
+/// Values that wait for the next transaction.
+#[derive(Default)]
+struct Batch {
+    segments: Vec<(SegmentKey, Vec<u8>, Vec<u8>)>,
+    chunks: Vec<([u8; 16], Vec<u8>)>,
+    bytes: usize,
+}
+
+/// What is small and has to be there as a whole.
+struct Frame {
+    queues: Vec<(u32, Vec<u8>)>,
+    rows: Vec<(Vec<u8>, Vec<u8>)>,
+    meta: Meta,
+    /// The row of the files for backlogs.
+    known: Option<Vec<u8>>,
+    /// Of such a file: the store to which it belongs. It has no rows of queues.
+    owner: Option<Vec<u8>>,
+}
+
+/// Rows by their keys.
+pub type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
+
+/// The rows of a table that can be read; `false`: some cannot.
+///
+/// # Errors
+/// None of its own.
+pub fn read_rows(source: &Pages, table: &str) -> Result<(Rows, bool), StoreError> {
+    let mut rows = Rows::new();
+    source.each(table, &mut |key, row| {
+        rows.insert(key.to_vec(), row.to_vec());
+        Ok(())
+    })?;
+    let is_whole = rows.len() as u64 == source.count(table);
+    Ok((rows, is_whole))
+}
+
+fn read_frame(source: &Pages) -> Result<Frame, StoreError> {
+    let (mut meta, _) = read_rows(source, META.name())?;
+    let checkpoint = meta.get(META_KEY.as_bytes()).and_then(|row| Meta::decode(row));
+    let (queues, has_all_queues) = read_rows(source, QUEUE.name())?;
+    let is_sound = |(id, row): (Vec<u8>, Vec<u8>)| {
+        let id = id.try_into().map(u32::from_le_bytes).ok()?;
+        decode_queue(&row).map(|_| (id, row))
+    };
+    let queues: Option<Vec<_>> = queues.into_iter().map(is_sound).collect();
+    let (rows, has_all_rows) = read_rows(source, ROW.name())?;
+    if !has_all_rows {
+        tracing::error!("some sessions, subscriptions or retained messages could not be read");
+    }
+    Ok(Frame {
+        queues: queues.filter(|_| has_all_queues).ok_or_else(|| damaged("the rows of some queues"))?,
+        rows: rows.into_iter().collect(),
+        meta: checkpoint.ok_or_else(|| damaged("the checkpoint's row"))?,
+        known: meta.remove(KNOWN_KEY.as_bytes()),
+        owner: meta.remove(OWNER_KEY.as_bytes()),
+    })
+}
+
+fn copy_cold(source: &Pages, target: &Database) -> Result<(), StoreError> {
+    let frame = read_frame(source)?;
+    let queues: HashSet<u32> = frame.queues.iter().map(|(id, _)| *id).collect();
+    let mut copy = Copy::new(target);
+    source.each(SEGMENT_INDEX.name(), &mut |key, raw| {
+        if let (Ok(key), Some(index)) = (key.try_into(), Index::decode(raw)) {
+            copy.expiries.insert(key, index.min_expiry);
+        }
+        Ok(())
+    })?;
+    source.each(SEGMENT.name(), &mut |key, value| match SegmentKey::try_from(key) {
+        Ok(key) if frame.owner.is_some() || queues.contains(&split_key(&key).0.0) => {
+            copy.segment(&key, value)
+        }
+        _ => Ok(()),
+    })?;
+    source.each(BODY.name(), &mut |key, value| match key.try_into() {
+        Ok(key) => copy.chunk(&key, value),
+        Err(_) => Ok(()),
+    })?;
+    copy.flush()?;
+    copy.finish(&frame)
+}
+
+struct Copy<'a> {
+    target: &'a Database,
+    batch: Batch,
+    /// When the first message of each segment expires, as the old index says. A segment is copied once.
+    expiries: HashMap<SegmentKey, u64>,
+    copied: HashSet<SegmentKey>,
+    /// Large messages of these segments.
+    large: HashSet<(QueueId, Seq)>,
+    /// Segments that refer to each pack, and the pack's bytes.
+    packs: HashMap<u64, (u64, u64)>,
+    stored: u64,
+}
+
+impl<'a> Copy<'a> {
+    fn new(target: &'a Database) -> Self {
+        Self {
+            target,
+            batch: Batch::default(),
+            expiries: HashMap::new(),
+            copied: HashSet::new(),
+            large: HashSet::new(),
+            packs: HashMap::new(),
+            stored: 0,
+        }
+    }
+
+    /// Copies a segment, if it can be read, and notes to what it refers. Its index is made anew.
+    fn segment(&mut self, key: &SegmentKey, value: &[u8]) -> Result<(), StoreError> {
+        let (queue, first) = split_key(key);
+        let entries = unpack(first, value).unwrap_or_default();
+        if entries.is_empty() || !self.copied.insert(*key) {
+            return Ok(());
+        }
+        let mut index = index_of(&entries, &Shares::default(), value.len());
+        index.min_expiry = self.expiries.remove(key).unwrap_or(index.min_expiry);
+        let large = entries.iter().filter(|entry| matches!(entry.body, StoredBody::Chunked(_)));
+        self.large.extend(large.map(|entry| (queue, entry.seq)));
+        index.packs.iter().for_each(|pack| self.packs.entry(*pack).or_default().0 += 1);
+        self.stored += index.stored;
+        self.batch.bytes += value.len();
+        self.batch.segments.push((*key, index.encode(), value.to_vec()));
+        self.flush_if_full()
+    }
+
+    /// Copies a part of a large message or of a pack, if a segment refers to it.
+    fn chunk(&mut self, key: &[u8; 16], value: &[u8]) -> Result<(), StoreError> {
+        let (owner, number) = split_key(key.first_chunk().expect("a chunk's key begins like a segment's"));
+        if owner == PACKS {
+            let Some((_, bytes)) = self.packs.get_mut(&number) else { return Ok(()) };
+            *bytes += value.len() as u64;
+        } else if !self.large.contains(&(owner, number)) {
+            return Ok(());
+        }
+        self.batch.bytes += value.len();
+        self.batch.chunks.push((*key, value.to_vec()));
+        self.flush_if_full()
+    }
+
+    fn flush_if_full(&mut self) -> Result<(), StoreError> {
+        if self.batch.bytes < BATCH_BYTES { Ok(()) } else { self.flush() }
+    }
+
+    fn flush(&mut self) -> Result<(), StoreError> {
+        let batch = std::mem::take(&mut self.batch);
+        let tx = self.target.begin_write().map_err(redb_error("begin"))?;
+        {
+            let mut segments = tx.open_table(SEGMENT).map_err(redb_error("open a table"))?;
+            let mut indexes = tx.open_table(SEGMENT_INDEX).map_err(redb_error("open a table"))?;
+            let mut bodies = tx.open_table(BODY).map_err(redb_error("open a table"))?;
+            for (key, index, value) in &batch.segments {
+                segments.insert(key, value.as_slice()).map_err(redb_error("write"))?;
+                indexes.insert(key, index.as_slice()).map_err(redb_error("write"))?;
+            }
+            for (key, value) in &batch.chunks {
+                bodies.insert(key, value.as_slice()).map_err(redb_error("write"))?;
+            }
+        }
+        commit(tx)
+    }
+
+    /// Packs' counts, and everything small.
+    fn finish(mut self, frame: &Frame) -> Result<(), StoreError> {
+        let tx = self.target.begin_write().map_err(redb_error("begin"))?;
+        {
+            let mut shares = tx.open_table(SHARE).map_err(redb_error("open a table"))?;
+            for (pack, (references, bytes)) in &self.packs {
+                shares
+                    .insert(*pack, encode_share(*references, *bytes).as_slice())
+                    .map_err(redb_error("write"))?;
+                self.stored += bytes;
+            }
+            let mut queues = tx.open_table(QUEUE).map_err(redb_error("open a table"))?;
+            for (id, raw) in &frame.queues {
+                queues.insert(*id, raw.as_slice()).map_err(redb_error("write"))?;
+            }
+            let mut rows = tx.open_table(ROW).map_err(redb_error("open a table"))?;
+            for (key, value) in &frame.rows {
+                self.stored += (key.len() + value.len()) as u64;
+                rows.insert(key.as_slice(), value.as_slice()).map_err(redb_error("write"))?;
+            }
+            let mut meta = tx.open_table(META).map_err(redb_error("open a table"))?;
+            let row = Meta { stored_bytes: self.stored, ..frame.meta }.encode();
+            meta.insert(META_KEY, row.as_slice()).map_err(redb_error("write"))?;
+            for (key, row) in [(KNOWN_KEY, &frame.known), (OWNER_KEY, &frame.owner)] {
+                if let Some(row) = row {
+                    meta.insert(key, row.as_slice()).map_err(redb_error("write"))?;
+                }
+            }
+        }
+        commit(tx)
+    }
+}
+
+fn commit(mut tx: redb::WriteTransaction) -> Result<(), StoreError> {
+    tx.set_quick_repair(true);
+    tx.commit().map_err(redb_error("commit"))
+}
+
+/// What tells by its content to which table a leaf may belong that hangs on a lost page. Chunks may hold anything, so they come last.
+fn kinds() -> [PagesOf; 6] {
+    fn of_all(leaf: &Leaf<'_>, fits: impl Fn(&[u8], &[u8]) -> bool) -> bool {
+        leaf.entries().all(|(key, value)| fits(key, value))
+    }
+    [
+        (META.name(), |leaf| leaf.entries().any(|(key, _)| key == META_KEY.as_bytes())),
+        (QUEUE.name(), |leaf| of_all(leaf, |_, row| decode_queue(row).is_some())),
+        (ROW.name(), |leaf| of_all(leaf, |key, _| key.first().copied().and_then(Space::from_u8).is_some())),
+        (SEGMENT_INDEX.name(), |leaf| {
+            of_all(leaf, |key, row| {
+                let first = key.try_into().map_or(Seq::MAX, |key| split_key(key).1);
+                Index::decode(row).is_some_and(|index| index.count > 0 && index.last >= first)
+            })
+        }),
+        (SEGMENT.name(), |leaf| {
+            of_all(leaf, |key, value| {
+                let first = key.try_into().map_or(Seq::MAX, |key| split_key(key).1);
+                unpack(first, value).is_ok_and(|entries| !entries.is_empty())
+            })
+        }),
+        (BODY.name(), |leaf| of_all(leaf, |_, value| value.len() <= VALUE_BYTES_MAX)),
+    ]
+}
+
+/// Compares what queues count with the messages that are there; those that are not count as settled. Returns how many. Queues that have
+/// messages in other files too are left as they are.
+///
+/// # Errors
+/// As redb says.
+pub fn settle_missing(cold: &Cold, hot: &mut Hot) -> Result<u64, StoreError> {
+    let access = cold.access()?;
+    let parts = [Part { tx: access.begin_read().map_err(redb_error("begin"))?, end: Seq::MAX }];
+    let mut lost = 0;
+    let mut changed = vec![];
+    let whole = |queue: &HotQueue| queue.cold_messages > 0 && queue.parts.is_empty();
+    for (id, queue) in hot.queues.iter_mut().filter(|(_, queue)| whole(queue)) {
+        let there = count(&parts, *id, queue)?;
+        if there.messages != queue.cold_messages {
+            lost += queue.cold_messages.saturating_sub(there.messages);
+            tracing::error!(
+                queue = id.0,
+                lost = queue.cold_messages.saturating_sub(there.messages),
+                left = there.messages,
+                "messages of a queue could not be read"
+            );
+            queue.lose(&there.holes, there.messages, there.bytes);
+            changed.push(*id);
+        }
+    }
+    changed.into_iter().for_each(|id| hot.touch(id));
+    hot.count();
+    Ok(lost)
+}
+
+/// What there is of a queue's cold messages.
+#[derive(Default)]
+pub struct There {
+    /// Unsettled ones.
+    pub messages: u64,
+    /// Their bytes.
+    pub bytes: u64,
+    /// Numbers that are neither there nor settled, start to end.
+    pub holes: Vec<(Seq, Seq)>,
+}
+
+/// A file in which a queue has messages up to some number.
+pub struct Part {
+    /// One of its states.
+    pub tx: ReadTransaction,
+    /// What is there from here on does not count.
+    pub end: Seq,
+}
+
+/// Counts what there is of a queue in all files that have some of it.
+///
+/// # Errors
+/// As redb says, or damaged.
+pub fn count(parts: &[Part], id: QueueId, queue: &HotQueue) -> Result<There, StoreError> {
+    let mut segments = Vec::new();
+    for (at, part) in parts.iter().enumerate() {
+        let table = part.tx.open_table(SEGMENT).map_err(redb_error("open a table"))?;
+        let (from, to) = (segment_key(id, 0), segment_key(id, part.end));
+        for item in table.range::<&SegmentKey>(&from..&to).map_err(redb_error("read"))? {
+            segments.push((*item.map_err(redb_error("read"))?.0.value(), at));
+        }
+    }
+    segments.sort_unstable();
+    let mut there = There::default();
+    let mut next = queue.floor;
+    for (key, at) in segments {
+        let tx = &parts[at].tx;
+        let table = tx.open_table(SEGMENT).map_err(redb_error("open a table"))?;
+        let value = table.get(&key).map_err(redb_error("read"))?.ok_or_else(|| damaged("a segment"))?;
+        let entries = unpack(split_key(&key).1, value.value())?;
+        for entry in entries.iter().filter(|entry| !queue.is_settled(entry.seq)) {
+            let Some(bytes) = size_of(tx, id, entry)? else { continue };
+            add_hole(&mut there.holes, queue, next, entry.seq);
+            next = entry.seq + 1;
+            there.messages += 1;
+            there.bytes += bytes;
+        }
+    }
+    add_hole(&mut there.holes, queue, next, queue.hot_first);
+    Ok(there)
+}
+
+/// Holes that are remembered as settled. What is in no segment is settled anyway, but with a few runs the floor moves on sooner.
+const HOLES_MAX: usize = 1024;
+
+fn add_hole(holes: &mut Vec<(Seq, Seq)>, queue: &HotQueue, first: Seq, end: Seq) {
+    if first < end && holes.len() < HOLES_MAX && !queue.is_settled_whole(first, end) {
+        holes.push((first, end));
+    }
+}
+
+/// The size of a message whose bytes are all there.
+fn size_of(tx: &ReadTransaction, id: QueueId, entry: &StoredEntry) -> Result<Option<u64>, StoreError> {
+    let (owner, number, len, end) = match &entry.body {
+        StoredBody::Inline(message) => return Ok(Some(u64::from(message.size()))),
+        StoredBody::Chunked(len) => (id, entry.seq, *len, *len),
+        StoredBody::Shared(place) => {
+            (PACKS, place.pack, u64::from(place.len), u64::from(place.at) + u64::from(place.len))
+        }
+    };
+    let bodies = tx.open_table(BODY).map_err(redb_error("open a table"))?;
+    let (from, to) = (chunk_key(owner, number, 0), chunk_key(owner, number, u32::MAX));
+    let mut found = 0;
+    for item in bodies.range::<&[u8; 16]>(&from..=&to).map_err(redb_error("read"))? {
+        found += item.map_err(redb_error("read"))?.1.value().len() as u64;
+    }
+    Ok((found >= end).then_some(len))
+}

@@ -1,0 +1,369 @@
+//! Compares everything that the cold tier counts with what is there: a full scan of one checkpoint's state.
+//!
+//! One read transaction of each file sees one checkpoint, whatever is written meanwhile; while it is open, pages that later checkpoints free
+//! are not used again, so on a busy store the file grows by what is written during the scan. Memory: a number per pack and
+//! one segment at a time. What only the ring holds was checked when the file was opened.
+
+use std::sync::atomic::Ordering;
+
+use hashbrown::HashMap;
+use redb::{ReadTransaction, ReadableDatabase, ReadableTable, TableHandle};
+use tidegate_model::storage::{QueueId, Seq};
+
+use super::loss::Loss;
+use crate::cold::backlog_ids::{KNOWN_KEY, Known, decode};
+use crate::cold::database::pages::Pages;
+use crate::cold::segment::{Index, PACKS, StoredBody, chunk_key, segment_key, split_key, unpack};
+use crate::cold::write::decode_share;
+use crate::cold::{
+    BODY, DOOMED, FILTER, META, META_KEY, Meta, QUEUE, ROW, SEGMENT, SEGMENT_INDEX, SHARE, damaged,
+    decode_queue, redb_error,
+};
+use crate::engine::backup::FILES;
+use crate::error::StoreError;
+use crate::hot::queue::HotQueue;
+use crate::state::Shared;
+
+/// Problems that are listed; more are counted only.
+const PROBLEMS_MAX: usize = 50;
+
+/// What a scan has found.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Verification {
+    /// Queues.
+    pub queues: u64,
+    /// Segments, settled ones that wait for their removal included.
+    pub segments: u64,
+    /// Unsettled messages in them, per queue.
+    pub messages: u64,
+    /// Sum of their sizes.
+    pub bytes: u64,
+    /// Bodies that several queues share, in packs.
+    pub packs: u64,
+    /// Rows.
+    pub rows: u64,
+    /// Contradictions, in words.
+    pub problems: Vec<String>,
+    /// How many there are.
+    pub problem_count: u64,
+    /// What is no contradiction, and worth knowing.
+    pub warnings: Vec<String>,
+    /// What damage has cost that no operator has acknowledged.
+    pub loss: Option<Loss>,
+}
+
+impl Verification {
+    pub(crate) fn problem(&mut self, text: String) {
+        self.problem_count += 1;
+        if self.problems.len() < PROBLEMS_MAX {
+            self.problems.push(text);
+        }
+    }
+
+    fn expect<T: PartialEq + std::fmt::Display>(&mut self, what: &str, counted: T, found: T) {
+        if counted != found {
+            self.problem(format!("{what}: {counted} by the count, {found} by the scan"));
+        }
+    }
+}
+
+/// One file on its way.
+struct Scan {
+    /// By this number queues refer to it; 0: the store's own.
+    number: u8,
+    tx: ReadTransaction,
+    /// Segments that refer to each pack.
+    references: HashMap<u64, u64>,
+    segments: u64,
+    stored: u64,
+    /// It has a checkpoint of which the store's own file does not know: some settled messages may be gone already.
+    is_ahead: bool,
+    /// It may hold what the store does not refer to, until its next checkpoint.
+    is_untidy: bool,
+}
+
+/// Messages of one queue that were found, and their bytes.
+#[derive(Clone, Copy, Debug, Default)]
+struct Sum {
+    messages: u64,
+    bytes: u64,
+}
+
+/// Scans the cold tier.
+///
+/// # Errors
+/// As redb says. Contradictions are no error but part of the result.
+pub fn verify(shared: &Shared) -> Result<Verification, StoreError> {
+    let files = shared.backlogs.files();
+    // No checkpoint may come between the transactions; the accesses are held to the end, since nobody may compact or reopen a database under
+    // its transaction.
+    let alone = shared.folding();
+    let own = shared.cold.access()?;
+    let others = files.iter().map(|file| file.cold.access()).collect::<Result<Vec<_>, _>>()?;
+    let mut scans = vec![Scan::new(0, own.begin_read().map_err(redb_error("begin"))?)];
+    for (file, access) in files.iter().zip(&others) {
+        scans.push(Scan::new(file.number, access.begin_read().map_err(redb_error("begin"))?));
+    }
+    let all = std::iter::once((&shared.media, &shared.cold)).chain(files.iter().map(|f| (&f.media, &f.cold)));
+    let pages =
+        all.map(|(media, cold)| Pages::open(media, cold.region().base())).collect::<Result<Vec<_>, _>>()?;
+    drop(alone);
+    let mut found = Verification { loss: shared.loss.current(), ..Verification::default() };
+    for (scan, pages) in scans.iter().zip(&pages) {
+        checksums(pages, scan.number, &mut found)?;
+    }
+    if found.problem_count > 0 {
+        // redb takes whatever a page holds, or panics over it.
+        return Ok(found);
+    }
+    let known = scans[0].known()?;
+    for (scan, file) in scans[1..].iter_mut().zip(&files) {
+        let serial = scan.meta()?.serial;
+        scan.is_ahead = known.iter().all(|known| known.number != scan.number || known.serial != serial);
+        scan.is_untidy = scan.is_ahead || file.is_untidy.load(Ordering::Acquire);
+    }
+    queues(&mut scans, &known, &mut found)?;
+    for scan in &mut scans {
+        scan.finish(&mut found)?;
+    }
+    Ok(found)
+}
+
+/// Compares the pages of one file with their checksums, which redb does not do when it reads them.
+fn checksums(pages: &Pages, file: u8, found: &mut Verification) -> Result<(), StoreError> {
+    let of_messages = [SEGMENT.name(), SEGMENT_INDEX.name(), FILTER.name(), BODY.name(), SHARE.name()];
+    for table in of_messages.into_iter().chain([QUEUE.name(), ROW.name(), META.name(), FILES.name()]) {
+        let mut missing = pages.count(table);
+        pages.each(table, &mut |_, _| {
+            missing = missing.saturating_sub(1);
+            Ok(())
+        })?;
+        if missing > 0 {
+            let file = if file == 0 { "the store's file" } else { "a backlog file" };
+            found.problem(format!(
+                "{file} is damaged: {missing} entries of the table \"{table}\" lie on pages that cannot be read or \
+                 have a wrong checksum. If a file of its name plus .unreadable exists, the next start copies \
+                 everything else to a new one"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// All queues' rows, each compared with its segments in all files.
+fn queues(scans: &mut [Scan], known: &[Known], found: &mut Verification) -> Result<(), StoreError> {
+    let queues = scans[0].tx.open_table(QUEUE).map_err(redb_error("open a table"))?;
+    let mut away = Vec::new();
+    for item in queues.iter().map_err(redb_error("read"))? {
+        let (id, raw) = item.map_err(redb_error("read"))?;
+        let queue = decode_queue(raw.value()).ok_or_else(|| damaged("a queue's row"))?;
+        let id = QueueId(id.value());
+        found.queues += 1;
+        let mut sum = scans[0].queue(id, Some(&queue), queue.hot_first, found)?;
+        let mut is_exact = true;
+        for part in &queue.parts {
+            let Some(scan) = scans.iter_mut().find(|scan| scan.number == part.file) else {
+                away.push(part.file);
+                is_exact = false;
+                continue;
+            };
+            is_exact &= !scan.is_ahead;
+            let more = scan.queue(id, Some(&queue), part.end, found)?;
+            sum = Sum { messages: sum.messages + more.messages, bytes: sum.bytes + more.bytes };
+        }
+        found.messages += sum.messages;
+        found.bytes += sum.bytes;
+        if is_exact || sum.messages > queue.cold_messages {
+            found.expect(&format!("queue {}: messages", id.0), queue.cold_messages, sum.messages);
+            found.expect(&format!("queue {}: bytes", id.0), queue.cold_bytes, sum.bytes);
+        }
+    }
+    away.sort_unstable();
+    away.dedup();
+    for number in away {
+        let name = known.iter().find(|known| known.number == number).map_or("?", |known| &known.name);
+        found.problem(format!("the file of backlog \"{name}\" is not in use, so nobody has looked into it"));
+    }
+    Ok(())
+}
+
+impl Scan {
+    fn new(number: u8, tx: ReadTransaction) -> Self {
+        let references = HashMap::new();
+        Self { number, tx, references, segments: 0, stored: 0, is_ahead: false, is_untidy: false }
+    }
+
+    fn meta(&self) -> Result<Meta, StoreError> {
+        let table = self.tx.open_table(META).map_err(redb_error("open a table"))?;
+        let meta = table.get(META_KEY).map_err(redb_error("read"))?;
+        meta.and_then(|raw| Meta::decode(raw.value())).ok_or_else(|| damaged("the checkpoint's row"))
+    }
+
+    fn known(&self) -> Result<Vec<Known>, StoreError> {
+        let table = self.tx.open_table(META).map_err(redb_error("open a table"))?;
+        let known = table.get(KNOWN_KEY).map_err(redb_error("read"))?;
+        Ok(known.and_then(|raw| decode(raw.value())).unwrap_or_default())
+    }
+
+    /// What belongs to no queue that the store has, and what is counted for the file as a whole.
+    fn finish(&mut self, found: &mut Verification) -> Result<(), StoreError> {
+        let doomed = self.tx.open_table(DOOMED).map_err(redb_error("open a table"))?;
+        for item in doomed.iter().map_err(redb_error("read"))? {
+            self.queue(QueueId(item.map_err(redb_error("read"))?.0.value()), None, Seq::MAX, found)?;
+        }
+        found.segments += self.segments;
+        if self.is_untidy {
+            return Ok(());
+        }
+        let index = self.tx.open_table(SEGMENT_INDEX).map_err(redb_error("open a table"))?;
+        let all = index.iter().map_err(redb_error("read"))?.count() as u64;
+        found.expect("segments of known queues", all, self.segments);
+        self.packs(found)?;
+        self.rows(found)?;
+        found.expect("stored bytes", self.meta()?.stored_bytes, self.stored);
+        Ok(())
+    }
+
+    /// What the queue has in this file before `end`.
+    fn queue(
+        &mut self,
+        id: QueueId,
+        queue: Option<&HotQueue>,
+        end: Seq,
+        found: &mut Verification,
+    ) -> Result<Sum, StoreError> {
+        let index = self.tx.open_table(SEGMENT_INDEX).map_err(redb_error("open a table"))?;
+        let (from, to) = (segment_key(id, 0), segment_key(id, u64::MAX));
+        let (mut segments, mut sum, mut last) = (0u64, Sum::default(), 0);
+        for item in index.range::<&[u8; 12]>(&from..=&to).map_err(redb_error("read"))? {
+            let (key, raw) = item.map_err(redb_error("read"))?;
+            let (_, first) = split_key(key.value());
+            let Some(index) = Index::decode(raw.value()) else {
+                found.problem(format!("queue {}: the index of segment {first} cannot be read", id.0));
+                continue;
+            };
+            if first >= end && self.is_untidy {
+                break;
+            }
+            if first <= last || index.last < first {
+                found.problem(format!("queue {}: segment {first} is out of order", id.0));
+            }
+            if index.last >= end {
+                found.problem(format!("queue {}: a segment ends behind the checkpoint", id.0));
+            }
+            last = index.last;
+            segments += 1;
+            self.stored += index.stored;
+            let more = self.segment(id, first, &index, (queue, &mut *found))?;
+            sum = Sum { messages: sum.messages + more.messages, bytes: sum.bytes + more.bytes };
+        }
+        self.segments += segments;
+        // After a full disk the count may be too high, never too low. Of other files there is none.
+        if let Some(queue) = queue.filter(|queue| self.number == 0 && queue.segments < segments) {
+            found.expect(&format!("queue {}: segments", id.0), queue.segments, segments);
+        }
+        Ok(sum)
+    }
+
+    /// Unsettled messages of one segment and their bytes.
+    fn segment(
+        &mut self,
+        id: QueueId,
+        first: u64,
+        index: &Index,
+        (queue, found): (Option<&HotQueue>, &mut Verification),
+    ) -> Result<Sum, StoreError> {
+        let place = format!("queue {}: segment {first}", id.0);
+        let table = self.tx.open_table(SEGMENT).map_err(redb_error("open a table"))?;
+        let value = table.get(&segment_key(id, first)).map_err(redb_error("read"))?;
+        let Some(entries) = value.and_then(|value| unpack(first, value.value()).ok()) else {
+            found.problem(format!("{place} cannot be read"));
+            return Ok(Sum::default());
+        };
+        found.expect(&format!("{place}: messages"), u64::from(index.count), entries.len() as u64);
+        found.expect(&format!("{place}: last"), index.last, entries.last().map_or(0, |entry| entry.seq));
+        let (mut sum, mut packs) = (Sum::default(), Vec::new());
+        for entry in &entries {
+            let size = match &entry.body {
+                StoredBody::Inline(message) => u64::from(message.size()),
+                StoredBody::Chunked(len) => {
+                    self.chunks(&place, (id, entry.seq), *len, found)?;
+                    *len
+                }
+                StoredBody::Shared(at) => {
+                    packs.push(at.pack);
+                    u64::from(at.len)
+                }
+            };
+            if queue.is_some_and(|queue| !queue.is_settled(entry.seq)) {
+                sum = Sum { messages: sum.messages + 1, bytes: sum.bytes + size };
+            }
+        }
+        packs.sort_unstable();
+        packs.dedup();
+        if packs != index.packs {
+            found.problem(format!("{place} refers to other packs than its index says"));
+        }
+        packs.into_iter().for_each(|pack| *self.references.entry(pack).or_default() += 1);
+        Ok(sum)
+    }
+
+    fn chunks(
+        &self,
+        place: &str,
+        (id, number): (QueueId, u64),
+        len: u64,
+        found: &mut Verification,
+    ) -> Result<(), StoreError> {
+        let body = self.tx.open_table(BODY).map_err(redb_error("open a table"))?;
+        let (from, to) = (chunk_key(id, number, 0), chunk_key(id, number, u32::MAX));
+        let mut sum = 0;
+        for item in body.range::<&[u8; 16]>(&from..=&to).map_err(redb_error("read"))? {
+            sum += item.map_err(redb_error("read"))?.1.value().len() as u64;
+        }
+        found.expect(&format!("{place}: bytes of body {number}"), len, sum);
+        Ok(())
+    }
+
+    fn packs(&mut self, found: &mut Verification) -> Result<(), StoreError> {
+        let table = self.tx.open_table(SHARE).map_err(redb_error("open a table"))?;
+        for item in table.iter().map_err(redb_error("read"))? {
+            let (id, raw) = item.map_err(redb_error("read"))?;
+            let (references, bytes) = decode_share(raw.value()).ok_or_else(|| damaged("a pack's count"))?;
+            found.packs += 1;
+            self.stored += bytes;
+            let there = self.references.remove(&id.value()).unwrap_or(0);
+            found.expect(&format!("pack {}: segments", id.value()), references, there);
+            self.chunks("packs", (PACKS, id.value()), bytes, found)?;
+        }
+        let mut missing: Vec<_> = self.references.drain().map(|(pack, _)| pack).collect();
+        missing.sort_unstable();
+        missing.into_iter().for_each(|pack| found.problem(format!("pack {pack} is missing")));
+        self.orphans(found)
+    }
+
+    /// Packs' bodies that no row counts.
+    fn orphans(&self, found: &mut Verification) -> Result<(), StoreError> {
+        let share = self.tx.open_table(SHARE).map_err(redb_error("open a table"))?;
+        let body = self.tx.open_table(BODY).map_err(redb_error("open a table"))?;
+        let (from, to) = (chunk_key(PACKS, 0, 0), chunk_key(PACKS, u64::MAX, u32::MAX));
+        for item in body.range::<&[u8; 16]>(&from..=&to).map_err(redb_error("read"))? {
+            let (key, _) = item.map_err(redb_error("read"))?;
+            let pack = u64::from_be_bytes(key.value()[4..12].try_into().expect("eight bytes"));
+            if share.get(pack).map_err(redb_error("read"))?.is_none() {
+                found.problem(format!("pack {pack} is counted nowhere"));
+            }
+        }
+        Ok(())
+    }
+
+    fn rows(&mut self, found: &mut Verification) -> Result<(), StoreError> {
+        let table = self.tx.open_table(ROW).map_err(redb_error("open a table"))?;
+        for item in table.iter().map_err(redb_error("read"))? {
+            let (key, value) = item.map_err(redb_error("read"))?;
+            found.rows += 1;
+            self.stored += (key.value().len() + value.value().len()) as u64;
+        }
+        Ok(())
+    }
+}

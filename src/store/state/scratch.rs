@@ -1,0 +1,202 @@
+//! The scratch file: messages that wait for want of memory and that nobody needs after this process.
+//!
+//! It has no name, so nothing of it is left when the process ends, however that ends. It is written through the page cache and never synced:
+//! what is read soon after hardly ever gets to the disk. Queues have it in extents, see `trail`. Invariant: an extent that is given back
+//! while a page is read is not written again before that page is there.
+
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+use crate::hot::extents::EXTENT_BYTES;
+use crate::media::Media;
+
+/// No part of the file: it is as long as a file may be.
+pub const NOWHERE: u32 = u32::MAX;
+
+/// Who has which extents.
+#[derive(Debug, Default)]
+struct Extents {
+    /// All that there ever were.
+    count: u32,
+    /// Given back, and still with what was written there.
+    free: Vec<u32>,
+    /// Given back, and without space on the disk.
+    empty: Vec<u32>,
+    /// Given back while a page is read.
+    resting: Vec<u32>,
+    reading: bool,
+    /// So many were taken since somebody looked for space to give back.
+    taken: usize,
+}
+
+/// The file.
+#[derive(Debug, Default)]
+pub struct Scratch {
+    /// Made when it is needed first; with the extents that it may have.
+    file: OnceLock<(Arc<dyn Media>, u32)>,
+    extents: Mutex<Extents>,
+    /// Something found no space and waits in memory.
+    stuck: AtomicBool,
+}
+
+/// A page is being read.
+pub struct Reading<'a>(&'a Scratch);
+
+impl Drop for Reading<'_> {
+    fn drop(&mut self) {
+        let mut extents = self.0.extents();
+        extents.reading = false;
+        let Extents { free, resting, .. } = &mut *extents;
+        free.append(resting);
+    }
+}
+
+impl Scratch {
+    fn extents(&self) -> MutexGuard<'_, Extents> {
+        self.extents.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Makes the file beside `media`, unless it is there.
+    ///
+    /// # Errors
+    /// As the system says.
+    pub fn open_beside(&self, media: &dyn Media) -> io::Result<()> {
+        if self.file.get().is_none() {
+            let file = media.nameless()?;
+            let most = file
+                .size_max()
+                .map_or(u32::MAX, |bytes| u32::try_from(bytes / EXTENT_BYTES).unwrap_or(u32::MAX));
+            // Only one thread writes.
+            let _ = self.file.set((file, most));
+        }
+        Ok(())
+    }
+
+    fn file(&self) -> io::Result<&dyn Media> {
+        self.file.get().map(|(file, _)| &**file).ok_or_else(|| io::ErrorKind::NotFound.into())
+    }
+
+    /// A part of the file to write to, or [`NOWHERE`].
+    pub fn take(&self) -> u32 {
+        let most = self.file.get().map_or(0, |(_, most)| *most);
+        let mut extents = self.extents();
+        extents.taken += 1;
+        let used = extents.free.pop().or_else(|| extents.empty.pop());
+        used.unwrap_or_else(|| {
+            if extents.count >= most {
+                return NOWHERE;
+            }
+            extents.count += 1;
+            extents.count - 1
+        })
+    }
+
+    /// Nobody needs these parts any more.
+    pub fn give_back(&self, places: &mut Vec<u32>) {
+        places.retain(|place| *place != NOWHERE);
+        if !places.is_empty() {
+            let mut extents = self.extents();
+            if extents.reading { extents.resting.append(places) } else { extents.free.append(places) }
+        }
+    }
+
+    /// Bytes that the file takes on the disk, at most.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        let extents = self.extents();
+        u64::from(extents.count).saturating_sub(extents.empty.len() as u64) * EXTENT_BYTES
+    }
+
+    /// Bytes of it that queues have.
+    #[must_use]
+    pub fn bytes_in_use(&self) -> u64 {
+        let Extents { count, free, empty, resting, .. } = &*self.extents();
+        u64::from(*count).saturating_sub((free.len() + empty.len() + resting.len()) as u64) * EXTENT_BYTES
+    }
+
+    /// Gives the disk the space that nobody needs. As much as was taken since the last time will soon be needed again: to give it back would hold
+    /// up whoever writes there now.
+    pub fn tidy(&self) {
+        let kept = std::mem::take(&mut self.extents().taken);
+        self.release_all_but(kept);
+    }
+
+    /// Gives the disk all the space that nobody needs now.
+    pub fn release_unused(&self) {
+        self.release_all_but(0);
+    }
+
+    fn release_all_but(&self, kept: usize) {
+        let Ok(file) = self.file() else { return };
+        loop {
+            let place = {
+                let mut extents = self.extents();
+                if extents.free.len() <= kept {
+                    return;
+                }
+                extents.free.pop()
+            };
+            let Some(place) = place else { return };
+            // Where that cannot be done the space is used again.
+            let _ = file.release(u64::from(place) * EXTENT_BYTES, EXTENT_BYTES);
+            self.extents().empty.push(place);
+        }
+    }
+
+    /// Until the answer is dropped, nothing that is there now is written over.
+    pub fn reading(&self) -> Reading<'_> {
+        self.extents().reading = true;
+        Reading(self)
+    }
+
+    /// Writes `data`, which lies within one extent.
+    ///
+    /// # Errors
+    /// As the system says.
+    pub fn write_at(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.file()?.write_at(offset, data)
+    }
+
+    /// Fills `buf` from within one extent.
+    ///
+    /// # Errors
+    /// As the system says.
+    pub fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<()> {
+        self.file()?.read_at(offset, buf)
+    }
+
+    /// Something waits in memory for space on the disk.
+    #[must_use]
+    pub fn is_stuck(&self) -> bool {
+        self.stuck.load(Ordering::Relaxed)
+    }
+
+    /// Whether something waits for space now; returns whether something did before.
+    pub fn set_stuck(&self, stuck: bool) -> bool {
+        self.stuck.swap(stuck, Ordering::Relaxed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::media::simulated::SimMedia;
+
+    #[test]
+    fn space_that_is_in_use_again_and_again_is_given_back_only_when_that_is_over() {
+        let (scratch, media) = (Scratch::default(), SimMedia::default());
+        scratch.open_beside(&media).unwrap();
+        for _ in 0..3 {
+            let mut places: Vec<u32> = (0..20).map(|_| scratch.take()).collect();
+            scratch.give_back(&mut places);
+            scratch.tidy();
+            assert_eq!(scratch.bytes(), 20 * EXTENT_BYTES);
+        }
+        scratch.take();
+        scratch.tidy();
+        assert_eq!(scratch.bytes(), 2 * EXTENT_BYTES, "one is in use, and one more will be");
+        scratch.tidy();
+        assert_eq!(scratch.bytes(), EXTENT_BYTES);
+    }
+}

@@ -1,0 +1,134 @@
+//! Reads pages of scratch queues from the scratch file.
+
+use std::io;
+use std::ops::Range;
+
+use bytes::Bytes;
+use tidegate_model::message::{DeliveryOptions, Message};
+use tidegate_model::storage::{PageEntry, QueueId, Seq};
+
+use super::Shared;
+use super::scratch_write::HEAD_BYTES;
+use crate::cold::read::{ColdQuery, is_settled};
+use crate::counters::add;
+use crate::error::StoreError;
+use crate::media::layout::{le32, le64};
+
+/// Read at once beyond what a page is to hold, so that its last message is there as a whole.
+const SPARE_BYTES: u64 = 4 << 10;
+/// Read at once at most, but for larger messages.
+const AT_ONCE_BYTES_MAX: u64 = 128 << 10;
+
+/// Unsettled messages in ascending order, and where to go on: everything unsettled before is among them. `written` is where they are in what
+/// was written for the queue.
+///
+/// # Errors
+/// Of the medium, or when what it gives back is not what was written.
+pub fn read_scratch(
+    shared: &Shared,
+    query: &ColdQuery,
+    written: Range<u64>,
+) -> Result<(Vec<PageEntry>, Seq), StoreError> {
+    let failed = "read its scratch file";
+    add(&shared.counters.scratch_pages, 1);
+    let at_once = (query.bytes_max + SPARE_BYTES).min(AT_ONCE_BYTES_MAX);
+    let mut run = Run { shared, queue: query.queue, at: written.start, bytes: Bytes::new() };
+    let (mut out, mut bytes, mut next) = (Vec::new(), 0, query.from);
+    let mut runs = query.runs.as_slice();
+    while run.at < written.end && next < query.until {
+        if !out.is_empty() && (out.len() >= query.messages_max || bytes >= query.bytes_max) {
+            break;
+        }
+        let Some((seq, record)) = run.next(at_once).map_err(StoreError::io(failed))? else {
+            // All that is left there was settled meanwhile, or the queue is gone.
+            return Ok((out, next));
+        };
+        if seq >= query.until {
+            next = query.until;
+            break;
+        }
+        if seq >= next && !is_settled(&mut runs, seq) {
+            let (options, message) = run.decode(&record).map_err(StoreError::io(failed))?;
+            bytes += u64::from(message.size());
+            out.push(PageEntry { seq, options, message });
+        }
+        next = next.max(seq + 1);
+        run.pass(&record);
+    }
+    if run.at >= written.end {
+        next = query.until;
+    }
+    shared.hot().read_to(query.queue, next, run.at);
+    Ok((out, next))
+}
+
+fn bad_data(why: &str) -> io::Error {
+    // Not the durable file's fault: nobody is to look for damage there.
+    io::Error::other(format!("it gives back something else than was written ({why})"))
+}
+
+/// Reads on in what was written for a queue.
+struct Run<'a> {
+    shared: &'a Shared,
+    queue: QueueId,
+    /// Where `bytes` begins.
+    at: u64,
+    bytes: Bytes,
+}
+
+impl Run<'_> {
+    /// The next message with its head; `None`: there is none, or the queue is gone.
+    fn next(&mut self, at_once: u64) -> io::Result<Option<(Seq, Bytes)>> {
+        if self.bytes.len() < HEAD_BYTES {
+            self.bytes = self.read(at_once)?;
+        }
+        if self.bytes.len() < HEAD_BYTES {
+            return Ok(None);
+        }
+        let len = HEAD_BYTES + le32(&self.bytes) as usize;
+        if self.bytes.len() < len {
+            self.bytes = self.read(len as u64)?;
+        }
+        if self.bytes.len() < len {
+            // The queue may be gone meanwhile.
+            return if self.bytes.is_empty() { Ok(None) } else { Err(bad_data("a length")) };
+        }
+        let record = self.bytes.slice(..len);
+        if crc32c::crc32c(&record[8..]) != le32(&record[4..]) {
+            return Err(bad_data("a checksum"));
+        }
+        Ok(Some((le64(&record[8..]), record)))
+    }
+
+    fn decode(&self, record: &Bytes) -> io::Result<(DeliveryOptions, Message)> {
+        let mut input = &record[HEAD_BYTES..];
+        let decoded = DeliveryOptions::decode(&mut input).and_then(|options| {
+            // A copy of its own, unless it is all there is: the consumer may hold one message of the page for long.
+            let alone = self.bytes.len() == record.len();
+            let own = if alone { record.slice_ref(input) } else { Bytes::copy_from_slice(input) };
+            Ok((options, Message::decode(&own)?))
+        });
+        decoded.map_err(|_| bad_data("a message"))
+    }
+
+    fn pass(&mut self, record: &Bytes) {
+        self.at += record.len() as u64;
+        self.bytes = self.bytes.slice(record.len()..);
+    }
+
+    /// Up to `len` bytes from here on.
+    fn read(&self, len: u64) -> io::Result<Bytes> {
+        let Some(parts) = self.shared.hot().scratch_parts(self.queue, self.at, len) else {
+            return Ok(Bytes::new());
+        };
+        let sum: u64 = parts.iter().map(|(_, len)| len).sum();
+        let mut bytes = vec![0; usize::try_from(sum).unwrap_or(0)];
+        let mut rest = &mut bytes[..];
+        for (offset, len) in parts {
+            let (part, behind) = rest.split_at_mut(usize::try_from(len).unwrap_or(0));
+            self.shared.scratch.read_at(offset, part)?;
+            rest = behind;
+        }
+        Ok(bytes.into())
+    }
+}
