@@ -1,7 +1,9 @@
-//! A store file that one program has written is read by another, and the other way round: everything comes back identical.
+//! A store file that one program has written is read by another, and the other way round: everything comes
+//! back identical.
 //!
-//! The programs are `TIDEGATE_BIN` and `TIDEGATE_OTHER_BIN`, for example builds for two processors; without them both are the
-//! one that was built with this test. `TIDEGATE_EXCHANGE_MESSAGES` is the length of the queue.
+//! The programs are `TIDEGATE_BIN` and `TIDEGATE_OTHER_BIN`, for example builds for two processors; without
+//! them both are the one that was built with this test. `TIDEGATE_EXCHANGE_MESSAGES` is the length of the
+//! queue.
 #![allow(clippy::unwrap_used)]
 
 #[path = "../tests/harness/mod.rs"]

@@ -1,5 +1,6 @@
-//! Writes the manual pages and the shell completions of this command line into a folder: `cargo run --example pages -- FOLDER`.
-//! An example, so that what makes them is no part of the program that ships.
+//! Writes the manual pages and the shell completions of this command line into a folder:
+//! `cargo run --example pages -- FOLDER`. An example, so that what makes them is no part of the program that
+//! ships.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,5 @@
-//! The black-box tests: one program, with a module for each kind. `tests/README.md` says what each kind shows.
+//! The black-box tests: one program, with a module for each kind. `tests/README.md` says what each kind
+//! shows.
 #![allow(clippy::unwrap_used)]
 
 mod broker;

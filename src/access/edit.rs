@@ -1,7 +1,8 @@
-//! Changes of a password file by the page for operators: one line at a time, and everything else stays as it is.
+//! Changes of a password file by the web UI: one line at a time, and everything else stays as it is.
 //!
-//! The page has a file of its own, whose lines win over those of the configured one ([`Users::overrule`](crate::Users::overrule)). A user who
-//! stands in the configured file is taken out by a line `USER:!`.
+//! The page has a file of its own, whose lines win over those of the configured one
+//! ([`Users::overrule`](crate::Users::overrule)). A user who stands in the configured file is taken out by a
+//! line `USER:!`.
 
 use crate::users::NO_PASSWORD;
 
@@ -48,8 +49,8 @@ fn has(line: &str, user: &str) -> bool {
     line.split_once(':').is_some_and(|(name, _)| name == user)
 }
 
-/// 64 random bits as four words that can be read out to whoever stands at a device, such as `lusab-babad-gutih-tugad`: consonants and vowels
-/// take turns (proquints).
+/// 64 random bits as four words that can be read out to whoever stands at a device, such as
+/// `lusab-babad-gutih-tugad`: consonants and vowels take turns (proquints).
 #[must_use]
 pub fn spoken(random: [u8; 8]) -> String {
     const CONSONANTS: &[u8; 16] = b"bdfghjklmnprstvz";

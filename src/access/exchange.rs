@@ -1,8 +1,9 @@
-//! Exchanges of extended authentication at the login: a challenge for each client that asks for one, and the check of its answer.
+//! Exchanges of extended authentication at the login: a challenge for each client that asks for one, and the
+//! check of its answer.
 //!
-//! A user that is not there, or has no SCRAM, gets a challenge as everybody does: from a salt that depends on its name and a
-//! secret. The same hashes are computed whoever asks, so neither answers nor times tell who exists.
-//! Bounds: those of the [`Gate`], whose waiting logins and exchanges are counted together.
+//! A user that is not there, or has no SCRAM, gets a challenge as everybody does: from a salt that depends on
+//! its name and a secret. The same hashes are computed whoever asks, so neither answers nor times tell who
+//! exists. Bounds: those of the [`Gate`], whose waiting logins and exchanges are counted together.
 
 use std::sync::Arc;
 
@@ -59,8 +60,8 @@ impl Exchanges {
 }
 
 impl Gate {
-    /// The client with the number `id`, which has no exchange under way, asks for extended authentication: the challenge that it
-    /// is sent. While it thinks, its connection keeps `kept_bytes` for it.
+    /// The client with the number `id`, which has no exchange in progress, asks for extended authentication:
+    /// the challenge that it is sent. While it thinks, its connection keeps `kept_bytes` for it.
     ///
     /// # Errors
     /// Why it is refused at once.
@@ -100,8 +101,8 @@ impl Gate {
         Ok(challenge)
     }
 
-    /// The client has answered: who it is, and what proves to it that the server knows its password too. `None`: it was not
-    /// asked.
+    /// The client has answered: who it is, and what proves to it that the server knows its password too.
+    /// `None`: it was not asked.
     pub fn close_exchange(
         &mut self,
         id: u64,

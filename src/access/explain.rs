@@ -11,7 +11,7 @@ use crate::rules::RuleSet;
 
 /// A question about one client.
 #[derive(Clone, Copy, Debug)]
-pub struct Question<'a> {
+pub struct AclQuery<'a> {
     /// `None`: anonymous.
     pub user: Option<&'a str>,
     /// Client identifier.
@@ -37,7 +37,7 @@ pub struct Explanation {
 ///
 /// # Errors
 /// When the topic or filter is none; the broker refuses such a packet whatever the rules say.
-pub fn explain(rights: &Rights, question: &Question<'_>, limits: &Limits) -> Result<Explanation, TopicError> {
+pub fn explain(rights: &Rights, question: &AclQuery<'_>, limits: &Limits) -> Result<Explanation, TopicError> {
     let (decision, what) = match question.action {
         Action::Read | Action::Write => {
             topic::check_name(question.topic, limits)?;
@@ -86,7 +86,7 @@ fn place_of(rights: &Rights, place: RulePlace) -> String {
     format!("{}:{}", set.source(), set.rule(place.at()).line)
 }
 
-fn why(rights: &Rights, question: &Question<'_>, decision: &Decision, text: &mut String) {
+fn why(rights: &Rights, question: &AclQuery<'_>, decision: &Decision, text: &mut String) {
     if let Some(place) = rule_of(decision) {
         let set = rights.set(place);
         let _ = writeln!(text, "  {}: {}", place_of(rights, place), set.text(place.at()));

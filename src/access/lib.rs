@@ -1,13 +1,15 @@
-//! Who a client is and what it may do: users and their passwords, tokens, rules about topics, and the decisions on them.
+//! Who a client is and what it may do: users and their passwords, tokens, rules about topics, and the
+//! decisions on them.
 //!
-//! Everything here is pure: files come as text, the time as an argument. [`Gate`] decides logins, [`RuleSet`] holds the rules of
-//! a file, and [`Rights`] are those of them that apply to one client; the broker and `tidegate acl explain` ask the same
-//! [`Rights`], so they cannot differ.
+//! Everything here is pure: files come as text, the time as an argument. [`Gate`] decides logins, [`RuleSet`]
+//! holds the rules of a file, and [`Rights`] are those of them that apply to one client; the broker and
+//! `tidegate acl explain` ask the same [`Rights`], so they cannot differ.
 //!
-//! Invariants: a decision depends on the rules, the client and the question alone; no name that a client chooses widens what a
-//! rule allows; an unknown user costs as much time as a wrong password.
-//! Bounds: [`rules::RULES_MAX`], [`users::USERS_MAX`], [`logins::WAITING_MAX`], [`logins::VERIFIED_MAX`], [`scram::MESSAGE_BYTES_MAX`],
-//! [`limiter::ADDRESSES_MAX`], [`password::HASH_MEMORY_BYTES_MAX`] for the hashes that are computed at a time.
+//! Invariants: a decision depends on the rules, the client and the question alone; no name that a client
+//! chooses widens what a rule allows; an unknown user costs as much time as a wrong password. Bounds:
+//! [`rules::RULES_MAX`], [`users::USERS_MAX`], [`logins::WAITING_MAX`], [`logins::VERIFIED_MAX`],
+//! [`scram::MESSAGE_BYTES_MAX`], [`limiter::ADDRESSES_MAX`], [`password::HASH_MEMORY_BYTES_MAX`] for the
+//! hashes that are computed at a time.
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod edit;
@@ -38,7 +40,8 @@ pub use rules::RuleSet;
 pub use token::TokenKeys;
 pub use users::Users;
 
-/// A topic with a client's names in the places of `%u` and `%c`; `None` when one of them could mean more than a level of its own.
+/// A topic with a client's names in the places of `%u` and `%c`; `None` when one of them could mean more than
+/// a level of its own.
 #[must_use]
 pub fn fill_in_names(topic: &str, user: Option<&str>, client: &str) -> Option<String> {
     pattern::fill_in(topic, &pattern::Names { user, client }).ok().map(Into::into)
@@ -66,7 +69,8 @@ pub struct Opening {
     pub method: Box<str>,
     /// Its first message.
     pub message: Box<[u8]>,
-    /// Who it must prove to be: the name of its certificate, or the user of the connection if it proves it anew.
+    /// Who it must prove to be: the name of its certificate, or the user of the connection if it proves it
+    /// anew.
     pub user: Option<Arc<str>>,
     /// Where it comes from.
     pub address: AddressKey,

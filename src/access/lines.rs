@@ -61,7 +61,8 @@ impl Word {
     }
 }
 
-/// Takes a line apart at white space. Between quotes white space is part of the word; `\"` and `\\` stand for themselves there.
+/// Takes a line apart at white space. Between quotes white space is part of the word; `\"` and `\\` stand for
+/// themselves there.
 pub(crate) fn words(line: &str) -> Result<Vec<Word>, String> {
     if line.len() > LINE_BYTES_MAX {
         return Err(format!("is longer than {LINE_BYTES_MAX} bytes"));

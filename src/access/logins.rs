@@ -1,14 +1,17 @@
-//! Decides logins. What takes long is handed out as a [`Job`] for another thread to do: as many at a time as there are
-//! threads, and as fit into the memory for hashes.
+//! Decides logins. What takes long is handed out as a [`Job`] for another thread to do: as many at a time as
+//! there are threads, and as fit into the memory for hashes.
 //!
-//! Extended authentication is decided in two steps that need no job: [`Gate::open_exchange`] and [`Gate::close_exchange`].
+//! Extended authentication is decided in two steps that need no job: [`Gate::open_exchange`] and
+//! [`Gate::close_exchange`].
 //!
-//! Call order: [`Gate::begin`] for each login; when it says [`Begin::Wait`], [`Gate::next_job`] hands out work whenever another
-//! job may be under way, and [`Gate::finish`] takes its result and names whom it is for. [`Gate::forget`] when a waiting client goes away.
+//! Call order: [`Gate::begin`] for each login; when it says [`Begin::Wait`], [`Gate::next_job`] hands out
+//! work whenever another job may be in progress, and [`Gate::finish`] takes its result and names whom it is
+//! for. [`Gate::forget`] when a waiting client goes away.
 //!
-//! A password that was found right is remembered by a keyed hash, so that a thousand devices that come back at a time do not
-//! wait for a thousand slow hashes. Wrong passwords are bounded for each address; the bound never holds up a remembered one.
-//! Bounds: [`WAITING_MAX`], [`WAITING_BYTES_MAX`], [`LOGIN_BYTES_MAX`], [`VERIFIED_MAX`].
+//! A password that was found right is remembered by a keyed hash, so that a thousand devices that come back
+//! at a time do not wait for a thousand slow hashes. Wrong passwords are bounded for each address; the bound
+//! never holds up a remembered one. Bounds: [`WAITING_MAX`], [`WAITING_BYTES_MAX`], [`LOGIN_BYTES_MAX`],
+//! [`VERIFIED_MAX`].
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -42,7 +45,7 @@ pub struct Policy {
     pub tokens: Option<Arc<TokenKeys>>,
     /// Wrong passwords that one address may send in a minute; 0: any number.
     pub failures_per_minute: u32,
-    /// Memory that all hashes under way may take together, in bytes; there is always one.
+    /// Memory that all hashes in progress may take together, in bytes; there is always one.
     pub hash_memory_bytes_max: u64,
 }
 
@@ -75,8 +78,8 @@ pub struct Done {
     found: Found,
 }
 
-/// What a job has found. It names no user: what outlives the job is not allocated between the large blocks of the thread that
-/// hashes, where it would keep their memory from being used again.
+/// What a job has found. It names no user: what outlives the job is not allocated between the large blocks of
+/// the thread that hashes, where it would keep their memory from being used again.
 #[derive(Clone, Debug)]
 enum Found {
     Password,
@@ -134,7 +137,8 @@ impl Gate {
         }
     }
 
-    /// Clients are checked against another policy from now on. Passwords of users whose line is the same stay remembered.
+    /// Clients are checked against another policy from now on. Passwords of users whose line is the same stay
+    /// remembered.
     pub fn set_policy(&mut self, policy: Policy) {
         let of =
             |policy: &Policy, user: &str| policy.users.as_ref().and_then(|users| users.find(user).cloned());
@@ -147,7 +151,7 @@ impl Gate {
         self.round = self.round.wrapping_add(1);
     }
 
-    /// So many jobs may be under way at a time, where their memory allows it; 1 at first.
+    /// So many jobs may be in progress at a time, where their memory allows it; 1 at first.
     pub fn set_threads(&mut self, threads: usize) {
         self.threads = threads.max(1);
     }
@@ -164,7 +168,8 @@ impl Gate {
         &self.policy
     }
 
-    /// A client with the number `id` wants to log in. While it waits its connection keeps `kept_bytes` for it.
+    /// A client with the number `id` wants to log in. While it waits its connection keeps `kept_bytes` for
+    /// it.
     pub fn begin(&mut self, id: u64, login: Login, kept_bytes: usize, now: Mono) -> Begin {
         if let Some(user) = &login.certificate_user {
             let user = Some(Arc::clone(user));
@@ -224,7 +229,8 @@ impl Gate {
         self.waiting.len()
     }
 
-    /// The next login to check, if one more may be under way. One whose password was found right meanwhile comes back in `ready`.
+    /// The next login to check, if one more may be in progress. One whose password was found right meanwhile
+    /// comes back in `ready`.
     pub fn next_job(&mut self, ready: &mut Vec<(u64, Verdict)>, now: Mono) -> Option<Job> {
         while self.may_start_job()
             && let Some(Waiting { id, login, bytes }) = self.waiting.pop_front()
@@ -294,7 +300,8 @@ fn by_password(user: &Arc<str>) -> Identity {
 }
 
 impl Job {
-    /// Checks the login; `system_secs` is the system's clock in seconds since 1970. Takes tens of milliseconds.
+    /// Checks the login; `system_secs` is the system's clock in seconds since 1970. Takes tens of
+    /// milliseconds.
     #[must_use]
     pub fn run(self, system_secs: u64, memory: &mut HashMemory) -> Done {
         let found = self.found(system_secs, memory);
@@ -403,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn another_hash_forgets_what_was_remembered_and_a_job_under_way_starts_over() {
+    fn another_hash_forgets_what_was_remembered_and_a_job_in_flight_starts_over() {
         let mut gate = Gate::new(policy(), &[0; 32]);
         let now = Mono(0);
         gate.begin(1, login("ann", "right"), 0, now);

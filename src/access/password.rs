@@ -29,7 +29,8 @@ pub const PASSWORD_BYTES_MAX: usize = 4096;
 /// Bytes of the salt of a new password.
 pub const SALT_BYTES: usize = 16;
 
-/// Of new passwords: 7 MiB and 5 passes, one of the settings that OWASP recommends, chosen for its little memory.
+/// Of new passwords: 7 MiB and 5 passes, one of the settings that OWASP recommends, chosen for its little
+/// memory.
 const MEMORY_KIB: u32 = 7168;
 const PASSES: u32 = 5;
 const HASH_BYTES: usize = 32;
@@ -48,8 +49,8 @@ enum Kind {
     Scram(Box<Verifier>),
 }
 
-/// What hashes are computed in. One that is kept from one hash to the next grows to the largest and no further: large blocks that
-/// come and go would leave holes.
+/// What hashes are computed in. One that is kept from one hash to the next grows to the largest and no
+/// further: large blocks that come and go would leave holes.
 #[derive(Default)]
 pub struct HashMemory(Vec<Block>);
 

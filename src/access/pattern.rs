@@ -1,6 +1,7 @@
 //! Patterns of topics in rules: names are filled in, and one pattern matches everything.
 //!
-//! A filter here is a checked one without `$share/<group>/`, or [`EVERYTHING`]. [`topic`] says what a filter matches.
+//! A filter here is a checked one without `$share/<group>/`, or [`EVERYTHING`]. [`topic`] says what a filter
+//! matches.
 
 use std::borrow::Cow;
 
@@ -28,7 +29,8 @@ pub(crate) fn has_names(pattern: &str) -> bool {
     pattern.contains("%u") || pattern.contains("%c")
 }
 
-/// The pattern with the client's names in it. A name that could mean more than one level of that name is unfit.
+/// The pattern with the client's names in it. A name that could mean more than one level of that name is
+/// unfit.
 pub(crate) fn fill_in<'a>(pattern: &'a str, names: &Names<'_>) -> Result<Cow<'a, str>, Unfit> {
     if !has_names(pattern) {
         return Ok(Cow::Borrowed(pattern));
@@ -54,7 +56,8 @@ pub(crate) fn fill_in<'a>(pattern: &'a str, names: &Names<'_>) -> Result<Cow<'a,
     Ok(Cow::Owned(out))
 }
 
-/// A name stands for itself in one level. At the front of a topic a `$` would lead out of the topics of clients.
+/// A name stands for itself in one level. At the front of a topic a `$` would lead out of the topics of
+/// clients.
 fn is_fit(name: &str, at_front: bool) -> bool {
     let leads_out = at_front && name.starts_with('$');
     !name.is_empty() && !leads_out && !name.contains(['+', '#', '/', '\0'])

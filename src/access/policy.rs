@@ -28,6 +28,6 @@ pub struct Access {
     pub anonymous: Vec<bool>,
     /// Where the passwords stand, for commands that people copy.
     pub password_file: Option<Arc<str>>,
-    /// Who of the users may open the page for operators.
+    /// Who of the users may open the web UI.
     pub roles: Arc<Roles>,
 }

@@ -1,16 +1,17 @@
 //! What one client may do: the rules that apply to it, with its names filled in, and the decisions on them.
 //!
-//! The first rule that matches decides. A rule for `write` or `read` matches the topics that its filter matches. SUBSCRIBE with a
-//! filter is decided by the first of these, in the order of the rules:
+//! The first rule that matches decides. A rule for `write` or `read` matches the topics that its filter
+//! matches. SUBSCRIBE with a filter is decided by the first of these, in the order of the rules:
 //! - a rule for `subscribe` whose topic includes the whole filter (or, with `exactly`, is the filter);
 //! - a rule that denies `read` for the whole filter;
 //! - a rule that allows `read` for a part of the filter that no earlier rule denies.
 //!
-//! So a filter that is wider than what may be read is granted as long as there is something to read, and each message is then
-//! checked on its way out. A shared subscription, whose messages go to one member of many, must be readable as a whole.
+//! So a filter that is wider than what may be read is granted as long as there is something to read, and each
+//! message is then checked on its way out. A shared subscription, whose messages go to one member of many,
+//! must be readable as a whole.
 //!
-//! A name that is empty or holds `+`, `#` or `/` is never filled in: a rule that allows does not apply to its client, and a rule
-//! that denies holds for everything from that level on.
+//! A name that is empty or holds `+`, `#` or `/` is never filled in: a rule that allows does not apply to its
+//! client, and a rule that denies holds for everything from that level on.
 
 use std::sync::Arc;
 
@@ -80,7 +81,8 @@ pub struct Rights {
 }
 
 impl Rights {
-    /// Of the client `client` that has logged in as `user`, with the rules of its token behind those of the file.
+    /// Of the client `client` that has logged in as `user`, with the rules of its token behind those of the
+    /// file.
     #[must_use]
     pub fn new(file: &Arc<RuleSet>, user: Option<&str>, client: &str, token: Option<&Arc<RuleSet>>) -> Self {
         let names = Names { user, client };

@@ -1,7 +1,7 @@
-//! Who of the users may open the page for operators, and what each may do there.
+//! Who of the users may open the web UI, and what each may do there.
 //!
-//! The configuration names users, and groups of the access rules. Passwords are those of the password file. All of it may change with a
-//! reload, so a [`Staff`] is asked anew for each request.
+//! The configuration names users, and groups of the access rules. Passwords are those of the password file.
+//! All of it may change with a reload, so a [`Operators`] is asked anew for each request.
 
 use std::sync::Arc;
 
@@ -65,7 +65,7 @@ impl Roles {
 
 /// The roles, with the users and groups that are in force.
 #[derive(Clone, Debug, Default)]
-pub struct Staff {
+pub struct Operators {
     /// As configured.
     pub roles: Arc<Roles>,
     /// Whose passwords count; `None`: there are none.
@@ -76,7 +76,7 @@ pub struct Staff {
     pub password_file: Option<Arc<str>>,
 }
 
-impl Staff {
+impl Operators {
     /// What a user may do; `None`: nothing.
     #[must_use]
     pub fn role_of(&self, user: &str) -> Option<Role> {
@@ -129,7 +129,7 @@ mod tests {
     use super::*;
     use crate::password::SALT_BYTES;
 
-    fn staff() -> Staff {
+    fn operators() -> Operators {
         let hash = Stored::create(b"x", &[1; SALT_BYTES]);
         let users = Users::parse(&format!("ann:{hash}\nbob:{hash}\nsensor:{hash}\n")).unwrap();
         let rules = RuleSet::parse("acl", "group staff bob carl\n", false).unwrap();
@@ -139,20 +139,20 @@ mod tests {
             viewers: vec![member("group staff"), member("ann"), member("group guests")],
         };
         let (users, rules) = (Some(Arc::new(users)), Some(Arc::new(rules)));
-        Staff { roles: Arc::new(roles), users, rules, password_file: None }
+        Operators { roles: Arc::new(roles), users, rules, password_file: None }
     }
 
     #[test]
     fn users_and_groups_have_the_rights_that_are_configured_and_devices_have_none() {
-        let staff = staff();
-        let rights = ["ann", "bob", "sensor", "staff", ""].map(|user| staff.role_of(user));
+        let operators = operators();
+        let rights = ["ann", "bob", "sensor", "staff", ""].map(|user| operators.role_of(user));
         assert_eq!(rights, [Some(Role::Operator), Some(Role::Viewer), None, None, None]);
-        assert!(staff.takes_passwords() && !Staff::default().takes_passwords());
+        assert!(operators.takes_passwords() && !Operators::default().takes_passwords());
     }
 
     #[test]
     fn names_that_stand_for_nobody_are_told_with_their_key() {
-        let said = staff().unknown();
+        let said = operators().unknown();
         assert_eq!(said.len(), 2, "{said:?}");
         assert!(said[0].starts_with("admin.operators: there is no user \"eve\""), "{said:?}");
         assert!(said[1].starts_with("admin.viewers: there is no group \"guests\""), "{said:?}");

@@ -8,8 +8,8 @@
 //! group readers ann "bob b." carl
 //! ```
 //!
-//! A rule holds for a client when all conditions behind its topic do. What one rule says is final: rules behind it are not asked.
-//! Bounds: [`RULES_MAX`] rules and [`MEMBERS_MAX`] members of groups.
+//! A rule holds for a client when all conditions behind its topic do. What one rule says is final: rules
+//! behind it are not asked. Bounds: [`RULES_MAX`] rules and [`MEMBERS_MAX`] members of groups.
 
 use hashbrown::{HashMap, HashSet};
 use tidegate_model::glob::pattern_matches;

@@ -1,12 +1,13 @@
-//! SCRAM-SHA-256 (RFC 5802, RFC 7677): the server's side of an exchange, and what a password file keeps for it.
+//! SCRAM-SHA-256 (RFC 5802, RFC 7677): the server's side of an exchange, and what a password file keeps for
+//! it.
 //!
 //! ```text
 //! $scram-sha-256$i=10000$<salt>$<stored key>$<server key>   base64; the names are those of RFC 5802, section 3
 //! ```
 //!
-//! Call order: [`ClientFirst::parse`], [`Exchange::open`] with the [`Verifier`] of the user, or one of [`Verifier::decoy`] for a
-//! user that is not known, then [`Exchange::close`] once. Channel binding is not offered. What is computed here for a login are a
-//! few hashes: the slow part is done by the client.
+//! Call order: [`ClientFirst::parse`], [`Exchange::open`] with the [`Verifier`] of the user, or one of
+//! [`Verifier::decoy`] for a user that is not known, then [`Exchange::close`] once. Channel binding is not
+//! offered. What is computed here for a login are a few hashes: the slow part is done by the client.
 //!
 //! Bounds: [`MESSAGE_BYTES_MAX`], [`ITERATIONS_MIN`], [`ITERATIONS_MAX`].
 
@@ -99,7 +100,8 @@ impl Verifier {
         whole.then_some(Self { iterations, salt, stored_key, server_key })
     }
 
-    /// For a new password. `salt` is random. Takes milliseconds for each thousand of iterations on a small machine.
+    /// For a new password. `salt` is random. Takes milliseconds for each thousand of iterations on a small
+    /// machine.
     #[must_use]
     pub fn create(password: &[u8], salt: &[u8; SALT_BYTES], iterations: NonZeroU32) -> Self {
         let salted = salted(password, salt, iterations);
@@ -452,7 +454,8 @@ mod tests {
     fn a_password_is_prepared_as_text_and_counts_as_it_is_if_it_is_none() {
         let salt = [7; SALT_BYTES];
         let verifier = |password: &[u8]| Verifier::create(password, &salt, NonZeroU32::new(4096).unwrap());
-        // A soft hyphen says nothing; the ligature and the wide letter are others for plain ones (RFC 4013, section 3).
+        // A soft hyphen says nothing; the ligature and the wide letter are others for plain ones (RFC 4013,
+        // section 3).
         assert!(verifier("I\u{ad}X".as_bytes()).verify(b"IX"));
         assert!(verifier("\u{fb01}\u{ff21}".as_bytes()).verify(b"fiA"));
         assert!(verifier(b"\xff\x01").verify(b"\xff\x01") && !verifier(b"\xff\x01").verify(b"\xff"));

@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use tidegate_model::limits::Limits;
 
-use crate::explain::{Question, explain};
+use crate::explain::{AclQuery, explain};
 use crate::rights::{Action, Rights};
 use crate::rules::RuleSet;
 
-/// Rule sets, each followed by questions. A line that begins with `|` is a rule (the first is line 1 of its set), `default` names
-/// what holds without one. A question is: user (`-`: anonymous), client, action, topic, answer. Answers: `+3` allowed by line 3,
-/// `-3` denied by line 3, `+d` and `-d` by default, `-s3` and `-sd` granted by that, but shared and not readable as a whole,
-/// `-$` a topic of the broker.
+/// Rule sets, each followed by questions. A line that begins with `|` is a rule (the first is line 1 of its
+/// set), `default` names what holds without one. A question is: user (`-`: anonymous), client, action, topic,
+/// answer. Answers: `+3` allowed by line 3, `-3` denied by line 3, `+d` and `-d` by default, `-s3` and `-sd`
+/// granted by that, but shared and not readable as a whole, `-$` a topic of the broker.
 const TABLE: &str = include_str!("table.txt");
 
 /// One question of the table.
@@ -74,7 +74,7 @@ impl Case {
     }
 
     pub fn explained(&self) -> crate::explain::Explanation {
-        let question = Question {
+        let question = AclQuery {
             user: self.user.as_deref(),
             client: &self.client,
             action: self.action,

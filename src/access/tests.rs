@@ -1,11 +1,12 @@
-//! Decisions: a table of rule sets and questions, which the broker's own tests ask the broker too, and properties.
+//! Decisions: a table of rule sets and questions, which the broker's own tests ask the broker too, and
+//! properties.
 
 use std::sync::Arc;
 
 use proptest::prelude::*;
 use tidegate_model::limits::Limits;
 
-use crate::explain::{Question, explain};
+use crate::explain::{AclQuery, explain};
 use crate::rights::{Action, Rights};
 use crate::rules::RuleSet;
 use crate::testing::cases;
@@ -37,7 +38,7 @@ fn a_filter_that_is_granted_in_part_is_said_to_be_checked_message_by_message() {
     let set = Arc::new(RuleSet::parse("acl", "allow read a/# user ann", false).unwrap());
     let text = |topic| {
         let rights = Rights::new(&set, Some("ann"), "c", None);
-        let question = Question { user: Some("ann"), client: "c", action: Action::Subscribe, topic };
+        let question = AclQuery { user: Some("ann"), client: "c", action: Action::Subscribe, topic };
         explain(&rights, &question, &Limits::default()).unwrap().text
     };
     assert!(text("#").contains("each message is checked"), "{}", text("#"));
@@ -49,7 +50,7 @@ fn a_filter_that_is_granted_in_part_is_said_to_be_checked_message_by_message() {
 fn what_is_no_topic_is_not_explained() {
     let rights = Rights::new(&Arc::new(RuleSet::empty("acl", true)), None, "c", None);
     for (action, topic) in [(Action::Write, "a/+"), (Action::Read, ""), (Action::Subscribe, "a/#/b")] {
-        let question = Question { user: None, client: "c", action, topic };
+        let question = AclQuery { user: None, client: "c", action, topic };
         assert!(explain(&rights, &question, &Limits::default()).is_err(), "{topic}");
     }
 }
@@ -104,7 +105,8 @@ fn with_names(pattern: &str, user: &str, client: &str) -> String {
         .collect()
 }
 
-/// What a pattern allows when names are text of one level and nothing else: level by level, without the code under test.
+/// What a pattern allows when names are text of one level and nothing else: level by level, without the code
+/// under test.
 fn allows(pattern: &str, user: &str, client: &str, topic: &str) -> bool {
     let plain = |name: &str| !name.is_empty() && !name.contains(['+', '#', '/']);
     let mut levels = topic.split('/');

@@ -1,8 +1,9 @@
-//! Tokens (JWT, RFC 7519) in place of a password: signature, times, issuer and audience, the user's name and rules of its own.
+//! Tokens (JWT, RFC 7519) in place of a password: signature, times, issuer and audience, the user's name and
+//! rules of its own.
 //!
-//! One algorithm and one key are configured, and no token chooses another. A token must have an expiry, and its connection ends
-//! there. Times are compared with the system's clock, so a gateway whose clock is not set refuses all tokens.
-//! Bound: [`TOKEN_RULES_MAX`].
+//! One algorithm and one key are configured, and no token chooses another. A token must have an expiry, and
+//! its connection ends there. Times are compared with the system's clock, so a gateway whose clock is not set
+//! refuses all tokens. Bound: [`TOKEN_RULES_MAX`].
 
 use std::fmt;
 use std::sync::Arc;
@@ -304,7 +305,8 @@ mod tests {
 
     use super::*;
 
-    /// Made by `openssl`, as are the tokens below: for "ann", issued by "plant" for "gateway", valid until 2100.
+    /// Made by `openssl`, as are the tokens below: for "ann", issued by "plant" for "gateway", valid
+    /// until 2100.
     const RSA_KEY: &str = "\
 -----BEGIN PUBLIC KEY-----
 MIIBIjANBgkqhkiG9w0BAQEFAAOCAQ8AMIIBCgKCAQEAzVzBOT9xC3iCT7GwxJvQ

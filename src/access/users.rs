@@ -1,7 +1,8 @@
 //! The password file: one `USER:HASH` a line, empty lines and lines that begin with `#` aside.
 //!
-//! A line `$decoy$SECRET` may stand among them. From it the salts are made that a client gets which asks for SCRAM in the name of
-//! somebody who is not there: they must stay the same from one day to the next, as those of users do.
+//! A line `$decoy$SECRET` may stand among them. From it the salts are made that a client gets which asks for
+//! SCRAM in the name of somebody who is not there: they must stay the same from one day to the next, as those
+//! of users do.
 //!
 //! A user with [`NO_PASSWORD`] in place of a hash cannot log in, as if the line were not there.
 //!
@@ -66,8 +67,8 @@ impl Users {
         (users, wrong)
     }
 
-    /// Takes up what the page for operators has written: what its lines say of a user wins, and a line that is no good shuts its user out.
-    /// Says what is wrong.
+    /// Takes up what the web UI has written: what its lines say of a user wins, and a line that is no good
+    /// shuts its user out. Says what is wrong.
     pub fn overrule(&mut self, text: &str) -> Vec<LineError> {
         let mut wrong = Vec::new();
         for (line, text) in lines(text) {
@@ -129,7 +130,8 @@ impl Users {
         self.find(user)?.scram()
     }
 
-    /// The iterations that most users with SCRAM have: what somebody who is not there seems to have. `None`: nobody has SCRAM.
+    /// The iterations that most users with SCRAM have: what somebody who is not there seems to have. `None`:
+    /// nobody has SCRAM.
     #[must_use]
     pub fn scram_iterations(&self) -> Option<NonZeroU32> {
         self.scram.iter().max_by_key(|(iterations, users)| (**users, **iterations)).map(|(most, _)| *most)
@@ -155,7 +157,8 @@ impl Users {
         self.stored.get(user)
     }
 
-    /// What the password of an unknown user is checked against, in vain, so that it takes as long as a known one.
+    /// What the password of an unknown user is checked against, in vain, so that it takes as long as a known
+    /// one.
     #[must_use]
     pub fn decoy(&self) -> Option<&Stored> {
         self.decoy.as_ref()
@@ -167,8 +170,8 @@ impl Users {
         self.stored.values().map(Stored::memory).max().unwrap_or(0)
     }
 
-    /// What users of this file lose when `new` takes its place: those that are no longer there, and those of whom SCRAM is no
-    /// longer accepted; in the order of their names.
+    /// What users of this file lose when `new` takes its place: those that are no longer there, and those of
+    /// whom SCRAM is no longer accepted; in the order of their names.
     #[must_use]
     pub fn lost_with(&self, new: Option<&Self>) -> (Vec<&str>, Vec<&str>) {
         let find = |user: &str| new.and_then(|new| new.find(user));

@@ -1,11 +1,13 @@
-//! The admin interface: health, metrics, status and the page for operators over HTTP, on a Unix socket beside the store and, if asked for,
-//! on a TCP address. Whoever may open the socket may do everything. On the address, health, metrics, status and the overview are
-//! for whoever asks from this machine, all else needs a session (see [`entrance`]), and jobs of the store are not there.
+//! The admin interface: health, metrics, status and the web UI over HTTP, on a Unix socket beside the store
+//! and, if asked for, on a TCP address. Whoever may open the socket may do everything. On the address,
+//! health, metrics, status and the overview are for whoever asks from this machine, all else needs a session
+//! (see [`authorizer`]), and jobs of the store are not there.
 //!
-//! It runs on the background thread's runtime and asks the driver for a [`Status`] through a bounded channel; a driver that does not
-//! answer in time is reported as not live and costs nothing else. Bounds: [`http::guard::CONNECTIONS_MAX`] connections for each
-//! listener, [`http::guard::REQUEST_BYTES_MAX`] for a request, [`http::guard::EXCHANGE_MILLIS_MAX`] for an exchange,
-//! [`STATUS_REQUESTS_MAX`] requests that wait for the driver, [`STATUS_MILLIS_MAX`] for its answer.
+//! It runs on the background thread's runtime and asks the driver for a [`Status`] through a bounded channel;
+//! a driver that does not answer in time is reported as not live and costs nothing else. Bounds:
+//! [`http::guard::CONNECTIONS_MAX`] connections for each listener, [`http::guard::REQUEST_BYTES_MAX`] for a
+//! request, [`http::guard::EXCHANGE_MILLIS_MAX`] for an exchange, [`STATUS_REQUESTS_MAX`] requests that wait
+//! for the driver, [`STATUS_MILLIS_MAX`] for its answer.
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod client;
@@ -28,8 +30,8 @@ use axum::middleware::{from_fn, from_fn_with_state};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use http::authorize::Entrance;
-use http::listener::{Certificate, Door, Peer};
+use http::authorize::Authorizer;
+use http::listener::{Certificate, HttpListener, Peer};
 pub use report::overview::Overview;
 use report::source::StatusSource;
 pub use report::status::Status;
@@ -60,8 +62,8 @@ pub struct AdminOptions {
 /// Serves until `shutdown` holds `true` or its sender is gone, then removes the socket file.
 ///
 /// # Errors
-/// When the socket or the address cannot be bound: another process answers on the socket, its path is no socket, or others reach the
-/// address and there is no certificate for it.
+/// When the socket or the address cannot be bound: another process answers on the socket, its path is no
+/// socket, or others reach the address and there is no certificate for it.
 pub async fn serve(
     options: AdminOptions,
     source: StatusSource,
@@ -76,7 +78,7 @@ pub struct Owner {
     /// The store's figures and jobs.
     pub tools: StoreTools,
     /// Named queues and prepared transactions.
-    pub desk: routes::queues::Desk,
+    pub desk: routes::queues::QueueRequester,
     /// Reading the configuration again.
     pub reloads: routes::reload::ReloadSource,
     /// Sessions, and who was refused what.
@@ -84,8 +86,8 @@ pub struct Owner {
     /// Messages as they pass.
     pub watches: routes::watch::Watches,
     /// Who logs in to the page with a password.
-    pub people: http::operator_logins::People,
-    /// The file in which the page for operators changes users.
+    pub operator_logins: http::operator_logins::OperatorLogins,
+    /// The file in which the web UI changes users.
     pub page_file: PathBuf,
     /// What topics may be.
     pub limits: Arc<Limits>,
@@ -117,17 +119,19 @@ pub async fn serve_with_owner(
     let url =
         options.http.map(|address| tidegate_model::text::url_of(address, options.certificate.is_some()));
     tracing::info!(socket = %options.socket.display(), http = url, "the admin interface is up");
-    let entrance =
-        Entrance::new(url.filter(|_| remote.is_some()), owner.as_ref().map(|owner| owner.people.clone()));
+    let authorizer = Authorizer::new(
+        url.filter(|_| remote.is_some()),
+        owner.as_ref().map(|owner| owner.operator_logins.clone()),
+    );
     let bundles = routes::support::Source::new(options.support.clone(), options.socket.clone());
-    let (owners, router) = routers(source, owner, bundles, &entrance);
+    let (owners, router) = routers(source, owner, bundles, &authorizer);
     // Whoever may open the socket may put messages into queues.
     let local = http::guard::Capped::new(local).for_requests_of(routes::transfer::IMPORT_BYTES_MAX);
     let on_socket = axum::serve(local, owners);
     let on_socket = on_socket.with_graceful_shutdown(stopped(shutdown.clone())).into_future();
     let on_address = async {
         let Some(listener) = remote else { return Ok(()) };
-        let door = Door { listener, certificate: options.certificate.clone() };
+        let door = HttpListener { listener, certificate: options.certificate.clone() };
         let router = router
             .layer(from_fn_with_state(Arc::clone(&options.names), http::host::known_only))
             .layer(from_fn(routes::page::confine))
@@ -138,7 +142,8 @@ pub async fn serve_with_owner(
             .await
     };
     let served = tokio::try_join!(until_stopped(on_socket, &shutdown), until_stopped(on_address, &shutdown));
-    // The process may have been asked to stop by way of its folder's removal; then the socket is gone already.
+    // The process may have been asked to stop by way of its folder's removal; then the socket is gone
+    // already.
     let _gone_already = std::fs::remove_file(&options.socket);
     served.map(|_| ())
 }
@@ -148,12 +153,12 @@ fn routers(
     source: StatusSource,
     owner: Option<Owner>,
     bundles: routes::support::Source,
-    entrance: &Entrance,
+    authorizer: &Authorizer,
 ) -> (Router, Router) {
     let mut owners = routes::router(source.clone());
-    let near = from_fn_with_state(entrance.clone(), http::authorize::neighbours);
+    let near = from_fn_with_state(authorizer.clone(), http::authorize::neighbours);
     let figures = owners.clone().route_layer(near);
-    let mut everybody = figures.merge(routes::page::router()).merge(http::login::router(entrance.clone()));
+    let mut everybody = figures.merge(routes::page::router()).merge(http::login::router(authorizer.clone()));
     let looks = routes::live::router(source.clone());
     if let Some(owner) = owner {
         let acts = acts(&source, &owner, bundles);
@@ -162,11 +167,11 @@ fn routers(
             .merge(routes::store::router(owner.tools, owner.page_file.clone()))
             .merge(routes::queues::router(owner.desk))
             .merge(routes::reload::router(owner.reloads))
-            .merge(http::login::owners(entrance.clone()))
+            .merge(http::login::owners(authorizer.clone()))
             .merge(looks.clone().merge(acts.clone()));
-        let admit = from_fn_with_state(entrance.clone(), http::authorize::operators);
+        let admit = from_fn_with_state(authorizer.clone(), http::authorize::operators);
         everybody = everybody.merge(acts.route_layer(admit));
-        let admit = from_fn_with_state(entrance.clone(), http::authorize::viewers);
+        let admit = from_fn_with_state(authorizer.clone(), http::authorize::viewers);
         everybody = everybody.merge(looks.route_layer(admit));
     }
     let everybody = everybody.method_not_allowed_fallback(routes::other_method);
@@ -177,13 +182,17 @@ fn routers(
 /// For operators alone.
 fn acts(source: &StatusSource, owner: &Owner, bundles: routes::support::Source) -> Router {
     let sources = routes::queues_page::Sources { status: source.clone(), desk: owner.desk.clone() };
-    let people = owner.people.clone();
-    let messages = routes::messages::Desk {
+    let operator_logins = owner.operator_logins.clone();
+    let messages = routes::messages::MessageRoutes {
         broker: owner.watches.clone(),
-        people: people.clone(),
+        operator_logins: operator_logins.clone(),
         limits: Arc::clone(&owner.limits),
     };
-    let users = routes::users::Desk { people, reloads: owner.reloads.clone(), file: owner.page_file.clone() };
+    let users = routes::users::UserRoutes {
+        operator_logins,
+        reloads: owner.reloads.clone(),
+        file: owner.page_file.clone(),
+    };
     routes::queues_page::acts(sources)
         .merge(routes::log::router())
         .merge(routes::users::router(users))
@@ -196,7 +205,10 @@ fn acts(source: &StatusSource, owner: &Owner, bundles: routes::support::Source) 
 
 /// For viewers too. What changes something there is for operators.
 fn looks(source: StatusSource, owner: &Owner) -> Router {
-    let rules = routes::explain::Rules { people: owner.people.clone(), limits: Arc::clone(&owner.limits) };
+    let rules = routes::explain::Rules {
+        operator_logins: owner.operator_logins.clone(),
+        limits: Arc::clone(&owner.limits),
+    };
     routes::queues_page::looks(routes::queues_page::Sources { status: source, desk: owner.desk.clone() })
         .merge(routes::explain::router(rules))
         .merge(routes::watch::looks(owner.watches.clone()))

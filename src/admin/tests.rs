@@ -229,7 +229,7 @@ fn whoever_comes_from_another_machine_sees_nothing_without_a_session() {
             for (address, from) in addresses.into_iter().zip(["127.0.0.1:5", "192.168.1.63:5"]) {
                 let from = Extension(ConnectInfo(Peer::at(from.parse().unwrap())));
                 let bundles = crate::routes::support::Source::new(Arc::default(), std::path::PathBuf::new());
-                let (_, router) = routers(source.clone(), None, bundles, &Entrance::new(None, None));
+                let (_, router) = routers(source.clone(), None, bundles, &Authorizer::new(None, None));
                 let listener = TcpListener::bind(address).await.unwrap();
                 tokio::spawn(axum::serve(listener, router.layer(from)).into_future());
             }

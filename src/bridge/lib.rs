@@ -3,13 +3,14 @@
 //! Everything but `io` is sans-IO. A bridge attaches to the broker like a client, through `io::port`.
 //!
 //! Invariants:
-//! * A delivery is settled only on the upstream's acknowledgement, or counted as parked, expired or matched by no rule.
+//! * A delivery is settled only on the upstream's acknowledgement, or counted as parked, expired or matched
+//!   by no rule.
 //! * An inbound message of QoS 1 or 2 is acknowledged only after the local broker said that it is durable.
 //! * What is sent again goes in its first order, under its first packet identifier, with DUP set.
 //!
-//! Bounds: `window` messages and about `inflight_bytes_max` bytes under way, as many held while the upstream is away,
-//! `inbound_window` messages from upstream, [`config::WRITE_BUFFER_BYTES_HIGH`] plus one packet in the write buffer, one packet in the
-//! read buffer.
+//! Bounds: `window` messages and about `inflight_bytes_max` bytes in flight, as many held while the upstream
+//! is away, `inbound_window` messages from upstream, [`config::WRITE_BUFFER_BYTES_HIGH`] plus one packet in
+//! the write buffer, one packet in the read buffer.
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod config;

@@ -1,6 +1,7 @@
 //! What a link tells an upstream, and what it hears from it, whatever protocol they speak. Pure data.
 //!
-//! A protocol has a folder of its own beside this file. It turns an [`Order`] into bytes and bytes into an [`Outcome`].
+//! A protocol has a folder of its own beside this file. It turns an [`Order`] into bytes and bytes into an
+//! [`Outcome`].
 
 use bytes::Bytes;
 
@@ -26,7 +27,8 @@ impl std::fmt::Debug for Credentials {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Tag(pub u64);
 
-/// Names one message from the upstream until the link has accepted it. Only the protocol knows what the number means.
+/// Names one message from the upstream until the link has accepted it. Only the protocol knows what the
+/// number means.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Receipt(pub u32);
 
@@ -92,7 +94,7 @@ pub enum Memory {
 
 /// How an upstream is to treat the link.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Stay {
+pub enum SessionTerms {
     /// It belongs here: the upstream remembers it for as long as the configuration says.
     #[default]
     Long,
@@ -145,7 +147,8 @@ pub enum Cause {
     MessageRefused,
     /// The upstream ended the connection because it gets too much.
     TooMuch,
-    /// The upstream ended the connection and gave a reason that has nothing to do with messages. Some do so because of a message.
+    /// The upstream ended the connection and gave a reason that has nothing to do with messages. Some do so
+    /// because of a message.
     Dismissed,
     /// The link ended the connection for a reason that has nothing to do with what it sent.
     Unrelated,

@@ -1,9 +1,12 @@
-//! What a link tells its upstream about this gateway, beside the queue: that it is there, and how it is. Pure.
+//! What a link tells its upstream about this gateway, beside the queue: that it is there, and how it is.
+//! Pure.
 //!
-//! Both are last values of their topics. Of a report only the newest is kept, in memory: after an outage it leaves before the backlog.
+//! Both are last values of their topics. Of a report only the newest is kept, in memory: after an outage it
+//! leaves before the backlog.
 //!
-//! At the start of a connection the upstream has to answer for both before anything else is sent. An upstream that ends the connection at
-//! such topics does so while no message is under way, and no message is blamed for it.
+//! At the start of a connection the upstream has to answer for both before anything else is sent. An upstream
+//! that ends the connection at such topics does so while no message is in flight, and no message is blamed
+//! for it.
 //!
 //! Bounds: one report of [`REPORT_BYTES_MAX`], [`ANSWER_MILLIS_MAX`] of waiting at each connection.
 
@@ -71,7 +74,7 @@ pub enum About {
 
 /// Something to be told: a last value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct News {
+pub struct PresenceUpdate {
     /// Which.
     pub about: About,
     /// The topic at the upstream.
@@ -82,7 +85,7 @@ pub struct News {
 
 /// Knows what the upstream was told, over all connections of a link.
 #[derive(Clone, Debug, Default)]
-pub struct Herald {
+pub struct PresenceReporter {
     topics: Option<Presence>,
     report: Option<Bytes>,
     /// The upstream does not have the newest report.
@@ -95,7 +98,7 @@ pub struct Herald {
     is_mute: bool,
 }
 
-impl Herald {
+impl PresenceReporter {
     /// Nothing was told yet. `None`: nothing ever is.
     #[must_use]
     pub fn new(topics: Option<Presence>) -> Self {
@@ -111,7 +114,7 @@ impl Herald {
     }
 
     /// A connection is ready: what to tell first. With `wants_answers` the upstream has to answer for each.
-    pub fn begin(&mut self, wants_answers: bool, now: Mono) -> Vec<News> {
+    pub fn begin(&mut self, wants_answers: bool, now: Mono) -> Vec<PresenceUpdate> {
         self.refused.clear();
         self.is_late = true;
         let news = self.news();
@@ -121,9 +124,9 @@ impl Herald {
         news
     }
 
-    /// What the upstream should be told now, if there is something new. That the gateway is there is repeated: the upstream may have found
-    /// the connection before this one dead only now.
-    pub fn news(&mut self) -> Vec<News> {
+    /// What the upstream should be told now, if there is something new. That the gateway is there is
+    /// repeated: the upstream may have found the connection before this one dead only now.
+    pub fn news(&mut self) -> Vec<PresenceUpdate> {
         if !std::mem::take(&mut self.is_late) {
             return Vec::new();
         }
@@ -133,7 +136,7 @@ impl Herald {
         let health = health.map(|(topic, report)| (About::Health, topic, report));
         let taken = |(about, ..): &(About, &String, Bytes)| !self.refused.contains(about);
         let all = online.into_iter().chain(health).filter(taken);
-        all.map(|(about, topic, payload)| News { about, topic: topic.clone(), payload }).collect()
+        all.map(|(about, topic, payload)| PresenceUpdate { about, topic: topic.clone(), payload }).collect()
     }
 
     /// Nothing else is to be sent before the upstream has answered, or before then.
@@ -184,57 +187,61 @@ impl Herald {
 mod tests {
     use super::*;
 
-    fn herald() -> Herald {
-        Herald::new(Some(Presence {
+    fn presence_reporter() -> PresenceReporter {
+        PresenceReporter::new(Some(Presence {
             online: "t/g/online".into(),
             health: Some("t/g/health".into()),
             ..Presence::default()
         }))
     }
 
-    fn told(news: &[News]) -> Vec<(&str, &[u8])> {
+    fn told(news: &[PresenceUpdate]) -> Vec<(&str, &[u8])> {
         news.iter().map(|news| (news.topic.as_str(), &news.payload[..])).collect()
     }
 
     #[test]
     fn only_the_newest_report_is_told_and_only_once() {
-        let mut herald = herald();
+        let mut presence_reporter = presence_reporter();
         for report in ["old", "older", "new"] {
-            herald.report(report.into());
+            presence_reporter.report(report.into());
         }
         let all: [(&str, &[u8]); 2] = [("t/g/online", b"1"), ("t/g/health", b"new")];
-        assert_eq!(told(&herald.begin(true, Mono(0))), all);
-        assert_eq!(herald.news(), []);
-        herald.report("newer".into());
-        assert_eq!(told(&herald.news())[1], ("t/g/health", &b"newer"[..]));
-        assert_eq!(told(&herald.begin(true, Mono(0)))[1].1, b"newer", "another connection knows nothing");
+        assert_eq!(told(&presence_reporter.begin(true, Mono(0))), all);
+        assert_eq!(presence_reporter.news(), []);
+        presence_reporter.report("newer".into());
+        assert_eq!(told(&presence_reporter.news())[1], ("t/g/health", &b"newer"[..]));
+        assert_eq!(
+            told(&presence_reporter.begin(true, Mono(0)))[1].1,
+            b"newer",
+            "another connection knows nothing"
+        );
     }
 
     #[test]
     fn messages_wait_until_all_is_answered_and_an_upstream_that_is_mute_is_waited_for_once() {
-        let mut herald = herald();
-        herald.report("well".into());
-        herald.begin(true, Mono(0));
-        assert_eq!(herald.waits_until(), Some(Mono(0).plus_millis(ANSWER_MILLIS_MAX)));
-        assert_eq!(herald.answered(About::Online, true), None);
-        assert!(herald.waits_until().is_some());
-        assert_eq!(herald.answered(About::Health, true), None);
-        assert_eq!(herald.waits_until(), None);
-        herald.begin(true, Mono(0));
-        herald.give_up();
-        herald.begin(true, Mono(0));
-        assert_eq!(herald.waits_until(), None);
+        let mut presence_reporter = presence_reporter();
+        presence_reporter.report("well".into());
+        presence_reporter.begin(true, Mono(0));
+        assert_eq!(presence_reporter.waits_until(), Some(Mono(0).plus_millis(ANSWER_MILLIS_MAX)));
+        assert_eq!(presence_reporter.answered(About::Online, true), None);
+        assert!(presence_reporter.waits_until().is_some());
+        assert_eq!(presence_reporter.answered(About::Health, true), None);
+        assert_eq!(presence_reporter.waits_until(), None);
+        presence_reporter.begin(true, Mono(0));
+        presence_reporter.give_up();
+        presence_reporter.begin(true, Mono(0));
+        assert_eq!(presence_reporter.waits_until(), None);
     }
 
     #[test]
     fn a_topic_that_is_refused_is_not_told_again_on_this_connection() {
-        let mut herald = herald();
-        herald.report("well".into());
-        herald.begin(true, Mono(0));
-        assert_eq!(herald.answered(About::Health, false), Some("t/g/health"));
-        herald.report("ill".into());
-        assert_eq!(told(&herald.news()), [("t/g/online", &b"1"[..])]);
-        assert_eq!(herald.begin(true, Mono(0)).len(), 2);
+        let mut presence_reporter = presence_reporter();
+        presence_reporter.report("well".into());
+        presence_reporter.begin(true, Mono(0));
+        assert_eq!(presence_reporter.answered(About::Health, false), Some("t/g/health"));
+        presence_reporter.report("ill".into());
+        assert_eq!(told(&presence_reporter.news()), [("t/g/online", &b"1"[..])]);
+        assert_eq!(presence_reporter.begin(true, Mono(0)).len(), 2);
     }
 
     #[test]
@@ -249,9 +256,11 @@ mod tests {
 
     #[test]
     fn a_link_that_tells_nothing_waits_for_nothing() {
-        let mut herald = Herald::new(None);
-        herald.report("well".into());
-        assert!(herald.begin(true, Mono(0)).is_empty() && herald.waits_until().is_none());
-        assert_eq!(herald.online(), None);
+        let mut presence_reporter = PresenceReporter::new(None);
+        presence_reporter.report("well".into());
+        assert!(
+            presence_reporter.begin(true, Mono(0)).is_empty() && presence_reporter.waits_until().is_none()
+        );
+        assert_eq!(presence_reporter.online(), None);
     }
 }

@@ -81,7 +81,7 @@ pub struct LinkCounters {
     pub qos0_dropped: u64,
     /// Of those sent: without the time that their rule asks for, since the date of their receipt is unknown.
     pub without_time: u64,
-    /// Acknowledgements for nothing that was under way.
+    /// Acknowledgements for nothing that was in flight.
     pub stray_acks: u64,
     /// Messages from upstream.
     pub received: u64,
@@ -111,8 +111,8 @@ pub struct LinkSnapshot {
     pub name: String,
     /// Where it is.
     pub state: LinkState,
-    /// The step at which an attempt is, or at which the last one failed. `None`: messages flow, or a connection ended that had
-    /// worked.
+    /// The step at which an attempt is, or at which the last one failed. `None`: messages flow, or a
+    /// connection ended that had worked.
     pub stage: Option<LinkStage>,
     /// The upstream address in use or tried last.
     pub address: String,
@@ -202,7 +202,8 @@ impl LinkStatus {
         self.retry.notified().await;
     }
 
-    /// Gives the link a report of the gateway's health for its upstream, in place of one that it has not taken yet.
+    /// Gives the link a report of the gateway's health for its upstream, in place of one that it has not
+    /// taken yet.
     pub fn report(&self, report: Bytes) {
         *self.report.lock().unwrap_or_else(PoisonError::into_inner) = Some(report);
         self.news.notify_one();
@@ -225,8 +226,8 @@ impl LinkStatus {
         self.is_last.load(Ordering::Relaxed)
     }
 
-    /// For so long nothing has come from the upstream, as far as those who ask have seen. The first question begins it, and so does each
-    /// connection. After an hour on one connection everything counts as silence.
+    /// For so long nothing has come from the upstream, as far as those who ask have seen. The first question
+    /// begins it, and so does each connection. After an hour on one connection everything counts as silence.
     #[must_use]
     pub fn silence(&self) -> Duration {
         self.silence_at(Instant::now())
@@ -250,7 +251,8 @@ impl LinkStatus {
         if connected >= FAREWELL_MAX { connected } else { now.saturating_duration_since(known.since) }
     }
 
-    /// Ends when [`take_report`](Self::take_report) or [`take_wanted`](Self::take_wanted) gives something new.
+    /// Ends when [`take_report`](Self::take_report) or [`take_wanted`](Self::take_wanted) gives something
+    /// new.
     pub async fn has_news(&self) {
         self.news.notified().await;
     }

@@ -1,11 +1,11 @@
 //! Joins the link machine with the protocol of its upstream: bytes in, bytes out. Pure.
 //!
-//! A driver calls a `handle_*` for whatever happened, then [`Uplink::poll_transport`] until it says `None`, [`Uplink::fill`] while
-//! a connection is open, and what else [`Link`] asks for.
+//! A driver calls a `handle_*` for whatever happened, then [`Uplink::poll_transport`] until it says `None`,
+//! [`Uplink::fill`] while a connection is open, and what else [`Link`] asks for.
 
 use bytes::{Bytes, BytesMut};
 use tidegate_model::api::ClientEvent;
-use tidegate_model::link::priority::Lane;
+use tidegate_model::link::priority::Priority;
 use tidegate_model::time::{Mono, Now};
 
 use crate::config::{LinkConfig, WRITE_BUFFER_BYTES_HIGH};
@@ -34,15 +34,15 @@ impl Uplink {
     ///
     /// # Errors
     /// The attachment is over.
-    pub fn handle_event(&mut self, lane: Lane, event: ClientEvent, now: Now) -> Result<(), Detached> {
-        if let (Lane::Normal, ClientEvent::Connected(_)) = (lane, &event) {
+    pub fn handle_event(&mut self, priority: Priority, event: ClientEvent, now: Now) -> Result<(), Detached> {
+        if let (Priority::Normal, ClientEvent::Connected(_)) = (priority, &event) {
             self.session.attached();
         }
         if let ClientEvent::Wanted { filters } = &event {
             self.session.want(filters, now.mono);
             self.note();
         }
-        self.link.handle_event(lane, event, now)
+        self.link.handle_event(priority, event, now)
     }
 
     /// Has the local broker remember what the upstream was asked for.
@@ -104,8 +104,9 @@ impl Uplink {
 
     /// A deadline may have passed.
     pub fn handle_timeout(&mut self, now: Now) {
-        // While messages are under way, the link knows better how long their answers may take, and that of a PINGREQ behind them.
-        if !self.wants_read() || self.link.has_under_way() {
+        // While messages are in flight, the link knows better how long their answers may take, and that of a
+        // PINGREQ behind them.
+        if !self.wants_read() || self.link.has_in_flight() {
             self.session.excuse(now.mono);
         }
         self.session.handle_timeout(now.mono);

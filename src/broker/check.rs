@@ -1,5 +1,5 @@
-//! A full scan that compares every counter and every link between the broker's tables (invariants I2, I4, I5), for tests and
-//! simulations.
+//! A full scan that compares every counter and every link between the broker's tables (invariants I2, I4,
+//! I5), for tests and simulations.
 
 use std::collections::HashSet;
 
@@ -20,9 +20,9 @@ impl Broker {
         self.journal.trust_disk();
     }
 
-    /// See [`Journal::seam_everywhere`](crate::journal::Journal::seam_everywhere).
-    pub fn seam_everywhere(&mut self) {
-        self.journal.seam_everywhere();
+    /// See [`Journal::split_everywhere`](crate::journal::Journal::split_everywhere).
+    pub fn split_everywhere(&mut self) {
+        self.journal.split_everywhere();
     }
 
     /// For a test that must notice it: the first waiting message of each queue of a bridge is lost, and the

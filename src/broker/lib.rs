@@ -1,16 +1,17 @@
 //! The broker: the one state machine that owns sessions, routing and queues.
 //!
-//! It has no clock, socket, file or thread. A driver calls, in each turn: [`handle`](Broker::handle) for every command,
-//! [`store_event`](Broker::store_event) for every event of the store, [`tick`](Broker::tick) when
-//! [`next_deadline`](Broker::next_deadline) has come; then [`take_batch`](Broker::take_batch), which it submits to the store;
-//! and only then [`take_effects`](Broker::take_effects), which it carries out in order. So a page request never overtakes the
-//! operations before it, and no delivery the message that it delivers.
+//! It has no clock, socket, file or thread. A driver calls, in each turn: [`handle`](Broker::handle) for
+//! every command, [`store_event`](Broker::store_event) for every event of the store, [`tick`](Broker::tick)
+//! when [`next_deadline`](Broker::next_deadline) has come; then [`take_batch`](Broker::take_batch), which it
+//! submits to the store; and only then [`take_effects`](Broker::take_effects), which it carries out in order.
+//! So a page request never overtakes the operations before it, and no delivery the message that it delivers.
 //!
-//! Invariants (asserted where they could break, and checked as a whole by `check`): I1 an acknowledgement leaves only after the
-//! receipt for its batch; I2 queue cursors are in order and sequence numbers are never reused; I3 order in = order out per
-//! publisher, topic and quality of service; I4 counters equal a full scan; I5 the memory of queued messages stays within its
-//! budget, but for one message per page under way; I7 after a store error nothing leaves; I8 a QoS 2 message is durable under
-//! its identifier before it is sent, and settled before it is released.
+//! Invariants (asserted where they could break, and checked as a whole by `check`): I1 an acknowledgement
+//! leaves only after the receipt for its batch; I2 queue cursors are in order and sequence numbers are never
+//! reused; I3 order in = order out per publisher, topic and quality of service; I4 counters equal a full
+//! scan; I5 the memory of queued messages stays within its budget, but for one message per page in flight; I7
+//! after a store error nothing leaves; I8 a QoS 2 message is durable under its identifier before it is sent,
+//! and settled before it is released.
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 #[cfg(any(test, feature = "simulation"))]
@@ -83,7 +84,7 @@ pub struct Broker {
     /// Memory of all open transactions.
     transaction_bytes: u64,
     /// What transactions have in the store.
-    spills: transactions::on_disk::Spills,
+    on_disk: transactions::on_disk::OnDisk,
     prepared: PreparedTable,
     /// When the newest decision is durable.
     decided_at: Moment,
@@ -91,8 +92,9 @@ pub struct Broker {
     may_wait: dispatch::backpressure::MayWait,
     /// The command in hand, which found no room.
     given_back: Option<Box<ClientCommand>>,
-    behind: transactions::qos0_order::Behind,
-    /// Topics on which messages of a link found no room that it has not offered again. It keeps these messages, which bounds them.
+    behind: transactions::qos0_order::PendingQos0,
+    /// Topics on which messages of a link found no room that it has not offered again. It keeps these
+    /// messages, which bounds them.
     no_room: HashMap<SessionKey, BTreeSet<Box<str>>>,
     /// The last answer that refuses what a client asked for, until the command is done with.
     refusal: Option<Box<ClientEvent>>,
@@ -119,7 +121,7 @@ pub struct Broker {
     retained_ready: VecDeque<SessionKey>,
     plan: Vec<Planned>,
     /// The page that is being read past a queue's consumers.
-    look: Option<operate::Look>,
+    look: Option<operate::PendingPage>,
     /// Links whose queues an operator works on, and until when they rest at most.
     rests: BTreeSet<(Mono, SessionKey)>,
     /// When to see whether there is a place again for what links have set aside.
@@ -130,7 +132,7 @@ pub struct Broker {
     /// Messages that clients published and that had been here before.
     came_back: u64,
     /// Central brokers that share the topics of a bridge.
-    upstreams: links::sharding::Upstreams,
+    upstreams: links::sharding::Sharding,
     subscriptions: usize,
     /// Their memory in the sessions; the router counts its own.
     subscription_bytes: usize,
@@ -151,7 +153,7 @@ pub struct Broker {
     /// What clients have published to.
     topics: operate::topics::Topics,
     /// What the datacenter asks.
-    asks: links::remote_requests::Asks,
+    asks: links::remote_requests::RemoteRequests,
 }
 
 impl Broker {
@@ -182,10 +184,10 @@ impl Broker {
             named_queues: 0,
             named_at: Moment::PAST,
             transaction_bytes: 0,
-            spills: transactions::on_disk::Spills::default(),
+            on_disk: transactions::on_disk::OnDisk::default(),
             prepared: PreparedTable::default(),
             decided_at: Moment::PAST,
-            behind: transactions::qos0_order::Behind::default(),
+            behind: transactions::qos0_order::PendingQos0::default(),
             refusal: None,
             notices: Vec::new(),
             may_wait: dispatch::backpressure::MayWait::No,
@@ -207,7 +209,7 @@ impl Broker {
             gateway: None,
             link_notes: links::saved_state::LinkNotes::default(),
             came_back: 0,
-            upstreams: links::sharding::Upstreams::default(),
+            upstreams: links::sharding::Sharding::default(),
             subscriptions: 0,
             subscription_bytes: 0,
             next_queue: QueueId(1),
@@ -221,7 +223,7 @@ impl Broker {
             sys: clients::sys::SysTopics::default(),
             tap: operate::tap::Tap::default(),
             topics: operate::topics::Topics::default(),
-            asks: links::remote_requests::Asks::default(),
+            asks: links::remote_requests::RemoteRequests::default(),
         }
     }
 
@@ -231,11 +233,12 @@ impl Broker {
         &self.limits
     }
 
-    /// A command of the connection `conn`. Commands of a connection that is unknown or closed are counted and ignored.
+    /// A command of the connection `conn`. Commands of a connection that is unknown or closed are counted and
+    /// ignored.
     pub fn handle(&mut self, conn: ConnId, command: ClientCommand, now: Now) -> Handled {
         // One command may fill half of the ring, and a record takes three quarters.
         if self.journal.memory() as u64 >= self.limits.ring_bytes / 8 {
-            self.journal.seam();
+            self.journal.split_point();
         }
         if self.failed || self.stopping {
             self.stats.commands_ignored += 1;
@@ -286,7 +289,8 @@ impl Broker {
         self.outcome()
     }
 
-    /// Does something that becomes durable together or not at all: nothing that it causes leaves before it is durable.
+    /// Does something that becomes durable together or not at all: nothing that it causes leaves before it is
+    /// durable.
     fn as_one<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
         let outer = self.journal.begin_whole();
         let done = work(self);
@@ -339,7 +343,8 @@ impl Broker {
         }
     }
 
-    /// All operations since the last call; `None` when there are none, when they are held, or when the store has failed.
+    /// All operations since the last call; `None` when there are none, when they are held, or when the store
+    /// has failed.
     pub fn take_batch(&mut self, now: Now) -> Option<Batch> {
         if self.failed {
             return None;
@@ -359,8 +364,8 @@ impl Broker {
         self.journal.take_batch(now)
     }
 
-    /// Somebody waits for a batch that was taken when nobody did: the store must not let it linger. To be asked after
-    /// [`take_batch`](Self::take_batch).
+    /// Somebody waits for a batch that was taken when nobody did: the store must not let it linger. To be
+    /// asked after [`take_batch`](Self::take_batch).
     pub fn take_hurry(&mut self) -> bool {
         self.journal.take_hurry()
     }
@@ -396,8 +401,8 @@ impl Broker {
         !self.failed && self.journal.memory() > 0 && self.journal.held_until().is_none()
     }
 
-    /// Memory of the operations that the next batch will hold so far, in bytes. The store bounds the size of one batch, so a
-    /// driver takes it before it grows large.
+    /// Memory of the operations that the next batch will hold so far, in bytes. The store bounds the size of
+    /// one batch, so a driver takes it before it grows large.
     #[must_use]
     pub fn batch_memory(&self) -> usize {
         self.journal.memory()
@@ -429,8 +434,8 @@ impl Broker {
         true
     }
 
-    /// Ends every connection. Sessions go on as if the connections had been lost, but wills are not published: they are
-    /// stored, and after the restart their clients get the usual time to come back.
+    /// Ends every connection. Sessions go on as if the connections had been lost, but wills are not
+    /// published: they are stored, and after the restart their clients get the usual time to come back.
     pub fn shutdown(&mut self, now: Now) {
         self.stopping = true;
         let mut keys: Vec<SessionKey> = self.conns.values().copied().collect();

@@ -52,8 +52,8 @@ impl Broker {
         ])
     }
 
-    /// Serves what is due: sessions and wills whose time has come, expired retained messages, retained messages still to be
-    /// sent.
+    /// Serves what is due: sessions and wills whose time has come, expired retained messages, retained
+    /// messages still to be sent.
     pub fn tick(&mut self, now: Now) {
         if self.failed || self.stopping {
             return;
@@ -80,7 +80,7 @@ impl Broker {
                 Some((_, Timer::CountUnmatched(queue))) => self.count_unmatched(queue, now),
                 None => break,
             }
-            self.journal.seam();
+            self.journal.split_point();
         }
         self.end_forgotten_rests(now);
         self.look_after_aside(now);

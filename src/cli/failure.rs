@@ -1,4 +1,5 @@
-//! What a command says that has failed: each cause once, in the gateway's own words if it gave any, and what to do.
+//! What a command says that has failed: each cause once, in the gateway's own words if it gave any, and what
+//! to do.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -38,8 +39,9 @@ fn of_gateway(error: &ClientError) -> String {
     }
 }
 
-/// What helps whoever has asked where no gateway is. The service of this machine belongs to a user of its own, so other users look for a
-/// gateway of theirs; and its data may lie in another folder than the usual one.
+/// What helps whoever has asked where no gateway is. The service of this machine belongs to a user of its
+/// own, so other users look for a gateway of theirs; and its data may lie in another folder than the usual
+/// one.
 pub fn hint(error: &anyhow::Error) -> Option<String> {
     let Some(ClientError::NotRunning(asked)) = error.downcast_ref() else { return None };
     if !geteuid().is_root() && has_service(&service::root()) {

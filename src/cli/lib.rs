@@ -1,7 +1,8 @@
 //! The command line: what a person types, and what is said in return.
 //!
-//! Exit codes: [`EXIT_FAILURE`] when something failed, [`EXIT_USAGE`] when the command line or the configuration is wrong and
-//! nothing was attempted, [`EXIT_INCOMPLETE`] when a configuration was taken over in part. Answers go to standard output, complaints and logs to standard error.
+//! Exit codes: [`EXIT_FAILURE`] when something failed, [`EXIT_USAGE`] when the command line or the
+//! configuration is wrong and nothing was attempted, [`EXIT_INCOMPLETE`] when a configuration was taken over
+//! in part. Answers go to standard output, complaints and logs to standard error.
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod demo;
@@ -65,7 +66,8 @@ struct Cli {
 enum Command {
     /// Runs the broker until SIGTERM or SIGINT.
     Run(run::RunArgs),
-    /// Finds what is wrong with a configuration, its files and rights, and prints what it amounts to, without starting anything.
+    /// Finds what is wrong with a configuration, its files and rights, and prints what it amounts to, without
+    /// starting anything.
     Check(setup::check::CheckArgs),
     /// Asks five questions and writes a configuration that works.
     Init(setup::init::InitArgs),

@@ -61,7 +61,8 @@ pub fn run(args: &RunArgs) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// A listener whose certificates are no good does not keep the others from serving. Where all are like that, nobody would be served.
+/// A listener whose certificates are no good does not keep the others from serving. Where all are like that,
+/// nobody would be served.
 fn some_listener_works(settings: &Settings) -> Result<(), SettingsError> {
     let mut first = None;
     for listener in &settings.listeners {

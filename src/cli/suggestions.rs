@@ -1,4 +1,5 @@
-//! What the parser's complaint does not say: how a configuration is named, and which commands work on the gateway alone.
+//! What the parser's complaint does not say: how a configuration is named, and which commands work on the
+//! gateway alone.
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 

@@ -6,8 +6,8 @@ use tidegate_model::time::{Wall, rfc3339};
 /// Width of what is printed.
 pub const COLUMNS: usize = 80;
 
-/// The text with a line break in front of each word that would not fit; each line begins with `indent` blanks. A word that is longer
-/// than a line stays whole, so that it can be copied.
+/// The text with a line break in front of each word that would not fit; each line begins with `indent`
+/// blanks. A word that is longer than a line stays whole, so that it can be copied.
 #[must_use]
 pub fn wrapped(text: &str, indent: usize) -> String {
     let mut out = String::new();

@@ -1,5 +1,5 @@
-//! The background thread: links and the admin interface, so that what hangs there (a name lookup, a TLS handshake, a slow scraper)
-//! costs local clients nothing.
+//! The background thread: links and the admin interface, so that what hangs there (a name lookup, a TLS
+//! handshake, a slow scraper) costs local clients nothing.
 
 use std::io;
 use std::path::PathBuf;
@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tidegate_admin::http::listener::Certificate;
-use tidegate_admin::http::operator_logins::people_channel;
+use tidegate_admin::http::operator_logins::operator_login_channel;
 use tidegate_admin::report::source::StatusSource;
 use tidegate_admin::routes::clients::clients_channel;
-use tidegate_admin::routes::queues::Desk;
+use tidegate_admin::routes::queues::QueueRequester;
 use tidegate_admin::routes::reload::ReloadSource;
 use tidegate_admin::routes::watch::watch_channel;
 use tidegate_admin::{AdminOptions, Owner};
@@ -23,26 +23,26 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tracing::{error, warn};
 
 use crate::links::tasks::{self, Order};
-use crate::requests::Errand;
+use crate::requests::BrokerRequest;
 
 /// Threads for name look-ups.
 const BLOCKING_THREADS_MAX: usize = 8;
 
 /// The running thread.
 #[derive(Debug)]
-pub struct Side {
+pub struct BackgroundThread {
     done: oneshot::Receiver<()>,
 }
 
 /// What the thread needs.
 #[derive(Debug)]
-pub struct SideParts {
+pub struct BackgroundParts {
     /// To the broker's thread.
-    pub ports: mpsc::Sender<Errand>,
+    pub ports: mpsc::Sender<BrokerRequest>,
     /// For the admin interface.
     pub tools: StoreTools,
     /// For the admin interface too.
-    pub desk: Desk,
+    pub desk: QueueRequester,
     /// Where the admin interface gets its snapshots.
     pub source: StatusSource,
     /// Where the admin interface asks for the configuration to be read again.
@@ -53,9 +53,9 @@ pub struct SideParts {
     pub orders: mpsc::Receiver<Order>,
     /// For the links' timers.
     pub clock: LinkClock,
-    /// What the page for operators shows; `None`: it is served without TLS.
+    /// What the web UI shows; `None`: it is served without TLS.
     pub certificate: Option<Arc<dyn Certificate>>,
-    /// The file in which the page for operators changes users.
+    /// The file in which the web UI changes users.
     pub page_file: PathBuf,
     /// What topics may be.
     pub limits: Arc<Limits>,
@@ -65,7 +65,7 @@ pub struct SideParts {
 ///
 /// # Errors
 /// When the system has no thread or no runtime to give.
-pub fn start(settings: &Settings, parts: SideParts) -> io::Result<Side> {
+pub fn start(settings: &Settings, parts: BackgroundParts) -> io::Result<BackgroundThread> {
     let admin = AdminOptions {
         socket: settings.admin.socket.clone(),
         http: settings.admin.http,
@@ -74,7 +74,7 @@ pub fn start(settings: &Settings, parts: SideParts) -> io::Result<Side> {
         names: settings.admin.names.clone().into(),
         support: settings.admin.support.clone().into(),
     };
-    parts.ports.try_send(Errand::WatchDisk).expect("the first errand finds room");
+    parts.ports.try_send(BrokerRequest::WatchDisk).expect("the first errand finds room");
     let (done_tx, done) = oneshot::channel();
     std::thread::Builder::new().name("side".into()).spawn(move || {
         let builder = Builder::new_current_thread()
@@ -91,20 +91,20 @@ pub fn start(settings: &Settings, parts: SideParts) -> io::Result<Side> {
         }
         let _ = done_tx.send(());
     })?;
-    Ok(Side { done })
+    Ok(BackgroundThread { done })
 }
 
-async fn run(admin: AdminOptions, parts: SideParts) {
+async fn run(admin: AdminOptions, parts: BackgroundParts) {
     let mut tasks = tokio::task::JoinSet::new();
     let (ports, attaching) = mpsc::channel(1);
-    tasks.spawn_local(pass_on(attaching, parts.ports.clone(), Errand::Port));
+    tasks.spawn_local(pass_on(attaching, parts.ports.clone(), BrokerRequest::Port));
     let (clients, questions) = clients_channel();
-    let ask = |(question, reply)| Errand::Clients(question, reply);
+    let ask = |(question, reply)| BrokerRequest::Clients(question, reply);
     tasks.spawn_local(pass_on(questions, parts.ports.clone(), ask));
     let (watches, sights) = watch_channel();
-    tasks.spawn_local(pass_on(sights, parts.ports.clone(), Errand::Watch));
-    let (people, logins) = people_channel();
-    tasks.spawn_local(pass_on(logins, parts.ports, Errand::Person));
+    tasks.spawn_local(pass_on(sights, parts.ports.clone(), BrokerRequest::Watch));
+    let (operator_logins, logins) = operator_login_channel();
+    tasks.spawn_local(pass_on(logins, parts.ports, BrokerRequest::Person));
     // What passes the links' wishes on ends with the last of them.
     tasks.spawn_local(tasks::serve(
         parts.orders,
@@ -119,7 +119,7 @@ async fn run(admin: AdminOptions, parts: SideParts) {
         desk: parts.desk,
         reloads: parts.reloads,
         clients,
-        people,
+        operator_logins,
         watches,
         page_file: parts.page_file,
         limits: parts.limits,
@@ -135,16 +135,20 @@ async fn run(admin: AdminOptions, parts: SideParts) {
     while tasks.join_next().await.is_some() {}
 }
 
-/// Makes errands of what comes, until nothing more does.
-async fn pass_on<T>(mut from: mpsc::Receiver<T>, to: mpsc::Sender<Errand>, errand: impl Fn(T) -> Errand) {
+/// Makes requests of what comes, until nothing more does.
+async fn pass_on<T>(
+    mut from: mpsc::Receiver<T>,
+    to: mpsc::Sender<BrokerRequest>,
+    request: impl Fn(T) -> BrokerRequest,
+) {
     while let Some(wish) = from.recv().await {
-        if to.send(errand(wish)).await.is_err() {
+        if to.send(request(wish)).await.is_err() {
             return;
         }
     }
 }
 
-impl Side {
+impl BackgroundThread {
     /// Waits until the thread has ended, at most so long.
     pub async fn join(self, at_most: Duration) {
         if tokio::time::timeout(at_most, self.done).await.is_err() {

@@ -1,9 +1,10 @@
 //! The IO shell: threads, sockets and clocks around the [`Hub`]. It moves bytes and decides nothing.
 //!
-//! One tokio `current_thread` runtime carries all client sockets and the broker. The store writes on its own thread, links and the
-//! admin interface live on the background thread. Order of a round: sockets are read (each read is a turn of the hub), then the flusher
-//! submits the round's operations to the store and only then writes every dirty outbox once. A lone batch on a quick disk is the
-//! exception: the flusher commits it itself, after it has written the outboxes.
+//! One tokio `current_thread` runtime carries all client sockets and the broker. The store writes on its own
+//! thread, links and the admin interface live on the background thread. Order of a round: sockets are read
+//! (each read is a turn of the hub), then the flusher submits the round's operations to the store and only
+//! then writes every dirty outbox once. A lone batch on a quick disk is the exception: the flusher commits it
+//! itself, after it has written the outboxes.
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod background_thread;
@@ -37,13 +38,13 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::JoinHandle;
 use tracing::{info, warn};
 
-use background_thread::SideParts;
+use background_thread::BackgroundParts;
 use listen::accept::Listeners;
 use opening::{Opened, Plan};
 use reactor::admission::Gate;
-use reactor::{Clock, Shell};
+use reactor::{Clock, Reactor};
 use reload::Reloader;
-use requests::certificate_expiry::{Ends, LinkFiles};
+use requests::certificate_expiry::{CertificateExpiries, LinkFiles};
 use signals::Signals;
 use transport::tls::ListenerCertificates;
 
@@ -56,10 +57,12 @@ const OWN_DESCRIPTORS: u64 = 128;
 /// Links that may ask for a port at a time.
 const PORT_REQUESTS_MAX: usize = 16;
 
-/// Runs the broker until a signal ends it. `standby`: as long as another one has the store, it waits and serves nobody.
+/// Runs the broker until a signal ends it. `standby`: as long as another one has the store, it waits and
+/// serves nobody.
 ///
 /// # Errors
-/// When it cannot start (a port in use, a store in use or of a newer version) or the store fails while it runs.
+/// When it cannot start (a port in use, a store in use or of a newer version) or the store fails while it
+/// runs.
 pub fn run(settings: Settings, access: Access, reload: Reload, standby: bool) -> anyhow::Result<()> {
     let descriptors = signals::raise_descriptor_limit();
     signals::abort_on_panic();
@@ -126,23 +129,23 @@ async fn serve(plan: Plan, reload: Reload, descriptors: Option<u64>) -> anyhow::
     let login_threads = reactor::logins::threads();
     hub.set_login_threads(login_threads);
     hub.set_access(access, clock.now());
-    let shell = Rc::new(Shell::new(hub, store, clock, settings.limits.store_queue_bytes_max));
+    let reactor = Rc::new(Reactor::new(hub, store, clock, settings.limits.store_queue_bytes_max));
     let (port_tx, port_rx) = mpsc::channel(PORT_REQUESTS_MAX);
     let (source, status_rx) = tidegate_admin::report::source::status_channel();
     let (reloads, requests) = tidegate_admin::routes::reload::reload_channel();
-    let (desk, desk_rx) = tidegate_admin::routes::queues::desk_channel();
+    let (desk, queue_rx) = tidegate_admin::routes::queues::queue_channel();
     let (links, orders) = links::tasks::links_channel();
     let (stop_tx, stop) = watch::channel(false);
-    let stop_doors = stop.clone();
+    let stop_listeners = stop.clone();
     let mut certificates = listeners.certificates.clone();
     let page = settings.admin.tls.as_ref();
     let page = page.map(|files| ListenerCertificates::of(settings.admin.url().unwrap_or_default(), files));
     page.iter().for_each(|page| certificates.add(page));
     let link_files = LinkFiles::default();
     link_files.note(&settings.bridges);
-    let ends = Ends::new(certificates.clone(), link_files.clone());
+    let ends = CertificateExpiries::new(certificates.clone(), link_files.clone());
     let store = tools.clone();
-    let parts = SideParts {
+    let parts = BackgroundParts {
         ports: port_tx,
         tools,
         desk,
@@ -161,23 +164,23 @@ async fn serve(plan: Plan, reload: Reload, descriptors: Option<u64>) -> anyhow::
     let gate = Arc::new(Gate::new(&settings.listeners, &settings.limits));
     let reporter =
         Rc::new(requests::status::Reporter::new(&settings, links.clone(), store, Arc::clone(&gate)));
-    reporter.remember(history, shell.calendar().date(clock.now().wall));
+    reporter.remember(history, reactor.calendar().date(clock.now().wall));
 
-    tokio::task::spawn_local(reactor::flush::run(Rc::clone(&shell)));
-    tokio::task::spawn_local(reactor::flush::timers(Rc::clone(&shell)));
-    tokio::task::spawn_local(reactor::flush::store_events(Rc::clone(&shell), wake));
+    tokio::task::spawn_local(reactor::flush::run(Rc::clone(&reactor)));
+    tokio::task::spawn_local(reactor::flush::timers(Rc::clone(&reactor)));
+    tokio::task::spawn_local(reactor::flush::store_events(Rc::clone(&reactor), wake));
     for _ in 0..login_threads {
-        tokio::task::spawn_local(reactor::logins::serve(Rc::clone(&shell)));
+        tokio::task::spawn_local(reactor::logins::serve(Rc::clone(&reactor)));
     }
-    tokio::task::spawn_local(requests::serve(Rc::clone(&shell), port_rx));
-    tokio::task::spawn_local(requests::queues::serve(Rc::clone(&shell), links.clone(), desk_rx));
-    tokio::task::spawn_local(requests::status::serve(Rc::clone(&shell), Rc::clone(&reporter), status_rx));
-    tokio::task::spawn_local(requests::remote::serve(Rc::clone(&shell), settings.admin.socket.clone()));
-    tokio::task::spawn_local(requests::status::remember(Rc::clone(&shell), Rc::clone(&reporter), ends));
+    tokio::task::spawn_local(requests::serve(Rc::clone(&reactor), port_rx));
+    tokio::task::spawn_local(requests::queues::serve(Rc::clone(&reactor), links.clone(), queue_rx));
+    tokio::task::spawn_local(requests::status::serve(Rc::clone(&reactor), Rc::clone(&reporter), status_rx));
+    tokio::task::spawn_local(requests::remote::serve(Rc::clone(&reactor), settings.admin.socket.clone()));
+    tokio::task::spawn_local(requests::status::remember(Rc::clone(&reactor), Rc::clone(&reporter), ends));
     if let Some(interval) = settings.admin.sys_interval {
-        tokio::task::spawn_local(requests::sys::run(Rc::clone(&shell), reporter, interval));
+        tokio::task::spawn_local(requests::sys::run(Rc::clone(&reactor), reporter, interval));
     }
-    let accepting = start_accepting(&shell, listeners, &settings, &gate, stop_doors)?;
+    let accepting = start_accepting(&reactor, listeners, &settings, &gate, stop_listeners)?;
     let running = RefCell::new(settings.bridges.clone());
     settings.limits.connections_max = connections_max;
     let hangups_of_reloader = Rc::clone(&hangups);
@@ -191,20 +194,22 @@ async fn serve(plan: Plan, reload: Reload, descriptors: Option<u64>) -> anyhow::
         links,
         running,
     };
-    tokio::task::spawn_local(reloader.serve(Rc::clone(&shell)));
+    tokio::task::spawn_local(reloader.serve(Rc::clone(&reactor)));
     signals::notify_ready();
 
     let ended = tokio::select! {
         name = signals.wait_for_stop(&hangups) => { info!(signal = name, "stopping"); Ok(()) }
-        reason = shell.failed() => Err(anyhow::anyhow!("the store failed and nothing can be acknowledged any more: {reason}. Restart after the disk is in order: everything acknowledged is in the file")),
+        reason = reactor.failed() => Err(anyhow::anyhow!("the store failed and nothing can be acknowledged any more: {reason}. Restart after the disk is in order: everything acknowledged is in the file")),
     };
     signals::notify_stopping();
     accepting.iter().for_each(JoinHandle::abort);
     let _ = stop_tx.send(true);
     side.join(GOODBYE_MAX).await;
     if ended.is_ok() {
-        goodbye(&shell).await;
-        shell.close_store().context("the store could not be closed cleanly; nothing acknowledged is lost")?;
+        goodbye(&reactor).await;
+        reactor
+            .close_store()
+            .context("the store could not be closed cleanly; nothing acknowledged is lost")?;
         info!("stopped");
     } else {
         warn!("stopped after a failure of the store");
@@ -230,7 +235,7 @@ fn new_broker(
 }
 
 fn start_accepting(
-    shell: &Rc<Shell>,
+    reactor: &Rc<Reactor>,
     listeners: Listeners,
     settings: &Settings,
     gate: &Arc<Gate>,
@@ -241,7 +246,7 @@ fn start_accepting(
     let mut accepting: Vec<_> = plain
         .map(|listener| {
             tokio::task::spawn_local(listen::accept::run(
-                Rc::clone(shell),
+                Rc::clone(reactor),
                 listener,
                 rate_max,
                 Arc::clone(gate),
@@ -252,7 +257,7 @@ fn start_accepting(
         let (admitted_tx, admitted) = mpsc::channel(listen::handshakes::ADMITTED_MAX);
         listen::handshakes::start(listeners.doors, &settings.limits, Arc::clone(gate), admitted_tx, stop)
             .context("the thread for handshakes could not start")?;
-        accepting.push(tokio::task::spawn_local(listen::accept::receive(Rc::clone(shell), admitted)));
+        accepting.push(tokio::task::spawn_local(listen::accept::receive(Rc::clone(reactor), admitted)));
     }
     Ok(accepting)
 }
@@ -265,11 +270,11 @@ fn random_seed() -> anyhow::Result<[u8; 32]> {
 }
 
 /// Tells every client that the broker stops and gives it a moment to hear it.
-async fn goodbye(shell: &Rc<Shell>) {
-    shell.shutdown();
+async fn goodbye(reactor: &Rc<Reactor>) {
+    reactor.shutdown();
     let until = tokio::time::Instant::now() + GOODBYE_MAX;
-    while !shell.is_quiet() {
-        if tokio::time::timeout_at(until, shell.drained.notified()).await.is_err() {
+    while !reactor.is_quiet() {
+        if tokio::time::timeout_at(until, reactor.drained.notified()).await.is_err() {
             return;
         }
     }

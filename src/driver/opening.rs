@@ -1,5 +1,5 @@
-//! Opens the store, beside a runtime that goes on: the service manager hears that it may take long, and a gateway that stands by waits
-//! until the one that has the store is gone.
+//! Opens the store, beside a runtime that goes on: the service manager hears that it may take long, and a
+//! gateway that stands by waits until the one that has the store is gone.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -17,7 +17,8 @@ use crate::listen::accept::{self, Listeners};
 use crate::reload::Reload;
 use crate::signals;
 
-/// How often a gateway that stands by looks whether the store is free: a part of the time in which it is to take over.
+/// How often a gateway that stands by looks whether the store is free: a part of the time in which it is to
+/// take over.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// How often the service manager is asked for more time.
 const ASK_EVERY: Duration = Duration::from_secs(5);
@@ -50,8 +51,8 @@ pub struct Opened {
     pub since: Instant,
 }
 
-/// Opens the store. A gateway that stands by opens it once nobody else has it, and reads its configuration again then: it may have
-/// waited for months.
+/// Opens the store. A gateway that stands by opens it once nobody else has it, and reads its configuration
+/// again then: it may have waited for months.
 ///
 /// # Errors
 /// Names the file, the cause and the remedy.

@@ -1,7 +1,8 @@
 //! What clients and links may bring has to fit into the ring of the store's file.
 //!
-//! The configuration is checked against the ring that it asks for, but a file keeps the one that it was made with. A message that does not fit would end
-//! the process, and whoever has sent it would send it again after each start.
+//! The configuration is checked against the ring that it asks for, but a file keeps the one that it was made
+//! with. A message that does not fit would end the process, and whoever has sent it would send it again after
+//! each start.
 
 use std::sync::Arc;
 
@@ -51,7 +52,8 @@ pub fn fit_to_ring(settings: &mut Settings, ring_bytes: u64) -> Vec<String> {
     lowered.into_iter().map(warning).chain(lacks_disk(&settings.limits)).collect()
 }
 
-/// The store keeps space in reserve, as much as its ring and what waits for it may need. Little more than that is none for messages.
+/// The store keeps space in reserve, as much as its ring and what waits for it may need. Little more than
+/// that is none for messages.
 fn lacks_disk(limits: &Limits) -> Option<String> {
     let least = limits.ring_bytes + 2 * (limits.ring_bytes + limits.store_queue_bytes_max);
     let most = limits.disk_bytes_max.filter(|most| *most < least)?;

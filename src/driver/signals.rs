@@ -12,8 +12,8 @@ const WATCHDOG_BEATS: u32 = 3;
 /// Shortest time between two of them.
 const WATCHDOG_BEAT_MIN: Duration = Duration::from_millis(10);
 
-/// The signals that this process watches. Without it SIGHUP would end the process, and SIGTERM would not where it is the first one of a
-/// container.
+/// The signals that this process watches. Without it SIGHUP would end the process, and SIGTERM would not
+/// where it is the first one of a container.
 #[derive(Debug)]
 pub struct Signals(Option<[Signal; 3]>);
 
@@ -45,8 +45,9 @@ impl Signals {
     }
 }
 
-/// A panic is a bug of ours in a thread that others wait for: end the process at once, the supervisor restarts it and
-/// recovery does the rest. Only what a damaged store makes of its reader is expected, and caught.
+/// A panic is a bug of ours in a thread that others wait for: end the process at once, the supervisor
+/// restarts it and recovery does the rest. Only what a damaged store makes of its reader is expected, and
+/// caught.
 pub fn abort_on_panic() {
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {
@@ -59,8 +60,8 @@ pub fn abort_on_panic() {
     }));
 }
 
-/// Raises the limit of open descriptors as far as the system allows, since each client takes one; says how far that is. `None`: no
-/// limit.
+/// Raises the limit of open descriptors as far as the system allows, since each client takes one; says how
+/// far that is. `None`: no limit.
 pub fn raise_descriptor_limit() -> Option<u64> {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);
@@ -96,8 +97,8 @@ pub fn notify_stopping() {
     let _ = sd_notify::notify(&[NotifyState::Stopping]);
 }
 
-/// Tells the service manager, if it wants to hear it, that this thread still takes its turns. A thread that hangs goes silent,
-/// and the service manager ends the process and starts it again.
+/// Tells the service manager, if it wants to hear it, that this thread still takes its turns. A thread that
+/// hangs goes silent, and the service manager ends the process and starts it again.
 pub async fn feed_watchdog() {
     let Some(patience) = sd_notify::watchdog_enabled() else { return };
     let mut beat = tokio::time::interval((patience / WATCHDOG_BEATS).max(WATCHDOG_BEAT_MIN));

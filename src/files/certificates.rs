@@ -1,5 +1,5 @@
-//! Certificates and keys in files: read as people save them, and what is wrong with them in words, with the command that makes good
-//! ones.
+//! Certificates and keys in files: read as people save them, and what is wrong with them in words, with the
+//! command that makes good ones.
 
 use std::fs;
 use std::path::Path;
@@ -60,7 +60,8 @@ pub fn identity(cert_file: &Path, key_file: &Path) -> Result<CertifiedKey, Strin
     Ok(CertifiedKey::new(chain, signing))
 }
 
-/// What is wrong with the text of a certificate that a server shows, as far as it can be seen without anything else.
+/// What is wrong with the text of a certificate that a server shows, as far as it can be seen without
+/// anything else.
 #[must_use]
 pub fn text_doubts(text: &str, is_servers: bool) -> Vec<String> {
     match CertificateDer::from_pem_slice(text.as_bytes()) {
@@ -130,8 +131,8 @@ pub fn authorities(key: &str, file: &Path) -> Result<RootCertStore, String> {
     Ok(roots)
 }
 
-/// The lists of a file. One that is past its time still counts: the gateway may be offline, and clients that are not revoked are not to
-/// suffer from it. The log says so.
+/// The lists of a file. One that is past its time still counts: the gateway may be offline, and clients that
+/// are not revoked are not to suffer from it. The log says so.
 ///
 /// # Errors
 /// A sentence that names the file and the remedy.

@@ -1,4 +1,5 @@
-//! Changes a small text file as a whole: whoever reads it sees the old text or the new one, after a power cut too.
+//! Changes a small text file as a whole: whoever reads it sees the old text or the new one, after a power cut
+//! too.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -12,8 +13,8 @@ use crate::text;
 /// For the process's own user alone.
 const MODE: u32 = 0o600;
 
-/// Puts what `change` makes of the text into its place; a file that is not there counts as empty. Others who change a file in this folder in
-/// the same way wait meanwhile.
+/// Puts what `change` makes of the text into its place; a file that is not there counts as empty. Others who
+/// change a file in this folder in the same way wait meanwhile.
 ///
 /// # Errors
 /// When the file is longer than `bytes_max`, is no text, or cannot be written. Then it is as it was.

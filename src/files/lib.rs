@@ -1,4 +1,5 @@
-//! Files as people save them: texts in any encoding, certificates and keys, and what keeps the gateway from reading or writing them.
+//! Files as people save them: texts in any encoding, certificates and keys, and what keeps the gateway from
+//! reading or writing them.
 //!
 //! Every fault is a sentence that names the file and the remedy.
 #![cfg_attr(test, allow(clippy::unwrap_used))]

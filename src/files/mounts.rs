@@ -1,6 +1,7 @@
 //! Disks that are to be mounted, and are not there yet: a USB disk that comes late, or not at all.
 //!
-//! Where a store would be made in the folder that such a disk will hide, what is acknowledged until then would be hidden with it.
+//! Where a store would be made in the folder that such a disk will hide, what is acknowledged until then
+//! would be hidden with it.
 
 use std::ffi::OsString;
 use std::fs;

@@ -118,7 +118,8 @@ pub fn not_a_socket(path: &Path) -> Option<&'static str> {
     (!meta.file_type().is_socket()).then_some("the path exists and is not a socket: choose another one")
 }
 
-/// Why this user cannot, or must not, write into a folder, which may have to be made first, and what to do; `None`: it can.
+/// Why this user cannot, or must not, write into a folder, which may have to be made first, and what to do;
+/// `None`: it can.
 #[must_use]
 pub fn cannot_write(folder: &Path) -> Option<String> {
     let folder = std::path::absolute(folder).unwrap_or_else(|_| folder.to_owned());

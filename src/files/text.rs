@@ -1,7 +1,8 @@
 //! Text files as people save them: with a byte-order mark, in UTF-16, with the line ends of another system.
 //!
-//! What the bytes say without doubt is decoded. Old code pages cannot be told apart, so they are refused with the command that
-//! converts them. Characters that look like others, such as a non-breaking blank, are named, because nobody sees them.
+//! What the bytes say without doubt is decoded. Old code pages cannot be told apart, so they are refused with
+//! the command that converts them. Characters that look like others, such as a non-breaking blank, are named,
+//! because nobody sees them.
 
 use std::fmt;
 
@@ -62,7 +63,8 @@ pub fn decode(bytes: &[u8]) -> Result<String, Unreadable> {
     }
 }
 
-/// What follows the byte-order mark of UTF-16, and whether the high bytes come first. Without a mark the zeros of plain letters tell.
+/// What follows the byte-order mark of UTF-16, and whether the high bytes come first. Without a mark the
+/// zeros of plain letters tell.
 fn utf16(bytes: &[u8]) -> Option<(&[u8], bool)> {
     if let Some(rest) = bytes.strip_prefix(b"\xff\xfe") {
         return Some((rest, false));
@@ -128,7 +130,8 @@ pub fn deceptive(line: &str) -> Option<String> {
     Some(format!("column {column} holds {name} (U+{:04X}): type {instead} in its place", u32::from(c)))
 }
 
-/// As [`deceptive`], for characters that nobody sees and that may have been typed by mistake wherever they stand.
+/// As [`deceptive`], for characters that nobody sees and that may have been typed by mistake wherever they
+/// stand.
 #[must_use]
 pub fn unseen(line: &str) -> Option<String> {
     let is_unseen = |c: char| {

@@ -1,6 +1,6 @@
-//! Topic names and topic filters (MQTT 5.0, 4.7 and 4.8.2; the rules of 3.1.1 are the same): their syntax and what matches
-//! what. Everything here is a loop over a text that the limits bound; nothing allocates but [`Filter::parse`] and
-//! [`intersection`].
+//! Topic names and topic filters (MQTT 5.0, 4.7 and 4.8.2; the rules of 3.1.1 are the same): their syntax and
+//! what matches what. Everything here is a loop over a text that the limits bound; nothing allocates but
+//! [`Filter::parse`] and [`intersection`].
 
 use std::borrow::Cow;
 use std::fmt;
@@ -25,7 +25,8 @@ pub fn is_queue(topic: &str) -> bool {
 /// Prefix of temporary topics: `$temp/<client identifier>/<name>` is heard by that client alone.
 pub const TEMP_PREFIX: &str = "$temp/";
 
-/// Whether a client may subscribe to a filter (without `$share/<group>/`): one of temporary topics must be its own.
+/// Whether a client may subscribe to a filter (without `$share/<group>/`): one of temporary topics must be
+/// its own.
 #[must_use]
 #[inline]
 pub fn may_hear(filter: &str, client_id: &str) -> bool {
@@ -89,8 +90,8 @@ pub struct Filter {
 }
 
 impl Filter {
-    /// Takes `$share/<group>/<filter>` apart and checks the filter against the syntax and the limits. The limit on bytes is
-    /// on the whole text, the limit on levels on the filter proper.
+    /// Takes `$share/<group>/<filter>` apart and checks the filter against the syntax and the limits. The
+    /// limit on bytes is on the whole text, the limit on levels on the filter proper.
     ///
     /// # Errors
     /// [`TopicError`] says which rule it breaks.
@@ -147,7 +148,8 @@ pub fn matches(filter: &str, topic: &str) -> bool {
     topic_levels.next().is_none()
 }
 
-/// Whether every topic that `filter` matches is matched by `pattern`. Both are checked filters without `$share/<group>/`.
+/// Whether every topic that `filter` matches is matched by `pattern`. Both are checked filters without
+/// `$share/<group>/`.
 #[must_use]
 pub fn covers(pattern: &str, filter: &str) -> bool {
     if is_wild(pattern) && filter.starts_with('$') {

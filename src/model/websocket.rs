@@ -1,8 +1,10 @@
-//! The frames of WebSocket (RFC 6455) in both directions, of a server and of a client, without a socket. Pure.
+//! The frames of WebSocket (RFC 6455) in both directions, of a server and of a client, without a socket.
+//! Pure.
 //!
-//! Payload is handed on as it arrives: frames are never gathered, whatever their length, so a connection holds no more than the
-//! header or the control frame that has begun. Frames and messages mean nothing to the protocol inside, which is a stream of
-//! bytes [MQTT-6.0.0-2]. Extensions, and with them compression, are never agreed to.
+//! Payload is handed on as it arrives: frames are never gathered, whatever their length, so a connection
+//! holds no more than the header or the control frame that has begun. Frames and messages mean nothing to the
+//! protocol inside, which is a stream of bytes [MQTT-6.0.0-2]. Extensions, and with them compression, are
+//! never agreed to.
 
 use std::io::Cursor;
 
@@ -38,8 +40,8 @@ pub struct Taken {
     pub end: Option<u16>,
 }
 
-/// The keys that a client masks its frames with (RFC 6455, 5.3). Nobody who writes payload may know them before; a seed that is a
-/// secret is enough for that.
+/// The keys that a client masks its frames with (RFC 6455, 5.3). Nobody who writes payload may know them
+/// before; a seed that is a secret is enough for that.
 #[derive(Debug)]
 struct Masks(u64);
 
@@ -65,7 +67,8 @@ pub struct Framing {
     /// The start of a header whose end has not arrived.
     head: [u8; FRAME_HEAD_BYTES_MAX],
     head_bytes: u8,
-    /// Inside of a frame: its kind, how much of it is to come, and its mask, turned so that its first byte is due.
+    /// Inside of a frame: its kind, how much of it is to come, and its mask, turned so that its first byte is
+    /// due.
     inside: Option<(Kind, u64, [u8; 4])>,
     /// A message has begun and its last frame has not.
     fragmented: bool,
@@ -75,7 +78,8 @@ pub struct Framing {
 }
 
 impl Framing {
-    /// The server's side of a connection whose handshake is done. `text`: the protocol inside may come in text frames.
+    /// The server's side of a connection whose handshake is done. `text`: the protocol inside may come in
+    /// text frames.
     #[must_use]
     pub fn new(text: bool, frame_bytes_max: u64) -> Self {
         Self {
@@ -110,7 +114,8 @@ impl Framing {
         mask.into_iter().for_each(|mask| unmask(&mut out[start..], mask));
     }
 
-    /// Unframes what was received: the payload moves to the front of `bytes`. What must be answered (pings) goes to `answers`.
+    /// Unframes what was received: the payload moves to the front of `bytes`. What must be answered (pings)
+    /// goes to `answers`.
     pub fn take(&mut self, bytes: &mut [u8], answers: &mut Vec<u8>) -> Taken {
         let (mut read, mut payload) = (0, 0);
         while read < bytes.len() && !self.ended {

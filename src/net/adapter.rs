@@ -73,7 +73,7 @@ pub struct Credentials {
 
 /// What is wrong with what a client does, for people.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Complaint {
+pub struct Misbehavior {
     /// In one word.
     pub cause: Cause,
     /// What fits into the cause's sentence.
@@ -94,7 +94,8 @@ pub(crate) struct Writer<'a> {
 pub enum Encoded {
     /// As it should be.
     Done,
-    /// Not at all: the client does not take packets of this size. The delivery counts as done [MQTT-3.1.2-25].
+    /// Not at all: the client does not take packets of this size. The delivery counts as done
+    /// [MQTT-3.1.2-25].
     TooLarge(Option<ClientCommand>),
     /// The version has no word for it: the connection must end.
     Unspeakable,

@@ -1,4 +1,5 @@
-//! What a peer speaks, by its first bytes: most who break the rules in their first packet have the wrong port.
+//! What a peer speaks, by its first bytes: most who break the rules in their first packet have the wrong
+//! port.
 
 use tidegate_model::api::protocol::Protocol;
 use tidegate_model::refusals::Cause;
@@ -9,7 +10,7 @@ const HTTP_METHODS: [&[u8]; 7] = [b"GET ", b"POST ", b"PUT ", b"HEAD ", b"OPTION
 
 /// A protocol that can be told from its first bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Spoken {
+pub enum DetectedProtocol {
     /// TLS, whatever is inside.
     Tls,
     /// HTTP; a WebSocket begins with it.
@@ -22,7 +23,7 @@ pub enum Spoken {
     Proxy,
 }
 
-impl Spoken {
+impl DetectedProtocol {
     /// `None`: nothing that is known.
     #[must_use]
     pub fn of(bytes: &[u8]) -> Option<Self> {
@@ -53,18 +54,19 @@ impl Spoken {
     }
 }
 
-/// Why somebody that sends these bytes first has the wrong port, if that is so, on a port for `wanted` without TLS.
+/// Why somebody that sends these bytes first has the wrong port, if that is so, on a port for `wanted`
+/// without TLS.
 #[must_use]
 pub fn wrong_port(bytes: &[u8], wanted: Protocol) -> Option<(Cause, String)> {
-    let spoken = Spoken::of(bytes)?;
+    let spoken = DetectedProtocol::of(bytes)?;
     match (spoken, wanted) {
-        (Spoken::Tls, _) => Some((Cause::TlsOnPlain, String::new())),
-        (Spoken::Mqtt, Protocol::Mqtt) | (Spoken::Stomp, Protocol::Stomp) => None,
-        (Spoken::Proxy, _) => Some((
+        (DetectedProtocol::Tls, _) => Some((Cause::TlsOnPlain, String::new())),
+        (DetectedProtocol::Mqtt, Protocol::Mqtt) | (DetectedProtocol::Stomp, Protocol::Stomp) => None,
+        (DetectedProtocol::Proxy, _) => Some((
             Cause::OtherProtocol,
             "a PROXY protocol header, and this listener has no proxy_protocol = true".into(),
         )),
-        (Spoken::Http, _) => {
+        (DetectedProtocol::Http, _) => {
             Some((Cause::OtherProtocol, format!("an HTTP request, and this port is for {wanted}")))
         }
         (other, _) => {
@@ -79,22 +81,22 @@ mod tests {
 
     #[test]
     fn peers_with_the_wrong_port_are_told_apart() {
-        let cases: [(&[u8], Option<Spoken>); 12] = [
-            (b"\x16\x03\x01\x02\x00\x01", Some(Spoken::Tls)),
-            (b"\x16", Some(Spoken::Tls)),
-            (b"GET / HTTP/1.1\r\n", Some(Spoken::Http)),
-            (b"POST /x HTTP/1.1\r\n", Some(Spoken::Http)),
-            (b"\x10\x13\0\x04MQTT\x04", Some(Spoken::Mqtt)),
-            (b"\x10\xff\x01\0\x06MQIsdp\x03", Some(Spoken::Mqtt)),
-            (b"CONNECT\naccept-version:1.2", Some(Spoken::Stomp)),
-            (b"PROXY TCP4 10.0.0.1", Some(Spoken::Proxy)),
-            (b"\r\n\r\n\0\r\nQUIT\n!", Some(Spoken::Proxy)),
+        let cases: [(&[u8], Option<DetectedProtocol>); 12] = [
+            (b"\x16\x03\x01\x02\x00\x01", Some(DetectedProtocol::Tls)),
+            (b"\x16", Some(DetectedProtocol::Tls)),
+            (b"GET / HTTP/1.1\r\n", Some(DetectedProtocol::Http)),
+            (b"POST /x HTTP/1.1\r\n", Some(DetectedProtocol::Http)),
+            (b"\x10\x13\0\x04MQTT\x04", Some(DetectedProtocol::Mqtt)),
+            (b"\x10\xff\x01\0\x06MQIsdp\x03", Some(DetectedProtocol::Mqtt)),
+            (b"CONNECT\naccept-version:1.2", Some(DetectedProtocol::Stomp)),
+            (b"PROXY TCP4 10.0.0.1", Some(DetectedProtocol::Proxy)),
+            (b"\r\n\r\n\0\r\nQUIT\n!", Some(DetectedProtocol::Proxy)),
             (b"", None),
             (b"SSH-2.0-", None),
             (b"\x16\x99", None),
         ];
         for (bytes, spoken) in cases {
-            assert_eq!(Spoken::of(bytes), spoken, "{bytes:?}");
+            assert_eq!(DetectedProtocol::of(bytes), spoken, "{bytes:?}");
         }
         assert_eq!(wrong_port(b"\x10\x13\0\x04MQTT\x04", Protocol::Mqtt), None);
         let (cause, detail) = wrong_port(b"\x10\x13\0\x04MQTT\x04", Protocol::Stomp).unwrap();

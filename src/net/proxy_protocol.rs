@@ -1,7 +1,8 @@
 //! The PROXY protocol, versions 1 and 2: how a proxy says where a connection really comes from.
 //!
-//! Read in exact pieces, so that nothing that follows the header is touched: [`PREFIX_BYTES`] first, and then as many bytes as
-//! [`parse`] asks for. A header that is not exactly as specified ends the connection: guessing would let strangers through.
+//! Read in exact pieces, so that nothing that follows the header is touched: [`PREFIX_BYTES`] first, and then
+//! as many bytes as [`parse`] asks for. A header that is not exactly as specified ends the connection:
+//! guessing would let strangers through.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 

@@ -9,14 +9,14 @@ use std::sync::Arc;
 
 use tidegate_access::lines::LineError;
 use tidegate_access::policy::{Access, AccessRules};
-use tidegate_access::roles::{Roles, Staff};
+use tidegate_access::roles::{Operators, Roles};
 use tidegate_access::token::TokenTerms;
 use tidegate_access::{Policy, RuleSet, TokenKeys, Users};
 use tidegate_files::password_files::PasswordFiles;
 use tidegate_files::rights::cannot_read;
 use tidegate_files::text;
 
-use crate::place::{Place, SettingsError};
+use crate::place::{KeySource, SettingsError};
 use crate::{Listener, Settings};
 
 /// Size of one file in bytes.
@@ -52,7 +52,7 @@ pub struct AccessSettings {
     pub response_information: Option<String>,
     /// Tokens.
     pub jwt: Option<JwtSettings>,
-    /// Who of the users may open the page for operators.
+    /// Who of the users may open the web UI.
     pub roles: Arc<Roles>,
     /// What that page writes: its users win over those of `password_file`.
     pub page_file: PathBuf,
@@ -109,7 +109,7 @@ impl AccessSettings {
                  passwords anew with: tidegate passwd FILE USER",
                 users.memory()
             );
-            return Err(SettingsError::new(Place::File(path.clone()), "", what));
+            return Err(SettingsError::new(KeySource::File(path.clone()), "", what));
         }
         Ok(Some(Arc::new(users)))
     }
@@ -122,7 +122,8 @@ impl AccessSettings {
             key = text.into_bytes();
         }
         let keys = TokenKeys::new(&jwt.algorithm, &key, &jwt.terms);
-        let keys = keys.map_err(|what| SettingsError::new(Place::File(jwt.key_file.clone()), "", what))?;
+        let keys =
+            keys.map_err(|what| SettingsError::new(KeySource::File(jwt.key_file.clone()), "", what))?;
         Ok(Some(Arc::new(keys)))
     }
 
@@ -133,7 +134,8 @@ impl AccessSettings {
         Some(PasswordFiles { configured, own: self.page_file.clone() })
     }
 
-    /// Files that shut everybody out because nothing is in them, and names that stand for nobody: a sentence for each.
+    /// Files that shut everybody out because nothing is in them, and names that stand for nobody: a sentence
+    /// for each.
     #[must_use]
     pub fn empty_files(&self, access: &Access) -> Vec<String> {
         let has_users = access.policy.users.as_ref().is_none_or(|users| !users.is_empty());
@@ -146,13 +148,13 @@ impl AccessSettings {
             told(&self.password_file, "there are no users in it, so nobody can log in with a password");
         let rules = told(&self.acl_file, "there are no rules in it, so nobody may publish or subscribe");
         let empty = users.filter(|_| !has_users).into_iter().chain(rules.filter(|_| !has_rules));
-        let staff = Staff {
+        let operators = Operators {
             roles: Arc::clone(&access.roles),
             users: access.policy.users.clone(),
             rules: access.rules.rules.clone(),
             password_file: access.password_file.clone(),
         };
-        empty.chain(staff.unknown()).collect()
+        empty.chain(operators.unknown()).collect()
     }
 
     /// Files with secrets that everybody on this machine can read: a sentence for each.
@@ -178,31 +180,31 @@ impl Settings {
     /// # Errors
     /// The first thing that is wrong, with its file and line.
     pub fn read_access(&self) -> Result<Access, SettingsError> {
-        self.read_access_but(None, &Staff::default())
+        self.read_access_but(None, &Operators::default())
     }
 
-    /// The same for a gateway that runs and has `old` in force: where there were users or rules, an empty file was lost, or somebody is
-    /// writing it at this moment. It must not cut everybody off.
+    /// The same for a gateway that runs and has `old` in force: where there were users or rules, an empty
+    /// file was lost, or somebody is writing it at this moment. It must not cut everybody off.
     ///
     /// # Errors
     /// As [`read_access`](Self::read_access).
-    pub fn read_access_again(&self, old: &Staff) -> Result<Access, SettingsError> {
+    pub fn read_access_again(&self, old: &Operators) -> Result<Access, SettingsError> {
         self.read_access_but(None, old)
     }
 
-    /// The same for the start, where one line that is wrong must not shut everybody out: users whose lines are no good cannot log in,
-    /// and `wrong` says so.
+    /// The same for the start, where one line that is wrong must not shut everybody out: users whose lines
+    /// are no good cannot log in, and `wrong` says so.
     ///
     /// # Errors
     /// As [`read_access`](Self::read_access), for everything else.
     pub fn read_access_at_start(&self, wrong: &mut Vec<SettingsError>) -> Result<Access, SettingsError> {
-        self.read_access_but(Some(wrong), &Staff::default())
+        self.read_access_but(Some(wrong), &Operators::default())
     }
 
     fn read_access_but(
         &self,
         wrong: Option<&mut Vec<SettingsError>>,
-        old: &Staff,
+        old: &Operators,
     ) -> Result<Access, SettingsError> {
         let access = &self.access;
         let had_users = old.users.as_ref().is_some_and(|users| users.has_own());
@@ -230,11 +232,11 @@ impl Settings {
 
 fn at_line(path: &Path, text: &str, error: LineError) -> SettingsError {
     let Some(before) = (error.line as usize).checked_sub(1) else {
-        return SettingsError::new(Place::File(path.to_owned()), "", error.what);
+        return SettingsError::new(KeySource::File(path.to_owned()), "", error.what);
     };
     let unseen = text.lines().nth(before).and_then(text::deceptive);
     let what = unseen.map_or_else(|| error.what.clone(), |unseen| format!("{}; {unseen}", error.what));
-    SettingsError::new(Place::Line(path.to_owned(), before + 1), "", what)
+    SettingsError::new(KeySource::Line(path.to_owned(), before + 1), "", what)
 }
 
 /// The text of a file, which may be empty only if it had nothing in it before.
@@ -243,7 +245,7 @@ fn text_after(path: &Path, had_some: bool) -> Result<String, SettingsError> {
     if had_some && text.trim().is_empty() {
         let what = "is empty: was it lost in a copy, or is it being written at this moment? If nobody is meant to be in it, write a comment \
                     into it, such as \"# nobody\"";
-        return Err(SettingsError::new(Place::File(path.to_owned()), "", what));
+        return Err(SettingsError::new(KeySource::File(path.to_owned()), "", what));
     }
     Ok(text)
 }
@@ -253,7 +255,7 @@ fn text(path: &Path) -> Result<String, SettingsError> {
 }
 
 fn bytes(path: &Path) -> Result<Vec<u8>, SettingsError> {
-    let error = |what: String| SettingsError::new(Place::File(path.to_owned()), "", what);
+    let error = |what: String| SettingsError::new(KeySource::File(path.to_owned()), "", what);
     let file = std::fs::File::open(path).map_err(|e| error(cannot_read(path, &e)))?;
     let mut bytes = Vec::new();
     file.take(ACCESS_FILE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(|e| error(cannot_read(path, &e)))?;

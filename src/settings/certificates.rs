@@ -1,7 +1,8 @@
 //! What the certificates of listeners and links are used for, and what speaks against that.
 //!
-//! A listener shows whatever certificate it was given, one of version 1 too: whether it is good is for its clients to say. What a
-//! listener or a link has to *verify* must be of version 3, because that is all that rustls verifies.
+//! A listener shows whatever certificate it was given, one of version 1 too: whether it is good is for its
+//! clients to say. What a listener or a link has to *verify* must be of version 3, because that is all that
+//! rustls verifies.
 
 use std::fmt::Display;
 use std::sync::Arc;

@@ -8,7 +8,7 @@ use tidegate_files::text;
 
 use crate::keys::{self, Section};
 use crate::load::{Environment, about_line, explain, read, without_comment};
-use crate::place::{Origins, Place, SettingsError};
+use crate::place::{KeySource, Origins, SettingsError};
 use crate::placeholders;
 use crate::positions::note_positions;
 use crate::raw::Raw;
@@ -24,11 +24,11 @@ pub struct Layers {
     /// The files that were read, in order.
     pub files: Vec<PathBuf>,
     /// Lines with characters that look like others, and what is to be said about them.
-    pub deceptive: Vec<(Place, String)>,
+    pub deceptive: Vec<(KeySource, String)>,
     /// Variables that look as if they set something, and what is to be said about them.
     pub overlooked: Vec<String>,
     /// Bridges that came after the first file, and where from.
-    made: Vec<(usize, Place)>,
+    made: Vec<(usize, KeySource)>,
 }
 
 /// All layers in one, with the names of this gateway.
@@ -49,13 +49,13 @@ impl Layers {
         let noted = note_positions(file, &text, &mut BTreeMap::new(), &mut origins);
         let say = if noted.is_err() { text::deceptive } else { text::unseen };
         let said = (1..).zip(text.lines()).filter_map(|(number, line)| {
-            Some((Place::Line(file.into(), number), say(without_comment(line))?))
+            Some((KeySource::Line(file.into(), number), say(without_comment(line))?))
         });
         self.deceptive.extend(said);
         noted.map_err(|error| about_line(error, &self.deceptive))?;
         let values = File::from_str(&text, FileFormat::Toml)
             .collect()
-            .map_err(|error| SettingsError::new(Place::File(file.into()), "", error.to_string()))?;
+            .map_err(|error| SettingsError::new(KeySource::File(file.into()), "", error.to_string()))?;
         let places = self.tree.places(&values);
         self.origins.add(origins, |path| self.tree.moved(path, &places));
         if !self.files.is_empty() {
@@ -83,7 +83,7 @@ impl Layers {
         ours.sort_by_cached_key(|(name, _)| in_order(name));
         for (name, value) in ours {
             let key = name[VARIABLE_PREFIX.len()..].to_ascii_lowercase().replace("__", ".");
-            self.set(&key, value, Place::Variable(name.clone()))?;
+            self.set(&key, value, KeySource::Variable(name.clone()))?;
         }
         Ok(())
     }
@@ -92,16 +92,16 @@ impl Layers {
     pub fn set_flags(&mut self, flags: &[String]) -> Result<(), SettingsError> {
         for flag in flags {
             let Some((key, value)) = typed::pair(flag) else {
-                let place = Place::Flag(format!("--set {flag}"));
+                let place = KeySource::Flag(format!("--set {flag}"));
                 return Err(SettingsError::new(place, "", "write it as --set section.key=value"));
             };
             let shown = if is_secret(key, value) { "***" } else { value };
-            self.set(key, value, Place::Flag(format!("--set {key}={shown}")))?;
+            self.set(key, value, KeySource::Flag(format!("--set {key}={shown}")))?;
         }
         Ok(())
     }
 
-    fn set(&mut self, key: &str, value: &str, place: Place) -> Result<(), SettingsError> {
+    fn set(&mut self, key: &str, value: &str, place: KeySource) -> Result<(), SettingsError> {
         let target =
             Target::find(key, &self.tree).map_err(|what| SettingsError::new(place.clone(), "", what))?;
         let path = target.path();

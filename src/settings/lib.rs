@@ -1,8 +1,9 @@
 //! Configuration: from files, environment and flags to checked values.
 //!
-//! Layers, the later one wins: built-in defaults, the file, `conf.d/*.toml` beside it in the order of their names, environment variables
-//! `TIDEGATE__SECTION__KEY`, `--set section.key=value`, and the flags `--data-dir` and `--listen`. An element of a list is added, or changes
-//! the one of the same name. Then placeholders in identifiers, topics and files become names of this gateway. A key that does not exist, or
+//! Layers, the later one wins: built-in defaults, the file, `conf.d/*.toml` beside it in the order of their
+//! names, environment variables `TIDEGATE__SECTION__KEY`, `--set section.key=value`, and the flags
+//! `--data-dir` and `--listen`. An element of a list is added, or changes the one of the same name. Then
+//! placeholders in identifiers, topics and files become names of this gateway. A key that does not exist, or
 //! that this build cannot honour, is an error with its place; nothing is ignored.
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
@@ -43,7 +44,7 @@ pub use listener::{
     CertificateUser, ClientCertificate, Endpoint, Listener, ListenerTls, Transport, excludes,
 };
 pub use load::{Environment, Loaded, Overrides, load};
-pub use place::{Place, SettingsError};
+pub use place::{KeySource, SettingsError};
 pub use show::{memory_parts, memory_sum, memory_table};
 pub use sources::effective_toml;
 
@@ -52,7 +53,7 @@ pub use sources::effective_toml;
 pub struct AdminSettings {
     /// Unix socket for the command line tools.
     pub socket: PathBuf,
-    /// Where the page for operators is served; `None`: nowhere.
+    /// Where the web UI is served; `None`: nowhere.
     pub http: Option<SocketAddr>,
     /// What that address shows; `None`: it is served without TLS.
     pub tls: Option<ListenerTls>,
@@ -66,13 +67,13 @@ pub struct AdminSettings {
     pub sys_interval: Option<Duration>,
     /// How long a device that sends regularly may be silent before somebody is told; `None`: for ever.
     pub silent_after: Option<Duration>,
-    /// With these arguments the program writes a support bundle to its standard output. Whoever reads the command line knows them; empty:
-    /// nobody does.
+    /// With these arguments the program writes a support bundle to its standard output. Whoever reads the
+    /// command line knows them; empty: nobody does.
     pub support: Vec<OsString>,
 }
 
 impl AdminSettings {
-    /// Where the page for operators is served; `None`: nowhere.
+    /// Where the web UI is served; `None`: nowhere.
     #[must_use]
     pub fn url(&self) -> Option<String> {
         self.http.map(|address| tidegate_model::text::url_of(address, self.tls.is_some()))

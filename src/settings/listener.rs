@@ -75,9 +75,11 @@ pub struct ListenerTls {
     pub cert_file: PathBuf,
     /// The certificate's private key (PEM).
     pub key_file: PathBuf,
-    /// The authorities of clients' certificates (PEM); there is one exactly where clients are asked for theirs.
+    /// The authorities of clients' certificates (PEM); there is one exactly where clients are asked for
+    /// theirs.
     pub client_ca_file: Option<PathBuf>,
-    /// Lists of the clients' certificates that are revoked (PEM): one from each authority that signs such certificates.
+    /// Lists of the clients' certificates that are revoked (PEM): one from each authority that signs such
+    /// certificates.
     pub client_crl_file: Option<PathBuf>,
     /// Whether a client shows a certificate.
     pub client_certificate: ClientCertificate,

@@ -10,7 +10,7 @@ use tidegate_files::text;
 
 use crate::Settings;
 use crate::layers::{Layers, Merged};
-use crate::place::{Origins, Place, SettingsError};
+use crate::place::{KeySource, Origins, SettingsError};
 use crate::raw::{Raw, RawListener};
 use crate::resolve::resolve;
 
@@ -79,7 +79,8 @@ pub struct Loaded {
     pub(crate) origins: Origins,
 }
 
-/// Loads the configuration `file` (if any), the files in `conf.d` beside it, the environment's variables and the flags.
+/// Loads the configuration `file` (if any), the files in `conf.d` beside it, the environment's variables and
+/// the flags.
 ///
 /// # Errors
 /// The first thing that is wrong, with its place.
@@ -121,16 +122,19 @@ pub fn load(
     })
 }
 
-/// What the names of files end in that somebody meant to be read: editors of Windows add `.txt`, other programs have other endings.
+/// What the names of files end in that somebody meant to be read: editors of Windows add `.txt`, other
+/// programs have other endings.
 const MEANT: [&str; 5] = [".toml", ".toml.txt", ".conf", ".cfg", ".ini"];
-/// What the names of files begin with that programs put beside those of people: macOS when it copies, Emacs while a file is open.
+/// What the names of files begin with that programs put beside those of people: macOS when it copies, Emacs
+/// while a file is open.
 const BESIDE: [&str; 2] = ["._", ".#"];
 
-/// `conf.d/*.toml` beside `file`, in the order of their names. Of files that were probably meant there is a word in `left_out`.
+/// `conf.d/*.toml` beside `file`, in the order of their names. Of files that were probably meant there is a
+/// word in `left_out`.
 fn conf_files(file: &Path, left_out: &mut Vec<String>) -> Result<Vec<PathBuf>, SettingsError> {
     let folder = file.parent().unwrap_or(Path::new("")).join("conf.d");
     let unreadable = |error: std::io::Error| {
-        SettingsError::new(Place::File(folder.clone()), "", cannot_read(&folder, &error))
+        SettingsError::new(KeySource::File(folder.clone()), "", cannot_read(&folder, &error))
     };
     let entries = match std::fs::read_dir(&folder) {
         Ok(entries) => entries,
@@ -151,7 +155,7 @@ fn conf_files(file: &Path, left_out: &mut Vec<String>) -> Result<Vec<PathBuf>, S
         }
         if files.len() > CONF_FILES_MAX {
             let what = format!("holds more than {CONF_FILES_MAX} files");
-            return Err(SettingsError::new(Place::File(folder), "", what));
+            return Err(SettingsError::new(KeySource::File(folder), "", what));
         }
     }
     files.sort();
@@ -159,7 +163,7 @@ fn conf_files(file: &Path, left_out: &mut Vec<String>) -> Result<Vec<PathBuf>, S
 }
 
 pub(crate) fn read(file: &Path) -> Result<String, SettingsError> {
-    let error = |what: String| SettingsError::new(Place::File(file.into()), "", what);
+    let error = |what: String| SettingsError::new(KeySource::File(file.into()), "", what);
     let opened = std::fs::File::open(file).map_err(|e| error(cannot_read(file, &e)))?;
     let mut bytes = Vec::new();
     opened.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(|e| error(cannot_read(file, &e)))?;
@@ -191,7 +195,7 @@ pub(crate) fn without_comment(line: &str) -> &str {
 }
 
 /// Adds what may be the cause, and what nobody sees, to a complaint about the same line.
-pub(crate) fn about_line(mut error: SettingsError, deceptive: &[(Place, String)]) -> SettingsError {
+pub(crate) fn about_line(mut error: SettingsError, deceptive: &[(KeySource, String)]) -> SettingsError {
     if let Some((_, said)) = deceptive.iter().find(|(place, _)| *place == error.place) {
         error.what = format!("{}; {said}", error.what.trim_end());
     }
@@ -206,7 +210,7 @@ pub(crate) fn explain(error: ConfigError, origins: &Origins) -> SettingsError {
             origins.error(&dotted(&key), format!("expected {expected}, found {unexpected}"))
         }
         ConfigError::NotFound(key) => origins.error(&dotted(&key), "is missing"),
-        other => SettingsError::new(Place::BuiltIn, "", other.to_string()),
+        other => SettingsError::new(KeySource::BuiltIn, "", other.to_string()),
     }
 }
 
@@ -218,7 +222,7 @@ fn dotted(key: &str) -> String {
 fn apply_flags(raw: &mut Raw, origins: &mut Origins, flags: &Overrides) {
     if let Some(folder) = &flags.data_dir {
         raw.store.data_dir = Some(folder.clone());
-        origins.set("store.data_dir", Place::Flag(format!("--data-dir {}", folder.display())));
+        origins.set("store.data_dir", KeySource::Flag(format!("--data-dir {}", folder.display())));
     }
     if flags.listen.is_empty() {
         return;
@@ -229,7 +233,7 @@ fn apply_flags(raw: &mut Raw, origins: &mut Origins, flags: &Overrides) {
     for (index, url) in flags.listen.iter().enumerate() {
         let same = configured.iter().find(|listener| listener.url == *url).cloned();
         raw.listener.push(same.unwrap_or_else(|| RawListener { url: url.clone(), ..RawListener::default() }));
-        let place = Place::Flag(format!("--listen {url}"));
+        let place = KeySource::Flag(format!("--listen {url}"));
         origins.set(format!("listener[{index}]"), place.clone());
         origins.set(format!("listener[{index}].url"), place);
     }

@@ -20,7 +20,8 @@ pub fn machine_id() -> Option<String> {
     MACHINE_IDS.iter().find_map(|file| std::fs::read_to_string(file).ok())
 }
 
-/// Memory that this process may use, in bytes: the machine's, or the lowest limit of the control groups that it is in.
+/// Memory that this process may use, in bytes: the machine's, or the lowest limit of the control groups that
+/// it is in.
 #[must_use]
 pub fn memory_bytes() -> Option<u64> {
     // A 32-bit process cannot use more than it can name.

@@ -8,7 +8,7 @@ use tidegate_files::text::Unreadable;
 
 /// The place that set a key last.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum KeySource {
     /// A line of a file, counted from 1.
     Line(PathBuf, usize),
     /// A file as a whole.
@@ -21,7 +21,7 @@ pub enum Place {
     BuiltIn,
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for KeySource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Line(file, line) => write!(f, "{}:{line}", file.display()),
@@ -37,28 +37,29 @@ impl fmt::Display for Place {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SettingsError {
     /// Where it was written.
-    pub place: Place,
-    /// The key in dotted form, such as `limits.packet_max` or `bridge[0].url`; empty when no key is concerned.
+    pub place: KeySource,
+    /// The key in dotted form, such as `limits.packet_max` or `bridge[0].url`; empty when no key is
+    /// concerned.
     pub key: String,
     /// What is wrong and what is expected.
     pub what: String,
 }
 
 impl SettingsError {
-    pub(crate) fn new(place: Place, key: impl Into<String>, what: impl Into<String>) -> Self {
+    pub(crate) fn new(place: KeySource, key: impl Into<String>, what: impl Into<String>) -> Self {
         Self { place, key: key.into(), what: what.into() }
     }
 
     /// Something that no place is to blame for.
     pub fn whole(what: impl Into<String>) -> Self {
-        Self::new(Place::BuiltIn, "", what)
+        Self::new(KeySource::BuiltIn, "", what)
     }
 
     /// A file that is no text.
     pub(crate) fn unreadable(file: &Path, fault: Unreadable) -> Self {
         let place = match fault.line {
-            0 => Place::File(file.into()),
-            line => Place::Line(file.into(), line),
+            0 => KeySource::File(file.into()),
+            line => KeySource::Line(file.into(), line),
         };
         Self::new(place, "", fault.what)
     }
@@ -67,7 +68,7 @@ impl SettingsError {
 impl fmt::Display for SettingsError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // What was said about no place has none.
-        if self.place != Place::BuiltIn || !self.key.is_empty() {
+        if self.place != KeySource::BuiltIn || !self.key.is_empty() {
             write!(f, "{}: ", self.place)?;
         }
         if !self.key.is_empty() {
@@ -81,15 +82,16 @@ impl std::error::Error for SettingsError {}
 
 /// Which place set which key last.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Origins(BTreeMap<String, Place>);
+pub(crate) struct Origins(BTreeMap<String, KeySource>);
 
 impl Origins {
     /// `place` sets `key`.
-    pub fn set(&mut self, key: impl Into<String>, place: Place) {
+    pub fn set(&mut self, key: impl Into<String>, place: KeySource) {
         self.0.insert(key.into(), place);
     }
 
-    /// Takes up what a file sets, under other names. An element that was there before stays where it was first written.
+    /// Takes up what a file sets, under other names. An element that was there before stays where it was
+    /// first written.
     pub fn add(&mut self, file: Self, name: impl Fn(&str) -> String) {
         for (path, place) in file.0 {
             let path = name(&path);
@@ -102,7 +104,7 @@ impl Origins {
     }
 
     /// The place that set this very key.
-    pub fn exactly(&self, key: &str) -> Option<&Place> {
+    pub fn exactly(&self, key: &str) -> Option<&KeySource> {
         self.0.get(key)
     }
 
@@ -117,7 +119,7 @@ impl Origins {
     }
 
     /// The place of `key`, or else of the section that holds it.
-    pub fn of(&self, key: &str) -> Place {
+    pub fn of(&self, key: &str) -> KeySource {
         let mut key = key;
         loop {
             if let Some(place) = self.0.get(key) {
@@ -125,7 +127,7 @@ impl Origins {
             }
             match key.rfind(['.', '[']) {
                 Some(end) => key = &key[..end],
-                None => return Place::BuiltIn,
+                None => return KeySource::BuiltIn,
             }
         }
     }
@@ -143,10 +145,10 @@ mod tests {
     #[test]
     fn a_key_that_nobody_set_is_complained_about_at_its_section() {
         let mut origins = Origins::default();
-        origins.set("bridge[1]", Place::Line("a.toml".into(), 7));
-        assert_eq!(origins.of("bridge[1].name"), Place::Line("a.toml".into(), 7));
-        assert_eq!(origins.of("bridge[1].out[0].filter"), Place::Line("a.toml".into(), 7));
-        assert_eq!(origins.of("bridge[0].name"), Place::BuiltIn);
+        origins.set("bridge[1]", KeySource::Line("a.toml".into(), 7));
+        assert_eq!(origins.of("bridge[1].name"), KeySource::Line("a.toml".into(), 7));
+        assert_eq!(origins.of("bridge[1].out[0].filter"), KeySource::Line("a.toml".into(), 7));
+        assert_eq!(origins.of("bridge[0].name"), KeySource::BuiltIn);
         assert_eq!(
             origins.error("bridge[1].name", "is missing").to_string(),
             "a.toml:7: bridge[1].name: is missing"

@@ -1,9 +1,9 @@
-//! Names in values, so that one configuration serves many gateways: `%h` is the host name, `%g` the `gateway_id` or else the host name,
-//! `%m` the machine id, `%%` a percent sign.
+//! Names in values, so that one configuration serves many gateways: `%h` is the host name, `%g` the
+//! `gateway_id` or else the host name, `%m` the machine id, `%%` a percent sign.
 //!
-//! Before a letter a percent sign always begins a placeholder, and one that does not exist is an error: a slip must not become the
-//! client identifier of all gateways. Before anything else, as in `100%`, it is a percent sign, and so it is in codes of URLs such as
-//! `%2F` or `%C3`.
+//! Before a letter a percent sign always begins a placeholder, and one that does not exist is an error: a
+//! slip must not become the client identifier of all gateways. Before anything else, as in `100%`, it is a
+//! percent sign, and so it is in codes of URLs such as `%2F` or `%C3`.
 
 use config::{Value, ValueKind};
 
@@ -110,7 +110,8 @@ fn machine(id: Option<&str>) -> Result<String, String> {
     }
 }
 
-/// A value with the names in it. With `later` placeholders these and `%%` stay as they are, and a percent sign of a name is doubled.
+/// A value with the names in it. With `later` placeholders these and `%%` stay as they are, and a percent
+/// sign of a name is doubled.
 fn expand(text: &str, names: &Names, later: &[char]) -> Result<String, String> {
     let percent = if later.is_empty() { "%" } else { "%%" };
     let mut filled = String::with_capacity(text.len());
@@ -158,7 +159,8 @@ pub fn are_in(key: &str) -> bool {
     KEYS.contains(&key)
 }
 
-/// Whether the value of a key keeps some of its placeholders, and each other percent sign doubled, when it is loaded.
+/// Whether the value of a key keeps some of its placeholders, and each other percent sign doubled, when it is
+/// loaded.
 #[must_use]
 pub fn are_left_in(key: &str) -> bool {
     LATER.iter().any(|(known, _)| *known == key)

@@ -8,7 +8,7 @@ use std::path::Path;
 use toml_edit::{Document, Item, TableLike};
 
 use crate::keys::{self, Section};
-use crate::place::{Origins, Place, SettingsError};
+use crate::place::{KeySource, Origins, SettingsError};
 
 /// Sections whose keys are named in hints.
 const SECTIONS: [&str; 18] = [
@@ -32,8 +32,8 @@ const SECTIONS: [&str; 18] = [
     "log",
 ];
 
-/// Checks the keys of `text` and notes their lines in `origins`. `counts` holds how many elements each list at the top has
-/// already, since the lists of several files are joined; it is counted on.
+/// Checks the keys of `text` and notes their lines in `origins`. `counts` holds how many elements each list
+/// at the top has already, since the lists of several files are joined; it is counted on.
 ///
 /// # Errors
 /// The first syntax error, unknown key, or section of the wrong kind.
@@ -52,7 +52,7 @@ pub fn note_positions(
             _ => remedy(found).map(str::to_owned),
         };
         let remedy = remedy.map_or_else(String::new, |what| format!("; {what}"));
-        SettingsError::new(Place::Line(file.into(), line), "", format!("{said}{remedy}"))
+        SettingsError::new(KeySource::Line(file.into(), line), "", format!("{said}{remedy}"))
     })?;
     Walk { file, text, counts, origins }.table(document.as_table(), "", "")
 }
@@ -105,7 +105,7 @@ impl Walk<'_> {
                 .and_then(|key| key.span())
                 .or_else(|| item.span())
                 .map_or(0, |span| span.start);
-            let place = Place::Line(self.file.into(), line_of(self.text, at));
+            let place = KeySource::Line(self.file.into(), line_of(self.text, at));
             let full = join(path, name);
             let Some(name) = known.iter().find(|known| **known == name) else {
                 return Err(SettingsError::new(place, full, unknown_key(name, schema, known)));
@@ -136,7 +136,7 @@ impl Walk<'_> {
         name: &'static str,
         path: &str,
         schema: &str,
-        place: Place,
+        place: KeySource,
     ) -> Result<(), SettingsError> {
         let elements = elements(item).ok_or_else(|| {
             SettingsError::new(
@@ -151,7 +151,8 @@ impl Walk<'_> {
         }
         for (index, (at, element)) in elements.into_iter().enumerate() {
             let full = format!("{path}[{}]", first + index);
-            let place = at.map_or(place.clone(), |at| Place::Line(self.file.into(), line_of(self.text, at)));
+            let place =
+                at.map_or(place.clone(), |at| KeySource::Line(self.file.into(), line_of(self.text, at)));
             self.origins.set(full.clone(), place);
             self.table(element, &full, schema)?;
         }
@@ -220,7 +221,7 @@ mod tests {
             ("bridge[1].url", 6),
             ("limits.receive_max", 10),
         ] {
-            assert_eq!(origins.of(key), Place::Line("t.toml".into(), line), "{key}");
+            assert_eq!(origins.of(key), KeySource::Line("t.toml".into(), line), "{key}");
         }
     }
 

@@ -12,7 +12,8 @@ use crate::{Listener, Loaded, Transport, placeholders};
 /// Stands in for a secret.
 const HIDDEN: &str = "***";
 
-/// The merged configuration, every default and derived value written out, as TOML that loads again; secrets are hidden.
+/// The merged configuration, every default and derived value written out, as TOML that loads again; secrets
+/// are hidden.
 ///
 /// # Errors
 /// When a path is not UTF-8, which TOML cannot hold.
@@ -63,7 +64,8 @@ fn quote_value(value: &mut Value) {
     }
 }
 
-/// Most memory of a TLS connection beside that of a plain one: the largest record partly received, one written, and the machine.
+/// Most memory of a TLS connection beside that of a plain one: the largest record partly received, one
+/// written, and the machine.
 const TLS_BYTES_MAX: u64 = 40 << 10;
 /// The same of a WebSocket: one frame that waits for the socket.
 const WEBSOCKET_BYTES_MAX: u64 = 18 << 10;
@@ -87,12 +89,12 @@ pub fn memory_parts(limits: &Limits, bridges: &[LinkConfig], listeners: &[Listen
     fixed.chain(bridges.iter().map(|link| (format!("bridge {}", link.name), link_memory(link)))).collect()
 }
 
-/// Messages under way, one packet in each buffer, and what came from upstream and waits for the local commit.
+/// Messages in flight, one packet in each buffer, and what came from upstream and waits for the local commit.
 fn link_memory(link: &LinkConfig) -> u64 {
     let packet = u64::from(link.packet_bytes_max);
     let inbound = if link.inbound.is_empty() { 0 } else { u64::from(link.inbound_window) };
     // Each queue's first messages are held.
-    u64::from(link.inflight_bytes_max) * link.lanes().len() as u64
+    u64::from(link.inflight_bytes_max) * link.priorities().len() as u64
         + WRITE_BUFFER_BYTES_HIGH as u64
         + packet * (2 + inbound)
 }

@@ -3,11 +3,12 @@
 use toml_edit::ser::Error;
 use toml_edit::{DocumentMut, Item};
 
-use crate::place::{Origins, Place};
+use crate::place::{KeySource, Origins};
 use crate::{Loaded, show};
 
-/// The merged configuration, every default and derived value written out, as TOML that loads again; secrets are hidden. Behind a value
-/// that is no default stands the file and line, variable or flag that it comes from.
+/// The merged configuration, every default and derived value written out, as TOML that loads again; secrets
+/// are hidden. Behind a value that is no default stands the file and line, variable or flag that it comes
+/// from.
 ///
 /// # Errors
 /// When a path is not UTF-8, which TOML cannot hold.
@@ -40,10 +41,10 @@ fn note(item: &mut Item, path: &str, origins: &Origins) {
 }
 
 /// A place on one line, without the value, which stands in front of it.
-fn short(place: &Place) -> Option<String> {
+fn short(place: &KeySource) -> Option<String> {
     let place = match place {
-        Place::Flag(flag) => format!("flag {}", flag.split(' ').next().unwrap_or_default()),
-        Place::BuiltIn => return None,
+        KeySource::Flag(flag) => format!("flag {}", flag.split(' ').next().unwrap_or_default()),
+        KeySource::BuiltIn => return None,
         other => other.to_string(),
     };
     Some(place.chars().map(|c| if c.is_control() { ' ' } else { c }).collect())

@@ -1,5 +1,6 @@
-//! Keys as variables and flags write them: `limits.packet_max`, `bridge.datacenter.username`, `listener[0].url`,
-//! `bridge.datacenter.out[0].remote_prefix`. In names of variables two underscores stand for the dot and a number for an element.
+//! Keys as variables and flags write them: `limits.packet_max`, `bridge.datacenter.username`,
+//! `listener[0].url`, `bridge.datacenter.out[0].remote_prefix`. In names of variables two underscores stand
+//! for the dot and a number for an element.
 
 use crate::keys::{self, Section};
 use crate::tree::{Step, Tree, name_key};

@@ -1,7 +1,8 @@
 //! The values of all layers in one tree.
 //!
-//! A plain key of a later layer takes the place of the earlier one. Elements of lists are added, except one whose name an earlier layer has
-//! (of a listener: its URL): its keys change that element, and its rules are added to those that are there.
+//! A plain key of a later layer takes the place of the earlier one. Elements of lists are added, except one
+//! whose name an earlier layer has (of a listener: its URL): its keys change that element, and its rules are
+//! added to those that are there.
 
 use std::collections::BTreeMap;
 
@@ -94,7 +95,8 @@ impl Tree {
             .is_some_and(|element| matches!(&element.kind, ValueKind::Table(keys) if keys.contains_key(key)))
     }
 
-    /// Which elements of the tree those of a file become. Of two in one file that have the same name, the second one is new.
+    /// Which elements of the tree those of a file become. Of two in one file that have the same name, the
+    /// second one is new.
     pub fn places(&self, file: &Map<String, Value>) -> Places {
         let lists = file.iter().filter(|(name, _)| matches!(section(name), Some(Section::List(_))));
         let places = lists.map(|(list, value)| {
@@ -112,7 +114,8 @@ impl Tree {
         places.collect()
     }
 
-    /// What a path in a file, such as `bridge[0].out[1].filter`, is called in the tree, before the file is merged.
+    /// What a path in a file, such as `bridge[0].out[1].filter`, is called in the tree, before the file is
+    /// merged.
     pub fn moved(&self, path: &str, places: &Places) -> String {
         let found = || {
             let (list, rest) = path.split_once('[')?;

@@ -14,8 +14,8 @@ pub fn pair(flag: &str) -> Option<(&str, &str)> {
     Some((bare, if bare.len() == key.len() { value } else { value.trim_start() }))
 }
 
-/// The value without what comes from a file around it: the mark at the start of a text, the end of a line, and, except of a password,
-/// the quotes that `docker run --env-file` leaves there.
+/// The value without what comes from a file around it: the mark at the start of a text, the end of a line,
+/// and, except of a password, the quotes that `docker run --env-file` leaves there.
 pub fn value<'a>(key: &str, text: &'a str) -> &'a str {
     let text = text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
     if key.ends_with("password") {

@@ -92,7 +92,8 @@ pub(crate) fn is_no_space(error: &std::io::Error) -> bool {
     matches!(error.kind(), StorageFull | QuotaExceeded | FileTooLarge)
 }
 
-/// The system said that a part of the medium cannot be read: a sector, or what a file system has a checksum of.
+/// The system said that a part of the medium cannot be read: a sector, or what a file system has a checksum
+/// of.
 pub(crate) fn is_unreadable(error: &std::io::Error) -> bool {
     const CODES: [Errno; 5] = [Errno::IO, Errno::BADMSG, Errno::UCLEAN, Errno::NODATA, Errno::REMOTEIO];
     error.raw_os_error().is_some_and(|code| CODES.iter().any(|known| known.raw_os_error() == code))

@@ -1,9 +1,10 @@
 //! The store: one file, two tiers.
 //!
-//! A write-ahead ring takes every batch with one write and one sync; what the ring holds is also in memory. A checkpoint moves
-//! what has not been settled meanwhile to redb, in the same file, and frees the ring. Queues may name another file for that, see
-//! `backlogs`. What nobody needs after this process waits in a file without a name, see `scratch`. See [`Store`] for how to drive it,
-//! `layout` for the file, `record` for the ring's format, `segment` for the cold tier's.
+//! A write-ahead ring takes every batch with one write and one sync; what the ring holds is also in memory. A
+//! checkpoint moves what has not been settled meanwhile to redb, in the same file, and frees the ring. Queues
+//! may name another file for that, see `backlogs`. What nobody needs after this process waits in a file
+//! without a name, see `scratch`. See [`Store`] for how to drive it, `layout` for the file, `record` for the
+//! ring's format, `segment` for the cold tier's.
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod backlogs;
@@ -21,7 +22,7 @@ mod state;
 #[cfg(test)]
 mod tests;
 
-pub use backlogs::{BacklogOptions, BacklogStatus, Why};
+pub use backlogs::{BacklogOptions, BacklogStatus, Unavailable};
 pub use cold::database::catch_panic::panic_is_caught;
 pub use counters::Counters;
 pub use engine::backup::Passwords;

@@ -1,8 +1,9 @@
 //! The store without threads, on a simulated medium: for simulations, which decide what happens when.
 //!
-//! The writer, the checkpoint, the loader and recovery are those of the real store; this module takes the place of `threads`,
-//! `gate` and `worker` alone, which live by the system's clock, and puts its faults between their steps. A checkpoint can be stopped between any two of its writes, and goes on when it is told to: it runs on a thread of
-//! its own, but one of the two threads always waits for the other.
+//! The writer, the checkpoint, the loader and recovery are those of the real store; this module takes the
+//! place of `threads`, `gate` and `worker` alone, which live by the system's clock, and puts its faults
+//! between their steps. A checkpoint can be stopped between any two of its writes, and goes on when it is
+//! told to: it runs on a thread of its own, but one of the two threads always waits for the other.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::Ordering;
@@ -29,7 +30,7 @@ use crate::media::Media;
 use crate::media::simulated::Interlude;
 use crate::state::Shared;
 
-pub use crate::backlogs::{Fill, Place};
+pub use crate::backlogs::{BacklogLocation, Fill};
 pub use crate::media::simulated::{CutStyle, SimMedia};
 
 /// The same salt in every run, so that a seed repeats everything.
@@ -55,10 +56,10 @@ enum Item {
     Load(PageRequest),
     Hurry,
     /// A part of a batch ends here, and gets a record of its own.
-    Seam,
+    SplitPoint,
 }
 
-/// A checkpoint that is under way on its thread, and waits.
+/// A checkpoint that is in progress on its thread, and waits.
 struct Fold {
     thread: JoinHandle<Result<Outcome, StoreError>>,
     go: SyncSender<()>,
@@ -167,10 +168,10 @@ impl InlineStore {
         if !self.shared.has_failed() {
             self.spoil_rows(&mut batch);
             add(&self.shared.counters.pending_bytes, batch.memory as u64);
-            // As if every batch with seams were too large for one record.
-            if batch.ops.iter().any(|op| matches!(op, Op::Seam)) {
+            // As if every batch with split points were too large for one record.
+            if batch.ops.iter().any(|op| matches!(op, Op::SplitPoint)) {
                 let parts = take_ahead(&mut batch, self.writer.group_bytes_max());
-                self.queue.extend(parts.into_iter().flat_map(|part| [Item::Batch(part), Item::Seam]));
+                self.queue.extend(parts.into_iter().flat_map(|part| [Item::Batch(part), Item::SplitPoint]));
             }
             self.queue.push_back(Item::Batch(batch));
         }
@@ -219,7 +220,7 @@ impl InlineStore {
         !self.queue.is_empty() || !self.loads.is_empty() || self.writer.has_staged()
     }
 
-    /// A checkpoint is under way, or about to be.
+    /// A checkpoint is in progress, or about to be.
     #[must_use]
     pub fn is_folding(&self) -> bool {
         self.due.is_some() || self.fold.is_some()
@@ -260,7 +261,7 @@ impl InlineStore {
                     self.loads.push_back(request);
                     continue;
                 }
-                Item::Seam => {
+                Item::SplitPoint => {
                     self.commit()?;
                     continue;
                 }
@@ -332,7 +333,8 @@ impl InlineStore {
         }
     }
 
-    /// Answers page requests; not while a checkpoint waits in the middle of its work, since it may hold the database's locks.
+    /// Answers page requests; not while a checkpoint waits in the middle of its work, since it may hold the
+    /// database's locks.
     pub fn serve_loads(&mut self) {
         while self.fold.is_none()
             && !self.shared.has_failed()
@@ -429,8 +431,8 @@ impl InlineStore {
         self.checkpoint(Cause::Idle);
     }
 
-    /// Commits everything, takes a last checkpoint and closes the file. `Ok(false)`: the disk is so full that the last
-    /// batches found no room.
+    /// Commits everything, takes a last checkpoint and closes the file. `Ok(false)`: the disk is so full that
+    /// the last batches found no room.
     ///
     /// # Errors
     /// When the store had failed, or the last writes fail.

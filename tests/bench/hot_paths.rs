@@ -1,5 +1,6 @@
-//! Time of the paths that every message takes, without a socket or a disk: routing, a hub's turn, and a group commit on a medium
-//! in memory. `cargo bench --bench hot_paths`; the codec has a bench of its own in `protocols/mqtt`.
+//! Time of the paths that every message takes, without a socket or a disk: routing, a hub's turn, and a group
+//! commit on a medium in memory. `cargo bench --bench hot_paths`; the codec has a bench of its own in
+//! `protocols/mqtt`.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::mpsc::{Receiver, sync_channel};
@@ -50,7 +51,8 @@ fn route_in_trie(bencher: Bencher<'_, '_>, filters: u32) {
     bencher.bench_local(|| hint::black_box(router.route(hint::black_box("in/42/y/x"))));
 }
 
-/// Topics in scattered order, each matching a filter of its own, so that memory is cold and nothing is remembered for long.
+/// Topics in scattered order, each matching a filter of its own, so that memory is cold and nothing is
+/// remembered for long.
 #[divan::bench(args = [100, 10_000, 100_000], sample_count = 20, sample_size = 20_000)]
 fn route_scattered(bencher: Bencher<'_, '_>, filters: u32) {
     let mut router = subscribed(filters, true);
@@ -133,7 +135,8 @@ fn acknowledge(bytes: &[u8]) -> Vec<u8> {
     answers
 }
 
-/// Rules that treat messages as if there were none. The last one decides about [`TOPIC`], and most have a part of its filters' way.
+/// Rules that treat messages as if there were none. The last one decides about [`TOPIC`], and most have a
+/// part of its filters' way.
 fn rules(count: usize) -> Vec<TopicRule> {
     let filter = |at: usize| match at % 3 {
         _ if at + 1 == count => "plant/+/press/#".into(),
@@ -261,8 +264,8 @@ fn await_commit(store: &Store, rung: &Receiver<()>, batch: BatchId) -> Vec<Store
     events
 }
 
-/// One batch of messages through the store: encoded, checksummed, written, indexed, answered and settled by the next batch; with
-/// the hand-over between the threads.
+/// One batch of messages through the store: encoded, checksummed, written, indexed, answered and settled by
+/// the next batch; with the hand-over between the threads.
 #[divan::bench(args = [1, 64, 1024])]
 fn commit_in_memory(bencher: Bencher<'_, '_>, messages: u64) {
     let (store, rung) = store();
@@ -290,7 +293,8 @@ fn commit_in_memory(bencher: Bencher<'_, '_>, messages: u64) {
     });
 }
 
-/// As [`hub_turn_without_store`] with a subscriber whose session is durable: each acknowledgement waits for a commit in memory.
+/// As [`hub_turn_without_store`] with a subscriber whose session is durable: each acknowledgement waits for a
+/// commit in memory.
 #[divan::bench]
 fn hub_turn_with_store(bencher: Bencher<'_, '_>) {
     let mut hub = Hub::new(Broker::new(Limits::default(), 1), Limits::default());

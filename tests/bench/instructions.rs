@@ -1,8 +1,9 @@
-//! The loads whose instructions `tests/bench/count` counts: MQTT bytes through hub, broker and store, without a
-//! socket, a disk or a clock.
+//! The loads whose instructions `tests/bench/count` counts: MQTT bytes through hub, broker and store, without
+//! a socket, a disk or a clock.
 //!
 //! Without an argument it lists the loads. With the name of one it runs it and prints the number of messages.
-//! Callgrind counts from [`begin_count`] to [`end_count`], except in [`Client::receive`] and in the simulated disk.
+//! Callgrind counts from [`begin_count`] to [`end_count`], except in [`Client::receive`] and in the simulated
+//! disk.
 #![allow(clippy::unwrap_used)]
 
 use std::hint::black_box;
@@ -264,7 +265,8 @@ struct Client {
 
 impl Client {
     fn new(conn: ConnId) -> Self {
-        // Room for all that comes at once: a buffer that grows would change what the product's allocations cost.
+        // Room for all that comes at once: a buffer that grows would change what the product's allocations
+        // cost.
         let (input, replies) = (Vec::with_capacity(4 << 20), Vec::with_capacity(64 << 10));
         Self { conn, input, replies, received: 0, acknowledged: 0, others: 0 }
     }

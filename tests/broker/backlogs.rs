@@ -1,4 +1,5 @@
-//! Queues whose backlogs are in a file of their own, on a disk that comes late, goes while it is in use, or hangs.
+//! Queues whose backlogs are in a file of their own, on a disk that comes late, goes while it is in use, or
+//! hangs.
 
 use std::path::Path;
 

@@ -1,5 +1,5 @@
-//! Disks that are full, disks that fail, and a file that is too new. Tests that need root and loop devices say elsewhere that they
-//! were skipped.
+//! Disks that are full, disks that fail, and a file that is too new. Tests that need root and loop devices
+//! say elsewhere that they were skipped.
 
 use tidegate_mqtt::ReasonCode;
 
@@ -12,7 +12,7 @@ fn options() -> GatewayOptions {
         .fold(GatewayOptions::new(), |options, setting| options.set(setting))
 }
 
-/// A numbered message of about a kilobyte, of characters that the store cannot squeeze.
+/// A numbered message of about a kilobyte, of characters that the store cannot compress.
 fn numbered(number: u64) -> Message {
     let mut state = number | 1 << 63;
     let mut noise = || {
@@ -109,8 +109,9 @@ fn a_full_disk_refuses_new_messages_and_goes_on_delivering_until_there_is_space_
     assert!(gateway.stop().success());
 }
 
-/// Publishes numbered messages, one at a time, until the disk fails. Returns how many were acknowledged, and whether the gateway goes on: some
-/// systems say that such a disk is full, and then the next message is refused, or waits.
+/// Publishes numbered messages, one at a time, until the disk fails. Returns how many were acknowledged, and
+/// whether the gateway goes on: some systems say that such a disk is full, and then the next message is
+/// refused, or waits.
 fn publish_until_it_fails(publisher: &mut Client) -> (u64, bool) {
     for number in 0.. {
         match publisher.publish(&numbered(number)) {
@@ -291,7 +292,7 @@ fn a_store_of_a_newer_program_is_refused_with_a_remedy_and_left_as_it_is() {
     assert!(names.flatten().all(|entry| !entry.file_name().to_string_lossy().contains("damaged")));
 }
 
-/// A message of so many bytes that the store cannot squeeze.
+/// A message of so many bytes that the store cannot compress.
 fn noise(topic: &str, number: u64, bytes: usize) -> Message {
     let mut state = number | 1 << 63;
     let mut next = || {

@@ -50,7 +50,8 @@ fn gateways_with_one_configuration_forward_under_their_own_names() {
     println!("{count} gateways, {MESSAGES} messages from each: {names:?}");
 }
 
-/// A gateway whose own name is the only thing that is not shared; the central broker stands in for the one of the file.
+/// A gateway whose own name is the only thing that is not shared; the central broker stands in for the one of
+/// the file.
 fn start(name: &str, shared: &str, center: &Gateway) -> Gateway {
     GatewayOptions::new()
         .config(shared)

@@ -61,7 +61,7 @@ fn a_pubrec_does_not_make_room_and_a_pubcomp_does() {
 }
 
 #[test]
-fn the_gateway_limits_what_is_under_way_to_clients_that_name_no_limit() {
+fn the_gateway_limits_what_is_in_flight_to_clients_that_name_no_limit() {
     for_both_versions(|version| {
         let gateway = Gateway::with(&["limits.inflight_messages_max=7"]);
         let mut subscriber = Login::fresh(version, "subscriber").open(gateway.address()).unwrap();

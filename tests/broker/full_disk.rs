@@ -1,6 +1,8 @@
-//! A long outage fills the disk: each file stays within its bound, whoever filled it gives way, and the backlog always leaves.
+//! A long outage fills the disk: each file stays within its bound, whoever filled it gives way, and the
+//! backlog always leaves.
 //!
-//! `TIDEGATE_DISK_SIZES=n` tries n sizes of messages from 100 B to 1 MB, in the store's own file and in a second one.
+//! `TIDEGATE_DISK_SIZES=n` tries n sizes of messages from 100 B to 1 MB, in the store's own file and in a
+//! second one.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -67,7 +69,8 @@ impl Device {
         (taken as u64, taken == ids.len())
     }
 
-    /// Publishes until a message is refused or `most` bytes are taken, and looks after each burst. Returns how many are acknowledged.
+    /// Publishes until a message is refused or `most` bytes are taken, and looks after each burst. Returns
+    /// how many are acknowledged.
     fn fill(&mut self, topic: &str, bytes: usize, most: u64, mut look: impl FnMut()) -> u64 {
         let mut taken = 0;
         loop {
@@ -149,7 +152,8 @@ fn each_file_stays_within_its_bound_whatever_the_size_of_messages() {
     }
 }
 
-/// Three outages on one ext4, whose last byte somebody else takes once the first backlog has so many bytes, and keeps.
+/// Three outages on one ext4, whose last byte somebody else takes once the first backlog has so many bytes,
+/// and keeps.
 fn fill_ext4(reserve: &str, bytes: usize, first_backlog: u64) {
     let Some(disk) = Disk::mount(32) else { return };
     let (_central, uplink) = outage();

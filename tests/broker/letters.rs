@@ -1,4 +1,5 @@
-//! Single messages in the hands of operators: they publish one, look at what is retained, and delete it, on the page and from a terminal.
+//! Single messages in the hands of operators: they publish one, look at what is retained, and delete it, on
+//! the page and from a terminal.
 
 use serde_json::{Value, json};
 

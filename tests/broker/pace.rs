@@ -24,7 +24,8 @@ fn subscriber(address: SocketAddr, name: &str, filter: &str) -> Client {
     client
 }
 
-/// Takes `count` messages of each of `publishers`, whose payloads begin with their name and number, and checks their order.
+/// Takes `count` messages of each of `publishers`, whose payloads begin with their name and number, and
+/// checks their order.
 fn take_all(client: &mut Client, publishers: usize, count: usize, pause: Duration) {
     let mut next = vec![0; publishers];
     for _ in 0..publishers * count {
@@ -135,8 +136,8 @@ fn a_consumer_that_stands_still_delays_its_publisher_once_and_nobody_else() {
     take_all(&mut stalled, 1, 600, Duration::ZERO);
 }
 
-/// Sends a thousand messages without a pause, while it takes as many. One packet at a time leaves it, as with any client: what it has to
-/// acknowledge stands behind what it publishes.
+/// Sends a thousand messages without a pause, while it takes as many. One packet at a time leaves it, as with
+/// any client: what it has to acknowledge stands behind what it publishes.
 fn flood(client: &mut Client, topic: &'static str) {
     let writer = Arc::new(Mutex::new(client.writer().unwrap()));
     let publisher = Arc::clone(&writer);

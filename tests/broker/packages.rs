@@ -1,4 +1,5 @@
-//! The scripts of the Home Assistant app and of the Debian package, with their paths moved below a temporary folder.
+//! The scripts of the Home Assistant app and of the Debian package, with their paths moved below a temporary
+//! folder.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};

@@ -1,4 +1,4 @@
-//! The page for operators from outside: who gets in, and what a foreign page cannot do.
+//! The web UI from outside: who gets in, and what a foreign page cannot do.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpStream};

@@ -74,7 +74,8 @@ fn what_was_acknowledged_does_not_come_again() {
                 subscriber.settle(&sent[0]).unwrap();
                 subscriber.ping().unwrap();
                 if cut == Cut::Gateway {
-                    // An acknowledgement of a subscriber is not answered; a later answered command is behind it.
+                    // An acknowledgement of a subscriber is not answered; a later answered command is behind
+                    // it.
                     subscriber.subscribe("fence", 0).unwrap();
                 }
                 let mut subscriber = resume(&mut gateway, &login, subscriber, cut);

@@ -1,4 +1,4 @@
-//! Whoever is turned away, limited or cut off is named in the log, with the cause and what to do about it.
+//! Whoever is rejected, limited or cut off is named in the log, with the cause and what to do about it.
 
 mod forgotten;
 

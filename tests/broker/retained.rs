@@ -100,7 +100,7 @@ fn retained_messages_survive_a_stop_and_a_kill() {
 }
 
 #[test]
-fn a_retained_message_of_level_0_survives_a_clean_stop() {
+fn a_retained_message_of_qos_0_survives_a_clean_stop() {
     for_both_versions(|version| {
         let mut gateway = Gateway::start();
         let mut publisher = publisher(&gateway, version);

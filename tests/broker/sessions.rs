@@ -223,7 +223,7 @@ fn a_second_connect_on_a_connection_ends_it() {
 }
 
 #[test]
-fn connections_over_the_limit_are_turned_away_until_there_is_room() {
+fn connections_over_the_limit_are_rejected_until_there_is_room() {
     for_both_versions(|version| {
         let gateway = Gateway::with(&["limits.connections_max=4"]);
         let open = |n: u32| Login::fresh(version, &format!("device-{n}")).open(gateway.address());

@@ -87,7 +87,7 @@ fn a_member_that_is_lost_with_unacknowledged_messages_loses_none_of_them() {
 fn a_member_that_unsubscribes_leaves_its_waiting_messages_to_the_others() {
     let gateway = Gateway::start();
     let mut stays = member(&gateway, &Login::fresh(Version::V5, "stays"));
-    // Of the leaving member's share one is under way, the rest waits for its window.
+    // Of the leaving member's share one is in flight, the rest waits for its window.
     let mut leaves = member(&gateway, &Login::fresh(Version::V5, "leaves").receive_max(1));
     let mut publisher = Login::fresh(Version::V5, "publisher").open(gateway.address()).unwrap();
     publisher.publish_all(jobs(0..100), 50).unwrap();

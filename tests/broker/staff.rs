@@ -1,4 +1,4 @@
-//! People at the page for operators: who logs in with a password, what each may do, and users that are changed there.
+//! People at the web UI: who logs in with a password, what each may do, and users that are changed there.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

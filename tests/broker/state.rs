@@ -1,5 +1,5 @@
-//! The questions of state that are easy to get wrong: quotas, identifiers, half a packet, the last packets of a connection, and what a
-//! queued copy remembers.
+//! The questions of state that are easy to get wrong: quotas, identifiers, half a packet, the last packets of
+//! a connection, and what a queued copy remembers.
 
 use std::time::Duration;
 

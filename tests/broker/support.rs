@@ -11,7 +11,8 @@ use crate::harness::{
     Authority, Gateway, GatewayOptions, Login, Message, PATIENCE, Version, free_port, program,
 };
 
-/// There is one of these in every place where a configuration can hold a secret, in a message, and in a login.
+/// There is one of these in every place where a configuration can hold a secret, in a message, and in a
+/// login.
 const SECRETS: [&str; 8] = [
     "secret-of-the-bridge",
     "secret-of-the-proxy",

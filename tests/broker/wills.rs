@@ -74,7 +74,8 @@ fn a_client_that_speaks_within_its_keep_alive_is_left_alone() {
         let mut watcher = watcher(&gateway);
         let mut client = with_will(version, "lively").keep_alive(1).open(gateway.address()).unwrap();
         let silent = with_will(version, "silent").keep_alive(3).open(gateway.address()).unwrap();
-        // The pings go on until the silent client's keep-alive is over, three times as long as the lively one's.
+        // The pings go on until the silent client's keep-alive is over, three times as long as the lively
+        // one's.
         let will = loop {
             client.ping().unwrap();
             if let Some(will) = watcher.message_within(std::time::Duration::from_millis(300)).unwrap() {

@@ -1,4 +1,5 @@
-//! A gateway that is killed in the middle of a compaction opens its store as after any other kill: without reading all of it.
+//! A gateway that is killed in the middle of a compaction opens its store as after any other kill: without
+//! reading all of it.
 
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -7,7 +8,7 @@ use crate::harness::{Gateway, GatewayOptions, Login, Message, Random, Version, p
 
 /// Kills of a run that does not say otherwise.
 const KILLS_DEFAULT: u64 = 4;
-/// Of each message's payload: noise, which no squeezing makes smaller.
+/// Of each message's payload: noise, which no compressing makes smaller.
 const PAYLOAD: usize = 16 << 10;
 /// Messages that stay, and messages that make place before each compaction.
 const STAYING: u64 = 1500;

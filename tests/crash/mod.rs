@@ -1,7 +1,8 @@
 //! Kills the gateway under mixed load, again and again, and compares what is left with what was acknowledged.
 //!
-//! `TIDEGATE_KILLS` sets the number of kills, `TIDEGATE_SEED` repeats a sequence of choices. Moments are chosen by progress
-//! of the load and at random: under load, shortly after a start (during recovery), and during a shutdown.
+//! `TIDEGATE_KILLS` sets the number of kills, `TIDEGATE_SEED` repeats a sequence of choices. Moments are
+//! chosen by progress of the load and at random: under load, shortly after a start (during recovery), and
+//! during a shutdown.
 
 mod black_hole;
 mod compaction;
@@ -61,7 +62,7 @@ fn kills() -> u64 {
 }
 
 #[test]
-fn nothing_acknowledged_is_lost_and_nothing_of_level_2_comes_twice_whenever_the_gateway_is_killed() {
+fn nothing_acknowledged_is_lost_and_nothing_of_qos_2_comes_twice_whenever_the_gateway_is_killed() {
     let mut random = Random::for_test("kills");
     let options = GatewayOptions::new().set("limits.will_grace=1s").set("log.level=info");
     // A small ring and little memory bring checkpoints and queues on disk only into play.
@@ -127,7 +128,8 @@ struct Moments {
 
 fn kill_again_and_again(world: &World, gateway: &mut Gateway, random: &mut Random) {
     let mut moments = Moments::default();
-    // Its first start made the file; later ones find one, and their recovery is as long as the last one that was seen.
+    // Its first start made the file; later ones find one, and their recovery is as long as the last one that
+    // was seen.
     let (mut log_from, mut recovery) = (0, Duration::from_millis(5));
     for kill in 0..kills() {
         world.next_round();
@@ -184,7 +186,8 @@ fn recovery_millis(log: &str) -> Option<u64> {
     line.split_once("millis=")?.1.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()
 }
 
-/// Lets the load go on up to a random point: of what is acknowledged, of what is delivered, or of the other state.
+/// Lets the load go on up to a random point: of what is acknowledged, of what is delivered, or of the other
+/// state.
 fn progress(world: &World, gateway: &mut Gateway, random: &mut Random) {
     let grant = random.between(GRANT.0, GRANT.1);
     world.grant(grant);

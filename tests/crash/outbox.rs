@@ -7,7 +7,7 @@ use tidegate_mqtt::PacketType;
 
 use crate::harness::{Client, Message, Packet};
 
-/// One message under way; `T` is what the sender wants to know when it is acknowledged.
+/// One message in flight; `T` is what the sender wants to know when it is acknowledged.
 #[derive(Debug)]
 struct Open<T> {
     message: Message,
@@ -71,7 +71,8 @@ impl<T> Outbox<T> {
         Ok(())
     }
 
-    /// Takes an acknowledgement; the tag of a message that is done with. Other packets are none of its business.
+    /// Takes an acknowledgement; the tag of a message that is done with. Other packets are none of its
+    /// business.
     pub fn take(&mut self, client: &mut Client, packet: &Packet) -> io::Result<Option<T>> {
         match *packet {
             Packet::Puback { id, reason } => {

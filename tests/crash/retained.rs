@@ -1,4 +1,5 @@
-//! Retained messages: after each kill every topic has its last acknowledged value, or a later one that was under way.
+//! Retained messages: after each kill every topic has its last acknowledged value, or a later one that was in
+//! flight.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -95,7 +95,7 @@ fn a_gateway_that_stands_by_takes_over_with_everything_that_was_acknowledged() {
             device.publish(&Message::new("plant/a", next.to_string(), 1)).unwrap();
             next += 1;
         }
-        // One is under way, and is sent again.
+        // One is in flight, and is sent again.
         let id = device.next_id();
         device.send(&Message { id, ..Message::new("plant/a", next.to_string(), 1) }).unwrap();
         serving.kill();

@@ -1,4 +1,5 @@
-//! A consumer's process that is stopped (SIGSTOP) in the middle of its work: its socket stays open and nobody reads it.
+//! A consumer's process that is stopped (SIGSTOP) in the middle of its work: its socket stays open and nobody
+//! reads it.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::SocketAddr;
@@ -16,8 +17,8 @@ const MESSAGES: u64 = 20_000;
 const BEFORE: u64 = 500;
 const LAST: &str = "last";
 
-/// Not a test by itself: what the process does that another test starts. It prints what it takes, and comes back when it is
-/// thrown out.
+/// Not a test by itself: what the process does that another test starts. It prints what it takes, and comes
+/// back when it is thrown out.
 #[test]
 fn a_consumer_in_a_process_of_its_own() {
     let Ok(address) = std::env::var(GATEWAY) else { return };

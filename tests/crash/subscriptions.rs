@@ -10,7 +10,7 @@ const TOPICS: usize = 24;
 /// Changes after which the client connects anew, which brings a comparison without a kill.
 const CHANGES: u64 = 50;
 
-/// What is known about one subscription; `None` while an unanswered change is under way.
+/// What is known about one subscription; `None` while an unanswered change is in progress.
 type Known = Option<bool>;
 
 pub fn run(world: &World, mut random: Random) {

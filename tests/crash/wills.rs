@@ -1,4 +1,5 @@
-//! Devices with a will that are connected when the gateway dies and never return: their wills are published in the end.
+//! Devices with a will that are connected when the gateway dies and never return: their wills are published
+//! in the end.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -83,8 +84,9 @@ impl Wills {
         }
     }
 
-    /// A goodbye is not answered, so it is promised only once a later change of the same process is: the answer to a SUBSCRIBE with
-    /// a filter that is new to the session. One that changes nothing is answered at once.
+    /// A goodbye is not answered, so it is promised only once a later change of the same process is: the
+    /// answer to a SUBSCRIBE with a filter that is new to the session. One that changes nothing is answered
+    /// at once.
     fn say_goodbye(&mut self, watcher: &mut Client) -> io::Result<()> {
         if let Some((number, client)) = self.devices.pop() {
             drop(client.disconnect());

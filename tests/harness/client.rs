@@ -282,7 +282,8 @@ impl Client {
         })
     }
 
-    /// Publishes all messages with at most `window` of them unacknowledged; all must be QoS 1 and be accepted.
+    /// Publishes all messages with at most `window` of them unacknowledged; all must be QoS 1 and be
+    /// accepted.
     pub fn publish_all(
         &mut self,
         messages: impl IntoIterator<Item = Message>,

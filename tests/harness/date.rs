@@ -18,8 +18,8 @@ const JMP: u8 = 0xe9;
 const SPARE_BYTES: usize = 32;
 
 impl Gateway {
-    /// Starts it with a date that is so many seconds ahead. It needs [`standby`](super::GatewayOptions::standby):
-    /// it waits for the store's lock until its date is shifted.
+    /// Starts it with a date that is so many seconds ahead. It needs
+    /// [`standby`](super::GatewayOptions::standby): it waits for the store's lock until its date is shifted.
     pub fn start_with_date(&mut self, seconds: i64) {
         let (path, from) = (self.store_file(), self.log_bytes());
         let is_new = !path.exists();

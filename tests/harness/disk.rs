@@ -68,7 +68,8 @@ impl Disk {
         Self::or_say(disk.map(|disk| Self { below: None, disk, _folder: folder }))
     }
 
-    /// As [`mount`](Self::mount), with btrfs: it writes changed blocks to new places, unless a file says otherwise.
+    /// As [`mount`](Self::mount), with btrfs: it writes changed blocks to new places, unless a file says
+    /// otherwise.
     pub fn btrfs(mebibytes: u64) -> Option<Self> {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let (image, at) = (folder.path().join("disk.img"), folder.path().join("disk"));
@@ -76,8 +77,9 @@ impl Disk {
         Self::or_say(disk.map(|disk| Self { below: None, disk, _folder: folder }))
     }
 
-    /// A disk that claims to have `mebibytes` and takes nothing in new places once `real_mebibytes` of them are used. Some systems call that an
-    /// input/output error, others a full disk: what they were to write back is lost in either case.
+    /// A disk that claims to have `mebibytes` and takes nothing in new places once `real_mebibytes` of them
+    /// are used. Some systems call that an input/output error, others a full disk: what they were to write
+    /// back is lost in either case.
     pub fn failing(mebibytes: u64, real_mebibytes: u64) -> Option<Self> {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let below = folder.path().join("below");
@@ -102,7 +104,8 @@ impl Disk {
         disk
     }
 
-    /// The failing disk is in order again: the file system is mounted afresh, as after a new start of the machine.
+    /// The failing disk is in order again: the file system is mounted afresh, as after a new start of the
+    /// machine.
     pub fn repair(&mut self, mebibytes: u64) {
         let below = self.below.as_ref().expect("a failing disk");
         let size = format!("remount,size={mebibytes}m");
@@ -117,7 +120,8 @@ impl Disk {
         &self.disk.0
     }
 
-    /// Every write waits, and none fails. A process that waits so cannot even be killed: drop the result first.
+    /// Every write waits, and none fails. A process that waits so cannot even be killed: drop the result
+    /// first.
     pub fn freeze(&self) -> Frozen<'_> {
         assert!(run("fsfreeze", &["--freeze".as_ref(), self.path().as_ref()]), "fsfreeze works");
         Frozen(self)

@@ -16,7 +16,8 @@ use super::admin;
 use super::login::Login;
 use super::wait::{Deadline, PATIENCE, eventually};
 
-/// Ports that the system does not hand out to outgoing connections, so that nobody takes one while its broker is down.
+/// Ports that the system does not hand out to outgoing connections, so that nobody takes one while its broker
+/// is down.
 const PORTS: std::ops::Range<u16> = 15_000..32_000;
 
 /// Lines of a log that a failure shows.
@@ -133,7 +134,8 @@ pub struct Stopped {
     pub output: String,
 }
 
-/// A running gateway. At drop the process is killed, and an ERROR line in its log that was not expected fails the test.
+/// A running gateway. At drop the process is killed, and an ERROR line in its log that was not expected fails
+/// the test.
 #[derive(Debug)]
 pub struct Gateway {
     options: GatewayOptions,
@@ -194,8 +196,8 @@ impl Gateway {
         String::from_utf8_lossy(&bytes).into_owned()
     }
 
-    /// Waits for a line of the log that has all of `parts`; gives it. What a gateway does may be seen before it
-    /// is in the log.
+    /// Waits for a line of the log that has all of `parts`; gives it. What a gateway does may be seen before
+    /// it is in the log.
     pub fn await_line(&self, parts: &[&str]) -> String {
         eventually("a line of the log", PATIENCE, || {
             let log = self.log();
@@ -301,7 +303,8 @@ impl Gateway {
         kill_process(self.pid(), Signal::HUP).expect("own children can be signalled");
     }
 
-    /// A command of the program with this gateway's configuration, for example `reload`; its arguments come before.
+    /// A command of the program with this gateway's configuration, for example `reload`; its arguments come
+    /// before.
     pub fn run(&self, arguments: &[&str]) -> Stopped {
         let data = self.folder().join("data").display().to_string();
         let config = self.folder().join("tidegate.toml").display().to_string();
@@ -332,7 +335,8 @@ impl Gateway {
         await_end(child, &self.log_file()).status
     }
 
-    /// The process's own resident memory in bytes. Pages of the program's file do not count: Linux reclaims them.
+    /// The process's own resident memory in bytes. Pages of the program's file do not count: Linux reclaims
+    /// them.
     pub fn rss(&self) -> u64 {
         self.memory("RssAnon:") + self.memory("RssShmem:")
     }
@@ -378,7 +382,8 @@ impl Gateway {
         })
     }
 
-    /// This link has failed once. Before that the gateway says that it connects, not that it has no connection.
+    /// This link has failed once. Before that the gateway says that it connects, not that it has no
+    /// connection.
     pub fn await_failed_link(&self, name: &str) {
         self.await_status("a failed attempt", |status| {
             let link = status["links"].as_array()?.iter().find(|link| link["name"] == name)?;

@@ -1,7 +1,7 @@
 //! What a subscriber has got of numbered streams: complete, in order, and at QoS 2 exactly once.
 //!
-//! A stream is a topic; the payload of its messages starts with their number, counted from 0, and a space or the end. The
-//! ledger outlives connections, as the session does.
+//! A stream is a topic; the payload of its messages starts with their number, counted from 0, and a space or
+//! the end. The ledger outlives connections, as the session does.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -181,7 +181,8 @@ impl Login {
     /// Connects and waits for CONNACK.
     ///
     /// # Errors
-    /// No connection, no CONNACK in time, or a refusal (`ConnectionRefused` with the reason code in its text).
+    /// No connection, no CONNACK in time, or a refusal (`ConnectionRefused` with the reason code in its
+    /// text).
     pub fn open(&self, address: SocketAddr) -> io::Result<Client> {
         let client = self.ask(address)?;
         if client.connack.reason != 0 {

@@ -55,8 +55,8 @@ impl Authority {
         (cert_file, key_file)
     }
 
-    /// Writes a list that says which of its certificates are revoked and holds until the end of the year; the file is whole at every
-    /// moment.
+    /// Writes a list that says which of its certificates are revoked and holds until the end of the year; the
+    /// file is whole at every moment.
     pub fn revoke(&self, cert_files: &[&Path], until: i32, file: &Path) {
         let revoked = |cert_file: &&Path| {
             let certificate = CertificateDer::from_pem_file(cert_file).expect("a certificate");

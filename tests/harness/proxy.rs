@@ -74,7 +74,7 @@ impl Proxy {
         self.shared.joined.load(Ordering::SeqCst)
     }
 
-    /// Ends all connections and takes no new one. What was under way in them is lost.
+    /// Ends all connections and takes no new one. What was in flight in them is lost.
     pub fn cut(&self) {
         self.shared.cut.store(true, Ordering::SeqCst);
         self.shared.close_all();
@@ -85,7 +85,8 @@ impl Proxy {
         self.shared.swallows.store(true, Ordering::SeqCst);
     }
 
-    /// The same once so many more bytes were passed on, in both directions together: in the middle of a packet.
+    /// The same once so many more bytes were passed on, in both directions together: in the middle of a
+    /// packet.
     pub fn swallow_after(&self, bytes: usize) {
         self.shared.left.store(bytes, Ordering::SeqCst);
     }

@@ -1,5 +1,6 @@
-//! Between the plain client of these tests and a listener with TLS, WebSocket, or a Unix socket: a small server that carries each
-//! connection over the transport that it is told, with client implementations that are not the broker's.
+//! Between the plain client of these tests and a listener with TLS, WebSocket, or a Unix socket: a small
+//! server that carries each connection over the transport that it is told, with client implementations that
+//! are not the broker's.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener as StdListener};

@@ -1,7 +1,7 @@
 //! Pages in a headless Chromium: MQTT over WSS with MQTT.js, STOMP over WebSocket with @stomp/stompjs.
 //!
-//! The browser takes the gateway's certificate unseen: its authorities are no concern of these tests. A page is a file, so nothing
-//! but the gateway is reached over a network.
+//! The browser takes the gateway's certificate unseen: its authorities are no concern of these tests. A page
+//! is a file, so nothing but the gateway is reached over a network.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};

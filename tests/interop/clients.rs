@@ -1,4 +1,5 @@
-//! Client libraries as clients of the gateway alone: they publish, subscribe, and come back after it was killed.
+//! Client libraries as clients of the gateway alone: they publish, subscribe, and come back after it was
+//! killed.
 
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
@@ -25,7 +26,8 @@ fn kill_and_restart(gateway: &mut Gateway) {
     gateway.restart();
 }
 
-/// The payloads of `topic` that rumqttc gets, until there are `count`; broken connections are part of the test.
+/// The payloads of `topic` that rumqttc gets, until there are `count`; broken connections are part of the
+/// test.
 fn collect(connection: &mut Connection, topic: &str, count: usize) -> Vec<String> {
     let deadline = Deadline::after(PATIENCE);
     let mut texts = Vec::new();

@@ -1,8 +1,9 @@
-//! Devices: programs that publish numbered messages with a client library and keep at it through every failure.
+//! Devices: programs that publish numbered messages with a client library and keep at it through every
+//! failure.
 //!
-//! The scripts read from their standard input how many messages they may have published in total, one number a line, and
-//! write `acked <number>` for each message that the broker has taken over. At the end of their input they wait for the rest,
-//! say goodbye and end.
+//! The scripts read from their standard input how many messages they may have published in total, one number
+//! a line, and write `acked <number>` for each message that the broker has taken over. At the end of their
+//! input they wait for the rest, say goodbye and end.
 
 use std::fmt;
 use std::io::{BufRead, BufReader, Write};

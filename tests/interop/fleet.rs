@@ -1,4 +1,5 @@
-//! Many gateways, one Mosquitto as their central broker, and `tidegate fleet`, which sees from there how each of them is.
+//! Many gateways, one Mosquitto as their central broker, and `tidegate fleet`, which sees from there how each
+//! of them is.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -1,4 +1,5 @@
-//! Mosquitto serves clients with passwords, rules and a bridge; then tidegate does, with what it imported, and decides the same.
+//! Mosquitto serves clients with passwords, rules and a bridge; then tidegate does, with what it imported,
+//! and decides the same.
 
 use std::fmt::Write;
 use std::fs::File;
@@ -111,8 +112,8 @@ fn decisions(address: SocketAddr) -> String {
     said
 }
 
-/// Whether what one user publishes comes to another; one of them is the administrator. What must not come is told by the message
-/// behind it.
+/// Whether what one user publishes comes to another; one of them is the administrator. What must not come is
+/// told by the message behind it.
 fn arrives(address: SocketAddr, from: &str, topic: &str, to: &str) -> bool {
     carries(open(address, from), topic, open(address, to), from == "admin")
 }

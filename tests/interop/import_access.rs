@@ -1,4 +1,5 @@
-//! Included folders, and listeners with settings of their own: Mosquitto decides, then tidegate with what it imported.
+//! Included folders, and listeners with settings of their own: Mosquitto decides, then tidegate with what it
+//! imported.
 
 use std::fmt::Write;
 use std::net::SocketAddr;
@@ -85,7 +86,7 @@ impl Site {
         Process::start(&mut command, &self.path(&format!("{to}.txt")))
     }
 
-    /// How `mosquitto_pub` ends with these arguments, after publishing at level 1.
+    /// How `mosquitto_pub` ends with these arguments, after publishing at QoS 1.
     fn publish(&self, address: SocketAddr, arguments: &[&str]) -> ExitStatus {
         let mut command = Command::new(&self.mosquitto[1]);
         command.args(["-h", "127.0.0.1", "-p", &address.port().to_string(), "-q", "1", "-t", "t", "-m", "x"]);
@@ -176,7 +177,8 @@ fn included_files_are_read_in_the_order_of_mosquitto_and_the_last_one_holds() {
     assert_eq!(read.len(), INCLUDED.len() - 2);
 }
 
-/// Two listeners, each in a file of its own: one for anybody on this machine, one for users; the same rules for both.
+/// Two listeners, each in a file of its own: one for anybody on this machine, one for users; the same rules
+/// for both.
 #[test]
 fn listeners_with_settings_of_their_own_and_common_rules_let_the_same_clients_do_the_same() {
     let Some(site) = Site::find() else { return };
@@ -227,8 +229,8 @@ fn listeners_with_settings_of_their_own_and_common_rules_let_the_same_clients_do
     assert_has_both(&before);
 }
 
-/// Two listeners with users and rules of their own. One broker here has one of each: the second listener is left out, and the
-/// report says what to do: a second broker.
+/// Two listeners with users and rules of their own. One broker here has one of each: the second listener is
+/// left out, and the report says what to do: a second broker.
 #[test]
 fn a_listener_with_other_passwords_and_rules_lets_nobody_in_until_it_has_a_broker_of_its_own() {
     let Some(site) = Site::find() else { return };

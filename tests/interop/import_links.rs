@@ -1,4 +1,5 @@
-//! Mosquitto's bridges and its listeners with certificates, beside what tidegate makes of the same configuration.
+//! Mosquitto's bridges and its listeners with certificates, beside what tidegate makes of the same
+//! configuration.
 
 use std::net::SocketAddr;
 use std::path::Path;

@@ -1,8 +1,9 @@
 //! The manual at work: every command of it that stays on this machine is run as it stands, page by page.
 //!
-//! Each page has a network of its own with a loopback device alone, so that ports are those of the manual and nothing leaves the
-//! machine. It can write nowhere but in a folder that stands for `/etc` and `/mnt`. A gateway runs there as the package leaves it, with a bridge whose central broker
-//! is away. `desk.sh` stands for the rest of an installed system.
+//! Each page has a network of its own with a loopback device alone, so that ports are those of the manual and
+//! nothing leaves the machine. It can write nowhere but in a folder that stands for `/etc` and `/mnt`. A
+//! gateway runs there as the package leaves it, with a bridge whose central broker is away. `desk.sh` stands
+//! for the rest of an installed system.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -100,7 +101,8 @@ fn first(command: &str) -> String {
 
 fn stays_here(command: &str) -> bool {
     let first = first(command);
-    // These ask questions and write below /etc, ask a central broker, or need a disk that is lost. All have tests of their own.
+    // These ask questions and write below /etc, ask a central broker, or need a disk that is lost. All have
+    // tests of their own.
     let asks = command.contains("tidegate init") && !command.contains("--output");
     if asks
         || ["tidegate fleet", "tidegate store forget", " --via "].iter().any(|other| command.contains(other))

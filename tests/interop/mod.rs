@@ -1,8 +1,9 @@
 //! The gateway between real client libraries and a real central broker.
 //!
-//! Needs `mosquitto` and `mosquitto_pub`, a Python with `paho-mqtt` and `stomp.py` (`TIDEGATE_PYTHON`, else `python3`), and `node`
-//! with the packages `mqtt`, `stompit` and `@stomp/stompjs` (`NODE_PATH`). Where one is missing the test says so and does not run; in CI (`CI` is set) it fails
-//! unless `TIDEGATE_ALLOW_SKIP=1`. `TIDEGATE_INTEROP_MESSAGES` sets the number of messages of a run.
+//! Needs `mosquitto` and `mosquitto_pub`, a Python with `paho-mqtt` and `stomp.py` (`TIDEGATE_PYTHON`, else
+//! `python3`), and `node` with the packages `mqtt`, `stompit` and `@stomp/stompjs` (`NODE_PATH`). Where one
+//! is missing the test says so and does not run; in CI (`CI` is set) it fails unless `TIDEGATE_ALLOW_SKIP=1`.
+//! `TIDEGATE_INTEROP_MESSAGES` sets the number of messages of a run.
 
 mod browser;
 mod clients;

@@ -45,8 +45,8 @@ impl Reader {
 
     /// At level 1 as somebody who is known to the broker, which may not say that it resumes a session.
     ///
-    /// Some brokers let clients in while they still start. Such a connection gets nothing of what was subscribed before, for as long
-    /// as it lives. So this reader subscribes after each login.
+    /// Some brokers let clients in while they still start. Such a connection gets nothing of what was
+    /// subscribed before, for as long as it lives. So this reader subscribes after each login.
     pub fn start_as(login: Login, address: SocketAddr, filter: &str, says_resumed: bool) -> Self {
         Self::subscribe(login, address, (filter, 1), (says_resumed, true))
     }

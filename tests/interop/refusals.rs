@@ -1,4 +1,4 @@
-//! What the log says when real clients are turned away: each cause is provoked by a program that people use.
+//! What the log says when real clients are rejected: each cause is provoked by a program that people use.
 
 mod logins;
 mod traffic;

@@ -1,4 +1,5 @@
-//! STOMP client libraries: they produce, consume in order, come back to what they had not acknowledged, roll back and commit.
+//! STOMP client libraries: they produce, consume in order, come back to what they had not acknowledged, roll
+//! back and commit.
 
 use std::ffi::OsStr;
 use std::process::Command;

@@ -43,13 +43,15 @@ impl Tools {
     }
 }
 
-/// The broker and the publisher of Mosquitto, for tests that need no others. Missing ones are treated as in [`Tools::find`].
+/// The broker and the publisher of Mosquitto, for tests that need no others. Missing ones are treated as in
+/// [`Tools::find`].
 pub fn mosquitto() -> Option<[PathBuf; 2]> {
     let both = || Ok([program("mosquitto")?, program("mosquitto_pub")?]);
     found_or_skipped(both())
 }
 
-/// That Python has pysparkplug, in the folder `sparkplug` of its environment. A missing one is treated as in [`Tools::find`].
+/// That Python has pysparkplug, in the folder `sparkplug` of its environment. A missing one is treated as in
+/// [`Tools::find`].
 pub fn has_sparkplug(tools: &Tools) -> bool {
     let import = "import sys; sys.path.insert(0, sys.prefix + '/sparkplug'); import pysparkplug";
     found_or_skipped(works(Command::new(&tools.python).args(["-c", import]), "pysparkplug for Python"))
@@ -118,8 +120,8 @@ pub fn openssl_and_curl() -> Option<[PathBuf; 2]> {
     found_or_skipped(both())
 }
 
-/// What runs a command with a network and mounts of its own; `None` where that cannot be had, or the programs that it needs there.
-/// Missing things are treated as in [`Tools::find`].
+/// What runs a command with a network and mounts of its own; `None` where that cannot be had, or the programs
+/// that it needs there. Missing things are treated as in [`Tools::find`].
 pub fn apart() -> Option<Command> {
     let build = || {
         let mut command = Command::new("unshare");

@@ -1,4 +1,5 @@
-//! Mosquitto as the central broker, with persistence. Below it: other central brokers, and Mosquitto as the one that connects.
+//! Mosquitto as the central broker, with persistence. Below it: other central brokers, and Mosquitto as the
+//! one that connects.
 
 mod bridges_in;
 mod ids;

@@ -46,7 +46,8 @@ fn messages_are_seen_as_they_pass_sent_and_deleted_and_nobody_watches_when_the_p
         Message::new("plant/camera", [0xff, 0xd8, 0xff, 0xe0], 1),
     ];
     let seen = "document.getElementById('main').innerText.includes('4 B that are no text: ffd8ffe0')";
-    // Who has just begun to watch may miss the first ones. What comes too fast is left out, so each round gets half a second.
+    // Who has just begun to watch may miss the first ones. What comes too fast is left out, so each round
+    // gets half a second.
     let mut next_round = Deadline::after(Duration::ZERO);
     eventually("the messages on the page", PATIENCE, || {
         if next_round.is_over() {

@@ -1,4 +1,5 @@
-//! The page for operators in a headless Chromium: what it shows in each state of a gateway, on a phone and on a desk, light and dark.
+//! The web UI in a headless Chromium: what it shows in each state of a gateway, on a phone and on a desk,
+//! light and dark.
 //!
 //! Pictures are left in `target/page/`. Without a Chromium the tests say so and do not run; in CI they fail.
 

@@ -2,7 +2,7 @@
 
 use tidegate_admin::Overview;
 use tidegate_admin::report::ledger::{BridgeStatus, Terms};
-use tidegate_admin::report::overview::{Crowding, Facts, Sender, TurnedAway, Watch};
+use tidegate_admin::report::overview::{DiskUsage, Facts, RejectedClient, Sender, Watch};
 use tidegate_admin::report::refused::Refused;
 use tidegate_admin::report::status::{LinkSnapshot, QueueStatus, Status};
 
@@ -116,7 +116,7 @@ fn bridge(link: &LinkSnapshot, state: &str) -> BridgeStatus {
 
 fn facts(state: &str) -> Facts {
     let sender = |client: &str, per_s| Sender { client: client.into(), per_s, ..Sender::default() };
-    let refused = |client: &str, cause: &str, text: &str, hint: &str| TurnedAway {
+    let refused = |client: &str, cause: &str, text: &str, hint: &str| RejectedClient {
         refused: Refused {
             cause: cause.into(),
             client: client.into(),
@@ -151,7 +151,7 @@ fn facts(state: &str) -> Facts {
             "Switch TLS on in the device.",
         ),
     ];
-    let crowding = Crowding {
+    let crowding = DiskUsage {
         percent: 92,
         refuses: false,
         owners: "the link datacenter (8.9 MiB, 48,002 messages)".into(),

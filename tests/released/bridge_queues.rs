@@ -1,8 +1,8 @@
-//! The recipe of a store with priority queues, ring queues, selector filters and a second file, and the check that
-//! finds all of it again.
+//! The recipe of a store with priority queues, ring queues, selector filters and a second file, and the check
+//! that finds all of it again.
 //!
-//! The first half is in the cold tier at the kill, because the gateway was stopped in between. The second half is in
-//! the ring.
+//! The first half is in the cold tier at the kill, because the gateway was stopped in between. The second
+//! half is in the ring.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

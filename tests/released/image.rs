@@ -1,6 +1,7 @@
-//! A store's file for the repository: the blocks that are not empty, squeezed.
+//! A store's file for the repository: the blocks that are not empty, compressed.
 //!
-//! Before LZ4: the file's length (u64), then each block that is not zero with its number before it (u64), little-endian.
+//! Before LZ4: the file's length (u64), then each block that is not zero with its number before it (u64),
+//! little-endian.
 
 const BLOCK: usize = 4096;
 

@@ -1,7 +1,9 @@
-//! What a release has promised to those after it: its stores open whole, and nothing that people have written against goes away.
+//! What a release has promised to those after it: its stores open whole, and nothing that people have written
+//! against goes away.
 //!
-//! `tests/data/<release>` holds a store that the release's own program has written before it was killed (`store.lz4`), and what people
-//! and programs see of that program (`surfaces.txt`). `tests/README.md` says how the next release is added.
+//! `tests/data/<release>` holds a store that the release's own program has written before it was killed
+//! (`store.lz4`), and what people and programs see of that program (`surfaces.txt`). `tests/README.md` says
+//! how the next release is added.
 
 mod bridge_queues;
 mod commands;

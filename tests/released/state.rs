@@ -1,6 +1,7 @@
 //! The recipe of a store with everything that a gateway can hold, and the check that finds all of it again.
 //!
-//! The first half is in the cold tier by the kill, because the gateway was stopped in between; the second half is in the ring.
+//! The first half is in the cold tier by the kill, because the gateway was stopped in between; the second
+//! half is in the ring.
 
 use std::collections::BTreeSet;
 
@@ -93,7 +94,7 @@ pub fn fill_before_kill(gateway: &Gateway) -> (Vec<Client>, Stomp) {
     ([exact, sender, picky].into_iter().chain(doomed).collect(), program)
 }
 
-/// Three messages of level 2: one is released and not completed, one is sent, one waits.
+/// Three messages of QoS 2: one is released and not completed, one is sent, one waits.
 fn half_delivered(gateway: &Gateway, publisher: &mut Client) -> Client {
     for body in ["released", "sent", "waiting"] {
         publisher.publish(&Message::new("exact/out", body, 2)).unwrap();
@@ -107,7 +108,7 @@ fn half_delivered(gateway: &Gateway, publisher: &mut Client) -> Client {
     exact
 }
 
-/// A message of level 2 that the broker has taken and whose publisher has not released it.
+/// A message of QoS 2 that the broker has taken and whose publisher has not released it.
 fn half_published(gateway: &Gateway) -> Client {
     let mut sender = persistent(gateway, Version::V5, "exact-in");
     sender.send(&Message { id: 9, ..Message::new("exact/in", "once", 2) }).unwrap();
@@ -131,7 +132,8 @@ fn prepare(gateway: &Gateway) -> Stomp {
     program
 }
 
-/// Finds everything in a gateway that was started on the store; `central` has subscribed to `plant/#` at its upstream.
+/// Finds everything in a gateway that was started on the store; `central` has subscribed to `plant/#` at its
+/// upstream.
 pub fn check(gateway: &Gateway, central: &mut Client) {
     readings(gateway, central);
     exactly_once(gateway);

@@ -1,5 +1,5 @@
-//! What people and programs see of a program, one thing a line: commands, flags, configuration keys with their defaults, paths and
-//! fields of the admin interface, metrics, topics below `$SYS/`.
+//! What people and programs see of a program, one thing a line: commands, flags, configuration keys with
+//! their defaults, paths and fields of the admin interface, metrics, topics below `$SYS/`.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -105,7 +105,8 @@ pub fn missing(promised: &str, today: &str) -> Vec<String> {
     promised.lines().filter(is_gone).map(str::to_owned).collect()
 }
 
-/// Whether there is something: a request without its parameters is refused otherwise than a path that does not exist.
+/// Whether there is something: a request without its parameters is refused otherwise than a path that does
+/// not exist.
 fn is_there(gateway: &Gateway, route: &str) -> bool {
     let mut stream = UnixStream::connect(gateway.folder().join("data/admin.sock")).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();

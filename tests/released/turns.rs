@@ -1,6 +1,8 @@
-//! Two programs take turns on one store: an older one, which knows nothing of filters and leaves segments without them, and this one.
+//! Two programs take turns on one store: an older one, which knows nothing of filters and leaves segments
+//! without them, and this one.
 //!
-//! `TIDEGATE_OTHER_BIN` is the older program, this one if not set; `TIDEGATE_TURNS` is how often both come, 2 if not set.
+//! `TIDEGATE_OTHER_BIN` is the older program, this one if not set; `TIDEGATE_TURNS` is how often both come, 2
+//! if not set.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

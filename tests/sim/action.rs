@@ -1,5 +1,5 @@
-//! What happens in a run: a list of steps that depends on the seed alone. Each step carries random numbers of its own, so that
-//! leaving others out, to shrink a failing list, does not change it.
+//! What happens in a run: a list of steps that depends on the seed alone. Each step carries random numbers of
+//! its own, so that leaving others out, to shrink a failing list, does not change it.
 
 use crate::card::Handling;
 use crate::cast::{self, CLIENTS, GROUP_FILTER, LINK, TAKEN, TAKER};
@@ -10,7 +10,8 @@ use crate::worker::WORKERS;
 /// Days in a year, in milliseconds.
 const YEAR_MILLIS: i64 = 365 * 24 * 3_600_000;
 
-/// Messages longer than this become large ones in some runs, by this factor, and then none is shorter than that.
+/// Messages longer than this become large ones in some runs, by this factor, and then none is shorter than
+/// that.
 const LONG_BYTES: usize = 1_200;
 const LARGER: usize = 40;
 const LARGE_BYTES_MIN: usize = LONG_BYTES * LARGER;

@@ -1,5 +1,5 @@
-//! The backlog of a slow consumer whose session ends with its connection, on the real store: it settles in any order, the disk is full now and
-//! then, and the process is killed at the end.
+//! The backlog of a slow consumer whose session ends with its connection, on the real store: it settles in
+//! any order, the disk is full now and then, and the process is killed at the end.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ struct Rig {
     options: StoreOptions,
     random: Random,
     now: Now,
-    /// What each consumer has under way.
+    /// What each consumer has in flight.
     open: [Vec<DeliveryId>; 3],
     /// Numbers of the messages that each consumer got.
     got: [Vec<u64>; 3],

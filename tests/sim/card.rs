@@ -1,14 +1,14 @@
-//! A second disk with the backlogs of some queues: a card that is pulled out, comes late, fills up and fails, and in whose place another one or
-//! an older copy lies for a while.
+//! A second disk with the backlogs of some queues: a card that is pulled out, comes late, fills up and fails,
+//! and in whose place another one or an older copy lies for a while.
 //!
-//! The ledger knows no difference: what was promised is kept, wherever it lies. While the right file is away, what the queues hold is looked
-//! up in copies of both files.
+//! The ledger knows no difference: what was promised is kept, wherever it lies. While the right file is away,
+//! what the queues hold is looked up in copies of both files.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use tidegate_model::limits::{Limits, QueueDef, QueueLimits, QueueRule};
-use tidegate_store::simulation::{CutStyle, Fill, InlineStore, Place, Sabotage, SimMedia};
+use tidegate_store::simulation::{BacklogLocation, CutStyle, Fill, InlineStore, Sabotage, SimMedia};
 use tidegate_store::{BacklogOptions, Media, StoreError, StoreOptions};
 
 use crate::action::{Action, Pace, Step};
@@ -90,7 +90,7 @@ impl Slot {
     }
 }
 
-impl Place for Slot {
+impl BacklogLocation for Slot {
     fn path(&self) -> PathBuf {
         "/card/backlog.db".into()
     }

@@ -8,8 +8,8 @@ use crate::random::Random;
 pub const CLIENTS: usize = 15;
 /// The last one is a link inside the process.
 pub const LINK: usize = 14;
-/// Sessions that are no client's: the shared subscription, which is owed messages as a whole, and a durable subscription of the
-/// workers.
+/// Sessions that are no client's: the shared subscription, which is owed messages as a whole, and a durable
+/// subscription of the workers.
 pub const GROUP: usize = CLIENTS;
 pub const FOLLOWER: usize = CLIENTS + 1;
 /// What the durable subscription selects.

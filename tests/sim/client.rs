@@ -14,7 +14,7 @@ use crate::random::Random;
 use crate::speech::{self, Hear, RECEIVE_MAX, Say, WillSaid};
 use crate::wire::Wire;
 
-/// Messages that a client has under way.
+/// Messages that a client has in flight.
 const WINDOW: usize = 8;
 /// Messages that wait for a connection or the window; more are not even tried.
 const BACKLOG_MAX: usize = 60;

@@ -1,4 +1,5 @@
-//! Each record of the ring is garbled in turn, under the real broker: the damage costs that record and is told.
+//! Each record of the ring is garbled in turn, under the real broker: the damage costs that record and is
+//! told.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;

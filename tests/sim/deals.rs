@@ -1,7 +1,8 @@
 //! Transactions in the reference: all of one, or nothing of it.
 //!
-//! Of each deal the book keeps what may have become of it: nothing, prepared, or done. Answers, deliveries and what the store
-//! holds after a restart rule some of that out; a deal of which nothing is left, or which is half done, is a broken promise.
+//! Of each deal the book keeps what may have become of it: nothing, prepared, or done. Answers, deliveries
+//! and what the store holds after a restart rule some of that out; a deal of which nothing is left, or which
+//! is half done, is a broken promise.
 
 use crate::jobs::{Answer, Book, Sure};
 use crate::ledger::{Number, Verdict};

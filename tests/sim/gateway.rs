@@ -1,4 +1,5 @@
-//! One process of the gateway: the hub and the store, with the driver's order of calls and without its sockets and threads.
+//! One process of the gateway: the hub and the store, with the driver's order of calls and without its
+//! sockets and threads.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -205,7 +206,7 @@ impl Gateway {
         }
         let mut broker = Broker::new(limits.clone(), seed);
         if seed.is_multiple_of(3) {
-            broker.seam_everywhere();
+            broker.split_everywhere();
         }
         if setting.trusts_disk {
             broker.trust_disk();
@@ -372,7 +373,8 @@ fn open(disks: &Disks, sabotage: Sabotage, scale: Scale) -> Result<(InlineStore,
 /// Messages by their queues.
 type Scanned = BTreeMap<QueueId, Vec<Number>>;
 
-/// Reads every queue and compares it with what recovery says of it (I4). `None`: some of it is in a file that is away.
+/// Reads every queue and compares it with what recovery says of it (I4). `None`: some of it is in a file that
+/// is away.
 fn scan(store: &mut InlineStore, recovered: &Recovered) -> Result<Option<Scanned>, NotStarted> {
     let (mut all, mut is_away) = (BTreeMap::new(), false);
     for queue in &recovered.queues {

@@ -1,8 +1,9 @@
-//! The reference for named queues: jobs, which are sent once and must be in exactly one place until somebody has taken them.
+//! The reference for named queues: jobs, which are sent once and must be in exactly one place until somebody
+//! has taken them.
 //!
-//! As in the [ledger](crate::ledger), everything is judged from what the workers and the operator have seen. What nobody can know
-//! is *maybe*, and then nothing is demanded. Transactions are in [`crate::deals`], the look into the store after a restart in
-//! [`crate::stock`].
+//! As in the [ledger](crate::ledger), everything is judged from what the workers and the operator have seen.
+//! What nobody can know is *maybe*, and then nothing is demanded. Transactions are in [`crate::deals`], the
+//! look into the store after a restart in [`crate::stock`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -60,7 +61,7 @@ pub struct Job {
     seen_plain: BTreeSet<usize>,
     /// Who has seen it last; nothing is known of an MQTT client.
     seen_by: Option<ConnId>,
-    /// The connection that it is under way on.
+    /// The connection that it is in flight on.
     holder: Option<ConnId>,
     /// The process in which its delivery settled it.
     settled_in: Option<u64>,
@@ -223,7 +224,8 @@ impl Book {
         if self.born(&job) == Sure::No {
             return bad("although it was refused");
         }
-        // What a connection that has ended left unread in its socket is read late: after what was handed out later.
+        // What a connection that has ended left unread in its socket is read late: after what was handed out
+        // later.
         let lives_on = lives(handed.conn);
         let elsewhere = job.holder.is_some_and(|holder| holder != handed.conn && lives(holder));
         if handed.browsed {
@@ -325,7 +327,7 @@ impl Book {
         }
     }
 
-    /// The delivery is under way to its consumer no longer.
+    /// The delivery is in flight to its consumer no longer.
     pub fn release(&mut self, job: u64) {
         self.job_mut(job).holder = None;
     }

@@ -1,8 +1,9 @@
 //! The reference: what was promised to whom, from what the clients have seen alone.
 //!
-//! A message becomes *owed* to a session when its publisher hears that it was accepted, if the session surely existed and was
-//! surely subscribed from before the message was sent until then. It is paid when the client receives it. Everything else is
-//! allowed to be uncertain, and nothing is owed then. Numbers of messages stand in their payloads.
+//! A message becomes *owed* to a session when its publisher hears that it was accepted, if the session surely
+//! existed and was surely subscribed from before the message was sent until then. It is paid when the client
+//! receives it. Everything else is allowed to be uncertain, and nothing is owed then. Numbers of messages
+//! stand in their payloads.
 
 mod audit;
 pub mod kept;
@@ -42,7 +43,8 @@ pub struct Sent {
     order: u64,
     pub attempts: u32,
     pub fate: Fate,
-    /// Refusals before it was sent; whether an attempt may have been refused without its publisher hearing of it.
+    /// Refusals before it was sent; whether an attempt may have been refused without its publisher hearing of
+    /// it.
     refusals: u64,
     maybe_refused: bool,
     step: usize,
@@ -113,7 +115,7 @@ pub struct Ledger {
     sent: Vec<Sent>,
     sessions: Vec<Session>,
     retained: BTreeMap<String, Retained>,
-    /// Retained removals under way: not numbered in the payload.
+    /// Retained removals in flight: not numbered in the payload.
     clears: BTreeMap<Number, (String, usize)>,
     /// The gateway's time now, and the latest that it ever was.
     wall: u64,
@@ -549,7 +551,8 @@ impl Ledger {
                 || sent.maybe_refused
                 || n <= self.sessions[client].subscribed_after)
         {
-            // Of two copies the first one may have been dropped, refused or for nobody, behind others that were not.
+            // Of two copies the first one may have been dropped, refused or for nobody, behind others that
+            // were not.
         } else if first && sent.expires.is_none_or(|at| self.wall_max < at) {
             self.in_order(client, n, &sent, arrival.qos)?;
         }

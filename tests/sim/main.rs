@@ -1,7 +1,9 @@
-//! Deterministic simulation of the whole gateway: the real protocol code, hub, broker and store on a simulated disk, clock and
-//! network, with simulated clients and a reference that knows what was promised to whom.
+//! Deterministic simulation of the whole gateway: the real protocol code, hub, broker and store on a
+//! simulated disk, clock and network, with simulated clients and a reference that knows what was promised to
+//! whom.
 //!
-//! `TIDEGATE_SIM_SEEDS=from..to` or `TIDEGATE_SIM_SECONDS=n` with the test `campaign` runs more seeds than the fixed ones.
+//! `TIDEGATE_SIM_SEEDS=from..to` or `TIDEGATE_SIM_SECONDS=n` with the test `campaign` runs more seeds than
+//! the fixed ones.
 #![allow(clippy::unwrap_used)]
 
 mod action;
@@ -88,7 +90,8 @@ fn all(seeds: impl Iterator<Item = (u64, Vec<Step>)> + Send, goes_on: impl Fn() 
     tally
 }
 
-/// A number, and `devices` if the seed is about those alone, `rules` if some topics have rules, `card` if there is a second disk.
+/// A number, and `devices` if the seed is about those alone, `rules` if some topics have rules, `card` if
+/// there is a second disk.
 fn failed_once() -> impl Iterator<Item = (u64, Vec<Step>)> {
     FAILED_ONCE.lines().filter_map(|line| {
         let (number, theme) = line.split('#').next()?.trim().split_once(' ')?;
@@ -202,7 +205,8 @@ fn carded(n: u64) -> Vec<Step> {
     card::with_card(list, n)
 }
 
-/// Only on request: see the head of the file. `TIDEGATE_SIM_RULES=1`: some topics have rules. `TIDEGATE_SIM_CARD=1`: there is a second disk.
+/// Only on request: see the head of the file. `TIDEGATE_SIM_RULES=1`: some topics have rules.
+/// `TIDEGATE_SIM_CARD=1`: there is a second disk.
 #[test]
 fn campaign() {
     let range = std::env::var("TIDEGATE_SIM_SEEDS").ok().map(|text| {

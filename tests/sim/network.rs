@@ -53,8 +53,8 @@ impl World {
         self.orphans.push(id);
     }
 
-    /// One round of the gateway: sockets are read, the store gets its batch, sockets are written, the store works. `true`:
-    /// the process ended and another one has been started.
+    /// One round of the gateway: sockets are read, the store gets its batch, sockets are written, the store
+    /// works. `true`: the process ended and another one has been started.
     pub(super) fn round(&mut self, pace: Pace) -> Result<bool, String> {
         self.pass(1);
         let first = self.random.below(PEERS as u64) as usize;
@@ -108,7 +108,8 @@ impl World {
         let media = self.media.clone();
         self.end_process()?;
         self.media = media;
-        // After a failed sync the cache may hold what the disk does not: that is lost, as it is with the power.
+        // After a failed sync the cache may hold what the disk does not: that is lost, as it is with the
+        // power.
         self.lose_power();
         self.start(again)?;
         Ok(Some(true))

@@ -13,7 +13,8 @@ pub fn rules() -> Vec<TopicRule> {
         .collect()
 }
 
-/// Milliseconds within which the last messages on a topic may have been acknowledged for nothing; `None`: no acknowledged one is ever lost.
+/// Milliseconds within which the last messages on a topic may have been acknowledged for nothing; `None`: no
+/// acknowledged one is ever lost.
 pub fn lost_within(topic: &str) -> Option<u64> {
     ALL.into_iter().find_map(|(filter, durability)| match durability {
         Durability::Relaxed(millis) if filter == topic => Some(millis.into()),

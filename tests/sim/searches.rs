@@ -1,7 +1,9 @@
-//! Searches of a named queue on the real store, whose process is killed and whose power fails at any moment, in checkpoints too: browsers
-//! with selectors find all that they want, while others publish, and while a consumer that chooses leaves holes that are packed anew.
+//! Searches of a named queue on the real store, whose process is killed and whose power fails at any moment,
+//! in checkpoints too: browsers with selectors find all that they want, while others publish, and while a
+//! consumer that chooses leaves holes that are packed anew.
 //!
-//! `TIDEGATE_SEARCH_ENDS` is the number of processes that end so for each seed, `TIDEGATE_SEED` the first seed.
+//! `TIDEGATE_SEARCH_ENDS` is the number of processes that end so for each seed, `TIDEGATE_SEED` the first
+//! seed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -104,7 +106,7 @@ enum Job {
     Gone,
 }
 
-/// A search that is under way.
+/// A search that is in progress.
 #[derive(Debug)]
 struct Search {
     wanted: Wanted,

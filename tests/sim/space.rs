@@ -1,8 +1,9 @@
-//! Small disks, on the real store: all overflow policies, priorities, `disk_part`, expiry, stalled clients and a second file together. Somebody
-//! else fills a disk now and then, and the process is killed.
+//! Small disks, on the real store: all overflow policies, priorities, `disk_part`, expiry, stalled clients
+//! and a second file together. Somebody else fills a disk now and then, and the process is killed.
 //!
-//! Each file stays within its bound. A message is dropped only where the rule names it, and is counted. No queue stands still, and publishers
-//! are taken again once the backlogs have left, also on a disk that stays full.
+//! Each file stays within its bound. A message is dropped only where the rule names it, and is counted. No
+//! queue stands still, and publishers are taken again once the backlogs have left, also on a disk that stays
+//! full.
 //!
 //! `TIDEGATE_SIM_SPACE_SEEDS=n` runs so many seeds.
 
@@ -19,7 +20,7 @@ use tidegate_model::limits::{BacklogFile, Durability, Limits, Overflow, QueueLim
 use tidegate_model::message::{Message, MessageHead, Qos};
 use tidegate_model::storage::StoreEvent;
 use tidegate_model::time::{Mono, Now, Wall};
-use tidegate_store::simulation::{Fill, InlineStore, Place, Sabotage, SimMedia};
+use tidegate_store::simulation::{BacklogLocation, Fill, InlineStore, Sabotage, SimMedia};
 use tidegate_store::{BacklogOptions, Media, StoreError, StoreOptions};
 
 use crate::random::Random;
@@ -68,7 +69,7 @@ struct Consumer {
 #[derive(Debug, Default)]
 struct Card(Mutex<Option<Arc<SimMedia>>>);
 
-impl Place for Card {
+impl BacklogLocation for Card {
     fn path(&self) -> PathBuf {
         "/card/backlog.db".into()
     }
@@ -351,7 +352,8 @@ impl Site {
         *self.seen.entry(what).or_default() += count;
     }
 
-    /// What is on its way to the store counts for the broker too, so the marks here are somewhat lower than the rule's.
+    /// What is on its way to the store counts for the broker too, so the marks here are somewhat lower than
+    /// the rule's.
     fn was_full(&self, file: usize, percent: u8) -> bool {
         self.fullest[0][file].max(self.fullest[1][file]) >= percent
     }

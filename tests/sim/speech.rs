@@ -1,4 +1,5 @@
-//! What a client says and hears, as MQTT bytes on a simulated socket or, for the link, as commands and events.
+//! What a client says and hears, as MQTT bytes on a simulated socket or, for the link, as commands and
+//! events.
 
 use std::num::NonZeroU16;
 

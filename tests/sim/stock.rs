@@ -132,7 +132,8 @@ impl Book {
         Ok(())
     }
 
-    /// At the end every job was taken by somebody, but for as many as operators have removed and those whose time was over.
+    /// At the end every job was taken by somebody, but for as many as operators have removed and those whose
+    /// time was over.
     pub fn check_all_taken(&self) -> Verdict {
         let mut missing = self.vanished;
         for (n, job) in self.jobs.iter().enumerate() {

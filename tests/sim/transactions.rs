@@ -1,5 +1,6 @@
-//! A prepared transaction meets a crash at each of twelve points: three steps (preparing, committing, rolling back), each with four
-//! points on its way to the disk. A program speaks STOMP to one gateway after another on the same simulated disks.
+//! A prepared transaction meets a crash at each of twelve points: three steps (preparing, committing, rolling
+//! back), each with four points on its way to the disk. A program speaks STOMP to one gateway after another
+//! on the same simulated disks.
 //!
 //! `TIDEGATE_SIM_CRASHES` sets the crashes for each point, `TIDEGATE_SEED` the first seed.
 
@@ -33,7 +34,8 @@ const SETTING: Setting = Setting {
     has_card: false,
     trusts_disk: false,
 };
-/// Operations of the medium within which the power fails while a batch is written: a write and a sync, mostly.
+/// Operations of the medium within which the power fails while a batch is written: a write and a sync,
+/// mostly.
 const WRITING_OPERATIONS: u64 = 4;
 /// Writes of a checkpoint before which the power fails.
 const FOLDING_WRITES: u64 = 24;
@@ -44,7 +46,7 @@ const XID: &str = "xid-1";
 const OUTPUTS: [&str; 3] = ["one", "two", "three"];
 const DEAD: &str = "dead-letters";
 
-/// What is under way.
+/// What is in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Step {
     Prepare,
@@ -112,7 +114,8 @@ struct Plan {
     sent: BTreeMap<&'static str, Vec<String>>,
 }
 
-/// One gateway after another on the same disks, and what their connections have heard. Every other one has some of its queues on a second disk.
+/// One gateway after another on the same disks, and what their connections have heard. Every other one has
+/// some of its queues on a second disk.
 struct Site {
     media: Arc<SimMedia>,
     card: Card,

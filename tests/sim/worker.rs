@@ -333,7 +333,8 @@ impl Worker {
         }
     }
 
-    /// The deliveries that an answer to the one at `at` answers: all before it too, if its subscription wants it so.
+    /// The deliveries that an answer to the one at `at` answers: all before it too, if its subscription wants
+    /// it so.
     fn covers(&self, at: usize) -> Vec<usize> {
         let sub = self.taken[at].sub;
         let cumulative = self.subs.get(&sub).is_some_and(|sub| sub.mode == AckMode::Client && !sub.ended);

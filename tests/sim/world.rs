@@ -1,4 +1,5 @@
-//! The world: the cast, the wires between it and the gateway, the disk, the clocks, and the order in which things happen.
+//! The world: the cast, the wires between it and the gateway, the disk, the clocks, and the order in which
+//! things happen.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};

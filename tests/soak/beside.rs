@@ -1,7 +1,8 @@
-//! What a publisher of `sync` messages notices of a flow of `relaxed` ones beside it, which goes as fast as it can.
+//! What a publisher of `sync` messages notices of a flow of `relaxed` ones beside it, which goes as fast as
+//! it can.
 //!
-//! Stretches with and without the flow take turns. `TIDEGATE_SOAK_BESIDE_MESSAGES` makes them long; then 99 of 100 acknowledgements take at most
-//! twice as long beside the flow.
+//! Stretches with and without the flow take turns. `TIDEGATE_SOAK_BESIDE_MESSAGES` makes them long; then 99
+//! of 100 acknowledgements take at most twice as long beside the flow.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,7 +16,7 @@ const CONFIG: &str = "[[topic_rule]]\nfilter = \"flow/#\"\ndurability = \"relaxe
 const MESSAGES: usize = 50;
 const STRETCHES: usize = 2;
 const STRETCHES_LONG: usize = 10;
-/// Messages of the flow under way.
+/// Messages of the flow in flight.
 const WINDOW: usize = 100;
 /// Between two messages of the other publisher.
 const PAUSE: Duration = Duration::from_millis(5);

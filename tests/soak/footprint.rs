@@ -1,4 +1,5 @@
-//! What a gateway with a listener of every kind takes: time from its start to its first answer, and memory while nobody is there.
+//! What a gateway with a listener of every kind takes: time from its start to its first answer, and memory
+//! while nobody is there.
 
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
@@ -38,8 +39,8 @@ fn readiness(socket: &Path) -> Receiver<Instant> {
     moments
 }
 
-/// MQTT and STOMP, each over TCP, in TLS and over a Unix socket, and both over WebSocket, in TLS too. The first two are the harness's
-/// own.
+/// MQTT and STOMP, each over TCP, in TLS and over a Unix socket, and both over WebSocket, in TLS too. The
+/// first two are the harness's own.
 fn every_listener(folder: &Path) -> GatewayOptions {
     let (cert, key) = Authority::new("tidegate test authority").sign("server", folder);
     let tls = format!("cert_file = \"{}\"\nkey_file = \"{}\"\n", cert.display(), key.display());

@@ -1,7 +1,8 @@
 //! What a message costs the disk and the processor, by the kind of safety that a rule gives its topic.
 //!
-//! One publisher sends at a steady pace and does not wait for acknowledgements; a durable session consumes, or is away. Without
-//! `TIDEGATE_SOAK_KIND_SECONDS` there are few messages, at ten a second alone. With it, at a thousand a second too, and the bounds are strict.
+//! One publisher sends at a steady pace and does not wait for acknowledgements; a durable session consumes,
+//! or is away. Without `TIDEGATE_SOAK_KIND_SECONDS` there are few messages, at ten a second alone. With it,
+//! at a thousand a second too, and the bounds are strict.
 
 use std::time::{Duration, Instant};
 
@@ -19,7 +20,8 @@ const KINDS: [(&str, &str); 4] = [
 const PAYLOAD_BYTES: usize = 128;
 /// Seconds of a small run: some writes of what is relaxed.
 const SECONDS: u64 = 5;
-/// Bounds for `relaxed` with nobody there, ten times a second: 600 bytes and 0.15 syncs. A busy machine sends later, so that fewer share a write.
+/// Bounds for `relaxed` with nobody there, ten times a second: 600 bytes and 0.15 syncs. A busy machine sends
+/// later, so that fewer share a write.
 const RELAXED_BYTES_MAX: f64 = 600.0;
 const RELAXED_SYNCS_MAX: f64 = 0.15;
 const SLACK: f64 = 2.5;

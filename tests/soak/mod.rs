@@ -1,7 +1,8 @@
 //! Large amounts: memory, restart, order, space and wear, measured on the program itself.
 //!
-//! Without variables these are small runs that check what does not depend on the machine's speed. The campaigns in
-//! `tests/campaigns` make them large; then the bounds on time hold too, and the figures are worth reading.
+//! Without variables these are small runs that check what does not depend on the machine's speed. The
+//! campaigns in `tests/campaigns` make them large; then the bounds on time hold too, and the figures are
+//! worth reading.
 
 mod beside;
 mod bodies;

@@ -1,8 +1,8 @@
-//! The file's size: a slow queue beside a fast one, and the end of a session with a long backlog. The same bounds hold for
-//! the store's own file and for a file for backlogs.
+//! The file's size: a slow queue beside a fast one, and the end of a session with a long backlog. The same
+//! bounds hold for the store's own file and for a file for backlogs.
 //!
-//! What counts is the space that the file takes on the disk. Its length runs ahead of that: redb extends a file in steps that
-//! double, and what was never written takes no space.
+//! What counts is the space that the file takes on the disk. Its length runs ahead of that: redb extends a
+//! file in steps that double, and what was never written takes no space.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -15,7 +15,8 @@ use crate::soak::{mib, parameter};
 const ROUND: u64 = 1000;
 /// Messages of the slow queue per round.
 const SLOW_PER_ROUND: u64 = 10;
-/// In this many rounds out of each [`CYCLE`] the fast consumer is away, so that its messages get between the slow ones.
+/// In this many rounds out of each [`CYCLE`] the fast consumer is away, so that its messages get between the
+/// slow ones.
 const AWAY: u64 = 5;
 const CYCLE: u64 = 100;
 /// What the file may be larger than what lives, and by which factor all of it.

@@ -1,4 +1,5 @@
-//! A queue that goes between memory and disk again and again while messages come and a slow consumer takes them.
+//! A queue that goes between memory and disk again and again while messages come and a slow consumer takes
+//! them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};

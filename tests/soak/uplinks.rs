@@ -1,4 +1,5 @@
-//! Central brokers that hang up at a message, or take only so many a second: what arrives, how late, and what becomes of the rest.
+//! Central brokers that hang up at a message, or take only so many a second: what arrives, how late, and what
+//! becomes of the rest.
 //!
 //! Small runs have one bad message for each way to refuse. `TIDEGATE_SOAK_REFUSED` sets how many lie among
 //! `TIDEGATE_SOAK_MESSAGES`.

@@ -1,4 +1,5 @@
-//! What the page for operators costs: processor time, memory and writes of a gateway with devices, while nobody looks and while somebody does.
+//! What the web UI costs: processor time, memory and writes of a gateway with devices, while nobody looks and
+//! while somebody does.
 
 use std::collections::HashMap;
 use std::io::{Read, Write};

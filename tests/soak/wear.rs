@@ -1,7 +1,7 @@
 //! What a commit costs the disk, beside a preallocated file that is appended to and SQLite.
 //!
-//! Bytes are those that the system wrote for the process (`/proc/<pid>/io`); when the temporary folder is on a device of its
-//! own, the device's own count says the same with the file system's share.
+//! Bytes are those that the system wrote for the process (`/proc/<pid>/io`); when the temporary folder is on
+//! a device of its own, the device's own count says the same with the file system's share.
 
 use std::fs::File;
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -22,7 +22,8 @@ const GROUPS: [u64; 3] = [1, 10, 100];
 const BLOCK_BYTES: u64 = 4096;
 const STEADY_RATIO_MAX: f64 = 1.1;
 const OUTAGE_RATIO_MAX: f64 = 1.6;
-/// Beyond one block per commit an outage writes noise twice, to the ring and to its place; see `src/store/DURABILITY.md`.
+/// Beyond one block per commit an outage writes noise twice, to the ring and to its place; see
+/// `src/store/DURABILITY.md`.
 const OUTAGE_NOISE_RATIO_MAX: f64 = 1.95;
 
 /// What a number of commits has cost, per commit.
@@ -156,7 +157,8 @@ run(commits)
 print(written() - before)
 ";
 
-/// The same groups as transactions of SQLite, with a write-ahead log that is synced by each; `None` without Python.
+/// The same groups as transactions of SQLite, with a write-ahead log that is synced by each; `None` without
+/// Python.
 fn sqlite_cost(folder: &Path, group: u64, commits: u64) -> Option<Cost> {
     let device = written_to_device(folder);
     let mut command = Command::new("python3");

@@ -79,7 +79,8 @@ impl Wire {
         }
     }
 
-    /// Publishes the messages `numbers`, each with `size` bytes of payload, with at most `window` of them unacknowledged.
+    /// Publishes the messages `numbers`, each with `size` bytes of payload, with at most `window` of them
+    /// unacknowledged.
     pub fn publish(
         &mut self,
         topic: &str,
@@ -147,8 +148,8 @@ impl Wire {
         self.stream.read_exact(&mut answers)
     }
 
-    /// Reads once and hands all complete messages to `each`, then acknowledges them. `Ok(0)` when nothing came within the
-    /// socket's patience, see [`Self::set_patience`].
+    /// Reads once and hands all complete messages to `each`, then acknowledges them. `Ok(0)` when nothing
+    /// came within the socket's patience, see [`Self::set_patience`].
     pub fn take(&mut self, mut each: impl FnMut(Arrived)) -> io::Result<usize> {
         let taken = self.receive(&mut each)?;
         self.acknowledge()?;
@@ -225,8 +226,9 @@ impl Wire {
         Ok(())
     }
 
-    /// Says goodbye and waits until the broker has closed the connection. What still comes is not read by anybody; without
-    /// reading it the system would reset the connection, and the broker might not get the last acknowledgements.
+    /// Says goodbye and waits until the broker has closed the connection. What still comes is not read by
+    /// anybody; without reading it the system would reset the connection, and the broker might not get the
+    /// last acknowledgements.
     pub fn close(mut self) -> io::Result<()> {
         self.set_patience(SOCKET_WAIT)?;
         self.stream.write_all(&[0xe0, 0])?;
@@ -280,8 +282,8 @@ fn put_publish(out: &mut Vec<u8>, topic: &str, number: u64, size: usize) {
     put_noise(out, number, size - 8);
 }
 
-/// Appends bytes that cannot be made shorter, so that what is measured does not depend on what compression makes of them.
-/// Fills `place` with a sensor's reading.
+/// Appends bytes that cannot be made shorter, so that what is measured does not depend on what compression
+/// makes of them. Fills `place` with a sensor's reading.
 fn put_reading(place: &mut [u8], number: u64) {
     let mut value = Vec::new();
     put_noise(&mut value, number, 2);
@@ -308,7 +310,8 @@ pub fn put_noise(out: &mut Vec<u8>, seed: u64, count: usize) {
     out.truncate(end);
 }
 
-/// Where the body of the packet at the front begins, and where the packet ends; `None` while it is not complete.
+/// Where the body of the packet at the front begins, and where the packet ends; `None` while it is not
+/// complete.
 fn packet_at(bytes: &[u8]) -> Option<(usize, usize)> {
     let (mut length, mut shift) = (0usize, 0);
     for (at, byte) in bytes.iter().enumerate().skip(1).take(4) {

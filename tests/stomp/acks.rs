@@ -7,7 +7,7 @@ use crate::stomp::{amount, gateway, stomp};
 
 const SHORT: Duration = Duration::from_millis(300);
 
-/// A client with messages from 1 to `count` under way.
+/// A client with messages from 1 to `count` in flight.
 #[track_caller]
 fn holding(
     address: std::net::SocketAddr,

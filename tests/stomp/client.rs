@@ -1,4 +1,5 @@
-//! A raw STOMP client with a strict parser of its own: it sends the bytes that a test writes, and judges what comes back.
+//! A raw STOMP client with a strict parser of its own: it sends the bytes that a test writes, and judges what
+//! comes back.
 
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Read, Write};

@@ -21,7 +21,8 @@ fn commits_and_syncs(gateway: &Gateway) -> (u64, u64) {
     (store["commits"].as_u64().unwrap(), store["syncs"]["ring"].as_u64().unwrap())
 }
 
-/// Takes what has been delivered, each message in a transaction that sends another one in its place; waits for the last commit.
+/// Takes what has been delivered, each message in a transaction that sends another one in its place; waits
+/// for the last commit.
 fn go_round(client: &mut Stomp) {
     let acks: Vec<String> =
         client.messages(ROUND).iter().map(|frame| frame.header("ack").to_owned()).collect();

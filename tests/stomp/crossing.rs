@@ -4,7 +4,7 @@ use crate::harness::{Client, Filter, Login, Message, Random, Version};
 use crate::stomp::client::{Frame, Stomp};
 use crate::stomp::{amount, gateway, stomp};
 
-/// Messages under way at a time.
+/// Messages in flight at a time.
 const ROUND: usize = 100;
 /// What headers may be made of, special characters of either protocol first.
 const CHARACTERS: [char; 16] =

@@ -155,7 +155,8 @@ fn a087_an_escape_may_arrive_in_two_pieces() {
 destination:/queue/a087
 x:a\",
     );
-    // The first piece is read before the second is there: a frame of another client has been answered meanwhile.
+    // The first piece is read before the second is there: a frame of another client has been answered
+    // meanwhile.
     client.another().put("other", "x");
     client.send("cb\n\ny\0");
     assert_eq!(client.message().header("x"), r"a\cb");

@@ -4,11 +4,12 @@ use crate::harness::GatewayOptions;
 use crate::stomp::client::Stomp;
 use crate::stomp::{amount, stomp};
 
-/// Memory of an idle connection in bytes: with nothing, and with a subscription to a queue and one to a topic. What waits for a
-/// socket is larger where nothing is optimized.
+/// Memory of an idle connection in bytes: with nothing, and with a subscription to a queue and one to a
+/// topic. What waits for a socket is larger where nothing is optimized.
 const IDLE_BYTES_MAX: u64 = if cfg!(debug_assertions) { 3 << 10 } else { 2 << 10 };
 const SUBSCRIBED_BYTES_MAX: u64 = 5 << 10;
-/// Connections when nobody asks for a number. The tables that all share double as they grow, so it takes many to be exact.
+/// Connections when nobody asks for a number. The tables that all share double as they grow, so it takes many
+/// to be exact.
 const CONNECTIONS: usize = if cfg!(debug_assertions) { 1_000 } else { 5_000 };
 
 /// Bytes for each of so many connections.

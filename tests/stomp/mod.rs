@@ -1,6 +1,7 @@
 //! STOMP 1.0, 1.1 and 1.2 as bytes in and bytes out, over real sockets and a real process.
 //!
-//! The tests whose names begin with `a` and a number are the rows of `checklist.txt`; a tidy test holds the two together.
+//! The tests whose names begin with `a` and a number are the rows of `checklist.txt`; a tidy test holds the
+//! two together.
 
 mod acks;
 mod beats;

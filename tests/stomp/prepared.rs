@@ -1,5 +1,6 @@
-//! Prepared transactions and kills of the process at twelve steps of the conversation: preparing, committing and rolling back, each
-//! when half of the frame is sent, when all of it is, a moment later, and when its receipt is there.
+//! Prepared transactions and kills of the process at twelve steps of the conversation: preparing, committing
+//! and rolling back, each when half of the frame is sent, when all of it is, a moment later, and when its
+//! receipt is there.
 
 use std::time::Duration;
 
@@ -49,7 +50,8 @@ fn assert_holds(gateway: &Gateway, expected: [&[&str]; 3]) {
     assert_eq!(texts, expected.map(<[_]>::to_vec));
 }
 
-/// A program that has taken the first and the third of three messages in a transaction, and sent two, with so many spaces behind.
+/// A program that has taken the first and the third of three messages in a transaction, and sent two, with so
+/// many spaces behind.
 fn open(gateway: &Gateway, xid: &str, spaces: usize) -> Stomp {
     let mut client = Stomp::open(stomp(gateway));
     ["1", "2", "3"].iter().for_each(|body| client.put(QUEUES[0], body));

@@ -1,10 +1,11 @@
-//! Messages between all versions of both protocols: from STOMP to MQTT and on to STOMP, with what all three can carry.
+//! Messages between all versions of both protocols: from STOMP to MQTT and on to STOMP, with what all three
+//! can carry.
 
 use crate::harness::{Client, Filter, Gateway, Login, Message, Random, Version};
 use crate::stomp::client::{C0, C1, C2, Frame, Stomp};
 use crate::stomp::{amount, gateway, stomp};
 
-/// Messages under way at a time.
+/// Messages in flight at a time.
 const ROUND: usize = 40;
 const MQTT: [Version; 3] = [Version::V31, Version::V311, Version::V5];
 const STOMP: [&str; 3] = [C0, C1, C2];

@@ -104,7 +104,8 @@ fn quoted(rest: &str, quote: char) -> usize {
     rest.len()
 }
 
-/// Every path that the tokens name, with `use` trees unfolded: `use std::{fs, net::*}` names `std::fs` and `std::net::*`.
+/// Every path that the tokens name, with `use` trees unfolded: `use std::{fs, net::*}` names `std::fs` and
+/// `std::net::*`.
 pub fn paths<'a>(tokens: &[Token<'a>]) -> Vec<(usize, Vec<&'a str>)> {
     let mut found = vec![];
     let mut path: Vec<&str> = vec![];

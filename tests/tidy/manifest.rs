@@ -4,7 +4,8 @@ use crate::tidy::code::tokens;
 use crate::tidy::tree::{File, repository};
 use crate::tidy::{caught, finding, hold};
 
-/// Where the keys of the configuration are declared: the public fields of the structs whose name starts with `Raw`.
+/// Where the keys of the configuration are declared: the public fields of the structs whose name starts with
+/// `Raw`.
 const SETTINGS: &str = "src/settings/raw/";
 /// Where every key stands with its default and its meaning.
 const CONFIGURATION: &str = "config/tidegate.toml";
@@ -26,7 +27,8 @@ fn dependencies_have_reasons(file: &File) -> Vec<String> {
                 findings.push(finding(file, number, "a dependency without a comment that gives the reason"));
             }
         } else if in_dependencies && depth == 0 && line.contains('=') && !line.starts_with('#') {
-            // A crate of this workspace is part of the house, and what members share has its reason in the list of the workspace.
+            // A crate of this workspace is part of the house, and what members share has its reason in the
+            // list of the workspace.
             let own = line.contains("path =") || line.contains("path=") || line.contains(".workspace = true");
             if !own && !previous.starts_with('#') {
                 findings.push(finding(file, number, "a dependency without a comment that gives the reason"));
@@ -41,7 +43,8 @@ fn dependencies_have_reasons(file: &File) -> Vec<String> {
     findings
 }
 
-/// `cargo install --git` looks at every manifest of a repository, and asks for a name when it finds programs in several.
+/// `cargo install --git` looks at every manifest of a repository, and asks for a name when it finds programs
+/// in several.
 fn the_broker_is_the_only_program(file: &File) -> Vec<String> {
     let says =
         "another program than the broker; make it an example, or `cargo install --git` asks for a name";

@@ -1,7 +1,9 @@
-//! Rules about the repository itself, as tests: who may name what, how long a file may be, what must not be written.
+//! Rules about the repository itself, as tests: who may name what, how long a file may be, what must not be
+//! written.
 //!
-//! `tree` finds the files, `code` reads Rust just far enough to tell names from comments and texts, and the other modules
-//! hold the rules: each is a function from a file to findings, and each has a test that feeds it a bad example.
+//! `tree` finds the files, `code` reads Rust just far enough to tell names from comments and texts, and the
+//! other modules hold the rules: each is a function from a file to findings, and each has a test that feeds
+//! it a bad example.
 
 mod code;
 mod counters;

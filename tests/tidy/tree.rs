@@ -5,7 +5,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-/// Names that are not part of the repository wherever they occur: build output, version control, inputs found by fuzzers.
+/// Names that are not part of the repository wherever they occur: build output, version control, inputs found
+/// by fuzzers.
 const SKIPPED: [&str; 6] = ["target", ".git", "corpus", "artifacts", "node_modules", "__pycache__"];
 /// Larger files are data.
 const TEXT_BYTES_MAX: u64 = 4 << 20;

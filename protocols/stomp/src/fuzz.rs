@@ -36,8 +36,8 @@ const LIMITS: ConnectionLimits = ConnectionLimits {
     deliveries_max: 6,
 };
 
-/// Decodes `input` in every version. A frame that decodes has the meaning of what it is encoded to, no part of it
-/// is a frame, and it does not matter in what pieces it arrives.
+/// Decodes `input` in every version. A frame that decodes has the meaning of what it is encoded to, no part
+/// of it is a frame, and it does not matter in what pieces it arrives.
 pub fn fuzz_decode(input: &[u8]) {
     for version in Version::ALL {
         for limits in [DecodeLimits::UNBOUNDED, DECODE] {
@@ -249,7 +249,8 @@ impl Server {
     }
 }
 
-/// Everything that was written is a sequence of whole frames that a server may send, and nothing follows ERROR.
+/// Everything that was written is a sequence of whole frames that a server may send, and nothing follows
+/// ERROR.
 fn check_output(version: Version, mut out: &[u8]) {
     let mut last = None;
     while !out.is_empty() {

@@ -2,8 +2,8 @@
 
 use crate::types::HeartBeat;
 
-/// Bounds that the decoder holds a peer to, while it reads. A decoded frame borrows from the input, so a frame
-/// costs no memory beside the buffer it lies in.
+/// Bounds that the decoder holds a peer to, while it reads. A decoded frame borrows from the input, so a
+/// frame costs no memory beside the buffer it lies in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DecodeLimits {
     /// Longest command line in bytes, without its end of line.
@@ -111,7 +111,8 @@ impl ConnectionLimits {
         let line = self.decode.header_line_bytes_max as usize;
         // Lists grow by doubling, and the old list lies beside the new one meanwhile.
         let receipts = self.receipts_max as usize * 24 * 3 + self.receipt_bytes_max as usize + line;
-        // A node of a tree is at least half full, and has its keys and values beside 12 pointers for 11 entries.
+        // A node of a tree is at least half full, and has its keys and values beside 12 pointers for 11
+        // entries.
         let subscriptions = self.subscriptions_max as usize * 64 * 3;
         let deliveries = self.deliveries_max as usize * (32 * 2 + 24);
         // The list of the last acknowledgement, and the lists of what transactions have acknowledged.

@@ -1,5 +1,5 @@
-//! Frames, lengths and ends of lines as bytes. Numbers in comments are rows of the list of what a STOMP server
-//! must do.
+//! Frames, lengths and ends of lines as bytes. Numbers in comments are rows of the list of what a STOMP
+//! server must do.
 
 use crate::support::{C1, C2, Peer, after, refused};
 use tidegate_stomp::Version::{V10, V11, V12};

@@ -9,8 +9,8 @@ use tidegate_stomp::{Command, DecodeLimits, Event, Received, Version, decode};
 
 const SINCE_11: [Version; 2] = [V11, V12];
 
-/// The bytes of MESSAGE at a receiver of version `to`, for SEND with these header lines by a sender of version
-/// `from`.
+/// The bytes of MESSAGE at a receiver of version `to`, for SEND with these header lines by a sender of
+/// version `from`.
 fn forwarded(from: Version, lines: &str, to: Version) -> String {
     let sender = after(from, format!("SEND\ndestination:/queue/a\n{lines}\n\nx\0").as_bytes());
     assert_eq!(sender.violation, None);

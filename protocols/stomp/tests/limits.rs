@@ -1,4 +1,5 @@
-//! Limits hold while a frame arrives. Numbers in comments are rows of the list of what a STOMP server must do.
+//! Limits hold while a frame arrives. Numbers in comments are rows of the list of what a STOMP server must
+//! do.
 
 use crate::support::{C2, Peer, after, refused};
 use tidegate_stomp::Version::{V11, V12};

@@ -1,5 +1,5 @@
-//! CONNECT, negotiation and what comes before and right behind it. Numbers in comments are rows of the list of
-//! what a STOMP server must do.
+//! CONNECT, negotiation and what comes before and right behind it. Numbers in comments are rows of the list
+//! of what a STOMP server must do.
 
 use crate::support::{C0, C1, C2, Peer, written};
 use tidegate_stomp::connection::{Acceptance, Failure, SendError};

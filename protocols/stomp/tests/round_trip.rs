@@ -20,8 +20,8 @@ fn headers() -> impl Strategy<Value = Vec<(String, String)>> {
     vec((text(1), text(0)), 0..8)
 }
 
-/// What a receiver of STOMP 1.0 sees of a text: ends of lines and, in names, colons are written as later versions
-/// escape them, and space around is trimmed.
+/// What a receiver of STOMP 1.0 sees of a text: ends of lines and, in names, colons are written as later
+/// versions escape them, and space around is trimmed.
 fn seen_in_v10(text: &str, name: bool) -> String {
     let seen = text.replace('\n', "\\n").replace('\r', "\\r");
     let seen = if name { seen.replace(':', "\\c") } else { seen };

@@ -1,6 +1,7 @@
 //! Reads an answer that goes on, line by line, from the Unix socket.
 //!
-//! Bounds: [`LINE_BYTES_MAX`], and `SILENCE_MAX` between two lines: the server gives signs of life more often.
+//! Bounds: [`LINE_BYTES_MAX`], and `SILENCE_MAX` between two lines: the server gives signs of life more
+//! often.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;
@@ -16,13 +17,13 @@ const SILENCE_MAX: Duration = Duration::from_secs(30);
 
 /// An answer that goes on.
 #[derive(Debug)]
-pub struct Answer(BufReader<UnixStream>);
+pub struct StreamedResponse(BufReader<UnixStream>);
 
 /// Asks for `path`.
 ///
 /// # Errors
 /// See [`ClientError`].
-pub fn follow(socket: &Path, path: &str) -> Result<Answer, ClientError> {
+pub fn follow(socket: &Path, path: &str) -> Result<StreamedResponse, ClientError> {
     let mut stream = UnixStream::connect(socket).map_err(|error| match error.kind() {
         io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => {
             ClientError::NotRunning(socket.display().to_string())
@@ -33,7 +34,7 @@ pub fn follow(socket: &Path, path: &str) -> Result<Answer, ClientError> {
     stream.set_write_timeout(Some(SILENCE_MAX))?;
     // In this version the body is what comes until the end, without a frame around each piece.
     write!(stream, "GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n")?;
-    let mut answer = Answer(BufReader::new(stream));
+    let mut answer = StreamedResponse(BufReader::new(stream));
     let code = answer.head()?;
     if code == 200 {
         return Ok(answer);
@@ -43,7 +44,7 @@ pub fn follow(socket: &Path, path: &str) -> Result<Answer, ClientError> {
     Err(ClientError::Refused { code, body })
 }
 
-impl Answer {
+impl StreamedResponse {
     fn head(&mut self) -> Result<u16, ClientError> {
         let first = self.line()?.ok_or(ClientError::BadAnswer("it is empty"))?;
         let code = first.split(' ').nth(1).and_then(|code| code.parse().ok());

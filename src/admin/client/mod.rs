@@ -1,4 +1,5 @@
-//! The smallest HTTP client that reads the admin interface: one request, one answer, then the connection is closed.
+//! The smallest HTTP client that reads the admin interface: one request, one answer, then the connection is
+//! closed.
 //!
 //! Bounds: [`ANSWER_BYTES_MAX`] and [`ANSWER_MILLIS_MAX`] for a whole answer.
 

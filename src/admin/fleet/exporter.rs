@@ -11,12 +11,12 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use tokio::net::TcpListener;
 
-use super::metrics::{Seen, render};
+use super::metrics::{FleetSnapshot, render};
 use crate::http::guard::Capped;
 use crate::report::metrics::CONTENT_TYPE;
 
 /// Shared between who listens to the gateways and who answers Prometheus.
-pub type Shared = Arc<Mutex<Seen>>;
+pub type Shared = Arc<Mutex<FleetSnapshot>>;
 
 /// Listens on `address`.
 ///

@@ -1,5 +1,5 @@
-//! Hears what gateways say at a broker: an ordinary link that only brings messages in, with this process in the place of the local
-//! broker. So it logs in, falls back, and comes back as the links of gateways do.
+//! Hears what gateways say at a broker: an ordinary link that only brings messages in, with this process in
+//! the place of the local broker. So it logs in, falls back, and comes back as the links of gateways do.
 //!
 //! Bound: `HEARD_MAX` values that wait to be taken; then the broker is not read.
 
@@ -21,7 +21,7 @@ const HEARD_MAX: usize = 256;
 
 /// A connection to the broker, over all interruptions.
 #[derive(Debug)]
-pub struct Ear {
+pub struct Subscriber {
     /// How the connection is.
     pub status: Arc<LinkStatus>,
     heard: mpsc::Receiver<Message>,
@@ -35,9 +35,10 @@ pub fn now() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
 }
 
-/// Listens to the gateways below `topic`, for which `config` has the broker and the login. Needs a runtime of tokio.
+/// Listens to the gateways below `topic`, for which `config` has the broker and the login. Needs a runtime of
+/// tokio.
 #[must_use]
-pub fn listen(config: LinkConfig, topic: &str) -> Ear {
+pub fn listen(config: LinkConfig, topic: &str) -> Subscriber {
     let rule = |about: &str| Rule {
         filter: format!("+/{about}"),
         remote_prefix: format!("{topic}/"),
@@ -56,10 +57,10 @@ pub fn listen(config: LinkConfig, topic: &str) -> Ear {
     let (stop, stopped) = watch::channel(false);
     tokio::spawn(take_in(attaching, tell));
     let link = tokio::spawn(run_link(config, ports, Arc::clone(&status), clock, stopped));
-    Ear { status, heard, stop, link }
+    Subscriber { status, heard, stop, link }
 }
 
-impl Ear {
+impl Subscriber {
     /// The next value: the topic begins with the gateway's name. May be dropped at any point.
     pub async fn hear(&mut self) -> Option<Message> {
         self.heard.recv().await

@@ -1,6 +1,7 @@
 //! The metrics of all gateways: one Prometheus target, with `gateway` as a label.
 //!
-//! Names start with `tidegate_gateway_`, so that they cannot be taken for those of a gateway's own `/metrics`.
+//! Names start with `tidegate_gateway_`, so that they cannot be taken for those of a gateway's own
+//! `/metrics`.
 
 use std::fmt;
 
@@ -11,12 +12,12 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::{Registry, Unit};
 
 use super::report::Report;
-use super::table::{Gateway, Standing, Table};
+use super::table::{Gateway, GatewayState, Table};
 use crate::report::metrics::PREFIX;
 
 /// What all gateways and their broker say now.
 #[derive(Clone, Debug, Default)]
-pub struct Seen {
+pub struct FleetSnapshot {
     /// The gateways.
     pub table: Table,
     /// The broker in the datacenter is connected. While it is not, nothing else here is new.
@@ -34,8 +35,8 @@ const MEGABYTE: f64 = 1e6;
 #[rustfmt::skip]
 const FAMILIES: &[Family] = &[
     ("gateway_up", None, "1 when the gateway's link is up, 0 when it is gone", |g| match g.standing() {
-        Standing::Unknown => None,
-        standing => Some(flag(standing != Standing::Away)),
+        GatewayState::Unknown => None,
+        standing => Some(flag(standing != GatewayState::Away)),
     }),
     ("gateway_degraded", None, "1 when the gateway said last that something needs attention", |g| {
         said(g, |r| flag(r.state == super::report::DEGRADED))
@@ -70,7 +71,7 @@ fn real(value: u64) -> f64 {
 
 /// Everything in the Prometheus text format.
 #[must_use]
-pub fn render(seen: Seen) -> String {
+pub fn render(seen: FleetSnapshot) -> String {
     let mut registry = Registry::with_prefix(PREFIX);
     registry.register_collector(Box::new(seen));
     let mut text = String::new();
@@ -78,7 +79,7 @@ pub fn render(seen: Seen) -> String {
     text
 }
 
-impl Collector for Seen {
+impl Collector for FleetSnapshot {
     fn encode(&self, mut encoder: DescriptorEncoder) -> Result<(), fmt::Error> {
         let gateways = self.table.worst_first();
         let help = "1 when the broker that the gateways report to is connected";
@@ -164,7 +165,7 @@ mod tests {
         table.hear("g\"} 1\nforged 2/online", b"0", 0);
         table.hear("g1/online", b"1", 0);
         table.hear("g1/health", &report.to_json(), 0);
-        let text = render(Seen { table, is_connected: true });
+        let text = render(FleetSnapshot { table, is_connected: true });
         for line in [
             "tidegate_fleet_connected 1.0",
             r#"tidegate_gateway_ledger_messages{gateway="g1",bridge="dc",term="matched"} 7.0"#,

@@ -1,9 +1,10 @@
-//! Many gateways at a glance. Each link tells its upstream how its gateway is; whoever listens there sees them all.
+//! Many gateways at a glance. Each link tells its upstream how its gateway is; whoever listens there sees
+//! them all.
 //!
 //! | file | owns |
 //! |---|---|
 //! | `report` | PURE: what a gateway says about itself, as JSON of about 250 bytes |
-//! | `diary` | PURE: makes the reports of this gateway, and knows when one is due |
+//! | `reporter` | PURE: makes the reports of this gateway, and knows when one is due |
 //! | `tell` | gives the reports to the link |
 //! | `table` | PURE: what is known of all gateways |
 //! | `show` | PURE: the same as a table for a terminal |
@@ -31,5 +32,5 @@ mod table;
 mod tests;
 
 pub use report::Report;
-pub use reporter::Diary;
+pub use reporter::Reporter;
 pub use table::Table;

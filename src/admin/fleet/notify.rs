@@ -6,17 +6,18 @@ use std::time::Duration;
 use tidegate_bridge::status::LinkStatus;
 use tokio::sync::{oneshot, watch};
 
-use super::Diary;
+use super::Reporter;
 use crate::report::source::StatusSource;
 
 /// Time between two looks.
 const LOOK: Duration = Duration::from_secs(10);
 
-/// Reports until `stop` holds `true`. `first` is told when the link has its first report, or when there was none to be had.
+/// Reports until `stop` holds `true`. `first` is told when the link has its first report, or when there was
+/// none to be had.
 pub async fn tell(
     source: StatusSource,
     link: Arc<LinkStatus>,
-    mut diary: Diary,
+    mut reporter: Reporter,
     first: oneshot::Sender<()>,
     mut stop: watch::Receiver<bool>,
 ) {
@@ -24,7 +25,7 @@ pub async fn tell(
     loop {
         // A broker that does not answer now is asked again.
         if let Ok(overview) = source.overview().await
-            && let Some(report) = diary.look(&overview)
+            && let Some(report) = reporter.look(&overview)
         {
             link.report(report.to_json().into());
         }

@@ -1,7 +1,8 @@
 //! Makes the reports of this gateway from its overview, and knows when the upstream should get one.
 //!
-//! A report is due after a change of state or problems, when much more or much less waits than was told, and after a fixed time. While
-//! nobody hears it, it is renewed at each look, so that the first one after an outage is fresh.
+//! A report is due after a change of state or problems, when much more or much less waits than was told, and
+//! after a fixed time. While nobody hears it, it is renewed at each look, so that the first one after an
+//! outage is fresh.
 //!
 //! Bound: one number an hour for a day.
 
@@ -23,7 +24,7 @@ const WAITING_MIN: u64 = 1_000;
 
 /// See the module's text. Times are milliseconds since 1970.
 #[derive(Clone, Debug)]
-pub struct Diary {
+pub struct Reporter {
     link: String,
     every_millis: u64,
     /// When each hour began, and for how long the link was away in it.
@@ -37,7 +38,7 @@ pub struct Diary {
     told: Option<(Report, u64)>,
 }
 
-impl Diary {
+impl Reporter {
     /// For the link with this name, which carries a report at least every `every`.
     #[must_use]
     pub fn new(link: String, every: Duration) -> Self {
@@ -167,42 +168,42 @@ mod tests {
         overview
     }
 
-    fn diary() -> Diary {
-        Diary::new("up".into(), Duration::from_secs(900))
+    fn reporter() -> Reporter {
+        Reporter::new("up".into(), Duration::from_secs(900))
     }
 
     #[test]
     fn a_jump_of_the_date_moves_what_is_remembered() {
-        let mut diary = Diary::new("up".into(), Duration::from_secs(900));
+        let mut reporter = Reporter::new("up".into(), Duration::from_secs(900));
         let mut look = |started: u64, uptime: u64| {
             let mut overview = Overview { now: started + uptime, ..Overview::default() };
             overview.gateway.started = started;
-            diary.look(&overview).unwrap()
+            reporter.look(&overview).unwrap()
         };
         look(5_000, 0);
         assert_eq!(look(1_800_000_000_000, 10_000).since, 1_800_000_000);
-        assert_eq!(diary.hours, [(1_800_000_000_000, 10_000)]);
+        assert_eq!(reporter.hours, [(1_800_000_000_000, 10_000)]);
     }
 
     #[test]
     fn a_report_is_due_at_once_after_a_change_and_otherwise_after_its_time() {
-        let mut diary = diary();
-        let first = diary.look(&overview(0, "connected", &[])).unwrap();
+        let mut reporter = reporter();
+        let first = reporter.look(&overview(0, "connected", &[])).unwrap();
         assert_eq!((&*first.state, first.since), ("ready", 1000));
-        assert_eq!(diary.look(&overview(10, "connected", &[])), None);
-        let second = diary.look(&overview(20, "connected", &["disk_full"])).unwrap();
+        assert_eq!(reporter.look(&overview(10, "connected", &[])), None);
+        let second = reporter.look(&overview(20, "connected", &["disk_full"])).unwrap();
         assert_eq!((&*second.state, second.since), (DEGRADED, 1020));
-        assert_eq!(diary.look(&overview(900, "connected", &["disk_full"])), None);
-        assert_eq!(diary.look(&overview(920, "connected", &["disk_full"])).unwrap().since, 1020);
+        assert_eq!(reporter.look(&overview(900, "connected", &["disk_full"])), None);
+        assert_eq!(reporter.look(&overview(920, "connected", &["disk_full"])).unwrap().since, 1020);
     }
 
     #[test]
     fn a_backlog_that_drains_is_news_once_a_minute() {
-        let mut diary = diary();
+        let mut reporter = reporter();
         let mut look = |second, waiting| {
             let mut overview = overview(second, "connected", &[]);
             overview.flow.waiting = waiting;
-            diary.look(&overview).is_some()
+            reporter.look(&overview).is_some()
         };
         assert_eq!(
             [look(0, 100_000), look(10, 40_000), look(60, 40_000), look(120, 39_000)],
@@ -212,9 +213,9 @@ mod tests {
 
     #[test]
     fn while_the_link_is_away_each_look_renews_the_report_and_the_link_itself_is_no_problem() {
-        let mut diary = diary();
+        let mut reporter = reporter();
         let reports: Vec<_> =
-            (0..4).map(|n| diary.look(&overview(n * 10, "away", &["link_away"])).unwrap()).collect();
+            (0..4).map(|n| reporter.look(&overview(n * 10, "away", &["link_away"])).unwrap()).collect();
         let last = reports.last().unwrap();
         assert_eq!((last.away_s_d, &*last.state, last.problems.len()), (30, "ready", 0));
     }
@@ -229,14 +230,14 @@ mod tests {
         let bridge =
             |n| BridgeView { name: format!("{n:064}"), ledger: ledger.clone(), ..BridgeView::default() };
         overview.bridges = (0..16).map(bridge).collect();
-        let report = diary().look(&overview).unwrap();
+        let report = reporter().look(&overview).unwrap();
         assert!(report.to_json().len() < tidegate_bridge::presence::REPORT_BYTES_MAX);
         assert_eq!(report.bridges.values().map(|terms| terms["dropped_queue_full"]).sum::<u64>(), 16 << 32);
     }
 
     #[test]
     fn a_report_of_a_gateway_in_trouble_is_small() {
-        let report = diary().look(&overview(0, "connected", &["login_refused", "dead_letters"])).unwrap();
+        let report = reporter().look(&overview(0, "connected", &["login_refused", "dead_letters"])).unwrap();
         let json = report.to_json();
         assert!(json.len() < 400, "{} bytes", json.len());
         assert_eq!(serde_json::from_slice::<Report>(&json).unwrap(), report);

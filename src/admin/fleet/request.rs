@@ -5,7 +5,8 @@
 //!           Answer-To: tidegate/answers/7f…
 //!                                                {"api":1,…}
 //! ```
-//! Both end their head with an empty line. `Answer-To` is for brokers without MQTT 5.0; with it the Response Topic says the same.
+//! Both end their head with an empty line. `Answer-To` is for brokers without MQTT 5.0; with it the Response
+//! Topic says the same.
 
 /// The line that names the topic of the answer.
 const ANSWER_TO: &str = "Answer-To: ";
@@ -27,14 +28,14 @@ const SEEN: [&str; 9] = [
 
 /// A question.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Question {
+pub struct FleetRequest {
     /// Path and query.
     pub path: String,
     /// Where the answer is to go at the broker of the datacenter.
     pub answer_to: Option<String>,
 }
 
-impl Question {
+impl FleetRequest {
     /// As it travels.
     #[must_use]
     pub fn write(&self) -> String {
@@ -87,9 +88,9 @@ mod tests {
     #[test]
     fn a_question_is_read_as_it_was_written_and_only_looks_are_answered() {
         let question =
-            |path: &str| Question { path: path.into(), answer_to: Some("tidegate/answers/7".into()) };
+            |path: &str| FleetRequest { path: path.into(), answer_to: Some("tidegate/answers/7".into()) };
         let written = question("/api/v1/clients/pump%2D3").write();
-        let read = Question::read(written.as_bytes()).unwrap();
+        let read = FleetRequest::read(written.as_bytes()).unwrap();
         assert_eq!(read, question("/api/v1/clients/pump%2D3"));
         assert!(read.is_look() && question("/queues/peek?queue=a").is_look());
         for other in [
@@ -102,10 +103,10 @@ mod tests {
         ] {
             assert!(!question(other).is_look(), "{other}");
         }
-        let old = Question::read(b"GET /status HTTP/1.1\n\nbody").unwrap();
+        let old = FleetRequest::read(b"GET /status HTTP/1.1\n\nbody").unwrap();
         assert_eq!((old.path.as_str(), old.answer_to), ("/status", None));
         for none in [&b""[..], b"POST /reload\n\n", &[0xff], b"GET"] {
-            assert_eq!(Question::read(none), None);
+            assert_eq!(FleetRequest::read(none), None);
         }
     }
 

@@ -1,5 +1,5 @@
-//! Asks one gateway through the broker in the datacenter: an ordinary link whose local broker is this process. It has a question to send
-//! up as soon as it is there, and brings the answer down.
+//! Asks one gateway through the broker in the datacenter: an ordinary link whose local broker is this
+//! process. It has a question to send up as soon as it is there, and brings the answer down.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 
 use super::listen::now;
-use super::request::{Question, read_answer};
+use super::request::{FleetRequest, read_answer};
 
 /// The broker has so long to take the login.
 const LOGIN: Duration = Duration::from_secs(15);
@@ -103,7 +103,7 @@ fn question(topic: &str, path: &str, answer_to: String, word: &str) -> Message {
         correlation_data: Some(word.as_bytes().into()),
         ..Properties::default()
     };
-    let text = Question { path: path.to_owned(), answer_to: Some(answer_to) }.write();
+    let text = FleetRequest { path: path.to_owned(), answer_to: Some(answer_to) }.write();
     let head = MessageHead {
         published: Wall(now() * 1000),
         properties: Some(Box::new(properties)),
@@ -112,7 +112,8 @@ fn question(topic: &str, path: &str, answer_to: String, word: &str) -> Message {
     Message::new(topic, text.as_bytes(), head)
 }
 
-/// In the place of the local broker: opens the link's session, asks once the upstream listens, and takes what comes back.
+/// In the place of the local broker: opens the link's session, asks once the upstream listens, and takes what
+/// comes back.
 async fn stand_in(
     mut attaching: mpsc::Receiver<PortPeer>,
     question: Message,

@@ -1,7 +1,8 @@
 //! Answers what the datacenter asks this gateway through a link.
 //!
-//! Questions go to the admin interface of this process like those of a terminal, but only looks are let through, and nothing that a message
-//! says is in an answer. Bound: [`ANSWER_BYTES_MAX`](super::request::ANSWER_BYTES_MAX).
+//! Questions go to the admin interface of this process like those of a terminal, but only looks are let
+//! through, and nothing that a message says is in an answer. Bound:
+//! [`ANSWER_BYTES_MAX`](super::request::ANSWER_BYTES_MAX).
 
 use std::path::Path;
 
@@ -9,24 +10,24 @@ use serde_json::{Value, json};
 use tidegate_model::link::ANSWERS;
 use tidegate_model::message::{Message, MessageHead, Properties};
 
-use super::request::{Question, write_answer};
+use super::request::{FleetRequest, write_answer};
 use crate::client::{self, ClientError};
 
 /// What the topics of answers have in common at the broker of the datacenter.
 const BELOW: &str = "/answers/";
 
-/// The answer to a question, as a message for the link that brought it. `None`: it is no question, or does not say where its answer is wanted.
-/// Blocks until the admin interface on `socket` has answered.
+/// The answer to a question, as a message for the link that brought it. `None`: it is no question, or does
+/// not say where its answer is wanted. Blocks until the admin interface on `socket` has answered.
 #[must_use]
 pub fn answer(ask: &Message, socket: &Path) -> Option<Message> {
     let (topic, question) = read(ask)?;
     Some(message(&topic, &found(socket, &question), ask))
 }
 
-/// The topic here that becomes the one where the answer is wanted, and the question. The link's rule takes answers to one place alone, below
-/// the topic of the fleet: nobody is to have this gateway write anywhere.
-fn read(ask: &Message) -> Option<(String, Question)> {
-    let question = Question::read(ask.payload())?;
+/// The topic here that becomes the one where the answer is wanted, and the question. The link's rule takes
+/// answers to one place alone, below the topic of the fleet: nobody is to have this gateway write anywhere.
+fn read(ask: &Message) -> Option<(String, FleetRequest)> {
+    let question = FleetRequest::read(ask.payload())?;
     let named = ask.properties().and_then(|properties| properties.response_topic.as_deref());
     let (_, rest) = named.or(question.answer_to.as_deref())?.rsplit_once(BELOW)?;
     let is_name = !rest.is_empty() && !rest.contains(['+', '#', '\0']);
@@ -45,7 +46,7 @@ fn message(topic: &str, text: &str, ask: &Message) -> Message {
     Message::new(topic, text.as_bytes(), head)
 }
 
-fn found(socket: &Path, question: &Question) -> String {
+fn found(socket: &Path, question: &FleetRequest) -> String {
     if !question.is_look() {
         let error = "from the datacenter this gateway can only be looked at, and not at what messages say";
         return write_answer(403, &json!({ "error": error }).to_string());

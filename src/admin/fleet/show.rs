@@ -5,7 +5,7 @@ use std::fmt::Write;
 
 use tidegate_model::refusals::text::{grouped, plain};
 
-use super::table::{Gateway, Standing, Table};
+use super::table::{Gateway, GatewayState, Table};
 
 /// Columns of the terminal.
 const COLUMNS: usize = 80;
@@ -14,14 +14,15 @@ const LISTED_MAX: usize = 50;
 /// Longest name that has the rest of its line beside it.
 const NAME_CHARS_MAX: usize = 19;
 
-/// One line for each gateway that needs a look, the worst first, and the rest in a sentence. `all`: a line for each.
+/// One line for each gateway that needs a look, the worst first, and the rest in a sentence. `all`: a line
+/// for each.
 #[must_use]
 pub fn render(table: &Table, all: bool, now: u64) -> String {
     if table.is_empty() {
         return "No gateway has said anything here yet.\n".to_owned();
     }
     let gateways = table.worst_first();
-    let needs_look = gateways.iter().filter(|(_, gateway)| gateway.standing() != Standing::Ready).count();
+    let needs_look = gateways.iter().filter(|(_, gateway)| gateway.standing() != GatewayState::Ready).count();
     let shown = if all { gateways.len() } else { needs_look.min(LISTED_MAX) };
     let mut out = String::new();
     if shown > 0 {
@@ -42,7 +43,7 @@ pub fn render(table: &Table, all: bool, now: u64) -> String {
 
 fn cells(name: &str, gateway: &Gateway, now: u64) -> [String; 7] {
     let standing = gateway.standing();
-    let is_old = standing == Standing::Away;
+    let is_old = standing == GatewayState::Away;
     let since = gateway.since().map_or_else(|| "?".to_owned(), |at| span(now.saturating_sub(at)));
     let report = gateway.report.as_ref();
     let waiting = report.filter(|_| !is_old).map_or_else(|| "?".to_owned(), |r| grouped(r.waiting));

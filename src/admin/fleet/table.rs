@@ -1,6 +1,7 @@
 //! What is known of all gateways, from the retained topics that their links write. Pure.
 //!
-//! Whoever may write to these topics may write anything. So texts are cut and shown as texts, and numbers are only shown.
+//! Whoever may write to these topics may write anything. So texts are cut and shown as texts, and numbers are
+//! only shown.
 //!
 //! Bounds: [`GATEWAYS_MAX`] gateways, each with what fits into one report.
 
@@ -24,7 +25,7 @@ const TERMS_MAX: usize = 32;
 /// How a gateway is, the worst first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Standing {
+pub enum GatewayState {
     /// Its link is gone.
     Away,
     /// It is there and needs a look.
@@ -35,7 +36,7 @@ pub enum Standing {
     Ready,
 }
 
-impl Standing {
+impl GatewayState {
     /// The word.
     #[must_use]
     pub fn as_str(self) -> &'static str {
@@ -62,29 +63,31 @@ pub struct Gateway {
 impl Gateway {
     /// How it is.
     #[must_use]
-    pub fn standing(&self) -> Standing {
+    pub fn standing(&self) -> GatewayState {
         match (self.online, &self.report) {
-            (Some(false), _) => Standing::Away,
-            (None, _) => Standing::Unknown,
-            (Some(true), Some(report)) if report.state == DEGRADED => Standing::Degraded,
-            (Some(true), _) => Standing::Ready,
+            (Some(false), _) => GatewayState::Away,
+            (None, _) => GatewayState::Unknown,
+            (Some(true), Some(report)) if report.state == DEGRADED => GatewayState::Degraded,
+            (Some(true), _) => GatewayState::Ready,
         }
     }
 
-    /// Since when it is so, in seconds since 1970. Of one that is away: when it was heard of last, unless its end was heard.
+    /// Since when it is so, in seconds since 1970. Of one that is away: when it was heard of last, unless its
+    /// end was heard.
     #[must_use]
     pub fn since(&self) -> Option<u64> {
         match self.standing() {
-            Standing::Away => self.changed.or_else(|| Some(self.report.as_ref()?.at)),
+            GatewayState::Away => self.changed.or_else(|| Some(self.report.as_ref()?.at)),
             _ => self.report.as_ref().map(|report| report.since),
         }
         .filter(|at| *at > 0)
     }
 
-    /// For how many seconds it has been away in any case. It may have gone just before its next report was due.
+    /// For how many seconds it has been away in any case. It may have gone just before its next report was
+    /// due.
     #[must_use]
     pub fn away_at_least(&self, now: u64) -> Option<u64> {
-        if self.standing() != Standing::Away {
+        if self.standing() != GatewayState::Away {
             return None;
         }
         let due = || self.report.as_ref().map(|report| report.at.saturating_add(report.every_s));
@@ -100,7 +103,8 @@ pub struct Table {
 }
 
 impl Table {
-    /// A topic, without what is in front of the gateway's name, has this value. `now` is in seconds since 1970.
+    /// A topic, without what is in front of the gateway's name, has this value. `now` is in seconds
+    /// since 1970.
     pub fn hear(&mut self, topic: &str, payload: &[u8], now: u64) {
         let Some((name, about)) = topic.rsplit_once('/') else { return };
         let name = plain(name, NAME_BYTES_MAX);
@@ -205,7 +209,7 @@ mod tests {
         }
         let order: Vec<_> =
             table.worst_first().iter().map(|(name, gateway)| (*name, gateway.standing())).collect();
-        use Standing::{Away, Degraded, Ready};
+        use GatewayState::{Away, Degraded, Ready};
         assert_eq!(order, [("d", Away), ("c", Away), ("b", Degraded), ("a", Ready)]);
     }
 
@@ -229,7 +233,7 @@ mod tests {
         table.hear("g/online", b"1", 0);
         table.hear("g/health", &report(1, "ready"), 0);
         table.hear("g/online", b"", 0);
-        assert_eq!(table.worst_first()[0].1.standing(), Standing::Unknown);
+        assert_eq!(table.worst_first()[0].1.standing(), GatewayState::Unknown);
         table.hear("g/health", b"", 0);
         assert!(table.is_empty());
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::metrics::{self, Seen};
+use super::metrics::{self, FleetSnapshot};
 use super::{Report, Table};
 use crate::report::metrics::render;
 use crate::report::status::{LinkSnapshot, QueueStatus, Status};
@@ -35,7 +35,7 @@ fn existing() -> BTreeSet<String> {
     let mut table = Table::default();
     table.hear("g/online", b"1", 0);
     table.hear("g/health", &report.to_json(), 0);
-    let text = render(status) + &metrics::render(Seen { table, is_connected: true });
+    let text = render(status) + &metrics::render(FleetSnapshot { table, is_connected: true });
     let names = text.lines().filter(|line| !line.starts_with('#'));
     names.map(|line| line.split(['{', ' ']).next().unwrap_or_default().to_owned()).collect()
 }

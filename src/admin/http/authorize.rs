@@ -1,8 +1,8 @@
 //! Who may see and do what over HTTP, and what a request must carry so that no foreign page has sent it.
 //!
-//! Whoever asks from this machine may read health, metrics, status and the overview; all else needs a session (see [`login`](super::login)). A
-//! request that changes something needs the header `X-Tidegate`, which a foreign page cannot set, and an `Origin`, if it has one, that is
-//! this server's own.
+//! Whoever asks from this machine may read health, metrics, status and the overview; all else needs a session
+//! (see [`login`](super::login)). A request that changes something needs the header `X-Tidegate`, which a
+//! foreign page cannot set, and an `Origin`, if it has one, that is this server's own.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
@@ -17,7 +17,7 @@ use tidegate_access::roles::Role;
 
 use super::listener::Peer;
 use super::login::by_header;
-use super::operator_logins::People;
+use super::operator_logins::OperatorLogins;
 use super::sessions::{Secret, Sessions, Who, read};
 
 /// The name of the cookie.
@@ -25,7 +25,7 @@ pub(crate) const COOKIE: &str = "tidegate";
 
 /// Everybody who has logged in. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Entrance(Arc<Inner>);
+pub struct Authorizer(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
@@ -34,7 +34,7 @@ struct Inner {
     /// Where the page is served, as a URL; `None`: nowhere.
     url: Option<String>,
     /// Asks the broker about users; `None`: nobody has a password.
-    people: Option<People>,
+    operator_logins: Option<OperatorLogins>,
 }
 
 /// Who acts, for the log. Without a session it is whoever holds the Unix socket.
@@ -45,11 +45,11 @@ pub struct By(pub String);
 #[derive(Clone, Debug)]
 pub struct User(pub Arc<str>);
 
-impl Entrance {
-    /// Nobody has logged in; the page is served at `url`. Without `people` nobody has a password.
+impl Authorizer {
+    /// Nobody has logged in; the page is served at `url`. Without `operator_logins` nobody has a password.
     #[must_use]
-    pub fn new(url: Option<String>, people: Option<People>) -> Self {
-        Self(Arc::new(Inner { sessions: Mutex::default(), started: Instant::now(), url, people }))
+    pub fn new(url: Option<String>, operator_logins: Option<OperatorLogins>) -> Self {
+        Self(Arc::new(Inner { sessions: Mutex::default(), started: Instant::now(), url, operator_logins }))
     }
 
     pub(crate) fn sessions(&self) -> MutexGuard<'_, Sessions> {
@@ -65,17 +65,18 @@ impl Entrance {
         self.0.url.as_deref()
     }
 
-    pub(crate) fn people(&self) -> Option<&People> {
-        self.0.people.as_ref()
+    pub(crate) fn operator_logins(&self) -> Option<&OperatorLogins> {
+        self.0.operator_logins.as_ref()
     }
 
-    /// Whose request it is, with the role that this somebody has now. A session ends with the password that opened it.
+    /// Whose request it is, with the role that this somebody has now. A session ends with the password that
+    /// opened it.
     pub(crate) async fn who(&self, headers: &HeaderMap) -> Option<Who> {
         let secret = cookie(headers)?;
         let who = self.sessions().who(&secret, self.now()).cloned()?;
         let Some(password) = &who.password else { return Some(who) };
-        let staff = self.people()?.staff().await;
-        let role = staff.role_of(&who.name).filter(|_| staff.stored(&who.name) == Some(password));
+        let operators = self.operator_logins()?.operators().await;
+        let role = operators.role_of(&who.name).filter(|_| operators.stored(&who.name) == Some(password));
         if role.is_none() {
             self.sessions().close(&secret);
         }
@@ -121,7 +122,7 @@ fn foreign(headers: &HeaderMap) -> Option<(&'static str, &'static str)> {
 }
 
 /// Lets in whoever asks from this machine, and others who may look.
-pub(crate) async fn neighbours(state: State<Entrance>, request: Request, next: Next) -> Response {
+pub(crate) async fn neighbours(state: State<Authorizer>, request: Request, next: Next) -> Response {
     if Peer::of(&request).is_none_or(Peer::is_local) {
         return next.run(request).await;
     }
@@ -129,21 +130,26 @@ pub(crate) async fn neighbours(state: State<Entrance>, request: Request, next: N
 }
 
 /// Lets in who may look; whatever is no look needs an operator.
-pub(crate) async fn viewers(state: State<Entrance>, request: Request, next: Next) -> Response {
+pub(crate) async fn viewers(state: State<Authorizer>, request: Request, next: Next) -> Response {
     let needed = if is_look(&request) { Role::Viewer } else { Role::Operator };
     admit(state, needed, request, next).await
 }
 
 /// Lets in operators alone.
-pub(crate) async fn operators(state: State<Entrance>, request: Request, next: Next) -> Response {
+pub(crate) async fn operators(state: State<Authorizer>, request: Request, next: Next) -> Response {
     admit(state, Role::Operator, request, next).await
 }
 
-async fn admit(State(entrance): State<Entrance>, needed: Role, mut request: Request, next: Next) -> Response {
+async fn admit(
+    State(authorizer): State<Authorizer>,
+    needed: Role,
+    mut request: Request,
+    next: Next,
+) -> Response {
     let peer = Peer::of(&request).cloned();
-    let who = match entrance.who(request.headers()).await {
+    let who = match authorizer.who(request.headers()).await {
         Some(who) => Some(who),
-        None => by_header(&entrance, request.headers(), peer.as_ref()).await,
+        None => by_header(&authorizer, request.headers(), peer.as_ref()).await,
     };
     let Some(who) = who else {
         let error = "log in first: tidegate open, on the gateway, gives a key";

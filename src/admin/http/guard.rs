@@ -1,8 +1,10 @@
-//! Bounds of the admin interface's connections: how many, how many bytes a request may have, how long an exchange may take.
+//! Bounds of the admin interface's connections: how many, how many bytes a request may have, how long an
+//! exchange may take.
 //!
-//! The HTTP library has no limits of its own here that are small enough for a gateway, so they sit on the byte stream: what a
-//! peer sends between two answers is a request and must be short; from one answer to the next no more than a fixed time may
-//! pass. Trickled headers, idle connections and peers that do not read end that way too.
+//! The HTTP library has no limits of its own here that are small enough for a gateway, so they sit on the
+//! byte stream: what a peer sends between two answers is a request and must be short; from one answer to the
+//! next no more than a fixed time may pass. Trickled headers, idle connections and peers that do not read end
+//! that way too.
 
 use std::io;
 use std::pin::Pin;

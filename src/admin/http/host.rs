@@ -1,8 +1,9 @@
 //! Which names the HTTP port answers to.
 //!
-//! A page of the internet may give its own name the address 127.0.0.1 and then read what is served there ("DNS rebinding"): the browser
-//! takes both for one site. Its requests name that site in `Host`. So a name that a site of the internet can have is refused. Health and
-//! metrics go to whoever asks: monitoring comes through proxies that keep the name.
+//! A page of the internet may give its own name the address 127.0.0.1 and then read what is served there
+//! ("DNS rebinding"): the browser takes both for one site. Its requests name that site in `Host`. So a name
+//! that a site of the internet can have is refused. Health and metrics go to whoever asks: monitoring comes
+//! through proxies that keep the name.
 
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;

@@ -1,7 +1,8 @@
 //! The address of the page: plain on this machine, in TLS where others reach it.
 //!
-//! The handshake is a part of the first read, so one slow peer holds up nobody else, and the bounds of [`guard`](super::guard) hold for it. A
-//! browser that speaks without TLS to an address with TLS is sent to `https://`.
+//! The handshake is a part of the first read, so one slow peer holds up nobody else, and the bounds of
+//! [`guard`](super::guard) hold for it. A browser that speaks without TLS to an address with TLS is sent to
+//! `https://`.
 
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -35,7 +36,7 @@ pub trait Certificate: fmt::Debug + Send + Sync {
 
 /// A TCP address, with a certificate or without.
 #[derive(Debug)]
-pub(crate) struct Door {
+pub(crate) struct HttpListener {
     pub listener: TcpListener,
     pub certificate: Option<Arc<dyn Certificate>>,
 }
@@ -70,13 +71,13 @@ impl Peer {
     }
 }
 
-impl Connected<IncomingStream<'_, Capped<Door>>> for Peer {
-    fn connect_info(stream: IncomingStream<'_, Capped<Door>>) -> Self {
+impl Connected<IncomingStream<'_, Capped<HttpListener>>> for Peer {
+    fn connect_info(stream: IncomingStream<'_, Capped<HttpListener>>) -> Self {
         stream.remote_addr().clone()
     }
 }
 
-impl Listener for Door {
+impl Listener for HttpListener {
     type Io = Stream;
     type Addr = Peer;
 

@@ -1,7 +1,8 @@
-//! The way in: a key of `tidegate open`, or the name and password of a user who is named in `admin.operators` or `admin.viewers`.
+//! The way in: a key of `tidegate open`, or the name and password of a user who is named in `admin.operators`
+//! or `admin.viewers`.
 //!
-//! Whoever may open the Unix socket gets a key there (`owners`). There is no password by default. Both become a session in a cookie
-//! (`router`).
+//! Whoever may open the Unix socket gets a key there (`owners`). There is no password by default. Both become
+//! a session in a cookie (`router`).
 
 use axum::extract::{ConnectInfo, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
@@ -14,12 +15,12 @@ use ring::rand::{SecureRandom, SystemRandom};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tidegate_access::logins::address_key;
-use tidegate_access::roles::{Role, Staff};
+use tidegate_access::roles::{Operators, Role};
 use tidegate_access::{AddressKey, Denied, Login, Method};
 use tidegate_model::refusals::text::plain;
 use tracing::info;
 
-use super::authorize::{COOKIE, Entrance, cookie, refuse, with_address};
+use super::authorize::{Authorizer, COOKIE, cookie, refuse, with_address};
 use super::listener::Peer;
 use super::sessions::{KEY_MILLIS, SESSION_MILLIS, Secret, Who, read, written};
 
@@ -42,16 +43,16 @@ pub struct Opened {
 type Asker = Option<Extension<ConnectInfo<Peer>>>;
 
 /// For the Unix socket: `POST /api/v1/open` gives a key.
-pub(crate) fn owners(entrance: Entrance) -> Router {
-    Router::new().route("/api/v1/open", post(open)).with_state(entrance)
+pub(crate) fn owners(authorizer: Authorizer) -> Router {
+    Router::new().route("/api/v1/open", post(open)).with_state(authorizer)
 }
 
 /// For everybody: `GET`, `POST /api/v1/login` and `POST /api/v1/logout`.
-pub(crate) fn router(entrance: Entrance) -> Router {
+pub(crate) fn router(authorizer: Authorizer) -> Router {
     Router::new()
         .route("/api/v1/login", get(whoami).post(login))
         .route("/api/v1/logout", post(logout))
-        .with_state(entrance)
+        .with_state(authorizer)
 }
 
 fn secret() -> Option<Secret> {
@@ -63,18 +64,18 @@ fn no_random() -> Response {
     refuse(StatusCode::SERVICE_UNAVAILABLE, "no_random", "the system has no random bytes to give")
 }
 
-async fn open(State(entrance): State<Entrance>) -> Response {
+async fn open(State(authorizer): State<Authorizer>) -> Response {
     let Some(key) = secret() else { return no_random() };
     let who = Who { name: "an operator in a browser".into(), role: Role::Operator, password: None };
-    entrance.sessions().add_key(key, who, entrance.now());
-    let url = entrance.url().map(str::to_owned);
+    authorizer.sessions().add_key(key, who, authorizer.now());
+    let url = authorizer.url().map(str::to_owned);
     Json(Opened { key: written(&key), good_for_s: KEY_MILLIS / 1000, url }).into_response()
 }
 
-async fn whoami(State(entrance): State<Entrance>, headers: HeaderMap) -> Response {
-    let (name, rights) = entrance.who(&headers).await.map(|who| (who.name.to_string(), who.role)).unzip();
-    let passwords = match entrance.people() {
-        Some(people) => people.staff().await.takes_passwords(),
+async fn whoami(State(authorizer): State<Authorizer>, headers: HeaderMap) -> Response {
+    let (name, rights) = authorizer.who(&headers).await.map(|who| (who.name.to_string(), who.role)).unzip();
+    let passwords = match authorizer.operator_logins() {
+        Some(operator_logins) => operator_logins.operators().await.takes_passwords(),
         None => false,
     };
     Json(json!({ "api": 1, "name": name, "rights": rights, "passwords": passwords })).into_response()
@@ -88,16 +89,20 @@ struct Presented {
     password: Option<String>,
 }
 
-async fn login(State(entrance): State<Entrance>, from: Asker, Json(presented): Json<Presented>) -> Response {
+async fn login(
+    State(authorizer): State<Authorizer>,
+    from: Asker,
+    Json(presented): Json<Presented>,
+) -> Response {
     let peer = from.map(|Extension(ConnectInfo(peer))| peer);
     let Some(own) = secret() else { return no_random() };
     let who = match presented {
         Presented { key: Some(key), .. } => {
             let error = "this key is not good any more, or never was: get a new one with tidegate open";
-            by_key(&entrance, &key).ok_or_else(|| refuse(StatusCode::UNAUTHORIZED, "bad_key", error))
+            by_key(&authorizer, &key).ok_or_else(|| refuse(StatusCode::UNAUTHORIZED, "bad_key", error))
         }
         Presented { user: Some(user), password: Some(password), .. } => {
-            by_password(&entrance, user, password, peer.as_ref()).await
+            by_password(&authorizer, user, password, peer.as_ref()).await
         }
         _ => Err(refuse(StatusCode::BAD_REQUEST, "what", "send a key, or a user and a password")),
     };
@@ -107,16 +112,16 @@ async fn login(State(entrance): State<Entrance>, from: Asker, Json(presented): J
     };
     info!("{} has logged in to the page", with_address(&who.name, peer.as_ref()));
     let answer = Json(json!({ "api": 1, "name": &*who.name, "rights": who.role }));
-    entrance.sessions().open(own, who, entrance.now());
+    authorizer.sessions().open(own, who, authorizer.now());
     with_cookie(answer.into_response(), &written(&own), SESSION_MILLIS / 1000, peer.as_ref())
 }
 
-fn by_key(entrance: &Entrance, key: &str) -> Option<Who> {
-    entrance.sessions().redeem(&read(key.trim())?, entrance.now())
+fn by_key(authorizer: &Authorizer, key: &str) -> Option<Who> {
+    authorizer.sessions().redeem(&read(key.trim())?, authorizer.now())
 }
 
 async fn by_password(
-    entrance: &Entrance,
+    authorizer: &Authorizer,
     user: String,
     password: String,
     peer: Option<&Peer>,
@@ -125,8 +130,8 @@ async fn by_password(
         let error = "nobody logs in with a password here: name users in admin.operators, or get a key with tidegate open";
         refuse(StatusCode::FORBIDDEN, "no_passwords", error)
     };
-    let people = entrance.people().ok_or_else(no_passwords)?;
-    if !people.staff().await.takes_passwords() {
+    let operator_logins = authorizer.operator_logins().ok_or_else(no_passwords)?;
+    if !operator_logins.operators().await.takes_passwords() {
         return Err(no_passwords());
     }
     let login = Login {
@@ -137,13 +142,14 @@ async fn by_password(
         anonymous_allowed: false,
     };
     let shown = with_address(&plain(&user, NAME_BYTES_MAX), peer);
-    match people.check(login).await {
-        Ok(identity) if identity.method == Method::Password => with_role(&people.staff().await, &user)
-            .ok_or_else(|| {
+    match operator_logins.check(login).await {
+        Ok(identity) if identity.method == Method::Password => {
+            with_role(&operator_logins.operators().await, &user).ok_or_else(|| {
                 info!("{shown} has a password here and may not open the page");
                 let error = "this user may not open the page: name it in admin.operators or admin.viewers";
                 refuse(StatusCode::FORBIDDEN, "no_rights", error)
-            }),
+            })
+        }
         Err(Denied::TooManyFailures) => {
             let error = "too many wrong passwords came from your address: wait for a minute";
             Err(refuse(StatusCode::TOO_MANY_REQUESTS, "too_many_tries", error))
@@ -159,19 +165,24 @@ async fn by_password(
     }
 }
 
-/// Who a program is that sends a name and a password with each request, as Prometheus can; `None`: it sends none, or they are no good.
-pub(crate) async fn by_header(entrance: &Entrance, headers: &HeaderMap, peer: Option<&Peer>) -> Option<Who> {
+/// Who a program is that sends a name and a password with each request, as Prometheus can; `None`: it sends
+/// none, or they are no good.
+pub(crate) async fn by_header(
+    authorizer: &Authorizer,
+    headers: &HeaderMap,
+    peer: Option<&Peer>,
+) -> Option<Who> {
     let (kind, sent) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
     let sent = STANDARD.decode(sent.trim()).ok().filter(|_| kind.eq_ignore_ascii_case("basic"))?;
     let sent = String::from_utf8(sent).ok()?;
     let (user, password) = sent.split_once(':')?;
-    by_password(entrance, user.to_owned(), password.to_owned(), peer).await.ok()
+    by_password(authorizer, user.to_owned(), password.to_owned(), peer).await.ok()
 }
 
 /// A user whose password is right; `None`: it has no business here.
-fn with_role(staff: &Staff, user: &str) -> Option<Who> {
-    let password = Some(staff.stored(user)?.clone());
-    Some(Who { name: user.into(), role: staff.role_of(user)?, password })
+fn with_role(operators: &Operators, user: &str) -> Option<Who> {
+    let password = Some(operators.stored(user)?.clone());
+    Some(Who { name: user.into(), role: operators.role_of(user)?, password })
 }
 
 fn key_of(peer: &Peer) -> AddressKey {
@@ -181,13 +192,13 @@ fn key_of(peer: &Peer) -> AddressKey {
     }
 }
 
-async fn logout(State(entrance): State<Entrance>, from: Asker, headers: HeaderMap) -> Response {
+async fn logout(State(authorizer): State<Authorizer>, from: Asker, headers: HeaderMap) -> Response {
     let peer = from.map(|Extension(ConnectInfo(peer))| peer);
-    if let Some(who) = entrance.who(&headers).await {
+    if let Some(who) = authorizer.who(&headers).await {
         info!("{} has logged out of the page", with_address(&who.name, peer.as_ref()));
     }
     if let Some(secret) = cookie(&headers) {
-        entrance.sessions().close(&secret);
+        authorizer.sessions().close(&secret);
     }
     with_cookie(Json(json!({ "api": 1 })).into_response(), "", 0, peer.as_ref())
 }

@@ -1,6 +1,7 @@
 //! Who looks at the page: keys of `tidegate open`, and the sessions that they become. In memory only.
 //!
-//! Bounds: `KEYS_MAX` keys, `SESSIONS_MAX` sessions; the oldest makes room. Times are milliseconds of one clock that never goes back.
+//! Bounds: `KEYS_MAX` keys, `SESSIONS_MAX` sessions; the oldest makes room. Times are milliseconds of one
+//! clock that never goes back.
 
 use std::fmt::Write;
 use std::sync::Arc;

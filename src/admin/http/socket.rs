@@ -26,7 +26,8 @@ pub(crate) async fn bind(path: &Path) -> io::Result<UnixListener> {
 
 async fn bind_at(path: &Path) -> io::Result<UnixListener> {
     refuse_if_taken(path).await?;
-    // Bound under another name, narrowed, then moved: at no moment can a stranger open it, and a stale one is replaced whole.
+    // Bound under another name, narrowed, then moved: at no moment can a stranger open it, and a stale one is
+    // replaced whole.
     let fresh = beside(path);
     remove_socket(&fresh)?;
     let listener = UnixListener::bind(&fresh)?;

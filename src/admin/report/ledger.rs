@@ -1,4 +1,5 @@
-//! The ledger of each bridge and the progress of each of its connections, as parts of a [`Status`](crate::Status).
+//! The ledger of each bridge and the progress of each of its connections, as parts of a
+//! [`Status`](crate::Status).
 //!
 //! [`Terms::entered`] and [`Terms::left`] name every term once. The terminal, the metrics and the fleet's
 //! health report are made from these lists, so none of them can miss a term.
@@ -14,7 +15,8 @@ use super::status::ByCause;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BridgeStatus {
-    /// From the configuration. A removed bridge is listed while messages wait for it, or if it has dropped some.
+    /// From the configuration. A removed bridge is listed while messages wait for it, or if it has dropped
+    /// some.
     pub name: String,
     /// The local filters of its `out` rules.
     pub filters: Vec<String>,

@@ -1,8 +1,10 @@
-//! The metrics: one table that names each, says what it means and where its values come from, and nothing else.
+//! The metrics: one table that names each, says what it means and where its values come from, and nothing
+//! else.
 //!
-//! Names start with [`PREFIX`] and end with their unit (counters then with `_total`, which the encoder adds). Label values
-//! are bounded: QoS levels, causes and parts that code names, links of the configuration, and the
-//! [`QUEUES_LABELLED_MAX`] largest queues with names cut to [`LABEL_BYTES_MAX`]; the sums cover every queue.
+//! Names start with [`PREFIX`] and end with their unit (counters then with `_total`, which the encoder adds).
+//! Label values are bounded: QoS levels, causes and parts that code names, links of the configuration, and
+//! the [`QUEUES_LABELLED_MAX`] largest queues with names cut to [`LABEL_BYTES_MAX`]; the sums cover every
+//! queue.
 
 use std::fmt;
 

@@ -1,7 +1,9 @@
-//! The snapshot that the admin interface shows: plain data, made by the driver, written as JSON, read back by the command line.
+//! The snapshot that the admin interface shows: plain data, made by the driver, written as JSON, read back by
+//! the command line.
 //!
-//! Every field has a default, so that a client of another version still reads what it knows. Lists are bounded: queues by
-//! [`QUEUES_LISTED_MAX`]; links, causes and parts by the configuration and the code that names them. Units come last in names.
+//! Every field has a default, so that a client of another version still reads what it knows. Lists are
+//! bounded: queues by [`QUEUES_LISTED_MAX`]; links, causes and parts by the configuration and the code that
+//! names them. Units come last in names.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -147,7 +149,7 @@ pub struct Traffic {
     pub denied: ByCause,
     /// Packets that were no valid packets.
     pub malformed: u64,
-    /// Connections that were turned away before they had a session, by cause.
+    /// Connections that were rejected before they had a session, by cause.
     pub refused_connections: ByCause,
     /// Messages dropped, by cause.
     pub dropped: ByCause,
@@ -171,8 +173,8 @@ pub struct QueueStatus {
     pub in_memory_bytes: u64,
     /// Delivered and not yet settled.
     pub inflight: u64,
-    /// Age of the oldest unsettled message in milliseconds; `None` when the queue is empty or the age is not known without
-    /// reading the disk.
+    /// Age of the oldest unsettled message in milliseconds; `None` when the queue is empty or the age is not
+    /// known without reading the disk.
     pub oldest_age_ms: Option<u64>,
     /// New messages queue behind others that live on disk only.
     pub spilled: bool,
@@ -230,7 +232,8 @@ pub struct Work {
     pub transactions_prepared: u64,
     /// Bytes that transactions have on the disk.
     pub transactions_disk_bytes: u64,
-    /// Transactions by what became of them: `committed`, `aborted`, and of these `timed_out`; `spilled` outgrew the memory for them.
+    /// Transactions by what became of them: `committed`, `aborted`, and of these `timed_out`; `spilled`
+    /// outgrew the memory for them.
     pub transactions: ByCause,
     /// Messages that became dead letters.
     pub dead_letters: u64,
@@ -298,7 +301,8 @@ pub struct BacklogSnapshot {
     pub name: String,
     /// Its path.
     pub file: String,
-    /// `in_use`, `full`, or why it is not in use: `missing`, `exchanged`, `stale`, `ahead`, `foreign` or `failed`.
+    /// `in_use`, `full`, or why it is not in use: `missing`, `exchanged`, `stale`, `ahead`, `foreign` or
+    /// `failed`.
     pub state: String,
     /// The same as a sentence for a person, with what to do; `None`: it is in use.
     pub away: Option<String>,
@@ -397,14 +401,15 @@ pub struct LinkSnapshot {
     pub address_since: Option<u64>,
     /// Messages go to the first address, or did so last.
     pub at_home: bool,
-    /// While another address is used: since when the first one has not worked, in milliseconds since the Unix epoch.
+    /// While another address is used: since when the first one has not worked, in milliseconds since the Unix
+    /// epoch.
     pub home_away_since: Option<u64>,
     /// Why the first address was not used last, for a person.
     pub home_error: Option<String>,
     /// Changes of the address by cause: the first one is `away`, or is `back`.
     pub handovers: ByCause,
-    /// The step at which an attempt is or has failed: `lookup`, `connect`, `tls`, `login` or `subscribe`. `None`: messages flow, or
-    /// a connection ended that had worked.
+    /// The step at which an attempt is or has failed: `lookup`, `connect`, `tls`, `login` or `subscribe`.
+    /// `None`: messages flow, or a connection ended that had worked.
     pub stage: Option<String>,
     /// When the next attempt starts, in milliseconds since the Unix epoch; `None` when no pause is on.
     pub next_attempt: Option<u64>,

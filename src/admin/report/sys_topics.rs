@@ -1,8 +1,10 @@
-//! The status as topics below `$SYS/broker/`, by the names that dashboards for Mosquitto read, and one group of topics per queue.
+//! The status as topics below `$SYS/broker/`, by the names that dashboards for Mosquitto read, and one group
+//! of topics per queue.
 //!
-//! Averages (`load/...`) are exponential, per minute, over 1, 5 and 15 minutes. They are brought up to date whenever the topics are
-//! made: what happened since the time before counts as spread evenly over it, so nothing has to be sampled while nobody looks.
-//! Bound: the queues with the most bytes, [`QUEUES_MAX`] of them.
+//! Averages (`load/...`) are exponential, per minute, over 1, 5 and 15 minutes. They are brought up to date
+//! whenever the topics are made: what happened since the time before counts as spread evenly over it, so
+//! nothing has to be sampled while nobody looks. Bound: the queues with the most bytes, [`QUEUES_MAX`] of
+//! them.
 
 use std::fmt::{Display, Write};
 

@@ -1,5 +1,6 @@
 //! What is known of single clients, on the Unix socket only: `GET /api/v1/refused`, `GET /api/v1/clients`,
-//! `GET /api/v1/clients/NAME` and `DELETE /api/v1/clients/NAME?seen=N`, which ends the session of a client that is away.
+//! `GET /api/v1/clients/NAME` and `DELETE /api/v1/clients/NAME?seen=N`, which ends the session of a client
+//! that is away.
 //!
 //! Every answer has `api`, which is 1, and `now` in milliseconds since 1970. Bound: [`CLIENTS_LISTED_MAX`].
 
@@ -51,11 +52,12 @@ pub struct Client {
     pub kept: bool,
     /// Seconds that it is kept for after the connection; `None`: until somebody ends it.
     pub kept_s: Option<u64>,
-    /// Messages that wait for it, with those under way.
+    /// Messages that wait for it, with those in flight.
     pub waiting: u64,
     /// Their sizes' sum.
     pub waiting_bytes: u64,
-    /// Age of the oldest one in milliseconds; `None`: none waits, or it is not known without reading the disk.
+    /// Age of the oldest one in milliseconds; `None`: none waits, or it is not known without reading the
+    /// disk.
     pub oldest_ms: Option<u64>,
     /// Of the messages that wait, those that were sent and are not acknowledged.
     pub under_way: u64,
@@ -96,7 +98,7 @@ pub struct SentTo {
 /// All that is known of one client.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Known {
+pub struct ClientDetails {
     /// Its session, if it has one.
     pub client: Option<Client>,
     /// What it subscribes to.
@@ -129,7 +131,7 @@ pub enum Sort {
 /// Which clients are to be listed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Wish {
+pub struct ClientListQuery {
     /// In which order.
     pub sort: Sort,
     /// Only those whose identifier, user name or address has this in it, in capital letters or small ones.
@@ -138,7 +140,7 @@ pub struct Wish {
     pub limit: Option<usize>,
 }
 
-impl Wish {
+impl ClientListQuery {
     /// A client with these names and addresses is to be listed.
     #[must_use]
     pub fn means(&self, texts: &[Option<&str>]) -> bool {
@@ -149,11 +151,11 @@ impl Wish {
 
 /// What is asked.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Question {
+pub enum ClientRequest {
     /// Who was refused what.
     Refused,
     /// Who has a session.
-    Clients(Wish),
+    Clients(ClientListQuery),
     /// All about one client.
     Client(String),
     /// The client's connection is to end; its session stays.
@@ -165,13 +167,13 @@ pub enum Question {
 /// The answer.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Answer {
+pub enum ClientResponse {
     /// The latest first.
     Refused(Vec<Refused>),
     /// Most bytes first.
     Clients(Vec<Client>),
     /// What is known.
-    Client(Box<Known>),
+    Client(Box<ClientDetails>),
     /// So many messages went with the session.
     Ended(u64),
     /// The connection has ended.
@@ -187,7 +189,7 @@ pub struct Framed {
     pub now: u64,
     /// The rest.
     #[serde(flatten)]
-    pub answer: Answer,
+    pub answer: ClientResponse,
 }
 
 /// Why there is no answer.
@@ -203,12 +205,12 @@ pub enum Declined {
 pub type Reply = oneshot::Sender<Result<Framed, Declined>>;
 
 /// The driver's end.
-pub type ClientsRequests = mpsc::Receiver<(Question, Reply)>;
+pub type ClientsRequests = mpsc::Receiver<(ClientRequest, Reply)>;
 
 /// Asks the driver. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Clients {
-    requests: mpsc::Sender<(Question, Reply)>,
+    requests: mpsc::Sender<(ClientRequest, Reply)>,
 }
 
 /// Makes both ends.
@@ -219,14 +221,17 @@ pub fn clients_channel() -> (Clients, ClientsRequests) {
 }
 
 #[derive(Deserialize)]
-struct Seen {
+struct ClientQuery {
     seen: Option<u64>,
 }
 
 /// The routes.
 pub(crate) fn router(source: Clients) -> Router {
     Router::new()
-        .route("/api/v1/refused", get(async |State(source): Source| ask(&source, Question::Refused).await))
+        .route(
+            "/api/v1/refused",
+            get(async |State(source): Source| ask(&source, ClientRequest::Refused).await),
+        )
         .route("/api/v1/clients", get(clients))
         .route("/api/v1/clients/{name}", get(client).delete(end))
         .route("/api/v1/clients/{name}/disconnect", post(disconnect))
@@ -235,29 +240,29 @@ pub(crate) fn router(source: Clients) -> Router {
 
 type Source = State<Clients>;
 
-async fn clients(State(source): Source, Query(wish): Query<Wish>) -> Response {
-    ask(&source, Question::Clients(wish)).await
+async fn clients(State(source): Source, Query(wish): Query<ClientListQuery>) -> Response {
+    ask(&source, ClientRequest::Clients(wish)).await
 }
 
 pub(crate) async fn client(State(source): Source, Path(name): Path<String>) -> Response {
-    ask(&source, Question::Client(name)).await
+    ask(&source, ClientRequest::Client(name)).await
 }
 
 async fn disconnect(State(source): Source, Path(name): Path<String>, by: Option<Extension<By>>) -> Response {
-    act(&source, Question::Disconnect(name), by).await
+    act(&source, ClientRequest::Disconnect(name), by).await
 }
 
 async fn end(
     State(source): Source,
     Path(name): Path<String>,
-    Query(Seen { seen }): Query<Seen>,
+    Query(ClientQuery { seen }): Query<ClientQuery>,
     by: Option<Extension<By>>,
 ) -> Response {
-    act(&source, Question::End(name, seen), by).await
+    act(&source, ClientRequest::End(name, seen), by).await
 }
 
 /// Does something, and leaves a line in the log that says who has done what.
-async fn act(source: &Clients, question: Question, by: Option<Extension<By>>) -> Response {
+async fn act(source: &Clients, question: ClientRequest, by: Option<Extension<By>>) -> Response {
     let asked = question.clone();
     let answer = match question_for(source, question).await {
         Ok(answer) => answer,
@@ -266,8 +271,8 @@ async fn act(source: &Clients, question: Question, by: Option<Extension<By>>) ->
     let shown = |name: &str| plain(name, NAME_BYTES_MAX);
     let by = authorize::name(by);
     match (&asked, &answer.answer) {
-        (Question::Disconnect(name), _) => info!("{by} has ended the connection of {}", shown(name)),
-        (Question::End(name, _), Answer::Ended(count)) => {
+        (ClientRequest::Disconnect(name), _) => info!("{by} has ended the connection of {}", shown(name)),
+        (ClientRequest::End(name, _), ClientResponse::Ended(count)) => {
             info!("{by} has ended the session of {}, and {} went with it", shown(name), messages(*count));
         }
         _ => {}
@@ -275,14 +280,14 @@ async fn act(source: &Clients, question: Question, by: Option<Extension<By>>) ->
     Json(answer).into_response()
 }
 
-async fn ask(source: &Clients, question: Question) -> Response {
+async fn ask(source: &Clients, question: ClientRequest) -> Response {
     question_for(source, question)
         .await
         .map_or_else(|response| response, |answer| Json(answer).into_response())
 }
 
 /// The broker's answer, or what to say in place of one.
-async fn question_for(source: &Clients, question: Question) -> Result<Framed, Response> {
+async fn question_for(source: &Clients, question: ClientRequest) -> Result<Framed, Response> {
     let (sender, answer) = oneshot::channel();
     let ask = async {
         source.requests.send((question, sender)).await.ok()?;
@@ -307,7 +312,7 @@ mod tests {
     #[test]
     fn a_client_is_found_by_its_name_its_user_and_its_address() {
         let means = |find: &str| {
-            let wish = Wish { find: find.into(), ..Wish::default() };
+            let wish = ClientListQuery { find: find.into(), ..ClientListQuery::default() };
             wish.means(&[Some("Pump-3"), None, Some("192.0.2.7")])
         };
         assert_eq!(["", "pump", "2.0.2", "ann"].map(means), [true, true, true, false]);

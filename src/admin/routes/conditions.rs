@@ -1,4 +1,5 @@
-//! Which messages of a queue an operator means, as they are typed: a selector, and the time in which they were published.
+//! Which messages of a queue an operator means, as they are typed: a selector, and the time in which they
+//! were published.
 
 use std::sync::Arc;
 
@@ -20,7 +21,7 @@ pub struct Conditions {
 
 /// The same, understood.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Meant {
+pub struct MessageFilter {
     /// On headers.
     pub selector: Option<Arc<Selector>>,
     /// Published then or later.
@@ -51,7 +52,7 @@ impl When {
 
 /// What cannot be understood.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NotMeant {
+pub enum ConditionError {
     /// The selector, and where.
     #[error("the condition is wrong {0}")]
     Selector(#[from] SelectorError),
@@ -72,10 +73,10 @@ impl Conditions {
     /// What is meant by it.
     ///
     /// # Errors
-    /// [`NotMeant`] names the part that cannot be understood.
-    pub fn meant(&self) -> Result<Meant, NotMeant> {
+    /// [`ConditionError`] names the part that cannot be understood.
+    pub fn meant(&self) -> Result<MessageFilter, ConditionError> {
         let when = |text: &Option<String>| text.as_deref().map(when).transpose();
-        Ok(Meant {
+        Ok(MessageFilter {
             selector: self.selector.as_deref().map(Selector::parse).transpose()?.map(Arc::new),
             since: when(&self.since)?,
             until: when(&self.until)?,
@@ -87,12 +88,12 @@ impl Conditions {
 const UNITS: [(&str, u64); 5] =
     [("s", 1000), ("m", 60_000), ("min", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
 
-fn when(text: &str) -> Result<When, NotMeant> {
+fn when(text: &str) -> Result<When, ConditionError> {
     let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let (number, unit) = text.split_at(digits);
     let factor = UNITS.iter().find(|(name, _)| *name == unit).map(|(_, factor)| *factor);
     let ago = factor.and_then(|factor| number.parse::<u64>().ok()?.checked_mul(factor)).map(When::Ago);
-    ago.or_else(|| date(text).map(When::At)).ok_or_else(|| NotMeant::Time(text.to_owned()))
+    ago.or_else(|| date(text).map(When::At)).ok_or_else(|| ConditionError::Time(text.to_owned()))
 }
 
 /// `2026-03-01`, perhaps with `T06:30` or ` 06:30:15`, perhaps with `Z`.
@@ -141,7 +142,7 @@ mod tests {
         for text in
             ["", "2", "h", "2 hours ago", "2026-02-29", "2026-13-01", "2026-03-01T24:00", "26-3-1", "+5h"]
         {
-            assert_eq!(when(text), Err(NotMeant::Time(text.to_owned())));
+            assert_eq!(when(text), Err(ConditionError::Time(text.to_owned())));
         }
     }
 

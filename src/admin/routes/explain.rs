@@ -1,6 +1,8 @@
-//! `GET /api/v1/acl/explain?user=&client=&action=&topic=`: what a client may do, and why, as `tidegate acl explain` says it.
+//! `GET /api/v1/acl/explain?user=&client=&action=&topic=`: what a client may do, and why, as
+//! `tidegate acl explain` says it.
 //!
-//! Without `action` it is about publishing to the topic and reading it, or about subscribing if the topic is a filter.
+//! Without `action` it is about publishing to the topic and reading it, or about subscribing if the topic is
+//! a filter.
 
 use std::sync::Arc;
 
@@ -11,17 +13,17 @@ use axum::routing::get;
 use axum::{Json, Router};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tidegate_access::explain::{Question, explain, passed_over};
+use tidegate_access::explain::{AclQuery, explain, passed_over};
 use tidegate_access::{Action, Rights, RuleSet};
 use tidegate_model::limits::Limits;
 
 use crate::http::authorize::refuse;
-use crate::http::operator_logins::People;
+use crate::http::operator_logins::OperatorLogins;
 
 /// The rules in force, and what a topic may be.
 #[derive(Clone, Debug)]
 pub(crate) struct Rules {
-    pub people: People,
+    pub operator_logins: OperatorLogins,
     pub limits: Arc<Limits>,
 }
 
@@ -31,14 +33,14 @@ pub(crate) fn router(rules: Rules) -> Router {
 }
 
 #[derive(Deserialize)]
-struct Asked {
+struct ExplainQuery {
     user: Option<String>,
     client: Option<String>,
     action: Option<String>,
     topic: String,
 }
 
-async fn answer(State(rules): State<Rules>, Query(asked): Query<Asked>) -> Response {
+async fn answer(State(rules): State<Rules>, Query(asked): Query<ExplainQuery>) -> Response {
     let is_filter = asked.topic.contains(['+', '#']) || asked.topic.starts_with("$share/");
     let actions: &[(&str, Action)] = match asked.action.as_deref() {
         None if is_filter => &[("subscribe", Action::Subscribe)],
@@ -50,7 +52,7 @@ async fn answer(State(rules): State<Rules>, Query(asked): Query<Asked>) -> Respo
             return refuse(StatusCode::BAD_REQUEST, "action", "expected the action read, write or subscribe");
         }
     };
-    let file = rules.people.staff().await.rules;
+    let file = rules.operator_logins.operators().await.rules;
     let has_rules = file.is_some();
     let file = file.unwrap_or_else(|| Arc::new(RuleSet::empty("", true)));
     let (user, client) = (asked.user.as_deref().filter(|user| !user.is_empty()), asked.client.as_deref());
@@ -58,7 +60,7 @@ async fn answer(State(rules): State<Rules>, Query(asked): Query<Asked>) -> Respo
     let rights = Rights::new(&file, user, client, None);
     let mut answers: Vec<Value> = Vec::new();
     for (word, action) in actions {
-        let question = Question { user, client, action: *action, topic: &asked.topic };
+        let question = AclQuery { user, client, action: *action, topic: &asked.topic };
         match explain(&rights, &question, &rules.limits) {
             Ok(found) => answers.push(
                 json!({ "action": word, "allowed": found.allowed, "rule": found.place, "text": found.text }),

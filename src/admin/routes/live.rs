@@ -1,7 +1,9 @@
-//! `GET /api/v1/live`: the overview as server-sent events, every [`EVERY`] while somebody looks, from one computation for all.
+//! `GET /api/v1/live`: the overview as server-sent events, every [`EVERY`] while somebody looks, from one
+//! computation for all.
 //!
-//! Events are `overview` (without the history), `sample` (with it, once a minute) and `problem` (when the list of problems has changed).
-//! Bounds: [`VIEWERS_MAX`], and [`LOOK_MAX`] for each: then it has to ask again, and shows once more who it is.
+//! Events are `overview` (without the history), `sample` (with it, once a minute) and `problem` (when the
+//! list of problems has changed). Bounds: [`VIEWERS_MAX`], and [`LOOK_MAX`] for each: then it has to ask
+//! again, and shows once more who it is.
 
 use std::pin::Pin;
 use std::sync::Arc;

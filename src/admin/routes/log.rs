@@ -1,6 +1,7 @@
 //! The last lines of the log, for those who have no shell: `GET /api/v1/log?after=`.
 //!
-//! A process has one log, so its last lines have one place, which `logging` fills. Bounds: [`LINES_MAX`] lines and [`BYTES_MAX`] in all.
+//! A process has one log, so its last lines have one place, which `logging` fills. Bounds: [`LINES_MAX`]
+//! lines and [`BYTES_MAX`] in all.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -124,7 +125,7 @@ pub fn lines(after: u64) -> Lines {
 }
 
 #[derive(Deserialize)]
-struct Wanted {
+struct LogQuery {
     after: Option<u64>,
 }
 
@@ -133,7 +134,7 @@ pub(crate) fn router() -> Router {
     Router::new().route("/api/v1/log", get(log))
 }
 
-async fn log(Query(wanted): Query<Wanted>) -> Response {
+async fn log(Query(wanted): Query<LogQuery>) -> Response {
     Json(lines(wanted.after.unwrap_or(0))).into_response()
 }
 

@@ -1,8 +1,9 @@
-//! What operators do with single messages, below `/api/v1/`: `POST publish`, `GET retained?filter=&after=&limit=` and
-//! `DELETE retained?topic=`.
+//! What operators do with single messages, below `/api/v1/`: `POST publish`,
+//! `GET retained?filter=&after=&limit=` and `DELETE retained?topic=`.
 //!
-//! Whoever has logged in with a password publishes with the rights of this user. A retained message is deleted as clients do it: with an empty
-//! one, which those who subscribe hear of. Bounds: `LIST_DEFAULT`, `LIST_MAX`, `LOOKS_MAX`.
+//! Whoever has logged in with a password publishes with the rights of this user. A retained message is
+//! deleted as clients do it: with an empty one, which those who subscribe hear of. Bounds: `LIST_DEFAULT`,
+//! `LIST_MAX`, `LOOKS_MAX`.
 
 use std::sync::Arc;
 
@@ -22,15 +23,16 @@ use tidegate_model::topic::{check_name, has_wildcard};
 use tokio::sync::oneshot;
 use tracing::info;
 
-use super::watch::{Question, Watches, unavailable};
+use super::watch::{WatchRequest, Watches, unavailable};
 use crate::http::authorize::{By, User, name, refuse};
-use crate::http::operator_logins::People;
+use crate::http::operator_logins::OperatorLogins;
 
 /// Retained messages of an answer, if the request does not say.
 const LIST_DEFAULT: usize = 100;
 /// The most of them.
 const LIST_MAX: usize = 1000;
-/// Questions to the broker for one answer. Each looks at a bounded number of topics, whether they match or not.
+/// Questions to the broker for one answer. Each looks at a bounded number of topics, whether they match or
+/// not.
 const LOOKS_MAX: usize = 100;
 /// Topics that the broker keeps for itself.
 const OWN_TOPICS: [&str; 2] = ["$SYS/", "$fleet/"];
@@ -73,7 +75,7 @@ pub struct KeptPart {
 
 /// Which retained messages are to be seen.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Glance {
+pub struct RetainedQuery {
     /// Those of these topics.
     pub filter: String,
     /// Behind this topic.
@@ -85,7 +87,7 @@ pub struct Glance {
 /// A message that is to be published.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct Draft {
+pub struct PublishBody {
     /// Its topic.
     pub topic: String,
     /// What it says.
@@ -101,14 +103,14 @@ pub type PublishReply = oneshot::Sender<Option<PublishOutcome>>;
 
 /// What the routes need.
 #[derive(Clone, Debug)]
-pub(crate) struct Desk {
+pub(crate) struct MessageRoutes {
     pub broker: Watches,
-    pub people: People,
+    pub operator_logins: OperatorLogins,
     pub limits: Arc<Limits>,
 }
 
 /// For operators.
-pub(crate) fn router(desk: Desk) -> Router {
+pub(crate) fn router(desk: MessageRoutes) -> Router {
     Router::new()
         .route("/api/v1/publish", post(publish))
         .route("/api/v1/retained", get(retained).delete(forget))
@@ -116,26 +118,26 @@ pub(crate) fn router(desk: Desk) -> Router {
 }
 
 #[derive(Deserialize)]
-struct Wanted {
+struct MessageQuery {
     filter: Option<String>,
     after: Option<String>,
     limit: Option<usize>,
 }
 
-async fn retained(State(desk): State<Desk>, Query(wanted): Query<Wanted>) -> Response {
+async fn retained(State(desk): State<MessageRoutes>, Query(wanted): Query<MessageQuery>) -> Response {
     let count = wanted.limit.unwrap_or(LIST_DEFAULT).clamp(1, LIST_MAX);
     let filter = wanted.filter.filter(|filter| !filter.is_empty()).unwrap_or_else(|| "#".to_owned());
-    match desk.kept(Glance { filter, after: wanted.after, count }).await {
+    match desk.kept(RetainedQuery { filter, after: wanted.after, count }).await {
         Ok(found) => Json(found).into_response(),
         Err(response) => response,
     }
 }
 
 async fn publish(
-    State(desk): State<Desk>,
+    State(desk): State<MessageRoutes>,
     by: Option<Extension<By>>,
     user: Option<Extension<User>>,
-    Json(draft): Json<Draft>,
+    Json(draft): Json<PublishBody>,
 ) -> Response {
     let (topic, bytes) = (plain(&draft.topic, NAME_BYTES_MAX), draft.text.len());
     match desk.carry_out(draft, user).await {
@@ -153,7 +155,7 @@ struct Named {
 }
 
 async fn forget(
-    State(desk): State<Desk>,
+    State(desk): State<MessageRoutes>,
     Query(Named { topic }): Query<Named>,
     by: Option<Extension<By>>,
     user: Option<Extension<User>>,
@@ -162,7 +164,7 @@ async fn forget(
     let is_there = match has_wildcard(&topic) {
         true => Ok(false),
         false => {
-            let glance = Glance { filter: topic.clone(), after: None, count: 1 };
+            let glance = RetainedQuery { filter: topic.clone(), after: None, count: 1 };
             desk.kept(glance).await.map(|found| !found.retained.is_empty())
         }
     };
@@ -174,7 +176,7 @@ async fn forget(
         }
         Err(response) => return response,
     }
-    match desk.carry_out(Draft { topic, retain: true, ..Draft::default() }, user).await {
+    match desk.carry_out(PublishBody { topic, retain: true, ..PublishBody::default() }, user).await {
         Ok(_) => {
             info!("{} has deleted the retained message of {shown}", name(by));
             Json(json!({ "api": 1 })).into_response()
@@ -183,13 +185,13 @@ async fn forget(
     }
 }
 
-impl Desk {
+impl MessageRoutes {
     /// Looks until there is enough, everything was seen, or too much.
-    async fn kept(&self, mut glance: Glance) -> Result<KeptPart, Response> {
+    async fn kept(&self, mut glance: RetainedQuery) -> Result<KeptPart, Response> {
         let mut all = KeptPart { api: 1, ..KeptPart::default() };
         for _ in 0..LOOKS_MAX {
             let question = glance.clone();
-            let answer = self.broker.ask(|reply| Question::Retained(question, reply)).await;
+            let answer = self.broker.ask(|reply| WatchRequest::Retained(question, reply)).await;
             let part = answer.ok_or_else(unavailable)?;
             let part = part.map_err(|error| refuse(StatusCode::BAD_REQUEST, "filter", &error))?;
             glance.count -= part.retained.len().min(glance.count);
@@ -206,7 +208,7 @@ impl Desk {
     /// Publishes, if the user may; the error is the answer.
     async fn carry_out(
         &self,
-        draft: Draft,
+        draft: PublishBody,
         user: Option<Extension<User>>,
     ) -> Result<PublishOutcome, Response> {
         let topic = plain(&draft.topic, NAME_BYTES_MAX);
@@ -224,7 +226,7 @@ impl Desk {
         if let Some(Extension(User(user))) = user {
             self.check(&user, &draft.topic).await?;
         }
-        match self.broker.ask(|reply| Question::Publish(draft, reply)).await.flatten() {
+        match self.broker.ask(|reply| WatchRequest::Publish(draft, reply)).await.flatten() {
             Some(outcome @ (PublishOutcome::Accepted | PublishOutcome::NoSubscribers)) => Ok(outcome),
             Some(PublishOutcome::QuotaExceeded) => {
                 let error = "a queue that wants the message is full, or the disk is: see what waits";
@@ -240,7 +242,7 @@ impl Desk {
 
     /// The rules let the user publish there.
     async fn check(&self, user: &str, topic: &str) -> Result<(), Response> {
-        let Some(rules) = self.people.staff().await.rules else { return Ok(()) };
+        let Some(rules) = self.operator_logins.operators().await.rules else { return Ok(()) };
         let rights = Rights::new(&rules, Some(user), "", None);
         let decision = rights.write(topic);
         if decision.allowed {

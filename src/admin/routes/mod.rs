@@ -1,5 +1,5 @@
-//! What there is to ask: `/health`, `/health/live`, `/health/ready`, `/metrics`, `/status`, `/api/v1/overview` and `/api`. Everything else gets
-//! a JSON answer that lists these.
+//! What there is to ask: `/health`, `/health/live`, `/health/ready`, `/metrics`, `/status`,
+//! `/api/v1/overview` and `/api`. Everything else gets a JSON answer that lists these.
 
 pub mod clients;
 pub mod conditions;
@@ -127,11 +127,11 @@ async fn status(State(source): State<StatusSource>) -> Response {
 }
 
 #[derive(Deserialize)]
-struct Wanted {
+struct RouteQuery {
     history: Option<u8>,
 }
 
-async fn overview(State(source): State<StatusSource>, Query(wanted): Query<Wanted>) -> Response {
+async fn overview(State(source): State<StatusSource>, Query(wanted): Query<RouteQuery>) -> Response {
     match source.overview().await {
         Ok(overview) if wanted.history == Some(0) => {
             Json(Overview { history: None, ..Arc::unwrap_or_clone(overview) }).into_response()

@@ -1,9 +1,12 @@
-//! What operators ask about named queues, the queues of links and prepared transactions, on the Unix socket only:
+//! What operators ask about named queues, the queues of links and prepared transactions, on the Unix socket
+//! only:
 //!
-//! `GET /queues`, `GET /queues/peek?queue=&count=`, `GET /queues/search?queue=&where=&since=&until=`, `POST /queues/{purge,delete,retry}?queue=`, `POST /queues/move?queue=&to=`,
-//! `GET /transactions` and `POST /transactions/{commit,rollback}?xid=`. Purging and moving do a part of the work and say how much
-//! is left: ask again until nothing is. With `where`, `since` or `until` they deal with the messages that are meant, and like a search they say
-//! where to go on: ask again with `from` and `end` as they were answered, until there is no `next`. What was ordered is durable when the answer comes.
+//! `GET /queues`, `GET /queues/peek?queue=&count=`, `GET /queues/search?queue=&where=&since=&until=`,
+//! `POST /queues/{purge,delete,retry}?queue=`, `POST /queues/move?queue=&to=`, `GET /transactions` and
+//! `POST /transactions/{commit,rollback}?xid=`. Purging and moving do a part of the work and say how much is
+//! left: ask again until nothing is. With `where`, `since` or `until` they deal with the messages that are
+//! meant, and like a search they say where to go on: ask again with `from` and `end` as they were answered,
+//! until there is no `next`. What was ordered is durable when the answer comes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +23,7 @@ use tidegate_model::text::messages;
 use tokio::sync::{mpsc, oneshot};
 use tracing::info;
 
-use super::conditions::{Conditions, Meant, NotMeant};
+use super::conditions::{ConditionError, Conditions, MessageFilter};
 
 /// Requests that may wait for the broker.
 const REQUESTS_MAX: usize = 16;
@@ -40,9 +43,10 @@ pub struct QueueLine {
     pub messages: u64,
     /// Their sizes' sum.
     pub bytes: u64,
-    /// Messages under way to consumers or held by prepared transactions.
+    /// Messages in flight to consumers or held by prepared transactions.
     pub under_way: u64,
-    /// Consumers, subscriptions included. A link is its queue's only one, whether its upstream is there or not.
+    /// Consumers, subscriptions included. A link is its queue's only one, whether its upstream is there or
+    /// not.
     pub consumers: u64,
     /// Messages that have joined it since the start.
     pub enqueued: u64,
@@ -90,9 +94,9 @@ pub struct Search {
     /// The queue.
     pub queue: String,
     /// Which messages are meant.
-    pub meant: Meant,
+    pub meant: MessageFilter,
     /// What is to be done with them.
-    pub deed: Deed,
+    pub deed: QueueAction,
     /// Messages for one answer.
     pub count: usize,
     /// From this number on; 0: from the start.
@@ -103,7 +107,7 @@ pub struct Search {
 
 /// What is to be done with messages that are meant.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Deed {
+pub enum QueueAction {
     /// They are shown.
     Show {
         /// With their payloads.
@@ -115,7 +119,7 @@ pub enum Deed {
     Move(Option<String>),
 }
 
-impl Deed {
+impl QueueAction {
     /// It changes something.
     #[must_use]
     pub fn is_order(&self) -> bool {
@@ -171,7 +175,7 @@ pub struct TransactionLine {
 
 /// What is asked.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Question {
+pub enum QueueRequest {
     /// All queues.
     Queues,
     /// The first messages of one.
@@ -194,7 +198,7 @@ pub enum Question {
     Decide(String, bool),
 }
 
-impl Question {
+impl QueueRequest {
     /// It changes something.
     #[must_use]
     pub fn is_order(&self) -> bool {
@@ -209,7 +213,7 @@ impl Question {
 /// The answer.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Answer {
+pub enum QueueResponse {
     /// All queues.
     Queues(Vec<QueueLine>),
     /// Messages, and how many wait.
@@ -225,23 +229,23 @@ pub enum Answer {
 }
 
 /// Where an answer goes; the error is a sentence.
-pub type Reply = oneshot::Sender<Result<Answer, String>>;
+pub type Reply = oneshot::Sender<Result<QueueResponse, String>>;
 /// A question and where its answer goes.
-pub type DeskRequest = (Question, Reply);
+pub type QueueCall = (QueueRequest, Reply);
 /// The driver's end.
-pub type DeskRequests = mpsc::Receiver<DeskRequest>;
+pub type QueueCalls = mpsc::Receiver<QueueCall>;
 
 /// Asks the driver. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Desk {
-    requests: mpsc::Sender<DeskRequest>,
+pub struct QueueRequester {
+    requests: mpsc::Sender<QueueCall>,
 }
 
 /// Makes both ends.
 #[must_use]
-pub fn desk_channel() -> (Desk, DeskRequests) {
+pub fn queue_channel() -> (QueueRequester, QueueCalls) {
     let (requests, receiver) = mpsc::channel(REQUESTS_MAX);
-    (Desk { requests }, receiver)
+    (QueueRequester { requests }, receiver)
 }
 
 /// Why there is no answer.
@@ -266,9 +270,9 @@ impl IntoResponse for Refusal {
     }
 }
 
-impl Desk {
+impl QueueRequester {
     /// Asks, and leaves a line in the log if something was done: `by` says who has asked.
-    pub(crate) async fn question(&self, question: Question, by: &str) -> Result<Answer, Refusal> {
+    pub(crate) async fn question(&self, question: QueueRequest, by: &str) -> Result<QueueResponse, Refusal> {
         let (sender, answer) = oneshot::channel();
         let asked = question.clone();
         let ask = async {
@@ -285,7 +289,7 @@ impl Desk {
         Ok(answer)
     }
 
-    async fn ask(&self, question: Question) -> Response {
+    async fn ask(&self, question: QueueRequest) -> Response {
         match self.question(question, "the terminal").await {
             Ok(answer) => Json(answer).into_response(),
             Err(refusal) => refusal.into_response(),
@@ -294,37 +298,39 @@ impl Desk {
 }
 
 /// What was done, for the log; `None`: nothing.
-fn deed(question: &Question, answer: &Answer) -> Option<String> {
+fn deed(question: &QueueRequest, answer: &QueueResponse) -> Option<String> {
     let shown = |name: &str| plain(name, NAME_BYTES_MAX);
     match (question, answer) {
-        (Question::Purge(queue), Answer::Progress(count, _)) if *count > 0 => {
+        (QueueRequest::Purge(queue), QueueResponse::Progress(count, _)) if *count > 0 => {
             Some(format!("deleted {} of {}", messages(*count), shown(queue)))
         }
-        (Question::Move(queue, to), Answer::Progress(count, _)) if *count > 0 => {
+        (QueueRequest::Move(queue, to), QueueResponse::Progress(count, _)) if *count > 0 => {
             let to = to
                 .as_ref()
                 .map_or("back to where they came from".to_owned(), |to| format!("to {}", shown(to)));
             Some(format!("moved {} of {} {to}", messages(*count), shown(queue)))
         }
-        (Question::Search(search), Answer::Found(part)) if part.done > 0 => {
+        (QueueRequest::Search(search), QueueResponse::Found(part)) if part.done > 0 => {
             let (count, queue) = (messages(part.done), shown(&search.queue));
             match &search.deed {
-                Deed::Show { .. } => None,
-                Deed::Purge => Some(format!("deleted {count} of {queue}")),
-                Deed::Move(None) => Some(format!("moved {count} of {queue} back to where they came from")),
-                Deed::Move(Some(to)) => Some(format!("moved {count} of {queue} to {}", shown(to))),
+                QueueAction::Show { .. } => None,
+                QueueAction::Purge => Some(format!("deleted {count} of {queue}")),
+                QueueAction::Move(None) => {
+                    Some(format!("moved {count} of {queue} back to where they came from"))
+                }
+                QueueAction::Move(Some(to)) => Some(format!("moved {count} of {queue} to {}", shown(to))),
             }
         }
-        (Question::Import(queue, _), Answer::Progress(count, _)) if *count > 0 => {
+        (QueueRequest::Import(queue, _), QueueResponse::Progress(count, _)) if *count > 0 => {
             Some(format!("put {} into {}", messages(*count), shown(queue)))
         }
-        (Question::Delete(queue), Answer::Progress(count, _)) => {
+        (QueueRequest::Delete(queue), QueueResponse::Progress(count, _)) => {
             Some(format!("deleted the queue {} with {}", shown(queue), messages(*count)))
         }
-        (Question::Retry(link), Answer::Done) => {
+        (QueueRequest::Retry(link), QueueResponse::Done) => {
             Some(format!("had the link {} try its broker now", shown(link)))
         }
-        (Question::Decide(xid, commit), Answer::Done) => Some(format!(
+        (QueueRequest::Decide(xid, commit), QueueResponse::Done) => Some(format!(
             "{} the transaction {}",
             if *commit { "committed" } else { "rolled back" },
             shown(xid)
@@ -365,38 +371,44 @@ struct Xid {
 }
 
 /// The routes.
-pub(crate) fn router(desk: Desk) -> Router {
+pub(crate) fn router(desk: QueueRequester) -> Router {
     Router::new()
-        .route("/queues", get(async |State(desk): State<Desk>| desk.ask(Question::Queues).await))
+        .route(
+            "/queues",
+            get(async |State(desk): State<QueueRequester>| desk.ask(QueueRequest::Queues).await),
+        )
         .route("/queues/peek", get(peek))
         .route("/queues/search", get(search))
         .route("/queues/purge", post(purge))
         .route("/queues/delete", post(delete))
         .route("/queues/move", post(move_messages))
         .route("/queues/retry", post(retry))
-        .route("/transactions", get(async |State(desk): State<Desk>| desk.ask(Question::Transactions).await))
+        .route(
+            "/transactions",
+            get(async |State(desk): State<QueueRequester>| desk.ask(QueueRequest::Transactions).await),
+        )
         .route("/transactions/commit", post(commit))
         .route("/transactions/rollback", post(rollback))
         .with_state(desk)
 }
 
-async fn peek(State(desk): State<Desk>, Query(asked): Query<Named>) -> Response {
-    desk.ask(Question::Peek(asked.queue, asked.count.unwrap_or(PEEK_COUNT))).await
+async fn peek(State(desk): State<QueueRequester>, Query(asked): Query<Named>) -> Response {
+    desk.ask(QueueRequest::Peek(asked.queue, asked.count.unwrap_or(PEEK_COUNT))).await
 }
 
-async fn search(State(desk): State<Desk>, Query(asked): Query<Named>) -> Response {
+async fn search(State(desk): State<QueueRequester>, Query(asked): Query<Named>) -> Response {
     let whole = asked.whole.unwrap_or(false);
-    only(&desk, asked, Deed::Show { whole }).await
+    only(&desk, asked, QueueAction::Show { whole }).await
 }
 
 /// Deals with a part of the messages that are meant.
-async fn only(desk: &Desk, asked: Named, deed: Deed) -> Response {
+async fn only(desk: &QueueRequester, asked: Named, deed: QueueAction) -> Response {
     let meant = match asked.conditions().meant() {
         Ok(meant) => meant,
         Err(error) => {
             let character = match &error {
-                NotMeant::Selector(error) => Some(error.position),
-                NotMeant::Time(_) => None,
+                ConditionError::Selector(error) => Some(error.position),
+                ConditionError::Time(_) => None,
             };
             let body = json!({ "error": error.to_string(), "character": character });
             return (StatusCode::BAD_REQUEST, Json(body)).into_response();
@@ -404,36 +416,37 @@ async fn only(desk: &Desk, asked: Named, deed: Deed) -> Response {
     };
     let count = asked.count.unwrap_or(if deed.is_order() { usize::MAX } else { PEEK_COUNT });
     let (from, end) = (asked.from.unwrap_or(0), asked.end.unwrap_or(0));
-    desk.ask(Question::Search(Box::new(Search { queue: asked.queue, meant, deed, count, from, end }))).await
+    desk.ask(QueueRequest::Search(Box::new(Search { queue: asked.queue, meant, deed, count, from, end })))
+        .await
 }
 
-async fn purge(State(desk): State<Desk>, Query(asked): Query<Named>) -> Response {
+async fn purge(State(desk): State<QueueRequester>, Query(asked): Query<Named>) -> Response {
     if !asked.means_all() {
-        return only(&desk, asked, Deed::Purge).await;
+        return only(&desk, asked, QueueAction::Purge).await;
     }
-    desk.ask(Question::Purge(asked.queue)).await
+    desk.ask(QueueRequest::Purge(asked.queue)).await
 }
 
-async fn delete(State(desk): State<Desk>, Query(asked): Query<Named>) -> Response {
-    desk.ask(Question::Delete(asked.queue)).await
+async fn delete(State(desk): State<QueueRequester>, Query(asked): Query<Named>) -> Response {
+    desk.ask(QueueRequest::Delete(asked.queue)).await
 }
 
-async fn move_messages(State(desk): State<Desk>, Query(asked): Query<Named>) -> Response {
+async fn move_messages(State(desk): State<QueueRequester>, Query(asked): Query<Named>) -> Response {
     if !asked.means_all() {
         let to = asked.to.clone();
-        return only(&desk, asked, Deed::Move(to)).await;
+        return only(&desk, asked, QueueAction::Move(to)).await;
     }
-    desk.ask(Question::Move(asked.queue, asked.to)).await
+    desk.ask(QueueRequest::Move(asked.queue, asked.to)).await
 }
 
-async fn retry(State(desk): State<Desk>, Query(asked): Query<Named>) -> Response {
-    desk.ask(Question::Retry(asked.queue)).await
+async fn retry(State(desk): State<QueueRequester>, Query(asked): Query<Named>) -> Response {
+    desk.ask(QueueRequest::Retry(asked.queue)).await
 }
 
-async fn commit(State(desk): State<Desk>, Query(asked): Query<Xid>) -> Response {
-    desk.ask(Question::Decide(asked.xid, true)).await
+async fn commit(State(desk): State<QueueRequester>, Query(asked): Query<Xid>) -> Response {
+    desk.ask(QueueRequest::Decide(asked.xid, true)).await
 }
 
-async fn rollback(State(desk): State<Desk>, Query(asked): Query<Xid>) -> Response {
-    desk.ask(Question::Decide(asked.xid, false)).await
+async fn rollback(State(desk): State<QueueRequester>, Query(asked): Query<Xid>) -> Response {
+    desk.ask(QueueRequest::Decide(asked.xid, false)).await
 }

@@ -1,8 +1,9 @@
-//! Queues and links for the page, below `/api/v1/`: `queues`, `queues/NAME`, `queues/NAME/messages`, `POST queues/NAME/move`,
-//! `POST queues/NAME/purge` and `POST links/NAME/retry`.
+//! Queues and links for the page, below `/api/v1/`: `queues`, `queues/NAME`, `queues/NAME/messages`,
+//! `POST queues/NAME/move`, `POST queues/NAME/purge` and `POST links/NAME/retry`.
 //!
-//! Moving and deleting do a part of the work and say how much is left: ask again until nothing is. Both want to hear how many messages were
-//! seen, and do nothing if more wait by now. Bounds: [`LIST_DEFAULT`], [`LIST_MAX`], [`MESSAGES_MAX`].
+//! Moving and deleting do a part of the work and say how much is left: ask again until nothing is. Both want
+//! to hear how many messages were seen, and do nothing if more wait by now. Bounds: [`LIST_DEFAULT`],
+//! [`LIST_MAX`], [`MESSAGES_MAX`].
 
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
@@ -15,7 +16,7 @@ use tidegate_model::link::queue_names::{UNMATCHED_SUFFIX, queues_named};
 use tidegate_model::refusals::text::plain;
 use tidegate_model::text;
 
-use super::queues::{Answer, Desk, Peeked, Question};
+use super::queues::{Peeked, QueueRequest, QueueRequester, QueueResponse};
 use crate::http::authorize::{By, name, refuse};
 use crate::report::overview::QueueView;
 use crate::report::source::StatusSource;
@@ -36,7 +37,7 @@ const NAME_BYTES_MAX: usize = 64;
 #[derive(Clone, Debug)]
 pub(crate) struct Sources {
     pub status: StatusSource,
-    pub desk: Desk,
+    pub desk: QueueRequester,
 }
 
 /// For viewers.
@@ -129,12 +130,12 @@ async fn messages(
 ) -> Response {
     let limit = page.limit.unwrap_or(MESSAGES_MAX).clamp(1, MESSAGES_MAX);
     for _ in 0..LOOKS_MAX {
-        match sources.desk.question(Question::Peek(name.clone(), limit), "").await {
+        match sources.desk.question(QueueRequest::Peek(name.clone(), limit), "").await {
             // The first page is on its way from the disk.
-            Ok(Answer::Messages(found, left)) if found.is_empty() && left > 0 => {
+            Ok(QueueResponse::Messages(found, left)) if found.is_empty() && left > 0 => {
                 tokio::time::sleep(LOOK_EVERY).await
             }
-            Ok(Answer::Messages(found, left)) => {
+            Ok(QueueResponse::Messages(found, left)) => {
                 let found: Vec<Value> = found.iter().map(message).collect();
                 return Json(json!({ "api": 1, "messages": found, "waiting": left })).into_response();
             }
@@ -167,7 +168,7 @@ fn message(one: &Peeked) -> Value {
 }
 
 #[derive(Deserialize)]
-struct Wish {
+struct QueuePageQuery {
     /// Where the messages are to go; without it, back to where each came from.
     to: Option<String>,
     /// The queue's name once more, for what cannot be undone.
@@ -179,7 +180,9 @@ struct Wish {
 /// More messages wait than were seen: the decision was made about others.
 async fn is_outdated(sources: &Sources, name: &str, seen: Option<u64>) -> Option<Response> {
     let seen = seen?;
-    let Ok(Answer::Queues(queues)) = sources.desk.question(Question::Queues, "").await else { return None };
+    let Ok(QueueResponse::Queues(queues)) = sources.desk.question(QueueRequest::Queues, "").await else {
+        return None;
+    };
     let waiting: u64 =
         queues_named(name, queues, |queue| &queue.name).iter().map(|queue| queue.messages).sum();
     let error = format!("{} wait by now: look again", text::messages(waiting));
@@ -190,12 +193,12 @@ async fn move_messages(
     State(sources): State<Sources>,
     Path(queue): Path<String>,
     by: Option<Extension<By>>,
-    Json(wish): Json<Wish>,
+    Json(wish): Json<QueuePageQuery>,
 ) -> Response {
     if let Some(response) = is_outdated(&sources, &queue, wish.seen).await {
         return response;
     }
-    let done = sources.desk.question(Question::Move(queue, wish.to), &name(by)).await;
+    let done = sources.desk.question(QueueRequest::Move(queue, wish.to), &name(by)).await;
     progress(done, "moved")
 }
 
@@ -203,7 +206,7 @@ async fn purge(
     State(sources): State<Sources>,
     Path(queue): Path<String>,
     by: Option<Extension<By>>,
-    Json(wish): Json<Wish>,
+    Json(wish): Json<QueuePageQuery>,
 ) -> Response {
     if wish.name.as_deref() != Some(&queue) {
         let error = "repeat the name of the queue: its messages are gone for good";
@@ -212,7 +215,7 @@ async fn purge(
     if let Some(response) = is_outdated(&sources, &queue, wish.seen).await {
         return response;
     }
-    let done = sources.desk.question(Question::Purge(queue), &name(by)).await;
+    let done = sources.desk.question(QueueRequest::Purge(queue), &name(by)).await;
     progress(done, "deleted")
 }
 
@@ -221,15 +224,15 @@ async fn retry(
     Path(link): Path<String>,
     by: Option<Extension<By>>,
 ) -> Response {
-    match sources.desk.question(Question::Retry(link), &name(by)).await {
+    match sources.desk.question(QueueRequest::Retry(link), &name(by)).await {
         Ok(_) => Json(json!({ "api": 1 })).into_response(),
         Err(refusal) => refusal.into_response(),
     }
 }
 
-fn progress(done: Result<Answer, super::queues::Refusal>, what: &str) -> Response {
+fn progress(done: Result<QueueResponse, super::queues::Refusal>, what: &str) -> Response {
     match done {
-        Ok(Answer::Progress(done, left)) => {
+        Ok(QueueResponse::Progress(done, left)) => {
             Json(json!({ "api": 1, what: done, "left": left })).into_response()
         }
         Ok(_) => refuse(StatusCode::SERVICE_UNAVAILABLE, "no_answer", "the broker gave another answer"),

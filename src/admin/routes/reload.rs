@@ -1,4 +1,5 @@
-//! `POST /reload` on the Unix socket, `POST /api/v1/reload` for operators of the page: both have the configuration read again.
+//! `POST /reload` on the Unix socket, `POST /api/v1/reload` for operators of the page: both have the
+//! configuration read again.
 //!
 //! Bounds: [`RELOAD_REQUESTS_MAX`] requests that wait for the driver, [`RELOAD_MILLIS_MAX`] for its answer.
 

@@ -1,5 +1,6 @@
-//! The store's figures and jobs, on the Unix socket only: `GET /store/stats`, `POST /store/verify`, `POST /store/compact`, `POST /store/acknowledge`,
-//! `POST /store/backup?to=PATH` (with `&folder=ID`, only when the gateway sees the same folder there) and `GET /store/job`.
+//! The store's figures and jobs, on the Unix socket only: `GET /store/stats`, `POST /store/verify`,
+//! `POST /store/compact`, `POST /store/acknowledge`, `POST /store/backup?to=PATH` (with `&folder=ID`, only
+//! when the gateway sees the same folder there) and `GET /store/job`.
 //!
 //! A job may take minutes: it runs on a blocking thread, one at a time, and `/store/job` tells how it stands.
 
@@ -34,14 +35,14 @@ pub struct Job {
 }
 
 #[derive(Clone)]
-struct Desk {
+struct StoreRoutes {
     tools: StoreTools,
     /// The file in which the web UI sets passwords.
     passwords: PathBuf,
     job: Arc<Mutex<Job>>,
 }
 
-impl Desk {
+impl StoreRoutes {
     fn job(&self) -> MutexGuard<'_, Job> {
         self.job.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -83,26 +84,26 @@ pub(crate) fn router(tools: StoreTools, passwords: PathBuf) -> Router {
         .route("/store/compact", post(compact))
         .route("/store/acknowledge", post(acknowledge))
         .route("/store/backup", post(backup))
-        .with_state(Desk { tools, passwords, job: Arc::default() })
+        .with_state(StoreRoutes { tools, passwords, job: Arc::default() })
 }
 
-async fn stats(State(desk): State<Desk>) -> Json<Value> {
+async fn stats(State(desk): State<StoreRoutes>) -> Json<Value> {
     Json(stats_of(&desk.tools))
 }
 
-async fn job(State(desk): State<Desk>) -> Json<Job> {
+async fn job(State(desk): State<StoreRoutes>) -> Json<Job> {
     Json(desk.job().clone())
 }
 
-async fn verify(State(desk): State<Desk>) -> Response {
+async fn verify(State(desk): State<StoreRoutes>) -> Response {
     desk.begin("verify", |tools| tools.verify().map(|found| verification(&found)))
 }
 
-async fn compact(State(desk): State<Desk>) -> Response {
+async fn compact(State(desk): State<StoreRoutes>) -> Response {
     desk.begin("compact", compact_in)
 }
 
-async fn acknowledge(State(desk): State<Desk>) -> Response {
+async fn acknowledge(State(desk): State<StoreRoutes>) -> Response {
     desk.begin("loss acknowledgement", acknowledge_in)
 }
 
@@ -113,7 +114,7 @@ struct Target {
     folder: Option<String>,
 }
 
-async fn backup(State(desk): State<Desk>, Query(target): Query<Target>) -> Response {
+async fn backup(State(desk): State<StoreRoutes>, Query(target): Query<Target>) -> Response {
     let passwords = desk.passwords.clone();
     desk.begin("backup", move |tools| {
         target.is_seen()?;
@@ -135,8 +136,9 @@ impl Target {
     }
 }
 
-/// Tells the folder of a file from all others, those with the same path in another place included: services and containers have some of
-/// their own. If it is missing, the one in which it would be made stands for it. `None`: this process may not see it.
+/// Tells the folder of a file from all others, those with the same path in another place included: services
+/// and containers have some of their own. If it is missing, the one in which it would be made stands for it.
+/// `None`: this process may not see it.
 #[must_use]
 pub fn folder_of(file: &Path) -> Option<String> {
     let is_missing = |error: &std::io::Error| error.kind() == std::io::ErrorKind::NotFound;

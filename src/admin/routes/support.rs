@@ -1,7 +1,9 @@
-//! For those who have no shell: `GET /api/v1/support`, the bundle for whoever is to help, and `GET /api/v1/config`, the configuration.
+//! For those who have no shell: `GET /api/v1/support`, the bundle for whoever is to help, and
+//! `GET /api/v1/config`, the configuration.
 //!
-//! Both are what `tidegate support` writes: this program runs itself with that command, so what it reads and packs is no work of the gateway's.
-//! One at a time. It has [`EXCHANGE_MILLIS_MAX`](crate::http::guard::EXCHANGE_MILLIS_MAX) until its first byte.
+//! Both are what `tidegate support` writes: this program runs itself with that command, so what it reads and
+//! packs is no work of the gateway's. One at a time. It has
+//! [`EXCHANGE_MILLIS_MAX`](crate::http::guard::EXCHANGE_MILLIS_MAX) until its first byte.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -38,7 +40,8 @@ pub(crate) struct Source {
 }
 
 impl Source {
-    /// With `arguments` this program writes a bundle about the gateway behind `socket` to its standard output.
+    /// With `arguments` this program writes a bundle about the gateway behind `socket` to its standard
+    /// output.
     pub fn new(arguments: Arc<[OsString]>, socket: PathBuf) -> Self {
         Self { arguments, socket, place: Arc::new(Semaphore::new(1)) }
     }

@@ -1,8 +1,10 @@
-//! Messages of a queue as lines of JSON, out and in again: `GET /api/v1/queues/NAME/export` and `POST /api/v1/queues/NAME/import`.
+//! Messages of a queue as lines of JSON, out and in again: `GET /api/v1/queues/NAME/export` and
+//! `POST /api/v1/queues/NAME/import`.
 //!
-//! An export takes nothing out; `?where=`, `?since=` and `?until=` choose messages as in a search. It is read from the disk a part at a
-//! time, no faster than its reader takes it. An import puts in what a request holds, all of it durable when the answer comes, and says how much
-//! found room: send the rest again. Bounds: `PART_MESSAGES` for a part, [`IMPORT_BYTES_MAX`] for a request on the Unix socket, and
+//! An export takes nothing out; `?where=`, `?since=` and `?until=` choose messages as in a search. It is read
+//! from the disk a part at a time, no faster than its reader takes it. An import puts in what a request
+//! holds, all of it durable when the answer comes, and says how much found room: send the rest again. Bounds:
+//! `PART_MESSAGES` for a part, [`IMPORT_BYTES_MAX`] for a request on the Unix socket, and
 //! [`REQUEST_BYTES_MAX`](crate::http::guard::REQUEST_BYTES_MAX) for one over HTTP.
 
 use std::sync::Arc;
@@ -20,8 +22,10 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::sync::mpsc;
 
-use super::conditions::{Conditions, Meant};
-use super::queues::{Answer, Deed, Desk, FoundPart, Imported, Peeked, Question, Refusal, Search};
+use super::conditions::{Conditions, MessageFilter};
+use super::queues::{
+    FoundPart, Imported, Peeked, QueueAction, QueueRequest, QueueRequester, QueueResponse, Refusal, Search,
+};
 use crate::http::authorize::{By, name, refuse};
 use crate::http::chunks;
 
@@ -34,7 +38,7 @@ const TRY_EVERY: Duration = Duration::from_millis(100);
 pub const IMPORT_BYTES_MAX: usize = 8 << 20;
 
 /// For operators.
-pub(crate) fn router(desk: Desk) -> Router {
+pub(crate) fn router(desk: QueueRequester) -> Router {
     Router::new()
         .route("/api/v1/queues/{name}/export", get(export))
         .route("/api/v1/queues/{name}/import", post(import).layer(DefaultBodyLimit::max(IMPORT_BYTES_MAX)))
@@ -61,27 +65,29 @@ pub fn line(message: &Peeked) -> String {
 }
 
 /// The next part of an export.
-struct Place {
+struct ExportCursor {
     queue: String,
-    meant: Meant,
+    meant: MessageFilter,
     from: u64,
     end: u64,
     /// What is to be said of messages that could not be read.
     missing: Option<String>,
 }
 
-impl Place {
-    async fn read(&mut self, desk: &Desk) -> Result<FoundPart, Refusal> {
+impl ExportCursor {
+    async fn read(&mut self, desk: &QueueRequester) -> Result<FoundPart, Refusal> {
         for _ in 0..TRIES_MAX {
             let search = Search {
                 queue: self.queue.clone(),
                 meant: self.meant.clone(),
-                deed: Deed::Show { whole: true },
+                deed: QueueAction::Show { whole: true },
                 count: PART_MESSAGES,
                 from: self.from,
                 end: self.end,
             };
-            let Answer::Found(part) = desk.question(Question::Search(Box::new(search)), "").await? else {
+            let QueueResponse::Found(part) =
+                desk.question(QueueRequest::Search(Box::new(search)), "").await?
+            else {
                 return Err(Refusal::Late);
             };
             if part.next.is_none_or(|next| next > self.from) {
@@ -97,7 +103,7 @@ impl Place {
 }
 
 async fn export(
-    State(desk): State<Desk>,
+    State(desk): State<QueueRequester>,
     Path(queue): Path<String>,
     Query(conditions): Query<Conditions>,
 ) -> Response {
@@ -106,7 +112,7 @@ async fn export(
         Err(error) => return refuse(StatusCode::BAD_REQUEST, "condition", &error.to_string()),
     };
     let file: String = queue.chars().filter(|c| c.is_ascii_alphanumeric() || "-_.".contains(*c)).collect();
-    let mut place = Place { queue, meant, from: 0, end: 0, missing: None };
+    let mut place = ExportCursor { queue, meant, from: 0, end: 0, missing: None };
     let first = match place.read(&desk).await {
         Ok(part) => part,
         Err(refusal) => return refusal.into_response(),
@@ -120,9 +126,9 @@ async fn export(
     (about, chunks::body(lines)).into_response()
 }
 
-/// Writes one part after the other, until all is written or nobody reads. An export that lacks something or cannot go on says so in its last
-/// lines.
-async fn write(desk: Desk, mut place: Place, first: FoundPart, lines: mpsc::Sender<Bytes>) {
+/// Writes one part after the other, until all is written or nobody reads. An export that lacks something or
+/// cannot go on says so in its last lines.
+async fn write(desk: QueueRequester, mut place: ExportCursor, first: FoundPart, lines: mpsc::Sender<Bytes>) {
     let (mut part, mut too_large) = (first, 0);
     loop {
         too_large += part.messages.iter().filter(|message| message.payload.is_none()).count();
@@ -183,7 +189,7 @@ fn read(body: &str) -> Result<Vec<Imported>, String> {
 }
 
 async fn import(
-    State(desk): State<Desk>,
+    State(desk): State<QueueRequester>,
     Path(queue): Path<String>,
     by: Option<Extension<By>>,
     body: String,
@@ -192,8 +198,8 @@ async fn import(
         Ok(messages) => messages.into(),
         Err(error) => return refuse(StatusCode::BAD_REQUEST, "line", &error),
     };
-    match desk.question(Question::Import(queue, messages), &name(by)).await {
-        Ok(Answer::Progress(done, left)) => {
+    match desk.question(QueueRequest::Import(queue, messages), &name(by)).await {
+        Ok(QueueResponse::Progress(done, left)) => {
             Json(json!({ "api": 1, "imported": done, "left": left })).into_response()
         }
         Ok(_) => Refusal::Late.into_response(),
@@ -204,12 +210,18 @@ async fn import(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::routes::queues::desk_channel;
+    use crate::routes::queues::queue_channel;
 
     #[tokio::test]
     async fn an_export_without_all_payloads_says_so_in_its_last_line() {
-        let (desk, _nobody) = desk_channel();
-        let place = Place { queue: "films".into(), meant: Meant::default(), from: 0, end: 0, missing: None };
+        let (desk, _nobody) = queue_channel();
+        let place = ExportCursor {
+            queue: "films".into(),
+            meant: MessageFilter::default(),
+            from: 0,
+            end: 0,
+            missing: None,
+        };
         let large = Peeked { topic: "film".into(), payload_bytes: 9 << 20, ..Peeked::default() };
         let first = FoundPart { messages: vec![large], ..FoundPart::default() };
         let (sender, mut lines) = mpsc::channel(4);

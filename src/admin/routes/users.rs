@@ -1,8 +1,9 @@
-//! Users and their passwords, below `/api/v1/`: `GET users?find=&after=&limit=`, `PUT users/NAME {"password":…}` and `DELETE users/NAME`.
+//! Users and their passwords, below `/api/v1/`: `GET users?find=&after=&limit=`,
+//! `PUT users/NAME {"password":…}` and `DELETE users/NAME`.
 //!
-//! What is changed is written into the page's own file in the data folder (see [`PasswordFiles`]), and then the configuration is read again, as
-//! `tidegate reload` does. Without a password in the request a new one is made and told, once. Bounds: `LIST_DEFAULT`, `LIST_MAX`,
-//! `FILE_BYTES_MAX`.
+//! What is changed is written into the page's own file in the data folder (see [`PasswordFiles`]), and then
+//! the configuration is read again, as `tidegate reload` does. Without a password in the request a new one is
+//! made and told, once. Bounds: `LIST_DEFAULT`, `LIST_MAX`, `FILE_BYTES_MAX`.
 
 use std::path::PathBuf;
 
@@ -16,7 +17,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tidegate_access::edit::{Change, changed, names, spoken};
 use tidegate_access::password::{PASSWORD_BYTES_MAX, SALT_BYTES, Stored};
-use tidegate_access::roles::Staff;
+use tidegate_access::roles::Operators;
 use tidegate_access::scram::Verifier;
 use tidegate_access::users::check_name;
 use tidegate_files::edit;
@@ -26,7 +27,7 @@ use tracing::info;
 
 use super::reload::ReloadSource;
 use crate::http::authorize::{By, name, refuse};
-use crate::http::operator_logins::People;
+use crate::http::operator_logins::OperatorLogins;
 
 /// Users of an answer, if the request does not say.
 const LIST_DEFAULT: usize = 100;
@@ -39,23 +40,23 @@ const NAME_BYTES_MAX: usize = 64;
 
 /// What the routes need.
 #[derive(Clone, Debug)]
-pub(crate) struct Desk {
-    pub people: People,
+pub(crate) struct UserRoutes {
+    pub operator_logins: OperatorLogins,
     pub reloads: ReloadSource,
     /// What the page writes.
     pub file: PathBuf,
 }
 
-impl Desk {
+impl UserRoutes {
     /// Where passwords stand now: a reload may bring another file. `None`: nobody has one.
-    fn files(&self, staff: &Staff) -> Option<PasswordFiles> {
-        let configured = PathBuf::from(&**staff.password_file.as_ref()?);
+    fn files(&self, operators: &Operators) -> Option<PasswordFiles> {
+        let configured = PathBuf::from(&**operators.password_file.as_ref()?);
         Some(PasswordFiles { configured, own: self.file.clone() })
     }
 }
 
 /// For operators.
-pub(crate) fn router(desk: Desk) -> Router {
+pub(crate) fn router(desk: UserRoutes) -> Router {
     Router::new()
         .route("/api/v1/users", get(list))
         .route("/api/v1/users/{name}", put(set).delete(remove))
@@ -69,9 +70,9 @@ struct Page {
     limit: Option<usize>,
 }
 
-async fn list(State(desk): State<Desk>, Query(page): Query<Page>) -> Response {
-    let staff = desk.people.staff().await;
-    let Some((users, files)) = staff.users.as_ref().zip(desk.files(&staff)) else {
+async fn list(State(desk): State<UserRoutes>, Query(page): Query<Page>) -> Response {
+    let operators = desk.operator_logins.operators().await;
+    let Some((users, files)) = operators.users.as_ref().zip(desk.files(&operators)) else {
         return Json(json!({ "api": 1, "users": [], "total": 0, "next": null, "file": null }))
             .into_response();
     };
@@ -82,7 +83,7 @@ async fn list(State(desk): State<Desk>, Query(page): Query<Page>) -> Response {
     let from = page.after.map_or(0, |after| found.partition_point(|name| *name <= &*after));
     let shown = &found[from..found.len().min(from + limit)];
     let next = shown.last().filter(|_| from + limit < found.len());
-    let line = |name: &&str| json!({ "name": name, "rights": staff.role_of(name) });
+    let line = |name: &&str| json!({ "name": name, "rights": operators.role_of(name) });
     let lines: Vec<Value> = shown.iter().map(line).collect();
     let file = files.configured.display().to_string();
     Json(json!({ "api": 1, "users": lines, "total": users.len(), "next": next, "file": file }))
@@ -90,19 +91,19 @@ async fn list(State(desk): State<Desk>, Query(page): Query<Page>) -> Response {
 }
 
 #[derive(Default, Deserialize)]
-struct Wish {
+struct PasswordBody {
     password: Option<String>,
 }
 
 async fn set(
-    State(desk): State<Desk>,
+    State(desk): State<UserRoutes>,
     Part(user): Part<String>,
     by: Option<Extension<By>>,
-    wish: Option<Json<Wish>>,
+    wish: Option<Json<PasswordBody>>,
 ) -> Response {
     let given = wish.unwrap_or_default().0.password;
-    let (staff, shown) = (desk.people.staff().await, plain(&user, NAME_BYTES_MAX));
-    let Some(files) = desk.files(&staff) else { return everybody_may() };
+    let (operators, shown) = (desk.operator_logins.operators().await, plain(&user, NAME_BYTES_MAX));
+    let Some(files) = desk.files(&operators) else { return everybody_may() };
     if let Err(what) = check_name(&user).and_then(|()| given.as_deref().map_or(Ok(()), check_password)) {
         return refuse(StatusCode::BAD_REQUEST, "bad_input", &format!("{what}; nothing was changed"));
     }
@@ -112,7 +113,7 @@ async fn set(
     };
     let password = given.clone().unwrap_or_else(|| made.clone());
     // Who can prove a password without sending it goes on being able to.
-    let scram = staff.stored(&user).and_then(Stored::scram).map(Verifier::iterations);
+    let scram = operators.stored(&user).and_then(Stored::scram).map(Verifier::iterations);
     let write = move || {
         let hash = match scram {
             Some(iterations) => Verifier::create(password.as_bytes(), &salt, iterations).to_string(),
@@ -128,10 +129,14 @@ async fn set(
     Json(json!({ "api": 1, "password": made, "trouble": taken_up(&desk).await })).into_response()
 }
 
-async fn remove(State(desk): State<Desk>, Part(user): Part<String>, by: Option<Extension<By>>) -> Response {
-    let (staff, shown) = (desk.people.staff().await, plain(&user, NAME_BYTES_MAX));
-    let Some(files) = desk.files(&staff) else { return everybody_may() };
-    if staff.stored(&user).is_none() {
+async fn remove(
+    State(desk): State<UserRoutes>,
+    Part(user): Part<String>,
+    by: Option<Extension<By>>,
+) -> Response {
+    let (operators, shown) = (desk.operator_logins.operators().await, plain(&user, NAME_BYTES_MAX));
+    let Some(files) = desk.files(&operators) else { return everybody_may() };
+    if operators.stored(&user).is_none() {
         let error = format!("there is no user \"{shown}\"");
         return refuse(StatusCode::NOT_FOUND, "unknown_user", &error);
     }
@@ -179,7 +184,7 @@ async fn written(write: impl FnOnce() -> std::io::Result<()> + Send + 'static) -
 }
 
 /// Puts into force what was written; a sentence, if something is in the way.
-async fn taken_up(desk: &Desk) -> Option<String> {
+async fn taken_up(desk: &UserRoutes) -> Option<String> {
     let what = desk.reloads.reload().await.err()?;
     Some(format!("It is written, and counts once the configuration is in order: {what}"))
 }

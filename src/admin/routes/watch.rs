@@ -1,8 +1,9 @@
 //! Messages as they pass, and which topics occur most.
 //!
-//! `GET /api/v1/watch?filter=` gives server-sent events: `message`, `skipped` (how many were not shown), and `end` after [`WATCH_MAX`].
-//! `GET /api/v1/topics` gives the first levels of topics with what is published there; it counts while somebody asks. Nobody who publishes
-//! waits for either. How much is shown is bounded where the messages pass, in the broker.
+//! `GET /api/v1/watch?filter=` gives server-sent events: `message`, `skipped` (how many were not shown), and
+//! `end` after [`WATCH_MAX`]. `GET /api/v1/topics` gives the first levels of topics with what is published
+//! there; it counts while somebody asks. Nobody who publishes waits for either. How much is shown is bounded
+//! where the messages pass, in the broker.
 
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use serde_json::{Value, json};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-use super::messages::{Draft, Glance, KeptReply, PublishReply};
+use super::messages::{KeptReply, PublishBody, PublishReply, RetainedQuery};
 use crate::http::authorize::refuse;
 use crate::http::chunks;
 
@@ -56,7 +57,7 @@ pub struct Passed {
 
 /// What has passed since the last one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Sight {
+pub struct WatchUpdate {
     /// The messages that are shown.
     pub messages: Vec<Passed>,
     /// How many are not.
@@ -86,28 +87,28 @@ pub struct Topics {
 }
 
 /// Where the answer to somebody who wants to watch goes; the error is a sentence.
-pub type WatchReply = oneshot::Sender<Result<mpsc::Receiver<Sight>, String>>;
+pub type WatchReply = oneshot::Sender<Result<mpsc::Receiver<WatchUpdate>, String>>;
 
 /// What is asked.
 #[derive(Debug)]
-pub enum Question {
+pub enum WatchRequest {
     /// Somebody watches this filter until the channel is closed.
     Watch(String, WatchReply),
     /// Which topics occur most.
     Topics(oneshot::Sender<Option<Vec<Topic>>>),
     /// Some of the retained messages.
-    Retained(Glance, KeptReply),
+    Retained(RetainedQuery, KeptReply),
     /// A message is to be published, whoever may do so.
-    Publish(Draft, PublishReply),
+    Publish(PublishBody, PublishReply),
 }
 
 /// The driver's end.
-pub type WatchRequests = mpsc::Receiver<Question>;
+pub type WatchRequests = mpsc::Receiver<WatchRequest>;
 
 /// Asks the driver. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Watches {
-    requests: mpsc::Sender<Question>,
+    requests: mpsc::Sender<WatchRequest>,
 }
 
 /// Makes both ends.
@@ -119,7 +120,10 @@ pub fn watch_channel() -> (Watches, WatchRequests) {
 
 impl Watches {
     /// `None`: the broker did not answer in time.
-    pub(crate) async fn ask<T>(&self, question: impl FnOnce(oneshot::Sender<T>) -> Question) -> Option<T> {
+    pub(crate) async fn ask<T>(
+        &self,
+        question: impl FnOnce(oneshot::Sender<T>) -> WatchRequest,
+    ) -> Option<T> {
         let (sender, answer) = oneshot::channel();
         let ask = async {
             self.requests.send(question(sender)).await.ok()?;
@@ -144,19 +148,19 @@ pub(crate) fn unavailable() -> Response {
 }
 
 async fn topics(State(source): State<Watches>) -> Response {
-    match source.ask(Question::Topics).await {
+    match source.ask(WatchRequest::Topics).await {
         Some(topics) => Json(Topics { api: 1, topics }).into_response(),
         None => unavailable(),
     }
 }
 
 #[derive(Deserialize)]
-struct Wanted {
+struct WatchQuery {
     filter: String,
 }
 
-async fn watch(State(source): State<Watches>, Query(wanted): Query<Wanted>) -> Response {
-    match source.ask(|reply| Question::Watch(wanted.filter, reply)).await {
+async fn watch(State(source): State<Watches>, Query(wanted): Query<WatchQuery>) -> Response {
+    match source.ask(|reply| WatchRequest::Watch(wanted.filter, reply)).await {
         Some(Ok(sights)) => {
             let (sender, events) = mpsc::channel(1);
             tokio::spawn(tell(sights, sender));
@@ -169,12 +173,12 @@ async fn watch(State(source): State<Watches>, Query(wanted): Query<Wanted>) -> R
 }
 
 /// Makes events of what is seen, until nobody reads them any more or the time is over.
-async fn tell(mut sights: mpsc::Receiver<Sight>, events: mpsc::Sender<Bytes>) {
+async fn tell(mut sights: mpsc::Receiver<WatchUpdate>, events: mpsc::Sender<Bytes>) {
     let end = Instant::now() + WATCH_MAX;
     loop {
         let sight = tokio::select! {
             sight = sights.recv() => sight,
-            () = tokio::time::sleep(ALIVE_EVERY) => Some(Sight::default()),
+            () = tokio::time::sleep(ALIVE_EVERY) => Some(WatchUpdate::default()),
             () = tokio::time::sleep_until(end) => None,
             () = events.closed() => return,
         };
@@ -185,8 +189,8 @@ async fn tell(mut sights: mpsc::Receiver<Sight>, events: mpsc::Sender<Bytes>) {
     }
 }
 
-fn written(sight: &Sight) -> String {
-    if *sight == Sight::default() {
+fn written(sight: &WatchUpdate) -> String {
+    if *sight == WatchUpdate::default() {
         return ":\n\n".to_owned();
     }
     let messages = sight.messages.iter().map(|message| event("message", &json!(message)));
@@ -208,9 +212,9 @@ mod tests {
     #[test]
     fn what_is_seen_becomes_events_and_silence_a_sign_of_life() {
         let message = Passed { topic: "a\nb".into(), text: Some("x".into()), ..Passed::default() };
-        let text = written(&Sight { messages: vec![message], skipped: 3 });
+        let text = written(&WatchUpdate { messages: vec![message], skipped: 3 });
         assert_eq!(text.lines().count(), 6, "a line break in a topic ends no line: {text}");
         assert!(text.contains("\"topic\":\"a\\nb\"") && text.ends_with("{\"skipped\":3}\n\n"), "{text}");
-        assert_eq!(written(&Sight::default()), ":\n\n");
+        assert_eq!(written(&WatchUpdate::default()), ":\n\n");
     }
 }

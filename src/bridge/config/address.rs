@@ -18,8 +18,8 @@ pub struct Address {
 }
 
 impl Address {
-    /// Reads `mqtt://host[:port]` or `mqtts://host[:port]`; an IPv6 address stands in brackets. The default ports are 1883
-    /// and 8883.
+    /// Reads `mqtt://host[:port]` or `mqtts://host[:port]`; an IPv6 address stands in brackets. The default
+    /// ports are 1883 and 8883.
     ///
     /// # Errors
     /// A sentence that says what is wrong with the text.
@@ -33,8 +33,9 @@ impl Address {
     }
 }
 
-/// Reads what [`Address::parse`] does, and `ws://host[:port][/path]` or `wss://host[:port][/path]` with the path of the WebSocket. Their
-/// default ports are 80 and 443. And `stomp://`, `stomps://`, `nats://` and `nats+tls://`, with the ports 61613, 61614 and 4222.
+/// Reads what [`Address::parse`] does, and `ws://host[:port][/path]` or `wss://host[:port][/path]` with the
+/// path of the WebSocket. Their default ports are 80 and 443. And `stomp://`, `stomps://`, `nats://` and
+/// `nats+tls://`, with the ports 61613, 61614 and 4222.
 ///
 /// # Errors
 /// A sentence that says what is wrong with the text.

@@ -1,6 +1,7 @@
 //! Which protocol an upstream speaks, and what that asks of a link's rules. Pure.
 //!
-//! Brokers that speak no MQTT name a message by levels with dots between them. [`dotted`] gives each topic a name of its own there.
+//! Brokers that speak no MQTT name a message by levels with dots between them. [`dotted`] gives each topic a
+//! name of its own there.
 
 use super::rules::Mistake;
 use super::template::encoded;
@@ -51,8 +52,8 @@ impl Kind {
     }
 }
 
-/// The topic as a name whose levels have dots between them: `hall 1/v1.0` becomes `hall%201.v1%2E0`. Different topics stay different, and
-/// no part of them means anything to a broker.
+/// The topic as a name whose levels have dots between them: `hall 1/v1.0` becomes `hall%201.v1%2E0`.
+/// Different topics stay different, and no part of them means anything to a broker.
 #[must_use]
 pub fn dotted(topic: &str) -> String {
     let level = |level: &str| match level {

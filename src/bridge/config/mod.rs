@@ -20,11 +20,11 @@ use proxy::Proxy;
 use stamps::StampNames;
 use template::Template;
 use tidegate_model::link::placement::KeyLevels;
-use tidegate_model::link::priority::Lane;
+use tidegate_model::link::priority::Priority;
 
 /// Bytes waiting to be written upstream, from which on nothing is added.
 pub const WRITE_BUFFER_BYTES_HIGH: usize = 64 << 10;
-/// Most messages under way on one link.
+/// Most messages in flight on one link.
 pub const WINDOW_MAX: u16 = 16_384;
 /// Upstream addresses of one link.
 pub const ADDRESSES_MAX: usize = 16;
@@ -43,10 +43,11 @@ pub struct LinkConfig {
     pub name: String,
     /// What the upstream speaks, at all its addresses.
     pub kind: Kind,
-    /// Where the upstream is: its home, and behind it the standbys, which are used while home is away, in their order.
+    /// Where the upstream is: its home, and behind it the standbys, which are used while home is away, in
+    /// their order.
     pub addresses: Vec<Address>,
-    /// The paths of the WebSockets at the addresses that are reached over one, each at the place of its address. `None`, or nothing there: MQTT
-    /// without a WebSocket.
+    /// The paths of the WebSockets at the addresses that are reached over one, each at the place of its
+    /// address. `None`, or nothing there: MQTT without a WebSocket.
     pub websockets: Vec<Option<String>>,
     /// What stands between the gateway and every address; `None`: nothing.
     pub proxy: Option<Proxy>,
@@ -70,22 +71,26 @@ pub struct LinkConfig {
     pub password_file: Option<PathBuf>,
     /// Keep-alive interval in seconds, at least 1.
     pub keep_alive_secs: u16,
-    /// Messages under way to the upstream, 1 to [`WINDOW_MAX`]; also what is held in memory while the upstream is away.
+    /// Messages in flight to the upstream, 1 to [`WINDOW_MAX`]; also what is held in memory while the
+    /// upstream is away.
     pub window: u16,
-    /// Bytes of messages under way; one message is always allowed.
+    /// Bytes of messages in flight; one message is always allowed.
     pub inflight_bytes_max: u32,
     /// Messages that may leave in a second; `None`: as many as the upstream takes.
     pub rate_max: Option<u32>,
     /// Bytes that may leave in a second, those of every packet; `None`: any number.
     pub bytes_per_second_max: Option<u32>,
-    /// Messages from upstream that may wait for the local commit (Receive Maximum that is announced), at least 1.
+    /// Messages from upstream that may wait for the local commit (Receive Maximum that is announced), at
+    /// least 1.
     pub inbound_window: u16,
-    /// Largest packet in either direction, in bytes. The upstream's own limit (MQTT 5.0) lowers it; an upstream that speaks
-    /// 3.1.1 cannot tell its limit, so set it here.
+    /// Largest packet in either direction, in bytes. The upstream's own limit (MQTT 5.0) lowers it; an
+    /// upstream that speaks 3.1.1 cannot tell its limit, so set it here.
     pub packet_bytes_max: u32,
-    /// For the name lookup, for each address, for the TLS handshake and for the answer to CONNECT, in milliseconds each.
+    /// For the name lookup, for each address, for the TLS handshake and for the answer to CONNECT, in
+    /// milliseconds each.
     pub connect_timeout_millis: u64,
-    /// Without any acknowledgement for this long while messages are under way, the connection counts as dead, in milliseconds.
+    /// Without any acknowledgement for this long while messages are in flight, the connection counts as dead,
+    /// in milliseconds.
     pub ack_timeout_millis: u64,
     /// Shortest pause between two rounds of attempts, in milliseconds.
     pub backoff_min_millis: u64,
@@ -101,8 +106,8 @@ pub struct LinkConfig {
     pub standbys: standbys::Standbys,
     /// How long the upstream keeps the session of the link (MQTT 5.0), in seconds.
     pub session_expiry_secs: u32,
-    /// Outgoing messages carry [`VIA_PROPERTY`] (MQTT 5.0 only): costs about 30 bytes a message and stops loops over several
-    /// brokers.
+    /// Outgoing messages carry [`VIA_PROPERTY`] (MQTT 5.0 only): costs about 30 bytes a message and stops
+    /// loops over several brokers.
     pub mark_path: bool,
     /// A local topic that tells the same as [`state_topic`](Self::state_topic).
     pub own_state_topic: Option<String>,
@@ -115,7 +120,7 @@ pub struct LinkConfig {
     /// Topics that go up.
     pub out: Vec<Rule>,
     /// Queues that no rule uses any more, and in which messages wait.
-    pub leftover: Vec<Lane>,
+    pub leftover: Vec<Priority>,
     /// Topics that come down.
     pub inbound: Vec<Rule>,
     /// Filters that an earlier run of the link has subscribed to at its upstream.
@@ -183,14 +188,14 @@ impl LinkConfig {
 
     /// The link's queues, in the order in which they leave.
     #[must_use]
-    pub fn lanes(&self) -> Vec<Lane> {
-        let is_used = |lane: &Lane| {
-            *lane == Lane::Normal
-                || self.leftover.contains(lane)
-                || (*lane == Lane::Live && self.live_first)
-                || self.out.iter().any(|rule| rule.priority == *lane)
+    pub fn priorities(&self) -> Vec<Priority> {
+        let is_used = |priority: &Priority| {
+            *priority == Priority::Normal
+                || self.leftover.contains(priority)
+                || (*priority == Priority::Live && self.live_first)
+                || self.out.iter().any(|rule| rule.priority == *priority)
         };
-        Lane::ALL.into_iter().filter(is_used).collect()
+        Priority::ALL.into_iter().filter(is_used).collect()
     }
 
     /// The local topic that tells whether the link is up (`1`) or not (`0`), retained.
@@ -226,7 +231,8 @@ pub enum Protocol {
     V5,
 }
 
-/// Certificates of a link. Files are read anew for each connection, so that they can be renewed while the link runs.
+/// Certificates of a link. Files are read anew for each connection, so that they can be renewed while the
+/// link runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsConfig {
     /// PEM file with the certificates of the authorities to trust; `None`: the system's.
@@ -244,7 +250,8 @@ pub struct TlsConfig {
 /// One of several central brokers that share the topics of a bridge.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Upstream {
-    /// Its name, which decides with the weight what belongs to it. Empty: the only broker of the bridge until lately.
+    /// Its name, which decides with the weight what belongs to it. Empty: the only broker of the bridge until
+    /// lately.
     pub name: String,
     /// 0: it gets no new topics.
     pub weight: u8,
@@ -254,8 +261,9 @@ pub struct Upstream {
     pub is_quiet: bool,
 }
 
-/// Which topics cross a link, and how. `filter` stands for the part that both sides share: locally it is preceded by
-/// `local_prefix`, upstream by `remote_prefix`. A topic that crosses loses one prefix and gains the other.
+/// Which topics cross a link, and how. `filter` stands for the part that both sides share: locally it is
+/// preceded by `local_prefix`, upstream by `remote_prefix`. A topic that crosses loses one prefix and gains
+/// the other.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rule {
     /// Topic filter without either prefix. Empty: each prefix is a whole topic.
@@ -273,7 +281,7 @@ pub struct Rule {
     /// Keep the RETAIN flag; otherwise it is cleared.
     pub retain: bool,
     /// The queue that its messages wait in, if they go up.
-    pub priority: Lane,
+    pub priority: Priority,
     /// Of a rule for topics that go up: makes the whole topic at the upstream, in place of `remote_prefix`.
     pub remote_topic: Option<Template>,
     /// Names at the upstream have dots between their levels: it speaks no MQTT.
@@ -282,7 +290,8 @@ pub struct Rule {
     pub topic_property: Option<String>,
     /// Of the same: where the time of receipt and the id go.
     pub stamps: StampNames,
-    /// Of a rule for topics that go up to several central brokers: what makes the key that a topic is placed by.
+    /// Of a rule for topics that go up to several central brokers: what makes the key that a topic is placed
+    /// by.
     pub key: KeyLevels,
     /// Of the same: so many of them share a topic, of which each gateway uses one.
     pub masters: u8,
@@ -298,7 +307,7 @@ impl Default for Rule {
             keep_qos0: false,
             on_demand: false,
             retain: true,
-            priority: Lane::Normal,
+            priority: Priority::Normal,
             remote_topic: None,
             is_dotted: false,
             topic_property: None,

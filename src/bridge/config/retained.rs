@@ -2,7 +2,7 @@
 
 use tidegate_model::api::{RetainHandling, SubscribeFilter};
 use tidegate_model::link::placement::fnv;
-use tidegate_model::link::priority::Lane;
+use tidegate_model::link::priority::Priority;
 use tidegate_model::link::retained::{RetainedBridge, RetainedLink, RetainedRule};
 
 use super::kind::Kind;
@@ -20,9 +20,9 @@ impl LinkConfig {
     /// What the link's session for a priority subscribes to here. A new filter brings the retained values
     /// along, unless they are kept equal anyway.
     #[must_use]
-    pub fn local_subscriptions(&self, lane: Lane) -> Vec<SubscribeFilter> {
+    pub fn local_subscriptions(&self, priority: Priority) -> Vec<SubscribeFilter> {
         let rules = RuleSet::new(Direction::Out, &self.out);
-        let mut filters = rules.local_subscriptions(lane, RetainHandling::SendIfNew);
+        let mut filters = rules.local_subscriptions(priority, RetainHandling::SendIfNew);
         for asked in &mut filters {
             let first = rules.subscriptions().find(|(filter, _)| **filter == *asked.filter);
             if first.is_some_and(|(_, rule)| self.syncs_retained(rule)) {

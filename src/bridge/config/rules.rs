@@ -1,20 +1,22 @@
 //! Which topics cross a link and under which name; which configurations would loop. Pure.
 //!
-//! A rule's filter is shared by both sides: `local_prefix + filter` is what the local broker matches, `remote_prefix + filter`
-//! what the upstream matches. A topic that crosses loses the one prefix and gains the other. The first rule that matches
-//! decides; the others do not see the message. A topic that matches only as the parent of `#` lacks the prefix and stays. A rule with
-//! `remote_topic` gives all that it matches the name that the template makes.
+//! A rule's filter is shared by both sides: `local_prefix + filter` is what the local broker matches,
+//! `remote_prefix + filter` what the upstream matches. A topic that crosses loses the one prefix and gains
+//! the other. The first rule that matches decides; the others do not see the message. A topic that matches
+//! only as the parent of `#` lacks the prefix and stays. A rule with `remote_topic` gives all that it matches
+//! the name that the template makes.
 //!
-//! Loops are stopped in three places: No Local at both brokers keeps a link from hearing itself; a user property lists the
-//! gateways that a message has crossed (see [`path`]), so that one that comes home over other brokers is dropped; and where the
-//! protocol has neither (MQTT 3.1.1), [`check`] refuses rules whose remote filters overlap.
+//! Loops are stopped in three places: No Local at both brokers keeps a link from hearing itself; a user
+//! property lists the gateways that a message has crossed (see [`path`]), so that one that comes home over
+//! other brokers is dropped; and where the protocol has neither (MQTT 3.1.1), [`check`] refuses rules whose
+//! remote filters overlap.
 
 use std::collections::BTreeMap;
 
 use tidegate_model::api::{RetainHandling, SubscribeFilter, SubscribeOptions};
 use tidegate_model::link::goes_in_circles;
 use tidegate_model::link::keep_qos0::KeepQos0;
-use tidegate_model::link::priority::Lane;
+use tidegate_model::link::priority::Priority;
 use tidegate_model::message::{Properties, Qos};
 use tidegate_model::topic;
 
@@ -60,18 +62,23 @@ impl RuleSet {
         self.rules.iter().map(|(rule, filter)| (filter.as_str(), rule))
     }
 
-    /// What one of a link's sessions subscribes to at the local broker: each filter of its lane once, at the highest level that its
-    /// rules ask for. Rules of other lanes count too, if both match some topic: the first rule that matches decides.
+    /// What one of a link's sessions subscribes to at the local broker: each filter of its priority once, at
+    /// the highest level that its rules ask for. Rules of other priorities count too, if both match some
+    /// topic: the first rule that matches decides.
     #[must_use]
-    pub fn local_subscriptions(&self, lane: Lane, retain_handling: RetainHandling) -> Vec<SubscribeFilter> {
+    pub fn local_subscriptions(
+        &self,
+        priority: Priority,
+        retain_handling: RetainHandling,
+    ) -> Vec<SubscribeFilter> {
         let mut levels: BTreeMap<&str, Qos> = BTreeMap::new();
         // What is live comes from the rules of what is normal.
-        let lane = if lane == Lane::Live { Lane::Normal } else { lane };
-        let of_lane = self.subscriptions().filter(|(_, rule)| rule.priority == lane);
-        levels.extend(of_lane.map(|(filter, _)| (filter, Qos::AtMostOnce)));
+        let priority = if priority == Priority::Live { Priority::Normal } else { priority };
+        let of_priority = self.subscriptions().filter(|(_, rule)| rule.priority == priority);
+        levels.extend(of_priority.map(|(filter, _)| (filter, Qos::AtMostOnce)));
         for (filter, level) in &mut levels {
             let counts = |(other, rule): &(&str, &Rule)| {
-                other == filter || (rule.priority != lane && topic::overlap(other, filter))
+                other == filter || (rule.priority != priority && topic::overlap(other, filter))
             };
             let asked = self.subscriptions().filter(counts).map(|(_, rule)| rule.qos).max();
             *level = asked.unwrap_or_default().min(Qos::AtLeastOnce);
@@ -99,15 +106,15 @@ impl RuleSet {
         KeepQos0::new(self.subscriptions().map(|(filter, rule)| (filter, rule.keep_qos0)))
     }
 
-    /// The filters of the lanes that leave before this one: what they match does not join its queue.
+    /// The filters of the priorities that leave before this one: what they match does not join its queue.
     #[must_use]
-    pub fn earlier_filters(&self, lane: Lane) -> Vec<Box<str>> {
-        let earlier = self.subscriptions().filter(|(_, rule)| rule.priority < lane);
+    pub fn earlier_filters(&self, priority: Priority) -> Vec<Box<str>> {
+        let earlier = self.subscriptions().filter(|(_, rule)| rule.priority < priority);
         earlier.map(|(filter, _)| filter.into()).collect()
     }
 
-    /// The topic under which a message crosses, and the rule that says so; `None`: it does not cross. On the way up it may be longer
-    /// than MQTT can carry: then the message cannot be sent, and is set apart.
+    /// The topic under which a message crosses, and the rule that says so; `None`: it does not cross. On the
+    /// way up it may be longer than MQTT can carry: then the message cannot be sent, and is set apart.
     #[must_use]
     pub fn map(&self, topic: &str) -> Option<(String, &Rule)> {
         self.rules.iter().find_map(|(rule, filter)| {

@@ -8,7 +8,7 @@ use std::fmt;
 use serde::Deserializer as _;
 use serde::de::{IgnoredAny, MapAccess, Visitor};
 use tidegate_model::api::DeliveryId;
-use tidegate_model::link::priority::Lane;
+use tidegate_model::link::priority::Priority;
 use tidegate_model::message::{Message, MessageHead};
 use tidegate_model::time::{Wall, rfc3339};
 
@@ -66,7 +66,7 @@ pub struct Stamps {
 }
 
 /// The queue that a message waits in, and its delivery there.
-pub type Place = (Lane, DeliveryId);
+pub type QueuePosition = (Priority, DeliveryId);
 
 impl LinkConfig {
     /// The central broker gets ids with some messages.
@@ -87,7 +87,7 @@ impl LinkConfig {
         &self,
         rule: &Rule,
         message: &mut Message,
-        place: Option<Place>,
+        place: Option<QueuePosition>,
         received: Option<Wall>,
     ) -> Stamps {
         let StampNames { time_property, id_property, time_field } = &rule.stamps;
@@ -115,19 +115,19 @@ impl LinkConfig {
         self.kind == Kind::Nats || rule.stamps.id_property.is_some()
     }
 
-    /// A message that was stored before its bridge sent ids has none of its own. It keeps the one that earlier
-    /// releases gave to NATS, `gateway-17/$bridge/dc/41-1797844500000-9a8b7c6d`: its place in the queue, its
-    /// time and a checksum.
-    fn id_of(&self, message: &Message, place: Option<Place>) -> String {
+    /// A message that was stored before its bridge sent ids has none of its own. It keeps the one that
+    /// earlier releases gave to NATS, `gateway-17/$bridge/dc/41-1797844500000-9a8b7c6d`: its place in the
+    /// queue, its time and a checksum.
+    fn id_of(&self, message: &Message, place: Option<QueuePosition>) -> String {
         if let Some(id) = message.id() {
             return id.to_string();
         }
         let sum = crc32c::crc32c(message.payload());
-        let (lane, number, sum) = match place {
-            Some((lane, delivery)) => (lane, delivery.get(), sum),
-            None => (Lane::Normal, 0, crc32c::crc32c_append(sum, message.topic_bytes())),
+        let (priority, number, sum) = match place {
+            Some((priority, delivery)) => (priority, delivery.get(), sum),
+            None => (Priority::Normal, 0, crc32c::crc32c_append(sum, message.topic_bytes())),
         };
-        let (queue, published) = (lane.queue_of(&self.session_id()), message.published().0);
+        let (queue, published) = (priority.queue_of(&self.session_id()), message.published().0);
         format!("{}/{queue}/{number}-{published}-{sum:08x}", self.via_id())
     }
 }
@@ -305,7 +305,7 @@ mod tests {
 
     #[test]
     fn a_message_without_an_id_keeps_the_one_that_earlier_releases_gave_to_nats() {
-        let place = DeliveryId::new(41).map(|id| (Lane::High, id));
+        let place = DeliveryId::new(41).map(|id| (Priority::High, id));
         let stamps =
             config(Kind::Nats).stamp(&rule(None, None, Some("ts")), &mut message(b"{}"), place, Some(DATE));
         let sum = crc32c::crc32c(b"{}");

@@ -1,7 +1,8 @@
-//! A topic at the upstream that is made of the topic here: `devices/gateway-17/messages/events/topic=%t`. Pure.
+//! A topic at the upstream that is made of the topic here: `devices/gateway-17/messages/events/topic=%t`.
+//! Pure.
 //!
-//! `%t` stands for the topic, percent-encoded as in the query of a URL, so that it is a part of one level. `%%` is a percent sign.
-//! A user property can tell the topic instead.
+//! `%t` stands for the topic, percent-encoded as in the query of a URL, so that it is a part of one level.
+//! `%%` is a percent sign. A user property can tell the topic instead.
 
 use std::fmt::Write;
 

@@ -1,7 +1,7 @@
 //! Name lookup and opening of TCP connections, to an upstream or to the proxy in front of it.
 //!
-//! A name lookup runs on a thread of its own, since the system's resolver cannot be interrupted; never more than one at a time
-//! for a link, however long it hangs. The thread is not waited for when the process stops.
+//! A name lookup runs on a thread of its own, since the system's resolver cannot be interrupted; never more
+//! than one at a time for a link, however long it hangs. The thread is not waited for when the process stops.
 //!
 //! Bounds: one lookup thread, [`SOCKET_ADDRESSES_MAX`] addresses of a name.
 
@@ -43,7 +43,8 @@ impl Resolver {
         Self { lookup, pending: None }
     }
 
-    /// The addresses of `host`, within `patience`. A lookup that takes longer goes on, and the next call waits for it.
+    /// The addresses of `host`, within `patience`. A lookup that takes longer goes on, and the next call
+    /// waits for it.
     pub async fn resolve(
         &mut self,
         host: &str,

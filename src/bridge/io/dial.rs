@@ -10,7 +10,7 @@ use tokio::sync::Mutex;
 
 use super::connect::{Lookup, Resolver, connect};
 use super::socket::Wire;
-use super::tunnel::{Step, Way};
+use super::tunnel::{Step, Tunnel};
 use crate::config::LinkConfig;
 
 /// What a part of an attempt has come to.
@@ -18,7 +18,7 @@ pub enum DialStep {
     /// The upstream or the proxy has these addresses.
     Resolved(usize, Vec<SocketAddr>),
     /// A step of the way is done.
-    Reached(Box<Way>, Box<dyn Wire>),
+    Reached(Box<Tunnel>, Box<dyn Wire>),
     /// The attempt is over.
     Failed(String),
 }
@@ -67,7 +67,7 @@ impl Dialer {
         Box::pin(async move {
             match connect(found, &config).await {
                 Ok((stream, peer, rest)) => {
-                    let way = Way { config, index, resolver, peer, rest, done: Step::Tcp };
+                    let way = Tunnel { config, index, resolver, peer, rest, done: Step::Tcp };
                     DialStep::Reached(Box::new(way), Box::new(stream))
                 }
                 Err(why) => DialStep::Failed(at_proxy(&config, why)),
@@ -92,7 +92,7 @@ impl Dialer {
 }
 
 /// Takes the next step. If it fails, the next address of the same name is tried.
-pub fn advance(mut way: Box<Way>, step: Step, stream: Box<dyn Wire>) -> Dialing {
+pub fn advance(mut way: Box<Tunnel>, step: Step, stream: Box<dyn Wire>) -> Dialing {
     Box::pin(async move {
         match way.take(step, stream).await {
             Ok(stream) => DialStep::Reached(way, stream),

@@ -1,7 +1,9 @@
-//! The shell of a link: moves bytes, commands and events between the link machine, the local broker's port and the upstream's
-//! socket. It decides nothing; see [`crate::link`] and [`crate::uplink`] for the order of calls.
+//! The shell of a link: moves bytes, commands and events between the link machine, the local broker's port
+//! and the upstream's socket. It decides nothing; see [`crate::link`] and [`crate::uplink`] for the order of
+//! calls.
 //!
-//! Bounds: `EVENTS_PER_TURN` broker events in one turn, `WRITE_BUFFER_BYTES_HIGH` plus one packet in the write buffer.
+//! Bounds: `EVENTS_PER_TURN` broker events in one turn, `WRITE_BUFFER_BYTES_HIGH` plus one packet in the
+//! write buffer.
 
 pub(crate) mod connect;
 mod dial;
@@ -25,7 +27,7 @@ use std::time::{Duration, Instant};
 
 use tidegate_files::system_clock::{READ_EVERY_MILLIS, SystemClock};
 use tidegate_model::api::{ClientEvent, CloseReason};
-use tidegate_model::link::priority::Lane;
+use tidegate_model::link::priority::Priority;
 use tidegate_model::time::{Mono, Now, Timeline};
 use tokio::sync::watch;
 use tokio::time::{Sleep, sleep, sleep_until, timeout};
@@ -76,8 +78,9 @@ impl LinkClock {
     }
 }
 
-/// Runs one link until `shutdown` becomes true or its sender is gone; then it stops within about two seconds. `config` has
-/// passed [`crate::config::rules::check`]. The future is `Send` and needs a tokio runtime with IO and time; several links may share one.
+/// Runs one link until `shutdown` becomes true or its sender is gone; then it stops within about two seconds.
+/// `config` has passed [`crate::config::rules::check`]. The future is `Send` and needs a tokio runtime with
+/// IO and time; several links may share one.
 pub async fn run_link(
     config: LinkConfig,
     ports: PortRequests,
@@ -85,8 +88,8 @@ pub async fn run_link(
     clock: LinkClock,
     shutdown: watch::Receiver<bool>,
 ) {
-    let shell = Shell::new(config, status, clock, system_lookup());
-    shell.run(ports, shutdown).await;
+    let task = LinkTask::new(config, status, clock, system_lookup());
+    task.run(ports, shutdown).await;
 }
 
 /// How one attachment ended.
@@ -99,7 +102,7 @@ enum Ended {
 
 /// What woke the shell.
 enum Wake {
-    Events(Lane, usize),
+    Events(Priority, usize),
     Room,
     Dialed(DialStep),
     Looked(Box<Watcher>, Result<(), String>),
@@ -111,7 +114,7 @@ enum Wake {
     Shutdown,
 }
 
-pub(crate) struct Shell {
+pub(crate) struct LinkTask {
     config: Arc<LinkConfig>,
     uplink: Uplink,
     lookup: Lookup,
@@ -130,7 +133,7 @@ pub(crate) struct Shell {
     events: Vec<ClientEvent>,
 }
 
-impl Shell {
+impl LinkTask {
     pub(crate) fn new(config: LinkConfig, status: Arc<LinkStatus>, clock: LinkClock, lookup: Lookup) -> Self {
         // The standard library's hash keys are random: good enough for jitter.
         let seed = RandomState::new().build_hasher().finish();
@@ -156,9 +159,9 @@ impl Shell {
 
     pub(crate) async fn run(mut self, ports: PortRequests, mut shutdown: watch::Receiver<bool>) {
         while !*shutdown.borrow() {
-            let lanes = self.config.lanes();
+            let priorities = self.config.priorities();
             let open = tokio::select! {
-                open = Ports::ask(&lanes, self.config.window, &ports) => open,
+                open = Ports::ask(&priorities, self.config.window, &ports) => open,
                 () = stop_asked(&mut shutdown) => None,
             };
             let Some(open) = open else { break };
@@ -208,7 +211,7 @@ impl Shell {
         let wants_read = self.uplink.wants_read();
         tokio::select! {
             () = ports.commands.room() => Wake::Room,
-            (lane, count) = ports.events.receive(&mut self.events, EVENTS_PER_TURN) => Wake::Events(lane, count),
+            (priority, count) = ports.events.receive(&mut self.events, EVENTS_PER_TURN) => Wake::Events(priority, count),
             step = done(&mut self.dialing) => Wake::Dialed(step),
             (watcher, seen) = done(&mut self.looking) => Wake::Looked(watcher, seen),
             () = done(&mut self.parting) => Wake::Parted,
@@ -220,8 +223,8 @@ impl Shell {
         }
     }
 
-    /// Sets the timer to the link's next deadline. An earlier setting may stay: waking for nothing is harmless and rarer than
-    /// deadlines that move.
+    /// Sets the timer to the link's next deadline. An earlier setting may stay: waking for nothing is
+    /// harmless and rarer than deadlines that move.
     fn arm(&self, mut timer: Pin<&mut Sleep>, closing: Option<Instant>) {
         let link = self.uplink.next_deadline().map(|at| self.clock.instant(at));
         let far = Instant::now() + Duration::from_secs(3600);
@@ -235,9 +238,9 @@ impl Shell {
         let now = self.clock.now();
         match wake {
             Wake::Events(_, 0) => return Err(None),
-            Wake::Events(lane, _) => {
+            Wake::Events(priority, _) => {
                 for event in self.events.drain(..) {
-                    self.uplink.handle_event(lane, event, now).map_err(Some)?;
+                    self.uplink.handle_event(priority, event, now).map_err(Some)?;
                 }
             }
             Wake::Dialed(step) => self.on_dial_step(step, now),

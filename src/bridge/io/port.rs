@@ -1,5 +1,6 @@
-//! A client inside this process: how a bridge link, which lives on a thread of its own, attaches to the broker like any
-//! other connection. Both channels are bounded; the broker bounds deliveries by the session's receive maximum.
+//! A client inside this process: how a bridge link, which lives on a thread of its own, attaches to the
+//! broker like any other connection. Both channels are bounded; the broker bounds deliveries by the session's
+//! receive maximum.
 
 use tidegate_model::api::{ClientCommand, ClientEvent};
 use tokio::sync::mpsc;
@@ -7,12 +8,12 @@ use tokio::sync::mpsc;
 /// Commands that may wait for the broker, in messages.
 pub const PORT_COMMANDS_MAX: usize = 256;
 
-/// Answers that may wait for the link: one for each message that it has brought from its upstream, which names them with 16 bits. A commit answers
-/// for all of them at a time.
+/// Answers that may wait for the link: one for each message that it has brought from its upstream, which
+/// names them with 16 bits. A commit answers for all of them at a time.
 pub const PORT_ANSWERS_MAX: usize = 65_535;
 
-/// QoS 0 messages that may wait for the link; those beyond are dropped. They have places of their own, so that they take none
-/// from what must not be lost.
+/// QoS 0 messages that may wait for the link; those beyond are dropped. They have places of their own, so
+/// that they take none from what must not be lost.
 pub const PORT_UNQUEUED_MAX: usize = 256;
 
 /// The link's end. Dropping it ends the connection (`ClientCommand::Lost`).
@@ -29,7 +30,8 @@ pub struct Port {
 pub struct PortPeer {
     /// From the link.
     pub commands: mpsc::Receiver<ClientCommand>,
-    /// To the link. An event that finds no place ends the connection: the window bounds what may be under way.
+    /// To the link. An event that finds no place ends the connection: the window bounds what may be in
+    /// flight.
     pub events: mpsc::Sender<ClientEvent>,
 }
 

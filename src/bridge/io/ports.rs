@@ -6,7 +6,7 @@ use std::future::poll_fn;
 use std::task::Poll;
 
 use tidegate_model::api::{ClientCommand, ClientEvent};
-use tidegate_model::link::priority::Lane;
+use tidegate_model::link::priority::Priority;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::mpsc::{Receiver, Sender};
 
@@ -22,27 +22,27 @@ pub struct Ports {
 
 /// What the link tells the broker.
 pub struct Commands {
-    open: Vec<(Lane, Sender<ClientCommand>)>,
+    open: Vec<(Priority, Sender<ClientCommand>)>,
     /// A command that found its port full.
-    stalled: Option<(Lane, ClientCommand)>,
+    stalled: Option<(Priority, ClientCommand)>,
 }
 
 /// What the broker tells the link.
 pub struct Events {
-    open: Vec<(Lane, Receiver<ClientEvent>)>,
+    open: Vec<(Priority, Receiver<ClientEvent>)>,
     /// Which one is asked first.
     first: usize,
 }
 
 impl Ports {
-    /// Asks for a port for each lane, for so many deliveries each. `None`: nobody gives any.
-    pub async fn ask(lanes: &[Lane], window: u16, requests: &PortRequests) -> Option<Self> {
+    /// Asks for a port for each priority, for so many deliveries each. `None`: nobody gives any.
+    pub async fn ask(priorities: &[Priority], window: u16, requests: &PortRequests) -> Option<Self> {
         let (mut commands, mut events) = (Vec::new(), Vec::new());
-        for lane in lanes {
+        for priority in priorities {
             let (own, peer) = port(window);
             requests.send(peer).await.ok()?;
-            commands.push((*lane, own.commands));
-            events.push((*lane, own.events));
+            commands.push((*priority, own.commands));
+            events.push((*priority, own.events));
         }
         Some(Self {
             commands: Commands { open: commands, stalled: None },
@@ -53,13 +53,13 @@ impl Ports {
 
 impl Events {
     /// Waits for events and appends up to `at_most` of one port. 0: the broker has closed that port.
-    pub async fn receive(&mut self, events: &mut Vec<ClientEvent>, at_most: usize) -> (Lane, usize) {
+    pub async fn receive(&mut self, events: &mut Vec<ClientEvent>, at_most: usize) -> (Priority, usize) {
         self.first = (self.first + 1) % self.open.len();
         let (late, early) = self.open.split_at_mut(self.first);
         poll_fn(|cx| {
-            for (lane, port) in early.iter_mut().chain(late.iter_mut()) {
+            for (priority, port) in early.iter_mut().chain(late.iter_mut()) {
                 if let Poll::Ready(count) = port.poll_recv_many(cx, events, at_most) {
-                    return Poll::Ready((*lane, count));
+                    return Poll::Ready((*priority, count));
                 }
             }
             Poll::Pending
@@ -70,11 +70,11 @@ impl Events {
 
 impl Commands {
     /// Passes commands on until one finds its port full.
-    pub fn tell(&mut self, mut next: impl FnMut() -> Option<(Lane, ClientCommand)>) {
-        while let Some((lane, command)) = self.stalled.take().or_else(&mut next) {
-            match self.port(lane).map(|port| port.try_send(command)) {
+    pub fn tell(&mut self, mut next: impl FnMut() -> Option<(Priority, ClientCommand)>) {
+        while let Some((priority, command)) = self.stalled.take().or_else(&mut next) {
+            match self.port(priority).map(|port| port.try_send(command)) {
                 Some(Err(TrySendError::Full(command))) => {
-                    self.stalled = Some((lane, command));
+                    self.stalled = Some((priority, command));
                     return;
                 }
                 // The end of the events tells the same.
@@ -85,9 +85,9 @@ impl Commands {
     }
 
     /// The same, but waits for room. Ends early when the broker has closed a port.
-    pub async fn tell_all(&mut self, mut next: impl FnMut() -> Option<(Lane, ClientCommand)>) {
-        while let Some((lane, command)) = self.stalled.take().or_else(&mut next) {
-            if let Some(port) = self.port(lane)
+    pub async fn tell_all(&mut self, mut next: impl FnMut() -> Option<(Priority, ClientCommand)>) {
+        while let Some((priority, command)) = self.stalled.take().or_else(&mut next) {
+            if let Some(port) = self.port(priority)
                 && port.send(command).await.is_err()
             {
                 return;
@@ -97,14 +97,14 @@ impl Commands {
 
     /// Waits until there is room for the command that waits, for ever if none does.
     pub async fn room(&self) {
-        match self.stalled.as_ref().and_then(|(lane, _)| self.port(*lane)) {
+        match self.stalled.as_ref().and_then(|(priority, _)| self.port(*priority)) {
             // An error means that the broker has closed the port: the end of the events tells the same.
             Some(port) => drop(port.reserve().await),
             None => std::future::pending().await,
         }
     }
 
-    fn port(&self, lane: Lane) -> Option<&Sender<ClientCommand>> {
-        self.open.iter().find(|(of, _)| *of == lane).map(|(_, port)| port)
+    fn port(&self, priority: Priority) -> Option<&Sender<ClientCommand>> {
+        self.open.iter().find(|(of, _)| *of == priority).map(|(_, port)| port)
     }
 }

@@ -13,8 +13,8 @@ use super::dial::Dialer;
 use super::secrets::credentials;
 use super::socket::{Socket, Turn, Wire};
 use crate::config::LinkConfig;
-use crate::targets::Look;
-use crate::upstream::probe::{Answer, Visitor};
+use crate::targets::ProbeDepth;
+use crate::upstream::probe::{LoginProbe, ProbeResult};
 
 /// Ways to log in that one look tries.
 const LOGINS_MAX: usize = 6;
@@ -28,7 +28,7 @@ pub type Looking = Pin<Box<dyn Future<Output = (Box<Watcher>, Result<(), String>
 pub struct Watcher {
     config: Arc<LinkConfig>,
     dialer: Dialer,
-    visitor: Visitor,
+    login_probe: LoginProbe,
     clock: LinkClock,
 }
 
@@ -37,59 +37,60 @@ impl Watcher {
     pub fn new(config: Arc<LinkConfig>, lookup: Lookup, clock: LinkClock) -> Self {
         // A lookup that hangs must not hold up the link itself.
         let dialer = Dialer::new(config.clone(), lookup);
-        Self { visitor: Visitor::new(&config), dialer, config, clock }
+        Self { login_probe: LoginProbe::new(&config), dialer, config, clock }
     }
 
     /// A look has found no session of the link at home.
     pub fn take_lost_session(&mut self) -> bool {
-        self.visitor.take_lost_session()
+        self.login_probe.take_lost_session()
     }
 
     /// Has a look.
-    pub fn look(mut self: Box<Self>, how: Look) -> Looking {
+    pub fn look(mut self: Box<Self>, how: ProbeDepth) -> Looking {
         Box::pin(async move {
             let seen = self.see(how).await;
             (self, seen)
         })
     }
 
-    async fn see(&mut self, how: Look) -> Result<(), String> {
+    async fn see(&mut self, how: ProbeDepth) -> Result<(), String> {
         for _ in 0..LOGINS_MAX {
             let stream = self.dialer.reach(0).await?;
-            if how == Look::Knock {
+            if how == ProbeDepth::Knock {
                 return Ok(());
             }
             let patience = Duration::from_millis(self.config.connect_timeout_millis);
             let answer = timeout(patience, self.log_in(stream)).await;
             match answer.map_err(|_| format!("no answer to the login within {} ms", patience.as_millis()))? {
-                Answer::Welcome => return Ok(()),
-                Answer::TryAgain => {}
-                Answer::No(why) => return Err(why),
+                ProbeResult::Welcome => return Ok(()),
+                ProbeResult::TryAgain => {}
+                ProbeResult::No(why) => return Err(why),
             }
         }
         Err("the upstream takes no way to log in".to_owned())
     }
 
-    async fn log_in(&mut self, stream: Box<dyn Wire>) -> Answer {
-        let Self { config, visitor, clock, .. } = self;
+    async fn log_in(&mut self, stream: Box<dyn Wire>) -> ProbeResult {
+        let Self { config, login_probe, clock, .. } = self;
         let now = || clock.now().mono;
         let mut socket = Socket::new(stream);
-        let entered = credentials(config).and_then(|login| visitor.enter(login, now(), &mut socket.output));
+        let entered =
+            credentials(config).and_then(|login| login_probe.enter(login, now(), &mut socket.output));
         if let Err(why) = entered {
-            return Answer::No(why);
+            return ProbeResult::No(why);
         }
         loop {
             let Socket { input, output, .. } = &mut socket;
-            if let Some(answer) = visitor.hear(input, now(), output) {
+            if let Some(answer) = login_probe.receive(input, now(), output) {
                 part(socket).await;
                 return answer;
             }
             match socket.turn(true).await {
                 Ok(Turn::Read | Turn::Written) => {}
                 Ok(Turn::Closed) => {
-                    return visitor.lost("the upstream closed the connection".to_owned(), now());
+                    return login_probe.lost("the upstream closed the connection".to_owned(), now());
                 }
-                Err(e) => return visitor.lost(format!("the connection broke: {e}"), now()),
+                Err(e) => return login_probe.lost(format!("the connection broke: {e}"), now()),
             }
         }
     }

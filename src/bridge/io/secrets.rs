@@ -1,4 +1,5 @@
-//! User names and passwords. Their files are read anew for each connection, so that they can be changed while the link runs.
+//! User names and passwords. Their files are read anew for each connection, so that they can be changed while
+//! the link runs.
 
 use std::path::Path;
 

@@ -53,13 +53,15 @@ impl Socket {
         Self { stream, input: BytesMut::new(), output: BytesMut::new(), unflushed: false }
     }
 
-    /// Writes what is there and reads once if `want_read`; returns after something happened. May be dropped at any point.
+    /// Writes what is there and reads once if `want_read`; returns after something happened. May be dropped
+    /// at any point.
     pub async fn turn(&mut self, want_read: bool) -> io::Result<Turn> {
         let Self { stream, input, output, unflushed } = self;
         poll_fn(|cx| poll_turn(&mut **stream, input, output, unflushed, want_read, cx)).await
     }
 
-    /// Writes what is there, and waits until the peer has closed the connection. A peer may drop what it has not read when we close first.
+    /// Writes what is there, and waits until the peer has closed the connection. A peer may drop what it has
+    /// not read when we close first.
     pub async fn part(mut self) -> io::Result<()> {
         while !self.is_flushed() {
             self.turn(false).await?;
@@ -85,7 +87,8 @@ fn poll_turn(
     cx: &mut Context<'_>,
 ) -> Poll<io::Result<Turn>> {
     let wrote = poll_write(stream, output, unflushed, cx);
-    // A peer that closes the connection may have answered just before, and said why: that comes before the failed write.
+    // A peer that closes the connection may have answered just before, and said why: that comes before the
+    // failed write.
     if want_read {
         input.reserve(READ_BYTES);
         let mut space = (&mut *input).limit(READ_BYTES);

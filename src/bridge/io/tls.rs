@@ -1,5 +1,5 @@
-//! TLS of upstream connections: rustls with ring. Files are read anew for each connection, so that they can be renewed while
-//! the link runs.
+//! TLS of upstream connections: rustls with ring. Files are read anew for each connection, so that they can
+//! be renewed while the link runs.
 
 use std::sync::Arc;
 

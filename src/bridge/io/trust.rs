@@ -1,8 +1,10 @@
-//! Verifies the certificate of an upstream server. One that itself stands among the trusted ones is taken by its bytes.
+//! Verifies the certificate of an upstream server. One that itself stands among the trusted ones is taken by
+//! its bytes.
 //!
-//! Many brokers on private networks show a certificate that they have signed themselves, one of X.509 version 1, or one with a
-//! common name only. rustls refuses them as signed by an authority. Whoever puts that very certificate into `ca_file` says more than
-//! an authority could: this key and no other. Its name and its dates count all the same.
+//! Many brokers on private networks show a certificate that they have signed themselves, one of X.509 version
+//! 1, or one with a common name only. rustls refuses them as signed by an authority. Whoever puts that very
+//! certificate into `ca_file` says more than an authority could: this key and no other. Its name and its
+//! dates count all the same.
 
 use std::sync::Arc;
 
@@ -82,7 +84,8 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
-/// Whether a trusted certificate is one for this server at this time. Without alternative names the common name counts.
+/// Whether a trusted certificate is one for this server at this time. Without alternative names the common
+/// name counts.
 fn is_for(der: &CertificateDer<'_>, name: &ServerName<'_>, now: UnixTime) -> Result<(), Error> {
     let (_, certificate) = X509Certificate::from_der(der).map_err(|_| CertificateError::BadEncoding)?;
     let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);

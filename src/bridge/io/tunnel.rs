@@ -1,5 +1,5 @@
-//! The way from an open TCP connection to one that leads to the upstream: a proxy, TLS and a WebSocket, each where it is wanted. Each
-//! step has `connect_timeout`.
+//! The way from an open TCP connection to one that leads to the upstream: a proxy, TLS and a WebSocket, each
+//! where it is wanted. Each step has `connect_timeout`.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -35,7 +35,7 @@ pub enum Step {
 }
 
 /// Where a connection goes, and how far it is.
-pub struct Way {
+pub struct Tunnel {
     pub config: Arc<LinkConfig>,
     /// Of the upstream's address.
     pub index: usize,
@@ -49,7 +49,7 @@ pub struct Way {
     pub done: Step,
 }
 
-impl Way {
+impl Tunnel {
     fn address(&self) -> &Address {
         &self.config.addresses[self.index]
     }

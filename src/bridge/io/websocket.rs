@@ -1,7 +1,7 @@
 //! A WebSocket as a stream of bytes, on top of any other connection.
 //!
-//! Bounds: one frame of [`FRAME_BYTES_MAX`] that waits for the connection below, [`PONG_BYTES_MAX`] of answers to pings, and what
-//! came with the upstream's answer to the handshake.
+//! Bounds: one frame of [`FRAME_BYTES_MAX`] that waits for the connection below, [`PONG_BYTES_MAX`] of
+//! answers to pings, and what came with the upstream's answer to the handshake.
 
 use std::io;
 use std::pin::Pin;

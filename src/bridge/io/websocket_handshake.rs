@@ -1,4 +1,5 @@
-//! The opening handshake of a WebSocket with an upstream (RFC 6455, 4.1), for the sub-protocol `mqtt` [MQTT-6.0.0-3]. Pure.
+//! The opening handshake of a WebSocket with an upstream (RFC 6455, 4.1), for the sub-protocol `mqtt`
+//! [MQTT-6.0.0-3]. Pure.
 
 use tungstenite::handshake::client::Response;
 use tungstenite::handshake::derive_accept_key;
@@ -23,7 +24,8 @@ pub fn request(address: &Address, path: &str, key: &str) -> String {
     )
 }
 
-/// Looks for the whole answer at the start of `input`: its length, behind which frames follow; `None`: more bytes are needed.
+/// Looks for the whole answer at the start of `input`: its length, behind which frames follow; `None`: more
+/// bytes are needed.
 ///
 /// # Errors
 /// There is no WebSocket: a sentence that names the remedy.

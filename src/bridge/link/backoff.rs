@@ -1,9 +1,10 @@
-//! Pauses between attempts, for ever: decorrelated jitter, reset only by a connection that lasted. Pure: the random numbers
-//! come from a seed.
+//! Pauses between attempts, for ever: decorrelated jitter, reset only by a connection that lasted. Pure: the
+//! random numbers come from a seed.
 //!
-//! Connections that the upstream accepts and closes soon, several in a row, while nothing is under way that it could dislike, or one
-//! that ends because the session was taken over, point to a second client with the same identifier. Then the pauses grow to the
-//! upper half of their range, so that the two do not fight at full speed, and an alarm is raised until a connection lasts.
+//! Connections that the upstream accepts and closes soon, several in a row, while nothing is in flight that
+//! it could dislike, or one that ends because the session was taken over, point to a second client with the
+//! same identifier. Then the pauses grow to the upper half of their range, so that the two do not fight at
+//! full speed, and an alarm is raised until a connection lasts.
 
 /// Accepted connections that the upstream closed early, while they were idle, before the alarm is raised.
 pub const SHORT_LIVES_MAX: u32 = 5;
@@ -36,9 +37,9 @@ impl Jitter {
 pub enum Ended {
     /// The upstream never accepted it.
     Refused,
-    /// The upstream closed it after so many milliseconds, while nothing was under way.
+    /// The upstream closed it after so many milliseconds, while nothing was in flight.
     Idle(u64),
-    /// The upstream closed it after so many milliseconds, while messages were under way.
+    /// The upstream closed it after so many milliseconds, while messages were in flight.
     Busy(u64),
     /// It was accepted and ended for another reason, after so many milliseconds.
     Broken(u64),

@@ -1,4 +1,5 @@
-//! From one address to another: to a standby while home is away, and back. [`Home`](crate::targets::Home) decides.
+//! From one address to another: to a standby while home is away, and back. [`Home`](crate::targets::Home)
+//! decides.
 
 use tidegate_model::time::Now;
 
@@ -8,19 +9,20 @@ use crate::config::LinkConfig;
 use crate::config::kind::Kind;
 use crate::orders::{Cause, Order, Terms};
 use crate::status::LinkState;
-use crate::targets::{End, Look, Parting, Places};
+use crate::targets::{AddressMap, End, Parting, ProbeDepth};
 
 /// The address that has taken the last login is in the list no more.
 const GONE: usize = usize::MAX;
 
 impl Link {
-    /// The link goes on as `new`, which it [can become](LinkConfig::can_become). Returns where its addresses are now.
-    pub fn relist(&mut self, new: &LinkConfig, now: Now) -> Places {
-        let places = Places::new(&self.config, new);
+    /// The link goes on as `new`, which it [can become](LinkConfig::can_become). Returns where its addresses
+    /// are now.
+    pub fn relist(&mut self, new: &LinkConfig, now: Now) -> AddressMap {
+        let places = AddressMap::new(&self.config, new);
         self.config = self.config.with_part_of(new);
         self.errors = places.moved(std::mem::take(&mut self.errors));
         self.met = places.now(self.met).unwrap_or(GONE);
-        self.pace.allowance().change(new.rate_max, new.bytes_per_second_max);
+        self.pace.rate_limit().change(new.rate_max, new.bytes_per_second_max);
         self.inbound.change(new.inbound_window);
         let is_listed = self.home.relist(new, &places);
         let is_tried =
@@ -65,7 +67,7 @@ impl Link {
             (_, Ended::Refused) => End::Unreached,
             (Cause::TakenOver, _) => End::TakenOver,
             (Cause::Unrelated, _) if is_used => End::Worked,
-            (_, Ended::Busy(_)) if !self.suspects.is_upstream_in_doubt() => End::Worked,
+            (_, Ended::Busy(_)) if !self.poison.is_upstream_in_doubt() => End::Worked,
             (_, Ended::Idle(millis) | Ended::Busy(millis) | Ended::Broken(millis))
                 if millis >= self.backoff.stable_millis() || self.connection.answered > 0 =>
             {
@@ -75,8 +77,9 @@ impl Link {
         }
     }
 
-    /// Home is to be looked at now, beside the connection in use. [`handle_look`](Self::handle_look) wants the answer.
-    pub fn poll_look(&mut self, now: Now) -> Option<Look> {
+    /// Home is to be looked at now, beside the connection in use. [`handle_look`](Self::handle_look) wants
+    /// the answer.
+    pub fn poll_look(&mut self, now: Now) -> Option<ProbeDepth> {
         if self.state == LinkState::Up { self.home.poll_look(now.mono) } else { None }
     }
 

@@ -1,12 +1,14 @@
 //! Messages from upstream that wait for the local commit. Pure.
 //!
-//! Each gets a tag of its own for the local broker, since the upstream's packet identifiers start anew with each connection:
-//! an answer that comes late must not acknowledge another message. A message that the local broker cannot take now (a queue or
-//! the disk is full) is held and offered again, in order; it is not acknowledged meanwhile, so the upstream keeps it too.
+//! Each gets a tag of its own for the local broker, since the upstream's packet identifiers start anew with
+//! each connection: an answer that comes late must not acknowledge another message. A message that the local
+//! broker cannot take now (a queue or the disk is full) is held and offered again, in order; it is not
+//! acknowledged meanwhile, so the upstream keeps it too.
 //!
-//! Bounds: `messages_max` messages and about `bytes_max` bytes, beyond which the upstream is not read. While messages are held
-//! for want of room, reading goes on, because the acknowledgements that make room come the same way; what is over the bound is
-//! then forgotten unacknowledged, and a new connection makes the upstream send it again.
+//! Bounds: `messages_max` messages and about `bytes_max` bytes, beyond which the upstream is not read. While
+//! messages are held for want of room, reading goes on, because the acknowledgements that make room come the
+//! same way; what is over the bound is then forgotten unacknowledged, and a new connection makes the upstream
+//! send it again.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -69,7 +71,8 @@ impl Inbound {
         self.messages_max = usize::from(messages_max.max(1));
     }
 
-    /// Takes a message of QoS 1 or 2. Returns the tag to publish it with now, or `None` when it is held or forgotten.
+    /// Takes a message of QoS 1 or 2. Returns the tag to publish it with now, or `None` when it is held or
+    /// forgotten.
     pub fn accept(&mut self, receipt: Receipt, message: &Message) -> Option<ReplyTag> {
         let held = self.retry_at.is_some();
         if held && self.is_full() {
@@ -84,8 +87,8 @@ impl Inbound {
         (!held).then_some(tag(number))
     }
 
-    /// The local broker answered. Returns what the upstream may forget now, if it still listens. A message that the local broker
-    /// refuses for good is among it: it would be refused again.
+    /// The local broker answered. Returns what the upstream may forget now, if it still listens. A message
+    /// that the local broker refuses for good is among it: it would be refused again.
     pub fn answered(&mut self, reply: ReplyTag, outcome: PublishOutcome, now: Mono) -> Option<Receipt> {
         let number = *self.by_tag.get(&reply.0)?;
         if outcome == PublishOutcome::QuotaExceeded {
@@ -129,7 +132,8 @@ impl Inbound {
         self.retry_at
     }
 
-    /// The connection is over: what the local broker was not offered yet comes again on the next one. `true`: there was some.
+    /// The connection is over: what the local broker was not offered yet comes again on the next one. `true`:
+    /// there was some.
     pub fn connection_ended(&mut self) -> bool {
         self.connection += 1;
         self.retry_at = None;

@@ -1,11 +1,11 @@
-//! The local side: the attachment to the broker, its events, and the way down from the upstream's PUBLISH to the local commit
-//! and back to its acknowledgement.
+//! The local side: the attachment to the broker, its events, and the way down from the upstream's PUBLISH to
+//! the local commit and back to its acknowledgement.
 
 use tidegate_model::api::{
     ClientCommand, ClientEvent, ConnectRequest, Note, PublishOutcome, PublishRequest, ReplyTag,
     SessionExpiry, SubscribeOutcome, Will,
 };
-use tidegate_model::link::priority::Lane;
+use tidegate_model::link::priority::Priority;
 use tidegate_model::message::{Message, MessageHead, Qos};
 use tidegate_model::time::Now;
 
@@ -21,16 +21,16 @@ const FIRST: ReplyTag = ReplyTag(0);
 impl Link {
     /// Ports to the local broker are open: asks for the link's sessions.
     pub fn handle_attached(&mut self) {
-        for lane in self.config.lanes() {
+        for priority in self.config.priorities() {
             let connect = ConnectRequest {
-                client_id: lane.queue_of(&self.config.session_id()).into(),
+                client_id: priority.queue_of(&self.config.session_id()).into(),
                 clean_start: false,
                 expiry: SessionExpiry::Never,
                 receive_max: self.config.window,
-                will: (lane == Lane::Normal).then(|| self.will()),
+                will: (priority == Priority::Normal).then(|| self.will()),
                 internal: true,
             };
-            self.locals.push_back((lane, ClientCommand::Connect(Box::new(connect))));
+            self.locals.push_back((priority, ClientCommand::Connect(Box::new(connect))));
         }
     }
 
@@ -63,13 +63,13 @@ impl Link {
     ///
     /// # Errors
     /// The attachment is over.
-    pub fn handle_event(&mut self, lane: Lane, event: ClientEvent, now: Now) -> Result<(), Detached> {
+    pub fn handle_event(&mut self, priority: Priority, event: ClientEvent, now: Now) -> Result<(), Detached> {
         self.excuse_upstream(now);
         match event {
-            ClientEvent::Connected(_) => self.on_attached(lane, now),
-            ClientEvent::Deliver(delivery) => self.on_delivery(lane, delivery),
+            ClientEvent::Connected(_) => self.on_attached(priority, now),
+            ClientEvent::Deliver(delivery) => self.on_delivery(priority, delivery),
             ClientEvent::Published { tag, outcome, .. } => self.on_published(tag, outcome, now),
-            ClientEvent::Subscribed { outcomes, .. } => self.on_subscribed(lane, &outcomes),
+            ClientEvent::Subscribed { outcomes, .. } => self.on_subscribed(priority, &outcomes),
             ClientEvent::Wanted { .. } => self.on_wanted(now),
             ClientEvent::WantedChanged { answer, at } => self.subscribe_first.announced(answer, at),
             ClientEvent::Synced { .. } => self.notes = self.notes.saturating_sub(1),
@@ -87,9 +87,9 @@ impl Link {
         Ok(())
     }
 
-    fn on_attached(&mut self, lane: Lane, now: Now) {
-        self.subscribe(lane);
-        if lane == Lane::Normal {
+    fn on_attached(&mut self, priority: Priority, now: Now) {
+        self.subscribe(priority);
+        if priority == Priority::Normal {
             self.forget_catching_up();
             self.publish_state(false, now);
             if !self.watch() {
@@ -105,7 +105,7 @@ impl Link {
             rules.map(|rule| format!("{}{}", rule.local_prefix, rule.filter).into()).collect();
         let is_needed = !filters.is_empty();
         if is_needed {
-            self.locals.push_back((Lane::Normal, ClientCommand::Watch { filters }));
+            self.locals.push_back((Priority::Normal, ClientCommand::Watch { filters }));
         }
         is_needed
     }
@@ -133,25 +133,28 @@ impl Link {
     /// The upstream is to be asked for these filters, or may have them already.
     pub fn remember(&mut self, filters: Box<[Box<str>]>) {
         self.notes += 1;
-        self.locals.push_back((Lane::Normal, ClientCommand::Remember { about: Note::Asked, texts: filters }));
-        self.locals.push_back((Lane::Normal, ClientCommand::Sync { tag: FIRST }));
+        self.locals
+            .push_back((Priority::Normal, ClientCommand::Remember { about: Note::Asked, texts: filters }));
+        self.locals.push_back((Priority::Normal, ClientCommand::Sync { tag: FIRST }));
     }
 
-    /// What was to be [remembered](Self::remember) is not durable yet. The upstream must not be asked before: after a kill nobody would know.
+    /// What was to be [remembered](Self::remember) is not durable yet. The upstream must not be asked before:
+    /// after a kill nobody would know.
     #[must_use]
     pub fn is_noting(&self) -> bool {
         self.notes > 0
     }
 
-    fn subscribe(&mut self, lane: Lane) {
-        let (tag, filters) = (FIRST, self.config.local_subscriptions(lane));
-        if !filters.is_empty() && !self.config.leftover.contains(&lane) {
-            self.locals.push_back((lane, ClientCommand::Subscribe { tag, subscription_id: None, filters }));
+    fn subscribe(&mut self, priority: Priority) {
+        let (tag, filters) = (FIRST, self.config.local_subscriptions(priority));
+        if !filters.is_empty() && !self.config.leftover.contains(&priority) {
+            self.locals
+                .push_back((priority, ClientCommand::Subscribe { tag, subscription_id: None, filters }));
         }
     }
 
-    fn on_subscribed(&mut self, lane: Lane, outcomes: &[SubscribeOutcome]) {
-        let asked = self.config.local_subscriptions(lane);
+    fn on_subscribed(&mut self, priority: Priority, outcomes: &[SubscribeOutcome]) {
+        let asked = self.config.local_subscriptions(priority);
         for (asked, outcome) in asked.into_iter().zip(outcomes) {
             if !matches!(outcome, SubscribeOutcome::Granted(_)) {
                 self.notice(Notice::LocalFilterRefused { filter: asked.filter.into() });
@@ -185,7 +188,8 @@ impl Link {
         }
     }
 
-    /// A message that cannot be taken in is accepted and forgotten: otherwise it would come again on each connection.
+    /// A message that cannot be taken in is accepted and forgotten: otherwise it would come again on each
+    /// connection.
     pub(super) fn on_unfit(&mut self, receipt: Option<Receipt>, topic: &str, why: &str) {
         self.counters.received += 1;
         self.counters.inbound_refused += 1;
@@ -210,7 +214,7 @@ impl Link {
     }
 
     pub(super) fn publish_local(&mut self, tag: ReplyTag, message: Message) {
-        self.locals.push_back((Lane::Normal, ClientCommand::Publish(PublishRequest { tag, message })));
+        self.locals.push_back((Priority::Normal, ClientCommand::Publish(PublishRequest { tag, message })));
     }
 
     /// Tells local clients, retained, whether the link is up.

@@ -1,16 +1,17 @@
-//! What a link has learned about its upstream: which topics it takes, and how much. Each central broker has its own likes, so none of it holds
-//! for another one. What is known of home is kept while a standby is in use; a standby is met anew each time.
+//! What a link has learned about its upstream: which topics it takes, and how much. Each central broker has
+//! its own likes, so none of it holds for another one. What is known of home is kept while a standby is in
+//! use; a standby is met anew each time.
 
 use super::Link;
-use super::poison::qos0::Whispers;
-use super::poison::topics::Tastes;
-use super::rate_probe::Pace;
+use super::poison::qos0::PoisonQos0;
+use super::poison::topics::PoisonTopics;
+use super::rate_probe::RateProbe;
 
 #[derive(Debug, Default)]
-pub(super) struct Known {
-    tastes: Tastes,
-    whispers: Whispers,
-    pace: Pace,
+pub(super) struct Learned {
+    poison_topics: PoisonTopics,
+    poison_qos0: PoisonQos0,
+    pace: RateProbe,
 }
 
 impl Link {
@@ -20,7 +21,7 @@ impl Link {
         if before == self.address {
             return;
         }
-        let known = if self.address == 0 { std::mem::take(&mut self.of_home) } else { Known::default() };
+        let known = if self.address == 0 { std::mem::take(&mut self.of_home) } else { Learned::default() };
         let of_other = self.know(known);
         if before == 0 {
             self.of_home = of_other;
@@ -28,17 +29,17 @@ impl Link {
     }
 
     /// Takes this for true, and returns what was. What the configuration allows stays.
-    fn know(&mut self, mut known: Known) -> Known {
-        std::mem::swap(self.pace.allowance(), known.pace.allowance());
+    fn know(&mut self, mut known: Learned) -> Learned {
+        std::mem::swap(self.pace.rate_limit(), known.pace.rate_limit());
         std::mem::swap(&mut self.pace, &mut known.pace);
-        std::mem::swap(&mut self.tastes, &mut known.tastes);
-        std::mem::swap(&mut self.whispers, &mut known.whispers);
+        std::mem::swap(&mut self.poison_topics, &mut known.poison_topics);
+        std::mem::swap(&mut self.poison_qos0, &mut known.poison_qos0);
         known
     }
 
     /// Somebody may have mended what upstreams did not like.
     pub(super) fn forgive(&mut self) {
-        self.tastes.forgive();
-        self.of_home.tastes.forgive();
+        self.poison_topics.forgive();
+        self.of_home.poison_topics.forgive();
     }
 }

@@ -5,16 +5,17 @@
 use tidegate_model::api::{Account, ClientCommand, DeliveryId};
 use tidegate_model::link::is_answer;
 use tidegate_model::link::ledger::{DropCause, Outflow};
-use tidegate_model::link::priority::Lane;
+use tidegate_model::link::priority::Priority;
 use tidegate_model::message::Message;
 
 use super::Link;
 
 impl Link {
-    /// A message leaves the bridge as `outflow`. `delivery` is `None` for a QoS 0 message that was not queued.
+    /// A message leaves the bridge as `outflow`. `delivery` is `None` for a QoS 0 message that was not
+    /// queued.
     pub(super) fn account(
         &mut self,
-        lane: Lane,
+        priority: Priority,
         delivery: Option<DeliveryId>,
         outflow: Outflow,
         message: &Message,
@@ -28,10 +29,10 @@ impl Link {
         if is_answer(message) {
             return;
         }
-        let earlier = if delivery.is_none() { self.take_unsent_account(lane, outflow) } else { 0 };
+        let earlier = if delivery.is_none() { self.take_unsent_account(priority, outflow) } else { 0 };
         let account =
             Account { delivery, outflow, messages: earlier.saturating_add(1), last: message.clone() };
-        self.locals.push_back((lane, ClientCommand::Account(account)));
+        self.locals.push_back((priority, ClientCommand::Account(account)));
     }
 
     /// The message that was just reported as sent with QoS 0 could not be written.
@@ -39,23 +40,23 @@ impl Link {
         if is_answer(message) {
             return;
         }
-        let Some((lane, ClientCommand::Account(account))) = self.locals.back_mut() else { return };
-        let (lane, delivery, message) = (*lane, account.delivery, account.last.clone());
+        let Some((priority, ClientCommand::Account(account))) = self.locals.back_mut() else { return };
+        let (priority, delivery, message) = (*priority, account.delivery, account.last.clone());
         account.messages -= 1;
         if account.messages == 0 {
             self.locals.pop_back();
         }
-        self.account(lane, delivery, Outflow::Dropped(DropCause::Qos0Refused), &message);
+        self.account(priority, delivery, Outflow::Dropped(DropCause::Qos0Refused), &message);
     }
 
     /// Removes the report that a new one on unqueued messages can be merged with, and returns its count.
-    fn take_unsent_account(&mut self, lane: Lane, outflow: Outflow) -> u32 {
+    fn take_unsent_account(&mut self, priority: Priority, outflow: Outflow) -> u32 {
         let mut reports =
             self.locals.iter().enumerate().rev().map_while(|(at, (of, command))| match command {
                 ClientCommand::Account(account) if account.delivery.is_none() => Some((at, *of, account)),
                 _ => None,
             });
-        let same = reports.find(|(_, of, account)| *of == lane && account.outflow == outflow);
+        let same = reports.find(|(_, of, account)| *of == priority && account.outflow == outflow);
         let Some((at, messages)) = same.map(|(at, _, account)| (at, account.messages)) else { return 0 };
         self.locals.remove(at);
         messages

@@ -1,10 +1,11 @@
 //! After an outage (`live_first`): what is new leaves first, and what has waited follows beside it.
 //!
-//! The local broker has a queue for each. While the upstream is away everything joins the link's own queue, and so it stays if little waits
-//! when the upstream is back: that leaves at once. Otherwise what is published from then on joins the other queue, which leaves first.
+//! The local broker has a queue for each. While the upstream is away everything joins the link's own queue,
+//! and so it stays if little waits when the upstream is back: that leaves at once. Otherwise what is
+//! published from then on joins the other queue, which leaves first.
 
 use tidegate_model::api::ClientCommand;
-use tidegate_model::link::priority::Lane;
+use tidegate_model::link::priority::Priority;
 
 use super::Link;
 
@@ -18,7 +19,7 @@ impl Link {
             return;
         }
         let (mut messages, mut bytes) = (0, 0);
-        for entry in self.window.of_lane(Lane::Normal) {
+        for entry in self.window.of_priority(Priority::Normal) {
             messages += 1;
             bytes += u64::from(entry.message.size());
         }
@@ -33,7 +34,7 @@ impl Link {
     /// The upstream is away. If something is left of what has waited, it stays behind what has overtaken it.
     pub(super) fn end_catching_up(&mut self) {
         if self.is_catching_up {
-            self.is_catching_up = self.window.of_lane(Lane::Normal).next().is_some();
+            self.is_catching_up = self.window.of_priority(Priority::Normal).next().is_some();
             self.lead(false);
         }
     }
@@ -47,6 +48,6 @@ impl Link {
     }
 
     fn lead(&mut self, live: bool) {
-        self.locals.push_back((Lane::Normal, ClientCommand::Lead { live }));
+        self.locals.push_back((Priority::Normal, ClientCommand::Lead { live }));
     }
 }

@@ -1,19 +1,19 @@
-//! The link's state machine. Pure: no socket, no clock, no thread; random numbers come from a seed. It knows no protocol: it tells
-//! the upstream [`Order`]s and hears [`Outcome`]s.
+//! The link's state machine. Pure: no socket, no clock, no thread; random numbers come from a seed. It knows
+//! no protocol: it tells the upstream [`Order`]s and hears [`Outcome`]s.
 //!
 //! ```text
 //! Idle -> Resolving -> Connecting -> Handshake [-> Subscribing] -> Up
 //!            ^                 any failure, at any point            |
 //!            +------------------- Backoff <-------------------------+
 //! ```
-//! A driver calls, in this order and for ever: a `handle_*` for whatever happened; then [`Link::poll_transport`],
-//! [`Link::poll_local`], [`Link::poll_send`] (as long as its write buffer has room) and [`Link::poll_notice`] until each says
-//! `None`; then it waits for the next event, at most until [`Link::next_deadline`], and reads the socket only while
-//! [`Link::wants_read`].
+//! A driver calls, in this order and for ever: a `handle_*` for whatever happened; then
+//! [`Link::poll_transport`], [`Link::poll_local`], [`Link::poll_send`] (as long as its write buffer has room)
+//! and [`Link::poll_notice`] until each says `None`; then it waits for the next event, at most until
+//! [`Link::next_deadline`], and reads the socket only while [`Link::wants_read`].
 //!
-//! Invariants: a delivery is settled on the upstream's acknowledgement or given up and counted, never otherwise; nothing is
-//! published before the upstream has answered for all filters; an inbound message is acknowledged after the local broker answered;
-//! an answer to nothing changes nothing.
+//! Invariants: a delivery is settled on the upstream's acknowledgement or given up and counted, never
+//! otherwise; nothing is published before the upstream has answered for all filters; an inbound message is
+//! acknowledged after the local broker answered; an answer to nothing changes nothing.
 //!
 //! Bounds: the window, the inbound window, [`QOS0_WAITING_MAX`] messages of QoS 0, [`NOTICES_MAX`] notices,
 //! [`LOCAL_COMMANDS_HIGH`] commands plus what one read brings.
@@ -43,24 +43,24 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use tidegate_model::api::{ClientCommand, CloseReason, Delivery, Note, Refusal};
-use tidegate_model::link::priority::Lane;
+use tidegate_model::link::priority::Priority;
 use tidegate_model::time::{Calendar, Mono, Now};
 
 use crate::config::LinkConfig;
 use crate::config::rules::{Direction, RuleSet};
-use crate::orders::{Cause, Order, Outcome, Receipt, Stay, Tag, Terms};
+use crate::orders::{Cause, Order, Outcome, Receipt, SessionTerms, Tag, Terms};
 use crate::progress;
 use crate::status::{LinkCounters, LinkStage, LinkState};
 use crate::targets::Home;
 use backoff::Backoff;
 use inbound::Inbound;
-use learned::Known;
-use poison::Suspects;
-use poison::qos0::Whispers;
-use poison::topics::Tastes;
-use priority_queue::Turns;
-use rate_limit::Allowance;
-use rate_probe::Pace;
+use learned::Learned;
+use poison::PoisonDetector;
+use poison::qos0::PoisonQos0;
+use poison::topics::PoisonTopics;
+use priority_queue::PriorityQueue;
+use rate_limit::RateLimit;
+use rate_probe::RateProbe;
 use retained::Confirmations;
 use subscribe_first::SubscribeFirst;
 use window::Window;
@@ -202,7 +202,7 @@ pub struct Link {
     backoff: Backoff,
     window: Window,
     inbound: Inbound,
-    qos0: Turns<(Lane, Delivery)>,
+    qos0: PriorityQueue<(Priority, Delivery)>,
     connection: Connection,
     /// What the connection before said, so that nothing is logged twice.
     before: Connection,
@@ -212,16 +212,16 @@ pub struct Link {
     answer_micros: u64,
     /// What an answer takes on average.
     usual_micros: u64,
-    suspects: Suspects,
-    whispers: Whispers,
-    tastes: Tastes,
-    pace: Pace,
+    poison: PoisonDetector,
+    poison_qos0: PoisonQos0,
+    poison_topics: PoisonTopics,
+    pace: RateProbe,
     /// What is known of home while the link is elsewhere.
-    of_home: Known,
+    of_home: Learned,
     /// The last address that has taken the login.
     met: usize,
     /// The next message is one of QoS 0, if there is one.
-    is_whispers_turn: bool,
+    is_qos0_turn: bool,
     /// What has waited for the upstream follows beside what is new.
     is_catching_up: bool,
     /// Lists of filters that the local broker has not made durable yet.
@@ -232,7 +232,7 @@ pub struct Link {
     /// When messages that wait for their time go on.
     resume_at: Option<Mono>,
     receipts: VecDeque<Receipt>,
-    locals: VecDeque<(Lane, ClientCommand)>,
+    locals: VecDeque<(Priority, ClientCommand)>,
     transport: Option<Transport>,
     /// What was written last has to leave first.
     is_leaving: bool,
@@ -268,20 +268,20 @@ impl Link {
             backoff,
             window: Window::new(config.window, config.inflight_bytes_max),
             inbound: Inbound::new(config.inbound_window, config.inflight_bytes_max),
-            qos0: Turns::default(),
+            qos0: PriorityQueue::default(),
             connection: Connection::default(),
             before: Connection::default(),
             phase_deadline: None,
             patience_millis: config.ack_timeout_millis,
             answer_micros: 0,
             usual_micros: 0,
-            suspects: Suspects::default(),
-            whispers: Whispers::default(),
-            tastes: Tastes::default(),
-            pace: Pace::new(Allowance::new(config.rate_max, config.bytes_per_second_max)),
-            of_home: Known::default(),
+            poison: PoisonDetector::default(),
+            poison_qos0: PoisonQos0::default(),
+            poison_topics: PoisonTopics::default(),
+            pace: RateProbe::new(RateLimit::new(config.rate_max, config.bytes_per_second_max)),
+            of_home: Learned::default(),
             met: 0,
-            is_whispers_turn: true,
+            is_qos0_turn: true,
             is_catching_up: false,
             notes: 0,
             subscribe_first: SubscribeFirst::default(),
@@ -331,8 +331,8 @@ impl Link {
         self.fail(Cause::LoginRefused, why, now);
     }
 
-    /// An operator does not want to wait for the end of a pause, and may have mended the upstream: the next attempt starts now, and
-    /// every message is sent again.
+    /// An operator does not want to wait for the end of a pause, and may have mended the upstream: the next
+    /// attempt starts now, and every message is sent again.
     pub fn handle_retry(&mut self, now: Now) {
         self.forgive();
         if self.state == LinkState::Backoff {
@@ -371,13 +371,13 @@ impl Link {
         self.connection =
             Connection { accepted_at: Some(now.mono), no_retain: terms.no_retain, ..Connection::default() };
         self.window.rewind(self.config.window.min(terms.window.unwrap_or(u16::MAX)));
-        self.suspects.begin(self.window.suspicious(), now.mono);
-        for topic in self.whispers.barred(now.mono) {
+        self.poison.begin(self.window.suspicious(), now.mono);
+        for topic in self.poison_qos0.barred(now.mono) {
             let what =
                 "the upstream ends the connection at messages of QoS 0 on this topic, so they are dropped";
             self.on_remark(format!("{what}: {topic}"));
         }
-        let barred: Vec<String> = self.tastes.barred(now.mono).map(str::to_owned).collect();
+        let barred: Vec<String> = self.poison_topics.barred(now.mono).map(str::to_owned).collect();
         for topic in barred {
             let what = "the upstream ends the connection at messages on this topic, so they go to the dead letters unsent";
             self.on_remark(format!("{what}: {topic}"));
@@ -452,7 +452,7 @@ impl Link {
     fn offer_held(&mut self, now: Now) {
         let refused = self.inbound.retry(now.mono);
         if !refused.is_empty() {
-            self.locals.push_back((Lane::Normal, ClientCommand::OfferAgain));
+            self.locals.push_back((Priority::Normal, ClientCommand::OfferAgain));
         }
         for (tag, message) in refused {
             self.publish_local(tag, message);
@@ -482,20 +482,21 @@ impl Link {
         self.closing = true;
     }
 
-    /// Nothing is under way in either direction: stopping now repeats nothing.
+    /// Nothing is in flight in either direction: stopping now repeats nothing.
     #[must_use]
     pub fn is_quiet(&self) -> bool {
         let is_answered = self.window.in_flight() == 0 && !self.connection.retained.awaits_probe();
         self.state != LinkState::Up || (is_answered && self.inbound.waiting() == 0)
     }
 
-    /// Says goodbye on both sides. Only `poll_*` calls may follow. `for_good`: the upstream is to forget the link.
+    /// Says goodbye on both sides. Only `poll_*` calls may follow. `for_good`: the upstream is to forget the
+    /// link.
     pub fn finish_shutdown(&mut self, for_good: bool, now: Now) {
         if self.state != LinkState::Idle {
             self.publish_state(false, now);
         }
-        for lane in self.config.lanes() {
-            self.locals.push_back((lane, ClientCommand::Disconnect { with_will: false, expiry: None }));
+        for priority in self.config.priorities() {
+            self.locals.push_back((priority, ClientCommand::Disconnect { with_will: false, expiry: None }));
         }
         let farewell = if for_good { Order::Leave { forget: true } } else { Order::Goodbye };
         self.farewell = matches!(self.state, LinkState::Up | LinkState::Subscribing).then_some(farewell);
@@ -512,10 +513,10 @@ impl Link {
     }
 
     /// The next command for the local broker, and which of the link's sessions gives it.
-    pub fn poll_local(&mut self) -> Option<(Lane, ClientCommand)> {
+    pub fn poll_local(&mut self) -> Option<(Priority, ClientCommand)> {
         if let Some(note) = self.home.take_note() {
             let texts = note.map(Into::into).into_iter().collect();
-            self.locals.push_back((Lane::Normal, ClientCommand::Remember { about: Note::Apart, texts }));
+            self.locals.push_back((Priority::Normal, ClientCommand::Remember { about: Note::Apart, texts }));
         }
         self.locals.pop_front()
     }
@@ -545,7 +546,7 @@ impl Link {
 
     /// How the upstream there is to treat the link.
     #[must_use]
-    pub fn stay(&self) -> Stay {
+    pub fn stay(&self) -> SessionTerms {
         self.home.stay()
     }
 

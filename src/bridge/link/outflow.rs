@@ -4,45 +4,46 @@ use std::sync::Arc;
 
 use tidegate_model::api::{ClientCommand, Delivery};
 use tidegate_model::link::ledger::{DropCause, Outflow};
-use tidegate_model::link::priority::Lane;
+use tidegate_model::link::priority::Priority;
 use tidegate_model::message::{Message, Qos};
 use tidegate_model::time::{Calendar, Mono, Now};
 
 use super::window::Entry;
 use super::{Doubt, Link};
 use crate::config::QOS0_WAITING_MAX;
-use crate::config::stamps::{Place, Stamps};
+use crate::config::stamps::{QueuePosition, Stamps};
 use crate::orders::{Order, OutMessage, Tag};
 use crate::status::LinkState;
 
 impl Link {
-    pub(super) fn on_delivery(&mut self, lane: Lane, delivery: Delivery) {
-        let Some(id) = delivery.id else { return self.on_whisper(lane, delivery) };
+    pub(super) fn on_delivery(&mut self, priority: Priority, delivery: Delivery) {
+        let Some(id) = delivery.id else { return self.on_qos0(priority, delivery) };
         if delivery.retain {
-            self.outdate(lane, &delivery);
+            self.outdate(priority, &delivery);
         }
         let entry = Entry::new(id, delivery.message, delivery.retain, delivery.duplicate);
-        self.window.push(Entry { lane, ..entry });
+        self.window.push(Entry { priority, ..entry });
     }
 
-    fn on_whisper(&mut self, lane: Lane, delivery: Delivery) {
+    fn on_qos0(&mut self, priority: Priority, delivery: Delivery) {
         if self.state != LinkState::Up {
-            return self.account(lane, None, Outflow::Dropped(DropCause::Qos0Offline), &delivery.message);
+            return self.account(priority, None, Outflow::Dropped(DropCause::Qos0Offline), &delivery.message);
         }
         if self.qos0.len() >= QOS0_WAITING_MAX {
             let congested = Outflow::Dropped(DropCause::Qos0Congested);
-            match self.qos0.displace(lane) {
+            match self.qos0.displace(priority) {
                 Some((lower, displaced)) => self.account(lower, None, congested, &displaced.message),
-                None => return self.account(lane, None, congested, &delivery.message),
+                None => return self.account(priority, None, congested, &delivery.message),
             }
         }
         if delivery.retain {
-            self.outdate(lane, &delivery);
+            self.outdate(priority, &delivery);
         }
-        self.qos0.push(lane, (lane, delivery));
+        self.qos0.push(priority, (priority, delivery));
     }
 
-    /// The next order for the upstream. Ask only while the write buffer has room: what is not asked for stays bounded here.
+    /// The next order for the upstream. Ask only while the write buffer has room: what is not asked for stays
+    /// bounded here.
     pub fn poll_send(&mut self, now: Now) -> Option<Order> {
         self.excuse_upstream(now);
         if let Some(receipt) = self.receipts.pop_front() {
@@ -61,7 +62,7 @@ impl Link {
             self.connection.doubt = Doubt::Asked;
             return Some(Order::Probe);
         }
-        if let Some(at) = self.pace.allowance().wait(now.mono) {
+        if let Some(at) = self.pace.rate_limit().wait(now.mono) {
             self.resume_at = Some(at);
             return None;
         }
@@ -71,20 +72,20 @@ impl Link {
         self.next_message(now).map(Order::Send)
     }
 
-    /// Messages of QoS 0 go first. While the configuration holds messages back they take turns with the others, so that neither kind
-    /// keeps the other from leaving.
+    /// Messages of QoS 0 go first. While the configuration holds messages back they take turns with the
+    /// others, so that neither kind keeps the other from leaving.
     fn next_message(&mut self, now: Now) -> Option<OutMessage> {
-        if !self.is_whispers_turn
+        if !self.is_qos0_turn
             && let Some(message) = self.next_in_window(now)
         {
-            self.is_whispers_turn = true;
+            self.is_qos0_turn = true;
             return Some(message);
         }
         // What nothing answers for would cast doubt on the messages that go with care.
-        let whisper = if self.suspects.is_careful() { None } else { self.next_qos0(now) };
-        if whisper.is_some() {
-            self.is_whispers_turn = !self.pace.allowance().is_bounded();
-            return whisper;
+        let qos0 = if self.poison.is_careful() { None } else { self.next_qos0(now) };
+        if qos0.is_some() {
+            self.is_qos0_turn = !self.pace.rate_limit().is_bounded();
+            return qos0;
         }
         self.next_in_window(now)
     }
@@ -96,25 +97,25 @@ impl Link {
 
     /// So many bytes leave, of messages and of everything else.
     pub fn handle_written(&mut self, bytes: usize, now: Now) {
-        self.pace.allowance().wrote(bytes, now.mono);
+        self.pace.rate_limit().wrote(bytes, now.mono);
     }
 
     pub(super) fn next_qos0(&mut self, now: Now) -> Option<OutMessage> {
         while !self.holds_qos0()
-            && let Some((lane, delivery)) = self.qos0.take()
+            && let Some((priority, delivery)) = self.qos0.take()
         {
             match self.prepare(&delivery.message, delivery.retain, None, now) {
                 Ok((message, _)) if self.is_barred(&message, delivery.retain, now.mono) => {
-                    self.account(lane, None, Outflow::Dropped(DropCause::Qos0Refused), &delivery.message);
+                    self.account(priority, None, Outflow::Dropped(DropCause::Qos0Refused), &delivery.message);
                 }
                 Ok((message, _)) => {
                     self.connection.retained.stage(&delivery.message, &message);
-                    self.account(lane, None, Outflow::SentQos0, &delivery.message);
-                    self.whispers.sent(message.message.topic(), now.mono);
+                    self.account(priority, None, Outflow::SentQos0, &delivery.message);
+                    self.poison_qos0.sent(message.message.topic(), now.mono);
                     self.count_sent(&message, now.mono);
                     return Some(message);
                 }
-                Err(outflow) => self.account(lane, None, outflow, &delivery.message),
+                Err(outflow) => self.account(priority, None, outflow, &delivery.message),
             }
         }
         None
@@ -136,12 +137,12 @@ impl Link {
             }
             let entry = self.window.peek()?;
             let (message, retain, closings) = (entry.message.clone(), entry.retain, entry.closings);
-            let place = (entry.lane, entry.delivery);
+            let place = (entry.priority, entry.delivery);
             if self.subscribe_first.holds(&message) || !self.may_send(closings, now.mono) {
                 return None;
             }
             match self.prepare(&message, retain, Some(place), now) {
-                Ok(_) if self.tastes.is_barred(&message, retain, now.mono) => {
+                Ok(_) if self.poison_topics.is_barred(&message, retain, now.mono) => {
                     let entry = self.skip();
                     self.bury(
                         entry,
@@ -151,13 +152,13 @@ impl Link {
                 Ok((message, Qos::AtMostOnce)) => {
                     // The rule asks for QoS 0: handing it over is all that can be known about it.
                     let entry = self.skip();
-                    if self.whispers.is_barred(message.message.topic(), now.mono) {
+                    if self.poison_qos0.is_barred(message.message.topic(), now.mono) {
                         self.settle_as(&entry, Outflow::Dropped(DropCause::Qos0Refused));
                         continue;
                     }
                     self.connection.retained.stage(&entry.message, &message);
                     self.settle_as(&entry, Outflow::SentQos0);
-                    self.whispers.sent(message.message.topic(), now.mono);
+                    self.poison_qos0.sent(message.message.topic(), now.mono);
                     self.count_sent(&message, now.mono);
                     return Some(message);
                 }
@@ -167,7 +168,8 @@ impl Link {
                     self.count_sent(&out, now.mono);
                     return Some(out);
                 }
-                // The broker holds back what waits for a removed rule, unless an earlier release has removed it.
+                // The broker holds back what waits for a removed rule, unless an earlier release has removed
+                // it.
                 Err(Outflow::Dropped(DropCause::NoRule)) => {
                     let entry = self.skip();
                     self.counters.unmatched += 1;
@@ -181,11 +183,11 @@ impl Link {
         }
     }
 
-    /// Whether the next message may go now, beside those that are under way.
+    /// Whether the next message may go now, beside those that are in flight.
     fn may_send(&mut self, closings: u8, now: Mono) -> bool {
         let in_flight = self.window.in_flight();
         let room = self.pace.window(self.usual_micros).filter(|_| !self.connection.is_relaxed);
-        if !self.suspects.allow(closings, in_flight) || room.is_some_and(|most| in_flight >= most) {
+        if !self.poison.allow(closings, in_flight) || room.is_some_and(|most| in_flight >= most) {
             return false;
         }
         let rest = Some(self.rest_until).filter(|at| *at > now);
@@ -197,7 +199,7 @@ impl Link {
     fn skip(&mut self) -> Entry {
         let entry = self.window.skip();
         if entry.closings > 0 {
-            self.suspects.gone();
+            self.poison.gone();
         }
         entry
     }
@@ -205,7 +207,7 @@ impl Link {
     /// Messages of QoS 0 on this topic are not sent now.
     fn is_barred(&self, message: &OutMessage, retain: bool, now: Mono) -> bool {
         let message = &message.message;
-        self.whispers.is_barred(message.topic(), now) || self.tastes.is_barred(message, retain, now)
+        self.poison_qos0.is_barred(message.topic(), now) || self.poison_topics.is_barred(message, retain, now)
     }
 
     fn stamp(&mut self, message: &mut OutMessage, closings: u8, now: Mono) {
@@ -215,20 +217,20 @@ impl Link {
         // After a restart the DUP flag is set on all that may have been sent. Only what was is counted.
         let was_sent = self.window.peek().is_some_and(|entry| entry.taken_before.is_some());
         self.counters.resent += u64::from(was_sent);
-        let (tag, duplicate) = self.window.send(self.suspects.taken(), now);
+        let (tag, duplicate) = self.window.send(self.poison.taken(), now);
         message.tag = Some(tag);
         message.duplicate = duplicate;
-        self.suspects.sent(closings);
+        self.poison.sent(closings);
         self.pace.sent(now);
     }
 
-    /// The message as the upstream gets it, without tag, and the rule's quality of service. The error says how it leaves
-    /// the bridge instead.
+    /// The message as the upstream gets it, without tag, and the rule's quality of service. The error says
+    /// how it leaves the bridge instead.
     fn prepare(
         &self,
         message: &Message,
         retain: bool,
-        place: Option<Place>,
+        place: Option<QueuePosition>,
         now: Now,
     ) -> Result<(OutMessage, Qos), Outflow> {
         if message.is_expired(&self.calendar, now.wall) {
@@ -253,14 +255,14 @@ impl Link {
     }
 
     fn count_sent(&mut self, message: &OutMessage, now: Mono) {
-        self.pace.allowance().sent(now);
+        self.pace.rate_limit().sent(now);
         self.counters.sent += 1;
         self.counters.without_time += u64::from(message.stamps.lacks_time);
         self.counters.sent_bytes += wire_bytes(message);
     }
 
-    /// The message that was just taken cannot be written: it is larger than the upstream takes, or a text of it is too long for
-    /// the protocol. The rest flows on.
+    /// The message that was just taken cannot be written: it is larger than the upstream takes, or a text of
+    /// it is too long for the protocol. The rest flows on.
     pub fn handle_unsendable(&mut self, message: &OutMessage, why: String, now: Now) {
         self.connection.retained.unstage();
         self.counters.sent -= 1;
@@ -282,17 +284,17 @@ impl Link {
         }
         if let Some(entry) = self.window.settle(tag) {
             self.counters.acked += 1;
-            self.suspects.took();
+            self.poison.took();
             self.pace.taken(now.mono);
             if self.window.left() > 0 {
                 self.window.bring_back(true);
             }
-            self.tastes.took(&entry.message, entry.retain);
+            self.poison_topics.took(&entry.message, entry.retain);
             self.settle(&entry);
         }
     }
 
-    /// The upstream has answered for a message. `false`: it was not under way.
+    /// The upstream has answered for a message. `false`: it was not in flight.
     pub(super) fn answered(&mut self, tag: Tag, now: Now) -> bool {
         let Some(entry) = self.window.sent(tag) else {
             self.counters.stray_acks += 1;
@@ -302,8 +304,8 @@ impl Link {
         let closings = std::mem::take(&mut entry.closings);
         let sent_at = entry.sent_at;
         self.progress(sent_at, now.mono);
-        self.suspects.answered(tag, closings, now.mono);
-        self.whispers.answered(sent_at);
+        self.poison.answered(tag, closings, now.mono);
+        self.poison_qos0.answered(sent_at);
         self.confirm_by_answer(tag);
         self.connection.newest = self.connection.newest.max(Some(tag));
         true
@@ -311,11 +313,11 @@ impl Link {
 
     fn settle(&mut self, entry: &Entry) {
         let settle = ClientCommand::Settle { delivery: entry.delivery, accepted: true };
-        self.locals.push_back((entry.lane, settle));
+        self.locals.push_back((entry.priority, settle));
     }
 
     fn settle_as(&mut self, entry: &Entry, outflow: Outflow) {
-        self.account(entry.lane, Some(entry.delivery), outflow, &entry.message);
+        self.account(entry.priority, Some(entry.delivery), outflow, &entry.message);
     }
 }
 

@@ -1,84 +1,85 @@
 //! What waits for its turn, by priority. Pure.
 //!
-//! The highest lane that has something goes first. A lane that was passed over `PASSED_MAX` times gets one turn, so that none waits for
-//! ever. Within a lane nothing changes places.
+//! The highest priority that has something goes first. A priority that was passed over `PASSED_MAX` times
+//! gets one turn, so that none waits for ever. Within a priority nothing changes places.
 
 use std::collections::VecDeque;
 
-use tidegate_model::link::priority::Lane;
+use tidegate_model::link::priority::Priority;
 
-/// So many others may leave before one of a lower lane does.
+/// So many others may leave before one of a lower priority does.
 const PASSED_MAX: u8 = 15;
 
-const LANES: usize = Lane::ALL.len();
+const PRIORITIES: usize = Priority::ALL.len();
 
 /// Things that wait.
 #[derive(Debug)]
-pub struct Turns<T> {
-    lanes: [VecDeque<T>; LANES],
+pub struct PriorityQueue<T> {
+    priorities: [VecDeque<T>; PRIORITIES],
     /// How often each was passed over since its last turn.
-    passed: [u8; LANES],
+    passed: [u8; PRIORITIES],
 }
 
-impl<T> Default for Turns<T> {
+impl<T> Default for PriorityQueue<T> {
     fn default() -> Self {
-        Self { lanes: std::array::from_fn(|_| VecDeque::new()), passed: [0; LANES] }
+        Self { priorities: std::array::from_fn(|_| VecDeque::new()), passed: [0; PRIORITIES] }
     }
 }
 
-impl<T> Turns<T> {
-    /// Joins the end of its lane.
-    pub fn push(&mut self, lane: Lane, item: T) {
-        self.lanes[lane as usize].push_back(item);
+impl<T> PriorityQueue<T> {
+    /// Joins the end of its priority.
+    pub fn push(&mut self, priority: Priority, item: T) {
+        self.priorities[priority as usize].push_back(item);
     }
 
-    fn lane(&self) -> Option<usize> {
-        let has_some = |lane: &usize| !self.lanes[*lane].is_empty();
-        let is_due = |lane: &usize| has_some(lane) && self.passed[*lane] >= PASSED_MAX;
-        (0..LANES).rev().find(is_due).or_else(|| (0..LANES).find(has_some))
+    fn priority(&self) -> Option<usize> {
+        let has_some = |priority: &usize| !self.priorities[*priority].is_empty();
+        let is_due = |priority: &usize| has_some(priority) && self.passed[*priority] >= PASSED_MAX;
+        (0..PRIORITIES).rev().find(is_due).or_else(|| (0..PRIORITIES).find(has_some))
     }
 
     /// What goes next.
     #[must_use]
     pub fn next(&self) -> Option<&T> {
-        self.lanes[self.lane()?].front()
+        self.priorities[self.priority()?].front()
     }
 
     /// Takes what [`next`](Self::next) shows.
     pub fn take(&mut self) -> Option<T> {
-        let lane = self.lane()?;
-        self.passed[lane] = 0;
-        for lower in lane + 1..LANES {
-            self.passed[lower] = if self.lanes[lower].is_empty() { 0 } else { self.passed[lower] + 1 };
+        let priority = self.priority()?;
+        self.passed[priority] = 0;
+        for lower in priority + 1..PRIORITIES {
+            self.passed[lower] = if self.priorities[lower].is_empty() { 0 } else { self.passed[lower] + 1 };
         }
-        self.lanes[lane].pop_front()
+        self.priorities[priority].pop_front()
     }
 
-    /// Takes the newest of the lowest lane, if that is lower than `lane`, to make room.
-    pub fn displace(&mut self, lane: Lane) -> Option<T> {
-        let lowest = (lane as usize + 1..LANES).rev().find(|lower| !self.lanes[*lower].is_empty());
-        self.lanes[lowest?].pop_back()
+    /// Takes the newest of the lowest priority, if that is lower than `priority`, to make room.
+    pub fn displace(&mut self, priority: Priority) -> Option<T> {
+        let lowest =
+            (priority as usize + 1..PRIORITIES).rev().find(|lower| !self.priorities[*lower].is_empty());
+        self.priorities[lowest?].pop_back()
     }
 
-    /// Everything, without an order among lanes.
+    /// Everything, without an order among priorities.
     pub fn iter(&self) -> impl Iterator<Item = &T> {
-        self.lanes.iter().flatten()
+        self.priorities.iter().flatten()
     }
 
     /// The same, to be changed.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut T> {
-        self.lanes.iter_mut().flatten()
+        self.priorities.iter_mut().flatten()
     }
 
     /// How many wait.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.lanes.iter().map(VecDeque::len).sum()
+        self.priorities.iter().map(VecDeque::len).sum()
     }
 
     /// Forgets everything.
     pub fn clear(&mut self) {
-        self.lanes.iter_mut().for_each(VecDeque::clear);
+        self.priorities.iter_mut().for_each(VecDeque::clear);
     }
 }
 
@@ -87,27 +88,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_highest_lane_goes_first_and_no_other_one_waits_for_ever() {
-        let mut turns = Turns::default();
+    fn the_highest_priority_goes_first_and_no_other_one_waits_for_ever() {
+        let mut turns = PriorityQueue::default();
         for n in 0..100 {
-            Lane::ALL.into_iter().for_each(|lane| turns.push(lane, (lane, n)));
+            Priority::ALL.into_iter().for_each(|priority| turns.push(priority, (priority, n)));
         }
         let order: Vec<_> = std::iter::from_fn(|| turns.take()).collect();
-        for lane in Lane::ALL {
-            assert!(order.iter().filter(|(of, _)| *of == lane).is_sorted(), "{lane:?}");
+        for priority in Priority::ALL {
+            assert!(order.iter().filter(|(of, _)| *of == priority).is_sorted(), "{priority:?}");
         }
-        let first = |lane| order.iter().position(|(of, _)| *of == lane).unwrap();
-        assert_eq!(Lane::ALL.map(first), [0, 17, 16, 15]);
-        let high = order[..64].iter().filter(|(lane, _)| *lane == Lane::High).count();
+        let first = |priority| order.iter().position(|(of, _)| *of == priority).unwrap();
+        assert_eq!(Priority::ALL.map(first), [0, 17, 16, 15]);
+        let high = order[..64].iter().filter(|(priority, _)| *priority == Priority::High).count();
         assert!(high >= 50, "{high} of 64");
     }
 
     #[test]
     fn only_what_is_lower_makes_room() {
-        let mut turns = Turns::default();
-        turns.push(Lane::Normal, 1);
-        turns.push(Lane::Low, 2);
-        assert_eq!((turns.displace(Lane::Low), turns.displace(Lane::High)), (None, Some(2)));
-        assert_eq!((turns.displace(Lane::High), turns.displace(Lane::High), turns.len()), (Some(1), None, 0));
+        let mut turns = PriorityQueue::default();
+        turns.push(Priority::Normal, 1);
+        turns.push(Priority::Low, 2);
+        assert_eq!((turns.displace(Priority::Low), turns.displace(Priority::High)), (None, Some(2)));
+        assert_eq!(
+            (turns.displace(Priority::High), turns.displace(Priority::High), turns.len()),
+            (Some(1), None, 0)
+        );
     }
 }

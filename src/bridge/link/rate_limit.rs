@@ -1,8 +1,8 @@
 //! What the configuration lets a link send in a second: messages and bytes. Pure.
 //!
-//! Whatever leaves is paid for with time. The next message may leave as soon as everything before it is paid for, however large it
-//! is itself: so the largest one leaves too. A link that pauses saves up to half a second of its bytes. So what leaves at a time after a
-//! pause is at most a second's worth, or one message.
+//! Whatever leaves is paid for with time. The next message may leave as soon as everything before it is paid
+//! for, however large it is itself: so the largest one leaves too. A link that pauses saves up to half a
+//! second of its bytes. So what leaves at a time after a pause is at most a second's worth, or one message.
 
 use tidegate_model::time::Mono;
 
@@ -13,7 +13,7 @@ const SAVED_FOR_MESSAGES_NANOS: u64 = 50_000_000;
 const SECOND_NANOS: u128 = 1_000_000_000;
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Purse {
+struct TokenBucket {
     /// `None`: any number.
     per_second: Option<u32>,
     saved_nanos: u64,
@@ -21,7 +21,7 @@ struct Purse {
     paid_at: u64,
 }
 
-impl Purse {
+impl TokenBucket {
     fn new(per_second: Option<u32>, saved_nanos: u64) -> Self {
         Self { per_second, saved_nanos, paid_at: 0 }
     }
@@ -40,18 +40,18 @@ impl Purse {
 
 /// What one link may send.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Allowance {
-    messages: Purse,
-    bytes: Purse,
+pub struct RateLimit {
+    messages: TokenBucket,
+    bytes: TokenBucket,
 }
 
-impl Allowance {
+impl RateLimit {
     /// So many messages and bytes a second; `None`: any number.
     #[must_use]
     pub fn new(messages: Option<u32>, bytes: Option<u32>) -> Self {
         Self {
-            messages: Purse::new(messages, SAVED_FOR_MESSAGES_NANOS),
-            bytes: Purse::new(bytes, SAVED_FOR_BYTES_NANOS),
+            messages: TokenBucket::new(messages, SAVED_FOR_MESSAGES_NANOS),
+            bytes: TokenBucket::new(bytes, SAVED_FOR_BYTES_NANOS),
         }
     }
 
@@ -89,9 +89,10 @@ mod tests {
 
     const SECOND: u64 = 1_000_000;
 
-    /// Sends messages of these sizes by turns until `until`. Timers are late by `late`. Returns when each left.
+    /// Sends messages of these sizes by turns until `until`. Timers are late by `late`. Returns when each
+    /// left.
     fn send(
-        allowance: &mut Allowance,
+        rate_limit: &mut RateLimit,
         sizes: &[usize],
         from: u64,
         until: u64,
@@ -99,14 +100,14 @@ mod tests {
     ) -> Vec<(u64, usize)> {
         let (mut now, mut left) = (Mono(from), Vec::new());
         for size in sizes.iter().cycle() {
-            if let Some(at) = allowance.wait(now) {
+            if let Some(at) = rate_limit.wait(now) {
                 now = Mono(at.0 + late);
             }
             if now.0 >= until {
                 break;
             }
-            allowance.sent(now);
-            allowance.wrote(*size, now);
+            rate_limit.sent(now);
+            rate_limit.wrote(*size, now);
             left.push((now.0, *size));
         }
         left
@@ -116,8 +117,8 @@ mod tests {
     fn a_minute_carries_what_is_allowed_within_a_twentieth_whatever_the_sizes_and_though_timers_are_late() {
         for sizes in [&[100][..], &[19_999], &[64, 5_000, 2], &[30_000, 10]] {
             for late in [0, 1_000, 200_000] {
-                let mut allowance = Allowance::new(None, Some(20_000));
-                let left = send(&mut allowance, sizes, 100 * SECOND, 160 * SECOND, late);
+                let mut rate_limit = RateLimit::new(None, Some(20_000));
+                let left = send(&mut rate_limit, sizes, 100 * SECOND, 160 * SECOND, late);
                 let bytes: usize = left.iter().map(|(_, size)| size).sum();
                 assert!((1_140_000..=1_260_000).contains(&bytes), "{sizes:?}, {late} µs: {bytes}");
             }
@@ -127,8 +128,8 @@ mod tests {
     #[test]
     fn after_a_pause_at_most_a_seconds_worth_leaves_at_a_time_or_one_message() {
         for size in [10, 3_000, 9_000, 10_000, 11_000, 20_000, 50_000] {
-            let mut allowance = Allowance::new(None, Some(20_000));
-            let left = send(&mut allowance, &[size], 1_000 * SECOND, 1_000 * SECOND + 1, 0);
+            let mut rate_limit = RateLimit::new(None, Some(20_000));
+            let left = send(&mut rate_limit, &[size], 1_000 * SECOND, 1_000 * SECOND + 1, 0);
             let bytes: usize = left.iter().map(|(_, size)| size).sum();
             assert!(bytes <= 20_000.max(size) && bytes >= size, "messages of {size} bytes: {bytes}");
         }
@@ -136,12 +137,12 @@ mod tests {
 
     #[test]
     fn messages_are_counted_beside_their_bytes_and_the_tighter_bound_holds() {
-        let mut both = Allowance::new(Some(10), Some(1_000));
+        let mut both = RateLimit::new(Some(10), Some(1_000));
         assert!(both.is_bounded());
         let small = send(&mut both, &[20], 10 * SECOND, 70 * SECOND, 0).len();
         assert!((600..=602).contains(&small), "{small}");
         let large = send(&mut both, &[200], 1_000 * SECOND, 1_060 * SECOND, 0).len();
         assert!((300..=303).contains(&large), "{large}");
-        assert_eq!(Allowance::new(None, None).wait(Mono(0)), None);
+        assert_eq!(RateLimit::new(None, None).wait(Mono(0)), None);
     }
 }

@@ -1,16 +1,17 @@
 //! Finds out how many messages a second an upstream takes. Pure.
 //!
-//! Nothing is held back before the upstream has shown that it gets too much: it said so, or it answered for the older part of a
-//! burst and never for the newer one. The rate starts at what the upstream took in the last second, and is lowered until nothing is
-//! lost any more. Then it is raised in steps that grow while they work. A rate that has failed is a ceiling for a while, and for
-//! longer each time that it fails again. So a limit that was a mistake, or that somebody lifted, is forgotten soon.
+//! Nothing is held back before the upstream has shown that it gets too much: it said so, or it answered for
+//! the older part of a burst and never for the newer one. The rate starts at what the upstream took in the
+//! last second, and is lowered until nothing is lost any more. Then it is raised in steps that grow while
+//! they work. A rate that has failed is a ceiling for a while, and for longer each time that it fails again.
+//! So a limit that was a mistake, or that somebody lifted, is forgotten soon.
 //!
-//! What the configuration allows is an [`Allowance`] beside it. It holds for every message; the rate of the upstream, which is found by
-//! answers, for those that are answered.
+//! What the configuration allows is an [`RateLimit`] beside it. It holds for every message; the rate of the
+//! upstream, which is found by answers, for those that are answered.
 
 use tidegate_model::time::Mono;
 
-use super::rate_limit::Allowance;
+use super::rate_limit::RateLimit;
 
 /// Share of the messages taken in the last second that the first rate allows.
 const FIRST_SHARE: f64 = 0.95;
@@ -78,8 +79,8 @@ impl Recent {
 
 /// The rate of one link.
 #[derive(Clone, Debug, Default)]
-pub struct Pace {
-    allowance: Allowance,
+pub struct RateProbe {
+    rate_limit: RateLimit,
     /// Messages a second; `None`: as fast as the window allows.
     rate: Option<f64>,
     /// The highest rate that has worked; 0: not known.
@@ -104,16 +105,16 @@ pub struct Pace {
     alike: Option<(u64, u8)>,
 }
 
-impl Pace {
+impl RateProbe {
     /// Nothing is known of the upstream yet.
     #[must_use]
-    pub fn new(allowance: Allowance) -> Self {
-        Self { allowance, ..Self::default() }
+    pub fn new(rate_limit: RateLimit) -> Self {
+        Self { rate_limit, ..Self::default() }
     }
 
     /// What the configuration allows.
-    pub fn allowance(&mut self) -> &mut Allowance {
-        &mut self.allowance
+    pub fn rate_limit(&mut self) -> &mut RateLimit {
+        &mut self.rate_limit
     }
 
     /// When the upstream takes the next message; `None`: now.
@@ -125,8 +126,8 @@ impl Pace {
         Some(self.next_at)
     }
 
-    /// Messages that may be under way when an answer takes `answer_micros`; `None`: as many as the window allows. Few, so that
-    /// not many are lost or change places when the rate is too high after all.
+    /// Messages that may be in flight when an answer takes `answer_micros`; `None`: as many as the window
+    /// allows. Few, so that not many are lost or change places when the rate is too high after all.
     #[must_use]
     pub fn window(&self, answer_micros: u64) -> Option<usize> {
         self.rate.map(|rate| ((1.5 * rate * answer_micros as f64 / 1e6) as usize).max(1))
@@ -191,8 +192,8 @@ impl Pace {
         self.ceiling_until = now.plus_millis(self.ceiling_millis);
     }
 
-    /// The upstream has closed a connection that lived for `millis`, after it had taken `count` messages. Some upstreams do so
-    /// when they get too much.
+    /// The upstream has closed a connection that lived for `millis`, after it had taken `count` messages.
+    /// Some upstreams do so when they get too much.
     pub fn closed(&mut self, count: u64, millis: u64, now: Mono) {
         if self.rate.is_some() {
             return self.too_much(now);
@@ -252,9 +253,10 @@ mod tests {
         }
     }
 
-    /// Sends `count` messages one after the other. A lost one is noticed after a second. Returns how many seconds it takes.
+    /// Sends `count` messages one after the other. A lost one is noticed after a second. Returns how many
+    /// seconds it takes.
     fn drain(limit: u32, count: u32, start: u64) -> f64 {
-        let (mut pace, mut upstream) = (Pace::default(), Limit { limit, second: 0, count: 0 });
+        let (mut pace, mut upstream) = (RateProbe::default(), Limit { limit, second: 0, count: 0 });
         let (mut now, mut done) = (Mono(start), 0);
         while done < count {
             now = pace.wait(now).unwrap_or(now);
@@ -283,7 +285,7 @@ mod tests {
 
     #[test]
     fn nothing_is_held_back_without_cause_and_a_mistake_is_forgotten_soon() {
-        let mut pace = Pace::default();
+        let mut pace = RateProbe::default();
         let mut now = Mono(10 * SECOND);
         for _ in 0..10 {
             assert_eq!((pace.wait(now), pace.window(1)), (None, None));
@@ -301,7 +303,7 @@ mod tests {
 
     #[test]
     fn connections_that_end_after_as_many_messages_show_a_limit_and_others_do_not() {
-        let mut pace = Pace::default();
+        let mut pace = RateProbe::default();
         for count in [100, 3_000, 20, 700, 101, 0, 102, 110] {
             pace.closed(count, 1_000, Mono(SECOND));
         }
@@ -313,7 +315,7 @@ mod tests {
 
     #[test]
     fn a_rate_that_was_lowered_for_another_reason_comes_back() {
-        let mut pace = Pace::default();
+        let mut pace = RateProbe::default();
         pace.too_much(Mono(SECOND));
         assert_eq!(pace.rate(), Some(FIRST_MIN));
         pace.too_much(Mono(3 * SECOND));

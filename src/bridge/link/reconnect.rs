@@ -1,8 +1,9 @@
-//! How attempts begin and how connections end: what the end means, which address comes next, and after which pause.
+//! How attempts begin and how connections end: what the end means, which address comes next, and after which
+//! pause.
 
 use tidegate_model::api::{ClientCommand, RetainedReport};
 use tidegate_model::link::ledger::{DropCause, Outflow};
-use tidegate_model::link::priority::Lane;
+use tidegate_model::link::priority::Priority;
 use tidegate_model::time::{Mono, Now};
 
 use super::backoff::Ended;
@@ -53,7 +54,7 @@ impl Link {
     fn ended(&self, cause: Cause, now: Mono) -> Ended {
         let Some(accepted_at) = self.connection.accepted_at else { return Ended::Refused };
         let millis = now.millis_since(accepted_at);
-        let is_idle = self.window.in_flight() == 0 && !self.whispers.is_unheard();
+        let is_idle = self.window.in_flight() == 0 && !self.poison_qos0.is_unheard();
         match cause {
             Cause::TakenOver => Ended::TakenOver,
             Cause::Closed if is_idle => Ended::Idle(millis),
@@ -69,7 +70,7 @@ impl Link {
     fn judge(&mut self, cause: Cause, why: &str, now: Now) {
         let Some(accepted_at) = self.connection.accepted_at else {
             if cause != Cause::OtherLogin {
-                self.suspects.away(now.mono);
+                self.poison.away(now.mono);
             }
             return;
         };
@@ -79,21 +80,21 @@ impl Link {
         let is_closed =
             matches!(cause, Cause::Closed | Cause::MessageRefused | Cause::Dismissed | Cause::TooMuch);
         let oldest = self.window.oldest();
-        // Of two that may be guilty neither is found so. What goes with care has no whispers beside it.
-        let is_whisper = oldest.is_some_and(|(_, sent_at)| self.whispers.may_be_guilty(sent_at, now.mono));
+        // Of two that may be guilty neither is found so. What goes with care has no QoS 0 messages beside it.
+        let is_qos0 = oldest.is_some_and(|(_, sent_at)| self.poison_qos0.may_be_guilty(sent_at, now.mono));
         if is_closed {
-            self.whispers.closed(now.mono);
+            self.poison_qos0.closed(now.mono);
         }
         if let Some((tag, sent_at)) = oldest {
             let evidence = self.evidence(cause, tag, now.mono.millis_since(sent_at) <= SOON_MILLIS);
-            let evidence = evidence.filter(|evidence| !is_whisper || *evidence == Evidence::Ignored);
+            let evidence = evidence.filter(|evidence| !is_qos0 || *evidence == Evidence::Ignored);
             let is_found = evidence.is_some_and(|evidence| {
                 self.is_guilty(tag, evidence, now.mono)
                     && self.condemn(tag, evidence.is_clear(), &explain(evidence, why), now)
             });
             if is_closed && !is_found {
                 let millis = now.mono.millis_since(accepted_at);
-                self.suspects.ended(millis);
+                self.poison.ended(millis);
                 self.pace.closed(self.connection.answered, millis, now.mono);
             }
         }
@@ -106,11 +107,12 @@ impl Link {
         let Some(entry) = self.window.sent(tag) else { return false };
         let is_outdone = entry.is_outdone;
         let after_millis = (evidence == Evidence::Closed).then(|| now.millis_since(entry.sent_at));
-        let points = evidence.points(self.tastes.is_disliked(&entry.message, entry.retain));
-        self.suspects.blame(tag, points, self.answer_micros / 1000, after_millis, now) || is_outdone
+        let points = evidence.points(self.poison_topics.is_disliked(&entry.message, entry.retain));
+        self.poison.blame(tag, points, self.answer_micros / 1000, after_millis, now) || is_outdone
     }
 
-    /// What the end of the connection says about the oldest message under way. `is_soon`: it was sent just before.
+    /// What the end of the connection says about the oldest message in flight. `is_soon`: it was sent just
+    /// before.
     fn evidence(&self, cause: Cause, oldest: Tag, is_soon: bool) -> Option<Evidence> {
         let is_alone = self.window.in_flight() == 1;
         let is_passed_over = self.connection.newest > Some(oldest);
@@ -148,14 +150,14 @@ impl Link {
     fn pause_here(&mut self, ended: Ended, now: Mono) -> u64 {
         let shortest = self.config.backoff_min_millis;
         match ended {
-            // The upstream works, and the next connection tells more about why this one ended. Connections start at least
-            // the shortest pause apart: some upstreams count them.
+            // The upstream works, and the next connection tells more about why this one ended. Connections
+            // start at least the shortest pause apart: some upstreams count them.
             Ended::Busy(millis)
                 if millis < self.backoff.stable_millis()
                     && !self.backoff.alarm()
-                    && !self.suspects.is_upstream_in_doubt() =>
+                    && !self.poison.is_upstream_in_doubt() =>
             {
-                let pause = if self.suspects.has_restarted(now) { 2 * shortest } else { shortest };
+                let pause = if self.poison.has_restarted(now) { 2 * shortest } else { shortest };
                 pause.saturating_sub(millis).max(shortest / 20)
             }
             _ => self.backoff.pause(ended),
@@ -170,13 +172,13 @@ impl Link {
         }
         self.transport = Some(Transport::Close);
         self.receipts.clear();
-        while let Some((lane, delivery)) = self.qos0.take() {
-            self.account(lane, None, Outflow::Dropped(DropCause::Qos0Offline), &delivery.message);
+        while let Some((priority, delivery)) = self.qos0.take() {
+            self.account(priority, None, Outflow::Dropped(DropCause::Qos0Offline), &delivery.message);
         }
         self.window.rewind(self.config.window);
         if self.inbound.connection_ended() {
             // What found no room comes first on the next connection too.
-            self.locals.push_back((Lane::Normal, ClientCommand::OfferAgain));
+            self.locals.push_back((Priority::Normal, ClientCommand::OfferAgain));
         }
         self.resume_at = None;
         let ended = std::mem::take(&mut self.connection);

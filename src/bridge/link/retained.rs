@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 
 use tidegate_model::api::{ClientCommand, Delivery, RetainedReport};
-use tidegate_model::link::priority::Lane;
+use tidegate_model::link::priority::Priority;
 use tidegate_model::message::Message;
 
 use super::Link;
@@ -90,7 +90,7 @@ impl Link {
 
     pub(super) fn report_retained(&mut self, report: RetainedReport) {
         if self.config.kind == Kind::Mqtt {
-            self.locals.push_back((Lane::Normal, ClientCommand::Retained(report)));
+            self.locals.push_back((Priority::Normal, ClientCommand::Retained(report)));
         }
     }
 
@@ -115,13 +115,14 @@ impl Link {
     /// A delivery with RETAIN is accepted for sending. Older ones on its topic that it may overtake lose the
     /// flag. The local broker does the same for those that it has not handed out yet.
     #[inline(never)]
-    pub(super) fn outdate(&mut self, lane: Lane, delivery: &Delivery) {
+    pub(super) fn outdate(&mut self, priority: Priority, delivery: &Delivery) {
         let is_queued = delivery.id.is_some();
-        if is_queued && !self.window.has_other_lane(lane) {
+        if is_queued && !self.window.has_other_priority(priority) {
             return;
         }
         let newer = &delivery.message;
-        for entry in self.window.iter_mut().filter(|entry| entry.retain && (!is_queued || entry.lane != lane))
+        for entry in
+            self.window.iter_mut().filter(|entry| entry.retain && (!is_queued || entry.priority != priority))
         {
             let is_older = entry.message.published() <= newer.published();
             entry.retain = !(is_older && entry.message.topic_bytes() == newer.topic_bytes());

@@ -11,7 +11,7 @@ use crate::config::address::Address;
 use crate::config::kind::Kind;
 use crate::orders::{InMessage, Order, OutMessage, Tag};
 use crate::status::LinkSnapshot;
-use crate::targets::Look;
+use crate::targets::ProbeDepth;
 
 const SECOND: u64 = 1_000_000;
 
@@ -37,7 +37,7 @@ fn config(addresses: usize, inbound: bool) -> LinkConfig {
 fn attached(config: LinkConfig) -> Link {
     let mut link = Link::new(config, 3);
     link.handle_attached();
-    link.handle_event(Lane::Normal, ClientEvent::Connected(Box::default()), at(0)).unwrap();
+    link.handle_event(Priority::Normal, ClientEvent::Connected(Box::default()), at(0)).unwrap();
     link
 }
 
@@ -85,7 +85,7 @@ fn deliver(link: &mut Link, n: u16) {
         consumer: None,
         redeliveries: 0,
     };
-    link.handle_event(Lane::Normal, ClientEvent::Deliver(delivery), at(0)).unwrap();
+    link.handle_event(Priority::Normal, ClientEvent::Deliver(delivery), at(0)).unwrap();
 }
 
 fn settled(link: &mut Link) -> Vec<(u16, bool)> {
@@ -277,13 +277,13 @@ fn on_the_way_home_nothing_new_is_sent_and_the_link_leaves_when_all_is_answered(
     deliver(&mut link, 1);
     let tag = sends(&mut link, SECOND)[0].tag.unwrap();
     link.handle_timeout(at(SECOND));
-    assert_eq!(link.poll_look(at(SECOND)), Some(Look::Knock));
+    assert_eq!(link.poll_look(at(SECOND)), Some(ProbeDepth::Knock));
     link.handle_look(Ok(()), at(SECOND));
     deliver(&mut link, 2);
     assert!(orders(&mut link, SECOND).is_empty(), "the first message is not answered");
     link.handle_outcome(Outcome::Taken(tag), at(SECOND));
     assert!(orders(&mut link, SECOND).is_empty());
-    assert_eq!(link.poll_look(at(SECOND)), Some(Look::Login));
+    assert_eq!(link.poll_look(at(SECOND)), Some(ProbeDepth::Login));
     link.handle_look(Ok(()), at(SECOND));
     assert!(matches!(orders(&mut link, SECOND)[..], [Order::Probe]));
     link.handle_outcome(Outcome::Alive, at(SECOND));
@@ -299,10 +299,10 @@ fn on_the_way_home_nothing_new_is_sent_and_the_link_leaves_when_all_is_answered(
 fn an_upstream_that_sends_nothing_is_left_at_once() {
     let mut link = at_standby(LinkConfig { kind: Kind::Nats, ..config(2, false) });
     link.handle_timeout(at(SECOND));
-    assert_eq!(link.poll_look(at(SECOND)), Some(Look::Knock));
+    assert_eq!(link.poll_look(at(SECOND)), Some(ProbeDepth::Knock));
     link.handle_look(Ok(()), at(SECOND));
     assert!(orders(&mut link, SECOND).is_empty());
-    assert_eq!(link.poll_look(at(SECOND)), Some(Look::Login));
+    assert_eq!(link.poll_look(at(SECOND)), Some(ProbeDepth::Login));
     link.handle_look(Ok(()), at(SECOND));
     assert!(matches!(orders(&mut link, SECOND)[..], [Order::Leave { .. }]));
 }
@@ -311,14 +311,14 @@ fn an_upstream_that_sends_nothing_is_left_at_once() {
 fn what_a_standby_does_not_take_is_sent_at_home_all_the_same() {
     let mut link = at_standby(config(2, false));
     let message = |topic| Message::new(topic, b"", MessageHead::default());
-    link.tastes.took(&message("other"), false);
+    link.poison_topics.took(&message("other"), false);
     link.pace.too_much(at(0).mono);
     for _ in 0..32 {
-        link.tastes.refused(&message("bad"), false, at(0).mono);
+        link.poison_topics.refused(&message("bad"), false, at(0).mono);
     }
-    assert!(link.tastes.is_barred(&message("bad"), false, at(0).mono));
+    assert!(link.poison_topics.is_barred(&message("bad"), false, at(0).mono));
     link.handle_timeout(at(SECOND));
-    for look in [Look::Knock, Look::Login] {
+    for look in [ProbeDepth::Knock, ProbeDepth::Login] {
         assert_eq!(link.poll_look(at(SECOND)), Some(look));
         link.handle_look(Ok(()), at(SECOND));
         orders(&mut link, SECOND);
@@ -328,7 +328,7 @@ fn what_a_standby_does_not_take_is_sent_at_home_all_the_same() {
     assert_eq!(link.poll_transport(), Some(Transport::Leave));
     bring_up(&mut link, SECOND);
     assert_eq!(link.address(), 0);
-    assert!(!link.tastes.is_barred(&message("bad"), false, at(SECOND).mono));
+    assert!(!link.poison_topics.is_barred(&message("bad"), false, at(SECOND).mono));
     assert_eq!(link.pace.rate(), None);
 }
 
@@ -336,15 +336,15 @@ fn what_a_standby_does_not_take_is_sent_at_home_all_the_same() {
 fn what_a_standby_does_not_take_is_sent_to_the_one_that_gets_its_place_in_the_list() {
     let mut link = at_standby(config(2, false));
     let message = |topic| Message::new(topic, b"", MessageHead::default());
-    link.tastes.took(&message("other"), false);
+    link.poison_topics.took(&message("other"), false);
     for _ in 0..32 {
-        link.tastes.refused(&message("bad"), false, at(0).mono);
+        link.poison_topics.refused(&message("bad"), false, at(0).mono);
     }
     let mut list = config(2, false);
     list.addresses[1].host = "another".into();
     link.relist(&list, at(0));
     turn_to_standby(&mut link);
-    assert!(!link.tastes.is_barred(&message("bad"), false, at(0).mono));
+    assert!(!link.poison_topics.is_barred(&message("bad"), false, at(0).mono));
 }
 
 #[test]
@@ -361,7 +361,7 @@ fn an_upstream_that_keeps_no_last_values_gets_none() {
         consumer: None,
         redeliveries: 0,
     };
-    link.handle_event(Lane::Normal, ClientEvent::Deliver(delivery), at(0)).unwrap();
+    link.handle_event(Priority::Normal, ClientEvent::Deliver(delivery), at(0)).unwrap();
     assert!(!sends(&mut link, 0)[0].retain);
 }
 
@@ -417,7 +417,7 @@ fn what_found_no_room_is_new_here_when_the_next_connection_brings_it_again() {
     let tag = bring_down(&mut link);
     let outcome = PublishOutcome::QuotaExceeded;
     let refused = ClientEvent::Published { tag, qos: Qos::AtLeastOnce, outcome };
-    link.handle_event(Lane::Normal, refused, at(0)).unwrap();
+    link.handle_event(Priority::Normal, refused, at(0)).unwrap();
     lost(&mut link, "gone", 1);
     let offers_again = |command: &ClientCommand| matches!(command, ClientCommand::OfferAgain);
     assert!(locals(&mut link).iter().any(offers_again));
@@ -438,7 +438,7 @@ fn waiting_for_local_commits_is_not_held_against_the_upstream() {
         assert_eq!(link.state(), LinkState::Up);
     }
     let published = ClientEvent::Published { tag, qos: Qos::AtLeastOnce, outcome: PublishOutcome::Accepted };
-    link.handle_event(Lane::Normal, published, at(19 * SECOND)).unwrap();
+    link.handle_event(Priority::Normal, published, at(19 * SECOND)).unwrap();
     assert!(link.wants_read());
     link.handle_timeout(at(21 * SECOND));
     assert_eq!(link.state(), LinkState::Up, "the unread answers have their full time from now on");

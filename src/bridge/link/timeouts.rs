@@ -1,8 +1,8 @@
 //! How long the link waits for answers, and what it makes of answers that do not come.
 //!
-//! An upstream that has answered quickly and then is silent may be away, slow, or get more than it takes. It is asked for a sign of
-//! life. If that comes and the answers still do not, they never will: the upstream has thrown the newest messages away. Without a
-//! sign of life only the configured patience counts.
+//! An upstream that has answered quickly and then is silent may be away, slow, or get more than it takes. It
+//! is asked for a sign of life. If that comes and the answers still do not, they never will: the upstream has
+//! thrown the newest messages away. Without a sign of life only the configured patience counts.
 
 use tidegate_model::time::{Mono, Now};
 
@@ -21,7 +21,8 @@ const DOUBT_FACTOR: u64 = 8;
 const DOUBT_FACTOR_LIMITED: u64 = 4;
 /// The shortest such time, in microseconds.
 const DOUBT_MICROS_MIN: u64 = 300_000;
-/// Answers may come so long after the first sign of life, in microseconds, before the upstream is known to throw messages away.
+/// Answers may come so long after the first sign of life, in microseconds, before the upstream is known to
+/// throw messages away.
 const GRACE_MICROS: u64 = 1_000_000;
 
 impl Link {
@@ -39,7 +40,7 @@ impl Link {
             return self.fail_stalled(now);
         }
         if self.care_deadline().is_some_and(|at| at <= now.mono) {
-            self.suspects.relax();
+            self.poison.relax();
             self.connection.is_relaxed = true;
             self.window.stretch();
         }
@@ -60,9 +61,10 @@ impl Link {
         self.connection.progress_at.plus_millis(self.patience_millis)
     }
 
-    /// When the connection has lived so long with a message that is not answered that others need not wait for it any more.
+    /// When the connection has lived so long with a message that is not answered that others need not wait
+    /// for it any more.
     fn care_deadline(&self) -> Option<Mono> {
-        let is_tight = self.suspects.is_careful() || self.pace.rate().is_some();
+        let is_tight = self.poison.is_careful() || self.pace.rate().is_some();
         (is_tight && !self.connection.is_relaxed)
             .then(|| self.connection.progress_at.plus_millis(SOON_MILLIS))
     }
@@ -96,7 +98,8 @@ impl Link {
         }
     }
 
-    /// While the upstream is not read, its answers may lie unread: that wait is ours and is not held against it.
+    /// While the upstream is not read, its answers may lie unread: that wait is ours and is not held against
+    /// it.
     pub(super) fn excuse_upstream(&mut self, now: Now) {
         if !self.wants_read() {
             self.connection.progress_at = now.mono;
@@ -113,15 +116,15 @@ impl Link {
 
     /// The upstream has to answer for messages.
     #[must_use]
-    pub fn has_under_way(&self) -> bool {
+    pub fn has_in_flight(&self) -> bool {
         self.window.in_flight() > 0
     }
 
     fn fail_stalled(&mut self, now: Now) {
         let millis = self.patience_millis;
         if self.connection.answered == 0 {
-            // An upstream that is merely slower than our patience must get through some day, and so must a large message on the
-            // slowest uplink.
+            // An upstream that is merely slower than our patience must get through some day, and so must a
+            // large message on the slowest uplink.
             let most = self.config.ack_timeout_millis.saturating_mul(PATIENCE_FACTOR_MAX);
             let most = most.max(self.window.in_flight_bytes() / SLOWEST_BYTES_PER_MILLI);
             self.patience_millis = self.patience_millis.saturating_mul(2).min(most);

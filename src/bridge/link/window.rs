@@ -1,28 +1,32 @@
-//! Unsettled deliveries of a link, in the order of the local queue: which are under way and what goes next. Pure.
+//! Unsettled deliveries of a link, in the order of the local queue: which are in flight and what goes next.
+//! Pure.
 //!
 //! ```text
 //! base <= next <= end      base..next: sent on this connection, or settled     next..end: to be sent again
 //! ```
-//! What was never sent waits behind them, by the priority of its lane. A delivery that leaves gets a [`Tag`], which counts up and never changes. A slot is emptied when its delivery is
-//! settled; empty slots at the front go away. A new connection puts `next` back to `base`, so that everything unsettled goes again
-//! in its first order. A message that the upstream refused for now is put back alone. One that it seems not to take at all can be
-//! left behind for a while: then it holds up later messages on its own topic, and no others.
+//! What was never sent waits behind them, by the priority of its priority. A delivery that leaves gets a
+//! [`Tag`], which counts up and never changes. A slot is emptied when its delivery is settled; empty slots at
+//! the front go away. A new connection puts `next` back to `base`, so that everything unsettled goes again in
+//! its first order. A message that the upstream refused for now is put back alone. One that it seems not to
+//! take at all can be left behind for a while: then it holds up later messages on its own topic, and no
+//! others.
 //!
-//! Bounds: the run from `base` to `next` is at most `messages_max` long, settled slots included, which also bounds what one
-//! broken connection sends twice, except for a window that is [stretched](Window::stretch); the bytes of unsettled messages in it stay within `bytes_max`, except for a single message.
-//! The number of slots is bounded by the receive maximum that the link offers to the local broker.
+//! Bounds: the run from `base` to `next` is at most `messages_max` long, settled slots included, which also
+//! bounds what one broken connection sends twice, except for a window that is [stretched](Window::stretch);
+//! the bytes of unsettled messages in it stay within `bytes_max`, except for a single message. The number of
+//! slots is bounded by the receive maximum that the link offers to the local broker.
 
 use std::collections::VecDeque;
 
 use tidegate_model::api::DeliveryId;
-use tidegate_model::link::priority::Lane;
+use tidegate_model::link::priority::Priority;
 use tidegate_model::message::Message;
 use tidegate_model::time::Mono;
 
-use super::priority_queue::Turns;
+use super::priority_queue::PriorityQueue;
 use crate::orders::Tag;
 
-/// Most tags between the oldest delivery and the newest one under way: upstreams name them with 16 bits.
+/// Most tags between the oldest delivery and the newest one in flight: upstreams name them with 16 bits.
 const SPREAD_MAX: u64 = 60_000;
 
 /// One delivery that is not settled.
@@ -31,7 +35,7 @@ pub struct Entry {
     /// What to settle.
     pub delivery: DeliveryId,
     /// The queue that it comes from.
-    pub lane: Lane,
+    pub priority: Priority,
     /// The message.
     pub message: Message,
     /// RETAIN flag of the delivery.
@@ -40,11 +44,12 @@ pub struct Entry {
     pub duplicate: bool,
     /// It was sent on this connection and is not answered.
     pub under_way: bool,
-    /// Connections that the upstream ended while this message was under way.
+    /// Connections that the upstream ended while this message was in flight.
     pub closings: u8,
     /// When it was sent last.
     pub sent_at: Mono,
-    /// When it was sent first, the upstream had taken so many messages, those in front of it included that were under way.
+    /// When it was sent first, the upstream had taken so many messages, those in front of it included that
+    /// were in flight.
     pub taken_before: Option<u64>,
     /// How often the upstream refused it with a reason that may pass.
     pub refusals: u8,
@@ -60,7 +65,7 @@ impl Entry {
     pub fn new(delivery: DeliveryId, message: Message, retain: bool, duplicate: bool) -> Self {
         Self {
             delivery,
-            lane: Lane::Normal,
+            priority: Priority::Normal,
             message,
             retain,
             duplicate,
@@ -80,11 +85,11 @@ impl Entry {
 pub struct Window {
     slots: VecDeque<Option<Entry>>,
     /// Never sent.
-    fresh: Turns<Entry>,
+    fresh: PriorityQueue<Entry>,
     base: u64,
     next: u64,
-    /// By lane.
-    unsettled: [usize; Lane::ALL.len()],
+    /// By priority.
+    unsettled: [usize; Priority::ALL.len()],
     in_flight: usize,
     in_flight_bytes: u64,
     messages_max: u64,
@@ -103,7 +108,7 @@ impl Window {
     pub fn new(messages_max: u16, bytes_max: u32) -> Self {
         Self {
             slots: VecDeque::new(),
-            fresh: Turns::default(),
+            fresh: PriorityQueue::default(),
             base: 0,
             next: 0,
             unsettled: Default::default(),
@@ -147,10 +152,10 @@ impl Window {
         self.left = 0;
     }
 
-    /// A delivery joins the end of its lane.
+    /// A delivery joins the end of its priority.
     pub fn push(&mut self, entry: Entry) {
-        self.unsettled[entry.lane as usize] += 1;
-        self.fresh.push(entry.lane, entry);
+        self.unsettled[entry.priority as usize] += 1;
+        self.fresh.push(entry.priority, entry);
     }
 
     /// The next delivery to be sent, if the bounds allow one.
@@ -189,8 +194,8 @@ impl Window {
         self.index(self.next)
     }
 
-    /// The delivery that [`peek`](Self::peek) showed is sent now, after the upstream has taken `taken` others. Returns its tag and
-    /// whether the upstream may have got it before.
+    /// The delivery that [`peek`](Self::peek) showed is sent now, after the upstream has taken `taken`
+    /// others. Returns its tag and whether the upstream may have got it before.
     ///
     /// # Panics
     /// When nothing was shown: a bug of the caller.
@@ -213,31 +218,31 @@ impl Window {
     pub fn skip(&mut self) -> Entry {
         let index = self.number_next();
         let entry = self.slots[index].take().expect("peek showed this delivery");
-        self.unsettled[entry.lane as usize] -= 1;
+        self.unsettled[entry.priority as usize] -= 1;
         self.next += 1;
         self.trim();
         entry
     }
 
-    /// The oldest delivery that was sent and is not settled, whether or not it is under way now.
+    /// The oldest delivery that was sent and is not settled, whether or not it is in flight now.
     #[must_use]
     pub fn first_sent(&self) -> Option<(Tag, &Entry)> {
         let first = self.slots.front()?.as_ref().filter(|entry| entry.taken_before.is_some())?;
         Some((Tag(self.base), first))
     }
 
-    /// The delivery with this tag, if it is under way.
+    /// The delivery with this tag, if it is in flight.
     pub fn sent(&mut self, tag: Tag) -> Option<&mut Entry> {
         let index = usize::try_from(tag.0.checked_sub(self.base)?).ok()?;
         self.slots.get_mut(index)?.as_mut().filter(|entry| entry.under_way)
     }
 
-    /// Takes a delivery that is under way out of the window.
+    /// Takes a delivery that is in flight out of the window.
     pub fn settle(&mut self, tag: Tag) -> Option<Entry> {
         self.sent(tag)?;
         let index = self.index(tag.0);
         let entry = self.slots[index].take()?;
-        self.unsettled[entry.lane as usize] -= 1;
+        self.unsettled[entry.priority as usize] -= 1;
         self.in_flight -= 1;
         self.in_flight_bytes -= u64::from(entry.message.size());
         self.trim();
@@ -279,7 +284,7 @@ impl Window {
         self.unsettled() > self.left + 1
     }
 
-    /// Leaves a delivery behind that is under way. When only its own topic has others, they may pass it.
+    /// Leaves a delivery behind that is in flight. When only its own topic has others, they may pass it.
     pub fn leave(&mut self, tag: Tag) {
         self.holds_topics = (self.left == 0 || self.holds_topics) && self.has_other_topics(tag);
         self.put_back(tag);
@@ -307,15 +312,15 @@ impl Window {
         self.next = self.base;
     }
 
-    /// The oldest delivery that is under way, and when it was sent.
+    /// The oldest delivery that is in flight, and when it was sent.
     #[must_use]
     pub fn oldest(&self) -> Option<(Tag, Mono)> {
-        let is_under_way = |slot: &Option<Entry>| slot.as_ref().is_some_and(|entry| entry.under_way);
-        let index = self.slots.iter().position(is_under_way)?;
+        let is_in_flight = |slot: &Option<Entry>| slot.as_ref().is_some_and(|entry| entry.under_way);
+        let index = self.slots.iter().position(is_in_flight)?;
         Some((Tag(self.base + index as u64), self.slots[index].as_ref()?.sent_at))
     }
 
-    /// The upstream has ended the connection: whatever is under way may be the reason.
+    /// The upstream has ended the connection: whatever is in flight may be the reason.
     pub fn suspect(&mut self) {
         for entry in self.slots.iter_mut().flatten().filter(|entry| entry.under_way) {
             entry.closings = entry.closings.saturating_add(1);
@@ -328,9 +333,9 @@ impl Window {
         self.slots.iter().flatten().filter(|entry| entry.closings > 0).count()
     }
 
-    /// All unsettled deliveries of a lane.
-    pub fn of_lane(&self, lane: Lane) -> impl Iterator<Item = &Entry> {
-        self.slots.iter().flatten().chain(self.fresh.iter()).filter(move |entry| entry.lane == lane)
+    /// All unsettled deliveries of a priority.
+    pub fn of_priority(&self, priority: Priority) -> impl Iterator<Item = &Entry> {
+        self.slots.iter().flatten().chain(self.fresh.iter()).filter(move |entry| entry.priority == priority)
     }
 
     /// All unsettled deliveries.
@@ -356,10 +361,10 @@ impl Window {
         self.unsettled.iter().sum()
     }
 
-    /// Some of them belong to another lane than this one.
+    /// Some of them belong to another priority than this one.
     #[must_use]
-    pub fn has_other_lane(&self, lane: Lane) -> bool {
-        self.unsettled() > self.unsettled[lane as usize]
+    pub fn has_other_priority(&self, priority: Priority) -> bool {
+        self.unsettled() > self.unsettled[priority as usize]
     }
 
     fn end(&self) -> u64 {

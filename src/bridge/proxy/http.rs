@@ -4,7 +4,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use memchr::memmem;
 
-use super::{Heard, NoTunnel, words};
+use super::{NoTunnel, ProxyReply, words};
 use crate::config::proxy::{ProxyLogin, authority};
 
 /// The one request and its answer.
@@ -36,18 +36,18 @@ impl Http {
     }
 
     /// Looks at what has come.
-    pub fn hear(&self, input: &[u8]) -> Result<Heard, NoTunnel> {
+    pub fn receive(&self, input: &[u8]) -> Result<ProxyReply, NoTunnel> {
         let start = &b"HTTP/1."[..input.len().min(7)];
         if !input.starts_with(start) {
             return Err(NoTunnel::Refused(not_http(input)));
         }
-        let Some(end) = memmem::find(input, b"\r\n\r\n") else { return Ok(Heard::Half) };
+        let Some(end) = memmem::find(input, b"\r\n\r\n") else { return Ok(ProxyReply::Half) };
         let Some(answer) = parse(&input[..end]) else {
             return Err(NoTunnel::refused("the proxy's answer is no HTTP: check the port in `proxy`"));
         };
         match answer.status {
-            100..=199 => Ok(Heard::Answer(end + 4)),
-            200..=299 => Ok(Heard::Open(end + 4)),
+            100..=199 => Ok(ProxyReply::Answer(end + 4)),
+            200..=299 => Ok(ProxyReply::Open(end + 4)),
             _ => Err(NoTunnel::Refused(self.refusal(&answer))),
         }
     }

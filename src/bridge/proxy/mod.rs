@@ -1,8 +1,9 @@
-//! Proxies between a link and its upstream: HTTP CONNECT (RFC 9110, 9.3.6) and SOCKS5 (RFC 1928, RFC 1929). Pure.
+//! Proxies between a link and its upstream: HTTP CONNECT (RFC 9110, 9.3.6) and SOCKS5 (RFC 1928, RFC 1929).
+//! Pure.
 //!
-//! A driver opens a connection to the proxy, then calls [`Handshake::take_output`] and writes what it gets, and
-//! [`Handshake::receive`] with what it reads, until the tunnel is open. From then on the connection leads to the upstream, so TLS goes
-//! from end to end.
+//! A driver opens a connection to the proxy, then calls [`Handshake::take_output`] and writes what it gets,
+//! and [`Handshake::receive`] with what it reads, until the tunnel is open. From then on the connection leads
+//! to the upstream, so TLS goes from end to end.
 //!
 //! Bounds: an answer of [`ANSWER_BYTES_MAX`]; how long it may take is for the driver to say.
 
@@ -55,7 +56,7 @@ enum Speaker {
 }
 
 /// What the start of the input is to a speaker.
-pub(crate) enum Heard {
+pub(crate) enum ProxyReply {
     /// More bytes are needed.
     Half,
     /// An answer of so many bytes; the conversation goes on.
@@ -78,7 +79,8 @@ impl Handshake {
         Ok(Self { speaker, output, input: Vec::new(), is_greeted: false })
     }
 
-    /// The upstream speaks first. What has come of that when the tunnel opens is in [`take_greeting`](Self::take_greeting).
+    /// The upstream speaks first. What has come of that when the tunnel opens is in
+    /// [`take_greeting`](Self::take_greeting).
     pub fn expect_greeting(&mut self) {
         self.is_greeted = true;
     }
@@ -101,22 +103,22 @@ impl Handshake {
         self.input.extend_from_slice(bytes);
         loop {
             let heard = match &mut self.speaker {
-                Speaker::Http(http) => http.hear(&self.input)?,
-                Speaker::Socks5(socks) => socks.hear(&self.input, &mut self.output)?,
+                Speaker::Http(http) => http.receive(&self.input)?,
+                Speaker::Socks5(socks) => socks.receive(&self.input, &mut self.output)?,
             };
             match heard {
-                Heard::Half if self.input.len() < ANSWER_BYTES_MAX => return Ok(false),
-                Heard::Half => {
+                ProxyReply::Half if self.input.len() < ANSWER_BYTES_MAX => return Ok(false),
+                ProxyReply::Half => {
                     let what = "the proxy's answer has no end: is it a proxy? Check the address and the port in `proxy`";
                     return Err(NoTunnel::refused(what));
                 }
-                Heard::Answer(length) => drop(self.input.drain(..length)),
-                Heard::Open(length) if self.is_greeted || length == self.input.len() => {
+                ProxyReply::Answer(length) => drop(self.input.drain(..length)),
+                ProxyReply::Open(length) if self.is_greeted || length == self.input.len() => {
                     self.input.drain(..length);
                     return Ok(true);
                 }
                 // The upstream waits for the link to speak first, so these bytes are not from there.
-                Heard::Open(_) => {
+                ProxyReply::Open(_) => {
                     let what = "the proxy sends something of its own behind its answer: it is not usable for this link";
                     return Err(NoTunnel::refused(what));
                 }

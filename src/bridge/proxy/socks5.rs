@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use super::{Heard, NoTunnel};
+use super::{NoTunnel, ProxyReply};
 use crate::config::proxy::{ProxyLogin, authority};
 
 const VERSION: u8 = 5;
@@ -67,16 +67,16 @@ impl Socks5 {
     }
 
     /// Looks at what has come, and appends what to say next to `out`.
-    pub fn hear(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<Heard, NoTunnel> {
+    pub fn receive(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<ProxyReply, NoTunnel> {
         let version = if self.stage == Stage::Login { LOGIN_VERSION } else { VERSION };
         match input {
             [first, ..] if *first != version => Err(NoTunnel::Refused(not_socks(*first))),
             [_, answer, ..] if self.stage != Stage::Connect => {
                 self.on_answer(*answer, out)?;
-                Ok(Heard::Answer(2))
+                Ok(ProxyReply::Answer(2))
             }
             [_, code, ..] if *code != 0 => Err(self.no_connection(*code)),
-            _ => Ok(reply_length(input).map_or(Heard::Half, Heard::Open)),
+            _ => Ok(reply_length(input).map_or(ProxyReply::Half, ProxyReply::Open)),
         }
     }
 

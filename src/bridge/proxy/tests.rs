@@ -19,7 +19,7 @@ fn socks(with_login: bool) -> Handshake {
 }
 
 /// What becomes of a conversation in which the proxy says `answer`, byte by byte.
-fn hear(mut handshake: Handshake, answer: &[u8]) -> Result<bool, NoTunnel> {
+fn receive(mut handshake: Handshake, answer: &[u8]) -> Result<bool, NoTunnel> {
     let mut is_open = false;
     for byte in answer {
         assert!(!is_open, "it opens with the last byte");
@@ -29,7 +29,7 @@ fn hear(mut handshake: Handshake, answer: &[u8]) -> Result<bool, NoTunnel> {
 }
 
 fn why(handshake: Handshake, answer: &[u8]) -> String {
-    match hear(handshake, answer) {
+    match receive(handshake, answer) {
         Err(NoTunnel::Refused(why)) => why,
         other => panic!("{other:?}"),
     }
@@ -46,7 +46,7 @@ fn http_is_asked_for_the_name_with_a_login_and_a_tunnel_opens_behind_the_head() 
     );
     assert_eq!(handshake.receive(b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.0 200 Connection est"), Ok(false));
     assert_eq!(handshake.receive(b"ablished\r\nProxy-agent: tinyproxy\r\n\r\n"), Ok(true));
-    assert_eq!(hear(http(false), b"HTTP/1.1 200\r\n\r\n"), Ok(true), "without a reason");
+    assert_eq!(receive(http(false), b"HTTP/1.1 200\r\n\r\n"), Ok(true), "without a reason");
     let six = Handshake::new(ProxyKind::Http, None, "fd00::1", 443).unwrap().take_output();
     assert!(six.starts_with(b"CONNECT [fd00::1]:443 HTTP/1.1\r\n"));
 }
@@ -85,9 +85,9 @@ fn socks5_logs_in_and_asks_for_the_name() {
     assert_eq!(handshake.receive(&[5, 0, 0, 1, 10, 0, 0, 1, 0]), Ok(false));
     assert_eq!(handshake.receive(&[80]), Ok(true));
     let bound_to_a_name = [5, 0, 5, 0, 0, 3, 2, b'g', b'w', 0, 80];
-    assert_eq!(hear(socks(false), &bound_to_a_name), Ok(true));
+    assert_eq!(receive(socks(false), &bound_to_a_name), Ok(true));
     let bound_to_ipv6 = [&[5, 0, 5, 0, 0, 4][..], &[0; 18]].concat();
-    assert_eq!(hear(socks(false), &bound_to_ipv6), Ok(true));
+    assert_eq!(receive(socks(false), &bound_to_ipv6), Ok(true));
 }
 
 #[test]
@@ -107,7 +107,7 @@ fn each_refusal_of_a_socks5_proxy_names_its_remedy() {
         let said = why(socks(with_login), answer);
         assert!(said.contains(part), "{answer:?}: {said}");
     }
-    assert_eq!(hear(socks(false), &[5, 0, 5, 8]), Err(NoTunnel::NameNotTaken));
+    assert_eq!(receive(socks(false), &[5, 0, 5, 8]), Err(NoTunnel::NameNotTaken));
     let by_address = Handshake::new(ProxyKind::Socks5, None, "192.0.2.1", 1883).unwrap();
     assert!(why(by_address, &[5, 0, 5, 8]).contains("this kind of address"));
 }

@@ -1,4 +1,5 @@
-//! Another list of addresses for a link that goes on: home is the same, and the standbys have other places in it.
+//! Another list of addresses for a link that goes on: home is the same, and the standbys have other places in
+//! it.
 
 use std::collections::BTreeMap;
 
@@ -6,9 +7,9 @@ use crate::config::LinkConfig;
 
 /// Where the addresses of the list before are in the new one.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Places(Vec<Option<usize>>);
+pub struct AddressMap(Vec<Option<usize>>);
 
-impl Places {
+impl AddressMap {
     /// From one list to the other.
     #[must_use]
     pub fn new(old: &LinkConfig, new: &LinkConfig) -> Self {

@@ -1,16 +1,19 @@
 //! Which address a link uses: home, which is the first one, or a standby while home is away. Pure.
 //!
 //! 1. Home has `down_after` to come back. Then the standbys are tried in their order.
-//! 2. A standby that takes the login only proves that the way out works, and the uplink may have come back a moment ago. So home is asked
-//!    once more. The standby is used if home fails again.
-//! 3. While a standby is in use, home is looked at (`home/watch`) beside that connection. Once it has answered for `back_after`, the link
-//!    sends nothing new, and goes back when nothing is under way. So nothing comes twice.
+//! 2. A standby that takes the login only proves that the way out works, and the uplink may have come back a
+//!    moment ago. So home is asked once more. The standby is used if home fails again.
+//! 3. While a standby is in use, home is looked at (`home/watch`) beside that connection. Once it has
+//!    answered for `back_after`, the link sends nothing new, and goes back when nothing is in flight. So
+//!    nothing comes twice.
 //!
-//! A home that fails soon after a return must answer twice as long the next time, up to [`BACK_AFTER_MILLIS_MAX`].
+//! A home that fails soon after a return must answer twice as long the next time, up to
+//! [`BACK_AFTER_MILLIS_MAX`].
 //!
-//! The addresses may be the nodes of one cluster. Then they share the link's session: a second login ends the connection in use, and a
-//! session that is ended at one is gone at all. So they count as one cluster until the opposite is known: a standby did not know the
-//! session that home keeps, or a login at home left the connection to the standby alone.
+//! The addresses may be the nodes of one cluster. Then they share the link's session: a second login ends the
+//! connection in use, and a session that is ended at one is gone at all. So they count as one cluster until
+//! the opposite is known: a standby did not know the session that home keeps, or a login at home left the
+//! connection to the standby alone.
 
 mod addresses;
 pub mod sharding;
@@ -19,16 +22,17 @@ mod tests;
 mod watch;
 
 use crate::config::standbys::Standbys;
-pub use addresses::Places;
+pub use addresses::AddressMap;
 use tidegate_model::link::placement::fnv;
 use tidegate_model::time::Mono;
 use watch::Watch;
-pub use watch::{Look, Parting};
+pub use watch::{Parting, ProbeDepth};
 
 use crate::config::LinkConfig;
-use crate::orders::{Memory, Stay};
+use crate::orders::{Memory, SessionTerms};
 
-/// Longest time that home must answer before the link goes back, unless `back_after` is longer, in milliseconds.
+/// Longest time that home must answer before the link goes back, unless `back_after` is longer, in
+/// milliseconds.
 pub const BACK_AFTER_MILLIS_MAX: u64 = 3_600_000;
 /// Messages went last to an address that is in the list no more.
 const GONE: usize = usize::MAX;
@@ -129,8 +133,9 @@ impl Home {
         }
     }
 
-    /// The standbys are others now, or have other places. `false`: the one in use, or tried, is gone, and home is tried in its place.
-    pub fn relist(&mut self, config: &LinkConfig, places: &Places) -> bool {
+    /// The standbys are others now, or have other places. `false`: the one in use, or tried, is gone, and
+    /// home is tried in its place.
+    pub fn relist(&mut self, config: &LinkConfig, places: &AddressMap) -> bool {
         self.addresses = config.addresses.len();
         self.in_use = places.now(self.in_use).unwrap_or(GONE);
         if let Stage::Asking(standby) = self.stage {
@@ -173,12 +178,12 @@ impl Home {
 
     /// How the upstream at the address is to treat the link.
     #[must_use]
-    pub fn stay(&self) -> Stay {
+    pub fn stay(&self) -> SessionTerms {
         match self.standbys {
-            _ if self.address == 0 => Stay::Long,
-            Standbys::Others => Stay::Silent,
-            _ if self.are_apart => Stay::Short,
-            _ => Stay::Long,
+            _ if self.address == 0 => SessionTerms::Long,
+            Standbys::Others => SessionTerms::Silent,
+            _ if self.are_apart => SessionTerms::Short,
+            _ => SessionTerms::Long,
         }
     }
 
@@ -249,7 +254,8 @@ impl Home {
         Next::Home
     }
 
-    /// The upstream has taken the login, and knows so much of the link. `false`: another address is tried now.
+    /// The upstream has taken the login, and knows so much of the link. `false`: another address is tried
+    /// now.
     pub fn arrived(&mut self, memory: Memory, now: Mono) -> bool {
         if self.address == 0 {
             self.stage = Stage::Home;
@@ -272,7 +278,8 @@ impl Home {
         }
     }
 
-    /// A standby that does not know the session that home keeps has sessions of its own. `true`: that is news.
+    /// A standby that does not know the session that home keeps has sessions of its own. `true`: that is
+    /// news.
     fn learn(&mut self, memory: Memory, now: Mono) -> bool {
         let is_kept = self.known_at.is_some_and(|at| now.millis_since(at) < self.session_millis);
         let is_news =
@@ -304,7 +311,7 @@ impl Home {
 
 impl Home {
     /// Home is to be looked at now, beside the connection in use. [`looked`](Self::looked) wants the answer.
-    pub fn poll_look(&mut self, now: Mono) -> Option<Look> {
+    pub fn poll_look(&mut self, now: Mono) -> Option<ProbeDepth> {
         let Stage::Standby(watch) = &mut self.stage else { return None };
         watch.poll_look(self.are_apart, now)
     }

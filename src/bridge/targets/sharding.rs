@@ -1,9 +1,10 @@
-//! Several central brokers for the topics of one bridge: a link for each, and what decides about a topic. Pure.
+//! Several central brokers for the topics of one bridge: a link for each, and what decides about a topic.
+//! Pure.
 
 use std::sync::Arc;
 
 use tidegate_model::link::placement::{Brokers, KeyLevels, backups, fnv};
-use tidegate_model::link::sharding::{TopicKeys, Wanted};
+use tidegate_model::link::sharding::{ShardingConfig, TopicKeys};
 
 use crate::config::address::Address;
 use crate::config::rules::{Direction, RuleSet};
@@ -79,8 +80,8 @@ impl LinkConfig {
         links.iter().find(is_it)
     }
 
-    /// Another one of `links` is called the same at a central broker that this link goes to. Then the session there is the other one's, and a second
-    /// login would throw it out.
+    /// Another one of `links` is called the same at a central broker that this link goes to. Then the session
+    /// there is the other one's, and a second login would throw it out.
     #[must_use]
     pub fn has_namesake(&self, links: &[Self]) -> bool {
         links.iter().any(|other| !other.is_over() && other.client_id == self.client_id && self.meets(other))
@@ -99,7 +100,8 @@ impl LinkConfig {
         Some((self.addresses.get(index)?, path))
     }
 
-    /// The link can go on as `new`: its central broker is the same, and only its part among the others is not, or who stands in for it.
+    /// The link can go on as `new`: its central broker is the same, and only its part among the others is
+    /// not, or who stands in for it.
     #[must_use]
     pub fn can_become(&self, new: &Self) -> bool {
         let is_same_cluster = || (&self.addresses, &self.websockets) == (&new.addresses, &new.websockets);
@@ -124,8 +126,9 @@ impl LinkConfig {
         }
     }
 
-    /// Names it after one of several central brokers. Its client identifier has that name too, at every broker, so that a rule that forbids
-    /// this is noticed before the first time that one broker stands in for another.
+    /// Names it after one of several central brokers. Its client identifier has that name too, at every
+    /// broker, so that a rule that forbids this is noticed before the first time that one broker stands in
+    /// for another.
     #[must_use]
     pub fn for_broker(mut self, name: &str, weight: u8) -> Self {
         self.name = format!("{}/{name}", self.bridge());
@@ -134,8 +137,8 @@ impl LinkConfig {
         self
     }
 
-    /// A link that empties the queue of a broker which the configuration does not list any more. This one is the link of the broker that
-    /// takes its place.
+    /// A link that empties the queue of a broker which the configuration does not list any more. This one is
+    /// the link of the broker that takes its place.
     fn in_place_of(&self, broker: &str) -> Self {
         let client_id =
             self.client_id.strip_suffix(&format!("-{}", self.broker())).filter(|_| !self.broker().is_empty());
@@ -156,7 +159,8 @@ impl LinkConfig {
     }
 }
 
-/// The links for brokers that need one though the configuration does not list them: `in_use` tells whom a bridge needs.
+/// The links for brokers that need one though the configuration does not list them: `in_use` tells whom a
+/// bridge needs.
 pub fn leftovers(links: &[LinkConfig], in_use: impl Fn(&str) -> Vec<Box<str>>) -> Vec<LinkConfig> {
     let mut found = Vec::new();
     for bridge in bridges(links) {
@@ -178,9 +182,10 @@ pub fn leftovers(links: &[LinkConfig], in_use: impl Fn(&str) -> Vec<Box<str>>) -
     found
 }
 
-/// Links of `old` whose central broker stays in the bridge under another name, as when a bridge with one `url` gets a list: this gateway is called
-/// otherwise there from now on. Commands that were sent to the old name may wait at the broker. So the old link goes there once more and takes them
-/// in. Once the new one is there, it [has no more sent](quietened). `is_at_home`: a link is at its own broker.
+/// Links of `old` whose central broker stays in the bridge under another name, as when a bridge with one
+/// `url` gets a list: this gateway is called otherwise there from now on. Commands that were sent to the old
+/// name may wait at the broker. So the old link goes there once more and takes them in. Once the new one is
+/// there, it [has no more sent](quietened). `is_at_home`: a link is at its own broker.
 pub fn farewells(
     old: &[LinkConfig],
     new: &[LinkConfig],
@@ -194,7 +199,8 @@ pub fn farewells(
         if let Some(next) = link.next(new).filter(|_| is_gone) {
             let inbound = link.inbound.iter().map(|rule| Rule { on_demand: false, ..rule.clone() }).collect();
             let client_id = link.client_id.clone();
-            // New messages wait for what it holds, so that another broker takes that at once if its own is away.
+            // New messages wait for what it holds, so that another broker takes that at once if its own is
+            // away.
             let late =
                 LinkConfig { client_id, inbound, down_after_millis: 0, ..next.in_place_of(link.broker()) };
             found.extend(Some(late).filter(|late| !late.has_namesake(new)));
@@ -203,8 +209,8 @@ pub fn farewells(
     found
 }
 
-/// The same at the start of the process, for links of an earlier run. Of those is known what they have [noted](LinkConfig::known_as), each under its
-/// name. What waits for them comes in by the rules of today.
+/// The same at the start of the process, for links of an earlier run. Of those is known what they have
+/// [noted](LinkConfig::known_as), each under its name. What waits for them comes in by the rules of today.
 pub fn recalled(noted: impl Iterator<Item = (String, Vec<String>)>, new: &[LinkConfig]) -> Vec<LinkConfig> {
     let old = noted.filter_map(|(name, known_as)| {
         let [client_id, url] = <[String; 2]>::try_from(known_as).ok()?;
@@ -246,8 +252,8 @@ fn weight(link: &LinkConfig) -> u8 {
 
 /// What the configuration says of the central brokers of each bridge.
 #[must_use]
-pub fn wanted(links: &[LinkConfig]) -> Vec<Wanted> {
-    let one = |bridge: Vec<&LinkConfig>| Wanted {
+pub fn wanted(links: &[LinkConfig]) -> Vec<ShardingConfig> {
+    let one = |bridge: Vec<&LinkConfig>| ShardingConfig {
         bridge: bridge[0].bridge().into(),
         list: bridge.iter().map(|link| (link.broker().into(), weight(link))).collect(),
         gateway: fnv(bridge[0].via_id().as_bytes()),
@@ -258,7 +264,8 @@ pub fn wanted(links: &[LinkConfig]) -> Vec<Wanted> {
     bridges(links).into_iter().map(one).collect()
 }
 
-/// Within this time a link finds out that its connection is dead, tries its broker again, and turns to another one if there is one.
+/// Within this time a link finds out that its connection is dead, tries its broker again, and turns to
+/// another one if there is one.
 fn patience_millis(link: &LinkConfig) -> u64 {
     let silence = u64::from(link.keep_alive_secs) * 1000 + link.ack_timeout_millis;
     let attempts = link.backoff_max_millis + link.connect_timeout_millis;
@@ -272,8 +279,8 @@ pub struct Destination {
     pub bridge: String,
     /// What the topic is called there. `None`: no rule carries it.
     pub topic: Option<String>,
-    /// The central broker that it belongs to, and those that stand in for it, in the order in which this gateway tries them. Empty: the bridge
-    /// has one.
+    /// The central broker that it belongs to, and those that stand in for it, in the order in which this
+    /// gateway tries them. Empty: the bridge has one.
     pub brokers: Vec<String>,
 }
 
@@ -295,8 +302,8 @@ pub fn destinations(links: &[LinkConfig], topic: &str) -> Vec<Destination> {
     bridges(links).into_iter().map(one).collect()
 }
 
-/// The central brokers of each bridge that has several: name, part of the topics in percent, client identifier there, and who stands in for it
-/// while it is away.
+/// The central brokers of each bridge that has several: name, part of the topics in percent, client
+/// identifier there, and who stands in for it while it is away.
 #[must_use]
 pub fn shares(links: &[LinkConfig]) -> Vec<(String, Vec<Share>)> {
     let several = bridges(links).into_iter().filter(|bridge| bridge[0].upstream.is_some());
@@ -342,7 +349,8 @@ fn brokers<'a>(bridge: &[&'a LinkConfig]) -> Vec<(&'a str, u8)> {
     bridge.iter().map(|link| (link.broker(), weight(link))).collect()
 }
 
-/// A number that changes with everything in the rules that decides about a topic's broker. It is stored, so it must not change otherwise.
+/// A number that changes with everything in the rules that decides about a topic's broker. It is stored, so
+/// it must not change otherwise.
 pub(crate) fn mark(rules: &[Rule], gateway: &str) -> u64 {
     let mut text = String::new();
     for rule in rules {

@@ -1,7 +1,8 @@
 //! While a standby is in use: looks at home, and the way back.
 //!
-//! A link that does not know whether its addresses are one cluster finds out on the way back, while nothing is under way: it logs in at home
-//! and asks the standby for a sign of life. If that comes, each has sessions of its own.
+//! A link that does not know whether its addresses are one cluster finds out on the way back, while nothing
+//! is in flight: it logs in at home and asks the standby for a sign of life. If that comes, each has sessions
+//! of its own.
 
 use tidegate_model::time::Mono;
 
@@ -21,7 +22,7 @@ const TAKEOVER_MILLIS: u64 = 1_000;
 
 /// How thoroughly home is looked at.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Look {
+pub enum ProbeDepth {
     /// Whether it opens a connection, TLS included.
     Knock,
     /// Whether it takes a login, which ends at once.
@@ -62,14 +63,14 @@ pub struct Watch {
     shortest_millis: u64,
     pause_millis: u64,
     look_at: Mono,
-    /// This look is under way.
-    looking: Option<Look>,
+    /// This look is in progress.
+    looking: Option<ProbeDepth>,
     /// The last login at home has ended then.
     logged_in_at: Option<Mono>,
     /// Home has answered since then.
     well_since: Option<Mono>,
     way: Way,
-    /// Home has taken a login while nothing was under way here.
+    /// Home has taken a login while nothing was in progress here.
     is_proven: bool,
     leave_by: Option<Mono>,
 }
@@ -98,10 +99,10 @@ impl Watch {
         self.way != Way::Here
     }
 
-    /// A login at home is under way, or was a moment ago.
+    /// A login at home is in progress, or was a moment ago.
     pub fn has_just_logged_in(&self, now: Mono) -> bool {
         let was_it = self.logged_in_at.is_some_and(|at| now.millis_since(at) < TAKEOVER_MILLIS);
-        was_it || self.looking == Some(Look::Login)
+        was_it || self.looking == Some(ProbeDepth::Login)
     }
 
     pub fn next_deadline(&self) -> Option<Mono> {
@@ -112,19 +113,19 @@ impl Watch {
         }
     }
 
-    pub fn poll_look(&mut self, are_apart: bool, now: Mono) -> Option<Look> {
+    pub fn poll_look(&mut self, are_apart: bool, now: Mono) -> Option<ProbeDepth> {
         let is_due = matches!(self.way, Way::Here | Way::Proving) && self.look_at <= now;
         if self.looking.is_some() || !is_due {
             return None;
         }
         let is_whole = are_apart || self.way == Way::Proving;
-        self.looking = Some(if is_whole { Look::Login } else { Look::Knock });
+        self.looking = Some(if is_whole { ProbeDepth::Login } else { ProbeDepth::Knock });
         self.looking
     }
 
     /// `true`: home was to be used and is not ready for it.
     pub fn looked(&mut self, is_well: bool, back_after_millis: u64, now: Mono) -> bool {
-        if self.looking.take() == Some(Look::Login) {
+        if self.looking.take() == Some(ProbeDepth::Login) {
             self.logged_in_at = Some(now);
         }
         if !is_well {

@@ -1,9 +1,9 @@
 //! The conversation with one upstream over all connections of a link, whatever protocol it speaks. Pure.
 //!
-//! A driver calls [`Conversation::open`] when a connection is open, then [`receive`](Conversation::receive) with what was read until it
-//! says `None`, [`handle_timeout`](Conversation::handle_timeout) at [`next_deadline`](Conversation::next_deadline), and
-//! [`lost`](Conversation::lost) when the connection is gone. What the conversation writes by itself waits in
-//! [`take_output`](Conversation::take_output).
+//! A driver calls [`Conversation::open`] when a connection is open, then [`receive`](Conversation::receive)
+//! with what was read until it says `None`, [`handle_timeout`](Conversation::handle_timeout) at
+//! [`next_deadline`](Conversation::next_deadline), and [`lost`](Conversation::lost) when the connection is
+//! gone. What the conversation writes by itself waits in [`take_output`](Conversation::take_output).
 
 pub(crate) mod mqtt;
 mod nats;
@@ -14,13 +14,13 @@ mod stomp;
 use std::fmt::Debug;
 
 use bytes::{Bytes, BytesMut};
-use tidegate_model::api::Wanted;
+use tidegate_model::api::DemandFilters;
 use tidegate_model::time::Mono;
 
 use crate::config::LinkConfig;
 use crate::config::kind::Kind;
-use crate::orders::{Credentials, Order, Outcome, Stay};
-use crate::targets::Places;
+use crate::orders::{Credentials, Order, Outcome, SessionTerms};
+use crate::targets::AddressMap;
 
 /// What a link needs of a protocol.
 pub trait Conversation: Debug + Send {
@@ -34,7 +34,7 @@ pub trait Conversation: Debug + Send {
     fn attached(&mut self) {}
 
     /// The next upstream is to treat the link like this. Without sessions there is nothing to say.
-    fn stay(&mut self, _stay: Stay, _now: Mono) {}
+    fn stay(&mut self, _stay: SessionTerms, _now: Mono) {}
 
     /// The link has given the connection up.
     fn close(&mut self);
@@ -73,7 +73,7 @@ pub trait Conversation: Debug + Send {
     fn next_deadline(&self) -> Option<Mono>;
 
     /// The local broker says what is wanted of each rule with `on_demand`.
-    fn want(&mut self, _wanted: &[Wanted], _now: Mono) {}
+    fn want(&mut self, _wanted: &[DemandFilters], _now: Mono) {}
 
     /// A wanted filter waits for the answer to an earlier request.
     fn is_subscribe_due(&self) -> bool {
@@ -89,7 +89,7 @@ pub trait Conversation: Debug + Send {
     fn report(&mut self, _report: Bytes) {}
 
     /// The link goes on as `new`, and its addresses have other places.
-    fn relist(&mut self, _new: &LinkConfig, _places: &Places) {}
+    fn relist(&mut self, _new: &LinkConfig, _places: &AddressMap) {}
 }
 
 /// The conversation of a link that has not connected yet.
@@ -107,7 +107,7 @@ impl Conversation for mqtt::Session {
         self.open(address, login, now)
     }
 
-    fn stay(&mut self, stay: Stay, now: Mono) {
+    fn stay(&mut self, stay: SessionTerms, now: Mono) {
         self.stay(stay, now);
     }
 
@@ -155,7 +155,7 @@ impl Conversation for mqtt::Session {
         self.next_deadline()
     }
 
-    fn want(&mut self, wanted: &[Wanted], now: Mono) {
+    fn want(&mut self, wanted: &[DemandFilters], now: Mono) {
         self.want(wanted, now);
     }
 
@@ -171,7 +171,7 @@ impl Conversation for mqtt::Session {
         self.report(report);
     }
 
-    fn relist(&mut self, new: &LinkConfig, places: &Places) {
+    fn relist(&mut self, new: &LinkConfig, places: &AddressMap) {
         self.relist(new, places);
     }
 }

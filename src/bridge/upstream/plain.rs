@@ -1,7 +1,8 @@
-//! A conversation in which the upstream takes a login, then messages, and answers for each. Pure. STOMP and NATS are two
-//! [`Words`] for it.
+//! A conversation in which the upstream takes a login, then messages, and answers for each. Pure. STOMP and
+//! NATS are two [`Dialect`] for it.
 //!
-//! Both sides send a sign of life when nothing else is to be said. An upstream of which nothing is heard for too long is gone.
+//! Both sides send a sign of life when nothing else is to be said. An upstream of which nothing is heard for
+//! too long is gone.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -15,15 +16,16 @@ use tidegate_model::time::Mono;
 use super::Conversation;
 use crate::config::LinkConfig;
 use crate::orders::{Cause, Credentials, Memory, Order, OutMessage, Outcome, Terms};
-use crate::targets::Places;
+use crate::targets::AddressMap;
 
 /// Longest text of an upstream that people are shown, in characters.
 const SHOWN_CHARS_MAX: usize = 200;
-/// Before the name of a user property. Many names mean something to a broker, and nobody on site may say such things to it.
+/// Before the name of a user property. Many names mean something to a broker, and nobody on site may say such
+/// things to it.
 pub(crate) const USER_PROPERTY: &str = "user-property-";
 
 /// How a protocol says it.
-pub trait Words: Debug + Send {
+pub trait Dialect: Debug + Send {
     /// A connection to the address with this index is open. Appends what the upstream hears first.
     ///
     /// # Errors
@@ -49,25 +51,25 @@ pub trait Words: Debug + Send {
     ///
     /// # Errors
     /// It cannot be read: a sentence that says why.
-    fn hear(&mut self, input: &mut BytesMut, out: &mut BytesMut) -> Result<Heard, String>;
+    fn receive(&mut self, input: &mut BytesMut, out: &mut BytesMut) -> Result<Received, String>;
 }
 
 /// What an upstream has said.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Heard {
+pub enum Received {
     /// More bytes are needed.
     Part,
     /// Nothing that the link has to know.
     Nothing,
     /// It took the login. An operator should know these sentences about it.
-    Welcome(Pulse, Vec<String>),
+    Welcome(Heartbeats, Vec<String>),
     /// Something else.
     Outcome(Outcome),
 }
 
 /// Signs of life, in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Pulse {
+pub struct Heartbeats {
     /// After so long without a word a side has to send one; `None`: it need not.
     pub every: Option<u64>,
     /// An upstream that is silent for so long is gone; `None`: it may be silent.
@@ -92,13 +94,13 @@ pub struct Session<W> {
     stage: Stage,
     outcomes: VecDeque<Outcome>,
     output: BytesMut,
-    pulse: Pulse,
+    pulse: Heartbeats,
     sent_at: Mono,
     received_at: Mono,
     beat_at: Mono,
 }
 
-impl<W: Words> Session<W> {
+impl<W: Dialect> Session<W> {
     /// For a link that has not connected yet.
     #[must_use]
     pub fn new(words: W) -> Self {
@@ -107,7 +109,7 @@ impl<W: Words> Session<W> {
             stage: Stage::Closed,
             outcomes: VecDeque::new(),
             output: BytesMut::new(),
-            pulse: Pulse::default(),
+            pulse: Heartbeats::default(),
             sent_at: Mono::default(),
             received_at: Mono::default(),
             beat_at: Mono::default(),
@@ -119,10 +121,10 @@ impl<W: Words> Session<W> {
         self.outcomes.push_back(Outcome::Over { cause, why });
     }
 
-    fn on_heard(&mut self, heard: Heard) {
+    fn on_heard(&mut self, heard: Received) {
         match heard {
-            Heard::Part | Heard::Nothing => {}
-            Heard::Welcome(pulse, remarks) => {
+            Received::Part | Received::Nothing => {}
+            Received::Welcome(pulse, remarks) => {
                 self.stage = Stage::Open;
                 self.pulse = pulse;
                 let terms = Terms { window: None, no_retain: true, memory: Memory::Unwanted };
@@ -130,13 +132,13 @@ impl<W: Words> Session<W> {
                 self.outcomes.extend(remarks.into_iter().map(Outcome::Remark));
                 self.outcomes.push_back(Outcome::Ready);
             }
-            Heard::Outcome(Outcome::Over { cause, why })
+            Received::Outcome(Outcome::Over { cause, why })
                 if self.stage == Stage::Login && cause != Cause::Unrelated =>
             {
                 self.end(Cause::LoginRefused, format!("the upstream refused the login: {why}"));
             }
-            Heard::Outcome(Outcome::Over { cause, why }) => self.end(cause, why),
-            Heard::Outcome(outcome) => self.outcomes.push_back(outcome),
+            Received::Outcome(Outcome::Over { cause, why }) => self.end(cause, why),
+            Received::Outcome(outcome) => self.outcomes.push_back(outcome),
         }
     }
 
@@ -151,7 +153,7 @@ impl<W: Words> Session<W> {
     }
 }
 
-impl<W: Words> Conversation for Session<W> {
+impl<W: Dialect> Conversation for Session<W> {
     fn open(&mut self, address: usize, login: Credentials, now: Mono) -> Result<(), String> {
         self.close();
         self.words.begin(address, login, &mut self.output)?;
@@ -164,7 +166,7 @@ impl<W: Words> Conversation for Session<W> {
         self.stage = Stage::Closed;
         self.outcomes.clear();
         self.output.clear();
-        self.pulse = Pulse::default();
+        self.pulse = Heartbeats::default();
     }
 
     fn take_output(&mut self, out: &mut BytesMut) {
@@ -200,8 +202,8 @@ impl<W: Words> Conversation for Session<W> {
             if self.stage == Stage::Closed {
                 return None;
             }
-            match self.words.hear(input, &mut self.output) {
-                Ok(Heard::Part) => return None,
+            match self.words.receive(input, &mut self.output) {
+                Ok(Received::Part) => return None,
                 Ok(heard) => self.on_heard(heard),
                 Err(why) => self.end(Cause::Nonsense, why),
             }
@@ -231,7 +233,7 @@ impl<W: Words> Conversation for Session<W> {
         self.received_at = now;
     }
 
-    fn relist(&mut self, new: &LinkConfig, _places: &Places) {
+    fn relist(&mut self, new: &LinkConfig, _places: &AddressMap) {
         self.words.relist(new);
     }
 

@@ -1,6 +1,7 @@
 //! Sees whether an upstream takes logins, and leaves at once. Pure.
 //!
-//! A driver calls [`Visitor::enter`] when a connection is open, and [`Visitor::hear`] with what was read, until it says something.
+//! A driver calls [`LoginProbe::enter`] when a connection is open, and [`LoginProbe::receive`] with what was
+//! read, until it says something.
 
 use bytes::BytesMut;
 use tidegate_model::time::Mono;
@@ -10,9 +11,9 @@ use crate::config::LinkConfig;
 use crate::orders::{Cause, Credentials, Memory, Order, Outcome};
 use crate::upstream;
 
-/// What an upstream has said to a visitor.
+/// What an upstream has said to a probe.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum ProbeResult {
     /// It takes logins.
     Welcome,
     /// It takes none like this one. Another way to log in is worth a try.
@@ -23,12 +24,12 @@ pub enum Answer {
 
 /// Logs in as the link does, but for its will. It learns how an upstream wants that, so keep it.
 #[derive(Debug)]
-pub struct Visitor {
+pub struct LoginProbe {
     session: Box<dyn Conversation>,
     found_no_session: bool,
 }
 
-impl Visitor {
+impl LoginProbe {
     /// Nothing is known of the upstream.
     #[must_use]
     pub fn new(config: &LinkConfig) -> Self {
@@ -53,7 +54,7 @@ impl Visitor {
     }
 
     /// Bytes came. `None`: more are needed.
-    pub fn hear(&mut self, input: &mut BytesMut, now: Mono, out: &mut BytesMut) -> Option<Answer> {
+    pub fn receive(&mut self, input: &mut BytesMut, now: Mono, out: &mut BytesMut) -> Option<ProbeResult> {
         loop {
             let Some(outcome) = self.session.receive(input, now) else {
                 // Some upstreams speak first, and the login is the answer.
@@ -67,21 +68,21 @@ impl Visitor {
                     self.session.take_output(&mut BytesMut::new());
                     let leave = Order::Leave { forget: false };
                     return Some(match self.session.send(&leave, now, out) {
-                        Ok(()) => Answer::Welcome,
-                        Err(why) => Answer::No(why),
+                        Ok(()) => ProbeResult::Welcome,
+                        Err(why) => ProbeResult::No(why),
                     });
                 }
-                Outcome::Over { cause: Cause::OtherLogin, .. } => return Some(Answer::TryAgain),
-                Outcome::Over { why, .. } => return Some(Answer::No(why)),
+                Outcome::Over { cause: Cause::OtherLogin, .. } => return Some(ProbeResult::TryAgain),
+                Outcome::Over { why, .. } => return Some(ProbeResult::No(why)),
                 _ => {}
             }
         }
     }
 
     /// The connection has ended before the upstream has said anything.
-    pub fn lost(&mut self, why: String, now: Mono) -> Answer {
+    pub fn lost(&mut self, why: String, now: Mono) -> ProbeResult {
         self.session.lost(why.clone(), now);
-        self.hear(&mut BytesMut::new(), now, &mut BytesMut::new()).unwrap_or(Answer::No(why))
+        self.receive(&mut BytesMut::new(), now, &mut BytesMut::new()).unwrap_or(ProbeResult::No(why))
     }
 }
 
@@ -94,13 +95,15 @@ mod tests {
     #[test]
     fn an_upstream_that_speaks_first_gets_its_answer() {
         let addresses = vec![Address { host: "h".into(), port: 1, tls: false }];
-        let mut visitor = Visitor::new(&LinkConfig { kind: Kind::Nats, addresses, ..LinkConfig::default() });
+        let mut login_probe =
+            LoginProbe::new(&LinkConfig { kind: Kind::Nats, addresses, ..LinkConfig::default() });
         let mut out = BytesMut::new();
-        visitor.enter(Credentials::default(), Mono(0), &mut out).unwrap();
+        login_probe.enter(Credentials::default(), Mono(0), &mut out).unwrap();
         assert!(out.is_empty());
-        let mut hear = |text: &str| visitor.hear(&mut BytesMut::from(text.as_bytes()), Mono(0), &mut out);
-        assert_eq!(hear("INFO {\"server_id\":\"S\",\"client_id\":7,\"headers\":true}\r\n"), None);
-        assert_eq!(hear("PONG\r\n"), Some(Answer::Welcome));
+        let mut receive =
+            |text: &str| login_probe.receive(&mut BytesMut::from(text.as_bytes()), Mono(0), &mut out);
+        assert_eq!(receive("INFO {\"server_id\":\"S\",\"client_id\":7,\"headers\":true}\r\n"), None);
+        assert_eq!(receive("PONG\r\n"), Some(ProbeResult::Welcome));
         assert!(out.starts_with(b"CONNECT ") && out.ends_with(b"PING\r\n"), "{out:?}");
     }
 }

@@ -23,7 +23,8 @@ use crate::session::Session;
 use crate::session::inflight::Stage;
 use crate::session::rows::{SessionRow, encode_will};
 
-/// Deliveries under way to one client at most, so that identifiers are left for those that are to be repeated.
+/// Deliveries in flight to one client at most, so that identifiers are left for those that are to be
+/// repeated.
 const WINDOW_MESSAGES_MAX: u16 = 32_767;
 
 impl Broker {
@@ -78,8 +79,8 @@ impl Broker {
         let mut after = Moment::PAST;
         let key = match self.clients.get(&client_id) {
             Some(&key) => {
-                // What an earlier connection asked for and was not told yet, the session itself perhaps: once it is durable it
-                // may be answered as something known when it is repeated.
+                // What an earlier connection asked for and was not told yet, the session itself perhaps: once
+                // it is durable it may be answered as something known when it is repeated.
                 after = self.journal.all_of(key);
                 key
             }
@@ -153,8 +154,9 @@ impl Broker {
             && (internal || !will.topic.starts_with(crate::dispatch::publish::SYS_PREFIX))
     }
 
-    /// Another connection with the same client identifier ends. Its will is published at once when there is nothing to wait
-    /// for: no delay, or its session ends too [MQTT-3.1.4-3]; otherwise the session is resumed before the delay has passed.
+    /// Another connection with the same client identifier ends. Its will is published at once when there is
+    /// nothing to wait for: no delay, or its session ends too [MQTT-3.1.4-3]; otherwise the session is
+    /// resumed before the delay has passed.
     fn take_over(&mut self, client_id: &Arc<str>, clean_start: bool, now: Now) {
         let Some(&key) = self.clients.get(client_id) else { return };
         let Some(conn) = self.sessions[key].conn else { return };
@@ -222,9 +224,10 @@ impl Broker {
         self.stop_session_timer(key, end_at);
     }
 
-    /// Stores that the session is connected. `true`: the client must not hear of it before it is durable. For a session whose
-    /// time runs while it is away that is so each time: with the old row it might be over after a restart. The same for one
-    /// whose messages wait: with the old row they would be sent after a restart as if for the first time.
+    /// Stores that the session is connected. `true`: the client must not hear of it before it is durable. For
+    /// a session whose time runs while it is away that is so each time: with the old row it might be over
+    /// after a restart. The same for one whose messages wait: with the old row they would be sent after a
+    /// restart as if for the first time.
     fn write_session_row(&mut self, key: SessionKey, expiry: SessionExpiry, is_new: bool) -> bool {
         let session = &mut self.sessions[key];
         let changed = session.expiry != expiry;
@@ -286,8 +289,8 @@ impl Broker {
         }
     }
 
-    /// The client knows that it is connected: what is unfinished goes on. First PUBREL for what it has received, then what it
-    /// has not acknowledged, in order, then the rest.
+    /// The client knows that it is connected: what is unfinished goes on. First PUBREL for what it has
+    /// received, then what it has not acknowledged, in order, then the rest.
     pub(crate) fn open(&mut self, key: SessionKey, now: Now) {
         let session = &mut self.sessions[key];
         session.open = true;

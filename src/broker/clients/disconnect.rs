@@ -44,11 +44,11 @@ impl Broker {
         let client_id = self.sessions[key].client_id.clone();
         self.detach(key, now);
         self.connection_lost_will(&client_id, now);
-        self.journal.seam();
+        self.journal.split_point();
     }
 
-    /// Takes the connection off the session. Unsettled deliveries wait again: in the session's own queue under their
-    /// identifiers, in a shared subscription's queue for other members. A transient session ends.
+    /// Takes the connection off the session. Unsettled deliveries wait again: in the session's own queue
+    /// under their identifiers, in a shared subscription's queue for other members. A transient session ends.
     pub(crate) fn detach(&mut self, key: SessionKey, now: Now) {
         let session = &mut self.sessions[key];
         if let Some(conn) = session.conn.take() {
@@ -78,7 +78,7 @@ impl Broker {
         }
     }
 
-    /// Gives back what is under way; returns the groups that may have work now.
+    /// Gives back what is in flight; returns the groups that may have work now.
     fn return_deliveries(&mut self, key: SessionKey, now: Now) -> SmallVec<[GroupKey; 1]> {
         let mut touched = self.sessions[key].groups.clone();
         self.end_consumers(key);
@@ -160,8 +160,8 @@ impl Broker {
         }
     }
 
-    /// Ends a session without a connection: its subscriptions, its queue and its rows go in one batch. A will that was to wait
-    /// longer is published [MQTT-3.1.2-8].
+    /// Ends a session without a connection: its subscriptions, its queue and its rows go in one batch. A will
+    /// that was to wait longer is published [MQTT-3.1.2-8].
     pub(crate) fn end_session(&mut self, key: SessionKey, now: Now) {
         let end_at = self.sessions[key].end_at.take();
         self.stop_session_timer(key, end_at);
@@ -184,7 +184,8 @@ impl Broker {
         self.session_ended_will(&session.client_id, now);
     }
 
-    /// From here on a restart knows nothing of the session. Its other rows may be more than one record of the store takes.
+    /// From here on a restart knows nothing of the session. Its other rows may be more than one record of the
+    /// store takes.
     fn delete_session_row(&mut self, key: SessionKey) {
         let client_id = self.sessions[key].client_id.clone();
         if client_id.starts_with(LINK_PREFIX) {
@@ -204,7 +205,7 @@ impl Broker {
             match subscription.group {
                 Some(group) => {
                     self.leave_group(key, group, None, now);
-                    self.journal.seam();
+                    self.journal.split_point();
                 }
                 None => {
                     self.router.unsubscribe(&filter, Sink::Session(key));
@@ -232,7 +233,7 @@ impl Broker {
             self.queue_keys.remove(&id);
             self.journal.delete_queue(id);
         }
-        // Its page may have been the last one under way, for which others wait.
+        // Its page may have been the last one in flight, for which others wait.
         self.serve_wanted();
     }
 }

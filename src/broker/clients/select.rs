@@ -1,8 +1,9 @@
 //! Selectors of sessions: a durable subscription does not store what its client does not want.
 //!
-//! The selector of the last SUBSCRIBE holds, whether its client is there or not, until the next one. What is stored already stays, and whoever
-//! delivers it asks the selector that holds then. The selector is a row of [`Space::Broker`], which older programs leave alone: they store
-//! everything. Bound: selectors count as memory of subscriptions; where there is none left, everything is stored.
+//! The selector of the last SUBSCRIBE holds, whether its client is there or not, until the next one. What is
+//! stored already stays, and whoever delivers it asks the selector that holds then. The selector is a row of
+//! [`Space::Broker`], which older programs leave alone: they store everything. Bound: selectors count as
+//! memory of subscriptions; where there is none left, everything is stored.
 
 use std::sync::Arc;
 

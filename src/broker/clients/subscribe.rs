@@ -18,8 +18,8 @@ use crate::router::Sink;
 use crate::session::rows::{encode_subscription, numbered_key};
 use crate::session::{RetainedJob, Subscription};
 
-/// A subscription in its session, its filter's text apart: a place in a tree whose nodes are two thirds full, and the text's
-/// allocation.
+/// A subscription in its session, its filter's text apart: a place in a tree whose nodes are two thirds full,
+/// and the text's allocation.
 const SUBSCRIPTION_BYTES: usize = 96;
 
 /// Estimated memory of a subscription in its session.
@@ -122,7 +122,8 @@ impl Broker {
                 && (self.subscription_memory() as u64) < self.limits.subscriptions_bytes_max
     }
 
-    /// Estimated memory of all subscriptions in bytes, and of the routes that the router has looked up lately.
+    /// Estimated memory of all subscriptions in bytes, and of the routes that the router has looked up
+    /// lately.
     pub(crate) fn subscription_memory(&self) -> usize {
         self.subscription_bytes + self.router.memory()
     }
@@ -236,7 +237,8 @@ impl Broker {
 }
 
 impl Broker {
-    /// A subscription to a group has ended. A named queue may have several of one session, under different filters.
+    /// A subscription to a group has ended. A named queue may have several of one session, under different
+    /// filters.
     fn leave_by_filter(&mut self, key: SessionKey, group: GroupKey, now: Now) {
         let mut others = self.sessions[key].subscriptions.values();
         let is_named = self.groups[group].is_named();

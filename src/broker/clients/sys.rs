@@ -1,8 +1,9 @@
 //! Topics of the broker's own below `$SYS/`: who wants them, and how they are sent.
 //!
-//! Nothing of them is kept: whoever subscribes is sent the values of that moment with the RETAIN flag, and from then on those of each
-//! interval. A driver computes them when [`Broker::sys_is_asked`] or, at an interval, [`Broker::sys_is_wanted`] says so, and hands
-//! them to [`Broker::publish_sys`]. Bound: [`ASKS_MAX`] subscriptions that wait for their first values.
+//! Nothing of them is kept: whoever subscribes is sent the values of that moment with the RETAIN flag, and
+//! from then on those of each interval. A driver computes them when [`Broker::sys_is_asked`] or, at an
+//! interval, [`Broker::sys_is_wanted`] says so, and hands them to [`Broker::publish_sys`]. Bound:
+//! [`ASKS_MAX`] subscriptions that wait for their first values.
 
 use std::sync::Arc;
 
@@ -22,7 +23,7 @@ const ASKS_MAX: usize = 256;
 
 /// A new subscription that is to get the values of now.
 #[derive(Debug)]
-struct Ask {
+struct SysRequest {
     session: SessionKey,
     conn: ConnId,
     filter: Box<str>,
@@ -35,7 +36,7 @@ pub(crate) struct SysTopics {
     on: bool,
     /// Subscriptions whose filters begin with `$SYS`.
     pub(crate) subscriptions: usize,
-    asks: Vec<Ask>,
+    asks: Vec<SysRequest>,
 }
 
 impl Broker {
@@ -57,7 +58,7 @@ impl Broker {
         !self.sys.asks.is_empty() && self.sys.asks.iter().any(|ask| self.sys_ask_is_due(ask))
     }
 
-    fn sys_ask_is_due(&self, ask: &Ask) -> bool {
+    fn sys_ask_is_due(&self, ask: &SysRequest) -> bool {
         self.sessions.get(ask.session).is_none_or(|s| s.conn != Some(ask.conn) || s.waiting == 0)
     }
 
@@ -68,11 +69,12 @@ impl Broker {
         }
         self.sys.asks.retain(|ask| ask.session != key || *ask.filter != *filter);
         if self.sys.asks.len() < ASKS_MAX {
-            self.sys.asks.push(Ask { session: key, conn, filter: filter.into(), ids });
+            self.sys.asks.push(SysRequest { session: key, conn, filter: filter.into(), ids });
         }
     }
 
-    /// Sends `values`, topics and their payloads: to the new subscriptions that wait, or, at an interval, to everybody.
+    /// Sends `values`, topics and their payloads: to the new subscriptions that wait, or, at an interval, to
+    /// everybody.
     pub fn publish_sys<'a>(
         &mut self,
         values: impl Iterator<Item = (&'a str, &'a str)>,
@@ -80,7 +82,8 @@ impl Broker {
         now: Now,
     ) {
         let mut asks = std::mem::take(&mut self.sys.asks);
-        let (due, later): (Vec<Ask>, Vec<Ask>) = asks.drain(..).partition(|ask| self.sys_ask_is_due(ask));
+        let (due, later): (Vec<SysRequest>, Vec<SysRequest>) =
+            asks.drain(..).partition(|ask| self.sys_ask_is_due(ask));
         for (topic, payload) in values {
             let head = MessageHead {
                 qos: Qos::AtMostOnce,
@@ -98,7 +101,7 @@ impl Broker {
         self.sys.asks = later;
     }
 
-    fn answer_sys(&mut self, ask: &Ask, message: &Message) {
+    fn answer_sys(&mut self, ask: &SysRequest, message: &Message) {
         let there = self.sessions.get(ask.session).is_some_and(|session| session.conn == Some(ask.conn));
         if there && topic::matches(&ask.filter, message.topic()) {
             let options =

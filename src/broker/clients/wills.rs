@@ -1,5 +1,5 @@
-//! Wills: kept with a row while their client is connected or may still come back, and published when it does not. Those for topics that are in
-//! memory alone have no row, so they end with the process.
+//! Wills: kept with a row while their client is connected or may still come back, and published when it does
+//! not. Those for topics that are in memory alone have no row, so they end with the process.
 //!
 //! A will is published once: its row goes in the batch that enqueues the message.
 
@@ -57,7 +57,8 @@ impl Broker {
         }
     }
 
-    /// The client's session is gone: there is nothing more to wait for, except for the time that a restart grants.
+    /// The client's session is gone: there is nothing more to wait for, except for the time that a restart
+    /// grants.
     pub(crate) fn session_ended_will(&mut self, client_id: &Arc<str>, now: Now) {
         if self.stopping {
             return;

@@ -1,12 +1,14 @@
 //! Who may do what: the access rules applied to sessions, publishers, subscriptions and deliveries.
 //!
-//! A client that connects gets the [`Rights`] that the rules in force give it; a change of the rules gives every session new ones.
-//! Publishing and subscribing are checked as they are asked for. A session all of whose subscriptions it may read as a whole is
-//! not looked at again; any other one is *filtered*: each message is checked when it is to join the session's queue and again
-//! when it is to leave it, so that nothing is delivered once its right is withdrawn. A member of a shared subscription that may
-//! no longer read all of it is passed over.
+//! A client that connects gets the [`Rights`] that the rules in force give it; a change of the rules gives
+//! every session new ones. Publishing and subscribing are checked as they are asked for. A session all of
+//! whose subscriptions it may read as a whole is not looked at again; any other one is *filtered*: each
+//! message is checked when it is to join the session's queue and again when it is to leave it, so that
+//! nothing is delivered once its right is withdrawn. A member of a shared subscription that may no longer
+//! read all of it is passed over.
 //!
-//! Without rules nothing of this costs more than a look at an absent value. Links inside this process are exempt.
+//! Without rules nothing of this costs more than a look at an absent value. Links inside this process are
+//! exempt.
 
 use std::sync::Arc;
 
@@ -78,7 +80,8 @@ impl Broker {
         self.conns.get(&conn).map(|key| self.sessions[*key].client_id.clone())
     }
 
-    /// Where a client may have its answers sent. `None` if nothing is configured, or a name of the client cannot stand in a topic.
+    /// Where a client may have its answers sent. `None` if nothing is configured, or a name of the client
+    /// cannot stand in a topic.
     pub(crate) fn response_information(&self, key: SessionKey) -> Option<Box<str>> {
         let template = self.access.response_information.as_ref()?;
         let session = &self.sessions[key];
@@ -204,7 +207,8 @@ impl Broker {
         session.access = Some(Box::new(SessionAccess { identity, rights, suspended }));
     }
 
-    /// Whether the session's client may subscribe; what it may not read of the filter is kept from it message by message.
+    /// Whether the session's client may subscribe; what it may not read of the filter is kept from it message
+    /// by message.
     pub(crate) fn may_subscribe_to(&mut self, key: SessionKey, filter: &Filter, competing: bool) -> bool {
         let session = &mut self.sessions[key];
         let Some(rights) = session.access.as_ref().and_then(|access| access.rights.as_ref()) else {
@@ -238,7 +242,8 @@ impl Broker {
         })
     }
 
-    /// Whether the message may go to the session's client, and joins no other queue of the same bridge instead.
+    /// Whether the message may go to the session's client, and joins no other queue of the same bridge
+    /// instead.
     #[inline(always)]
     pub(crate) fn may_deliver(&self, key: SessionKey, message: &Message) -> bool {
         let session = &self.sessions[key];
@@ -277,7 +282,8 @@ impl Broker {
         Some(WillOwner { user: identity.user.clone(), rules: identity.rules.clone() })
     }
 
-    /// Whether a will may still be published. One that was found in the store was checked when its client connected.
+    /// Whether a will may still be published. One that was found in the store was checked when its client
+    /// connected.
     pub(crate) fn may_publish_will(&self, client_id: &str, owner: Option<&WillOwner>, topic: &str) -> bool {
         let Some(owner) = owner else { return true };
         let rights = self.rights_of(owner.user.as_deref(), client_id, owner.rules.as_ref());

@@ -1,4 +1,5 @@
-//! Answers and acknowledgements: what may leave at once and what waits for the store, and what clients acknowledge.
+//! Answers and acknowledgements: what may leave at once and what waits for the store, and what clients
+//! acknowledge.
 
 use tidegate_model::api::table::{QueueKey, SessionKey};
 use tidegate_model::api::{ClientEvent, ConsumeOutcome, DeliveryId, ReplyTag};
@@ -8,15 +9,15 @@ use tidegate_model::time::Now;
 
 use super::effects::Effect;
 use crate::Broker;
-use crate::journal::{Moment, Patience};
+use crate::journal::{AckPolicy, Moment};
 use crate::queue::QueueRef;
 use crate::queue::window::entry_memory;
 use crate::session::inflight::{Slot, Stage};
 use crate::session::rows::{encode_outbound, qos2_key};
 
 impl Broker {
-    /// Sends the answer `event` at the moment `after`, and never before an earlier answer of the same connection. `true`: it is on its
-    /// way already.
+    /// Sends the answer `event` at the moment `after`, and never before an earlier answer of the same
+    /// connection. `true`: it is on its way already.
     pub(crate) fn answer(&mut self, key: SessionKey, after: Moment, event: ClientEvent) -> bool {
         let session = &mut self.sessions[key];
         let Some(conn) = session.conn else { return false };
@@ -29,18 +30,19 @@ impl Broker {
         false
     }
 
-    /// Sends the acknowledgement of a message when the batch being built is durable, or when everybody has settled the message, which is all
-    /// that it waits for: it stands at `place` of the batch. With [`Patience::Early`] it leaves at once if the store keeps up.
+    /// Sends the acknowledgement of a message when the batch being built is durable, or when everybody has
+    /// settled the message, which is all that it waits for: it stands at `place` of the batch. With
+    /// [`AckPolicy::Early`] it leaves at once if the store keeps up.
     pub(crate) fn answer_held(
         &mut self,
         key: SessionKey,
         place: Option<usize>,
-        patience: Patience,
+        patience: AckPolicy,
         event: ClientEvent,
     ) {
         let session = &mut self.sessions[key];
         let Some(conn) = session.conn else { return };
-        if let Patience::Early(within_millis, since) = patience
+        if let AckPolicy::Early(within_millis, since) = patience
             && self.journal.owe(within_millis, since)
             && session.waiting == 0
         {
@@ -96,7 +98,7 @@ impl Broker {
         }
         self.run_retained(now);
         self.forget_followers();
-        if !self.spills.is_idle() {
+        if !self.on_disk.is_idle() {
             self.go_on_moving();
         }
     }
@@ -168,7 +170,8 @@ impl Broker {
         leaves_batch
     }
 
-    /// Answers when what was asked for before is durable: in the batch being built, if there is anything in it.
+    /// Answers when what was asked for before is durable: in the batch being built, if there is anything in
+    /// it.
     pub(crate) fn sync(&mut self, key: SessionKey, tag: ReplyTag) {
         self.answer(key, self.journal.all(), ClientEvent::Synced { tag });
     }

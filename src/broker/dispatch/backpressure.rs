@@ -1,8 +1,9 @@
 //! Publishers that wait for room instead of being refused.
 //!
-//! A command that finds a queue or the disk full comes back ([`Handled::NotNow`]), as if it had never come; the hub keeps it, does not
-//! read its connection meanwhile, and tries again when [`Broker::room_made`] has changed. How long and how much is kept that way is the
-//! hub's to bound: whoever calls [`Broker::handle`] takes the refusal.
+//! A command that finds a queue or the disk full comes back ([`Handled::NotNow`]), as if it had never come;
+//! the hub keeps it, does not read its connection meanwhile, and tries again when [`Broker::room_made`] has
+//! changed. How long and how much is kept that way is the hub's to bound: whoever calls [`Broker::handle`]
+//! takes the refusal.
 
 use tidegate_model::api::table::QueueKey;
 use tidegate_model::api::{ClientCommand, ClientEvent, ConnId};
@@ -23,7 +24,8 @@ use crate::router::Sink;
 pub enum Handled {
     /// It was carried out. If it has an answer, that is on its way.
     Done,
-    /// It was refused, as this event says. The client gets the event too, perhaps behind answers that wait for the store.
+    /// It was refused, as this event says. The client gets the event too, perhaps behind answers that wait
+    /// for the store.
     Refused(Box<ClientEvent>),
     /// Nothing was done: its client is to wait.
     NotNow(NotNow),
@@ -62,8 +64,9 @@ pub(crate) enum MayWait {
 }
 
 impl Broker {
-    /// As [`handle`](Self::handle), but a message or a commit that finds no room may come back, to be tried again. `patient`: the client
-    /// waits for any queue and for the disk; otherwise only for queues whose overflow policy is to block.
+    /// As [`handle`](Self::handle), but a message or a commit that finds no room may come back, to be tried
+    /// again. `patient`: the client waits for any queue and for the disk; otherwise only for queues whose
+    /// overflow policy is to block.
     #[inline(always)]
     pub fn handle_or_wait(
         &mut self,
@@ -93,13 +96,15 @@ impl Broker {
         self.refusal = Some(Box::new(event.clone()));
     }
 
-    /// Changes whenever a queue or the disk gets room. Compare it with the last value to know when to try again.
+    /// Changes whenever a queue or the disk gets room. Compare it with the last value to know when to try
+    /// again.
     #[must_use]
     pub fn room_made(&self) -> u64 {
         self.budget.room_made()
     }
 
-    /// The message was refused for want of room, and its client rather waits: every full queue that it would join is waited for.
+    /// The message was refused for want of room, and its client rather waits: every full queue that it would
+    /// join is waited for.
     pub(crate) fn waits_for_room(&mut self, message: &Message) -> bool {
         if self.may_wait == MayWait::No {
             return false;

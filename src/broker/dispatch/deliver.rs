@@ -81,7 +81,8 @@ impl Broker {
         self.effects.push(Effect::Client(conn, ClientEvent::Deliver(delivery)));
     }
 
-    /// The newest message of a session's queue: straight to the client if nothing is before it, otherwise it waits.
+    /// The newest message of a session's queue: straight to the client if nothing is before it, otherwise it
+    /// waits.
     pub(crate) fn offer(&mut self, key: SessionKey, seq: Seq, message: &Message, options: DeliveryOptions) {
         let session = &self.sessions[key];
         let queue = &mut self.queues[session.queue];
@@ -99,7 +100,8 @@ impl Broker {
         self.keep_or_spill(queue, seq, message, options, online);
     }
 
-    /// The newest message of a queue stays in memory if it may; a durable queue's message is in the store anyway.
+    /// The newest message of a queue stays in memory if it may; a durable queue's message is in the store
+    /// anyway.
     pub(crate) fn keep_or_spill(
         &mut self,
         key: QueueKey,
@@ -114,7 +116,7 @@ impl Broker {
                 self.make_room_in_memory(key, message);
             } else if !self.full && self.is_short_of_memory(key, message) {
                 self.queues[key].keep(seq, message.clone(), options, &mut self.budget);
-                self.promote_queue(key, true);
+                self.spill_queue(key, true);
                 return self.lags_behind(key);
             }
             if !self.make_volatile_room(key, added_memory(message)) {
@@ -139,8 +141,8 @@ impl Broker {
         }
     }
 
-    /// A queue without a copy in the store has outgrown its share of the memory, or there is none left: its messages go to disk
-    /// before any of them would have to be dropped.
+    /// A queue without a copy in the store has outgrown its share of the memory, or there is none left: its
+    /// messages go to disk before any of them would have to be dropped.
     pub(crate) fn is_short_of_memory(&self, key: QueueKey, message: &Message) -> bool {
         let share =
             (self.budget.bytes_max() / VOLATILE_SHARE).max(self.limits.queue_window_bytes_max as usize);
@@ -150,8 +152,9 @@ impl Broker {
         has_outgrown || !self.budget.has_volatile_room(added_memory(message))
     }
 
-    /// Room for one more message of a queue that has no copy in the store. Memory is first taken from windows that can be
-    /// loaded again; then the largest such queue pays, so that a slow client does not cost others.
+    /// Room for one more message of a queue that has no copy in the store. Memory is first taken from windows
+    /// that can be loaded again; then the largest such queue pays, so that a slow client does not cost
+    /// others.
     fn make_volatile_room(&mut self, key: QueueKey, memory: usize) -> bool {
         let queue = &self.queues[key];
         let drops_oldest = queue.overflow() == Overflow::DropHead;
@@ -174,12 +177,13 @@ impl Broker {
             && self.budget.has_volatile_room(memory)
     }
 
-    /// Drops the oldest message of a queue that waits and was not under way before; `false` when none is in memory.
+    /// Drops the oldest message of a queue that waits and was not in flight before; `false` when none is in
+    /// memory.
     pub(crate) fn drop_oldest(&mut self, key: QueueKey, cause: DropCause) -> bool {
         self.drop_waiting(key, None, cause)
     }
 
-    /// The message was not under way before.
+    /// The message was not in flight before.
     pub(crate) fn may_be_dropped(&self, key: QueueKey, seq: Seq) -> bool {
         match self.queues[key].owner() {
             Owner::Session(session) => !self.sessions[session].resend.contains_key(&seq),
@@ -220,8 +224,8 @@ impl Broker {
         }
     }
 
-    /// Delivers what waits for the session while its window is free. Its own queue and its shared subscriptions take turns in
-    /// coming first, but what is to be sent again comes before everything else.
+    /// Delivers what waits for the session while its window is free. Its own queue and its shared
+    /// subscriptions take turns in coming first, but what is to be sent again comes before everything else.
     pub(crate) fn pump_session(&mut self, key: SessionKey, now: Now) {
         let has_older_first = self.has_older_first(key);
         let session = &mut self.sessions[key];
@@ -291,7 +295,7 @@ impl Broker {
         self.consumer_moved(own, now);
     }
 
-    /// Puts a message under way to a session that takes it.
+    /// Puts a message in flight to a session that takes it.
     pub(crate) fn send(&mut self, key: SessionKey, out: Outgoing<'_>) {
         let qos = out.options.qos;
         let session = &mut self.sessions[key];
@@ -306,7 +310,7 @@ impl Broker {
             None if own => session.inflight.id_for(out.seq).expect("the window leaves identifiers free"),
             None => session.inflight.next_id().expect("the window leaves identifiers free"),
         };
-        // A level 2 message that was sent before is parked, whatever happened since.
+        // A QoS 2 message that was sent before is parked, whatever happened since.
         let repeated = own && out.seq < session.repeated_below && qos == Qos::AtLeastOnce;
         let (mut stage, mut has_row, mut after) = (Stage::AwaitAck, false, out.after);
         if qos == Qos::ExactlyOnce {
@@ -346,8 +350,8 @@ impl Broker {
         self.send_ordered(key, after, ClientEvent::Deliver(delivery));
     }
 
-    /// Stores the identifier of a durable session's QoS 2 delivery, unless that was done before; returns when the delivery may
-    /// leave.
+    /// Stores the identifier of a durable session's QoS 2 delivery, unless that was done before; returns when
+    /// the delivery may leave.
     fn remember(&mut self, key: SessionKey, id: DeliveryId, seq: Seq, parked: Option<&Slot>) -> Moment {
         let session = &mut self.sessions[key];
         let Some(number) = session.number else { return Moment::PAST };

@@ -1,14 +1,16 @@
 //! Expired messages of queues that nobody consumes.
 //!
-//! A consumer's messages are looked at when their turn comes. Where nobody consumes, a *pass* reads a queue from its front, page
-//! by page, and settles what has expired, up to the first message that has not: so it reads what it settles and at most one page
-//! more, and settled messages stay one run. Expired messages behind one that is still good wait for that one or for their
-//! consumer. A delivery that was under way when its consumer went is not touched: the consumer may have got it.
+//! A consumer's messages are looked at when their turn comes. Where nobody consumes, a *pass* reads a queue
+//! from its front, page by page, and settles what has expired, up to the first message that has not: so it
+//! reads what it settles and at most one page more, and settled messages stay one run. Expired messages
+//! behind one that is still good wait for that one or for their consumer. A delivery that was in flight when
+//! its consumer went is not touched: the consumer may have got it.
 //!
-//! A bridge is attached through an outage, so its queues have passes too. So have the largest queues of a disk that fills.
+//! A bridge is attached through an outage, so its queues have passes too. So have the largest queues of a
+//! disk that fills.
 //!
-//! Bounds: one pass per queue in [`PASS_MILLIS_MIN`]; pages as for deliveries, but only a part of those under way, and only
-//! while memory is plentiful.
+//! Bounds: one pass per queue in [`PASS_MILLIS_MIN`]; pages as for deliveries, but only a part of those in
+//! flight, and only while memory is plentiful.
 
 use tidegate_model::api::table::QueueKey;
 use tidegate_model::storage::Seq;
@@ -25,12 +27,13 @@ pub const PASS_MILLIS_MIN: u64 = 600_000;
 const SHORT_PASS_MILLIS_MIN: u64 = 1_000;
 /// A pass for which there is no room now is tried again.
 const RETRY_MILLIS: u64 = 10_000;
-/// Pages that passes may have under way.
+/// Pages that passes may have in flight.
 const PASS_LOADS_MAX: u32 = 4;
 
 impl Broker {
-    /// A message that expires at `at` has joined the queue. If it is the first one there, it decides when a pass is due. In a bridge's queue
-    /// the first ones may be in flight throughout an outage, so each one counts.
+    /// A message that expires at `at` has joined the queue. If it is the first one there, it decides when a
+    /// pass is due. In a bridge's queue the first ones may be in flight throughout an outage, so each one
+    /// counts.
     pub(crate) fn note_expiry(&mut self, key: QueueKey, at: Wall, now: Now) {
         let queue = &self.queues[key];
         let millis = at.millis_since(now.wall).max(self.pass_millis_min(key));
@@ -60,7 +63,7 @@ impl Broker {
         }
     }
 
-    /// Begins a pass now, unless one is under way.
+    /// Begins a pass now, unless one is in flight.
     pub(crate) fn begin_pass_now(&mut self, key: QueueKey, now: Now) {
         if self.queues.get(key).is_some_and(|queue| queue.pass != Pass::Reading) {
             self.cancel_pass(key);
@@ -157,7 +160,7 @@ impl Broker {
         true
     }
 
-    /// The message was not under way before.
+    /// The message was not in flight before.
     fn is_new(&self, key: QueueKey, seq: Seq) -> bool {
         match self.queues[key].owner() {
             Owner::Session(session) => !self.sessions[session].resend.contains_key(&seq),

@@ -1,14 +1,17 @@
 //! Consumers that are there are served from memory: who publishes to them goes at their pace.
 //!
-//! A queue whose consumer is connected may fill a part of the memory that no other queue needs just now. Once it holds more, it is *awaited*:
-//! messages for it are given back, and their connections are not read, until it is well below that again. So nothing is written for the sake
-//! of a consumer that keeps up, however fast its publishers are. One that does not get on, or keeps others waiting, *lags*: nobody waits for
-//! it, and its queue goes to disk as if it were away, until it has caught up.
+//! A queue whose consumer is connected may fill a part of the memory that no other queue needs just now. Once
+//! it holds more, it is *awaited*: messages for it are given back, and their connections are not read, until
+//! it is well below that again. So nothing is written for the sake of a consumer that keeps up, however fast
+//! its publishers are. One that does not get on, or keeps others waiting, *lags*: nobody waits for it, and
+//! its queue goes to disk as if it were away, until it has caught up.
 //!
-//! Nobody waits for a link, nor for a queue that the own connection consumes. Links and wills never wait. Who owes acknowledgements waits only
-//! a moment at a time, since they stand behind what it publishes: two clients that flood each other would otherwise stop each other.
+//! Nobody waits for a link, nor for a queue that the own connection consumes. Links and wills never wait. Who
+//! owes acknowledgements waits only a moment at a time, since they stand behind what it publishes: two
+//! clients that flood each other would otherwise stop each other.
 //!
-//! Bounds: the awaited queues and their publishers, by the sessions; how long anybody waits is in `queue::pace`.
+//! Bounds: the awaited queues and their publishers, by the sessions; how long anybody waits is in
+//! `queue::pace`.
 
 use tidegate_model::api::table::{QueueKey, SessionKey};
 use tidegate_model::api::{ClientCommand, ConnId, PublishRequest};
@@ -18,7 +21,7 @@ use tidegate_model::topic;
 
 use super::classes::Treatment;
 use crate::Broker;
-use crate::queue::flow_control::{Footing, Look, Wait};
+use crate::queue::flow_control::{ConsumerState, FlowCheck, Wait};
 use crate::queue::window::entry_memory;
 use crate::queue::{Owner, Queue, QueueRef};
 use crate::router::{Route, Sink};
@@ -27,8 +30,8 @@ use crate::router::{Route, Sink};
 const LENT_PART: usize = 4;
 /// A consumer that has lagged has caught up when only this part of that is left.
 const LITTLE_PART: usize = 8;
-/// Messages above this part of all memory for queues are looked at one by one: a queue that keeps up may hold a tenth of it, and goes to disk
-/// with an eighth.
+/// Messages above this part of all memory for queues are looked at one by one: a queue that keeps up may hold
+/// a tenth of it, and goes to disk with an eighth.
 const LARGE_PART: usize = 64;
 /// Time between two looks at those who are waited for.
 const LOOK_MILLIS: u64 = 10;
@@ -37,8 +40,8 @@ const OWING_MICROS_MAX: u64 = 20_000;
 const OWING_FREE_MICROS: u64 = 200_000;
 /// What a publisher has fed so lately it feeds still.
 const FED_MICROS: u64 = 1_000_000;
-/// What a consumer of a queue on disk settles while it mostly has nothing more to do, until its publishers wait for it to come back to memory: more
-/// than fills its window.
+/// What a consumer of a queue on disk settles while it mostly has nothing more to do, until its publishers
+/// wait for it to come back to memory: more than fills its window.
 const HUNGRY_BYTES: u64 = 2 << 20;
 /// The same in windows, if that is less.
 const HUNGRY_WINDOWS: u64 = 8;
@@ -70,7 +73,7 @@ impl Broker {
 
     /// What the queue may hold in memory if the store has a copy of it.
     pub(crate) fn window_max(&self, queue: &Queue) -> usize {
-        let is_lent = queue.pace.footing == Footing::KeepsUp
+        let is_lent = queue.pace.footing == ConsumerState::KeepsUp
             && !self.limits.queue_window_is_set()
             && self.has_client(queue.owner());
         if is_lent { usize::MAX } else { self.limits.queue_window_bytes_max as usize }
@@ -101,7 +104,7 @@ impl Broker {
     #[inline]
     pub(crate) fn note_fill(&mut self, key: QueueKey) {
         let queue = &self.queues[key];
-        if queue.pace.footing == Footing::KeepsUp
+        if queue.pace.footing == ConsumerState::KeepsUp
             && queue.window_memory() > self.lent(queue)
             && self.has_client(queue.owner())
         {
@@ -112,8 +115,8 @@ impl Broker {
     fn await_queue(&mut self, key: QueueKey) {
         let queue_ref = self.queue_ref(key);
         let pace = &mut self.queues[key].pace;
-        if pace.footing != Footing::Awaited {
-            pace.footing = Footing::Awaited;
+        if pace.footing != ConsumerState::Awaited {
+            pace.footing = ConsumerState::Awaited;
             self.budget.waits.awaited += 1;
         }
         if !std::mem::replace(&mut pace.clocks().listed, true) {
@@ -194,9 +197,9 @@ impl Broker {
     fn has_to_catch_up(&self, key: QueueKey, message: &Message) -> bool {
         let queue = &self.queues[key];
         match queue.pace.footing {
-            Footing::Lags => false,
-            Footing::Awaited => self.has_client(queue.owner()),
-            Footing::KeepsUp => {
+            ConsumerState::Lags => false,
+            ConsumerState::Awaited => self.has_client(queue.owner()),
+            ConsumerState::KeepsUp => {
                 queue.is_volatile()
                     && (queue.window_len() > 0 || !self.takes_now(queue.owner(), message.size()))
                     && self.is_short_of_memory(key, message)
@@ -210,7 +213,9 @@ impl Broker {
         let Some(&session) = self.conns.get(&conn) else { return false };
         let queue = self.queues.get_mut(wait.queue.key);
         let queue = queue.filter(|queue| queue.serial() == wait.queue.serial);
-        let Some(queue) = queue.filter(|queue| queue.pace.footing == Footing::Awaited) else { return false };
+        let Some(queue) = queue.filter(|queue| queue.pace.footing == ConsumerState::Awaited) else {
+            return false;
+        };
         queue.pace.clocks().asked = true;
         let owes = wait.owes || self.sessions[session].inflight.count() > 0;
         if owes && now.mono.0 - wait.since.0 >= OWING_MICROS_MAX {
@@ -220,7 +225,7 @@ impl Broker {
         true
     }
 
-    /// Deliveries are under way to the client.
+    /// Deliveries are in flight to the client.
     #[must_use]
     pub fn owes_acknowledgements(&self, conn: ConnId) -> bool {
         self.conns.get(&conn).is_some_and(|key| self.sessions[*key].inflight.count() > 0)
@@ -237,9 +242,9 @@ impl Broker {
     #[inline]
     pub(crate) fn consumer_moved(&mut self, key: QueueKey, now: Now) {
         let queue = &self.queues[key];
-        if queue.is_spilled() && queue.pace.footing != Footing::Awaited {
+        if queue.is_spilled() && queue.pace.footing != ConsumerState::Awaited {
             self.may_come_back(key, now.mono);
-        } else if queue.pace.footing != Footing::KeepsUp {
+        } else if queue.pace.footing != ConsumerState::KeepsUp {
             self.may_have_caught_up(key, now.mono);
         }
     }
@@ -247,7 +252,7 @@ impl Broker {
     #[inline(never)]
     fn may_have_caught_up(&mut self, key: QueueKey, now: Mono) {
         let queue = &self.queues[key];
-        let lags = queue.pace.footing == Footing::Lags;
+        let lags = queue.pace.footing == ConsumerState::Lags;
         let part = if lags { LITTLE_PART } else { 2 };
         let is_behind = queue.is_spilled() || queue.window_memory() > self.lent(queue) / part;
         if !is_behind && (!lags || queue.pace.is_rested(now)) {
@@ -260,21 +265,22 @@ impl Broker {
         self.queues[key].pace.caught_up();
     }
 
-    /// The queue goes to disk for want of memory, though its publishers should have waited: some of them cannot.
+    /// The queue goes to disk for want of memory, though its publishers should have waited: some of them
+    /// cannot.
     pub(crate) fn lags_behind(&mut self, key: QueueKey) {
         self.waits_no_longer(key);
-        self.queues[key].pace.footing = Footing::Lags;
+        self.queues[key].pace.footing = ConsumerState::Lags;
     }
 
     fn waits_no_longer(&mut self, key: QueueKey) {
-        if self.queues[key].pace.footing == Footing::Awaited {
+        if self.queues[key].pace.footing == ConsumerState::Awaited {
             self.budget.waits.awaited -= 1;
             self.budget.waits.moved += 1;
         }
     }
 
-    /// The queue is on disk, at least in part. If its consumer keeps asking for more than the disk gives, its publishers may as well wait until it
-    /// is served from memory again.
+    /// The queue is on disk, at least in part. If its consumer keeps asking for more than the disk gives, its
+    /// publishers may as well wait until it is served from memory again.
     #[inline(never)]
     fn may_come_back(&mut self, key: QueueKey, now: Mono) {
         let queue = &self.queues[key];
@@ -314,18 +320,19 @@ impl Broker {
         let key = queue_ref.key;
         let queue = self.queues.get_mut(key).filter(|queue| queue.serial() == queue_ref.serial);
         let Some(queue) = queue else { return false };
-        // A publisher waits behind what is under way: a large message, say. Only its consumer can change that.
-        let is_all_under_way = queue.window_len() == 0 && queue.unsettled() > 0 && queue.pace.clocks().asked;
-        if queue.pace.footing == Footing::Awaited {
+        // A publisher waits behind what is in flight: a large message, say. Only its consumer can change
+        // that.
+        let is_all_in_flight = queue.window_len() == 0 && queue.unsettled() > 0 && queue.pace.clocks().asked;
+        if queue.pace.footing == ConsumerState::Awaited {
             let owner = queue.owner();
             if !self.has_client(owner) {
                 self.caught_up(key);
-            } else if !is_all_under_way {
+            } else if !is_all_in_flight {
                 self.may_have_caught_up(key, now);
             }
         }
         let queue = &mut self.queues[key];
-        let look = Look {
+        let look = FlowCheck {
             now,
             settled: queue.settled_bytes(),
             on_disk: if queue.is_spilled() { queue.bytes() } else { 0 },
@@ -334,7 +341,8 @@ impl Broker {
         let other = queue.pace.clocks().other;
         let others_starve = other.is_some_and(|other| self.is_starving(other));
         let queue = &mut self.queues[key];
-        let stays = queue.pace.footing == Footing::Awaited && queue.pace.look(Look { others_starve, ..look });
+        let stays = queue.pace.footing == ConsumerState::Awaited
+            && queue.pace.look(FlowCheck { others_starve, ..look });
         queue.pace.clocks().listed = stays;
         stays
     }

@@ -1,8 +1,9 @@
 //! QoS 0 messages that a bridge stores and forwards (`keep_qos0`).
 //!
-//! Such a message joins the bridge's queue in order with the others and is delivered to the bridge with QoS 1. Its publisher gets no
-//! acknowledgement, so it cannot be refused and nobody waits for its write: it is written like a `relaxed` message, unless the central broker
-//! acknowledges it first. Where another message would be refused, it is dropped for that queue and counted.
+//! Such a message joins the bridge's queue in order with the others and is delivered to the bridge with
+//! QoS 1. Its publisher gets no acknowledgement, so it cannot be refused and nobody waits for its write: it
+//! is written like a `relaxed` message, unless the central broker acknowledges it first. Where another
+//! message would be refused, it is dropped for that queue and counted.
 
 use tidegate_model::api::table::SessionKey;
 use tidegate_model::limits::{Durability, KEEP_QOS0_WITHIN_MILLIS};
@@ -10,7 +11,7 @@ use tidegate_model::time::Now;
 
 use super::publish::is_sys;
 use crate::Broker;
-use crate::journal::Patience;
+use crate::journal::AckPolicy;
 use crate::router::Decides;
 
 impl Broker {
@@ -20,20 +21,21 @@ impl Broker {
         self.sessions[key].keep_qos0.as_ref().is_some_and(|rules| !is_sys(topic) && rules.keeps(topic))
     }
 
-    /// How long the write of such a message may wait. A topic rule that accepts a loss sets the time for QoS 0 too.
+    /// How long the write of such a message may wait. A topic rule that accepts a loss sets the time for QoS
+    /// 0 too.
     #[inline(never)]
-    pub(crate) fn patience_of_kept(&self, decides: Decides, now: Now) -> Patience {
+    pub(crate) fn patience_of_kept(&self, decides: Decides, now: Now) -> AckPolicy {
         let millis = match self.rule(decides).map(|rule| rule.durability) {
             Some(Durability::Relaxed(millis) | Durability::Memory(millis)) => millis,
             None | Some(Durability::Sync | Durability::Group(_)) => KEEP_QOS0_WITHIN_MILLIS,
         };
-        Patience::Early(millis, now.mono)
+        AckPolicy::Early(millis, now.mono)
     }
 
     /// Such a message is in the batch being built, which is now due within the time of `patience`.
     #[inline(never)]
-    pub(crate) fn owe_kept(&mut self, patience: Patience) {
-        if let Patience::Early(within_millis, since) = patience {
+    pub(crate) fn owe_kept(&mut self, patience: AckPolicy) {
+        if let AckPolicy::Early(within_millis, since) = patience {
             // If the disk is behind, the batch is written at once. There is no acknowledgement to hold back.
             self.journal.owe(within_millis, since);
         }

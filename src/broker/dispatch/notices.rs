@@ -1,6 +1,8 @@
-//! What the broker refuses, with the names and reasons that only it knows. The hub adds where the client is and notes it.
+//! What the broker refuses, with the names and reasons that only it knows. The hub adds where the client is
+//! and notes it.
 //!
-//! Bound: [`NOTICES_MAX`] between two looks of the hub, which come with each turn. What is refused again at once is counted.
+//! Bound: [`NOTICES_MAX`] between two looks of the hub, which come with each turn. What is refused again at
+//! once is counted.
 
 use std::sync::Arc;
 
@@ -13,7 +15,7 @@ use tidegate_model::refusals::Cause;
 use tidegate_model::refusals::text::owner;
 use tidegate_model::topic::{self, Filter};
 
-use super::space::{Claim, Lack};
+use super::space::{Claim, NoSpace};
 use crate::Broker;
 use crate::queue::overflow::Verdict;
 use crate::router::{Decides, Route, Sink};
@@ -128,7 +130,7 @@ impl Broker {
                 let why =
                     (Cause::DiskFull, format!("{topic}: {}", self.explain_lack(key, lack, &whose, filter)));
                 match lack {
-                    Lack::Stalled => stalled = Some(why),
+                    NoSpace::Stalled => stalled = Some(why),
                     _ if self.verdict_without_room(key, lack) == Verdict::Refuse => return why,
                     _ => {}
                 }

@@ -1,8 +1,9 @@
 //! Reading back what lives in the store alone, within the memory budget.
 //!
-//! One page is under way per queue, and [`LOADS_MAX`] altogether. Its memory is reserved when it is asked for. When memory is
-//! short, windows that can be loaded again are cut down and pages are small; if that is not enough, the request waits, but when
-//! no page is under way at all, a single message is asked for: so every queue moves on.
+//! One page is in flight per queue, and [`LOADS_MAX`] altogether. Its memory is reserved when it is asked
+//! for. When memory is short, windows that can be loaded again are cut down and pages are small; if that is
+//! not enough, the request waits, but when no page is in flight at all, a single message is asked for: so
+//! every queue moves on.
 
 use std::sync::Arc;
 
@@ -17,7 +18,7 @@ use crate::Broker;
 use crate::queue::window::ENTRY_OVERHEAD_BYTES;
 use crate::queue::{Load, Owner};
 
-/// Pages under way at a time.
+/// Pages in flight at a time.
 const LOADS_MAX: u32 = 64;
 /// Messages of one page.
 const PAGE_MESSAGES_MAX: u32 = 512;
@@ -41,9 +42,9 @@ impl PageSize {
 }
 
 impl Broker {
-    /// Asks for more of a spilled queue: because its consumer could take a message and none is in memory, or ahead of need
-    /// while memory is plentiful. Other windows are cut down for the former alone: a page that nobody can take yet must not
-    /// push out another that nobody can take yet, without end.
+    /// Asks for more of a spilled queue: because its consumer could take a message and none is in memory, or
+    /// ahead of need while memory is plentiful. Other windows are cut down for the former alone: a page that
+    /// nobody can take yet must not push out another that nobody can take yet, without end.
     #[inline]
     pub(crate) fn refill(&mut self, key: QueueKey) {
         let queue = &self.queues[key];
@@ -126,7 +127,8 @@ impl Broker {
         }));
     }
 
-    /// Asks for a page that is looked at and thrown away, now or when there is memory for it. With a `probe` it holds what that may be true of.
+    /// Asks for a page that is looked at and thrown away, now or when there is memory for it. With a `probe`
+    /// it holds what that may be true of.
     pub(crate) fn ask_probe(&mut self, key: QueueKey, from: Seq, probe: Option<Arc<Probe>>) {
         let Some(page) = self.page_size(self.full_page()) else {
             let wanted = self.queue_ref(key);
@@ -152,7 +154,8 @@ impl Broker {
         }));
     }
 
-    /// The page that memory allows: a full one, a small one, and a single message when nothing else is under way.
+    /// The page that memory allows: a full one, a small one, and a single message when nothing else is in
+    /// flight.
     fn page_size(&mut self, full: PageSize) -> Option<PageSize> {
         if self.loads >= LOADS_MAX {
             return None;
@@ -172,7 +175,8 @@ impl Broker {
         PageSize { bytes_max, messages_max }
     }
 
-    /// What is worth a wait for the disk: a client that takes much gets much at a time while memory is plentiful.
+    /// What is worth a wait for the disk: a client that takes much gets much at a time while memory is
+    /// plentiful.
     fn page_for(&self, key: QueueKey) -> PageSize {
         let full = self.full_page();
         let owner = self.queues[key].owner();
@@ -197,7 +201,7 @@ impl Broker {
         if page.is_away {
             return self.page_is_away(&page, now);
         }
-        let page = if self.spills.is_idle() { Some(page) } else { self.move_page(page, now) };
+        let page = if self.on_disk.is_idle() { Some(page) } else { self.move_page(page, now) };
         let Some(page) = page else { return };
         if let Some(&key) = self.queue_keys.get(&page.queue) {
             let queue = &mut self.queues[key];
@@ -257,8 +261,8 @@ impl Broker {
         }
     }
 
-    /// Cuts windows that can be loaded again, the largest first, until `memory` bytes more fit and a part of the budget is
-    /// free again, so that this is rarely done.
+    /// Cuts windows that can be loaded again, the largest first, until `memory` bytes more fit and a part of
+    /// the budget is free again, so that this is rarely done.
     pub(crate) fn reclaim(&mut self, memory: usize) {
         let spare = self.budget.bytes_max() / 4;
         if self.budget.reclaimable() <= spare {

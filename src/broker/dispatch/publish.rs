@@ -1,7 +1,8 @@
 //! Publishing: from a message to the queues that get it.
 //!
-//! A message is planned first, changing nothing, so that a refusal leaves no copy anywhere; then it joins all queues in one
-//! operation; then each copy is offered to its consumer. A QoS 0 message that nothing can refuse is passed on without a plan.
+//! A message is planned first, changing nothing, so that a refusal leaves no copy anywhere; then it joins all
+//! queues in one operation; then each copy is offered to its consumer. A QoS 0 message that nothing can
+//! refuse is passed on without a plan.
 
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use tidegate_model::topic;
 
 use super::classes::{Treatment, is_memory};
 use crate::Broker;
-use crate::journal::{Moment, Patience};
+use crate::journal::{AckPolicy, Moment};
 use crate::queue::overflow::{DROP_OVERSHOOT_MESSAGES_MAX, Verdict};
 use crate::router::{Grant, Route, SetOutcome, Sink};
 use crate::session::rows::{encode_inbound, qos2_key};
@@ -59,7 +60,7 @@ pub(crate) struct Distributed {
     /// That is one operation, at this place: its joining the queues.
     place: Option<usize>,
     /// What its publisher waits for, if anything is stored.
-    patience: Patience,
+    patience: AckPolicy,
     /// Its publisher's part is not written either, unless something else of it is.
     in_memory: bool,
 }
@@ -67,7 +68,7 @@ pub(crate) struct Distributed {
 impl Distributed {
     /// Nobody gets it, or nothing was done.
     fn not_stored(outcome: PublishOutcome) -> Self {
-        Self { outcome, stored: false, place: None, patience: Patience::No, in_memory: false }
+        Self { outcome, stored: false, place: None, patience: AckPolicy::No, in_memory: false }
     }
 }
 
@@ -125,13 +126,14 @@ impl Broker {
                 && done.stored
                 && let Some(until) = self.journal.gives_way(done.patience, key, message.memory(), now.mono)
             {
-                (done.patience, done.place) = (Patience::Until(until), None);
+                (done.patience, done.place) = (AckPolicy::Until(until), None);
             }
             self.answer_publish(key, tag, qos, result);
         }
     }
 
-    /// An earlier message of this link on the same topic found no room. It comes first when the link offers it again.
+    /// An earlier message of this link on the same topic found no room. It comes first when the link offers
+    /// it again.
     fn comes_behind_refused(&self, key: SessionKey, topic: &str) -> bool {
         self.no_room.get(&key).is_some_and(|topics| topics.contains(topic))
     }
@@ -173,7 +175,8 @@ impl Broker {
         }
     }
 
-    /// A QoS 2 message was accepted: its identifier is known until it is released, over a restart too if the session is.
+    /// A QoS 2 message was accepted: its identifier is known until it is released, over a restart too if the
+    /// session is.
     fn note_received(&mut self, key: SessionKey, tag: ReplyTag, done: &mut Distributed) {
         let session = &mut self.sessions[key];
         let mut row = None;
@@ -183,14 +186,14 @@ impl Broker {
             (done.stored, done.place) = (true, None);
         }
         match done.patience {
-            Patience::Early(..) => session.inbound.insert_early(tag, row, is_written),
+            AckPolicy::Early(..) => session.inbound.insert_early(tag, row, is_written),
             _ if done.stored => session.inbound.insert(tag, self.journal.moment()),
             _ => session.inbound.insert(tag, Moment::PAST),
         }
     }
 
-    /// Gives `message`, whose topic is `topic`, to everybody who wants it. `publisher` is told when it is refused; a will, which has none, is not
-    /// refused by a full queue but dropped there.
+    /// Gives `message`, whose topic is `topic`, to everybody who wants it. `publisher` is told when it is
+    /// refused; a will, which has none, is not refused by a full queue but dropped there.
     pub(crate) fn distribute(
         &mut self,
         message: &Message,
@@ -287,7 +290,8 @@ impl Broker {
         is_wanted
     }
 
-    /// How the session at the end of a route gets the message. `None`: it does not want it, or may not read it.
+    /// How the session at the end of a route gets the message. `None`: it does not want it, or may not read
+    /// it.
     #[inline(always)]
     fn grant_for<'a>(
         &self,
@@ -358,8 +362,9 @@ impl Broker {
     /// What the queue's own bounds make of the message; an error when the publisher is to keep it.
     fn fate(&self, queue: QueueKey, message: &Message, can_refuse: bool) -> Result<Verdict, PublishOutcome> {
         let Some(whole) = self.journal.whole() else { return self.fate_alone(queue, message, can_refuse) };
-        // It was planned as a part of its transaction: nothing of that is refused any more, and a queue gets all of it or nothing.
-        let since = self.spills.moving_since().unwrap_or(whole);
+        // It was planned as a part of its transaction: nothing of that is refused any more, and a queue gets
+        // all of it or nothing.
+        let since = self.on_disk.moving_since().unwrap_or(whole);
         match self.fate_alone(queue, message, true) {
             Err(_) => Ok(Verdict::Accept),
             Ok(Verdict::DropNew) if self.queues[queue].has_joined_since(since) => Ok(Verdict::Accept),
@@ -418,8 +423,8 @@ impl Broker {
             }
             return Ok(changes);
         }
-        // A topic's last value takes the place of the one before, so it is kept while others find the disk full. And a will takes the place of
-        // its own row.
+        // A topic's last value takes the place of the one before, so it is kept while others find the disk
+        // full. And a will takes the place of its own row.
         let finds_full = self.full && stored && !is_will;
         let room = !(finds_full || stored && self.is_too_large_to_keep(message));
         if !room || matches!(self.retained.set(message.clone()), SetOutcome::Refused(_)) {
@@ -445,7 +450,7 @@ impl Broker {
         &mut self,
         message: &Message,
         plan: &mut [Planned],
-        patience: Patience,
+        patience: AckPolicy,
     ) -> Option<usize> {
         let is_tight = self.space.is_tight();
         if is_tight {
@@ -466,7 +471,7 @@ impl Broker {
             self.count_joined(plan, message);
         }
         let place = self.journal.enqueue(message.clone(), targets);
-        if patience != Patience::No {
+        if patience != AckPolicy::No {
             self.journal.note_place(place);
         }
         // What is stored for want of memory alone need not be durable before it is acknowledged.

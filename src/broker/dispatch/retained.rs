@@ -1,7 +1,8 @@
 //! Sending retained messages to new subscriptions, a slice at a time.
 //!
-//! A subscription to a hundred thousand retained topics must neither stop the broker nor fill a client's outbox: slices come
-//! one per turn, and a session whose queue already holds a backlog or is half full, or whose connection is slow, waits.
+//! A subscription to a hundred thousand retained topics must neither stop the broker nor fill a client's
+//! outbox: slices come one per turn, and a session whose queue already holds a backlog or is half full, or
+//! whose connection is slow, waits.
 
 use tidegate_model::api::table::SessionKey;
 use tidegate_model::link::ledger::Inflow;
@@ -24,8 +25,9 @@ const SLICES_PER_TURN_MAX: usize = 8;
 const BACKLOG_MESSAGES_MAX: u64 = 1024;
 
 impl Broker {
-    /// Some of the retained messages that `filter` matches, behind the topic `after`, for an operator. There may be more even if it is none:
-    /// see [`Retained::matching_after`](crate::router::Retained::matching_after).
+    /// Some of the retained messages that `filter` matches, behind the topic `after`, for an operator. There
+    /// may be more even if it is none: see
+    /// [`Retained::matching_after`](crate::router::Retained::matching_after).
     ///
     /// # Errors
     /// When it is no filter of messages.
@@ -66,8 +68,8 @@ impl Broker {
             && self.slice_messages_max(key, qos) > 0
     }
 
-    /// Messages of the next slice; 0: the client's queue is half full. If it is a quarter full, there is one at a time: each acknowledgement makes
-    /// room for one, and a look for more would be in vain.
+    /// Messages of the next slice; 0: the client's queue is half full. If it is a quarter full, there is one
+    /// at a time: each acknowledgement makes room for one, and a look for more would be in vain.
     pub(crate) fn slice_messages_max(&self, key: SessionKey, qos: Qos) -> usize {
         let session = &self.sessions[key];
         let in_memory = session.memory.map(|group| self.groups[group].queue());
@@ -121,7 +123,8 @@ impl Broker {
         has_room
     }
 
-    /// `false`: the client's queue is half full. The rest is for what is new, which would be refused or dropped there.
+    /// `false`: the client's queue is half full. The rest is for what is new, which would be refused or
+    /// dropped there.
     fn send_retained(&mut self, key: SessionKey, message: &Message, job: &RetainedJob, now: Now) -> bool {
         if !self.may_deliver(key, message) {
             return true;
@@ -138,8 +141,8 @@ impl Broker {
         self.enqueue_retained(key, message, options, now)
     }
 
-    /// A retained value joins the queue that newer values join, so that none of them comes first. `false`: that is
-    /// half full.
+    /// A retained value joins the queue that newer values join, so that none of them comes first. `false`:
+    /// that is half full.
     pub(crate) fn enqueue_retained(
         &mut self,
         key: SessionKey,

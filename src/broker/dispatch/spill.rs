@@ -1,4 +1,5 @@
-//! Volatile queues that get a copy in the store: because somebody who outlives the process takes part, or for want of memory.
+//! Volatile queues that get a copy in the store: because somebody who outlives the process takes part, or for
+//! want of memory.
 
 use tidegate_model::api::DeliveryId;
 use tidegate_model::api::table::{QueueKey, SessionKey};
@@ -12,16 +13,18 @@ use crate::session::transaction::Action;
 /// So many queues at a time wait in the scratch file, where each has its own copy of a message.
 const SCRATCH_FILE_QUEUES_MAX: usize = 4;
 
-/// A message that is under way: its number, its session and its delivery.
+/// A message that is in flight: its number, its session and its delivery.
 type Held = (Seq, SessionKey, DeliveryId);
 
-/// A message that is under way has another number: its session, its delivery, the number that it had and the new one.
+/// A message that is in flight has another number: its session, its delivery, the number that it had and the
+/// new one.
 type Renumbered = (SessionKey, DeliveryId, Seq, Seq);
 
 impl Broker {
-    /// The messages of a volatile queue are stored from now on, under new numbers. A session's own deliveries under way are
-    /// not: if its connection breaks, they end with it. With `scratch` the copy is for want of memory only.
-    pub(crate) fn promote_queue(&mut self, key: QueueKey, scratch: bool) {
+    /// The messages of a volatile queue are stored from now on, under new numbers. A session's own deliveries
+    /// in flight are not: if its connection breaks, they end with it. With `scratch` the copy is for want of
+    /// memory only.
+    pub(crate) fn spill_queue(&mut self, key: QueueKey, scratch: bool) {
         let id = self.next_queue;
         self.next_queue = QueueId(id.0.checked_add(1).expect("a queue each second lasts 136 years"));
         if scratch && self.may_use_scratch_file(key) {
@@ -33,7 +36,7 @@ impl Broker {
         let (held, entries, mut renumbered) = self.held_of(key);
         let queue = &mut self.queues[key];
         let unstored = u64::from(queue.unsettled()) - entries.len() as u64;
-        let all = queue.promote(id, scratch, entries, unstored, &mut self.budget);
+        let all = queue.spill_to_disk(id, scratch, entries, unstored, &mut self.budget);
         for (at, mut entry) in all.into_iter().enumerate() {
             let old = std::mem::replace(&mut entry.seq, at as Seq + 1);
             let target = Target { queue: id, seq: entry.seq, options: entry.options.clone() };
@@ -48,15 +51,15 @@ impl Broker {
         self.place_queue(key);
     }
 
-    /// The queue ends with the process whatever happens, and few others have copies of the same messages in the scratch file. In the ring many
-    /// queues share one.
+    /// The queue ends with the process whatever happens, and few others have copies of the same messages in
+    /// the scratch file. In the ring many queues share one.
     fn may_use_scratch_file(&self, key: QueueKey) -> bool {
         let is_own = |queue: &Queue| matches!(queue.owner(), Owner::Session(_));
         let others = self.queues.iter().filter(|(_, queue)| queue.is_scratch() && is_own(queue));
         is_own(&self.queues[key]) && others.count() < SCRATCH_FILE_QUEUES_MAX
     }
 
-    /// What is under way of a queue and may come back to it. What may not come back is to get the number 0.
+    /// What is in flight of a queue and may come back to it. What may not come back is to get the number 0.
     fn held_of(&self, key: QueueKey) -> (Vec<Held>, Vec<Entry>, Vec<Renumbered>) {
         let queue_ref = self.queue_ref(key);
         let own = match self.queues[key].owner() {
@@ -80,7 +83,8 @@ impl Broker {
         (held, entries, gone)
     }
 
-    /// Tells the new numbers of the queue's messages to those who hold them, and to open transactions that are going to settle them.
+    /// Tells the new numbers of the queue's messages to those who hold them, and to open transactions that
+    /// are going to settle them.
     fn renumber(&mut self, key: QueueKey, mut renumbered: Vec<Renumbered>) {
         for &(session, delivery, _, new) in &renumbered {
             self.sessions[session].inflight.set_seq(delivery, new);

@@ -1,14 +1,16 @@
-//! Messages that are acknowledged before they are durable, for a bounded time: those of topics whose rule says `relaxed`.
+//! Messages that are acknowledged before they are durable, for a bounded time: those of topics whose rule
+//! says `relaxed`.
 //!
-//! The bound is kept from two sides. What was acknowledged goes to the disk after three quarters of its time, whoever waits. And if the
-//! disk takes longer than the last quarter, nobody else is acknowledged early until it has caught up. So a power cut or a kill takes at most
-//! what was acknowledged within that time.
+//! The bound is kept from two sides. What was acknowledged goes to the disk after three quarters of its time,
+//! whoever waits. And if the disk takes longer than the last quarter, nobody else is acknowledged early until
+//! it has caught up. So a power cut or a kill takes at most what was acknowledged within that time.
 //!
-//! Nothing is owed for a message that its consumers have settled. So the time runs from the oldest one that is left, and a steady flow that is
-//! settled in time causes no write, even if some of it is always in flight.
+//! Nothing is owed for a message that its consumers have settled. So the time runs from the oldest one that
+//! is left, and a steady flow that is settled in time causes no write, even if some of it is always in
+//! flight.
 //!
-//! Bounds: one entry for each batch that is under way to the disk, and one for each [`STRETCH_MILLIS`] of the batch being built, which is held
-//! for at most [`RENEWED_MILLIS_MAX`] in this way.
+//! Bounds: one entry for each batch that is in flight to the disk, and one for each [`STRETCH_MILLIS`] of the
+//! batch being built, which is held for at most [`RENEWED_MILLIS_MAX`] in this way.
 
 use std::collections::VecDeque;
 
@@ -19,7 +21,8 @@ use super::{Journal, is_void};
 
 /// Messages that come within this time share one debt, in milliseconds.
 const STRETCH_MILLIS: u64 = 10;
-/// After this time a batch is written although nothing in it is due, in milliseconds: the settlements in it must not wait for ever.
+/// After this time a batch is written although nothing in it is due, in milliseconds: the settlements in it
+/// must not wait for ever.
 const RENEWED_MILLIS_MAX: u64 = 60_000;
 
 /// What is owed to publishers that were told early.
@@ -37,7 +40,8 @@ impl Debt {
     }
 }
 
-/// Operations of the batch being built that share a debt: those behind the stretch before, up to the place `end`.
+/// Operations of the batch being built that share a debt: those behind the stretch before, up to the place
+/// `end`.
 #[derive(Clone, Copy, Debug)]
 struct Stretch {
     end: usize,
@@ -53,7 +57,8 @@ pub(super) struct Early {
     stretches: VecDeque<Stretch>,
     /// Where the first stretch begins, and when the batch got its first debt.
     start: Option<(usize, Mono)>,
-    /// When batches that are not durable should be. Both numbers ascend: of two batches the later one says nothing new if it has more time.
+    /// When batches that are not durable should be. Both numbers ascend: of two batches the later one says
+    /// nothing new if it has more time.
     submitted: VecDeque<(BatchId, Mono)>,
     /// The store believes to have time for some of them. It has until then.
     lingers_until: Option<Mono>,
@@ -85,7 +90,8 @@ impl Early {
         }
     }
 
-    /// The batch being built, which holds `ops`, may be due: the debts for its first operations end if those need no write any more.
+    /// The batch being built, which holds `ops`, may be due: the debts for its first operations end if those
+    /// need no write any more.
     #[inline]
     pub(super) fn renew(&mut self, ops: &[Op], now: Mono) {
         if self.write_by().is_some_and(|by| by <= now) {
@@ -97,7 +103,8 @@ impl Early {
     fn forget_settled(&mut self, ops: &[Op], now: Mono) {
         let is_recent = |(_, since): &&mut (usize, Mono)| now.millis_since(*since) < RENEWED_MILLIS_MAX;
         let Some((from, _)) = self.start.as_mut().filter(is_recent) else { return };
-        // A settlement that a power cut takes only repeats a message. To write it would write what is in flight, whose settlements follow.
+        // A settlement that a power cut takes only repeats a message. To write it would write what is in
+        // flight, whose settlements follow.
         let can_wait = |op: &Op| is_void(op) || matches!(op, Op::Settle { .. });
         while let Some(first) = self.stretches.front()
             && ops.get(*from..first.end).is_some_and(|ops| ops.iter().all(can_wait))
@@ -164,8 +171,9 @@ impl Journal {
         self.early.trusts_disk = true;
     }
 
-    /// A message of the batch being built may be acknowledged before it is durable. `false`: not now, because something that was
-    /// acknowledged earlier should be durable and is not. Then everything is to be written at once.
+    /// A message of the batch being built may be acknowledged before it is durable. `false`: not now, because
+    /// something that was acknowledged earlier should be durable and is not. Then everything is to be written
+    /// at once.
     pub fn owe(&mut self, within_millis: u16, now: Mono) -> bool {
         self.early.owe(self.ops.len(), within_millis, now);
         let is_in_time = !self.early.is_overdue(now);

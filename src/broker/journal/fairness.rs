@@ -1,18 +1,19 @@
 //! A flood of `relaxed` messages gives way to publishers that wait for the disk.
 //!
-//! Nothing slows a publisher that is acknowledged early. It fills the ring and the store's queue, it takes the whole processor, and a `sync`
-//! message waits behind all that. So while another session publishes `sync` messages, the acknowledgements of a flood are held: until the next
-//! commit, which begins after [`FLOOD_MILLIS`] at the latest. What consumers have settled by then is still not written.
+//! Nothing slows a publisher that is acknowledged early. It fills the ring and the store's queue, it takes
+//! the whole processor, and a `sync` message waits behind all that. So while another session publishes `sync`
+//! messages, the acknowledgements of a flood are held: until the next commit, which begins after
+//! [`FLOOD_MILLIS`] at the latest. What consumers have settled by then is still not written.
 
 use tidegate_model::api::table::SessionKey;
-use tidegate_model::limits::{FLOOD_BYTES_MIN, FLOOD_MILLIS, RIGHT_OF_WAY_MILLIS};
+use tidegate_model::limits::{FLOOD_BYTES_MIN, FLOOD_MILLIS, SYNC_PRECEDENCE_MILLIS};
 use tidegate_model::time::Mono;
 
-use super::{HELD_BYTES_MAX, Journal, Patience};
+use super::{AckPolicy, HELD_BYTES_MAX, Journal};
 
 /// Who has the right of way, and how much has come beside it.
 #[derive(Debug, Default)]
-pub(super) struct Floods {
+pub(super) struct Fairness {
     /// The last session that has waited for a `sync` message, and when its right of way ends.
     careful: Option<(SessionKey, Mono)>,
     /// Memory of the `relaxed` messages since the last batch or the last count.
@@ -25,7 +26,7 @@ pub(super) struct Floods {
     over_at: Mono,
 }
 
-impl Floods {
+impl Fairness {
     /// The batch being built goes to the store.
     pub(super) fn submit(&mut self) {
         self.bytes = 0;
@@ -52,20 +53,20 @@ impl Floods {
 }
 
 impl Journal {
-    /// A session has published a message that is to be written, and that takes `bytes` of memory. Its class asks for `wish`. `Some`: it is
-    /// part of a flood, and its acknowledgement is to be held until then.
+    /// A session has published a message that is to be written, and that takes `bytes` of memory. Its class
+    /// asks for `wish`. `Some`: it is part of a flood, and its acknowledgement is to be held until then.
     #[inline]
     pub fn gives_way(
         &mut self,
-        wish: Patience,
+        wish: AckPolicy,
         session: SessionKey,
         bytes: usize,
         now: Mono,
     ) -> Option<Mono> {
         match wish {
-            Patience::No => self.floods.careful = Some((session, now.plus_millis(RIGHT_OF_WAY_MILLIS))),
-            Patience::Early(..) => return self.floods.count(session, bytes, now),
-            Patience::Until(_) => {}
+            AckPolicy::No => self.fairness.careful = Some((session, now.plus_millis(SYNC_PRECEDENCE_MILLIS))),
+            AckPolicy::Early(..) => return self.fairness.count(session, bytes, now),
+            AckPolicy::Until(_) => {}
         }
         None
     }
@@ -73,19 +74,19 @@ impl Journal {
     /// A flood has had to give way lately.
     #[must_use]
     pub fn is_flooded(&self, now: Mono) -> bool {
-        now < self.floods.over_at
+        now < self.fairness.over_at
     }
 
     /// The session to which a flood gives way.
     #[must_use]
     #[inline]
     pub fn right_of_way(&self, now: Mono) -> Option<SessionKey> {
-        self.floods.careful.filter(|_| self.is_flooded(now)).map(|(session, _)| session)
+        self.fairness.careful.filter(|_| self.is_flooded(now)).map(|(session, _)| session)
     }
 
     /// The batch being built holds a flood back, even if nothing of it is left to be written.
     pub(super) fn holds_flood(&self, now: Mono) -> bool {
-        self.floods.holds
+        self.fairness.holds
             && self.memory < HELD_BYTES_MAX
             && self.held_until().is_some_and(|until| now < until)
     }

@@ -1,7 +1,9 @@
-//! Two lines of answers that wait: one for the store, and one for held acknowledgements, so that these hold up nobody else.
+//! Two lines of answers that wait: one for the store, and one for held acknowledgements, so that these hold
+//! up nobody else.
 //!
-//! Whoever has a held acknowledgement gets its later answers behind it, in the same line. What it was to get before may still stand in the plain
-//! line: the acknowledgement comes after that. Bound: that of the answers.
+//! Whoever has a held acknowledgement gets its later answers behind it, in the same line. What it was to get
+//! before may still stand in the plain line: the acknowledgement comes after that. Bound: that of the
+//! answers.
 
 use std::collections::VecDeque;
 
@@ -34,7 +36,8 @@ impl Lines {
         !self.held.is_empty() && self.holders.contains_key(&session)
     }
 
-    /// Puts an answer behind all others of its session. `is_held`: it is a held acknowledgement. `is_first`: nothing else waits for the session.
+    /// Puts an answer behind all others of its session. `is_held`: it is a held acknowledgement. `is_first`:
+    /// nothing else waits for the session.
     #[inline]
     pub(super) fn push(&mut self, mut waiter: Waiter, is_held: bool, is_first: bool) {
         let stands_there = self.is_held(waiter.session);

@@ -13,7 +13,8 @@ pub struct Marks {
     settled: (BatchId, u32),
     /// The first message of the queue that the batch being built enqueues.
     enqueued: (BatchId, Seq),
-    /// Nothing up to this message leaves before the batch in which it joined the queue, as a part of something larger.
+    /// Nothing up to this message leaves before the batch in which it joined the queue, as a part of
+    /// something larger.
     joined: (BatchId, Seq),
 }
 
@@ -31,7 +32,8 @@ impl Marks {
         self.joined = (at.0, seq);
     }
 
-    /// When the message may leave, if it joined the queue together with something else; a later moment is possible.
+    /// When the message may leave, if it joined the queue together with something else; a later moment is
+    /// possible.
     #[must_use]
     pub fn joined(&self, seq: Seq) -> Moment {
         if seq <= self.joined.1 { Moment(self.joined.0) } else { Moment::PAST }
@@ -65,7 +67,7 @@ impl Journal {
         let (batch, at) = marks.settled;
         if batch == self.building
             && marks.is_older(seq, batch)
-            && at as usize >= self.last_seam.ops
+            && at as usize >= self.last_split_point.ops
             && let Some(Op::Settle { first, count, bytes, .. }) = self.ops.get_mut(at as usize)
             && *first + *count == seq
         {

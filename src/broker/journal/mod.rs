@@ -3,13 +3,15 @@
 //! Nobody else compares batches. Whoever has to know when something is durable keeps a [`Moment`] and asks
 //! [`is_durable`](Journal::is_durable). An answer that must not leave earlier is handed over with its moment.
 //!
-//! The batch may be *held*: publishers' acknowledgements alone wait for it, and the time they may be held is not over. A message that
-//! is settled while its batch is held leaves the batch again, queue by queue; the store never hears of it.
+//! The batch may be *held*: publishers' acknowledgements alone wait for it, and the time they may be held is
+//! not over. A message that is settled while its batch is held leaves the batch again, queue by queue; the
+//! store never hears of it.
 //!
-//! How long a batch may be held depends on the topics of its messages; what has least time decides for all. A message may also be
-//! acknowledged before it is durable, see `early` and `floods`.
+//! How long a batch may be held depends on the topics of its messages; what has least time decides for all. A
+//! message may also be acknowledged before it is durable, see `early` and `fairness`.
 //!
-//! Bounds: the store's queue bounds the size of a batch; the connections' receive maxima and windows bound the answers that wait.
+//! Bounds: the store's queue bounds the size of a batch; the connections' receive maxima and windows bound
+//! the answers that wait.
 
 mod early;
 mod fairness;
@@ -30,7 +32,7 @@ use tidegate_model::time::{Mono, Now};
 pub use marks::Marks;
 pub use moment::Moment;
 pub use rows::RowPlace;
-pub use waiting::{Patience, Waiter};
+pub use waiting::{AckPolicy, Waiter};
 
 /// A batch is held only up to this size, in bytes of memory.
 const HELD_BYTES_MAX: usize = 1 << 20;
@@ -50,8 +52,8 @@ pub struct Journal {
     /// A message that all queues have settled keeps its place, without targets.
     ops: Vec<Op>,
     memory: usize,
-    last_seam: split_points::Seam,
-    seam_bytes_min: usize,
+    last_split_point: split_points::SplitPoint,
+    part_bytes_min: usize,
     urgent: bool,
     /// Acknowledgements wait that may be held.
     waited_for: bool,
@@ -71,9 +73,9 @@ pub struct Journal {
     waiters: lines::Lines,
     unwaited: unwaited::Unwaited,
     early: early::Early,
-    floods: fairness::Floods,
+    fairness: fairness::Fairness,
     /// Worth no batch of their own.
-    riders: Vec<Op>,
+    piggyback_rows: Vec<Op>,
     /// The same, and they go in front of any batch.
     preamble: Vec<Op>,
 }
@@ -88,8 +90,8 @@ impl Journal {
             whole: None,
             ops: Vec::new(),
             memory: 0,
-            last_seam: split_points::Seam::default(),
-            seam_bytes_min: split_points::SEAM_BYTES_MIN,
+            last_split_point: split_points::SplitPoint::default(),
+            part_bytes_min: split_points::PART_BYTES_MIN,
             urgent: false,
             waited_for: false,
             deadline: None,
@@ -102,8 +104,8 @@ impl Journal {
             waiters: lines::Lines::default(),
             unwaited: unwaited::Unwaited::default(),
             early: early::Early::default(),
-            floods: fairness::Floods::default(),
-            riders: Vec::new(),
+            fairness: fairness::Fairness::default(),
+            piggyback_rows: Vec::new(),
             preamble: Vec::new(),
         }
     }
@@ -128,7 +130,8 @@ impl Journal {
         moment.0 <= self.durable
     }
 
-    /// Something is being done that becomes durable as a whole, at this moment: nothing that it causes leaves earlier.
+    /// Something is being done that becomes durable as a whole, at this moment: nothing that it causes leaves
+    /// earlier.
     #[must_use]
     #[inline]
     pub fn whole(&self) -> Option<Moment> {
@@ -168,7 +171,8 @@ impl Journal {
         until.filter(|_| !self.ops.is_empty() && !self.urgent)
     }
 
-    /// When [`take_batch`](Self::take_batch) has to be called next: a held batch must go, or the store has no more time for an earlier one.
+    /// When [`take_batch`](Self::take_batch) has to be called next: a held batch must go, or the store has no
+    /// more time for an earlier one.
     #[must_use]
     pub fn deadline(&self) -> Option<Mono> {
         Mono::earliest([self.held_until(), self.early.lingers_until()])
@@ -279,14 +283,14 @@ impl Journal {
         let is_owed = self.early.write_by().is_some_and(|by| by <= now.mono);
         let urgent = self.urgent || self.waited_for || is_owed;
         if urgent {
-            self.take_riders(&mut ops);
+            self.take_piggyback_rows(&mut ops);
         }
         if !self.preamble.is_empty() {
             self.take_preamble(&mut ops);
         }
         let batch = Batch { id: self.building, ops, urgent, wall: now.wall, memory: self.memory };
         self.early.submit(self.building, urgent);
-        self.floods.submit();
+        self.fairness.submit();
         if urgent {
             self.urgent_through = self.building;
         }
@@ -307,10 +311,10 @@ impl Journal {
         self.ops.clear();
         self.places.clear();
         (self.memory, self.void) = (0, 0);
-        self.last_seam = split_points::Seam::default();
+        self.last_split_point = split_points::SplitPoint::default();
         (self.urgent, self.waited_for, self.deadline) = (false, false, None);
         self.early.forget_building();
-        self.floods.forget_building();
+        self.fairness.forget_building();
     }
 }
 

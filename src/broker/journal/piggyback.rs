@@ -1,23 +1,25 @@
-//! Rows that are worth no write of their own: they go with the next batch that somebody waits for, which is written anyway.
+//! Rows that are worth no write of their own: they go with the next batch that somebody waits for, which is
+//! written anyway.
 //!
-//! Bound: [`RIDERS_MAX`] rows; the newest value of each.
+//! Bound: [`PIGGYBACK_ROWS_MAX`] rows; the newest value of each.
 
 use tidegate_model::storage::{Op, Space};
 
 use super::Journal;
 
 /// Rows that may wait for a batch. The oldest one makes room.
-const RIDERS_MAX: usize = 64;
+const PIGGYBACK_ROWS_MAX: usize = 64;
 
 impl Journal {
-    /// As [`put`](Self::put), but nothing is written for the sake of this row alone. It is lost if nothing else is written any more.
+    /// As [`put`](Self::put), but nothing is written for the sake of this row alone. It is lost if nothing
+    /// else is written any more.
     pub fn put_with_next(&mut self, space: Space, key: Box<[u8]>, value: Box<[u8]>) {
         let is_same = |op: &Op| matches!(op, Op::Put { space: other, key: known, .. } if *other == space && *known == key);
-        self.riders.retain(|op| !is_same(op));
-        if self.riders.len() >= RIDERS_MAX {
-            self.riders.remove(0);
+        self.piggyback_rows.retain(|op| !is_same(op));
+        if self.piggyback_rows.len() >= PIGGYBACK_ROWS_MAX {
+            self.piggyback_rows.remove(0);
         }
-        self.riders.push(Op::Put { space, key, value });
+        self.piggyback_rows.push(Op::Put { space, key, value });
     }
 
     /// Nothing is written for the sake of these operations, and nothing is written without them.
@@ -31,8 +33,8 @@ impl Journal {
     }
 
     /// A batch goes: the riders go with it.
-    pub(super) fn take_riders(&mut self, ops: &mut Vec<Op>) {
-        for op in self.riders.drain(..) {
+    pub(super) fn take_piggyback_rows(&mut self, ops: &mut Vec<Op>) {
+        for op in self.piggyback_rows.drain(..) {
             if let Op::Put { key, value, .. } = &op {
                 self.memory += size_of::<Op>() + key.len() + value.len();
             }
@@ -77,8 +79,8 @@ mod tests {
             other => panic!("{other:?}"),
         });
         assert_eq!(values.collect::<Vec<_>>(), [1, 2]);
-        assert!(journal.riders.is_empty(), "it goes once");
+        assert!(journal.piggyback_rows.is_empty(), "it goes once");
         (0..100).for_each(|key| journal.put_with_next(Space::Broker, [key].into(), [0].into()));
-        assert_eq!(journal.riders.len(), RIDERS_MAX);
+        assert_eq!(journal.piggyback_rows.len(), PIGGYBACK_ROWS_MAX);
     }
 }

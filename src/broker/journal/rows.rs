@@ -16,10 +16,11 @@ impl Journal {
         Some(RowPlace(self.building, place))
     }
 
-    /// Takes the row out of the batch being built. `false`: it has left already or stands before a seam, and has to be deleted.
+    /// Takes the row out of the batch being built. `false`: it has left already or stands before a split
+    /// point, and has to be deleted.
     pub fn take_back(&mut self, RowPlace(batch, place): RowPlace) -> bool {
-        let is_behind_seam = place as usize >= self.last_seam.ops;
-        let op = self.ops.get_mut(place as usize).filter(|_| batch == self.building && is_behind_seam);
+        let is_behind_split_point = place as usize >= self.last_split_point.ops;
+        let op = self.ops.get_mut(place as usize).filter(|_| batch == self.building && is_behind_split_point);
         let Some(Op::Put { key, value, .. }) = op else { return false };
         (*key, *value) = Default::default();
         self.void += 1;

@@ -1,7 +1,9 @@
-//! Messages that are stored for want of memory alone need not be durable before they are acknowledged: recovery would throw them away.
+//! Messages that are stored for want of memory alone need not be durable before they are acknowledged:
+//! recovery would throw them away.
 //!
-//! So whoever publishes to a consumer that keeps up and to one that lags does not wait for the disk. Bound: what is on its way to the disk in
-//! this way, [`UNWAITED_BYTES_MAX`]; beyond that publishers wait for the commit after all, and go at the pace of the disk.
+//! So whoever publishes to a consumer that keeps up and to one that lags does not wait for the disk. Bound:
+//! what is on its way to the disk in this way, [`UNWAITED_BYTES_MAX`]; beyond that publishers wait for the
+//! commit after all, and go at the pace of the disk.
 
 use std::collections::VecDeque;
 
@@ -46,7 +48,8 @@ impl Unwaited {
 }
 
 impl Journal {
-    /// So many `bytes` of the batch being built may be acknowledged before it is durable; `false`: there is no room for them.
+    /// So many `bytes` of the batch being built may be acknowledged before it is durable; `false`: there is
+    /// no room for them.
     pub fn need_not_wait(&mut self, bytes: u32) -> bool {
         self.unwaited.take(self.building, bytes.into())
     }

@@ -1,7 +1,8 @@
 //! Answers that wait for the store, and how soon the store must write for their sake.
 //!
-//! Invariant I1: an answer that waits for a batch leaves after the receipt that covers this batch. Answers of a session leave in the order in
-//! which they were given. Batches become durable in order, so each of the [`lines`](super::lines) is released from its front.
+//! Invariant I1: an answer that waits for a batch leaves after the receipt that covers this batch. Answers of
+//! a session leave in the order in which they were given. Batches become durable in order, so each of the
+//! [`lines`](super::lines) is released from its front.
 
 use tidegate_model::api::table::SessionKey;
 use tidegate_model::api::{ClientEvent, ConnId};
@@ -21,7 +22,8 @@ pub struct Waiter {
     /// The event.
     pub event: ClientEvent,
     pub(super) batch: BatchId,
-    /// The place in the batch of the only operation that it waits for: a message that may leave the batch again.
+    /// The place in the batch of the only operation that it waits for: a message that may leave the batch
+    /// again.
     pub(super) place: Option<usize>,
     /// It waits for others of its connection alone, as long as the store keeps up.
     pub(super) is_early: bool,
@@ -31,7 +33,7 @@ pub struct Waiter {
 
 /// What the acknowledgement of a message waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Patience {
+pub enum AckPolicy {
     /// The message is written at once.
     No,
     /// It may be held until then.
@@ -41,8 +43,8 @@ pub enum Patience {
 }
 
 impl Journal {
-    /// The event leaves at the moment `after`, behind the events of the session that wait already. Whoever waits makes the store hurry, but the
-    /// acknowledgement of a publisher may be held.
+    /// The event leaves at the moment `after`, behind the events of the session that wait already. Whoever
+    /// waits makes the store hurry, but the acknowledgement of a publisher may be held.
     pub fn wait(&mut self, session: SessionKey, conn: ConnId, after: Moment, event: ClientEvent) {
         if !self.is_durable(after) {
             if after.0 < self.building {
@@ -62,26 +64,27 @@ impl Journal {
         self.waiters.push(waiter, false, false);
     }
 
-    /// As [`wait`](Self::wait), for the acknowledgement of the message at `place` of the batch being built: it leaves when the batch is
-    /// durable, or when everybody has settled the message. `is_first`: nothing else waits for the session.
+    /// As [`wait`](Self::wait), for the acknowledgement of the message at `place` of the batch being built:
+    /// it leaves when the batch is durable, or when everybody has settled the message. `is_first`: nothing
+    /// else waits for the session.
     pub fn wait_for_message(
         &mut self,
         (session, conn, is_first): (SessionKey, ConnId, bool),
         place: Option<usize>,
-        patience: Patience,
+        patience: AckPolicy,
         event: ClientEvent,
     ) {
         match patience {
-            Patience::No => self.make_urgent(),
-            Patience::Until(until) => {
+            AckPolicy::No => self.make_urgent(),
+            AckPolicy::Until(until) => {
                 self.waited_for = true;
                 self.deadline = Some(self.deadline.map_or(until, |other| other.min(until)));
             }
-            Patience::Early(..) => {}
+            AckPolicy::Early(..) => {}
         }
-        let (batch, is_early) = (self.building, matches!(patience, Patience::Early(..)));
+        let (batch, is_early) = (self.building, matches!(patience, AckPolicy::Early(..)));
         let waiter = Waiter { session, conn, event, batch, place, is_early, behind: 0 };
-        self.waiters.push(waiter, matches!(patience, Patience::Until(_)), is_first);
+        self.waiters.push(waiter, matches!(patience, AckPolicy::Until(_)), is_first);
     }
 
     /// The store has written.
@@ -177,17 +180,20 @@ impl Journal {
         all
     }
 
-    /// What [`write_at_once`](Self::write_at_once) was asked for is durable, as far as it is to be written at all.
+    /// What [`write_at_once`](Self::write_at_once) was asked for is durable, as far as it is to be written at
+    /// all.
     pub fn is_written(&mut self, asked: Moment) -> bool {
         if asked.0 == self.building {
-            // All that was in it may have been settled since: then it is never written, and others may have joined it anew.
+            // All that was in it may have been settled since: then it is never written, and others may have
+            // joined it anew.
             return self.write_at_once().0 < asked.0 && self.before() <= self.durable;
         }
         self.is_durable(asked)
     }
 
-    /// Something was to be written, or somebody waits for it, but nothing is there: it will not be submitted. That is so when a held
-    /// message was settled, or when all that waits comes of messages that passing sessions alone wanted.
+    /// Something was to be written, or somebody waits for it, but nothing is there: it will not be submitted.
+    /// That is so when a held message was settled, or when all that waits comes of messages that passing
+    /// sessions alone wanted.
     #[must_use]
     pub fn is_void_as_a_whole(&self, now: Mono) -> bool {
         self.ops.len() == self.void
@@ -195,7 +201,8 @@ impl Journal {
             && !self.holds_flood(now)
     }
 
-    /// The batch being built, of which nothing is left, begins anew. Whoever waited for it waits for the batch before it.
+    /// The batch being built, of which nothing is left, begins anew. Whoever waited for it waits for the
+    /// batch before it.
     pub fn give_up(&mut self) {
         assert!(self.ops.len() == self.void, "I1: what was to be written is written");
         let (never, before) = (self.building, self.before());
@@ -208,8 +215,8 @@ impl Journal {
         self.reset();
     }
 
-    /// To be called for each moment that is kept elsewhere, before [`give_up`](Self::give_up): what waits for the batch being built
-    /// waits for the batch before it.
+    /// To be called for each moment that is kept elsewhere, before [`give_up`](Self::give_up): what waits for
+    /// the batch being built waits for the batch before it.
     pub fn bring_forward(&self, moment: &mut Moment) {
         if moment.0 >= self.building {
             moment.0 = self.before();

@@ -1,8 +1,10 @@
-//! What sessions here want below the filters that a link watches, so that the link asks its upstream for that and for nothing more.
+//! What sessions here want below the filters that a link watches, so that the link asks its upstream for that
+//! and for nothing more.
 //!
-//! Each watched filter has the filters that its messages are wanted by, each with the number of subscriptions. Beyond
-//! [`WANTED_MAX`] of them only the subscriptions are counted; the filters are collected anew once few are left. The link hears of a
-//! change when it has asked, so at most one answer is under way. Subscriptions of links count for nothing.
+//! Each watched filter has the filters that its messages are wanted by, each with the number of
+//! subscriptions. Beyond [`WANTED_MAX`] of them only the subscriptions are counted; the filters are collected
+//! anew once few are left. The link hears of a change when it has asked, so at most one answer is in
+//! progress. Subscriptions of links count for nothing.
 //!
 //! Bounds: [`WANTED_MAX`] filters for each watched one, of which a link has as many as it has rules.
 
@@ -10,7 +12,7 @@ use std::collections::BTreeMap;
 
 use tidegate_model::api::table::SessionKey;
 use tidegate_model::api::{ClientEvent, ConnId};
-use tidegate_model::link::priority::Lane;
+use tidegate_model::link::priority::Priority;
 use tidegate_model::time::Now;
 use tidegate_model::topic;
 
@@ -40,18 +42,19 @@ struct Watcher {
     is_announced: bool,
     /// Answers so far.
     answers: u64,
-    /// When the subscriptions that it has not heard of are durable, and answered: then they have got the last values that are here.
+    /// When the subscriptions that it has not heard of are durable, and answered: then they have got the last
+    /// values that are here.
     after: Moment,
 }
 
 #[derive(Debug)]
 struct Watched {
     filter: Box<str>,
-    wanted: Wanted,
+    wanted: WatchedFilter,
 }
 
 #[derive(Debug)]
-enum Wanted {
+enum WatchedFilter {
     /// By these filters, from so many subscriptions each.
     Few(BTreeMap<Box<str>, usize>),
     /// By so many subscriptions.
@@ -62,25 +65,25 @@ enum Wanted {
 
 impl Watched {
     fn new(filter: &str) -> Self {
-        Self { filter: filter.into(), wanted: Wanted::Few(BTreeMap::new()) }
+        Self { filter: filter.into(), wanted: WatchedFilter::Few(BTreeMap::new()) }
     }
 
     /// A subscription has come. `true`: the link would hear another answer now.
     fn add(&mut self, filter: &str) -> bool {
         let Some(both) = topic::intersection(&self.filter, filter) else { return false };
         let filters = match &mut self.wanted {
-            Wanted::Unknown => return false,
-            Wanted::Many(subscriptions) => {
+            WatchedFilter::Unknown => return false,
+            WatchedFilter::Many(subscriptions) => {
                 *subscriptions += 1;
                 return false;
             }
-            Wanted::Few(filters) => filters,
+            WatchedFilter::Few(filters) => filters,
         };
         let subscriptions = filters.entry(both.into()).or_default();
         *subscriptions += 1;
         let is_news = *subscriptions == 1;
         if filters.len() > WANTED_MAX {
-            self.wanted = Wanted::Many(filters.values().sum());
+            self.wanted = WatchedFilter::Many(filters.values().sum());
         }
         is_news
     }
@@ -89,17 +92,18 @@ impl Watched {
     fn remove(&mut self, filter: &str) -> bool {
         let Some(both) = topic::intersection(&self.filter, filter) else { return false };
         match &mut self.wanted {
-            Wanted::Unknown => false,
-            Wanted::Many(subscriptions) => {
+            WatchedFilter::Unknown => false,
+            WatchedFilter::Many(subscriptions) => {
                 *subscriptions = subscriptions.saturating_sub(1);
-                // Half of the bound, so that one subscription more or less does not change the answer each time.
+                // Half of the bound, so that one subscription more or less does not change the answer each
+                // time.
                 let are_few = *subscriptions <= WANTED_MAX / 2;
                 if are_few {
-                    self.wanted = Wanted::Unknown;
+                    self.wanted = WatchedFilter::Unknown;
                 }
                 are_few
             }
-            Wanted::Few(filters) => {
+            WatchedFilter::Few(filters) => {
                 let Some(subscriptions) = filters.get_mut(&*both) else { return false };
                 *subscriptions -= 1;
                 let is_last = *subscriptions == 0;
@@ -114,15 +118,15 @@ impl Watched {
     /// What the link hears; `None`: too many filters to name them.
     fn answer(&self) -> Option<Box<[Box<str>]>> {
         match &self.wanted {
-            Wanted::Few(filters) => Some(filters.keys().cloned().collect()),
-            Wanted::Many(_) | Wanted::Unknown => None,
+            WatchedFilter::Few(filters) => Some(filters.keys().cloned().collect()),
+            WatchedFilter::Many(_) | WatchedFilter::Unknown => None,
         }
     }
 }
 
 impl Broker {
-    /// A link wants to know who wants what below `filters`. The first answer of a connection comes at once, each other one when there
-    /// is news.
+    /// A link wants to know who wants what below `filters`. The first answer of a connection comes at once,
+    /// each other one when there is news.
     pub(crate) fn watch(&mut self, key: SessionKey, filters: &[Box<str>]) {
         let Some(conn) = self.sessions[key].conn.filter(|_| self.sessions[key].internal) else { return };
         match self.demand.watchers.iter_mut().find(|watcher| watcher.conn == conn) {
@@ -166,8 +170,8 @@ impl Broker {
         }
     }
 
-    /// Tells links at once that new subscriptions have changed what they watch. The answer itself may wait for
-    /// the link or for the store, and later messages would overtake it.
+    /// Tells links at once that new subscriptions have changed what they watch. The answer itself may wait
+    /// for the link or for the store, and later messages would overtake it.
     pub(crate) fn announce_demand(&mut self, now: Now) {
         for watcher in
             self.demand.watchers.iter_mut().filter(|watcher| watcher.is_news && !watcher.is_announced)
@@ -177,7 +181,8 @@ impl Broker {
             }
             watcher.is_announced = true;
             let link = &self.sessions[watcher.session].client_id;
-            let keys = Lane::ALL.into_iter().filter_map(|lane| self.clients.get(&*lane.queue_of(link)));
+            let keys =
+                Priority::ALL.into_iter().filter_map(|priority| self.clients.get(&*priority.queue_of(link)));
             for conn in keys.filter_map(|key| self.sessions[*key].conn) {
                 let event = ClientEvent::WantedChanged { answer: watcher.answers + 1, at: now.wall };
                 self.effects.push(Effect::Client(conn, event));
@@ -185,8 +190,8 @@ impl Broker {
         }
     }
 
-    /// Answers the links that have asked and for which there is news. To be called when all changes of a command are noted,
-    /// which are durable at the moment `after`.
+    /// Answers the links that have asked and for which there is news. To be called when all changes of a
+    /// command are noted, which are durable at the moment `after`.
     pub(crate) fn tell_demand(&mut self, after: Moment) {
         let mut watchers = std::mem::take(&mut self.demand.watchers);
         // A link that is gone watches no more.
@@ -199,7 +204,7 @@ impl Broker {
             (watcher.is_asking, watcher.is_news, watcher.is_announced) = (false, false, false);
             watcher.answers += 1;
             for watched in &mut watcher.watched {
-                if matches!(watched.wanted, Wanted::Unknown) {
+                if matches!(watched.wanted, WatchedFilter::Unknown) {
                     *watched = self.collect_demand(&watched.filter);
                 }
             }
@@ -228,17 +233,17 @@ impl Broker {
     pub(crate) fn check_demand(&self) {
         for watched in self.demand.watchers.iter().flat_map(|watcher| &watcher.watched) {
             match (&watched.wanted, &self.collect_demand(&watched.filter).wanted) {
-                (Wanted::Few(counted), Wanted::Few(found)) => {
+                (WatchedFilter::Few(counted), WatchedFilter::Few(found)) => {
                     assert_eq!(counted, found, "{}", watched.filter)
                 }
-                (Wanted::Many(counted), Wanted::Many(found)) => {
+                (WatchedFilter::Many(counted), WatchedFilter::Many(found)) => {
                     assert_eq!(counted, found, "{}", watched.filter)
                 }
-                (Wanted::Many(counted), Wanted::Few(found)) => {
+                (WatchedFilter::Many(counted), WatchedFilter::Few(found)) => {
                     assert_eq!(*counted, found.values().sum::<usize>(), "{}", watched.filter);
                 }
-                (Wanted::Few(_), _) => panic!("there are more than few below {}", watched.filter),
-                (Wanted::Unknown, _) | (_, Wanted::Unknown) => {}
+                (WatchedFilter::Few(_), _) => panic!("there are more than few below {}", watched.filter),
+                (WatchedFilter::Unknown, _) | (_, WatchedFilter::Unknown) => {}
             }
         }
     }

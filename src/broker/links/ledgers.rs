@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tidegate_model::api::table::{QueueKey, SessionKey};
 use tidegate_model::api::{Account, ConnId};
 use tidegate_model::link::ledger::{BridgeLedger, DropCause, Inflow, Ledger, Outflow};
-use tidegate_model::link::priority::Lane;
+use tidegate_model::link::priority::Priority;
 use tidegate_model::link::{ANSWERS, LINK_PREFIX, is_answer};
 use tidegate_model::message::{Message, Qos};
 use tidegate_model::time::Now;
@@ -34,7 +34,7 @@ struct Queues {
 impl Ledgers {
     /// The new queue of the session `client_id` keeps a ledger, if the session belongs to a bridge.
     pub(crate) fn open(&mut self, client_id: &str, key: QueueKey, queue: &mut Queue) {
-        let link = Lane::split(client_id).map(|(link, _)| bridge_of(link));
+        let link = Priority::split(client_id).map(|(link, _)| bridge_of(link));
         let Some(bridge) = link.and_then(|link| link.strip_prefix(LINK_PREFIX)) else { return };
         queue.open_ledger();
         self.0.entry(bridge.into()).or_default().open.push(key);

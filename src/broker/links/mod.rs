@@ -1,8 +1,9 @@
 //! The sessions of the links inside this process.
 //!
-//! A link's queue is there before any client is: [`Broker::prepare_links`] makes its session and gives it exactly the
-//! subscriptions of its rules. So no message is published that a link would have missed, neither at the first start nor after a
-//! rule was added, and nothing new is kept for a rule that is gone. What already waits for it stays: see `unmatched`.
+//! A link's queue is there before any client is: [`Broker::prepare_links`] makes its session and gives it
+//! exactly the subscriptions of its rules. So no message is published that a link would have missed, neither
+//! at the first start nor after a rule was added, and nothing new is kept for a rule that is gone. What
+//! already waits for it stays: see `unmatched`.
 
 pub(crate) mod demand;
 pub(crate) mod ledgers;
@@ -19,7 +20,7 @@ use std::sync::Arc;
 use tidegate_model::api::table::SessionKey;
 use tidegate_model::api::{CloseReason, RetainHandling, SessionExpiry, SubscribeFilter};
 use tidegate_model::link::keep_qos0::KeepQos0;
-use tidegate_model::link::priority::Lane;
+use tidegate_model::link::priority::Priority;
 use tidegate_model::link::{LINK_PREFIX, goes_in_circles, is_own_state};
 use tidegate_model::message::Message;
 use tidegate_model::time::Now;
@@ -35,7 +36,8 @@ pub struct LinkSession {
     pub filters: Vec<SubscribeFilter>,
     /// What these filters match joins the queue of another session of the link.
     pub others: Vec<Box<str>>,
-    /// It gets what is new while the link has [said so](tidegate_model::api::ClientCommand::Lead) (`true`), or otherwise. `None`: always.
+    /// It gets what is new while the link has [said so](tidegate_model::api::ClientCommand::Lead) (`true`),
+    /// or otherwise. `None`: always.
     pub live: Option<bool>,
     /// The topics on which QoS 0 messages join its queue. `None`: they never do.
     pub keep_qos0: Option<KeepQos0>,
@@ -51,8 +53,9 @@ pub struct Abandoned {
 }
 
 impl Broker {
-    /// Makes the links' sessions what they should be, behind [`restore`](Self::restore) and before anybody is served. The session
-    /// of a link that is gone gets no more messages, and ends if none wait in it; the others are returned.
+    /// Makes the links' sessions what they should be, behind [`restore`](Self::restore) and before anybody is
+    /// served. The session of a link that is gone gets no more messages, and ends if none wait in it; the
+    /// others are returned.
     pub fn prepare_links(&mut self, links: &[LinkSession], now: Now) -> Vec<Abandoned> {
         self.note_removed_rules(links, now);
         links.iter().for_each(|link| self.prepare_link(link));
@@ -68,8 +71,9 @@ impl Broker {
         gone.into_iter().filter_map(|client_id| self.abandon_link(client_id, now)).collect()
     }
 
-    /// Names this gateway: a message that a client publishes with this name in its path is not taken in, and clients of MQTT 5.0
-    /// hear the name when they log in, so that another gateway can add it to the path of what it takes from here.
+    /// Names this gateway: a message that a client publishes with this name in its path is not taken in, and
+    /// clients of MQTT 5.0 hear the name when they log in, so that another gateway can add it to the path of
+    /// what it takes from here.
     pub fn set_gateway(&mut self, name: &str) {
         self.gateway = Some(name.into());
     }
@@ -116,9 +120,9 @@ impl Broker {
 
     /// Another session of the same link has subscribed to the filter.
     fn is_known_to_others(&self, client_id: &str, filter: &str) -> bool {
-        let Some((link, own)) = Lane::split(client_id) else { return false };
-        let others = Lane::ALL.into_iter().filter(|lane| *lane != own);
-        let sessions = others.filter_map(|lane| self.clients.get(&*lane.queue_of(link)));
+        let Some((link, own)) = Priority::split(client_id) else { return false };
+        let others = Priority::ALL.into_iter().filter(|priority| *priority != own);
+        let sessions = others.filter_map(|priority| self.clients.get(&*priority.queue_of(link)));
         sessions.into_iter().any(|key| self.sessions[*key].subscriptions.contains_key(filter))
     }
 

@@ -1,23 +1,26 @@
 //! The queues of one link: one for each priority that its rules use. Pure.
 //!
-//! `$bridge/dc` is the queue of the link `dc`, with everything of normal priority. `$bridge/dc:high` and `$bridge/dc:low` are beside it
-//! where rules ask for them, and `$bridge/dc:live` where what is new is to overtake what has waited. No name of a link holds a colon, so none of these names can be that of another link.
+//! `$bridge/dc` is the queue of the link `dc`, with everything of normal priority. `$bridge/dc:high` and
+//! `$bridge/dc:low` are beside it where rules ask for them, and `$bridge/dc:live` where what is new is to
+//! overtake what has waited. No name of a link holds a colon, so none of these names can be that of another
+//! link.
 //!
 //! A message joins one of them, whichever rules match it: the one that leaves first.
 
 use tidegate_model::api::table::SessionKey;
 use tidegate_model::glob::pattern_matches;
 use tidegate_model::limits::{Limits, QueueLimits, QueueRule};
-use tidegate_model::link::priority::Lane;
+use tidegate_model::link::priority::Priority;
 
 use super::sharding::bridge_of;
 use crate::queue::overflow::limits_for;
 use crate::session::share::Share;
 use crate::{Broker, SessionStatus};
 
-/// The bounds of a client's queue. What a rule says of a bridge holds for each of its queues, unless an earlier rule names one of them.
+/// The bounds of a client's queue. What a rule says of a bridge holds for each of its queues, unless an
+/// earlier rule names one of them.
 pub(crate) fn limits_of_client(limits: &Limits, name: &str) -> QueueLimits {
-    let Some((link, _)) = Lane::split(name) else { return limits_for(limits, name) };
+    let Some((link, _)) = Priority::split(name) else { return limits_for(limits, name) };
     let names = [name, link, bridge_of(link)];
     let of_one = |rule: &&QueueRule| names.iter().any(|name| pattern_matches(&rule.client_pattern, name));
     limits.queue_rules.iter().find(of_one).map_or(limits.queue, |rule| rule.limits)
@@ -27,7 +30,7 @@ impl Broker {
     /// All queues of the link whose own queue is called `link`.
     #[must_use]
     pub fn queues_of_link(&self, link: &str) -> Vec<SessionStatus<'_>> {
-        Lane::ALL.into_iter().filter_map(|lane| self.session(&lane.queue_of(link))).collect()
+        Priority::ALL.into_iter().filter_map(|priority| self.session(&priority.queue_of(link))).collect()
     }
 
     /// The session `publisher` is `key`, or belongs to the same bridge.
@@ -43,7 +46,7 @@ impl Broker {
     /// What the session's queue leaves to other queues of its link from now on.
     pub(crate) fn set_share(&mut self, key: SessionKey, others: &[Box<str>], live: Option<bool>) {
         let client_id = self.sessions[key].client_id.clone();
-        let speaker = Lane::split(&client_id).and_then(|(link, _)| self.clients.get(link).copied());
+        let speaker = Priority::split(&client_id).and_then(|(link, _)| self.clients.get(link).copied());
         let speaker = speaker.unwrap_or(key);
         if speaker == key && others.is_empty() && live.is_none() {
             self.sessions[key].share = None;
@@ -62,7 +65,8 @@ impl Broker {
         share.has(topic, of_speaker.is_some_and(|share| share.leads)) && self.is_owner(share, topic)
     }
 
-    /// What is published from now on joins the queue of what is live of this link, or the link's own queue again.
+    /// What is published from now on joins the queue of what is live of this link, or the link's own queue
+    /// again.
     pub(crate) fn lead(&mut self, key: SessionKey, is_live: bool) {
         if let Some(share) = &mut self.sessions[key].share {
             share.leads = is_live;
@@ -75,11 +79,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_name_of_a_queue_tells_the_link_and_the_lane() {
-        for lane in Lane::ALL {
-            let name = lane.queue_of("$bridge/dc/a");
-            assert_eq!(Lane::split(&name), Some(("$bridge/dc/a", lane)), "{name}");
+    fn the_name_of_a_queue_tells_the_link_and_the_priority() {
+        for priority in Priority::ALL {
+            let name = priority.queue_of("$bridge/dc/a");
+            assert_eq!(Priority::split(&name), Some(("$bridge/dc/a", priority)), "{name}");
         }
-        assert_eq!(Lane::split("device:high"), None);
+        assert_eq!(Priority::split("device:high"), None);
     }
 }

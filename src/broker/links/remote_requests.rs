@@ -1,6 +1,7 @@
 //! What the datacenter asks this gateway through a link, and the answers.
 //!
-//! A question comes in as a message to [`ASK`], which no client can send and no client gets. A driver takes it with
+//! A question comes in as a message to [`ASK`], which no client can send and no client gets. A driver takes
+//! it with
 //! [`Broker::take_asks`] and answers with [`Broker::answer_ask`]: the answer goes to the link that brought the question and to nobody else.
 //! Neither is ever stored. Bounds: `ASKS_MAX` questions of `ASK_BYTES_MAX`.
 
@@ -20,7 +21,7 @@ const ASK_BYTES_MAX: usize = 4096;
 
 /// A question.
 #[derive(Clone, Debug)]
-pub struct Ask {
+pub struct RemoteRequest {
     /// The session of the link that brought it.
     pub link: Arc<str>,
     /// As it came.
@@ -29,7 +30,7 @@ pub struct Ask {
 
 /// Questions that wait.
 #[derive(Debug, Default)]
-pub(crate) struct Asks(VecDeque<Ask>);
+pub(crate) struct RemoteRequests(VecDeque<RemoteRequest>);
 
 impl Broker {
     /// The message is a question for the gateway itself. `false`: it goes its way.
@@ -40,7 +41,9 @@ impl Broker {
             return false;
         }
         if self.asks.0.len() < ASKS_MAX && message.payload().len() <= ASK_BYTES_MAX {
-            self.asks.0.push_back(Ask { link: Arc::clone(&session.client_id), message: message.clone() });
+            self.asks
+                .0
+                .push_back(RemoteRequest { link: Arc::clone(&session.client_id), message: message.clone() });
         }
         true
     }
@@ -53,7 +56,7 @@ impl Broker {
     }
 
     /// Questions since the last call.
-    pub fn take_asks(&mut self) -> impl Iterator<Item = Ask> + '_ {
+    pub fn take_asks(&mut self) -> impl Iterator<Item = RemoteRequest> + '_ {
         self.asks.0.drain(..)
     }
 

@@ -1,7 +1,9 @@
-//! What links want to know when they start again, such as what they have asked their upstreams for: an upstream's session outlives this
-//! process. Each note is a row of [`Space::Broker`]. Programs that know nothing of such rows leave them as they are.
+//! What links want to know when they start again, such as what they have asked their upstreams for: an
+//! upstream's session outlives this process. Each note is a row of [`Space::Broker`]. Programs that know
+//! nothing of such rows leave them as they are.
 //!
-//! Bounds: [`TEXTS_MAX`] texts in a note, and one note about each thing for each link. They go with the link's session.
+//! Bounds: [`TEXTS_MAX`] texts in a note, and one note about each thing for each link. They go with the
+//! link's session.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,8 @@
 //! Messages that the upstream of a link never takes, while the dead-letter queue takes nothing either.
 //!
-//! They were acknowledged, so they stay in the link's queue; and the link goes on, so they count for nothing in its window. Once a
-//! minute the broker looks whether there is a place for them again. Then the link attaches anew and meets them once more.
+//! They were acknowledged, so they stay in the link's queue; and the link goes on, so they count for nothing
+//! in its window. Once a minute the broker looks whether there is a place for them again. Then the link
+//! attaches anew and meets them once more.
 
 use tidegate_model::api::table::SessionKey;
 use tidegate_model::api::{CloseReason, DeliveryId};

@@ -1,9 +1,10 @@
 //! Messages that wait for an `out` rule that was removed.
 //!
-//! They were acknowledged, so they stay in their queue until the rule is back or an operator moves or purges them; nothing is copied or
-//! written. The bridge forwards what is behind them. A note of the session lists the removed filters, so that a restart knows too, and only a
-//! queue with such a note compares its messages with the rules. They are counted in the background, a page at a time, whether or not the
-//! central broker is online.
+//! They were acknowledged, so they stay in their queue until the rule is back or an operator moves or purges
+//! them; nothing is copied or written. The bridge forwards what is behind them. A note of the session lists
+//! the removed filters, so that a restart knows too, and only a queue with such a note compares its messages
+//! with the rules. They are counted in the background, a page at a time, whether or not the central broker is
+//! online.
 //!
 //! Bounds: `FILTERS_MAX` filters in a note, one timer for each queue that is being counted.
 
@@ -12,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tidegate_model::api::table::{QueueKey, SessionKey};
 use tidegate_model::api::{CloseReason, Note};
 use tidegate_model::link::LINK_PREFIX;
-use tidegate_model::link::priority::Lane;
+use tidegate_model::link::priority::Priority;
 use tidegate_model::storage::Seq;
 use tidegate_model::time::Now;
 use tidegate_model::topic;
@@ -78,7 +79,8 @@ impl Broker {
         }
     }
 
-    /// The filters under which messages may have joined the session's queues, and that none of `filters` covers.
+    /// The filters under which messages may have joined the session's queues, and that none of `filters`
+    /// covers.
     fn removed_filters(&self, key: SessionKey, filters: &[Box<str>]) -> Vec<String> {
         let session = &self.sessions[key];
         let mut removed: BTreeSet<String> = session.subscriptions.keys().map(ToString::to_string).collect();
@@ -162,7 +164,7 @@ impl Broker {
 }
 
 fn link_of(client_id: &str) -> &str {
-    Lane::split(client_id).map_or(client_id, |(link, _)| link)
+    Priority::split(client_id).map_or(client_id, |(link, _)| link)
 }
 
 /// The filters of all queues of a link. `None`: the link is not configured.

@@ -3,17 +3,18 @@
 use tidegate_model::message::{DeliveryOptions, Message};
 use tidegate_model::time::Now;
 
-use super::DeskError;
+use super::OperateError;
 use crate::Broker;
 use crate::dispatch::classes::Treatment;
 use crate::dispatch::space::Claim;
 
 impl Broker {
-    /// Puts messages into a queue, which is made if need be. Gives how many found their place; the others wait for another call.
+    /// Puts messages into a queue, which is made if need be. Gives how many found their place; the others
+    /// wait for another call.
     ///
     /// # Errors
-    /// [`DeskError`] says why not even the first one did.
-    pub fn import_some(&mut self, name: &str, messages: &[Message], now: Now) -> Result<u64, DeskError> {
+    /// [`OperateError`] says why not even the first one did.
+    pub fn import_some(&mut self, name: &str, messages: &[Message], now: Now) -> Result<u64, OperateError> {
         let mut done = 0;
         for message in messages {
             match self.import_one(name, message, now) {
@@ -25,14 +26,14 @@ impl Broker {
         Ok(done)
     }
 
-    fn import_one(&mut self, name: &str, message: &Message, now: Now) -> Result<(), DeskError> {
+    fn import_one(&mut self, name: &str, message: &Message, now: Now) -> Result<(), OperateError> {
         if !self.topic_is_valid(message.topic(), true) {
-            return Err(DeskError::BadTopic);
+            return Err(OperateError::BadTopic);
         }
-        let target = self.desk_target(name, None, message)?;
+        let target = self.operate_target(name, None, message)?;
         let lacks_disk = self.lack(target, Claim::of(message, Treatment::default())).is_some();
         if lacks_disk || !self.makes_room_for(target, message) {
-            return Err(DeskError::TargetFull);
+            return Err(OperateError::TargetFull);
         }
         let options = DeliveryOptions { qos: message.qos(), ..DeliveryOptions::default() };
         self.join_from_elsewhere(target, message, &options, now);

@@ -1,7 +1,9 @@
-//! What operators do to named queues and to those of links: look into them, empty them, move their messages, end them.
+//! What operators do to named queues and to those of links: look into them, empty them, move their messages,
+//! end them.
 //!
-//! Each call does a bounded part of a long job, with what is in memory, and asks for the next page: so a queue of a million
-//! messages is emptied in a thousand turns, none of which holds up the others. What is under way to consumers is never touched.
+//! Each call does a bounded part of a long job, with what is in memory, and asks for the next page: so a
+//! queue of a million messages is emptied in a thousand turns, none of which holds up the others. What is in
+//! flight to consumers is never touched.
 
 mod import;
 mod link_queues;
@@ -25,13 +27,13 @@ use crate::journal::Moment;
 use crate::queue::window::Entry;
 use crate::queue::{Discard, Load, Owner};
 use names::Selection;
-pub(crate) use parts::Look;
-pub use search::{Condition, Deed, Found, Stretch};
+pub(crate) use parts::PendingPage;
+pub use search::{Condition, Found, SearchAction, Stretch};
 
 /// Messages that one call moves or removes.
-pub const DESK_MESSAGES_MAX: usize = 1000;
+pub const OPERATE_MESSAGES_MAX: usize = 1000;
 /// Bytes of messages that one call moves.
-pub const DESK_BYTES_MAX: u64 = 256 << 10;
+pub const OPERATE_BYTES_MAX: u64 = 256 << 10;
 
 /// How far a job has come.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -44,11 +46,11 @@ pub struct Progress {
 
 /// Why nothing was done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum DeskError {
+pub enum OperateError {
     /// No queue of that name.
     #[error("there is no queue of that name")]
     NoSuchQueue,
-    /// It has consumers, or messages under way.
+    /// It has consumers, or messages in flight.
     #[error("the queue has consumers or messages under way: end those first")]
     InUse,
     /// It is defined.
@@ -84,7 +86,7 @@ pub enum DeskError {
     TargetFull,
 }
 
-impl DeskError {
+impl OperateError {
     /// Other messages of the same queue may be moved.
     fn is_of_one_message(self) -> bool {
         matches!(self, Self::NoOrigin | Self::NoSuchLink | Self::NotCovered | Self::SameQueue)
@@ -93,16 +95,16 @@ impl DeskError {
 
 impl Broker {
     /// The queue's next messages can be read.
-    fn check_readable(&self, key: QueueKey) -> Result<(), DeskError> {
+    fn check_readable(&self, key: QueueKey) -> Result<(), OperateError> {
         let queue = &self.queues[key];
         let is_away = queue.load() == Load::Away && queue.window_len() == 0;
-        if is_away { Err(DeskError::Away) } else { Ok(()) }
+        if is_away { Err(OperateError::Away) } else { Ok(()) }
     }
 
     /// Begins a step of work on the first of the queues that is not empty.
-    fn begin_work(&mut self, selection: &Selection, now: Now) -> Result<QueueKey, DeskError> {
+    fn begin_work(&mut self, selection: &Selection, now: Now) -> Result<QueueKey, OperateError> {
         let first = selection.keys().min_by_key(|key| self.queues[*key].messages() == 0);
-        let key = first.ok_or(DeskError::NoSuchQueue)?;
+        let key = first.ok_or(OperateError::NoSuchQueue)?;
         self.check_readable(key)?;
         self.rest_all(selection, now);
         Ok(key)
@@ -128,9 +130,9 @@ impl Broker {
         }
     }
 
-    fn named_desk_queue(&self, name: &str) -> Result<(GroupKey, QueueKey), DeskError> {
+    fn operated_named_queue(&self, name: &str) -> Result<(GroupKey, QueueKey), OperateError> {
         let topic = format!("{QUEUE_PREFIX}{name}");
-        let key = *self.group_keys.get(&*topic).ok_or(DeskError::NoSuchQueue)?;
+        let key = *self.group_keys.get(&*topic).ok_or(OperateError::NoSuchQueue)?;
         Ok((key, self.groups[key].queue()))
     }
 
@@ -145,7 +147,7 @@ impl Broker {
     }
 
     /// Ends a step of work, and the whole work if nothing waits any more.
-    fn desk_progress(&mut self, selection: &Selection, done: u64, now: Now) -> Progress {
+    fn operate_progress(&mut self, selection: &Selection, done: u64, now: Now) -> Progress {
         let left = selection.keys().map(|key| self.waiting_in(key)).sum();
         if left == 0 {
             self.end_work(selection, now);
@@ -156,15 +158,15 @@ impl Broker {
     /// Removes some of what waits in the queue.
     ///
     /// # Errors
-    /// [`DeskError`] says why nothing was done.
-    pub fn purge_some(&mut self, name: &str, now: Now) -> Result<Progress, DeskError> {
+    /// [`OperateError`] says why nothing was done.
+    pub fn purge_some(&mut self, name: &str, now: Now) -> Result<Progress, OperateError> {
         let selection = self.select_queues(name)?;
         if selection.only_unmatched {
-            return self.work_on_unmatched(name, Deed::Purge, now);
+            return self.work_on_unmatched(name, SearchAction::Purge, now);
         }
         let key = self.begin_work(&selection, now)?;
         let mut done = 0;
-        while done < DESK_MESSAGES_MAX as u64 {
+        while done < OPERATE_MESSAGES_MAX as u64 {
             let queue = &mut self.queues[key];
             let Some(entry) = queue.discard(&mut self.budget, Discard::Purged, |_| true) else { break };
             queue.settle_stored_in(&mut self.journal, entry.seq, entry.message.size());
@@ -172,24 +174,24 @@ impl Broker {
             self.stats.purged += 1;
             done += 1;
         }
-        Ok(self.desk_progress(&selection, done, now))
+        Ok(self.operate_progress(&selection, done, now))
     }
 
     /// Moves some of what waits to the queue `to`, or dead letters to where they come from.
     ///
     /// # Errors
-    /// [`DeskError`] says why nothing, or nothing more, was done.
-    pub fn move_some(&mut self, name: &str, to: Option<&str>, now: Now) -> Result<Progress, DeskError> {
+    /// [`OperateError`] says why nothing, or nothing more, was done.
+    pub fn move_some(&mut self, name: &str, to: Option<&str>, now: Now) -> Result<Progress, OperateError> {
         let selection = self.select_queues(name)?;
         if selection.only_unmatched {
-            return self.work_on_unmatched(name, Deed::Move(to), now);
+            return self.work_on_unmatched(name, SearchAction::Move(to), now);
         }
         let key = self.begin_work(&selection, now)?;
         if !self.may_move() {
-            return Ok(self.desk_progress(&selection, 0, now));
+            return Ok(self.operate_progress(&selection, 0, now));
         }
         let (mut done, mut bytes, mut next, mut stays) = (0, 0, 0, None);
-        while done < DESK_MESSAGES_MAX as u64 && bytes < DESK_BYTES_MAX {
+        while done < OPERATE_MESSAGES_MAX as u64 && bytes < OPERATE_BYTES_MAX {
             let Some(entry) = self.queues[key].next_waiting(next).cloned() else { break };
             next = entry.seq + 1;
             match self.move_one(key, name, to, &entry, now) {
@@ -207,7 +209,7 @@ impl Broker {
         }
         match stays {
             Some(error) if done == 0 => Err(error),
-            _ => Ok(self.desk_progress(&selection, done, now)),
+            _ => Ok(self.operate_progress(&selection, done, now)),
         }
     }
 
@@ -218,24 +220,24 @@ impl Broker {
         to: Option<&str>,
         entry: &Entry,
         now: Now,
-    ) -> Result<(), DeskError> {
+    ) -> Result<(), OperateError> {
         let target = match to {
             Some(to) => to,
             None => origin(&entry.message)?,
         };
         if target == name {
-            return Err(DeskError::SameQueue);
+            return Err(OperateError::SameQueue);
         }
         let message = revived(&entry.message);
-        let target = self.desk_target(target, Some(from), &message)?;
+        let target = self.operate_target(target, Some(from), &message)?;
         if target == from {
-            return Err(DeskError::SameQueue);
+            return Err(OperateError::SameQueue);
         }
         if !self.has_room_to_move(from, target) || !self.makes_room_within_bounds(target, &message) {
-            return Err(DeskError::TargetFull);
+            return Err(OperateError::TargetFull);
         }
         if !self.take_out(from, entry, Discard::Moved) {
-            return Err(DeskError::TargetFull);
+            return Err(OperateError::TargetFull);
         }
         self.stats.moved += 1;
         self.space.note_move();
@@ -246,43 +248,45 @@ impl Broker {
     }
 
     /// The queue that a message is to go to, which is made if it is a named one.
-    fn desk_target(
+    fn operate_target(
         &mut self,
         name: &str,
         from: Option<QueueKey>,
         message: &Message,
-    ) -> Result<QueueKey, DeskError> {
+    ) -> Result<QueueKey, OperateError> {
         if let Some(link) = self.target_link(name, from) {
             return self.link_target(&link, message);
         }
-        let key = self.named_queue(&format!("{QUEUE_PREFIX}{name}")).map_err(|_| DeskError::TargetFull)?;
+        let key = self.named_queue(&format!("{QUEUE_PREFIX}{name}")).map_err(|_| OperateError::TargetFull)?;
         Ok(self.groups[key].queue())
     }
 
     /// Ends a queue that nobody uses, with everything in it; returns how many messages that were.
     ///
     /// # Errors
-    /// [`DeskError`] says why it stays.
-    pub fn delete_queue(&mut self, name: &str) -> Result<u64, DeskError> {
-        let (key, queue_key) = self.named_desk_queue(name)?;
+    /// [`OperateError`] says why it stays.
+    pub fn delete_queue(&mut self, name: &str) -> Result<u64, OperateError> {
+        let (key, queue_key) = self.operated_named_queue(name)?;
         let queue = &self.queues[queue_key];
         if self.limits.queue_defs.iter().any(|def: &QueueDef| &*def.name == name) {
-            return Err(DeskError::Defined);
+            return Err(OperateError::Defined);
         }
         if !self.groups[key].members().is_empty() || queue.unsettled() > 0 {
-            return Err(DeskError::InUse);
+            return Err(OperateError::InUse);
         }
         let messages = queue.messages();
         self.delete_group(key);
         Ok(messages)
     }
 
-    /// Everything done so far is written at once; gives when that is done, for [`is_written`](Self::is_written).
+    /// Everything done so far is written at once; gives when that is done, for
+    /// [`is_written`](Self::is_written).
     pub fn write_at_once(&mut self) -> Moment {
         self.journal.write_at_once()
     }
 
-    /// What [`write_at_once`](Self::write_at_once) was asked for is durable, as far as it is to be written at all.
+    /// What [`write_at_once`](Self::write_at_once) was asked for is durable, as far as it is to be written at
+    /// all.
     pub fn is_written(&mut self, asked: Moment) -> bool {
         self.journal.is_written(asked)
     }
@@ -296,10 +300,10 @@ impl Broker {
 }
 
 /// The queue that a dead letter comes from.
-fn origin(message: &Message) -> Result<&str, DeskError> {
+fn origin(message: &Message) -> Result<&str, OperateError> {
     let user = message.properties().map_or(&[][..], |properties| &properties.user);
     let origin = user.iter().rev().find(|(name, _)| &**name == ORIGIN).map(|(_, value)| &**value);
-    origin.ok_or(DeskError::NoOrigin)
+    origin.ok_or(OperateError::NoOrigin)
 }
 
 /// The message without the story of its death.

@@ -10,17 +10,18 @@
 
 use tidegate_model::api::table::{QueueKey, SessionKey};
 use tidegate_model::link::LINK_PREFIX;
-use tidegate_model::link::priority::Lane;
+use tidegate_model::link::priority::Priority;
 use tidegate_model::link::queue_names::BridgeQueues;
 use tidegate_model::topic::QUEUE_PREFIX;
 
-use super::DeskError;
+use super::OperateError;
 use crate::Broker;
 
 /// The queues that an operator works on, in the order in which a bridge sends them.
 #[derive(Debug)]
 pub(crate) struct Selection {
-    /// Each with a number that stays the same from call to call. A bridge's stored queue is followed by the one in memory.
+    /// Each with a number that stays the same from call to call. A bridge's stored queue is followed by the
+    /// one in memory.
     pub(super) queues: Vec<(u64, QueueKey)>,
     /// The sessions that they belong to. None for a named queue.
     pub(crate) sessions: Vec<SessionKey>,
@@ -35,19 +36,19 @@ impl Selection {
 
 impl Broker {
     /// What `name` stands for.
-    pub(crate) fn select_queues(&self, name: &str) -> Result<Selection, DeskError> {
+    pub(crate) fn select_queues(&self, name: &str) -> Result<Selection, OperateError> {
         if let Some(group) = self.group_keys.get(&*format!("{QUEUE_PREFIX}{name}")) {
             let queues = vec![(0, self.groups[*group].queue())];
             return Ok(Selection { queues, sessions: Vec::new(), only_unmatched: false });
         }
-        let bridge = BridgeQueues::parse(name).ok_or(DeskError::NoSuchQueue)?;
+        let bridge = BridgeQueues::parse(name).ok_or(OperateError::NoSuchQueue)?;
         let mut found: Vec<_> =
             self.clients.iter().filter(|(client_id, _)| bridge.contains(client_id)).collect();
         if found.is_empty() {
-            return Err(DeskError::NoSuchQueue);
+            return Err(OperateError::NoSuchQueue);
         }
         found.sort_unstable_by_key(|(client_id, _)| {
-            (Lane::split(client_id).map(|(_, lane)| lane), *client_id)
+            (Priority::split(client_id).map(|(_, priority)| priority), *client_id)
         });
         let sessions: Vec<SessionKey> = found.into_iter().map(|(_, key)| *key).collect();
         let numbered = |(at, key): (u64, &SessionKey)| (2 * at..).zip(self.queues_of_session(*key));
@@ -59,7 +60,7 @@ impl Broker {
     ///
     /// # Errors
     /// There is no such queue.
-    pub fn messages_in(&self, name: &str) -> Result<u64, DeskError> {
+    pub fn messages_in(&self, name: &str) -> Result<u64, OperateError> {
         let selection = self.select_queues(name)?;
         let queues = selection.keys().map(|key| &self.queues[key]);
         Ok(queues
@@ -67,15 +68,17 @@ impl Broker {
             .sum())
     }
 
-    /// Loads the first messages of a named queue that has none in memory, so that a purge or a move can begin at once.
+    /// Loads the first messages of a named queue that has none in memory, so that a purge or a move can begin
+    /// at once.
     pub fn read_ahead(&mut self, name: &str) {
-        if let Ok((_, key)) = self.named_desk_queue(name) {
+        if let Ok((_, key)) = self.operated_named_queue(name) {
             self.waiting_in(key);
         }
     }
 
-    /// The own queue of the link that messages go to if `name` is given as their target. `None`: it is a named queue, which may be new. A
-    /// bare name is a bridge's if that is configured and is not where the messages come from.
+    /// The own queue of the link that messages go to if `name` is given as their target. `None`: it is a
+    /// named queue, which may be new. A bare name is a bridge's if that is configured and is not where the
+    /// messages come from.
     pub(super) fn target_link(&self, name: &str, from: Option<QueueKey>) -> Option<String> {
         let is_other_bridge = |selection: Selection| {
             selection.sessions.iter().any(|key| self.sessions[*key].internal)

@@ -1,7 +1,7 @@
 //! Reads a part of a queue past its consumers, for operators and for counting.
 //!
-//! The page comes from the store, and what leaves the queue while it is read is remembered, so that nothing is done to a message that somebody
-//! else has taken. Bound: one page at a time for all readers.
+//! The page comes from the store, and what leaves the queue while it is read is remembered, so that nothing
+//! is done to a message that somebody else has taken. Bound: one page at a time for all readers.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -12,7 +12,7 @@ use tidegate_model::message::probe::Probe;
 use tidegate_model::storage::{Page, PageRequest, QueueId, Seq};
 use tidegate_model::time::{Mono, Now};
 
-use super::{Condition, DESK_BYTES_MAX};
+use super::{Condition, OPERATE_BYTES_MAX};
 use crate::Broker;
 use crate::dispatch::effects::Effect;
 use crate::queue::window::Entry;
@@ -35,7 +35,7 @@ pub(crate) struct Part {
 
 /// The page that a reader has asked the store for.
 #[derive(Debug)]
-pub(crate) struct Look {
+pub(crate) struct PendingPage {
     queue: QueueRef,
     id: QueueId,
     from: Seq,
@@ -75,7 +75,8 @@ impl Broker {
         Part { entries, next, is_away: false }
     }
 
-    /// The first part of `range` of a stored queue, without what `condition` cannot be true of. `None`: it is on its way, ask again.
+    /// The first part of `range` of a stored queue, without what `condition` cannot be true of. `None`: it is
+    /// on its way, ask again.
     pub(crate) fn stored_part(
         &mut self,
         key: QueueKey,
@@ -112,13 +113,13 @@ impl Broker {
         self.effects.push(Effect::Load(PageRequest {
             queue: id,
             from,
-            bytes_max: DESK_BYTES_MAX as u32,
+            bytes_max: OPERATE_BYTES_MAX as u32,
             messages_max: PART_MESSAGES_MAX,
             probe: probe.clone(),
             is_look: true,
         }));
         let tail = self.queues[queue.key].tail();
-        self.look = Some(Look { queue, id, from, tail, probe, asked: now.mono, page: None });
+        self.look = Some(PendingPage { queue, id, from, tail, probe, asked: now.mono, page: None });
     }
 }
 

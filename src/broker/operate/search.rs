@@ -1,7 +1,7 @@
 //! Operators look for messages by conditions, and move or remove just those.
 //!
-//! Each call deals with one [part](super::parts) of one queue, and says where to go on: so a search through a million messages holds up nobody.
-//! The queues of a bridge are searched one after the other.
+//! Each call deals with one [part](super::parts) of one queue, and says where to go on: so a search through a
+//! million messages holds up nobody. The queues of a bridge are searched one after the other.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -16,12 +16,13 @@ use tidegate_model::time::{Now, Wall};
 
 use super::names::Selection;
 use super::parts::Part;
-use super::{DESK_BYTES_MAX, DESK_MESSAGES_MAX, DeskError, Progress};
+use super::{OPERATE_BYTES_MAX, OPERATE_MESSAGES_MAX, OperateError, Progress};
 use crate::Broker;
 use crate::queue::window::Entry;
 use crate::queue::{Discard, Owner};
 
-/// A place in a search is a message's number in its queue. Above so many bits it has the number of that queue among those searched.
+/// A place in a search is a message's number in its queue. Above so many bits it has the number of that queue
+/// among those searched.
 const SEQ_BITS: u32 = 44;
 
 /// Which messages an operator means; without any part: all.
@@ -56,8 +57,8 @@ impl Condition {
 
 /// What is to be done with the messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Deed<'a> {
-    /// They are shown. Those that are under way to consumers are shown too.
+pub enum SearchAction<'a> {
+    /// They are shown. Those that are in flight to consumers are shown too.
     Show,
     /// They are removed.
     Purge,
@@ -84,7 +85,7 @@ pub struct Found {
     /// Messages moved or removed.
     pub done: u64,
     /// Messages that are meant and stay, and why the first of them does.
-    pub stay: Option<(u64, DeskError)>,
+    pub stay: Option<(u64, OperateError)>,
     /// Some messages were not looked at: they are in a file that is away.
     pub lacks_some: bool,
     /// Where to go on; `None`: everything was searched.
@@ -97,35 +98,35 @@ impl Broker {
     /// Searches a part of a queue. `None`: the page is on its way, ask again with the same.
     ///
     /// # Errors
-    /// [`DeskError`] says why nothing was done.
+    /// [`OperateError`] says why nothing was done.
     pub fn search(
         &mut self,
         name: &str,
         condition: &Condition,
-        deed: Deed<'_>,
+        deed: SearchAction<'_>,
         stretch: Stretch,
         now: Now,
-    ) -> Result<Option<Found>, DeskError> {
+    ) -> Result<Option<Found>, OperateError> {
         let selection = self.select_queues(name)?;
         let Some((number, key, range)) = self.next_to_search(&selection, stretch) else {
-            if deed != Deed::Show {
+            if deed != SearchAction::Show {
                 self.end_work(&selection, now);
             }
             return Ok(Some(Found { end: stretch.end, ..Found::default() }));
         };
         self.check_readable(key)?;
-        if deed != Deed::Show {
+        if deed != SearchAction::Show {
             self.rest_all(&selection, now);
         }
-        if matches!(deed, Deed::Move(_)) && !self.may_move() {
+        if matches!(deed, SearchAction::Move(_)) && !self.may_move() {
             return Ok(None);
         }
         let Some(part) = self.meant_part(&selection, key, range.clone(), condition, now) else {
             return Ok(None);
         };
-        if part.is_away && deed != Deed::Show {
+        if part.is_away && deed != SearchAction::Show {
             self.end_work(&selection, now);
-            return Err(DeskError::Away);
+            return Err(OperateError::Away);
         }
         let mut found = self.do_to_part((key, name), deed, part, stretch.count, now)?;
         found.end = (number << SEQ_BITS) + range.end;
@@ -136,7 +137,7 @@ impl Broker {
                 self.next_to_search(&selection, behind).map(|_| behind.from)
             }
         };
-        if found.next.is_none() && deed != Deed::Show {
+        if found.next.is_none() && deed != SearchAction::Show {
             self.end_work(&selection, now);
         }
         Ok(Some(found))
@@ -146,9 +147,9 @@ impl Broker {
     pub(super) fn work_on_unmatched(
         &mut self,
         name: &str,
-        deed: Deed<'_>,
+        deed: SearchAction<'_>,
         now: Now,
-    ) -> Result<Progress, DeskError> {
+    ) -> Result<Progress, OperateError> {
         let all = Stretch { count: usize::MAX, ..Stretch::default() };
         let found = self.search(name, &Condition::default(), deed, all, now)?;
         let left = self.messages_in(name)?;
@@ -213,11 +214,11 @@ impl Broker {
     fn do_to_part(
         &mut self,
         (key, name): (QueueKey, &str),
-        deed: Deed<'_>,
+        deed: SearchAction<'_>,
         part: Part,
         count: usize,
         now: Now,
-    ) -> Result<Found, DeskError> {
+    ) -> Result<Found, OperateError> {
         let mut found = Found { next: Some(part.next), lacks_some: part.is_away, ..Found::default() };
         let mut bytes = 0;
         for entry in part.entries {
@@ -228,7 +229,7 @@ impl Broker {
                 break;
             }
             let dealt_with = found.messages.len() + usize::try_from(found.done).unwrap_or(usize::MAX);
-            if dealt_with >= count.min(DESK_MESSAGES_MAX) || bytes >= DESK_BYTES_MAX {
+            if dealt_with >= count.min(OPERATE_MESSAGES_MAX) || bytes >= OPERATE_BYTES_MAX {
                 found.next = Some(seq + 1);
                 break;
             }
@@ -236,27 +237,28 @@ impl Broker {
         Ok(found)
     }
 
-    /// Does what is to be done with a message that is meant. `false`: neither this nor another one can be dealt with now.
+    /// Does what is to be done with a message that is meant. `false`: neither this nor another one can be
+    /// dealt with now.
     fn do_to_one(
         &mut self,
         key: QueueKey,
         name: &str,
-        deed: Deed<'_>,
+        deed: SearchAction<'_>,
         entry: Entry,
         found: &mut Found,
         now: Now,
-    ) -> Result<bool, DeskError> {
-        if deed == Deed::Show {
+    ) -> Result<bool, OperateError> {
+        if deed == SearchAction::Show {
             found.messages.push((entry.seq, entry.message));
             return Ok(true);
         }
         if !self.queues[key].waits(entry.seq) {
-            // It is under way to a consumer.
+            // It is in flight to a consumer.
             return Ok(true);
         }
         let done = match deed {
-            Deed::Move(to) => self.move_one(key, name, to, &entry, now),
-            Deed::Show | Deed::Purge => {
+            SearchAction::Move(to) => self.move_one(key, name, to, &entry, now),
+            SearchAction::Show | SearchAction::Purge => {
                 self.stats.purged += u64::from(self.take_out(key, &entry, Discard::Purged));
                 Ok(())
             }

@@ -29,7 +29,7 @@ pub struct Stats {
     pub violations: u64,
     /// Commands of unknown or closed connections, ignored.
     pub commands_ignored: u64,
-    /// Acknowledgements for deliveries that are not under way, ignored.
+    /// Acknowledgements for deliveries that are not in flight, ignored.
     pub acknowledgements_ignored: u64,
     /// Sessions that ended because nobody came back in time.
     pub sessions_expired: u64,
@@ -55,8 +55,8 @@ pub struct Stats {
     pub dropped_denied: u64,
     /// Connections ended because their login no longer counts.
     pub logins_ended: u64,
-    /// Copies that joined a queue (one message may join many). With `restored`, it is the sum of what was settled, refused by
-    /// its consumer, dropped after it had joined, and what is queued now.
+    /// Copies that joined a queue (one message may join many). With `restored`, it is the sum of what was
+    /// settled, refused by its consumer, dropped after it had joined, and what is queued now.
     pub enqueued: u64,
     /// Deliveries sent, by quality of service, repeated ones included.
     pub delivered: [u64; 3],
@@ -201,7 +201,7 @@ pub struct SessionStatus<'a> {
     pub disconnected: Wall,
     /// Subscriptions.
     pub subscriptions: usize,
-    /// Deliveries under way.
+    /// Deliveries in flight.
     pub inflight: u16,
     /// QoS 2 messages received and not released.
     pub inbound: usize,
@@ -240,7 +240,7 @@ impl Broker {
             transactions_open: self.open_transactions(),
             transactions_prepared: self.prepared.open.len(),
             transaction_memory: self.transaction_bytes,
-            transaction_disk_bytes: self.spills.bytes(),
+            transaction_disk_bytes: self.on_disk.bytes(),
             retained: self.retained.len(),
             retained_bytes: self.retained.bytes(),
             queued: self.queues.iter().map(|(_, queue)| queue.messages()).sum(),
@@ -288,7 +288,8 @@ impl Broker {
         }
     }
 
-    /// When the oldest message of a queue was published, whether it waits or is under way, as far as it is known.
+    /// When the oldest message of a queue was published, whether it waits or is in flight, as far as it is
+    /// known.
     fn oldest_of(&self, queue: &Queue) -> Option<Wall> {
         let under_way = |session: SessionKey, own: QueueKey| self.sessions[session].inflight.oldest_of(own);
         let sent = match queue.owner() {
@@ -334,7 +335,8 @@ impl Broker {
         subscriptions.map(|(filter, subscription)| (&**filter, subscription.options.qos))
     }
 
-    /// The access rules that apply to a client, with their places, and whether everything else is allowed. `None`: there are no rules.
+    /// The access rules that apply to a client, with their places, and whether everything else is allowed.
+    /// `None`: there are no rules.
     #[must_use]
     pub fn rules_about(&self, client_id: &str, user: Option<&str>) -> Option<(Vec<String>, bool)> {
         let session = self.clients.get(client_id).map(|key| &self.sessions[*key]);

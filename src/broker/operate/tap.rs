@@ -1,8 +1,10 @@
-//! What operators see of the messages that pass: the beginnings of some of them for whoever watches a filter, and how often topics occur.
-//! Nobody who publishes waits for either, and while nobody looks a message costs one comparison.
+//! What operators see of the messages that pass: the beginnings of some of them for whoever watches a filter,
+//! and how often topics occur. Nobody who publishes waits for either, and while nobody looks a message costs
+//! one comparison.
 //!
-//! A driver calls [`Broker::watch_messages`] and then [`Broker::take_seen`] a few times a second, or [`Broker::top_topics`] every few
-//! seconds. Bounds: [`WATCHERS_MAX`], [`SEEN_PER_S_MAX`], [`SEEN_BYTES_MAX`], `WAITING_BYTES_MAX`, `TOPICS_MAX`.
+//! A driver calls [`Broker::watch_messages`] and then [`Broker::take_seen`] a few times a second, or
+//! [`Broker::top_topics`] every few seconds. Bounds: [`WATCHERS_MAX`], [`SEEN_PER_S_MAX`],
+//! [`SEEN_BYTES_MAX`], `WAITING_BYTES_MAX`, `TOPICS_MAX`.
 
 use std::sync::Arc;
 
@@ -32,7 +34,7 @@ const COUNT_MILLIS_MAX: u64 = 15_000;
 
 /// A message that has passed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Seen {
+pub struct TappedMessage {
     /// When.
     pub at: Wall,
     /// Who has sent it; `None`: it is a will.
@@ -81,7 +83,7 @@ struct Watcher {
     /// The second in which `shown` messages were.
     second: u64,
     shown: u32,
-    waiting: Vec<Seen>,
+    waiting: Vec<TappedMessage>,
     waiting_bytes: usize,
     skipped: u64,
 }
@@ -101,7 +103,7 @@ impl Watcher {
         }
         self.shown += 1;
         self.waiting_bytes += bytes;
-        self.waiting.push(Seen {
+        self.waiting.push(TappedMessage {
             at: now.wall,
             client: client.cloned(),
             topic: message.topic().into(),
@@ -237,7 +239,7 @@ impl Broker {
     }
 
     /// What a watcher has seen since the last call, and how many messages it was not shown.
-    pub fn take_seen(&mut self, watcher: u64) -> (Vec<Seen>, u64) {
+    pub fn take_seen(&mut self, watcher: u64) -> (Vec<TappedMessage>, u64) {
         let Some(watcher) = self.tap.watchers.iter_mut().find(|known| known.id == watcher) else {
             return (Vec::new(), 0);
         };

@@ -1,9 +1,11 @@
 //! Which topics clients have published to lately, for operators.
 //!
-//! Of the messages that a client sends in a second the first [`ALL_PER_S_MAX`] are counted, and then ever fewer: of each doubling one, and each
-//! second another one. So who sends slowly is counted exactly, who sends thousands costs no more than a few, and a client that sends its fifty
-//! topics each second in the same order is known with all of them after a while. What is known of a client outlives its session. Bounds: `SETS` times `WAYS` topics of all clients together, of
-//! which the one that was not seen for longest makes room, and `TOPIC_BYTES_MAX` of each.
+//! Of the messages that a client sends in a second the first [`ALL_PER_S_MAX`] are counted, and then ever
+//! fewer: of each doubling one, and each second another one. So who sends slowly is counted exactly, who
+//! sends thousands costs no more than a few, and a client that sends its fifty topics each second in the same
+//! order is known with all of them after a while. What is known of a client outlives its session. Bounds:
+//! `SETS` times `WAYS` topics of all clients together, of which the one that was not seen for longest makes
+//! room, and `TOPIC_BYTES_MAX` of each.
 
 use std::collections::BTreeMap;
 use std::hash::BuildHasher;
@@ -37,7 +39,7 @@ pub struct SentTo {
 }
 
 #[derive(Clone, Debug, Default)]
-struct Place {
+struct TopicSlot {
     client: u64,
     /// Of client and topic.
     hash: u64,
@@ -49,14 +51,14 @@ struct Place {
 pub(crate) struct Topics {
     hasher: DefaultHashBuilder,
     /// Empty until the first message.
-    places: Vec<Place>,
+    places: Vec<TopicSlot>,
 }
 
 impl Topics {
     #[cold]
     fn add(&mut self, client_id: &str, topic: &str, now: Wall) {
         if self.places.is_empty() {
-            self.places = vec![Place::default(); SETS * WAYS];
+            self.places = vec![TopicSlot::default(); SETS * WAYS];
         }
         let client = self.hasher.hash_one(client_id);
         let hash = self.hasher.hash_one((client, topic));
@@ -68,7 +70,7 @@ impl Topics {
         let place = &mut set[way];
         if known.is_none() {
             let sent = SentTo { topic: plain(topic, TOPIC_BYTES_MAX), ..SentTo::default() };
-            *place = Place { client, hash, sent };
+            *place = TopicSlot { client, hash, sent };
         }
         place.sent.count = place.sent.count.saturating_add(1);
         place.sent.last = now;
@@ -89,7 +91,8 @@ const NUMBER_BITS: u32 = 20;
 /// Spreads the seconds over the numbers: 2^32 divided by the golden ratio.
 const SPREAD: u32 = 0x9e37_79b9;
 
-/// A client has sent one more message: whether it is counted. `noted` holds the second and how many came in it.
+/// A client has sent one more message: whether it is counted. `noted` holds the second and how many came in
+/// it.
 #[inline]
 fn is_counted(noted: &mut u32, now: Now) -> bool {
     let second = (now.mono.0 / 1_000_000) as u32;

@@ -1,8 +1,8 @@
 //! Taking messages out of turn: by consumers that want some of them only, and by transactions that hold them.
 //!
-//! What was taken out of turn is remembered by its number, because a page read later would bring it again. While a page is under
-//! way that also goes for what has meanwhile been settled. Only queues with a copy in the store know turns. Bounds: what is under
-//! way, and what is settled while one page is read.
+//! What was taken out of turn is remembered by its number, because a page read later would bring it again.
+//! While a page is under way that also goes for what has meanwhile been settled. Only queues with a copy in
+//! the store know turns. Bounds: what is under way, and what is settled while one page is read.
 
 use std::collections::BTreeSet;
 
@@ -14,11 +14,11 @@ use super::{Discard, Load, Queue};
 /// Numbers that a page must not bring again.
 #[derive(Debug, Default)]
 pub(super) struct Ahead {
-    /// Under way out of turn.
+    /// In flight out of turn.
     taken: BTreeSet<Seq>,
-    /// Settled since the page under way was asked for.
+    /// Settled since the page in flight was asked for.
     settled: BTreeSet<Seq>,
-    /// The page under way is for looking only.
+    /// The page in flight is for looking only.
     probing: bool,
     /// It holds what some may want, and not everything.
     filtered: bool,
@@ -42,19 +42,20 @@ impl Queue {
         Some(entry)
     }
 
-    /// The message `seq`, which is in the store alone or was just taken out of the window, is under way out of turn.
+    /// The message `seq`, which is in the store alone or was just taken out of the window, is in flight out
+    /// of turn.
     pub fn hold_out_of_turn(&mut self, seq: Seq) {
         assert!(!self.is_volatile() && seq < self.tail, "only what is in the store");
         assert!(self.ahead.get_or_insert_default().taken.insert(seq), "a message is taken once");
         self.unsettled += 1;
     }
 
-    /// A message that is under way becomes one that was taken out of turn: its holder may outlive the window.
+    /// A message that is in flight becomes one that was taken out of turn: its holder may outlive the window.
     pub fn keep_out_of_turn(&mut self, seq: Seq) {
         self.ahead.get_or_insert_default().taken.insert(seq);
     }
 
-    /// The message is under way out of turn, or was until the page under way was asked for.
+    /// The message is in flight out of turn, or was until the page in flight was asked for.
     #[must_use]
     pub fn is_taken(&self, seq: Seq) -> bool {
         let ahead = self.ahead.as_ref();
@@ -76,26 +77,29 @@ impl Queue {
         self.ahead.as_mut().is_some_and(|ahead| ahead.taken.remove(&seq))
     }
 
-    /// The message `seq` waits to be handed out, in memory or in the store alone. Of one that was settled the answer means nothing.
+    /// The message `seq` waits to be handed out, in memory or in the store alone. Of one that was settled the
+    /// answer means nothing.
     #[must_use]
     pub fn waits(&self, seq: Seq) -> bool {
         let is_in_window = self.window.from(seq).is_some_and(|entry| entry.seq == seq);
         is_in_window || ((self.loaded_to..self.tail).contains(&seq) && !self.is_taken(seq))
     }
 
-    /// The message `seq`, which waits in the store alone, leaves for `cause`; `false`: it does not wait there.
+    /// The message `seq`, which waits in the store alone, leaves for `cause`; `false`: it does not wait
+    /// there.
     pub fn discard_beyond(&mut self, seq: Seq, size: u32, cause: Discard, budget: &mut Budget) -> bool {
         if self.is_volatile() || seq < self.loaded_to || !self.waits(seq) {
             return false;
         }
-        // A page that is under way may bring it again.
+        // A page that is in flight may bring it again.
         self.hold_out_of_turn(seq);
         self.unsettled -= 1;
         self.leave(size, cause.into(), budget);
         true
     }
 
-    /// From now on what is settled is remembered, until [`end_look`](Self::end_look): a page is read beside the queue's own.
+    /// From now on what is settled is remembered, until [`end_look`](Self::end_look): a page is read beside
+    /// the queue's own.
     pub fn begin_look(&mut self) {
         self.looking = Some(BTreeSet::new());
     }
@@ -113,7 +117,7 @@ impl Queue {
         }
     }
 
-    /// The page under way is for looking only.
+    /// The page in flight is for looking only.
     #[must_use]
     pub fn is_probing(&self) -> bool {
         self.ahead.as_ref().is_some_and(|ahead| ahead.probing)
@@ -127,7 +131,8 @@ impl Queue {
         (ahead.probing, ahead.filtered) = (true, filtered);
     }
 
-    /// The page under way, which is for looking only, holds what those may want for whom it was asked, and not everything.
+    /// The page in flight, which is for looking only, holds what those may want for whom it was asked, and
+    /// not everything.
     #[must_use]
     pub fn is_filtered(&self) -> bool {
         self.ahead.as_ref().is_some_and(|ahead| ahead.filtered)

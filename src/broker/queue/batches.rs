@@ -1,6 +1,7 @@
 //! Which messages of a queue the store may never hear of, and which must not leave early.
 //!
-//! Invariants: marks only rise. Bounds: a number or two of each kind, whatever the queue holds, and [`GONE_MAX`] for an operator's look.
+//! Invariants: marks only rise. Bounds: a number or two of each kind, whatever the queue holds, and
+//! [`GONE_MAX`] for an operator's look.
 
 use tidegate_model::storage::Seq;
 
@@ -10,17 +11,20 @@ use crate::journal::{Journal, Moment};
 /// Numbers left out of the store in one place behind messages that it has: each costs a little memory there.
 const LEFT_OUT_MAX: u64 = 4096;
 
-/// Settled messages that are remembered while an operator looks at a page. Whoever has not come for it by then has to look again.
+/// Settled messages that are remembered while an operator looks at a page. Whoever has not come for it by
+/// then has to look again.
 const GONE_MAX: usize = 1 << 16;
 
 impl Queue {
-    /// The message has joined the queue together with something else that is durable `at` the same moment: a transaction, or its end in
-    /// another queue. That is noted of a queue that is not stored too, since what is a part of the same may be.
+    /// The message has joined the queue together with something else that is durable `at` the same moment: a
+    /// transaction, or its end in another queue. That is noted of a queue that is not stored too, since what
+    /// is a part of the same may be.
     pub fn joins(&mut self, seq: Seq, at: Moment) {
         self.marks.join(seq, at);
     }
 
-    /// When the message may leave, if it has joined the queue together with something else; a later moment is possible.
+    /// When the message may leave, if it has joined the queue together with something else; a later moment is
+    /// possible.
     #[must_use]
     pub fn joined(&self, seq: Seq) -> Moment {
         self.marks.joined(seq)
@@ -38,8 +42,9 @@ impl Queue {
         journal.is_in_an_earlier_batch(&self.marks, seq)
     }
 
-    /// The journal hears that the message `seq` is done with; 0: it was handed out before the queue had a copy in the store. Returns
-    /// whether the message has left the batch that is being built, so that it is never written.
+    /// The journal hears that the message `seq` is done with; 0: it was handed out before the queue had a
+    /// copy in the store. Returns whether the message has left the batch that is being built, so that it is
+    /// never written.
     pub fn settle_in(&mut self, journal: &mut Journal, seq: Seq, size: u32) -> bool {
         let Some(id) = self.id.filter(|_| seq > 0) else { return false };
         self.note_gone(seq);
@@ -63,7 +68,8 @@ impl Queue {
         }
     }
 
-    /// As [`settle_in`](Self::settle_in) for a message that does not leave the batch: it goes on somewhere else.
+    /// As [`settle_in`](Self::settle_in) for a message that does not leave the batch: it goes on somewhere
+    /// else.
     pub fn settle_stored_in(&mut self, journal: &mut Journal, seq: Seq, size: u32) {
         let Some(id) = self.id.filter(|_| seq > 0) else { return };
         self.note_gone(seq);

@@ -35,8 +35,8 @@ impl QueueCounters {
     }
 }
 
-/// The same as a queue keeps it: what happens to every message beside it, the rest only once it has happened, since most queues
-/// of a busy gateway are idle.
+/// The same as a queue keeps it: what happens to every message beside it, the rest only once it has happened,
+/// since most queues of a busy gateway are idle.
 #[derive(Debug, Default)]
 pub(super) struct Counts {
     enqueued: u64,

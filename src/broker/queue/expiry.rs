@@ -15,7 +15,7 @@ pub enum Pass {
     None,
     /// Planned.
     Due(Mono),
-    /// Under way: the page that was asked for belongs to it.
+    /// In flight: the page that was asked for belongs to it.
     Reading,
 }
 
@@ -39,7 +39,8 @@ impl Queue {
         Some(entry)
     }
 
-    /// When the first waiting message in memory that `may_go` expires; `None` when there is none, or it never does.
+    /// When the first waiting message in memory that `may_go` expires; `None` when there is none, or it never
+    /// does.
     #[must_use]
     pub fn front_expires(
         &self,

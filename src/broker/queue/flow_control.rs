@@ -1,8 +1,8 @@
-//! How a queue's consumer keeps up with those who publish to it, and how long they wait for it. What the broker makes of it is in
-//! `broker::waiting::pace`.
+//! How a queue's consumer keeps up with those who publish to it, and how long they wait for it. What the
+//! broker makes of it is in `broker::waiting::pace`.
 //!
-//! Bounds: publishers wait `PATIENCE_MICROS` at a time for a consumer that settles less than `PROGRESS_BYTES` meanwhile; others that
-//! the same publishers feed go without for `DEBT_MICROS` and a tenth of the time.
+//! Bounds: publishers wait `PATIENCE_MICROS` at a time for a consumer that settles less than `PROGRESS_BYTES`
+//! meanwhile; others that the same publishers feed go without for `DEBT_MICROS` and a tenth of the time.
 
 use hashbrown::HashMap;
 use tidegate_model::api::table::SessionKey;
@@ -12,8 +12,8 @@ use super::QueueRef;
 
 /// How long publishers wait for a consumer before it has to show that it gets on.
 const PATIENCE_MICROS: u64 = 1_000_000;
-/// What it must settle in that time. Less than this, and what a publisher sends behind a full socket buffer, a PINGREQ for instance, would
-/// be heard too late.
+/// What it must settle in that time. Less than this, and what a publisher sends behind a full socket buffer,
+/// a PINGREQ for instance, would be heard too late.
 const PROGRESS_BYTES: u64 = 512 << 10;
 /// How long other consumers may have nothing to do for its sake, beside a tenth of the time.
 const DEBT_MICROS: u64 = 50_000;
@@ -67,7 +67,7 @@ impl Wait {
 
 /// How the consumer keeps up.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Footing {
+pub enum ConsumerState {
     /// What waits has room in memory.
     #[default]
     KeepsUp,
@@ -79,9 +79,9 @@ pub enum Footing {
 
 /// What a queue knows of its consumer's pace.
 #[derive(Debug, Default)]
-pub struct Pace {
+pub struct FlowControl {
     /// How it keeps up.
-    pub footing: Footing,
+    pub footing: ConsumerState,
     /// Most queues never need them.
     clocks: Option<Box<Clocks>>,
 }
@@ -93,7 +93,8 @@ pub struct Clocks {
     pub asked: bool,
     /// Another queue that the same publishers feed.
     pub other: Option<QueueRef>,
-    /// What it had settled at the last look at its hunger, and what it has settled hungry, less what it has settled with more to do.
+    /// What it had settled at the last look at its hunger, and what it has settled hungry, less what it has
+    /// settled with more to do.
     hunger: Option<(u64, u64)>,
     /// It is in the broker's list.
     pub listed: bool,
@@ -109,7 +110,7 @@ pub struct Clocks {
 
 /// What a look finds.
 #[derive(Clone, Copy, Debug)]
-pub struct Look {
+pub struct FlowCheck {
     /// The time.
     pub now: Mono,
     /// What the consumer has settled so far, in bytes.
@@ -120,7 +121,7 @@ pub struct Look {
     pub others_starve: bool,
 }
 
-impl Pace {
+impl FlowControl {
     /// The clocks, which start now if there were none.
     pub fn clocks(&mut self) -> &mut Clocks {
         self.clocks.get_or_insert_default()
@@ -134,24 +135,24 @@ impl Pace {
 
     /// What waits has room in memory again.
     pub fn caught_up(&mut self) {
-        self.footing = Footing::KeepsUp;
+        self.footing = ConsumerState::KeepsUp;
         if let Some(clocks) = &mut self.clocks {
             (clocks.waiting, clocks.hunger) = (None, None);
         }
     }
 
     /// Looks whether waiting goes on; `false`: the consumer lags.
-    pub fn look(&mut self, look: Look) -> bool {
+    pub fn look(&mut self, look: FlowCheck) -> bool {
         let goes_on = self.clocks().look(look);
         if !goes_on {
-            self.footing = Footing::Lags;
+            self.footing = ConsumerState::Lags;
         }
         goes_on
     }
 }
 
 impl Clocks {
-    fn look(&mut self, look: Look) -> bool {
+    fn look(&mut self, look: FlowCheck) -> bool {
         let elapsed = look.now.0.saturating_sub(self.looked.0);
         self.looked = look.now;
         self.debt = self.debt.saturating_sub(elapsed / 10);
@@ -179,8 +180,8 @@ impl Clocks {
         true
     }
 
-    /// The consumer has settled so much so far, and `is_hungry` if the disk gives it less than it takes. Says how much more it has settled
-    /// hungry than otherwise.
+    /// The consumer has settled so much so far, and `is_hungry` if the disk gives it less than it takes. Says
+    /// how much more it has settled hungry than otherwise.
     pub fn hunger(&mut self, settled: u64, is_hungry: bool) -> u64 {
         let (seen, hungry) = self.hunger.unwrap_or((settled, 0));
         let more = settled - seen;
@@ -206,7 +207,7 @@ mod tests {
     const MILLI: u64 = 1000;
 
     struct Consumer {
-        pace: Pace,
+        pace: FlowControl,
         now: u64,
         settled: u64,
         on_disk: u64,
@@ -214,16 +215,17 @@ mod tests {
 
     impl Consumer {
         fn new() -> Self {
-            let pace = Pace { footing: Footing::Awaited, clocks: None };
+            let pace = FlowControl { footing: ConsumerState::Awaited, clocks: None };
             Self { pace, now: 100_000_000, settled: 0, on_disk: 0 }
         }
 
-        /// Publishers wait for so long while it settles `rate` bytes a second; says after how many milliseconds they wait no longer.
+        /// Publishers wait for so long while it settles `rate` bytes a second; says after how many
+        /// milliseconds they wait no longer.
         fn wait(&mut self, millis: u64, rate: u64, others_starve: bool) -> Option<u64> {
             for at in (0..=millis).step_by(10) {
                 self.pace.clocks().asked = true;
                 let (now, settled) = (Mono(self.now), self.settled);
-                if !self.pace.look(Look { now, settled, on_disk: self.on_disk, others_starve }) {
+                if !self.pace.look(FlowCheck { now, settled, on_disk: self.on_disk, others_starve }) {
                     return Some(at);
                 }
                 self.now += 10 * MILLI;
@@ -238,11 +240,11 @@ mod tests {
         let mut consumer = Consumer::new();
         for rest in [200, 400, 800] {
             assert_eq!(consumer.wait(5000, 0, false), Some(1000));
-            assert_eq!(consumer.pace.footing, Footing::Lags);
+            assert_eq!(consumer.pace.footing, ConsumerState::Lags);
             assert!(!consumer.pace.is_rested(Mono(consumer.now + (rest - 1) * MILLI)));
             consumer.now += rest * MILLI;
             assert!(consumer.pace.is_rested(Mono(consumer.now)));
-            consumer.pace.footing = Footing::Awaited;
+            consumer.pace.footing = ConsumerState::Awaited;
         }
         consumer.now += 100_000 * MILLI;
         consumer.wait(1000, 0, false);
@@ -287,7 +289,7 @@ mod tests {
     fn time_in_which_nobody_waits_does_not_count() {
         let mut consumer = Consumer::new();
         assert_eq!(consumer.wait(900, 0, false), None);
-        let look = Look { now: Mono(consumer.now), settled: 0, on_disk: 0, others_starve: true };
+        let look = FlowCheck { now: Mono(consumer.now), settled: 0, on_disk: 0, others_starve: true };
         assert!(consumer.pace.look(look));
         consumer.now += 10 * MILLI;
         assert_eq!(consumer.wait(900, 0, false), None);

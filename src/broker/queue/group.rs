@@ -1,10 +1,12 @@
 //! A queue whose messages go round several consumers: a shared subscription's or a named one.
 //!
-//! Each message goes to one member; which one depends on who is connected and has room, so the caller passes a test. A *shared*
-//! group exists for its members; a *named* one has a life of its own. Among the members that are able, those of the highest
-//! priority take turns; while one of them is exclusive, only the first such member gets anything.
+//! Each message goes to one member; which one depends on who is connected and has room, so the caller passes
+//! a test. A *shared* group exists for its members; a *named* one has a life of its own. Among the members
+//! that are able, those of the highest priority take turns; while one of them is exclusive, only the first
+//! such member gets anything.
 //!
-//! Bound: the members are subscriptions of sessions, each at most once, and consumers, of which the broker bounds the number.
+//! Bound: the members are subscriptions of sessions, each at most once, and consumers, of which the broker
+//! bounds the number.
 
 use std::sync::Arc;
 
@@ -42,14 +44,15 @@ pub struct Consumer {
     pub scan: Seq,
     /// Of the messages in the store alone, it has looked at those below this number.
     pub probe: Seq,
-    /// The page that was asked for last holds everything that it may want, though not everything that there is.
+    /// The page that was asked for last holds everything that it may want, though not everything that there
+    /// is.
     pub is_asked_for: bool,
     /// It was told that it consumes, so deliveries may follow.
     pub active: bool,
-    /// Messages under way to it.
+    /// Messages in flight to it.
     pub under_way: u16,
     /// Their bytes.
-    pub under_way_bytes: u64,
+    pub in_flight_bytes: u64,
 }
 
 impl Consumer {
@@ -74,7 +77,7 @@ impl Consumer {
     /// A message of `size` bytes fits into its window.
     #[must_use]
     pub fn has_room(&self, size: u32) -> bool {
-        let bytes = self.under_way_bytes + u64::from(size);
+        let bytes = self.in_flight_bytes + u64::from(size);
         self.active
             && (self.under_way == 0
                 || (self.under_way < self.messages_max && bytes <= u64::from(self.bytes_max)))
@@ -158,7 +161,8 @@ pub struct Group {
 }
 
 impl Group {
-    /// A group without members yet. `name` is the whole filter as subscribed to, `filter` the part that selects topics.
+    /// A group without members yet. `name` is the whole filter as subscribed to, `filter` the part that
+    /// selects topics.
     #[must_use]
     pub fn new(name: &str, filter: &str, queue: QueueKey) -> Self {
         Self {
@@ -319,7 +323,8 @@ impl Group {
             .map(|(_, member)| member.taker())
     }
 
-    /// The message `seq` waits again; beyond `loaded_to` it is in the store alone. Consumers with a selector look again.
+    /// The message `seq` waits again; beyond `loaded_to` it is in the store alone. Consumers with a selector
+    /// look again.
     pub fn look_again(&mut self, seq: Seq, loaded_to: Seq) {
         if self.walkers == 0 {
             return;
@@ -387,7 +392,7 @@ mod tests {
             is_asked_for: false,
             active: true,
             under_way: 0,
-            under_way_bytes: 0,
+            in_flight_bytes: 0,
         };
         Member { consumer: Some(Box::new(consumer)), ..member(number) }
     }

@@ -13,8 +13,9 @@ impl Queue {
         self.loaded_to
     }
 
-    /// The page as it is to be understood: the store does not know of numbers that were left out behind all that it has, so a page
-    /// that holds nothing and does not move on says that everything before the tail of then is settled.
+    /// The page as it is to be understood: the store does not know of numbers that were left out behind all
+    /// that it has, so a page that holds nothing and does not move on says that everything before the tail of
+    /// then is settled.
     #[must_use]
     pub fn completed(&self, mut page: Page) -> Page {
         if let Load::Asked { from, until, .. } = self.load
@@ -53,8 +54,8 @@ impl Queue {
         }
     }
 
-    /// The page that was asked for: its entries join the window, unless the cursor moved meanwhile. `false`: it was not asked
-    /// for.
+    /// The page that was asked for: its entries join the window, unless the cursor moved meanwhile. `false`:
+    /// it was not asked for.
     pub fn ingest(&mut self, page: Page, budget: &mut Budget) -> bool {
         let Load::Asked { from, reserved, stale, .. } = self.load else { return false };
         if page.from != from {

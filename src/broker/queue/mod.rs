@@ -1,14 +1,16 @@
 //! A queue: cursors, counters and the part that is in memory.
 //!
-//! Sequence numbers run from 1 and are never reused. A message is *appended* at the tail, *handed out* to a consumer in
-//! ascending order, and *settled*. What was appended and not handed out lies either in the window or, from `loaded_to` on, in
-//! the store alone: then the queue is *spilled*, and whatever comes next goes to the store too, so that order never changes.
+//! Sequence numbers run from 1 and are never reused. A message is *appended* at the tail, *handed out* to a
+//! consumer in ascending order, and *settled*. What was appended and not handed out lies either in the window
+//! or, from `loaded_to` on, in the store alone: then the queue is *spilled*, and whatever comes next goes to
+//! the store too, so that order never changes.
 //!
-//! Invariants: `handed_to <= loaded_to <= tail` (the window and what was handed out lie below `loaded_to`); an entry is in the
-//! window at most once; `messages` and `bytes` count exactly what is unsettled; when the queue is not spilled, `messages` is the
-//! window's length plus what is handed out. A *volatile* queue (no identifier, hence no copy in the store) is never spilled. A
-//! *scratch* queue belongs to nobody who outlives this process; it is in the store for want of memory only, recovery throws it
-//! away, and once it is empty, or its consumer has caught up and all that waits is in memory, it is volatile again.
+//! Invariants: `handed_to <= loaded_to <= tail` (the window and what was handed out lie below `loaded_to`);
+//! an entry is in the window at most once; `messages` and `bytes` count exactly what is unsettled; when the
+//! queue is not spilled, `messages` is the window's length plus what is handed out. A *volatile* queue (no
+//! identifier, hence no copy in the store) is never spilled. A *scratch* queue belongs to nobody who outlives
+//! this process; it is in the store for want of memory only, recovery throws it away, and once it is empty,
+//! or its consumer has caught up and all that waits is in memory, it is volatile again.
 
 mod ahead;
 mod batches;
@@ -39,7 +41,7 @@ use ahead::Ahead;
 use counters::Counts;
 pub use counters::QueueCounters;
 use expiry::Pass;
-use flow_control::Pace;
+use flow_control::FlowControl;
 use overflow::Verdict;
 use set_aside::Aside;
 use window::{Budget, Entry, Window};
@@ -80,7 +82,7 @@ pub enum Discard {
 /// Where a page request stands.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Load {
-    /// None is under way.
+    /// None is in flight.
     #[default]
     Idle,
     /// Waits until memory is there for a page.
@@ -117,7 +119,7 @@ pub struct Queue {
     unsettled: u32,
     settled_bytes: u64,
     /// How its consumer keeps up.
-    pub(crate) pace: Pace,
+    pub(crate) pace: FlowControl,
     /// Waiting messages below this place do not make room for those that find the disk full sooner.
     pub(crate) spares_below: Seq,
     load: Load,
@@ -155,7 +157,7 @@ impl Queue {
             bytes: 0,
             unsettled: 0,
             settled_bytes: 0,
-            pace: Pace::default(),
+            pace: FlowControl::default(),
             spares_below: 0,
             load: Load::Idle,
             ahead: None,
@@ -369,8 +371,8 @@ impl Queue {
         by_count.max(by_bytes)
     }
 
-    /// A message of `size` bytes joins at the tail, and is durable `at` that moment; returns its place. It is in the store alone until
-    /// [`pass`](Self::pass) or [`keep`](Self::keep) says otherwise.
+    /// A message of `size` bytes joins at the tail, and is durable `at` that moment; returns its place. It is
+    /// in the store alone until [`pass`](Self::pass) or [`keep`](Self::keep) says otherwise.
     pub fn append(&mut self, inflow: Inflow, size: u32, published: Wall, at: Moment) -> Seq {
         let seq = self.tail;
         if self.loaded_to == seq {
@@ -489,8 +491,8 @@ impl Queue {
         self.window.insert(entry, budget, volatile);
     }
 
-    /// The consumer is gone: everything unsettled waits again, in the store alone. `first_unsettled` is the oldest message that
-    /// had been handed out.
+    /// The consumer is gone: everything unsettled waits again, in the store alone. `first_unsettled` is the
+    /// oldest message that had been handed out.
     pub fn rewind(&mut self, first_unsettled: Option<Seq>, budget: &mut Budget) {
         assert!(!self.is_volatile(), "a volatile queue could not be loaded again");
         let waiting = self.window.front().map_or(self.loaded_to, |entry| entry.seq);
@@ -505,8 +507,9 @@ impl Queue {
         self.handed_to = to;
     }
 
-    /// Drops entries from the window's end until it holds at most `memory_max` bytes; they are loaded again when they are
-    /// needed. Entries below something that is handed out stay, since a page would bring that again.
+    /// Drops entries from the window's end until it holds at most `memory_max` bytes; they are loaded again
+    /// when they are needed. Entries below something that is handed out stay, since a page would bring that
+    /// again.
     pub fn trim(&mut self, memory_max: usize, budget: &mut Budget) {
         if self.is_volatile() {
             return;

@@ -1,21 +1,22 @@
 //! What a named queue knows beside its messages: its definition, and what was handed out before.
 //!
-//! A message that comes back is counted here until it leaves the queue. Across a restart there is a *mark* instead: it runs ahead
-//! of what is handed out and is durable before that is, so everything below the mark may have been delivered before, and
-//! everything that was delivered is below it. Bound: [`RETURNED_MAX`] messages whose exact count is known; the oldest ones go
-//! first, and then count as returned once.
+//! A message that comes back is counted here until it leaves the queue. Across a restart there is a *mark*
+//! instead: it runs ahead of what is handed out and is durable before that is, so everything below the mark
+//! may have been delivered before, and everything that was delivered is below it. Bound: [`RETURNED_MAX`]
+//! messages whose exact count is known; the oldest ones go first, and then count as returned once.
 
 use std::collections::BTreeMap;
 
 use tidegate_model::limits::QueueDef;
 use tidegate_model::storage::Seq;
-use tidegate_model::storage::indexed_headers::Asked;
+use tidegate_model::storage::indexed_headers::IndexedHeaders;
 
 use crate::journal::{Journal, Moment};
 
 /// Messages of one queue whose returns are counted.
 pub const RETURNED_MAX: usize = 65_536;
-/// How far the mark runs ahead of what is handed out: so many messages may be flagged after a restart that never were under way.
+/// How far the mark runs ahead of what is handed out: so many messages may be flagged after a restart that
+/// never were in flight.
 const MARK_AHEAD: Seq = 256;
 
 /// What only a named queue has.
@@ -24,7 +25,7 @@ pub struct Named {
     /// Its definition.
     pub def: QueueDef,
     /// What selectors ask it for.
-    pub asked: Asked,
+    pub asked: IndexedHeaders,
     /// Everything below may have been handed out before.
     mark: Seq,
     /// The same, as far as it is durable for sure.
@@ -43,7 +44,7 @@ impl Named {
     pub fn new(def: QueueDef, mark: Seq) -> Self {
         Self {
             def,
-            asked: Asked::default(),
+            asked: IndexedHeaders::default(),
             mark,
             mark_before: mark,
             mark_at: Moment::PAST,
@@ -58,7 +59,8 @@ impl Named {
         self.mark
     }
 
-    /// How often the message has come back, as far as it is known; 1 for one that may have been under way before a restart.
+    /// How often the message has come back, as far as it is known; 1 for one that may have been in flight
+    /// before a restart.
     #[must_use]
     pub fn returns(&self, seq: Seq) -> u32 {
         let counted = self.returned.get(&seq).copied();

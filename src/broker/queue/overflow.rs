@@ -5,10 +5,12 @@ use tidegate_model::limits::{Limits, Overflow, QueueLimits};
 
 use super::Queue;
 
-/// Bytes of unsettled messages that a queue without a copy in the store may hold when no explicit bound is set.
+/// Bytes of unsettled messages that a queue without a copy in the store may hold when no explicit bound is
+/// set.
 pub const VOLATILE_QUEUE_BYTES_MAX: u64 = 16 << 20;
 
-/// Messages by which a queue that drops its oldest ones may exceed its bound while those are read back from the disk.
+/// Messages by which a queue that drops its oldest ones may exceed its bound while those are read back from
+/// the disk.
 pub const DROP_OVERSHOOT_MESSAGES_MAX: u64 = 1024;
 
 /// What a full queue makes of a message.
@@ -28,8 +30,8 @@ pub enum Verdict {
     ReplaceLike,
 }
 
-/// The bounds for the queue called `name` (a client identifier, or `$share/group/filter`): those of the first rule that
-/// matches, otherwise the general ones.
+/// The bounds for the queue called `name` (a client identifier, or `$share/group/filter`): those of the first
+/// rule that matches, otherwise the general ones.
 #[must_use]
 pub fn limits_for(limits: &Limits, name: &str) -> QueueLimits {
     let rule = limits.queue_rules.iter().find(|rule| pattern_matches(&rule.client_pattern, name));

@@ -1,5 +1,5 @@
-//! Messages that their consumer does not take and that have nowhere else to go: they stay unsettled in their queue, out of its way,
-//! until it is read from there again.
+//! Messages that their consumer does not take and that have nowhere else to go: they stay unsettled in their
+//! queue, out of its way, until it is read from there again.
 
 use tidegate_model::storage::Seq;
 
@@ -17,7 +17,8 @@ pub(super) struct Aside {
 }
 
 impl Queue {
-    /// A message that was handed out stays in the queue. It is handed out again after the next [`rewind`](Self::rewind).
+    /// A message that was handed out stays in the queue. It is handed out again after the next
+    /// [`rewind`](Self::rewind).
     pub fn set_aside(&mut self, seq: Seq) {
         assert!(self.unsettled > 0 && !self.is_volatile(), "only what was handed out and is stored stays");
         self.unsettled -= 1;

@@ -2,16 +2,17 @@
 
 use tidegate_model::storage::{QueueId, Seq};
 
-use super::flow_control::Footing;
+use super::flow_control::ConsumerState;
 use super::window::{Budget, Entry};
 use super::{Load, Queue};
 use crate::journal::Moment;
 
 impl Queue {
-    /// Gives a volatile queue a copy in the store, with the same messages under new numbers; `held` are those that were handed
-    /// out and may come back, `unstored` counts those that were handed out for good. Returns the entries in order: the caller
-    /// enqueues them and tells the holders the new numbers (1, 2, ...; what is not stored has the number 0).
-    pub fn promote(
+    /// Gives a volatile queue a copy in the store, with the same messages under new numbers; `held` are those
+    /// that were handed out and may come back, `unstored` counts those that were handed out for good. Returns
+    /// the entries in order: the caller enqueues them and tells the holders the new numbers (1, 2, ...; what
+    /// is not stored has the number 0).
+    pub fn spill_to_disk(
         &mut self,
         id: QueueId,
         scratch: bool,
@@ -34,8 +35,8 @@ impl Queue {
         all
     }
 
-    /// A scratch queue is volatile again when it is empty, or when its consumer has caught up and all that waits is in memory. Returns the
-    /// identifier that it no longer has.
+    /// A scratch queue is volatile again when it is empty, or when its consumer has caught up and all that
+    /// waits is in memory. Returns the identifier that it no longer has.
     pub fn demote(&mut self, budget: &mut Budget) -> Option<QueueId> {
         if !self.scratch || self.load != Load::Idle || (self.messages > 0 && !self.fits_in_memory(budget)) {
             return None;
@@ -51,13 +52,14 @@ impl Queue {
     }
 
     fn fits_in_memory(&self, budget: &Budget) -> bool {
-        self.pace.footing == Footing::KeepsUp
+        self.pace.footing == ConsumerState::KeepsUp
             && !self.is_spilled()
             && self.ahead.is_none()
             && self.window.memory() <= budget.free(true)
     }
 
-    /// After [`promote`](Self::promote): the message `entry`, under its new number, waits or is `held` by a consumer.
+    /// After [`spill_to_disk`](Self::spill_to_disk): the message `entry`, under its new number, waits or is
+    /// `held` by a consumer.
     pub fn readmit(&mut self, entry: Entry, held: bool, at: Moment, budget: &mut Budget) {
         self.marks.enqueue(entry.seq, at);
         if held {

@@ -1,8 +1,10 @@
-//! Messages in a bridge's queue that no `out` rule matches any more. They keep their place and are not handed out.
+//! Messages in a bridge's queue that no `out` rule matches any more. They keep their place and are not handed
+//! out.
 //!
 //! A stored queue sets them aside as it reaches them. A queue in memory hands out what is behind them.
 //!
-//! Invariant: `messages` is the number of unmatched messages below `counted_to`. Bound: the filters of one bridge.
+//! Invariant: `messages` is the number of unmatched messages below `counted_to`. Bound: the filters of one
+//! bridge.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -36,7 +38,8 @@ impl Unmatched {
 }
 
 impl Queue {
-    /// Of the messages that wait now, only those that `filters` match are handed out. `None`: all are. Nothing may be in flight or set aside.
+    /// Of the messages that wait now, only those that `filters` match are handed out. `None`: all are.
+    /// Nothing may be in flight or set aside.
     pub fn set_out_filters(&mut self, filters: Option<OutFilters>) {
         let range = 1..self.tail;
         self.unmatched = filters

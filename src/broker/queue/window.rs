@@ -1,8 +1,9 @@
 //! The part of a queue that is in memory, and the budget that all windows share.
 //!
-//! Invariant: the memory of every entry in every window, of every message that lies in a window, however many they are, and of every
-//! message that a group member holds unsettled (as not volatile, whatever its queue), is counted in [`Budget::used`] exactly once; what
-//! page requests may bring is counted as reserved until the page is there.
+//! Invariant: the memory of every entry in every window, of every message that lies in a window, however many
+//! they are, and of every message that a group member holds unsettled (as not volatile, whatever its queue),
+//! is counted in [`Budget::used`] exactly once; what page requests may bring is counted as reserved until the
+//! page is there.
 
 use std::collections::VecDeque;
 
@@ -34,7 +35,8 @@ pub fn added_memory(message: &Message) -> usize {
     size_of::<Entry>() + if message.is_in_window() { 0 } else { message.memory() }
 }
 
-/// What one message of a page costs beside its encoded size, at most (reference counts, fields, the entry), in bytes.
+/// What one message of a page costs beside its encoded size, at most (reference counts, fields, the entry),
+/// in bytes.
 pub const ENTRY_OVERHEAD_BYTES: usize = 256;
 
 /// The memory of all windows.
@@ -111,7 +113,8 @@ impl Budget {
         self.used + self.reserved + bytes <= self.bytes_max
     }
 
-    /// `bytes` more fit into the half that queues without a copy in the store may take, so that they cannot starve the others.
+    /// `bytes` more fit into the half that queues without a copy in the store may take, so that they cannot
+    /// starve the others.
     #[must_use]
     pub fn has_volatile_room(&self, bytes: usize) -> bool {
         self.volatile + bytes <= self.bytes_max / 2 && self.has_room(bytes)
@@ -124,7 +127,8 @@ impl Budget {
         if volatile { all.min((self.bytes_max / 2).saturating_sub(self.volatile)) } else { all }
     }
 
-    /// So many entries belong to a queue that has no copy in the store any more. Their messages count as before until they leave.
+    /// So many entries belong to a queue that has no copy in the store any more. Their messages count as
+    /// before until they leave.
     pub(super) fn become_volatile(&mut self, entries: usize) {
         self.volatile += entries * size_of::<Entry>();
     }

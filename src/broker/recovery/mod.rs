@@ -1,7 +1,8 @@
 //! Taking up what the store has recovered.
 //!
-//! Costs O(queues + rows): no message is loaded but the retained ones. What nobody owns any more (rows or queues that a crash or a bug left
-//! behind) is deleted. Sessions whose time is over end in the first turns, a bounded number in each.
+//! Costs O(queues + rows): no message is loaded but the retained ones. What nobody owns any more (rows or
+//! queues that a crash or a bug left behind) is deleted. Sessions whose time is over end in the first turns,
+//! a bounded number in each.
 
 mod salvage;
 
@@ -12,7 +13,7 @@ use hashbrown::HashMap;
 use tidegate_model::api::table::{QueueKey, SessionKey};
 use tidegate_model::limits::Limits;
 use tidegate_model::message::{BadRecord, Message};
-use tidegate_model::storage::indexed_headers::Asked;
+use tidegate_model::storage::indexed_headers::IndexedHeaders;
 use tidegate_model::storage::{QueueId, Recovered, RecoveredQueue, Row, SALVAGE_KEY, Space};
 use tidegate_model::time::{Now, Wall};
 use tidegate_model::topic::{self, Filter};
@@ -74,7 +75,8 @@ impl Broker {
             now,
         };
         let rules = stored_mark(&recovered.rows);
-        // Subscriptions refer to sessions and to groups, so groups come before their place in the order of rows.
+        // Subscriptions refer to sessions and to groups, so groups come before their place in the order of
+        // rows.
         let (groups, rows): (Vec<Row>, Vec<Row>) =
             recovered.rows.into_iter().partition(|row| matches!(row.0, Space::Group | Space::NamedQueue));
         for (space, key, value) in rows.iter().take_while(|row| row.0 == Space::Session) {
@@ -138,7 +140,8 @@ impl Broker {
         // What was sent to a client that was there at the end is not known: anything may have been.
         session.sent_below = if row.connected { tail } else { row.sent_below };
         session.repeated_below = session.sent_below;
-        // Nothing tells until when the client was there: an idle gateway stores no time. Its interval must not end early.
+        // Nothing tells until when the client was there: an idle gateway stores no time. Its interval must
+        // not end early.
         session.disconnected = if row.connected { state.now.wall } else { row.disconnected };
         self.sessions.insert(session);
         self.plan_session_end(key, state.now);
@@ -149,7 +152,7 @@ impl Broker {
         }
         if row.connected {
             self.put_session_row(key);
-            self.journal.seam();
+            self.journal.split_point();
         }
         Ok(())
     }
@@ -207,7 +210,7 @@ impl Broker {
                 self.restore_link_note(key, value);
                 self.restore_standing(key, value);
                 self.retained_sync.restore(key, value);
-                if let Some(queue) = Asked::queue_of(space, key) {
+                if let Some(queue) = IndexedHeaders::queue_of(space, key) {
                     self.restore_asked(queue, value);
                 } else {
                     // Rows that a newer program has written are left alone.
@@ -292,7 +295,7 @@ impl Broker {
             self.groups.iter().filter(|(_, group)| is_lonely(group)).map(|(key, _)| key).collect();
         for key in lonely {
             self.delete_group(key);
-            self.journal.seam();
+            self.journal.split_point();
         }
         let mut orphans: Vec<RecoveredQueue> = state.queues.into_values().collect();
         orphans.sort_unstable_by_key(|orphan| orphan.queue);
@@ -302,7 +305,7 @@ impl Broker {
             } else {
                 self.journal.delete_queue(orphan.queue);
             }
-            self.journal.seam();
+            self.journal.split_point();
         }
         if is_damaged {
             self.journal.delete(Space::Broker, SALVAGE_KEY.into());
@@ -314,7 +317,8 @@ fn text(space: Space, key: &[u8]) -> Result<&str, RestoreError> {
     std::str::from_utf8(key).map_err(|_| RestoreError::Key(space))
 }
 
-/// A filter that was taken before. The limits may be narrower now: it stays all the same, with what waits for it.
+/// A filter that was taken before. The limits may be narrower now: it stays all the same, with what waits for
+/// it.
 fn stored_filter(space: Space, filter: &str) -> Result<Filter, RestoreError> {
     let wide = Limits { topic_levels_max: u16::MAX, topic_bytes_max: u16::MAX, ..Limits::default() };
     Filter::parse(filter, &wide).map_err(|_| RestoreError::Key(space))

@@ -1,8 +1,8 @@
 //! Makes sense of a store that has lost records, before it is taken up.
 //!
-//! Rows and queues that were written together may be there without each other. A row whose queue was never seen gets an
-//! empty one. The messages of a queue that no row owns become dead letters. A prepared transaction that is not whole is
-//! rolled back, and what it would have published becomes dead letters too.
+//! Rows and queues that were written together may be there without each other. A row whose queue was never
+//! seen gets an empty one. The messages of a queue that no row owns become dead letters. A prepared
+//! transaction that is not whole is rolled back, and what it would have published becomes dead letters too.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -47,7 +47,7 @@ impl Broker {
         if !unpublished.is_empty() {
             recovered.queues.push(self.ownerless_queue(unpublished));
         }
-        self.journal.seam();
+        self.journal.split_point();
     }
 
     fn ownerless_queue(&mut self, messages: Vec<Message>) -> RecoveredQueue {

@@ -1,13 +1,13 @@
 //! Routes of the topics published lately.
 //!
-//! Two halves: what is used moves to the young half; when that is full it becomes the old half, and what had been in the
-//! old half is forgotten. Each half holds at most half of either limit, so both limits hold at any time. A change of a
-//! filter with wildcards makes every route stale by raising the generation; a change of a filter without wildcards drops the
-//! one topic it can match. Both take constant time.
+//! Two halves: what is used moves to the young half; when that is full it becomes the old half, and what had
+//! been in the old half is forgotten. Each half holds at most half of either limit, so both limits hold at
+//! any time. A change of a filter with wildcards makes every route stale by raising the generation; a change
+//! of a filter without wildcards drops the one topic it can match. Both take constant time.
 //!
-//! Once a half has been full, a new topic is remembered when it comes for the second time within about as many others as the
-//! cache has places: topics that never come again would only push out those that do. And where hardly any look-up finds its
-//! topic, most are not tried.
+//! Once a half has been full, a new topic is remembered when it comes for the second time within about as
+//! many others as the cache has places: topics that never come again would only push out those that do. And
+//! where hardly any look-up finds its topic, most are not tried.
 
 use std::hash::BuildHasher;
 use std::rc::Rc;
@@ -44,8 +44,8 @@ pub(super) struct Miss {
     held: bool,
 }
 
-/// The cache. Both [`find`](Self::find) and [`put`](Self::put) want the topic's [`hash`](Self::hash), so that a miss computes
-/// it once.
+/// The cache. Both [`find`](Self::find) and [`put`](Self::put) want the topic's [`hash`](Self::hash), so that
+/// a miss computes it once.
 #[derive(Debug)]
 pub(super) struct Cache {
     young: Half,
@@ -56,10 +56,11 @@ pub(super) struct Cache {
     half_bytes_max: usize,
     /// Look-ups to come that are not tried.
     pause: u32,
-    /// Of the trial under way.
+    /// Of the trial in flight.
     tried: u32,
     found: u32,
-    /// Parts of the hashes of topics seen lately, each at the place that the rest of its hash says; empty until a half was full.
+    /// Parts of the hashes of topics seen lately, each at the place that the rest of its hash says; empty
+    /// until a half was full.
     seen: Vec<u32>,
 }
 
@@ -80,7 +81,8 @@ impl Cache {
         }
     }
 
-    /// Whether a topic is to be looked up; to be asked before each. A cache that was never full may yet learn.
+    /// Whether a topic is to be looked up; to be asked before each. A cache that was never full may yet
+    /// learn.
     pub(super) fn is_of_use(&mut self) -> bool {
         if self.pause > 0 {
             self.pause -= 1;
@@ -121,7 +123,8 @@ impl Cache {
         Ok(found)
     }
 
-    /// Remembers the routes of `topic`, which was just missed, unless they alone would fill half of the cache.
+    /// Remembers the routes of `topic`, which was just missed, unless they alone would fill half of the
+    /// cache.
     pub(super) fn put(&mut self, hash: u64, topic: &str, miss: Miss, found: &(Rc<[Route]>, Decides)) {
         if !miss.held && !self.is_seen(hash) {
             return;
@@ -195,8 +198,8 @@ impl Half {
     }
 }
 
-/// Heap memory of one entry, estimated: a place in the table (which is at least half full where it matters), the topic, and
-/// the routes with their identifiers.
+/// Heap memory of one entry, estimated: a place in the table (which is at least half full where it matters),
+/// the topic, and the routes with their identifiers.
 fn entry_bytes(topic: &str, routes: &[Route]) -> usize {
     let place = 2 * (size_of::<Entry>() + 1);
     // The one empty route is shared by all topics without subscribers.

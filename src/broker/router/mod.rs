@@ -1,14 +1,14 @@
 //! Routing: which sinks want a message on a topic, and the retained messages.
 //!
-//! A *sink* is what a matching message is put into: a session, or the group of a shared subscription. The [`Router`] holds
-//! every subscription in a trie and the routes of the topics published lately in a cache, so that a publish to a known topic
-//! costs one look-up however many subscriptions there are. The rules of the configuration for topics lie in the same trie, so the same
-//! look-up says which one decides.
+//! A *sink* is what a matching message is put into: a session, or the group of a shared subscription. The
+//! [`Router`] holds every subscription in a trie and the routes of the topics published lately in a cache, so
+//! that a publish to a known topic costs one look-up however many subscriptions there are. The rules of the
+//! configuration for topics lie in the same trie, so the same look-up says which one decides.
 //!
-//! Invariants: a route holds each sink once, in ascending order; the cache holds no route that a change since has made wrong
-//! and stays within both of its limits; nothing of a removed subscription stays in the trie.
-//! Bounds: the number of subscriptions is the broker's to bound ([`Router::subscriptions`], [`Router::memory`]);
-//! [`ROUTE_CACHE_TOPICS_MAX`] and [`ROUTE_CACHE_BYTES_MAX`] bound the cache.
+//! Invariants: a route holds each sink once, in ascending order; the cache holds no route that a change since
+//! has made wrong and stays within both of its limits; nothing of a removed subscription stays in the trie.
+//! Bounds: the number of subscriptions is the broker's to bound ([`Router::subscriptions`],
+//! [`Router::memory`]); [`ROUTE_CACHE_TOPICS_MAX`] and [`ROUTE_CACHE_BYTES_MAX`] bound the cache.
 
 mod cache;
 mod node;
@@ -80,8 +80,8 @@ pub struct Grant {
     pub qos: Qos,
     /// One of the subscriptions asks for it.
     pub retain_as_published: bool,
-    /// The identifiers of all of them, ascending; an identifier that several of them carry comes several times (MQTT 5.0,
-    /// 3.3.4). `None` when there are none.
+    /// The identifiers of all of them, ascending; an identifier that several of them carry comes several
+    /// times (MQTT 5.0, 3.3.4). `None` when there are none.
     pub subscription_ids: Option<Arc<[u32]>>,
 }
 
@@ -92,8 +92,8 @@ pub struct Route {
     pub sink: Sink,
     /// How it wants a message from anybody else.
     pub grant: Grant,
-    /// How it wants a message that it published itself: from the subscriptions without No Local alone; `None` when it does
-    /// not want it [MQTT-3.8.3-3]. For a group, which publishes nothing, this has no meaning.
+    /// How it wants a message that it published itself: from the subscriptions without No Local alone; `None`
+    /// when it does not want it [MQTT-3.8.3-3]. For a group, which publishes nothing, this has no meaning.
     pub own: Option<Grant>,
 }
 
@@ -142,7 +142,8 @@ impl Router {
         }
     }
 
-    /// The filters of the rules for topics, the most specific one first; to be called once, before anybody subscribes.
+    /// The filters of the rules for topics, the most specific one first; to be called once, before anybody
+    /// subscribes.
     pub fn set_rules<'a>(&mut self, filters: impl Iterator<Item = &'a str>) {
         let terms =
             Terms { subscription_id: 0, qos: Qos::AtMostOnce, no_local: false, retain_as_published: false };
@@ -152,8 +153,9 @@ impl Router {
         }
     }
 
-    /// Adds a subscription, or replaces the terms of the one that `sink` has with the same filter. `filter` was checked by
-    /// [`topic::Filter::parse`] and comes without `$share/<group>/`. True: it is new; false: replaced.
+    /// Adds a subscription, or replaces the terms of the one that `sink` has with the same filter. `filter`
+    /// was checked by [`topic::Filter::parse`] and comes without `$share/<group>/`. True: it is new; false:
+    /// replaced.
     pub fn subscribe(
         &mut self,
         filter: &str,
@@ -308,8 +310,8 @@ fn heap_bytes(bytes: usize) -> usize {
     if bytes == 0 { 0 } else { (bytes + 8).next_multiple_of(16).max(32) }
 }
 
-/// Makes room for one more entry and grows by a quarter, where `Vec` would double: the large tables of the router are most
-/// of its memory.
+/// Makes room for one more entry and grows by a quarter, where `Vec` would double: the large tables of the
+/// router are most of its memory.
 fn reserve_one<T>(entries: &mut Vec<T>) {
     if entries.len() == entries.capacity() {
         entries.reserve_exact(entries.len() / 4 + 8);

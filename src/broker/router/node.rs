@@ -22,7 +22,8 @@ pub(super) enum Subscribers {
     Many(Box<BTreeMap<Subscriber, Terms>>),
 }
 
-/// One level of one or more filters, with what follows it when nothing else does. A line of the processor's cache.
+/// One level of one or more filters, with what follows it when nothing else does. A line of the processor's
+/// cache.
 #[derive(Debug)]
 #[repr(align(64))]
 pub(super) struct Node {
@@ -39,7 +40,8 @@ pub(super) struct Node {
 
 const _: () = assert!(size_of::<Node>() == 64, "a node is a line");
 
-/// What kinds of children a node may have: `+`, `#`, and fourteen kinds of names. What it does not say is not there.
+/// What kinds of children a node may have: `+`, `#`, and fourteen kinds of names. What it does not say is not
+/// there.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Kinds(u16);
 
@@ -92,7 +94,8 @@ impl Node {
         self.kinds.0 |= kind.0;
     }
 
-    /// Other names may be of the same kind as one that goes, so that names stay until there are no children at all.
+    /// Other names may be of the same kind as one that goes, so that names stay until there are no children
+    /// at all.
     pub(super) fn lose_child(&mut self, kind: Kinds) {
         self.children -= 1;
         if self.children == 0 {

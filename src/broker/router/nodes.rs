@@ -13,7 +13,8 @@ pub(super) struct Key<'a> {
     pub(super) level: &'a [u8],
 }
 
-/// The table. The nodes themselves lie in it, not references to them, so that a look-up waits for one line from memory.
+/// The table. The nodes themselves lie in it, not references to them, so that a look-up waits for one line
+/// from memory.
 #[derive(Debug)]
 pub(super) struct Nodes {
     table: HashTable<Node>,

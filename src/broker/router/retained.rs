@@ -1,14 +1,16 @@
 //! The retained messages: the last one of each topic that was published with RETAIN.
 //!
-//! Messages lie in slots. A hash table finds a topic's slot, which makes the replacement of a value, the common case, cheap; an
-//! ordered index of the topics serves filters; an ordered index of expiry times serves [`Retained::expire`].
+//! Messages lie in slots. A hash table finds a topic's slot, which makes the replacement of a value, the
+//! common case, cheap; an ordered index of the topics serves filters; an ordered index of expiry times serves
+//! [`Retained::expire`].
 //!
-//! The order of topics is by level: a topic comes directly before the topics below it (`/` sorts before every other byte),
-//! so that what a filter's first levels select is one run of the index, and a scan can jump over what cannot match.
+//! The order of topics is by level: a topic comes directly before the topics below it (`/` sorts before every
+//! other byte), so that what a filter's first levels select is one run of the index, and a scan can jump over
+//! what cannot match.
 //!
-//! Invariants: every slot in use is in both indices once, and in the expiry index if its message expires; the byte counter
-//! is the sum of [`Retained::cost`] over all messages. Bounds: the two limits; [`RETAINED_SCAN_STEPS_MAX`] bounds one slice of
-//! a scan.
+//! Invariants: every slot in use is in both indices once, and in the expiry index if its message expires; the
+//! byte counter is the sum of [`Retained::cost`] over all messages. Bounds: the two limits;
+//! [`RETAINED_SCAN_STEPS_MAX`] bounds one slice of a scan.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,8 +29,8 @@ use super::{heap_bytes, reserve_one};
 /// Topics that one call of [`Retained::matching_after`] looks at, whether they match or not.
 pub const RETAINED_SCAN_STEPS_MAX: usize = 1024;
 
-/// Memory of one entry beside its message and the text of its topic: the slot, and its places in the hash table and in the
-/// ordered index, at their usual fill.
+/// Memory of one entry beside its message and the text of its topic: the slot, and its places in the hash
+/// table and in the ordered index, at their usual fill.
 const ENTRY_BYTES: usize = 64;
 /// A place in the expiry index.
 const EXPIRY_BYTES: usize = 24;
@@ -152,9 +154,10 @@ impl Retained {
         self.find(topic).map(|slot| self.message(slot))
     }
 
-    /// The next messages that `filter` (without `$share/<group>/`) matches, at most `messages_max` (at least 1), after the
-    /// place `after` in the order of topics. What is retained or removed between two slices is seen or not seen depending on
-    /// its place; everything else comes exactly once. Expired messages are not left out.
+    /// The next messages that `filter` (without `$share/<group>/`) matches, at most `messages_max` (at least
+    /// 1), after the place `after` in the order of topics. What is retained or removed between two slices is
+    /// seen or not seen depending on its place; everything else comes exactly once. Expired messages are not
+    /// left out.
     #[must_use]
     pub fn matching_after(&self, filter: &str, after: Option<&str>, messages_max: usize) -> RetainedSlice {
         let mut slice = RetainedSlice::default();
@@ -204,8 +207,8 @@ impl Retained {
         self.ordered.range((start, Bound::Unbounded)).map(|(_, slot)| self.message(*slot))
     }
 
-    /// Removes messages that have expired at `wall`, at most `messages_max`, the oldest expiry first, and hands their topics
-    /// back. The cost is that of the removals alone.
+    /// Removes messages that have expired at `wall`, at most `messages_max`, the oldest expiry first, and
+    /// hands their topics back. The cost is that of the removals alone.
     pub fn expire(&mut self, wall: Wall, messages_max: usize) -> Vec<Box<str>> {
         let mut topics = Vec::new();
         while topics.len() < messages_max
@@ -300,7 +303,8 @@ fn hash_at(hasher: &DefaultHashBuilder, slots: &[Option<Message>], slot: Slot) -
     hasher.hash_one(message.topic())
 }
 
-/// A topic as a key: `/` becomes U+0000, which no topic contains, so that the order of bytes is the order by level.
+/// A topic as a key: `/` becomes U+0000, which no topic contains, so that the order of bytes is the order by
+/// level.
 fn key_of(topic: &str) -> Box<[u8]> {
     topic.bytes().map(|byte| if byte == b'/' { LEVEL_END } else { byte }).collect()
 }

@@ -1,12 +1,13 @@
 //! The filters of all subscriptions as a tree, one level of a filter per edge.
 //!
-//! All nodes but the root lie in one hash table, so that a step down the tree waits for memory once, for the line that holds the child
-//! itself; a few bits of a node say that most children it has not got are not worth a look. The levels of a filter that no other one
-//! shares are the *tail* of its last shared level's child: one node, however long the filter is, so that a walk among many
-//! subscriptions has few steps.
+//! All nodes but the root lie in one hash table, so that a step down the tree waits for memory once, for the
+//! line that holds the child itself; a few bits of a node say that most children it has not got are not worth
+//! a look. The levels of a filter that no other one shares are the *tail* of its last shared level's child:
+//! one node, however long the filter is, so that a walk among many subscriptions has few steps.
 //!
-//! Invariants: every node but the root has a subscription or a child (empty ones are pruned at once); a `#` node and a node with a
-//! tail have no children. Walks are loops; their stack holds at most one entry more than the topic has levels.
+//! Invariants: every node but the root has a subscription or a child (empty ones are pruned at once); a `#`
+//! node and a node with a tail have no children. Walks are loops; their stack holds at most one entry more
+//! than the topic has levels.
 
 use smallvec::SmallVec;
 
@@ -102,7 +103,8 @@ impl Trie {
         true
     }
 
-    /// Appends every subscription that matches `topic`, in no particular order; a sink once for each of its filters.
+    /// Appends every subscription that matches `topic`, in no particular order; a sink once for each of its
+    /// filters.
     pub(super) fn collect(&self, topic: &str, found: &mut Vec<(Subscriber, Terms)>) {
         // Wildcards at the first level do not match names like $SYS [MQTT-4.7.2-1].
         let reserved = topic.starts_with('$');

@@ -37,7 +37,8 @@ impl Inbound {
         self.tags.get_or_insert_default().insert(tag, Received { at, row: None, is_written: true });
     }
 
-    /// The message `tag` was received and is acknowledged at once, though its `row` is not durable. Without `is_written` it has none.
+    /// The message `tag` was received and is acknowledged at once, though its `row` is not durable. Without
+    /// `is_written` it has none.
     pub fn insert_early(&mut self, tag: ReplyTag, row: Option<RowPlace>, is_written: bool) {
         self.tags.get_or_insert_default().insert(tag, Received { at: Moment::PAST, row, is_written });
     }
@@ -58,7 +59,8 @@ impl Inbound {
         self.sorted(|_| true)
     }
 
-    /// The identifiers of messages that are durable, in ascending order: those whose repetition may be answered at once.
+    /// The identifiers of messages that are durable, in ascending order: those whose repetition may be
+    /// answered at once.
     #[must_use]
     pub fn durable_tags(&self, journal: &Journal) -> Vec<ReplyTag> {
         self.sorted(|at| journal.is_durable(at))

@@ -1,10 +1,11 @@
 //! Unsettled deliveries of one session, by delivery identifier.
 //!
-//! The identifier of a message from the session's own queue follows from its place there, so that it is the same again after a
-//! restart, of which nothing was stored. Where that one is in use, and for messages of shared subscriptions, identifiers are
-//! handed out in sequence, wrap around and skip those still in use. The table is a power of two in size and at most half full,
-//! as long as it can be; an identifier lies at its low bits or in the first free slot behind, so looking one up costs no hashing.
-//! Bound: 65,536 slots, and in practice twice the session's window and what is parked.
+//! The identifier of a message from the session's own queue follows from its place there, so that it is the
+//! same again after a restart, of which nothing was stored. Where that one is in use, and for messages of
+//! shared subscriptions, identifiers are handed out in sequence, wrap around and skip those still in use. The
+//! table is a power of two in size and at most half full, as long as it can be; an identifier lies at its low
+//! bits or in the first free slot behind, so looking one up costs no hashing. Bound: 65,536 slots, and in
+//! practice twice the session's window and what is parked.
 
 use std::num::NonZeroU16;
 
@@ -26,7 +27,8 @@ pub enum Stage {
     AwaitReceived,
     /// PUBCOMP; the message itself is settled.
     AwaitCompleted,
-    /// The connection is gone; the message waits in its queue, and its next delivery will use this identifier again.
+    /// The connection is gone; the message waits in its queue, and its next delivery will use this identifier
+    /// again.
     Parked,
 }
 
@@ -71,7 +73,8 @@ pub struct Slot {
 pub struct InFlight {
     slots: Vec<Option<Slot>>,
     used: usize,
-    /// Slots that do not lie at their identifier's low bits. While there is none, nothing has to move when one becomes free.
+    /// Slots that do not lie at their identifier's low bits. While there is none, nothing has to move when
+    /// one becomes free.
     displaced: usize,
     count: u16,
     bytes: u64,
@@ -88,7 +91,7 @@ impl InFlight {
         self.count
     }
 
-    /// Bytes of the messages under way.
+    /// Bytes of the messages in flight.
     #[must_use]
     #[cfg(test)]
     pub fn bytes(&self) -> u64 {
@@ -109,8 +112,9 @@ impl InFlight {
         self.count == 0 || (self.count < messages_max && self.bytes + u64::from(size) <= u64::from(bytes_max))
     }
 
-    /// The identifier of the message at the place `seq` of the session's own queue: always the same one, unless it is in use.
-    /// In nobody's use until [`insert`](Self::insert) takes it. `None` when all are in use.
+    /// The identifier of the message at the place `seq` of the session's own queue: always the same one,
+    /// unless it is in use. In nobody's use until [`insert`](Self::insert) takes it. `None` when all are in
+    /// use.
     pub fn id_for(&mut self, seq: Seq) -> Option<DeliveryId> {
         let id =
             u16::try_from(seq.saturating_sub(1) % u64::from(u16::MAX)).expect("a remainder of 65,535 fits");
@@ -118,7 +122,8 @@ impl InFlight {
         if self.get(id).is_none() { Some(id) } else { self.next_id() }
     }
 
-    /// The next identifier: in nobody's use until [`insert`](Self::insert) takes it. `None` when all are in use.
+    /// The next identifier: in nobody's use until [`insert`](Self::insert) takes it. `None` when all are in
+    /// use.
     pub fn next_id(&mut self) -> Option<DeliveryId> {
         for _ in 0..u16::MAX {
             self.last = self.last.checked_add(1).unwrap_or(1);
@@ -230,8 +235,9 @@ impl InFlight {
         Some(slot)
     }
 
-    /// Slots behind a free one move up, unless they would then lie before their home. Identifiers run in sequence, so the table is
-    /// usually one long run in which every slot is at home: that is not walked. Returns how many slots were looked at.
+    /// Slots behind a free one move up, unless they would then lie before their home. Identifiers run in
+    /// sequence, so the table is usually one long run in which every slot is at home: that is not walked.
+    /// Returns how many slots were looked at.
     fn close_gap(&mut self, mut gap: usize) -> usize {
         let distance = |from: usize, to: usize, len: usize| to.wrapping_sub(from) & (len - 1);
         let len = self.slots.len();
@@ -276,7 +282,8 @@ impl InFlight {
         self.slots.iter().flatten()
     }
 
-    /// When the oldest of the messages was published that a queue has here and that nobody has acknowledged yet.
+    /// When the oldest of the messages was published that a queue has here and that nobody has acknowledged
+    /// yet.
     #[must_use]
     pub fn oldest_of(&self, queue: QueueKey) -> Option<Wall> {
         let waits = |slot: &&Slot| matches!(slot.stage, Stage::AwaitAck | Stage::AwaitReceived);
@@ -398,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn acknowledgements_in_order_move_nothing_however_many_are_under_way() {
+    fn acknowledgements_in_order_move_nothing_however_many_are_in_progress() {
         let mut table = InFlight::default();
         let ids: Vec<_> = (1..=5000).map(|seq| table.id_for(seq).unwrap()).collect();
         ids.iter().for_each(|id| table.insert(slot(*id, Stage::AwaitAck)));

@@ -1,10 +1,11 @@
-//! A session: a client's subscriptions, its unsettled deliveries and its QoS 2 state, with or without a connection.
+//! A session: a client's subscriptions, its unsettled deliveries and its QoS 2 state, with or without a
+//! connection.
 //!
-//! A session is *durable* when it was opened with an expiry: then it has rows and a durable queue, and survives restarts. A
-//! *transient* one lives and dies with its connection and nothing of it is stored.
+//! A session is *durable* when it was opened with an expiry: then it has rows and a durable queue, and
+//! survives restarts. A *transient* one lives and dies with its connection and nothing of it is stored.
 //!
-//! Invariants: `resend` names exactly the parked deliveries; no delivery is under way without a connection, except those that
-//! wait for PUBCOMP.
+//! Invariants: `resend` names exactly the parked deliveries; no delivery is in flight without a connection,
+//! except those that wait for PUBCOMP.
 
 pub(crate) mod access;
 mod inbound;
@@ -66,7 +67,8 @@ pub struct Session {
     pub queue: QueueKey,
     /// What it has in memory alone, if there ever was any.
     pub memory: Option<GroupKey>,
-    /// Messages of its queue below this place were stored under other rules for topics, and come before what it has in memory alone.
+    /// Messages of its queue below this place were stored under other rules for topics, and come before what
+    /// it has in memory alone.
     pub older_to: Seq,
     /// Its number, if it is durable.
     pub number: Option<QueueId>,
@@ -78,7 +80,7 @@ pub struct Session {
     pub open: bool,
     /// The connection cannot take more at the moment.
     pub congested: bool,
-    /// Deliveries that may be under way.
+    /// Deliveries that may be in flight.
     pub window_max: u16,
     /// Answers of this connection that wait for the store.
     pub waiting: u32,
@@ -90,7 +92,8 @@ pub struct Session {
     pub resend: BTreeMap<Seq, DeliveryId>,
     /// Messages of the own queue below this place were sent to the client at some time.
     pub sent_below: Seq,
-    /// Of these, an earlier process sent those below this place, if not more: nothing tells whether they arrived.
+    /// Of these, an earlier process sent those below this place, if not more: nothing tells whether they
+    /// arrived.
     pub repeated_below: Seq,
     /// QoS 2 messages received and not released.
     pub inbound: Inbound,

@@ -15,8 +15,8 @@
 //! NamedQueue    $queue/<name>                -> 1 | queue varint | what may have been handed out lies below: varint
 //! ```
 //!
-//! A durable session's *number* is that of its queue, which is never reused; so rows that outlived their session by a bug could
-//! never be taken for another's.
+//! A durable session's *number* is that of its queue, which is never reused; so rows that outlived their
+//! session by a bug could never be taken for another's.
 
 use std::sync::Arc;
 
@@ -207,7 +207,8 @@ pub fn encode_outbound(stage: Stage, seq: Seq) -> Box<[u8]> {
     out.into()
 }
 
-/// Reads an outbound QoS 2 state: its key's rest and its value. A message that was sent and not received is parked.
+/// Reads an outbound QoS 2 state: its key's rest and its value. A message that was sent and not received is
+/// parked.
 ///
 /// # Errors
 /// [`BadRow`] when it is none.

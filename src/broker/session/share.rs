@@ -1,4 +1,5 @@
-//! What the queue of a link leaves to other queues: those of the same link, and those for other central brokers of the same bridge.
+//! What the queue of a link leaves to other queues: those of the same link, and those for other central
+//! brokers of the same bridge.
 
 use tidegate_model::api::table::SessionKey;
 use tidegate_model::storage::Seq;
@@ -11,7 +12,8 @@ pub struct Share {
     pub speaker: SessionKey,
     /// Messages on topics that one of these filters matches join another queue of the link.
     pub others: Vec<Box<str>>,
-    /// It gets messages only while this is what [`leads`](Self::leads) says of the speaker's share. `None`: always.
+    /// It gets messages only while this is what [`leads`](Self::leads) says of the speaker's share. `None`:
+    /// always.
     pub live: Option<bool>,
     /// What is live goes to a queue of its own for now. Only the speaker's share knows.
     pub leads: bool,

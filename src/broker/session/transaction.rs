@@ -17,8 +17,8 @@ pub(crate) type Transactions = BTreeMap<TransactionId, Transaction>;
 pub(crate) enum Action {
     /// A message is published.
     Publish(Message),
-    /// A delivery is settled, one of the connection `of` or else of the transaction's own; its queue and place tell it from a later
-    /// one under the same identifier.
+    /// A delivery is settled, one of the connection `of` or else of the transaction's own; its queue and
+    /// place tell it from a later one under the same identifier.
     Settle { of: Option<ConnId>, delivery: DeliveryId, queue: QueueRef, seq: Seq, how: Settlement },
 }
 
@@ -58,7 +58,8 @@ pub struct Transaction {
     pub(crate) bytes: u64,
     /// What came after it.
     pub(crate) spill: Option<Box<Spill>>,
-    /// Something that it was to do was refused: it will never be carried out, since that would be a part of it.
+    /// Something that it was to do was refused: it will never be carried out, since that would be a part of
+    /// it.
     pub(crate) refused: Option<TransactOutcome>,
 }
 

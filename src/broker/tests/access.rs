@@ -1,4 +1,5 @@
-//! Access rules: the table of questions asked of the broker, sessions that belong to users, and rights that are withdrawn.
+//! Access rules: the table of questions asked of the broker, sessions that belong to users, and rights that
+//! are withdrawn.
 
 use std::sync::Arc;
 

@@ -1,8 +1,10 @@
-//! Any command in any order: peers decide what the broker hears, so nothing that they say may end it or upset its accounts.
+//! Any command in any order: peers decide what the broker hears, so nothing that they say may end it or upset
+//! its accounts.
 //!
-//! Six connections send commands with few names, so that most of them meet something, while an operator empties, moves and ends
-//! queues, ends sessions and changes the rules, and the disk fills up. After each turn the broker's accounts are compared with a
-//! full scan and with the store. `TIDEGATE_SEED` repeats one run, `TIDEGATE_CHAOS_SEEDS` sets how many there are.
+//! Six connections send commands with few names, so that most of them meet something, while an operator
+//! empties, moves and ends queues, ends sessions and changes the rules, and the disk fills up. After each
+//! turn the broker's accounts are compared with a full scan and with the store. `TIDEGATE_SEED` repeats one
+//! run, `TIDEGATE_CHAOS_SEEDS` sets how many there are.
 
 use std::sync::Arc;
 
@@ -211,7 +213,7 @@ impl Chaos {
             5 => drop(broker.search(
                 name,
                 &Default::default(),
-                crate::operate::Deed::Show,
+                crate::operate::SearchAction::Show,
                 Default::default(),
                 now,
             )),

@@ -235,7 +235,7 @@ fn what_a_link_can_never_pass_on_is_a_dead_letter() {
     assert!(again[0].message.properties().is_none(), "the story of its death is over");
 }
 
-/// A link that may have four messages under way, and a dead-letter queue for two that refuses more.
+/// A link that may have four messages in flight, and a dead-letter queue for two that refuses more.
 fn link_beside_full_letters() -> (Rig, ConnId) {
     let limits = QueueLimits { messages_max: Some(2), ..QueueLimits::default() };
     let mut rig = rig_with(vec![QueueDef { name: "dead-letters".into(), limits, ..QueueDef::default() }]);

@@ -7,7 +7,7 @@ fn small() -> Limits {
 }
 
 #[test]
-fn the_window_bounds_what_is_under_way_and_acknowledgements_move_it() {
+fn the_window_bounds_what_is_in_flight_and_acknowledgements_move_it() {
     let mut rig = Rig::new();
     let conn = rig.connect_with("a", |request| request.receive_max = 3);
     rig.heard(conn);
@@ -24,7 +24,7 @@ fn the_window_bounds_what_is_under_way_and_acknowledgements_move_it() {
 }
 
 #[test]
-fn bytes_bound_what_is_under_way_too_but_one_message_always_goes() {
+fn bytes_bound_what_is_in_flight_too_but_one_message_always_goes() {
     let mut rig = Rig::with(Limits { inflight_bytes_max: 1000, ..Limits::default() });
     let conn = rig.transient("a");
     rig.subscribe(conn, "t", Qos::AtLeastOnce);

@@ -52,7 +52,7 @@ fn a_pass_settles_the_expired_messages_of_an_absent_consumer_and_reads_hardly_mo
 }
 
 #[test]
-fn a_delivery_that_was_under_way_is_repeated_though_the_messages_behind_it_have_expired() {
+fn a_delivery_that_was_in_flight_is_repeated_though_the_messages_behind_it_have_expired() {
     let (mut rig, publisher) = absent();
     let conn = rig.connect_with("a", |request| request.receive_max = 2);
     publish_many(&mut rig, publisher, 300, Some(5));

@@ -1,7 +1,7 @@
 //! A flood of `relaxed` messages beside a publisher that waits for the disk.
 
 use tidegate_model::api::*;
-use tidegate_model::limits::{FLOOD_MILLIS, RIGHT_OF_WAY_MILLIS};
+use tidegate_model::limits::{FLOOD_MILLIS, SYNC_PRECEDENCE_MILLIS};
 use tidegate_model::message::{Message, MessageHead, Qos};
 
 use super::classes::limits;
@@ -53,7 +53,7 @@ fn whoever_has_the_right_of_way_is_named_only_while_a_flood_gives_way() {
     assert_eq!(world.broker.right_of_way(world.now), None);
     world.flood(Qos::AtLeastOnce);
     assert_eq!(world.broker.right_of_way(world.now), Some(CAREFUL));
-    world.wait(RIGHT_OF_WAY_MILLIS);
+    world.wait(SYNC_PRECEDENCE_MILLIS);
     assert_eq!(world.broker.right_of_way(world.now), None);
 }
 
@@ -78,7 +78,7 @@ fn a_flood_is_held_only_for_a_moment_and_not_written_if_its_consumer_has_it() {
 #[test]
 fn a_flood_gives_way_neither_to_its_own_session_nor_long_after_the_last_alarm() {
     let mut world = World::after_an_alarm();
-    world.wait(RIGHT_OF_WAY_MILLIS);
+    world.wait(SYNC_PRECEDENCE_MILLIS);
     assert_eq!(world.flood(Qos::AtLeastOnce), FLOOD);
     world.publish_to("sync/a", Qos::AtLeastOnce, 1);
     world.commit();

@@ -118,7 +118,7 @@ fn the_queue_goes_with_the_last_member() {
 }
 
 #[test]
-fn what_a_member_has_under_way_stays_with_it_when_it_only_unsubscribes() {
+fn what_a_member_has_in_flight_stays_with_it_when_it_only_unsubscribes() {
     let mut rig = Rig::new();
     let a = durable_member(&mut rig, "a", Qos::AtLeastOnce);
     let publisher = rig.transient("p");

@@ -154,7 +154,7 @@ fn what_is_left_when_the_time_is_over_is_written_and_acknowledged_after_that() {
     let ids = world.deliveries(ConnId(2));
     world.settle(ConnId(2), ids[1]);
     assert!(world.round().is_none());
-    // The first one is still under way, and acknowledgements keep their order.
+    // The first one is still in flight, and acknowledgements keep their order.
     assert!(world.published().is_empty());
     let deadline = world.broker.next_deadline().unwrap();
     assert_eq!(deadline, world.now.mono.plus_millis(HOLD_MILLIS.into()));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::*;
 use crate::links::{Abandoned, LinkSession};
-use crate::operate::{Condition, Deed, DeskError, Progress, Stretch};
+use crate::operate::{Condition, OperateError, Progress, SearchAction, Stretch};
 
 const UP: &str = "$bridge/up";
 
@@ -51,7 +51,8 @@ impl Rig {
     pub(super) fn peek(&mut self, name: &str) -> Vec<String> {
         let (mut seen, mut stretch) = (Vec::new(), Stretch { count: 200, ..Stretch::default() });
         for _ in 0..1000 {
-            let found = self.broker.search(name, &Condition::default(), Deed::Show, stretch, self.now());
+            let found =
+                self.broker.search(name, &Condition::default(), SearchAction::Show, stretch, self.now());
             self.turn();
             let Some(found) = found.unwrap() else { continue };
             seen.extend(
@@ -64,7 +65,7 @@ impl Rig {
     }
 
     /// Calls until nothing is left.
-    fn finish(&mut self, mut call: impl FnMut(&mut Broker, Now) -> Result<Progress, DeskError>) -> u64 {
+    fn finish(&mut self, mut call: impl FnMut(&mut Broker, Now) -> Result<Progress, OperateError>) -> u64 {
         let mut sum = 0;
         for _ in 0..1000 {
             let now = self.now();
@@ -221,8 +222,8 @@ fn messages_move_from_one_link_to_another_that_carries_them() {
     while rig.broker.move_some(UP, new, now).is_ok() {
         rig.turn();
     }
-    assert_eq!(rig.broker.move_some(UP, new, now), Err(DeskError::NotCovered));
-    assert_eq!(rig.broker.move_some(UP, Some("$bridge/none"), now), Err(DeskError::NoSuchLink));
+    assert_eq!(rig.broker.move_some(UP, new, now), Err(OperateError::NotCovered));
+    assert_eq!(rig.broker.move_some(UP, Some("$bridge/none"), now), Err(OperateError::NoSuchLink));
     assert_eq!(rig.finish(|broker, now| broker.move_some(UP, Some("aside"), now)), 1);
     rig.kill_and_restart(1);
     assert_eq!((rig.queue(UP).messages, rig.queue("$queue/aside").messages), (0, 1));

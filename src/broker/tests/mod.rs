@@ -127,7 +127,7 @@ impl Rig {
             let bytes: u64 = held.entries.values().map(|(message, _)| u64::from(message.size())).sum();
             stored -= 1;
             if !queue.lasting {
-                // What was under way when it got its copy in the store is not in there.
+                // What was in flight when it got its copy in the store is not in there.
                 let unstored = queue.messages - held.entries.len() as u64;
                 assert!(
                     unstored <= u64::from(queue.inflight) && bytes <= queue.bytes,

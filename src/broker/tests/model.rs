@@ -1,10 +1,11 @@
-//! A seeded random model: correct clients, a slow store that loses what is not durable, connections that break, and the rules
-//! that must hold whatever happens.
+//! A seeded random model: correct clients, a slow store that loses what is not durable, connections that
+//! break, and the rules that must hold whatever happens.
 //!
-//! Publishers number their messages per topic, resend what was not acknowledged when they are back, and forget a QoS 2 message
-//! only when it is released. Subscribers acknowledge late and run the QoS 2 receiver's rules. Checked: I1 and I7 no
-//! acknowledged message is lost; I3 the first arrivals of each publisher's topic are in order; I8 a QoS 2 message reaches a
-//! durable session once; I2, I4, I5 after each step (by `Rig::turn`).
+//! Publishers number their messages per topic, resend what was not acknowledged when they are back, and
+//! forget a QoS 2 message only when it is released. Subscribers acknowledge late and run the QoS 2 receiver's
+//! rules. Checked: I1 and I7 no acknowledged message is lost; I3 the first arrivals of each publisher's topic
+//! are in order; I8 a QoS 2 message reaches a durable session once; I2, I4, I5 after each step (by
+//! `Rig::turn`).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

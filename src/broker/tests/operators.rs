@@ -2,7 +2,7 @@ use tidegate_model::limits::QueueDef;
 
 use super::queues::{QUEUE, consumer, rig_with};
 use super::*;
-use crate::operate::{DeskError, Progress};
+use crate::operate::{OperateError, Progress};
 
 fn small() -> Rig {
     Rig::with(Limits {
@@ -22,7 +22,7 @@ fn fill(rig: &mut Rig, queue: &str, count: usize) {
 /// Calls until nothing is left; returns how much was done and the calls that it took.
 fn finish(
     rig: &mut Rig,
-    mut call: impl FnMut(&mut Broker, Now) -> Result<Progress, DeskError>,
+    mut call: impl FnMut(&mut Broker, Now) -> Result<Progress, OperateError>,
 ) -> (u64, usize) {
     let mut sum = 0;
     for calls in 1..10_000 {
@@ -38,7 +38,7 @@ fn finish(
 }
 
 #[test]
-fn a_purge_goes_through_a_deep_queue_in_parts_and_spares_what_is_under_way() {
+fn a_purge_goes_through_a_deep_queue_in_parts_and_spares_what_is_in_flight() {
     let mut rig = small();
     let worker = rig.transient("w");
     rig.consume(worker, ConsumeRequest { messages_max: 2, ..consumer(1) });
@@ -86,9 +86,9 @@ fn what_cannot_be_moved_stays_and_the_reason_is_told() {
     let now = rig.now();
     rig.broker.move_some("jobs", None, now).unwrap();
     rig.turn();
-    assert_eq!(rig.broker.move_some("jobs", None, now), Err(DeskError::NoOrigin));
-    assert_eq!(rig.broker.move_some("jobs", Some("jobs"), now), Err(DeskError::SameQueue));
-    assert_eq!(rig.broker.move_some("none", Some("jobs"), now), Err(DeskError::NoSuchQueue));
+    assert_eq!(rig.broker.move_some("jobs", None, now), Err(OperateError::NoOrigin));
+    assert_eq!(rig.broker.move_some("jobs", Some("jobs"), now), Err(OperateError::SameQueue));
+    assert_eq!(rig.broker.move_some("none", Some("jobs"), now), Err(OperateError::NoSuchQueue));
     rig.turn();
     assert_eq!(rig.queue(QUEUE).messages, 2);
     let (done, _) = finish(&mut rig, |broker, now| broker.move_some("jobs", Some("other"), now));
@@ -115,7 +115,7 @@ fn a_dead_letter_that_cannot_go_back_does_not_hold_up_the_others() {
         }
         rig.turn();
     };
-    assert_eq!((moved, error), (3, DeskError::NoOrigin));
+    assert_eq!((moved, error), (3, OperateError::NoOrigin));
     assert_eq!((rig.queue(QUEUE).messages, rig.queue("$queue/dead-letters").messages), (3, 1));
 }
 
@@ -133,12 +133,12 @@ fn a_queue_ends_when_nobody_uses_it_and_no_definition_wants_it() {
     let mut rig = rig_with(vec![QueueDef { name: "kept".into(), ..QueueDef::default() }]);
     let worker = rig.worker("w");
     fill(&mut rig, QUEUE, 2);
-    assert_eq!(rig.broker.delete_queue("jobs"), Err(DeskError::InUse));
-    assert_eq!(rig.broker.delete_queue("kept"), Err(DeskError::Defined));
+    assert_eq!(rig.broker.delete_queue("jobs"), Err(OperateError::InUse));
+    assert_eq!(rig.broker.delete_queue("kept"), Err(OperateError::Defined));
     rig.lose(worker);
     assert_eq!(rig.broker.delete_queue("jobs"), Ok(2));
     rig.turn();
-    assert_eq!(rig.broker.delete_queue("jobs"), Err(DeskError::NoSuchQueue));
+    assert_eq!(rig.broker.delete_queue("jobs"), Err(OperateError::NoSuchQueue));
     rig.kill_and_restart(1);
     assert!(!rig.broker.queues().any(|queue| queue.name == QUEUE));
     fill(&mut rig, QUEUE, 1);

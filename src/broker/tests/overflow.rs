@@ -89,7 +89,7 @@ fn drop_head_overshoots_by_a_bounded_number_while_the_disk_is_slow() {
 }
 
 #[test]
-fn drop_head_does_not_touch_what_is_under_way() {
+fn drop_head_does_not_touch_what_is_in_flight() {
     let mut rig = Rig::with(bounded(2, Overflow::DropHead));
     let conn = rig.connect_with("small", |request| request.receive_max = 2);
     rig.heard(conn);

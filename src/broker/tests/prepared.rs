@@ -122,8 +122,8 @@ fn a_name_in_use_or_used_lately_and_none_at_all_are_refused_and_the_transaction_
     assert_eq!(rig.commit_transaction(worker, T), TransactOutcome::Done);
 }
 
-/// Kills the broker after each number of durable batches, at each point of preparing and deciding: what is found is the whole or
-/// nothing, and what was prepared is listed.
+/// Kills the broker after each number of durable batches, at each point of preparing and deciding: what is
+/// found is the whole or nothing, and what was prepared is listed.
 #[test]
 fn a_crash_at_any_point_leaves_the_whole_or_nothing() {
     // The second time what it publishes waits in the store.

@@ -1,4 +1,5 @@
-//! Several central brokers that share the topics of one bridge: who gets what, and what becomes of order when their list changes.
+//! Several central brokers that share the topics of one bridge: who gets what, and what becomes of order when
+//! their list changes.
 
 mod offline;
 
@@ -7,7 +8,7 @@ use std::sync::Arc;
 
 use tidegate_model::limits::{Durability, Overflow, QueueLimits, QueueRule, TopicRule, WHOLE_DISK};
 use tidegate_model::link::placement::{Brokers, fnv};
-use tidegate_model::link::sharding::{CHANGE_MESSAGES_MAX, TopicKeys, Wanted};
+use tidegate_model::link::sharding::{CHANGE_MESSAGES_MAX, ShardingConfig, TopicKeys};
 use tidegate_model::link::{LINK_PREFIX, state_topic};
 use tidegate_model::testing::Random;
 
@@ -85,7 +86,7 @@ impl Rig {
         let sessions: Vec<LinkSession> = names.iter().flat_map(|name| of_broker(name)).collect();
         let now = self.now();
         self.broker.prepare_links(&sessions, now);
-        let wanted = Wanted {
+        let wanted = ShardingConfig {
             bridge: "dc".into(),
             list: wanted,
             gateway: 0,
@@ -235,7 +236,7 @@ fn messages_in_memory_hold_up_nobody_after_a_restart_in_a_pause() {
             break;
         }
         got.extend(stored.iter().map(|one| payload(one)));
-        // The one in memory stays under way.
+        // The one in memory stays in flight.
         stored.iter().for_each(|one| rig.ack(a, one.id.unwrap()));
     }
     assert_eq!((got, rig.drain(c)), (numbers(0..5), numbers(5..9)));
@@ -464,7 +465,7 @@ impl World {
         }
     }
 
-    /// Some of what is under way is acknowledged, in the order of each link.
+    /// Some of what is in flight is acknowledged, in the order of each link.
     fn acknowledge(&mut self, share: u64) {
         let idle = self.random.below(4) as usize;
         let idle = self.links.values().nth(idle).copied();

@@ -242,7 +242,7 @@ fn whoever_selects_hides_nothing_from_others_who_look_for_something_else_or_for_
     rig.consume(browser, ConsumeRequest { browse: true, ..consumer(1) });
     rig.consume(late, ConsumeRequest { browse: true, ..selecting("key = 'c'") });
     let (seen, end) = ends(&mut rig, browser);
-    // What the others had under way by then is not shown.
+    // What the others had in flight by then is not shown.
     assert!(seen.len() >= 1590 && end == 1, "{} seen", seen.len());
     let (seen, end) = ends(&mut rig, late);
     assert_eq!((seen.len(), &*seen[0], end), (400, "c800", 1));

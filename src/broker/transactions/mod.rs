@@ -1,12 +1,13 @@
 //! Transactions: publishes and settlements of one client that become durable together or not at all.
 //!
-//! An open transaction is a list in memory, and, once that is full, a part in the store (see [`spill`](self::on_disk)). To commit it
-//! the broker first plans every message, so that a refusal changes nothing, and then carries everything out within one turn: all
-//! its operations are in one batch, whatever the number of queues, and nothing that it causes leaves before that batch is durable.
-//! A transaction that is not committed when its connection ends, for whatever reason, never happened. Bounds:
-//! `transactions_per_session_max`, `transaction_actions_max`, and for what is in memory `transaction_bytes_max` for one,
-//! `transactions_bytes_max` for all, of which messages take [`MESSAGES_SHARE`] quarters at most, so that acknowledgements always
-//! find room.
+//! An open transaction is a list in memory, and, once that is full, a part in the store (see
+//! [`spill`](self::on_disk)). To commit it the broker first plans every message, so that a refusal changes
+//! nothing, and then carries everything out within one turn: all its operations are in one batch, whatever
+//! the number of queues, and nothing that it causes leaves before that batch is durable. A transaction that
+//! is not committed when its connection ends, for whatever reason, never happened. Bounds:
+//! `transactions_per_session_max`, `transaction_actions_max`, and for what is in memory
+//! `transaction_bytes_max` for one, `transactions_bytes_max` for all, of which messages take
+//! [`MESSAGES_SHARE`] quarters at most, so that acknowledgements always find room.
 
 pub(crate) mod on_disk;
 pub(crate) mod prepared;
@@ -177,7 +178,8 @@ impl Broker {
         Ok(Action::Settle { of, delivery, queue: slot.queue, seq: slot.seq, how })
     }
 
-    /// The session whose delivery is to be settled; `None`: its connection is gone, and the delivery waits again.
+    /// The session whose delivery is to be settled; `None`: its connection is gone, and the delivery waits
+    /// again.
     fn holder(&self, own: SessionKey, of: Option<ConnId>) -> Option<SessionKey> {
         of.map_or(Some(own), |conn| self.conns.get(&conn).copied())
     }
@@ -256,7 +258,8 @@ impl Broker {
         self.answer_transacted(key, after, tag, TransactOutcome::Done);
     }
 
-    /// A message is settled that the store has. That may prolong an operation which is in the batch already, and takes no more memory then.
+    /// A message is settled that the store has. That may prolong an operation which is in the batch already,
+    /// and takes no more memory then.
     fn settles_stored(&self, actions: &[Action]) -> bool {
         actions.iter().any(|action| {
             let Action::Settle { queue: of, .. } = action else { return false };
@@ -314,7 +317,8 @@ impl Broker {
         Ok(())
     }
 
-    /// Carries out what was planned. Nothing is refused any more: a queue may exceed its bounds by one transaction.
+    /// Carries out what was planned. Nothing is refused any more: a queue may exceed its bounds by one
+    /// transaction.
     pub(crate) fn apply_all(&mut self, key: Option<SessionKey>, actions: Vec<Action>, now: Now) {
         self.as_one(|broker| {
             for action in actions {

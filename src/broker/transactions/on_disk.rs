@@ -1,15 +1,16 @@
 //! Transactions that outgrow the memory for them: their messages wait in the store.
 //!
-//! Once its own share or that of all transactions is used up, what a transaction publishes goes to a queue of the store that belongs to
-//! nobody else: a *spill*. Recovery throws away what no row names, so a crash before the commit is an abort; to prepare the
-//! transaction is to write a row that names it. The commit is one batch: what was in memory is carried out, and a row says that the
-//! spill belongs to its targets from now on. After that the
-//! messages *move*, a page in each batch, through the same code as any message; a crash in the middle goes on where it was. The
-//! answer leaves when everything has moved, and until then the publisher's next messages are given back, so that they overtake nothing.
+//! Once its own share or that of all transactions is used up, what a transaction publishes goes to a queue of
+//! the store that belongs to nobody else: a *spill*. Recovery throws away what no row names, so a crash
+//! before the commit is an abort; to prepare the transaction is to write a row that names it. The commit is
+//! one batch: what was in memory is carried out, and a row says that the spill belongs to its targets from
+//! now on. After that the messages *move*, a page in each batch, through the same code as any message; a
+//! crash in the middle goes on where it was. The answer leaves when everything has moved, and until then the
+//! publisher's next messages are given back, so that they overtake nothing.
 //!
-//! Bounds: `transaction_disk_bytes_max` for one spill, `transactions_disk_bytes_max` for all, one page of [`PAGE_BYTES_MAX`] in memory,
-//! since one transaction moves at a time. Whether there is room at its commit is asked for [`PLANNED_TOPICS_MAX`] of its topics; its
-//! queues may exceed their bounds by it.
+//! Bounds: `transaction_disk_bytes_max` for one spill, `transactions_disk_bytes_max` for all, one page of
+//! [`PAGE_BYTES_MAX`] in memory, since one transaction moves at a time. Whether there is room at its commit
+//! is asked for [`PLANNED_TOPICS_MAX`] of its topics; its queues may exceed their bounds by it.
 
 use std::collections::VecDeque;
 
@@ -59,7 +60,7 @@ pub(crate) struct Move {
 
 /// What is spilled, and what moves.
 #[derive(Debug, Default)]
-pub(crate) struct Spills {
+pub(crate) struct OnDisk {
     /// Sizes' sum of everything that open and committed transactions have in the store.
     bytes: u64,
     moves: VecDeque<Move>,
@@ -67,7 +68,7 @@ pub(crate) struct Spills {
     moving_since: Option<Moment>,
 }
 
-impl Spills {
+impl OnDisk {
     /// What they take of the disk.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
@@ -107,7 +108,7 @@ impl Broker {
         let own = spill.as_ref().map_or(0, |spill| spill.bytes);
         if self.full
             || own + size > self.limits.transaction_disk_bytes_max
-            || self.spills.bytes + size > self.limits.transactions_disk_bytes_max
+            || self.on_disk.bytes + size > self.limits.transactions_disk_bytes_max
         {
             return Err(TransactOutcome::LimitExceeded);
         }
@@ -128,7 +129,7 @@ impl Broker {
         }
         spill.messages += 1;
         spill.bytes += size;
-        self.spills.bytes += size;
+        self.on_disk.bytes += size;
         let target =
             Target { queue: spill.queue, seq: spill.messages as Seq, options: DeliveryOptions::default() };
         self.journal.enqueue(message, Targets::from_elem(target, 1));
@@ -146,23 +147,24 @@ impl Broker {
     /// The transaction ends without effect.
     pub(crate) fn drop_spill(&mut self, spill: Option<Box<Spill>>) {
         if let Some(spill) = spill {
-            self.spills.bytes -= spill.bytes;
+            self.on_disk.bytes -= spill.bytes;
             self.journal.delete_queue(spill.queue);
         }
     }
 
-    /// The transaction is committed with the batch being built; its spill moves, and then its client is answered.
+    /// The transaction is committed with the batch being built; its spill moves, and then its client is
+    /// answered.
     pub(crate) fn commit_spill(&mut self, key: SessionKey, tag: ReplyTag, spill: &Spill) {
         let conn = self.sessions[key].conn;
         self.start_move(spill, conn.map(|conn| (key, conn, tag)));
     }
 
-    /// The spill belongs to its targets with the batch being built. `publisher` is answered when it has got there; `None`: nobody,
-    /// and everybody who can waits for it.
+    /// The spill belongs to its targets with the batch being built. `publisher` is answered when it has got
+    /// there; `None`: nobody, and everybody who can waits for it.
     pub(crate) fn start_move(&mut self, spill: &Spill, publisher: Option<(SessionKey, ConnId, ReplyTag)>) {
         self.journal.put(Space::Moving, moving_key(spill.queue), [VERSION].into());
         self.journal.make_urgent();
-        self.spills.moves.push_back(Move {
+        self.on_disk.moves.push_back(Move {
             queue: spill.queue,
             next: 1,
             end: spill.messages as Seq + 1,
@@ -175,19 +177,19 @@ impl Broker {
         });
     }
 
-    /// A message of this client would overtake what it, or anybody before a restart, has committed before: it is to wait, if its
-    /// client can. On a full disk, where nothing moves, only the client itself waits.
+    /// A message of this client would overtake what it, or anybody before a restart, has committed before: it
+    /// is to wait, if its client can. On a full disk, where nothing moves, only the client itself waits.
     #[inline]
     pub(crate) fn follows_a_move(&self, key: SessionKey) -> bool {
-        !self.spills.is_idle()
+        !self.on_disk.is_idle()
             && self.may_wait != crate::dispatch::backpressure::MayWait::No
-            && (self.spills.of_session(key, self.sessions[key].conn)
-                || (!self.full && self.spills.are_taken_up()))
+            && (self.on_disk.of_session(key, self.sessions[key].conn)
+                || (!self.full && self.on_disk.are_taken_up()))
     }
 
     /// The first move can go on.
     pub(crate) fn next_move_is_due(&self) -> Option<Mono> {
-        let first = self.spills.moves.front()?;
+        let first = self.on_disk.moves.front()?;
         (!first.asked && !self.full && !self.stopping && self.journal.is_durable(first.at)).then_some(Mono(0))
     }
 
@@ -196,7 +198,7 @@ impl Broker {
         if self.next_move_is_due().is_none() {
             return;
         }
-        let Some(first) = self.spills.moves.front_mut() else { return };
+        let Some(first) = self.on_disk.moves.front_mut() else { return };
         first.asked = true;
         let (queue, from) = (first.queue, first.next);
         self.stats.loads += 1;
@@ -215,7 +217,7 @@ impl Broker {
 
     /// A page of the first move. `Some`: it is none.
     pub(crate) fn move_page(&mut self, page: Page, now: Now) -> Option<Page> {
-        let first = self.spills.moves.front_mut();
+        let first = self.on_disk.moves.front_mut();
         let Some(first) = first.filter(|first| first.queue == page.queue && first.next == page.from) else {
             return Some(page);
         };
@@ -228,7 +230,7 @@ impl Broker {
         if first.is_ownerless {
             let Ok(target) = self.named_queue(&format!("{QUEUE_PREFIX}{DEAD_LETTERS}")) else {
                 // There may be no further queue. Its row stays, and the next start tries again.
-                self.spills.bytes -= self.spills.moves.pop_front()?.bytes;
+                self.on_disk.bytes -= self.on_disk.moves.pop_front()?.bytes;
                 self.budget.make_room();
                 return None;
             };
@@ -240,10 +242,10 @@ impl Broker {
 
     /// The messages of a page of the first move go to their targets, or to `dead_letters`.
     fn move_entries(&mut self, page: &Page, dead_letters: Option<GroupKey>, now: Now) {
-        let Some(first) = self.spills.moves.front_mut() else { return };
+        let Some(first) = self.on_disk.moves.front_mut() else { return };
         first.next = page.next.max(page.from + 1);
         first.at = self.journal.moment();
-        self.spills.moving_since = Some(first.since);
+        self.on_disk.moving_since = Some(first.since);
         let (queue, is_last) = (first.queue, first.next >= first.end);
         let publisher = first.publisher.map(|(key, conn, _)| (key, conn));
         let key = publisher.filter(|(_, conn)| self.conns.contains_key(conn)).map(|(key, _)| key);
@@ -254,7 +256,7 @@ impl Broker {
                 None => broker.publish_committed(&entry.message, key, now),
             });
         });
-        self.spills.moving_since = None;
+        self.on_disk.moving_since = None;
         self.follow_commit(key);
         for run in page.entries.chunk_by(|a, b| a.seq + 1 == b.seq) {
             let bytes = run.iter().map(|entry| u64::from(entry.message.size())).sum();
@@ -267,8 +269,8 @@ impl Broker {
 
     /// Everything has moved.
     fn end_move(&mut self) {
-        let Some(done) = self.spills.moves.pop_front() else { return };
-        self.spills.bytes -= done.bytes;
+        let Some(done) = self.on_disk.moves.pop_front() else { return };
+        self.on_disk.bytes -= done.bytes;
         self.journal.delete(Space::Moving, moving_key(done.queue));
         self.journal.delete_queue(done.queue);
         // Who waits for the end may go on.
@@ -282,7 +284,7 @@ impl Broker {
 
     /// Takes up the spill of a prepared transaction.
     pub(crate) fn restore_spill(&mut self, found: &RecoveredQueue, topics: Vec<Message>) -> Box<Spill> {
-        self.spills.bytes += found.bytes;
+        self.on_disk.bytes += found.bytes;
         let messages = usize::try_from(found.messages).expect("actions are bounded");
         Box::new(Spill { queue: found.queue, messages, bytes: found.bytes, topics })
     }
@@ -315,8 +317,8 @@ impl Broker {
     }
 
     fn go_on_with(&mut self, found: &RecoveredQueue, is_ownerless: bool) {
-        self.spills.bytes += found.bytes;
-        self.spills.moves.push_back(Move {
+        self.on_disk.bytes += found.bytes;
+        self.on_disk.moves.push_back(Move {
             queue: found.queue,
             next: found.head.max(1),
             end: found.tail,
@@ -335,7 +337,7 @@ impl Broker {
         let open = self.sessions.iter().filter_map(|(_, session)| session.transactions.as_deref());
         let open = open.flat_map(|own| own.values()).filter(|transaction| transaction.spill.is_some());
         let prepared = self.prepared.open.values().filter(|prepared| prepared.spill.is_some());
-        open.count() + prepared.count() + self.spills.moves.len()
+        open.count() + prepared.count() + self.on_disk.moves.len()
     }
 }
 

@@ -1,10 +1,12 @@
 //! Prepared transactions: what they are to do is durable, and waits for somebody's decision.
 //!
-//! To prepare a transaction its messages are stored out of sight, and the deliveries that it is to settle leave their session:
-//! they belong to the transaction, which outlives connections and restarts, until it is decided. A decision and all its effects
-//! are one batch, but that the messages of a [`spill`](super::on_disk) move after it; it is remembered, so that repeating it is
-//! harmless and contradicting it is noticed. Only deliveries of named queues can be prepared. Bounds: `prepared_transactions_max`, their memory within `transactions_bytes_max`, and
-//! [`DECISIONS_MAX`] decisions remembered.
+//! To prepare a transaction its messages are stored out of sight, and the deliveries that it is to settle
+//! leave their session: they belong to the transaction, which outlives connections and restarts, until it is
+//! decided. A decision and all its effects are one batch, but that the messages of a
+//! [`spill`](super::on_disk) move after it; it is remembered, so that repeating it is harmless and
+//! contradicting it is noticed. Only deliveries of named queues can be prepared. Bounds:
+//! `prepared_transactions_max`, their memory within `transactions_bytes_max`, and [`DECISIONS_MAX`] decisions
+//! remembered.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -253,7 +255,8 @@ impl Broker {
         if let Some(spill) = spill {
             return self.commit_spill(key, tag, &spill);
         }
-        // A repeated decision may be answered when the first one is durable: that was in an earlier batch or is in this one.
+        // A repeated decision may be answered when the first one is durable: that was in an earlier batch or
+        // is in this one.
         let is_done = outcome == TransactOutcome::Done;
         let after = if is_done { self.decided_at } else { Moment::PAST };
         self.answer_transacted(key, after, tag, outcome);
@@ -364,8 +367,8 @@ impl Broker {
         }
     }
 
-    /// The names of those that were rolled back since the last call because nobody decided in time: at most as many as
-    /// decisions are remembered.
+    /// The names of those that were rolled back since the last call because nobody decided in time: at most
+    /// as many as decisions are remembered.
     pub fn take_timed_out(&mut self) -> Vec<Box<str>> {
         std::mem::take(&mut self.prepared.timed_out)
     }

@@ -1,9 +1,10 @@
 //! What a client sends after a commit must not overtake the commit's QoS 0 messages.
 //!
-//! QoS 0 messages leave at once, but for those of a transaction, which leave when its commit is durable. Until then the client's next
-//! QoS 0 messages are given back, as if there were no room for them; if it cannot wait, they leave behind the commit as well.
-//! Nothing is asked of anybody else's message than whether the list is empty. Bounds: an entry for each client with such a commit on
-//! its way to the disk, and [`BEHIND_BYTES_MAX`] of messages from clients that cannot wait; what exceeds it is dropped.
+//! QoS 0 messages leave at once, but for those of a transaction, which leave when its commit is durable.
+//! Until then the client's next QoS 0 messages are given back, as if there were no room for them; if it
+//! cannot wait, they leave behind the commit as well. Nothing is asked of anybody else's message than whether
+//! the list is empty. Bounds: an entry for each client with such a commit on its way to the disk, and
+//! [`BEHIND_BYTES_MAX`] of messages from clients that cannot wait; what exceeds it is dropped.
 
 use tidegate_model::api::PublishOutcome;
 use tidegate_model::api::table::SessionKey;
@@ -20,7 +21,7 @@ const BEHIND_BYTES_MAX: usize = 1 << 20;
 
 /// Commits with QoS 0 messages that are not durable.
 #[derive(Debug, Default)]
-pub(crate) struct Behind {
+pub(crate) struct PendingQos0 {
     /// Who has committed, and when the last such commit is durable.
     list: Vec<(SessionKey, Moment)>,
     /// The commit in hand has delivered a QoS 0 message.
@@ -31,13 +32,14 @@ pub(crate) struct Behind {
     bytes: usize,
 }
 
-impl Behind {
+impl PendingQos0 {
     /// A QoS 0 message is delivered when a commit is durable.
     pub(crate) fn note_delivery(&mut self) {
         self.delivered = true;
     }
 
-    /// The batch being built will not be submitted, since nothing is left of it: its commits wait for what was before it alone.
+    /// The batch being built will not be submitted, since nothing is left of it: its commits wait for what
+    /// was before it alone.
     pub(crate) fn bring_forward(&mut self, journal: &Journal) {
         self.list.iter_mut().for_each(|(_, at)| journal.bring_forward(at));
     }
@@ -66,7 +68,8 @@ impl Broker {
             && self.behind.durable_at(key).is_some()
     }
 
-    /// As [`distribute`](Self::distribute) for a message of the client `key`: nobody gets it before what the client has committed.
+    /// As [`distribute`](Self::distribute) for a message of the client `key`: nobody gets it before what the
+    /// client has committed.
     #[inline(always)]
     pub(crate) fn distribute_behind(
         &mut self,
@@ -91,8 +94,9 @@ impl Broker {
         result
     }
 
-    /// As [`deliver_unqueued`](Self::deliver_unqueued) for a message that has waited in a queue. It has `joined` that at this moment, perhaps
-    /// in a commit that is not durable yet, and what comes behind it does not overtake it.
+    /// As [`deliver_unqueued`](Self::deliver_unqueued) for a message that has waited in a queue. It has
+    /// `joined` that at this moment, perhaps in a commit that is not durable yet, and what comes behind it
+    /// does not overtake it.
     pub(crate) fn deliver_unqueued_after(
         &mut self,
         joined: Moment,

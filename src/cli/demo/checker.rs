@@ -1,8 +1,10 @@
-//! The demo's bookkeeping: which message of which device was published, acknowledged and seen at the datacenter. Pure.
+//! The demo's bookkeeping: which message of which device was published, acknowledged and seen at the
+//! datacenter. Pure.
 //!
-//! Messages of a device are numbered from 1 without gaps. A message that arrives again is a duplicate, whatever its place: at
-//! least once allows that. A message that arrives for the first time behind a later one is out of order. A message is lost
-//! when it was acknowledged and never arrived. Memory: one byte for each message, at most [`MESSAGES_MAX`] for each device.
+//! Messages of a device are numbered from 1 without gaps. A message that arrives again is a duplicate,
+//! whatever its place: at least once allows that. A message that arrives for the first time behind a later
+//! one is out of order. A message is lost when it was acknowledged and never arrived. Memory: one byte for
+//! each message, at most [`MESSAGES_MAX`] for each device.
 
 /// Messages of one device.
 pub const MESSAGES_MAX: u32 = 1_000_000;
@@ -40,7 +42,7 @@ pub struct Tally {
     pub acknowledged: u64,
     /// Of these, seen at the datacenter at least once.
     pub arrived: u64,
-    /// Acknowledged and not seen at the datacenter: under way while the demo runs, lost at its end.
+    /// Acknowledged and not seen at the datacenter: in flight while the demo runs, lost at its end.
     pub missing: u64,
     /// Arrivals beyond the first.
     pub duplicates: u64,
@@ -69,7 +71,8 @@ impl Checker {
         Self { devices: (0..devices).map(|_| Track::default()).collect(), ..Self::default() }
     }
 
-    /// The device makes its next message. Returns its number; `None` when it has made [`MESSAGES_MAX`] or does not exist.
+    /// The device makes its next message. Returns its number; `None` when it has made [`MESSAGES_MAX`] or
+    /// does not exist.
     pub fn publish(&mut self, device: usize) -> Option<u32> {
         let track = self.devices.get_mut(device)?;
         let number = u32::try_from(track.marks.len()).ok()? + 1;

@@ -1,4 +1,5 @@
-//! Moves the bytes of a simulated client: connects, connects again after a jittered pause, keeps the connection alive.
+//! Moves the bytes of a simulated client: connects, connects again after a jittered pause, keeps the
+//! connection alive.
 //!
 //! Bounds: [`BUFFER_BYTES_MAX`] for each direction's buffer (nothing is read while more waits to be written),
 //! [`CONNECT_MILLIS_MAX`] for a connection attempt, [`SILENCE_MILLIS_MAX`] without a sign of the peer.
@@ -33,7 +34,7 @@ const TICK_MILLIS_MIN: u64 = 5;
 
 /// When a client makes messages.
 #[derive(Clone, Debug)]
-pub struct Pace {
+pub struct PublishRate {
     /// Messages per second.
     pub per_second: u32,
     /// Makes messages while this holds `true`.
@@ -42,7 +43,7 @@ pub struct Pace {
 
 /// Counts how many messages are due.
 struct Metronome {
-    pace: Option<Pace>,
+    pace: Option<PublishRate>,
     start: Instant,
     made: u64,
 }
@@ -70,7 +71,7 @@ impl Metronome {
 }
 
 /// Runs `client` against `address` until the task is aborted. `seed` spreads clients over time.
-pub async fn run(address: SocketAddr, mut client: impl Client, pace: Option<Pace>, seed: u64) {
+pub async fn run(address: SocketAddr, mut client: impl Client, pace: Option<PublishRate>, seed: u64) {
     let mut jitter = Jitter(seed);
     let first = Duration::from_millis(jitter.between(0..50));
     let mut metronome = Metronome { pace, start: Instant::now() + first, made: 0 };

@@ -1,9 +1,10 @@
-//! The MQTT ends of the demo's simulated clients, without IO: a device that publishes numbered readings, and the datacenter's
-//! consumer that hands them to the checker. The only file here that names the protocol crate.
+//! The MQTT ends of the demo's simulated clients, without IO: a device that publishes numbered readings, and
+//! the datacenter's consumer that hands them to the checker. The only file here that names the protocol
+//! crate.
 //!
-//! A device keeps what was not acknowledged and sends it again, marked as a repetition, with the same packet identifiers and
-//! before anything new, on its next connection. Bounds: [`INFLIGHT_MAX`] messages under way; what waits behind them is a
-//! number each.
+//! A device keeps what was not acknowledged and sends it again, marked as a repetition, with the same packet
+//! identifiers and before anything new, on its next connection. Bounds: [`INFLIGHT_MAX`] messages in flight;
+//! what waits behind them is a number each.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -49,8 +50,9 @@ impl SharedChecker {
     }
 }
 
-/// One end of a connection that somebody else moves the bytes of: [`open`](Self::open), then [`receive`](Self::receive) for
-/// what arrives and [`publish`](Self::publish) whenever there is something to say.
+/// One end of a connection that somebody else moves the bytes of: [`open`](Self::open), then
+/// [`receive`](Self::receive) for what arrives and [`publish`](Self::publish) whenever there is something to
+/// say.
 pub trait Client: Send {
     /// A connection was opened. Writes the login.
     fn open(&mut self, out: &mut Vec<u8>);
@@ -353,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn at_most_a_window_is_under_way_and_an_acknowledgement_lets_the_next_one_go() {
+    fn at_most_a_window_is_in_flight_and_an_acknowledgement_lets_the_next_one_go() {
         let (mut device, _) = connected_device();
         let mut out = Vec::new();
         device.publish(u64::from(INFLIGHT_MAX) + 5, &mut out);

@@ -1,4 +1,5 @@
-//! Where the demo is shown: a picture that is drawn again and again on a terminal that holds it, lines elsewhere, and a table at the end.
+//! Where the demo is shown: a picture that is drawn again and again on a terminal that holds it, lines
+//! elsewhere, and a table at the end.
 
 use std::fmt::Write as _;
 use std::io::{IsTerminal, Write};
@@ -110,7 +111,8 @@ fn write(text: &str) {
     let _reader_is_gone = out.write_all(text.as_bytes()).and_then(|()| out.flush());
 }
 
-/// Columns and rows of the terminal behind standard output; those of the smallest one that holds the picture if it does not tell.
+/// Columns and rows of the terminal behind standard output; those of the smallest one that holds the picture
+/// if it does not tell.
 fn size() -> (usize, usize) {
     match rustix::termios::tcgetwinsize(std::io::stdout()) {
         Ok(size) if size.ws_col > 0 && size.ws_row > 0 => (size.ws_col.into(), size.ws_row.into()),

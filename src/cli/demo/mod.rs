@@ -1,10 +1,11 @@
 //! `tidegate demo`: the main job on one screen, without any service but this program.
 //!
-//! Simulated devices publish numbered messages at QoS 1 to a gateway process, which forwards them over an uplink to a second
-//! process, the datacenter. The uplink is cut, the gateway is killed with SIGKILL in the middle of the outage and started
-//! again, the uplink is repaired; at the end every message that the gateway has acknowledged must have arrived. Everything
-//! listens on loopback addresses only and lives in one temporary folder. Bounds: the ranges of [`DemoArgs`],
-//! `MESSAGES_TOTAL_MAX`, [`checker::MESSAGES_MAX`], [`script::DRAIN_MILLIS_MAX`].
+//! Simulated devices publish numbered messages at QoS 1 to a gateway process, which forwards them over an
+//! uplink to a second process, the datacenter. The uplink is cut, the gateway is killed with SIGKILL in the
+//! middle of the outage and started again, the uplink is repaired; at the end every message that the gateway
+//! has acknowledged must have arrived. Everything listens on loopback addresses only and lives in one
+//! temporary folder. Bounds: the ranges of [`DemoArgs`], `MESSAGES_TOTAL_MAX`, [`checker::MESSAGES_MAX`],
+//! [`script::DRAIN_MILLIS_MAX`].
 
 mod checker;
 mod client;
@@ -31,7 +32,8 @@ const INTERRUPTED: u8 = 130;
 /// Messages of all devices: a byte of memory each.
 const MESSAGES_TOTAL_MAX: u64 = 20_000_000;
 
-/// Shows that nothing is lost: devices publish, the uplink is cut, the gateway is killed and restarted, everything arrives
+/// Shows that nothing is lost: devices publish, the uplink is cut, the gateway is killed and restarted,
+/// everything arrives
 #[derive(Clone, Debug, clap::Args)]
 pub struct DemoArgs {
     /// Simulated devices
@@ -48,10 +50,12 @@ pub struct DemoArgs {
     pub keep_dir: bool,
 }
 
-/// Runs the demo. The exit code is 0 only if nothing that was acknowledged was lost and everything arrived in time.
+/// Runs the demo. The exit code is 0 only if nothing that was acknowledged was lost and everything arrived in
+/// time.
 ///
 /// # Errors
-/// When a process does not start or ends by itself, or a file cannot be written. The folder is kept then, too.
+/// When a process does not start or ends by itself, or a file cannot be written. The folder is kept then,
+/// too.
 pub fn run(args: DemoArgs) -> anyhow::Result<ExitCode> {
     let messages = u64::from(args.devices) * u64::from(args.rate) * args.seconds;
     if messages > MESSAGES_TOTAL_MAX {

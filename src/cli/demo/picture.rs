@@ -1,6 +1,8 @@
-//! The picture that the demo draws on a terminal: who sends to whom, what waits in the gateway as a curve, and what was done to it. Pure.
+//! The picture that the demo draws on a terminal: who sends to whom, what waits in the gateway as a curve,
+//! and what was done to it. Pure.
 //!
-//! It is understood without colours, and without other characters than those of a typewriter too. Bound: `SAMPLES_MAX`.
+//! It is understood without colours, and without other characters than those of a typewriter too. Bound:
+//! `SAMPLES_MAX`.
 
 use std::fmt::Write as _;
 use std::time::Duration;

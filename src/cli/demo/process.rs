@@ -1,4 +1,5 @@
-//! The demo's brokers: child processes of this program, each with a folder, a generated configuration and a log of its own.
+//! The demo's brokers: child processes of this program, each with a folder, a generated configuration and a
+//! log of its own.
 //!
 //! A child is killed when its [`Broker`] goes away, on every path out of the demo.
 
@@ -20,8 +21,8 @@ pub const READY_MILLIS_MAX: u64 = 15_000;
 /// The end of a log that an error shows, in bytes.
 const LOG_TAIL_BYTES: u64 = 2000;
 
-/// Free ports are looked for from here on: below the range that the system takes outgoing connections' ports from, so that
-/// no client takes a broker's port while the broker is down.
+/// Free ports are looked for from here on: below the range that the system takes outgoing connections' ports
+/// from, so that no client takes a broker's port while the broker is down.
 const PORT_FIRST: u16 = 20_000;
 
 /// Ports that are tried.
@@ -43,7 +44,8 @@ pub struct Broker {
 }
 
 impl Broker {
-    /// Prepares a broker in a new folder `name` of `parent`, listening on `address`. `upstream`: where its bridge goes.
+    /// Prepares a broker in a new folder `name` of `parent`, listening on `address`. `upstream`: where its
+    /// bridge goes.
     ///
     /// # Errors
     /// What the file system says.

@@ -1,8 +1,9 @@
 //! The demo's uplink: a TCP proxy that can be cut.
 //!
-//! A cut is not a clean close. For [`DEAD_MILLIS`] the gateway's connections stay open and swallow what it sends, as a radio
-//! link does that went out of range; then they break. While the uplink is down, new connections are closed at once. Bounds:
-//! [`CONNECTIONS_MAX`] connections, the copy buffers of the runtime for each.
+//! A cut is not a clean close. For [`DEAD_MILLIS`] the gateway's connections stay open and swallow what it
+//! sends, as a radio link does that went out of range; then they break. While the uplink is down, new
+//! connections are closed at once. Bounds: [`CONNECTIONS_MAX`] connections, the copy buffers of the runtime
+//! for each.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};

@@ -1,4 +1,5 @@
-//! The demo's script: both brokers, the uplink between them, the devices, and what happens to them one after the other.
+//! The demo's script: both brokers, the uplink between them, the devices, and what happens to them one after
+//! the other.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -10,7 +11,7 @@ use tokio::task::JoinSet;
 
 use super::DemoArgs;
 use super::checker::{Checker, Tally};
-use super::client::{self, Pace};
+use super::client::{self, PublishRate};
 use super::device::{Consumer, Device, SharedChecker};
 use super::display::{Outcome, Screen, Written};
 use super::picture::Event;
@@ -32,8 +33,8 @@ const DOWN: Duration = Duration::from_secs(1);
 /// Missing messages that a failure names.
 const EXAMPLES_MAX: usize = 10;
 
-/// Shares of the publishing time in percent: all well, uplink cut, gateway restarted with the uplink still cut. The rest
-/// follows the uplink's repair.
+/// Shares of the publishing time in percent: all well, uplink cut, gateway restarted with the uplink still
+/// cut. The rest follows the uplink's repair.
 const NORMAL_PERCENT: u64 = 25;
 const CUT_PERCENT: u64 = 25;
 const RESTARTED_PERCENT: u64 = 25;
@@ -41,7 +42,8 @@ const RESTARTED_PERCENT: u64 = 25;
 /// Plays the whole script in `folder`, with brokers that are processes of `program`.
 ///
 /// # Errors
-/// When something other than the outcome goes wrong: a process does not start or ends by itself, a folder cannot be written.
+/// When something other than the outcome goes wrong: a process does not start or ends by itself, a folder
+/// cannot be written.
 pub async fn play(args: &DemoArgs, folder: &Path, program: &Path) -> anyhow::Result<Outcome> {
     let mut stage = Stage::set_up(args, folder, program.to_owned()).await?;
     let share = |percent: u64| Duration::from_millis(args.seconds * 10 * percent);
@@ -124,7 +126,8 @@ impl Stage {
         Ok(())
     }
 
-    /// So that the first phase shows messages passing through. A link that takes longer is not an error of its own.
+    /// So that the first phase shows messages passing through. A link that takes longer is not an error of
+    /// its own.
     async fn wait_for_link(&mut self) -> anyhow::Result<()> {
         let end = Instant::now() + Duration::from_millis(SETUP_MILLIS_MAX);
         while Instant::now() < end {
@@ -142,7 +145,7 @@ impl Stage {
     fn connect_devices(&mut self, args: &DemoArgs) {
         for index in 0..usize::from(args.devices) {
             let device = Device::new(index, self.checker.clone());
-            let pace = Pace { per_second: args.rate, publishing: self.publishing.subscribe() };
+            let pace = PublishRate { per_second: args.rate, publishing: self.publishing.subscribe() };
             let seed = u64::from(std::process::id()) << 32 | index as u64;
             self.clients.spawn(client::run(self.gateway.address(), device, Some(pace), seed));
         }

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::checker::{Checker, Tally};
-use super::client::{Pace, run as run_client};
+use super::client::{PublishRate, run as run_client};
 use super::device::{Device, SharedChecker};
 
 fn run(test: impl Future<Output = ()>) {
@@ -17,7 +17,7 @@ fn run(test: impl Future<Output = ()>) {
     runtime.block_on(async { tokio::time::timeout(Duration::from_secs(20), test).await.unwrap() });
 }
 
-/// A device that is under way against a listener of the test's.
+/// A device that is in flight against a listener of the test's.
 struct Scene {
     listener: TcpListener,
     checker: SharedChecker,
@@ -31,7 +31,7 @@ impl Scene {
         let address: SocketAddr = listener.local_addr().unwrap();
         let checker = SharedChecker::new(Checker::new(1));
         let publishing = watch::channel(true).0;
-        let pace = Pace { per_second, publishing: publishing.subscribe() };
+        let pace = PublishRate { per_second, publishing: publishing.subscribe() };
         let device = Device::new(0, checker.clone());
         let device = tokio::spawn(run_client(address, device, Some(pace), 1));
         Self { listener, checker, publishing, device }

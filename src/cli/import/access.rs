@@ -1,7 +1,8 @@
 //! Who may connect and do what: anonymous clients, passwords, rules.
 //!
-//! There is one password file and one file of rules here, for all listeners. With `per_listener_settings` those of the first
-//! listener that has any are taken, and listeners that would get other ones by that are left out.
+//! There is one password file and one file of rules here, for all listeners. With `per_listener_settings`
+//! those of the first listener that has any are taken, and listeners that would get other ones by that are
+//! left out.
 
 use tidegate_model::text::units::Size;
 
@@ -76,8 +77,9 @@ impl Policy {
         Ok(())
     }
 
-    /// Where no listener is given, or none is left; in the second case, `is_left_over`, it takes no anonymous clients.
-    /// Without any users it gets an empty password file, so that nobody comes in until there are some.
+    /// Where no listener is given, or none is left; in the second case, `is_left_over`, it takes no anonymous
+    /// clients. Without any users it gets an empty password file, so that nobody comes in until there are
+    /// some.
     pub fn write_for_loopback(
         &self,
         is_left_over: bool,
@@ -93,7 +95,8 @@ impl Policy {
         if anonymous || self.has_passwords {
             return;
         }
-        // Without an output folder the file is not there, and the broker does not start before somebody makes it.
+        // Without an output folder the file is not there, and the broker does not start before somebody makes
+        // it.
         let _unwritten = draft.secret(PASSWORDS_NAME, NO_USERS);
         draft.access.set("password_file", PASSWORDS_NAME, "");
         let text = format!(

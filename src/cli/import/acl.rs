@@ -1,16 +1,16 @@
 //! Access rules: from Mosquitto's acl_file to ours.
 //!
-//! Mosquitto asks the rules of the user first (those that deny before those that grant), then the patterns (in the same order),
-//! and denies what no rule grants. Here the first rule that matches decides, so the rules are written in that order.
-//! A rule that cannot be written exactly never widens what its file allows: one that grants is left out, one that denies is
-//! written for more topics.
+//! Mosquitto asks the rules of the user first (those that deny before those that grant), then the patterns
+//! (in the same order), and denies what no rule grants. Here the first rule that matches decides, so the
+//! rules are written in that order. A rule that cannot be written exactly never widens what its file allows:
+//! one that grants is left out, one that denies is written for more topics.
 
 use std::fmt::Write;
 
 use tidegate_model::limits::Limits;
 use tidegate_model::topic::Filter;
 
-use super::report::{LineId, Place, Report, Verdict};
+use super::report::{LineId, Report, SourceLine, Verdict};
 use super::value;
 
 /// A rule of the file.
@@ -30,8 +30,9 @@ enum Who {
     Everybody,
 }
 
-/// The rules as our file has them. Each line that grants or denies something is one finding, unless it is carried over as it is;
-/// these are counted in one. `open`: anonymous clients come from a listener without rules alone, and may do everything.
+/// The rules as our file has them. Each line that grants or denies something is one finding, unless it is
+/// carried over as it is; these are counted in one. `open`: anonymous clients come from a listener without
+/// rules alone, and may do everything.
 pub fn convert(file: &str, text: &str, open: bool, report: &mut Report) -> String {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut reader = Reader { file, user: None, rules: Vec::new(), carried: 0, report };
@@ -62,7 +63,7 @@ struct Reader<'a> {
 
 impl Reader<'_> {
     fn finding(&mut self, line: u32, option: &str) -> LineId {
-        self.report.line(Place { file: self.file.to_owned(), line }, &value::shown(option))
+        self.report.line(SourceLine { file: self.file.to_owned(), line }, &value::shown(option))
     }
 
     fn dropped(&mut self, line: u32, option: &str, what: impl Into<String>) {

@@ -57,8 +57,8 @@ pub fn import(args: &ImportArgs) -> anyhow::Result<ExitCode> {
     Ok(if import.report.is_complete() { ExitCode::SUCCESS } else { ExitCode::from(EXIT_INCOMPLETE) })
 }
 
-/// All or nothing as far as existing files are concerned: they are looked for before anything is written. They are kept, because
-/// users may have been added to them since they were written.
+/// All or nothing as far as existing files are concerned: they are looked for before anything is written.
+/// They are kept, because users may have been added to them since they were written.
 fn write(folder: &Path, import: &Import, force: bool) -> anyhow::Result<()> {
     let is_new = !folder.exists();
     fs::create_dir_all(folder)
@@ -80,7 +80,8 @@ fn write(folder: &Path, import: &Import, force: bool) -> anyhow::Result<()> {
     done
 }
 
-/// Writes all files in a folder of their own first: a disk that is full leaves those that are there as they are.
+/// Writes all files in a folder of their own first: a disk that is full leaves those that are there as they
+/// are.
 fn put(folder: &Path, draft: &Path, files: &[&OutFile]) -> anyhow::Result<()> {
     let failed = |file: &OutFile| {
         format!("{} cannot be written; nothing was changed", folder.join(&file.name).display())
@@ -101,7 +102,8 @@ fn put(folder: &Path, draft: &Path, files: &[&OutFile]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Moves a file out of the way of another one with `content`, and says where to. One that is the same needs no copy.
+/// Moves a file out of the way of another one with `content`, and says where to. One that is the same needs
+/// no copy.
 pub(crate) fn set_aside(path: &Path, content: &str) -> anyhow::Result<Option<PathBuf>> {
     if !path.exists() {
         return Ok(None);

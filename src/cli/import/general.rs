@@ -13,7 +13,8 @@ use super::{Draft, Paths, value};
 /// Messages in flight to one client, where Mosquitto is not told otherwise.
 const INFLIGHT_DEFAULT: u64 = 20;
 const INFLIGHT_MAX: u64 = 65_535;
-/// Largest packet of a Mosquitto 2.1 that is not told otherwise, in bytes. Before 2.1 there was no such bound.
+/// Largest packet of a Mosquitto 2.1 that is not told otherwise, in bytes. Before 2.1 there was no such
+/// bound.
 const PACKET_BYTES_DEFAULT: u64 = 2_000_000;
 /// Bounds of `limits.packet_max` here: the ring holds eight of the largest packets.
 const PACKET_BYTES_LEAST: u64 = 1 << 10;

@@ -1,9 +1,10 @@
-//! Takes a Mosquitto configuration over: files as text in, a configuration of our own and a report out. Pure: what it reads comes
-//! through [`Files`].
+//! Takes a Mosquitto configuration over: files as text in, a configuration of our own and a report out. Pure:
+//! what it reads comes through [`Files`].
 //!
-//! Invariants: every line that is no comment is reported once, with what became of it; a line that cannot be carried over never
-//! makes the result more permissive than it was (a listener whose protection has no counterpart is left out); no secret is in the
-//! report. Bounds: the number of lines and the size of files, see `source` and the implementation of [`Files`].
+//! Invariants: every line that is no comment is reported once, with what became of it; a line that cannot be
+//! carried over never makes the result more permissive than it was (a listener whose protection has no
+//! counterpart is left out); no secret is in the report. Bounds: the number of lines and the size of files,
+//! see `source` and the implementation of [`Files`].
 //!
 //! | file | owns |
 //! |---|---|
@@ -134,7 +135,8 @@ impl Paths<'_> {
         self.main.display().to_string()
     }
 
-    /// The absolute path; one that was relative is told, because Mosquitto starts from wherever it was started.
+    /// The absolute path; one that was relative is told, because Mosquitto starts from wherever it was
+    /// started.
     fn resolve(&self, text: &str, line: &Line, report: &mut Report) -> PathBuf {
         let path = Path::new(text);
         if path.is_relative() {

@@ -17,7 +17,7 @@ pub enum Scope {
 
 /// What becomes of an option.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum OptionSupport {
     /// It depends on its value and on other options; the module of its scope decides.
     Decided,
     /// Whatever its value is, nothing has to be written.
@@ -30,13 +30,13 @@ pub enum Fate {
 
 /// An option.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Known {
+pub struct MosquittoOption {
     /// As it is written; with a `*` at its end: any name that begins so.
     pub name: &'static str,
     /// What it is about.
     pub scope: Scope,
     /// What becomes of it.
-    pub fate: Fate,
+    pub fate: OptionSupport,
 }
 
 /// Older and other names, and the ones that stand for them here.
@@ -60,7 +60,7 @@ pub fn canonical(name: &str) -> &str {
 
 /// What is known about an option, by its canonical name.
 #[must_use]
-pub fn find(name: &str) -> Option<&'static Known> {
+pub fn find(name: &str) -> Option<&'static MosquittoOption> {
     OPTIONS.iter().find(|known| match known.name.strip_suffix('*') {
         Some(start) => name.len() > start.len() && name.starts_with(start),
         None => name == known.name,
@@ -73,20 +73,20 @@ pub fn names() -> impl Iterator<Item = &'static str> {
     OPTIONS.iter().map(|known| known.name).filter(|name| !name.ends_with('*')).chain(aliases)
 }
 
-const fn general(name: &'static str, fate: Fate) -> Known {
-    Known { name, scope: Scope::General, fate }
+const fn general(name: &'static str, fate: OptionSupport) -> MosquittoOption {
+    MosquittoOption { name, scope: Scope::General, fate }
 }
 
-const fn security(name: &'static str, fate: Fate) -> Known {
-    Known { name, scope: Scope::Security, fate }
+const fn security(name: &'static str, fate: OptionSupport) -> MosquittoOption {
+    MosquittoOption { name, scope: Scope::Security, fate }
 }
 
-const fn listener(name: &'static str, fate: Fate) -> Known {
-    Known { name, scope: Scope::Listener, fate }
+const fn listener(name: &'static str, fate: OptionSupport) -> MosquittoOption {
+    MosquittoOption { name, scope: Scope::Listener, fate }
 }
 
-const fn bridge(name: &'static str, fate: Fate) -> Known {
-    Known { name, scope: Scope::Bridge, fate }
+const fn bridge(name: &'static str, fate: OptionSupport) -> MosquittoOption {
+    MosquittoOption { name, scope: Scope::Bridge, fate }
 }
 
 const SAVED: &str = "every message is on disk before its acknowledgement leaves";
@@ -102,11 +102,11 @@ pub const NO_PSK: &str =
 pub const PSK_OPTIONS: [&str; 4] = ["bridge_identity", "bridge_psk", "psk_file", "psk_hint"];
 const PLUGIN: &str = "it belongs to a plugin; see the line of the plugin";
 
-use Fate::{Bool, Decided, Dropped, Same};
+use OptionSupport::{Bool, Decided, Dropped, Same};
 use Verdict::Differs;
 
 /// The table, in the order of the names within each scope.
-pub static OPTIONS: &[Known] = &[
+pub static OPTIONS: &[MosquittoOption] = &[
     general(
         "allow_duplicate_messages",
         Bool(false, Differs, "overlapping subscriptions bring a message once"),

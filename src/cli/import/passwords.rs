@@ -6,7 +6,7 @@ use std::fmt::Write;
 use tidegate_access::password::Stored;
 use tidegate_access::users::check_name;
 
-use super::report::{Place, Report, Verdict};
+use super::report::{Report, SourceLine, Verdict};
 
 /// What came of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub fn convert(file: &str, text: &str, report: &mut Report) -> Passwords {
         if line.trim().is_empty() || line.starts_with('#') {
             continue;
         }
-        let place = |line| Place { file: file.to_owned(), line };
+        let place = |line| SourceLine { file: file.to_owned(), line };
         match entry(line) {
             Ok((user, hash)) => {
                 is_whole &= line == format!("{user}:{hash}");

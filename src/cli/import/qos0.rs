@@ -1,4 +1,5 @@
-//! The two options with which Mosquitto keeps QoS 0 messages for a bridge that is offline. Both become `keep_qos0`.
+//! The two options with which Mosquitto keeps QoS 0 messages for a bridge that is offline. Both become
+//! `keep_qos0`.
 
 use tidegate_bridge::config::Rule;
 use tidegate_model::message::Qos;

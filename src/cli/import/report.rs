@@ -33,14 +33,14 @@ impl Verdict {
 
 /// A line of a file, or a file as a whole.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct SourceLine {
     /// As it was named.
     pub file: String,
     /// From 1; 0: the file as a whole.
     pub line: u32,
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for SourceLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.line {
             0 => f.write_str(&self.file),
@@ -53,7 +53,7 @@ impl fmt::Display for Place {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
     /// Where it stands.
-    pub place: Place,
+    pub place: SourceLine,
     /// The option, without its value: that may be a secret.
     pub option: String,
     /// What became of it; `None` until something is known.
@@ -82,14 +82,14 @@ pub struct Report {
 
 impl Report {
     /// A line about which nothing is known yet.
-    pub fn line(&mut self, place: Place, option: &str) -> LineId {
+    pub fn line(&mut self, place: SourceLine, option: &str) -> LineId {
         self.findings.push(Finding { place, option: option.to_owned(), verdict: None, text: String::new() });
         LineId(self.findings.len() - 1)
     }
 
     /// Something about a file as a whole.
     pub fn whole(&mut self, file: &str, option: &str, verdict: Verdict, text: impl Into<String>) {
-        let place = Place { file: file.to_owned(), line: 0 };
+        let place = SourceLine { file: file.to_owned(), line: 0 };
         let id = self.line(place, option);
         self.say(id, verdict, text);
     }
@@ -145,7 +145,7 @@ impl Report {
 
     /// Where a line stands.
     #[must_use]
-    pub fn place(&self, line: LineId) -> &Place {
+    pub fn place(&self, line: LineId) -> &SourceLine {
         &self.findings[line.0].place
     }
 
@@ -204,7 +204,7 @@ mod tests {
     #[test]
     fn the_worst_verdict_stands_and_all_texts_are_kept_once() {
         let mut report = Report::default();
-        let line = report.line(Place { file: "m.conf".into(), line: 3 }, "listener");
+        let line = report.line(SourceLine { file: "m.conf".into(), line: 3 }, "listener");
         assert!(!report.is_settled(line));
         report.carried(line, "url");
         report.differs(line, "IPv6 is missing");

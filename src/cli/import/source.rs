@@ -1,4 +1,5 @@
-//! The files as Mosquitto reads them: lines, included folders, and which listener or bridge a line belongs to.
+//! The files as Mosquitto reads them: lines, included folders, and which listener or bridge a line belongs
+//! to.
 
 use std::collections::BTreeSet;
 use std::os::unix::ffi::OsStrExt;
@@ -7,8 +8,8 @@ use std::path::{Path, PathBuf};
 use tidegate_files::text;
 use tidegate_settings::nearest;
 
-use super::options::{self, Fate, Scope};
-use super::report::{LineId, Place, Report, Verdict};
+use super::options::{self, OptionSupport, Scope};
+use super::report::{LineId, Report, SourceLine, Verdict};
 use super::{Files, ImportError, value};
 
 /// Lines of all files together.
@@ -49,7 +50,8 @@ impl Section {
         self.lines.iter().filter(move |line| line.name == name)
     }
 
-    /// Whether Mosquitto opens this listener: one without a `listener` line only if it was given something to serve.
+    /// Whether Mosquitto opens this listener: one without a `listener` line only if it was given something to
+    /// serve.
     #[must_use]
     pub fn opens(&self) -> bool {
         self.head.is_some() || self.lines.iter().any(opens)
@@ -171,7 +173,7 @@ impl Reader<'_> {
                 let what = format!("there are more than {LINES_MAX} lines; this cannot be a configuration");
                 return Err(ImportError { place: name, what });
             }
-            let place = Place { file: name.clone(), line: number };
+            let place = SourceLine { file: name.clone(), line: number };
             self.line(place, line, source, &mut current, is_main)?;
         }
         Ok(())
@@ -179,7 +181,7 @@ impl Reader<'_> {
 
     fn line(
         &mut self,
-        place: Place,
+        place: SourceLine,
         text: &str,
         source: &mut Source,
         current: &mut Current,
@@ -196,11 +198,13 @@ impl Reader<'_> {
         };
         let line = Line { id, name: known.name, value: value.trim().to_owned() };
         match known.fate {
-            Fate::Decided if line.name == "include_dir" => return self.include(&line, source, is_main),
-            Fate::Decided => {}
-            Fate::Same(text) => self.report.same(id, text),
-            Fate::Dropped(text) => self.report.dropped(id, text),
-            Fate::Bool(equal, verdict, text) => match value::boolean(&line.value) {
+            OptionSupport::Decided if line.name == "include_dir" => {
+                return self.include(&line, source, is_main);
+            }
+            OptionSupport::Decided => {}
+            OptionSupport::Same(text) => self.report.same(id, text),
+            OptionSupport::Dropped(text) => self.report.dropped(id, text),
+            OptionSupport::Bool(equal, verdict, text) => match value::boolean(&line.value) {
                 Ok(given) if given == equal => self.report.same(id, "this is what holds"),
                 Ok(_) => self.report.say(id, verdict, text),
                 Err(what) => self.report.dropped(id, what),
@@ -330,7 +334,8 @@ fn in_order(names: Vec<PathBuf>) -> Vec<PathBuf> {
         .into_iter()
         .filter(|path| path.extension().is_some_and(|extension| extension == "conf"))
         .collect();
-    // Letter by letter, each first without its case and then with it; what lies between the cases in ASCII comes behind both.
+    // Letter by letter, each first without its case and then with it; what lies between the cases in ASCII
+    // comes behind both.
     let key = |path: &PathBuf| -> Vec<(u8, u8)> {
         let name = path.file_name().unwrap_or_default().as_bytes();
         name.iter().map(|byte| (byte.to_ascii_uppercase(), *byte)).collect()

@@ -212,10 +212,10 @@ fn pattern(text: &str) -> Result<(String, &str), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::import::report::Place;
+    use crate::import::report::SourceLine;
 
     fn line(value: &str) -> Line {
-        let id = Report::default().line(Place { file: "m".into(), line: 1 }, "topic");
+        let id = Report::default().line(SourceLine { file: "m".into(), line: 1 }, "topic");
         Line { id, name: "topic", value: value.into() }
     }
 

@@ -11,8 +11,8 @@ use anyhow::{Context, bail};
 use clap::Args;
 use serde_json::json;
 use tidegate_admin::fleet::exporter::{self, Shared};
-use tidegate_admin::fleet::listen::{Ear, listen, now};
-use tidegate_admin::fleet::metrics::Seen;
+use tidegate_admin::fleet::listen::{Subscriber, listen, now};
+use tidegate_admin::fleet::metrics::FleetSnapshot;
 use tidegate_admin::fleet::{Table, alert, show};
 use tidegate_admin::report::overview::alert::Alert;
 use tidegate_bridge::config::address::Address;
@@ -46,7 +46,8 @@ Examples:
 
 Exit codes: 0 success, 1 failure, 2 an alert holds.")]
 pub struct FleetArgs {
-    /// Broker that the gateways forward to, such as mqtts://broker.example.com; may be repeated: the next one is asked while the first is away.
+    /// Broker that the gateways forward to, such as mqtts://broker.example.com; may be repeated: the next one
+    /// is asked while the first is away.
     #[arg(long, value_name = "URL", required = true)]
     url: Vec<String>,
     /// User name at the broker.
@@ -76,7 +77,8 @@ pub struct FleetArgs {
     /// Prints all that is known, for programs.
     #[arg(long, conflicts_with_all = ["all", "alert"])]
     json: bool,
-    /// Prints one line and exits with 2 if a gateway is in this state: away=15m, full=7d or waiting=100000; may be repeated.
+    /// Prints one line and exits with 2 if a gateway is in this state: away=15m, full=7d or waiting=100000;
+    /// may be repeated.
     #[arg(long, value_name = "WHAT=VALUE")]
     alert: Vec<Alert>,
     /// Goes on listening, and serves Prometheus on this address of this machine.
@@ -156,7 +158,8 @@ impl Login<'_> {
         let config = LinkConfig {
             name: "fleet".into(),
             addresses: self.addresses()?,
-            // Each broker tells all that it knows to whoever comes, so nothing is lost by going to another one.
+            // Each broker tells all that it knows to whoever comes, so nothing is lost by going to another
+            // one.
             standbys: Standbys::Cluster,
             down_after_millis: 0,
             gateway_id: client_id.clone(),
@@ -191,7 +194,7 @@ async fn once(config: LinkConfig, args: &FleetArgs) -> anyhow::Result<ExitCode> 
 }
 
 /// What the first of so many brokers that answers keeps of all gateways.
-async fn gather(ear: &mut Ear, brokers: u32) -> anyhow::Result<Table> {
+async fn gather(ear: &mut Subscriber, brokers: u32) -> anyhow::Result<Table> {
     let (mut table, began) = (Table::default(), Instant::now());
     let mut quiet_since = began;
     loop {
@@ -244,7 +247,7 @@ fn json(table: &Table, now: u64) -> anyhow::Result<String> {
 async fn serve(config: LinkConfig, args: &FleetArgs, address: SocketAddr) -> anyhow::Result<ExitCode> {
     let listener = exporter::bind(address).await?;
     eprintln!("serving http://{address}/metrics; end with Ctrl-C");
-    let seen: Shared = Arc::new(Mutex::new(Seen::default()));
+    let seen: Shared = Arc::new(Mutex::new(FleetSnapshot::default()));
     let mut ear = listen(config, &args.topic);
     let listens = async {
         let mut told = None;

@@ -6,7 +6,7 @@ use anyhow::bail;
 use serde_json::Value;
 use tidegate_admin::client::{self, ClientError};
 use tidegate_admin::routes::reload::{ReloadReport, Waiting};
-use tidegate_settings::{Place, SettingsError};
+use tidegate_settings::{KeySource, SettingsError};
 
 use crate::{EXIT_INCOMPLETE, SettingsArgs, say};
 
@@ -30,7 +30,7 @@ pub fn reload(args: &SettingsArgs) -> anyhow::Result<ExitCode> {
         Err(ClientError::Refused { code: UNPROCESSABLE, body }) => {
             let body: Value = serde_json::from_str(&body)?;
             let what = body["error"].as_str().unwrap_or("the configuration is wrong").to_owned();
-            Err(unchanged(SettingsError { place: Place::BuiltIn, key: String::new(), what }).into())
+            Err(unchanged(SettingsError { place: KeySource::BuiltIn, key: String::new(), what }).into())
         }
         Err(error) => bail!(error),
     }

@@ -9,7 +9,7 @@ use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use tidegate_admin::client;
 use tidegate_admin::report::table::{bytes, duration};
-use tidegate_admin::routes::clients::{Answer, CLIENTS_LISTED_MAX, Client, Framed};
+use tidegate_admin::routes::clients::{CLIENTS_LISTED_MAX, Client, ClientResponse, Framed};
 use tidegate_model::refusals::text::plain;
 use tidegate_model::text::percent;
 
@@ -72,18 +72,18 @@ pub fn session(args: &SessionArgs) -> anyhow::Result<ExitCode> {
     };
     let text = match (args.json, read(&body)?) {
         (true, _) => format!("{body}\n"),
-        (false, Answer::Clients(clients)) => table(&clients),
-        (false, Answer::Ended(messages)) => {
+        (false, ClientResponse::Clients(clients)) => table(&clients),
+        (false, ClientResponse::Ended(messages)) => {
             format!("The session has ended. {} went with it.\n", counted(messages, "message", "messages"))
         }
-        (false, Answer::Disconnected(_)) => "The connection has ended.\n".to_owned(),
+        (false, ClientResponse::Disconnected(_)) => "The connection has ended.\n".to_owned(),
         _ => bail!("an unexpected answer"),
     };
     say(&text)?;
     Ok(ExitCode::SUCCESS)
 }
 
-fn read(body: &str) -> anyhow::Result<Answer> {
+fn read(body: &str) -> anyhow::Result<ClientResponse> {
     let framed: Framed = serde_json::from_str(body).context("the answer does not fit this version")?;
     Ok(framed.answer)
 }
@@ -91,7 +91,9 @@ fn read(body: &str) -> anyhow::Result<Answer> {
 /// `None`: the person at the terminal does not want it.
 fn end(socket: &Path, name: &str, yes: bool) -> anyhow::Result<Option<String>> {
     let path = format!("/api/v1/clients/{}", percent(name));
-    let Answer::Client(known) = read(&client::get(socket, &path)?)? else { bail!("an unexpected answer") };
+    let ClientResponse::Client(known) = read(&client::get(socket, &path)?)? else {
+        bail!("an unexpected answer")
+    };
     let Some(found) = known.client else {
         bail!("there is no session {name:?}; `tidegate session list` shows all of them");
     };

@@ -1,4 +1,5 @@
-//! `tidegate store`: figures, a check, compaction, backup and restore, through the running broker or, when none runs, on the file.
+//! `tidegate store`: figures, a check, compaction, backup and restore, through the running broker or, when
+//! none runs, on the file.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -32,7 +33,8 @@ pub struct StoreArgs {
 enum What {
     /// Prints all counters of the store; without a running broker those of a fresh opening.
     Stats(SettingsArgs),
-    /// Reads everything and compares it with what is counted; fails when something does not fit. Changes nothing.
+    /// Reads everything and compares it with what is counted; fails when something does not fit. Changes
+    /// nothing.
     Verify(SettingsArgs),
     /// Says that you have seen what damage has cost: status and health report it no more.
     Acknowledge(SettingsArgs),
@@ -45,7 +47,8 @@ enum What {
         #[command(flatten)]
         settings: SettingsArgs,
     },
-    /// Writes a consistent copy of the store, its backlog files and the passwords of the web UI to a new file.
+    /// Writes a consistent copy of the store, its backlog files and the passwords of the web UI to a new
+    /// file.
     Backup {
         /// The new file.
         to: PathBuf,

@@ -1,4 +1,5 @@
-//! Where a command asks: at the gateway that runs here, or, through the broker in the datacenter, at one far away.
+//! Where a command asks: at the gateway that runs here, or, through the broker in the datacenter, at one far
+//! away.
 
 use std::path::PathBuf;
 

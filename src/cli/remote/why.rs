@@ -6,7 +6,7 @@ use anyhow::{Context, bail};
 use clap::Args;
 use tidegate_admin::report::refused::Refused;
 use tidegate_admin::report::table::{bytes, duration};
-use tidegate_admin::routes::clients::{Answer, Client, Framed, Known};
+use tidegate_admin::routes::clients::{Client, ClientDetails, ClientResponse, Framed};
 use tidegate_model::refusals::text::plain;
 use tidegate_model::text::percent;
 
@@ -47,8 +47,8 @@ pub fn why(args: &WhyArgs) -> anyhow::Result<ExitCode> {
     }
     let framed: Framed = serde_json::from_str(&body).context("the answer does not fit this version")?;
     let text = match (&framed.answer, &args.name) {
-        (Answer::Refused(refused), _) => lately(refused, framed.now),
-        (Answer::Client(known), Some(name)) => about(name, known, framed.now),
+        (ClientResponse::Refused(refused), _) => lately(refused, framed.now),
+        (ClientResponse::Client(known), Some(name)) => about(name, known, framed.now),
         _ => bail!("an unexpected answer"),
     };
     say(&text)?;
@@ -68,7 +68,7 @@ fn entry(refused: &Refused, now: u64) -> String {
     [wrapped(&refused.text, 0), wrapped(&times, 2), wrapped(&refused.hint, 2)].concat()
 }
 
-pub(crate) fn about(name: &str, known: &Known, now: u64) -> String {
+pub(crate) fn about(name: &str, known: &ClientDetails, now: u64) -> String {
     let name = plain(name, TEXT_BYTES_MAX);
     let mut out = String::new();
     match &known.client {
@@ -145,7 +145,7 @@ fn queue(client: &Client) -> String {
     format!("{waiting} for it ({}){oldest}.{under_way}", bytes(client.waiting_bytes))
 }
 
-fn rules(known: &Known) -> String {
+fn rules(known: &ClientDetails) -> String {
     let Some(rules) = &known.rules else {
         return "\nThere are no access rules: it may do everything.\n".to_owned();
     };
@@ -196,7 +196,13 @@ mod tests {
         let subscriptions = vec![Subscription { filter: "a/\u{1b}#".into(), qos: 1 }];
         let topics = vec![SentTo { topic: "plant/pump".into(), count: 1420, last: 59_000 }];
         let refused = vec![refused];
-        let known = Known { client: Some(client), subscriptions, topics, refused, ..Known::default() };
+        let known = ClientDetails {
+            client: Some(client),
+            subscriptions,
+            topics,
+            refused,
+            ..ClientDetails::default()
+        };
         let text = about("pump-3", &known, 61_000);
         for part in [
             "pump-3 has been away for 1 min 0 s. Its session is kept until somebody ends it.",
@@ -211,8 +217,8 @@ mod tests {
     }
 
     #[test]
-    fn a_device_that_never_came_is_told_from_one_that_was_turned_away() {
-        let text = about("pump-4", &Known::default(), 0);
+    fn a_device_that_never_came_is_told_from_one_that_was_rejected() {
+        let text = about("pump-4", &ClientDetails::default(), 0);
         assert!(text.contains("Nothing is known of pump-4") && text.contains("firewall"), "{text}");
         assert!(text.lines().all(|line| line.len() <= 80), "{text}");
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::json;
-use tidegate_access::explain::{Explanation, Question, explain, passed_over};
+use tidegate_access::explain::{AclQuery, Explanation, explain, passed_over};
 use tidegate_access::{Action, Rights, RuleSet};
 use tidegate_settings::Settings;
 
@@ -78,7 +78,7 @@ pub fn acl(args: &AclArgs) -> anyhow::Result<ExitCode> {
 
 fn answer(args: &ExplainArgs, settings: &Settings) -> anyhow::Result<(Explanation, Vec<String>)> {
     let user = (args.user != "-").then_some(args.user.as_str());
-    let question = Question {
+    let question = AclQuery {
         user,
         client: &args.client,
         action: match args.action {

@@ -1,4 +1,5 @@
-//! `tidegate check`: finds what `run` would stumble over, as the user that the service runs as, and ends with a verdict.
+//! `tidegate check`: finds what `run` would stumble over, as the user that the service runs as, and ends with
+//! a verdict.
 
 use std::io;
 use std::net::TcpListener;
@@ -49,8 +50,8 @@ struct Findings {
     warnings: Vec<String>,
 }
 
-/// Prints the effective configuration as TOML, the memory sum in comments below it, faults and warnings on standard error, and the
-/// verdict.
+/// Prints the effective configuration as TOML, the memory sum in comments below it, faults and warnings on
+/// standard error, and the verdict.
 pub fn check(args: &CheckArgs) -> anyhow::Result<ExitCode> {
     if let Some(topic) = &args.topic {
         return super::topic::tell(&args.settings, topic);
@@ -123,7 +124,8 @@ fn tell(found: Result<Findings, SettingsError>, judge: &str) -> anyhow::Result<E
     Ok(ExitCode::from(EXIT_USAGE))
 }
 
-/// Everything is looked at, so that one run tells all mistakes; only a configuration that cannot be read hides others.
+/// Everything is looked at, so that one run tells all mistakes; only a configuration that cannot be read
+/// hides others.
 fn look(
     args: &SettingsArgs,
     environment: &Environment,

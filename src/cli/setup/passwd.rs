@@ -1,11 +1,12 @@
 //! `tidegate passwd`: sets and deletes passwords in a password file.
 //!
-//! With `--scram` the line serves MQTT's extended authentication too. It takes the place of the other one: whoever steals the file
-//! tries passwords against the weaker of two, so that the stronger one beside it would be of no use. A user who has SCRAM keeps it
-//! with each new password, until `--no-scram` says otherwise.
+//! With `--scram` the line serves MQTT's extended authentication too. It takes the place of the other one:
+//! whoever steals the file tries passwords against the weaker of two, so that the stronger one beside it
+//! would be of no use. A user who has SCRAM keeps it with each new password, until `--no-scram` says
+//! otherwise.
 //!
-//! The file is replaced as a whole, after the new one is on the disk; its other lines stay as they are. Whoever changes it at the
-//! same time waits: the folder is locked meanwhile.
+//! The file is replaced as a whole, after the new one is on the disk; its other lines stay as they are.
+//! Whoever changes it at the same time waits: the folder is locked meanwhile.
 
 use std::collections::HashMap;
 use std::fs::{self, File, OpenOptions};
@@ -55,7 +56,8 @@ pub struct PasswdArgs {
     /// Reads lines USER:PASSWORD from standard input and sets all of them.
     #[arg(long, conflicts_with = "user")]
     batch: bool,
-    /// Stores passwords so that SCRAM-SHA-256 works too, for MQTT 5.0 clients that prove a password without sending it.
+    /// Stores passwords so that SCRAM-SHA-256 works too, for MQTT 5.0 clients that prove a password without
+    /// sending it.
     #[arg(long, conflicts_with = "delete")]
     scram: bool,
     /// Takes SCRAM away from users who have it. Without this they keep it.
@@ -81,7 +83,7 @@ enum Kind {
 
 /// How new passwords are to be stored.
 #[derive(Clone, Copy, Debug)]
-enum Wish {
+enum HashOptions {
     /// As the user's old one is; argon2 for new users.
     AsBefore,
     Always(Kind),
@@ -146,8 +148,8 @@ pub fn passwd(args: &PasswdArgs) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The page for operators has its own word about some of the users, which counts more than this file; `None`: it has not, as far as the
-/// configuration beside the file tells.
+/// The page for operators has its own word about some of the users, which counts more than this file; `None`:
+/// it has not, as far as the configuration beside the file tells.
 fn overruled(file: &Path, users: &[String]) -> Option<String> {
     let config = file.parent()?.join(CONFIG_NAME);
     let settings = SettingsArgs { config: config.exists().then_some(config), ..SettingsArgs::default() };
@@ -164,11 +166,11 @@ fn overruled(file: &Path, users: &[String]) -> Option<String> {
     })
 }
 
-fn wish(args: &PasswdArgs) -> Wish {
+fn wish(args: &PasswdArgs) -> HashOptions {
     match NonZeroU32::new(args.iterations) {
-        Some(iterations) if args.scram => Wish::Always(Kind::Scram(iterations)),
-        _ if args.no_scram => Wish::Always(Kind::Argon2),
-        _ => Wish::AsBefore,
+        Some(iterations) if args.scram => HashOptions::Always(Kind::Scram(iterations)),
+        _ if args.no_scram => HashOptions::Always(Kind::Argon2),
+        _ => HashOptions::AsBefore,
     }
 }
 
@@ -247,7 +249,7 @@ pub(crate) fn new_password() -> anyhow::Result<String> {
 pub(crate) fn new_file(user: &str, password: &str) -> anyhow::Result<String> {
     check_password(password)?;
     let mut lines = Lines { lines: Vec::new(), found: None };
-    lines.set_all(&[(user.to_owned(), password.to_owned())], Wish::AsBefore)?;
+    lines.set_all(&[(user.to_owned(), password.to_owned())], HashOptions::AsBefore)?;
     Ok(lines.lines.concat() + "\n")
 }
 
@@ -293,8 +295,8 @@ fn folder_of(target: &Path) -> &Path {
     target.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-/// Waits until nobody else changes a password file there: of two that read the same file the second would undo what the first has
-/// written. The file itself is no place for a lock, since it is replaced.
+/// Waits until nobody else changes a password file there: of two that read the same file the second would
+/// undo what the first has written. The file itself is no place for a lock, since it is replaced.
 fn lock(target: &Path) -> anyhow::Result<File> {
     let name = || folder_of(target).display().to_string();
     let folder = File::open(folder_of(target)).with_context(name)?;
@@ -343,18 +345,18 @@ impl Lines {
     }
 
     /// Sets passwords, each as its user's was stored before unless the wish is another.
-    fn set_all(&mut self, new: &[(String, String)], wish: Wish) -> anyhow::Result<Tally> {
+    fn set_all(&mut self, new: &[(String, String)], wish: HashOptions) -> anyhow::Result<Tally> {
         let mut tally = Tally { set: new.len(), ..Tally::default() };
         for (user, password) in new {
             let before = self.scram(user);
             let kind = match (wish, before) {
-                (Wish::Always(kind), _) => kind,
-                (Wish::AsBefore, Some(iterations)) => Kind::Scram(iterations),
-                (Wish::AsBefore, None) => Kind::Argon2,
+                (HashOptions::Always(kind), _) => kind,
+                (HashOptions::AsBefore, Some(iterations)) => Kind::Scram(iterations),
+                (HashOptions::AsBefore, None) => Kind::Argon2,
             };
             match (kind, before) {
                 (Kind::Argon2, Some(_)) => tally.lost_scram += 1,
-                (Kind::Scram(_), Some(_)) if matches!(wish, Wish::AsBefore) => tally.kept_scram += 1,
+                (Kind::Scram(_), Some(_)) if matches!(wish, HashOptions::AsBefore) => tally.kept_scram += 1,
                 _ => {}
             }
             if kind != Kind::Argon2 {
@@ -400,8 +402,8 @@ impl Lines {
         true
     }
 
-    /// Replaces the file, whose path holds no link. A new one is its owner's alone; one that was there keeps its owner and group,
-    /// and what these may do.
+    /// Replaces the file, whose path holds no link. A new one is its owner's alone; one that was there keeps
+    /// its owner and group, and what these may do.
     fn write(&self, target: &Path) -> anyhow::Result<()> {
         let folder = folder_of(target);
         let name = target.file_name().context("the path names no file")?.to_string_lossy();
@@ -442,12 +444,12 @@ mod tests {
 
     use super::*;
 
-    fn set(lines: &mut Lines, text: &str, wish: Wish) -> Tally {
+    fn set(lines: &mut Lines, text: &str, wish: HashOptions) -> Tally {
         lines.set_all(&batch(text.as_bytes()).unwrap(), wish).unwrap()
     }
 
-    fn scram() -> Wish {
-        Wish::Always(Kind::Scram(NonZeroU32::new(scram::ITERATIONS_MIN).unwrap()))
+    fn scram() -> HashOptions {
+        HashOptions::Always(Kind::Scram(NonZeroU32::new(scram::ITERATIONS_MIN).unwrap()))
     }
 
     fn users(lines: &Lines) -> Users {
@@ -463,12 +465,12 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("passwords");
         let mut lines = Lines::read(&path).unwrap();
-        assert_eq!(set(&mut lines, "ann:one", Wish::AsBefore), Tally { set: 1, ..Tally::default() });
+        assert_eq!(set(&mut lines, "ann:one", HashOptions::AsBefore), Tally { set: 1, ..Tally::default() });
         lines.lines.insert(0, "# people".into());
         lines.write(&path).unwrap();
         assert_eq!(fs::metadata(&path).unwrap().mode() & 0o777, 0o600);
         let mut lines = Lines::read(&path).unwrap();
-        assert_eq!(set(&mut lines, "ann:two\nbob:three\n\ncarl:a:b\n", Wish::AsBefore).set, 3);
+        assert_eq!(set(&mut lines, "ann:two\nbob:three\n\ncarl:a:b\n", HashOptions::AsBefore).set, 3);
         lines.write(&path).unwrap();
         let text = fs::read_to_string(&path).unwrap();
         assert!(text.starts_with("# people\nann:$argon2id$"), "{text}");
@@ -489,7 +491,7 @@ mod tests {
             let tally = set(&mut lines, "ann:one\nbob:two\n", scram());
             assert_eq!(tally, Tally { set: 2, ..Tally::default() }, "it was asked for");
         }
-        set(&mut lines, "carl:three", Wish::AsBefore);
+        set(&mut lines, "carl:three", HashOptions::AsBefore);
         assert_eq!(lines.lines.len(), 4);
         assert_eq!((lines.scram("carl"), lines.scram("dora")), (None, None));
         let users = users(&lines);
@@ -502,14 +504,14 @@ mod tests {
     fn a_new_password_leaves_scram_with_who_had_it_until_it_is_taken_away() {
         let mut lines = Lines { lines: Vec::new(), found: None };
         let many = NonZeroU32::new(scram::ITERATIONS_MIN + 7).unwrap();
-        set(&mut lines, "ann:one", Wish::Always(Kind::Scram(many)));
+        set(&mut lines, "ann:one", HashOptions::Always(Kind::Scram(many)));
         set(&mut lines, "bob:two", scram());
-        let tally = set(&mut lines, "ann:new\ncarl:three", Wish::AsBefore);
+        let tally = set(&mut lines, "ann:new\ncarl:three", HashOptions::AsBefore);
         assert_eq!(tally, Tally { set: 2, kept_scram: 1, lost_scram: 0 });
         assert_eq!(tally.about_scram(false), "; SCRAM works as before for 1 of them");
         assert_eq!((lines.scram("ann"), lines.scram("carl")), (Some(many), None));
         assert!(is_password(&users(&lines), "ann", "new") && !is_password(&users(&lines), "ann", "one"));
-        let tally = set(&mut lines, "ann:last\ncarl:four", Wish::Always(Kind::Argon2));
+        let tally = set(&mut lines, "ann:last\ncarl:four", HashOptions::Always(Kind::Argon2));
         assert_eq!(tally, Tally { set: 2, kept_scram: 0, lost_scram: 1 });
         assert_eq!(tally.about_scram(true), "; SCRAM no longer works, --scram brings it back");
         assert!(lines.scram("ann").is_none() && lines.scram("bob").is_some());

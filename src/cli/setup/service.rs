@@ -1,4 +1,5 @@
-//! The systemd service of this machine, as its files describe it: the user that the broker runs as, what it may write, and its memory.
+//! The systemd service of this machine, as its files describe it: the user that the broker runs as, what it
+//! may write, and its memory.
 //!
 //! The files are read, not systemd asked: that works in an image that is not running yet, too.
 
@@ -161,7 +162,8 @@ impl Unit {
 }
 
 impl Account {
-    /// The user of the service below `root`: the unit's, or the one that the package makes. `None`: there is no such user.
+    /// The user of the service below `root`: the unit's, or the one that the package makes. `None`: there is
+    /// no such user.
     pub fn of_service(unit: Option<&Unit>, root: &Path) -> Option<Self> {
         let name = unit.and_then(|unit| unit.last("User")).unwrap_or(USER);
         let mut account = Self::find(name, root)?;
@@ -189,8 +191,9 @@ impl Account {
         Some(Self { name: name.to_owned(), uid: Uid::from_raw(uid), gid: Gid::from_raw(gid), groups })
     }
 
-    /// Runs this very command line again as this user, with its groups, and says how that ended. Takes root. `setpriv` of util-linux
-    /// changes the user, since a process of several threads cannot do that safely by itself.
+    /// Runs this very command line again as this user, with its groups, and says how that ended. Takes root.
+    /// `setpriv` of util-linux changes the user, since a process of several threads cannot do that safely by
+    /// itself.
     ///
     /// # Errors
     /// When `setpriv` is missing.
@@ -207,8 +210,8 @@ impl Account {
     }
 }
 
-/// Lets the group of the service read what root has just made for it, file or folder, and nobody else. Without root or without a
-/// service it stays its owner's.
+/// Lets the group of the service read what root has just made for it, file or folder, and nobody else.
+/// Without root or without a service it stays its owner's.
 pub fn open_to_group(made: &File) -> io::Result<()> {
     if !rustix::process::geteuid().is_root() {
         return Ok(());

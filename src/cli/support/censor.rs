@@ -1,7 +1,8 @@
 //! Takes secrets out of texts before they leave the machine.
 //!
-//! Nothing that is gathered should hold one. But a log line or a complaint about the configuration may quote what somebody has written in a
-//! wrong place. So whatever the configuration and the files that it names call a password, a token or a key is looked for everywhere.
+//! Nothing that is gathered should hold one. But a log line or a complaint about the configuration may quote
+//! what somebody has written in a wrong place. So whatever the configuration and the files that it names call
+//! a password, a token or a key is looked for everywhere.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

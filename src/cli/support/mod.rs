@@ -40,8 +40,8 @@ pub const CONFIGURATION: &str = "/etc/tidegate/tidegate.toml";
 It holds figures, the configuration and the last lines of logs: names of devices, topics and addresses among them. It holds no payload, no \
 password and no key. Nothing is sent anywhere.")]
 pub struct SupportArgs {
-    /// The file to write, such as support.tar.gz, or - for the standard output. Default: one in this folder with the machine's name and the
-    /// time.
+    /// The file to write, such as support.tar.gz, or - for the standard output. Default: one in this folder
+    /// with the machine's name and the time.
     #[arg(value_name = "FILE")]
     file: Option<PathBuf>,
     /// Configuration file of the broker. Default: that of the package, if it is there.
@@ -56,7 +56,8 @@ pub struct SupportArgs {
     /// Key that the broker was started with, such as limits.packet_max=2MiB; may be repeated.
     #[arg(long, value_name = "KEY=VALUE")]
     set: Vec<String>,
-    /// Writes no file, and prints the configuration alone: every default written out, no secret, and in comments what is wrong.
+    /// Writes no file, and prints the configuration alone: every default written out, no secret, and in
+    /// comments what is wrong.
     #[arg(long)]
     config_only: bool,
 }
@@ -65,7 +66,8 @@ pub struct SupportArgs {
 const OUTPUT: &str = "-";
 
 impl SettingsArgs {
-    /// With these arguments this program writes a bundle about the gateway that has these settings to its standard output.
+    /// With these arguments this program writes a bundle about the gateway that has these settings to its
+    /// standard output.
     pub(crate) fn for_support(&self) -> Vec<OsString> {
         let paths = [("--config", &self.config), ("--data-dir", &self.data_dir)];
         let named = paths.into_iter().filter_map(|(flag, path)| Some([flag.into(), path.clone()?.into()]));

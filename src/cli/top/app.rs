@@ -5,7 +5,7 @@ use tidegate_admin::report::table::bytes;
 use tidegate_model::refusals::text::{grouped, plain};
 use tidegate_model::text::{counted, span};
 
-use super::screen::{List, Look, Wish};
+use super::screen::{List, Snapshot, SnapshotQuery};
 use super::table::{Row, cut, fit, line, rate, sort};
 use super::terminal::{Key, Line, Style};
 use super::views::{View, closer, deed, rows};
@@ -21,7 +21,7 @@ const LINK_KEYS: &str = "s sort  / find  Enter look closer  r try now  p pause  
 
 /// Something that changes the gateway.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Deed {
+pub enum TopAction {
     /// Ends a client's connection.
     Disconnect(String),
     /// Ends the session of a client that is away, for which so many messages wait.
@@ -53,7 +53,7 @@ pub enum Step {
     /// This is to be read.
     Closer(Subject),
     /// This is to be done.
-    Do(Deed),
+    Do(TopAction),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -63,7 +63,7 @@ enum Mode {
     /// Somebody types what to look for.
     Finding,
     /// A question waits for its answer.
-    Asking(Deed, String),
+    Asking(TopAction, String),
     /// A text is shown.
     Reading(Vec<String>),
 }
@@ -75,12 +75,13 @@ pub struct App {
     /// Place in [`View::sorts`].
     sort: usize,
     find: String,
-    /// What the chosen row is about: it stays chosen when the list is in another order. `None`: the first one is.
+    /// What the chosen row is about: it stays chosen when the list is in another order. `None`: the first one
+    /// is.
     chosen: Option<String>,
     is_paused: bool,
     mode: Mode,
     note: String,
-    look: Look,
+    look: Snapshot,
 }
 
 impl App {
@@ -95,14 +96,14 @@ impl App {
     }
 
     /// What the next look has to bring, for so many lines.
-    pub fn wish(&self, lines: usize) -> Wish {
+    pub fn wish(&self, lines: usize) -> SnapshotQuery {
         let sort = match self.view.columns()[self.column()].name {
             "WAITS" => "waiting",
             "LAST" => "last",
             "DEVICE" => "name",
             _ => "per_s",
         };
-        Wish { view: self.view, sort, find: self.find.clone(), rows: lines.max(1) }
+        SnapshotQuery { view: self.view, sort, find: self.find.clone(), rows: lines.max(1) }
     }
 
     fn column(&self) -> usize {
@@ -110,7 +111,7 @@ impl App {
     }
 
     /// The gateway has answered.
-    pub fn take(&mut self, look: Look) {
+    pub fn take(&mut self, look: Snapshot) {
         self.look = look;
     }
 

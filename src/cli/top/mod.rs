@@ -30,7 +30,7 @@ use app::{App, Step};
 use screen::Source;
 use terminal::Terminal;
 use views::View;
-use worker::{Answer, Errand, Worker};
+use worker::{TopRequest, TopResponse, Worker};
 
 /// Between two looks.
 const EVERY: Duration = Duration::from_secs(1);
@@ -87,10 +87,10 @@ fn run(terminal: &mut Terminal, mut worker: Worker, app: &mut App, every: Durati
     loop {
         while let Some(answer) = worker.answer() {
             match answer {
-                Answer::Look(Ok(look)) => app.take(*look),
-                Answer::Look(Err(error)) => app.note(format!("No answer from the gateway: {error}")),
-                Answer::Closer(text) => app.read(&text),
-                Answer::Done(said) => {
+                TopResponse::Look(Ok(look)) => app.take(*look),
+                TopResponse::Look(Err(error)) => app.note(format!("No answer from the gateway: {error}")),
+                TopResponse::Closer(text) => app.read(&text),
+                TopResponse::Done(said) => {
                     app.note(said);
                     next = Instant::now();
                 }
@@ -98,25 +98,25 @@ fn run(terminal: &mut Terminal, mut worker: Worker, app: &mut App, every: Durati
         }
         let size = terminal.size();
         if !app.is_paused() && !worker.is_busy() && Instant::now() >= next {
-            worker.ask(Errand::Look(app.wish(size.1)));
+            worker.ask(TopRequest::Look(app.wish(size.1)));
             next = Instant::now() + every;
         }
         terminal.draw(&app.screen(size))?;
         let longest = if worker.is_busy() { ANSWER_EVERY } else { EVERY };
         let wait = next.saturating_duration_since(Instant::now()).clamp(ANSWER_EVERY, longest);
         for key in terminal.keys(wait)? {
-            let errand = match app.press(key) {
+            let request = match app.press(key) {
                 Step::On => continue,
                 Step::Look => {
                     next = Instant::now();
                     continue;
                 }
                 Step::Leave => return Ok(()),
-                Step::Closer(subject) => Errand::Closer(subject),
-                Step::Do(deed) => Errand::Do(deed),
+                Step::Closer(subject) => TopRequest::Closer(subject),
+                Step::Do(deed) => TopRequest::Do(deed),
             };
             app.note("Asking the gateway...".to_owned());
-            if !worker.ask(errand) {
+            if !worker.ask(request) {
                 app.note("The gateway has not answered yet: try again in a moment.".to_owned());
             }
         }

@@ -10,13 +10,13 @@ use serde_json::Value;
 use tidegate_admin::client::{self, ClientError};
 use tidegate_admin::report::overview::QueueView;
 use tidegate_admin::report::refused::Refused;
-use tidegate_admin::routes::clients::{Answer, Client, Framed};
+use tidegate_admin::routes::clients::{Client, ClientResponse, Framed};
 use tidegate_admin::routes::watch::{Topic, Topics};
 use tidegate_admin::{Overview, Status};
 use tidegate_model::refusals::text::plain;
 use tidegate_model::text::percent;
 
-use super::app::{Deed, Subject};
+use super::app::{Subject, TopAction};
 use super::views::View;
 use crate::remote::via_upstream::Reach;
 use crate::remote::why;
@@ -29,7 +29,7 @@ const QUEUES_MAX: usize = 200;
 
 /// What to ask for.
 #[derive(Clone, Debug)]
-pub struct Wish {
+pub struct SnapshotQuery {
     /// The list.
     pub view: View,
     /// As the interface calls the order of devices.
@@ -42,11 +42,11 @@ pub struct Wish {
 
 /// What was found.
 #[derive(Clone, Debug, Default)]
-pub struct Look {
+pub struct Snapshot {
     /// The gateway.
     pub overview: Overview,
     /// What the machine does for it, since some looks ago.
-    pub pace: Pace,
+    pub pace: Rates,
     /// The list that was asked for.
     pub list: List,
 }
@@ -63,13 +63,13 @@ pub enum List {
     Queues(Vec<QueueView>),
     /// Topics; `None`: counting has just begun.
     Topics(Option<Vec<Topic>>),
-    /// Those who were turned away.
+    /// Those who were rejected.
     Refused(Vec<Refused>),
 }
 
 /// Differences a second; `None`: there was one look alone.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct Pace {
+pub struct Rates {
     /// Messages that wait.
     pub waiting: Option<f64>,
     /// Of one core.
@@ -88,11 +88,11 @@ struct Past {
 
 /// The figures of several looks.
 #[derive(Debug, Default)]
-pub struct Pasts(VecDeque<Past>);
+pub struct Histories(VecDeque<Past>);
 
-impl Pasts {
+impl Histories {
     /// Adds a look; gives what has changed since the oldest one that is kept.
-    pub fn pace(&mut self, overview: &Overview) -> Pace {
+    pub fn pace(&mut self, overview: &Overview) -> Rates {
         let now = Past {
             at: overview.now,
             waiting: overview.flow.waiting,
@@ -108,10 +108,10 @@ impl Pasts {
         if self.0.len() > PASTS_MAX {
             self.0.pop_front();
         }
-        let Some(oldest) = oldest else { return Pace::default() };
+        let Some(oldest) = oldest else { return Rates::default() };
         let seconds = (now.at - oldest.at) as f64 / 1000.0;
         let per_s = |now: u64, then: u64| Some((now as f64 - then as f64) / seconds);
-        Pace {
+        Rates {
             waiting: per_s(now.waiting, oldest.waiting),
             cpu_percent: per_s(now.cpu_ms, oldest.cpu_ms).map(|millis| millis / 10.0),
             written: per_s(now.written, oldest.written),
@@ -152,14 +152,14 @@ impl Counted {
 #[derive(Debug)]
 pub struct Source {
     reach: Reach,
-    pasts: Pasts,
+    pasts: Histories,
     counted: Counted,
 }
 
 impl Source {
     /// That one.
     pub fn new(reach: Reach) -> Self {
-        Self { reach, pasts: Pasts::default(), counted: Counted::default() }
+        Self { reach, pasts: Histories::default(), counted: Counted::default() }
     }
 
     fn get<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
@@ -171,14 +171,14 @@ impl Source {
     ///
     /// # Errors
     /// When the gateway does not answer.
-    pub fn look(&mut self, wish: &Wish) -> anyhow::Result<Look> {
+    pub fn look(&mut self, wish: &SnapshotQuery) -> anyhow::Result<Snapshot> {
         let overview: Overview = self.get("/api/v1/overview?history=0")?;
         let list = match wish.view {
             View::Links => List::Links,
             View::Devices => {
                 let (sort, find, limit) = (wish.sort, percent(&wish.find), wish.rows);
                 let path = format!("/api/v1/clients?sort={sort}&find={find}&limit={limit}");
-                let Answer::Clients(clients) = self.get::<Framed>(&path)?.answer else {
+                let ClientResponse::Clients(clients) = self.get::<Framed>(&path)?.answer else {
                     anyhow::bail!("an unexpected answer")
                 };
                 List::Devices(clients)
@@ -191,13 +191,13 @@ impl Source {
             }
             View::Topics => List::Topics(self.get::<Topics>("/api/v1/topics")?.topics),
             View::Refused => {
-                let Answer::Refused(refused) = self.get::<Framed>("/api/v1/refused")?.answer else {
+                let ClientResponse::Refused(refused) = self.get::<Framed>("/api/v1/refused")?.answer else {
                     anyhow::bail!("an unexpected answer")
                 };
                 List::Refused(refused)
             }
         };
-        Ok(Look { pace: self.pasts.pace(&overview), overview, list })
+        Ok(Snapshot { pace: self.pasts.pace(&overview), overview, list })
     }
 
     /// All that is known of one of them, as text.
@@ -212,7 +212,7 @@ impl Source {
 
     fn client(&self, name: &str) -> anyhow::Result<String> {
         let framed: Framed = self.get(&format!("/api/v1/clients/{}", percent(name)))?;
-        let Answer::Client(known) = framed.answer else { anyhow::bail!("an unexpected answer") };
+        let ClientResponse::Client(known) = framed.answer else { anyhow::bail!("an unexpected answer") };
         Ok(why::about(name, &known, framed.now))
     }
 
@@ -230,27 +230,27 @@ impl Source {
     }
 
     /// Does what was asked for; says what came of it.
-    pub fn carry_out(&self, deed: &Deed) -> String {
+    pub fn carry_out(&self, deed: &TopAction) -> String {
         let Reach::Here(socket) = &self.reach else {
             let command = match deed {
-                Deed::Disconnect(_) => "session disconnect",
-                Deed::End(..) => "session end",
-                Deed::Retry(_) => "queue retry",
+                TopAction::Disconnect(_) => "session disconnect",
+                TopAction::End(..) => "session end",
+                TopAction::Retry(_) => "queue retry",
             };
             return format!(
                 "From here a gateway can only be looked at. On the gateway: sudo tidegate {command}"
             );
         };
         let (done, said) = match deed {
-            Deed::Disconnect(name) => (
+            TopAction::Disconnect(name) => (
                 client::post(socket, &format!("/api/v1/clients/{}/disconnect", percent(name))),
                 format!("{} is disconnected. It may come back at once.", plain(name, 60)),
             ),
-            Deed::End(name, seen) => (
+            TopAction::End(name, seen) => (
                 client::delete(socket, &format!("/api/v1/clients/{}?seen={seen}", percent(name))),
                 format!("The session of {} has ended.", plain(name, 60)),
             ),
-            Deed::Retry(link) => (
+            TopAction::Retry(link) => (
                 client::post(socket, &format!("/api/v1/links/{}/retry", percent(link))),
                 format!("{} tries its broker now.", plain(link, 60)),
             ),

@@ -124,7 +124,8 @@ fn padded(text: &str, width: usize, is_text: bool) -> String {
     if is_text { format!("{text:<width$}") } else { format!("{text:>width$}") }
 }
 
-/// A name in at most so many characters. Names of devices often differ only at their ends, so the middle goes.
+/// A name in at most so many characters. Names of devices often differ only at their ends, so the middle
+/// goes.
 pub fn short(name: &str, width: usize) -> String {
     let count = name.chars().count();
     if count <= width || width < 3 {

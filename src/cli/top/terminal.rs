@@ -1,6 +1,7 @@
 //! The terminal: keys, size, drawing, and leaving it as it was.
 //!
-//! Plain ANSI sequences. Keys come one by one, Ctrl-C among them; SIGTERM and SIGHUP end the program in order too.
+//! Plain ANSI sequences. Keys come one by one, Ctrl-C among them; SIGTERM and SIGHUP end the program in order
+//! too.
 
 use std::io::{self, IsTerminal, Read, Write, stdin, stdout};
 use std::sync::Arc;
@@ -142,7 +143,8 @@ impl Drop for Terminal {
     }
 }
 
-/// What is old goes before the new text comes: behind a line that is as wide as the terminal the cursor still stands on its last character.
+/// What is old goes before the new text comes: behind a line that is as wide as the terminal the cursor still
+/// stands on its last character.
 pub fn screen(lines: &[Line]) -> String {
     let last = lines.len().saturating_sub(1);
     let erased = |at: usize| if at == last { "\x1b[J" } else { "\x1b[K" };

@@ -2,8 +2,8 @@ use tidegate_admin::report::overview::{Flow, GatewayView, LinkView, Overview, Pr
 use tidegate_admin::report::status::{QueueStatus, Status};
 use tidegate_admin::routes::clients::Client;
 
-use super::app::{App, Deed, Step, Subject};
-use super::screen::{Counted, List, Look, Pace, Pasts};
+use super::app::{App, Step, Subject, TopAction};
+use super::screen::{Counted, Histories, List, Rates, Snapshot};
 use super::table::{Column, cut, fit, short};
 use super::terminal::{Key, Line, Style, keys, screen};
 use super::views::View;
@@ -12,10 +12,10 @@ fn device(name: &str, per_s: f64) -> Client {
     Client { client: name.into(), connected: true, per_s, last_ms: Some(300), ..Client::default() }
 }
 
-fn look() -> Look {
+fn look() -> Snapshot {
     let link = LinkView { name: "dc".into(), state: "away".into(), since: 0, ..LinkView::default() };
     let away = Client { client: "old-pump".into(), waiting: 3, away_since: Some(1), ..Client::default() };
-    Look {
+    Snapshot {
         overview: Overview {
             now: 33_302_000,
             gateway: GatewayView { id: "gateway-17".into(), ..GatewayView::default() },
@@ -23,7 +23,7 @@ fn look() -> Look {
             links: vec![link],
             ..Overview::default()
         },
-        pace: Pace { waiting: Some(4.1), ..Pace::default() },
+        pace: Rates { waiting: Some(4.1), ..Rates::default() },
         list: List::Devices(vec![device("plc", 1.2), away, device("\u{1b}[31mzigbee", 1.9)]),
     }
 }
@@ -52,7 +52,7 @@ fn the_first_lines_say_how_the_gateway_is_and_the_busiest_device_comes_first() {
 fn a_link_is_told_apart_from_the_devices() {
     let mut app = app();
     let link = Client { link: true, ..device("$bridge/datacenter", 0.0) };
-    app.take(Look { list: List::Devices(vec![device("plc", 1.2), link]), ..look() });
+    app.take(Snapshot { list: List::Devices(vec![device("plc", 1.2), link]), ..look() });
     let shown = app.once(20);
     assert!(shown.contains("\ndatacenter (link) ") && shown.contains(" this gateway "), "{shown}");
     assert!(shown.contains("\nplc ") && shown.contains(" this machine "), "{shown}");
@@ -83,12 +83,12 @@ fn a_device_is_disconnected_only_after_a_yes() {
     assert_eq!(app.press(Key::Enter), Step::On);
     assert!(text(&app.screen((80, 24))).contains("Nothing was done."));
     app.press(Key::Char('d'));
-    assert_eq!(app.press(Key::Char('y')), Step::Do(Deed::Disconnect("plc".into())));
+    assert_eq!(app.press(Key::Char('y')), Step::Do(TopAction::Disconnect("plc".into())));
 
     app.press(Key::Down);
     app.press(Key::Char('d'));
     assert!(text(&app.screen((80, 24))).contains("old-pump, which is away? 3 messages are lost"));
-    assert_eq!(app.press(Key::Char('y')), Step::Do(Deed::End("old-pump".into(), 3)));
+    assert_eq!(app.press(Key::Char('y')), Step::Do(TopAction::End("old-pump".into(), 3)));
 }
 
 #[test]
@@ -179,7 +179,7 @@ fn a_link_that_fails_is_described_with_the_step_in_words() {
     (link.stage, link.error) = (Some("connect".into()), Some("no route to host".into()));
     let mut app = app();
     app.press(Key::Char('5'));
-    app.take(Look { list: List::Links, ..away });
+    app.take(Snapshot { list: List::Links, ..away });
     let Step::Closer(Subject::Known(text)) = app.press(Key::Enter) else { panic!("nothing is known of it") };
     assert!(text.contains("It fails at the connection: no route to host."), "{text}");
 }
@@ -201,11 +201,11 @@ fn rates_are_the_difference_of_two_looks() {
         process: ProcessView { cpu_ms, written_bytes, ..ProcessView::default() },
         ..Overview::default()
     };
-    let mut pasts = Pasts::default();
-    assert_eq!(pasts.pace(&at(1000, 10, 100, 0)), Pace::default());
-    let pace = Pace { waiting: Some(-2.0), cpu_percent: Some(1.0), written: Some(500.0) };
+    let mut pasts = Histories::default();
+    assert_eq!(pasts.pace(&at(1000, 10, 100, 0)), Rates::default());
+    let pace = Rates { waiting: Some(-2.0), cpu_percent: Some(1.0), written: Some(500.0) };
     assert_eq!(pasts.pace(&at(3000, 6, 120, 1000)), pace);
-    assert_eq!(pasts.pace(&at(4000, 6, 5, 0)), Pace::default(), "it was started anew");
+    assert_eq!(pasts.pace(&at(4000, 6, 5, 0)), Rates::default(), "it was started anew");
 
     let status = |uptime_ms, enqueued| Status {
         uptime_ms,

@@ -10,8 +10,8 @@ use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::refusals::text::plain;
 use tidegate_model::text::span;
 
-use super::app::{Deed, Subject};
-use super::screen::{List, Look};
+use super::app::{Subject, TopAction};
+use super::screen::{List, Snapshot};
 use super::table::{Cell, Column, Row};
 use crate::text::{counted, times, wrapped};
 
@@ -115,7 +115,7 @@ impl View {
 }
 
 /// The lines of a list.
-pub fn rows(look: &Look) -> Vec<Row> {
+pub fn rows(look: &Snapshot) -> Vec<Row> {
     let now = look.overview.now;
     match &look.list {
         List::Links => look.overview.links.iter().map(|link| self::link(link, now)).collect(),
@@ -225,7 +225,7 @@ fn link(link: &LinkView, now: u64) -> Row {
 }
 
 /// What there is to read about a line.
-pub fn closer(look: &Look, subject: &str) -> Subject {
+pub fn closer(look: &Snapshot, subject: &str) -> Subject {
     match &look.list {
         List::Devices(_) => Subject::Client(subject.to_owned()),
         List::Queues(_) => match subject.strip_prefix("$client/") {
@@ -272,21 +272,21 @@ fn about_link(link: &LinkView, now: u64) -> String {
 }
 
 /// What the key d, or r, does to a line, and the question before it.
-pub fn deed(look: &Look, subject: &str, key: char) -> Option<(Deed, String)> {
+pub fn deed(look: &Snapshot, subject: &str, key: char) -> Option<(TopAction, String)> {
     let shown = plain(subject, 40);
     match (&look.list, key) {
         (List::Devices(clients), 'd') => {
             let client = clients.iter().find(|client| client.client == subject && !client.link)?;
             if client.connected {
                 let question = format!("Disconnect {shown}? Its session stays.");
-                return Some((Deed::Disconnect(subject.to_owned()), question));
+                return Some((TopAction::Disconnect(subject.to_owned()), question));
             }
             let lost = counted(client.waiting, "message is", "messages are");
             let question = format!("End the session of {shown}, which is away? {lost} lost with it.");
-            Some((Deed::End(subject.to_owned(), client.waiting), question))
+            Some((TopAction::End(subject.to_owned(), client.waiting), question))
         }
         (List::Links, 'r') => {
-            Some((Deed::Retry(subject.to_owned()), format!("Have {shown} try its broker now?")))
+            Some((TopAction::Retry(subject.to_owned()), format!("Have {shown} try its broker now?")))
         }
         _ => None,
     }

@@ -1,31 +1,31 @@
 //! Asks the gateway on a thread of its own, so that keys are heard while it is slow or far away.
 //!
-//! Bound: [`ERRANDS_MAX`].
+//! Bound: [`REQUESTS_MAX`].
 
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
-use super::app::{Deed, Subject};
-use super::screen::{Look, Source, Wish};
+use super::app::{Subject, TopAction};
+use super::screen::{Snapshot, SnapshotQuery, Source};
 
 /// Errands that wait.
-const ERRANDS_MAX: usize = 8;
+const REQUESTS_MAX: usize = 8;
 
 /// What is asked.
 #[derive(Clone, Debug)]
-pub enum Errand {
+pub enum TopRequest {
     /// Another look.
-    Look(Wish),
+    Look(SnapshotQuery),
     /// All that is known of one of them.
     Closer(Subject),
     /// Something is to be done.
-    Do(Deed),
+    Do(TopAction),
 }
 
 /// What came of it.
 #[derive(Debug)]
-pub enum Answer {
+pub enum TopResponse {
     /// What was seen, or why nothing was.
-    Look(anyhow::Result<Box<Look>>),
+    Look(anyhow::Result<Box<Snapshot>>),
     /// To be read.
     Closer(String),
     /// A sentence.
@@ -35,34 +35,34 @@ pub enum Answer {
 /// The thread.
 #[derive(Debug)]
 pub struct Worker {
-    errands: SyncSender<Errand>,
-    answers: Receiver<Answer>,
+    requests: SyncSender<TopRequest>,
+    answers: Receiver<TopResponse>,
     under_way: usize,
 }
 
 impl Worker {
     /// Starts it. It ends with the process, or when its gateway has answered for the last time.
     pub fn start(mut source: Source) -> Self {
-        let (errands, all) = sync_channel(ERRANDS_MAX);
-        let (tell, answers) = sync_channel(ERRANDS_MAX);
+        let (requests, all) = sync_channel(REQUESTS_MAX);
+        let (tell, answers) = sync_channel(REQUESTS_MAX);
         std::thread::spawn(move || {
-            for errand in all {
-                let answer = match errand {
-                    Errand::Look(wish) => Answer::Look(source.look(&wish).map(Box::new)),
-                    Errand::Closer(subject) => Answer::Closer(source.closer(&subject)),
-                    Errand::Do(deed) => Answer::Done(source.carry_out(&deed)),
+            for request in all {
+                let answer = match request {
+                    TopRequest::Look(wish) => TopResponse::Look(source.look(&wish).map(Box::new)),
+                    TopRequest::Closer(subject) => TopResponse::Closer(source.closer(&subject)),
+                    TopRequest::Do(deed) => TopResponse::Done(source.carry_out(&deed)),
                 };
                 if tell.send(answer).is_err() {
                     return;
                 }
             }
         });
-        Self { errands, answers, under_way: 0 }
+        Self { requests, answers, under_way: 0 }
     }
 
-    /// Hands over an errand; `false`: too many wait.
-    pub fn ask(&mut self, errand: Errand) -> bool {
-        let is_taken = self.errands.try_send(errand).is_ok();
+    /// Hands over a request; `false`: too many wait.
+    pub fn ask(&mut self, request: TopRequest) -> bool {
+        let is_taken = self.requests.try_send(request).is_ok();
         self.under_way += usize::from(is_taken);
         is_taken
     }
@@ -73,7 +73,7 @@ impl Worker {
     }
 
     /// The next answer, if it is there.
-    pub fn answer(&mut self) -> Option<Answer> {
+    pub fn answer(&mut self) -> Option<TopResponse> {
         let answer = self.answers.try_recv().ok()?;
         self.under_way -= 1;
         Some(answer)

@@ -1,4 +1,5 @@
-//! The links of the configuration: what they want of the broker before they are started, and how they change while it runs.
+//! The links of the configuration: what they want of the broker before they are started, and how they change
+//! while it runs.
 
 pub(crate) mod tasks;
 #[cfg(test)]
@@ -15,23 +16,24 @@ use tidegate_broker::Broker;
 use tidegate_broker::links::LinkSession;
 use tidegate_model::api::Note;
 use tidegate_model::link::LINK_PREFIX;
-use tidegate_model::link::priority::Lane;
+use tidegate_model::link::priority::Priority;
 use tidegate_model::time::Now;
 use tracing::{info, warn};
 
-use crate::reactor::Shell;
+use crate::reactor::Reactor;
 use tasks::Links;
 
-/// At the start of the process. Since the last run the configuration may have given this gateway another name at a central broker. Adds the links that
-/// take in what waits there under the old one.
+/// At the start of the process. Since the last run the configuration may have given this gateway another name
+/// at a central broker. Adds the links that take in what waits there under the old one.
 pub(crate) fn recall(broker: &Broker, links: &mut Vec<LinkConfig>) {
     let of_link = |(session, noted): (&str, _)| Some((session.strip_prefix(LINK_PREFIX)?.to_owned(), noted));
     let recalled = sharding::recalled(broker.link_notes(Note::Known).filter_map(of_link), links);
     links.extend(recalled);
 }
 
-/// Gives each link its sessions and their subscriptions, and the gateway its name. A queue of a link in which messages wait though no
-/// rule uses it any more is entered into the link's configuration, so that the link drains it, and so is what the link has asked its upstream for. Returns what waits for links that are gone.
+/// Gives each link its sessions and their subscriptions, and the gateway its name. A queue of a link in which
+/// messages wait though no rule uses it any more is entered into the link's configuration, so that the link
+/// drains it, and so is what the link has asked its upstream for. Returns what waits for links that are gone.
 pub(crate) fn prepare(broker: &mut Broker, links: &mut Vec<LinkConfig>, now: Now) -> Vec<Waiting> {
     let left = leftovers(broker, links);
     links.extend(left);
@@ -54,10 +56,11 @@ pub(crate) fn prepare(broker: &mut Broker, links: &mut Vec<LinkConfig>, now: Now
     broker.prepare_upstreams(sharding::wanted(links), now);
     broker.prepare_retained(tidegate_bridge::config::retained::bridges(links), now);
     for left in abandoned {
-        let owner = Lane::split(&left.client_id)
-            .and_then(|(name, lane)| Some((links.iter_mut().find(|link| link.session_id() == name)?, lane)));
-        if let Some((link, lane)) = owner {
-            link.leftover.push(lane);
+        let owner = Priority::split(&left.client_id).and_then(|(name, priority)| {
+            Some((links.iter_mut().find(|link| link.session_id() == name)?, priority))
+        });
+        if let Some((link, priority)) = owner {
+            link.leftover.push(priority);
             continue;
         }
         warn!(
@@ -71,14 +74,16 @@ pub(crate) fn prepare(broker: &mut Broker, links: &mut Vec<LinkConfig>, now: Now
     waiting
 }
 
-/// Links for central brokers that are not in the configuration any more, and for which messages wait. None twice.
+/// Links for central brokers that are not in the configuration any more, and for which messages wait. None
+/// twice.
 fn leftovers(broker: &Broker, links: &[LinkConfig]) -> Vec<LinkConfig> {
     let mut left = sharding::leftovers(links, |bridge| broker.brokers_in_use(bridge).into_iter().collect());
     left.retain(|link| links.iter().all(|known| known.name != link.name));
     left
 }
 
-/// A central broker that is not in the configuration any more needs its link no longer. `is_at_home`: a link has reached its own one.
+/// A central broker that is not in the configuration any more needs its link no longer. `is_at_home`: a link
+/// has reached its own one.
 pub(crate) fn has_idle(broker: &Broker, links: &[LinkConfig], is_at_home: impl Fn(&str) -> bool) -> bool {
     let is_idle = |link: &LinkConfig| {
         (!link.says_farewell() || link.is_quiet() && is_at_home(&link.name))
@@ -129,23 +134,23 @@ fn as_configured(running: &LinkConfig) -> LinkConfig {
 /// The link's own session comes first.
 fn sessions(link: &LinkConfig) -> Vec<LinkSession> {
     let rules = RuleSet::new(Direction::Out, &link.out);
-    let mut lanes = link.lanes();
-    lanes.sort_by_key(|lane| *lane != Lane::Normal);
-    let session = |lane: Lane| LinkSession {
-        client_id: Arc::from(lane.queue_of(&link.session_id())),
-        filters: match link.leftover.contains(&lane) {
+    let mut priorities = link.priorities();
+    priorities.sort_by_key(|priority| *priority != Priority::Normal);
+    let session = |priority: Priority| LinkSession {
+        client_id: Arc::from(priority.queue_of(&link.session_id())),
+        filters: match link.leftover.contains(&priority) {
             true => Vec::new(),
-            false => link.local_subscriptions(lane),
+            false => link.local_subscriptions(priority),
         },
-        others: rules.earlier_filters(lane).into_iter().chain(rules.uncovered_topics()).collect(),
-        live: match lane {
-            Lane::Live => Some(true),
-            Lane::Normal if link.live_first => Some(false),
+        others: rules.earlier_filters(priority).into_iter().chain(rules.uncovered_topics()).collect(),
+        live: match priority {
+            Priority::Live => Some(true),
+            Priority::Normal if link.live_first => Some(false),
             _ => None,
         },
         keep_qos0: rules.keep_qos0(),
     };
-    lanes.into_iter().map(session).collect()
+    priorities.into_iter().map(session).collect()
 }
 
 /// What one list of links makes of another.
@@ -197,7 +202,8 @@ impl Plan {
         plan
     }
 
-    /// The link keeps its connection. Only its weight is its own; the rest follows from what has changed elsewhere in the list.
+    /// The link keeps its connection. Only its weight is its own; the rest follows from what has changed
+    /// elsewhere in the list.
     fn go_on(&mut self, before: &LinkConfig, link: &LinkConfig) {
         if as_configured(before) != *link {
             self.relisted.push(link.name.clone());
@@ -212,7 +218,8 @@ impl Plan {
         self.ending.is_empty() && self.starting.is_empty() && self.relisted.is_empty()
     }
 
-    /// Links of `old` that end while their bridge goes on without their central broker. It would collect commands that nobody wants.
+    /// Links of `old` that end while their bridge goes on without their central broker. It would collect
+    /// commands that nobody wants.
     fn ending_for_good(&self, old: &[LinkConfig]) -> Vec<String> {
         let bridge_of = |name: &str| name.split('/').next().unwrap_or_default().to_owned();
         let goes_on = |name: &&String| self.links.iter().any(|link| link.bridge() == bridge_of(name));
@@ -226,7 +233,8 @@ impl Plan {
         self.ending.iter().filter(goes_on).filter(is_last).cloned().collect()
     }
 
-    /// Once the links of `ending` have ended, the broker hears of the new list. Returns what waits for links that are gone.
+    /// Once the links of `ending` have ended, the broker hears of the new list. Returns what waits for links
+    /// that are gone.
     fn tell_broker(&mut self, broker: &mut Broker, now: Now) -> Vec<Waiting> {
         let planned = self.links.len();
         let waiting = prepare(broker, &mut self.links, now);
@@ -254,15 +262,15 @@ fn told(name: &str, what: &str) -> BridgeChange {
     BridgeChange { name: name.to_owned(), change: what.to_owned() }
 }
 
-/// Puts another list of links into force. Those that stay as they are notice nothing. Returns what has changed, what waits for links that
-/// are gone, and the links as they run now.
+/// Puts another list of links into force. Those that stay as they are notice nothing. Returns what has
+/// changed, what waits for links that are gone, and the links as they run now.
 pub(crate) async fn change(
-    shell: &Rc<Shell>,
+    reactor: &Rc<Reactor>,
     links: &Links,
     old: &[LinkConfig],
     new: &[LinkConfig],
 ) -> (Vec<BridgeChange>, Vec<Waiting>, Vec<LinkConfig>) {
-    let beside = beside(shell.hub.borrow().broker(), old, new, |name| links.has_taken_all(name));
+    let beside = beside(reactor.hub.borrow().broker(), old, new, |name| links.has_taken_all(name));
     let mut plan = Plan::new(old, &[new, &beside].concat());
     if plan.is_idle() {
         return (plan.changes, Vec::new(), plan.links);
@@ -270,13 +278,13 @@ pub(crate) async fn change(
     let for_good = plan.ending_for_good(old);
     links.end(std::mem::take(&mut plan.ending), &for_good).await;
     let waiting = {
-        let now = shell.now();
-        let mut hub = shell.hub.borrow_mut();
+        let now = reactor.now();
+        let mut hub = reactor.hub.borrow_mut();
         let waiting = plan.tell_broker(hub.broker_mut(), now);
         hub.finish_turn(now);
         waiting
     };
-    shell.flush.ring();
+    reactor.flush.wake();
     links.relist(plan.links_of(&plan.relisted));
     let names: Vec<String> = plan.links.iter().map(|link| link.name.clone()).collect();
     links.start(plan.links_of(&plan.starting), &names).await;

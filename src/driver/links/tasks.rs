@@ -5,7 +5,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tidegate_admin::fleet::Diary;
+use tidegate_admin::fleet::Reporter;
 use tidegate_admin::fleet::notify::tell;
 use tidegate_admin::report::source::StatusSource;
 use tidegate_bridge::config::LinkConfig;
@@ -101,7 +101,8 @@ impl Links {
         self.is_at_home(name) && own.is_some_and(|link| link.silence() >= SILENCE_MIN)
     }
 
-    /// Ends links, and waits until they have said goodbye. `for_good`: the central brokers of these are to forget them.
+    /// Ends links, and waits until they have said goodbye. `for_good`: the central brokers of these are to
+    /// forget them.
     pub async fn end(&self, names: Vec<String>, for_good: &[String]) {
         for status in self.all().iter().filter(|status| for_good.contains(&status.snapshot().name)) {
             status.end_for_good();
@@ -132,17 +133,17 @@ impl Running {
         let (stop, stopped) = watch::channel(false);
         let name = config.name.clone();
         let reports = config.presence.as_ref().filter(|presence| presence.health.is_some());
-        let diary = reports.map(|presence| Diary::new(name.clone(), presence.every));
+        let reporter = reports.map(|presence| Reporter::new(name.clone(), presence.every));
         let link = run_link(config, ports, Arc::clone(&status), clock, stopped.clone());
         let task = tokio::task::spawn_local(async move {
-            let Some(diary) = diary else { return link.await };
+            let Some(reporter) = reporter else { return link.await };
             let (first, reported) = oneshot::channel();
             let link = async {
                 // The upstream hears how the gateway is before it gets the backlog.
                 let _first_report = tokio::time::timeout(FIRST_REPORT_MAX, reported).await;
                 link.await;
             };
-            tokio::join!(tell(source, status, diary, first, stopped), link);
+            tokio::join!(tell(source, status, reporter, first, stopped), link);
         });
         Self { name, stop, task }
     }

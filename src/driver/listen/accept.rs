@@ -11,12 +11,12 @@ use tidegate_settings::{Listener, Transport};
 use tokio::sync::{Notify, mpsc};
 use tracing::debug;
 
-use super::handshakes::{Admitted, Arrival, DoorListener, TurnedAway};
+use super::handshakes::{AdminListener, Admitted, Arrival, RejectedHandshakes};
 use super::{Bound, Listening};
 use crate::listen;
 use crate::reactor::admission::Gate;
 use crate::reactor::connection::{self, Incoming};
-use crate::reactor::{PeerIo, SharedLayers, Shell};
+use crate::reactor::{PeerIo, Reactor, SharedLayers};
 use crate::transport::stream::Stream;
 use crate::transport::tls::{Certificates, ListenerCertificates};
 
@@ -26,7 +26,7 @@ pub struct Listeners {
     /// Those that need no handshake.
     pub plain: Vec<PlainListener>,
     /// Those that do.
-    pub doors: Vec<DoorListener>,
+    pub doors: Vec<AdminListener>,
     /// What they show to clients.
     pub certificates: Certificates,
 }
@@ -65,7 +65,7 @@ pub fn bind(settings: &[Listener]) -> anyhow::Result<Listeners> {
                 listeners.plain.push(PlainListener { bound, protocol, origin });
             }
             _ => {
-                listeners.doors.push(DoorListener { index, listener: listener.clone(), bound, certificates })
+                listeners.doors.push(AdminListener { index, listener: listener.clone(), bound, certificates })
             }
         }
     }
@@ -78,7 +78,7 @@ pub fn bind(settings: &[Listener]) -> anyhow::Result<Listeners> {
 }
 
 /// Accepts for ever.
-pub async fn run(shell: Rc<Shell>, listener: PlainListener, rate_max: Option<u32>, gate: Arc<Gate>) {
+pub async fn run(reactor: Rc<Reactor>, listener: PlainListener, rate_max: Option<u32>, gate: Arc<Gate>) {
     let PlainListener { bound, protocol, origin } = listener;
     let mut listening = match Listening::new(bound, rate_max, Arc::clone(&gate)) {
         Ok(listening) => listening,
@@ -93,48 +93,51 @@ pub async fn run(shell: Rc<Shell>, listener: PlainListener, rate_max: Option<u32
         match gate.enter(origin.listener, address) {
             Ok(pass) => {
                 let incoming = Incoming { layers: None, early: Vec::new(), pass };
-                admit(&shell, stream, protocol, Origin { peer, ..origin.clone() }, incoming);
+                admit(&reactor, stream, protocol, Origin { peer, ..origin.clone() }, incoming);
             }
             Err(full) => {
-                turn_away(&shell, &TurnedAway { cause: Cause::Full, detail: full.to_string(), from: peer });
+                turn_away(
+                    &reactor,
+                    &RejectedHandshakes { cause: Cause::Full, detail: full.to_string(), from: peer },
+                );
             }
         }
     }
 }
 
-/// Takes over connections after their handshake, and notes who was turned away there, for ever.
-pub async fn receive(shell: Rc<Shell>, mut arrivals: mpsc::Receiver<Arrival>) {
+/// Takes over connections after their handshake, and notes who was rejected there, for ever.
+pub async fn receive(reactor: Rc<Reactor>, mut arrivals: mpsc::Receiver<Arrival>) {
     while let Some(arrival) = arrivals.recv().await {
         let Admitted { socket, layers, early, protocol, origin, pass } = match arrival {
             Arrival::Admitted(admitted) => admitted,
             Arrival::TurnedAway(away) => {
-                turn_away(&shell, &away);
+                turn_away(&reactor, &away);
                 continue;
             }
         };
         let layers = layers.map(|layers| SharedLayers::new((*layers).into()));
         match socket.attach() {
-            Ok(stream) => admit(&shell, stream, protocol, origin, Incoming { layers, early, pass }),
+            Ok(stream) => admit(&reactor, stream, protocol, origin, Incoming { layers, early, pass }),
             Err(error) => debug!(%error, "a connection could not be taken over"),
         }
     }
 }
 
-fn turn_away(shell: &Shell, away: &TurnedAway) {
+fn turn_away(reactor: &Reactor, away: &RejectedHandshakes) {
     let address = match away.from {
         PeerAddress::Ip(address) => Some(address.ip()),
         PeerAddress::Local => None,
     };
     let who = Who { address, ..Who::default() };
-    shell.hub.borrow_mut().note_refusal(away.cause, who, &away.detail, shell.now());
+    reactor.hub.borrow_mut().note_refusal(away.cause, who, &away.detail, reactor.now());
 }
 
-fn admit(shell: &Rc<Shell>, stream: Stream, protocol: Protocol, origin: Origin, incoming: Incoming) {
-    let now = shell.now();
-    let Some(id) = shell.hub.borrow_mut().open(protocol, origin, now) else {
+fn admit(reactor: &Rc<Reactor>, stream: Stream, protocol: Protocol, origin: Origin, incoming: Incoming) {
+    let now = reactor.now();
+    let Some(id) = reactor.hub.borrow_mut().open(protocol, origin, now) else {
         return;
     };
-    shell.watch_deadlines(&shell.hub.borrow());
+    reactor.watch_deadlines(&reactor.hub.borrow());
     let (read, half) = stream.split();
     let Incoming { layers, early, pass } = incoming;
     let io = PeerIo::Socket {
@@ -144,12 +147,12 @@ fn admit(shell: &Rc<Shell>, stream: Stream, protocol: Protocol, origin: Origin, 
         resume: Notify::new(),
         _pass: pass,
     };
-    shell.add_peer(id, io);
+    reactor.add_peer(id, io);
     if !early.is_empty()
         && let Some(layers) = &layers
     {
-        connection::hear_early(shell, id, layers, early);
-        shell.flush.ring();
+        connection::receive_early(reactor, id, layers, early);
+        reactor.flush.wake();
     }
-    tokio::task::spawn_local(connection::serve(Rc::clone(shell), id, read, layers));
+    tokio::task::spawn_local(connection::serve(Rc::clone(reactor), id, read, layers));
 }

@@ -7,14 +7,14 @@ const BURST_SECONDS: u64 = 1;
 
 /// At most so many connections a second, with a burst of one second's worth.
 #[derive(Debug)]
-pub struct Pace {
+pub struct AcceptRate {
     /// Microseconds that one connection takes up; 0: no bound.
     step_micros: u64,
     /// When the next one would be due had they come evenly.
     due: Mono,
 }
 
-impl Pace {
+impl AcceptRate {
     /// `None`: as fast as they come.
     #[must_use]
     pub fn new(per_second_max: Option<u32>) -> Self {
@@ -40,7 +40,7 @@ mod tests {
 
     #[test]
     fn a_burst_of_a_second_passes_and_then_the_rate_holds() {
-        let mut pace = Pace::new(Some(10));
+        let mut pace = AcceptRate::new(Some(10));
         let now = Mono(5_000_000);
         let at_once = (0..100).take_while(|_| pace.next(now).is_none()).count();
         assert_eq!(at_once, 11, "the one that is due and a second's worth");
@@ -51,7 +51,7 @@ mod tests {
 
     #[test]
     fn without_a_rate_nothing_waits() {
-        let mut pace = Pace::new(None);
+        let mut pace = AcceptRate::new(None);
         assert!((0..10_000).all(|_| pace.next(Mono(1)).is_none()));
     }
 }

@@ -23,7 +23,7 @@ use tracing::{debug, info, warn};
 
 use crate::reactor::admission::{Gate, count};
 use crate::transport::stream::Stream;
-use accept_rate::Pace;
+use accept_rate::AcceptRate;
 
 /// Connections that the kernel keeps for us before they are accepted.
 const BACKLOG: i32 = 1024;
@@ -48,8 +48,8 @@ pub enum Bound {
     Awaited(Box<Listener>),
 }
 
-/// Binds a configured address. One that this machine does not have yet (DHCP, a VPN, Wi-Fi) is bound all the same, and serves when it
-/// comes. `None`: it is one of IPv6, which this machine does not have.
+/// Binds a configured address. One that this machine does not have yet (DHCP, a VPN, Wi-Fi) is bound all the
+/// same, and serves when it comes. `None`: it is one of IPv6, which this machine does not have.
 ///
 /// # Errors
 /// Names the address that cannot be bound, why, and what to do.
@@ -63,7 +63,8 @@ pub fn bind(listener: &Listener) -> anyhow::Result<Option<Bound>> {
             )
         }),
         Endpoint::Path(path) if path.parent().is_some_and(|folder| !folder.exists()) => {
-            // Folders below /run are gone after each boot, until the program that they belong to makes them again.
+            // Folders below /run are gone after each boot, until the program that they belong to makes them
+            // again.
             warn!(
                 url = listener.url,
                 "{}: the listener serves as soon as it comes, the others serve now",
@@ -135,7 +136,8 @@ fn open(addr: SocketAddr, ipv6_only: bool, is_awaited: bool) -> io::Result<std::
     let socket = Socket::new(Domain::for_address(addr), Type::STREAM, Some(socket2::Protocol::TCP))?;
     socket.set_reuse_address(true)?;
     socket.set_nonblocking(true)?;
-    // Small packets leave at once, and dead peers are found. Linux gives both to each connection that it accepts here.
+    // Small packets leave at once, and dead peers are found. Linux gives both to each connection that it
+    // accepts here.
     socket.set_tcp_nodelay(true)?;
     let keepalive = TcpKeepalive::new().with_time(TCP_KEEPALIVE_IDLE).with_interval(TCP_KEEPALIVE_INTERVAL);
     socket.set_tcp_keepalive(&keepalive)?;
@@ -215,7 +217,7 @@ enum Socketed {
 #[derive(Debug)]
 pub struct Listening {
     socket: Socketed,
-    pace: Pace,
+    pace: AcceptRate,
     started: Instant,
     gate: Arc<Gate>,
     /// `accept` failed the last time: it was told already.
@@ -236,7 +238,7 @@ impl Listening {
             Bound::Unix(listener) => Socketed::Unix(UnixListener::from_std(listener)?),
             Bound::Awaited(listener) => Socketed::Awaited(listener),
         };
-        Ok(Self { socket, pace: Pace::new(rate_max), started: Instant::now(), gate, failing: false })
+        Ok(Self { socket, pace: AcceptRate::new(rate_max), started: Instant::now(), gate, failing: false })
     }
 
     /// The next connection, at the listener's pace.
@@ -292,7 +294,8 @@ impl Listening {
     }
 }
 
-/// The error belongs to the connection that was about to be accepted, not to us: the next one may be well. See accept(2).
+/// The error belongs to the connection that was about to be accepted, not to us: the next one may be well.
+/// See accept(2).
 fn concerns_one_connection(error: &io::Error) -> bool {
     const OF_ONE: [Errno; 11] = [
         Errno::CONNABORTED,

@@ -17,7 +17,7 @@ impl<S: Subscriber> Layer<S> for LastLines {
         if *about.level() > Level::INFO {
             return;
         }
-        let mut said = Said::default();
+        let mut said = EventText::default();
         event.record(&mut said);
         log::keep(about.level().as_str(), part(about.target()), &(said.message + &said.fields));
     }
@@ -33,12 +33,12 @@ fn part(target: &str) -> &str {
 
 /// An event as text.
 #[derive(Default)]
-struct Said {
+struct EventText {
     message: String,
     fields: String,
 }
 
-impl Visit for Said {
+impl Visit for EventText {
     fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
         // A String takes every write.
         let _ = match field.name() {

@@ -1,7 +1,8 @@
 //! Log output: structured lines on standard error, for a terminal, the journal or a collector.
 //!
-//! Lines are handed to a thread of their own through a queue of [`LINES_WAITING_MAX`]; when whoever reads standard error
-//! stalls, the broker does not: lines are dropped, counted, and the next line that finds room is preceded by their number.
+//! Lines are handed to a thread of their own through a queue of [`LINES_WAITING_MAX`]; when whoever reads
+//! standard error stalls, the broker does not: lines are dropped, counted, and the next line that finds room
+//! is preceded by their number.
 
 mod last_lines;
 
@@ -114,7 +115,8 @@ impl fmt::Debug for LogGuard {
     }
 }
 
-/// Starts the process's log. `level` is the value of [`LEVEL_VARIABLE`], `journal_stream` of `JOURNAL_STREAM`.
+/// Starts the process's log. `level` is the value of [`LEVEL_VARIABLE`], `journal_stream` of
+/// `JOURNAL_STREAM`.
 ///
 /// # Errors
 /// When the level does not parse, or when a log was started before.
@@ -254,7 +256,8 @@ impl<'a> MakeWriter<'a> for Lines {
         let dropped = self.dropped.dropped_lines();
         let reported = self.reported.swap(dropped, Ordering::Relaxed);
         if dropped > reported {
-            // A report that finds no room either counts as one more dropped line and is made up for by the next.
+            // A report that finds no room either counts as one more dropped line and is made up for by the
+            // next.
             let _never_fails = queue.write_all(report(self.format, dropped - reported).as_bytes());
         }
         LineWriter { queue, before_part: None }

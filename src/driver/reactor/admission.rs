@@ -1,6 +1,8 @@
-//! Who is let in: bounds on connections before anything is known about their client, and counts of those turned away.
+//! Who is let in: bounds on connections before anything is known about their client, and counts of those
+//! rejected.
 //!
-//! Shared by the broker's thread and the one for handshakes. A connection that a bound counts holds a [`Pass`] for as long as it lives.
+//! Shared by the broker's thread and the one for handshakes. A connection that a bound counts holds a
+//! [`Pass`] for as long as it lives.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -64,7 +66,7 @@ pub struct Gate {
     listeners_max: Vec<Option<u32>>,
     per_address_max: Option<u32>,
     counts: Mutex<Counts>,
-    /// Who was turned away.
+    /// Who was rejected.
     pub refusals: Refusals,
 }
 
@@ -102,8 +104,8 @@ impl Gate {
         }
     }
 
-    /// A place for a connection of `listener` from `address`, which is not known while a proxy has yet to tell it. `Ok(None)`:
-    /// nothing is bounded.
+    /// A place for a connection of `listener` from `address`, which is not known while a proxy has yet to
+    /// tell it. `Ok(None)`: nothing is bounded.
     ///
     /// # Errors
     /// A bound is reached; counted.

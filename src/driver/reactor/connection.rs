@@ -12,14 +12,15 @@ use tokio::time::{Instant, timeout_at};
 
 use super::admission::Pass;
 use super::flush::flush_now;
-use super::{PeerIo, SharedLayers, Shell};
+use super::{PeerIo, Reactor, SharedLayers};
 use crate::transport::Decoded;
 use crate::transport::stream::ReadHalf;
 
-/// How long a publisher waits for the peers that it writes to. After that a peer that still lags loses QoS 0 messages
-/// instead of holding publishers up.
+/// How long a publisher waits for the peers that it writes to. After that a peer that still lags loses QoS 0
+/// messages instead of holding publishers up.
 const CONGESTION_WAIT: Duration = Duration::from_millis(20);
-/// One read of a large packet: whole megabytes at once would keep others waiting, and their pages out of the processor's cache.
+/// One read of a large packet: whole megabytes at once would keep others waiting, and their pages out of the
+/// processor's cache.
 const LARGE_READ_BYTES: usize = 256 << 10;
 /// How long a connection that ended may take until its socket is closed the hard way.
 const LINGER: Duration = Duration::from_secs(5);
@@ -42,70 +43,70 @@ enum Read {
     Over,
 }
 
-/// Reads until the end, then lets the last bytes out and forgets the connection. What an idle connection does not need is boxed:
-/// its task is most of what it costs.
-pub async fn serve(shell: Rc<Shell>, id: ConnId, mut read: ReadHalf, layers: Option<SharedLayers>) {
+/// Reads until the end, then lets the last bytes out and forgets the connection. What an idle connection does
+/// not need is boxed: its task is most of what it costs.
+pub async fn serve(reactor: Rc<Reactor>, id: ConnId, mut read: ReadHalf, layers: Option<SharedLayers>) {
     // Bytes since others had their turn.
     let mut taken = 0;
     loop {
-        while shell.store_is_behind() {
-            Box::pin(shell.room.notified()).await;
+        while reactor.store_is_behind() {
+            Box::pin(reactor.room.notified()).await;
         }
-        match poll_fn(|cx| poll_turn(&shell, id, &mut read, layers.as_ref(), cx)).await {
-            Read::Bytes(_, Turn::End) => break Box::pin(linger(&shell, id, &mut read)).await,
+        match poll_fn(|cx| poll_turn(&reactor, id, &mut read, layers.as_ref(), cx)).await {
+            Read::Bytes(_, Turn::End) => break Box::pin(linger(&reactor, id, &mut read)).await,
             Read::Bytes(_, Turn::Congested) => {
                 taken = 0;
-                Box::pin(wait_for_drain(&shell)).await;
+                Box::pin(wait_for_drain(&reactor)).await;
             }
             Read::Bytes(_, Turn::Blocked) => {
-                if Box::pin(wait_for_answer(&shell, id, &read)).await == Waited::Broken {
+                if Box::pin(wait_for_answer(&reactor, id, &read)).await == Waited::Broken {
                     break;
                 }
-                if shell.hub.borrow().is_ending(id) {
-                    break Box::pin(linger(&shell, id, &mut read)).await;
+                if reactor.hub.borrow().is_ending(id) {
+                    break Box::pin(linger(&reactor, id, &mut read)).await;
                 }
             }
             Read::Bytes(bytes, Turn::Continue) => {
                 taken += bytes;
-                if taken >= shell.hub.borrow().turn_bytes_max(id) {
+                if taken >= reactor.hub.borrow().turn_bytes_max(id) {
                     // The kernel may have more: let the others have their turn, and the flusher.
                     taken = 0;
                     tokio::task::yield_now().await;
                 }
             }
             Read::Over => {
-                let now = shell.now();
-                shell.hub.borrow_mut().lost(id, now);
-                shell.flush.ring();
-                break Box::pin(wait_until_finished(&shell, id, Instant::now() + LINGER)).await;
+                let now = reactor.now();
+                reactor.hub.borrow_mut().lost(id, now);
+                reactor.flush.wake();
+                break Box::pin(wait_until_finished(&reactor, id, Instant::now() + LINGER)).await;
             }
         }
     }
-    shell.remove(id);
+    reactor.remove(id);
 }
 
 fn poll_turn(
-    shell: &Shell,
+    reactor: &Reactor,
     id: ConnId,
     read: &mut ReadHalf,
     layers: Option<&SharedLayers>,
     cx: &mut Context<'_>,
 ) -> Poll<Read> {
-    let mut hub = shell.hub.borrow_mut();
+    let mut hub = reactor.hub.borrow_mut();
     if layers.is_none()
         && let Some((buffer, missing)) = hub.lend_buffer(id)
     {
-        return poll_in_place(shell, &mut hub, id, (read, buffer, missing), cx);
+        return poll_in_place(reactor, &mut hub, id, (read, buffer, missing), cx);
     }
     if layers.is_some_and(|layers| layers.borrow().is_over()) {
-        let turn = hear_end(shell, &mut hub, id);
-        shell.flush.ring();
+        let turn = receive_end(reactor, &mut hub, id);
+        reactor.flush.wake();
         return Poll::Ready(Read::Bytes(0, turn));
     }
-    if hub.queues_up(id, || shell.now()) {
+    if hub.queues_up(id, || reactor.now()) {
         return Poll::Ready(Read::Bytes(0, Turn::Blocked));
     }
-    let mut scratch = shell.scratch.borrow_mut();
+    let mut scratch = reactor.scratch.borrow_mut();
     let room = hub.read_bytes_max(id);
     let mut buffer = ReadBuf::new(&mut scratch[..room]);
     let polled = read.poll_read(cx, &mut buffer);
@@ -116,16 +117,16 @@ fn poll_turn(
         return Poll::Ready(Read::Over);
     }
     let turn = match layers {
-        None => hear(shell, &mut hub, id, buffer.filled()),
-        Some(layers) => hear_through(shell, &mut hub, id, layers, buffer.filled_mut()),
+        None => hear(reactor, &mut hub, id, buffer.filled()),
+        Some(layers) => receive_through(reactor, &mut hub, id, layers, buffer.filled_mut()),
     };
-    shell.flush.ring();
+    reactor.flush.wake();
     Poll::Ready(Read::Bytes(buffer.filled().len(), turn))
 }
 
 /// Reads a part of a large packet to where it is to lie.
 fn poll_in_place(
-    shell: &Shell,
+    reactor: &Reactor,
     hub: &mut Hub,
     id: ConnId,
     (read, mut buffer, missing): (&mut ReadHalf, Vec<u8>, usize),
@@ -136,26 +137,32 @@ fn poll_in_place(
         hub.return_buffer(id, buffer);
         return result.map(|_| Read::Over);
     };
-    let now = shell.now();
+    let now = reactor.now();
     let turn = hub.received_in_place(id, buffer, bytes, now);
-    shell.submit_if_large(hub, now);
-    shell.flush.ring();
+    reactor.submit_if_large(hub, now);
+    reactor.flush.wake();
     Poll::Ready(Read::Bytes(bytes, turn))
 }
 
 #[inline]
-fn hear(shell: &Shell, hub: &mut Hub, id: ConnId, bytes: &[u8]) -> Turn {
-    let now = shell.now();
+fn hear(reactor: &Reactor, hub: &mut Hub, id: ConnId, bytes: &[u8]) -> Turn {
+    let now = reactor.now();
     let turn = hub.received(id, bytes, now);
-    shell.submit_if_large(hub, now);
+    reactor.submit_if_large(hub, now);
     turn
 }
 
-fn hear_through(shell: &Shell, hub: &mut Hub, id: ConnId, layers: &SharedLayers, wire: &mut [u8]) -> Turn {
-    let mut plain = shell.plain.borrow_mut();
+fn receive_through(
+    reactor: &Reactor,
+    hub: &mut Hub,
+    id: ConnId,
+    layers: &SharedLayers,
+    wire: &mut [u8],
+) -> Turn {
+    let mut plain = reactor.plain.borrow_mut();
     let mut layers = layers.borrow_mut();
     let decoded = layers.decode(wire, &mut plain);
-    let turn = hear_decoded(shell, hub, id, &decoded);
+    let turn = receive_decoded(reactor, hub, id, &decoded);
     if layers.has_output() {
         hub.touch(id);
     }
@@ -163,43 +170,44 @@ fn hear_through(shell: &Shell, hub: &mut Hub, id: ConnId, layers: &SharedLayers,
 }
 
 /// Bytes that came with the handshake.
-pub fn hear_early(shell: &Shell, id: ConnId, layers: &SharedLayers, mut early: Vec<u8>) {
-    let mut hub = shell.hub.borrow_mut();
+pub fn receive_early(reactor: &Reactor, id: ConnId, layers: &SharedLayers, mut early: Vec<u8>) {
+    let mut hub = reactor.hub.borrow_mut();
     let mut layers = layers.borrow_mut();
-    hear_decoded(shell, &mut hub, id, &layers.unframe(&mut early));
+    receive_decoded(reactor, &mut hub, id, &layers.unframe(&mut early));
     if layers.has_output() {
         hub.touch(id);
     }
 }
 
-fn hear_decoded(shell: &Shell, hub: &mut Hub, id: ConnId, decoded: &Decoded<'_>) -> Turn {
+fn receive_decoded(reactor: &Reactor, hub: &mut Hub, id: ConnId, decoded: &Decoded<'_>) -> Turn {
     let mut turn = Turn::Continue;
     if !decoded.bytes.is_empty() {
-        turn = hear(shell, hub, id, decoded.bytes);
+        turn = hear(reactor, hub, id, decoded.bytes);
     }
     if decoded.over {
-        turn = hear_end(shell, hub, id);
+        turn = receive_end(reactor, hub, id);
     }
     turn
 }
 
-/// The peer says nothing more. What it has said before is to count, though it may have to wait for an answer or for room.
-fn hear_end(shell: &Shell, hub: &mut Hub, id: ConnId) -> Turn {
+/// The peer says nothing more. What it has said before is to count, though it may have to wait for an answer
+/// or for room.
+fn receive_end(reactor: &Reactor, hub: &mut Hub, id: ConnId) -> Turn {
     if hub.is_blocked(id) {
         return Turn::Blocked;
     }
-    hub.lost(id, shell.now());
+    hub.lost(id, reactor.now());
     Turn::End
 }
 
-async fn wait_for_drain(shell: &Rc<Shell>) {
+async fn wait_for_drain(reactor: &Rc<Reactor>) {
     // Most sockets take it all. Now the bytes are still in the processor's cache, and no timer is needed.
-    flush_now(shell);
+    flush_now(reactor);
     tokio::task::yield_now().await;
     let until = Instant::now() + CONGESTION_WAIT;
-    while shell.hub.borrow().is_congested() {
-        if timeout_at(until, shell.drained.notified()).await.is_err() {
-            shell.hub.borrow_mut().give_up_waiting();
+    while reactor.hub.borrow().is_congested() {
+        if timeout_at(until, reactor.drained.notified()).await.is_err() {
+            reactor.hub.borrow_mut().give_up_waiting();
         }
     }
 }
@@ -213,13 +221,13 @@ enum Waited {
     Broken,
 }
 
-async fn wait_for_answer(shell: &Shell, id: ConnId, read: &ReadHalf) -> Waited {
-    let Some(peer) = shell.peer(id) else { return Waited::Answered };
+async fn wait_for_answer(reactor: &Reactor, id: ConnId, read: &ReadHalf) -> Waited {
+    let Some(peer) = reactor.peer(id) else { return Waited::Answered };
     let PeerIo::Socket { resume, .. } = &*peer else { return Waited::Answered };
     let mut is_broken = false;
-    while shell.hub.borrow().is_blocked(id) {
+    while reactor.hub.borrow().is_blocked(id) {
         // What waits for an answer has it soon, and what came behind it before the end is to count.
-        if is_broken && shell.hub.borrow().is_held(id) {
+        if is_broken && reactor.hub.borrow().is_held(id) {
             return Waited::Broken;
         }
         tokio::select! {
@@ -231,14 +239,14 @@ async fn wait_for_answer(shell: &Shell, id: ConnId, read: &ReadHalf) -> Waited {
     Waited::Answered
 }
 
-/// Lets the last bytes out, then reads and discards until the peer has closed too: closing a socket with unread input would
-/// reset it and could destroy what the peer has not read yet.
-async fn linger(shell: &Shell, id: ConnId, read: &mut ReadHalf) {
+/// Lets the last bytes out, then reads and discards until the peer has closed too: closing a socket with
+/// unread input would reset it and could destroy what the peer has not read yet.
+async fn linger(reactor: &Reactor, id: ConnId, read: &mut ReadHalf) {
     let until = Instant::now() + LINGER;
-    wait_until_finished(shell, id, until).await;
+    wait_until_finished(reactor, id, until).await;
     let discard = poll_fn(|cx| {
         loop {
-            let mut scratch = shell.scratch.borrow_mut();
+            let mut scratch = reactor.scratch.borrow_mut();
             let mut buffer = ReadBuf::new(&mut scratch);
             if ready!(read.poll_read(cx, &mut buffer)).is_err() || buffer.filled().is_empty() {
                 return Poll::Ready(());
@@ -248,9 +256,9 @@ async fn linger(shell: &Shell, id: ConnId, read: &mut ReadHalf) {
     let _ = timeout_at(until, discard).await;
 }
 
-async fn wait_until_finished(shell: &Shell, id: ConnId, until: Instant) {
-    while !(shell.hub.borrow().is_finished(id) && shell.layers_are_empty(id)) {
-        if timeout_at(until, shell.drained.notified()).await.is_err() {
+async fn wait_until_finished(reactor: &Reactor, id: ConnId, until: Instant) {
+    while !(reactor.hub.borrow().is_finished(id) && reactor.layers_are_empty(id)) {
+        if timeout_at(until, reactor.drained.notified()).await.is_err() {
             return;
         }
     }

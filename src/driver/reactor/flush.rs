@@ -1,4 +1,5 @@
-//! The end of each round: operations go to the store, then bytes go to sockets. Also timers and the store's answers.
+//! The end of each round: operations go to the store, then bytes go to sockets. Also timers and the store's
+//! answers.
 
 use std::io::ErrorKind;
 use std::net::Shutdown;
@@ -15,7 +16,7 @@ use tidegate_net::hub::{Hub, Output};
 use tokio::sync::{Notify, mpsc};
 use tracing::{error, warn};
 
-use super::{PeerIo, Shell};
+use super::{PeerIo, Reactor};
 use crate::transport::Layers;
 use crate::transport::stream::WriteHalf;
 
@@ -24,18 +25,18 @@ const ROUNDS_MAX: usize = 4;
 /// Longest sleep of the timers, in milliseconds: so often they see whether the store is behind.
 const TICK_MILLIS_MAX: u64 = 1_000;
 
-/// Flushes whenever somebody asks for it. Since the request is queued behind every socket that is ready, one flush serves
-/// them all.
-pub async fn run(shell: Rc<Shell>) {
+/// Flushes whenever somebody asks for it. Since the request is queued behind every socket that is ready, one
+/// flush serves them all.
+pub async fn run(reactor: Rc<Reactor>) {
     loop {
-        shell.flush.wait().await;
+        reactor.flush.wait().await;
         let goes_on = (0..ROUNDS_MAX).all(|_| {
-            flush_now(&shell);
-            shell.flush.take() || shell.hub.borrow().has_work()
+            flush_now(&reactor);
+            reactor.flush.take() || reactor.hub.borrow().has_work()
         });
-        shell.drained.notify_waiters();
+        reactor.drained.notify_waiters();
         if goes_on {
-            shell.flush.ring();
+            reactor.flush.wake();
             // To wait for a request that is there already lets nobody else run.
             tokio::task::yield_now().await;
         }
@@ -43,54 +44,54 @@ pub async fn run(shell: Rc<Shell>) {
 }
 
 /// One round, without waiting for the other sockets that are ready.
-pub fn flush_now(shell: &Rc<Shell>) {
-    if round(shell) {
+pub fn flush_now(reactor: &Rc<Reactor>) {
+    if round(reactor) {
         // Who has waited for the commit is answered before anybody else is read.
-        hear_store(shell);
+        receive_from_store(reactor);
     }
 }
 
 /// Says whether it has made a commit itself.
-fn round(shell: &Rc<Shell>) -> bool {
-    let mut hub = shell.hub.borrow_mut();
-    let now = shell.now();
-    let here = shell.commits_here(&mut hub, now);
+fn round(reactor: &Rc<Reactor>) -> bool {
+    let mut hub = reactor.hub.borrow_mut();
+    let now = reactor.now();
+    let here = reactor.commits_here(&mut hub, now);
     if !here {
-        shell.submit(&mut hub, now);
+        reactor.submit(&mut hub, now);
     }
     let mut left = hub.dirty_len();
     while left > 0
         && let Some(id) = hub.next_dirty()
     {
         left -= 1;
-        write(shell, &mut hub, id, now);
+        write(reactor, &mut hub, id, now);
     }
     if here {
-        shell.commit_here(&mut hub, now);
+        reactor.commit_here(&mut hub, now);
     }
     hub.finish_turn(now);
     for id in hub.take_unblocked() {
-        if let Some(peer) = shell.peer(id)
+        if let Some(peer) = reactor.peer(id)
             && let PeerIo::Socket { resume, .. } = &*peer
         {
             resume.notify_one();
         }
     }
     if hub.broker().sys_is_asked() {
-        shell.sys_asked.notify_one();
+        reactor.sys_asked.notify_one();
     }
     if hub.broker().is_asked() {
-        shell.asked.notify_one();
+        reactor.asked.notify_one();
     }
     if hub.has_login_jobs() {
-        shell.logins.notify_one();
+        reactor.logins.notify_one();
     }
-    shell.watch_deadlines(&hub);
+    reactor.watch_deadlines(&hub);
     here
 }
 
-fn write(shell: &Rc<Shell>, hub: &mut Hub, id: ConnId, now: Now) {
-    let Some(peer) = shell.peer(id) else { return };
+fn write(reactor: &Rc<Reactor>, hub: &mut Hub, id: ConnId, now: Now) {
+    let Some(peer) = reactor.peer(id) else { return };
     match &*peer {
         PeerIo::Port(events) => {
             while let Some(event) = hub.next_port_event(id) {
@@ -98,7 +99,7 @@ fn write(shell: &Rc<Shell>, hub: &mut Hub, id: ConnId, now: Now) {
             }
             if hub.is_ending(id) {
                 // The link learns the end from its closed channel and drops its own end.
-                shell.forget_peer(id);
+                reactor.forget_peer(id);
             }
         }
         PeerIo::Socket { blocked, .. } if blocked.get() => {}
@@ -109,7 +110,7 @@ fn write(shell: &Rc<Shell>, hub: &mut Hub, id: ConnId, now: Now) {
             };
             if !all {
                 blocked.set(true);
-                tokio::task::spawn_local(wait_writable(Rc::clone(shell), id, Rc::clone(&peer)));
+                tokio::task::spawn_local(wait_writable(Rc::clone(reactor), id, Rc::clone(&peer)));
             } else if hub.is_finished(id) {
                 resume.notify_one();
                 half.shutdown(Shutdown::Write);
@@ -118,8 +119,8 @@ fn write(shell: &Rc<Shell>, hub: &mut Hub, id: ConnId, now: Now) {
     }
 }
 
-/// The window bounds everything but QoS 0 messages: those have a part of the port's places and are lost beyond it, counted;
-/// anything else that finds no place is a fault of the link.
+/// The window bounds everything but QoS 0 messages: those have a part of the port's places and are lost
+/// beyond it, counted; anything else that finds no place is a fault of the link.
 fn send_to_port(hub: &mut Hub, id: ConnId, events: &mpsc::Sender<ClientEvent>, event: ClientEvent, now: Now) {
     if let ClientEvent::Deliver(Delivery { id: None, message, .. }) = &event
         && events.capacity() <= events.max_capacity().saturating_sub(PORT_UNQUEUED_MAX)
@@ -179,36 +180,36 @@ fn write_layered(hub: &mut Hub, id: ConnId, half: &WriteHalf, layers: &mut Layer
     }
 }
 
-async fn wait_writable(shell: Rc<Shell>, id: ConnId, peer: Rc<PeerIo>) {
+async fn wait_writable(reactor: Rc<Reactor>, id: ConnId, peer: Rc<PeerIo>) {
     let PeerIo::Socket { half, blocked, .. } = &*peer else { return };
     let result = half.writable().await;
     blocked.set(false);
-    let now = shell.now();
-    let mut hub = shell.hub.borrow_mut();
+    let now = reactor.now();
+    let mut hub = reactor.hub.borrow_mut();
     if result.is_err() {
         hub.abandon(id, now);
     }
     hub.touch(id);
-    shell.flush.ring();
+    reactor.flush.wake();
 }
 
 /// Calls the hub when its next deadline has come.
-pub async fn timers(shell: Rc<Shell>) {
+pub async fn timers(reactor: Rc<Reactor>) {
     loop {
-        let latest = shell.now().mono.plus_millis(TICK_MILLIS_MAX);
-        let until = shell.hub.borrow().next_deadline().map_or(latest, |at| at.min(latest));
-        shell.asleep_until.set(until);
-        let _ = tokio::time::timeout_at(shell.instant(until), shell.tick.notified()).await;
-        serve_deadlines(&shell);
+        let latest = reactor.now().mono.plus_millis(TICK_MILLIS_MAX);
+        let until = reactor.hub.borrow().next_deadline().map_or(latest, |at| at.min(latest));
+        reactor.asleep_until.set(until);
+        let _ = tokio::time::timeout_at(reactor.instant(until), reactor.tick.notified()).await;
+        serve_deadlines(&reactor);
         // What is left over must not be served before what this round has made is written.
         tokio::task::yield_now().await;
     }
 }
 
-fn serve_deadlines(shell: &Shell) {
-    let now = shell.now();
-    let mut hub = shell.hub.borrow_mut();
-    if shell.store_is_behind() {
+fn serve_deadlines(reactor: &Reactor) {
+    let now = reactor.now();
+    let mut hub = reactor.hub.borrow_mut();
+    if reactor.store_is_behind() {
         hub.reading_is_paused(now);
     }
     if hub.next_deadline().is_some_and(|at| at <= now.mono) {
@@ -217,14 +218,14 @@ fn serve_deadlines(shell: &Shell) {
             warn!(%xid, outcome = "rolled back", "nobody decided a prepared transaction within limits.prepared_timeout");
         }
         for id in hub.take_finished() {
-            close_hard(shell, id);
+            close_hard(reactor, id);
         }
-        shell.flush.ring();
+        reactor.flush.wake();
     }
 }
 
-fn close_hard(shell: &Shell, id: ConnId) {
-    if let Some(peer) = shell.peer(id)
+fn close_hard(reactor: &Reactor, id: ConnId) {
+    if let Some(peer) = reactor.peer(id)
         && let PeerIo::Socket { half, resume, .. } = &*peer
     {
         resume.notify_one();
@@ -233,45 +234,46 @@ fn close_hard(shell: &Shell, id: ConnId) {
 }
 
 /// Carries the store's answers to the broker.
-pub async fn store_events(shell: Rc<Shell>, wake: Arc<Notify>) {
+pub async fn store_events(reactor: Rc<Reactor>, wake: Arc<Notify>) {
     loop {
         wake.notified().await;
-        hear_store(&shell);
+        receive_from_store(&reactor);
     }
 }
 
-fn hear_store(shell: &Rc<Shell>) {
-    let mut events = shell.events.borrow_mut();
-    shell.with_store(|store| store.poll_events(&mut events));
+fn receive_from_store(reactor: &Rc<Reactor>) {
+    let mut events = reactor.events.borrow_mut();
+    reactor.with_store(|store| store.poll_events(&mut events));
     if events.is_empty() {
         return;
     }
-    let now = shell.now();
-    let mut hub = shell.hub.borrow_mut();
+    let now = reactor.now();
+    let mut hub = reactor.hub.borrow_mut();
     for event in events.drain(..) {
         if let StoreEvent::Failed(reason) = &event {
             error!(%reason, "the store failed: acknowledging stops");
-            shell.fail(reason.clone());
+            reactor.fail(reason.clone());
         }
         hub.store_event(event, now);
     }
     hub.finish_turn(now);
     if let Some(id) = hub.broker().right_of_way(now) {
-        give_head_start(shell, &mut hub, id, now);
+        give_head_start(reactor, &mut hub, id, now);
     }
     drop(hub);
-    shell.room.notify_waiters();
-    shell.flush.ring();
+    reactor.room.notify_waiters();
+    reactor.flush.wake();
 }
 
-/// Answers the client that has waited for the disk, and sleeps a moment before the flood is answered. Both may run on this machine. If they
-/// wake together, the flood can take the core for milliseconds. The timers of tokio are too coarse for this, and a yield does not help.
+/// Answers the client that has waited for the disk, and sleeps a moment before the flood is answered. Both
+/// may run on this machine. If they wake together, the flood can take the core for milliseconds. The timers
+/// of tokio are too coarse for this, and a yield does not help.
 #[inline(never)]
-fn give_head_start(shell: &Rc<Shell>, hub: &mut Hub, id: ConnId, now: Now) {
-    if now.mono < shell.next_head_start.get() || hub.dirty_len() < 2 || hub.output(id).is_none() {
+fn give_head_start(reactor: &Rc<Reactor>, hub: &mut Hub, id: ConnId, now: Now) {
+    if now.mono < reactor.next_head_start.get() || hub.dirty_len() < 2 || hub.output(id).is_none() {
         return;
     }
-    shell.next_head_start.set(now.mono.plus_millis(HEAD_START_EVERY_MILLIS));
-    write(shell, hub, id, now);
+    reactor.next_head_start.set(now.mono.plus_millis(HEAD_START_EVERY_MILLIS));
+    write(reactor, hub, id, now);
     std::thread::sleep(Duration::from_micros(HEAD_START_MICROS));
 }

@@ -1,6 +1,7 @@
-//! Checks passwords and tokens on threads of their own: a hash takes tens of milliseconds and some memory, which its thread uses
-//! again and again. A thread is started by the first login that needs it and has low priority, so that the broker's thread and
-//! others take the processor from it whenever they have something to do.
+//! Checks passwords and tokens on threads of their own: a hash takes tens of milliseconds and some memory,
+//! which its thread uses again and again. A thread is started by the first login that needs it and has low
+//! priority, so that the broker's thread and others take the processor from it whenever they have something
+//! to do.
 //!
 //! Bound: [`THREADS_MAX`]; how many are at work at a time is up to the hub, which knows what each takes.
 
@@ -15,7 +16,7 @@ use tidegate_access::password::HashMemory;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{debug, warn};
 
-use super::Shell;
+use super::Reactor;
 
 /// Threads that check logins, on a machine with as many processors.
 const THREADS_MAX: usize = 4;
@@ -25,8 +26,9 @@ const NICENESS: i32 = 10;
 /// A thread that had nothing to do for so long gives its memory back.
 const IDLE: Duration = Duration::from_secs(10);
 
-/// Memory that a thread keeps from one check to the next: enough for passwords of our own making. Costlier ones are checked one at a
-/// time, each time by another thread, and all threads together must not keep more than the hub allows.
+/// Memory that a thread keeps from one check to the next: enough for passwords of our own making. Costlier
+/// ones are checked one at a time, each time by another thread, and all threads together must not keep more
+/// than the hub allows.
 const KEPT_BYTES_MAX: usize = 8 << 20;
 
 /// How many threads check logins on this machine.
@@ -41,38 +43,38 @@ struct Worker {
 }
 
 /// Runs the hub's jobs for ever, one at a time. There is one such task for each thread.
-pub async fn serve(shell: Rc<Shell>) {
+pub async fn serve(reactor: Rc<Reactor>) {
     let mut worker: Option<Worker> = None;
     loop {
-        shell.logins.notified().await;
+        reactor.logins.notified().await;
         loop {
-            let now = shell.now();
+            let now = reactor.now();
             let (job, more) = {
-                let mut hub = shell.hub.borrow_mut();
+                let mut hub = reactor.hub.borrow_mut();
                 (hub.next_login_job(now), hub.has_login_jobs())
             };
-            shell.flush.ring();
+            reactor.flush.wake();
             let Some(job) = job else { break };
             if more {
                 // Another task may have nothing to do.
-                shell.logins.notify_one();
+                reactor.logins.notify_one();
             }
             let done = check(&mut worker, job).await;
-            let now = shell.now();
-            shell.hub.borrow_mut().login_done(done, now);
-            shell.flush.ring();
+            let now = reactor.now();
+            reactor.hub.borrow_mut().login_done(done, now);
+            reactor.flush.wake();
         }
     }
 }
 
 /// Has the password of somebody checked who is no client, as long as the answer is awaited.
-pub async fn check_person(shell: Rc<Shell>, login: Login, mut reply: oneshot::Sender<Verdict>) {
-    let now = shell.now();
-    let number = shell.hub.borrow_mut().check_person(login, now.mono);
-    shell.flush.ring();
+pub async fn check_person(reactor: Rc<Reactor>, login: Login, mut reply: oneshot::Sender<Verdict>) {
+    let now = reactor.now();
+    let number = reactor.hub.borrow_mut().check_person(login, now.mono);
+    reactor.flush.wake();
     loop {
-        let flushed = shell.drained.notified();
-        let verdict = shell.hub.borrow_mut().take_verdict(number);
+        let flushed = reactor.drained.notified();
+        let verdict = reactor.hub.borrow_mut().take_verdict(number);
         if let Some(verdict) = verdict {
             // The asker may have given up.
             let _ = reply.send(verdict);
@@ -80,7 +82,7 @@ pub async fn check_person(shell: Rc<Shell>, login: Login, mut reply: oneshot::Se
         }
         tokio::select! {
             () = flushed => {}
-            () = reply.closed() => return shell.hub.borrow_mut().forget_person(number),
+            () = reply.closed() => return reactor.hub.borrow_mut().forget_person(number),
         }
     }
 }

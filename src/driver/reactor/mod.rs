@@ -24,7 +24,7 @@ use tokio::sync::{Notify, mpsc};
 use crate::transport::Layers;
 use crate::transport::stream::WriteHalf;
 use admission::Pass;
-use waker::Bell;
+use waker::TaskWaker;
 
 /// What an operator has ordered must be durable within this time, or the answer says that nothing is sure.
 const CONFIRM_MAX: Duration = Duration::from_secs(3);
@@ -86,10 +86,10 @@ pub enum PeerIo {
     Port(mpsc::Sender<ClientEvent>),
 }
 
-type Place = (ConnId, Rc<PeerIo>);
+type ConnectionSlot = (ConnId, Rc<PeerIo>);
 
 /// Shared by all tasks of the broker's thread. Borrows are never held across an await.
-pub struct Shell {
+pub struct Reactor {
     /// Connections and broker.
     pub hub: RefCell<Hub>,
     /// One read buffer for all sockets.
@@ -99,7 +99,7 @@ pub struct Shell {
     /// One buffer for what the store tells.
     pub events: RefCell<Vec<StoreEvent>>,
     /// Something is to be submitted or written.
-    pub flush: Bell,
+    pub flush: TaskWaker,
     /// A flush is done.
     pub drained: Notify,
     /// The store took some of what was waiting, or has confirmed some.
@@ -117,7 +117,7 @@ pub struct Shell {
     /// Logins wait to be checked.
     pub logins: Notify,
     /// By the slot number in the identifier; an entry counts only if the whole identifier fits.
-    peers: RefCell<Vec<Option<Place>>>,
+    peers: RefCell<Vec<Option<ConnectionSlot>>>,
     store: RefCell<Option<Store>>,
     failure: RefCell<Option<String>>,
     failing: Notify,
@@ -127,7 +127,7 @@ pub struct Shell {
     store_queue_bytes_max: u64,
 }
 
-impl Shell {
+impl Reactor {
     /// Around a hub and an open store.
     #[must_use]
     pub fn new(hub: Hub, store: Store, clock: Clock, store_queue_bytes_max: u64) -> Self {
@@ -136,7 +136,7 @@ impl Shell {
             scratch: RefCell::new(vec![0; COARSE_READ_BYTES_MAX].into_boxed_slice()),
             plain: RefCell::default(),
             events: RefCell::default(),
-            flush: Bell::default(),
+            flush: TaskWaker::default(),
             drained: Notify::new(),
             room: Notify::new(),
             sys_asked: Notify::new(),
@@ -172,7 +172,7 @@ impl Shell {
         let calendar = self.clock.system.calendar();
         if !Arc::ptr_eq(&calendar, hub.broker().calendar()) {
             hub.broker_mut().set_calendar(calendar, now);
-            self.flush.ring();
+            self.flush.wake();
         }
     }
 
@@ -188,7 +188,8 @@ impl Shell {
         self.clock.instant(mono).into()
     }
 
-    /// Wakes the timers if they would sleep beyond the next deadline. To be called wherever the hub may have set one.
+    /// Wakes the timers if they would sleep beyond the next deadline. To be called wherever the hub may have
+    /// set one.
     pub fn watch_deadlines(&self, hub: &Hub) {
         if hub.next_deadline().is_some_and(|at| at < self.asleep_until.get()) {
             self.tick.notify_one();
@@ -210,8 +211,8 @@ impl Shell {
         hub.is_calm(now) && self.with_store(Store::is_quick) == Some(true)
     }
 
-    /// As [`submit`](Self::submit), and the batch is durable afterwards, if all goes well. The caller must fetch the store's
-    /// events next: nobody is woken for them.
+    /// As [`submit`](Self::submit), and the batch is durable afterwards, if all goes well. The caller must
+    /// fetch the store's events next: nobody is woken for them.
     pub fn commit_here(&self, hub: &mut Hub, now: Now) {
         self.with_store(Store::promise_poll);
         self.submit_by(hub, now, Store::commit_here);
@@ -243,10 +244,11 @@ impl Shell {
         self.store.borrow().as_ref().is_some_and(|store| store.pending_memory() > self.store_queue_bytes_max)
     }
 
-    /// Has everything done so far written, and waits until it is durable. `false`: the store has not confirmed it in time.
+    /// Has everything done so far written, and waits until it is durable. `false`: the store has not
+    /// confirmed it in time.
     pub async fn confirm(&self) -> bool {
         let asked = self.hub.borrow_mut().broker_mut().write_at_once();
-        self.flush.ring();
+        self.flush.wake();
         let waits = async {
             loop {
                 // A batch of which nothing is left is forgotten by the flusher. The store never hears of it.
@@ -313,7 +315,7 @@ impl Shell {
             half.shutdown(Shutdown::Both);
         }
         self.forget_peer(id);
-        self.flush.ring();
+        self.flush.wake();
         self.drained.notify_waiters();
     }
 
@@ -337,7 +339,7 @@ impl Shell {
     pub fn shutdown(&self) {
         let now = self.now();
         self.hub.borrow_mut().shutdown(now);
-        self.flush.ring();
+        self.flush.wake();
     }
 
     /// No connection is left.

@@ -1,31 +1,31 @@
-//! Wakes one task of the same thread. Each read rings for the flusher, and tokio's `Notify` takes three locks for that.
+//! Wakes one task of the same thread. Each read wakes the flusher, and tokio's `Notify` takes three locks for that.
 
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::task::{Poll, Waker};
 
-/// Anybody may ring. Only one task may wait. Several rings count as one, and none is lost.
+/// Any task may wake it; only one may wait. Several wake-ups count as one, and none is lost.
 #[derive(Default)]
-pub struct Bell {
-    has_rung: Cell<bool>,
+pub struct TaskWaker {
+    is_woken: Cell<bool>,
     sleeper: Cell<Option<Waker>>,
 }
 
-impl Bell {
+impl TaskWaker {
     /// Wakes the task that waits, or ends its next wait.
-    pub fn ring(&self) {
-        self.has_rung.set(true);
+    pub fn wake(&self) {
+        self.is_woken.set(true);
         if let Some(sleeper) = self.sleeper.take() {
             sleeper.wake();
         }
     }
 
-    /// Says whether somebody has rung, and forgets it.
+    /// Says whether it was woken, and resets that.
     pub fn take(&self) -> bool {
-        self.has_rung.take()
+        self.is_woken.take()
     }
 
-    /// Waits until somebody has rung, and forgets it.
+    /// Waits until it was woken, and resets that.
     pub fn wait(&self) -> impl Future<Output = ()> {
         poll_fn(|cx| {
             if self.take() {
@@ -56,29 +56,29 @@ mod tests {
         }
     }
 
-    fn is_heard(bell: &Bell, waker: &Waker) -> bool {
-        pin!(bell.wait()).poll(&mut Context::from_waker(waker)).is_ready()
+    fn is_heard(woken: &TaskWaker, waker: &Waker) -> bool {
+        pin!(woken.wait()).poll(&mut Context::from_waker(waker)).is_ready()
     }
 
     #[test]
     fn rings_before_the_wait_count_as_one() {
-        let bell = Bell::default();
-        bell.ring();
-        bell.ring();
-        assert!(is_heard(&bell, Waker::noop()));
-        assert!(!is_heard(&bell, Waker::noop()));
+        let woken = TaskWaker::default();
+        woken.wake();
+        woken.wake();
+        assert!(is_heard(&woken, Waker::noop()));
+        assert!(!is_heard(&woken, Waker::noop()));
     }
 
     #[test]
     fn each_wait_is_woken_once() {
-        let (bell, wakes) = (Bell::default(), Arc::new(Wakes::default()));
+        let (woken, wakes) = (TaskWaker::default(), Arc::new(Wakes::default()));
         let waker = Waker::from(Arc::clone(&wakes));
         for waits in 1..=3 {
-            assert!(!is_heard(&bell, &waker));
-            bell.ring();
-            bell.ring();
+            assert!(!is_heard(&woken, &waker));
+            woken.wake();
+            woken.wake();
             assert_eq!(wakes.0.load(Relaxed), waits);
-            assert!(is_heard(&bell, &waker));
+            assert!(is_heard(&woken, &waker));
         }
     }
 }

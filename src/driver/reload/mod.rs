@@ -1,7 +1,8 @@
 //! Reads the configuration again while the broker runs: on SIGHUP, and when the admin interface asks.
 //!
-//! Everything new is read and checked on another thread first; then it is put into force in one turn of the hub. Anything that is
-//! wrong leaves everything as it was. Links that have changed end before and start after that turn.
+//! Everything new is read and checked on another thread first; then it is put into force in one turn of the
+//! hub. Anything that is wrong leaves everything as it was. Links that have changed end before and start
+//! after that turn.
 
 mod unmatched;
 
@@ -22,7 +23,7 @@ use tracing::{error, info, warn};
 use crate::links;
 use crate::links::tasks::Links;
 use crate::logging::LevelSwitch;
-use crate::reactor::Shell;
+use crate::reactor::Reactor;
 use crate::requests::certificate_expiry::LinkFiles;
 use crate::transport::tls::{Certificates, Renewal};
 
@@ -66,20 +67,20 @@ pub struct Reloader {
 
 impl Reloader {
     /// Reads again whenever it is asked to, for ever.
-    pub async fn serve(mut self, shell: Rc<Shell>) {
+    pub async fn serve(mut self, reactor: Rc<Reactor>) {
         loop {
             let (has_leftovers, pause) = (self.has_leftovers(), self.look_pause());
             tokio::select! {
                 request = self.requests.recv() => {
                     let Some(answer) = request else { return };
                     // The asker may have given up; what was done is in the log.
-                    let _ = answer.send(self.run(&shell).await);
+                    let _ = answer.send(self.run(&reactor).await);
                 }
                 () = self.hangups.notified() => {
-                    let _logged = self.run(&shell).await;
+                    let _logged = self.run(&reactor).await;
                 }
                 () = tokio::time::sleep(pause), if has_leftovers => {
-                    self.end_idle_links(&shell).await;
+                    self.end_idle_links(&reactor).await;
                 }
             }
         }
@@ -96,21 +97,21 @@ impl Reloader {
     }
 
     /// Ends those for which nothing waits any more.
-    async fn end_idle_links(&self, shell: &Rc<Shell>) {
+    async fn end_idle_links(&self, reactor: &Rc<Reactor>) {
         if links::quieten(&self.links, &mut self.running.borrow_mut()) {
             return;
         }
         let is_at_home = |name: &str| self.links.has_taken_all(name);
-        if !links::has_idle(shell.hub.borrow().broker(), &self.running.borrow(), is_at_home) {
+        if !links::has_idle(reactor.hub.borrow().broker(), &self.running.borrow(), is_at_home) {
             return;
         }
         let old = self.running.take();
-        let (_, _, running) = links::change(shell, &self.links, &old, &links::configured(&old)).await;
+        let (_, _, running) = links::change(reactor, &self.links, &old, &links::configured(&old)).await;
         self.running.replace(running);
     }
 
-    async fn run(&self, shell: &Rc<Shell>) -> Result<ReloadReport, String> {
-        let done = self.try_run(shell).await;
+    async fn run(&self, reactor: &Rc<Reactor>) -> Result<ReloadReport, String> {
+        let done = self.try_run(reactor).await;
         match &done {
             Ok(report) => {
                 let restart = report.needs_restart.join(", ");
@@ -128,10 +129,10 @@ impl Reloader {
         done
     }
 
-    async fn try_run(&self, shell: &Rc<Shell>) -> Result<ReloadReport, String> {
+    async fn try_run(&self, reactor: &Rc<Reactor>) -> Result<ReloadReport, String> {
         let load = Arc::clone(&self.reload.load);
         let certificates = self.certificates.clone();
-        let old = shell.hub.borrow().staff();
+        let old = reactor.hub.borrow().operators();
         let read = move || -> Result<(Loaded, Access, Renewal), String> {
             let loaded = load().map_err(|error| error.to_string())?;
             let access = loaded.settings.read_access_again(&old).map_err(|error| error.to_string())?;
@@ -155,23 +156,23 @@ impl Reloader {
                 settings.access.exposed_files(),
                 settings.access.empty_files(&access),
                 self.waiting(settings),
-                losses(shell.hub.borrow().users().as_deref(), access.policy.users.as_deref()),
+                losses(reactor.hub.borrow().users().as_deref(), access.policy.users.as_deref()),
             ]
             .concat(),
         };
         // Nothing fails from here on.
         self.reload.log.set(level);
         renewal.put_into_force();
-        let now = shell.now();
-        shell.hub.borrow_mut().set_access(access, now);
-        shell.logins.notify_one();
-        shell.flush.ring();
+        let now = reactor.now();
+        reactor.hub.borrow_mut().set_access(access, now);
+        reactor.logins.notify_one();
+        reactor.flush.wake();
         let old = self.running.take();
-        let (bridges, waiting, running) = links::change(shell, &self.links, &old, &settings.bridges).await;
+        let (bridges, waiting, running) = links::change(reactor, &self.links, &old, &settings.bridges).await;
         self.running.replace(running);
         self.link_files.note(&settings.bridges);
         (report.bridges, report.waiting) = (bridges, waiting);
-        report.unmatched = unmatched::counted(shell).await;
+        report.unmatched = unmatched::counted(reactor).await;
         Ok(report)
     }
 

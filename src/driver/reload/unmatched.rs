@@ -7,17 +7,18 @@ use tidegate_broker::links::unmatched::Unmatched;
 use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::link::queue_names::UNMATCHED_SUFFIX;
 
-use crate::reactor::Shell;
+use crate::reactor::Reactor;
 
-/// How long the answer waits for the count. A longer one goes on in the background, and the status shows its result.
+/// How long the answer waits for the count. A longer one goes on in the background, and the status shows its
+/// result.
 const COUNT_TIME_MAX: Duration = Duration::from_millis(1500);
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 /// For each bridge that has such messages, or may have.
-pub(super) async fn counted(shell: &Shell) -> Vec<UnmatchedMessages> {
+pub(super) async fn counted(reactor: &Reactor) -> Vec<UnmatchedMessages> {
     let began = Instant::now();
     loop {
-        let bridges = shell.hub.borrow().broker().unmatched();
+        let bridges = reactor.hub.borrow().broker().unmatched();
         if bridges.iter().all(|bridge| !bridge.is_counting) || began.elapsed() > COUNT_TIME_MAX {
             return bridges.into_iter().map(reported).collect();
         }

@@ -13,7 +13,8 @@ use crate::transport::tls::Certificates;
 /// Looks after which the files of links are read again: a link takes a new one with its next connection.
 const FILES_EVERY: u32 = 60;
 
-/// The links with certificates of their own, and the files of these. A reload may bring others, or new certificates in the same files.
+/// The links with certificates of their own, and the files of these. A reload may bring others, or new
+/// certificates in the same files.
 #[derive(Clone, Debug, Default)]
 pub struct LinkFiles(Rc<RefCell<Noted>>);
 
@@ -41,14 +42,14 @@ impl LinkFiles {
 
 /// Everything that ends.
 #[derive(Debug)]
-pub struct Ends {
+pub struct CertificateExpiries {
     listeners: Certificates,
     files: LinkFiles,
     links: Vec<CertificateEnd>,
     looks: u32,
 }
 
-impl Ends {
+impl CertificateExpiries {
     /// Of these listeners and links.
     pub fn new(listeners: Certificates, files: LinkFiles) -> Self {
         Self { listeners, files, links: Vec::new(), looks: 0 }
@@ -100,7 +101,7 @@ mod tests {
         write("old.pem", 2100);
         write("new.pem", 2110);
         let files = LinkFiles::default();
-        let mut ends = Ends::new(Certificates::default(), files.clone());
+        let mut ends = CertificateExpiries::new(Certificates::default(), files.clone());
         let mut seen = Vec::new();
         for (name, changed) in [("old.pem", None), ("new.pem", None), ("new.pem", Some(2120))] {
             changed.into_iter().for_each(|year| write(name, year));

@@ -4,8 +4,8 @@ use std::rc::Rc;
 
 use tidegate_admin::report::refused::Refused;
 use tidegate_admin::routes::clients::{
-    Answer, CLIENTS_LISTED_MAX, Client, Declined, Framed, Known, Question, Reply, SentTo, Sort, Subscription,
-    Wish,
+    CLIENTS_LISTED_MAX, Client, ClientDetails, ClientListQuery, ClientRequest, ClientResponse, Declined,
+    Framed, Reply, SentTo, Sort, Subscription,
 };
 use tidegate_broker::{Broker, SessionStatus};
 use tidegate_model::api::SessionExpiry;
@@ -14,32 +14,36 @@ use tidegate_model::time::{Now, Wall};
 use tidegate_net::hub::Hub;
 use tidegate_net::origin::{Origin, PeerAddress};
 
-use crate::reactor::Shell;
+use crate::reactor::Reactor;
 
 /// Answers one question; the answer to an act comes when that is durable.
-pub fn answer(shell: &Rc<Shell>, question: Question, reply: Reply) {
-    let now = shell.now();
-    shell.hub.borrow().look_at_senders(now.mono);
+pub fn answer(reactor: &Rc<Reactor>, question: ClientRequest, reply: Reply) {
+    let now = reactor.now();
+    reactor.hub.borrow().look_at_senders(now.mono);
     let result = match question {
-        Question::Refused => Ok(Answer::Refused(refused(&shell.hub.borrow(), |_| true))),
-        Question::Clients(wish) => Ok(Answer::Clients(clients(&shell.hub.borrow(), &wish, now))),
-        Question::Client(name) => Ok(Answer::Client(Box::new(known(&shell.hub.borrow(), &name, now)))),
-        Question::Disconnect(name) => {
-            disconnect(&mut shell.hub.borrow_mut(), &name, now).inspect(|_| shell.flush.ring())
+        ClientRequest::Refused => Ok(ClientResponse::Refused(refused(&reactor.hub.borrow(), |_| true))),
+        ClientRequest::Clients(wish) => {
+            Ok(ClientResponse::Clients(clients(&reactor.hub.borrow(), &wish, now)))
         }
-        Question::End(name, seen) => {
-            return drop(tokio::task::spawn_local(end(Rc::clone(shell), name, seen, reply)));
+        ClientRequest::Client(name) => {
+            Ok(ClientResponse::Client(Box::new(known(&reactor.hub.borrow(), &name, now))))
+        }
+        ClientRequest::Disconnect(name) => {
+            disconnect(&mut reactor.hub.borrow_mut(), &name, now).inspect(|_| reactor.flush.wake())
+        }
+        ClientRequest::End(name, seen) => {
+            return drop(tokio::task::spawn_local(end(Rc::clone(reactor), name, seen, reply)));
         }
     };
     // The asker may have given up.
-    let _ = reply.send(result.map(|answer| framed(shell, answer, now)));
+    let _ = reply.send(result.map(|answer| framed(reactor, answer, now)));
 }
 
-fn framed(shell: &Shell, answer: Answer, now: Now) -> Framed {
-    Framed { api: 1, now: shell.calendar().date(now.wall).0, answer }
+fn framed(reactor: &Reactor, answer: ClientResponse, now: Now) -> Framed {
+    Framed { api: 1, now: reactor.calendar().date(now.wall).0, answer }
 }
 
-/// Those who were turned away, the latest first.
+/// Those who were rejected, the latest first.
 pub fn refused(hub: &Hub, wanted: impl Fn(&Entry) -> bool) -> Vec<Refused> {
     let entries = hub.refusals().entries().into_iter().filter(|entry| wanted(entry));
     entries
@@ -58,7 +62,7 @@ pub fn refused(hub: &Hub, wanted: impl Fn(&Entry) -> bool) -> Vec<Refused> {
         .collect()
 }
 
-fn clients(hub: &Hub, wish: &Wish, now: Now) -> Vec<Client> {
+fn clients(hub: &Hub, wish: &ClientListQuery, now: Now) -> Vec<Client> {
     let all = hub.broker().sessions();
     let is_meant = |session: &SessionStatus<'_>| {
         let from = || address(hub.origin(session.conn?)?);
@@ -120,7 +124,7 @@ pub fn address(origin: &Origin) -> Option<String> {
     }
 }
 
-fn known(hub: &Hub, name: &str, now: Now) -> Known {
+fn known(hub: &Hub, name: &str, now: Now) -> ClientDetails {
     let broker = hub.broker();
     let session = broker.session(name);
     let shown = Entry::shown_client(name);
@@ -137,7 +141,7 @@ fn known(hub: &Hub, name: &str, now: Now) -> Known {
         count: sent.count.into(),
         last: hub.broker().calendar().date(sent.last).0,
     });
-    Known {
+    ClientDetails {
         topics: topics.collect(),
         client: session.map(|session| client(hub, &session, now)),
         subscriptions: subscriptions.collect(),
@@ -148,27 +152,27 @@ fn known(hub: &Hub, name: &str, now: Now) -> Known {
 }
 
 /// Ends the connection of a client; its session stays.
-fn disconnect(hub: &mut Hub, name: &str, now: Now) -> Result<Answer, Declined> {
+fn disconnect(hub: &mut Hub, name: &str, now: Now) -> Result<ClientResponse, Declined> {
     let is_over = hub.broker().connection_of(name).is_some_and(|conn| hub.disconnect(conn, now));
     if is_over {
-        Ok(Answer::Disconnected(true))
+        Ok(ClientResponse::Disconnected(true))
     } else {
         Err(Declined::Unknown(format!("\"{name}\" is not connected")))
     }
 }
 
-async fn end(shell: Rc<Shell>, name: String, seen: Option<u64>, reply: Reply) {
-    let now = shell.now();
+async fn end(reactor: Rc<Reactor>, name: String, seen: Option<u64>, reply: Reply) {
+    let now = reactor.now();
     let mut ended = {
-        let mut hub = shell.hub.borrow_mut();
+        let mut hub = reactor.hub.borrow_mut();
         let ended = end_session(hub.broker_mut(), &name, seen, now);
         hub.finish_turn(now);
         ended
     };
-    if ended.is_ok() && !shell.confirm().await {
+    if ended.is_ok() && !reactor.confirm().await {
         ended = Err(Declined::Conflict("the store has not confirmed it yet".to_owned()));
     }
-    let _ = reply.send(ended.map(|messages| framed(&shell, Answer::Ended(messages), now)));
+    let _ = reply.send(ended.map(|messages| framed(&reactor, ClientResponse::Ended(messages), now)));
 }
 
 /// Ends the session of a client that is away; says how many messages go with it.

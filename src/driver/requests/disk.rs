@@ -12,7 +12,7 @@ use tidegate_model::storage::Room;
 use tidegate_model::text::messages;
 use tracing::{info, warn};
 
-use crate::reactor::Shell;
+use crate::reactor::Reactor;
 
 /// So far below a mark the disk must be before the mark counts as left.
 const SLACK_PERCENT: u8 = 3;
@@ -53,11 +53,11 @@ impl Level {
 }
 
 /// Looks for ever.
-pub async fn watch(shell: Rc<Shell>) {
+pub async fn watch(reactor: Rc<Reactor>) {
     let (mut level, mut told, mut stalled) = (Level::Well, Level::Well, Vec::new());
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
-        let hub = shell.hub.borrow();
+        let hub = reactor.hub.borrow();
         let broker = hub.broker();
         let Some(room) = broker.room() else { continue };
         level = if broker.is_full() { Level::Full } else { level.next(room.percent()) };

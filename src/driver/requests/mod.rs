@@ -1,5 +1,5 @@
-//! What the background thread asks of the broker's thread: ports for links, whose commands become turns of the hub, answers about single
-//! clients, and an eye on the disk.
+//! What the background thread asks of the broker's thread: ports for links, whose commands become turns of
+//! the hub, answers about single clients, and an eye on the disk.
 
 pub(crate) mod certificate_expiry;
 mod clients;
@@ -15,74 +15,76 @@ mod watch;
 use std::rc::Rc;
 
 use tidegate_admin::http::operator_logins::PersonRequest;
-use tidegate_admin::routes::clients::{Question, Reply};
-use tidegate_admin::routes::watch::Question as Sight;
+use tidegate_admin::routes::clients::{ClientRequest, Reply};
+use tidegate_admin::routes::watch::WatchRequest as Sight;
 use tidegate_bridge::io::port::PortPeer;
 use tidegate_model::api::{ClientCommand, ConnId};
 use tokio::sync::mpsc;
 
-use crate::reactor::{PeerIo, Shell, logins};
+use crate::reactor::{PeerIo, Reactor, logins};
 
 /// Commands of one turn.
 const TURN_COMMANDS_MAX: usize = 64;
 
 /// What the background thread wants.
 #[derive(Debug)]
-pub enum Errand {
+pub enum BrokerRequest {
     /// A link attaches.
     Port(PortPeer),
     /// Somebody asks about clients.
-    Clients(Question, Reply),
+    Clients(ClientRequest, Reply),
     /// Somebody looks at messages that pass.
     Watch(Sight),
-    /// Somebody is at the page for operators.
+    /// Somebody is at the web UI.
     Person(PersonRequest),
     /// The disk is to be watched from now on.
     WatchDisk,
 }
 
-/// Runs every errand.
-pub async fn serve(shell: Rc<Shell>, mut errands: mpsc::Receiver<Errand>) {
-    while let Some(errand) = errands.recv().await {
-        match errand {
-            Errand::Port(peer) => {
-                let id = shell.hub.borrow_mut().open_port();
-                shell.add_peer(id, PeerIo::Port(peer.events));
-                tokio::task::spawn_local(run(Rc::clone(&shell), id, peer.commands));
+/// Runs every request.
+pub async fn serve(reactor: Rc<Reactor>, mut broker_requests: mpsc::Receiver<BrokerRequest>) {
+    while let Some(request) = broker_requests.recv().await {
+        match request {
+            BrokerRequest::Port(peer) => {
+                let id = reactor.hub.borrow_mut().open_port();
+                reactor.add_peer(id, PeerIo::Port(peer.events));
+                tokio::task::spawn_local(run(Rc::clone(&reactor), id, peer.commands));
             }
-            Errand::Clients(question, reply) => clients::answer(&shell, question, reply),
-            Errand::Watch(question) => watch::answer(&shell, question),
-            Errand::Person(PersonRequest::Login(login, reply)) => {
-                tokio::task::spawn_local(logins::check_person(Rc::clone(&shell), login, reply));
+            BrokerRequest::Clients(question, reply) => clients::answer(&reactor, question, reply),
+            BrokerRequest::Watch(question) => watch::answer(&reactor, question),
+            BrokerRequest::Person(PersonRequest::Login(login, reply)) => {
+                tokio::task::spawn_local(logins::check_person(Rc::clone(&reactor), login, reply));
             }
-            Errand::Person(PersonRequest::Staff(reply)) => drop(reply.send(shell.hub.borrow().staff())),
-            Errand::WatchDisk => drop(tokio::task::spawn_local(disk::watch(Rc::clone(&shell)))),
+            BrokerRequest::Person(PersonRequest::Operators(reply)) => {
+                drop(reply.send(reactor.hub.borrow().operators()))
+            }
+            BrokerRequest::WatchDisk => drop(tokio::task::spawn_local(disk::watch(Rc::clone(&reactor)))),
         }
     }
 }
 
-async fn run(shell: Rc<Shell>, id: ConnId, mut commands: mpsc::Receiver<ClientCommand>) {
+async fn run(reactor: Rc<Reactor>, id: ConnId, mut commands: mpsc::Receiver<ClientCommand>) {
     let mut turn = Vec::with_capacity(TURN_COMMANDS_MAX);
     loop {
-        while shell.store_is_behind() {
-            shell.room.notified().await;
+        while reactor.store_is_behind() {
+            reactor.room.notified().await;
         }
-        if commands.recv_many(&mut turn, TURN_COMMANDS_MAX).await == 0 || shell.hub.borrow().is_ending(id) {
+        if commands.recv_many(&mut turn, TURN_COMMANDS_MAX).await == 0 || reactor.hub.borrow().is_ending(id) {
             break;
         }
-        take_turn(&shell, id, &mut turn);
+        take_turn(&reactor, id, &mut turn);
         tokio::task::yield_now().await;
     }
-    shell.remove(id);
+    reactor.remove(id);
 }
 
-fn take_turn(shell: &Shell, id: ConnId, turn: &mut Vec<ClientCommand>) {
-    let now = shell.now();
-    let mut hub = shell.hub.borrow_mut();
+fn take_turn(reactor: &Reactor, id: ConnId, turn: &mut Vec<ClientCommand>) {
+    let now = reactor.now();
+    let mut hub = reactor.hub.borrow_mut();
     for command in turn.drain(..) {
         hub.command(id, command, now);
-        shell.submit_if_large(&mut hub, now);
+        reactor.submit_if_large(&mut hub, now);
     }
     hub.finish_turn(now);
-    shell.flush.ring();
+    reactor.flush.wake();
 }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tidegate_admin::report::overview::{
-    self, CertificateEnd, Crowding, Facts, Overview, RECENT_MILLIS, Row, SENDERS_SHOWN_MAX, Sender, Silence,
-    Silent, TurnedAway, Watch,
+    self, CertificateEnd, DiskUsage, Facts, Overview, RECENT_MILLIS, RejectedClient, Row, SENDERS_SHOWN_MAX,
+    Sender, Silence, Silent, Watch,
 };
 use tidegate_admin::report::status::{Health, Status};
 use tidegate_bridge::status::LinkStatus;
@@ -127,7 +127,7 @@ impl Observer {
     }
 
     /// These clients were heard since the last time.
-    pub fn note_heard(&self, clients: Vec<(Box<str>, u32)>, now_s: u32) {
+    pub fn note_last_seen(&self, clients: Vec<(Box<str>, u32)>, now_s: u32) {
         if self.silent_after_s.is_some() {
             self.silence.borrow_mut().heard(clients, now_s);
         }
@@ -165,20 +165,20 @@ fn tenth(rate: f32) -> f64 {
     (f64::from(rate) * 10.0).round() / 10.0
 }
 
-fn refused(hub: &Hub, now: u64) -> Vec<TurnedAway> {
+fn refused(hub: &Hub, now: u64) -> Vec<RejectedClient> {
     let calendar = hub.broker().calendar();
     let recent =
         clients::refused(hub, |entry| now.saturating_sub(calendar.date(entry.last).0) < RECENT_MILLIS);
     let is_here = |client: &str| !client.is_empty() && hub.broker().connection_of(client).is_some();
-    recent.into_iter().map(|refused| TurnedAway { is_here: is_here(&refused.client), refused }).collect()
+    recent.into_iter().map(|refused| RejectedClient { is_here: is_here(&refused.client), refused }).collect()
 }
 
 /// The disk is filling: how far, and for whom the most waits.
-fn crowding(broker: &Broker) -> Option<Crowding> {
+fn crowding(broker: &Broker) -> Option<DiskUsage> {
     let percent = if broker.is_full() { 100 } else { broker.room()?.percent() };
     let level = disk::Level::Well.next(percent);
     let refuses = level >= disk::Level::Scarce;
-    (level > disk::Level::Well).then(|| Crowding {
+    (level > disk::Level::Well).then(|| DiskUsage {
         percent: percent.into(),
         refuses,
         owners: disk::largest(broker),

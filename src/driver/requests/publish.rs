@@ -1,8 +1,9 @@
-//! Publishes what an operator has written. It goes the way of any client's message, as that of a client which is there for it alone.
+//! Publishes what an operator has written. It goes the way of any client's message, as that of a client which
+//! is there for it alone.
 
 use std::rc::Rc;
 
-use tidegate_admin::routes::messages::{Draft, PublishReply};
+use tidegate_admin::routes::messages::{PublishBody, PublishReply};
 use tidegate_bridge::io::port::{Port, port};
 use tidegate_broker::Broker;
 use tidegate_model::api::{
@@ -10,22 +11,23 @@ use tidegate_model::api::{
 };
 use tidegate_model::message::{Message, MessageHead, Qos};
 
-use crate::reactor::{PeerIo, Shell};
+use crate::reactor::{PeerIo, Reactor};
 
-/// Publishes the message and says what became of it, when it is as safe as the gateway makes it. Ends when nobody waits for the answer.
-pub(super) async fn publish(shell: Rc<Shell>, draft: Draft, mut reply: PublishReply) {
+/// Publishes the message and says what became of it, when it is as safe as the gateway makes it. Ends when
+/// nobody waits for the answer.
+pub(super) async fn publish(reactor: Rc<Reactor>, draft: PublishBody, mut reply: PublishReply) {
     let outcome = tokio::select! {
-        outcome = published(&shell, &draft) => outcome,
+        outcome = published(&reactor, &draft) => outcome,
         () = reply.closed() => return,
     };
     // The asker may have given up just now.
     let _ = reply.send(outcome);
 }
 
-async fn published(shell: &Rc<Shell>, draft: &Draft) -> Option<PublishOutcome> {
-    let mut port = attach(shell);
+async fn published(reactor: &Rc<Reactor>, draft: &PublishBody) -> Option<PublishOutcome> {
+    let mut port = attach(reactor);
     let hello = ConnectRequest {
-        client_id: free_name(shell.hub.borrow().broker()).into(),
+        client_id: free_name(reactor.hub.borrow().broker()).into(),
         clean_start: true,
         expiry: SessionExpiry::WithConnection,
         receive_max: 1,
@@ -38,7 +40,7 @@ async fn published(shell: &Rc<Shell>, draft: &Draft) -> Option<PublishOutcome> {
     let head = MessageHead {
         qos: Qos::AtLeastOnce,
         retain: draft.retain,
-        published: shell.now().wall,
+        published: reactor.now().wall,
         ..MessageHead::default()
     };
     let message = Message::new(&draft.topic, draft.text.as_bytes(), head);
@@ -49,11 +51,11 @@ async fn published(shell: &Rc<Shell>, draft: &Draft) -> Option<PublishOutcome> {
     }
 }
 
-fn attach(shell: &Rc<Shell>) -> Port {
+fn attach(reactor: &Rc<Reactor>) -> Port {
     let (port, peer) = port(1);
-    let id = shell.hub.borrow_mut().open_port();
-    shell.add_peer(id, PeerIo::Port(peer.events));
-    tokio::task::spawn_local(super::run(Rc::clone(shell), id, peer.commands));
+    let id = reactor.hub.borrow_mut().open_port();
+    reactor.add_peer(id, PeerIo::Port(peer.events));
+    tokio::task::spawn_local(super::run(Rc::clone(reactor), id, peer.commands));
     port
 }
 

@@ -1,4 +1,5 @@
-//! Publishes the status below `$SYS/`: at an interval while somebody has subscribed to it, and at once to new subscriptions.
+//! Publishes the status below `$SYS/`: at an interval while somebody has subscribed to it, and at once to new
+//! subscriptions.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -7,11 +8,11 @@ use tidegate_admin::report::sys_topics::SysTopics;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::status::Reporter;
-use crate::reactor::Shell;
+use crate::reactor::Reactor;
 
 /// Publishes for ever, at most every `interval` to everybody.
-pub async fn run(shell: Rc<Shell>, reporter: Rc<Reporter>, interval: Duration) {
-    shell.hub.borrow_mut().enable_sys();
+pub async fn run(reactor: Rc<Reactor>, reporter: Rc<Reporter>, interval: Duration) {
+    reactor.hub.borrow_mut().enable_sys();
     let mut topics = SysTopics::default();
     // The first subscriptions are answered anyway.
     let mut ticks = tokio::time::interval_at(Instant::now() + interval, interval);
@@ -19,24 +20,24 @@ pub async fn run(shell: Rc<Shell>, reporter: Rc<Reporter>, interval: Duration) {
     loop {
         let to_everybody = tokio::select! {
             _ = ticks.tick() => true,
-            () = shell.sys_asked.notified() => false,
+            () = reactor.sys_asked.notified() => false,
         };
-        publish(&shell, &reporter, &mut topics, to_everybody);
+        publish(&reactor, &reporter, &mut topics, to_everybody);
     }
 }
 
-fn publish(shell: &Shell, reporter: &Reporter, topics: &mut SysTopics, to_everybody: bool) {
-    let now = shell.now();
-    let mut hub = shell.hub.borrow_mut();
+fn publish(reactor: &Reactor, reporter: &Reporter, topics: &mut SysTopics, to_everybody: bool) {
+    let now = reactor.now();
+    let mut hub = reactor.hub.borrow_mut();
     let broker = hub.broker();
     if !(to_everybody && broker.sys_is_wanted() || broker.sys_is_asked()) {
         return;
     }
-    let status = shell
+    let status = reactor
         .with_store(|store| reporter.status(&hub, Some(store.counters()), now))
         .unwrap_or_else(|| reporter.status(&hub, None, now));
     let values = topics.make(&status);
     hub.publish_sys(values.iter().map(|(topic, value)| (&**topic, &**value)), to_everybody, now);
     drop(hub);
-    shell.flush.ring();
+    reactor.flush.wake();
 }

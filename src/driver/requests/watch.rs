@@ -4,16 +4,16 @@ use std::fmt::Write as _;
 use std::rc::Rc;
 use std::time::Duration;
 
-use tidegate_admin::routes::messages::{Glance, Kept, KeptPart};
-use tidegate_admin::routes::watch::{Passed, Question, Sight, Topic};
+use tidegate_admin::routes::messages::{Kept, KeptPart, RetainedQuery};
+use tidegate_admin::routes::watch::{Passed, Topic, WatchRequest, WatchUpdate};
 use tidegate_broker::Broker;
-use tidegate_broker::operate::tap::{SEEN_BYTES_MAX, Seen, TopicRate};
+use tidegate_broker::operate::tap::{SEEN_BYTES_MAX, TappedMessage, TopicRate};
 use tidegate_model::message::Message;
 use tidegate_model::time::{Calendar, Now};
 use tokio::sync::mpsc;
 
 use super::publish::publish;
-use crate::reactor::Shell;
+use crate::reactor::Reactor;
 
 /// Time between two looks at what a watcher has seen.
 const EVERY: Duration = Duration::from_millis(200);
@@ -21,33 +21,33 @@ const EVERY: Duration = Duration::from_millis(200);
 const RETAINED_BYTES_MAX: usize = 256 << 10;
 
 /// Answers one question.
-pub fn answer(shell: &Rc<Shell>, question: Question) {
-    let now = shell.now();
-    let mut hub = shell.hub.borrow_mut();
+pub fn answer(reactor: &Rc<Reactor>, question: WatchRequest) {
+    let now = reactor.now();
+    let mut hub = reactor.hub.borrow_mut();
     let broker = hub.broker_mut();
     match question {
-        Question::Topics(reply) => {
+        WatchRequest::Topics(reply) => {
             let topics = broker.top_topics(now).map(|topics| topics.iter().map(topic).collect());
             // The asker may have given up.
             let _ = reply.send(topics);
         }
-        Question::Watch(filter, reply) => match broker.watch_messages(&filter) {
+        WatchRequest::Watch(filter, reply) => match broker.watch_messages(&filter) {
             Ok(watcher) => {
                 let (sights, receiver) = mpsc::channel(1);
                 // Whoever has given up has closed the channel.
                 let _ = reply.send(Ok(receiver));
-                tokio::task::spawn_local(show(Rc::clone(shell), watcher, sights));
+                tokio::task::spawn_local(show(Rc::clone(reactor), watcher, sights));
             }
             Err(error) => drop(reply.send(Err(error.to_string()))),
         },
-        Question::Retained(glance, reply) => drop(reply.send(retained(broker, &glance, now))),
-        Question::Publish(draft, reply) => {
-            drop(tokio::task::spawn_local(publish(Rc::clone(shell), draft, reply)));
+        WatchRequest::Retained(glance, reply) => drop(reply.send(retained(broker, &glance, now))),
+        WatchRequest::Publish(draft, reply) => {
+            drop(tokio::task::spawn_local(publish(Rc::clone(reactor), draft, reply)));
         }
     }
 }
 
-fn retained(broker: &Broker, glance: &Glance, now: Now) -> Result<KeptPart, String> {
+fn retained(broker: &Broker, glance: &RetainedQuery, now: Now) -> Result<KeptPart, String> {
     let found = broker.look_at_retained(&glance.filter, glance.after.as_deref(), glance.count, now);
     let found = found.map_err(|error| error.to_string())?;
     let (mut part, mut bytes) = (KeptPart::default(), 0);
@@ -82,22 +82,23 @@ fn topic(rate: &TopicRate) -> Topic {
     Topic { topic: rate.topic.to_string(), per_s: rate.per_s, bytes_per_s: rate.bytes_per_s }
 }
 
-/// Hands over what the watcher has seen, until nobody takes it any more. The broker bounds what waits meanwhile.
-async fn show(shell: Rc<Shell>, watcher: u64, sights: mpsc::Sender<Sight>) {
+/// Hands over what the watcher has seen, until nobody takes it any more. The broker bounds what waits
+/// meanwhile.
+async fn show(reactor: Rc<Reactor>, watcher: u64, sights: mpsc::Sender<WatchUpdate>) {
     loop {
         tokio::select! {
             () = tokio::time::sleep(EVERY) => {}
             () = sights.closed() => break,
         }
-        let (seen, skipped) = shell.hub.borrow_mut().broker_mut().take_seen(watcher);
-        let calendar = shell.calendar();
+        let (seen, skipped) = reactor.hub.borrow_mut().broker_mut().take_seen(watcher);
+        let calendar = reactor.calendar();
         let sight =
-            Sight { messages: seen.into_iter().map(|seen| passed(seen, &calendar)).collect(), skipped };
-        if sight != Sight::default() && sights.send(sight).await.is_err() {
+            WatchUpdate { messages: seen.into_iter().map(|seen| passed(seen, &calendar)).collect(), skipped };
+        if sight != WatchUpdate::default() && sights.send(sight).await.is_err() {
             break;
         }
     }
-    shell.hub.borrow_mut().broker_mut().end_watch(watcher);
+    reactor.hub.borrow_mut().broker_mut().end_watch(watcher);
 }
 
 /// The beginning of a payload of so many bytes as text, or else in hexadecimal digits.
@@ -112,7 +113,7 @@ fn shown(start: &[u8], bytes: usize) -> (Option<String>, Option<String>) {
     (text, hex)
 }
 
-fn passed(seen: Seen, calendar: &Calendar) -> Passed {
+fn passed(seen: TappedMessage, calendar: &Calendar) -> Passed {
     let (text, hex) = shown(&seen.start, seen.bytes);
     Passed {
         at: calendar.date(seen.at).0,

@@ -1,8 +1,10 @@
-//! What is between a socket and the protocol on connections that are not plain: TLS, WebSocket frames, or both.
+//! What is between a socket and the protocol on connections that are not plain: TLS, WebSocket frames, or
+//! both.
 //!
-//! Two machines without a socket, one inside the other. [`Layers::decode`] turns what one read brought into the protocol's bytes;
-//! [`Layers::encode`] takes bytes of the protocol, and [`Layers::flush`] writes what came of them. Bytes are taken from an outbox
-//! only while nothing waits here, so a connection that lags holds at most [`ENCODE_BYTES_MAX`] and a little beside its outbox.
+//! Two machines without a socket, one inside the other. [`Layers::decode`] turns what one read brought into
+//! the protocol's bytes; [`Layers::encode`] takes bytes of the protocol, and [`Layers::flush`] writes what
+//! came of them. Bytes are taken from an outbox only while nothing waits here, so a connection that lags
+//! holds at most [`ENCODE_BYTES_MAX`] and a little beside its outbox.
 
 pub(crate) mod stream;
 pub(crate) mod tls;
@@ -14,11 +16,12 @@ use tidegate_model::websocket::{CLOSE_NORMAL, Framing, close_frame, message_head
 use tidegate_net::hub::Output;
 
 use stream::WriteHalf;
-use tls_machine::{Heard, TlsMachine};
+use tls_machine::{TlsEvent, TlsMachine};
 
 /// Bytes of the protocol that are encoded at a time.
 pub const ENCODE_BYTES_MAX: usize = 16 << 10;
-/// Answers to pings that may wait beside other output; further pings of a peer that does not read go unanswered.
+/// Answers to pings that may wait beside other output; further pings of a peer that does not read go
+/// unanswered.
 const ANSWER_BYTES_MAX: usize = 4 << 10;
 
 /// WebSocket frames, in both directions.
@@ -77,7 +80,7 @@ impl Layers {
             Some(tls) => {
                 plain.clear();
                 let heard = tls.receive(wire, plain, &mut self.out);
-                (&mut plain[..], !matches!(heard, Ok(Heard::Open)))
+                (&mut plain[..], !matches!(heard, Ok(TlsEvent::Open)))
             }
             None => (wire, false),
         };
@@ -114,7 +117,8 @@ impl Layers {
         self.written < self.out.len()
     }
 
-    /// Takes bytes of the protocol, not more than [`ENCODE_BYTES_MAX`]; says how many. To be called only while nothing waits.
+    /// Takes bytes of the protocol, not more than [`ENCODE_BYTES_MAX`]; says how many. To be called only
+    /// while nothing waits.
     pub fn encode(&mut self, output: &Output<'_>) -> usize {
         let single;
         let slices: &[IoSlice<'_>] = match output {

@@ -1,4 +1,5 @@
-//! A client's socket, TCP or Unix, in two halves. Enums instead of trait objects: the plain path stays as direct as a socket's own.
+//! A client's socket, TCP or Unix, in two halves. Enums instead of trait objects: the plain path stays as
+//! direct as a socket's own.
 
 use std::io::{self, IoSlice};
 use std::net::Shutdown;
@@ -141,8 +142,8 @@ impl ReadHalf {
         }
     }
 
-    /// Waits until the connection is broken, a reset for example, without reading. That the peer sends no more is none: it may
-    /// still want its answers.
+    /// Waits until the connection is broken, a reset for example, without reading. That the peer sends no
+    /// more is none: it may still want its answers.
     pub async fn broken(&self) {
         // An error of the readiness itself means as much.
         let _ = match self {

@@ -1,4 +1,5 @@
-//! TLS of listeners: rustls with ring. Certificates can be replaced while the broker runs; connections keep what they began with.
+//! TLS of listeners: rustls with ring. Certificates can be replaced while the broker runs; connections keep
+//! what they began with.
 
 use std::fmt::Write;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -72,8 +73,8 @@ impl ResolvesServerCert for NoCertificate {
 pub struct Certificates(Vec<Arc<ListenerCertificates>>);
 
 impl ListenerCertificates {
-    /// Reads the listener's files; `None`: it has no TLS. Files that are no good are told, and the listener lets nobody in until they
-    /// are: clients of other listeners are not to suffer from them.
+    /// Reads the listener's files; `None`: it has no TLS. Files that are no good are told, and the listener
+    /// lets nobody in until they are: clients of other listeners are not to suffer from them.
     ///
     /// # Errors
     /// None at present.
@@ -208,8 +209,9 @@ fn user_name(certificate: &CertificateDer<'_>, which: CertificateUser) -> Result
         .ok_or_else(|| "the client's certificate has no name that can be a user name".to_owned())
 }
 
-/// The subject in the form of RFC 2253, letter by letter as OpenSSL writes it, and so Mosquitto: the most special part first, bytes
-/// outside of ASCII as `\C3\A9`, the value of an attribute without a name as `#` and its encoding.
+/// The subject in the form of RFC 2253, letter by letter as OpenSSL writes it, and so Mosquitto: the most
+/// special part first, bytes outside of ASCII as `\C3\A9`, the value of an attribute without a name as `#`
+/// and its encoding.
 fn subject(certificate: &X509Certificate<'_>) -> String {
     let mut parts = Vec::new();
     for rdn in certificate.subject().iter_rdn() {

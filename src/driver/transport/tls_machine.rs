@@ -1,8 +1,8 @@
 //! TLS of one connection, without a socket: bytes in, bytes out.
 //!
-//! A connection that rustls buffers itself keeps 4 KiB for what may come. An idle one keeps nothing here: what was read is
-//! decrypted where it lies, only the start of a message waits for its end, and what is encrypted goes to the caller's buffer.
-//! Bound: [`INCOMING_BYTES_MAX`] for such a start.
+//! A connection that rustls buffers itself keeps 4 KiB for what may come. An idle one keeps nothing here:
+//! what was read is decrypted where it lies, only the start of a message waits for its end, and what is
+//! encrypted goes to the caller's buffer. Bound: [`INCOMING_BYTES_MAX`] for such a start.
 
 use std::fmt;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ pub struct TlsMachine {
 
 /// What a peer that broke no rule has said.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Heard {
+pub enum TlsEvent {
     /// There may be more to come.
     Open,
     /// Goodbye.
@@ -59,7 +59,8 @@ impl TlsMachine {
         self.connection.peer_certificates()
     }
 
-    /// Takes what was read. What it says goes to the end of `plain`, what must be answered to the end of `out`.
+    /// Takes what was read. What it says goes to the end of `plain`, what must be answered to the end of
+    /// `out`.
     ///
     /// # Errors
     /// The peer broke the rules; what it said before counts, and the alert for it is in `out`.
@@ -68,7 +69,7 @@ impl TlsMachine {
         wire: &mut [u8],
         plain: &mut Vec<u8>,
         out: &mut Vec<u8>,
-    ) -> Result<Heard, Error> {
+    ) -> Result<TlsEvent, Error> {
         if self.over {
             return Err(Error::HandshakeNotComplete);
         }
@@ -114,7 +115,7 @@ impl TlsMachine {
         self.over = heard.is_err();
     }
 
-    fn keep(&mut self, rest: &[u8], heard: Result<Heard, Error>) -> Result<Heard, Error> {
+    fn keep(&mut self, rest: &[u8], heard: Result<TlsEvent, Error>) -> Result<TlsEvent, Error> {
         let heard = match rest.len() {
             0..=INCOMING_BYTES_MAX => heard,
             _ => Err(Error::General(format!("a message of more than {INCOMING_BYTES_MAX} bytes"))),
@@ -126,16 +127,17 @@ impl TlsMachine {
         heard
     }
 
-    /// Takes whole messages from the front of `wire`, says how many bytes they have, and lets `say` speak where that is allowed.
+    /// Takes whole messages from the front of `wire`, says how many bytes they have, and lets `say` speak
+    /// where that is allowed.
     fn run(
         &mut self,
         wire: &mut [u8],
         plain: &mut Vec<u8>,
         out: &mut Vec<u8>,
         say: impl FnOnce(&mut WriteTraffic<'_, ServerConnectionData>, &mut Vec<u8>),
-    ) -> (usize, Result<Heard, Error>) {
+    ) -> (usize, Result<TlsEvent, Error>) {
         let mut used = 0;
-        let mut heard = Heard::Open;
+        let mut heard = TlsEvent::Open;
         let error = loop {
             let UnbufferedStatus { mut discard, state } =
                 self.connection.process_tls_records(&mut wire[used..]);
@@ -153,9 +155,9 @@ impl TlsMachine {
                     say(&mut traffic, out);
                     return (used + discard, Ok(heard));
                 }
-                Ok(ConnectionState::PeerClosed) => heard = Heard::Closed,
+                Ok(ConnectionState::PeerClosed) => heard = TlsEvent::Closed,
                 Ok(ConnectionState::BlockedHandshake) => return (used + discard, Ok(heard)),
-                Ok(ConnectionState::Closed) => return (used + discard, Ok(Heard::Closed)),
+                Ok(ConnectionState::Closed) => return (used + discard, Ok(TlsEvent::Closed)),
                 // Data before the handshake is not offered.
                 Ok(_) => break Error::General("early data".to_owned()),
                 Err(error) => break error,
@@ -201,7 +203,8 @@ fn append(out: &mut Vec<u8>, room: usize, mut write: impl FnMut(&mut [u8]) -> Re
         out.resize(start + required_size, 0);
         result = write(&mut out[start..]);
     }
-    // Keys that may not be used any longer end the connection: rustls says goodbye, and the peer misses what was not sent.
+    // Keys that may not be used any longer end the connection: rustls says goodbye, and the peer misses what
+    // was not sent.
     out.truncate(start + result.unwrap_or(0));
 }
 
@@ -254,7 +257,8 @@ mod tests {
         }
     }
 
-    /// Carries everything both ways, to the machine in pieces of `piece` bytes, until nobody has anything to say.
+    /// Carries everything both ways, to the machine in pieces of `piece` bytes, until nobody has anything to
+    /// say.
     fn carry(client: &mut ClientConnection, machine: &mut TlsMachine, piece: usize) -> Vec<u8> {
         let mut plain = Vec::new();
         loop {
@@ -264,7 +268,7 @@ mod tests {
             }
             let mut out = Vec::new();
             for piece in wire.chunks_mut(piece) {
-                assert_eq!(machine.receive(piece, &mut plain, &mut out), Ok(Heard::Open));
+                assert_eq!(machine.receive(piece, &mut plain, &mut out), Ok(TlsEvent::Open));
             }
             tell(client, &out);
         }
@@ -313,7 +317,7 @@ mod tests {
             let (mut plain, mut said_back, mut got) = (Vec::new(), 0, 0);
             for piece in said(&mut client).chunks_mut(999) {
                 let mut out = Vec::new();
-                assert_eq!(machine.receive(piece, &mut plain, &mut out), Ok(Heard::Open));
+                assert_eq!(machine.receive(piece, &mut plain, &mut out), Ok(TlsEvent::Open));
                 machine.send(b"meanwhile", &mut out);
                 said_back += b"meanwhile".len();
                 tell(&mut client, &out);
@@ -346,7 +350,7 @@ mod tests {
         client.send_close_notify();
         let (mut plain, mut out) = (Vec::new(), Vec::new());
         let result = machine.receive(&mut said(&mut client), &mut plain, &mut out);
-        assert_eq!((result, &plain[..]), (Ok(Heard::Closed), &b"last words"[..]));
+        assert_eq!((result, &plain[..]), (Ok(TlsEvent::Closed), &b"last words"[..]));
         machine.send(b"mine", &mut out);
         machine.close(&mut out);
         client.read_tls(&mut &out[..]).unwrap();

@@ -1,17 +1,20 @@
 //! What a connection and the broker say to each other, in words that belong to no protocol.
 //!
-//! A *connection* is one attached client: a socket behind a protocol adapter, or a bridge link's port. It sends
-//! [`ClientCommand`]s and gets [`ClientEvent`]s. Answers carry the [`ReplyTag`] of their command; deliveries carry a
-//! [`DeliveryId`], which the session hands out and keeps until the delivery is settled (MQTT uses it as packet identifier).
+//! A *connection* is one attached client: a socket behind a protocol adapter, or a bridge link's port. It
+//! sends [`ClientCommand`]s and gets [`ClientEvent`]s. Answers carry the [`ReplyTag`] of their command;
+//! deliveries carry a [`DeliveryId`], which the session hands out and keeps until the delivery is settled
+//! (MQTT uses it as packet identifier).
 //!
-//! A *named queue* is reached under the topic `$queue/<name>`. [`ClientCommand::Publish`] to that topic makes it if need be and puts
-//! the message into it, whatever its quality of service: QoS 0 is stored as well, but nobody is told so. Two kinds of consumers
-//! compete for it: subscriptions to `$queue/<name>` or `$share/<group>/$queue/<name>`, which behave like those of a shared
-//! subscription, and consumers that [`ClientCommand::Consume`] starts: these settle whatever they get, QoS 0 messages too, have
-//! windows of their own within the session's, and end with their connection.
+//! A *named queue* is reached under the topic `$queue/<name>`. [`ClientCommand::Publish`] to that topic makes
+//! it if need be and puts the message into it, whatever its quality of service: QoS 0 is stored as well, but
+//! nobody is told so. Two kinds of consumers compete for it: subscriptions to `$queue/<name>` or
+//! `$share/<group>/$queue/<name>`, which behave like those of a shared subscription, and consumers that
+//! [`ClientCommand::Consume`] starts: these settle whatever they get, QoS 0 messages too, have windows of
+//! their own within the session's, and end with their connection.
 
 mod account;
 mod note;
+mod outcome;
 pub mod protocol;
 mod retained;
 mod subscribe;
@@ -25,6 +28,7 @@ use crate::message::fields::Dated;
 use crate::message::probe::Probe;
 use crate::message::{Message, Properties, Qos};
 use crate::time::Wall;
+pub use outcome::{CloseReason, ConsumeOutcome, PublishOutcome, Refusal, SubscribeOutcome, TransactOutcome};
 
 pub use account::Account;
 pub use note::Note;
@@ -35,12 +39,13 @@ pub use subscribe::{RetainHandling, SubscribeFilter, SubscribeOptions};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnId(pub u64);
 
-/// Chosen by the adapter, handed back with the answer; opaque to the broker, except that it is part of a session's QoS 2
-/// state (an MQTT packet identifier).
+/// Chosen by the adapter, handed back with the answer; opaque to the broker, except that it is part of a
+/// session's QoS 2 state (an MQTT packet identifier).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReplyTag(pub u16);
 
-/// An unsettled delivery of a session. Sixteen bits are enough for every protocol, since a connection's window is smaller.
+/// An unsettled delivery of a session. Sixteen bits are enough for every protocol, since a connection's
+/// window is smaller.
 pub type DeliveryId = NonZeroU16;
 
 /// A consumer within a session, chosen by the adapter.
@@ -65,8 +70,8 @@ pub enum TransactionAction {
         /// Back to its place.
         requeue: bool,
     },
-    /// The same for a delivery of another connection, which is the same client's. It must be there until the commit, and such a
-    /// transaction cannot be prepared.
+    /// The same for a delivery of another connection, which is the same client's. It must be there until the
+    /// commit, and such a transaction cannot be prepared.
     Elsewhere {
         /// The other connection.
         conn: ConnId,
@@ -79,7 +84,8 @@ pub enum TransactionAction {
 
 /// Which messages a consumer wants.
 pub trait Selector: fmt::Debug + Send + Sync {
-    /// The consumer wants the message, which has come back to its queue so many times. Asked again it must say the same.
+    /// The consumer wants the message, which has come back to its queue so many times. Asked again it must
+    /// say the same.
     fn wants(&self, message: Dated<'_>, redeliveries: u32) -> bool;
 
     /// Memory that it takes, in bytes.
@@ -110,7 +116,8 @@ pub struct ConsumeRequest {
     pub exclusive: bool,
     /// Which messages it wants, of all that wait, in order; `None`: all.
     pub selector: Option<Arc<dyn Selector>>,
-    /// It gets copies of what waits now, as QoS 0 and without a [`DeliveryId`], and takes nothing; then `BrowseEnd`.
+    /// It gets copies of what waits now, as QoS 0 and without a [`DeliveryId`], and takes nothing; then
+    /// `BrowseEnd`.
     pub browse: bool,
 }
 
@@ -158,22 +165,24 @@ pub struct ConnectRequest {
     pub receive_max: u16,
     /// Last will.
     pub will: Option<Will>,
-    /// Part of this process (a bridge link): may publish below `$SYS/`, and its session is not subject to client limits.
+    /// Part of this process (a bridge link): may publish below `$SYS/`, and its session is not subject to
+    /// client limits.
     pub internal: bool,
 }
 
 /// A message from a client.
 #[derive(Clone, Debug)]
 pub struct PublishRequest {
-    /// Answered with [`ClientEvent::Published`]; ignored for QoS 0. For QoS 2 it is the packet identifier that names the
-    /// message until [`ClientCommand::Release`].
+    /// Answered with [`ClientEvent::Published`]; ignored for QoS 0. For QoS 2 it is the packet identifier
+    /// that names the message until [`ClientCommand::Release`].
     pub tag: ReplyTag,
     /// The message; `published` and `expires` are set by the adapter from its `Now`.
     pub message: Message,
 }
 
-/// The filters by which sessions want something of a watched one. `None`: too many to name them, so everything.
-pub type Wanted = Option<Box<[Box<str>]>>;
+/// The filters by which sessions want something of a watched one. `None`: too many to name them, so
+/// everything.
+pub type DemandFilters = Option<Box<[Box<str>]>>;
 
 /// What a client asks of the broker.
 #[derive(Clone, Debug)]
@@ -196,8 +205,9 @@ pub enum ClientCommand {
         /// At least one.
         filters: Vec<SubscribeFilter>,
     },
-    /// From now on only what the selector wants is stored for the session, also while it has no connection; `None`: everything that it
-    /// subscribes to. What is stored already stays. The answer to the next `Subscribe` or `Sync` says that this is durable.
+    /// From now on only what the selector wants is stored for the session, also while it has no connection;
+    /// `None`: everything that it subscribes to. What is stored already stays. The answer to the next
+    /// `Subscribe` or `Sync` says that this is durable.
     Select {
         /// As it is written, and checked before.
         selector: Option<Box<str>>,
@@ -213,19 +223,21 @@ pub enum ClientCommand {
     Settle {
         /// The delivery.
         delivery: DeliveryId,
-        /// The client took it; `false`: it refused it (MQTT 5.0 reason code 0x80 or above), which also ends it.
+        /// The client took it; `false`: it refused it (MQTT 5.0 reason code 0x80 or above), which also ends
+        /// it.
         accepted: bool,
     },
-    /// The client did not take a delivery. One from a named queue goes back to its place there, and then to whoever is next, or
-    /// leaves the queue; any other one is done with.
+    /// The client did not take a delivery. One from a named queue goes back to its place there, and then to
+    /// whoever is next, or leaves the queue; any other one is done with.
     Reject {
         /// The delivery.
         delivery: DeliveryId,
-        /// Back to its place. If it comes back too often, and otherwise anyway, it goes to the dead-letter queue.
+        /// Back to its place. If it comes back too often, and otherwise anyway, it goes to the dead-letter
+        /// queue.
         requeue: bool,
     },
-    /// The client will never be able to take a delivery: it is done with, and `message`, which is the one that was delivered, goes
-    /// to the dead-letter queue in the same commit, if that takes it.
+    /// The client will never be able to take a delivery: it is done with, and `message`, which is the one
+    /// that was delivered, goes to the dead-letter queue in the same commit, if that takes it.
     DeadLetter {
         /// The delivery.
         delivery: DeliveryId,
@@ -236,14 +248,14 @@ pub enum ClientCommand {
     Account(Account),
     /// A bridge reports what its central broker has got of the retained values.
     Retained(RetainedReport),
-    /// A link wants to know what sessions here want below these filters, which are the same each time. Answered with `Wanted`: at once
-    /// for the first time, later when there is news.
+    /// A link wants to know what sessions here want below these filters, which are the same each time.
+    /// Answered with `DemandFilters`: at once for the first time, later when there is news.
     Watch {
         /// Topic filters here.
         filters: Box<[Box<str>]>,
     },
-    /// A link offers again what was refused for want of room. Until then whatever follows it on the same topic is refused too, so that the
-    /// order stays.
+    /// A link offers again what was refused for want of room. Until then whatever follows it on the same
+    /// topic is refused too, so that the order stays.
     OfferAgain,
     /// A link notes something that it wants to know when it starts again.
     Remember {
@@ -260,8 +272,8 @@ pub enum ClientCommand {
         tag: ReplyTag,
         /// Which.
         consumer: ConsumerId,
-        /// What it has not settled goes back to its place at once; otherwise that can still be settled, and goes back when the
-        /// connection ends.
+        /// What it has not settled goes back to its place at once; otherwise that can still be settled, and
+        /// goes back when the connection ends.
         requeue: bool,
     },
     /// Opens a transaction. This and the next three are answered with `Transacted`.
@@ -271,8 +283,9 @@ pub enum ClientCommand {
         /// Not open yet.
         transaction: TransactionId,
     },
-    /// Adds to an open transaction. The answer says nothing of durability. When it is a refusal, the transaction can only be
-    /// aborted: its commit is refused for the same reason, so that no part of it is carried out.
+    /// Adds to an open transaction. The answer says nothing of durability. When it is a refusal, the
+    /// transaction can only be aborted: its commit is refused for the same reason, so that no part of it is
+    /// carried out.
     Act {
         /// For the answer.
         tag: ReplyTag,
@@ -281,15 +294,17 @@ pub enum ClientCommand {
         /// What is to be done at the commit.
         action: TransactionAction,
     },
-    /// Carries out everything, in one durable step before the answer, or nothing. Either way the transaction ends.
+    /// Carries out everything, in one durable step before the answer, or nothing. Either way the transaction
+    /// ends.
     Commit {
         /// For the answer.
         tag: ReplyTag,
         /// Open.
         transaction: TransactionId,
     },
-    /// Makes a transaction durable without carrying it out: it leaves its session, with the deliveries that it is to settle, and
-    /// waits for a decision, across restarts. Only deliveries of named queues can be prepared. Answered with `Transacted`.
+    /// Makes a transaction durable without carrying it out: it leaves its session, with the deliveries that
+    /// it is to settle, and waits for a decision, across restarts. Only deliveries of named queues can be
+    /// prepared. Answered with `Transacted`.
     Prepare {
         /// For the answer.
         tag: ReplyTag,
@@ -298,8 +313,8 @@ pub enum ClientCommand {
         /// Its name from now on: 1 to 255 bytes, and not in use.
         xid: Box<str>,
     },
-    /// Commits a prepared transaction or rolls it back, from any connection. Repeating a decision is harmless. Answered with
-    /// `Transacted`, when it is durable.
+    /// Commits a prepared transaction or rolls it back, from any connection. Repeating a decision is
+    /// harmless. Answered with `Transacted`, when it is durable.
     Decide {
         /// For the answer.
         tag: ReplyTag,
@@ -308,7 +323,8 @@ pub enum ClientCommand {
         /// Everything happens; otherwise nothing does, and what was to be settled goes back to its place.
         commit: bool,
     },
-    /// Ends a transaction; deliveries that it was to settle are as they were. So does the end of the connection.
+    /// Ends a transaction; deliveries that it was to settle are as they were. So does the end of the
+    /// connection.
     Abort {
         /// For the answer.
         tag: ReplyTag,
@@ -330,7 +346,8 @@ pub enum ClientCommand {
         /// For the answer.
         tag: ReplyTag,
     },
-    /// Of a link inside this process: what is published from now on joins its queue of live messages, or its own queue again.
+    /// Of a link inside this process: what is published from now on joins its queue of live messages, or its
+    /// own queue again.
     Lead {
         /// The former.
         live: bool,
@@ -344,106 +361,6 @@ pub enum ClientCommand {
     },
     /// The connection broke, timed out or misbehaved.
     Lost,
-}
-
-/// What became of a published message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PublishOutcome {
-    /// Safe in every queue that wants it.
-    Accepted,
-    /// Accepted; nobody has subscribed to it.
-    NoSubscribers,
-    /// Refused: a queue or the disk is full and the policy is to reject.
-    QuotaExceeded,
-    /// Refused: the topic may not be published to.
-    TopicInvalid,
-    /// Refused by access rules.
-    NotAuthorized,
-}
-
-/// What became of one filter.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SubscribeOutcome {
-    /// Granted with this quality of service.
-    Granted(Qos),
-    /// The filter is malformed.
-    FilterInvalid,
-    /// A limit is reached.
-    QuotaExceeded,
-    /// Refused by access rules.
-    NotAuthorized,
-    /// A shared subscription with No Local (MQTT-3.8.3-4).
-    SharedNoLocal,
-}
-
-/// What became of a [`ClientCommand::Consume`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ConsumeOutcome {
-    /// Messages may follow.
-    Started,
-    /// The topic names no queue.
-    NameInvalid,
-    /// The session has a consumer of this name.
-    AlreadyThere,
-    /// A limit is reached, or the store is full and the queue does not exist.
-    QuotaExceeded,
-    /// Refused by access rules.
-    NotAuthorized,
-}
-
-/// What became of a command about a transaction.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TransactOutcome {
-    /// As asked; after a commit it is durable.
-    Done,
-    /// There is one of this name, or was.
-    AlreadyOpen,
-    /// The opposite was decided before.
-    DecidedOtherwise,
-    /// No transaction of this name is open.
-    Unknown,
-    /// No such delivery is under way.
-    DeliveryUnknown,
-    /// There are too many transactions, or this one is too large.
-    LimitExceeded,
-    /// A message may not be published: the transaction has ended without any effect, or, if it was just added, never has one.
-    Refused(PublishOutcome),
-}
-
-/// Why a connection request was refused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refusal {
-    /// The client identifier is too long.
-    ClientIdInvalid,
-    /// A limit is reached, or the store is full.
-    QuotaExceeded,
-    /// The will's topic is no topic name.
-    WillInvalid,
-    /// Refused by access rules.
-    NotAuthorized,
-    /// The user is unknown, or its password or token is wrong.
-    BadCredentials,
-    /// The way in which it wants to prove who it is is not offered.
-    BadMethod,
-    /// Too many logins wait, or too many failed from its address: try later.
-    Busy,
-}
-
-/// Why the broker ends a connection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CloseReason {
-    /// The same client identifier connected again.
-    TakenOver,
-    /// The process stops.
-    ShuttingDown,
-    /// An operator asked for it.
-    Administrative,
-    /// The command does not fit the connection's state: a bug in the peer.
-    ProtocolViolation,
-    /// A limit is reached.
-    QuotaExceeded,
-    /// Its login no longer counts: the token has expired, or the user is gone.
-    NotAuthorized,
 }
 
 /// A message on its way to a client.
@@ -463,7 +380,8 @@ pub struct Delivery {
     pub subscription_ids: Option<Arc<[u32]>>,
     /// The consumer that it is for; `None`: a subscription.
     pub consumer: Option<ConsumerId>,
-    /// How often it has come back to its named queue. A message that may have been under way when the process died counts once.
+    /// How often it has come back to its named queue. A message that may have been in flight when the process
+    /// died counts once.
     pub redeliveries: u32,
 }
 
@@ -482,7 +400,8 @@ pub struct Connected {
     pub authentication_data: Option<Vec<u8>>,
     /// Life after the connection, as granted.
     pub expiry: SessionExpiry,
-    /// Packet identifiers of QoS 2 messages that were received on an earlier connection, are durable and not yet released.
+    /// Packet identifiers of QoS 2 messages that were received on an earlier connection, are durable and not
+    /// yet released.
     pub unreleased: Vec<ReplyTag>,
 }
 
@@ -547,11 +466,12 @@ pub enum ClientEvent {
     /// The answer to a `Watch`.
     Wanted {
         /// For each watched filter what sessions want of it.
-        filters: Box<[Wanted]>,
+        filters: Box<[DemandFilters]>,
     },
-    /// A subscription has changed what a link watches. Comes before every later delivery, for each of its sessions.
+    /// A subscription has changed what a link watches. Comes before every later delivery, for each of its
+    /// sessions.
     WantedChanged {
-        /// The number of the `Wanted` that will tell it; the first of a connection has 1.
+        /// The number of the `DemandFilters` that will tell it; the first of a connection has 1.
         answer: u64,
         /// When.
         at: Wall,
@@ -574,7 +494,7 @@ pub enum ClientEvent {
     DeliverRelease {
         /// The delivery.
         delivery: DeliveryId,
-        /// Whether it was under way; if not, its receipt belongs to nothing that is known here.
+        /// Whether it was in flight; if not, its receipt belongs to nothing that is known here.
         known: bool,
     },
     /// The broker ends the connection; nothing follows, and no command of it is heard any more.

@@ -1,5 +1,6 @@
-//! Every bound of the broker, each with its unit last. Values are the defaults; the configuration may change those that are
-//! fields of [`Limits`]. Worst-case memory is computed from them (see [`Limits::memory_worst_case`]).
+//! Every bound of the broker, each with its unit last. Values are the defaults; the configuration may change
+//! those that are fields of [`Limits`]. Worst-case memory is computed from them (see
+//! [`Limits::memory_worst_case`]).
 
 mod topics;
 
@@ -12,16 +13,16 @@ pub use topics::{
 /// What happens to a message that finds its queue full. Each drop and each refusal is counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Overflow {
-    /// The publisher is told so (MQTT 5.0: 0x97). MQTT 3.x has no refusal: the publisher's connection is closed, so that it
-    /// keeps the message.
+    /// The publisher is told so (MQTT 5.0: 0x97). MQTT 3.x has no refusal: the publisher's connection is
+    /// closed, so that it keeps the message.
     #[default]
     Reject,
     /// The oldest message makes room.
     DropHead,
     /// The new message is dropped for this queue.
     DropTail,
-    /// The publisher is not read until there is room; once it has waited for `publisher_wait_millis_max` it is told as with
-    /// `Reject`.
+    /// The publisher is not read until there is room; once it has waited for `publisher_wait_millis_max` it
+    /// is told as with `Reject`.
     Block,
 }
 
@@ -55,7 +56,8 @@ pub const BACKLOGS_MAX: usize = 8;
 /// Memory that each of them takes in bytes: redb's page cache, and what is read.
 pub const BACKLOG_BYTES: u64 = 2 << 20;
 
-/// The disk of such a file hangs if it gives no answer for so long. A sound card stalls for a few seconds at most.
+/// The disk of such a file hangs if it gives no answer for so long. A sound card stalls for a few seconds at
+/// most.
 pub const BACKLOG_WAIT_SECONDS_MAX: u64 = 10;
 
 /// The disk gets one more second for so many bytes that wait for a sync.
@@ -79,13 +81,15 @@ pub const SESSION_BYTES: u64 = 1280;
 /// The part of the read buffers that is left to packets that need no place, see `net::hub::large`.
 pub const SMALL_PACKETS_PART: u64 = 4;
 
-/// `relaxed` messages are a flood once they take so much memory within [`FLOOD_MILLIS`]: about a hundred small ones.
+/// `relaxed` messages are a flood once they take so much memory within [`FLOOD_MILLIS`]: about a hundred
+/// small ones.
 pub const FLOOD_BYTES_MIN: usize = 24 << 10;
 /// See [`FLOOD_BYTES_MIN`]. A batch that holds a flood back goes to the store after this time.
 pub const FLOOD_MILLIS: u64 = 10;
 /// A flood gives way for so long after a `sync` message of another session.
-pub const RIGHT_OF_WAY_MILLIS: u64 = 10_000;
-/// After a commit, a flood gets its acknowledgements so much later than the client that has waited for the disk. Linux adds up to 50 more.
+pub const SYNC_PRECEDENCE_MILLIS: u64 = 10_000;
+/// After a commit, a flood gets its acknowledgements so much later than the client that has waited for the
+/// disk. Linux adds up to 50 more.
 pub const HEAD_START_MICROS: u64 = 50;
 /// The broker's thread sleeps for [`HEAD_START_MICROS`] at most once in this time.
 pub const HEAD_START_EVERY_MILLIS: u64 = 2;
@@ -93,8 +97,8 @@ pub const HEAD_START_EVERY_MILLIS: u64 = 2;
 /// What is to be known of a named queue, or of all whose name matches a pattern.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueueDef {
-    /// The queue's name. With a `*`, which stands for any run of characters, it is a pattern: then it makes no queue and binds
-    /// nothing.
+    /// The queue's name. With a `*`, which stands for any run of characters, it is a pattern: then it makes
+    /// no queue and binds nothing.
     pub name: Box<str>,
     /// Topic filters whose messages join the queue.
     pub bind: Vec<Box<str>>,
@@ -136,14 +140,14 @@ pub struct Limits {
     pub connections_per_address_max: Option<u32>,
     /// Connections that each listener accepts in a second; more wait. `None`: as fast as they come.
     pub accept_rate_max: Option<u32>,
-    /// Handshakes (TLS, WebSocket, PROXY protocol) under way; beyond it the oldest one makes room.
+    /// Handshakes (TLS, WebSocket, PROXY protocol) in progress; beyond it the oldest one makes room.
     pub handshakes_max: u32,
     /// Sessions, connected or not.
     pub sessions_max: u32,
     /// Longest life of a session after its connection ended, in seconds; `None`: no bound.
     pub session_expiry_max_secs: Option<u32>,
-    /// Longest keep alive of an MQTT 5.0 client in seconds, which is told so; `None`: as long as it likes. Older versions cannot
-    /// be told.
+    /// Longest keep alive of an MQTT 5.0 client in seconds, which is told so; `None`: as long as it likes.
+    /// Older versions cannot be told.
     pub keep_alive_max_secs: Option<u16>,
     /// Subscriptions of one session.
     pub subscriptions_per_session_max: u32,
@@ -167,8 +171,8 @@ pub struct Limits {
     pub packet_bytes_before_login_max: u32,
     /// Milliseconds from accept to a complete CONNECT.
     pub login_millis_max: u32,
-    /// Milliseconds that a publisher waits, unread, for room in a queue that is full and defined so, or, if it speaks STOMP, on
-    /// the disk or in any queue; 0: it never waits.
+    /// Milliseconds that a publisher waits, unread, for room in a queue that is full and defined so, or, if
+    /// it speaks STOMP, on the disk or in any queue; 0: it never waits.
     pub publisher_wait_millis_max: u32,
     /// Unacknowledged QoS 1 and 2 messages from one client (Receive Maximum that we announce).
     pub receive_max: u16,
@@ -176,7 +180,8 @@ pub struct Limits {
     pub inflight_messages_max: u16,
     /// Bytes of unsettled deliveries to one client (one message is always allowed).
     pub inflight_bytes_max: u32,
-    /// Messages of all queues that are held in memory, in bytes; beyond it queues live on disk only (spill mode).
+    /// Messages of all queues that are held in memory, in bytes; beyond it queues live on disk only (spill
+    /// mode).
     pub queue_memory_bytes_max: u64,
     /// The same for one queue.
     pub queue_window_bytes_max: u32,
@@ -196,7 +201,8 @@ pub struct Limits {
     pub transactions_per_session_max: u16,
     /// Messages and acknowledgements of one transaction.
     pub transaction_actions_max: u32,
-    /// Memory of one transaction in bytes; so much becomes durable as one write, and what comes on top waits in the store.
+    /// Memory of one transaction in bytes; so much becomes durable as one write, and what comes on top waits
+    /// in the store.
     pub transaction_bytes_max: u64,
     /// Bytes of one transaction that may wait in the store.
     pub transaction_disk_bytes_max: u64,
@@ -208,7 +214,8 @@ pub struct Limits {
     pub prepared_timeout_secs: Option<u32>,
     /// Memory of all transactions in bytes.
     pub transactions_bytes_max: u64,
-    /// Bytes waiting to be sent to one client, from which on publishers to it are slowed and QoS 0 may be dropped.
+    /// Bytes waiting to be sent to one client, from which on publishers to it are slowed and QoS 0 may be
+    /// dropped.
     pub outbox_high_bytes: u32,
     /// Bytes waiting to be sent to one client that no QoS 0 message may exceed.
     pub outbox_bytes_max: u32,
@@ -236,8 +243,8 @@ pub struct Limits {
     pub hash_memory_bytes_max: u64,
     /// Milliseconds that a batch nobody waits for may linger in memory.
     pub store_linger_millis: u32,
-    /// Milliseconds that a publisher's acknowledgement may be held, so that a message which all its consumers settle meanwhile
-    /// is never written; 0: not at all.
+    /// Milliseconds that a publisher's acknowledgement may be held, so that a message which all its consumers
+    /// settle meanwhile is never written; 0: not at all.
     pub hold_millis: u32,
 }
 
@@ -249,7 +256,8 @@ const QUEUE_WINDOW_BYTES: u32 = 256 << 10;
 const LOGINS_BYTES: u64 = 6 * MIB;
 
 impl Limits {
-    /// Bytes of the largest message that the store takes. A record has three quarters of the ring, and a little comes with each message.
+    /// Bytes of the largest message that the store takes. A record has three quarters of the ring, and a
+    /// little comes with each message.
     #[must_use]
     pub fn storable_bytes_max(&self) -> u64 {
         self.ring_bytes / 16 * 11
@@ -317,8 +325,8 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// Somebody has set another bound for the window of each queue: then it holds for queues whose consumers keep up too, which
-    /// otherwise may take what is free.
+    /// Somebody has set another bound for the window of each queue: then it holds for queues whose consumers
+    /// keep up too, which otherwise may take what is free.
     #[must_use]
     pub fn queue_window_is_set(&self) -> bool {
         self.queue_window_bytes_max != QUEUE_WINDOW_BYTES
@@ -330,7 +338,8 @@ impl Limits {
         self.memory_parts().iter().map(|(_, bytes)| bytes).sum()
     }
 
-    /// One large packet may leave less than a quarter of the read buffers to smaller ones; those get a quarter all the same.
+    /// One large packet may leave less than a quarter of the read buffers to smaller ones; those get a
+    /// quarter all the same.
     fn read_buffers_memory_max(&self) -> u64 {
         let beside = u64::from(self.packet_bytes_max) + self.read_buffers_bytes_max / SMALL_PACKETS_PART;
         self.read_buffers_bytes_max.max(beside)

@@ -1,7 +1,8 @@
 //! Rules for topics: when a message counts as safe.
 //!
-//! The most specific rule whose filter matches decides. Filters are compared level by level from the left: a word comes before `+`, and `+`
-//! before `#`. So among the rules that match a topic there is always exactly one first.
+//! The most specific rule whose filter matches decides. Filters are compared level by level from the left: a
+//! word comes before `+`, and `+` before `#`. So among the rules that match a topic there is always exactly
+//! one first.
 
 use std::cmp::Ordering;
 
@@ -13,17 +14,20 @@ pub const KEEP_QOS0_WITHIN_MILLIS: u16 = 1_000;
 /// Bridges drop new QoS 0 messages once so many percent of the disk are in use.
 pub const KEEP_QOS0_DISK_PERCENT: u8 = 80;
 
-/// When the publisher of a message is told that it is accepted, and what a power cut may take of what was accepted.
+/// When the publisher of a message is told that it is accepted, and what a power cut may take of what was
+/// accepted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Durability {
     /// Once the message is on the disk. Nothing is lost.
     #[default]
     Sync,
-    /// The same, but the message may wait so many milliseconds for others that share the write, or for its consumers to settle it.
+    /// The same, but the message may wait so many milliseconds for others that share the write, or for its
+    /// consumers to settle it.
     Group(u16),
     /// At once. At most what was accepted in the last so many milliseconds is lost.
     Relaxed(u16),
-    /// At once. The message waits in memory alone, and is lost with the process. Queues that must store it do so as with `Relaxed`.
+    /// At once. The message waits in memory alone, and is lost with the process. Queues that must store it do
+    /// so as with `Relaxed`.
     Memory(u16),
 }
 
@@ -49,7 +53,8 @@ impl TopicRule {
     }
 }
 
-/// A filter that ends comes before one that goes on: where both match a topic, the other one goes on with `#`.
+/// A filter that ends comes before one that goes on: where both match a topic, the other one goes on with
+/// `#`.
 fn levels(filter: &str) -> impl Iterator<Item = (u8, &str)> {
     filter.split('/').map(|level| match level {
         "#" => (2, level),

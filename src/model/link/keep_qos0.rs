@@ -2,7 +2,8 @@
 
 use crate::topic;
 
-/// The local filters of a bridge's `out` rules in their order, each with its `keep_qos0`. The first one that matches decides.
+/// The local filters of a bridge's `out` rules in their order, each with its `keep_qos0`. The first one that
+/// matches decides.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeepQos0(Vec<(Box<str>, bool)>);
 

@@ -1,4 +1,5 @@
-//! The ledger of a bridge: how many messages entered its queues since the start, and where each one went. Pure.
+//! The ledger of a bridge: how many messages entered its queues since the start, and where each one went.
+//! Pure.
 //!
 //! ```text
 //! restored + matched + moved in + retained resent

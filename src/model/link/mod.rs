@@ -38,7 +38,8 @@ pub fn state_topic(link: &str) -> String {
     format!("{STATE_PREFIX}{link}/state")
 }
 
-/// The topic tells whether the connection of the client called `client_id` is up. A bridge of Mosquitto keeps it by its will.
+/// The topic tells whether the connection of the client called `client_id` is up. A bridge of Mosquitto keeps
+/// it by its will.
 pub fn is_own_state(client_id: &str, topic: &str) -> bool {
     let name = topic.strip_prefix(STATE_PREFIX).and_then(|rest| rest.strip_suffix("/state"));
     name == Some(client_id)

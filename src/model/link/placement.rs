@@ -1,8 +1,9 @@
 //! Which of several central brokers gets a topic, version 1 of the map. Pure.
 //!
-//! Every gateway finds the same broker for a topic without asking anybody: the names of the brokers and their weights decide. No
-//! order of the list, no time and no earlier state plays a part, and there are only integers, so that it is the same on every processor and
-//! in every language. The vectors below are what other programs compute too, and never change.
+//! Every gateway finds the same broker for a topic without asking anybody: the names of the brokers and their
+//! weights decide. No order of the list, no time and no earlier state plays a part, and there are only
+//! integers, so that it is the same on every processor and in every language. The vectors below are what
+//! other programs compute too, and never change.
 //!
 //! ```text
 //! fnv(bytes)       FNV-1a, 64 bits
@@ -110,8 +111,8 @@ impl Brokers {
         self.list.iter().enumerate().filter(|(_, broker)| !broker.tries.is_empty())
     }
 
-    /// The places in the list of the brokers for a key, of which this is the [`fnv`]: the master first, then the others in the order in
-    /// which they would follow it. Brokers without a weight are not among them.
+    /// The places in the list of the brokers for a key, of which this is the [`fnv`]: the master first, then
+    /// the others in the order in which they would follow it. Brokers without a weight are not among them.
     #[must_use]
     pub fn rank(&self, key: u64) -> Vec<usize> {
         let scored = self.weighty().map(|(at, broker)| (Reverse(broker.score(key)), &broker.name, at));
@@ -120,8 +121,8 @@ impl Brokers {
         scored.into_iter().map(|(_, _, at)| at).collect()
     }
 
-    /// The first of the [`rank`](Self::rank), or, with more than one master, the one of the first `masters` that this gateway uses.
-    /// `gateway` is the [`fnv`] of its name. `None`: no broker has a weight.
+    /// The first of the [`rank`](Self::rank), or, with more than one master, the one of the first `masters`
+    /// that this gateway uses. `gateway` is the [`fnv`] of its name. `None`: no broker has a weight.
     #[must_use]
     pub fn master(&self, key: u64, masters: u8, gateway: u64) -> Option<usize> {
         if masters > 1 {
@@ -134,8 +135,8 @@ impl Brokers {
     }
 }
 
-/// The brokers that may take the place of `own`, in the order in which this gateway tries them. Each gateway has another order, so
-/// that what one dead broker leaves behind is shared by all that are left.
+/// The brokers that may take the place of `own`, in the order in which this gateway tries them. Each gateway
+/// has another order, so that what one dead broker leaves behind is shared by all that are left.
 #[must_use]
 pub fn backups<'a>(list: &[(&'a str, u8)], own: &str, gateway: &str) -> Vec<&'a str> {
     let others: Vec<(&str, u8)> = list.iter().copied().filter(|(name, _)| *name != own).collect();
@@ -143,7 +144,8 @@ pub fn backups<'a>(list: &[(&'a str, u8)], own: &str, gateway: &str) -> Vec<&'a 
     rank.into_iter().map(|at| others[at].0).collect()
 }
 
-/// The places of a cluster's hosts in the order in which this gateway tries them, so that gateways spread over the hosts.
+/// The places of a cluster's hosts in the order in which this gateway tries them, so that gateways spread
+/// over the hosts.
 #[must_use]
 pub fn spread(hosts: &[&str], gateway: &str) -> Vec<usize> {
     Brokers::new(hosts.iter().map(|host| (*host, 1))).rank(fnv(gateway.as_bytes()))
@@ -153,7 +155,8 @@ pub fn spread(hosts: &[&str], gateway: &str) -> Vec<usize> {
 mod tests {
     use super::*;
 
-    /// Key, brokers with weights, rank, the first one's score. Checked with programs in Python, JavaScript and Java.
+    /// Key, brokers with weights, rank, the first one's score. Checked with programs in Python, JavaScript
+    /// and Java.
     const VECTORS: [(&str, &str, &str, u64); 20] = [
         ("sites/17/sensors/a", "a b c", "a b c", 0xe395_e630_c11e_46db),
         ("sites/17/sensors/b", "a b c", "a c b", 0x1b33_6cba_13d7_2b0f),
@@ -247,7 +250,8 @@ mod tests {
         let names: Vec<String> = (0..MOST).map(|n| format!("dc{n}")).collect();
         let map = |count: usize| Brokers::new(names[..count].iter().map(|name| (name.as_str(), 1)));
         let maps: Vec<Brokers> = (0..=MOST).map(map).collect();
-        // Whose topics are whose with 2 to 17 brokers, and how many the last one took from others when it came.
+        // Whose topics are whose with 2 to 17 brokers, and how many the last one took from others when it
+        // came.
         let (mut shares, mut taken, mut sum) = (vec![vec![0_u32; MOST]; MOST + 1], [0_u32; MOST + 1], 0_u32);
         for (n, key) in topics().enumerate() {
             let scores = maps[MOST].list.iter().map(|broker| broker.score(key));

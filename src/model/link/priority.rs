@@ -4,7 +4,7 @@ use super::LINK_PREFIX;
 
 /// One of a link's queues, by the order in which they leave.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Lane {
+pub enum Priority {
     /// What does not wait behind the rest.
     High,
     /// What is published while the link catches up after an outage.
@@ -16,7 +16,7 @@ pub enum Lane {
     Low,
 }
 
-impl Lane {
+impl Priority {
     /// All, in their order.
     pub const ALL: [Self; 4] = [Self::High, Self::Live, Self::Normal, Self::Low];
 
@@ -29,20 +29,23 @@ impl Lane {
         }
     }
 
-    /// The queue of this lane, where `link` is the link's own queue.
+    /// The queue of this priority, where `link` is the link's own queue.
     #[must_use]
     pub fn queue_of(self, link: &str) -> String {
         format!("{link}{}", self.suffix())
     }
 
-    /// The link's own queue, and the lane of the queue called `name`. `None`: it is not the queue of a link.
+    /// The link's own queue, and the priority of the queue called `name`. `None`: it is not the queue of a
+    /// link.
     #[must_use]
     pub fn split(name: &str) -> Option<(&str, Self)> {
         if !name.starts_with(LINK_PREFIX) {
             return None;
         }
-        let lane = Self::ALL.into_iter().find(|lane| *lane != Self::Normal && name.ends_with(lane.suffix()));
-        let lane = lane.unwrap_or_default();
-        Some((name.strip_suffix(lane.suffix())?, lane))
+        let priority = Self::ALL
+            .into_iter()
+            .find(|priority| *priority != Self::Normal && name.ends_with(priority.suffix()));
+        let priority = priority.unwrap_or_default();
+        Some((name.strip_suffix(priority.suffix())?, priority))
     }
 }

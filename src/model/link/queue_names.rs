@@ -1,7 +1,7 @@
 //! Which queues of a bridge a name stands for in an operator's command.
 
 use super::LINK_PREFIX;
-use super::priority::Lane;
+use super::priority::Priority;
 
 /// Ends the name of what waits for removed rules.
 pub const UNMATCHED_SUFFIX: &str = ":unmatched";
@@ -12,7 +12,7 @@ pub struct BridgeQueues<'a> {
     /// The bridge, or one of its central brokers: `dc`, `dc/a`.
     pub link: &'a str,
     /// `None`: all priorities.
-    lane: Option<Lane>,
+    priority: Option<Priority>,
     /// Only messages that wait for a removed rule.
     pub only_unmatched: bool,
 }
@@ -23,21 +23,21 @@ impl<'a> BridgeQueues<'a> {
     pub fn parse(name: &'a str) -> Option<Self> {
         let name = name.strip_prefix(LINK_PREFIX).unwrap_or(name);
         let (link, suffix) = name.split_at(name.find(':').unwrap_or(name.len()));
-        let lane = match suffix {
+        let priority = match suffix {
             "" | UNMATCHED_SUFFIX => None,
-            ":normal" => Some(Lane::Normal),
-            _ => Some(Lane::ALL.into_iter().find(|lane| lane.suffix() == suffix)?),
+            ":normal" => Some(Priority::Normal),
+            _ => Some(Priority::ALL.into_iter().find(|priority| priority.suffix() == suffix)?),
         };
-        Some(Self { link, lane, only_unmatched: suffix == UNMATCHED_SUFFIX })
+        Some(Self { link, priority, only_unmatched: suffix == UNMATCHED_SUFFIX })
     }
 
     /// The queue called `queue` is among them.
     #[must_use]
     pub fn contains(&self, queue: &str) -> bool {
-        let Some((link, lane)) = Lane::split(queue) else { return false };
+        let Some((link, priority)) = Priority::split(queue) else { return false };
         let broker = link.strip_prefix(LINK_PREFIX).and_then(|link| link.strip_prefix(self.link));
         broker.is_some_and(|broker| broker.is_empty() || broker.starts_with('/'))
-            && self.lane.is_none_or(|wanted| wanted == lane)
+            && self.priority.is_none_or(|wanted| wanted == priority)
     }
 }
 

@@ -14,7 +14,7 @@ pub trait TopicKeys: Debug + Send + Sync {
 
 /// What the configuration says of the central brokers of one bridge.
 #[derive(Clone, Debug)]
-pub struct Wanted {
+pub struct ShardingConfig {
     /// The name of the bridge.
     pub bridge: Box<str>,
     /// Its brokers.
@@ -25,11 +25,12 @@ pub struct Wanted {
     pub keys: Arc<dyn TopicKeys>,
     /// Another number whenever a topic may get another broker though the list is the same.
     pub mark: u64,
-    /// A link that is away for so long, while others are up, holds up what they could send no longer, in milliseconds.
+    /// A link that is away for so long, while others are up, holds up what they could send no longer, in
+    /// milliseconds.
     pub patience_millis: u64,
 }
 
-impl Wanted {
+impl ShardingConfig {
     /// The bridge has one central broker, without a name.
     #[must_use]
     pub fn is_plain(&self) -> bool {
@@ -37,5 +38,6 @@ impl Wanted {
     }
 }
 
-/// Central brokers by name, with their weights. The one without a name has the bridge's own queue: it is the only one of a plain bridge.
+/// Central brokers by name, with their weights. The one without a name has the bridge's own queue: it is the
+/// only one of a plain bridge.
 pub type BrokerList = Vec<(Box<str>, u8)>;

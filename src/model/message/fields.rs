@@ -28,7 +28,8 @@ const TIMESTAMP: [&str; 2] = ["timestamp", "JMSTimestamp"];
 const PRIORITY: [&str; 2] = ["priority", "JMSPriority"];
 const TYPE: [&str; 2] = ["type", "JMSType"];
 
-/// User properties by their names; what the message has beside them by the names of STOMP's headers and of JMS.
+/// User properties by their names; what the message has beside them by the names of STOMP's headers and of
+/// JMS.
 impl Fields for Message {
     fn field(&self, name: &str) -> Option<Field<'_>> {
         if let Some(value) = self.user_property(name) {

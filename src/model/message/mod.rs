@@ -1,8 +1,9 @@
 //! The message as every module shares it, and its one stored encoding.
 //!
-//! A [`Message`] is immutable and reference counted: a fan-out to a thousand queues holds one copy. Topic and payload lie in one
-//! buffer. The encoding below is what the ring and the segments hold; its length is the message's *size* everywhere a byte is
-//! counted, so that counters kept by the broker and by the store agree to the byte.
+//! A [`Message`] is immutable and reference counted: a fan-out to a thousand queues holds one copy. Topic and
+//! payload lie in one buffer. The encoding below is what the ring and the segments hold; its length is the
+//! message's *size* everywhere a byte is counted, so that counters kept by the broker and by the store agree
+//! to the byte.
 //!
 //! ```text
 //! flags u8 | published varint (ms) | [expires varint (ms)] | topic length varint | topic | [properties length varint | properties] | payload
@@ -67,7 +68,8 @@ const FLAG_PROPERTIES: u8 = 1 << 4;
 
 #[derive(Debug)]
 struct Inner {
-    /// Holds the topic at `topic_at..` and the payload at `payload_at..`; may hold other bytes between and before them.
+    /// Holds the topic at `topic_at..` and the payload at `payload_at..`; may hold other bytes between and
+    /// before them.
     data: Bytes,
     topic_at: u32,
     payload_at: u32,
@@ -79,7 +81,8 @@ struct Inner {
     published: Wall,
     expires: Option<Wall>,
     properties: Option<Box<Properties>>,
-    /// Twice the number of queues' windows that hold it; one more if the first of them belonged to a queue without a copy in the store.
+    /// Twice the number of queues' windows that hold it; one more if the first of them belonged to a queue
+    /// without a copy in the store.
     windows: AtomicU32,
 }
 
@@ -106,7 +109,8 @@ impl Message {
     /// Copies `topic` (at most 65,535 bytes) and `payload` into one buffer of their own.
     ///
     /// # Panics
-    /// When the topic is longer than 65,535 bytes or the payload than 4 GiB: the callers' parsers refuse both.
+    /// When the topic is longer than 65,535 bytes or the payload than 4 GiB: the callers' parsers refuse
+    /// both.
     #[must_use]
     pub fn new(topic: &str, payload: &[u8], head: MessageHead) -> Self {
         let mut data = Vec::with_capacity(topic.len() + payload.len());
@@ -115,8 +119,8 @@ impl Message {
         Self::from_parts(Bytes::from(data), 0, topic.len(), topic.len(), payload.len(), head)
     }
 
-    /// Shares `data`, in which the topic lies at `topic_at` and the payload at `payload_at`, without copying. For large
-    /// packets; a small slice of a large buffer would pin all of it.
+    /// Shares `data`, in which the topic lies at `topic_at` and the payload at `payload_at`, without copying.
+    /// For large packets; a small slice of a large buffer would pin all of it.
     ///
     /// # Panics
     /// When a range lies outside `data` or a length does not fit its width.
@@ -149,8 +153,9 @@ impl Message {
         }))
     }
 
-    /// As [`new`](Self::new), but shares `whole` where the topic lies in it and a large payload makes up all but an eighth of it: the
-    /// rest, the start of the next packet for instance, would stay in memory with the message.
+    /// As [`new`](Self::new), but shares `whole` where the topic lies in it and a large payload makes up all
+    /// but an eighth of it: the rest, the start of the next packet for instance, would stay in memory with
+    /// the message.
     #[must_use]
     pub fn within(whole: Option<&Bytes>, topic: &str, payload: &[u8], head: MessageHead) -> Self {
         let place = |part: &[u8], whole: &Bytes| {
@@ -301,8 +306,8 @@ impl Message {
             + self.0.properties.as_ref().map_or(0, |p| p.encoded_len() + 128)
     }
 
-    /// One more window of a queue holds it. `true`: no other does, so its memory is to be counted; `volatile` is remembered with that.
-    /// Only the thread that owns all windows may say so.
+    /// One more window of a queue holds it. `true`: no other does, so its memory is to be counted; `volatile`
+    /// is remembered with that. Only the thread that owns all windows may say so.
     pub fn enter_window(&self, volatile: bool) -> bool {
         let before = self.0.windows.load(Relaxed);
         self.0.windows.store(if before == 0 { 2 + u32::from(volatile) } else { before + 2 }, Relaxed);
@@ -407,21 +412,22 @@ fn record_len(head: &MessageHead, topic_len: usize, payload_len: usize) -> usize
         + payload_len
 }
 
-/// How one message is to be delivered to one queue's consumer; remembered with the queued copy, since the subscription may
-/// change while the message waits.
+/// How one message is to be delivered to one queue's consumer; remembered with the queued copy, since the
+/// subscription may change while the message waits.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeliveryOptions {
     /// Granted quality of service: the lower one of the message's and the subscription's.
     pub qos: Qos,
     /// The RETAIN flag to send.
     pub retain: bool,
-    /// Subscription identifiers of the subscriptions that matched, in ascending order (MQTT 5.0, 3.3.4); usually none.
+    /// Subscription identifiers of the subscriptions that matched, in ascending order (MQTT 5.0, 3.3.4);
+    /// usually none.
     pub subscription_ids: Option<Arc<[u32]>>,
 }
 
 impl DeliveryOptions {
-    /// Appends the stored encoding: flags (bits 0-1 QoS, bit 2 retain, bit 3 identifiers follow), then count and identifiers
-    /// as varints.
+    /// Appends the stored encoding: flags (bits 0-1 QoS, bit 2 retain, bit 3 identifiers follow), then count
+    /// and identifiers as varints.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let ids = self.subscription_ids.as_deref().unwrap_or(&[]);
         out.push(self.qos as u8 | u8::from(self.retain) << 2 | u8::from(!ids.is_empty()) << 3);

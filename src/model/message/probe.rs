@@ -1,8 +1,9 @@
 //! What a run of messages must hold for a selector to be true of one of them.
 //!
-//! A probe is the selector's program with everything left out that a summary of many messages cannot tell. Each step has two answers for a
-//! run of messages: whether it may be true of some message, and whether it may be false of one. What is not understood may be both, so it
-//! reads everything, and NOT can never hide a message.
+//! A probe is the selector's program with everything left out that a summary of many messages cannot tell.
+//! Each step has two answers for a run of messages: whether it may be true of some message, and whether it
+//! may be false of one. What is not understood may be both, so it reads everything, and NOT can never hide a
+//! message.
 
 use smallvec::SmallVec;
 
@@ -18,7 +19,8 @@ pub const KNOWN_TO_QUEUES: [&str; 4] =
 pub trait Summary {
     /// One of them may have a header of this name, by its hash, with this [`item`](super::values::item).
     fn may_have(&self, name: u32, item: u64) -> bool;
-    /// One of them may have a number there that has a whole one of at least `low` above it, or is one, and one of at most `high` below it.
+    /// One of them may have a number there that has a whole one of at least `low` above it, or is one, and
+    /// one of at most `high` below it.
     fn may_have_number(&self, name: u32, low: i64, high: i64) -> bool;
     /// One of them may have been published at `from` or later, and before `until`.
     fn may_be_from(&self, from: Wall, until: Wall) -> bool;

@@ -1,4 +1,5 @@
-//! What publishers say about a message beside topic and payload, and how it is stored; the encoding stands in [`message`](super).
+//! What publishers say about a message beside topic and payload, and how it is stored; the encoding stands in
+//! [`message`](super).
 
 use super::{BadRecord, MessageId};
 use crate::varint::{put_bytes, put_varint, take_bytes, take_varint, varint_len};
@@ -7,12 +8,14 @@ use crate::varint::{put_bytes, put_varint, take_bytes, take_varint, varint_len};
 /// stands before a publisher's property that would pass for one.
 pub(super) const STORED_ID: &str = "$tg";
 
-/// Application properties that travel with a message unchanged (MQTT 5.0, 3.3.2.3; STOMP headers map onto them).
+/// Application properties that travel with a message unchanged (MQTT 5.0, 3.3.2.3; STOMP headers map onto
+/// them).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Properties {
     /// The payload is UTF-8 text (Payload Format Indicator 1).
     pub payload_is_text: bool,
-    /// The publisher said that the payload is bytes (Payload Format Indicator 0), which means the same as saying nothing.
+    /// The publisher said that the payload is bytes (Payload Format Indicator 0), which means the same as
+    /// saying nothing.
     pub payload_is_bytes: bool,
     /// MIME type of the payload.
     pub content_type: Option<Box<str>>,
@@ -39,7 +42,8 @@ impl Properties {
             && self.id.is_none()
     }
 
-    /// All of them behind their length. A Payload Format Indicator of 0 pads the length: releases that know nothing of it read past that.
+    /// All of them behind their length. A Payload Format Indicator of 0 pads the length: releases that know
+    /// nothing of it read past that.
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         put_varint(out, self.fields_len() as u64);
         if self.payload_is_bytes

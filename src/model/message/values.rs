@@ -1,8 +1,9 @@
-//! The one form that all equal values have, and its hash: what is not among the hashes of a run of messages equals none of their headers.
+//! The one form that all equal values have, and its hash: what is not among the hashes of a run of messages
+//! equals none of their headers.
 //!
-//! `10`, `+10`, `10.0` and `1e1` are one number, `true` and `TRUE` one truth value, any other text is itself. A text that equals another
-//! has the same form, so one hash serves comparisons with texts, numbers and truth values alike. Stores keep these hashes: they never
-//! change, see the test.
+//! `10`, `+10`, `10.0` and `1e1` are one number, `true` and `TRUE` one truth value, any other text is itself.
+//! A text that equals another has the same form, so one hash serves comparisons with texts, numbers and truth
+//! values alike. Stores keep these hashes: they never change, see the test.
 
 use std::cmp::Ordering;
 
@@ -65,8 +66,8 @@ impl Header {
         hash.finish()
     }
 
-    /// The [`item`] of this header with this value. If the value is a number, also the whole numbers below and above it: itself twice for a
-    /// whole one.
+    /// The [`item`] of this header with this value. If the value is a number, also the whole numbers below
+    /// and above it: itself twice for a whole one.
     #[must_use]
     pub fn describe(self, value: Field<'_>) -> (u64, Option<(i64, i64)>) {
         let (form, number) = match value {

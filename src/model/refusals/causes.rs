@@ -1,11 +1,12 @@
 //! Every cause with its name for programs, its sentence and what to do about it.
 //!
-//! In a text `{who}` is the client with its address, `{client}`, `{user}`, `{address}` and `{detail}` are what is known. An
-//! exclamation mark, as in `{user!}`, makes a name one word of a command that can be copied.
+//! In a text `{who}` is the client with its address, `{client}`, `{user}`, `{address}` and `{detail}` are
+//! what is known. An exclamation mark, as in `{user!}`, makes a name one word of a command that can be
+//! copied.
 
 macro_rules! causes {
     ($($(#[$doc:meta])* $cause:ident $code:literal $text:literal $hint:literal;)*) => {
-        /// Why somebody was turned away, limited, cut off or thrown out.
+        /// Why somebody was rejected, limited, cut off or thrown out.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
         pub enum Cause {
             $($(#[$doc])* $cause,)*

@@ -1,10 +1,11 @@
-//! Refusals: who was turned away, limited, cut off or thrown out, why, and what to do about it.
+//! Refusals: who was rejected, limited, cut off or thrown out, why, and what to do about it.
 //!
-//! A client that tries again and again has one entry for each cause, with a count. The driver writes a line to the log when
-//! [`Refusals::note`] says so: the first time, when something new is refused for the same cause, and then once an hour.
+//! A client that tries again and again has one entry for each cause, with a count. The driver writes a line
+//! to the log when [`Refusals::note`] says so: the first time, when something new is refused for the same
+//! cause, and then once an hour.
 //!
-//! Bounds: [`ENTRIES_MAX`] entries of at most 400 bytes, of which the one that was not seen for longest makes room;
-//! [`LINES_PER_MINUTE_MAX`] lines of the log, so that a crowd of refused clients does not fill it.
+//! Bounds: [`ENTRIES_MAX`] entries of at most 400 bytes, of which the one that was not seen for longest makes
+//! room; [`LINES_PER_MINUTE_MAX`] lines of the log, so that a crowd of refused clients does not fill it.
 
 mod causes;
 mod takeovers;
@@ -218,7 +219,8 @@ impl Entry {
         true
     }
 
-    /// What was refused; empty where the cause says all. Several names are listed, of sentences the latest counts.
+    /// What was refused; empty where the cause says all. Several names are listed, of sentences the latest
+    /// counts.
     #[must_use]
     pub fn detail(&self) -> String {
         match self.cause.lists_names() {

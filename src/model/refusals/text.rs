@@ -1,8 +1,10 @@
-//! Texts of peers on their way into sentences: bounded, without anything that could lead a terminal, a log or a shell astray.
+//! Texts of peers on their way into sentences: bounded, without anything that could lead a terminal, a log or
+//! a shell astray.
 
 use std::fmt::Write;
 
-/// The text with at most `bytes_max` bytes. What cannot be seen, or turns the direction of writing, becomes a question mark.
+/// The text with at most `bytes_max` bytes. What cannot be seen, or turns the direction of writing, becomes a
+/// question mark.
 #[must_use]
 pub fn plain(text: &str, bytes_max: usize) -> Box<str> {
     let mut out = String::with_capacity(text.len().min(bytes_max));
@@ -36,7 +38,8 @@ pub(super) fn name(text: &str, out: &mut String) {
     }
 }
 
-/// A name as one word of a command that somebody will copy. `unknown` stands for one that is not known as a whole.
+/// A name as one word of a command that somebody will copy. `unknown` stands for one that is not known as a
+/// whole.
 pub fn word(text: &str, unknown: &str, out: &mut String) {
     let is_safe = |c: char| c.is_ascii_alphanumeric() || "._-:/@+%=".contains(c);
     if text.is_empty() || text.contains(['…', '?']) {

@@ -1,4 +1,5 @@
-//! Selectors: conditions on the headers of a message, in the words of SQL-92 (and of JMS, which took them from there).
+//! Selectors: conditions on the headers of a message, in the words of SQL-92 (and of JMS, which took them
+//! from there).
 //!
 //! ```text
 //! condition  = condition OR condition | condition AND condition | NOT condition | predicate
@@ -8,22 +9,24 @@
 //! literal    = 'text' | 12 | 12.5 | 1e3 | 0x1F | TRUE | FALSE
 //! ```
 //!
-//! Words of the language are taken in capital or small letters, names as they are written. A name has letters, digits, `_` and
-//! `$`; any other name stands in double quotes, as `"content-type"`.
+//! Words of the language are taken in capital or small letters, names as they are written. A name has
+//! letters, digits, `_` and `$`; any other name stands in double quotes, as `"content-type"`.
 //!
-//! A condition is true, false or unknown; only a true one selects. A header that is not there is NULL, and whatever is compared
-//! with NULL is unknown. Headers are texts; what they are compared with decides what they mean:
+//! A condition is true, false or unknown; only a true one selects. A header that is not there is NULL, and
+//! whatever is compared with NULL is unknown. Headers are texts; what they are compared with decides what
+//! they mean:
 //!
-//! * beside a number, or in arithmetic, a header that looks like a number is one, as in ActiveMQ and Artemis; any other text
-//!   is unlike every number (and NULL in arithmetic);
+//! * beside a number, or in arithmetic, a header that looks like a number is one, as in ActiveMQ and Artemis;
+//!   any other text is unlike every number (and NULL in arithmetic);
 //! * beside a text, a header is a text, ordered by its code points;
 //! * beside another header it is a number if both are, otherwise a text;
 //! * beside TRUE or FALSE, and as a condition of its own, `true` and `false` in any letters count.
 //!
-//! Comparing values of different kinds is false, also with `<>`. Whole numbers divide to whole numbers; dividing by zero is NULL.
+//! Comparing values of different kinds is false, also with `<>`. Whole numbers divide to whole numbers;
+//! dividing by zero is NULL.
 //!
-//! Bounds: [`SELECTOR_BYTES_MAX`], [`PATTERN_CHARS_MAX`]; everything else follows from them. Nothing here calls itself, neither in
-//! parsing nor in evaluation.
+//! Bounds: [`SELECTOR_BYTES_MAX`], [`PATTERN_CHARS_MAX`]; everything else follows from them. Nothing here
+//! calls itself, neither in parsing nor in evaluation.
 
 mod eval;
 mod lexer;
@@ -41,7 +44,8 @@ use like::Pattern;
 
 /// Longest selector in bytes.
 pub const SELECTOR_BYTES_MAX: usize = 4096;
-/// Longest pattern of a LIKE in characters: matching takes at most this many steps for each character of a header.
+/// Longest pattern of a LIKE in characters: matching takes at most this many steps for each character of a
+/// header.
 pub const PATTERN_CHARS_MAX: usize = 256;
 
 /// A selector that was checked, ready to be asked.

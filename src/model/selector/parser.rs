@@ -1,4 +1,5 @@
-//! From a text to a program: operators wait on a stack until one that binds less strongly comes (no recursion).
+//! From a text to a program: operators wait on a stack until one that binds less strongly comes (no
+//! recursion).
 
 use super::lexer::{Kind, Lexer, Sign, Token, Word};
 use super::like::Pattern;

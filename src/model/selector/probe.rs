@@ -41,7 +41,8 @@ impl<'a> Operand<'a> {
 }
 
 impl Selector {
-    /// What a run of messages must hold for the selector to be true of one of them; `None`: nothing can be said.
+    /// What a run of messages must hold for the selector to be true of one of them; `None`: nothing can be
+    /// said.
     #[must_use]
     pub fn probe(&self) -> Option<Probe> {
         let mut builder = Builder::default();

@@ -40,7 +40,8 @@ const HEADERS: Headers = Headers(&[
     ("größe", "3"),
 ]);
 
-/// Each line: the value, a space, the expression. Where SQL-92 and JMS say the same, the values are those of a SQL engine.
+/// Each line: the value, a space, the expression. Where SQL-92 and JMS say the same, the values are those of
+/// a SQL engine.
 const REFERENCE: &str = include_str!("reference.txt");
 
 fn fault(text: &str) -> (usize, &'static str) {

@@ -1,5 +1,5 @@
-//! A store in memory: small, strict and faithful to the contract. It keeps two states, one with everything that was submitted
-//! (pages are served from it) and one with what is durable (a restart finds it).
+//! A store in memory: small, strict and faithful to the contract. It keeps two states, one with everything
+//! that was submitted (pages are served from it) and one with what is durable (a restart finds it).
 #![allow(missing_docs, reason = "for tests")]
 
 use std::collections::{BTreeMap, VecDeque};
@@ -60,7 +60,7 @@ impl State {
             Op::DeleteQueue { queue } => {
                 self.queues.remove(queue).expect("a queue is deleted once");
             }
-            Op::Place { .. } | Op::Seam => {}
+            Op::Place { .. } | Op::SplitPoint => {}
             Op::Put { space, key, value } => {
                 self.rows.insert((*space, key.clone()), value.clone());
             }

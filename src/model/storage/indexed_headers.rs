@@ -1,7 +1,8 @@
 //! Which headers consumers ask a queue for: checkpoints make filters for these.
 //!
-//! The broker says so in a row of [`Space::Broker`], which the store reads as well. Programs that know nothing of it leave such rows as they
-//! are. Bound: [`NAMES_MAX`] names for each queue, the last ones that were asked for, and the topic always.
+//! The broker says so in a row of [`Space::Broker`], which the store reads as well. Programs that know
+//! nothing of it leave such rows as they are. Bound: [`NAMES_MAX`] names for each queue, the last ones that
+//! were asked for, and the topic always.
 
 use super::{QueueId, Space};
 use crate::varint::{put_bytes, take_bytes};
@@ -20,9 +21,9 @@ const VERSION: u8 = 1;
 
 /// Headers that a queue is asked for, the latest last.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Asked(Vec<Box<str>>);
+pub struct IndexedHeaders(Vec<Box<str>>);
 
-impl Asked {
+impl IndexedHeaders {
     /// Notes that these are asked for; `true` when that is news.
     pub fn note<'a>(&mut self, names: impl Iterator<Item = &'a str>) -> bool {
         let mut is_news = false;
@@ -83,14 +84,17 @@ mod tests {
 
     #[test]
     fn the_last_names_asked_for_are_kept_and_a_row_tells_them_again() {
-        let mut asked = Asked::default();
+        let mut asked = IndexedHeaders::default();
         assert!(asked.note(["a", "topic", "b"].into_iter()) && !asked.note(["b", "a"].into_iter()));
         let more: Vec<String> = (0..7).map(|n| n.to_string()).collect();
         assert!(asked.note(more.iter().map(|name| &**name)));
         assert_eq!(asked.names().collect::<Vec<_>>(), ["topic", "a", "0", "1", "2", "3", "4", "5", "6"]);
-        assert_eq!(Asked::decode(&asked.encode()), asked);
-        assert_eq!(Asked::queue_of(Space::Broker, &Asked::key(QueueId(7))), Some(QueueId(7)));
-        assert_eq!(Asked::queue_of(Space::Broker, b"asked/"), None);
-        assert_eq!(Asked::decode(&[2, 1, b'a']), Asked::default());
+        assert_eq!(IndexedHeaders::decode(&asked.encode()), asked);
+        assert_eq!(
+            IndexedHeaders::queue_of(Space::Broker, &IndexedHeaders::key(QueueId(7))),
+            Some(QueueId(7))
+        );
+        assert_eq!(IndexedHeaders::queue_of(Space::Broker, b"asked/"), None);
+        assert_eq!(IndexedHeaders::decode(&[2, 1, b'a']), IndexedHeaders::default());
     }
 }

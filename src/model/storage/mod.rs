@@ -1,9 +1,10 @@
 //! What the broker asks of the store and what it hears back. Pure: no file, no thread.
 //!
-//! The store knows two things: **queues** of messages with per-queue sequence numbers, and **rows**, small keyed values in a
-//! few spaces (sessions, subscriptions, retained messages, wills, QoS 2 state). Everything that must survive together is in
-//! one [`Batch`]; a batch is durable as a whole or not at all, and batches become durable in the order of their identifiers. Of a very large batch
-//! new queues may be there sooner than what refers to them, and so may all that stands before an [`Op::Seam`].
+//! The store knows two things: **queues** of messages with per-queue sequence numbers, and **rows**, small
+//! keyed values in a few spaces (sessions, subscriptions, retained messages, wills, QoS 2 state). Everything
+//! that must survive together is in one [`Batch`]; a batch is durable as a whole or not at all, and batches
+//! become durable in the order of their identifiers. Of a very large batch new queues may be there sooner
+//! than what refers to them, and so may all that stands before an [`Op::SplitPoint`].
 
 #[cfg(any(test, feature = "simulation"))]
 pub mod fake;
@@ -88,8 +89,8 @@ impl Space {
 pub struct Target {
     /// The queue.
     pub queue: QueueId,
-    /// The message's place there: after the queue's last one. Numbers that are left out belong to messages that were settled
-    /// before they got to the store; they count as settled.
+    /// The message's place there: after the queue's last one. Numbers that are left out belong to messages
+    /// that were settled before they got to the store; they count as settled.
     pub seq: Seq,
     /// How it is to be delivered.
     pub options: DeliveryOptions,
@@ -108,8 +109,9 @@ pub enum Op {
         /// At least one.
         targets: Targets,
     },
-    /// `count` messages from `first` on are done with (acknowledged, expired, dropped or purged) and will never be loaded
-    /// again. A run holds only messages that were enqueued and not yet settled, or that a settled run already covers whole.
+    /// `count` messages from `first` on are done with (acknowledged, expired, dropped or purged) and will
+    /// never be loaded again. A run holds only messages that were enqueued and not yet settled, or that a
+    /// settled run already covers whole.
     Settle {
         /// The queue.
         queue: QueueId,
@@ -125,23 +127,23 @@ pub enum Op {
         /// The queue.
         queue: QueueId,
     },
-    /// A new, empty queue that ends with this process: nothing of it is durable, and no restart knows of it. Its identifier is larger than
-    /// any before it.
+    /// A new, empty queue that ends with this process: nothing of it is durable, and no restart knows of it.
+    /// Its identifier is larger than any before it.
     CreateScratch {
         /// The queue.
         queue: QueueId,
     },
-    /// What of the queue waits long goes to the file for backlogs at this place of the configuration. Holds until the process ends; it is
-    /// never written.
+    /// What of the queue waits long goes to the file for backlogs at this place of the configuration. Holds
+    /// until the process ends; it is never written.
     Place {
         /// The queue.
         queue: QueueId,
         /// The file.
         backlog: u8,
     },
-    /// What stands before it may be durable without the rest of the batch. The store parts a batch here only if no record takes all of it. It is
-    /// never written.
-    Seam,
+    /// What stands before it may be durable without the rest of the batch. The store parts a batch here only
+    /// if no record takes all of it. It is never written.
+    SplitPoint,
     /// The queue and all its messages are gone.
     DeleteQueue {
         /// The queue.
@@ -172,8 +174,8 @@ pub struct Batch {
     pub id: BatchId,
     /// In order.
     pub ops: Vec<Op>,
-    /// Somebody waits for the receipt: write and sync at once. A batch that is not urgent (consumers' acknowledgements, say)
-    /// rides with the next urgent one or waits for the store's linger time.
+    /// Somebody waits for the receipt: write and sync at once. A batch that is not urgent (consumers'
+    /// acknowledgements, say) rides with the next urgent one or waits for the store's linger time.
     pub urgent: bool,
     /// The newest reading of the stable timeline; recovered as [`Recovered::newest_wall`].
     pub wall: Wall,
@@ -214,8 +216,8 @@ pub struct PageRequest {
     pub queue: QueueId,
     /// The first sequence number wanted.
     pub from: Seq,
-    /// Stop after the message that reaches this many bytes (sum of [`Message::size`]); at least one message comes if any is
-    /// there.
+    /// Stop after the message that reaches this many bytes (sum of [`Message::size`]); at least one message
+    /// comes if any is there.
     pub bytes_max: u32,
     /// Never more messages than this.
     pub messages_max: u32,
@@ -247,11 +249,12 @@ pub struct Page {
     pub is_look: bool,
     /// Unsettled messages in ascending order. Of a request with a probe there may be none though more follow.
     pub entries: Vec<PageEntry>,
-    /// Everything unsettled in `from..next` that is of interest is in `entries`. Ask from here on for more. Equals the queue's tail (its last
-    /// sequence number plus one, when the request was served) if nothing is left.
+    /// Everything unsettled in `from..next` that is of interest is in `entries`. Ask from here on for more.
+    /// Equals the queue's tail (its last sequence number plus one, when the request was served) if nothing is
+    /// left.
     pub next: Seq,
-    /// Nothing is known: the next messages are in a file that is away. To be asked again after [`StoreEvent::Back`]. Whoever only looks gets
-    /// the others, and hears in this way that some are missing.
+    /// Nothing is known: the next messages are in a file that is away. To be asked again after
+    /// [`StoreEvent::Back`]. Whoever only looks gets the others, and hears in this way that some are missing.
     pub is_away: bool,
 }
 
@@ -291,7 +294,8 @@ impl Room {
     }
 }
 
-/// What a message of this [`Message::size`] takes of a [`Room`] if it does not compress: its part of a page, or its pages.
+/// What a message of this [`Message::size`] takes of a [`Room`] if it does not compress: its part of a page,
+/// or its pages.
 #[must_use]
 #[inline]
 pub fn disk_bytes(size: u32) -> u64 {
@@ -315,15 +319,16 @@ pub enum StoreEvent {
     Page(Page),
     /// Capacity changed.
     Capacity(Capacity),
-    /// The capacity of a file for backlogs has changed: that at this place of the configuration. One that is away is not full, since its
-    /// queues go on in the store's own file.
+    /// The capacity of a file for backlogs has changed: that at this place of the configuration. One that is
+    /// away is not full, since its queues go on in the store's own file.
     Backlog(u8, Capacity),
-    /// The room has changed, of the file for backlogs at this place of the configuration or else of the store's own. One that is
-    /// away has none. It comes before the receipt for the messages that it counts.
+    /// The room has changed, of the file for backlogs at this place of the configuration or else of the
+    /// store's own. One that is away has none. It comes before the receipt for the messages that it counts.
     Room(Option<u8>, Option<Room>),
     /// A file for backlogs is there that was away.
     Back,
-    /// A write or a sync failed. Nothing is acknowledged any more (invariant I7); the process stops with this message.
+    /// A write or a sync failed. Nothing is acknowledged any more (invariant I7); the process stops with this
+    /// message.
     Failed(String),
 }
 

@@ -1,7 +1,8 @@
 //! The units that a configuration is written in: sizes, durations, counts and their absence.
 //!
-//! Each type parses from text (environment variables and flags hold nothing else) and, where TOML has a number, from that
-//! number; each displays in the largest unit that loses nothing, so that what `tidegate check` prints can be read back.
+//! Each type parses from text (environment variables and flags hold nothing else) and, where TOML has a
+//! number, from that number; each displays in the largest unit that loses nothing, so that what
+//! `tidegate check` prints can be read back.
 
 use std::fmt;
 use std::str::FromStr;

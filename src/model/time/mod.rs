@@ -1,9 +1,9 @@
 //! Time as the pure modules see it: an argument, never a clock.
 //!
-//! Two readings travel together. [`Mono`] never goes backwards and serves keep-alive, back-off and every other interval inside
-//! one run. [`Wall`] is what survives a restart: milliseconds on a *timeline* that resumes behind the newest
-//! time in the store and then follows the monotonic clock. It is not the date, and a jump of the date does not
-//! move it. The [`Calendar`] turns its instants into dates and ages.
+//! Two readings travel together. [`Mono`] never goes backwards and serves keep-alive, back-off and every
+//! other interval inside one run. [`Wall`] is what survives a restart: milliseconds on a *timeline* that
+//! resumes behind the newest time in the store and then follows the monotonic clock. It is not the date, and
+//! a jump of the date does not move it. The [`Calendar`] turns its instants into dates and ages.
 
 mod calendar;
 
@@ -32,7 +32,8 @@ impl Mono {
         self.0 / 1000
     }
 
-    /// The first of the deadlines that are set. Each round asks for it, and chained iterators take several times as long.
+    /// The first of the deadlines that are set. Each round asks for it, and chained iterators take several
+    /// times as long.
     #[inline]
     #[must_use]
     pub fn earliest<const N: usize>(deadlines: [Option<Self>; N]) -> Option<Self> {
@@ -75,8 +76,9 @@ pub struct Timeline {
 }
 
 impl Timeline {
-    /// Anchors the timeline at process start: `system` is the system clock then, `newest_stored` the latest time that the
-    /// store has seen. Time never runs backwards across a restart, even when the system clock does.
+    /// Anchors the timeline at process start: `system` is the system clock then, `newest_stored` the latest
+    /// time that the store has seen. Time never runs backwards across a restart, even when the system clock
+    /// does.
     #[must_use]
     pub fn anchored(system: Wall, newest_stored: Wall) -> Self {
         Self { anchor: system.max(newest_stored) }

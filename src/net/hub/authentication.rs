@@ -1,7 +1,9 @@
-//! Extended authentication: messages to and fro until it is known who a client is, in its login or later on an open connection.
+//! Extended authentication: messages to and fro until it is known who a client is, in its login or later on
+//! an open connection.
 //!
-//! In a login the connection's time for it goes on, and the request waits as one does whose password is checked. On an open
-//! connection everything else goes on meanwhile; an answer that is wrong, or does not come in the time of a login, ends it.
+//! In a login the connection's time for it goes on, and the request waits as one does whose password is
+//! checked. On an open connection everything else goes on meanwhile; an answer that is wrong, or does not
+//! come in the time of a login, ends it.
 //!
 //! Bounds: those of the [`Gate`](tidegate_access::Gate), and two listed renewals for each connection.
 
@@ -16,7 +18,7 @@ use tidegate_model::time::{Mono, Now};
 use tracing::debug;
 
 use super::Hub;
-use super::logins::{Asked, Logins, kept_bytes, key_of};
+use super::logins::{Logins, PendingLogin, kept_bytes, key_of};
 
 /// Listings of renewals before those that are over are looked for.
 const RENEWALS_MIN: usize = 64;
@@ -47,7 +49,7 @@ impl Hub {
         let id = self.slots[key].id;
         let certificate = self.slots[key].origin.as_ref().and_then(|origin| origin.user.as_deref());
         let opening = self.opening(key, method, message, certificate.map(Arc::from));
-        let asked = Asked { request, user: None };
+        let asked = PendingLogin { request, user: None };
         match self.logins.gate.open_exchange(id.0, &opening, kept_bytes(&asked), now.mono) {
             Ok(challenge) => {
                 self.logins.waiting.insert(id, asked);

@@ -3,7 +3,8 @@
 use tidegate_model::api::ConnId;
 use tidegate_model::time::Mono;
 
-/// Reads since the last batch that somebody waited for: one of a publisher, and some of those who acknowledge what it had published.
+/// Reads since the last batch that somebody waited for: one of a publisher, and some of those who acknowledge
+/// what it had published.
 const READS_MAX: u32 = 3;
 /// Batches of different publishers that come faster than this, in microseconds, are better off together.
 const COMPANY_MICROS: u64 = 2_000;

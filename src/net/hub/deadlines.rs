@@ -21,7 +21,8 @@ impl Hub {
         slot.listed = at;
         self.deadlines.push(Reverse((at, slot.id)));
         if self.deadlines.len() > LISTINGS_MIN + LISTINGS_PER_CONNECTION_MAX * self.slots.len() {
-            // A keep-alive may lie hours ahead: connections that came and went must not be remembered for so long.
+            // A keep-alive may lie hours ahead: connections that came and went must not be remembered for so
+            // long.
             let slots = &self.slots;
             self.deadlines.retain(|Reverse((at, id))| {
                 slots.get(index(*id)).is_some_and(|slot| slot.id == *id && slot.listed == *at)

@@ -1,8 +1,10 @@
-//! Publishers that are held back: a consumer of what they send has more waiting than fits into its part of the memory, see `broker::waiting::pace`.
+//! Publishers that are held back: a consumer of what they send has more waiting than fits into its part of
+//! the memory, see `broker::waiting::pace`.
 //!
-//! Their last command waits here and their connections are not read, until the broker says otherwise. Invariants: a connection has at most one
-//! command here, and is `held` exactly as long; whoever waits for the same queue goes on in the order of arrival. Bounds: the memory of whole
-//! messages that wait, [`Hub::may_hold_back`]; what has no room goes on at once, and the queue to disk if it must.
+//! Their last command waits here and their connections are not read, until the broker says otherwise.
+//! Invariants: a connection has at most one command here, and is `held` exactly as long; whoever waits for
+//! the same queue goes on in the order of arrival. Bounds: the memory of whole messages that wait,
+//! [`Hub::may_hold_back`]; what has no room goes on at once, and the queue to disk if it must.
 
 use std::collections::VecDeque;
 
@@ -20,7 +22,8 @@ const RELEASED_PER_TURN_MAX: usize = 64;
 const HELD_SHARE: u64 = 2;
 /// A read that brings less has emptied the socket.
 const FULL_READ_BYTES_MIN: usize = 8 << 10;
-/// When the socket of a publisher was never empty for so long, a PINGREQ may stand in it: its messages pass for a moment.
+/// When the socket of a publisher was never empty for so long, a PINGREQ may stand in it: its messages pass
+/// for a moment.
 const LATE_MICROS: u64 = 10_000_000;
 /// Who was held back so lately is expected to be held back again.
 const BUSY_MICROS: u64 = 1_000_000;
@@ -167,7 +170,8 @@ impl Hub {
         is_late
     }
 
-    /// Goes on with those whose consumers have caught up, or are waited for no longer. `true`: there were some.
+    /// Goes on with those whose consumers have caught up, or are waited for no longer. `true`: there were
+    /// some.
     pub(super) fn release_held_back(&mut self, now: Now) -> bool {
         let moved = self.broker.paces_moved();
         if moved == self.waiting.held_back.seen && !self.waiting.held_back.has_more {

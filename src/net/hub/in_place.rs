@@ -1,8 +1,10 @@
-//! Large packets are read where they are to lie: the driver reads into the packet's own buffer, which becomes the message.
+//! Large packets are read where they are to lie: the driver reads into the packet's own buffer, which becomes
+//! the message.
 //!
-//! Only a packet that has a place, see [`large`](super::large), is read so: the memory for all of it is accounted for. Whoever has sent
-//! two large packets of one length is expected to go on so: the next one is read as a whole into a buffer of that length. Bounds: one
-//! such buffer is kept for the next reader, of [`EXPECTED_BYTES_MAX`].
+//! Only a packet that has a place, see [`large`](super::large), is read so: the memory for all of it is
+//! accounted for. Whoever has sent two large packets of one length is expected to go on so: the next one is
+//! read as a whole into a buffer of that length. Bounds: one such buffer is kept for the next reader, of
+//! [`EXPECTED_BYTES_MAX`].
 
 use tidegate_model::api::ConnId;
 use tidegate_model::time::Now;
@@ -17,13 +19,13 @@ const EXPECTED_BYTES_MAX: usize = 256 << 10;
 /// A turn of such packets brings as much as so many usual reads.
 const IN_PLACE_READS: usize = 4;
 
-/// Packets of this length on average are worth larger reads. Of smaller ones a usual read brings enough, and more would fill the outboxes of
-/// their readers beyond what the processor's cache holds.
+/// Packets of this length on average are worth larger reads. Of smaller ones a usual read brings enough, and
+/// more would fill the outboxes of their readers beyond what the processor's cache holds.
 const COARSE_BYTES_MIN: u64 = 1 << 10;
 
 /// What is known of the packets that a connection sends.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Habit {
+pub(super) struct PacketSizes {
     /// The last read brought few packets for its length.
     pub(super) is_coarse: bool,
     /// Length of the last large packet; 0: the last one was small.
@@ -32,7 +34,7 @@ pub(super) struct Habit {
     is_steady: bool,
 }
 
-impl Habit {
+impl PacketSizes {
     /// A read has brought so much.
     #[inline]
     pub(super) fn note_read(&mut self, bytes: usize, packets: u64) {
@@ -54,7 +56,8 @@ impl Habit {
 }
 
 impl Hub {
-    /// How much the connection may bring before others have their turn. Packets that are read in place cost little for their bytes.
+    /// How much the connection may bring before others have their turn. Packets that are read in place cost
+    /// little for their bytes.
     #[must_use]
     #[inline]
     pub fn turn_bytes_max(&self, id: ConnId) -> usize {
@@ -62,9 +65,9 @@ impl Hub {
         self.read_bytes_max(id) * if is_in_place { IN_PLACE_READS } else { 1 }
     }
 
-    /// The buffer of the large packet that the connection is sending, with room for the rest of it, and how many bytes are missing. It is to
-    /// come back through [`received_in_place`](Self::received_in_place) or [`return_buffer`](Self::return_buffer) before anything else
-    /// happens.
+    /// The buffer of the large packet that the connection is sending, with room for the rest of it, and how
+    /// many bytes are missing. It is to come back through [`received_in_place`](Self::received_in_place) or
+    /// [`return_buffer`](Self::return_buffer) before anything else happens.
     #[inline]
     pub fn lend_buffer(&mut self, id: ConnId) -> Option<(Vec<u8>, usize)> {
         let key = self.key(id)?;
@@ -129,7 +132,7 @@ impl Hub {
     /// One read has put `bytes` more into the buffer.
     pub fn received_in_place(&mut self, id: ConnId, buffer: Vec<u8>, bytes: usize, now: Now) -> Turn {
         self.return_buffer(id, buffer);
-        self.hear(id, bytes, now, |hub, key| {
+        self.receive(id, bytes, now, |hub, key| {
             let slot = &hub.slots[key];
             if slot.need == 0 && !slot.placed {
                 hub.take_place(key, slot.partial.len(), now);

@@ -1,9 +1,10 @@
 //! Who may receive a large packet now.
 //!
-//! A packet that is received in many reads takes as much memory as it has arrived, until it is whole. So a large one needs a *place*: all
-//! places together fit into the bound on read buffers, and a connection that finds no room waits unread, in the order of arrival,
-//! until others are done. Whoever has a place can therefore always complete its packet. A peer that does not send, or hardly, while
-//! others wait for its place is ended. Bounds: places by the bytes that are kept for them, those who wait by the connections.
+//! A packet that is received in many reads takes as much memory as it has arrived, until it is whole. So a
+//! large one needs a *place*: all places together fit into the bound on read buffers, and a connection that
+//! finds no room waits unread, in the order of arrival, until others are done. Whoever has a place can
+//! therefore always complete its packet. A peer that does not send, or hardly, while others wait for its
+//! place is ended. Bounds: places by the bytes that are kept for them, those who wait by the connections.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -18,12 +19,13 @@ use super::Hub;
 const LARGE_BYTES_MIN: usize = 64 << 10;
 /// How long a peer may send nothing of its packet while others wait, in milliseconds.
 const SILENCE_MILLIS_MAX: u64 = 10_000;
-/// How long a packet may take while others wait, in milliseconds: so long, and a millisecond for each of these bytes.
+/// How long a packet may take while others wait, in milliseconds: so long, and a millisecond for each of
+/// these bytes.
 const PACKET_MILLIS: u64 = 30_000;
 const PACKET_BYTES_PER_MILLI: u64 = 32;
 
 #[derive(Debug)]
-struct Place {
+struct LargeSlot {
     /// Length of the packet.
     bytes: u64,
     /// What has arrived of it.
@@ -32,7 +34,7 @@ struct Place {
     heard: Mono,
 }
 
-impl Place {
+impl LargeSlot {
     /// When it has to make room for those who wait.
     fn end(&self) -> Mono {
         let whole = self.granted.plus_millis(PACKET_MILLIS + self.bytes / PACKET_BYTES_PER_MILLI);
@@ -42,17 +44,17 @@ impl Place {
 
 /// Large packets that are being received, and those that wait for it.
 #[derive(Debug, Default)]
-pub struct Places {
-    held: BTreeMap<ConnId, Place>,
+pub struct LargeSlots {
+    held: BTreeMap<ConnId, LargeSlot>,
     waiting: VecDeque<(ConnId, u64)>,
     /// Sum of the packets' lengths.
     bytes: u64,
 }
 
-impl Places {
+impl LargeSlots {
     /// When somebody has to make room; `None`: nobody waits.
     pub fn next_end(&self) -> Option<Mono> {
-        if self.waiting.is_empty() { None } else { self.held.values().map(Place::end).min() }
+        if self.waiting.is_empty() { None } else { self.held.values().map(LargeSlot::end).min() }
     }
 
     /// Sum of the packets' lengths.
@@ -66,7 +68,7 @@ impl Places {
 
     fn hold(&mut self, id: ConnId, bytes: u64, arrived: usize, now: Mono) {
         self.bytes += bytes;
-        self.held.insert(id, Place { bytes, arrived, granted: now, heard: now });
+        self.held.insert(id, LargeSlot { bytes, arrived, granted: now, heard: now });
     }
 
     /// The connection's place, or its wish for one, is gone.
@@ -90,7 +92,7 @@ impl Hub {
     /// A large packet of so many bytes begins: one that finds a place at once need not be copied there later.
     pub(super) fn take_place(&mut self, key: usize, bytes: usize, now: Now) {
         let slot = &self.slots[key];
-        let (id, is_settled) = (slot.id, slot.placed || slot.starved || slot.ending);
+        let (id, is_settled) = (slot.id, slot.placed || slot.waits_for_buffer || slot.ending);
         let is_large = bytes >= LARGE_BYTES_MIN && bytes as u64 <= self.limits.read_buffers_bytes_max;
         if is_large && !is_settled && self.has_room_for(bytes) {
             self.slots[key].placed = true;
@@ -111,7 +113,7 @@ impl Hub {
             && slot.need >= LARGE_BYTES_MIN
             // It will reach the bound by itself.
             && slot.need as u64 <= self.limits.read_buffers_bytes_max;
-        if !large && !slot.placed && !slot.starved {
+        if !large && !slot.placed && !slot.waits_for_buffer {
             return;
         }
         let (id, bytes) = (slot.id, slot.need as u64);
@@ -127,14 +129,14 @@ impl Hub {
             return self.leave_place(key, now);
         }
         let slot = &mut self.slots[key];
-        if slot.starved {
+        if slot.waits_for_buffer {
             return;
         }
         if self.places.waiting.is_empty() && self.places.fits(bytes, self.limits.read_buffers_bytes_max) {
             slot.placed = true;
             self.places.hold(id, bytes, arrived, now.mono);
         } else {
-            slot.starved = true;
+            slot.waits_for_buffer = true;
             self.places.waiting.push_back((id, bytes));
             self.traffic.large_packets_held_back += 1;
         }
@@ -143,10 +145,10 @@ impl Hub {
     /// The connection needs no place any more: those who wait get theirs.
     pub(super) fn leave_place(&mut self, key: usize, now: Now) {
         let slot = &mut self.slots[key];
-        if !slot.placed && !slot.starved {
+        if !slot.placed && !slot.waits_for_buffer {
             return;
         }
-        (slot.placed, slot.starved) = (false, false);
+        (slot.placed, slot.waits_for_buffer) = (false, false);
         self.places.leave(slot.id);
         while let Some(&(id, bytes)) = self.places.waiting.front()
             && self.places.fits(bytes, self.limits.read_buffers_bytes_max)
@@ -154,7 +156,7 @@ impl Hub {
             self.places.waiting.pop_front();
             let key = self.key(id).expect("who is gone does not wait");
             let slot = &mut self.slots[key];
-            (slot.placed, slot.starved) = (true, false);
+            (slot.placed, slot.waits_for_buffer) = (true, false);
             self.places.hold(id, bytes, slot.partial.len(), now.mono);
             self.unblocked.push(id);
         }
@@ -187,7 +189,8 @@ impl Hub {
         }
     }
 
-    /// Partly received packets take too much memory: the connections with the largest ones that have no place pay.
+    /// Partly received packets take too much memory: the connections with the largest ones that have no place
+    /// pay.
     pub(super) fn bound_read_buffers(&mut self, now: Now) {
         let max = self.limits.read_buffers_bytes_max;
         while self.read_bytes > max {

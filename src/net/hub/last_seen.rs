@@ -1,6 +1,7 @@
-//! Who was heard lately, for telling who has fallen silent: clients that came, and those that are there and have sent something.
+//! Who was heard lately, for telling who has fallen silent: clients that came, and those that are there and
+//! have sent something.
 //!
-//! Bound: [`ARRIVALS_MAX`] between two calls of [`Hub::take_heard`].
+//! Bound: [`ARRIVALS_MAX`] between two calls of [`Hub::take_last_seen`].
 
 use tidegate_model::time::Now;
 
@@ -11,7 +12,7 @@ pub const ARRIVALS_MAX: usize = 1024;
 
 /// Since the last call.
 #[derive(Debug, Default)]
-pub(super) struct Heard {
+pub(super) struct LastSeen {
     /// Client identifiers, and when they came, in seconds since the start.
     arrivals: Vec<(Box<str>, u32)>,
     asked_s: u32,
@@ -26,8 +27,9 @@ impl Hub {
         }
     }
 
-    /// Clients that came or sent a message since the last call, and when, in seconds since the start. One may be named twice.
-    pub fn take_heard(&mut self, now: Now) -> Vec<(Box<str>, u32)> {
+    /// Clients that came or sent a message since the last call, and when, in seconds since the start. One may
+    /// be named twice.
+    pub fn take_last_seen(&mut self, now: Now) -> Vec<(Box<str>, u32)> {
         let mut found = std::mem::take(&mut self.heard.arrivals);
         let since = std::mem::replace(&mut self.heard.asked_s, seconds(now));
         for (_, slot) in &self.slots {

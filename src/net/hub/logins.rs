@@ -1,9 +1,9 @@
 //! Logins: from what a client presents to a session, or a refusal.
 //!
-//! What can be decided at once is. A password that must be hashed waits, with its connection request, for a job that the driver
-//! runs elsewhere ([`Hub::next_login_job`], [`Hub::login_done`]); the connection's time for logging in stands still meanwhile: whoever
-//! is sent away because others are before it comes back at the end of the line. What the client sends behind its request is kept
-//! and not read further.
+//! What can be decided at once is. A password that must be hashed waits, with its connection request, for a
+//! job that the driver runs elsewhere ([`Hub::next_login_job`], [`Hub::login_done`]); the connection's time
+//! for logging in stands still meanwhile: whoever is sent away because others are before it comes back at the
+//! end of the line. What the client sends behind its request is kept and not read further.
 //!
 //! Bounds: those of the [`Gate`], which knows how much each connection keeps.
 
@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use tidegate_access::logins::{Begin, Done, Job, Verdict, address_key};
 use tidegate_access::policy::Access;
-use tidegate_access::roles::Staff;
+use tidegate_access::roles::Operators;
 use tidegate_access::{AddressKey, Denied, Gate, Identity, Login, Method, Policy, Users};
 use tidegate_model::api::{ClientEvent, ConnId, ConnectRequest, Refusal};
 use tidegate_model::limits::Limits;
@@ -22,7 +22,7 @@ use tidegate_model::refusals::{Cause, Who};
 use tidegate_model::time::{Mono, Now};
 
 use super::Hub;
-use super::operator_logins::People;
+use super::operator_logins::OperatorLogins;
 use crate::adapter::Credentials;
 use crate::origin::{Origin, PeerAddress};
 
@@ -31,7 +31,7 @@ const PAIR_BYTES: usize = size_of::<(Box<str>, Box<str>)>();
 
 /// A connection request whose client is not known yet.
 #[derive(Debug)]
-pub(super) struct Asked {
+pub(super) struct PendingLogin {
     pub(super) request: Box<ConnectRequest>,
     /// The user name that it gives.
     pub(super) user: Option<Box<str>>,
@@ -43,18 +43,20 @@ pub(super) struct Logins {
     pub(super) gate: Gate,
     anonymous: Vec<bool>,
     /// Connection requests whose login waits for a job, or for the client's next message.
-    pub(super) waiting: HashMap<ConnId, Asked>,
-    /// The last messages of extended authentications, for clients that have passed them and are not let in yet.
+    pub(super) waiting: HashMap<ConnId, PendingLogin>,
+    /// The last messages of extended authentications, for clients that have passed them and are not let in
+    /// yet.
     pub(super) last_messages: HashMap<ConnId, Vec<u8>>,
-    /// Since when open connections have been proving anew who they are, oldest first; those that are done may still be listed.
+    /// Since when open connections have been proving anew who they are, oldest first; those that are done may
+    /// still be listed.
     pub(super) renewals: VecDeque<(Mono, ConnId)>,
     /// How long that may take, in milliseconds.
     pub(super) renewal_millis_max: u64,
     /// When connections end because their tokens do.
     ends: BinaryHeap<Reverse<(Mono, ConnId)>>,
     ready: Vec<(u64, Verdict)>,
-    pub(super) people: People,
-    pub(super) staff: Staff,
+    pub(super) operator_logins: OperatorLogins,
+    pub(super) operators: Operators,
 }
 
 impl Logins {
@@ -68,8 +70,8 @@ impl Logins {
             renewal_millis_max: limits.login_millis_max.into(),
             ends: BinaryHeap::new(),
             ready: Vec::new(),
-            people: People::default(),
-            staff: Staff::default(),
+            operator_logins: OperatorLogins::default(),
+            operators: Operators::default(),
         }
     }
 
@@ -90,7 +92,7 @@ impl Hub {
         self.logins.gate = Gate::new(policy, seed);
     }
 
-    /// So many login jobs may be under way at a time; 1 at first.
+    /// So many login jobs may be in progress at a time; 1 at first.
     pub fn set_login_threads(&mut self, threads: usize) {
         self.logins.gate.set_threads(threads);
     }
@@ -98,7 +100,7 @@ impl Hub {
     /// Other terms are in force from now on. Connections whose login no longer counts end.
     pub fn set_access(&mut self, access: Access, now: Now) {
         let Access { policy, rules, anonymous, password_file, roles } = access;
-        self.logins.staff = Staff {
+        self.logins.operators = Operators {
             roles,
             users: policy.users.clone(),
             rules: rules.rules.clone(),
@@ -155,7 +157,7 @@ impl Hub {
         }
         let slot = &self.slots[key];
         let (id, origin) = (slot.id, slot.origin.as_ref());
-        let asked = Asked { request, user: credentials.user.clone() };
+        let asked = PendingLogin { request, user: credentials.user.clone() };
         let login = Login {
             user: credentials.user,
             password: credentials.password,
@@ -171,7 +173,8 @@ impl Hub {
         }
     }
 
-    /// The next login to check on another thread, if one more may be under way. Whoever needs no check any more is let in at once.
+    /// The next login to check on another thread, if one more may be in progress. Whoever needs no check any
+    /// more is let in at once.
     pub fn next_login_job(&mut self, now: Now) -> Option<Job> {
         let mut ready = std::mem::take(&mut self.logins.ready);
         let job = self.logins.gate.next_job(&mut ready, now.mono);
@@ -216,11 +219,11 @@ impl Hub {
     fn decide_waiting(&mut self, id: ConnId, verdict: Verdict, now: Now) {
         match self.logins.waiting.remove(&id) {
             Some(asked) => self.decide(id, asked, verdict, now),
-            None => self.logins.people.decide(id.0, verdict),
+            None => self.logins.operator_logins.decide(id.0, verdict),
         }
     }
 
-    pub(super) fn decide(&mut self, id: ConnId, asked: Asked, verdict: Verdict, now: Now) {
+    pub(super) fn decide(&mut self, id: ConnId, asked: PendingLogin, verdict: Verdict, now: Now) {
         let Some(key) = self.key(id).filter(|key| !self.slots[*key].ending) else { return };
         match verdict {
             Ok(identity) => {
@@ -311,7 +314,7 @@ pub(super) fn key_of(peer: PeerAddress) -> AddressKey {
 }
 
 /// What a request takes in memory while it waits.
-pub(super) fn kept_bytes(asked: &Asked) -> usize {
+pub(super) fn kept_bytes(asked: &PendingLogin) -> usize {
     let request = &asked.request;
     let will = request.will.as_ref().map_or(0, |will| {
         let texts = will.properties.iter().flat_map(|properties| {

@@ -1,11 +1,13 @@
 //! Every connection and the broker, without a socket: bytes in, bytes out.
 //!
-//! The driver reads sockets into [`Hub::received`], submits [`Hub::take_batch`] to the store *before* it writes (afterwards if it
-//! commits a lone batch itself, see [`Hub::is_calm`]), and then writes what [`Hub::next_dirty`] and [`Hub::output`] name. One read is one turn: all packets of a read are handled before any answer
-//! is encoded into an outbox, and an outbox is written once per round.
+//! The driver reads sockets into [`Hub::received`], submits [`Hub::take_batch`] to the store *before* it
+//! writes (afterwards if it commits a lone batch itself, see [`Hub::is_calm`]), and then writes what
+//! [`Hub::next_dirty`] and [`Hub::output`] name. One read is one turn: all packets of a read are handled
+//! before any answer is encoded into an outbox, and an outbox is written once per round.
 //!
-//! Invariants: an outbox that waits is listed as dirty exactly once; the byte sums equal the sum over all connections; after a
-//! connection's last command (goodbye, loss, or the broker's `Close`) none of its input is heard.
+//! Invariants: an outbox that waits is listed as dirty exactly once; the byte sums equal the sum over all
+//! connections; after a connection's last command (goodbye, loss, or the broker's `Close`) none of its input
+//! is heard.
 
 mod authentication;
 mod close;
@@ -22,6 +24,7 @@ mod peer;
 mod read_order;
 mod rejections;
 mod senders;
+mod slot;
 mod stomp;
 #[cfg(any(test, feature = "fuzzing"))]
 #[cfg_attr(not(test), allow(dead_code, reason = "tests make choices in another way than fuzzers"))]
@@ -57,81 +60,28 @@ use crate::outbox::{BufferPool, Outbox};
 use crate::stomp as net_stomp;
 use crate::traffic::Traffic;
 use commit_inline::Calm;
-use in_place::Habit;
-use large::Places;
-use last_seen::Heard;
+use in_place::PacketSizes;
+use large::LargeSlots;
+use last_seen::LastSeen;
 use logins::Logins;
 use peer::Peer;
 use read_order::Entry;
+use slot::Slot;
 use waiting::Waiting;
 
 /// How long the last bytes to a connection that ends may take, in milliseconds.
 const ENDING_MILLIS_MAX: u64 = 5_000;
-/// Operations that may gather for one batch before it is submitted ahead of the round's end, in bytes of memory. One turn adds at
-/// most a few times the largest packet, and the sum stays far below what the store takes at once.
+/// Operations that may gather for one batch before it is submitted ahead of the round's end, in bytes of
+/// memory. One turn adds at most a few times the largest packet, and the sum stays far below what the store
+/// takes at once.
 const BATCH_BYTES_HIGH: usize = 512 << 10;
 /// How often a connection that waits for us is looked at again, in milliseconds.
 const BLOCKED_RECHECK_MILLIS: u64 = 1_000;
-/// Partly received packets above this size grow with what arrives: the length in a header reserves nothing, unless the packet has a
-/// place among the large ones.
+/// Partly received packets above this size grow with what arrives: the length in a header reserves nothing,
+/// unless the packet has a place among the large ones.
 const RESERVE_BYTES_MAX: usize = 4 << 10;
 /// Packets from this size on are handed on as they lie in the buffer that they were received into.
 const SHARED_PACKET_BYTES_MIN: usize = 8 << 10;
-
-#[derive(Debug)]
-struct Slot {
-    id: ConnId,
-    peer: Peer,
-    /// `None`: a link.
-    origin: Option<Origin>,
-    outbox: Outbox,
-    /// The start of a packet whose end has not arrived.
-    partial: Vec<u8>,
-    /// Length of that packet, once known.
-    need: usize,
-    /// How long its packets are.
-    habit: Habit,
-    /// The packet at the front of `partial` waits for an answer to an earlier one.
-    blocked: bool,
-    /// Its last command waits for room, see [`waiting`].
-    held: bool,
-    /// It does not read what it is answered: it is not read either until it does.
-    stuffed: bool,
-    /// It has a place for the large packet that it sends, see [`large`].
-    placed: bool,
-    /// It waits for such a place: it is not read until it gets one.
-    starved: bool,
-    /// How it gets to be read, see [`crowd`].
-    entry: Entry,
-    /// The deadline that counts in `Hub::deadlines`.
-    listed: Mono,
-    /// Listed in `Hub::dirty`.
-    dirty: bool,
-    /// The broker knows it and has not been told of its end.
-    attached: bool,
-    /// Nothing more is heard from it; it closes when its outbox is empty.
-    ending: bool,
-    /// Its outbox is above the high mark.
-    high: bool,
-    /// It stayed above the high mark although its publishers waited: they wait no longer.
-    slow: bool,
-    /// Its outbox is at its bound: the broker sends it nothing.
-    congested: bool,
-    /// What it has sent lately.
-    sent: Cell<Sent>,
-}
-
-impl Slot {
-    /// What the connection has sent, or would send, has to wait: it is not read.
-    fn must_wait(&self) -> bool {
-        self.blocked || self.is_unread()
-    }
-
-    /// What it has sent may wait in its socket, for our sake or because it does not read.
-    fn is_unread(&self) -> bool {
-        self.held || self.stuffed || self.starved || self.entry == Entry::Queued
-    }
-}
 
 /// What the reader of a connection does after a turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -140,8 +90,8 @@ pub enum Turn {
     Continue,
     /// A peer that this turn wrote to has more waiting than it should: let it drain first.
     Congested,
-    /// What it sent waits for an answer to something earlier or for a place, or it does not read its answers: read on when
-    /// [`Hub::take_unblocked`] names it.
+    /// What it sent waits for an answer to something earlier or for a place, or it does not read its answers:
+    /// read on when [`Hub::take_unblocked`] names it.
     Blocked,
     /// The connection ends; read no more.
     End,
@@ -186,7 +136,7 @@ pub struct Hub {
     loads: Vec<PageRequest>,
     deadlines: BinaryHeap<Reverse<(Mono, ConnId)>>,
     logins: Logins,
-    places: Places,
+    places: LargeSlots,
     /// A buffer for the next large packet.
     spare: Vec<u8>,
     waiting: Waiting,
@@ -204,7 +154,7 @@ pub struct Hub {
     calm: Calm,
     /// When somebody last looked who sends what.
     looked: Cell<Mono>,
-    heard: Heard,
+    heard: LastSeen,
 }
 
 impl Hub {
@@ -228,7 +178,7 @@ impl Hub {
             unblocked: Vec::new(),
             loads: Vec::new(),
             deadlines: BinaryHeap::new(),
-            places: Places::default(),
+            places: LargeSlots::default(),
             spare: Vec::new(),
             waiting: Waiting::default(),
             excused: Mono(0),
@@ -241,7 +191,7 @@ impl Hub {
             refusals: Refusals::default(),
             calm: Calm::default(),
             looked: Cell::new(Mono(0)),
-            heard: Heard::default(),
+            heard: LastSeen::default(),
         }
     }
 
@@ -274,12 +224,12 @@ impl Hub {
         (self.outbox_bytes, self.read_bytes)
     }
 
-    /// A client's socket was accepted, and what comes before the protocol (TLS, say) is done. `None`: the limit is reached, close
-    /// it.
+    /// A client's socket was accepted, and what comes before the protocol (TLS, say) is done. `None`: the
+    /// limit is reached, close it.
     pub fn open(&mut self, protocol: Protocol, origin: Origin, now: Now) -> Option<ConnId> {
         if self.slots.len() >= self.limits.connections_max as usize {
             self.traffic.refused_connections += 1;
-            self.note_crowd(&origin, now);
+            self.note_read_order(&origin, now);
             return None;
         }
         let peer = Peer::new(protocol, &origin, &self.limits, &self.stomp, now);
@@ -312,12 +262,12 @@ impl Hub {
             outbox: Outbox::default(),
             partial: Vec::new(),
             need: 0,
-            habit: Habit::default(),
+            habit: PacketSizes::default(),
             blocked: false,
             held: false,
-            stuffed: false,
+            output_full: false,
             placed: false,
-            starved: false,
+            waits_for_buffer: false,
             entry: Entry::New,
             listed: Mono(0),
             dirty: false,
@@ -339,11 +289,17 @@ impl Hub {
 
     /// One read's bytes arrived.
     pub fn received(&mut self, id: ConnId, input: &[u8], now: Now) -> Turn {
-        self.hear(id, input.len(), now, |hub, key| hub.take_in(key, input, now))
+        self.receive(id, input.len(), now, |hub, key| hub.take_in(key, input, now))
     }
 
     #[inline]
-    fn hear(&mut self, id: ConnId, bytes: usize, now: Now, take_in: impl FnOnce(&mut Self, usize)) -> Turn {
+    fn receive(
+        &mut self,
+        id: ConnId,
+        bytes: usize,
+        now: Now,
+        take_in: impl FnOnce(&mut Self, usize),
+    ) -> Turn {
         let Some(key) = self.key(id) else { return Turn::End };
         self.traffic.bytes_in += bytes as u64;
         self.turn_congested = false;
@@ -404,8 +360,8 @@ impl Hub {
         }
     }
 
-    /// Handles the packets that are kept. Large ones are handed on where they lie, unless their buffer, which had to grow while the
-    /// length was not known, is much longer: a message counts as long as it is.
+    /// Handles the packets that are kept. Large ones are handed on where they lie, unless their buffer, which
+    /// had to grow while the length was not known, is much longer: a message counts as long as it is.
     fn feed_partial(&mut self, key: usize, now: Now) {
         let slot = &mut self.slots[key];
         let (kept, need) = (std::mem::take(&mut slot.partial), slot.need);
@@ -464,7 +420,7 @@ impl Hub {
                 }
                 Step::Command { used, command } => {
                     at += used;
-                    match self.obey(key, command, now) {
+                    match self.execute(key, command, now) {
                         Obeyed::On => {}
                         Obeyed::Over => return bytes.len(),
                         Obeyed::Waits => {
@@ -501,7 +457,7 @@ impl Hub {
     }
 
     /// Hands a client's command to the broker.
-    fn obey(&mut self, key: usize, command: ClientCommand, now: Now) -> Obeyed {
+    fn execute(&mut self, key: usize, command: ClientCommand, now: Now) -> Obeyed {
         let slot = &mut self.slots[key];
         let last = matches!(command, ClientCommand::Disconnect { .. });
         slot.attached = !last;

@@ -1,5 +1,5 @@
-//! Who is at the other end of a connection: the one place where the hub tells the protocols apart. The rest of the hub asks what
-//! it has to know.
+//! Who is at the other end of a connection: the one place where the hub tells the protocols apart. The rest
+//! of the hub asks what it has to know.
 
 use std::collections::VecDeque;
 
@@ -9,7 +9,7 @@ use tidegate_model::api::{ClientCommand, ClientEvent, ConnId};
 use tidegate_model::limits::Limits;
 use tidegate_model::time::{Calendar, Mono, Now};
 
-use crate::adapter::{Complaint, Encoded, Step, Writer};
+use crate::adapter::{Encoded, Misbehavior, Step, Writer};
 use crate::origin::Origin;
 use crate::traffic::Traffic;
 use crate::{mqtt, stomp};
@@ -62,7 +62,8 @@ impl Peer {
         }
     }
 
-    /// The connection that carries this session, and the session's number there. `None`: it has a connection of its own.
+    /// The connection that carries this session, and the session's number there. `None`: it has a connection
+    /// of its own.
     #[inline]
     pub(super) fn parent(&self) -> Option<(ConnId, u32)> {
         match self {
@@ -71,8 +72,8 @@ impl Peer {
         }
     }
 
-    /// Takes the packet at the front of `input`; answers that need no broker go to `answers`. `shared` is the buffer that holds
-    /// `input`, if a large message may share it. `None`: a link, which sends no bytes.
+    /// Takes the packet at the front of `input`; answers that need no broker go to `answers`. `shared` is the
+    /// buffer that holds `input`, if a large message may share it. `None`: a link, which sends no bytes.
     #[inline]
     pub(super) fn next(
         &mut self,
@@ -90,7 +91,8 @@ impl Peer {
         }
     }
 
-    /// Puts the event, which may be one of a branch, into the outbox as the protocol says it. A link gets it as it is.
+    /// Puts the event, which may be one of a branch, into the outbox as the protocol says it. A link gets it
+    /// as it is.
     #[inline]
     pub(super) fn encode(&mut self, branch: u32, event: ClientEvent, mut to: Writer<'_>) -> Encoded {
         match self {
@@ -112,20 +114,22 @@ impl Peer {
         }
     }
 
-    /// A packet that lacks so many bytes lacks exactly these. `false`: a line has to end first, and nobody knows where.
+    /// A packet that lacks so many bytes lacks exactly these. `false`: a line has to end first, and nobody
+    /// knows where.
     #[inline]
     pub(super) fn lacks_exactly(&self, bytes: usize) -> bool {
         !matches!(self, Self::Stomp(_)) || bytes > 1
     }
 
-    /// The client waits for room in any queue and on the disk. Its protocol has no refusal but the end of the conversation: a client
-    /// that is refused is told so at once, and nothing that follows is heard.
+    /// The client waits for room in any queue and on the disk. Its protocol has no refusal but the end of the
+    /// conversation: a client that is refused is told so at once, and nothing that follows is heard.
     #[inline]
     pub(super) fn is_patient(&self) -> bool {
         matches!(self, Self::Stomp(_))
     }
 
-    /// The client is still sent answers after its last command. `false`: its last frame has been written by then.
+    /// The client is still sent answers after its last command. `false`: its last frame has been written by
+    /// then.
     #[inline]
     pub(super) fn is_answered_to_the_end(&self) -> bool {
         !matches!(self, Self::Stomp(_))
@@ -172,7 +176,7 @@ impl Peer {
 
     /// What is wrong with what the client did, once.
     #[inline]
-    pub(super) fn take_complaint(&mut self) -> Option<Box<Complaint>> {
+    pub(super) fn take_complaint(&mut self) -> Option<Box<Misbehavior>> {
         match self {
             Self::Mqtt(adapter) => adapter.take_complaint(),
             Self::Stomp(adapter) => adapter.take_complaint(),
@@ -189,7 +193,8 @@ impl Peer {
         }
     }
 
-    /// So many bytes of a packet are there whose end has not arrived: a sign of life if they have become more.
+    /// So many bytes of a packet are there whose end has not arrived: a sign of life if they have become
+    /// more.
     pub(super) fn note_partial(&mut self, bytes: usize, now: Now) {
         if let Self::Mqtt(adapter) = self {
             adapter.note_partial(bytes, now);
@@ -205,7 +210,8 @@ impl Peer {
         }
     }
 
-    /// If this message is refused, the connection ends: the version has no other way to leave it with the client.
+    /// If this message is refused, the connection ends: the version has no other way to leave it with the
+    /// client.
     pub(super) fn hangs_up_to_refuse(&self, command: &ClientCommand) -> bool {
         match self {
             Self::Mqtt(adapter) => adapter.hangs_up_to_refuse(command),

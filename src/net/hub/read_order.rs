@@ -1,11 +1,12 @@
 //! Who is read next when many publishers come at once.
 //!
-//! A read brings up to 16 KiB, or 64 KiB of large packets while there is much room. They wait in memory if they end within a packet, or if a
-//! consumer has to catch up. When small packets take more than their part of the memory in this way, whoever has not sent anything before, and
-//! whoever was held back lately, queues up unread.
-//! Others are read as always, until they take three times as much: those who log in and publishers whose consumers keep up. Those who owe
-//! acknowledgements never queue up. Invariants: whoever is [`Entry::Queued`] is in the list once; `Crowd::let_in` counts those who are
-//! [`Entry::LetIn`]. Bounds: the list by the connections, and [`QUEUED_MILLIS_MAX`] for each time.
+//! A read brings up to 16 KiB, or 64 KiB of large packets while there is much room. They wait in memory if
+//! they end within a packet, or if a consumer has to catch up. When small packets take more than their part
+//! of the memory in this way, whoever has not sent anything before, and whoever was held back lately, queues
+//! up unread. Others are read as always, until they take three times as much: those who log in and publishers
+//! whose consumers keep up. Those who owe acknowledgements never queue up. Invariants: whoever is
+//! [`Entry::Queued`] is in the list once; `ReadOrder::let_in` counts those who are [`Entry::LetIn`]. Bounds:
+//! the list by the connections, and [`QUEUED_MILLIS_MAX`] for each time.
 
 use std::collections::VecDeque;
 
@@ -15,11 +16,13 @@ use tidegate_model::time::{Mono, Now};
 
 use super::Hub;
 
-/// How long a connection queues up at most, in milliseconds: longer would try the patience of a client that waits for its PINGRESP.
+/// How long a connection queues up at most, in milliseconds: longer would try the patience of a client that
+/// waits for its PINGRESP.
 const QUEUED_MILLIS_MAX: u64 = 2_000;
 /// Connections that are let in at a time.
 const LET_IN_MAX: usize = 64;
-/// What a read brings at most: larger ones fill outboxes faster than peers drain them, smaller ones cost system calls.
+/// What a read brings at most: larger ones fill outboxes faster than peers drain them, smaller ones cost
+/// system calls.
 const READ_BYTES_MAX: u64 = 16 << 10;
 /// The same for packets that are so large that few would share an acknowledgement's packet and a write.
 pub const COARSE_READ_BYTES_MAX: usize = 64 << 10;
@@ -40,13 +43,13 @@ pub(super) enum Entry {
 
 /// Connections that are read when there is room.
 #[derive(Debug, Default)]
-pub(super) struct Crowd {
+pub(super) struct ReadOrder {
     list: VecDeque<(ConnId, Mono)>,
     /// Connections whose read is still to come.
     let_in: u64,
 }
 
-impl Crowd {
+impl ReadOrder {
     pub(super) fn is_empty(&self) -> bool {
         self.list.is_empty()
     }
@@ -60,7 +63,7 @@ impl Crowd {
 impl Hub {
     /// What waits of small packets takes more than so many quarters of the memory that it may have.
     fn is_crowded(&self, quarters: u64) -> bool {
-        let to_come = self.waiting.crowd.let_in * READ_BYTES_MAX;
+        let to_come = self.waiting.read_order.let_in * READ_BYTES_MAX;
         let kept = self.read_bytes.saturating_sub(self.places.bytes());
         let small = kept + self.waiting.held_back.bytes() + to_come;
         small > self.limits.read_buffers_bytes_max / SMALL_PACKETS_PART / 4 * quarters
@@ -74,7 +77,8 @@ impl Hub {
         if is_coarse && !self.is_crowded(1) { COARSE_READ_BYTES_MAX } else { READ_BYTES_MAX as usize }
     }
 
-    /// The connection is not to be read now: it is named by [`take_unblocked`](Self::take_unblocked) when its turn has come.
+    /// The connection is not to be read now: it is named by [`take_unblocked`](Self::take_unblocked) when its
+    /// turn has come.
     #[inline]
     pub fn queues_up(&mut self, id: ConnId, now: impl FnOnce() -> Now) -> bool {
         self.is_queue_needed() && self.must_queue_up(id, now())
@@ -82,7 +86,7 @@ impl Hub {
 
     /// Small packets take too much, or others queue up already, whom nobody must pass.
     pub(super) fn is_queue_needed(&self) -> bool {
-        !self.waiting.crowd.is_empty() || self.is_crowded(4)
+        !self.waiting.read_order.is_empty() || self.is_crowded(4)
     }
 
     fn must_queue_up(&mut self, id: ConnId, now: Now) -> bool {
@@ -97,49 +101,50 @@ impl Hub {
             return false;
         }
         slot.entry = Entry::Queued;
-        self.waiting.crowd.list.push_back((id, now.mono));
+        self.waiting.read_order.list.push_back((id, now.mono));
         true
     }
 
     /// The connection has been read, whatever that has brought, or is over.
     #[inline]
     pub fn was_read(&mut self, id: ConnId) {
-        if self.waiting.crowd.let_in > 0
+        if self.waiting.read_order.let_in > 0
             && let Some(key) = self.key(id)
             && self.slots[key].entry == Entry::LetIn
         {
             self.slots[key].entry = Entry::Known;
-            self.waiting.crowd.let_in -= 1;
+            self.waiting.read_order.let_in -= 1;
         }
     }
 
-    /// Lets those in for whom there is room. Who has queued up for too long gets in whether there is room or not, one in each turn.
+    /// Lets those in for whom there is room. Who has queued up for too long gets in whether there is room or
+    /// not, one in each turn.
     pub(super) fn let_in(&mut self, now: Now) {
         for _ in 0..LET_IN_MAX {
             let Some(at) = self.next_to_let_in() else { break };
             self.admit(at);
         }
-        if self.waiting.crowd.next_end().is_some_and(|end| end <= now.mono) {
+        if self.waiting.read_order.next_end().is_some_and(|end| end <= now.mono) {
             self.admit(0);
         }
     }
 
     fn admit(&mut self, at: usize) {
-        if let Some((id, _)) = self.waiting.crowd.list.remove(at)
+        if let Some((id, _)) = self.waiting.read_order.list.remove(at)
             && let Some(key) = self.key(id)
         {
             self.slots[key].entry = Entry::LetIn;
-            self.waiting.crowd.let_in += 1;
+            self.waiting.read_order.let_in += 1;
             self.unblocked.push(id);
         }
     }
 
     fn next_to_let_in(&self) -> Option<usize> {
         if !self.is_crowded(2) {
-            return (!self.waiting.crowd.is_empty()).then_some(0);
+            return (!self.waiting.read_order.is_empty()).then_some(0);
         }
         let has_begun = |id: ConnId| self.key(id).is_none_or(|key| !self.slots[key].partial.is_empty());
-        let mut list = self.waiting.crowd.list.iter();
+        let mut list = self.waiting.read_order.list.iter();
         if self.waiting.held_back.is_empty() { list.position(|(id, _)| has_begun(*id)) } else { None }
     }
 }

@@ -1,4 +1,4 @@
-//! Notes who is turned away, limited or cut off, with what is known of them here, and tells the log.
+//! Notes who is rejected, limited or cut off, with what is known of them here, and tells the log.
 
 use tidegate_broker::Broker;
 use tidegate_model::api::ConnId;
@@ -24,7 +24,7 @@ impl Hub {
         self.slots[self.key(id)?].peer.protocol()
     }
 
-    /// Somebody was turned away, here or before its connection came here.
+    /// Somebody was rejected, here or before its connection came here.
     pub fn note_refusal(&mut self, cause: Cause, who: Who<'_>, detail: &str, now: Now) {
         self.note_refusals(cause, who, detail, 1, now);
     }
@@ -54,7 +54,7 @@ impl Hub {
     }
 
     /// There are as many connections as there may be.
-    pub(super) fn note_crowd(&mut self, origin: &Origin, now: Now) {
+    pub(super) fn note_read_order(&mut self, origin: &Origin, now: Now) {
         let max = self.limits.connections_max;
         let detail = format!("there are {max} connections, as many as limits.connections_max allows");
         let address = match origin.peer {
@@ -64,7 +64,8 @@ impl Hub {
         self.note_refusal(Cause::Full, Who { address, ..Who::default() }, &detail, now);
     }
 
-    /// The peer has left. One that does so behind the handshake of TLS and says nothing has often not liked the certificate.
+    /// The peer has left. One that does so behind the handshake of TLS and says nothing has often not liked
+    /// the certificate.
     pub(super) fn note_early_end(&mut self, key: usize, now: Now) {
         let slot = &self.slots[key];
         let is_tls =
@@ -114,7 +115,8 @@ impl Hub {
         }
     }
 
-    /// A client wants the session of a connection that is still there. Two devices with one client identifier do so again and again.
+    /// A client wants the session of a connection that is still there. Two devices with one client identifier
+    /// do so again and again.
     pub(super) fn note_takeover(&mut self, key: usize, client: &str, now: Now) {
         let Some(old) = self.broker.connection_of(client).and_then(|old| self.key(old)) else { return };
         if !self.refusals.note_takeover(client, now) {

@@ -1,4 +1,5 @@
-//! Who sends how much: counted for each connection since the last look, so that nothing is computed while nobody looks.
+//! Who sends how much: counted for each connection since the last look, so that nothing is computed while
+//! nobody looks.
 
 use tidegate_model::api::ConnId;
 use tidegate_model::time::{Mono, Now};
@@ -61,7 +62,8 @@ impl Hub {
         }
     }
 
-    /// Somebody looks who sends what: the rates are those since the last look. The first one is an average since the start.
+    /// Somebody looks who sends what: the rates are those since the last look. The first one is an average
+    /// since the start.
     pub fn look_at_senders(&self, now: Mono) {
         let millis = now.millis_since(self.looked.get());
         if millis < LOOK_MILLIS_MIN {

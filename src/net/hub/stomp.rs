@@ -1,4 +1,5 @@
-//! What the hub does for STOMP alone: branches, heart-beats, and deliveries that are settled when they are written.
+//! What the hub does for STOMP alone: branches, heart-beats, and deliveries that are settled when they are
+//! written.
 
 use tidegate_broker::Handled;
 use tidegate_model::api::{ClientCommand, ClientEvent, ConnId};
@@ -101,7 +102,8 @@ impl Hub {
         }
     }
 
-    /// What the client has just asked for is refused: nothing that it has sent behind it is heard, since ERROR ends the conversation.
+    /// What the client has just asked for is refused: nothing that it has sent behind it is heard, since
+    /// ERROR ends the conversation.
     pub(super) fn refuse(&mut self, key: usize, refusal: &ClientEvent, now: Now) {
         // Most refusals are told by the broker, which knows more.
         if !self.broker.has_notices()

@@ -34,7 +34,8 @@ impl Hub {
         self.broker.enable_sys();
     }
 
-    /// Sends topics of the broker's own and their payloads; see [`Broker::publish_sys`](tidegate_broker::Broker::publish_sys).
+    /// Sends topics of the broker's own and their payloads; see
+    /// [`Broker::publish_sys`](tidegate_broker::Broker::publish_sys).
     pub fn publish_sys<'a>(
         &mut self,
         values: impl Iterator<Item = (&'a str, &'a str)>,
@@ -45,7 +46,8 @@ impl Hub {
         self.finish_turn(now);
     }
 
-    /// Ends a turn of commands or store events: effects become bytes, and what waited for room is tried again if there is any.
+    /// Ends a turn of commands or store events: effects become bytes, and what waited for room is tried again
+    /// if there is any.
     pub fn finish_turn(&mut self, now: Now) {
         if self.broker.has_notices() {
             self.note_notices(now);
@@ -105,17 +107,19 @@ impl Hub {
         self.unblocked.drain(..)
     }
 
-    /// What the connection sent has to wait for an answer or for a place, or it does not read its answers; read no more.
+    /// What the connection sent has to wait for an answer or for a place, or it does not read its answers;
+    /// read no more.
     #[must_use]
     pub fn is_blocked(&self, id: ConnId) -> bool {
         self.key(id).map(|key| &self.slots[key]).is_some_and(|slot| slot.must_wait() && !slot.ending)
     }
 
-    /// The broker stops sending to a full outbox. What makes it grow further are answers to what the client itself asks.
+    /// The broker stops sending to a full outbox. What makes it grow further are answers to what the client
+    /// itself asks.
     pub(super) fn check_answers(&mut self, key: usize) {
         let (high, full) = self.marks();
         let slot = &mut self.slots[key];
-        slot.stuffed |= slot.outbox.len() > full + high;
+        slot.output_full |= slot.outbox.len() > full + high;
     }
 
     pub(super) fn deliver(&mut self, id: ConnId, mut event: ClientEvent, now: Now) {
@@ -180,7 +184,8 @@ impl Hub {
         self.check_marks(key, now);
     }
 
-    /// The high mark of an outbox, and its bound. Once all outboxes together are at their bound, each has a share of it.
+    /// The high mark of an outbox, and its bound. Once all outboxes together are at their bound, each has a
+    /// share of it.
     fn marks(&self) -> (usize, usize) {
         let (high, full) = (self.limits.outbox_high_bytes as usize, self.limits.outbox_bytes_max as usize);
         if self.outbox_bytes <= self.limits.outboxes_bytes_max {
@@ -194,7 +199,7 @@ impl Hub {
     #[inline]
     pub(super) fn check_marks(&mut self, key: usize, now: Now) {
         let slot = &self.slots[key];
-        if slot.high || slot.stuffed || slot.outbox.len() > self.marks().0 {
+        if slot.high || slot.output_full || slot.outbox.len() > self.marks().0 {
             self.follow_marks(key, now);
         }
     }
@@ -224,8 +229,8 @@ impl Hub {
             }
         }
         let slot = &mut self.slots[key];
-        if slot.stuffed && waiting <= full / 2 {
-            slot.stuffed = false;
+        if slot.output_full && waiting <= full / 2 {
+            slot.output_full = false;
             self.unblocked.push(slot.id);
             self.reading_is_paused(now);
         }
@@ -248,8 +253,8 @@ impl Hub {
         self.broker.take_batch(now)
     }
 
-    /// Somebody waits for the batch, and so little else is going on that the driver may as well wait for the disk itself. To be
-    /// asked once for each batch.
+    /// Somebody waits for the batch, and so little else is going on that the driver may as well wait for the
+    /// disk itself. To be asked once for each batch.
     #[inline]
     pub fn is_calm(&mut self, now: Now) -> bool {
         self.broker.is_awaited()

@@ -1,7 +1,9 @@
-//! Commands that wait for room in a queue or on the disk, and the connections that are not read until they have found it.
+//! Commands that wait for room in a queue or on the disk, and the connections that are not read until they
+//! have found it.
 //!
-//! Invariants: a connection has at most one command here, and is `held` exactly as long; the list is in the order of its ends. Bounds:
-//! `publisher_wait_millis_max` for each, and [`Hub::may_hold`] for their memory: what has no room here is refused at once.
+//! Invariants: a connection has at most one command here, and is `held` exactly as long; the list is in the
+//! order of its ends. Bounds: `publisher_wait_millis_max` for each, and [`Hub::may_hold`] for their memory:
+//! what has no room here is refused at once.
 
 use std::collections::VecDeque;
 
@@ -11,12 +13,13 @@ use tidegate_model::time::{Mono, Now};
 
 use super::deadlines::EXCUSE_MILLIS;
 use super::flow_control::HeldBack;
-use super::read_order::Crowd;
+use super::read_order::ReadOrder;
 use super::{BATCH_BYTES_HIGH, Hub, Obeyed};
 
 /// Commands that are tried again in one turn.
 const TRIES_PER_TURN_MAX: usize = 64;
-/// The part of the bound on partly received packets that whole messages which wait may take: others must get through.
+/// The part of the bound on partly received packets that whole messages which wait may take: others must get
+/// through.
 const HELD_SHARE: u64 = 2;
 
 #[derive(Debug)]
@@ -40,12 +43,12 @@ pub(super) struct Waiting {
     /// Who waits for consumers.
     pub(super) held_back: HeldBack,
     /// Who waits to be read.
-    pub(super) crowd: Crowd,
+    pub(super) read_order: ReadOrder,
 }
 
 impl Waiting {
     pub(super) fn is_empty(&self) -> bool {
-        self.list.is_empty() && self.held_back.is_empty() && self.crowd.is_empty()
+        self.list.is_empty() && self.held_back.is_empty() && self.read_order.is_empty()
     }
 
     pub(super) fn has_untried(&self) -> bool {
@@ -55,7 +58,7 @@ impl Waiting {
     /// When the first one has waited for too long.
     pub(super) fn next_end(&self) -> Option<Mono> {
         let first = self.list.front().map(|held| held.until);
-        Mono::earliest([first, self.crowd.next_end()])
+        Mono::earliest([first, self.read_order.next_end()])
     }
 
     fn remove(&mut self, at: usize) -> Option<Held> {
@@ -130,7 +133,8 @@ impl Hub {
         released || found_room
     }
 
-    /// Tries what waits for room again if there may be some now: not all at once, since what follows each is heard as well.
+    /// Tries what waits for room again if there may be some now: not all at once, since what follows each is
+    /// heard as well.
     fn try_room(&mut self, now: Now) -> bool {
         let room = self.broker.room_made();
         if room != self.waiting.seen {

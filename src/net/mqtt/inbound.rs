@@ -176,8 +176,9 @@ fn settle(ack: &Ack<Wire<'_>>) -> ClientCommand {
     ClientCommand::Settle { delivery: delivery(ack.packet_id), accepted: !ack.reason.is_error() }
 }
 
-/// A bridge gets live messages with their RETAIN flag and never its own, as if it had asked for that in the words of MQTT 5.0: so
-/// do brokers whose bridges set bit 7 of the protocol level. A shared subscription cannot leave out a member's own messages.
+/// A bridge gets live messages with their RETAIN flag and never its own, as if it had asked for that in the
+/// words of MQTT 5.0: so do brokers whose bridges set bit 7 of the protocol level. A shared subscription
+/// cannot leave out a member's own messages.
 #[inline(never)]
 fn subscription(subscribe: &Subscribe<Wire<'_>, SubscribeFilters<'_>>, is_bridge: bool) -> ClientCommand {
     let filters = subscribe.filters.iter().map(|f| SubscribeFilter {

@@ -1,8 +1,9 @@
 //! The translator between MQTT and the broker: the only place that knows both.
 //!
-//! A connection's conversation (versions, limits, keep-alive, aliases, quotas) is kept by [`tidegate_mqtt::Connection`]; sessions,
-//! windows and messages are kept by the broker. An MQTT packet identifier is a [`ReplyTag`] on the way in and a
-//! [`DeliveryId`](tidegate_model::api::DeliveryId) on the way out.
+//! A connection's conversation (versions, limits, keep-alive, aliases, quotas) is kept by
+//! [`tidegate_mqtt::Connection`]; sessions, windows and messages are kept by the broker. An MQTT packet
+//! identifier is a [`ReplyTag`] on the way in and a [`DeliveryId`](tidegate_model::api::DeliveryId) on the
+//! way out.
 
 mod inbound;
 mod outbound;
@@ -17,14 +18,15 @@ use tidegate_model::time::{Mono, Now};
 use tidegate_mqtt::connection::{Received, Violation};
 use tidegate_mqtt::{Connection, ConnectionLimits, DecodeError, DecodeLimits, ReasonCode};
 
-use crate::adapter::{Complaint, Step};
+use crate::adapter::{Misbehavior, Step};
 use crate::traffic::Traffic;
 
 /// User properties of one packet.
 const USER_PROPERTIES_MAX: u16 = 128;
 /// Filters of one SUBSCRIBE or UNSUBSCRIBE.
 const FILTERS_MAX: u16 = 8192;
-/// Identifiers in use by a client before MQTT 5.0 that never releases its QoS 2 messages, in multiples of `receive_max`.
+/// Identifiers in use by a client before MQTT 5.0 that never releases its QoS 2 messages, in multiples of
+/// `receive_max`.
 const UNRELEASED_FACTOR: u16 = 4;
 /// Bytes of the topics behind one client's aliases, in either direction.
 const ALIAS_BYTES_MAX: u32 = 8 << 10;
@@ -40,7 +42,7 @@ pub(crate) struct Adapter {
     /// The keep alive that the client is told to use instead of its own.
     server_keep_alive: Option<u16>,
     /// Why the conversation has ended.
-    complaint: Option<Box<Complaint>>,
+    complaint: Option<Box<Misbehavior>>,
 }
 
 impl Adapter {
@@ -72,8 +74,8 @@ impl Adapter {
         }
     }
 
-    /// Takes the packet at the front of `input`; answers that need no broker go to `answers`. `shared` is the buffer that
-    /// holds `input`, if a large message may share it.
+    /// Takes the packet at the front of `input`; answers that need no broker go to `answers`. `shared` is the
+    /// buffer that holds `input`, if a large message may share it.
     pub(crate) fn next(
         &mut self,
         input: &[u8],
@@ -99,7 +101,7 @@ impl Adapter {
     }
 
     /// Why the conversation has ended, once.
-    pub(crate) fn take_complaint(&mut self) -> Option<Box<Complaint>> {
+    pub(crate) fn take_complaint(&mut self) -> Option<Box<Misbehavior>> {
         self.complaint.take()
     }
 
@@ -123,7 +125,8 @@ impl Adapter {
         self.connection.is_open()
     }
 
-    /// If this message is refused, the connection ends: the version has no other way to leave it with the client.
+    /// If this message is refused, the connection ends: the version has no other way to leave it with the
+    /// client.
     pub(crate) fn hangs_up_to_refuse(&self, command: &ClientCommand) -> bool {
         let v5 = self.connection.version().is_some_and(tidegate_mqtt::Version::is_v5);
         matches!(command, ClientCommand::Publish(request) if !v5 && request.message.qos() != Qos::AtMostOnce)
@@ -134,8 +137,8 @@ impl Adapter {
         self.connection.reject(answers, &Violation::Timeout);
     }
 
-    /// The next message of an extended authentication, which is the last one of a re-authentication if `is_last`. `false`: it
-    /// cannot be said to this client.
+    /// The next message of an extended authentication, which is the last one of a re-authentication if
+    /// `is_last`. `false`: it cannot be said to this client.
     pub(crate) fn authenticate(&mut self, message: &[u8], is_last: bool, answers: &mut Vec<u8>) -> bool {
         let reason = if is_last { ReasonCode::Success } else { ReasonCode::ContinueAuthentication };
         let said = self.connection.authenticate(answers, reason, Some(message)).is_ok();

@@ -170,7 +170,8 @@ fn header<P>(delivery: &Delivery, properties: P) -> PublishHeader<'_, P> {
     }
 }
 
-/// Application properties, what is left of the lifetime [MQTT-3.3.2-6], and subscription identifiers [MQTT-3.3.4-3].
+/// Application properties, what is left of the lifetime [MQTT-3.3.2-6], and subscription identifiers
+/// [MQTT-3.3.4-3].
 fn delivery_properties<'a>(
     properties: Option<&'a Properties>,
     expires: Option<Wall>,

@@ -1,5 +1,5 @@
-//! What answers say: a reason code each, and beside most of what is refused a text for people. The connection leaves texts out where the client
-//! does not want them, or has no room.
+//! What answers say: a reason code each, and beside most of what is refused a text for people. The connection
+//! leaves texts out where the client does not want them, or has no room.
 
 use tidegate_model::api::{CloseReason, Refusal, SubscribeOutcome};
 use tidegate_mqtt::{Property, ReasonCode};

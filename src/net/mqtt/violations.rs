@@ -7,7 +7,7 @@ use tidegate_mqtt::DecodeError;
 use tidegate_mqtt::connection::Violation;
 use tidegate_mqtt::error::LimitExceeded;
 
-use crate::adapter::Complaint;
+use crate::adapter::Misbehavior;
 use crate::detect::wrong_port;
 
 /// Bytes of a topic that a sentence names.
@@ -15,9 +15,9 @@ const TOPIC_BYTES_MAX: usize = 64;
 
 /// About the packet at the front of `input`. `is_open`: the client has logged in.
 #[cold]
-pub(super) fn complaint(violation: &Violation, input: &[u8], is_open: bool) -> Box<Complaint> {
+pub(super) fn complaint(violation: &Violation, input: &[u8], is_open: bool) -> Box<Misbehavior> {
     if !is_open && let Some((cause, detail)) = wrong_port(input, Protocol::Mqtt) {
-        return Box::new(Complaint { cause, detail });
+        return Box::new(Misbehavior { cause, detail });
     }
     Box::new(match violation {
         Violation::Decode(DecodeError::LimitExceeded(LimitExceeded::PacketBytes { bytes, bytes_max })) => {
@@ -25,9 +25,9 @@ pub(super) fn complaint(violation: &Violation, input: &[u8], is_open: bool) -> B
             let to = topic(input).map_or_else(String::new, |topic| format!(" for the topic {topic}"));
             let (bytes, bytes_max) = (grouped((*bytes).into()), grouped((*bytes_max).into()));
             let detail = format!("a packet of {bytes} bytes{to}, and {key} is {bytes_max}");
-            Complaint { cause: Cause::TooLarge, detail }
+            Misbehavior { cause: Cause::TooLarge, detail }
         }
-        other => Complaint { cause: Cause::Protocol, detail: other.to_string() },
+        other => Misbehavior { cause: Cause::Protocol, detail: other.to_string() },
     })
 }
 

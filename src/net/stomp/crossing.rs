@@ -11,8 +11,9 @@
 //! | `payload-format` | payload format indicator: `utf-8` |
 //! | any other header | user property, in order, repeated ones included |
 //!
-//! Headers that speak of one frame or one delivery ([`RESERVED`], and the control headers of the protocol) are never user
-//! properties. A user property that is named like one crosses as `user-property-<name>`, and comes back as it was.
+//! Headers that speak of one frame or one delivery ([`RESERVED`], and the control headers of the protocol)
+//! are never user properties. A user property that is named like one crosses as `user-property-<name>`, and
+//! comes back as it was.
 
 use std::borrow::Cow;
 

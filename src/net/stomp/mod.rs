@@ -1,14 +1,16 @@
 //! The translator between STOMP and the broker: the only place that knows both.
 //!
-//! A connection's conversation (versions, limits, receipts in order, heart-beats, which messages are unacknowledged) is kept by
-//! [`tidegate_stomp::Connection`]; sessions, queues and messages are kept by the broker. A connection has a session of the broker
-//! that ends with it, and one more, a *branch*, for each durable subscription that it consumes.
+//! A connection's conversation (versions, limits, receipts in order, heart-beats, which messages are
+//! unacknowledged) is kept by [`tidegate_stomp::Connection`]; sessions, queues and messages are kept by the
+//! broker. A connection has a session of the broker that ends with it, and one more, a *branch*, for each
+//! durable subscription that it consumes.
 //!
-//! What asks for a receipt is answered when the broker has answered it, which it does when what was asked for is durable. In
-//! `auto` mode a message is settled when the socket has taken its last byte: what a dead peer did not get goes to the next.
+//! What asks for a receipt is answered when the broker has answered it, which it does when what was asked for
+//! is durable. In `auto` mode a message is settled when the socket has taken its last byte: what a dead peer
+//! did not get goes to the next.
 //!
-//! Bounds: at most [`Limits::receive_max`] messages of a client are unanswered, then it is not read; what it has subscribed to and
-//! not acknowledged is bounded by the connection's limits.
+//! Bounds: at most [`Limits::receive_max`] messages of a client are unanswered, then it is not read; what it
+//! has subscribed to and not acknowledged is bounded by the connection's limits.
 
 mod crossing;
 mod destination;
@@ -32,7 +34,7 @@ use tidegate_stomp::{
     Connection, ConnectionLimits, ConnectionOptions, ConnectionSettings, DecodeError, DecodeLimits,
 };
 
-use crate::adapter::{Complaint, Credentials, Step};
+use crate::adapter::{Credentials, Misbehavior, Step};
 use crate::origin::Origin;
 use crate::traffic::Traffic;
 use tables::Work;
@@ -49,7 +51,8 @@ const HEADER_LINE_BYTES_MAX: u32 = 16 << 10;
 const LOGIN_HEADER_BYTES_MAX: u32 = 8 << 10;
 /// Subscriptions of one connection.
 const SUBSCRIPTIONS_MAX: u16 = 1024;
-/// Messages of one connection that are sent and not acknowledged, over all its subscriptions; more if one session may have more.
+/// Messages of one connection that are sent and not acknowledged, over all its subscriptions; more if one
+/// session may have more.
 const DELIVERIES_MAX: u32 = 16 << 10;
 /// How long the last receipts may take, in milliseconds.
 const CLOSING_MILLIS_MAX: u32 = 1_500;
@@ -78,7 +81,7 @@ pub(crate) struct Adapter {
     /// The deadline is another one than before.
     deadline_moved: bool,
     /// What the client did wrong and nobody has been told of.
-    complaint: Option<Box<Complaint>>,
+    complaint: Option<Box<Misbehavior>>,
 }
 
 /// A command without an answer.
@@ -164,8 +167,8 @@ impl Adapter {
         }
     }
 
-    /// Takes the frame at the front of `input`; answers that need no broker go to `answers`. `shared` is the buffer that holds
-    /// `input`, if a large message may share it.
+    /// Takes the frame at the front of `input`; answers that need no broker go to `answers`. `shared` is the
+    /// buffer that holds `input`, if a large message may share it.
     #[inline(never)]
     pub(crate) fn next(
         &mut self,
@@ -208,7 +211,8 @@ impl Adapter {
         }
     }
 
-    /// Too many messages have no answer, or whether a durable subscription exists is not known: if not, nothing that follows it counts.
+    /// Too many messages have no answer, or whether a durable subscription exists is not known: if not,
+    /// nothing that follows it counts.
     fn must_wait(&self) -> bool {
         let opens = |asked: &Waiting| matches!(asked.what, Asked::Open(_));
         self.publishing >= self.publishing_max
@@ -242,8 +246,8 @@ impl Adapter {
         self.connection.is_open()
     }
 
-    /// Does what is due. `excused`: the client's silence does not count, since it may not have been read. `false`: the
-    /// conversation is over.
+    /// Does what is due. `excused`: the client's silence does not count, since it may not have been read.
+    /// `false`: the conversation is over.
     pub(crate) fn check_deadline(
         &mut self,
         excused: bool,
@@ -278,7 +282,8 @@ impl Adapter {
         outbound::fault(refusal)
     }
 
-    /// The broker has just refused what was asked last, as `refusal` will answer: nothing that follows is heard.
+    /// The broker has just refused what was asked last, as `refusal` will answer: nothing that follows is
+    /// heard.
     pub(crate) fn refused(&mut self, refusal: &ClientEvent, now: Now, answers: &mut Vec<u8>) {
         if let Some(message) = outbound::fault(refusal) {
             let receipt = self.work.waiting.back().and_then(|asked| asked.receipt);
@@ -291,8 +296,8 @@ impl Adapter {
         self.connection.resume(now.mono.as_millis());
     }
 
-    /// The client has said all: it is read to its end as if it had said goodbye, and still gets its receipts. `false`: it has none
-    /// to get.
+    /// The client has said all: it is read to its end as if it had said goodbye, and still gets its receipts.
+    /// `false`: it has none to get.
     pub(crate) fn said_all(&mut self, now: Now) -> bool {
         if self.work.waiting.iter().all(|asked| asked.receipt.is_none()) {
             return false;

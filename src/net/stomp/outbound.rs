@@ -148,7 +148,8 @@ impl Adapter {
         let command = if sent > 0 {
             return self.work.settling.sent(handle, waiting, to.outbox.len());
         } else if delivery.consumer.is_some() {
-            // Its subscription has ended meanwhile: others may have it. What nobody can be told is a dead letter.
+            // Its subscription has ended meanwhile: others may have it. What nobody can be told is a dead
+            // letter.
             ClientCommand::Reject { delivery: id, requeue: !failed }
         } else {
             ClientCommand::Settle { delivery: id, accepted: !failed }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::subscriptions::Handle;
 
-/// Deliveries under way.
+/// Deliveries in flight.
 #[derive(Debug)]
 pub(super) struct Settling {
     /// Bytes that the socket has taken.
@@ -20,8 +20,8 @@ impl Settling {
         Self { written: 0, unwritten: VecDeque::new(), shared: BTreeMap::new() }
     }
 
-    /// A delivery went to `waiting` subscriptions that acknowledge it, and `outbox` bytes wait for the socket now. `true`: it is
-    /// not to be settled now.
+    /// A delivery went to `waiting` subscriptions that acknowledge it, and `outbox` bytes wait for the socket
+    /// now. `true`: it is not to be settled now.
     pub(super) fn sent(&mut self, handle: Handle, waiting: u16, outbox: usize) {
         match waiting {
             0 => self.unwritten.push_back((self.written + outbox as u64, handle)),

@@ -1,10 +1,12 @@
 //! What the subscriptions of one connection stand for in the broker.
 //!
-//! A subscription to a topic is one of the connection's session, told apart by its number; two to the same filter share it, and each
-//! time it gets another number, so that a later one is not given what was on its way before. One to a queue is a consumer, whose
-//! identifier is its number. A durable one is a session of its own, a *branch* of the connection.
+//! A subscription to a topic is one of the connection's session, told apart by its number; two to the same
+//! filter share it, and each time it gets another number, so that a later one is not given what was on its
+//! way before. One to a queue is a consumer, whose identifier is its number. A durable one is a session of
+//! its own, a *branch* of the connection.
 //!
-//! A number is a place in the table and a count of how often the place was given a number, so that none comes twice.
+//! A number is a place in the table and a count of how often the place was given a number, so that none comes
+//! twice.
 
 use std::collections::BTreeMap;
 
@@ -15,15 +17,16 @@ use tidegate_stomp::connection::SubscriptionTag;
 
 use super::SUBSCRIPTIONS_MAX;
 
-/// Bits of a number that count, the lowest; those of the place are above. Numbers are subscription identifiers too, of 28 bits at
-/// most (MQTT 5.0, 3.8.2.1.2).
+/// Bits of a number that count, the lowest; those of the place are above. Numbers are subscription
+/// identifiers too, of 28 bits at most (MQTT 5.0, 3.8.2.1.2).
 const COUNT_BITS: u32 = 18;
 const COUNT_MAX: u32 = (1 << COUNT_BITS) - 1;
 /// Places in the table.
 const PLACES_MAX: usize = SUBSCRIPTIONS_MAX as usize;
 const _: () = assert!(PLACES_MAX << COUNT_BITS <= 1 << 28, "a number is a subscription identifier");
 
-/// Memory of the selectors of one connection's subscriptions to topics, in bytes. Those of queues are the broker's.
+/// Memory of the selectors of one connection's subscriptions to topics, in bytes. Those of queues are the
+/// broker's.
 const SELECTORS_BYTES_MAX: usize = 256 << 10;
 
 /// What gets the messages of a number.
@@ -73,13 +76,13 @@ struct Entry {
 
 /// A place in the table.
 #[derive(Debug, Default)]
-struct Place {
+struct SubscriptionSlot {
     /// How often it was given a number.
     count: u32,
     entry: Option<Entry>,
 }
 
-impl Place {
+impl SubscriptionSlot {
     fn is_free(&self) -> bool {
         self.entry.is_none() && self.count < COUNT_MAX
     }
@@ -88,7 +91,7 @@ impl Place {
 /// All subscriptions of a connection. Their number is bounded by the connection's limits.
 #[derive(Debug)]
 pub(super) struct Subscriptions {
-    places: Vec<Place>,
+    places: Vec<SubscriptionSlot>,
     numbers: BTreeMap<SubscriptionTag, u32>,
     selectors_bytes: usize,
 }
@@ -129,18 +132,19 @@ impl Subscriptions {
     /// The place of the subscriptions to the same filter, or a free one.
     fn place_for(&mut self, source: &Source) -> Option<usize> {
         if matches!(source, Source::Topic(_)) {
-            let is_same = |place: &Place| place.entry.as_ref().is_some_and(|entry| entry.source == *source);
+            let is_same =
+                |place: &SubscriptionSlot| place.entry.as_ref().is_some_and(|entry| entry.source == *source);
             if let Some(at) = self.places.iter().position(is_same) {
                 return Some(at).filter(|at| self.places[*at].count < COUNT_MAX);
             }
         }
-        if let Some(at) = self.places.iter().position(Place::is_free) {
+        if let Some(at) = self.places.iter().position(SubscriptionSlot::is_free) {
             return Some(at);
         }
         if self.places.len() >= PLACES_MAX {
             return None;
         }
-        self.places.push(Place::default());
+        self.places.push(SubscriptionSlot::default());
         Some(self.places.len() - 1)
     }
 
@@ -160,7 +164,8 @@ impl Subscriptions {
         }
     }
 
-    /// One of those who get the messages of a number, by place: who has subscribed with that number or before.
+    /// One of those who get the messages of a number, by place: who has subscribed with that number or
+    /// before.
     pub(super) fn subscriber(&self, number: u32, at: usize) -> Option<&Subscriber> {
         let entry = self.places.get(place_of(number))?.entry.as_ref()?;
         entry.subscribers.get(at).filter(|entered| entered.since <= number).map(|entered| &entered.subscriber)

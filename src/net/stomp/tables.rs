@@ -1,4 +1,5 @@
-//! What an adapter keeps of a client that does something. An idle connection has none of it, and takes no memory for it.
+//! What an adapter keeps of a client that does something. An idle connection has none of it, and takes no
+//! memory for it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Deref, DerefMut};

@@ -1,7 +1,9 @@
-//! Transactions: what a client does in one is gathered by the broker and carried out, or forgotten, at its end.
+//! Transactions: what a client does in one is gathered by the broker and carried out, or forgotten, at its
+//! end.
 //!
-//! Acknowledgements of a durable subscription belong to another session of the broker than the rest of the transaction, and are part of
-//! it all the same. Only what is prepared cannot hold them: their session would have to outlive its own connection.
+//! Acknowledgements of a durable subscription belong to another session of the broker than the rest of the
+//! transaction, and are part of it all the same. Only what is prepared cannot hold them: their session would
+//! have to outlive its own connection.
 
 use std::collections::BTreeMap;
 
@@ -28,9 +30,9 @@ struct Open {
     xid: Option<Box<str>>,
     /// Messages of durable subscriptions are acknowledged in it.
     is_wide: bool,
-    /// What it acknowledges for one of several subscriptions that have got it, and how if not well: that counts at the commit, since
-    /// the message is done with when the last of them has acknowledged it for good. They are among the connection's deliveries, and
-    /// each is in one transaction.
+    /// What it acknowledges for one of several subscriptions that have got it, and how if not well: that
+    /// counts at the commit, since the message is done with when the last of them has acknowledged it for
+    /// good. They are among the connection's deliveries, and each is in one transaction.
     shared: Vec<(Handle, Option<bool>)>,
 }
 

@@ -9,7 +9,7 @@ use tidegate_stomp::error::LimitExceeded;
 
 use super::Adapter;
 use super::inbound::Refused;
-use crate::adapter::Complaint;
+use crate::adapter::Misbehavior;
 use crate::detect::wrong_port;
 
 /// Bytes of a destination that a sentence names.
@@ -20,7 +20,7 @@ const COMPLAINT_BYTES_MAX: usize = 160;
 impl Adapter {
     /// What is wrong with what the client did, once.
     #[inline]
-    pub(crate) fn take_complaint(&mut self) -> Option<Box<Complaint>> {
+    pub(crate) fn take_complaint(&mut self) -> Option<Box<Misbehavior>> {
         self.complaint.take()
     }
 
@@ -32,7 +32,7 @@ impl Adapter {
                     earlier.detail = [&earlier.detail, "; ", &*detail].concat();
                 }
             }
-            complaint => *complaint = Some(Box::new(Complaint { cause, detail })),
+            complaint => *complaint = Some(Box::new(Misbehavior { cause, detail })),
         }
     }
 
@@ -80,7 +80,8 @@ impl Adapter {
     }
 }
 
-/// A pattern as ActiveMQ, Artemis and RabbitMQ write it: levels are parted by dots, `*` is one of them, `>` all that follow.
+/// A pattern as ActiveMQ, Artemis and RabbitMQ write it: levels are parted by dots, `*` is one of them, `>`
+/// all that follow.
 fn is_foreign_pattern(destination: &str) -> bool {
     destination.contains(['*', '>'])
         && destination.split(['.', '/']).any(|level| matches!(level, "*" | ">" | "**"))

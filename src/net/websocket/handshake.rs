@@ -7,7 +7,7 @@ use tungstenite::handshake::machine::TryParse;
 use tungstenite::handshake::server::{Request, Response, create_response, write_response};
 use tungstenite::http::HeaderValue;
 
-use crate::detect::Spoken;
+use crate::detect::DetectedProtocol;
 
 /// Longest request, in bytes.
 pub const HEAD_BYTES_MAX: usize = 8 << 10;
@@ -52,7 +52,8 @@ impl Refused {
     }
 }
 
-/// Looks for a whole request at the start of `input`; `None`: its end has not arrived. `path`: what it must ask for.
+/// Looks for a whole request at the start of `input`; `None`: its end has not arrived. `path`: what it must
+/// ask for.
 ///
 /// # Errors
 /// What to answer before closing, and why.
@@ -81,7 +82,8 @@ pub fn upgrade(input: &[u8], path: Option<&str>) -> Result<Option<Upgrade>, Refu
             response.headers_mut().insert(ASKED_PROTOCOLS, name);
             Some(protocol)
         }
-        // Clients of MQTT must name theirs [MQTT-6.0.0-3], but small devices forget it, and some of STOMP name none.
+        // Clients of MQTT must name theirs [MQTT-6.0.0-3], but small devices forget it, and some of STOMP
+        // name none.
         None if !request.headers().contains_key(ASKED_PROTOCOLS) => None,
         None => return Err(unknown_protocol(&request)),
     };
@@ -90,7 +92,8 @@ pub fn upgrade(input: &[u8], path: Option<&str>) -> Result<Option<Upgrade>, Refu
     Ok(Some(Upgrade { used, protocol, response: bytes }))
 }
 
-/// What a client speaks that has not said so, by the frames that it sends first; `None`: the first byte inside has not arrived.
+/// What a client speaks that has not said so, by the frames that it sends first; `None`: the first byte
+/// inside has not arrived.
 #[must_use]
 pub fn protocol_inside(frames: &[u8]) -> Option<Protocol> {
     let (first, length) = (frames.first()?, frames.get(1)? & 0x7f);
@@ -127,8 +130,8 @@ fn answer_to(request: &Request) -> Result<Response, Refused> {
 /// What came is not HTTP.
 fn no_request(input: &[u8]) -> Refused {
     let answer = refusal("400 Bad Request", "", "this is a WebSocket listener");
-    match Spoken::of(input) {
-        Some(Spoken::Tls) => Refused { answer, cause: Cause::TlsOnPlain, detail: String::new() },
+    match DetectedProtocol::of(input) {
+        Some(DetectedProtocol::Tls) => Refused { answer, cause: Cause::TlsOnPlain, detail: String::new() },
         Some(spoken) => Refused::request(answer, &format!("it speaks {} without a WebSocket", spoken.name())),
         None => Refused::request(answer, "what it sends is not HTTP"),
     }

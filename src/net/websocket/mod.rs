@@ -1,4 +1,5 @@
-//! WebSocket as clients open it: the opening handshake. The frames are those of [`tidegate_model::websocket`].
+//! WebSocket as clients open it: the opening handshake. The frames are those of
+//! [`tidegate_model::websocket`].
 
 mod handshake;
 #[cfg(test)]

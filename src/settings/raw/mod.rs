@@ -1,7 +1,9 @@
-//! The configuration file as serde sees it: one struct for each section, every field with its default, unknown keys refused.
+//! The configuration file as serde sees it: one struct for each section, every field with its default,
+//! unknown keys refused.
 //!
-//! Nothing is checked here beyond types; [`resolve`](crate::resolve) turns it into [`Settings`](crate::Settings). What each
-//! key means is written once, in `config/tidegate.toml`; a test holds that file complete and equal to these defaults.
+//! Nothing is checked here beyond types; [`resolve`](crate::resolve) turns it into
+//! [`Settings`](crate::Settings). What each key means is written once, in `config/tidegate.toml`; a test
+//! holds that file complete and equal to these defaults.
 
 mod access;
 mod admin;

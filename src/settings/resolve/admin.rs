@@ -26,7 +26,7 @@ const PAGE_FILE: &str = "passwords";
 const NAME_BYTES_MAX: usize = 200;
 
 /// What the section is checked against.
-pub struct Around<'a> {
+pub struct AdminContext<'a> {
     pub check: &'a Check<'a>,
     pub data_dir: &'a Path,
     pub listeners: &'a [Listener],
@@ -36,7 +36,7 @@ pub struct Around<'a> {
 pub fn admin(
     raw: &mut RawAdmin,
     access: &mut AccessSettings,
-    around: &Around<'_>,
+    around: &AdminContext<'_>,
 ) -> Result<AdminSettings, SettingsError> {
     let check = around.check;
     access.page_file = around.data_dir.join(PAGE_FILE);
@@ -67,7 +67,7 @@ fn silent_after(raw: &RawAdmin, check: &Check<'_>) -> Result<Option<Duration>, S
     Ok(Some(Duration::from_secs(seconds)))
 }
 
-fn socket(raw: &mut RawAdmin, around: &Around<'_>) -> Result<PathBuf, SettingsError> {
+fn socket(raw: &mut RawAdmin, around: &AdminContext<'_>) -> Result<PathBuf, SettingsError> {
     let socket = match &raw.socket {
         Some(path) => around.check.whole_path("admin.socket", path)?,
         None => around.data_dir.join("admin.sock"),
@@ -117,7 +117,7 @@ struct Page {
     tls: Option<ListenerTls>,
 }
 
-fn page(raw: &mut RawAdmin, around: &Around<'_>) -> Result<Option<Page>, SettingsError> {
+fn page(raw: &mut RawAdmin, around: &AdminContext<'_>) -> Result<Option<Page>, SettingsError> {
     let check = around.check;
     for (key, file) in [("admin.cert_file", &mut raw.cert_file), ("admin.key_file", &mut raw.key_file)] {
         if let Some(path) = file {
@@ -172,7 +172,7 @@ fn address(text: &str, check: &Check<'_>) -> Result<(SocketAddr, bool), Settings
 }
 
 /// The page's own certificate, or that of the first listener with TLS.
-fn certificate(raw: &RawAdmin, around: &Around<'_>) -> Result<ListenerTls, SettingsError> {
+fn certificate(raw: &RawAdmin, around: &AdminContext<'_>) -> Result<ListenerTls, SettingsError> {
     let of_listener = around.listeners.iter().find_map(|listener| listener.tls.as_ref());
     let (cert_file, key_file) = match (&raw.cert_file, &raw.key_file, of_listener) {
         (Some(cert_file), Some(key_file), _) => (cert_file, key_file),

@@ -41,8 +41,8 @@ pub fn state(
     Ok((Some(topic.clone()).filter(|_| here), presence))
 }
 
-/// Gives the links of the bridge that tells how the gateway is their topics. Each of several central brokers hears all of it, so that one
-/// of them is enough for a look at all gateways.
+/// Gives the links of the bridge that tells how the gateway is their topics. Each of several central brokers
+/// hears all of it, so that one of them is enough for a look at all gateways.
 pub fn fleet(raw: &RawFleet, links: &mut [LinkConfig], check: &Check<'_>) -> Result<(), SettingsError> {
     let every: u64 = check.millis("fleet.every", raw.every, EVERY_MILLIS)?;
     check_topic(&raw.topic, check)?;

@@ -24,7 +24,8 @@ const PACKETS_IN_RING_MIN: u64 = 4;
 /// The same for the largest transactions.
 const TRANSACTIONS_IN_RING_MIN: u64 = 4;
 
-/// All limits, each in its range and all together consistent, beside `listeners` on a machine with `memory` bytes.
+/// All limits, each in its range and all together consistent, beside `listeners` on a machine with `memory`
+/// bytes.
 pub fn limits(
     raw: &mut Raw,
     memory: Option<u64>,

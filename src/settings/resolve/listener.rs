@@ -15,7 +15,8 @@ use crate::raw::{RawCertificateUser, RawClientCertificate, RawListener};
 pub(crate) const ANYONE_MAY_CONNECT: &str = "yes, anyone who reaches this address may connect";
 /// Listeners of one broker.
 const LISTENERS_MAX: usize = 16;
-/// Permissions that a socket's file may have: read, write and execute, of which writing is what connecting takes.
+/// Permissions that a socket's file may have: read, write and execute, of which writing is what connecting
+/// takes.
 const MODE_MAX: u32 = 0o777;
 const OWNER_MAY_CONNECT: u32 = 0o600;
 const DEFAULT_LISTENERS: [&str; 2] = ["mqtt://localhost:1883", "stomp://localhost:61613"];
@@ -204,7 +205,8 @@ impl At<'_> {
         }
     }
 
-    /// This build has no authentication but by certificates, so an address beyond this machine needs the operator's explicit word.
+    /// This build has no authentication but by certificates, so an address beyond this machine needs the
+    /// operator's explicit word.
     fn may_be_reached(
         &self,
         raw: &RawListener,

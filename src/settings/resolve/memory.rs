@@ -1,8 +1,8 @@
 //! Memory of the machine: defaults that shrink on a small one, the budget, and a warning where there is none.
 //!
-//! The built-in defaults are made for machines with more than 1 GiB. On a smaller one those of them that need not be that large are
-//! halved, all alike, until everything together, with listeners and bridges, takes at most half of the memory; what somebody has set
-//! stays as it is.
+//! The built-in defaults are made for machines with more than 1 GiB. On a smaller one those of them that need
+//! not be that large are halved, all alike, until everything together, with listeners and bridges, takes at
+//! most half of the memory; what somebody has set stays as it is.
 
 use tidegate_bridge::config::{LinkConfig, WRITE_BUFFER_BYTES_HIGH};
 use tidegate_model::limits::Limits;
@@ -83,7 +83,7 @@ fn link_memory(bridge: &RawBridge, limits: &RawLimits) -> u64 {
     let links = bridge.upstream.len().max(1) as u64;
     let inbound = if bridge.r#in.is_empty() { 0 } else { bridge.inbound_window.0 / links };
     let packets = packet.saturating_mul(inbound.saturating_add(2));
-    let is_used = |lane: &str| bridge.out.iter().any(|rule| rule.priority.eq_ignore_ascii_case(lane));
+    let is_used = |priority: &str| bridge.out.iter().any(|rule| rule.priority.eq_ignore_ascii_case(priority));
     let queues = 1 + u64::from(is_used("high")) + u64::from(is_used("low")) + u64::from(bridge.live_first);
     packets
         .saturating_add(bridge.inflight_bytes_max.0.saturating_mul(queues))

@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use tidegate_model::text::units::{Count, Size, Span};
 
 use crate::load::Environment;
-use crate::place::{Origins, Place, SettingsError};
+use crate::place::{KeySource, Origins, SettingsError};
 use crate::raw::{Raw, RawLog, RawLogFormat, RawStore};
 use crate::{LogFormat, LogSettings, Settings};
 
@@ -55,12 +55,12 @@ pub fn resolve(
         limits.hash_memory_bytes_max = access.hash_memory_bytes_max;
     }
     let mut warnings = Vec::from_iter(topics::doubt(&limits));
-    let around = bridge::Surroundings { check: &check, limits: &limits, listeners: &listeners };
+    let around = bridge::BridgeContext { check: &check, limits: &limits, listeners: &listeners };
     let mut bridges = bridge::bridges(&mut raw.bridge, &around, &mut warnings)?;
     fleet::fleet(&raw.fleet, &mut bridges, &check)?;
     memory::within_budget(&limits, &bridges, &listeners, &raw, &check)?;
     warnings.extend(memory::doubt(&limits, &bridges, &listeners, &raw, environment.memory_bytes));
-    let around = admin::Around { check: &check, data_dir: &data_dir, listeners: &listeners };
+    let around = admin::AdminContext { check: &check, data_dir: &data_dir, listeners: &listeners };
     let admin = admin::admin(&mut raw.admin, &mut access, &around)?;
     let log = log(&raw.log, &check)?;
     let settings = Settings { listeners, data_dir, store_path, limits, bridges, access, admin, log };
@@ -137,7 +137,7 @@ impl Check<'_> {
     /// A path of a file is relative to that file, a path of a flag or variable to the working directory.
     fn path(&self, key: &str, path: &Path) -> PathBuf {
         match self.origins.of(key) {
-            Place::Line(file, _) => file.parent().unwrap_or(Path::new("")).join(path),
+            KeySource::Line(file, _) => file.parent().unwrap_or(Path::new("")).join(path),
             _ => path.to_owned(),
         }
     }

@@ -5,21 +5,21 @@ use tidegate_model::text::units::Span;
 use tidegate_model::topic::{self, Filter};
 
 use super::Check;
-use crate::place::{Place, SettingsError};
+use crate::place::{KeySource, SettingsError};
 use crate::raw::{RawSafety, RawTopicRule};
 
 /// What `within` is when nobody says it, and between which times it lies, in milliseconds.
 const WITHIN_MILLIS: u64 = 1_000;
 const WITHIN_MILLIS_RANGE: std::ops::RangeInclusive<u64> = 10..=60_000;
 
-/// All rules, the one that decides first in front. A rule of a later file replaces the one with the same filter. `raw` becomes the same list
-/// with all values filled in.
+/// All rules, the one that decides first in front. A rule of a later file replaces the one with the same
+/// filter. `raw` becomes the same list with all values filled in.
 pub fn topic_rules(
     raw: &mut Vec<RawTopicRule>,
     limits: &Limits,
     check: &Check<'_>,
 ) -> Result<Vec<TopicRule>, SettingsError> {
-    let mut rules: Vec<(TopicRule, RawTopicRule, Place)> = Vec::new();
+    let mut rules: Vec<(TopicRule, RawTopicRule, KeySource)> = Vec::new();
     for (index, mut rule) in std::mem::take(raw).into_iter().enumerate() {
         let key = |name: &str| format!("topic_rule[{index}].{name}");
         filter(&key("filter"), &rule.filter, limits, check)?;
@@ -48,9 +48,9 @@ pub fn topic_rules(
     Ok(rules.into_iter().map(|(rule, ..)| rule).collect())
 }
 
-fn is_same_file(one: &Place, other: &Place) -> bool {
+fn is_same_file(one: &KeySource, other: &KeySource) -> bool {
     match (one, other) {
-        (Place::Line(one, _), Place::Line(other, _)) => one == other,
+        (KeySource::Line(one, _), KeySource::Line(other, _)) => one == other,
         _ => one == other,
     }
 }
@@ -95,7 +95,8 @@ fn durability(key: &str, raw: &mut RawTopicRule, check: &Check<'_>) -> Result<Du
     })
 }
 
-/// What is allowed but may surprise: older devices are disconnected when a message of theirs is refused, and come back with it at once.
+/// What is allowed but may surprise: older devices are disconnected when a message of theirs is refused, and
+/// come back with it at once.
 pub fn doubt(limits: &Limits) -> Option<String> {
     let refuses = limits.queue.overflow == Overflow::Reject
         && limits.queue_rules.iter().all(|rule| rule.limits.overflow == Overflow::Reject);

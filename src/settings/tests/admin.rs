@@ -1,10 +1,10 @@
-//! `[admin]`: where the page for operators is served, and to whom.
+//! `[admin]`: where the web UI is served, and to whom.
 
 use std::time::Duration;
 
 use tidegate_access::password::{SALT_BYTES, Stored};
 use tidegate_access::policy::Access;
-use tidegate_access::roles::Staff;
+use tidegate_access::roles::Operators;
 
 use super::Case;
 
@@ -67,7 +67,7 @@ fn a_password_file_in_which_nobody_ever_was_is_not_lost_though_the_page_has_user
     let case = case.set(&format!("access.password_file={users}")).set(&format!("store.data_dir={data}"));
     let case = case.file("users", "\n").file("data/passwords", &format!("ann:{hash}\n"));
     let settings = case.settings();
-    let in_force = |access: Access| Staff { users: access.policy.users, ..Staff::default() };
+    let in_force = |access: Access| Operators { users: access.policy.users, ..Operators::default() };
     let old = in_force(settings.read_access().unwrap());
     assert!(old.users.as_ref().is_some_and(|users| users.len() == 1));
     let old = in_force(settings.read_access_again(&old).unwrap());

@@ -1,7 +1,7 @@
 //! One file for backlogs: how it is opened, filled and recognised.
 //!
-//! It is laid out like the store's own file, with the smallest ring, which stays empty, and without queues' rows. It is never made where a
-//! file with messages is missing: its disk may come later.
+//! It is laid out like the store's own file, with the smallest ring, which stays empty, and without queues'
+//! rows. It is never made where a file with messages is missing: its disk may come later.
 
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -20,7 +20,7 @@ use crate::media::Media;
 use crate::media::layout::{
     BALLAST_BYTES_MAX, BLOCK_BYTES, FORMAT_WITH_BACKLOGS, RING_BYTES_MIN, Superblock,
 };
-use crate::media::lenient::Patient;
+use crate::media::lenient::Lenient;
 use crate::repair::salvage::read_rows;
 
 /// A file that is in use.
@@ -93,7 +93,8 @@ impl BacklogFile {
         self.meta.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Opens it again after an error, in whichever state that has left it: the last checkpoint may be durable all the same.
+    /// Opens it again after an error, in whichever state that has left it: the last checkpoint may be durable
+    /// all the same.
     ///
     /// # Errors
     /// Of the medium or of redb.
@@ -120,7 +121,8 @@ impl Drop for BacklogFile {
     }
 }
 
-/// Does something in a file for backlogs. What redb makes of a damaged page is an error like others: it costs the file, never the process.
+/// Does something in a file for backlogs. What redb makes of a damaged page is an error like others: it costs
+/// the file, never the process.
 ///
 /// # Errors
 /// Those of `work`, and damage.
@@ -140,7 +142,8 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// The store refers to its checkpoint `serial`, and it is in that state: nothing came after it, or what the store never heard of.
+    /// The store refers to its checkpoint `serial`, and it is in that state: nothing came after it, or what
+    /// the store never heard of.
     #[must_use]
     pub fn continues(&self, serial: u64) -> bool {
         match self.owner.and_then(|owner| owner.referred) {
@@ -149,12 +152,13 @@ impl Identity {
         }
     }
 
-    /// Reads it, and changes nothing of the file. Damage is an answer and no end of the process: the gateway goes on without the file.
+    /// Reads it, and changes nothing of the file. Damage is an answer and no end of the process: the gateway
+    /// goes on without the file.
     ///
     /// # Errors
     /// Of the medium, or when its content is damaged.
     pub fn of(media: &Arc<dyn Media>) -> Result<Self, StoreError> {
-        let superblock = crate::cold::create::read_afresh(&Patient(media.clone()))?;
+        let superblock = crate::cold::create::read_afresh(&Lenient(media.clone()))?;
         let (rows, _) = read_rows(&Pages::open(media, superblock.cold_at())?, META.name())?;
         let meta = rows.get(META_KEY.as_bytes()).and_then(|row| Meta::decode(row));
         let meta = meta.ok_or_else(|| damaged("the checkpoint's row"))?;

@@ -11,11 +11,12 @@ use crate::repair::salvage::{Part, count};
 use crate::state::Shared;
 
 impl Backlogs {
-    /// From now on the store refers to nothing in the file called `name`. Returns how many messages were given up. Nobody may have the queues'
-    /// counters: the broker is not there.
+    /// From now on the store refers to nothing in the file called `name`. Returns how many messages were
+    /// given up. Nobody may have the queues' counters: the broker is not there.
     ///
     /// # Errors
-    /// When there is no such file, when it is in use, or when another one is away that has messages of the same queues.
+    /// When there is no such file, when it is in use, or when another one is away that has messages of the
+    /// same queues.
     pub fn forget(&self, shared: &Shared, name: &str) -> Result<u64, StoreError> {
         let Some(backlog) = self.all().iter().find(|backlog| *backlog.name == *name) else {
             let names: Vec<&str> = self.all().iter().map(|backlog| &*backlog.name).collect();
@@ -46,8 +47,8 @@ impl Backlogs {
         Ok(lost)
     }
 
-    /// Compares what the queue counts with what its files hold, without the one that is `given_up`. What is missing is settled from now on;
-    /// returns how many messages that are.
+    /// Compares what the queue counts with what its files hold, without the one that is `given_up`. What is
+    /// missing is settled from now on; returns how many messages that are.
     pub(super) fn recount(
         &self,
         shared: &Shared,

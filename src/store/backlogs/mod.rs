@@ -1,9 +1,10 @@
 //! Files for backlogs: what waits long for some queues lies on another medium than the store.
 //!
-//! Everything is committed to the one ring. A checkpoint moves what still waits to the file that its queue names, makes that durable, and only
-//! then commits to the store's own file, which refers to it (invariant I10). So whatever was committed together is there together, whichever
-//! files it ends up in. A file that is full or away takes nothing, and the store's own file takes its place. A queue may have
-//! messages in several files; each segment is older or newer than all of the others.
+//! Everything is committed to the one ring. A checkpoint moves what still waits to the file that its queue
+//! names, makes that durable, and only then commits to the store's own file, which refers to it (invariant
+//! I10). So whatever was committed together is there together, whichever files it ends up in. A file that is
+//! full or away takes nothing, and the store's own file takes its place. A queue may have messages in several
+//! files; each segment is older or newer than all of the others.
 //!
 //! Bound: [`BACKLOGS_MAX`](tidegate_model::limits::BACKLOGS_MAX) files.
 
@@ -24,7 +25,7 @@ use std::time::{Duration, Instant};
 
 use tidegate_model::storage::{Capacity, StoreEvent};
 
-use crate::cold::backlog_ids::{self, Known, Owner};
+use crate::cold::backlog_ids::{self, BacklogRecord, Owner};
 use crate::cold::create::Settings;
 use crate::cold::write::Written;
 use crate::counters::{add, set};
@@ -36,15 +37,14 @@ use crate::state::Shared;
 use salvage::note_damage;
 use write::{Portion, write_portion};
 
-pub use crate::hot::packed::PackedPart;
 pub use file::{BacklogFile, fill_empty, survive};
-pub use place::{FilePlace, Fill, Place};
-pub use read::{Answer, ColdReader};
+pub use place::{BacklogLocation, FilePlace, Fill};
+pub use read::{ColdReader, QueryResult};
 #[cfg(test)]
 pub use timed::TimedDisk;
 #[cfg(test)]
 pub use timed_file::TimedFile;
-pub use unavailable::Why;
+pub use unavailable::Unavailable;
 
 /// redb's page cache for each of them, in bytes.
 pub const CACHE_BYTES: u64 = 1 << 20;
@@ -55,7 +55,7 @@ pub struct BacklogOptions {
     /// Its name in the configuration.
     pub name: Box<str>,
     /// Where it is.
-    pub place: Arc<dyn Place>,
+    pub place: Arc<dyn BacklogLocation>,
     /// Its largest size; `None`: what the disk has.
     pub disk_bytes_max: Option<u64>,
 }
@@ -68,7 +68,7 @@ pub struct BacklogStatus {
     /// Where it is.
     pub path: std::path::PathBuf,
     /// Why it is not in use; `None`: it is.
-    pub away: Option<Why>,
+    pub away: Option<Unavailable>,
     /// It takes no more.
     pub is_full: bool,
     /// Messages in it, as they are stored, in bytes.
@@ -87,7 +87,7 @@ pub struct Backlogs {
     /// The salt of the store's own file.
     store: u64,
     /// What that file knew when it was opened.
-    known: Vec<Known>,
+    known: Vec<BacklogRecord>,
     list: OnceLock<Box<[Backlog]>>,
     /// The store's row of them is out of date.
     is_news: AtomicBool,
@@ -104,7 +104,7 @@ pub struct Backlog {
     number: u8,
     /// Its place in the configuration; `None`: it has left it, and is only emptied.
     index: Option<u8>,
-    place: Arc<dyn Place>,
+    place: Arc<dyn BacklogLocation>,
     settings: Settings,
     file: RwLock<Option<Arc<BacklogFile>>>,
     state: Mutex<State>,
@@ -113,10 +113,10 @@ pub struct Backlog {
 #[derive(Debug)]
 struct State {
     /// To this state of the file the store's own file refers.
-    known: Option<Known>,
-    /// To this one it will, once the checkpoint under way is durable there.
-    written: Option<Known>,
-    away: Option<Why>,
+    known: Option<BacklogRecord>,
+    /// To this one it will, once the checkpoint in progress is durable there.
+    written: Option<BacklogRecord>,
+    away: Option<Unavailable>,
     capacity: Capacity,
     next_look: Instant,
     /// Between two looks at a file that fails again and again.
@@ -142,7 +142,7 @@ pub struct Moved {
 impl Backlogs {
     /// For a store whose own file has this salt, and knows these files.
     #[must_use]
-    pub fn new(store: u64, known: Vec<Known>) -> Self {
+    pub fn new(store: u64, known: Vec<BacklogRecord>) -> Self {
         Self { store, known, ..Self::default() }
     }
 
@@ -170,7 +170,8 @@ impl Backlogs {
         self.returns.load(Ordering::Acquire)
     }
 
-    /// Moves what belongs to other files there, durably. What one of them does not take stays in the snapshot, for the store's own file.
+    /// Moves what belongs to other files there, durably. What one of them does not take stays in the
+    /// snapshot, for the store's own file.
     pub fn write(&self, shared: &Shared, snapshot: &mut Snapshot) -> Moved {
         let mut moved = Moved { next_pack: shared.meta().next_pack, again: false };
         for file in self.files() {
@@ -187,13 +188,14 @@ impl Backlogs {
                 let state = backlog.state();
                 state.written.clone().or_else(|| state.known.clone())
             };
-            let known: Vec<Known> = self.all().iter().filter_map(newest).collect();
+            let known: Vec<BacklogRecord> = self.all().iter().filter_map(newest).collect();
             snapshot.known = Some(backlog_ids::encode(&known));
         }
         moved
     }
 
-    /// The checkpoint that wrote to them has ended in the store's own file. `is_durable`: that refers to what was written.
+    /// The checkpoint that wrote to them has ended in the store's own file. `is_durable`: that refers to what
+    /// was written.
     pub fn end_checkpoint(&self, is_durable: bool) {
         for backlog in self.all() {
             let mut state = backlog.state();
@@ -212,7 +214,8 @@ impl Backlogs {
         }
     }
 
-    /// From now on older programs refuse the store's own file: they would miss what is in the others. To be called before it refers to them.
+    /// From now on older programs refuse the store's own file: they would miss what is in the others. To be
+    /// called before it refers to them.
     ///
     /// # Errors
     /// Of the medium.
@@ -274,7 +277,7 @@ impl Backlog {
     fn write(&self, shared: &Shared, snapshot: &mut Snapshot, owner: Owner, moved: &mut Moved) -> bool {
         let Some(file) = self.file() else { return false };
         if !file.media.is_in_place() {
-            self.lose(shared, Why::Missing);
+            self.lose(shared, Unavailable::Missing);
             return false;
         }
         let takes = self.index.filter(|_| !self.is_full());
@@ -282,7 +285,8 @@ impl Backlog {
         let is_untidy = file.is_untidy.load(Ordering::Acquire);
         let standing = snapshot.standing.as_ref().filter(|_| is_untidy);
         let has_filters = snapshot.is_last && !file.found.is_empty();
-        // A long backlog of a deleted queue goes in many steps, and nothing of the store refers to it any more.
+        // A long backlog of a deleted queue goes in many steps, and nothing of the store refers to it any
+        // more.
         let has_rest = file.has_rest.load(Ordering::Acquire);
         let is_uncounted = shared.gauge.is_tight() && file.cold.region().space().is_stale();
         if portion.is_empty() && standing.is_none() && !has_filters && !has_rest && !is_uncounted {
@@ -329,7 +333,7 @@ impl Backlog {
     }
 
     fn note_serial(&self, file: &BacklogFile) {
-        let known = Known {
+        let known = BacklogRecord {
             number: self.number,
             name: self.name.clone(),
             path: self.place.path(),
@@ -348,7 +352,7 @@ impl Backlog {
         if error.is_no_space() && survive(|| file.reopen()).is_ok() && self.file().is_some() {
             self.set_capacity(shared, Capacity::Full);
         } else {
-            self.lose(shared, Why::Failed(error.to_string()));
+            self.lose(shared, Unavailable::Failed(error.to_string()));
         }
     }
 

@@ -10,9 +10,9 @@ use tidegate_model::storage::{Capacity, QueueId, StoreEvent};
 use super::file::{Identity, fill_empty};
 use super::salvage::note_damage;
 use super::{
-    Backlog, BacklogFile, BacklogOptions, BacklogStatus, Backlogs, CACHE_BYTES, FilePlace, State, Why,
+    Backlog, BacklogFile, BacklogOptions, BacklogStatus, Backlogs, CACHE_BYTES, FilePlace, State, Unavailable,
 };
-use crate::cold::backlog_ids::Known;
+use crate::cold::backlog_ids::BacklogRecord;
 use crate::cold::create::Settings;
 use crate::error::StoreError;
 use crate::hot::queue::HotQueue;
@@ -43,11 +43,12 @@ fn same_disk_warning(name: &str, path: &Path) -> String {
 impl Backlogs {
     /// The files that the store knew when it was opened.
     #[must_use]
-    pub fn known(&self) -> &[Known] {
+    pub fn known(&self) -> &[BacklogRecord] {
         &self.known
     }
 
-    /// Which files there are, in the order of the configuration. To be called once, before the store is in use.
+    /// Which files there are, in the order of the configuration. To be called once, before the store is in
+    /// use.
     pub fn set_up(&self, shared: &Shared, options: &[BacklogOptions], settings: &Settings) {
         let mut numbers: Vec<u8> = self.known.iter().map(|known| known.number).collect();
         let mut list: Vec<Backlog> = Vec::with_capacity(options.len());
@@ -72,23 +73,23 @@ impl Backlogs {
         let _ = self.list.set(list.into());
     }
 
-    /// What the store knows of the file that each section of the configuration means. The place of a file tells more than its name, which
-    /// may have changed; and one that was moved has kept its name.
-    fn meant_by(&self, shared: &Shared, options: &[BacklogOptions]) -> Vec<Option<Known>> {
-        let mut left: Vec<&Known> = self.known.iter().collect();
+    /// What the store knows of the file that each section of the configuration means. The place of a file
+    /// tells more than its name, which may have changed; and one that was moved has kept its name.
+    fn meant_by(&self, shared: &Shared, options: &[BacklogOptions]) -> Vec<Option<BacklogRecord>> {
+        let mut left: Vec<&BacklogRecord> = self.known.iter().collect();
         left.sort_by_key(|known| queues_in(shared, known.number) == 0);
-        let mut take = |is_it: &dyn Fn(&Known) -> bool| {
+        let mut take = |is_it: &dyn Fn(&BacklogRecord) -> bool| {
             let at = left.iter().position(|known| is_it(known))?;
             Some(left.remove(at).clone())
         };
-        let in_place: Vec<Option<Known>> =
+        let in_place: Vec<Option<BacklogRecord>> =
             options.iter().map(|option| take(&|known| known.path == option.place.path())).collect();
-        let or_moved = |(option, known): (&BacklogOptions, Option<Known>)| {
+        let or_moved = |(option, known): (&BacklogOptions, Option<BacklogRecord>)| {
             let known = known.or_else(|| take(&|known| known.name == option.name))?;
             if known.name != option.name {
                 self.is_news.store(true, Ordering::Release);
             }
-            Some(Known { name: option.name.clone(), ..known })
+            Some(BacklogRecord { name: option.name.clone(), ..known })
         };
         options.iter().zip(in_place).map(or_moved).collect()
     }
@@ -101,7 +102,8 @@ impl Backlogs {
         others.find(|other| queues_in(shared, other.number) > 0).map(|other| other.name.clone())
     }
 
-    /// Takes up files that are there again, and lets go of those that are not. Nobody may run a checkpoint meanwhile.
+    /// Takes up files that are there again, and lets go of those that are not. Nobody may run a checkpoint
+    /// meanwhile.
     pub fn look(&self, shared: &Shared) {
         for backlog in self.all() {
             backlog.look(shared, self);
@@ -111,7 +113,8 @@ impl Backlogs {
         }
     }
 
-    /// The next look is at all files, also at those that have failed a moment ago: a simulation has a clock of its own.
+    /// The next look is at all files, also at those that have failed a moment ago: a simulation has a clock
+    /// of its own.
     #[cfg(any(test, feature = "simulation"))]
     pub fn forget_pauses(&self) {
         self.all().iter().for_each(|backlog| backlog.state().next_look = Instant::now());
@@ -121,7 +124,7 @@ impl Backlogs {
     pub fn fail(&self, shared: &Shared, number: u8, error: &StoreError) {
         if let Some(backlog) = self.all().iter().find(|backlog| backlog.number == number) {
             backlog.file().iter().for_each(|file| note_damage(&*file.media, error));
-            backlog.lose(shared, Why::Failed(error.to_string()));
+            backlog.lose(shared, Unavailable::Failed(error.to_string()));
         }
     }
 
@@ -146,7 +149,7 @@ impl Backlog {
         options: &BacklogOptions,
         number: u8,
         index: Option<u8>,
-        known: Option<Known>,
+        known: Option<BacklogRecord>,
         settings: &Settings,
     ) -> Self {
         let state = State {
@@ -175,7 +178,7 @@ impl Backlog {
     fn look(&self, shared: &Shared, all: &Backlogs) {
         if let Some(file) = self.file() {
             if !file.media.is_in_place() {
-                return self.lose(shared, Why::Missing);
+                return self.lose(shared, Unavailable::Missing);
             }
             let mut state = self.state();
             if state.next_look.elapsed() > PAUSE_MAX {
@@ -184,37 +187,37 @@ impl Backlog {
             drop(state);
             return self.look_at_space(shared, &file);
         }
-        let is_waited_for = self.state().away == Some(Why::Hangs) && self.place.hangs();
+        let is_waited_for = self.state().away == Some(Unavailable::Hangs) && self.place.hangs();
         if is_waited_for || Instant::now() < self.state().next_look {
             return;
         }
         match self.take_up(shared, all) {
             Ok(file) => self.begin(shared, file),
-            Err(_) if self.place.hangs() => self.note_absence(Why::Hangs),
+            Err(_) if self.place.hangs() => self.note_absence(Unavailable::Hangs),
             Err(why) => self.note_absence(why),
         }
     }
 
     /// Opens the file, if it is the right one.
-    fn take_up(&self, shared: &Shared, all: &Backlogs) -> Result<BacklogFile, Why> {
+    fn take_up(&self, shared: &Shared, all: &Backlogs) -> Result<BacklogFile, Unavailable> {
         let store = all.store;
         let is_empty = queues_in(shared, self.number) == 0;
         let Some(media) = self.place.find()? else {
-            return if is_empty && self.may_make() { self.make(store) } else { Err(Why::Missing) };
+            return if is_empty && self.may_make() { self.make(store) } else { Err(Unavailable::Missing) };
         };
         let noted = |error: &StoreError| note_damage(&*media, error);
         let found = Identity::of(&media).inspect_err(noted)?;
-        let owner = found.owner.filter(|owner| owner.salt == store).ok_or(Why::Foreign)?;
+        let owner = found.owner.filter(|owner| owner.salt == store).ok_or(Unavailable::Foreign)?;
         if owner.serial > shared.meta().serial + 1 {
-            return Err(Why::Ahead);
+            return Err(Unavailable::Ahead);
         }
         if let Some(other) = all.other_with(shared, self.number, found.salt) {
-            return Err(Why::Taken(other));
+            return Err(Unavailable::Taken(other));
         }
         match self.fault_of(&found) {
             None => Ok(BacklogFile::open(media.clone(), &self.settings, self.number).inspect_err(noted)?),
             // A newer store may come back and need it.
-            Some(Why::Ahead) => Err(Why::Ahead),
+            Some(Unavailable::Ahead) => Err(Unavailable::Ahead),
             Some(_) if is_empty => {
                 // The store refers to nothing in any file of this name.
                 drop(media);
@@ -225,24 +228,25 @@ impl Backlog {
     }
 
     /// Why this is not the file, or not the state of it, to which the store refers.
-    pub(super) fn fault_of(&self, found: &Identity) -> Option<Why> {
+    pub(super) fn fault_of(&self, found: &Identity) -> Option<Unavailable> {
         match &self.state().known {
             None if found.continues(0) => None,
-            None => Some(Why::Exchanged),
-            Some(known) if known.salt != found.salt => Some(Why::Exchanged),
+            None => Some(Unavailable::Exchanged),
+            Some(known) if known.salt != found.salt => Some(Unavailable::Exchanged),
             Some(known) if found.continues(known.serial) => None,
-            Some(known) if found.serial < known.serial => Some(Why::Stale),
-            Some(_) => Some(Why::Ahead),
+            Some(known) if found.serial < known.serial => Some(Unavailable::Stale),
+            Some(_) => Some(Unavailable::Ahead),
         }
     }
 
-    /// Where the last file was on a disk of its own, no new one is made on the store's disk: the other one may not be mounted yet.
+    /// Where the last file was on a disk of its own, no new one is made on the store's disk: the other one
+    /// may not be mounted yet.
     fn may_make(&self) -> bool {
         let was_elsewhere = self.state().known.as_ref().is_some_and(|known| known.is_elsewhere);
         self.index.is_some() && (!was_elsewhere || self.place.is_elsewhere())
     }
 
-    fn make(&self, store: u64) -> Result<BacklogFile, Why> {
+    fn make(&self, store: u64) -> Result<BacklogFile, Unavailable> {
         let fill = |media: &_| fill_empty(media, &self.settings, store);
         let media = self.place.make(&fill)?;
         if !self.place.is_elsewhere() {
@@ -277,14 +281,14 @@ impl Backlog {
     }
 
     /// The file is not in use any more. Its queues go on in the store's own file.
-    pub(super) fn lose(&self, shared: &Shared, why: Why) {
+    pub(super) fn lose(&self, shared: &Shared, why: Unavailable) {
         let Some(file) = self.take_file() else { return };
         self.set_capacity(shared, Capacity::Free);
         // After a hang everything fails, each in its own words.
-        self.note_absence(if file.media.has_hung() { Why::Hangs } else { why });
+        self.note_absence(if file.media.has_hung() { Unavailable::Hangs } else { why });
     }
 
-    fn note_absence(&self, why: Why) {
+    fn note_absence(&self, why: Unavailable) {
         let path = self.place.path();
         let mut state = self.state();
         if state.away.as_ref() != Some(&why) {
@@ -294,7 +298,7 @@ impl Backlog {
                 why.remedy(&self.name, &path)
             );
         }
-        if let Why::Failed(_) | Why::Hangs = &why {
+        if let Unavailable::Failed(_) | Unavailable::Hangs = &why {
             state.next_look = Instant::now() + state.pause;
             state.pause = (state.pause * 2).min(PAUSE_MAX);
         }

@@ -21,7 +21,7 @@ use crate::media::{Media, RealFile, UNFINISHED_SUFFIX, with_suffix};
 pub type Fill<'a> = &'a dyn Fn(&Arc<dyn Media>) -> Result<(), StoreError>;
 
 /// Where a file for backlogs is, or would be.
-pub trait Place: std::fmt::Debug + Send + Sync {
+pub trait BacklogLocation: std::fmt::Debug + Send + Sync {
     /// Its path, for people.
     fn path(&self) -> PathBuf;
 
@@ -31,7 +31,8 @@ pub trait Place: std::fmt::Debug + Send + Sync {
     /// When it cannot be opened, or somebody else has it.
     fn find(&self) -> Result<Option<Arc<dyn Media>>, StoreError>;
 
-    /// Makes a file with what `fill` writes. It has its name only once it is complete, and takes that from one that is there.
+    /// Makes a file with what `fill` writes. It has its name only once it is complete, and takes that from
+    /// one that is there.
     ///
     /// # Errors
     /// As the system says.
@@ -61,7 +62,7 @@ pub struct FilePlace {
     disk: Arc<TimedDisk>,
 }
 
-impl Place for FilePlace {
+impl BacklogLocation for FilePlace {
     fn path(&self) -> PathBuf {
         self.path.clone()
     }
@@ -118,7 +119,8 @@ impl FilePlace {
 
     /// Writes a whole file, and gives it its name after `make_way`.
     ///
-    /// All of it is one series of calls. So a copy gets no name if the disk has hung meanwhile: it would lack what could not be read then.
+    /// All of it is one series of calls. So a copy gets no name if the disk has hung meanwhile: it would lack
+    /// what could not be read then.
     fn write<T: Send + 'static>(
         &self,
         fill: Fill<'_>,

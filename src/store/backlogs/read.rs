@@ -1,7 +1,8 @@
 //! Reads the messages of a queue in order, whichever files they are in.
 //!
-//! Segments of several files never lie within each other, so the file with the lowest number goes on until another one's turn comes. Where a
-//! file is away, nobody knows what comes next: the queue waits, and keeps its order.
+//! Segments of several files never lie within each other, so the file with the lowest number goes on until
+//! another one's turn comes. Where a file is away, nobody knows what comes next: the queue waits, and keeps
+//! its order.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -14,7 +15,8 @@ use crate::cold::read::{ColdQuery, FileReader, Source};
 use crate::error::StoreError;
 use crate::state::Shared;
 
-/// How often a file is tried that refuses everything: after a checkpoint that found no space it is opened again at once.
+/// How often a file is tried that refuses everything: after a checkpoint that found no space it is opened
+/// again at once.
 const REOPEN_LOOKS_MAX: u32 = 200;
 
 /// The time between two of these.
@@ -33,8 +35,9 @@ fn survive_reopening<T>(mut work: impl FnMut() -> Result<T, StoreError>) -> Resu
 
 /// What became of a query.
 #[derive(Debug)]
-pub enum Answer {
-    /// Unsettled messages in ascending order, and where to go on: everything unsettled and wanted before is among them.
+pub enum QueryResult {
+    /// Unsettled messages in ascending order, and where to go on: everything unsettled and wanted before is
+    /// among them.
     Page(Vec<PageEntry>, Seq),
     /// The same for somebody who looks, without what is in a file that is away.
     Part(Vec<PageEntry>, Seq),
@@ -68,15 +71,17 @@ impl ColdReader {
     ///
     /// # Errors
     /// When the store's own file cannot be read. Another one counts as away then.
-    pub fn read(&mut self, shared: &Shared, query: &ColdQuery) -> Result<Answer, StoreError> {
+    pub fn read(&mut self, shared: &Shared, query: &ColdQuery) -> Result<QueryResult, StoreError> {
         let own = Source { cold: &shared.cold, found: &shared.found, counters: &shared.counters };
         if query.parts.iter().all(|part| part.end <= query.from) {
             let (entries, next) = self.own.read(&own, query, query.until)?;
-            return Ok(Answer::Page(entries, next));
+            return Ok(QueryResult::Page(entries, next));
         }
         loop {
-            let Some((mut nexts, is_whole)) = self.others_of(shared, query) else { return Ok(Answer::Away) };
-            let answer = if is_whole { Answer::Page } else { Answer::Part };
+            let Some((mut nexts, is_whole)) = self.others_of(shared, query) else {
+                return Ok(QueryResult::Away);
+            };
+            let answer = if is_whole { QueryResult::Page } else { QueryResult::Part };
             if let Some(first) = self.own.first_from(&own, query.queue, query.from)? {
                 nexts.push(Next { first, until: Seq::MAX, file: None });
             }
@@ -96,8 +101,8 @@ impl ColdReader {
         }
     }
 
-    /// The files for backlogs that have something for the query, and whether none that may have is away. `None`: one is, and the query is to
-    /// go on in order.
+    /// The files for backlogs that have something for the query, and whether none that may have is away.
+    /// `None`: one is, and the query is to go on in order.
     fn others_of(&mut self, shared: &Shared, query: &ColdQuery) -> Option<(Vec<Next>, bool)> {
         let (mut nexts, mut is_whole) = (Vec::new(), true);
         for part in query.parts.iter().filter(|part| part.end > query.from) {

@@ -1,4 +1,5 @@
-//! A file for backlogs of which a part cannot be read: what can be read is copied to a new one, as it is done for the store's own file.
+//! A file for backlogs of which a part cannot be read: what can be read is copied to a new one, as it is done
+//! for the store's own file.
 //!
 //! That waits for the next start. Later the broker has counted the messages that are lost.
 
@@ -9,7 +10,7 @@ use tidegate_model::storage::{QueueId, Recovered};
 
 use super::file::Identity;
 use super::monitor::has_any;
-use super::{Backlog, Backlogs, Why, survive};
+use super::{Backlog, Backlogs, Unavailable, survive};
 use crate::error::{StoreError, is_unreadable};
 use crate::media::Media;
 use crate::repair::loss::{Damage, Loss};
@@ -32,8 +33,8 @@ pub(super) fn note_damage(media: &dyn Media, error: &StoreError) {
 }
 
 impl Backlogs {
-    /// The first look for the files, before there is a broker. What cannot be read of them is no longer counted, and
-    /// returned as a loss.
+    /// The first look for the files, before there is a broker. What cannot be read of them is no longer
+    /// counted, and returned as a loss.
     pub fn begin(&self, shared: &Shared, recovered: &mut Recovered) -> Option<Loss> {
         let (mut tried, mut replaced) = (Vec::new(), Vec::new());
         // The second time for files that cannot even be opened.
@@ -48,7 +49,8 @@ impl Backlogs {
         (!replaced.is_empty()).then(|| Loss::of(Damage::Backlog, lost))
     }
 
-    /// Puts new files in the place of damaged ones, and adds their numbers to `replaced`. Each file is `tried` once.
+    /// Puts new files in the place of damaged ones, and adds their numbers to `replaced`. Each file is
+    /// `tried` once.
     fn replace_damaged(&self, tried: &mut Vec<u8>, replaced: &mut Vec<u8>) {
         for backlog in self.all() {
             if tried.contains(&backlog.number) {
@@ -69,7 +71,8 @@ impl Backlogs {
         }
     }
 
-    /// What queues count and none of their files holds is settled from now on; returns how many messages that are.
+    /// What queues count and none of their files holds is settled from now on; returns how many messages that
+    /// are.
     fn settle_missing(&self, shared: &Shared, files: &[u8]) -> u64 {
         let _no_checkpoint = shared.folding();
         let mut lost = 0;
@@ -103,7 +106,7 @@ impl Backlogs {
 
 impl Backlog {
     /// Returns where the damaged file is now; `None`: it is as it was.
-    fn replace_if_damaged(&self, store: u64) -> Result<Option<PathBuf>, Why> {
+    fn replace_if_damaged(&self, store: u64) -> Result<Option<PathBuf>, Unavailable> {
         if self.file().is_some() {
             return Ok(None);
         }
@@ -115,7 +118,9 @@ impl Backlog {
             return Ok(None);
         }
         if media.occupied().map_err(StoreError::io("read its file's size"))? > COPIED_BYTES_MAX {
-            return Err(Why::Failed("it is too large for that: the gateway would start much later".into()));
+            return Err(Unavailable::Failed(
+                "it is too large for that: the gateway would start much later".into(),
+            ));
         }
         let aside = survive(|| self.place.replace(&|target| copy_readable(&media, target, &self.settings)))?;
         media.note_unreadable(false);

@@ -1,10 +1,12 @@
 //! Calls to a second disk, each with a time limit.
 //!
-//! Linux may wait for a card or a server without end and report no error. So a helper thread makes each call, and the caller gives up
-//! after a while. That is an error like others: the file goes out of use, and everything else goes on.
+//! Linux may wait for a card or a server without end and report no error. So a helper thread makes each call,
+//! and the caller gives up after a while. That is an error like others: the file goes out of use, and
+//! everything else goes on.
 //!
-//! A call that was given up may still take effect. So its whole [series](Calls) fails from then on, and no new series begins before the
-//! call has returned. Bound: one helper for each thread that calls at the same time.
+//! A call that was given up may still take effect. So its whole [series](Calls) fails from then on, and no
+//! new series begins before the call has returned. Bound: one helper for each thread that calls at the same
+//! time.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -122,7 +124,8 @@ impl Calls {
         self.disk.run(self.disk.wait_now(), work)
     }
 
-    /// Drops a file, also after the series has ended: to close it may hang too. Nobody waits for that while the disk hangs.
+    /// Drops a file, also after the series has ended: to close it may hang too. Nobody waits for that while
+    /// the disk hangs.
     pub fn close(&self, file: impl Send + 'static) {
         let wait = if self.disk.hangs() { Duration::ZERO } else { self.disk.wait_now() };
         let _ = self.disk.run(wait, move || drop(file));

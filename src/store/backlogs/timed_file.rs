@@ -1,6 +1,8 @@
-//! A file on a disk that may hang: each of its operations is a call with a time limit, see [`timed`](super::timed).
+//! A file on a disk that may hang: each of its operations is a call with a time limit, see
+//! [`timed`](super::timed).
 //!
-//! A call may outlive its caller. So it works on a copy of the caller's bytes, and keeps the file open and locked until it returns.
+//! A call may outlive its caller. So it works on a copy of the caller's bytes, and keeps the file open and
+//! locked until it returns.
 
 use std::io;
 use std::sync::Arc;

@@ -6,7 +6,7 @@ use crate::error::StoreError;
 
 /// The reason.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Why {
+pub enum Unavailable {
     /// There is no file, and the store has used one.
     #[error("the file is not there")]
     Missing,
@@ -33,13 +33,13 @@ pub enum Why {
     Failed(String),
 }
 
-impl From<StoreError> for Why {
+impl From<StoreError> for Unavailable {
     fn from(error: StoreError) -> Self {
         Self::Failed(error.to_string())
     }
 }
 
-impl Why {
+impl Unavailable {
     /// In one word, for programs.
     #[must_use]
     pub fn word(&self) -> &'static str {

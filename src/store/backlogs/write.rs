@@ -1,7 +1,9 @@
-//! A checkpoint's part in a file for backlogs. It is durable before the store's own file refers to it (invariant I10).
+//! A checkpoint's part in a file for backlogs. It is durable before the store's own file refers to it
+//! (invariant I10).
 //!
-//! If the power fails in between, segments are left over here that the store has never heard of. So before segments are added, those are
-//! removed that lie behind what the store knows of the queue; readers stop there too.
+//! If the power fails in between, segments are left over here that the store has never heard of. So before
+//! segments are added, those are removed that lie behind what the store knows of the queue; readers stop
+//! there too.
 
 use hashbrown::HashMap;
 use redb::{Durability, ReadableTable};
@@ -41,7 +43,7 @@ impl QueueFold {
 }
 
 /// What each queue has in files for backlogs.
-type Standing = HashMap<QueueId, Vec<Part>>;
+type QueueExtents = HashMap<QueueId, Vec<Part>>;
 
 /// What one checkpoint does in one file.
 #[derive(Debug, Default)]
@@ -64,8 +66,8 @@ fn end_in(parts: &[Part], file: u8) -> Seq {
 }
 
 impl Portion {
-    /// Takes out of the snapshot what belongs to the file with this number. Messages come along only where `place` is the file's place in
-    /// the configuration.
+    /// Takes out of the snapshot what belongs to the file with this number. Messages come along only where
+    /// `place` is the file's place in the configuration.
     #[must_use]
     pub fn take(snapshot: &mut Snapshot, file: u8, place: Option<u8>) -> Self {
         let mut portion = Self { packing: snapshot.packing, is_last: snapshot.is_last, ..Self::default() };
@@ -138,24 +140,26 @@ impl Portion {
     }
 }
 
-/// Numbers are left out at random. So two copies of a file that go on apart do not come to the same number, and are told from each other.
+/// Numbers are left out at random. So two copies of a file that go on apart do not come to the same number,
+/// and are told from each other.
 fn next_serial(serial: u64) -> u64 {
     serial + 1 + (random_salt() >> 44)
 }
 
-/// Writes the portion, and removes what is left over from earlier attempts; all that, if `standing` says what counts.
+/// Writes the portion, and removes what is left over from earlier attempts; all that, if `standing` says what
+/// counts.
 ///
 /// # Errors
 /// As redb says. It is then unknown whether anything is durable, and the store must not refer to it.
 pub fn write_portion(
     file: &BacklogFile,
     portion: &Portion,
-    standing: Option<&Standing>,
+    standing: Option<&QueueExtents>,
     owner: Owner,
     next_pack: u64,
 ) -> Result<(Written, Vec<Option<Packed>>), StoreError> {
     let database = file.cold.access()?;
-    file.cold.region().check_books()?;
+    file.cold.region().check_system_tables()?;
     file.cold.region().begin_commit();
     let mut tx = database.begin_write().map_err(redb_error("begin"))?;
     tx.set_durability(Durability::Immediate).map_err(redb_error("begin"))?;
@@ -194,11 +198,11 @@ pub fn write_portion(
 }
 
 impl Tables<'_> {
-    /// Removes what the store does not refer to: of queues that it has, what lies behind their ends here; other queues as a whole, a part
-    /// at each checkpoint.
+    /// Removes what the store does not refer to: of queues that it has, what lies behind their ends here;
+    /// other queues as a whole, a part at each checkpoint.
     fn remove_unknown(
         &mut self,
-        standing: &Standing,
+        standing: &QueueExtents,
         file: u8,
         written: &mut Written,
     ) -> Result<(), StoreError> {

@@ -1,5 +1,5 @@
-//! What the store's own file knows of the files for backlogs: enough to tell each of them from any other file, and from an older copy of
-//! itself. And what such a file knows of the store.
+//! What the store's own file knows of the files for backlogs: enough to tell each of them from any other
+//! file, and from an older copy of itself. And what such a file knows of the store.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use tidegate_model::varint::{put_bytes, put_varint, take_bytes, take_varint};
 
-/// In the store's own file, beside the checkpoint: the list of [`Known`] files.
+/// In the store's own file, beside the checkpoint: the list of [`BacklogRecord`] files.
 pub const KNOWN_KEY: &str = "backlogs";
 
 /// In a file for backlogs, beside its checkpoint: its [`Owner`].
@@ -18,7 +18,7 @@ const VERSION: u8 = 1;
 
 /// A file for backlogs, as the store's own file knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Known {
+pub struct BacklogRecord {
     /// By this number queues' rows refer to it. Never 0.
     pub number: u8,
     /// Its name in the configuration.
@@ -35,7 +35,7 @@ pub struct Known {
 
 /// The stored form.
 #[must_use]
-pub fn encode(list: &[Known]) -> Vec<u8> {
+pub fn encode(list: &[BacklogRecord]) -> Vec<u8> {
     let mut out = vec![VERSION];
     for known in list {
         out.extend_from_slice(&[known.number, u8::from(known.is_elsewhere)]);
@@ -49,11 +49,11 @@ pub fn encode(list: &[Known]) -> Vec<u8> {
 
 /// Reads the stored form; `None` when it is none.
 #[must_use]
-pub fn decode(raw: &[u8]) -> Option<Vec<Known>> {
+pub fn decode(raw: &[u8]) -> Option<Vec<BacklogRecord>> {
     let (&VERSION, mut rest) = raw.split_first()? else { return None };
     let mut list = Vec::new();
     while let Some((&[number, is_elsewhere], mut input)) = rest.split_first_chunk() {
-        list.push(Known {
+        list.push(BacklogRecord {
             number,
             is_elsewhere: is_elsewhere == 1,
             name: std::str::from_utf8(take_bytes(&mut input)?).ok()?.into(),
@@ -103,7 +103,7 @@ mod tests {
 
     #[test]
     fn what_is_known_of_other_files_round_trips_and_a_cut_row_is_none() {
-        let known = |number: u8| Known {
+        let known = |number: u8| BacklogRecord {
             number,
             name: format!("card {number}").into(),
             path: PathBuf::from(OsString::from_vec(vec![b'/', number, 0xff])),

@@ -1,12 +1,14 @@
-//! LZ4 for the cold tier's segments: what a backlog of sensor readings takes of the disk, and wears of it, is mostly repetition.
+//! LZ4 for the cold tier's segments: what a backlog of sensor readings takes of the disk, and wears of it, is
+//! mostly repetition.
 //!
 //! ```text
-//! squeezed segment   1 u8 | plain length varint | LZ4 block
+//! compressed segment   1 u8 | plain length varint | LZ4 block
 //! plain segment      begins with 0: no message is settled before the first one of a segment
 //! ```
-//! A segment is squeezed if that saves at least a sixteenth of it: what every message has beside its payload (time, topic) is worth
-//! it even where payloads are noise. Its plain form is never longer than [`VALUE_BYTES_MAX`], so a
-//! reader's memory is bounded as without. The ring is not squeezed: its records are written while a publisher waits.
+//! A segment is compressed if that saves at least a sixteenth of it: what every message has beside its
+//! payload (time, topic) is worth it even where payloads are noise. Its plain form is never longer than
+//! [`VALUE_BYTES_MAX`], so a reader's memory is bounded as without. The ring is not compressed: its records
+//! are written while a publisher waits.
 
 use std::borrow::Cow;
 
@@ -16,8 +18,8 @@ use tidegate_model::varint::{put_varint, take_varint};
 
 use super::segment::{FILL_BYTES, VALUE_BYTES_MAX};
 
-/// Begins a squeezed segment.
-const SQUEEZED: u8 = 1;
+/// Begins a compressed segment.
+const COMPRESSED: u8 = 1;
 /// Shorter ones are not worth it.
 const PLAIN_BYTES_MIN: usize = 256;
 /// This part of a segment must be saved.
@@ -29,17 +31,17 @@ const ATTEMPTS_MAX: usize = 3;
 const MARGIN_PART: usize = 64;
 
 /// Working memory, kept between segments.
-pub struct Squeezer {
+pub struct Compressor {
     table: CompressTable,
     value: Vec<u8>,
-    /// Bytes of the last segment before and after squeezing. The next one is likely to shrink as much.
+    /// Bytes of the last segment before and after compressing. The next one is likely to shrink as much.
     last: Option<(usize, usize)>,
     /// Plain bytes of all attempts.
     #[cfg(test)]
     read_bytes: usize,
 }
 
-impl Default for Squeezer {
+impl Default for Compressor {
     fn default() -> Self {
         Self {
             table: CompressTable::small(),
@@ -51,9 +53,9 @@ impl Default for Squeezer {
     }
 }
 
-impl Squeezer {
-    /// Squeezes as many of the entries in `plain`, which end at `ends`, as fill a page of the disk well; returns how many and the
-    /// value. `None`: it does not save enough.
+impl Compressor {
+    /// Compresses as many of the entries in `plain`, which end at `ends`, as fill a page of the disk well;
+    /// returns how many and the value. `None`: it does not save enough.
     pub fn fill(&mut self, plain: &[u8], ends: &[usize]) -> Option<(usize, &[u8])> {
         if !(PLAIN_BYTES_MIN..=VALUE_BYTES_MAX).contains(&plain.len()) {
             return None;
@@ -63,29 +65,30 @@ impl Squeezer {
         Some((count?, &self.value))
     }
 
-    /// Squeezes only the part that would fill a page, judging from the last segment. `None`: all of it is to be tried.
+    /// Compresses only the part that would fill a page, judging from the last segment. `None`: all of it is
+    /// to be tried.
     fn fill_by_guess(&mut self, plain: &[u8], ends: &[usize]) -> Option<usize> {
         let (before, after) = self.last?;
         let target = better_page(plain.len() * after / before)?;
         let wanted = (target - target / MARGIN_PART) * before / after;
         let count = ends.partition_point(|end| *end <= wanted).max(1);
-        let size = self.squeeze(&plain[..ends[count - 1]])?;
+        let size = self.compress(&plain[..ends[count - 1]])?;
         // Large entries cannot fill a page to its end.
         let one_more = size / count;
         let fills = size <= target && is_filled(size + one_more, target);
         (fills && saves_enough(ends[count - 1], size)).then_some(count)
     }
 
-    /// Squeezes all of it, and then less if that fills a smaller page better.
+    /// Compresses all of it, and then less if that fills a smaller page better.
     fn fill_by_trial(&mut self, plain: &[u8], ends: &[usize]) -> Option<usize> {
         let whole = plain.len();
-        let mut size = self.squeeze(plain).filter(|size| saves_enough(whole, *size))?;
+        let mut size = self.compress(plain).filter(|size| saves_enough(whole, *size))?;
         let mut count = ends.len();
         if let Some(target) = better_page(size) {
             let mut wanted = whole * target / size;
             for _ in 0..ATTEMPTS_MAX {
                 count = ends.partition_point(|end| *end <= wanted).max(1);
-                size = self.squeeze(&plain[..ends[count - 1]])?;
+                size = self.compress(&plain[..ends[count - 1]])?;
                 if size <= target || count == 1 {
                     break;
                 }
@@ -95,13 +98,13 @@ impl Squeezer {
         Some(count)
     }
 
-    fn squeeze(&mut self, plain: &[u8]) -> Option<usize> {
+    fn compress(&mut self, plain: &[u8]) -> Option<usize> {
         #[cfg(test)]
         {
             self.read_bytes += plain.len();
         }
         self.value.clear();
-        self.value.push(SQUEEZED);
+        self.value.push(COMPRESSED);
         put_varint(&mut self.value, plain.len() as u64);
         let head = self.value.len();
         self.value.resize(head + get_maximum_output_size(plain.len()), 0);
@@ -111,8 +114,8 @@ impl Squeezer {
     }
 }
 
-fn saves_enough(plain: usize, squeezed: usize) -> bool {
-    squeezed <= plain - plain / SAVED_PART_MIN
+fn saves_enough(plain: usize, compressed: usize) -> bool {
+    compressed <= plain - plain / SAVED_PART_MIN
 }
 
 /// At most a twentieth of the page is left empty.
@@ -120,7 +123,8 @@ fn is_filled(size: usize, page: usize) -> bool {
     size * 20 >= page * 19
 }
 
-/// The page that a part of a value of `size` bytes would fill, if the page for all of it would be left empty by more than a twentieth.
+/// The page that a part of a value of `size` bytes would fill, if the page for all of it would be left empty
+/// by more than a twentieth.
 fn better_page(size: usize) -> Option<usize> {
     let [.., smallest] = FILL_BYTES;
     let page = FILL_BYTES.into_iter().rev().find(|page| size <= *page)?;
@@ -135,7 +139,7 @@ fn better_page(size: usize) -> Option<usize> {
 /// # Errors
 /// [`BadRecord`] when the value is damaged.
 pub fn plain(value: &[u8]) -> Result<Cow<'_, [u8]>, BadRecord> {
-    let Some((&SQUEEZED, mut input)) = value.split_first() else { return Ok(Cow::Borrowed(value)) };
+    let Some((&COMPRESSED, mut input)) = value.split_first() else { return Ok(Cow::Borrowed(value)) };
     let bad = BadRecord("squeezed segment");
     let length = take_varint(&mut input).and_then(|length| usize::try_from(length).ok());
     let length = length.filter(|length| *length <= VALUE_BYTES_MAX).ok_or(bad)?;
@@ -164,11 +168,11 @@ mod tests {
     }
 
     #[test]
-    fn what_was_squeezed_comes_back_and_fills_its_page() {
-        let mut squeezer = Squeezer::default();
+    fn what_was_compressed_comes_back_and_fills_its_page() {
+        let mut compressor = Compressor::default();
         for count in [8, 20, 100, 300, 700, 1000, 1200] {
             let (text, ends) = readings(count);
-            let (taken, value) = squeezer.fill(&text, &ends).unwrap();
+            let (taken, value) = compressor.fill(&text, &ends).unwrap();
             assert_eq!(*plain(value).unwrap(), text[..ends[taken - 1]]);
             assert!(value.len() < ends[taken - 1] / 2, "{count}: {} of {}", value.len(), text.len());
             let page = FILL_BYTES.into_iter().rev().find(|page| value.len() <= *page).unwrap();
@@ -177,14 +181,14 @@ mod tests {
     }
 
     /// Makes segments of all entries. Returns the bytes of their pages.
-    fn pages_of(squeezer: &mut Squeezer, text: &[u8], ends: &[usize], guesses: bool) -> usize {
+    fn pages_of(compressor: &mut Compressor, text: &[u8], ends: &[usize], guesses: bool) -> usize {
         let (mut first, mut at, mut pages) = (0, 0, 0);
         while first < ends.len() {
             let own = ends[first..].iter().map(|end| end - at).take_while(|end| *end <= VALUE_BYTES_MAX);
             let own: Vec<usize> = own.collect();
             let whole = &text[at..at + own[own.len() - 1]];
-            squeezer.last = squeezer.last.filter(|_| guesses);
-            let (taken, value) = squeezer.fill(whole, &own).unwrap_or((own.len(), whole));
+            compressor.last = compressor.last.filter(|_| guesses);
+            let (taken, value) = compressor.fill(whole, &own).unwrap_or((own.len(), whole));
             assert_eq!(*plain(value).unwrap(), whole[..own[taken - 1]]);
             pages += FILL_BYTES.into_iter().rev().find(|page| value.len() <= *page).unwrap();
             (first, at) = (first + taken, at + own[taken - 1]);
@@ -203,26 +207,26 @@ mod tests {
     }
 
     #[test]
-    fn a_long_backlog_is_squeezed_about_once_and_takes_hardly_more_pages_for_it() {
+    fn a_long_backlog_is_compressed_about_once_and_takes_hardly_more_pages_for_it() {
         let kinds = [(128, 80), (300, 100), (1024, 700), (4000, 2500)];
         let mixed = kinds.map(|(len, noise)| partly_noise((4 << 20) / len, len, |_| noise));
         for (text, ends) in mixed.into_iter().chain([readings(80_000)]) {
-            let mut squeezer = Squeezer::default();
-            let pages = pages_of(&mut squeezer, &text, &ends, true);
-            let without = pages_of(&mut Squeezer::default(), &text, &ends, false);
-            let times = squeezer.read_bytes as f64 / text.len() as f64;
+            let mut compressor = Compressor::default();
+            let pages = pages_of(&mut compressor, &text, &ends, true);
+            let without = pages_of(&mut Compressor::default(), &text, &ends, false);
+            let times = compressor.read_bytes as f64 / text.len() as f64;
             assert!(times < 1.15, "entries of {} bytes: squeezed {times:.2} times", ends[0]);
             assert!(pages * 100 <= without * 102, "entries of {} bytes: {pages} for {without}", ends[0]);
         }
     }
 
     #[test]
-    fn a_backlog_that_shrinks_unevenly_is_squeezed_less_often_than_without_guesses() {
+    fn a_backlog_that_shrinks_unevenly_is_compressed_less_often_than_without_guesses() {
         let (text, ends) = partly_noise(30_000, 128, |_| 40);
         let [with, without] = [true, false].map(|guesses| {
-            let mut squeezer = Squeezer::default();
-            pages_of(&mut squeezer, &text, &ends, guesses);
-            squeezer.read_bytes
+            let mut compressor = Compressor::default();
+            pages_of(&mut compressor, &text, &ends, guesses);
+            compressor.read_bytes
         });
         assert!(with < without, "{with} bytes for {without}");
     }
@@ -231,7 +235,7 @@ mod tests {
     fn a_wrong_guess_wastes_no_pages() {
         let (text, ends) = partly_noise(30_000, 128, |n| [80, 10, 127, 50, 0, 100][n / 700 % 6]);
         let [with, without] =
-            [true, false].map(|guesses| pages_of(&mut Squeezer::default(), &text, &ends, guesses));
+            [true, false].map(|guesses| pages_of(&mut Compressor::default(), &text, &ends, guesses));
         assert!(with * 100 <= without * 103, "{with} bytes of pages for {without}");
     }
 
@@ -239,18 +243,18 @@ mod tests {
     fn noise_stays_as_it_is() {
         let mut random = tidegate_model::testing::Random(7);
         let noise: Vec<u8> = (0..8000).flat_map(|_| random.number().to_le_bytes()).collect();
-        assert!(Squeezer::default().fill(&noise, &[noise.len()]).is_none());
+        assert!(Compressor::default().fill(&noise, &[noise.len()]).is_none());
     }
 
     #[test]
     fn a_damaged_value_is_an_error_and_takes_no_memory_for_a_length_that_it_claims() {
         let (text, ends) = readings(100);
-        let mut squeezer = Squeezer::default();
-        let value = squeezer.fill(&text, &ends).unwrap().1.to_vec();
+        let mut compressor = Compressor::default();
+        let value = compressor.fill(&text, &ends).unwrap().1.to_vec();
         for cut in 1..value.len() {
             assert!(plain(&value[..cut]).is_err());
         }
-        let mut claim = vec![SQUEEZED];
+        let mut claim = vec![COMPRESSED];
         put_varint(&mut claim, u64::MAX >> 1);
         claim.extend_from_slice(&value[3..]);
         assert!(plain(&claim).is_err());

@@ -1,9 +1,10 @@
-//! Copies the cold tier's tables from one read transaction to another file, and brings those of several files together in one.
+//! Copies the cold tier's tables from one read transaction to another file, and brings those of several files
+//! together in one.
 
 use redb::{Database, ReadTransaction, ReadableTable};
 use tidegate_model::storage::{QueueId, Seq};
 
-use super::backlog_ids::{self, KNOWN_KEY, Known, OWNER_KEY};
+use super::backlog_ids::{self, BacklogRecord, KNOWN_KEY, OWNER_KEY};
 use super::create::FIRST_EPOCH;
 use super::segment::{SegmentKey, segment_key};
 use super::{
@@ -36,8 +37,8 @@ macro_rules! copy_table {
     }};
 }
 
-/// Copies everything; the checkpoint's row comes last. `epoch` replaces its epoch, for a ring that has no record yet: the copy is then a store
-/// of its own, and knows of no other files.
+/// Copies everything; the checkpoint's row comes last. `epoch` replaces its epoch, for a ring that has no
+/// record yet: the copy is then a store of its own, and knows of no other files.
 pub fn copy_tables(
     source: &ReadTransaction,
     target: &Database,
@@ -81,8 +82,8 @@ fn copy_messages(source: &ReadTransaction, target: &Database) -> Result<(), Stor
     Ok(())
 }
 
-/// Adds what a file for backlogs holds to a copy of the store that refers to it. [`forget_others`] has to follow. Their numbers are in
-/// nobody's way: no two files have the same segment or the same pack.
+/// Adds what a file for backlogs holds to a copy of the store that refers to it. [`forget_others`] has to
+/// follow. Their numbers are in nobody's way: no two files have the same segment or the same pack.
 pub fn add_backlog(source: &ReadTransaction, target: &Database) -> Result<(), StoreError> {
     copy_messages(source, target)?;
     let stored = read_meta(&source.open_table(META).map_err(redb_error("open a table"))?)?.stored_bytes;
@@ -115,13 +116,13 @@ pub fn forget_others(target: &Database) -> Result<(), StoreError> {
     tx.commit().map_err(redb_error("commit"))
 }
 
-/// Copies a store and its backlog files, `others`, to two new files: all messages to `second`, which is the backlog
-/// file `known`, and everything else to `own`.
+/// Copies a store and its backlog files, `others`, to two new files: all messages to `second`, which is the
+/// backlog file `known`, and everything else to `own`.
 pub fn copy_apart(
     source: &ReadTransaction,
     others: &[ReadTransaction],
     (own, second): (&Database, &Database),
-    known: &Known,
+    known: &BacklogRecord,
 ) -> Result<(), StoreError> {
     copy_table!(source, own, ROW);
     let mut row_bytes = 0;

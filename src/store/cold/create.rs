@@ -164,9 +164,9 @@ pub(crate) fn open_cold(
     Cold::open(Arc::new(region), cache)
 }
 
-/// Reads the superblock, and lets everything that decides what is durable come from the disk: both tiers' heads and the ring.
-/// What a failed commit may have left in the system's cache behind redb's first page belongs to no commit that is on the disk.
-/// So the cost does not grow with the backlog.
+/// Reads the superblock, and lets everything that decides what is durable come from the disk: both tiers'
+/// heads and the ring. What a failed commit may have left in the system's cache behind redb's first page
+/// belongs to no commit that is on the disk. So the cost does not grow with the backlog.
 ///
 /// # Errors
 /// When there is none.

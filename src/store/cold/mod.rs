@@ -1,8 +1,8 @@
 //! The cold tier: redb tables in the file's last region.
 //!
-//! One handle per store. Checkpoints write, page loads read, both through a shared lock; giving space back and reopening after
-//! an error take it exclusively. What the tables hold is consistent as of the last checkpoint, whose place in the ring is part
-//! of the same commit.
+//! One handle per store. Checkpoints write, page loads read, both through a shared lock; giving space back
+//! and reopening after an error take it exclusively. What the tables hold is consistent as of the last
+//! checkpoint, whose place in the ring is part of the same commit.
 
 pub(crate) mod backlog_ids;
 mod compress;
@@ -29,7 +29,7 @@ use tidegate_model::varint::{put_varint, take_varint};
 
 use crate::error::StoreError;
 use crate::hot::queue::{HotQueue, Part, Stamp};
-use backlog_ids::Known;
+use backlog_ids::BacklogRecord;
 use database::catch_panic::{abandon, guarded};
 use database::{OffsetBackend, Region};
 use segment::SegmentKey;
@@ -56,7 +56,8 @@ pub const META: TableDefinition<&str, &[u8]> = TableDefinition::new("meta");
 /// The only key of [`META`].
 pub const META_KEY: &str = "checkpoint";
 
-/// Beside it: the number of the last checkpoint whose program knows of filters. An older program removes segments and leaves their filters.
+/// Beside it: the number of the last checkpoint whose program knows of filters. An older program removes
+/// segments and leaves their filters.
 pub const FILTERS_KEY: &str = "filters";
 
 /// Passes of one compaction: where large pages lie in the way, one is not enough.
@@ -114,8 +115,8 @@ impl Meta {
     }
 }
 
-/// A queue's stored row: varints, the number of runs, then each run's start and length. If it has messages in other files, their number
-/// follows, and each file's number and the queue's end there.
+/// A queue's stored row: varints, the number of runs, then each run's start and length. If it has messages in
+/// other files, their number follows, and each file's number and the queue's end there.
 #[must_use]
 pub fn encode_queue(stamp: &Stamp, segments: u64, runs: &[(Seq, Seq)], parts: &[Part]) -> Vec<u8> {
     let mut out = Vec::new();
@@ -177,7 +178,7 @@ pub struct Loaded {
     /// All rows, in order.
     pub rows: Vec<Row>,
     /// The files for backlogs that the store has used.
-    pub known: Vec<Known>,
+    pub known: Vec<BacklogRecord>,
 }
 
 /// The open database.
@@ -231,7 +232,8 @@ impl Cold {
         self.stale_filters.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A checkpoint is durable that took something out of segments. To be called before the index forgets the runs that told so.
+    /// A checkpoint is durable that took something out of segments. To be called before the index forgets the
+    /// runs that told so.
     pub fn note_thinned(&self) {
         self.thinned.fetch_add(1, Ordering::AcqRel);
     }
@@ -321,8 +323,8 @@ impl Cold {
         Ok(loaded)
     }
 
-    /// Closes and opens the database again, as the disk has it: redb refuses everything after an error. Where not even that finds space, it
-    /// is tried as often as `try_again` says so, and page loads wait.
+    /// Closes and opens the database again, as the disk has it: redb refuses everything after an error. Where
+    /// not even that finds space, it is tried as often as `try_again` says so, and page loads wait.
     ///
     /// # Errors
     /// As redb says; the cold tier is then closed.
@@ -366,8 +368,8 @@ impl Cold {
         Ok(())
     }
 
-    /// Moves everything to the front and cuts the file. Page loads and checkpoints wait meanwhile: the caller makes sure that
-    /// little is stored.
+    /// Moves everything to the front and cuts the file. Page loads and checkpoints wait meanwhile: the caller
+    /// makes sure that little is stored.
     ///
     /// # Errors
     /// As redb says.
@@ -375,7 +377,8 @@ impl Cold {
         self.compact_held(self.database.write().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// As [`compact`](Self::compact), unless somebody is at work in the database; returns whether it was done.
+    /// As [`compact`](Self::compact), unless somebody is at work in the database; returns whether it was
+    /// done.
     ///
     /// # Errors
     /// As redb says.
@@ -388,14 +391,15 @@ impl Cold {
     }
 
     fn compact_held(&self, mut guard: RwLockWriteGuard<'_, Option<Database>>) -> Result<(), StoreError> {
-        self.region.check_books()?;
+        self.region.check_system_tables()?;
         let database = guard.as_mut().ok_or_else(closed)?;
         for _ in 0..COMPACT_PASSES_MAX {
             if !database.compact().map_err(redb_error("give space back"))? {
                 break;
             }
         }
-        // Compaction leaves no record of the free pages; without one the next opening after a power cut reads everything.
+        // Compaction leaves no record of the free pages; without one the next opening after a power cut reads
+        // everything.
         let mut tx = database.begin_write().map_err(redb_error("begin"))?;
         tx.set_quick_repair(true);
         tx.commit().map_err(redb_error("commit"))?;
@@ -403,8 +407,8 @@ impl Cold {
         Ok(())
     }
 
-    /// Closes the database cleanly. Where the disk is too full for what redb notes down on closing, nothing is lost: it is left
-    /// as a kill would leave it, with its last commit, and the next start looks after it.
+    /// Closes the database cleanly. Where the disk is too full for what redb notes down on closing, nothing
+    /// is lost: it is left as a kill would leave it, with its last commit, and the next start looks after it.
     ///
     /// # Errors
     /// As redb says, but for a full disk.
@@ -424,7 +428,7 @@ impl Cold {
     /// Closes the database, if it is open. That is a commit, which one with wrong books does not get.
     fn shut(&self, database: Option<Database>) -> Result<(), StoreError> {
         let Some(database) = database else { return Ok(()) };
-        if let Err(error) = self.region.check_books() {
+        if let Err(error) = self.region.check_system_tables() {
             abandon(database);
             return Err(error);
         }

@@ -1,9 +1,10 @@
 //! Messages that a checkpoint moves for several queues at once: their bodies are stored once, in packs.
 //!
-//! A pack holds messages that the same set of queues wants, so it goes when the slowest of them is done with it and never
-//! keeps anything for a queue that is not. Segments refer to places in packs; a pack counts the segments that do. All of them
-//! are written by the checkpoint that writes the pack, so that the count only falls; it falls in the transaction that removes
-//! the segment. Bounds: the plan lives as long as one checkpoint and is as long as what the ring holds.
+//! A pack holds messages that the same set of queues wants, so it goes when the slowest of them is done with
+//! it and never keeps anything for a queue that is not. Segments refer to places in packs; a pack counts the
+//! segments that do. All of them are written by the checkpoint that writes the pack, so that the count only
+//! falls; it falls in the transaction that removes the segment. Bounds: the plan lives as long as one
+//! checkpoint and is as long as what the ring holds.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +20,7 @@ const SAVED_BYTES_MIN: u64 = 4096;
 
 /// Where a shared message lies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct PackLocation {
     /// The pack.
     pub pack: u64,
     /// Its first byte there.
@@ -48,7 +49,7 @@ impl Pack {
 /// What one checkpoint stores once.
 #[derive(Debug, Default)]
 pub struct Shares {
-    places: HashMap<usize, Place>,
+    places: HashMap<usize, PackLocation>,
     packs: Vec<Pack>,
 }
 
@@ -75,7 +76,7 @@ impl Shares {
 
     /// Where the message lies, if it is stored once.
     #[must_use]
-    pub fn place(&self, message: &Message) -> Option<Place> {
+    pub fn place(&self, message: &Message) -> Option<PackLocation> {
         if self.places.is_empty() { None } else { self.places.get(&message.address()).copied() }
     }
 
@@ -110,7 +111,7 @@ impl Shares {
         let mut at = 0;
         for message in messages {
             let len = message.size();
-            self.places.insert(message.address(), Place { pack: *next, at, len });
+            self.places.insert(message.address(), PackLocation { pack: *next, at, len });
             at += len;
         }
         self.packs.push(Pack { id: *next, messages: messages.iter().map(|&m| m.clone()).collect() });
@@ -202,7 +203,7 @@ mod tests {
         let queues = [fold(1, &[&small, &large]), fold(2, &[&large]), fold(3, &[&small])];
         let shares = Shares::plan(&queues, 1);
         assert_eq!(shares.place(&small), None);
-        assert_eq!(shares.place(&large), Some(Place { pack: 1, at: 0, len: large.size() }));
+        assert_eq!(shares.place(&large), Some(PackLocation { pack: 1, at: 0, len: large.size() }));
         assert!(Shares::plan(&queues[..1], 1).packs().is_empty());
     }
 }

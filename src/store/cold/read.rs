@@ -1,5 +1,5 @@
-//! Reads pages of messages from the cold tier, keeping the last few segments decoded: a queue that is drained in small pages
-//! reads each of its segments about once.
+//! Reads pages of messages from the cold tier, keeping the last few segments decoded: a queue that is drained
+//! in small pages reads each of its segments about once.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -8,13 +8,13 @@ use bytes::Bytes;
 use redb::{ReadOnlyTable, ReadTransaction, ReadableDatabase, ReadableTable};
 use tidegate_model::message::Message;
 use tidegate_model::message::probe::Probe;
-use tidegate_model::storage::indexed_headers::Asked;
+use tidegate_model::storage::indexed_headers::IndexedHeaders;
 use tidegate_model::storage::{PageEntry, QueueId, Seq};
 
 use super::filter::pending::{FoundFilter, FoundFilters};
-use super::filter::table::{Wanted, wanted};
+use super::filter::table::{SegmentQuery, wanted};
 use super::filter::{ALL, Buckets};
-use super::packs::Place;
+use super::packs::PackLocation;
 use super::repack::inline;
 use super::segment::{
     Index, PACKS, SegmentKey, StoredBody, StoredEntry, VALUE_BYTES_MAX, chunk_key, segment_key, split_key,
@@ -26,7 +26,8 @@ use crate::counters::{Counters, add};
 use crate::error::StoreError;
 use crate::hot::queue::Part;
 
-/// Decoded segments that are kept: each takes at most about twice 65,000 bytes, more for messages of a few bytes.
+/// Decoded segments that are kept: each takes at most about twice 65,000 bytes, more for messages of a few
+/// bytes.
 const SEGMENTS_KEPT: usize = 8;
 
 /// Filters that are asked for one page: others wait for theirs.
@@ -63,7 +64,7 @@ pub struct ColdQuery {
     /// Messages of which this cannot be true may be left out.
     pub probe: Option<Arc<Probe>>,
     /// What new filters are to tell of the queue.
-    pub asked: Option<Arc<Asked>>,
+    pub asked: Option<Arc<IndexedHeaders>>,
 }
 
 #[derive(Debug)]
@@ -148,7 +149,8 @@ impl FileReader {
         Ok(find(&index, queue, next)?.map(|(key, _)| split_key(&key).1))
     }
 
-    /// Unsettled messages below `until` in ascending order, and where to go on: everything unsettled and wanted before is among them.
+    /// Unsettled messages below `until` in ascending order, and where to go on: everything unsettled and
+    /// wanted before is among them.
     ///
     /// # Errors
     /// As redb says. A damaged segment is counted and skipped.
@@ -159,7 +161,8 @@ impl FileReader {
         until: Seq,
     ) -> Result<(Vec<PageEntry>, Seq), StoreError> {
         let access = source.cold.access()?;
-        // Asked before anything is read: what is read later is newer. The runs that tell what is settled in older segments may be gone.
+        // Asked before anything is read: what is read later is newer. The runs that tell what is settled in
+        // older segments may be gone.
         let thinned = source.cold.thinned();
         if std::mem::replace(&mut self.thinned, thinned) != thinned {
             self.kept.clear();
@@ -196,7 +199,8 @@ impl FileReader {
         Ok((out, until))
     }
 
-    /// The segment that holds `next` or, if none does, the first one behind it that may hold something wanted.
+    /// The segment that holds `next` or, if none does, the first one behind it that may hold something
+    /// wanted.
     fn segment_at(&mut self, reading: &mut Reading<'_>, next: Seq) -> Result<Found, StoreError> {
         let query = reading.query;
         // Most pages go on in the segment where the one before has ended: its filter has been asked.
@@ -236,7 +240,7 @@ impl FileReader {
         reading: &mut Reading<'_>,
         key: &SegmentKey,
         index: &Index,
-        wanted: &Wanted,
+        wanted: &SegmentQuery,
     ) -> Result<Found, StoreError> {
         let (queue, first) = split_key(key);
         let has = |kept: &Kept| kept.first == first && kept.buckets & wanted.buckets == wanted.buckets;
@@ -269,7 +273,8 @@ impl FileReader {
         Ok(Found::Segment(entries, index.last + 1))
     }
 
-    /// An entry's message; `None` when its bytes are damaged, or when it was settled since the query was made, and its bytes removed.
+    /// An entry's message; `None` when its bytes are damaged, or when it was settled since the query was
+    /// made, and its bytes removed.
     fn body_of(
         &mut self,
         reading: &mut Reading<'_>,
@@ -305,7 +310,8 @@ impl FileReader {
                 let end = u64::from(place.at) + u64::from(place.len);
                 let Some(pack) = pack.filter(|pack| end <= pack.len() as u64) else { return Ok(None) };
                 let record = pack.slice(place.at as usize..end as usize);
-                // A copy of its own, unless it is all there is: the consumer may hold one message of the pack for long.
+                // A copy of its own, unless it is all there is: the consumer may hold one message of the pack
+                // for long.
                 let record = if record.len() < pack.len() { Bytes::copy_from_slice(&record) } else { record };
                 Ok(Message::decode(&record).ok())
             }
@@ -317,7 +323,7 @@ impl FileReader {
         &mut self,
         database: &redb::Database,
         tables: &mut Option<Tables>,
-        place: &Place,
+        place: &PackLocation,
     ) -> Result<Option<Message>, StoreError> {
         let known = self.large.iter().find(|(pack, _)| *pack == place.pack);
         let record = match known.and_then(|(_, record)| record.upgrade()) {
@@ -343,7 +349,7 @@ impl FileReader {
         &mut self,
         database: &redb::Database,
         tables: &mut Option<Tables>,
-        place: &Place,
+        place: &PackLocation,
     ) -> Result<Option<Bytes>, StoreError> {
         if let Some(at) = self.packs.iter().position(|(id, _)| *id == place.pack) {
             self.packs[at..].rotate_left(1);

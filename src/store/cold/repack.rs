@@ -1,13 +1,14 @@
 //! Packs segments anew that consumers have left holes in.
 //!
-//! Consumers that choose leave settled messages between others. Each such run has to be remembered, since its messages are still there to
-//! be read; and the space of a segment returns only with its last message. So a checkpoint takes what is settled out of segments, the
-//! ones with most runs first, and joins what is left. A settled message that is in no segment cannot be read again, and nobody has to
-//! know its number: its run goes, from memory and from the queue's row.
+//! Consumers that choose leave settled messages between others. Each such run has to be remembered, since its
+//! messages are still there to be read; and the space of a segment returns only with its last message. So a
+//! checkpoint takes what is settled out of segments, the ones with most runs first, and joins what is left. A
+//! settled message that is in no segment cannot be read again, and nobody has to know its number: its run
+//! goes, from memory and from the queue's row.
 //!
-//! That holds only where no record of the ring settles the same message once more at the next start: such a checkpoint stands at the
-//! ring's head. Older programs read what it leaves like any other store. Bounds: [`SEGMENTS_MAX`] for each checkpoint, and the
-//! messages of two segments in memory.
+//! That holds only where no record of the ring settles the same message once more at the next start: such a
+//! checkpoint stands at the ring's head. Older programs read what it leaves like any other store. Bounds:
+//! [`SEGMENTS_MAX`] for each checkpoint, and the messages of two segments in memory.
 
 use std::cmp::Reverse;
 use std::ops::Range;
@@ -15,7 +16,7 @@ use std::sync::Arc;
 
 use redb::ReadableTable;
 use tidegate_model::message::Message;
-use tidegate_model::storage::indexed_headers::Asked;
+use tidegate_model::storage::indexed_headers::IndexedHeaders;
 use tidegate_model::storage::{QueueId, Seq};
 
 use super::packs::Shares;
@@ -56,7 +57,7 @@ struct Holey {
 /// What was taken out of segments and is to be written again.
 struct Repack {
     queue: QueueId,
-    asked: Option<Arc<Asked>>,
+    asked: Option<Arc<IndexedHeaders>>,
     /// Everything below is settled, whatever the runs say.
     floor: Seq,
     entries: Vec<StoredEntry>,
@@ -72,7 +73,8 @@ struct Repack {
 }
 
 impl Tables<'_> {
-    /// Packs segments of the queue anew, as far as the checkpoint is to do so; its new segments are written already.
+    /// Packs segments of the queue anew, as far as the checkpoint is to do so; its new segments are written
+    /// already.
     pub fn pack_queue(
         &mut self,
         fold: &QueueFold,
@@ -138,8 +140,8 @@ impl Tables<'_> {
         }
     }
 
-    /// Takes a segment out of its table, with what is not settled. One without a settled message stays as it is. `false`: it cannot be
-    /// read, so its runs are still needed.
+    /// Takes a segment out of its table, with what is not settled. One without a settled message stays as it
+    /// is. `false`: it cannot be read, so its runs are still needed.
     fn take_segment(
         &mut self,
         repack: &mut Repack,

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! segment key    queue u32 | first sequence number u64, big-endian
-//! segment value  entry*, or squeezed (see the module `squeeze`). entry: gap varint | options | (length << 1 | chunked) varint | message, unless chunked
+//! segment value  entry*, or compressed (see the module `compress`). entry: gap varint | options | (length << 1 | chunked) varint | message, unless chunked
 //!                gap: settled messages since the previous entry
 //!                (length 0, chunked): pack varint, place varint and length varint of a shared message follow
 //! index value    last u64 | count u32 | chunked u32 | stored u64 | earliest expiry u64, little-endian,
@@ -11,17 +11,18 @@
 //!                queue 0 (none has that number) | pack u64 | chunk u32: a pack
 //! share          pack u64 -> segments that refer to it varint | stored bytes varint
 //! ```
-//! Values stay just below redb's page sizes, which are powers of two. A segment is never changed, only removed, or packed anew with others
-//! without what is settled (see `cold_pack`); a pack is removed with the last segment that refers to it.
+//! Values stay just below redb's page sizes, which are powers of two. A segment is never changed, only
+//! removed, or packed anew with others without what is settled (see `cold_pack`); a pack is removed with the
+//! last segment that refers to it.
 
 use bytes::Bytes;
 use tidegate_model::message::{BadRecord, DeliveryOptions, Message};
 use tidegate_model::storage::{QueueId, Seq};
 use tidegate_model::varint::{put_varint, take_varint};
 
-use super::compress::{Squeezer, plain};
+use super::compress::{Compressor, plain};
 use super::filter::{ALL, BUCKET_MESSAGES, Buckets};
-use super::packs::{Place, Shares};
+use super::packs::{PackLocation, Shares};
 use crate::hot::FoldEntry;
 use crate::media::layout::{le32, le64};
 
@@ -79,7 +80,8 @@ pub struct Index {
     pub chunked: u32,
     /// Bytes of the segment and its chunks.
     pub stored: u64,
-    /// The earliest expiry time of its messages in milliseconds, or an earlier one; the largest number if none expires.
+    /// The earliest expiry time of its messages in milliseconds, or an earlier one; the largest number if
+    /// none expires.
     pub min_expiry: u64,
     /// Packs that it refers to, ascending.
     pub packs: Vec<u64>,
@@ -106,7 +108,7 @@ pub enum Body<'a> {
     /// Its length: its bytes are in chunk rows.
     Chunked(u64),
     /// Where it is in a pack.
-    Shared(Place),
+    Shared(PackLocation),
 }
 
 fn expiry(message: &Message) -> u64 {
@@ -208,16 +210,17 @@ pub struct Packer {
     plain: Vec<u8>,
     /// Where each entry of `plain` ends.
     ends: Vec<usize>,
-    squeezer: Squeezer,
+    compressor: Compressor,
 }
 
 impl Packer {
-    /// Takes the next segment's worth off the front of `entries` (which is not empty); returns how many, the index and the value.
+    /// Takes the next segment's worth off the front of `entries` (which is not empty); returns how many, the
+    /// index and the value.
     pub fn pack(&mut self, entries: &[impl Packable], shares: &Shares) -> (usize, Index, &[u8]) {
         self.put_entries(entries, shares);
-        let Self { plain, ends, squeezer } = self;
-        let (count, value) = match squeezer.fill(plain, ends) {
-            Some(squeezed) => squeezed,
+        let Self { plain, ends, compressor } = self;
+        let (count, value) = match compressor.fill(plain, ends) {
+            Some(compressed) => compressed,
             None => {
                 let target = FILL_BYTES.into_iter().find(|fill| *fill <= plain.len());
                 let target = target.unwrap_or(FILL_BYTES[FILL_BYTES.len() - 1]);
@@ -309,7 +312,7 @@ pub enum StoredBody {
     /// In chunk rows, this many bytes.
     Chunked(u64),
     /// In a pack.
-    Shared(Place),
+    Shared(PackLocation),
 }
 
 /// One message of a segment.
@@ -370,9 +373,9 @@ pub fn unpack_buckets(first: Seq, value: &[u8], buckets: Buckets) -> Result<Vec<
     Ok(entries)
 }
 
-fn take_place(input: &mut &[u8]) -> Result<Place, BadRecord> {
+fn take_place(input: &mut &[u8]) -> Result<PackLocation, BadRecord> {
     let mut number = || take_varint(input).ok_or(BadRecord("shared message"));
     let (pack, at, len) = (number()?, number()?, number()?);
     let narrow = |n: u64| u32::try_from(n).map_err(|_| BadRecord("shared message"));
-    Ok(Place { pack, at: narrow(at)?, len: narrow(len)? })
+    Ok(PackLocation { pack, at: narrow(at)?, len: narrow(len)? })
 }

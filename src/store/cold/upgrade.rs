@@ -1,9 +1,9 @@
 //! Brings the file of an older program up to the current format.
 //!
-//! Each step leads from one format to the next, in one redb transaction, and is idempotent: the superblock names the new format
-//! only after all steps, so that a power cut in between repeats them. A step takes time and memory by the number of queues and
-//! rows at most, never by the number of messages: what it would have to rewrite, it lets the reader understand instead.
-//! `tests/data` holds a file of each format.
+//! Each step leads from one format to the next, in one redb transaction, and is idempotent: the superblock
+//! names the new format only after all steps, so that a power cut in between repeats them. A step takes time
+//! and memory by the number of queues and rows at most, never by the number of messages: what it would have
+//! to rewrite, it lets the reader understand instead. `tests/data` holds a file of each format.
 
 use super::{Cold, SHARE, redb_error};
 use crate::error::StoreError;
@@ -12,7 +12,7 @@ use crate::media::layout::FORMAT_VERSION;
 type Step = fn(&redb::WriteTransaction) -> Result<(), StoreError>;
 
 /// The step at place N leads from format N + 1 to N + 2.
-const STEPS: [Step; FORMAT_VERSION as usize - 1] = [add_packs, allow_squeezed_segments];
+const STEPS: [Step; FORMAT_VERSION as usize - 1] = [add_packs, allow_compressed_segments];
 
 /// Runs all steps from the format `found` on; the caller then writes the superblock.
 ///
@@ -36,6 +36,6 @@ fn add_packs(tx: &redb::WriteTransaction) -> Result<(), StoreError> {
 }
 
 /// All that is stored means the same in format 3, which an older program must not take for its own.
-fn allow_squeezed_segments(_: &redb::WriteTransaction) -> Result<(), StoreError> {
+fn allow_compressed_segments(_: &redb::WriteTransaction) -> Result<(), StoreError> {
     Ok(())
 }

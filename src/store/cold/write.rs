@@ -1,4 +1,5 @@
-//! One checkpoint's transaction: moves messages to segments, writes changed queues and rows, removes settled segments.
+//! One checkpoint's transaction: moves messages to segments, writes changed queues and rows, removes settled
+//! segments.
 
 use std::sync::atomic::Ordering;
 
@@ -59,7 +60,7 @@ pub fn write_checkpoint(
     found: &Taken<'_>,
 ) -> Result<Written, StoreError> {
     let database = cold.access()?;
-    cold.region().check_books()?;
+    cold.region().check_system_tables()?;
     cold.region().begin_commit();
     let mut tx = database.begin_write().map_err(redb_error("begin"))?;
     tx.set_durability(Durability::Immediate).map_err(redb_error("begin"))?;
@@ -90,7 +91,8 @@ pub fn write_checkpoint(
         filters = tables.write_filters(found, snapshot.is_last, &mut written)?;
         still_stale = tables.remove_stale_filters(stale)?;
         tables.remove_queues(&snapshot.deleted, &mut written)?;
-        // In the table's order each page is written once. In another one the small cache writes a page for nearly every row.
+        // In the table's order each page is written once. In another one the small cache writes a page for
+        // nearly every row.
         let mut rows: Vec<_> = snapshot.rows.iter().collect();
         rows.sort_unstable_by_key(|((space, key), _)| (*space as u8, key));
         for ((space, key), value) in rows {
@@ -315,7 +317,8 @@ impl<'tx> Tables<'tx> {
         self.body.retain_in::<&[u8; 16], _>(&from..=&to, |_, _| false).map_err(redb_error("remove"))
     }
 
-    /// Removes the segments that lie in `start..end` as a whole, from the first one on, as many as are allowed.
+    /// Removes the segments that lie in `start..end` as a whole, from the first one on, as many as are
+    /// allowed.
     pub(crate) fn sweep(
         &mut self,
         queue: QueueId,

@@ -1,5 +1,6 @@
-//! What a backup is: a store of its own, with an empty ring, the messages of all backlog files, and one more table for
-//! the passwords that were set in the web UI. A program that does not know this table opens the file all the same.
+//! What a backup is: a store of its own, with an empty ring, the messages of all backlog files, and one more
+//! table for the passwords that were set in the web UI. A program that does not know this table opens the
+//! file all the same.
 
 use std::sync::{Arc, MutexGuard};
 

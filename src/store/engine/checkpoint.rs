@@ -1,4 +1,5 @@
-//! Runs checkpoints and gives space back. One at a time: the writer takes the snapshot and waits for the outcome.
+//! Runs checkpoints and gives space back. One at a time: the writer takes the snapshot and waits for the
+//! outcome.
 
 use std::sync::atomic::Ordering;
 
@@ -89,13 +90,15 @@ fn finish(shared: &Shared, snapshot: &Snapshot, written: &Written) -> Outcome {
     add(&shared.counters.segments_packed, written.packed_segments);
     shared.make_room(0);
     shared.check_capacity();
-    // redb notes pages as free one commit later, and only then can they be given to a ballast that lacks them.
+    // redb notes pages as free one commit later, and only then can they be given to a ballast that lacks
+    // them.
     let lacks_ballast = || shared.cold.region().space().excess(shared.scratch.bytes(), 0) > 0;
     Outcome::Done { point: snapshot.point, again: written.again || written.removed > 0 && lacks_ballast() }
 }
 
-/// redb must be opened again. The commit that failed may be durable all the same; its serial number tells. Then it counts as
-/// done, with a count of segments that is too high rather than too low and the sweeps to be repeated.
+/// redb must be opened again. The commit that failed may be durable all the same; its serial number tells.
+/// Then it counts as done, with a count of segments that is too high rather than too low and the sweeps to be
+/// repeated.
 fn no_space(shared: &Shared, snapshot: Snapshot, serial: u64) -> Result<Outcome, StoreError> {
     add(&shared.counters.checkpoints_failed, 1);
     shared.cold.reopen(|| shared.wait_for_space())?;
@@ -117,7 +120,8 @@ fn no_space(shared: &Shared, snapshot: Snapshot, serial: u64) -> Result<Outcome,
     Ok(finish(shared, &snapshot, &written))
 }
 
-/// Gives space back to the disk if the file is much larger than what it holds and little has to be moved for it.
+/// Gives space back to the disk if the file is much larger than what it holds and little has to be moved for
+/// it.
 ///
 /// # Errors
 /// Any failure but a full disk.

@@ -1,8 +1,9 @@
-//! Gives space back by writing the store anew beside itself: until the new file has the old one's name, the old one is as it was. A
-//! process that is killed on the way leaves a store that opens as after any other kill.
+//! Gives space back by writing the store anew beside itself: until the new file has the old one's name, the
+//! old one is as it was. A process that is killed on the way leaves a store that opens as after any other
+//! kill.
 //!
-//! Checkpoints wait meanwhile, commits and page loads go on; for the change from one file to the other commits wait as long as it takes
-//! to copy what the ring holds.
+//! Checkpoints wait meanwhile, commits and page loads go on; for the change from one file to the other
+//! commits wait as long as it takes to copy what the ring holds.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -21,7 +22,8 @@ use crate::state::Shared;
 /// Bytes of the ring that are copied at once.
 const COPY_BYTES: u64 = 256 << 10;
 
-/// Writes the store anew. `false`: the medium has no place for a second store beside the first; nothing has changed.
+/// Writes the store anew. `false`: the medium has no place for a second store beside the first; nothing has
+/// changed.
 ///
 /// # Errors
 /// Of the medium or of redb. The store goes on with the old file, unless it says that it has failed.
@@ -114,7 +116,8 @@ fn take_over(
         successor.sync_data().map_err(StoreError::io(failed))?;
         shared.media.succeed().map_err(StoreError::io("give the copy of its file its name")).inspect_err(
             |error| {
-                // Which of the two files has the name after a power cut is open now: nothing may be acknowledged.
+                // Which of the two files has the name after a power cut is open now: nothing may be
+                // acknowledged.
                 shared.fail(&error.to_string());
             },
         )

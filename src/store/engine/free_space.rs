@@ -1,4 +1,5 @@
-//! Tells the broker how much room the store's own file has, and keeps a file within its bound while a checkpoint writes.
+//! Tells the broker how much room the store's own file has, and keeps a file within its bound while a
+//! checkpoint writes.
 //!
 //! In use are redb's pages, the scratch file, and the pages that the messages in the ring will take.
 
@@ -13,7 +14,8 @@ use crate::hot::sums::Sums;
 use crate::hot::{Hot, QueueFold};
 use crate::state::Shared;
 
-/// In a file that is three quarters full, settled messages are worth a checkpoint when they take this part of its reserve.
+/// In a file that is three quarters full, settled messages are worth a checkpoint when they take this part of
+/// its reserve.
 const SWEEP_RESERVE_PART: u64 = 8;
 /// In another one, this part of its room.
 const SWEEP_ROOM_PART: u64 = 64;
@@ -107,8 +109,8 @@ impl Shared {
         self.cold.region().space().fits(coming + self.scratch.bytes_in_use())
     }
 
-    /// Gives back what is free in the store's own file and the scratch file, as far as `need` more bytes ask for it. Nobody may be writing to
-    /// the database.
+    /// Gives back what is free in the store's own file and the scratch file, as far as `need` more bytes ask
+    /// for it. Nobody may be writing to the database.
     pub fn make_room(&self, need: u64) {
         let region = self.cold.region();
         if region.space().excess(self.scratch.bytes(), need) > 0 {
@@ -141,7 +143,8 @@ impl Shared {
         rooms
     }
 
-    /// Bytes that were counted for each queue, though a message is stored once. No page is less than half full.
+    /// Bytes that were counted for each queue, though a message is stored once. No page is less than half
+    /// full.
     fn capped(&self, bytes: u64) -> u64 {
         bytes.min(2 * self.counters.ring_used_bytes.load(Ordering::Relaxed))
     }

@@ -1,4 +1,5 @@
-//! Batches and page requests that the broker's thread has handed over. The writer's thread sleeps here until there are some.
+//! Batches and page requests that the broker's thread has handed over. The writer's thread sleeps here until
+//! there are some.
 
 use std::collections::VecDeque;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
@@ -60,7 +61,7 @@ struct Inbox {
 /// Where the driver and the threads meet.
 pub struct Gate {
     inbox: Mutex<Inbox>,
-    bell: Condvar,
+    wakeup: Condvar,
 }
 
 impl Default for Gate {
@@ -76,7 +77,7 @@ impl Default for Gate {
             changed: false,
             waiting: Waiting::No,
         };
-        Self { inbox: Mutex::new(inbox), bell: Condvar::new() }
+        Self { inbox: Mutex::new(inbox), wakeup: Condvar::new() }
     }
 }
 
@@ -113,25 +114,25 @@ impl Gate {
     /// Says how to end.
     pub fn end(&self, ending: Ending) {
         self.inbox().ending = ending;
-        self.bell.notify_all();
+        self.wakeup.notify_all();
     }
 
     /// Makes the writer look around: something has failed.
     pub fn wake(&self) {
         self.inbox().failed = true;
-        self.bell.notify_all();
+        self.wakeup.notify_all();
     }
 
     /// Asks for a checkpoint of everything; to be repeated until it is there.
     pub fn want_checkpoint(&self) {
         self.inbox().wanted = true;
-        self.bell.notify_all();
+        self.wakeup.notify_all();
     }
 
     /// A checkpoint has ended.
     pub fn put_outcome(&self, outcome: Outcome) {
         self.inbox().outcome = Some(outcome);
-        self.bell.notify_all();
+        self.wakeup.notify_all();
     }
 
     /// Hands over a batch that the caller, who holds the worker, is about to take out again.
@@ -144,7 +145,7 @@ impl Gate {
     /// What the writer's thread sleeps for is no longer right: it must look again.
     pub fn change(&self) {
         self.inbox().changed = true;
-        self.bell.notify_all();
+        self.wakeup.notify_all();
     }
 
     fn ring(&self, inbox: MutexGuard<'_, Inbox>) {
@@ -156,12 +157,12 @@ impl Gate {
         // The writer takes the lock as soon as it wakes: it must not find it held.
         drop(inbox);
         if wake {
-            self.bell.notify_all();
+            self.wakeup.notify_all();
         }
     }
 
     /// Sleeps until there is reason to work or `until` has come.
-    pub fn wait(&self, wish: Wish) {
+    pub fn wait(&self, wish: SleepPolicy) {
         let mut inbox = self.inbox();
         loop {
             let for_items = match wish.waiting {
@@ -182,13 +183,14 @@ impl Gate {
                 return;
             }
             inbox.waiting = wish.waiting;
-            let result = self.bell.wait_timeout(inbox, wish.until - now);
+            let result = self.wakeup.wait_timeout(inbox, wish.until - now);
             inbox = result.unwrap_or_else(PoisonError::into_inner).0;
             inbox.waiting = Waiting::No;
         }
     }
 
-    /// Moves what was handed over to `items`. To be called by who holds the worker: what is taken first is staged first.
+    /// Moves what was handed over to `items`. To be called by who holds the worker: what is taken first is
+    /// staged first.
     pub fn take(&self, items: &mut VecDeque<Item>) -> Taken {
         let mut inbox = self.inbox();
         Self::move_items(&mut inbox, items);
@@ -216,7 +218,7 @@ pub struct Taken {
 
 /// How the writer's thread sleeps.
 #[derive(Clone, Copy)]
-pub struct Wish {
+pub struct SleepPolicy {
     /// For which batches.
     pub waiting: Waiting,
     /// At most until then.

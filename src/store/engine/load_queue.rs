@@ -1,6 +1,6 @@
 //! Page requests on their way to the loader.
 //!
-//! Bound: the broker has at most one request under way for each queue, so there are never more than queues.
+//! Bound: the broker has at most one request in flight for each queue, so there are never more than queues.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -16,7 +16,7 @@ struct State {
 #[derive(Debug, Default)]
 struct Inner {
     state: Mutex<State>,
-    bell: Condvar,
+    wakeup: Condvar,
 }
 
 impl Inner {
@@ -45,14 +45,14 @@ impl LoadSender {
     /// Adds a request; never blocks.
     pub fn send(&self, request: PageRequest) {
         self.0.lock().waiting.push_back(request);
-        self.0.bell.notify_one();
+        self.0.wakeup.notify_one();
     }
 }
 
 impl Drop for LoadSender {
     fn drop(&mut self) {
         self.0.lock().closed = true;
-        self.0.bell.notify_one();
+        self.0.wakeup.notify_one();
     }
 }
 
@@ -68,7 +68,7 @@ impl LoadReceiver {
             if state.closed {
                 return None;
             }
-            state = self.0.bell.wait(state).unwrap_or_else(PoisonError::into_inner);
+            state = self.0.wakeup.wait(state).unwrap_or_else(PoisonError::into_inner);
         }
     }
 }

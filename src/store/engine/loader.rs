@@ -1,15 +1,15 @@
 //! Answers page requests: cold messages first, then hot ones.
 //!
-//! The index is looked at *before* the database: what a checkpoint moves in between is then found in the database, and never
-//! neither here nor there.
+//! The index is looked at *before* the database: what a checkpoint moves in between is then found in the
+//! database, and never neither here nor there.
 
 use std::ops::Range;
 use std::sync::Arc;
 
-use tidegate_model::storage::indexed_headers::Asked;
+use tidegate_model::storage::indexed_headers::IndexedHeaders;
 use tidegate_model::storage::{Page, PageEntry, PageRequest, Seq};
 
-use crate::backlogs::{Answer, ColdReader};
+use crate::backlogs::{ColdReader, QueryResult};
 use crate::cold::read::ColdQuery;
 use crate::counters::add;
 use crate::error::StoreError;
@@ -27,9 +27,9 @@ const RUNS_PER_PAGE_MAX: usize = 1024;
 pub fn serve(shared: &Shared, reader: &mut ColdReader, request: &PageRequest) -> Result<Page, StoreError> {
     let (queue, from, is_look) = (request.queue, request.from, request.is_look);
     let (entries, next, is_away) = match load(shared, reader, request)? {
-        Answer::Page(entries, next) => (entries, next, false),
-        Answer::Part(entries, next) => (entries, next, true),
-        Answer::Away => {
+        QueryResult::Page(entries, next) => (entries, next, false),
+        QueryResult::Part(entries, next) => (entries, next, true),
+        QueryResult::Away => {
             return Ok(Page { queue, from, is_look, entries: Vec::new(), next: from, is_away: true });
         }
     };
@@ -46,11 +46,11 @@ enum Plan {
     Scratch(ColdQuery, Range<u64>),
 }
 
-fn load(shared: &Shared, reader: &mut ColdReader, request: &PageRequest) -> Result<Answer, StoreError> {
+fn load(shared: &Shared, reader: &mut ColdReader, request: &PageRequest) -> Result<QueryResult, StoreError> {
     let mut request = request.clone();
     let mut is_whole = true;
     let answer = |is_whole, entries, next| {
-        if is_whole { Answer::Page(entries, next) } else { Answer::Part(entries, next) }
+        if is_whole { QueryResult::Page(entries, next) } else { QueryResult::Part(entries, next) }
     };
     let _reading = shared.scratch.reading();
     loop {
@@ -61,18 +61,18 @@ fn load(shared: &Shared, reader: &mut ColdReader, request: &PageRequest) -> Resu
                     let asked = request.probe.as_ref().and_then(|_| hot.asked.get(&request.queue).cloned());
                     plan(queue, &request, asked)
                 }
-                None => return Ok(Answer::Page(Vec::new(), request.from)),
+                None => return Ok(QueryResult::Page(Vec::new(), request.from)),
             }
         };
         let (entries, next) = match plan {
             Plan::Hot(entries, next) => return Ok(answer(is_whole, entries, next)),
             Plan::Cold(query) => match reader.read(shared, &query)? {
-                Answer::Page(entries, next) => (entries, next),
-                Answer::Part(entries, next) => {
+                QueryResult::Page(entries, next) => (entries, next),
+                QueryResult::Part(entries, next) => {
                     is_whole = false;
                     (entries, next)
                 }
-                Answer::Away => return Ok(Answer::Away),
+                QueryResult::Away => return Ok(QueryResult::Away),
             },
             Plan::Scratch(query, written) => read_scratch(shared, &query, written)?,
         };
@@ -85,7 +85,7 @@ fn load(shared: &Shared, reader: &mut ColdReader, request: &PageRequest) -> Resu
     }
 }
 
-fn plan(queue: &HotQueue, request: &PageRequest, asked: Option<Arc<Asked>>) -> Plan {
+fn plan(queue: &HotQueue, request: &PageRequest, asked: Option<Arc<IndexedHeaders>>) -> Plan {
     let mut from = request.from.max(queue.floor);
     if let Some((_, end)) = queue.runs.range(..=from).next_back().filter(|(_, end)| from < **end) {
         from = *end;
@@ -113,8 +113,8 @@ fn plan(queue: &HotQueue, request: &PageRequest, asked: Option<Arc<Asked>>) -> P
         probe: request.probe.clone(),
         asked,
     };
-    match &queue.trail {
-        Some(trail) => Plan::Scratch(query, trail.find(from)..trail.end()),
+    match &queue.extents {
+        Some(extents) => Plan::Scratch(query, extents.find(from)..extents.end()),
         None => Plan::Cold(query),
     }
 }

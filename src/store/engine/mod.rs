@@ -69,7 +69,8 @@ pub struct StoreOptions {
     pub queue_bytes_max: u64,
     /// Settled runs of messages that are remembered, about; see `SETTLED_RUNS_MAX`.
     pub settled_runs_max: usize,
-    /// Other files for what waits long, in the order in which [`Op::Place`](tidegate_model::storage::Op::Place) names them.
+    /// Other files for what waits long, in the order in which
+    /// [`Op::Place`](tidegate_model::storage::Op::Place) names them.
     pub backlogs: Vec<BacklogOptions>,
 }
 
@@ -107,9 +108,10 @@ impl StoreOptions {
 
 /// An open store.
 ///
-/// The driver calls [`submit`](Self::submit) and [`load`](Self::load) in the order of the broker's effects, and
-/// [`poll_events`](Self::poll_events) after it was notified. A store that is dropped without [`close`](Self::close) stops at
-/// once, as if the process had been killed: what was committed is recovered at the next opening.
+/// The driver calls [`submit`](Self::submit) and [`load`](Self::load) in the order of the broker's effects,
+/// and [`poll_events`](Self::poll_events) after it was notified. A store that is dropped without
+/// [`close`](Self::close) stops at once, as if the process had been killed: what was committed is recovered
+/// at the next opening.
 pub struct Store {
     shared: Arc<Shared>,
     gate: Arc<Gate>,
@@ -120,10 +122,12 @@ pub struct Store {
 }
 
 impl Store {
-    /// Opens the file, brings it back to the last acknowledged commit and starts the threads. `notify` is called from any of
-    /// them when events are waiting, and then not again before [`poll_events`](Self::poll_events).
+    /// Opens the file, brings it back to the last acknowledged commit and starts the threads. `notify` is
+    /// called from any of them when events are waiting, and then not again before
+    /// [`poll_events`](Self::poll_events).
     ///
-    /// A file whose content is damaged is kept as `<name>.damaged-<n>`, and the store starts with what can be read of it.
+    /// A file whose content is damaged is kept as `<name>.damaged-<n>`, and the store starts with what can be
+    /// read of it.
     ///
     /// # Errors
     /// When the file is in use, from a newer program, or the system refuses.
@@ -149,7 +153,8 @@ impl Store {
         Self::start(opened, settings, &options)
     }
 
-    /// Opens a store on any medium; an empty one gets a new store. The medium's owner sees to it that nobody else has it.
+    /// Opens a store on any medium; an empty one gets a new store. The medium's owner sees to it that nobody
+    /// else has it.
     ///
     /// # Errors
     /// As [`open`](Self::open); a damaged one is an error.
@@ -234,16 +239,17 @@ impl Store {
         self.gate.submit(batch);
     }
 
-    /// The disk is quick and has nothing else to do: a lone batch takes less time with [`commit_here`](Self::commit_here).
+    /// The disk is quick and has nothing else to do: a lone batch takes less time with
+    /// [`commit_here`](Self::commit_here).
     #[must_use]
     #[inline]
     pub fn is_quick(&self) -> bool {
         self.shared.may_lend.load(Ordering::Relaxed)
     }
 
-    /// As [`submit`](Self::submit), but if the disk [is quick](Self::is_quick), the batch and all before it are committed on the
-    /// caller's thread: one write and one sync, and no switch to the store's thread and back. If its disk stalls just then, the
-    /// caller stalls with it, once: then the disk is no longer quick.
+    /// As [`submit`](Self::submit), but if the disk [is quick](Self::is_quick), the batch and all before it
+    /// are committed on the caller's thread: one write and one sync, and no switch to the store's thread and
+    /// back. If its disk stalls just then, the caller stalls with it, once: then the disk is no longer quick.
     pub fn commit_here(&self, batch: Batch) {
         if self.shared.has_failed() {
             return;
@@ -275,7 +281,8 @@ impl Store {
         self.shared.cold.region().gives_way.store(is_flooded, Ordering::Relaxed);
     }
 
-    /// Asks for a page; never blocks. It is answered by a [`StoreEvent::Page`] that reflects every batch submitted before.
+    /// Asks for a page; never blocks. It is answered by a [`StoreEvent::Page`] that reflects every batch
+    /// submitted before.
     pub fn load(&self, request: PageRequest) {
         self.gate.load(request);
     }
@@ -292,7 +299,8 @@ impl Store {
         self.shared.outbox.promise_take();
     }
 
-    /// Sum of [`Batch::memory`] of what was submitted and is not applied yet. Above its bound the driver reads no sockets.
+    /// Sum of [`Batch::memory`] of what was submitted and is not applied yet. Above its bound the driver
+    /// reads no sockets.
     #[must_use]
     #[inline]
     pub fn pending_memory(&self) -> u64 {
@@ -317,7 +325,8 @@ impl Store {
         StoreTools::new(self.shared.clone(), self.gate.clone(), self.worker.clone(), self.settings)
     }
 
-    /// Commits everything, takes a last checkpoint and closes the file. Takes as long as writing the ring's content once.
+    /// Commits everything, takes a last checkpoint and closes the file. Takes as long as writing the ring's
+    /// content once.
     ///
     /// # Errors
     /// When the store had failed or the last writes fail.

@@ -1,10 +1,12 @@
 //! Batches that no record of the ring takes as a whole.
 //!
-//! A queue that was in memory alone comes to the store with all that it holds, and many may come in one batch: their consumers have lost the network
-//! together. What joins a queue that the same batch creates may be durable before the rest. Until something refers to the queue, recovery throws it
-//! away. So it goes first, in batches of its own, and the rest is still there whole or not at all.
+//! A queue that was in memory alone comes to the store with all that it holds, and many may come in one
+//! batch: their consumers have lost the network together. What joins a queue that the same batch creates may
+//! be durable before the rest. Until something refers to the queue, recovery throws it away. So it goes
+//! first, in batches of its own, and the rest is still there whole or not at all.
 //!
-//! Other batches are large because one event touches many clients or rows: a start, a stop, wills that are due together. They are parted at their seams.
+//! Other batches are large because one event touches many clients or rows: a start, a stop, wills that are
+//! due together. They are parted at their split points.
 
 use hashbrown::HashSet;
 use tidegate_model::storage::{Batch, BatchId, Op, QueueId};
@@ -12,12 +14,13 @@ use tidegate_model::storage::{Batch, BatchId, Op, QueueId};
 /// What a message takes in a record beside its own bytes, about.
 const HEAD_BYTES: u64 = 16;
 
-/// Takes out of `batch` what may be durable before it, in batches of about `bytes_max`, in order. Their receipts say nothing of `batch`.
+/// Takes out of `batch` what may be durable before it, in batches of about `bytes_max`, in order. Their
+/// receipts say nothing of `batch`.
 #[must_use]
 pub fn take_ahead(batch: &mut Batch, bytes_max: u64) -> Vec<Batch> {
     let (mut parts, mut bytes, mut new) = (vec![Vec::new()], 0, HashSet::new());
     for op in std::mem::take(&mut batch.ops) {
-        if matches!(op, Op::Seam) {
+        if matches!(op, Op::SplitPoint) {
             parts.extend([std::mem::take(&mut batch.ops), Vec::new()]);
             // Something may refer to these queues by now.
             new.clear();

@@ -10,7 +10,7 @@ use redb::StorageBackend;
 
 use super::StoreOptions;
 use super::recover::{self, Opened};
-use crate::backlogs::{BacklogOptions, Fill, Place};
+use crate::backlogs::{BacklogLocation, BacklogOptions, Fill};
 use crate::cold::create::Settings;
 use crate::cold::database::catch_panic::guard_pages;
 use crate::cold::database::probe::Overlay;
@@ -77,7 +77,7 @@ fn open(media: Arc<dyn Media>, options: &StoreOptions) -> Result<Opened, StoreEr
 #[derive(Debug)]
 struct ReadOnly(PathBuf);
 
-impl Place for ReadOnly {
+impl BacklogLocation for ReadOnly {
     fn path(&self) -> PathBuf {
         self.0.clone()
     }

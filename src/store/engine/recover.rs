@@ -1,8 +1,9 @@
 //! Makes a new file, or brings an existing one back to the last acknowledged commit.
 //!
-//! Order: superblock, redb's page 0 (restored from a copy if it was torn), redb's tables, replay of the ring from the
-//! checkpoint to its last sound record (see `salvage`), then the next epoch, synced: only from then on is the store served. The
-//! cost is the ring plus the queues' rows, whatever the backlog. After damage a checkpoint follows, which notes the loss.
+//! Order: superblock, redb's page 0 (restored from a copy if it was torn), redb's tables, replay of the ring
+//! from the checkpoint to its last sound record (see `salvage`), then the next epoch, synced: only from then
+//! on is the store served. The cost is the ring plus the queues' rows, whatever the backlog. After damage a
+//! checkpoint follows, which notes the loss.
 
 use std::sync::Arc;
 
@@ -79,7 +80,8 @@ impl Opened {
 /// Opens the store on a medium that holds one. The caller has locked the file.
 ///
 /// # Errors
-/// [`StoreError::Damaged`] or [`StoreError::Database`] when the content cannot be used, others when the system failed.
+/// [`StoreError::Damaged`] or [`StoreError::Database`] when the content cannot be used, others when the
+/// system failed.
 pub fn open(media: Arc<dyn Media>, settings: &Settings, notify: Notify) -> Result<Opened, StoreError> {
     let is_copy = is_copy_of_open_store(&*media);
     if is_copy {
@@ -89,8 +91,8 @@ pub fn open(media: Arc<dyn Media>, settings: &Settings, notify: Notify) -> Resul
     open_with(media, settings, notify, Found::InPlace(if is_copy { Damage::Copy } else { Damage::Ring }))
 }
 
-/// As [`open`], for what was copied from a damaged store: messages that are counted and not there count as settled.
-/// They are added to `loss`.
+/// As [`open`], for what was copied from a damaged store: messages that are counted and not there count as
+/// settled. They are added to `loss`.
 ///
 /// # Errors
 /// As [`open`].
@@ -149,8 +151,8 @@ fn open_with(
     loss.map_or(Ok(()), |loss| opened.note_loss(loss)).map(|()| opened)
 }
 
-/// Goes on behind damage in the ring, and settles what a rescued file lacks. Returns what is lost, and leaves the row
-/// that tells the broker. `first_new` is the lowest queue that the checkpoint does not know.
+/// Goes on behind damage in the ring, and settles what a rescued file lacks. Returns what is lost, and leaves
+/// the row that tells the broker. `first_new` is the lowest queue that the checkpoint does not know.
 fn account(
     ring: &mut Ring,
     hot: &mut Hot,
@@ -188,7 +190,8 @@ fn recovered(hot: &Hot, stored: Vec<Row>) -> (Recovered, Option<Loss>) {
     (Recovered { queues, rows, next_queue, newest_wall: hot.newest_wall, set_aside: None, salvage }, loss)
 }
 
-/// Reads what is in memory while the store is open. A page that holds something else is no end of the process: what lies beside it can be copied.
+/// Reads what is in memory while the store is open. A page that holds something else is no end of the
+/// process: what lies beside it can be copied.
 fn load(cold: Cold) -> Result<(Cold, Loaded), StoreError> {
     let loaded = guarded(|| cold.load()).unwrap_or_else(|| Err(damaged("the queues' rows")));
     match loaded {
@@ -221,7 +224,8 @@ impl From<BadRecord> for StoreError {
     }
 }
 
-/// Begins a new epoch, in the current format: an upgrade is complete with it. The sync makes what was replayed durable too: it may have been in the page cache only.
+/// Begins a new epoch, in the current format: an upgrade is complete with it. The sync makes what was
+/// replayed durable too: it may have been in the page cache only.
 fn next_epoch(
     media: &Arc<dyn Media>,
     superblock: Superblock,

@@ -1,8 +1,8 @@
 //! Puts a backup in the place of a store.
 //!
-//! Order: lock what is there, check the backup, write all new files under other names, and only then give them their
-//! names. What they replace is kept as `<name>.replaced-<n>`, with one `n` for all. A restore that was interrupted is
-//! run again; until then no file of one store is used with the other.
+//! Order: lock what is there, check the backup, write all new files under other names, and only then give
+//! them their names. What they replace is kept as `<name>.replaced-<n>`, with one `n` for all. A restore that
+//! was interrupted is run again; until then no file of one store is used with the other.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -16,7 +16,7 @@ use super::read_only::open_checked;
 use super::recover::Opened;
 use super::{StoreOptions, create_media};
 use crate::backlogs::{BacklogOptions, Backlogs, fill_empty};
-use crate::cold::backlog_ids::Known;
+use crate::cold::backlog_ids::BacklogRecord;
 use crate::cold::copy::copy_apart;
 use crate::cold::create::Settings;
 use crate::error::StoreError;
@@ -175,7 +175,7 @@ fn write_apart(
     Backlogs::default().mark_format(&**own)?;
     let of_second = Settings { disk_bytes_max: backlog.disk_bytes_max, ..*settings };
     fill_empty(second, &of_second, settings.salt)?;
-    let known = Known {
+    let known = BacklogRecord {
         number: 1,
         name: backlog.name.clone(),
         path: backlog.place.path(),

@@ -11,13 +11,13 @@ const MEAN_OVER: u32 = 16;
 
 /// The times that the last commits took.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Pace {
+pub struct SyncLatency {
     /// [`MEAN_OVER`] times the mean.
     sum_micros: u32,
     since_stall: u32,
 }
 
-impl Pace {
+impl SyncLatency {
     /// A commit took so long.
     pub fn note(&mut self, micros: u128) {
         let micros = u32::try_from(micros).unwrap_or(u32::MAX).min(u32::MAX / MEAN_OVER);
@@ -40,8 +40,8 @@ impl Pace {
 mod tests {
     use super::*;
 
-    fn after(times: impl IntoIterator<Item = u128>) -> Pace {
-        let mut pace = Pace::default();
+    fn after(times: impl IntoIterator<Item = u128>) -> SyncLatency {
+        let mut pace = SyncLatency::default();
         times.into_iter().for_each(|micros| pace.note(micros));
         pace
     }

@@ -1,7 +1,8 @@
 //! The threads around the store's logic.
 //!
-//! `writer` takes whatever is queued, commits it, and answers; `checkpoint` runs one checkpoint at a time and looks after disk
-//! space in between; `loader` reads pages. They decide nothing that the modules they call could decide.
+//! `writer` takes whatever is queued, commits it, and answers; `checkpoint` runs one checkpoint at a time and
+//! looks after disk space in between; `loader` reads pages. They decide nothing that the modules they call
+//! could decide.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
@@ -12,7 +13,7 @@ use std::time::{Duration, Instant};
 use tidegate_model::storage::{Page, PageRequest, StoreEvent};
 
 use super::checkpoint::{self, Outcome};
-use super::inbox::{Ending, Gate, Waiting, Wish};
+use super::inbox::{Ending, Gate, SleepPolicy, Waiting};
 use super::load_queue::LoadReceiver;
 use super::loader;
 use super::worker::{DISK_CHECK_EVERY, Job, Worker};
@@ -26,7 +27,8 @@ use crate::state::Shared;
 /// How often the file's size is compared with its content.
 const SPACE_CHECK_EVERY: Duration = Duration::from_secs(30);
 
-/// How long a page waits for a database that refuses everything: after a checkpoint that found no space it is opened again at once.
+/// How long a page waits for a database that refuses everything: after a checkpoint that found no space it is
+/// opened again at once.
 const REOPEN_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// How often it is tried meanwhile.
@@ -113,9 +115,9 @@ impl WriterThread {
 
     fn wait_for_checkpoint(&self, worker: &mut Worker) {
         let until = Instant::now() + CLOSE_WAIT_MAX;
-        while worker.writer.checkpoint_under_way() && Instant::now() < until && !self.shared.has_failed() {
+        while worker.writer.checkpoint_running() && Instant::now() < until && !self.shared.has_failed() {
             let soon = Instant::now() + Duration::from_millis(200);
-            self.gate.wait(Wish { waiting: Waiting::No, until: soon.min(until), may_end: false });
+            self.gate.wait(SleepPolicy { waiting: Waiting::No, until: soon.min(until), may_end: false });
             if let Some(outcome) = self.gate.take(&mut VecDeque::new()).outcome {
                 worker.writer.end_checkpoint(outcome);
             }
@@ -186,8 +188,9 @@ pub fn read_page(
     }
 }
 
-/// Hands a page to the driver. `returns`: how often files had come back before it was read. If one has come back since, the driver may have
-/// heard of that too early: a queue that waits from this page on would wait for ever.
+/// Hands a page to the driver. `returns`: how often files had come back before it was read. If one has come
+/// back since, the driver may have heard of that too early: a queue that waits from this page on would wait
+/// for ever.
 pub fn hand_over(shared: &Shared, page: Page, returns: u64) {
     let is_away = page.is_away;
     shared.outbox.push(StoreEvent::Page(page));

@@ -1,5 +1,5 @@
-//! What an operator may ask of an open store: figures, a full check, a backup, space back. Everything here blocks and belongs
-//! on a thread where that costs nobody anything; the store goes on meanwhile.
+//! What an operator may ask of an open store: figures, a full check, a backup, space back. Everything here
+//! blocks and belongs on a thread where that costs nobody anything; the store goes on meanwhile.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
@@ -74,9 +74,10 @@ impl StoreTools {
         guard_pages(|| verify(&self.shared))
     }
 
-    /// Gives free space inside the file back to the disk: the store is written anew beside the old file. Where the disk has no room for
-    /// that, pages are moved inside the file: then page loads wait, and a process that is killed meanwhile reads everything at its next
-    /// start. Returns the file's size before and after.
+    /// Gives free space inside the file back to the disk: the store is written anew beside the old file.
+    /// Where the disk has no room for that, pages are moved inside the file: then page loads wait, and a
+    /// process that is killed meanwhile reads everything at its next start. Returns the file's size before
+    /// and after.
     ///
     /// # Errors
     /// As redb says.
@@ -110,9 +111,9 @@ impl StoreTools {
         Ok((before, size()?))
     }
 
-    /// Writes a store with everything that was acknowledged before this call to `to`, which must not exist; it appears under
-    /// that name when it is complete and durable. It begins with a checkpoint; then one read transaction is copied, so the
-    /// backup is the state of one moment. Returns its size.
+    /// Writes a store with everything that was acknowledged before this call to `to`, which must not exist;
+    /// it appears under that name when it is complete and durable. It begins with a checkpoint; then one read
+    /// transaction is copied, so the backup is the state of one moment. Returns its size.
     ///
     /// # Errors
     /// When `to` exists, the system refuses, or the checkpoint does not come (the disk is full).
@@ -197,8 +198,8 @@ impl StoreTools {
         self.shared.backlogs.status(&self.shared)
     }
 
-    /// Gives up what the file for backlogs called `name` holds, which does not come back; returns how many messages that are. For a store
-    /// without a broker.
+    /// Gives up what the file for backlogs called `name` holds, which does not come back; returns how many
+    /// messages that are. For a store without a broker.
     ///
     /// # Errors
     /// When the file is there, or unknown.
@@ -220,8 +221,8 @@ impl StoreTools {
         tx.commit().map_err(redb_error("commit"))
     }
 
-    /// Waits for a checkpoint that has everything that is in the ring now, and is the state of one moment. No other
-    /// one follows while the guard lives.
+    /// Waits for a checkpoint that has everything that is in the ring now, and is the state of one moment. No
+    /// other one follows while the guard lives.
     fn whole_checkpoint(&self) -> Result<MutexGuard<'_, ()>, StoreError> {
         let shared = &self.shared;
         let target = shared.head.load(Ordering::Acquire);
@@ -257,7 +258,8 @@ impl StoreTools {
     }
 }
 
-/// Why there can be no new file `to`, and what to do. Its folder is made if it is missing, but not in the place of a disk that is not mounted.
+/// Why there can be no new file `to`, and what to do. Its folder is made if it is missing, but not in the
+/// place of a disk that is not mounted.
 fn can_be_made(to: &Path) -> Result<(), String> {
     let folder = to.parent().unwrap_or(to);
     let shown = folder.display();

@@ -1,7 +1,7 @@
 //! What the writer's thread works with, and lends to the driver for a lone commit.
 //!
-//! Whoever holds the worker takes what waits in the inbox, so that everything is staged in its order. A checkpoint is
-//! started by the writer's thread alone: to take a snapshot can take long.
+//! Whoever holds the worker takes what waits in the inbox, so that everything is staged in its order. A
+//! checkpoint is started by the writer's thread alone: to take a snapshot can take long.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -11,10 +11,10 @@ use std::time::{Duration, Instant};
 
 use tidegate_model::storage::{Batch, Capacity, StoreEvent};
 
-use super::inbox::{Item, LINGER_BYTES_MAX, Waiting, Wish};
+use super::inbox::{Item, LINGER_BYTES_MAX, SleepPolicy, Waiting};
 use super::load_queue::LoadSender;
 use super::oversize::take_ahead;
-use super::sync_latency::Pace;
+use super::sync_latency::SyncLatency;
 use super::writer::{Cause, Staged, Writer};
 use crate::counters::add;
 use crate::error::StoreError;
@@ -58,7 +58,7 @@ pub struct Worker {
     worked_at: Instant,
     /// When the scratch file was last tried on a full disk.
     scratch_tried: Instant,
-    pace: Pace,
+    pace: SyncLatency,
     /// The driver has it: checkpoints are put off.
     lent: bool,
     put_off: Option<Cause>,
@@ -85,7 +85,7 @@ impl Worker {
             flush_by: None,
             worked_at: Instant::now(),
             scratch_tried: Instant::now(),
-            pace: Pace::default(),
+            pace: SyncLatency::default(),
             lent: false,
             put_off: None,
         }
@@ -93,15 +93,17 @@ impl Worker {
 
     /// What to wait for.
     #[must_use]
-    pub fn wish(&self) -> Wish {
+    pub fn wish(&self) -> SleepPolicy {
         let now = Instant::now();
         match self.flush_by {
-            _ if self.blocked => Wish { waiting: Waiting::No, until: now + DISK_CHECK_EVERY, may_end: false },
-            Some(until) => Wish { waiting: Waiting::Armed, until, may_end: true },
+            _ if self.blocked => {
+                SleepPolicy { waiting: Waiting::No, until: now + DISK_CHECK_EVERY, may_end: false }
+            }
+            Some(until) => SleepPolicy { waiting: Waiting::Armed, until, may_end: true },
             None => {
                 let idle_at = self.worked_at + IDLE_AFTER;
                 let until = if idle_at > now { idle_at } else { now + IDLE_AFTER };
-                Wish { waiting: Waiting::Idle, until, may_end: true }
+                SleepPolicy { waiting: Waiting::Idle, until, may_end: true }
             }
         }
     }
@@ -118,11 +120,12 @@ impl Worker {
         !self.blocked && self.flush_by.is_none() && self.worked_at.elapsed() >= IDLE_AFTER
     }
 
-    /// A lone batch may be committed by whoever brings it: the disk is quick, no checkpoint keeps it busy, and nobody has to wait for space.
+    /// A lone batch may be committed by whoever brings it: the disk is quick, no checkpoint keeps it busy,
+    /// and nobody has to wait for space.
     #[must_use]
     pub fn may_be_lent(&self) -> bool {
         let has_space = self.shared.capacity() == Capacity::Free;
-        self.pace.is_quick() && has_space && !self.blocked && !self.writer.checkpoint_under_way()
+        self.pace.is_quick() && has_space && !self.blocked && !self.writer.checkpoint_running()
     }
 
     /// As [`turn`](Self::turn) for a driver. `true`: the writer's thread has to look at what is left.
@@ -163,8 +166,8 @@ impl Worker {
         Ok(())
     }
 
-    /// Stages what is queued, committing in between where a record is full. Returns whether a batch waits for room, and
-    /// whether somebody waits for what is staged.
+    /// Stages what is queued, committing in between where a record is full. Returns whether a batch waits for
+    /// room, and whether somebody waits for what is staged.
     fn stage_all(&mut self) -> Result<(bool, bool), StoreError> {
         let mut urgent = false;
         while let Some(item) = self.queue.pop_front() {
@@ -192,7 +195,8 @@ impl Worker {
                     Staged::NoRoom(back, bytes) => {
                         self.queue.push_front(Item::Batch(back));
                         self.checkpoint(Cause::Room(bytes));
-                        // No commit is there to be held up: a checkpoint that is under way need not be gentle either.
+                        // No commit is there to be held up: a checkpoint that is in progress need not be
+                        // gentle either.
                         self.shared.cold.region().trickle.store(false, Ordering::Relaxed);
                         return Ok((true, urgent));
                     }

@@ -1,8 +1,9 @@
 //! The writing side of the ring: stages batches into one record, commits it, takes snapshots and frees room.
 //!
-//! Pure in its order of calls, so that tests drive it without threads: `stage` until it says otherwise, `flush`, then
-//! `start_checkpoint`; the outcome of the checkpoint goes to `end_checkpoint`. A staged batch is in the index at once (page
-//! loads see it) and durable after `flush`. Snapshots are taken only when nothing is staged, so they hold durable state only.
+//! Pure in its order of calls, so that tests drive it without threads: `stage` until it says otherwise,
+//! `flush`, then `start_checkpoint`; the outcome of the checkpoint goes to `end_checkpoint`. A staged batch
+//! is in the index at once (page loads see it) and durable after `flush`. Snapshots are taken only when
+//! nothing is staged, so they hold durable state only.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -23,14 +24,15 @@ use crate::state::scratch_write::write_scratch;
 /// A group commit takes in no further batch beyond this size.
 const GROUP_BYTES_MAX: u64 = 1 << 20;
 
-/// A checkpoint stays this far behind the head (or an eighth of the ring): what is settled quickly never gets to redb.
+/// A checkpoint stays this far behind the head (or an eighth of the ring): what is settled quickly never gets
+/// to redb.
 const LAG_BYTES: u64 = 1 << 20;
 
 /// Unsettled bytes beyond the lag that are worth a checkpoint (or an eighth of the ring).
 const FOLD_BYTES: u64 = 1 << 20;
 
-/// A message in the ring takes about so much memory for each queue that it waits in: its place there, and another one while a checkpoint writes
-/// it.
+/// A message in the ring takes about so much memory for each queue that it waits in: its place there, and
+/// another one while a checkpoint writes it.
 const PLACE_BYTES: u64 = 150;
 
 /// What a message takes in memory beside its topic and its payload, about.
@@ -58,7 +60,8 @@ pub enum Staged {
     Taken,
     /// It does not fit beside what is staged: flush, then stage it again.
     FlushFirst(Batch),
-    /// The ring has no room for this many bytes, or there is no memory for what is in it or for settled runs: it waits for a checkpoint.
+    /// The ring has no room for this many bytes, or there is no memory for what is in it or for settled runs:
+    /// it waits for a checkpoint.
     NoRoom(Batch, u64),
 }
 
@@ -182,7 +185,7 @@ impl Writer {
 
     /// A checkpoint has been started and not ended.
     #[must_use]
-    pub fn checkpoint_under_way(&self) -> bool {
+    pub fn checkpoint_running(&self) -> bool {
         self.under_way
     }
 
@@ -235,7 +238,8 @@ impl Writer {
             && if self.packs { self.under_way } else { self.packing(hot, Cause::Room(0), false).is_some() }
     }
 
-    /// The record that is being made finds room in the ring, and its messages in memory. While the disk is full no checkpoint makes room there.
+    /// The record that is being made finds room in the ring, and its messages in memory. While the disk is
+    /// full no checkpoint makes room there.
     fn has_room(&self, need: u64) -> bool {
         let brings_more = self.encoder.has_enqueues();
         let has_memory = !brings_more || !self.memory_full || self.is_cold_full();
@@ -327,7 +331,8 @@ impl Writer {
         Ok(Some(Committed::through_batch(through)))
     }
 
-    /// Writes what waits for the scratch file. If the disk is full, it goes on waiting in memory, and no more comes until it is written.
+    /// Writes what waits for the scratch file. If the disk is full, it goes on waiting in memory, and no more
+    /// comes until it is written.
     ///
     /// # Errors
     /// Any failure but a full disk.
@@ -349,7 +354,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Takes a snapshot if `cause` calls for one, nothing is staged and no checkpoint is under way.
+    /// Takes a snapshot if `cause` calls for one, nothing is staged and no checkpoint is in progress.
     pub fn start_checkpoint(&mut self, cause: Cause) -> Option<Snapshot> {
         let shared = self.shared.clone();
         let mut hot = shared.hot();
@@ -402,8 +407,8 @@ impl Writer {
         is_worth && !(self.sweep_failed && self.is_cold_full())
     }
 
-    /// Whether segments are to be packed anew: because there are too many settled runs, or for the sake of the space when there is nothing
-    /// else to do. It needs space first, so a full disk puts it off.
+    /// Whether segments are to be packed anew: because there are too many settled runs, or for the sake of
+    /// the space when there is nothing else to do. It needs space first, so a full disk puts it off.
     fn packing(&self, hot: &Hot, cause: Cause, sweep: bool) -> Option<Packing> {
         if self.shared.capacity() == Capacity::Full {
             return None;
@@ -421,8 +426,8 @@ impl Writer {
         }
     }
 
-    /// Memory that the messages in the ring take beside their topics and payloads, which are bounded by the ring's size. Small messages, and those
-    /// that many queues want, take more than they take in the ring.
+    /// Memory that the messages in the ring take beside their topics and payloads, which are bounded by the
+    /// ring's size. Small messages, and those that many queues want, take more than they take in the ring.
     fn overhead(&self, hot: &Hot) -> u64 {
         let places = hot.sums.places as u64;
         places * PLACE_BYTES + places.min(self.ring.used() / RECORD_BYTES_MIN) * MESSAGE_BYTES

@@ -1,7 +1,8 @@
 //! Where the messages of one scratch queue are in the scratch file.
 //!
-//! What is written for a queue is one endless run of bytes, cut into extents that lie anywhere in the file. An extent goes when everything
-//! that begins in it, and in those before it, is settled. Bound: 16 bytes of memory for each [`EXTENT_BYTES`] that wait.
+//! What is written for a queue is one endless run of bytes, cut into extents that lie anywhere in the file.
+//! An extent goes when everything that begins in it, and in those before it, is settled. Bound: 16 bytes of
+//! memory for each [`EXTENT_BYTES`] that wait.
 
 use std::collections::VecDeque;
 
@@ -26,7 +27,7 @@ struct Extent {
 
 /// A queue's extents, in order.
 #[derive(Clone, Debug, Default)]
-pub struct Trail {
+pub struct Extents {
     extents: VecDeque<Extent>,
     /// Where the first extent begins in everything that was ever written for the queue.
     start: u64,
@@ -36,7 +37,7 @@ pub struct Trail {
     cursor: (Seq, u64),
 }
 
-impl Trail {
+impl Extents {
     /// Where the next message begins.
     #[must_use]
     pub fn end(&self) -> u64 {
@@ -61,7 +62,8 @@ impl Trail {
         }
     }
 
-    /// An empty trail that goes on where this one ends, in the same extent. What is appended to it counts once it is [joined](Self::join).
+    /// An empty trail that goes on where this one ends, in the same extent. What is appended to it counts
+    /// once it is [joined](Self::join).
     #[must_use]
     pub fn continued(&self) -> Self {
         let last = self.extents.back().filter(|_| self.end < self.extents_end());
@@ -121,7 +123,8 @@ impl Trail {
         self.cursor = (seq, at);
     }
 
-    /// Everything below `floor` is settled, and `all` of what was written. Gives back the parts of the file that hold nothing else.
+    /// Everything below `floor` is settled, and `all` of what was written. Gives back the parts of the file
+    /// that hold nothing else.
     pub fn forget_below(&mut self, floor: Seq, all: bool, freed: &mut Vec<u32>) {
         while self.extents.get(1).is_some_and(|next| next.first <= floor) || (all && !self.extents.is_empty())
         {
@@ -157,12 +160,12 @@ mod tests {
     }
 
     /// Every unsettled message is found, and its bytes are in extents of its queue.
-    fn check(trail: &Trail, written: &Written, floor: Seq) {
+    fn check(extents: &Extents, written: &Written, floor: Seq) {
         for (seq, begins, len) in written.iter().filter(|(seq, ..)| *seq >= floor) {
-            let found = trail.find(*seq);
+            let found = extents.find(*seq);
             let begins_there = written.iter().any(|(_, begins, _)| *begins == found);
             assert!(begins_there && found <= *begins, "{seq} begins at {begins}, reading at {found}");
-            let sum: u64 = trail.parts(*begins, *len).iter().map(|(_, len)| len).sum();
+            let sum: u64 = extents.parts(*begins, *len).iter().map(|(_, len)| len).sum();
             assert_eq!(sum, *len, "message {seq}");
         }
     }
@@ -171,11 +174,11 @@ mod tests {
     fn each_message_is_found_until_it_is_settled_and_each_extent_is_given_back_once() {
         for seed in 0..200 {
             let mut random = Random(seed);
-            let (mut trail, mut written, mut in_use, mut freed) =
-                (Trail::default(), Written::new(), Vec::new(), Vec::new());
+            let (mut extents, mut written, mut in_use, mut freed) =
+                (Extents::default(), Written::new(), Vec::new(), Vec::new());
             let (mut seq, mut floor, mut places) = (1, 1, 0..);
             for _ in 0..100 {
-                let mut more = trail.continued();
+                let mut more = extents.continued();
                 for _ in 0..random.below(8) {
                     seq += random.below(3);
                     let len = size(&mut random);
@@ -190,19 +193,19 @@ mod tests {
                     // The disk was full: it is written again later.
                     seq = written
                         .iter()
-                        .rfind(|(_, at, _)| *at < trail.end())
+                        .rfind(|(_, at, _)| *at < extents.end())
                         .map_or(floor, |(seq, ..)| seq + 1);
-                    written.retain(|(_, at, _)| *at < trail.end());
-                    in_use = trail.places().collect();
+                    written.retain(|(_, at, _)| *at < extents.end());
+                    in_use = extents.places().collect();
                 } else {
-                    trail.join(more);
+                    extents.join(more);
                 }
                 if random.chance(3) {
                     floor += random.below(seq + 1 - floor);
                     if random.chance(4) {
                         floor = seq;
                     }
-                    trail.forget_below(floor, floor == seq, &mut freed);
+                    extents.forget_below(floor, floor == seq, &mut freed);
                     let before = in_use.len();
                     in_use.retain(|place| !freed.contains(place));
                     assert_eq!(before - in_use.len(), freed.len());
@@ -210,13 +213,13 @@ mod tests {
                 }
                 let unread = written.partition_point(|(seq, ..)| *seq < floor) + random.below(5) as usize;
                 if let Some((seq, at, _)) = written.get(unread) {
-                    trail.note(*seq, *at);
+                    extents.note(*seq, *at);
                 }
-                assert_eq!(trail.places().collect::<Vec<_>>(), in_use);
-                check(&trail, &written, floor);
+                assert_eq!(extents.places().collect::<Vec<_>>(), in_use);
+                check(&extents, &written, floor);
             }
-            trail.forget_below(seq, true, &mut freed);
-            assert_eq!((freed, trail.places().count()), (in_use, 0));
+            extents.forget_below(seq, true, &mut freed);
+            assert_eq!((freed, extents.places().count()), (in_use, 0));
         }
     }
 }

@@ -1,12 +1,13 @@
 //! The index in memory of everything that the ring holds, and the settled state of all queues.
 //!
-//! One `Hot` is shared by the writer (applies batches), the page loader (reads) and the checkpoint (forgets what it has moved
-//! to the cold tier), behind one mutex that is held briefly. Between the writer's commits it equals what is durable: that is
-//! when a [`Snapshot`] may be taken.
+//! One `Hot` is shared by the writer (applies batches), the page loader (reads) and the checkpoint (forgets
+//! what it has moved to the cold tier), behind one mutex that is held briefly. Between the writer's commits
+//! it equals what is durable: that is when a [`Snapshot`] may be taken.
 
 pub(crate) mod extents;
 pub(crate) mod packed;
 pub(crate) mod queue;
+mod snapshot;
 pub(crate) mod sums;
 
 use std::cmp::Reverse;
@@ -14,21 +15,22 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use hashbrown::HashMap;
-use tidegate_model::message::{DeliveryOptions, Message};
-use tidegate_model::storage::indexed_headers::Asked;
+use tidegate_model::message::Message;
+use tidegate_model::storage::indexed_headers::IndexedHeaders;
 use tidegate_model::storage::{Op, QueueId, RecoveredQueue, Row, Seq, Space, Target};
 use tidegate_model::time::Wall;
 
-use crate::backlogs::PackedPart;
 use crate::error::StoreError;
 use crate::ring::Point;
 use crate::ring::record::Lsn;
-use extents::Trail;
+use extents::Extents;
 use queue::{Contradiction, HotQueue, Part, Stamp};
+pub(crate) use snapshot::{FoldEntry, FoldedQueue, QueueFold, Snapshot};
 use sums::Sums;
 
-/// Settled runs of all queues that are remembered, about; each takes some 40 bytes of memory. Beyond it, checkpoints pack the segments
-/// anew in which the runs lie, and forget the runs. With twice as many, batches wait for such a checkpoint that is under way.
+/// Settled runs of all queues that are remembered, about; each takes some 40 bytes of memory. Beyond it,
+/// checkpoints pack the segments anew in which the runs lie, and forget the runs. With twice as many, batches
+/// wait for such a checkpoint that is in progress.
 pub const SETTLED_RUNS_MAX: usize = 16_384;
 
 /// A queue with fewer runs than this part of the bound is not worth a look when segments are packed anew.
@@ -63,7 +65,7 @@ pub struct Hot {
     /// The newest time seen.
     pub newest_wall: Wall,
     /// What selectors ask queues for. Other queues' segments get no filters.
-    pub asked: HashMap<QueueId, Arc<Asked>>,
+    pub asked: HashMap<QueueId, Arc<IndexedHeaders>>,
     /// Bytes of the cold tier that were settled since the last checkpoint.
     pub dead_bytes: u64,
     /// What all queues but scratch queues have together.
@@ -94,88 +96,6 @@ pub struct PackedQueue {
     pub forgotten: Vec<(Seq, Seq)>,
 }
 
-/// A message to be moved to the cold tier.
-#[derive(Debug)]
-pub struct FoldEntry {
-    /// Its number.
-    pub seq: Seq,
-    /// How it is to be delivered.
-    pub options: DeliveryOptions,
-    /// The message.
-    pub message: Message,
-}
-
-/// What a checkpoint does to one queue.
-#[derive(Debug)]
-pub struct QueueFold {
-    /// The queue.
-    pub queue: QueueId,
-    /// Unsettled messages before the point.
-    pub entries: Vec<FoldEntry>,
-    /// Where they go: to the file for backlogs at this place of the configuration. `None`: to the store's own.
-    pub place: Option<u8>,
-    /// What the queue has in other files.
-    pub parts: Vec<Part>,
-    /// Settled segments are left there.
-    pub is_unswept: bool,
-    /// What packing segments anew has made of the queue there.
-    pub packed: Vec<PackedPart>,
-    /// Several files have segments of it.
-    pub is_scattered: bool,
-    /// What its segments' filters are to tell; `None`: it has none.
-    pub asked: Option<Arc<Asked>>,
-    /// The row, if it changed: with the state after the checkpoint.
-    pub row: Option<(Stamp, Vec<(Seq, Seq)>)>,
-    /// Segments in the store's own file before the checkpoint.
-    pub segments: u64,
-    /// Segments that lie in one of these ranges as a whole are settled.
-    pub sweeps: Vec<(Seq, Seq)>,
-    /// Its floor; the first sweep goes up to it.
-    pub floor: Seq,
-}
-
-/// What a checkpoint writes: a consistent picture of durable state, taken between two commits.
-#[derive(Debug)]
-pub struct Snapshot {
-    /// Where it stands.
-    pub point: Point,
-    /// Changed queues.
-    pub queues: Vec<QueueFold>,
-    /// Deleted queues.
-    pub deleted: Vec<QueueId>,
-    /// What those had in other files.
-    pub gone: Vec<(QueueId, Part)>,
-    /// What all queues have there, if somebody has asked.
-    pub standing: Option<HashMap<QueueId, Vec<Part>>>,
-    /// The row of the files for backlogs, if it has changed.
-    pub known: Option<Vec<u8>>,
-    /// Changed rows.
-    pub rows: Vec<(RowKey, Option<Box<[u8]>>)>,
-    /// The lowest identifier that no queue ever had.
-    pub next_queue: u32,
-    /// The newest time seen.
-    pub newest_wall: Wall,
-    /// Dead bytes that this checkpoint's sweeps will find.
-    pub dead_bytes: u64,
-    /// Segments are to be packed anew. The checkpoint then stands at the ring's head: no settling is replayed that came before it.
-    pub packing: Option<Packing>,
-    /// There may be no later one: nothing is put off.
-    pub is_last: bool,
-}
-
-/// What a finished checkpoint did to one queue.
-#[derive(Clone, Debug)]
-pub struct FoldedQueue {
-    /// The queue.
-    pub queue: QueueId,
-    /// Its segments in the store's own file now.
-    pub segments: u64,
-    /// What it has in other files now.
-    pub parts: Vec<Part>,
-    /// Settled segments below were removed; `None`: some are left for the next checkpoint.
-    pub swept: Option<Seq>,
-}
-
 impl Hot {
     /// Nothing, with a bound on what is remembered of settled messages.
     #[must_use]
@@ -204,13 +124,15 @@ impl Hot {
         self.sums.runs > self.runs_max.max(self.runs_futile)
     }
 
-    /// There are so many that nothing more is to be settled before the checkpoint that packs segments has ended.
+    /// There are so many that nothing more is to be settled before the checkpoint that packs segments has
+    /// ended.
     #[must_use]
     pub fn is_overcrowded(&self) -> bool {
         self.sums.runs > 2 * self.runs_max
     }
 
-    /// Applies one operation whose record is at `lsn`. At replay, what the cold tier knows already is skipped.
+    /// Applies one operation whose record is at `lsn`. At replay, what the cold tier knows already is
+    /// skipped.
     ///
     /// # Errors
     /// [`StoreError::Damaged`] when the operation contradicts the state.
@@ -232,10 +154,10 @@ impl Hot {
             }
             Op::CreateScratch { queue } => {
                 self.next_queue = self.next_queue.max(queue.0.saturating_add(1));
-                let scratch = HotQueue { trail: Some(Box::default()), ..HotQueue::default() };
+                let scratch = HotQueue { extents: Some(Box::default()), ..HotQueue::default() };
                 self.queues.insert(queue, scratch);
             }
-            Op::Seam => {}
+            Op::SplitPoint => {}
             Op::Place { queue, backlog } => drop(self.places.insert(queue, backlog)),
             Op::DeleteQueue { queue } => self.delete_queue(queue),
             Op::Put { space, key, value } => {
@@ -243,7 +165,7 @@ impl Hot {
                 self.rows.insert((space, key), Some(value));
             }
             Op::Delete { space, key } => {
-                if let Some(queue) = Asked::queue_of(space, &key) {
+                if let Some(queue) = IndexedHeaders::queue_of(space, &key) {
                     self.asked.remove(&queue);
                 }
                 self.rows.insert((space, key), None);
@@ -254,8 +176,8 @@ impl Hot {
 
     /// A row may say what a queue is asked for.
     pub fn note_asked(&mut self, space: Space, key: &[u8], value: &[u8]) {
-        if let Some(queue) = Asked::queue_of(space, key) {
-            self.asked.insert(queue, Arc::new(Asked::decode(value)));
+        if let Some(queue) = IndexedHeaders::queue_of(space, key) {
+            self.asked.insert(queue, Arc::new(IndexedHeaders::decode(value)));
         }
     }
 
@@ -270,7 +192,7 @@ impl Hot {
         let Some(queue) = self.queues.get_mut(&id) else { return unknown_queue(id, replay) };
         let before = Sums::of(queue);
         queue.enqueue(target.seq, lsn, target.options, message).map_err(|e| contradiction(id, &e))?;
-        if queue.trail.is_some() {
+        if queue.extents.is_some() {
             if !std::mem::replace(&mut queue.dirty, true) {
                 self.spilling.push(id);
             }
@@ -295,8 +217,8 @@ impl Hot {
         let Some(queue) = self.queues.get_mut(&id) else { return unknown_queue(id, replay) };
         let before = Sums::of(queue);
         let dead = queue.settle(first, count, bytes).map_err(|e| contradiction(id, &e))?;
-        if let Some(trail) = &mut queue.trail {
-            trail.forget_below(queue.floor, queue.cold_messages == 0, &mut self.freed);
+        if let Some(extents) = &mut queue.extents {
+            extents.forget_below(queue.floor, queue.cold_messages == 0, &mut self.freed);
             return Ok(());
         }
         self.dead_bytes += dead;
@@ -311,15 +233,15 @@ impl Hot {
     fn delete_queue(&mut self, id: QueueId) {
         self.places.remove(&id);
         if let Some(queue) = self.queues.remove(&id) {
-            if let Some(trail) = &queue.trail {
-                return self.freed.extend(trail.places());
+            if let Some(extents) = &queue.extents {
+                return self.freed.extend(extents.places());
             }
             self.sums.change(Sums::of(&queue), &HotQueue::default());
             self.dead_bytes += queue.cold_bytes;
             self.gone.extend(queue.parts.iter().map(|part| (id, *part)));
         }
         if self.asked.remove(&id).is_some() {
-            self.rows.insert((Space::Broker, Asked::key(id)), None);
+            self.rows.insert((Space::Broker, IndexedHeaders::key(id)), None);
         }
         self.deleted.push(id);
     }
@@ -330,7 +252,7 @@ impl Hot {
             self.asked.keys().filter(|id| !self.queues.contains_key(*id)).copied().collect();
         for id in gone {
             self.asked.remove(&id);
-            self.rows.insert((Space::Broker, Asked::key(id)), None);
+            self.rows.insert((Space::Broker, IndexedHeaders::key(id)), None);
         }
     }
 
@@ -351,26 +273,26 @@ impl Hot {
     }
 
     /// All of the queue is in the scratch file, the newest part where `more` says.
-    pub fn spilled(&mut self, id: QueueId, more: Option<Trail>) {
+    pub fn spilled(&mut self, id: QueueId, more: Option<Extents>) {
         self.spilling.retain(|other| *other != id);
         let Some(queue) = self.queues.get_mut(&id) else { return };
         queue.dirty = false;
         queue.forget_before(Lsn::MAX);
-        if let (Some(trail), Some(more)) = (&mut queue.trail, more) {
-            trail.join(more);
+        if let (Some(extents), Some(more)) = (&mut queue.extents, more) {
+            extents.join(more);
         }
     }
 
     /// Where in the scratch file up to `len` bytes of the queue are, from `at` on; `None`: the queue is gone.
     #[must_use]
     pub fn scratch_parts(&self, id: QueueId, at: u64, len: u64) -> Option<Vec<(u64, u64)>> {
-        self.queues.get(&id)?.trail.as_ref().map(|trail| trail.parts(at, len))
+        self.queues.get(&id)?.extents.as_ref().map(|extents| extents.parts(at, len))
     }
 
     /// The queue was read up to the message `seq`, which begins at `at` in its trail, or behind it.
     pub fn read_to(&mut self, id: QueueId, seq: Seq, at: u64) {
-        if let Some(trail) = self.queues.get_mut(&id).and_then(|queue| queue.trail.as_mut()) {
-            trail.note(seq, at);
+        if let Some(extents) = self.queues.get_mut(&id).and_then(|queue| queue.extents.as_mut()) {
+            extents.note(seq, at);
         }
     }
 
@@ -387,13 +309,14 @@ impl Hot {
         let first = |queue: &HotQueue| queue.entries.iter().find(|e| e.message.is_some()).map(|e| e.lsn);
         self.queues
             .values()
-            .filter(|queue| queue.hot_messages > 0 && queue.trail.is_none())
+            .filter(|queue| queue.hot_messages > 0 && queue.extents.is_none())
             .filter_map(first)
             .min()
     }
 
-    /// Takes everything that a checkpoint at `point` must write. The caller makes sure that all applied operations are durable
-    /// and that no other checkpoint is under way. With `packing` the point is the ring's head.
+    /// Takes everything that a checkpoint at `point` must write. The caller makes sure that all applied
+    /// operations are durable and that no other checkpoint is in progress. With `packing` the point is the
+    /// ring's head.
     pub fn snapshot(&mut self, point: Point, packing: Option<Packing>) -> Snapshot {
         let worth = packing.map(|_| (self.runs_max / RUNS_WORTH_PART).max(1));
         if let Some(worth) = worth {
@@ -435,7 +358,7 @@ impl Hot {
     /// The next checkpoint looks at all queues with so many runs, and at those with most of them first.
     fn touch_holey(&mut self, worth: usize) {
         let holey =
-            self.queues.iter().filter(|(_, queue)| queue.trail.is_none() && queue.runs.len() >= worth);
+            self.queues.iter().filter(|(_, queue)| queue.extents.is_none() && queue.runs.len() >= worth);
         let holey: Vec<QueueId> = holey.map(|(id, _)| *id).collect();
         holey.into_iter().for_each(|id| self.touch(id));
         let runs = |id: &QueueId| self.queues.get(id).map_or(0, |queue| queue.runs.len());

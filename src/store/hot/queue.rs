@@ -1,19 +1,22 @@
-//! What memory knows of one queue: which messages are settled, and the messages whose records the ring still needs.
+//! What memory knows of one queue: which messages are settled, and the messages whose records the ring still
+//! needs.
 //!
-//! `entries` holds `hot_first..tail` without gaps; a settled one leaves an empty place until it reaches the front. Everything
-//! unsettled below `hot_first` is in the cold tier. A number there that is in no segment is settled, whether a run says so or not:
-//! checkpoints forget such runs when there are many (see `cold_pack`). Bounds: entries by the ring's size, see `writer` (a checkpoint takes what it passes),
-//! runs of all queues together by [`SETTLED_RUNS_MAX`](super::SETTLED_RUNS_MAX).
+//! `entries` holds `hot_first..tail` without gaps; a settled one leaves an empty place until it reaches the
+//! front. Everything unsettled below `hot_first` is in the cold tier. A number there that is in no segment is
+//! settled, whether a run says so or not: checkpoints forget such runs when there are many (see `cold_pack`).
+//! Bounds: entries by the ring's size, see `writer` (a checkpoint takes what it passes), runs of all queues
+//! together by [`SETTLED_RUNS_MAX`](super::SETTLED_RUNS_MAX).
 
 use std::collections::{BTreeMap, VecDeque};
 
 use tidegate_model::message::{DeliveryOptions, Message};
 use tidegate_model::storage::{Seq, disk_bytes};
 
-use super::extents::Trail;
+use super::extents::Extents;
 use crate::ring::record::Lsn;
 
-/// Starts of settled runs that changed since the last checkpoint, beyond which their segments wait for the floor.
+/// Starts of settled runs that changed since the last checkpoint, beyond which their segments wait for the
+/// floor.
 const TOUCHED_RUNS_MAX: usize = 256;
 
 /// Numbers that may be left out at once behind unsettled messages; the broker keeps to much less.
@@ -53,7 +56,8 @@ pub struct Stamp {
 pub struct Part {
     /// The file, by the number that the store has given it.
     pub file: u8,
-    /// One more than its last message there. What lies behind is left from a checkpoint that never became complete, and counts as absent.
+    /// One more than its last message there. What lies behind is left from a checkpoint that never became
+    /// complete, and counts as absent.
     pub end: Seq,
 }
 
@@ -94,8 +98,9 @@ pub struct HotQueue {
     pub written: Option<Stamp>,
     /// The next checkpoint looks at this queue.
     pub dirty: bool,
-    /// Of a scratch queue: where its messages are in the scratch file, which is its cold tier. Nothing of it is in the ring.
-    pub trail: Option<Box<Trail>>,
+    /// Of a scratch queue: where its messages are in the scratch file, which is its cold tier. Nothing of it
+    /// is in the ring.
+    pub extents: Option<Box<Extents>>,
 }
 
 /// A settle operation that contradicts the queue's state.
@@ -122,14 +127,14 @@ impl Default for HotQueue {
             runs_changed: 0,
             written: None,
             dirty: false,
-            trail: None,
+            extents: None,
         }
     }
 }
 
 impl HotQueue {
-    /// Appends a message. A number below the tail was seen before a restart and is skipped; numbers left out before it count
-    /// as settled.
+    /// Appends a message. A number below the tail was seen before a restart and is skipped; numbers left out
+    /// before it count as settled.
     pub fn enqueue(
         &mut self,
         seq: Seq,
@@ -156,7 +161,8 @@ impl HotQueue {
         Ok(())
     }
 
-    /// The numbers up to `seq` were settled before they got here. Behind unsettled messages they take places like others.
+    /// The numbers up to `seq` were settled before they got here. Behind unsettled messages they take places
+    /// like others.
     pub fn skip_to(&mut self, seq: Seq, lsn: Lsn) -> Result<(), Contradiction> {
         let first = self.tail;
         if self.floor >= first {
@@ -177,14 +183,16 @@ impl HotQueue {
         Ok(())
     }
 
-    /// Of the cold tier's messages only so many are there, with so many bytes in all; those in `holes`, start to end, count as settled.
+    /// Of the cold tier's messages only so many are there, with so many bytes in all; those in `holes`, start
+    /// to end, count as settled.
     pub fn lose(&mut self, holes: &[(Seq, Seq)], messages: u64, bytes: u64) {
         holes.iter().for_each(|(first, end)| self.add_settled(*first, *end));
         (self.cold_messages, self.cold_bytes) = (messages, bytes);
         self.drop_below_floor();
     }
 
-    /// `first..end` counts as settled. After a restart runs of the cold tier may lie there already, and beyond.
+    /// `first..end` counts as settled. After a restart runs of the cold tier may lie there already, and
+    /// beyond.
     fn add_settled(&mut self, first: Seq, end: Seq) {
         let (mut start, mut end) = (first, end);
         while let Some((s, e)) = self.runs.range(..=end).next_back().map(|(s, e)| (*s, *e))
@@ -266,7 +274,8 @@ impl HotQueue {
         self.drop_below_floor();
     }
 
-    /// No segment holds a message of these runs any more, so nobody will ask for their numbers. A run that has grown meanwhile stays.
+    /// No segment holds a message of these runs any more, so nobody will ask for their numbers. A run that
+    /// has grown meanwhile stays.
     pub fn forget_runs(&mut self, runs: &[(Seq, Seq)]) {
         for (start, end) in runs {
             if self.runs.get(start) == Some(end) {
@@ -318,7 +327,8 @@ impl HotQueue {
         if self.entries.is_empty() {
             self.hot_first = self.tail;
         }
-        // A queue that once had a long backlog in the ring does not keep the memory for ever, though some message is always there.
+        // A queue that once had a long backlog in the ring does not keep the memory for ever, though some
+        // message is always there.
         let (used, places) = (self.entries.len(), self.entries.capacity());
         if places > SPARE_PLACES_MAX && used < places / 8 {
             self.entries.shrink_to((2 * used).max(64));

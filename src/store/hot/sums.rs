@@ -9,7 +9,8 @@ pub struct Sums {
     pub live_bytes: u64,
     /// What they will take on the disk beyond their sizes.
     pub padding_bytes: u64,
-    /// Places of messages whose records are in the ring, settled ones included that the queue still has a place for.
+    /// Places of messages whose records are in the ring, settled ones included that the queue still has a
+    /// place for.
     pub places: usize,
     /// Settled runs.
     pub runs: usize,
@@ -19,7 +20,7 @@ impl Sums {
     /// Of one queue; a scratch queue has nothing in the ring.
     #[must_use]
     pub fn of(queue: &HotQueue) -> Self {
-        if queue.trail.is_some() {
+        if queue.extents.is_some() {
             return Self::default();
         }
         let (live_bytes, padding_bytes) = (queue.hot_bytes, queue.padding_bytes);

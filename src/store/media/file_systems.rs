@@ -1,4 +1,5 @@
-//! What file systems differ in: how long a file may be, whether it is written in place, whether it outlives the machine's power.
+//! What file systems differ in: how long a file may be, whether it is written in place, whether it outlives
+//! the machine's power.
 
 use std::fs::File;
 use std::io;
@@ -24,8 +25,9 @@ pub fn file_bytes_max(file: &File) -> Option<u64> {
     [getrlimit(Resource::Fsize).current, fat].into_iter().flatten().min()
 }
 
-/// On btrfs a file that is written in place takes no new space where it has some, which the ring relies on, and writes far less. It has
-/// no checksums of the file system then; records and pages have their own. Only an empty file can be made so.
+/// On btrfs a file that is written in place takes no new space where it has some, which the ring relies on,
+/// and writes far less. It has no checksums of the file system then; records and pages have their own. Only
+/// an empty file can be made so.
 pub fn write_in_place(file: &File) {
     if fstatfs(file).is_ok_and(|found| kind(&found) == BTRFS) {
         // Refused, it is a file like any other.
@@ -33,7 +35,8 @@ pub fn write_in_place(file: &File) {
     }
 }
 
-/// Why files in this folder, which need not exist yet, are gone when the machine loses power; `None`: they are not, as far as can be seen.
+/// Why files in this folder, which need not exist yet, are gone when the machine loses power; `None`: they
+/// are not, as far as can be seen.
 #[must_use]
 pub fn volatile(folder: &Path) -> Option<&'static str> {
     let there = folder.ancestors().find(|path| path.exists())?;

@@ -21,11 +21,11 @@ pub const BLOCK_BYTES: u64 = 4096;
 
 /// The format that this program writes; it brings older ones up to this one, see [`crate::cold::upgrade`].
 ///
-/// 1: the first. 2: packs of messages that several queues want. 3: squeezed segments.
+/// 1: the first. 2: packs of messages that several queues want. 3: compressed segments.
 pub const FORMAT_VERSION: u32 = 3;
 
-/// The format of a store that has messages in other files too, and of those files. Otherwise it is the one before. An older program would
-/// take these messages for lost, so it must refuse.
+/// The format of a store that has messages in other files too, and of those files. Otherwise it is the one
+/// before. An older program would take these messages for lost, so it must refuse.
 pub const FORMAT_WITH_BACKLOGS: u32 = 4;
 
 /// Where the two copies of redb's first page are.
@@ -107,7 +107,8 @@ impl Superblock {
     /// Reads both slots and takes the newer valid one.
     ///
     /// # Errors
-    /// [`StoreError::Damaged`] when neither slot is valid, [`StoreError::NewerFormat`] when a newer program wrote them.
+    /// [`StoreError::Damaged`] when neither slot is valid, [`StoreError::NewerFormat`] when a newer program
+    /// wrote them.
     pub fn read(media: &dyn Media) -> Result<Self, StoreError> {
         let mut best: Option<Self> = None;
         let mut damage = String::from("it is too short");

@@ -1,4 +1,5 @@
-//! A medium to read only, which reads as zeroes where it cannot be read: what lies beside an unreadable sector is still there.
+//! A medium to read only, which reads as zeroes where it cannot be read: what lies beside an unreadable
+//! sector is still there.
 
 use std::io;
 use std::sync::Arc;
@@ -9,9 +10,9 @@ use crate::error::is_unreadable;
 
 /// Reads what can be read of another medium.
 #[derive(Debug)]
-pub struct Patient(pub Arc<dyn Media>);
+pub struct Lenient(pub Arc<dyn Media>);
 
-impl Media for Patient {
+impl Media for Lenient {
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<()> {
         match self.0.read_at(offset, buf) {
             Err(error) if is_unreadable(&error) => {}

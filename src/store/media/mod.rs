@@ -1,5 +1,5 @@
-//! The store's only way to the disk: positioned reads and writes, syncs and lengths behind one small trait, so that tests can
-//! put a simulated medium with power cuts, full disks and errors in its place.
+//! The store's only way to the disk: positioned reads and writes, syncs and lengths behind one small trait,
+//! so that tests can put a simulated medium with power cuts, full disks and errors in its place.
 
 #[cfg(any(test, feature = "simulation"))]
 mod faults;
@@ -29,8 +29,9 @@ use crate::repair::live_copy;
 
 /// One file on some medium. All methods may be called from several threads.
 ///
-/// The store assumes: after [`sync_data`](Self::sync_data) returned without an error, everything written before it and the
-/// length survive a power cut; before that, any part of it may be missing, and a page that was being written may hold anything.
+/// The store assumes: after [`sync_data`](Self::sync_data) returned without an error, everything written
+/// before it and the length survive a power cut; before that, any part of it may be missing, and a page that
+/// was being written may hold anything.
 pub trait Media: Debug + Send + Sync + 'static {
     /// Fills `buf` from `offset` on.
     ///
@@ -44,8 +45,9 @@ pub trait Media: Debug + Send + Sync + 'static {
     /// Some part of the range may then have been written.
     fn write_at(&self, offset: u64, data: &[u8]) -> io::Result<()>;
 
-    /// As [`write_at`](Self::write_at), for whole blocks that are written once and read back only after a crash: keeping them
-    /// out of the page cache saves the cache's work and, where pages come in large folios, writing the neighbours again.
+    /// As [`write_at`](Self::write_at), for whole blocks that are written once and read back only after a
+    /// crash: keeping them out of the page cache saves the cache's work and, where pages come in large
+    /// folios, writing the neighbours again.
     ///
     /// # Errors
     /// Some part of the range may then have been written.
@@ -53,8 +55,9 @@ pub trait Media: Debug + Send + Sync + 'static {
         self.write_at(offset, data)
     }
 
-    /// At least the first `len` bytes are read from the disk the next time, not from a cache: after a write error a cache may hold what
-    /// the disk does not. What is still to be written stays. Only a hint; costs time in proportion to what is cached.
+    /// At least the first `len` bytes are read from the disk the next time, not from a cache: after a write
+    /// error a cache may hold what the disk does not. What is still to be written stays. Only a hint; costs
+    /// time in proportion to what is cached.
     fn forget_cached(&self, len: u64) {
         let _ = len;
     }
@@ -62,12 +65,12 @@ pub trait Media: Debug + Send + Sync + 'static {
     /// Makes everything written so far durable. For the ring, and while nobody else is there yet.
     ///
     /// # Errors
-    /// It is then unknown what is durable. What was lost is not written again by itself: the next sync may succeed without it, and
-    /// reads may still show it.
+    /// It is then unknown what is durable. What was lost is not written again by itself: the next sync may
+    /// succeed without it, and reads may still show it.
     fn sync_data(&self) -> io::Result<()>;
 
-    /// As [`sync_data`](Self::sync_data), for the database behind the ring. The system tells each handle of a write error once, and not what
-    /// was lost. So each of the two has its own, and hears of every error.
+    /// As [`sync_data`](Self::sync_data), for the database behind the ring. The system tells each handle of a
+    /// write error once, and not what was lost. So each of the two has its own, and hears of every error.
     ///
     /// # Errors
     /// As [`sync_data`](Self::sync_data).
@@ -75,7 +78,8 @@ pub trait Media: Debug + Send + Sync + 'static {
         self.sync_data()
     }
 
-    /// How long the longest [`sync_data`](Self::sync_data) took since this was last asked; `None`: nobody measures it.
+    /// How long the longest [`sync_data`](Self::sync_data) took since this was last asked; `None`: nobody
+    /// measures it.
     fn longest_sync(&self) -> Option<Duration> {
         None
     }
@@ -92,7 +96,8 @@ pub trait Media: Debug + Send + Sync + 'static {
     /// As the system says.
     fn size(&self) -> io::Result<u64>;
 
-    /// Takes blocks for the range without writing it or changing the length. A medium that cannot do that does nothing.
+    /// Takes blocks for the range without writing it or changing the length. A medium that cannot do that
+    /// does nothing.
     ///
     /// # Errors
     /// Storage full, or as the system says.
@@ -129,7 +134,8 @@ pub trait Media: Debug + Send + Sync + 'static {
         Ok(None)
     }
 
-    /// The successor, which is complete and synced, takes this one's place: everything that is done from now on is done to it.
+    /// The successor, which is complete and synced, takes this one's place: everything that is done from now
+    /// on is done to it.
     ///
     /// # Errors
     /// As the system says. It is then unknown which of the two the next process finds.
@@ -204,7 +210,8 @@ struct OpenFile {
 
 /// Added to the file's name: a copy that is to take its place.
 const SUCCESSOR_SUFFIX: &str = ".compact";
-/// Added to the file's name: what waits for want of memory. Nobody sees a file of this name for longer than a moment.
+/// Added to the file's name: what waits for want of memory. Nobody sees a file of this name for longer than a
+/// moment.
 const SCRATCH_SUFFIX: &str = ".scratch";
 /// Added to the file's name: it is not complete yet.
 pub(crate) const UNFINISHED_SUFFIX: &str = ".tmp";
@@ -254,13 +261,15 @@ impl Direct {
     }
 }
 
-/// How long a file that is locked is waited for. A process that was killed has it until its last write has ended.
+/// How long a file that is locked is waited for. A process that was killed has it until its last write has
+/// ended.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(1);
 /// How often it is tried meanwhile.
 const LOCK_POLL: Duration = Duration::from_millis(10);
 
 impl RealFile {
-    /// Opens and locks an existing file, if need be after a short wait: the process that had it may have been killed a moment ago.
+    /// Opens and locks an existing file, if need be after a short wait: the process that had it may have been
+    /// killed a moment ago.
     ///
     /// # Errors
     /// [`StoreError::InUse`] when another process, or another store in this one, has it.
@@ -271,7 +280,8 @@ impl RealFile {
             match Self::lock(file.map_err(StoreError::io("open its file"))?, path) {
                 Err(StoreError::InUse { .. }) if Instant::now() < until => std::thread::sleep(LOCK_POLL),
                 Ok(file) => {
-                    // Whoever has the lock may compact; a copy that is there was left by a process that was killed.
+                    // Whoever has the lock may compact; a copy that is there was left by a process that was
+                    // killed.
                     let _ = std::fs::remove_file(with_suffix(path, SUCCESSOR_SUFFIX));
                     file.drop_second_name(path);
                     return Ok(file);
@@ -341,7 +351,8 @@ impl RealFile {
         sync_folder_of(to)
     }
 
-    /// A process that was killed in [`rename_by_link`] has left two names, and whoever writes a new file would write this one.
+    /// A process that was killed in [`rename_by_link`] has left two names, and whoever writes a new file
+    /// would write this one.
     fn drop_second_name(&self, path: &Path) {
         let unfinished = with_suffix(path, UNFINISHED_SUFFIX);
         if is_named(&self.now().file, &unfinished).unwrap_or(false) {
@@ -392,7 +403,8 @@ impl RealFile {
     }
 }
 
-/// A link never takes a name from somebody else, as a rename does: another gateway may have made its store a moment ago.
+/// A link never takes a name from somebody else, as a rename does: another gateway may have made its store a
+/// moment ago.
 pub(crate) fn rename_by_link(from: &Path, to: &Path) -> io::Result<()> {
     match std::fs::hard_link(from, to) {
         Ok(()) => std::fs::remove_file(from),

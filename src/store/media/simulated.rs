@@ -1,11 +1,13 @@
 //! A medium in memory that can lose power, run out of space, fail and lie.
 //!
-//! Writes and length changes since the last sync are kept apart. A power cut applies a random part of them, block by block,
-//! and may turn a page that was being written into garbage. The power fails after a set number of operations: from then on
-//! everything fails, and what would have reached the disk is in [`SimMedia::after_power_cut`].
+//! Writes and length changes since the last sync are kept apart. A power cut applies a random part of them,
+//! block by block, and may turn a page that was being written into garbage. The power fails after a set
+//! number of operations: from then on everything fails, and what would have reached the disk is in
+//! [`SimMedia::after_power_cut`].
 //!
-//! A sync that fails is that of Linux: pages that could not be written are dropped and written no more, readers see them all the same until
-//! the cache forgets them, and the ring's handle and the database's are told once each.
+//! A sync that fails is that of Linux: pages that could not be written are dropped and written no more,
+//! readers see them all the same until the cache forgets them, and the ring's handle and the database's are
+//! told once each.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -232,7 +234,8 @@ impl SimMedia {
         self.state().is_off()
     }
 
-    /// The page that begins at `offset` cannot be read until it is written again: then the disk puts another one in its place.
+    /// The page that begins at `offset` cannot be read until it is written again: then the disk puts another
+    /// one in its place.
     #[cfg(test)]
     pub fn make_unreadable(&self, offset: u64) {
         self.state().unreadable.insert(offset);
@@ -249,7 +252,8 @@ impl SimMedia {
         self.state().failures > 0 || self.nameless_now().is_some_and(|beside| beside.has_failed_once())
     }
 
-    /// The system writes back everything that is not durable now, and drops what is at or behind `from`. `is_full`: there was no space.
+    /// The system writes back everything that is not durable now, and drops what is at or behind `from`.
+    /// `is_full`: there was no space.
     #[cfg(test)]
     pub fn drop_unsynced(&self, from: u64, is_full: bool) {
         self.state().drop_pages(is_full, |page| page < from / PAGE);
@@ -286,7 +290,8 @@ impl SimMedia {
         }
     }
 
-    /// Nothing is left, and what was reserved is gone as well: only pages up to the file's end that were written stay.
+    /// Nothing is left, and what was reserved is gone as well: only pages up to the file's end that were
+    /// written stay.
     pub fn fill_up(&self) {
         let mut state = self.state();
         let written = state.written.clone();

@@ -1,11 +1,13 @@
 //! Counts the space of one file, and keeps enough in hand that redb can always take what the ring holds.
 //!
-//! What is in use is counted in redb's pages, after each commit. Free pages keep their blocks and count as room. redb may write to a hole instead
-//! of one of them, so they are given back to the disk where the file would otherwise pass its bound or find the disk full.
+//! What is in use is counted in redb's pages, after each commit. Free pages keep their blocks and count as
+//! room. redb may write to a hole instead of one of them, so they are given back to the disk where the file
+//! would otherwise pass its bound or find the disk full.
 //!
-//! Between the ring and redb's region the file has a *ballast*: a hole whose blocks are reserved, as many as the ring and the writer's queue can
-//! hold. It is given back piece by piece to writes that find no space, and taken again as soon as there is some. Half of it is the
-//! [`Room::reserve`]. The other half is for the store's own work: deleting needs pages too.
+//! Between the ring and redb's region the file has a *ballast*: a hole whose blocks are reserved, as many as
+//! the ring and the writer's queue can hold. It is given back piece by piece to writes that find no space,
+//! and taken again as soon as there is some. Half of it is the [`Room::reserve`]. The other half is for the
+//! store's own work: deleting needs pages too.
 
 use std::io;
 use std::ops::Range;
@@ -66,7 +68,8 @@ struct Disk {
     taken: u64,
     /// What they may take.
     limit: u64,
-    /// The ballast is given back so that they take no more than this. On a disk that others have filled it is kept: they would take it too.
+    /// The ballast is given back so that they take no more than this. On a disk that others have filled it is
+    /// kept: they would take it too.
     ceiling: u64,
 }
 
@@ -102,7 +105,8 @@ impl Space {
         self.spare_pages.clone()
     }
 
-    /// The room, as of the last [`look`](Self::look), if `more` bytes are in use beside redb's pages. Does not touch the disk.
+    /// The room, as of the last [`look`](Self::look), if `more` bytes are in use beside redb's pages. Does
+    /// not touch the disk.
     #[must_use]
     pub fn room(&self, more: u64) -> Room {
         let most = self.pages_max.load(Ordering::Relaxed);
@@ -125,7 +129,8 @@ impl Space {
         self.is_stale.load(Ordering::Relaxed)
     }
 
-    /// redb has committed. `None`: its pages cannot be counted, so all that were ever written count as in use.
+    /// redb has committed. `None`: its pages cannot be counted, so all that were ever written count as in
+    /// use.
     pub fn note_pages(&self, count: Option<PageCount>) {
         let mut state = self.state();
         state.is_drained = false;
@@ -135,7 +140,8 @@ impl Space {
         self.is_stale.store(count.is_none_or(|count| count.is_pinned), Ordering::Relaxed);
     }
 
-    /// Looks at the disk, and holds as much of the ballast as leaves room for `need` more bytes. The scratch file takes `beside`.
+    /// Looks at the disk, and holds as much of the ballast as leaves room for `need` more bytes. The scratch
+    /// file takes `beside`.
     pub fn look(&self, beside: u64, need: u64) {
         let mut state = self.state();
         let Ok(disk) = self.measure(&mut state, beside) else { return };
@@ -153,16 +159,16 @@ impl Space {
         self.pages_max.store(most, Ordering::Relaxed);
     }
 
-    /// The most that the file and the scratch file should take, if that is less than they do with the whole ballast and `need` more bytes: by
-    /// how many bytes.
+    /// The most that the file and the scratch file should take, if that is less than they do with the whole
+    /// ballast and `need` more bytes: by how many bytes.
     #[must_use]
     pub fn excess(&self, beside: u64, need: u64) -> u64 {
         let Ok(disk) = self.measure(&mut self.state(), beside) else { return 0 };
         (disk.taken + self.ballast_bytes()).saturating_add(need).saturating_sub(disk.limit)
     }
 
-    /// Gives `bytes` back to the disk, of the free parts of redb's region that `each_free` shows to its argument until that says `false`.
-    /// Returns whether the file has become smaller.
+    /// Gives `bytes` back to the disk, of the free parts of redb's region that `each_free` shows to its
+    /// argument until that says `false`. Returns whether the file has become smaller.
     pub fn give_back(&self, bytes: u64, each_free: impl FnOnce(&mut dyn FnMut(Range<u64>) -> bool)) -> bool {
         let mut state = self.state();
         let (Ok(before), false) = (self.media.occupied(), state.is_drained) else { return false };
@@ -228,7 +234,8 @@ impl Space {
         Ok(Disk { taken, limit, ceiling: if share >= state.owned { limit } else { self.file_bytes_max } })
     }
 
-    /// redb doubles its region when it needs more. Where the file cannot get so long, what is in the region has to do.
+    /// redb doubles its region when it needs more. Where the file cannot get so long, what is in the region
+    /// has to do.
     fn region_bytes_max(&self) -> u64 {
         let Some(most) = self.media.size_max() else { return u64::MAX };
         let region = self.media.size().unwrap_or(0).saturating_sub(self.cold_at);

@@ -1,9 +1,9 @@
 //! Tells a store that was copied while it was in use from one that its disk has damaged.
 //!
-//! `cp` reads a file that changes, so its parts belong to different moments. Such a copy says that it is open, and it
-//! is not the file that was opened. Two marks tell: the superblock names the time at which its file was created, and a
-//! file that was closed has an extended attribute, which stays when a copy is written over its content. Both are hints:
-//! where a file system has neither, nothing is told.
+//! `cp` reads a file that changes, so its parts belong to different moments. Such a copy says that it is
+//! open, and it is not the file that was opened. Two marks tell: the superblock names the time at which its
+//! file was created, and a file that was closed has an extended attribute, which stays when a copy is written
+//! over its content. Both are hints: where a file system has neither, nothing is told.
 
 use std::fs::File;
 
@@ -12,7 +12,8 @@ use rustix::fs::{AtFlags, StatxFlags, XattrFlags, fgetxattr, fremovexattr, fsetx
 use crate::media::Media;
 use crate::media::layout::{BLOCK_BYTES, Superblock, le32, le64};
 
-/// Where in a superblock's block the time stands, with a checksum behind it. Older programs leave zeroes there.
+/// Where in a superblock's block the time stands, with a checksum behind it. Older programs leave zeroes
+/// there.
 const BIRTH_AT: usize = 64;
 
 /// Holds the epoch in which the file was closed.

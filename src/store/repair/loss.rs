@@ -1,4 +1,5 @@
-//! What damage has cost. It is a row of the store, so it is reported across restarts until an operator acknowledges it.
+//! What damage has cost. It is a row of the store, so it is reported across restarts until an operator
+//! acknowledges it.
 //!
 //! ```text
 //! store/loss -> 1 | messages varint | at least u8 | causes, a bit each, u8 | counted through varint | path of the file set aside
@@ -82,8 +83,8 @@ pub struct Loss {
 }
 
 impl Loss {
-    /// Damage that has cost so many messages. Only of a backlog file is the number exact: the store's own file
-    /// may have lost what would tell.
+    /// Damage that has cost so many messages. Only of a backlog file is the number exact: the store's own
+    /// file may have lost what would tell.
     #[must_use]
     pub fn of(damage: Damage, messages: u64) -> Self {
         Self { messages, at_least: damage != Damage::Backlog, causes: damage as u8, ..Self::default() }

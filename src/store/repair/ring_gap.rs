@@ -1,7 +1,7 @@
 //! Replays the records that lie behind a damaged part of the ring, a *gap*.
 //!
-//! Each record is durable before the next one is written, so a sound record behind a gap proves that the gap held
-//! acknowledged ones. They may have held any operation:
+//! Each record is durable before the next one is written, so a sound record behind a gap proves that the gap
+//! held acknowledged ones. They may have held any operation:
 //!
 //! | lost | outcome |
 //! |---|---|
@@ -56,8 +56,8 @@ struct Record {
     gap_bytes: u64,
 }
 
-/// Goes on where the replay of `ring` has ended. `stored` are the checkpoint's rows, `first_new` is the lowest
-/// queue that it does not know. `None`: the ring is whole.
+/// Goes on where the replay of `ring` has ended. `stored` are the checkpoint's rows, `first_new` is the
+/// lowest queue that it does not know. `None`: the ring is whole.
 ///
 /// # Errors
 /// Of the medium, or when a sound record contradicts the state in a way that no gap explains.
@@ -183,9 +183,9 @@ impl Replay<'_> {
         self.hot.rows.extend(stale.into_iter().map(|key| ((Space::InboundQos2, key), None)));
     }
 
-    /// The enqueues that belong to a transaction without a commit, by their places, with its queue. A step of a move
-    /// is its enqueues and then its settlement. Where some of its messages had no queue, others take their place:
-    /// those become dead letters too, and are not lost.
+    /// The enqueues that belong to a transaction without a commit, by their places, with its queue. A step of
+    /// a move is its enqueues and then its settlement. Where some of its messages had no queue, others take
+    /// their place: those become dead letters too, and are not lost.
     fn moved_without_commit(&self, ops: &[Op]) -> HashMap<usize, QueueId> {
         let (mut found, mut enqueues) = (HashMap::new(), Vec::new());
         for (at, op) in ops.iter().enumerate() {
@@ -246,8 +246,8 @@ impl Replay<'_> {
         }
     }
 
-    /// Makes the queue ready for the message `seq`. The numbers that it lacks before that are a hole, if a gap
-    /// explains them.
+    /// Makes the queue ready for the message `seq`. The numbers that it lacks before that are a hole, if a
+    /// gap explains them.
     fn reach(&mut self, id: QueueId, seq: Seq, lsn: Lsn) -> Result<(), StoreError> {
         // The checkpoint knows that an older one is deleted.
         if id >= self.first_new && !self.hot.queues.contains_key(&id) {
@@ -304,7 +304,8 @@ impl Replay<'_> {
             let op = Op::Settle { queue: id, first: run.start, count: run.end - run.start, bytes };
             return self.hot.apply(op, lsn, true);
         }
-        // `bytes` counts messages that are not there, so it tells nothing of the cold tier's part: that stays.
+        // `bytes` counts messages that are not there, so it tells nothing of the cold tier's part: that
+        // stays.
         self.settle_in_ring(id, run, lsn)
     }
 
@@ -323,7 +324,8 @@ impl Replay<'_> {
 
     /// Returns a lower bound on the lost messages, and what the broker has to know.
     fn finish(mut self, head: Lsn) -> Result<(u64, Salvage), StoreError> {
-        // A checkpoint knows of settlements beyond its place in the ring. New messages must not get these numbers.
+        // A checkpoint knows of settlements beyond its place in the ring. New messages must not get these
+        // numbers.
         let ahead = self.hot.queues.iter().filter(|(_, queue)| settled_end(queue) > queue.tail);
         for (id, end) in ahead.map(|(id, queue)| (*id, settled_end(queue))).collect::<Vec<_>>() {
             self.skip(id, end, head)?;

@@ -1,9 +1,10 @@
 //! Copies what can be read of a damaged store to a new one.
 //!
-//! The database is read page by page (see [`pages`]), so a page that cannot be read costs what it held. What is missing counts as settled afterwards.
-//! Rows of queues and the checkpoint belong together: without any of them there is nothing to save, so their pages have [second
-//! copies](crate::cold::database::page_copies). The ring is copied as it is, with zeroes where it cannot be read: replay goes on behind them. Nowhere else are zeroes put in: part
-//! of a message would pass for all of it.
+//! The database is read page by page (see [`pages`]), so a page that cannot be read costs what it held. What
+//! is missing counts as settled afterwards. Rows of queues and the checkpoint belong together: without any of
+//! them there is nothing to save, so their pages have [second copies](crate::cold::database::page_copies).
+//! The ring is copied as it is, with zeroes where it cannot be read: replay goes on behind them. Nowhere else
+//! are zeroes put in: part of a message would pass for all of it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,7 +31,7 @@ use crate::hot::Hot;
 use crate::hot::queue::HotQueue;
 use crate::media::Media;
 use crate::media::layout::{BLOCK_BYTES, RING_AT, Superblock};
-use crate::media::lenient::Patient;
+use crate::media::lenient::Lenient;
 
 /// Bytes that are gathered for one transaction.
 const BATCH_BYTES: usize = 1 << 20;
@@ -38,7 +39,8 @@ const BATCH_BYTES: usize = 1 << 20;
 /// Bytes of the ring that are copied at once.
 const RING_STEP: usize = 256 << 10;
 
-/// Fills the empty medium `target` with what can be read of `source`. [`settle_missing`] has to follow when it is opened.
+/// Fills the empty medium `target` with what can be read of `source`. [`settle_missing`] has to follow when
+/// it is opened.
 ///
 /// # Errors
 /// When there is nothing to save, or `target` fails.
@@ -47,10 +49,10 @@ pub fn copy_readable(
     target: &Arc<dyn Media>,
     settings: &Settings,
 ) -> Result<(), StoreError> {
-    let patient = Patient(source.clone());
-    let superblock = newest_superblock(&**source, &patient)?;
+    let lenient = Lenient(source.clone());
+    let superblock = newest_superblock(&**source, &lenient)?;
     crate::cold::create::create_as(target, superblock, settings)?;
-    copy_ring(&patient, &**target, superblock.ring_bytes).map_err(StoreError::io("copy its ring"))?;
+    copy_ring(&lenient, &**target, superblock.ring_bytes).map_err(StoreError::io("copy its ring"))?;
     let mut pages = Pages::open(source, superblock.cold_at())?;
     pages.find_lost(&kinds());
     let cold = crate::cold::create::open_for_copy(target, settings)?;
@@ -59,9 +61,10 @@ pub fn copy_readable(
     target.sync_data().map_err(StoreError::io("sync its file"))
 }
 
-/// If one of the two superblocks cannot be read, it may have begun the newest run: that run's records count then too.
-fn newest_superblock(source: &dyn Media, patient: &Patient) -> Result<Superblock, StoreError> {
-    let found = Superblock::read(patient)?;
+/// If one of the two superblocks cannot be read, it may have begun the newest run: that run's records count
+/// then too.
+fn newest_superblock(source: &dyn Media, lenient: &Lenient) -> Result<Superblock, StoreError> {
+    let found = Superblock::read(lenient)?;
     let can_read = |slot: u64| source.read_at(slot * BLOCK_BYTES, &mut [0; BLOCK_BYTES as usize]).is_ok();
     let missing = (0..2).filter(|slot| !can_read(*slot)).count() as u64;
     Ok(Superblock { epoch: found.epoch + missing, ..found })
@@ -277,7 +280,8 @@ fn commit(mut tx: redb::WriteTransaction) -> Result<(), StoreError> {
     tx.commit().map_err(redb_error("commit"))
 }
 
-/// What tells by its content to which table a leaf may belong that hangs on a lost page. Chunks may hold anything, so they come last.
+/// What tells by its content to which table a leaf may belong that hangs on a lost page. Chunks may hold
+/// anything, so they come last.
 fn kinds() -> [PagesOf; 6] {
     fn of_all(leaf: &Leaf<'_>, fits: impl Fn(&[u8], &[u8]) -> bool) -> bool {
         leaf.entries().all(|(key, value)| fits(key, value))
@@ -302,8 +306,8 @@ fn kinds() -> [PagesOf; 6] {
     ]
 }
 
-/// Compares what queues count with the messages that are there; those that are not count as settled. Returns how many. Queues that have
-/// messages in other files too are left as they are.
+/// Compares what queues count with the messages that are there; those that are not count as settled. Returns
+/// how many. Queues that have messages in other files too are left as they are.
 ///
 /// # Errors
 /// As redb says.
@@ -334,7 +338,7 @@ pub fn settle_missing(cold: &Cold, hot: &mut Hot) -> Result<u64, StoreError> {
 
 /// What there is of a queue's cold messages.
 #[derive(Default)]
-pub struct There {
+pub struct Surviving {
     /// Unsettled ones.
     pub messages: u64,
     /// Their bytes.
@@ -355,7 +359,7 @@ pub struct Part {
 ///
 /// # Errors
 /// As redb says, or damaged.
-pub fn count(parts: &[Part], id: QueueId, queue: &HotQueue) -> Result<There, StoreError> {
+pub fn count(parts: &[Part], id: QueueId, queue: &HotQueue) -> Result<Surviving, StoreError> {
     let mut segments = Vec::new();
     for (at, part) in parts.iter().enumerate() {
         let table = part.tx.open_table(SEGMENT).map_err(redb_error("open a table"))?;
@@ -365,7 +369,7 @@ pub fn count(parts: &[Part], id: QueueId, queue: &HotQueue) -> Result<There, Sto
         }
     }
     segments.sort_unstable();
-    let mut there = There::default();
+    let mut there = Surviving::default();
     let mut next = queue.floor;
     for (key, at) in segments {
         let tx = &parts[at].tx;
@@ -384,7 +388,8 @@ pub fn count(parts: &[Part], id: QueueId, queue: &HotQueue) -> Result<There, Sto
     Ok(there)
 }
 
-/// Holes that are remembered as settled. What is in no segment is settled anyway, but with a few runs the floor moves on sooner.
+/// Holes that are remembered as settled. What is in no segment is settled anyway, but with a few runs the
+/// floor moves on sooner.
 const HOLES_MAX: usize = 1024;
 
 fn add_hole(holes: &mut Vec<(Seq, Seq)>, queue: &HotQueue, first: Seq, end: Seq) {

@@ -1,8 +1,9 @@
 //! Compares everything that the cold tier counts with what is there: a full scan of one checkpoint's state.
 //!
-//! One read transaction of each file sees one checkpoint, whatever is written meanwhile; while it is open, pages that later checkpoints free
-//! are not used again, so on a busy store the file grows by what is written during the scan. Memory: a number per pack and
-//! one segment at a time. What only the ring holds was checked when the file was opened.
+//! One read transaction of each file sees one checkpoint, whatever is written meanwhile; while it is open,
+//! pages that later checkpoints free are not used again, so on a busy store the file grows by what is written
+//! during the scan. Memory: a number per pack and one segment at a time. What only the ring holds was checked
+//! when the file was opened.
 
 use std::sync::atomic::Ordering;
 
@@ -11,7 +12,7 @@ use redb::{ReadTransaction, ReadableDatabase, ReadableTable, TableHandle};
 use tidegate_model::storage::{QueueId, Seq};
 
 use super::loss::Loss;
-use crate::cold::backlog_ids::{KNOWN_KEY, Known, decode};
+use crate::cold::backlog_ids::{BacklogRecord, KNOWN_KEY, decode};
 use crate::cold::database::pages::Pages;
 use crate::cold::segment::{Index, PACKS, StoredBody, chunk_key, segment_key, split_key, unpack};
 use crate::cold::write::decode_share;
@@ -76,7 +77,8 @@ struct Scan {
     references: HashMap<u64, u64>,
     segments: u64,
     stored: u64,
-    /// It has a checkpoint of which the store's own file does not know: some settled messages may be gone already.
+    /// It has a checkpoint of which the store's own file does not know: some settled messages may be gone
+    /// already.
     is_ahead: bool,
     /// It may hold what the store does not refer to, until its next checkpoint.
     is_untidy: bool,
@@ -95,8 +97,8 @@ struct Sum {
 /// As redb says. Contradictions are no error but part of the result.
 pub fn verify(shared: &Shared) -> Result<Verification, StoreError> {
     let files = shared.backlogs.files();
-    // No checkpoint may come between the transactions; the accesses are held to the end, since nobody may compact or reopen a database under
-    // its transaction.
+    // No checkpoint may come between the transactions; the accesses are held to the end, since nobody may
+    // compact or reopen a database under its transaction.
     let alone = shared.folding();
     let own = shared.cold.access()?;
     let others = files.iter().map(|file| file.cold.access()).collect::<Result<Vec<_>, _>>()?;
@@ -151,7 +153,7 @@ fn checksums(pages: &Pages, file: u8, found: &mut Verification) -> Result<(), St
 }
 
 /// All queues' rows, each compared with its segments in all files.
-fn queues(scans: &mut [Scan], known: &[Known], found: &mut Verification) -> Result<(), StoreError> {
+fn queues(scans: &mut [Scan], known: &[BacklogRecord], found: &mut Verification) -> Result<(), StoreError> {
     let queues = scans[0].tx.open_table(QUEUE).map_err(redb_error("open a table"))?;
     let mut away = Vec::new();
     for item in queues.iter().map_err(redb_error("read"))? {
@@ -199,7 +201,7 @@ impl Scan {
         meta.and_then(|raw| Meta::decode(raw.value())).ok_or_else(|| damaged("the checkpoint's row"))
     }
 
-    fn known(&self) -> Result<Vec<Known>, StoreError> {
+    fn known(&self) -> Result<Vec<BacklogRecord>, StoreError> {
         let table = self.tx.open_table(META).map_err(redb_error("open a table"))?;
         let known = table.get(KNOWN_KEY).map_err(redb_error("read"))?;
         Ok(known.and_then(|raw| decode(raw.value())).unwrap_or_default())

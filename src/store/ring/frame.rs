@@ -1,7 +1,9 @@
-//! A record's bytes while it is put together and written: small parts in one buffer, large bodies where they already lie.
+//! A record's bytes while it is put together and written: small parts in one buffer, large bodies where they
+//! already lie.
 //!
-//! A body that is not copied costs no memory while it is committed. Invariant: bodies are in the order of their places, and a
-//! place is never behind the end of the buffer. Bounds: the pieces of a record are as many as its bodies, twice, and one.
+//! A body that is not copied costs no memory while it is committed. Invariant: bodies are in the order of
+//! their places, and a place is never behind the end of the buffer. Bounds: the pieces of a record are as
+//! many as its bodies, twice, and one.
 
 use bytes::Bytes;
 
@@ -83,8 +85,8 @@ impl Frame {
         parts.zip(bodies).flat_map(|(part, body)| [part, body])
     }
 
-    /// Calls `write` with all bytes in order: at once where they lie together, otherwise in runs of at most [`PIECE_BYTES`], each
-    /// but the last one of just that length.
+    /// Calls `write` with all bytes in order: at once where they lie together, otherwise in runs of at most
+    /// [`PIECE_BYTES`], each but the last one of just that length.
     ///
     /// # Errors
     /// The first of `write`.

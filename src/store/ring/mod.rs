@@ -1,9 +1,9 @@
 //! The write-ahead ring: appends records, replays them, and knows how much room there is.
 //!
-//! Places are absolute ([`Lsn`]) and never reset; a record's place in the file is its LSN modulo the ring's size, and a record
-//! may wrap. A record begins on a fresh block, so nothing acknowledged is ever written again before a checkpoint has passed it.
-//! Invariants: `tail <= head <= tail + size`; only a durable checkpoint moves `tail`; `marks` are the starts of the records in
-//! between, in order.
+//! Places are absolute ([`Lsn`]) and never reset; a record's place in the file is its LSN modulo the ring's
+//! size, and a record may wrap. A record begins on a fresh block, so nothing acknowledged is ever written
+//! again before a checkpoint has passed it. Invariants: `tail <= head <= tail + size`; only a durable
+//! checkpoint moves `tail`; `marks` are the starts of the records in between, in order.
 
 pub(crate) mod frame;
 pub(crate) mod record;
@@ -90,13 +90,15 @@ impl Ring {
         self.head - self.tail
     }
 
-    /// Bytes kept for records without enqueues: acknowledgements must go on when the ring has no room for messages.
+    /// Bytes kept for records without enqueues: acknowledgements must go on when the ring has no room for
+    /// messages.
     #[must_use]
     pub fn reserve(&self) -> u64 {
         (self.size / 8).next_multiple_of(BLOCK_BYTES)
     }
 
-    /// Largest record. Even with a reserve for acknowledgements it fits once a checkpoint has emptied the ring.
+    /// Largest record. Even with a reserve for acknowledgements it fits once a checkpoint has emptied the
+    /// ring.
     #[must_use]
     pub fn record_bytes_max(&self) -> u64 {
         self.size / 4 * 3 / BLOCK_BYTES * BLOCK_BYTES
@@ -113,10 +115,11 @@ impl Ring {
         self.epoch = epoch;
     }
 
-    /// Writes the record at the head and makes it durable; then it belongs to the ring. Returns the bytes written.
+    /// Writes the record at the head and makes it durable; then it belongs to the ring. Returns the bytes
+    /// written.
     ///
-    /// File systems that never write in place may lack the space. The record is then written again, as often as `try_again` says so:
-    /// nobody has heard of it.
+    /// File systems that never write in place may lack the space. The record is then written again, as often
+    /// as `try_again` says so: nobody has heard of it.
     ///
     /// # Errors
     /// It is then unknown whether the record is durable; the ring must not be written again.
@@ -127,7 +130,8 @@ impl Ring {
         let mut was_told = false;
         loop {
             match self.write_frame(frame).and_then(|()| self.media.sync_data()) {
-                // A sync tells once that something in the file found no space, and not what: it may be the database's alone, or this record.
+                // A sync tells once that something in the file found no space, and not what: it may be the
+                // database's alone, or this record.
                 Err(error) if is_no_space(&error) && !was_told => was_told = true,
                 Err(error) if is_no_space(&error) && try_again() => {}
                 other => break other?,
@@ -169,8 +173,8 @@ impl Ring {
         self.marks.drain(..before);
     }
 
-    /// Reads records from the head on, up to the first one that does not fit, and puts the head behind the last one.
-    /// `each` gets each record's LSN and body.
+    /// Reads records from the head on, up to the first one that does not fit, and puts the head behind the
+    /// last one. `each` gets each record's LSN and body.
     ///
     /// # Errors
     /// Of the medium or of `each`.
@@ -190,8 +194,8 @@ impl Ring {
         Ok(records)
     }
 
-    /// If a sound record lies behind the head, replay has ended at a damaged one: the head moves on to the sound
-    /// one. Returns the bytes in between. What cannot be read there is no record.
+    /// If a sound record lies behind the head, replay has ended at a damaged one: the head moves on to the
+    /// sound one. Returns the bytes in between. What cannot be read there is no record.
     pub fn skip_gap(&mut self) -> Option<u64> {
         // The first opening begins the next epoch before it writes a record.
         if self.epoch == FIRST_EPOCH {

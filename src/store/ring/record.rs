@@ -10,8 +10,8 @@
 //!         5 put      space u8, key, value  6 delete         space u8, key      (each: length varint, bytes)
 //!         7 wall     milliseconds varint   8 skip           queue, next sequence number as varints
 //! ```
-//! A queue's sequence number is written with its first enqueue in a record only; each further one is one more, unless a skip
-//! says otherwise.
+//! A queue's sequence number is written with its first enqueue in a record only; each further one is one
+//! more, unless a skip says otherwise.
 
 use bytes::Bytes;
 use hashbrown::{HashMap, HashSet};
@@ -46,7 +46,8 @@ pub fn frame_bytes(body: usize) -> u64 {
     ((HEADER_BYTES + body) as u64).next_multiple_of(BLOCK_BYTES)
 }
 
-/// Builds one record at a time in a buffer that is used again and again. Large payloads are not copied into it.
+/// Builds one record at a time in a buffer that is used again and again. Large payloads are not copied into
+/// it.
 #[derive(Debug)]
 pub struct Encoder {
     frame: Frame,
@@ -102,8 +103,8 @@ impl Encoder {
         Mark { frame: self.frame.mark(), enqueues: self.enqueues }
     }
 
-    /// Takes back what was added since `mark`. Nothing may be added before the next [`clear`](Self::clear): what the record
-    /// knows of its queues is not taken back.
+    /// Takes back what was added since `mark`. Nothing may be added before the next [`clear`](Self::clear):
+    /// what the record knows of its queues is not taken back.
     pub fn rewind(&mut self, mark: Mark) {
         self.frame.rewind(mark.frame);
         self.enqueues = mark.enqueues;
@@ -131,7 +132,7 @@ impl Encoder {
         let lasts = |queue: &QueueId| !scratch.contains(queue);
         for op in &batch.ops {
             match op {
-                Op::CreateScratch { .. } | Op::Place { .. } | Op::Seam => {}
+                Op::CreateScratch { .. } | Op::Place { .. } | Op::SplitPoint => {}
                 Op::DeleteQueue { queue } | Op::Settle { queue, .. } if !lasts(queue) => {}
                 Op::Enqueue { message, targets } if !targets.iter().all(|target| lasts(&target.queue)) => {
                     let targets: Targets =
@@ -167,7 +168,7 @@ impl Encoder {
             }
             Op::CreateQueue { queue } => self.add_queue(CREATE_QUEUE, *queue),
             // Nothing of it is in the ring.
-            Op::CreateScratch { .. } | Op::Place { .. } | Op::Seam => {}
+            Op::CreateScratch { .. } | Op::Place { .. } | Op::SplitPoint => {}
             Op::DeleteQueue { queue } => self.add_queue(DELETE_QUEUE, *queue),
             Op::Put { space, key, value } => {
                 self.frame.buffer.extend_from_slice(&[PUT, *space as u8]);
@@ -427,9 +428,9 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_for_the_scratch_file_makes_no_record_also_with_a_seam() {
+    fn a_batch_for_the_scratch_file_makes_no_record_also_with_a_split_point() {
         let (mut encoder, queue) = (Encoder::default(), QueueId(1));
-        let ops = vec![Op::CreateScratch { queue }, enqueue(1, 1, numbered(1, 20)), Op::Seam];
+        let ops = vec![Op::CreateScratch { queue }, enqueue(1, 1, numbered(1, 20)), Op::SplitPoint];
         encoder.add(&batch(ops), &HashSet::from_iter([queue]));
         assert!(encoder.is_empty());
     }

@@ -41,8 +41,8 @@ pub struct Shared {
     pub scratch: Scratch,
     /// The last durable checkpoint. Only one checkpoint runs at a time.
     pub meta: Mutex<Meta>,
-    /// That checkpoint stood at the ring's head, so it is the state of one moment. Others have settlements and rows
-    /// that are newer than their messages.
+    /// That checkpoint stood at the ring's head, so it is the state of one moment. Others have settlements
+    /// and rows that are newer than their messages.
     pub is_meta_whole: AtomicBool,
     /// What damage has cost.
     pub loss: LossRecord,
@@ -126,7 +126,8 @@ impl Shared {
         self.ending.store(true, Ordering::Release);
     }
 
-    /// For a write that found no space: gives the ballast back, or waits a moment. `false`: it is not to be tried again.
+    /// For a write that found no space: gives the ballast back, or waits a moment. `false`: it is not to be
+    /// tried again.
     pub fn wait_for_space(&self) -> bool {
         self.note_no_space();
         if self.cold.region().space().release() {
@@ -154,8 +155,8 @@ impl Shared {
         }
     }
 
-    /// As [`fail`](Self::fail), for what is read from the cold tier. If that is damaged, the next start finds out what can still be read,
-    /// instead of failing at the same place.
+    /// As [`fail`](Self::fail), for what is read from the cold tier. If that is damaged, the next start finds
+    /// out what can still be read, instead of failing at the same place.
     pub fn fail_reading(&self, error: &StoreError) {
         if !error.is_damage() {
             return self.fail(&error.to_string());

@@ -1,8 +1,9 @@
 //! The scratch file: messages that wait for want of memory and that nobody needs after this process.
 //!
-//! It has no name, so nothing of it is left when the process ends, however that ends. It is written through the page cache and never synced:
-//! what is read soon after hardly ever gets to the disk. Queues have it in extents, see `trail`. Invariant: an extent that is given back
-//! while a page is read is not written again before that page is there.
+//! It has no name, so nothing of it is left when the process ends, however that ends. It is written through
+//! the page cache and never synced: what is read soon after hardly ever gets to the disk. Queues have it in
+//! extents, see `extents`. Invariant: an extent that is given back while a page is read is not written again
+//! before that page is there.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -115,8 +116,8 @@ impl Scratch {
         u64::from(*count).saturating_sub((free.len() + empty.len() + resting.len()) as u64) * EXTENT_BYTES
     }
 
-    /// Gives the disk the space that nobody needs. As much as was taken since the last time will soon be needed again: to give it back would hold
-    /// up whoever writes there now.
+    /// Gives the disk the space that nobody needs. As much as was taken since the last time will soon be
+    /// needed again: to give it back would hold up whoever writes there now.
     pub fn tidy(&self) {
         let kept = std::mem::take(&mut self.extents().taken);
         self.release_all_but(kept);

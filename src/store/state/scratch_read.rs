@@ -19,8 +19,8 @@ const SPARE_BYTES: u64 = 4 << 10;
 /// Read at once at most, but for larger messages.
 const AT_ONCE_BYTES_MAX: u64 = 128 << 10;
 
-/// Unsettled messages in ascending order, and where to go on: everything unsettled before is among them. `written` is where they are in what
-/// was written for the queue.
+/// Unsettled messages in ascending order, and where to go on: everything unsettled before is among them.
+/// `written` is where they are in what was written for the queue.
 ///
 /// # Errors
 /// Of the medium, or when what it gives back is not what was written.
@@ -103,7 +103,8 @@ impl Run<'_> {
     fn decode(&self, record: &Bytes) -> io::Result<(DeliveryOptions, Message)> {
         let mut input = &record[HEAD_BYTES..];
         let decoded = DeliveryOptions::decode(&mut input).and_then(|options| {
-            // A copy of its own, unless it is all there is: the consumer may hold one message of the page for long.
+            // A copy of its own, unless it is all there is: the consumer may hold one message of the page for
+            // long.
             let alone = self.bytes.len() == record.len();
             let own = if alone { record.slice_ref(input) } else { Bytes::copy_from_slice(input) };
             Ok((options, Message::decode(&own)?))

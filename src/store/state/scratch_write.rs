@@ -13,25 +13,26 @@ use super::Shared;
 use super::scratch::{NOWHERE, Scratch};
 use crate::counters::add;
 use crate::error::{StoreError, is_no_space};
-use crate::hot::extents::Trail;
+use crate::hot::extents::Extents;
 use crate::hot::queue::HotQueue;
 use crate::ring::frame::Frame;
 
 /// Length of what stands before each message.
 pub const HEAD_BYTES: usize = 16;
 
-/// Bodies from this size on are copied a part at a time, so that none is in memory twice. A smaller one costs as much copied as from where
-/// it lies.
+/// Bodies from this size on are copied a part at a time, so that none is in memory twice. A smaller one costs
+/// as much copied as from where it lies.
 const BODY_BYTES_MIN: usize = 64 << 10;
 
 /// What one queue gets at a time.
 struct Draft {
-    trail: Trail,
+    extents: Extents,
     from: u64,
     taken: Vec<u32>,
 }
 
-/// Writes everything that waits in memory for the scratch file. `false`: the disk is full, or the file cannot be made, and it goes on waiting there.
+/// Writes everything that waits in memory for the scratch file. `false`: the disk is full, or the file cannot
+/// be made, and it goes on waiting there.
 ///
 /// # Errors
 /// Any other failure: the store must stop.
@@ -68,7 +69,7 @@ fn write_queue(shared: &Shared, id: QueueId, frame: &mut Frame) -> Result<bool, 
             return Err(StoreError::io("write its scratch file")(error));
         }
         add(&shared.counters.scratch_bytes, frame.len() as u64);
-        shared.hot().spilled(id, Some(draft.trail));
+        shared.hot().spilled(id, Some(draft.extents));
     } else {
         shared.hot().spilled(id, None);
     }
@@ -90,8 +91,8 @@ fn tell_missing(shared: &Shared, error: &io::Error) {
 impl Draft {
     /// Puts the queue's messages into `frame`; `None`: all are settled.
     fn new(queue: &HotQueue, frame: &mut Frame, scratch: &Scratch) -> Option<Self> {
-        let mut trail = queue.trail.as_ref()?.continued();
-        let (from, mut taken) = (trail.end(), Vec::new());
+        let mut extents = queue.extents.as_ref()?.continued();
+        let (from, mut taken) = (extents.end(), Vec::new());
         for (entry, seq) in queue.entries.iter().zip(queue.hot_first..) {
             let Some(message) = &entry.message else { continue };
             let before = frame.len();
@@ -115,13 +116,13 @@ impl Draft {
             let rest = u32::try_from(len - HEAD_BYTES).expect("a packet is shorter than 4 GiB");
             frame.buffer[head_at..head_at + 4].copy_from_slice(&rest.to_le_bytes());
             frame.buffer[head_at + 4..head_at + 8].copy_from_slice(&crc.to_le_bytes());
-            trail.append(seq, len as u64, || {
+            extents.append(seq, len as u64, || {
                 let place = scratch.take();
                 taken.push(place);
                 place
             });
         }
-        (trail.end() > from).then_some(Self { trail, from, taken })
+        (extents.end() > from).then_some(Self { extents, from, taken })
     }
 
     fn write(&self, frame: &Frame, scratch: &Scratch) -> io::Result<()> {
@@ -131,7 +132,7 @@ impl Draft {
         let mut at = self.from;
         frame.write_out(|mut run| {
             while !run.is_empty() {
-                let (place, room) = self.trail.place(at).ok_or(io::ErrorKind::InvalidInput)?;
+                let (place, room) = self.extents.place(at).ok_or(io::ErrorKind::InvalidInput)?;
                 let (now, rest) = run.split_at(run.len().min(usize::try_from(room).unwrap_or(usize::MAX)));
                 scratch.write_at(place, now)?;
                 at += now.len() as u64;
@@ -139,7 +140,7 @@ impl Draft {
             }
             Ok::<(), io::Error>(())
         })?;
-        assert!(at == self.trail.end(), "the trail is as long as what is written");
+        assert!(at == self.extents.end(), "the trail is as long as what is written");
         Ok(())
     }
 }

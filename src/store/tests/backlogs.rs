@@ -14,7 +14,7 @@ use crate::engine::threads::{hand_over, read_page};
 use crate::media::RealFile;
 use crate::media::layout::{FORMAT_VERSION, FORMAT_WITH_BACKLOGS, Superblock};
 use crate::media::simulated::{CutStyle, SimMedia};
-use crate::{Media, StoreOptions, Why};
+use crate::{Media, StoreOptions, Unavailable};
 
 /// Its backlog is in the second file.
 pub const IMAGES: u32 = 1;
@@ -70,7 +70,7 @@ fn version(path: &Path) -> u32 {
     Superblock::read(&RealFile::open(path).unwrap()).unwrap().version
 }
 
-pub fn why(run: &Driver) -> Option<Why> {
+pub fn why(run: &Driver) -> Option<Unavailable> {
     run.store.tools().backlogs()[0].away.clone()
 }
 
@@ -89,7 +89,8 @@ fn a_backlog_lies_in_the_file_that_its_queue_names_and_comes_back_in_order() {
     assert_eq!(numbers_of(&mut run, IMAGES), (1..3001).collect::<Vec<_>>());
     assert_eq!(numbers_of(&mut run, ORDERS), (1..3001).collect::<Vec<_>>());
     assert_eq!(problems(&run), Vec::<String>::new());
-    // The rule changes: what is there stays until it is drained, what is new goes to the store's own file, and the order stays.
+    // The rule changes: what is there stays until it is drained, what is new goes to the store's own file,
+    // and the order stays.
     run.store.close().unwrap();
     let mut run = Driver::open(with_card(&store, &card)).unwrap();
     fill(&mut run, 3001..5001);
@@ -128,7 +129,7 @@ fn a_file_that_is_missing_at_the_start_is_taken_up_while_the_store_is_in_use() {
     std::fs::rename(&disk, &unmounted).unwrap();
     std::fs::create_dir(&disk).unwrap();
     let mut run = open(with_card(&store, &card));
-    assert_eq!(why(&run), Some(Why::Missing));
+    assert_eq!(why(&run), Some(Unavailable::Missing));
     assert!(!card.exists(), "no new file takes the place of one with messages");
     // Everything else goes on; the queue takes new messages and keeps its order.
     assert_eq!(numbers_of(&mut run, ORDERS).len(), 1000);
@@ -144,7 +145,7 @@ fn a_file_that_is_missing_at_the_start_is_taken_up_while_the_store_is_in_use() {
     // Now it goes while the store is in use.
     std::fs::rename(&disk, &unmounted).unwrap();
     run.store.look_at_backlogs();
-    assert_eq!(why(&run), Some(Why::Missing));
+    assert_eq!(why(&run), Some(Unavailable::Missing));
     assert!(run.page(IMAGES, 1, 1000).is_away);
     fill(&mut run, 3001..4001);
     std::fs::rename(&unmounted, &disk).unwrap();
@@ -175,7 +176,9 @@ fn another_file_an_older_copy_and_that_of_another_store_are_left_alone() {
     let mut run = open(with_card(&second, &others));
     fill(&mut run, 1..1001);
     run.store.close().unwrap();
-    for (file, reason) in [(&copy, Why::Stale), (&others, Why::Foreign), (&second, Why::Foreign)] {
+    for (file, reason) in
+        [(&copy, Unavailable::Stale), (&others, Unavailable::Foreign), (&second, Unavailable::Foreign)]
+    {
         std::fs::copy(file, &card).unwrap();
         let before = std::fs::read(&card).unwrap();
         let mut run = open(with_card(&store, &card));
@@ -356,8 +359,9 @@ fn space_on_the_card_is_used_again_after_a_purge_and_given_back_when_little_is_l
         run.commit([IMAGES, ORDERS].map(|queue| settle(queue, first, ROUND, ROUND * size())).into());
         run.store.close().unwrap();
     }
-    // redb doubles a file that has no room left, and cuts it behind its last page in use when it is closed. Which page that is depends on when
-    // checkpoints came, so a file is between once and twice as long as what it holds.
+    // redb doubles a file that has no room left, and cuts it behind its last page in use when it is closed.
+    // Which page that is depends on when checkpoints came, so a file is between once and twice as long as
+    // what it holds.
     let most = 2 * ROUND * size() + (6 << 20);
     assert!(
         lengths.iter().all(|length| *length <= most),
@@ -486,7 +490,7 @@ fn a_file_with_messages_gives_way_to_no_other_backlog_and_may_be_called_otherwis
     let mut run = Driver::open(with_files(&store, &[("card", &one), ("stick", &two)])).unwrap();
     run.store.look_at_backlogs();
     let words: Vec<_> =
-        run.store.tools().backlogs().iter().map(|file| file.away.as_ref().map(Why::word)).collect();
+        run.store.tools().backlogs().iter().map(|file| file.away.as_ref().map(Unavailable::word)).collect();
     assert_eq!(words, [Some("exchanged"); 2]);
     assert!(run.page(IMAGES, 1, 1000).is_away);
     run.store.close().unwrap();

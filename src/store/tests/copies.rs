@@ -1,4 +1,5 @@
-//! Pages on which everything hangs, and cannot be read: their second copies take their place, and never an older state.
+//! Pages on which everything hangs, and cannot be read: their second copies take their place, and never an
+//! older state.
 
 use std::sync::Arc;
 
@@ -60,7 +61,8 @@ fn vital_pages(media: &SimMedia) -> Vec<(String, u64)> {
     (0..pages.len()).filter(|n| is_chosen(*n)).map(|n| pages[n].clone()).collect()
 }
 
-/// Bytes that went to spare pages, by a run's counters: each sync for the sake of the first page wrote two pages, and the superblock was written once.
+/// Bytes that went to spare pages, by a run's counters: each sync for the sake of the first page wrote two
+/// pages, and the superblock was written once.
 fn spared(stats: &[(&str, u64)]) -> u64 {
     let of = |name: &str| stats.iter().find(|(counter, _)| *counter == name).unwrap().1;
     of("header_bytes") + BLOCK_BYTES - of("header_syncs") * 2 * BLOCK_BYTES

@@ -45,7 +45,7 @@ fn a_full_disk_keeps_everything_acknowledged_and_a_drain_makes_room_again() {
     media.set_capacity(Some(media.size().unwrap() + (4 << 20)));
     let stored = fill(&mut run, 1, 20_000);
     assert!(stored > 500 && stored < 20_000, "{stored}");
-    // What was under way when the broker heard of it still comes in.
+    // What was in flight when the broker heard of it still comes in.
     let late: u64 = 64;
     for seq in stored + 1..=stored + late {
         run.commit(vec![enqueue(1, seq, noise(seq, 1000))]);

@@ -101,8 +101,8 @@ fn a_batch_that_is_not_urgent_becomes_durable_after_the_linger_time() {
 #[test]
 fn a_batch_that_was_not_urgent_is_durable_at_once_when_somebody_waits_for_it_after_all() {
     let (_folder, path) = folder();
-    let patient = StoreOptions { linger_millis: 3_600_000, ..options(&path) };
-    let mut run = Driver::open(patient).unwrap();
+    let lenient = StoreOptions { linger_millis: 3_600_000, ..options(&path) };
+    let mut run = Driver::open(lenient).unwrap();
     // Once while it is handed over, and once when it has been taken and lingers.
     for n in 0..20_u8 {
         let id = run.submit(vec![put(b"k", &[n])], false);

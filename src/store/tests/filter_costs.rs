@@ -1,6 +1,7 @@
 //! What filters cost those who publish: the same messages are stored with filters and without, by turns.
 //!
-//! `TIDEGATE_FILTER_MESSAGES` sets the number of messages of each run; a large one also compares processor time.
+//! `TIDEGATE_FILTER_MESSAGES` sets the number of messages of each run; a large one also compares processor
+//! time.
 
 use std::time::{Duration, Instant};
 
@@ -70,7 +71,8 @@ fn publish(count: u64, has_filters: bool) -> Cost {
     Cost { processor, time, bytes: figure("cold_bytes"), filter_bytes: figure("filter_bytes") }
 }
 
-/// The middle one of the ratios of what it takes with filters and without, between the ends of its 95 % interval: of 15 the 4th and the 12th.
+/// The middle one of the ratios of what it takes with filters and without, between the ends of its 95 %
+/// interval: of 15 the 4th and the 12th.
 fn ratio(pairs: &[[Cost; 2]], of: impl Fn(&Cost) -> f64) -> [f64; 3] {
     let mut ratios: Vec<f64> = pairs.iter().map(|[with, without]| of(with) / of(without)).collect();
     ratios.sort_by(f64::total_cmp);

@@ -1,7 +1,7 @@
 //! Searches of a backlog: with filters they find what they find without, and read less.
 //!
-//! `TIDEGATE_SELECTORS` sets the number of random selectors, `TIDEGATE_FILTER_MESSAGES` the length of the backlog whose figures are
-//! printed, `TIDEGATE_SEED` the seed.
+//! `TIDEGATE_SELECTORS` sets the number of random selectors, `TIDEGATE_FILTER_MESSAGES` the length of the
+//! backlog whose figures are printed, `TIDEGATE_SEED` the seed.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -10,7 +10,7 @@ use std::time::Duration;
 use tidegate_model::message::probe::Probe;
 use tidegate_model::message::{Message, MessageHead, Properties, Qos};
 use tidegate_model::selector::Selector;
-use tidegate_model::storage::indexed_headers::Asked;
+use tidegate_model::storage::indexed_headers::IndexedHeaders;
 use tidegate_model::storage::*;
 use tidegate_model::testing::Random;
 use tidegate_model::time::Wall;
@@ -36,9 +36,10 @@ pub(super) fn with_headers(topic: &str, published: u64, user: Vec<(&str, String)
 
 /// A new queue that is asked for these names.
 pub(super) fn ask(run: &mut Driver, queue: u32, names: &[&str]) {
-    let mut asked = Asked::default();
+    let mut asked = IndexedHeaders::default();
     asked.note(names.iter().copied());
-    let row = Op::Put { space: Space::Broker, key: Asked::key(QueueId(queue)), value: asked.encode() };
+    let row =
+        Op::Put { space: Space::Broker, key: IndexedHeaders::key(QueueId(queue)), value: asked.encode() };
     run.commit(vec![row]);
 }
 
@@ -203,7 +204,8 @@ const DAY_MILLIS: u64 = 86_400_000;
 /// When the first message of a day's backlog was published.
 const DAWN: u64 = 1_700_000_000_000;
 
-/// Processor time that one search takes, in pairs with filters and without, by turns: the middle one of the ratios.
+/// Processor time that one search takes, in pairs with filters and without, by turns: the middle one of the
+/// ratios.
 fn slower_with_filters(run: &mut Driver, selector: &Selector) -> f64 {
     // The machine's pace changes by a tenth within seconds. So the pairs are many and short.
     const PAIRS: usize = 301;

@@ -1,7 +1,8 @@
 //! Files of every format that was ever written are opened by this program.
 //!
-//! `tests/data/store-v<N>.img` holds a file of format N: its length (u64), then each block that is not zero with its number
-//! before it (u64), little-endian. `TIDEGATE_WRITE_SAMPLE=<path>` makes one of the current format.
+//! `tests/data/store-v<N>.img` holds a file of format N: its length (u64), then each block that is not zero
+//! with its number before it (u64), little-endian. `TIDEGATE_WRITE_SAMPLE=<path>` makes one of the current
+//! format.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use crate::media::simulated::{CutStyle, SimMedia};
 
 const BLOCK: usize = 4096;
 const LARGE: usize = 61_000;
-/// A queue of readings that are squeezed; there since format 3.
+/// A queue of readings that are compressed; there since format 3.
 const READINGS: u32 = 4;
 const READINGS_COUNT: u64 = 300;
 
@@ -84,7 +85,8 @@ fn size_of_message(seq: Seq) -> u64 {
     u64::from(numbered(seq, len_of(seq)).size())
 }
 
-/// Three queues with the same 60 messages, a third of them only in the ring; some are settled, queue 3 and one row are gone.
+/// Three queues with the same 60 messages, a third of them only in the ring; some are settled, queue 3 and
+/// one row are gone.
 fn write_sample(path: &Path) {
     let mut run = Driver::open(small(path)).unwrap();
     run.commit((1..=3).map(|queue| Op::CreateQueue { queue: QueueId(queue) }).collect());

@@ -10,9 +10,9 @@ use tidegate_model::storage::*;
 
 use super::backlogs::{IMAGES, ORDERS, fill, numbers_of, problems, why};
 use super::support::*;
-use crate::backlogs::{BacklogOptions, Fill, Place, TimedDisk, TimedFile};
+use crate::backlogs::{BacklogLocation, BacklogOptions, Fill, TimedDisk, TimedFile};
 use crate::media::simulated::SimMedia;
-use crate::{Media, StoreError, Why};
+use crate::{Media, StoreError, Unavailable};
 
 /// Longer than a busy machine holds up a thread.
 const WAIT_MAX: Duration = Duration::from_secs(3);
@@ -43,7 +43,7 @@ impl Card {
     }
 }
 
-impl Place for Card {
+impl BacklogLocation for Card {
     fn path(&self) -> PathBuf {
         self.place.path()
     }
@@ -99,13 +99,13 @@ fn hang_and_return(write: u64) {
     let ends = card.hang_at(write);
     // Many times what the ring holds.
     fill(&mut run, 501..2501);
-    assert_eq!(why(&run), Some(Why::Hangs), "write {write}");
+    assert_eq!(why(&run), Some(Unavailable::Hangs), "write {write}");
     assert_eq!(numbers_of(&mut run, ORDERS), Vec::from_iter(1..2501), "write {write}");
     assert!(run.page(IMAGES, 1, 1000).is_away, "write {write}");
     if write.is_multiple_of(2) {
         run.store.close().unwrap();
         run = start(&own, &card);
-        assert_eq!(why(&run), Some(Why::Hangs), "write {write}: at a start too");
+        assert_eq!(why(&run), Some(Unavailable::Hangs), "write {write}: at a start too");
     }
     drop(ends);
     take_up(&run);

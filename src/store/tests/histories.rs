@@ -1,9 +1,10 @@
-//! Copies of a store and of its file for backlogs that have each gone on by themselves: only those are used together that belong together.
+//! Copies of a store and of its file for backlogs that have each gone on by themselves: only those are used
+//! together that belong together.
 
 use std::path::{Path, PathBuf};
 
 use super::backlogs::*;
-use crate::Why;
+use crate::Unavailable;
 
 struct Places {
     _folder: tempfile::TempDir,
@@ -43,11 +44,11 @@ fn a_file_of_a_newer_store_is_left_alone_however_far_an_older_copy_of_the_store_
     let before = std::fs::read(&places.card).unwrap();
     for round in 0..10 {
         let mut run = open(with_card(&places.store, &places.card));
-        assert_eq!(why(&run), Some(Why::Ahead), "round {round}");
+        assert_eq!(why(&run), Some(Unavailable::Ahead), "round {round}");
         let from = run.tail(ORDERS);
         fill(&mut run, from..from + 50);
         run.store.look_at_backlogs();
-        assert_eq!(why(&run), Some(Why::Ahead), "round {round}");
+        assert_eq!(why(&run), Some(Unavailable::Ahead), "round {round}");
         assert_eq!(numbers_of(&mut run, ORDERS).len() as u64, from + 49);
         run.store.close().unwrap();
     }

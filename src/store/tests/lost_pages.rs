@@ -1,5 +1,6 @@
-//! Pages that the system could not write and has dropped. It tells each handle once, whoever else has heard of it, and readers see the pages
-//! all the same: the ring and the database have to notice it each for itself.
+//! Pages that the system could not write and has dropped. It tells each handle once, whoever else has heard
+//! of it, and readers see the pages all the same: the ring and the database have to notice it each for
+//! itself.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -70,7 +71,8 @@ fn check(media: &SimMedia, acknowledged: Seq) {
     assert_eq!(run.store.tools().verify().unwrap().problems, Vec::<String>::new());
 }
 
-/// Pages of a checkpoint are lost after its `write`th write, and a commit hears of it first. Returns how many messages have a receipt.
+/// Pages of a checkpoint are lost after its `write`th write, and a commit hears of it first. Returns how many
+/// messages have a receipt.
 fn lose_a_page(media: &Arc<SimMedia>, run: &mut Driver, write: u64, is_full: bool) -> Seq {
     let base = Superblock::read(&**media).unwrap().cold_at();
     after_write(media, base, write, move |media| {

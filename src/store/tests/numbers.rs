@@ -1,4 +1,5 @@
-//! The store's promises in numbers: order across the borders of sequence numbers, large bodies, names as row keys.
+//! The store's promises in numbers: order across the borders of sequence numbers, large bodies, names as row
+//! keys.
 //!
 //! `TIDEGATE_NUMBERS_MESSAGES` and `TIDEGATE_NUMBERS_BODIES` make the runs as large as wanted.
 

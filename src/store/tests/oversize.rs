@@ -61,7 +61,7 @@ fn queues_that_are_larger_than_a_record_are_there_as_soon_as_something_refers_to
 }
 
 #[test]
-fn a_power_cut_leaves_a_batch_with_seams_up_to_one_of_them() {
+fn a_power_cut_leaves_a_batch_with_split_points_up_to_one_of_them() {
     const STEPS: u8 = 20;
     let row = |step: u8, half: u8| Op::Put {
         space: Space::Will,
@@ -73,8 +73,9 @@ fn a_power_cut_leaves_a_batch_with_seams_up_to_one_of_them() {
         let media = Arc::new(SimMedia::default());
         let mut run = Driver::open_on(media.clone(), small()).unwrap();
         media.cut_power_after(after);
-        let id =
-            run.submit_weighed((0..STEPS).flat_map(|step| [row(step, 0), row(step, 1), Op::Seam]).collect());
+        let id = run.submit_weighed(
+            (0..STEPS).flat_map(|step| [row(step, 0), row(step, 1), Op::SplitPoint]).collect(),
+        );
         let (acknowledged, is_off) = (run.settles(id), media.is_off());
         drop(run);
         assert!(acknowledged || is_off, "only the power ends the store");

@@ -1,14 +1,16 @@
-//! Power cuts: random work on a tiny ring, the power fails at a random operation (also during checkpoints and recovery), and
-//! what comes back must equal what was acknowledged, or that plus the commit that was under way. Queues have their backlogs in the store's own
-//! file, in a second one, or in both: which one takes them changes with every start, and when the second one is full.
+//! Power cuts: random work on a tiny ring, the power fails at a random operation (also during checkpoints and
+//! recovery), and what comes back must equal what was acknowledged, or that plus the commit that was in
+//! flight. Queues have their backlogs in the store's own file, in a second one, or in both: which one takes
+//! them changes with every start, and when the second one is full.
 //!
-//! The system's write-back may fail as well: it drops pages, shows them to readers all the same, and tells the ring's handle and the
-//! database's once each. Where it was for want of space the store goes on. Otherwise the process ends, and the next one may find the same cache.
+//! The system's write-back may fail as well: it drops pages, shows them to readers all the same, and tells
+//! the ring's handle and the database's once each. Where it was for want of space the store goes on.
+//! Otherwise the process ends, and the next one may find the same cache.
 //!
 //! `TIDEGATE_POWER_CUTS` sets the number of cuts per style, `TIDEGATE_SEED` the first seed.
 //!
-//! Each opening compares the store's counters and every message with a scan (`difference`), and one cut in ten at least falls
-//! into a checkpoint or a recovery.
+//! Each opening compares the store's counters and every message with a scan (`difference`), and one cut in
+//! ten at least falls into a checkpoint or a recovery.
 
 use std::cell::Cell;
 use std::sync::atomic::Ordering;
@@ -108,7 +110,7 @@ struct World {
     shared: Arc<Shared>,
     side: Arc<Mutex<Side>>,
     release_early: bool,
-    /// The power has failed while a checkpoint was under way.
+    /// The power has failed while a checkpoint was in progress.
     cut_in_checkpoint: Cell<bool>,
     /// What a scan between two checkpoints has found.
     problem: Cell<Option<String>>,
@@ -169,7 +171,8 @@ impl World {
         let interlude = move || {
             let mut side = side.lock().unwrap();
             if !side.dead && side.random.chance(2) {
-                // A checkpoint is under way, so none is due; an error means that the power is off, or the disk has failed.
+                // A checkpoint is in progress, so none is due; an error means that the power is off, or the
+                // disk has failed.
                 side.dead = side.work().inspect_err(|error| shared.fail(&error.to_string())).is_err();
             }
         };
@@ -298,7 +301,8 @@ impl Control {
     }
 }
 
-/// One store that lives through many power cuts. With a control, differences are counted and the store starts afresh.
+/// One store that lives through many power cuts. With a control, differences are counted and the store starts
+/// afresh.
 struct Torture<'a> {
     seed: u64,
     random: Random,

@@ -25,7 +25,8 @@ fn small(path: &std::path::Path) -> StoreOptions {
     options
 }
 
-/// Two queues with the same messages, a third one with its own and a large one; the last tenth is in the ring only.
+/// Two queues with the same messages, a third one with its own and a large one; the last tenth is in the ring
+/// only.
 fn filled() -> SimMedia {
     let media = Arc::new(SimMedia::default());
     let options = small("simulated".as_ref());

@@ -1,4 +1,5 @@
-//! Helpers of the store's tests: batches, a driver that waits for events, and a small generator of random numbers.
+//! Helpers of the store's tests: batches, a driver that waits for events, and a small generator of random
+//! numbers.
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -13,7 +14,7 @@ use tidegate_model::storage::*;
 use tidegate_model::testing::Random;
 use tidegate_model::time::Wall;
 
-use crate::backlogs::{Fill, Place};
+use crate::backlogs::{BacklogLocation, Fill};
 use crate::media::simulated::SimMedia;
 use crate::state::Notify;
 use crate::{Media, Store, StoreError, StoreOptions};
@@ -36,7 +37,7 @@ pub fn numbered(n: u64, len: usize) -> Message {
     message("plant/7/temperature", &payload)
 }
 
-/// Like [`numbered`], of bytes that no two messages share: nothing can be squeezed.
+/// Like [`numbered`], of bytes that no two messages share: nothing can be compressed.
 pub fn noise(n: u64, len: usize) -> Message {
     let mut random = Random(n);
     let mut payload = n.to_le_bytes().to_vec();
@@ -60,7 +61,7 @@ pub fn settle(queue: u32, first: Seq, count: u64, bytes: u64) -> Op {
 #[derive(Debug)]
 pub struct SimPlace(pub Arc<SimMedia>);
 
-impl Place for SimPlace {
+impl BacklogLocation for SimPlace {
     fn path(&self) -> PathBuf {
         "/card/backlog.db".into()
     }
@@ -91,7 +92,7 @@ impl Place for SimPlace {
 pub struct Driver {
     pub store: Store,
     pub recovered: Recovered,
-    bell: Receiver<()>,
+    wakeup: Receiver<()>,
     events: VecDeque<StoreEvent>,
     next_batch: u64,
     pub durable: BatchId,
@@ -113,7 +114,7 @@ impl Driver {
     pub fn open_with(
         open: impl FnOnce(Notify) -> Result<(Store, Recovered), StoreError>,
     ) -> Result<Self, StoreError> {
-        let (tx, bell) = sync_channel(1);
+        let (tx, wakeup) = sync_channel(1);
         let tx = Mutex::new(tx);
         let notify = Arc::new(move || {
             // A bell that rings already need not ring twice.
@@ -123,7 +124,7 @@ impl Driver {
         Ok(Self {
             store,
             recovered,
-            bell,
+            wakeup,
             events: VecDeque::new(),
             next_batch: 0,
             durable: BatchId(0),
@@ -150,7 +151,7 @@ impl Driver {
             if let Some(reason) = self.failed.take() {
                 return reason;
             }
-            self.bell.recv_timeout(EVENT_WAIT).expect("the store answers");
+            self.wakeup.recv_timeout(EVENT_WAIT).expect("the store answers");
             self.poll();
         }
     }
@@ -193,7 +194,7 @@ impl Driver {
             if self.failed.is_some() {
                 return false;
             }
-            self.bell.recv_timeout(EVENT_WAIT).expect("the store answers");
+            self.wakeup.recv_timeout(EVENT_WAIT).expect("the store answers");
             self.poll();
             for event in &self.events {
                 if let StoreEvent::Committed(receipt) = event {
@@ -243,7 +244,7 @@ impl Driver {
     }
 
     fn wait(&mut self) {
-        self.bell.recv_timeout(EVENT_WAIT).expect("the store answers");
+        self.wakeup.recv_timeout(EVENT_WAIT).expect("the store answers");
         self.poll();
         assert_eq!(self.failed, None, "the store failed");
     }

@@ -8,7 +8,8 @@ use crate::media::layout::Superblock;
 
 const LEN: usize = 500;
 
-/// What pages that are not full, the tables' inner nodes and redb's own records add to live bytes: a half, and a fixed part.
+/// What pages that are not full, the tables' inner nodes and redb's own records add to live bytes: a half,
+/// and a fixed part.
 const SLACK_BYTES: u64 = 1 << 20;
 
 /// The length that compaction leaves at most of a file with so many bytes of unsettled messages.

@@ -1,7 +1,7 @@
 //! What an outage writes: nobody consumes, everything is moved to the cold tier sooner or later.
 //!
-//! `TIDEGATE_WEAR_MESSAGES=400000 cargo test --release --lib store::tests::wear -- --nocapture` prints a table of a longer run;
-//! `TIDEGATE_WEAR_DIR` names a folder on the file system to be measured.
+//! `TIDEGATE_WEAR_MESSAGES=400000 cargo test --release --lib store::tests::wear -- --nocapture` prints a
+//! table of a longer run; `TIDEGATE_WEAR_DIR` names a folder on the file system to be measured.
 
 use std::path::PathBuf;
 
@@ -99,7 +99,7 @@ fn an_outage_writes_each_message_about_twice_and_each_commit_one_block_more() {
                 let w = outage(&folder, sample, len, per_commit, commits);
                 let sum = w.ring + w.cold + w.header;
                 let once = len as f64 + 50.0;
-                // Noise is written twice, what can be squeezed once and a half.
+                // Noise is written twice, what can be compressed once and a half.
                 let times = if name == "noise" { 3.0 } else { 2.0 };
                 let most = times * once + 2.0 * 4096.0 / per_commit as f64;
                 assert!(sum < most, "{sum} bytes a message of {len} bytes, {per_commit} per commit, {name}");

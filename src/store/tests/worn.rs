@@ -1,4 +1,5 @@
-//! Files for backlogs of which a part cannot be read: what lies beside it is kept, and what is lost is counted.
+//! Files for backlogs of which a part cannot be read: what lies beside it is kept, and what is lost is
+//! counted.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Several central brokers, and what happens to messages and commands when one of them, or the uplink, is away.
+//! Several central brokers, and what happens to messages and commands when one of them, or the uplink, is
+//! away.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

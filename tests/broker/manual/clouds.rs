@@ -1,5 +1,5 @@
-//! The recipes for clouds, each against an upstream that is written by hand: it asks for the login and has the limits that the service
-//! documents. No cloud is contacted.
+//! The recipes for clouds, each against an upstream that is written by hand: it asks for the login and has
+//! the limits that the service documents. No cloud is contacted.
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
@@ -329,7 +329,8 @@ fn try_recipe(service: Service) {
         .await_status("the large message", |status| (status["links"][0]["parked"] == parked).then_some(()));
 }
 
-/// Publishes small messages, some of them retained, and a large one among them: too large, if the service takes less than a gateway.
+/// Publishes small messages, some of them retained, and a large one among them: too large, if the service
+/// takes less than a gateway.
 fn publish(gateway: &Gateway, service: &Service) {
     let mut device = Login::fresh(Version::V5, "device").open(gateway.address()).unwrap();
     for number in 0..MESSAGES {

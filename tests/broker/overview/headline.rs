@@ -1,4 +1,5 @@
-//! Situations, each with what the headline and its text must say in the end and must never say on the way there.
+//! Situations, each with what the headline and its text must say in the end and must never say on the way
+//! there.
 
 use std::time::Duration;
 

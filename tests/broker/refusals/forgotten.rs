@@ -14,7 +14,7 @@ fn start() -> Gateway {
         .start()
 }
 
-/// Eight kilobytes that the store cannot squeeze.
+/// Eight kilobytes that the store cannot compress.
 fn noise(topic: &str, number: u64) -> Message {
     let mut state = number | 1 << 63;
     let text = std::iter::repeat_with(|| {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::World;
 use crate::harness::{GatewayOptions, Login, PATIENCE, Random, Version, free_port};
 
-/// Handshakes that hang at a time, more than may be under way.
+/// Handshakes that hang at a time, more than may be in progress.
 const HALF_OPEN: usize = 300;
 
 fn connect(port: u16) -> TcpStream {
@@ -36,7 +36,8 @@ fn handshakes_that_never_end_make_room_for_honest_ones_and_are_gone_after_the_lo
     let ports = [world.mqtts, world.ws, world.wss, world.proxied];
     let mut hanging: Vec<_> = (0..HALF_OPEN).map(|i| connect(ports[i % ports.len()])).collect();
     for stream in &mut hanging {
-        // The start of a TLS record, of an HTTP request or of a PROXY header: some wait for more, some are refused.
+        // The start of a TLS record, of an HTTP request or of a PROXY header: some wait for more, some are
+        // refused.
         let _ = stream.write_all(&[0x16, 3, 1, 2, 0]);
     }
     world.await_refused("handshake_displaced", 10);

@@ -1,4 +1,5 @@
-//! Certificates that say who a client is, who may open a Unix socket, and how many connections the system allows.
+//! Certificates that say who a client is, who may open a Unix socket, and how many connections the system
+//! allows.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

@@ -6,7 +6,8 @@ use super::{World, begin};
 use crate::harness::{GatewayOptions, run_program};
 use crate::interop::tools::{Tools, openssl_and_curl};
 
-/// An MQTT.js client that proves with SCRAM-SHA-256 that it knows a password: node -e SCRIPT PORT PASSWORD. Ends well if it is let in.
+/// An MQTT.js client that proves with SCRAM-SHA-256 that it knows a password: node -e SCRIPT PORT PASSWORD.
+/// Ends well if it is let in.
 const SCRAM: &str = "
 const [port, password] = process.argv.slice(1), crypto = require('crypto');
 const authenticationMethod = 'SCRAM-SHA-256', bare = 'n=ann,r=a-nonce-of-the-client';

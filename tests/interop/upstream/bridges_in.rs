@@ -28,7 +28,8 @@ impl Site {
     fn start(mosquitto: &Path, central: SocketAddr) -> Self {
         let folder = tempfile::Builder::new().prefix("tidegate-site-").tempdir().unwrap();
         let port = free_port();
-        // Without a listener of its own it would take the port that everybody uses, without a user it could not read its file.
+        // Without a listener of its own it would take the port that everybody uses, without a user it could
+        // not read its file.
         let root = if rustix::process::geteuid().is_root() { "user root\n" } else { "" };
         let config = format!(
             "listener {port} 127.0.0.1\nallow_anonymous true\n{root}\nconnection site\naddress {central}\ntopic # both 1\n"
@@ -47,8 +48,8 @@ fn open(address: SocketAddr, name: &str) -> Client {
     eventually("a broker", PATIENCE, || login.open(address).map_err(|error| error.to_string()))
 }
 
-/// Publishes a stream. Mosquitto sends what is published while its bridge comes back before some of what has waited, so what
-/// belongs to one order has a topic of its own.
+/// Publishes a stream. Mosquitto sends what is published while its bridge comes back before some of what has
+/// waited, so what belongs to one order has a topic of its own.
 fn publish(client: &mut Client, topic: &str) {
     client.publish_all((0..MESSAGES).map(|n| Message::new(topic, n.to_string(), 1)), 20).unwrap();
 }
@@ -63,7 +64,8 @@ fn await_state(watcher: &mut Client, state: &str) -> String {
     })
 }
 
-/// Waits until something crosses from the gateway to the site: the bridge subscribes after it has said that it is up.
+/// Waits until something crosses from the gateway to the site: the bridge subscribes after it has said that
+/// it is up.
 fn await_way_down(outside: &mut Client, inside: &mut Client) {
     inside.subscribe("ready", 0).unwrap();
     eventually("the bridge's subscription", PATIENCE, || {
@@ -111,7 +113,8 @@ fn mosquitto_with_default_settings_bridges_both_ways_through_a_kill_of_the_gatew
         reader.await_all(&topics.each_ref().map(|topic| (topic.as_str(), MESSAGES)))
     });
 
-    // A live message keeps its RETAIN flag across the bridge, in both directions, and nothing goes in circles.
+    // A live message keeps its RETAIN flag across the bridge, in both directions, and nothing goes in
+    // circles.
     for (publisher, other, text) in
         [(&mut inside, gateway.address(), "from inside"), (&mut outside, site.address, "from outside")]
     {

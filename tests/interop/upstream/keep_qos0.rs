@@ -1,4 +1,5 @@
-//! `keep_qos0` with Mosquitto as the central broker: cuts of the uplink, kills of the gateway, and a Sparkplug node.
+//! `keep_qos0` with Mosquitto as the central broker: cuts of the uplink, kills of the gateway, and a
+//! Sparkplug node.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Write};
@@ -126,8 +127,9 @@ fn qos_0_and_1_all_arrive_in_order_through_cuts_of_the_uplink() {
     println!("{} messages, {cuts} cuts: all have arrived, in order", arrived.len());
 }
 
-/// `TIDEGATE_QOS0_MESSAGES` in all, `TIDEGATE_QOS0_KILLS` kills. Two of three come in an outage, after QoS 0 alone was sent for longer than
-/// the second that may be lost: no acknowledgement has made the gateway write that.
+/// `TIDEGATE_QOS0_MESSAGES` in all, `TIDEGATE_QOS0_KILLS` kills. Two of three come in an outage, after QoS 0
+/// alone was sent for longer than the second that may be lost: no acknowledgement has made the gateway write
+/// that.
 #[test]
 fn a_kill_takes_only_qos_0_of_the_last_second() {
     let Some(tools) = Tools::find() else { return };

@@ -1,4 +1,5 @@
-//! Three Mosquittos share the topics of a bridge. One after the other goes away for a while, and every second time the gateway is killed.
+//! Three Mosquittos share the topics of a bridge. One after the other goes away for a while, and every second
+//! time the gateway is killed.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex};
@@ -94,7 +95,8 @@ fn await_place(gateway: &Gateway, broker: usize, is_home: bool) {
     });
 }
 
-/// How many messages were taken after a later one on their topic, and how often one was taken that some broker had already.
+/// How many messages were taken after a later one on their topic, and how often one was taken that some
+/// broker had already.
 fn faults(taken: &[(String, u64)]) -> (u64, u64) {
     let (mut wrong, mut twice) = (0, 0);
     let mut seen: BTreeMap<&str, BTreeSet<u64>> = BTreeMap::new();

@@ -1,4 +1,5 @@
-//! A main broker and a spare, both Mosquittos, one `urls`: what comes where while the main one comes and goes.
+//! A main broker and a spare, both Mosquittos, one `urls`: what comes where while the main one comes and
+//! goes.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -18,7 +19,7 @@ use crate::interop::tools::Tools;
 /// Messages and times that the main broker goes away, if nothing else is said.
 const MESSAGES_DEFAULT: u64 = 4_000;
 const FAIL_OVERS_DEFAULT: u64 = 4;
-/// Messages under way between the device and the gateway, and between the gateway and a broker.
+/// Messages in flight between the device and the gateway, and between the gateway and a broker.
 pub(super) const WINDOW: u64 = 100;
 
 pub(super) fn from_environment(name: &str, default: u64) -> u64 {

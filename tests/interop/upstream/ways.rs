@@ -1,5 +1,5 @@
-//! Ways out of a plant with real programs on them: tinyproxy, the SOCKS server Dante, and Mosquitto's WebSocket. TLS goes from the
-//! gateway to Mosquitto through both proxies.
+//! Ways out of a plant with real programs on them: tinyproxy, the SOCKS server Dante, and Mosquitto's
+//! WebSocket. TLS goes from the gateway to Mosquitto through both proxies.
 
 use std::fs::File;
 use std::net::Ipv4Addr;

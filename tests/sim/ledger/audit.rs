@@ -12,7 +12,8 @@ impl Ledger {
         self.sessions[session].owed.iter().copied().filter(lives)
     }
 
-    /// Compares what the store holds after a restart with what is owed. By queue: its name and its messages in order.
+    /// Compares what the store holds after a restart with what is owed. By queue: its name and its messages
+    /// in order.
     pub fn check_content(&self, content: &Content) -> Verdict {
         let queues = &content.queues;
         self.check_retained(&content.retained)?;

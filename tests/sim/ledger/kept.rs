@@ -1,7 +1,8 @@
 //! QoS 0 messages that the link keeps (`keep_qos0`).
 //!
-//! Nothing is acknowledged to their publishers, so the evidence is at the link: what one connection has published reaches it in that order,
-//! whatever its QoS, and each QoS 0 message that is missing before one that arrived is a drop that the gateway has counted.
+//! Nothing is acknowledged to their publishers, so the evidence is at the link: what one connection has
+//! published reaches it in that order, whatever its QoS, and each QoS 0 message that is missing before one
+//! that arrived is a drop that the gateway has counted.
 
 use std::collections::BTreeSet;
 
@@ -69,7 +70,8 @@ impl Ledger {
         Ok(())
     }
 
-    /// At the end, when the link's queue has `dropped` so many messages. Returns how many QoS 0 messages it has forwarded.
+    /// At the end, when the link's queue has `dropped` so many messages. Returns how many QoS 0 messages it
+    /// has forwarded.
     pub fn check_kept(&self, dropped: u64) -> Result<u64, String> {
         if self.kept.passed.len() as u64 > dropped {
             return Err(format!("QoS 0 messages {:?} are lost, and {dropped} are counted", self.kept.passed));

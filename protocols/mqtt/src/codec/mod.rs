@@ -61,8 +61,8 @@ pub enum Decoded<'a> {
 /// Reads the fixed header of the packet that `input` starts with; `None` if it is incomplete.
 ///
 /// # Errors
-/// A reserved packet type, a remaining length of more than four bytes or with padding, or a packet above `packet_bytes_max`:
-/// all that can be known before the body arrives and the version matters.
+/// A reserved packet type, a remaining length of more than four bytes or with padding, or a packet above
+/// `packet_bytes_max`: all that can be known before the body arrives and the version matters.
 #[inline]
 pub fn peek(input: &[u8], packet_bytes_max: u32) -> Result<Option<Frame>, DecodeError> {
     let Some((&first_byte, rest)) = input.split_first() else {
@@ -86,7 +86,8 @@ pub fn peek(input: &[u8], packet_bytes_max: u32) -> Result<Option<Frame>, Decode
     Ok(Some(Frame { first_byte, packet_type, header_len, remaining_len }))
 }
 
-/// Bytes of the fixed header and the remaining length, which has no padding `[MQTT-1.5.5-1]` (MQTT 3.1.1, table 2.4).
+/// Bytes of the fixed header and the remaining length, which has no padding `[MQTT-1.5.5-1]` (MQTT 3.1.1,
+/// table 2.4).
 #[inline]
 fn remaining_length(rest: &[u8]) -> Result<Option<(u8, u32)>, DecodeError> {
     let mut value = 0;

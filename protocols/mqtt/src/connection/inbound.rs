@@ -21,7 +21,8 @@ const RELEASED: u8 = 3;
 const STAGE: u8 = 0x03;
 /// The message counts against the client's quota.
 const COUNTED: u8 = 0x04;
-/// Beside the QoS 2 message there is one of QoS 1 with the same identifier; PUBACK not written. It counts for itself.
+/// Beside the QoS 2 message there is one of QoS 1 with the same identifier; PUBACK not written. It counts for
+/// itself.
 const BESIDE: u8 = 0x08;
 
 /// The limits that identifiers are held to.
@@ -91,8 +92,9 @@ impl InboundIds {
         }
     }
 
-    /// A device that has lost what it knew of its session counts identifiers from 1 again and will never release the QoS 2
-    /// message of its former life. Refusing it would shut it out for as long as its session is kept.
+    /// A device that has lost what it knew of its session counts identifiers from 1 again and will never
+    /// release the QoS 2 message of its former life. Refusing it would shut it out for as long as its session
+    /// is kept.
     #[cold]
     fn judge_beside(&self, window: Window, id: PacketId, state: u8, dup: bool) -> Result<Verdict, Violation> {
         let full = self.in_flight >= window.in_flight_max;

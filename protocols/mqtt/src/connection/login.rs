@@ -106,8 +106,8 @@ impl Connection {
         Ok(Event::Connect(connect))
     }
 
-    /// Whether the client takes the smallest CONNACK that lets it in. A client that does not is turned away before
-    /// anything is done for it: a session that another connection has must not suffer.
+    /// Whether the client takes the smallest CONNACK that lets it in. A client that does not is turned away
+    /// before anything is done for it: a session that another connection has must not suffer.
     fn has_room_for_connack(&self) -> bool {
         if self.client_packet_bytes_max == u32::MAX {
             return true;
@@ -148,8 +148,8 @@ impl Connection {
         }
     }
 
-    /// Writes CONNACK and lets the client in. Where it does not fit into the client's packets, user properties, response
-    /// information and topic aliases are left out.
+    /// Writes CONNACK and lets the client in. Where it does not fit into the client's packets, user
+    /// properties, response information and topic aliases are left out.
     ///
     /// # Errors
     /// [`SendError`]; nothing is written and the client is not let in then.
@@ -296,9 +296,10 @@ impl Connection {
         self.extras.as_deref()?.authentication_method.as_deref()
     }
 
-    /// Writes what the version lets a server say about a violation, and ends the conversation. In MQTT 5.0 that
-    /// is a reason code with a text, in DISCONNECT once the client is accepted and in CONNACK before; in older
-    /// versions CONNACK, where the fault has a code, or nothing (MQTT 5.0, 4.13; MQTT 3.1.1, 3.1.4 and 4.8).
+    /// Writes what the version lets a server say about a violation, and ends the conversation. In MQTT 5.0
+    /// that is a reason code with a text, in DISCONNECT once the client is accepted and in CONNACK before; in
+    /// older versions CONNACK, where the fault has a code, or nothing (MQTT 5.0, 4.13; MQTT 3.1.1, 3.1.4 and
+    /// 4.8).
     pub fn reject(&mut self, out: &mut Vec<u8>, violation: &Violation) {
         let reason = violation.reason_code();
         let has_return_code = matches!(

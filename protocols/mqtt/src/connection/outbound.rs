@@ -71,9 +71,9 @@ impl Connection {
     }
 
     /// Writes PUBCOMP and gives the quota back. With `PacketIdentifierNotFound` it is written for any
-    /// identifier, otherwise like [`Connection::puback`]. To a client that goes on with a session it then says `Success`: it may
-    /// release once more what was completed before its connection was lost, which is no error (MQTT 5.0, 3.7.2.1), but clients
-    /// take the other code for one, and publish again.
+    /// identifier, otherwise like [`Connection::puback`]. To a client that goes on with a session it then
+    /// says `Success`: it may release once more what was completed before its connection was lost, which is
+    /// no error (MQTT 5.0, 3.7.2.1), but clients take the other code for one, and publish again.
     pub fn pubcomp(
         &mut self,
         out: &mut Vec<u8>,

@@ -152,7 +152,8 @@ pub fn id(id: u16) -> PacketId {
     PacketId::new(id).unwrap()
 }
 
-/// A packet of MQTT 5.0 of this type: `head`, and a reason string as its only property (3.2.2.3.9, 3.14.2.2.3).
+/// A packet of MQTT 5.0 of this type: `head`, and a reason string as its only property (3.2.2.3.9,
+/// 3.14.2.2.3).
 pub fn saying(packet_type: u8, head: &[u8], reason: &str) -> Vec<u8> {
     let length = u8::try_from(reason.len()).unwrap();
     let mut bytes = vec![packet_type, u8::try_from(head.len()).unwrap() + 4 + length];

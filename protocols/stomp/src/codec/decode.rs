@@ -19,7 +19,8 @@ use memchr::{memchr, memchr2};
 ///
 /// # Faults of a header block
 /// An unknown command or a faulty line is reported when the header block ends, so that the frame's `receipt`
-/// can be read from it; [`Decoder::fault`] tells it earlier. Limits are reported as soon as they are exceeded.
+/// can be read from it; [`Decoder::fault`] tells it earlier. Limits are reported as soon as they are
+/// exceeded.
 #[derive(Clone, Copy, Debug)]
 pub struct Decoder {
     stage: Stage,
@@ -389,7 +390,8 @@ fn check_header_bytes(line: &[u8], total: usize, limits: &DecodeLimits) -> Resul
 
 /// The version that CONNECT or CONNECTED names; 1.0 does not know the header.
 fn named_version(command: Command, lines: &str) -> Result<Version, Malformed> {
-    // What turns out to be of STOMP 1.0 is read with names trimmed: a padded header must not come to light there only.
+    // What turns out to be of STOMP 1.0 is read with names trimmed: a padded header must not come to light
+    // there only.
     let headers = Headers::new(lines, Syntax::V10);
     match command {
         Command::Connected => match headers.get("version") {

@@ -10,8 +10,8 @@ use core::fmt::{self, Write};
 /// The byte that ends every frame.
 pub const END_OF_FRAME: u8 = 0;
 
-/// Writes one frame, header by header, to the end of a buffer. A writer that is dropped before it is ended takes
-/// back what it has written.
+/// Writes one frame, header by header, to the end of a buffer. A writer that is dropped before it is ended
+/// takes back what it has written.
 #[derive(Debug)]
 pub struct FrameWriter<'o> {
     out: &'o mut Vec<u8>,

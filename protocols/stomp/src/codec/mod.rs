@@ -37,8 +37,8 @@ pub enum Decoded<'a> {
     },
 }
 
-/// Decodes the frame that `input` starts with. CONNECT and CONNECTED name their own version; for them `version`
-/// is ignored.
+/// Decodes the frame that `input` starts with. CONNECT and CONNECTED name their own version; for them
+/// `version` is ignored.
 ///
 /// # Errors
 /// The first fault of the frame, as soon as it is certain.

@@ -1,4 +1,5 @@
-//! What a connection keeps of a conversation that goes on. An idle one has none of it, and takes no memory for it.
+//! What a connection keeps of a conversation that goes on. An idle one has none of it, and takes no memory
+//! for it.
 
 use super::receipts::Receipts;
 use super::subscriptions::Subscriptions;

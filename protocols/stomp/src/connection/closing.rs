@@ -38,10 +38,10 @@ impl Connection {
         self.close_with(out, &failure, receipt.as_deref(), versions, now);
     }
 
-    /// Writes ERROR and ends the conversation: the login is refused, a frame cannot be processed, or the server
-    /// wants to part. `receipt` is that of the frame at fault; it goes into ERROR, and receipts of later frames
-    /// are never written. Those of earlier frames are written first if they are not long in coming; see
-    /// [`Connection::is_closed`]. Does nothing if ERROR was written or waits already.
+    /// Writes ERROR and ends the conversation: the login is refused, a frame cannot be processed, or the
+    /// server wants to part. `receipt` is that of the frame at fault; it goes into ERROR, and receipts of
+    /// later frames are never written. Those of earlier frames are written first if they are not long in
+    /// coming; see [`Connection::is_closed`]. Does nothing if ERROR was written or waits already.
     pub fn fail(&mut self, out: &mut Vec<u8>, receipt: Option<ReceiptTag>, failure: &Failure<'_>, now: u64) {
         if self.phase == Phase::Closed || self.books.last_words.is_some() {
             return;
@@ -88,8 +88,8 @@ impl Connection {
         frame.end(body.as_bytes())
     }
 
-    /// Notes that the frame with this receipt is processed, and writes the receipts that can leave: its own as
-    /// soon as those before it have left. Returns whether the receipt was due.
+    /// Notes that the frame with this receipt is processed, and writes the receipts that can leave: its own
+    /// as soon as those before it have left. Returns whether the receipt was due.
     pub fn receipt(&mut self, out: &mut Vec<u8>, tag: ReceiptTag) -> bool {
         let due = self.books.receipts.complete(tag);
         if due {

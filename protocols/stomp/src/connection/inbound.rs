@@ -94,8 +94,8 @@ impl Connection {
         Ok(Event::Ack(Ack { subscription: key.0, nack, transaction, receipt, headers: frame.headers }))
     }
 
-    /// The delivery that ACK or NACK names: by `message-id` in STOMP 1.0, with its subscription in 1.1, by `id`
-    /// in 1.2.
+    /// The delivery that ACK or NACK names: by `message-id` in STOMP 1.0, with its subscription in 1.1, by
+    /// `id` in 1.2.
     fn delivery_named(&self, frame: &Frame<'_>) -> Result<DeliveryKey, Violation> {
         let name = match self.version {
             Version::V12 => present(frame, "id")?,
@@ -199,8 +199,9 @@ impl Connection {
         Some((SubscriptionTag(subscription), canonical(number)?))
     }
 
-    /// The caller's tags of the deliveries that the last ACK or NACK event covers, the oldest first, until the
-    /// next call of [`Connection::receive`]. Empty if an earlier frame of the same transaction has covered them.
+    /// The caller's tags of the deliveries that the last ACK or NACK event covers, the oldest first, until
+    /// the next call of [`Connection::receive`]. Empty if an earlier frame of the same transaction has
+    /// covered them.
     pub fn settled(&self) -> &[u64] {
         &self.books.settled
     }

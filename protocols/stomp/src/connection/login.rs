@@ -85,9 +85,9 @@ impl Connection {
         Ok(())
     }
 
-    /// Each direction has the slower of the two wishes (STOMP 1.1, "Heart-beating"). The client may be late, by
-    /// the tolerance; the server is early, because its beats may wait for a timer and for the network: it looks
-    /// four times per interval whether it has written, so that silence lasts half of one at most.
+    /// Each direction has the slower of the two wishes (STOMP 1.1, "Heart-beating"). The client may be late,
+    /// by the tolerance; the server is early, because its beats may wait for a timer and for the network: it
+    /// looks four times per interval whether it has written, so that silence lasts half of one at most.
     fn agree_on_heart_beats(&mut self, now: u64) {
         let (server, client) = (self.settings.options.heart_beat, self.client_heart_beat);
         let out_ms = server.interval_to(client);

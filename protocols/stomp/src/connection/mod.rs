@@ -1,19 +1,19 @@
-//! The server's end of one network connection: what the conversation on the wire needs, and nothing of queues,
-//! topics or storage.
+//! The server's end of one network connection: what the conversation on the wire needs, and nothing of
+//! queues, topics or storage.
 //!
 //! # Call order
 //! 1. [`Connection::new`] when the network connection opens.
-//! 2. [`Connection::receive`] with the bytes that have arrived, after every read: after an event, hand over the
-//!    rest (`input[consumed..]`) at once; after `Incomplete` or `Blocked`, the same bytes with more behind them.
-//!    After `Over`, drop what arrives.
+//! 2. [`Connection::receive`] with the bytes that have arrived, after every read: after an event, hand over
+//!    the rest (`input[consumed..]`) at once; after `Incomplete` or `Blocked`, the same bytes with more
+//!    behind them. After `Over`, drop what arrives.
 //! 3. After [`Event::Connect`]: [`Connection::accept`] or [`Connection::fail`]. Until then `receive` reports
 //!    `Blocked` for what the client sends ahead.
-//! 4. When a frame that asks for a receipt is processed: [`Connection::receipt`]. The connection writes receipts
-//!    in the order of their frames, whatever the order of these calls.
+//! 4. When a frame that asks for a receipt is processed: [`Connection::receipt`]. The connection writes
+//!    receipts in the order of their frames, whatever the order of these calls.
 //! 5. [`Connection::message`] for deliveries; [`Connection::settled`] after [`Event::Ack`] says which of them
 //!    the client has acknowledged.
-//! 6. [`Connection::check_deadline`] when [`Connection::deadline`] has passed; it writes heart-beats. Both use
-//!    the caller's monotonic clock in milliseconds.
+//! 6. [`Connection::check_deadline`] when [`Connection::deadline`] has passed; it writes heart-beats. Both
+//!    use the caller's monotonic clock in milliseconds.
 //! 7. After a [`Violation`]: [`Connection::reject`]. To end a connection for another reason:
 //!    [`Connection::fail`]. When [`Connection::is_closed`], send what was written and close.
 //!
@@ -21,8 +21,8 @@
 //! asks for has no answer but [`Connection::fail`], as the protocol has none.
 //!
 //! # Bounds
-//! A connection holds receipts that are due, subscriptions, open transactions and unacknowledged deliveries; see
-//! [`ConnectionLimits::heap_bytes_max`]. It holds no frame and no body.
+//! A connection holds receipts that are due, subscriptions, open transactions and unacknowledged deliveries;
+//! see [`ConnectionLimits::heap_bytes_max`]. It holds no frame and no body.
 
 mod books;
 mod closing;
@@ -167,10 +167,10 @@ impl Connection {
         }
     }
 
-    /// When [`Connection::check_deadline`] is to be called, in milliseconds: the end of the time for logging in;
-    /// later the next heart-beat of either side; at the end, when receipts are waited for no longer. `None` if
-    /// nothing is supervised. A client is not supervised while it is `Blocked` or paused, because its beats may
-    /// wait unread.
+    /// When [`Connection::check_deadline`] is to be called, in milliseconds: the end of the time for logging
+    /// in; later the next heart-beat of either side; at the end, when receipts are waited for no longer.
+    /// `None` if nothing is supervised. A client is not supervised while it is `Blocked` or paused, because
+    /// its beats may wait unread.
     pub fn deadline(&self) -> Option<u64> {
         match self.phase {
             Phase::AwaitConnect | Phase::Login => Some(self.since_after(self.settings.limits.login_ms_max)),

@@ -39,8 +39,8 @@ pub struct Delivery<'m> {
 }
 
 impl Connection {
-    /// Writes a MESSAGE up to its body, which the caller appends with exactly `body_len` bytes before it calls
-    /// [`Connection::end_message`]. Nothing else may be written in between.
+    /// Writes a MESSAGE up to its body, which the caller appends with exactly `body_len` bytes before it
+    /// calls [`Connection::end_message`]. Nothing else may be written in between.
     ///
     /// Of `headers`, those that the connection writes itself are left out: see
     /// [`crate::frame::is_control_header`].

@@ -10,8 +10,8 @@ use alloc::vec::Vec;
 /// A delivery on the wire: its subscription and its number.
 pub(super) type DeliveryKey = (SubscriptionTag, u64);
 
-/// A subscription. It stays until it has ended and nothing of it is unacknowledged, so that an ACK that crosses
-/// an UNSUBSCRIBE still counts.
+/// A subscription. It stays until it has ended and nothing of it is unacknowledged, so that an ACK that
+/// crosses an UNSUBSCRIBE still counts.
 #[derive(Debug)]
 pub(super) struct Subscription {
     /// The client's identifier; `None` in STOMP 1.0 only.
@@ -23,8 +23,8 @@ pub(super) struct Subscription {
     unacknowledged: u32,
 }
 
-/// A message that waits for its acknowledgement, or for the end of the transaction that the acknowledgement is
-/// part of.
+/// A message that waits for its acknowledgement, or for the end of the transaction that the acknowledgement
+/// is part of.
 #[derive(Clone, Copy, Debug)]
 struct Delivery {
     /// What the caller knows it by.
@@ -146,8 +146,9 @@ impl Subscriptions {
         }
     }
 
-    /// Takes an acknowledgement. The callers' tags of what it newly covers are appended to `settled`, the oldest
-    /// first. Within a transaction, the deliveries stay until its end, and their keys are appended to `held`.
+    /// Takes an acknowledgement. The callers' tags of what it newly covers are appended to `settled`, the
+    /// oldest first. Within a transaction, the deliveries stay until its end, and their keys are appended to
+    /// `held`.
     pub(super) fn settle(
         &mut self,
         key: DeliveryKey,

@@ -49,8 +49,8 @@ pub struct Taken {
     pub body: Vec<u8>,
 }
 
-/// A connection, and a broker that takes every message, delivers it to this connection's subscriptions of the same
-/// destination, and writes receipts at once.
+/// A connection, and a broker that takes every message, delivers it to this connection's subscriptions of the
+/// same destination, and writes receipts at once.
 pub struct Peer {
     pub connection: Connection,
     pub now: u64,

@@ -101,7 +101,8 @@ impl Connections {
         offline
     }
 
-    /// The row goes with other writes, so it may be out of date. It is not if messages wait: they were written.
+    /// The row goes with other writes, so it may be out of date. It is not if messages wait: they were
+    /// written.
     fn at_start(&self, link: &LinkSnapshot, status: &Status) -> Connection {
         let bridge = status.bridges.iter().find(|bridge| bridge.name == link.bridge());
         let had_backlog = bridge.is_some_and(|bridge| bridge.ledger.waiting_at_start > 0);

@@ -1,8 +1,8 @@
 //! The headline: the most urgent thing that is true of the messages, and the sentences that explain it.
 //!
 //! It is computed from the ledgers and from the age of the oldest message. Each function here finds one kind
-//! of fault. The first that is found makes the headline, and the others are named behind its explanation. "All
-//! messages get through" is left only if none is found and no counter says otherwise.
+//! of fault. The first that is found makes the headline, and the others are named behind its explanation.
+//! "All messages get through" is left only if none is found and no counter says otherwise.
 
 use tidegate_model::refusals::text::owner;
 use tidegate_model::text::{cause, counted, messages, name, span, topic, waiting};

@@ -1,7 +1,8 @@
 //! Thirty days in samples of an hour, each of them a row of the store: so a restart keeps the history.
 //!
-//! A row is worth no write of its own; whoever stores it lets it go with the next commit. The place of an hour is taken by the one thirty
-//! days later, so nothing has to be deleted. Bound: [`HOURS_MAX`] samples of 32 bytes.
+//! A row is worth no write of its own; whoever stores it lets it go with the next commit. The place of an
+//! hour is taken by the one thirty days later, so nothing has to be deleted. Bound: [`HOURS_MAX`] samples of
+//! 32 bytes.
 
 use std::collections::VecDeque;
 
@@ -201,7 +202,8 @@ mod tests {
             hours.note(NOW + at * 60_000, minute(at as u32));
             rows.extend(hours.take_ripe().map(Hour::row));
         }
-        // It began at 35 minutes past the hour: two hours have ended, and the third one is worth a row after ten minutes.
+        // It began at 35 minutes past the hour: two hours have ended, and the third one is worth a row after
+        // ten minutes.
         assert_eq!(rows.len(), 3);
         let stored: Vec<Hour> = rows.iter().filter_map(|(key, value)| Hour::of_row(key, value)).collect();
         let later = NOW + 6 * HOUR_MILLIS;

@@ -1,10 +1,12 @@
 //! The overview: whether the data is safe and gets out, in sentences and in the few figures behind them.
 //!
-//! The broker makes it once from its [`Status`] and from what a [`Watch`] remembers. The page, `tidegate status`, the log and the datacenter
-//! repeat the same sentences. Health is judged here, too: [`problems`] says what needs attention, [`health`] sums it up.
+//! The broker makes it once from its [`Status`] and from what a [`Watch`] remembers. The page,
+//! `tidegate status`, the log and the datacenter repeat the same sentences. Health is judged here, too:
+//! [`problems`] says what needs attention, [`health`] sums it up.
 //!
-//! A driver calls [`Watch::look`] with each status that it has made, [`Watch::note_minute`] once a minute and [`Watch::take_rows`] now and then, then [`problems`] or
-//! [`Overview::new`]. Times are milliseconds since 1970. What is not known is `None`, never 0.
+//! A driver calls [`Watch::look`] with each status that it has made, [`Watch::note_minute`] once a minute and
+//! [`Watch::take_rows`] now and then, then [`problems`] or [`Overview::new`]. Times are milliseconds
+//! since 1970. What is not known is `None`, never 0.
 
 pub mod alert;
 mod bridges;
@@ -62,12 +64,12 @@ pub struct Facts {
     /// Clients with a connection, links not counted.
     pub devices: u64,
     /// The disk fills.
-    pub crowding: Option<Crowding>,
+    pub crowding: Option<DiskUsage>,
     /// Sessions that fill it and take nothing.
     pub stalled: Vec<StalledSession>,
-    /// Who was turned away lately, the latest first.
-    pub refused: Vec<TurnedAway>,
-    /// More were turned away than are remembered.
+    /// Who was rejected lately, the latest first.
+    pub refused: Vec<RejectedClient>,
+    /// More were rejected than are remembered.
     pub refused_more: bool,
     /// The busiest topic that no `out` rule matches.
     pub busiest_unforwarded: Option<Box<str>>,
@@ -87,9 +89,9 @@ pub struct Facts {
     pub certificates: Vec<CertificateEnd>,
 }
 
-/// Somebody who was turned away.
+/// Somebody who was rejected.
 #[derive(Clone, Debug, Default)]
-pub struct TurnedAway {
+pub struct RejectedClient {
     /// Who, and why.
     pub refused: Refused,
     /// The client is connected now.
@@ -98,7 +100,7 @@ pub struct TurnedAway {
 
 /// How full the disk is, once that is worth a word.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Crowding {
+pub struct DiskUsage {
     /// Of what messages may take.
     pub percent: u64,
     /// The rest is for bridges, and for consumers that acknowledge their messages.
@@ -258,7 +260,8 @@ pub struct Flow {
     pub dropped: u64,
     /// Messages that matched no bridge and no subscriber since the start.
     pub unmatched: u64,
-    /// Acknowledged messages that a damaged store has taken along; `None`: some may be, nobody knows how many.
+    /// Acknowledged messages that a damaged store has taken along; `None`: some may be, nobody knows how
+    /// many.
     pub lost: Option<u64>,
     /// Clients with a connection.
     pub devices: u64,
@@ -310,7 +313,7 @@ pub struct QueueView {
     pub name: String,
     /// `queue`, `dead` (letters), `link`, `client` or `share`.
     pub kind: String,
-    /// Messages that wait or are under way.
+    /// Messages that wait or are in flight.
     pub messages: u64,
     /// Their sizes' sum.
     pub bytes: u64,

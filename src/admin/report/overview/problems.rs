@@ -10,7 +10,7 @@ use crate::report::status::{BacklogSnapshot, Health, HealthState, LinkSnapshot, 
 
 /// Problems that are listed.
 const PROBLEMS_MAX: usize = 20;
-/// Whoever is turned away fills at most so many of them.
+/// Whoever is rejected fills at most so many of them.
 const REFUSED_MAX: usize = 8;
 /// A disk that is full within that time is worth a word.
 const FULL_SOON_S: u64 = 7 * 86_400;
@@ -70,7 +70,7 @@ fn problem(code: &str, severity: Severity, text: String, hint: String) -> Proble
 }
 
 fn disk(status: &Status, facts: &Facts, watch: &Watch) -> Option<Problem> {
-    let owners = |crowding: &super::Crowding| format!("The most waits for {}.", crowding.owners);
+    let owners = |crowding: &super::DiskUsage| format!("The most waits for {}.", crowding.owners);
     let room = "Give the store a larger disk, or a higher store.disk_max if it has one. Or end sessions that nobody needs any more: tidegate session list";
     if status.store.capacity == crate::report::status::StoreCapacity::Full {
         let text = "The disk or the disk budget is full: messages for long queues are refused or dropped, deliveries go on.";

@@ -1,9 +1,9 @@
-//! Who was turned away, as problems.
+//! Who was rejected, as problems.
 
 use tidegate_model::text::{counted, name, span};
 
 use super::headline::Finding;
-use super::{Action, Facts, Problem, Severity, TurnedAway};
+use super::{Action, Facts, Problem, RejectedClient, Severity};
 
 /// What is older is no news.
 pub const RECENT_MILLIS: u64 = 3_600_000;
@@ -11,8 +11,8 @@ pub const RECENT_MILLIS: u64 = 3_600_000;
 /// A client that has not tried again for so long has given up or was a person, and makes no headline.
 const HEADLINE_MILLIS: u64 = 600_000;
 
-/// The causes by the name of their problem. What is not named here is no problem of its own: a monitor that looks whether a port is open,
-/// a full disk that has a problem already.
+/// The causes by the name of their problem. What is not named here is no problem of its own: a monitor that
+/// looks whether a port is open, a full disk that has a problem already.
 const CODES: [(&str, &[&str]); 9] = [
     (
         "login_refused",
@@ -77,7 +77,7 @@ pub(crate) fn finding(facts: &Facts, now: u64) -> Option<Finding> {
 }
 
 /// `None`: it is no problem of its own, or none any more.
-pub(crate) fn problem(away: &TurnedAway) -> Option<Problem> {
+pub(crate) fn problem(away: &RejectedClient) -> Option<Problem> {
     let refused = &away.refused;
     let (code, _) = CODES.iter().find(|(_, causes)| causes.contains(&refused.cause.as_str()))?;
     if away.is_here && OVER_ONCE_HERE.contains(code) {

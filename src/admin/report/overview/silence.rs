@@ -1,7 +1,7 @@
 //! Devices that were heard regularly, and are silent now.
 //!
-//! A driver calls [`Silence::heard`] with whoever came or sent something since the last time, once a minute, and shows
-//! [`Silence::silent`]. Times are seconds of one clock that never goes back. Bound: [`KNOWN_MAX`].
+//! A driver calls [`Silence::heard`] with whoever came or sent something since the last time, once a minute,
+//! and shows [`Silence::silent`]. Times are seconds of one clock that never goes back. Bound: [`KNOWN_MAX`].
 
 use hashbrown::HashMap;
 use tidegate_model::text::{counted, name, percent, span};
@@ -24,7 +24,7 @@ const GONE_S: u32 = 7 * 86_400;
 const SINGLE_MAX: usize = 3;
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Habit {
+struct SendPattern {
     last_s: u32,
     /// The usual pause.
     pause_s: u32,
@@ -34,7 +34,7 @@ struct Habit {
 
 /// Who was heard when.
 #[derive(Debug, Default)]
-pub struct Silence(HashMap<Box<str>, Habit>);
+pub struct Silence(HashMap<Box<str>, SendPattern>);
 
 /// A device that is silent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -60,7 +60,7 @@ impl Silence {
             match self.0.get_mut(&client) {
                 Some(habit) => habit.note(at_s),
                 None if has_room => {
-                    self.0.insert(client, Habit { last_s: at_s, ..Habit::default() });
+                    self.0.insert(client, SendPattern { last_s: at_s, ..SendPattern::default() });
                 }
                 None => {}
             }
@@ -71,7 +71,7 @@ impl Silence {
     #[must_use]
     pub fn silent(&self, after_s: u32, now_s: u32) -> Vec<Silent> {
         let known = self.0.iter().map(|(client, habit)| (client, habit, now_s.saturating_sub(habit.last_s)));
-        let is_silent = |habit: &Habit, for_s: u32| {
+        let is_silent = |habit: &SendPattern, for_s: u32| {
             habit.times >= REGULAR && for_s >= after_s.max(habit.pause_s.saturating_mul(PAUSES))
         };
         let mut found: Vec<Silent> = known
@@ -87,7 +87,7 @@ impl Silence {
     }
 }
 
-impl Habit {
+impl SendPattern {
     fn note(&mut self, at_s: u32) {
         let pause = at_s.saturating_sub(self.last_s);
         self.last_s = self.last_s.max(at_s);

@@ -302,7 +302,7 @@ fn a_queue_that_drops_is_a_problem_for_an_hour() {
 }
 
 #[test]
-fn who_is_turned_away_is_a_problem_until_it_is_here() {
+fn who_is_rejected_is_a_problem_until_it_is_here() {
     let refused = Refused {
         cause: "wrong_password".into(),
         client: "<img src=x onerror=alert(1)>".into(),
@@ -313,7 +313,7 @@ fn who_is_turned_away_is_a_problem_until_it_is_here() {
         hint: "Correct it.".into(),
         ..Refused::default()
     };
-    let mut facts = Facts { refused: vec![TurnedAway { refused, is_here: false }], ..facts() };
+    let mut facts = Facts { refused: vec![RejectedClient { refused, is_here: false }], ..facts() };
     let found = problems(&at(15), &facts, &mut Watch::default());
     assert_eq!((found[0].code.as_str(), found[0].count, found[0].since), ("login_refused", 28, START));
     assert_eq!(found[0].hint, "28 times in 14 min. Correct it.");

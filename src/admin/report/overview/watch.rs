@@ -1,9 +1,11 @@
-//! What the broker remembers for its overview: a sample a minute for forecasts, a few looks for rates, and since
-//! when each problem is known. It feeds `connections`, `trend`, `day` and `hours`, which remember the rest.
+//! What the broker remembers for its overview: a sample a minute for forecasts, a few looks for rates, and
+//! since when each problem is known. It feeds `connections`, `trend`, `day` and `hours`, which remember the
+//! rest.
 //!
 //! Times are the process's uptime, so setting the date changes no rate and no duration.
 //!
-//! Bounds: [`MINUTES_MAX`] samples, [`LOOKS_MAX`] looks with [`QUEUES_SHOWN_MAX`] queues each, [`KNOWN_MAX`] problems.
+//! Bounds: [`MINUTES_MAX`] samples, [`LOOKS_MAX`] looks with [`QUEUES_SHOWN_MAX`] queues each, [`KNOWN_MAX`]
+//! problems.
 
 use std::collections::VecDeque;
 
@@ -59,7 +61,7 @@ struct Totals {
 
 /// What had been counted at one moment.
 #[derive(Clone, Debug, Default)]
-struct Look {
+struct CounterSample {
     at: u64,
     received: u64,
     sent: u64,
@@ -92,7 +94,7 @@ pub struct Watch {
     peak: (u32, bool),
     /// Uptime when the rows were last renewed.
     renewed: u64,
-    looks: VecDeque<Look>,
+    looks: VecDeque<CounterSample>,
     known: Vec<Known>,
 }
 
@@ -113,7 +115,8 @@ impl Totals {
 }
 
 impl Watch {
-    /// Knows what earlier processes have stored; rows of others are ignored. `now` is in milliseconds since 1970.
+    /// Knows what earlier processes have stored; rows of others are ignored. `now` is in milliseconds
+    /// since 1970.
     #[must_use]
     pub fn new(stored: &[Row], now: u64) -> Self {
         let hours = stored.iter().filter_map(|(key, value)| Hour::of_row(key, value)).collect();
@@ -179,8 +182,8 @@ impl Watch {
         }
         let queues = status.queues.iter().take(QUEUES_SHOWN_MAX);
         let queues = queues.map(|queue| (queue.name.as_str().into(), queue.enqueued, queue.taken)).collect();
-        self.looks.push_back(Look { at: now, received, sent, queues });
-        let is_old = |look: &Look| now.saturating_sub(look.at) > LOOK_MILLIS_MAX;
+        self.looks.push_back(CounterSample { at: now, received, sent, queues });
+        let is_old = |look: &CounterSample| now.saturating_sub(look.at) > LOOK_MILLIS_MAX;
         while self.looks.len() > LOOKS_MAX || (self.looks.len() > 2 && is_old(&self.looks[0])) {
             self.looks.pop_front();
         }
@@ -233,12 +236,13 @@ impl Watch {
 
     /// What joins a queue and what is taken from it.
     pub(crate) fn queue_per_s(&self, name: &str) -> (Option<f64>, Option<f64>) {
-        let find =
-            |look: &Look| look.queues.iter().find(|(known, ..)| **known == *name).map(|(_, a, b)| (*a, *b));
+        let find = |look: &CounterSample| {
+            look.queues.iter().find(|(known, ..)| **known == *name).map(|(_, a, b)| (*a, *b))
+        };
         (self.per_s(|look| Some(find(look)?.0)), self.per_s(|look| Some(find(look)?.1)))
     }
 
-    fn per_s(&self, read: impl Fn(&Look) -> Option<u64>) -> Option<f64> {
+    fn per_s(&self, read: impl Fn(&CounterSample) -> Option<u64>) -> Option<f64> {
         let last = self.looks.back()?;
         let first = self.looks.iter().find(|look| look.at < last.at && read(look).is_some())?;
         let count = read(last)?.saturating_sub(read(first)?);

@@ -1,4 +1,4 @@
-//! The page for operators: five files, and what browsers are told about them.
+//! The web UI: five files, and what browsers are told about them.
 //!
 //! Everything that is served over HTTP says that it may neither be framed nor load anything from elsewhere.
 

@@ -1,18 +1,22 @@
 //! Finds the message at which an upstream ends the connection. Pure.
 //!
-//! Many upstreams answer a message that they do not like by closing the connection, without a word. Everything that was under way
-//! comes back then, and the guilty one must be told from the innocent ones around it, and from an uplink that is merely bad:
+//! Many upstreams answer a message that they do not like by closing the connection, without a word.
+//! Everything that was in flight comes back then, and the guilty one must be told from the innocent ones
+//! around it, and from an uplink that is merely bad:
 //!
-//! 1. What was under way when the upstream closed the connection is suspicious. On the next connection it goes with care: the first
-//!    message alone, then groups that grow while the upstream takes them.
-//! 2. What was under way when a second connection ended goes alone. So an innocent message is sent three times at most.
-//! 3. A connection that ends soon after one message was sent alone is evidence against this message. The upstream had taken the
-//!    login, and often other messages, just before. After `GUILT` points in a row for one message it is guilty.
+//! 1. What was in flight when the upstream closed the connection is suspicious. On the next connection it
+//!    goes with care: the first message alone, then groups that grow while the upstream takes them.
+//! 2. What was in flight when a second connection ended goes alone. So an innocent message is sent three
+//!    times at most.
+//! 3. A connection that ends soon after one message was sent alone is evidence against this message. The
+//!    upstream had taken the login, and often other messages, just before. After `GUILT` points in a row for
+//!    one message it is guilty.
 //!
-//! A cut of the uplink would have to hit the moment between a message and its answer three times in a row, for the same message. An
-//! upstream ends each connection about as long after the message, and a cut does not: ends at different times count half.
-//! Messages that the upstream takes clear themselves. When all of them have, the connection was cut for another reason. An uplink that
-//! is cut often gets less care, so that it is used while it works, and more evidence is needed the longer answers take.
+//! A cut of the uplink would have to hit the moment between a message and its answer three times in a row,
+//! for the same message. An upstream ends each connection about as long after the message, and a cut does
+//! not: ends at different times count half. Messages that the upstream takes clear themselves. When all of
+//! them have, the connection was cut for another reason. An uplink that is cut often gets less care, so that
+//! it is used while it works, and more evidence is needed the longer answers take.
 
 pub(super) mod qos0;
 pub(super) mod topics;
@@ -22,7 +26,7 @@ use tidegate_model::time::Mono;
 
 use crate::orders::Tag;
 
-/// How strongly the end of a connection speaks against the oldest message under way.
+/// How strongly the end of a connection speaks against the oldest message in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Evidence {
     /// The upstream closed the connection soon after this message alone was sent.
@@ -71,8 +75,8 @@ const GUILT_RESTARTED: u16 = 32;
 const KNOWN_MILLIS: u64 = 600_000;
 /// How long an upstream counts as one that has just started, in milliseconds.
 const RESTARTED_MILLIS: u64 = 20_000;
-/// An upstream that closes a connection because of a message does so within this time, in milliseconds. A connection that lives
-/// longer with suspicious messages takes the others too.
+/// An upstream that closes a connection because of a message does so within this time, in milliseconds. A
+/// connection that lives longer with suspicious messages takes the others too.
 pub const SOON_MILLIS: u64 = 10_000;
 /// By so much may the times differ after which an upstream ends connections, and an eighth, in milliseconds.
 const JITTER_MILLIS: u64 = 50;
@@ -88,7 +92,8 @@ const CUTS_MAX: u8 = 3;
 pub const ALONE: u8 = 2 + CUTS_MAX;
 /// Smallest group that goes with care.
 const GROUP_MIN: usize = 8;
-/// Messages set apart in a row, without one that the upstream took, from which on the upstream itself is in doubt.
+/// Messages set apart in a row, without one that the upstream took, from which on the upstream itself is in
+/// doubt.
 const ROW_MAX: u32 = 16;
 
 /// The message that the last connections speak against.
@@ -98,26 +103,28 @@ struct Blamed {
     points: u16,
     /// How long after it the last connection ended.
     after_millis: Option<u64>,
-    /// It has waited so long for an answer, and the end that came then was not one as the upstream makes them.
+    /// It has waited so long for an answer, and the end that came then was not one as the upstream makes
+    /// them.
     waited_millis: u64,
 }
 
-/// What is known about messages that may end connections. `closings` of a message are the connections that ended while it was
-/// under way.
+/// What is known about messages that may end connections. `closings` of a message are the connections that
+/// ended while it was in flight.
 #[derive(Clone, Debug, Default)]
-pub struct Suspects {
+pub struct PoisonDetector {
     /// Suspicious messages that the upstream has not answered.
     left: usize,
-    /// Of these: under way.
+    /// Of these: in flight.
     under_way: usize,
-    /// One that must be alone is under way.
+    /// One that must be alone is in flight.
     is_alone: bool,
-    /// Messages that may be under way while suspicious ones are.
+    /// Messages that may be in flight while suspicious ones are.
     room: usize,
     blamed: Option<Blamed>,
     /// How long after a message the upstream has ended connections because of it.
     closes_after_millis: Option<u64>,
-    /// How long the last connection lived that ended while messages were under way, if none of them was found guilty yet.
+    /// How long the last connection lived that ended while messages were in flight, if none of them was found
+    /// guilty yet.
     life_millis: Option<u64>,
     /// Cuts of the uplink in a row, when the last one was noticed, and how long such connections live.
     cuts: u8,
@@ -132,7 +139,7 @@ pub struct Suspects {
     taken: u64,
 }
 
-impl Suspects {
+impl PoisonDetector {
     /// A new connection, with so many suspicious messages to send.
     pub fn begin(&mut self, suspicious: usize, now: Mono) {
         if now.millis_since(self.cut_at) > CUT_MILLIS {
@@ -184,8 +191,8 @@ impl Suspects {
             self.under_way = self.under_way.saturating_sub(1);
             self.is_alone = false;
             self.gone();
-            // Each group costs the time of an answer, and so does each message of the last one. Groups that shrink by one each time
-            // cost as much wherever the guilty message is.
+            // Each group costs the time of an answer, and so does each message of the last one. Groups that
+            // shrink by one each time cost as much wherever the guilty message is.
             self.room = (2 * self.left).isqrt().max(GROUP_MIN);
             if self.left == 0
                 && let Some(millis) = self.life_millis.take()
@@ -208,7 +215,7 @@ impl Suspects {
         self.cut_at = now;
     }
 
-    /// The upstream has ended a connection that had lived for `millis` while messages were under way.
+    /// The upstream has ended a connection that had lived for `millis` while messages were in flight.
     pub fn ended(&mut self, millis: u64) {
         self.life_millis = Some(millis);
     }
@@ -240,8 +247,9 @@ impl Suspects {
         self.away_at = Some(now);
     }
 
-    /// A connection has ended, and that speaks against a message, with so many [`points`](Evidence::points). `true`: it is guilty.
-    /// Answers usually take `answer_millis`. `after_millis`: how long the upstream had the message, if it said nothing.
+    /// A connection has ended, and that speaks against a message, with so many [`points`](Evidence::points).
+    /// `true`: it is guilty. Answers usually take `answer_millis`. `after_millis`: how long the upstream had
+    /// the message, if it said nothing.
     pub fn blame(
         &mut self,
         tag: Tag,
@@ -278,7 +286,8 @@ impl Suspects {
         }
     }
 
-    /// So many cuts must hit the same message between its departure and its answer that chance is no explanation.
+    /// So many cuts must hit the same message between its departure and its answer that chance is no
+    /// explanation.
     fn guilt_of_cuts(&self, answer_millis: u64, now: Mono) -> u16 {
         if self.cuts == 0 || now.millis_since(self.cut_at) > CUT_MILLIS {
             return 0;
@@ -289,7 +298,8 @@ impl Suspects {
         cuts.saturating_mul(CLOSED).min(GUILT_MAX)
     }
 
-    /// An upstream that gives reasons does not close connections without a word: then it is as if nothing were known of it.
+    /// An upstream that gives reasons does not close connections without a word: then it is as if nothing
+    /// were known of it.
     fn guilt(&self, in_silence: bool, now: Mono) -> u16 {
         if self.has_restarted(now) {
             GUILT_RESTARTED
@@ -334,121 +344,121 @@ mod tests {
 
     #[test]
     fn suspicious_messages_go_alone_and_then_in_groups_that_cost_as_much_wherever_the_guilty_one_is() {
-        let mut suspects = Suspects::default();
-        assert!(suspects.allow(0, 99), "nobody is suspicious");
-        suspects.begin(1_000, Mono(0));
+        let mut poison = PoisonDetector::default();
+        assert!(poison.allow(0, 99), "nobody is suspicious");
+        poison.begin(1_000, Mono(0));
         let mut groups = Vec::new();
-        while suspects.is_careful() {
+        while poison.is_careful() {
             let mut group = 0;
-            while group < suspects.left && suspects.allow(1, group) {
-                suspects.sent(1);
+            while group < poison.left && poison.allow(1, group) {
+                poison.sent(1);
                 group += 1;
             }
-            (0..group).for_each(|n| suspects.answered(Tag(n as u64), 1, Mono(0)));
+            (0..group).for_each(|n| poison.answered(Tag(n as u64), 1, Mono(0)));
             groups.push(group);
         }
         assert_eq!(groups[..4], [1, 44, 43, 42]);
         let worst = groups.iter().enumerate().map(|(before, group)| before + group).max();
         assert!(worst <= Some(50), "{groups:?}");
-        assert!(suspects.allow(0, 99));
+        assert!(poison.allow(0, 99));
     }
 
     #[test]
-    fn a_message_that_was_under_way_twice_is_alone_on_the_wire() {
-        let mut suspects = Suspects::default();
-        suspects.begin(3, Mono(0));
-        assert!(!suspects.allow(2, 1));
-        suspects.sent(2);
-        assert!(!suspects.allow(0, 1) && !suspects.allow(1, 1));
-        suspects.answered(Tag(0), 2, Mono(0));
-        assert!(suspects.allow(2, 0));
+    fn a_message_that_was_in_flight_twice_is_alone_on_the_wire() {
+        let mut poison = PoisonDetector::default();
+        poison.begin(3, Mono(0));
+        assert!(!poison.allow(2, 1));
+        poison.sent(2);
+        assert!(!poison.allow(0, 1) && !poison.allow(1, 1));
+        poison.answered(Tag(0), 2, Mono(0));
+        assert!(poison.allow(2, 0));
     }
 
     #[test]
     fn three_ends_in_a_row_find_the_first_one_and_two_the_next() {
-        let mut suspects = Suspects::default();
+        let mut poison = PoisonDetector::default();
         let mut now = 100 * SECOND;
-        let mut ends = |suspects: &mut Suspects, tag, evidence| {
+        let mut ends = |poison: &mut PoisonDetector, tag, evidence| {
             let mut count = 0;
             loop {
                 now += SECOND;
                 count += 1;
-                if suspects.blame(Tag(tag), Evidence::points(evidence, false), 1, None, Mono(now)) {
+                if poison.blame(Tag(tag), Evidence::points(evidence, false), 1, None, Mono(now)) {
                     return count;
                 }
             }
         };
-        let first = ends(&mut suspects, 1, Evidence::Closed);
-        assert_eq!([first, ends(&mut suspects, 2, Evidence::Closed)], [3, 2]);
-        suspects.away(Mono(110 * SECOND));
-        assert_eq!(ends(&mut suspects, 3, Evidence::Closed), 4, "the upstream may be starting");
-        let mut suspects = Suspects::default();
-        assert_eq!(ends(&mut suspects, 1, Evidence::Told), 2);
-        let mut suspects = Suspects::default();
-        assert_eq!(ends(&mut suspects, 1, Evidence::Late), 8);
+        let first = ends(&mut poison, 1, Evidence::Closed);
+        assert_eq!([first, ends(&mut poison, 2, Evidence::Closed)], [3, 2]);
+        poison.away(Mono(110 * SECOND));
+        assert_eq!(ends(&mut poison, 3, Evidence::Closed), 4, "the upstream may be starting");
+        let mut poison = PoisonDetector::default();
+        assert_eq!(ends(&mut poison, 1, Evidence::Told), 2);
+        let mut poison = PoisonDetector::default();
+        assert_eq!(ends(&mut poison, 1, Evidence::Late), 8);
     }
 
     #[test]
     fn ends_at_different_times_count_half_and_slow_answers_are_taken_into_account() {
-        let ends = |suspects: &mut Suspects, tag, times: &[u64]| {
-            let mut blame = |after: &u64| suspects.blame(Tag(tag), CLOSED, 1, Some(*after), Mono(0));
+        let ends = |poison: &mut PoisonDetector, tag, times: &[u64]| {
+            let mut blame = |after: &u64| poison.blame(Tag(tag), CLOSED, 1, Some(*after), Mono(0));
             times.iter().position(&mut blame).map(|index| index + 1)
         };
-        let suspects = &mut Suspects::default();
-        assert_eq!(ends(suspects, 1, &[40, 60, 45]), Some(3));
-        assert_eq!(ends(suspects, 2, &[41, 39]), Some(2), "the upstream is known to do so");
-        assert_eq!(ends(suspects, 3, &[487, 330, 650, 120]), None, "cuts, where answers take long");
-        assert_eq!(ends(suspects, 4, &[2_000, 2_100, 1_950, 2_000, 2_000, 2_050]), Some(6));
+        let poison = &mut PoisonDetector::default();
+        assert_eq!(ends(poison, 1, &[40, 60, 45]), Some(3));
+        assert_eq!(ends(poison, 2, &[41, 39]), Some(2), "the upstream is known to do so");
+        assert_eq!(ends(poison, 3, &[487, 330, 650, 120]), None, "cuts, where answers take long");
+        assert_eq!(ends(poison, 4, &[2_000, 2_100, 1_950, 2_000, 2_000, 2_050]), Some(6));
     }
 
     #[test]
     fn an_upstream_that_gives_reasons_is_not_known_to_close_connections_without_a_word() {
-        let mut suspects = Suspects::default();
+        let mut poison = PoisonDetector::default();
         let told = Evidence::Told.points(false);
-        assert!(!suspects.blame(Tag(1), told, 100, None, Mono(0)));
-        assert!(suspects.blame(Tag(1), told, 100, None, Mono(0)));
-        let ends = [61, 53, 58].map(|after| suspects.blame(Tag(2), CLOSED, 100, Some(after), Mono(0)));
+        assert!(!poison.blame(Tag(1), told, 100, None, Mono(0)));
+        assert!(poison.blame(Tag(1), told, 100, None, Mono(0)));
+        let ends = [61, 53, 58].map(|after| poison.blame(Tag(2), CLOSED, 100, Some(after), Mono(0)));
         assert_eq!(ends, [false, false, true]);
     }
 
     #[test]
     fn an_answer_clears_a_message() {
-        let mut suspects = Suspects::default();
-        suspects.begin(1, Mono(0));
-        assert!(!suspects.blame(Tag(1), CLOSED, 1, None, Mono(0)));
-        assert!(!suspects.blame(Tag(1), CLOSED, 1, None, Mono(0)));
-        suspects.answered(Tag(1), 1, Mono(0));
-        assert!(!suspects.blame(Tag(1), CLOSED, 1, None, Mono(0)));
-        assert!(!suspects.blame(Tag(2), CLOSED, 1, None, Mono(0)), "it is another one");
-        assert!(!suspects.blame(Tag(1), CLOSED, 1, None, Mono(0)));
+        let mut poison = PoisonDetector::default();
+        poison.begin(1, Mono(0));
+        assert!(!poison.blame(Tag(1), CLOSED, 1, None, Mono(0)));
+        assert!(!poison.blame(Tag(1), CLOSED, 1, None, Mono(0)));
+        poison.answered(Tag(1), 1, Mono(0));
+        assert!(!poison.blame(Tag(1), CLOSED, 1, None, Mono(0)));
+        assert!(!poison.blame(Tag(2), CLOSED, 1, None, Mono(0)), "it is another one");
+        assert!(!poison.blame(Tag(1), CLOSED, 1, None, Mono(0)));
     }
 
     #[test]
     fn an_uplink_that_is_cut_often_gets_less_care_and_needs_more_evidence_when_answers_are_slow() {
-        let mut suspects = Suspects::default();
-        suspects.ended(4_000);
-        suspects.begin(2, Mono(0));
-        suspects.answered(Tag(0), 1, Mono(0));
-        assert!(!suspects.allow(1, GROUP_MIN), "one of the two may still be guilty");
-        suspects.answered(Tag(1), 1, Mono(0));
-        suspects.begin(100, Mono(0));
-        assert!(suspects.allow(1, 50) && suspects.allow(2, 50) && !suspects.allow(3, 1));
-        assert_eq!(suspects.guilt_of_cuts(2, Mono(0)), 16);
-        assert_eq!(suspects.guilt_of_cuts(2_000, Mono(0)), GUILT_MAX);
-        let tries = (1..).find(|_| suspects.blame(Tag(5), CLOSED, 2_000, None, Mono(0)));
+        let mut poison = PoisonDetector::default();
+        poison.ended(4_000);
+        poison.begin(2, Mono(0));
+        poison.answered(Tag(0), 1, Mono(0));
+        assert!(!poison.allow(1, GROUP_MIN), "one of the two may still be guilty");
+        poison.answered(Tag(1), 1, Mono(0));
+        poison.begin(100, Mono(0));
+        assert!(poison.allow(1, 50) && poison.allow(2, 50) && !poison.allow(3, 1));
+        assert_eq!(poison.guilt_of_cuts(2, Mono(0)), 16);
+        assert_eq!(poison.guilt_of_cuts(2_000, Mono(0)), GUILT_MAX);
+        let tries = (1..).find(|_| poison.blame(Tag(5), CLOSED, 2_000, None, Mono(0)));
         assert_eq!(tries, Some(10));
     }
 
     #[test]
     fn an_upstream_that_takes_nothing_at_all_is_in_doubt_itself() {
-        let mut suspects = Suspects::default();
+        let mut poison = PoisonDetector::default();
         for n in 0..100 {
-            if suspects.blame(Tag(n / 3), CLOSED, 1, None, Mono(0)) {
-                suspects.set_apart();
+            if poison.blame(Tag(n / 3), CLOSED, 1, None, Mono(0)) {
+                poison.set_apart();
             }
         }
-        assert!(suspects.is_upstream_in_doubt());
-        suspects.took();
-        assert!(!suspects.is_upstream_in_doubt());
+        assert!(poison.is_upstream_in_doubt());
+        poison.took();
+        assert!(!poison.is_upstream_in_doubt());
     }
 }

@@ -1,10 +1,10 @@
 //! Messages of QoS 0 at which an upstream ends the connection. Pure.
 //!
-//! Nothing answers for such a message, and it is not sent again. But a device that sends one every second would end every connection,
-//! and other messages would be blamed. So the topics of the last ones before an end are remembered. An answer to anything that was
-//! sent later clears them.
+//! Nothing answers for such a message, and it is not sent again. But a device that sends one every second
+//! would end every connection, and other messages would be blamed. So the topics of the last ones before an
+//! end are remembered. An answer to anything that was sent later clears them.
 //!
-//! Bounds: `RECENT_MAX` topics under way, `BLAMED_MAX` remembered.
+//! Bounds: `RECENT_MAX` topics in flight, `BLAMED_MAX` remembered.
 
 use std::collections::VecDeque;
 
@@ -30,13 +30,13 @@ struct Blamed {
 
 /// What is known about messages of QoS 0.
 #[derive(Clone, Debug, Default)]
-pub struct Whispers {
+pub struct PoisonQos0 {
     /// Sent on this connection; nothing that was sent later is answered.
     recent: VecDeque<(String, Mono)>,
     blamed: VecDeque<Blamed>,
 }
 
-impl Whispers {
+impl PoisonQos0 {
     /// The upstream ends the connection at messages on this topic.
     #[must_use]
     pub fn is_barred(&self, topic: &str, now: Mono) -> bool {
@@ -67,14 +67,16 @@ impl Whispers {
         !self.recent.is_empty()
     }
 
-    /// The upstream may end the connection because of one that was sent just before `sent_at`, and not because of what was sent then.
+    /// The upstream may end the connection because of one that was sent just before `sent_at`, and not
+    /// because of what was sent then.
     #[must_use]
     pub fn may_be_guilty(&self, sent_at: Mono, now: Mono) -> bool {
         let is_recent = |at: Mono| at <= sent_at && now.millis_since(at) <= SOON_MILLIS;
         self.recent.iter().any(|(_, at)| is_recent(*at))
     }
 
-    /// The upstream has answered something that was sent at `sent_at`: it has read all that was sent before, and lives.
+    /// The upstream has answered something that was sent at `sent_at`: it has read all that was sent before,
+    /// and lives.
     pub fn answered(&mut self, sent_at: Mono) {
         while self.recent.front().is_some_and(|(_, at)| *at < sent_at) {
             let cleared = self.recent.pop_front().map(|(topic, _)| topic);
@@ -104,38 +106,38 @@ mod tests {
 
     #[test]
     fn a_topic_that_ends_every_connection_is_barred_for_a_while() {
-        let mut whispers = Whispers::default();
+        let mut poison_qos0 = PoisonQos0::default();
         for n in 1..=ENDS_MAX {
-            whispers.sent("good", Mono(0));
-            whispers.answered(Mono(1));
-            whispers.sent("bad", Mono(1));
-            assert!(whispers.is_unheard());
-            whispers.closed(Mono(2));
-            assert_eq!(whispers.barred(Mono(2)).len(), usize::from(n == ENDS_MAX));
+            poison_qos0.sent("good", Mono(0));
+            poison_qos0.answered(Mono(1));
+            poison_qos0.sent("bad", Mono(1));
+            assert!(poison_qos0.is_unheard());
+            poison_qos0.closed(Mono(2));
+            assert_eq!(poison_qos0.barred(Mono(2)).len(), usize::from(n == ENDS_MAX));
         }
-        assert_eq!(whispers.barred(Mono(2)), ["bad"]);
-        assert!(!whispers.is_barred("bad", Mono(2).plus_millis(RETRY_MILLIS)));
+        assert_eq!(poison_qos0.barred(Mono(2)), ["bad"]);
+        assert!(!poison_qos0.is_barred("bad", Mono(2).plus_millis(RETRY_MILLIS)));
     }
 
     #[test]
     fn one_that_was_sent_just_before_may_be_guilty_until_something_later_is_answered() {
-        let mut whispers = Whispers::default();
-        whispers.sent("a", Mono(5));
-        assert!(whispers.may_be_guilty(Mono(6), Mono(7)) && !whispers.may_be_guilty(Mono(4), Mono(7)));
-        assert!(!whispers.may_be_guilty(Mono(6), Mono(6).plus_millis(SOON_MILLIS + 1)));
-        whispers.answered(Mono(6));
-        assert!(!whispers.may_be_guilty(Mono(6), Mono(7)));
+        let mut poison_qos0 = PoisonQos0::default();
+        poison_qos0.sent("a", Mono(5));
+        assert!(poison_qos0.may_be_guilty(Mono(6), Mono(7)) && !poison_qos0.may_be_guilty(Mono(4), Mono(7)));
+        assert!(!poison_qos0.may_be_guilty(Mono(6), Mono(6).plus_millis(SOON_MILLIS + 1)));
+        poison_qos0.answered(Mono(6));
+        assert!(!poison_qos0.may_be_guilty(Mono(6), Mono(7)));
     }
 
     #[test]
     fn an_answer_clears_what_was_sent_before_it() {
-        let mut whispers = Whispers::default();
+        let mut poison_qos0 = PoisonQos0::default();
         for _ in 0..20 {
-            whispers.sent("a", Mono(5));
-            whispers.closed(Mono(6));
-            whispers.sent("a", Mono(7));
-            whispers.answered(Mono(8));
+            poison_qos0.sent("a", Mono(5));
+            poison_qos0.closed(Mono(6));
+            poison_qos0.sent("a", Mono(7));
+            poison_qos0.answered(Mono(8));
         }
-        assert!(!whispers.is_barred("a", Mono(9)) && !whispers.is_unheard());
+        assert!(!poison_qos0.is_barred("a", Mono(9)) && !poison_qos0.is_unheard());
     }
 }

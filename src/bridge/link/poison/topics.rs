@@ -1,11 +1,13 @@
 //! Topics that an upstream takes, and topics at which it ends every connection. Pure.
 //!
-//! To find one message at which the upstream hangs up costs a few connections. A device that sends such a message every second would
-//! end connections for ever. So after `VERDICTS_MAX` of them on one topic, others like them are set apart unsent for a while.
-//! "Like them" means the same topic and RETAIN flag and at least the same size. A topic on which the upstream has taken anything is
-//! never treated so, and none is before the upstream has taken something at all.
+//! To find one message at which the upstream hangs up costs a few connections. A device that sends such a
+//! message every second would end connections for ever. So after `VERDICTS_MAX` of them on one topic, others
+//! like them are set apart unsent for a while. "Like them" means the same topic and RETAIN flag and at least
+//! the same size. A topic on which the upstream has taken anything is never treated so, and none is before
+//! the upstream has taken something at all.
 //!
-//! Bounds: `TAKEN_SLOTS` topics that were taken, of which old ones are forgotten; `REFUSED_MAX` that were refused.
+//! Bounds: `TAKEN_SLOTS` topics that were taken, of which old ones are forgotten; `REFUSED_MAX` that were
+//! refused.
 
 use std::collections::VecDeque;
 use std::hash::BuildHasher;
@@ -40,14 +42,14 @@ struct Refused {
 
 /// What is known of one upstream.
 #[derive(Clone, Debug, Default)]
-pub struct Tastes {
+pub struct PoisonTopics {
     hasher: DefaultHashBuilder,
     /// Empty until something was taken.
     taken: Vec<u64>,
     refused: VecDeque<Refused>,
 }
 
-impl Tastes {
+impl PoisonTopics {
     /// The upstream has taken this message.
     pub fn took(&mut self, message: &Message, retain: bool) {
         if self.taken.is_empty() {
@@ -60,7 +62,8 @@ impl Tastes {
         }
     }
 
-    /// The upstream ends the connection at this message, which is set apart. `true`: others on its topic were not before it.
+    /// The upstream ends the connection at this message, which is set apart. `true`: others on its topic were
+    /// not before it.
     pub fn refused(&mut self, message: &Message, retain: bool, now: Mono) -> bool {
         if !self.is_strange(message, retain) {
             return true;
@@ -134,39 +137,42 @@ mod tests {
         Message::new(topic, &vec![0; bytes], MessageHead::default())
     }
 
-    fn refuse(tastes: &mut Tastes, message: &Message, times: u32) {
+    fn refuse(poison_topics: &mut PoisonTopics, message: &Message, times: u32) {
         (0..times).for_each(|_| {
-            tastes.refused(message, false, Mono(0));
+            poison_topics.refused(message, false, Mono(0));
         });
     }
 
     #[test]
     fn after_many_messages_on_a_strange_topic_others_like_them_are_not_sent_for_a_while() {
-        let mut tastes = Tastes::default();
+        let mut poison_topics = PoisonTopics::default();
         let (good, bad) = (message("good", 9), message("bad", 9));
-        tastes.took(&good, false);
-        refuse(&mut tastes, &bad, VERDICTS_MAX - 1);
-        assert!(tastes.is_disliked(&bad, false) && !tastes.is_barred(&bad, false, Mono(0)));
-        refuse(&mut tastes, &bad, 1);
-        assert!(tastes.is_barred(&bad, false, Mono(0)) && tastes.barred(Mono(0)).eq(["bad"]));
-        assert!(!tastes.is_barred(&message("bad", 8), false, Mono(0)), "a smaller one may pass");
-        assert!(!tastes.is_barred(&bad, true, Mono(0)), "so may a retained one");
+        poison_topics.took(&good, false);
+        refuse(&mut poison_topics, &bad, VERDICTS_MAX - 1);
+        assert!(poison_topics.is_disliked(&bad, false) && !poison_topics.is_barred(&bad, false, Mono(0)));
+        refuse(&mut poison_topics, &bad, 1);
+        assert!(poison_topics.is_barred(&bad, false, Mono(0)) && poison_topics.barred(Mono(0)).eq(["bad"]));
+        assert!(!poison_topics.is_barred(&message("bad", 8), false, Mono(0)), "a smaller one may pass");
+        assert!(!poison_topics.is_barred(&bad, true, Mono(0)), "so may a retained one");
         let later = Mono(0).plus_millis(BAR_MILLIS_MIN);
-        assert!(!tastes.is_barred(&bad, false, later));
-        assert!(!tastes.refused(&bad, false, later));
-        assert!(tastes.is_barred(&bad, false, later.plus_millis(BAR_MILLIS_MIN)), "and for longer each time");
-        tastes.forgive();
-        assert!(!tastes.is_barred(&bad, false, later));
+        assert!(!poison_topics.is_barred(&bad, false, later));
+        assert!(!poison_topics.refused(&bad, false, later));
+        assert!(
+            poison_topics.is_barred(&bad, false, later.plus_millis(BAR_MILLIS_MIN)),
+            "and for longer each time"
+        );
+        poison_topics.forgive();
+        assert!(!poison_topics.is_barred(&bad, false, later));
     }
 
     #[test]
     fn a_topic_that_the_upstream_takes_is_never_barred_and_none_is_before_it_takes_anything() {
-        let mut tastes = Tastes::default();
+        let mut poison_topics = PoisonTopics::default();
         let message = message("a", 9);
-        refuse(&mut tastes, &message, 50);
-        assert!(!tastes.is_barred(&message, false, Mono(0)));
-        tastes.took(&message, false);
-        refuse(&mut tastes, &message, 50);
-        assert!(!tastes.is_barred(&message, false, Mono(0)));
+        refuse(&mut poison_topics, &message, 50);
+        assert!(!poison_topics.is_barred(&message, false, Mono(0)));
+        poison_topics.took(&message, false);
+        refuse(&mut poison_topics, &message, 50);
+        assert!(!poison_topics.is_barred(&message, false, Mono(0)));
     }
 }

@@ -1,8 +1,10 @@
-//! What becomes of a message that the upstream does not take: another try, a place behind the others, or the dead letters.
+//! What becomes of a message that the upstream does not take: another try, a place behind the others, or the
+//! dead letters.
 //!
-//! An upstream that is sick takes nothing, and then it is not the messages' fault. So after some messages in a row were set apart, and
-//! at once when the upstream gives a reason that would not be the message's fault, the next one is only left behind. Messages on other
-//! topics go first, or those on its own topic when there are no others. When one of them is taken, the message comes back, and has one more try.
+//! An upstream that is sick takes nothing, and then it is not the messages' fault. So after some messages in
+//! a row were set apart, and at once when the upstream gives a reason that would not be the message's fault,
+//! the next one is only left behind. Messages on other topics go first, or those on its own topic when there
+//! are no others. When one of them is taken, the message comes back, and has one more try.
 
 use tidegate_model::api::ClientCommand;
 use tidegate_model::message::Message;
@@ -20,7 +22,8 @@ use crate::progress::Refusal;
 const DOUBLE: u8 = 2;
 /// An upstream that has taken so many later messages works: what it does not take then is not wanted.
 const PASSED_MIN: u64 = 32;
-/// Pause after the upstream refused a message that it may take another time, in milliseconds; doubles with each refusal.
+/// Pause after the upstream refused a message that it may take another time, in milliseconds; doubles with
+/// each refusal.
 const REST_MILLIS: u64 = 500;
 /// The same when the upstream takes no message at all.
 const REST_MILLIS_IN_DOUBT: u64 = 10_000;
@@ -48,7 +51,7 @@ impl Link {
             }
         }
         if how == Refused::Perhaps {
-            let rest = if self.suspects.is_upstream_in_doubt() { REST_MILLIS_IN_DOUBT } else { REST_MILLIS };
+            let rest = if self.poison.is_upstream_in_doubt() { REST_MILLIS_IN_DOUBT } else { REST_MILLIS };
             let times = u32::from(refusals / DOUBLE).clamp(1, u32::from(REFUSALS_MAX));
             self.rest_until = now.mono.plus_millis(rest << (times - 1));
         }
@@ -59,43 +62,44 @@ impl Link {
         self.window.put_back(tag);
     }
 
-    /// Keeps for operators why a message that is under way was not taken.
+    /// Keeps for operators why a message that is in flight was not taken.
     fn note_refusal(&mut self, tag: Tag, why: &str) {
         let Some(entry) = self.window.sent(tag) else { return };
         let (topic, reason) = (entry.message.topic().to_owned(), why.to_owned());
         self.last_refusal = Some(Refusal { topic, reason, at: Mono::default(), acked: self.counters.acked });
     }
 
-    /// The next time the message is the only one under way.
+    /// The next time the message is the only one in flight.
     fn keep_alone(&mut self, tag: Tag) {
         if let Some(entry) = self.window.sent(tag) {
             if entry.closings == 0 {
-                self.suspects.add();
+                self.poison.add();
             }
             entry.closings = ALONE;
         }
     }
 
-    /// Everything speaks against a message that is under way. `is_clear`: so does what the upstream says. `true`: the link goes on
-    /// without it, for good or for a while.
+    /// Everything speaks against a message that is in flight. `is_clear`: so does what the upstream says.
+    /// `true`: the link goes on without it, for good or for a while.
     pub(crate) fn condemn(&mut self, tag: Tag, is_clear: bool, why: &str, now: Now) -> bool {
         let Some(entry) = self.window.sent(tag) else { return false };
         let (message, retain, is_outdone) = (entry.message.clone(), entry.retain, entry.is_outdone);
-        let passed = entry.taken_before.map_or(0, |before| self.suspects.taken().saturating_sub(before));
+        let passed = entry.taken_before.map_or(0, |before| self.poison.taken().saturating_sub(before));
         let is_passed = passed >= PASSED_MIN;
-        let is_believed = is_passed || (is_clear && !self.suspects.is_upstream_in_doubt());
+        let is_believed = is_passed || (is_clear && !self.poison.is_upstream_in_doubt());
         let is_only_one = self.window.left() == 0 && !self.window.has_other_topics(tag);
-        // When all have been left behind and none was taken, only patience is left, or what the upstream says.
+        // When all have been left behind and none was taken, only patience is left, or what the upstream
+        // says.
         let is_last = !self.window.has_others();
         if is_outdone || is_believed || (is_clear && (is_only_one || is_last)) {
-            if self.tastes.refused(&message, retain, now.mono) && !is_passed {
-                self.suspects.set_apart();
+            if self.poison_topics.refused(&message, retain, now.mono) && !is_passed {
+                self.poison.set_apart();
             }
             self.pace.take_back();
             self.park(tag, why);
             return true;
         }
-        self.suspects.set_apart();
+        self.poison.set_apart();
         if is_last {
             self.window.bring_back(false);
             return false;
@@ -126,7 +130,8 @@ impl Link {
         }
         let upstream = self.config.url(self.address);
         let message = with_story(&entry.message, &upstream.unwrap_or_default(), why);
-        self.locals.push_back((entry.lane, ClientCommand::DeadLetter { delivery: entry.delivery, message }));
+        self.locals
+            .push_back((entry.priority, ClientCommand::DeadLetter { delivery: entry.delivery, message }));
     }
 }
 

@@ -150,22 +150,26 @@ fn a_home_that_comes_and_goes_must_answer_twice_as_long_each_time_up_to_an_hour(
 #[test]
 fn a_standby_that_does_not_know_the_session_of_home_gets_a_short_one() {
     let home = at_standby(&config(2), Memory::New);
-    assert_eq!(home.stay(), Stay::Short);
+    assert_eq!(home.stay(), SessionTerms::Short);
     let mut home = home;
-    assert_eq!(home.poll_look(at(1_000 * SECOND)), Some(Look::Login));
+    assert_eq!(home.poll_look(at(1_000 * SECOND)), Some(ProbeDepth::Login));
 }
 
 #[test]
 fn a_standby_that_knows_the_session_counts_as_a_node_of_the_same_cluster() {
     let mut home = at_standby(&config(2), Memory::Kept);
-    assert_eq!(home.stay(), Stay::Long);
-    assert_eq!(home.poll_look(at(1_000 * SECOND)), Some(Look::Knock));
+    assert_eq!(home.stay(), SessionTerms::Long);
+    assert_eq!(home.poll_look(at(1_000 * SECOND)), Some(ProbeDepth::Knock));
     home.looked(true, at(1_000 * SECOND));
     let now = look_until_returning(&mut home, 1_000 * SECOND);
     assert_eq!(home.part(true, at(now)), Parting::Wait);
-    assert_eq!(home.poll_look(at(now)), Some(Look::Login), "nothing is under way, so that it does no harm");
+    assert_eq!(
+        home.poll_look(at(now)),
+        Some(ProbeDepth::Login),
+        "nothing is under way, so that it does no harm"
+    );
     assert_eq!(home.ended(End::Worked, at(now)), Next::Other, "the login has ended the connection in use");
-    assert_eq!((home.address(), home.stay()), (0, Stay::Long));
+    assert_eq!((home.address(), home.stay()), (0, SessionTerms::Long));
 }
 
 #[test]
@@ -173,30 +177,30 @@ fn a_login_at_home_that_leaves_the_standby_alone_proves_that_each_has_its_own_se
     let mut home = at_standby(&config(2), Memory::Kept);
     let now = look_until_returning(&mut home, 1_000 * SECOND);
     home.part(true, at(now));
-    assert_eq!(home.poll_look(at(now)), Some(Look::Login));
+    assert_eq!(home.poll_look(at(now)), Some(ProbeDepth::Login));
     home.looked(true, at(now));
     assert_eq!(home.part(true, at(now)), Parting::Ask);
     home.is_alive(true);
     assert_eq!(home.part(true, at(now)), Parting::Go { forget: true });
     let configured = LinkConfig { standbys: Standbys::Cluster, ..config(2) };
     let mut home = at_standby(&configured, Memory::New);
-    assert_eq!((home.stay(), home.poll_look(at(now))), (Stay::Long, Some(Look::Knock)));
+    assert_eq!((home.stay(), home.poll_look(at(now))), (SessionTerms::Long, Some(ProbeDepth::Knock)));
 }
 
 #[test]
 fn a_login_at_home_that_ends_the_connection_in_use_is_the_last_one_of_its_kind() {
     let mut home = at_standby(&config(2), Memory::New);
-    assert_eq!(home.poll_look(at(200 * SECOND)), Some(Look::Login));
+    assert_eq!(home.poll_look(at(200 * SECOND)), Some(ProbeDepth::Login));
     home.looked(true, at(200 * SECOND));
     assert_eq!(home.ended(End::TakenOver, at(200 * SECOND)), Next::Again);
-    assert_eq!((home.address(), home.stay()), (1, Stay::Long));
-    assert_eq!(home.poll_look(at(300 * SECOND)), Some(Look::Knock));
+    assert_eq!((home.address(), home.stay()), (1, SessionTerms::Long));
+    assert_eq!(home.poll_look(at(300 * SECOND)), Some(ProbeDepth::Knock));
 }
 
 #[test]
 fn nothing_is_subscribed_at_a_standby_that_belongs_to_another_link() {
     let home = at_standby(&LinkConfig { standbys: Standbys::Others, ..config(2) }, Memory::Unwanted);
-    assert_eq!(home.stay(), Stay::Silent);
+    assert_eq!(home.stay(), SessionTerms::Silent);
 }
 
 #[test]
@@ -210,7 +214,7 @@ fn what_a_link_has_found_out_about_its_addresses_is_known_when_it_starts_again()
     assert_eq!(home.take_note(), None);
     home.ended(End::Unreached, at(0));
     home.ended(End::Unreached, at(30 * SECOND));
-    assert_eq!((home.address(), home.stay()), (1, Stay::Short));
+    assert_eq!((home.address(), home.stay()), (1, SessionTerms::Short));
     let others = Home::new(&LinkConfig { noted, ..config(3) });
     assert!(!others.are_apart, "these are other addresses");
 }

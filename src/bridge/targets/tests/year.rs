@@ -1,7 +1,8 @@
-//! A year of a gateway on a mobile uplink: the link machine in virtual time, with a home that is away now and then.
+//! A year of a gateway on a mobile uplink: the link machine in virtual time, with a home that is away now and
+//! then.
 
 use tidegate_model::api::ClientEvent;
-use tidegate_model::link::priority::Lane;
+use tidegate_model::link::priority::Priority;
 use tidegate_model::time::{Mono, Now, Wall};
 
 use crate::config::{LinkConfig, Rule};
@@ -90,7 +91,7 @@ impl Site {
         let mut link = Link::new(config, seed);
         link.handle_attached();
         let now = Now::default();
-        link.handle_event(Lane::Normal, ClientEvent::Connected(Box::default()), now).unwrap();
+        link.handle_event(Priority::Normal, ClientEvent::Connected(Box::default()), now).unwrap();
         Self {
             link,
             uplink: outages(jitter, 1_000, &[3, 10, 30, 60, 300, 1_200, 3_600].map(|s| s * SECOND)),

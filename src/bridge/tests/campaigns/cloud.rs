@@ -1,5 +1,5 @@
-//! An upstream in virtual time with the habits of real services. It reads and writes MQTT by hand, so that it does not share the
-//! link's codec.
+//! An upstream in virtual time with the habits of real services. It reads and writes MQTT by hand, so that it
+//! does not share the link's codec.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -105,7 +105,7 @@ pub struct Cloud {
     /// Numbers of messages that came with the RETAIN flag.
     pub retained: BTreeSet<u32>,
     /// Messages of QoS 0 that came.
-    pub whispers: u32,
+    pub poison_qos0: u32,
     pub logins: u32,
     pub filters: Vec<String>,
     second: u64,
@@ -121,7 +121,7 @@ impl Cloud {
             order: Vec::new(),
             arrivals: BTreeMap::new(),
             retained: BTreeSet::new(),
-            whispers: 0,
+            poison_qos0: 0,
             logins: 0,
             filters: Vec::new(),
             second: 0,
@@ -224,7 +224,7 @@ impl Cloud {
         }
         let number = u32::from_be_bytes(payload[..4].try_into().unwrap());
         if id.is_empty() {
-            self.whispers += 1;
+            self.poison_qos0 += 1;
             let is_ended = !matches!(self.habits.refusal, Refusal::PubAck(_) | Refusal::Ignore);
             return if payload[4] == 1 && is_ended {
                 self.refuse(id, replies)

@@ -1,4 +1,5 @@
-//! Upstreams that take so many messages a second, and what they do with the others; and what the configuration allows.
+//! Upstreams that take so many messages a second, and what they do with the others; and what the
+//! configuration allows.
 
 use super::cloud::Over;
 use super::world::config;
@@ -96,7 +97,7 @@ fn as_many_bytes_leave_in_a_minute_as_the_configuration_allows_whatever_the_upli
         let mut world = World::new(limited, Habits::default(), 1_000_000, &[]);
         world.latency = latency;
         world.size(size);
-        world.whispers(3, 0);
+        world.poison_qos0(3, 0);
         let (start, minute) = (world.now, 60 * SECOND);
         for n in 1..=cuts {
             world.run(start + n * minute / (cuts + 1));
@@ -107,7 +108,7 @@ fn as_many_bytes_leave_in_a_minute_as_the_configuration_allows_whatever_the_upli
         // A link that was cut pauses.
         let least = if cuts == 0 { 1_140_000 } else { 900_000 };
         assert!(world.written >= least, "{size} bytes, {latency} µs, {cuts} cuts: {}", world.written);
-        assert!(world.cloud.order.is_sorted() && world.cloud.whispers > 0 && world.cloud.order.len() > 10);
+        assert!(world.cloud.order.is_sorted() && world.cloud.poison_qos0 > 0 && world.cloud.order.len() > 10);
     }
 }
 

@@ -16,7 +16,7 @@ fn new_messages_overtake_what_has_waited_and_that_follows_beside_them() {
     world.run(world.now + 2 * SECOND);
     for n in 0..100 {
         let published = world.now;
-        world.publish(Lane::Normal);
+        world.publish(Priority::Normal);
         world.run(published + SECOND / 5);
         assert!(world.cloud.taken_at.contains_key(&(LIVE + n)), "message {n} has arrived within 0.2 s");
     }
@@ -37,7 +37,7 @@ fn after_a_short_outage_everything_leaves_in_the_order_in_which_it_was_published
         world.run(until);
         world.now = until;
         world.cut(SECOND);
-        (0..20).for_each(|_| world.publish(Lane::Normal));
+        (0..20).for_each(|_| world.publish(Priority::Normal));
     }
     world.run(world.now + 3_600 * SECOND);
     assert!(world.is_done() && world.cloud.order == (0..440).collect::<Vec<_>>());
@@ -46,5 +46,5 @@ fn after_a_short_outage_everything_leaves_in_the_order_in_which_it_was_published
 
 #[test]
 fn both_orders_are_kept_and_nothing_is_lost_through_cuts_and_kills() {
-    keep_both_orders(live_first, Lane::Normal, LIVE, (60, 100_000));
+    keep_both_orders(live_first, Priority::Normal, LIVE, (60, 100_000));
 }

@@ -1,12 +1,13 @@
-//! Everything at a time, chosen by a seed: what an upstream dislikes and what it does then, how messages look, how slow it is, where
-//! the uplink breaks.
+//! Everything at a time, chosen by a seed: what an upstream dislikes and what it does then, how messages
+//! look, how slow it is, where the uplink breaks.
 
 use super::cloud::Refusal;
 use super::world::{Looks, config};
 use super::*;
 use crate::link::backoff::Jitter;
 
-/// Every reason of a DISCONNECT that a server may send, but for the one that says that somebody else has logged in.
+/// Every reason of a DISCONNECT that a server may send, but for the one that says that somebody else has
+/// logged in.
 const DISCONNECTS: [u8; 27] = [
     0x00, 0x80, 0x81, 0x82, 0x83, 0x87, 0x89, 0x8b, 0x8d, 0x8f, 0x90, 0x93, 0x94, 0x95, 0x96, 0x97, 0x98,
     0x99, 0x9a, 0x9b, 0x9c, 0x9d, 0x9e, 0x9f, 0xa0, 0xa1, 0xa2,
@@ -20,7 +21,7 @@ struct Plan {
     bad: Vec<u32>,
     window: u16,
     latency: u64,
-    whispers: (u32, u32),
+    poison_qos0: (u32, u32),
     cuts: u32,
 }
 
@@ -78,20 +79,20 @@ fn plan(seed: u64, count: u32) -> Plan {
         bad,
         window: pick(jitter, &[20, 100, 100, 1_000]),
         latency: pick(jitter, &[100, 1_000, 20_000, 150_000]),
-        whispers: pick(jitter, &[(0, 0), (0, 0), (3, 0), (10, 7)]),
+        poison_qos0: pick(jitter, &[(0, 0), (0, 0), (3, 0), (10, 7)]),
         cuts: pick(jitter, &[0, 0, 0, 1, 5]),
     }
 }
 
 fn run(seed: u64, count: u32) {
-    let Plan { habits, looks, bad, window, latency, whispers, cuts } = plan(seed, count);
+    let Plan { habits, looks, bad, window, latency, poison_qos0, cuts } = plan(seed, count);
     let what = format!(
-        "seed {seed}: {habits:?}, {looks:?}, {bad:?}, window {window}, {latency} µs, {whispers:?}, {cuts} cuts"
+        "seed {seed}: {habits:?}, {looks:?}, {bad:?}, window {window}, {latency} µs, {poison_qos0:?}, {cuts} cuts"
     );
     let mut world = World::new(config(window, 0), habits, count, &bad);
     world.latency = latency;
     world.looks(looks);
-    world.whispers(whispers.0, whispers.1);
+    world.poison_qos0(poison_qos0.0, poison_qos0.1);
     let jitter = &mut Jitter::new(!seed);
     for _ in 0..cuts {
         let until = world.now + jitter.between(0, 5 * SECOND);
@@ -107,7 +108,7 @@ fn run(seed: u64, count: u32) {
     let mut dead = world.dead_numbers();
     dead.sort_unstable();
     assert_eq!(dead, bad, "{what}");
-    if cuts == 0 && whispers.1 == 0 {
+    if cuts == 0 && poison_qos0.1 == 0 {
         for (number, (_, times)) in &world.cloud.arrivals {
             let most = if bad.contains(number) { 20 } else { 3 };
             assert!(*times <= most, "{what}: message {number} came {times} times");

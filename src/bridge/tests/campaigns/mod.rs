@@ -1,5 +1,6 @@
-//! Campaigns of the link in virtual time: upstreams that refuse messages in every way, that are slow, that have limits, and uplinks
-//! that break. `TIDEGATE_LINK_MESSAGES` sets the messages of a run: `tests/run campaign bridge-faults`.
+//! Campaigns of the link in virtual time: upstreams that refuse messages in every way, that are slow, that
+//! have limits, and uplinks that break. `TIDEGATE_LINK_MESSAGES` sets the messages of a run:
+//! `tests/run campaign bridge-faults`.
 
 mod cloud;
 mod limits;
@@ -10,7 +11,7 @@ mod refusals;
 mod services;
 mod world;
 
-use tidegate_model::link::priority::Lane;
+use tidegate_model::link::priority::Priority;
 
 use crate::config::LinkConfig;
 use crate::link::backoff::Jitter;
@@ -37,8 +38,8 @@ fn check(world: &World, bad: &[u32], what: &str) {
     assert!(!world.status().alarm, "{what}: nobody else uses the client identifier");
 }
 
-/// The longest time between a bad message and the last of the first thousand behind it, in seconds. In a small run the bad ones lie
-/// closer together, and fewer count.
+/// The longest time between a bad message and the last of the first thousand behind it, in seconds. In a
+/// small run the bad ones lie closer together, and fewer count.
 fn longest_wait(world: &World, bad: &[u32]) -> f64 {
     let wait = |bad: &u32| {
         let behind = world.cloud.taken_at.range(bad + 1..bad + 1 + messages() / 10).map(|(_, at)| *at).max();
@@ -47,14 +48,20 @@ fn longest_wait(world: &World, bad: &[u32]) -> f64 {
     bad.iter().map(wait).max().unwrap_or(0) as f64 / SECOND as f64
 }
 
-/// Numbers of the messages from `first` on, or of those before it, in the order in which they were taken first.
+/// Numbers of the messages from `first` on, or of those before it, in the order in which they were taken
+/// first.
 fn order(world: &World, first: u32, is_from: bool) -> Vec<u32> {
     world.cloud.order.iter().copied().filter(|number| (*number >= first) == is_from).collect()
 }
 
-/// Messages of `lane`, numbered from `first`, join those that wait, up to `burst` with pauses up to `pause` µs. Through cuts and kills both keep
-/// their order, all arrive, and few come twice.
-fn keep_both_orders(config: impl Fn(u16) -> LinkConfig, lane: Lane, first: u32, (burst, pause): (u64, u64)) {
+/// Messages of `priority`, numbered from `first`, join those that wait, up to `burst` with pauses up to
+/// `pause` µs. Through cuts and kills both keep their order, all arrive, and few come twice.
+fn keep_both_orders(
+    config: impl Fn(u16) -> LinkConfig,
+    priority: Priority,
+    first: u32,
+    (burst, pause): (u64, u64),
+) {
     let seeds = if messages() > 2_000 { 2_000 } else { 60 };
     for seed in 0..seeds {
         let jitter = &mut Jitter::new(seed);
@@ -64,7 +71,7 @@ fn keep_both_orders(config: impl Fn(u16) -> LinkConfig, lane: Lane, first: u32, 
         let breaks = jitter.between(1, 12);
         for _ in 0..breaks {
             for _ in 0..jitter.between(0, burst) {
-                world.publish(lane);
+                world.publish(priority);
                 let until = world.now + jitter.between(0, pause);
                 world.run(until);
             }

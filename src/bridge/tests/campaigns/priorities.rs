@@ -5,7 +5,7 @@ use super::*;
 use crate::config::Rule;
 
 fn with_urgent(config: LinkConfig) -> LinkConfig {
-    let urgent = Rule { filter: "urgent/#".into(), priority: Lane::High, ..Rule::default() };
+    let urgent = Rule { filter: "urgent/#".into(), priority: Priority::High, ..Rule::default() };
     LinkConfig { out: [vec![urgent], config.out].concat(), ..config }
 }
 
@@ -18,7 +18,7 @@ fn urgent_messages_leave_within_a_second_though_a_hundred_thousand_others_wait()
         world.size(200);
         for n in 0..20 {
             let published = world.now;
-            world.publish(Lane::High);
+            world.publish(Priority::High);
             world.run(published + 5 * SECOND);
             let taken = world.cloud.taken_at[&(URGENT + n)];
             // The first one waits for the connection too.
@@ -31,14 +31,14 @@ fn urgent_messages_leave_within_a_second_though_a_hundred_thousand_others_wait()
 
 #[test]
 fn each_priority_keeps_its_order_and_nothing_is_lost_through_cuts_and_kills() {
-    keep_both_orders(|window| with_urgent(config(window, 0)), Lane::High, URGENT, (40, 50_000));
+    keep_both_orders(|window| with_urgent(config(window, 0)), Priority::High, URGENT, (40, 50_000));
 }
 
 #[test]
 fn urgent_messages_without_an_end_leave_every_sixteenth_place_to_the_others() {
     let mut world = World::new(with_urgent(config(20, 0)), Habits::default(), 10_000, &[]);
     world.latency = 10_000;
-    (0..10_000).for_each(|_| world.publish(Lane::High));
+    (0..10_000).for_each(|_| world.publish(Priority::High));
     world.run(world.now + 5 * SECOND);
     let (urgent, others) = (order(&world, URGENT, true).len(), order(&world, URGENT, false).len());
     assert!(others >= urgent / 16 && others <= urgent / 10, "{urgent} urgent, {others} others");

@@ -8,7 +8,8 @@ use crate::link::backoff::Jitter;
 
 const HOUR: u64 = 3_600 * SECOND;
 
-/// Ways to refuse a message: an end without a word, one with a reason (topic, size, RETAIN, not authorized, none), an answer.
+/// Ways to refuse a message: an end without a word, one with a reason (topic, size, RETAIN, not authorized,
+/// none), an answer.
 const WAYS: [Refusal; 9] = [
     Refusal::Close,
     Refusal::Disconnect(0x90),

@@ -1,4 +1,5 @@
-//! One upstream for each service whose habits are known, with bad messages and a forbidden filter where it has such things.
+//! One upstream for each service whose habits are known, with bad messages and a forbidden filter where it
+//! has such things.
 
 use super::cloud::{Over, Refusal};
 use super::world::config;

@@ -6,7 +6,7 @@ use bytes::BytesMut;
 use tidegate_model::api::{
     Account, ClientCommand, ClientEvent, Connected, Delivery, DeliveryId, SubscribeOutcome,
 };
-use tidegate_model::link::priority::Lane;
+use tidegate_model::link::priority::Priority;
 use tidegate_model::message::dead_letter::DETAIL;
 use tidegate_model::message::{Message, MessageHead, Qos};
 use tidegate_model::time::{Mono, Now, Wall};
@@ -21,7 +21,7 @@ use crate::upstream::mqtt::Credentials;
 
 pub const SECOND: u64 = 1_000_000;
 /// Messages of QoS 0 have numbers from here on.
-pub const WHISPERS: u32 = 1 << 30;
+pub const QOS0_MESSAGES: u32 = 1 << 30;
 /// Urgent messages have numbers from here on.
 pub const URGENT: u32 = 1 << 29;
 /// Those that overtake what has waited have numbers from here on.
@@ -36,7 +36,8 @@ enum Event {
     Closed(u64),
 }
 
-/// What messages look like. The upstream knows the bad ones by a mark in the payload, whatever they look like.
+/// What messages look like. The upstream knows the bad ones by a mark in the payload, whatever they look
+/// like.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Looks {
     /// Each message has a topic of its own.
@@ -54,21 +55,21 @@ pub enum Looks {
 
 /// One of the link's queues at the local broker. Message `n` is bad if `bad` says so.
 struct Queue {
-    lane: Lane,
+    priority: Priority,
     /// The number of its first message.
     first: u32,
     next: u32,
     count: u32,
-    /// What an earlier process of the gateway had under way.
+    /// What an earlier process of the gateway had in flight.
     again: VecDeque<u32>,
     bad: BTreeSet<u32>,
     looks: Looks,
     /// Smallest payload, in bytes.
     size: usize,
     /// One message of QoS 0 comes with each so many others; 0: none.
-    whispers: u32,
+    poison_qos0: u32,
     /// The upstream does not like one in so many of them; 0: it likes all.
-    bad_whispers: u32,
+    bad_qos0: u32,
     window: usize,
     unsettled: BTreeMap<u16, u32>,
     next_id: u16,
@@ -119,23 +120,23 @@ pub fn config(window: u16, filters: usize) -> LinkConfig {
 impl World {
     /// A link with `count` messages in its queue.
     pub fn new(config: LinkConfig, habits: Habits, count: u32, bad: &[u32]) -> Self {
-        let queue = |lane: Lane| Queue {
-            lane,
-            first: [URGENT, LIVE, 0, 1 << 27][lane as usize],
+        let queue = |priority: Priority| Queue {
+            priority,
+            first: [URGENT, LIVE, 0, 1 << 27][priority as usize],
             next: 0,
-            count: if lane == Lane::Normal { count } else { 0 },
+            count: if priority == Priority::Normal { count } else { 0 },
             again: VecDeque::new(),
             bad: bad.iter().copied().collect(),
             looks: Looks::Alone,
             size: 0,
-            whispers: 0,
-            bad_whispers: 0,
+            poison_qos0: 0,
+            bad_qos0: 0,
             window: usize::from(config.window),
             unsettled: BTreeMap::new(),
             next_id: 0,
             settled: 0,
         };
-        let queues = config.lanes().into_iter().map(queue).collect();
+        let queues = config.priorities().into_iter().map(queue).collect();
         let mut uplink = Uplink::new(config.clone(), 7);
         uplink.link.handle_attached();
         Self {
@@ -162,7 +163,7 @@ impl World {
 
     /// What the messages look like.
     pub fn looks(&mut self, looks: Looks) {
-        self.queue(Lane::Normal).looks = looks;
+        self.queue(Priority::Normal).looks = looks;
     }
 
     /// Every payload has at least so many bytes.
@@ -171,13 +172,13 @@ impl World {
     }
 
     /// With each `every` messages comes one of QoS 0; one in `bad` of these is bad. 0: none.
-    pub fn whispers(&mut self, every: u32, bad: u32) {
-        let queue = self.queue(Lane::Normal);
-        (queue.whispers, queue.bad_whispers) = (every, bad);
+    pub fn poison_qos0(&mut self, every: u32, bad: u32) {
+        let queue = self.queue(Priority::Normal);
+        (queue.poison_qos0, queue.bad_qos0) = (every, bad);
     }
 
-    fn queue(&mut self, lane: Lane) -> &mut Queue {
-        self.queues.iter_mut().find(|queue| queue.lane == lane).expect("the link has this queue")
+    fn queue(&mut self, priority: Priority) -> &mut Queue {
+        self.queues.iter_mut().find(|queue| queue.priority == priority).expect("the link has this queue")
     }
 
     /// Every message has the RETAIN flag.
@@ -186,10 +187,10 @@ impl World {
     }
 
     /// One more message joins a queue.
-    pub fn publish(&mut self, lane: Lane) {
-        let lane = if lane == Lane::Normal && self.is_live { Lane::Live } else { lane };
-        self.queue(lane).count += 1;
-        self.deliver(lane);
+    pub fn publish(&mut self, priority: Priority) {
+        let priority = if priority == Priority::Normal && self.is_live { Priority::Live } else { priority };
+        self.queue(priority).count += 1;
+        self.deliver(priority);
     }
 
     /// The gateway is killed and starts again: what is not settled is delivered anew.
@@ -276,8 +277,8 @@ impl World {
                     self.plan(after, Event::ToCloud(self.connection, out.to_vec()));
                 }
             }
-            while let Some((lane, command)) = self.uplink.link.poll_local() {
-                self.command(lane, command);
+            while let Some((priority, command)) = self.uplink.link.poll_local() {
+                self.command(priority, command);
                 is_quiet = false;
             }
             while self.uplink.link.poll_notice().is_some() {}
@@ -357,7 +358,7 @@ impl World {
         }
     }
 
-    fn command(&mut self, lane: Lane, command: ClientCommand) {
+    fn command(&mut self, priority: Priority, command: ClientCommand) {
         let now = self.at();
         let event = match command {
             ClientCommand::Connect(_) => ClientEvent::Connected(Box::<Connected>::default()),
@@ -372,34 +373,34 @@ impl World {
             }
             ClientCommand::Settle { delivery, .. }
             | ClientCommand::Account(Account { delivery: Some(delivery), .. }) => {
-                return self.settle(lane, delivery);
+                return self.settle(priority, delivery);
             }
             ClientCommand::DeadLetter { delivery, message } => {
                 let user = &message.properties().unwrap().user;
                 let detail = user.iter().find(|(name, _)| &**name == DETAIL).unwrap().1.to_string();
                 let number = u32::from_be_bytes(*message.payload().first_chunk().unwrap());
                 self.dead.push((number, detail));
-                return self.settle(lane, delivery);
+                return self.settle(priority, delivery);
             }
             _ => return,
         };
-        self.uplink.handle_event(lane, event, now).unwrap();
-        self.deliver(lane);
+        self.uplink.handle_event(priority, event, now).unwrap();
+        self.deliver(priority);
     }
 
-    fn settle(&mut self, lane: Lane, delivery: DeliveryId) {
-        let queue = self.queue(lane);
+    fn settle(&mut self, priority: Priority, delivery: DeliveryId) {
+        let queue = self.queue(priority);
         queue.unsettled.remove(&delivery.get()).expect("settled once");
         queue.settled += 1;
-        self.deliver(lane);
+        self.deliver(priority);
     }
 
-    fn deliver(&mut self, lane: Lane) {
+    fn deliver(&mut self, priority: Priority) {
         let now = self.at();
-        while let Some(deliveries) = self.queue(lane).hand_out() {
+        while let Some(deliveries) = self.queue(priority).hand_out() {
             for mut delivery in deliveries {
                 delivery.retain |= self.retains;
-                self.uplink.handle_event(lane, ClientEvent::Deliver(delivery), now).unwrap();
+                self.uplink.handle_event(priority, ClientEvent::Deliver(delivery), now).unwrap();
             }
         }
     }
@@ -420,10 +421,10 @@ impl Queue {
         let is_bad = self.bad.contains(&number);
         let delivery = dressed(number, is_bad, self.looks, self.size, DeliveryId::new(self.next_id));
         let mut deliveries = vec![Delivery { duplicate: again.is_some(), ..delivery }];
-        if self.whispers > 0 && number.is_multiple_of(self.whispers) {
-            let number = number / self.whispers;
-            let is_bad = self.bad_whispers > 0 && number.is_multiple_of(self.bad_whispers);
-            deliveries.push(dressed(WHISPERS + number, is_bad, Looks::Topic, 0, None));
+        if self.poison_qos0 > 0 && number.is_multiple_of(self.poison_qos0) {
+            let number = number / self.poison_qos0;
+            let is_bad = self.bad_qos0 > 0 && number.is_multiple_of(self.bad_qos0);
+            deliveries.push(dressed(QOS0_MESSAGES + number, is_bad, Looks::Topic, 0, None));
         }
         Some(deliveries)
     }

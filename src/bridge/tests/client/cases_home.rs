@@ -47,7 +47,8 @@ fn session(connect: &Packet) -> (bool, Option<u32>) {
     (clean, expiry)
 }
 
-/// Answers everything until the link says goodbye; gives that packet, `None` if the connection ends without one.
+/// Answers everything until the link says goodbye; gives that packet, `None` if the connection ends without
+/// one.
 async fn until_goodbye(peer: &mut Peer) -> Option<Packet> {
     loop {
         let packet = peer.read().await?;
@@ -72,7 +73,8 @@ struct Visits {
     logins: u32,
 }
 
-/// Takes every connection until one sends something else behind its login than a goodbye, or `is_over` when nothing comes.
+/// Takes every connection until one sends something else behind its login than a goodbye, or `is_over` when
+/// nothing comes.
 async fn until_one_stays(upstream: &Upstream, session_present: bool) -> (Peer, Visits) {
     let mut visits = Visits::default();
     loop {
@@ -161,10 +163,10 @@ async fn a_standby_with_sessions_of_its_own_keeps_that_of_the_link_for_ten_minut
         assert_eq!(there.expect(4).await.body, [0, 7]);
         let home = restart(protocol, port).await;
         let look = async {
-            let mut visitor = home.accept().await;
-            let login = visitor.expect(1).await;
-            visitor.connack(0, &[], true).await;
-            assert!(visitor.expect(14).await.body.is_empty(), "the session at home stays");
+            let mut login_probe = home.accept().await;
+            let login = login_probe.expect(1).await;
+            login_probe.connack(0, &[], true).await;
+            assert!(login_probe.expect(14).await.body.is_empty(), "the session at home stays");
             session(&login)
         };
         let (seen, ()) = tokio::join!(look, async {

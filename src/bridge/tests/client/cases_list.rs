@@ -1,4 +1,4 @@
-//! Another list of central brokers while a link runs: the link keeps its connection and what is under way.
+//! Another list of central brokers while a link runs: the link keeps its connection and what is in flight.
 
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ async fn take(peer: &mut Peer, published: &[Published]) {
 }
 
 #[tokio::test]
-async fn a_connection_and_what_is_under_way_outlive_a_change_of_the_list_behind_it() {
+async fn a_connection_and_what_is_in_flight_outlive_a_change_of_the_list_behind_it() {
     let home = Upstream::start(Protocol::V5).await;
     let (first, second) = (Upstream::start(Protocol::V5).await, Upstream::start(Protocol::V5).await);
     let link = Running::start(one_of(&home, &[]));

@@ -1,4 +1,5 @@
-//! Messages on their way up over connections that work, with upstreams that set limits, refuse, or answer oddly.
+//! Messages on their way up over connections that work, with upstreams that set limits, refuse, or answer
+//! oddly.
 
 use std::time::Duration;
 

@@ -28,7 +28,8 @@ const WAYS: [(Protocol, Way); 9] = [
     (Protocol::V5, Way::PubAck(0x83)),
 ];
 
-/// Serves a connection until the upstream ends it or nothing comes any more. Returns whether the link is done.
+/// Serves a connection until the upstream ends it or nothing comes any more. Returns whether the link is
+/// done.
 async fn serve(peer: &mut Peer, way: Way, taken: &mut Vec<String>, tries: &mut u32) -> bool {
     while let Some(packet) = peer.read_within(Duration::from_millis(1_500)).await {
         if packet.kind != 3 {

@@ -1,4 +1,5 @@
-//! TLS: who may speak with whom, and what is said when they may not. Below it the other things that may stand on the way to an upstream.
+//! TLS: who may speak with whom, and what is said when they may not. Below it the other things that may stand
+//! on the way to an upstream.
 
 mod proxy;
 mod tunnel;

@@ -22,7 +22,7 @@ use tokio::task::JoinHandle;
 use crate::config::address::Address;
 use crate::config::{LinkConfig, Protocol, Rule};
 use crate::io::connect::{Lookup, system_lookup};
-use crate::io::{LinkClock, Shell};
+use crate::io::{LinkClock, LinkTask};
 use crate::status::{LinkSnapshot, LinkStatus};
 use broker::FakeBroker;
 
@@ -79,7 +79,7 @@ impl Running {
             timeline: Timeline::anchored(Wall(1_700_000_000_000), Wall(0)),
         };
         let (stop, stopped) = watch::channel(false);
-        let task = tokio::spawn(Shell::new(config, status.clone(), clock, lookup).run(ports, stopped));
+        let task = tokio::spawn(LinkTask::new(config, status.clone(), clock, lookup).run(ports, stopped));
         Self { broker, status, stop, task }
     }
 

@@ -1,12 +1,15 @@
-//! Translates between the words of an upstream and bytes, with `rumqttc`'s public codec; its event loop is not used.
+//! Translates between the words of an upstream and bytes, with `rumqttc`'s public codec; its event loop is
+//! not used.
 //!
-//! Packets of a fixed shape (acknowledgements, PINGREQ, DISCONNECT) are read and written here: the codec fails on reason codes
-//! that it does not list and on a DISCONNECT without a body, and one unknown code must not end a connection.
+//! Packets of a fixed shape (acknowledgements, PINGREQ, DISCONNECT) are read and written here: the codec
+//! fails on reason codes that it does not list and on a DISCONNECT without a body, and one unknown code must
+//! not end a connection.
 //!
-//! A message that is too large or damaged is passed over and named. Whatever else cannot be read ends the connection.
+//! A message that is too large or damaged is passed over and named. Whatever else cannot be read ends the
+//! connection.
 //!
-//! Bounds: a packet over `packet_bytes_max` is never gathered; a text over 65,535 bytes is refused before the codec
-//! would cut its length field.
+//! Bounds: a packet over `packet_bytes_max` is never gathered; a text over 65,535 bytes is refused before the
+//! codec would cut its length field.
 
 #[cfg(test)]
 mod tests;
@@ -18,7 +21,7 @@ use rumqttc::mqttbytes as v4;
 use rumqttc::v5::mqttbytes as v5;
 use smallvec::SmallVec;
 
-use super::login_fallback::Manner;
+use super::login_fallback::LoginMode;
 use super::packets::{ConnAck, Incoming, LoginRefused, SUCCESS};
 pub use crate::orders::Credentials;
 use crate::presence::GONE;
@@ -61,8 +64,8 @@ impl Codec {
         }
     }
 
-    /// The upstream has said how it is called in the path of messages. `false`: this gateway has the same name. Then both use
-    /// another one between them, or each would take what the other one sends for its own.
+    /// The upstream has said how it is called in the path of messages. `false`: this gateway has the same
+    /// name. Then both use another one between them, or each would take what the other one sends for its own.
     pub fn meet(&mut self, name: &str) -> bool {
         let Some(own) = &mut self.via else { return true };
         let is_other = own.as_str() != name;
@@ -83,8 +86,8 @@ impl Codec {
         out.put_slice(&[0xe0, 0]);
     }
 
-    /// Appends PUBACK, or PUBREC for a message of QoS 2. There is no other answer than success: an error does not make the
-    /// upstream send anything better, and some upstreams end the connection at it.
+    /// Appends PUBACK, or PUBREC for a message of QoS 2. There is no other answer than success: an error does
+    /// not make the upstream send anything better, and some upstreams end the connection at it.
     pub fn accept(&self, receipt: Receipt, out: &mut BytesMut) {
         out.put_slice(&[if receipt.0 >= RECEIPT_QOS2 { 0x50 } else { 0x40 }, 2]);
         out.put_u16((receipt.0 & 0xffff) as u16);
@@ -276,7 +279,7 @@ impl Codec {
     pub fn connect(
         &self,
         config: &LinkConfig,
-        manner: Manner,
+        login_mode: LoginMode,
         login: Credentials,
         out: &mut BytesMut,
     ) -> Result<(), String> {
@@ -284,8 +287,8 @@ impl Codec {
         check_text("password", &login.password)?;
         let with_login = !login.username.is_empty() || !login.password.is_empty();
         let (client_id, keep_alive) = (config.client_id.clone(), config.keep_alive_secs);
-        let clean = !manner.keeps_session;
-        let will = config.presence.as_ref().filter(|_| manner.presence).map(|topics| &*topics.online);
+        let clean = !login_mode.keeps_session;
+        let will = config.presence.as_ref().filter(|_| login_mode.presence).map(|topics| &*topics.online);
         match self.protocol {
             Protocol::V4 => {
                 let mut connect = v4::v4::Connect::new(client_id);
@@ -374,7 +377,8 @@ struct Envelope {
 }
 
 impl Envelope {
-    /// Of the packet with this first byte and what is there of its `length` bytes; `None`: more bytes are needed.
+    /// Of the packet with this first byte and what is there of its `length` bytes; `None`: more bytes are
+    /// needed.
     fn read(first: u8, body: &[u8], length: usize) -> Result<Option<Self>, String> {
         let damaged = || format!("the upstream sent a packet of type {} with {length} bytes", first >> 4);
         let qos = first >> 1 & 3;
@@ -400,7 +404,8 @@ impl Envelope {
     }
 }
 
-/// Where the body of the packet at the front of `input` begins, and its length; `None`: more bytes are needed.
+/// Where the body of the packet at the front of `input` begins, and its length; `None`: more bytes are
+/// needed.
 fn header(input: &[u8]) -> Result<Option<(usize, usize)>, String> {
     // A TLS alert in the place of a packet: the upstream waits for a TLS handshake.
     if input.starts_with(&[0x15, 0x03]) {

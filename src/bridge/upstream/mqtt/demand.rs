@@ -1,15 +1,17 @@
-//! Which filters a link asks its upstream for: those of its rules, or, where a rule says `on_demand`, what sessions here want of it. Pure.
+//! Which filters a link asks its upstream for: those of its rules, or, where a rule says `on_demand`, what
+//! sessions here want of it. Pure.
 //!
-//! A new filter is asked for at once. One that nobody wants any more stays for [`LINGER_MILLIS`], so that a client that comes and goes
-//! costs nothing upstream. Filters that overlap become one, so that no message comes twice. Where a rule has too many of them, or where the
-//! upstream refuses one, the rule's own filter takes their place. If that is refused, the single ones are asked for again.
+//! A new filter is asked for at once. One that nobody wants any more stays for [`LINGER_MILLIS`], so that a
+//! client that comes and goes costs nothing upstream. Filters that overlap become one, so that no message
+//! comes twice. Where a rule has too many of them, or where the upstream refuses one, the rule's own filter
+//! takes their place. If that is refused, the single ones are asked for again.
 //!
-//! Bounds: [`SUBSCRIPTIONS_MAX`] less [`SPARE`] filters of the whole link, unless it has more rules; [`RECENT_MAX`] and one answer of the
-//! local broker for each rule.
+//! Bounds: [`SUBSCRIPTIONS_MAX`] less [`SPARE`] filters of the whole link, unless it has more rules;
+//! [`RECENT_MAX`] and one answer of the local broker for each rule.
 
 use std::collections::BTreeMap;
 
-use tidegate_model::api::Wanted;
+use tidegate_model::api::DemandFilters;
 use tidegate_model::message::Qos;
 use tidegate_model::time::Mono;
 use tidegate_model::topic;
@@ -80,18 +82,19 @@ impl Demand {
         &self.fixed
     }
 
-    /// The rules' own filters that are asked for only in need. Before a rule said `on_demand`, the upstream had them.
+    /// The rules' own filters that are asked for only in need. Before a rule said `on_demand`, the upstream
+    /// had them.
     pub fn wholes(&self) -> impl Iterator<Item = &str> {
         self.rules.iter().map(|rule| &*rule.whole)
     }
 
     /// The local broker says what is wanted, rule by rule.
-    pub fn hear(&mut self, wanted: &[Wanted], now: Mono) {
+    pub fn receive(&mut self, wanted: &[DemandFilters], now: Mono) {
         let before = std::mem::take(&mut self.before);
         for (rule, wanted) in self.rules.iter_mut().zip(wanted) {
             let known = before.iter().filter(|name| **name != rule.whole && topic::covers(&rule.whole, name));
             rule.recent.extend(known.map(|name| (name.clone(), None)));
-            rule.hear(wanted, now);
+            rule.receive(wanted, now);
         }
     }
 
@@ -129,7 +132,7 @@ impl OnDemand {
         Self { whole: whole(rule), rule: rule.clone(), recent, room, refused }
     }
 
-    fn hear(&mut self, wanted: &Wanted, now: Mono) {
+    fn receive(&mut self, wanted: &DemandFilters, now: Mono) {
         let mut names: BTreeMap<String, Option<Mono>> = match wanted {
             None => [(self.whole.clone(), None)].into(),
             Some(filters) => filters.iter().filter_map(|f| Some((self.at_upstream(f)?, None))).collect(),
@@ -260,7 +263,7 @@ mod tests {
         Demand::new(rules, &[])
     }
 
-    fn wanted(filters: &[&str]) -> Wanted {
+    fn wanted(filters: &[&str]) -> DemandFilters {
         Some(filters.iter().map(|filter| (*filter).into()).collect())
     }
 
@@ -276,17 +279,17 @@ mod tests {
     fn only_what_is_wanted_is_asked_for_and_it_stays_a_while() {
         let mut demand = demand(&[rule("alarms/#", false), rule("cmd/#", true)]);
         assert_eq!(names(&mut demand, 0), ["site/alarms/#"]);
-        demand.hear(&[wanted(&["in/cmd/a", "in/cmd/b"])], at(0));
+        demand.receive(&[wanted(&["in/cmd/a", "in/cmd/b"])], at(0));
         assert_eq!(names(&mut demand, 0), ["site/alarms/#", "site/cmd/a", "site/cmd/b"]);
         for secs in 0..50 {
             // It goes and comes each second, and nothing changes.
-            demand.hear(
+            demand.receive(
                 &[wanted(if secs % 2 == 0 { &["in/cmd/a"] } else { &["in/cmd/a", "in/cmd/b"] })],
                 at(secs),
             );
             assert_eq!(names(&mut demand, secs).len(), 3);
         }
-        demand.hear(&[wanted(&["in/cmd/a"])], at(50));
+        demand.receive(&[wanted(&["in/cmd/a"])], at(50));
         assert_eq!(names(&mut demand, 109).len(), 3, "it lingers");
         assert_eq!(demand.next_deadline(), Some(at(110)));
         assert_eq!(names(&mut demand, 110), ["site/alarms/#", "site/cmd/a"]);
@@ -296,9 +299,9 @@ mod tests {
     #[test]
     fn filters_that_overlap_become_one() {
         let mut demand = demand(&[rule("cmd/#", true)]);
-        demand.hear(&[wanted(&["in/cmd/a", "in/cmd/+"])], at(0));
+        demand.receive(&[wanted(&["in/cmd/a", "in/cmd/+"])], at(0));
         assert_eq!(names(&mut demand, 0), ["site/cmd/+"]);
-        demand.hear(&[wanted(&["in/cmd/a"])], at(0));
+        demand.receive(&[wanted(&["in/cmd/a"])], at(0));
         assert_eq!(names(&mut demand, 59), ["site/cmd/+"]);
         assert_eq!(names(&mut demand, 60), ["site/cmd/a"]);
     }
@@ -308,7 +311,7 @@ mod tests {
         let all = Rule { local_prefix: "in/".into(), on_demand: true, ..Rule::default() };
         let mut demand = demand(&[all]);
         let long = format!("in/{}", "x".repeat(FILTER_BYTES_MAX + 1));
-        demand.hear(&[wanted(&["in", "in/$SYS/#", "in/a", &long])], at(0));
+        demand.receive(&[wanted(&["in", "in/$SYS/#", "in/a", &long])], at(0));
         assert_eq!(names(&mut demand, 0), ["a"]);
     }
 
@@ -319,18 +322,18 @@ mod tests {
             let names: Vec<String> = (0..count).map(|n| format!("in/cmd/{n}")).collect();
             [wanted(&names.iter().map(String::as_str).collect::<Vec<_>>())]
         };
-        demand.hear(&many(39), at(0));
+        demand.receive(&many(39), at(0));
         assert_eq!(names(&mut demand, 0).len(), SUBSCRIPTIONS_MAX - SPARE);
-        demand.hear(&many(40), at(0));
+        demand.receive(&many(40), at(0));
         let both = ["site/alarms/#", "site/cmd/#"];
         assert_eq!(names(&mut demand, 0), both);
         assert_eq!(names(&mut demand, 600), both, "there are still too many");
-        demand.hear(&many(2), at(700));
+        demand.receive(&many(2), at(700));
         assert_eq!(names(&mut demand, 1199), both);
         assert_eq!(names(&mut demand, 1200), ["site/alarms/#", "site/cmd/0", "site/cmd/1"]);
-        demand.hear(&[None], at(2000));
+        demand.receive(&[None], at(2000));
         assert_eq!(names(&mut demand, 9000), both);
-        demand.hear(&many(0), at(9000));
+        demand.receive(&many(0), at(9000));
         assert_eq!(names(&mut demand, 9060), ["site/alarms/#"]);
     }
 
@@ -340,7 +343,7 @@ mod tests {
         let (mut last, mut changes) = (Vec::new(), 0);
         for n in 0..6000 {
             let now = Mono(0).plus_millis(n * 100);
-            demand.hear(&[wanted(&[&format!("in/answers/{n}")])], now);
+            demand.receive(&[wanted(&[&format!("in/answers/{n}")])], now);
             let next = demand.filters(now);
             changes += u32::from(next != last);
             last = next;
@@ -351,7 +354,7 @@ mod tests {
     #[test]
     fn a_refused_filter_is_followed_by_the_rules_own_one_and_that_by_the_single_ones() {
         let mut demand = demand(&[rule("cmd/#", true)]);
-        demand.hear(&[wanted(&["in/cmd/a", "in/cmd/b"])], at(0));
+        demand.receive(&[wanted(&["in/cmd/a", "in/cmd/b"])], at(0));
         assert!(demand.refuse("site/cmd/b", at(0)));
         assert_eq!(names(&mut demand, 0), ["site/cmd/#"]);
         assert!(demand.refuse("site/cmd/#", at(0)));
@@ -364,7 +367,7 @@ mod tests {
     fn after_a_restart_the_filters_stay_until_clients_had_time_to_come_back() {
         let before = ["site/cmd/a".to_owned(), "site/cmd/b".to_owned(), "site/old".to_owned()];
         let mut demand = Demand::new(&[rule("cmd/#", true)], &before);
-        demand.hear(&[wanted(&["in/cmd/a"])], at(5));
+        demand.receive(&[wanted(&["in/cmd/a"])], at(5));
         assert_eq!(names(&mut demand, 64), ["site/cmd/a", "site/cmd/b"]);
         assert_eq!(names(&mut demand, 65), ["site/cmd/a"]);
     }

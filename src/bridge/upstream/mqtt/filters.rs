@@ -1,10 +1,12 @@
 //! The filters that a link subscribes to, a few at a time, and those that the upstream does not stand. Pure.
 //!
-//! Some upstreams end the connection at a filter that is forbidden, and say nothing. Then the filters of that SUBSCRIBE are asked
-//! for one by one. A filter that ends [`STRIKES_MAX`] connections by itself is left out for [`RETRY_MILLIS`].
+//! Some upstreams end the connection at a filter that is forbidden, and say nothing. Then the filters of that
+//! SUBSCRIBE are asked for one by one. A filter that ends [`STRIKES_MAX`] connections by itself is left out
+//! for [`RETRY_MILLIS`].
 //!
-//! Which filters are wanted may change at any time. New ones are asked for first, and then the upstream is told which ones to forget, so that
-//! no message falls between two filters. If [`SUBSCRIPTIONS_MAX`] are there, those that no new one replaces go first.
+//! Which filters are wanted may change at any time. New ones are asked for first, and then the upstream is
+//! told which ones to forget, so that no message falls between two filters. If [`SUBSCRIPTIONS_MAX`] are
+//! there, those that no new one replaces go first.
 
 use std::collections::BTreeSet;
 
@@ -110,7 +112,8 @@ impl Filters {
         }
     }
 
-    /// A new connection: all are asked for again. Returns those that are left out. `is_resumed`: the upstream has what it had.
+    /// A new connection: all are asked for again. Returns those that are left out. `is_resumed`: the upstream
+    /// has what it had.
     pub fn begin(&mut self, is_resumed: bool, now: Mono) -> Vec<String> {
         self.asked.clear();
         self.given_up.clear();
@@ -134,7 +137,8 @@ impl Filters {
         self.all.iter().any(Filter::is_due)
     }
 
-    /// What to tell the upstream next; `None`: it knows everything. What it did not answer in time counts as done.
+    /// What to tell the upstream next; `None`: it knows everything. What it did not answer in time counts as
+    /// done.
     pub fn next(&mut self) -> Option<Request> {
         for name in std::mem::take(&mut self.asked) {
             self.all.iter_mut().filter(|filter| filter.name == name).for_each(|filter| filter.is_held = true);
@@ -171,7 +175,8 @@ impl Filters {
         asked
     }
 
-    /// Filters for the upstream to forget. Those come last whose messages will come through another one that is not there yet.
+    /// Filters for the upstream to forget. Those come last whose messages will come through another one that
+    /// is not there yet.
     fn give_up(&self) -> Vec<String> {
         let due: Vec<&Filter> = self.all.iter().filter(|filter| filter.is_due()).collect();
         let is_free = |name: &&String| !due.iter().any(|filter| topic::overlap(&filter.name, name));
@@ -180,7 +185,8 @@ impl Filters {
         next.into_iter().take(FILTERS_PER_SUBSCRIBE_MAX).cloned().collect()
     }
 
-    /// The upstream has answered for the filters that were asked for last. Returns those that it refuses, and why.
+    /// The upstream has answered for the filters that were asked for last. Returns those that it refuses, and
+    /// why.
     pub fn answered(&mut self, codes: &[u8]) -> Vec<(String, String)> {
         let mut refused = Vec::new();
         for (name, code) in std::mem::take(&mut self.asked).into_iter().zip(codes) {
@@ -194,7 +200,8 @@ impl Filters {
         refused
     }
 
-    /// The upstream has ended the connection instead of answering. Returns the filter that is left out from now on.
+    /// The upstream has ended the connection instead of answering. Returns the filter that is left out from
+    /// now on.
     pub fn closed(&mut self, now: Mono) -> Option<String> {
         let asked = std::mem::take(&mut self.asked);
         let mut asked: Vec<&mut Filter> = self.all.iter_mut().filter(|f| asked.contains(&f.name)).collect();
@@ -230,7 +237,8 @@ mod tests {
         }
     }
 
-    /// Subscribes on connections that the upstream ends at one of `forbidden`. Returns how many it took, and what was granted.
+    /// Subscribes on connections that the upstream ends at one of `forbidden`. Returns how many it took, and
+    /// what was granted.
     fn subscribe(filters: &mut Filters, forbidden: &[&str]) -> (usize, Vec<String>) {
         for connection in 1.. {
             filters.begin(true, Mono(0));

@@ -1,23 +1,27 @@
-//! How to log in at an upstream that refuses the way that the configuration wants: an older version of MQTT, a session that
-//! ends with its connection, or no word about the gateway itself ([`presence`](crate::presence)). Pure.
+//! How to log in at an upstream that refuses the way that the configuration wants: an older version of MQTT,
+//! a session that ends with its connection, or no word about the gateway itself
+//! ([`presence`](crate::presence)). Pure.
 //!
-//! Old brokers answer a CONNECT of MQTT 5.0 with a refusal, or close the connection without a word. A word is believed at once.
-//! Silence is not: a broker that starts, or a load balancer in front of it, is silent too. So a way that works after a silent
-//! refusal is only kept when the wanted one is refused once more.
+//! Old brokers answer a CONNECT of MQTT 5.0 with a refusal, or close the connection without a word. A word is
+//! believed at once. Silence is not: a broker that starts, or a load balancer in front of it, is silent too.
+//! So a way that works after a silent refusal is only kept when the wanted one is refused once more.
 //!
-//! A login without a session deletes what waits at the upstream for this client, so it comes last: at once only where the upstream says no and
-//! has never taken a session, see [`Rounds::may_forget`]. A link that only fetches what waits never tries it.
+//! A login without a session deletes what waits at the upstream for this client, so it comes last: at once
+//! only where the upstream says no and has never taken a session, see [`Rounds::may_forget`]. A link that
+//! only fetches what waits never tries it.
 //!
-//! What was found out holds for [`RETRY_MILLIS`]. The first login after that starts with the wanted way again.
+//! What was found out holds for [`RETRY_MILLIS`]. The first login after that starts with the wanted way
+//! again.
 
 use tidegate_model::time::Mono;
 
 use crate::config::Protocol;
-use crate::targets::Places;
+use crate::targets::AddressMap;
 
 /// The wanted way is tried again after so many milliseconds.
 pub const RETRY_MILLIS: u64 = 3_600_000;
-/// For so long an upstream must end each login without a word before one is tried that deletes the session there.
+/// For so long an upstream must end each login without a word before one is tried that deletes the session
+/// there.
 const SILENCE_MILLIS: u64 = 60_000;
 /// And so often.
 const SILENCES_MIN: u32 = 5;
@@ -26,7 +30,7 @@ const STRIKES_MAX: u8 = 2;
 
 /// One way to log in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Manner {
+pub struct LoginMode {
     /// MQTT version.
     pub protocol: Protocol,
     /// The upstream keeps a session while the link is away.
@@ -35,7 +39,7 @@ pub struct Manner {
     pub presence: bool,
 }
 
-impl Manner {
+impl LoginMode {
     fn quieter(self) -> Self {
         Self { presence: false, ..self }
     }
@@ -96,26 +100,26 @@ impl Rounds {
 
 /// What is known of one address.
 #[derive(Clone, Copy, Debug)]
-struct Known {
-    manner: Manner,
+struct AddressState {
+    login_mode: LoginMode,
     /// The upstream has taken a login of this manner.
     is_proven: bool,
     /// Only silence speaks against the wanted manner.
     by_silence: bool,
     /// This manner has worked after a silent refusal of the wanted one, which is tried once more.
-    fallback: Option<Manner>,
+    fallback: Option<LoginMode>,
     since: Mono,
     rounds: Rounds,
     /// Connections in a row that ended while the upstream was told about the gateway.
     strikes: u8,
 }
 
-impl Known {
-    fn nothing(wanted: Manner) -> Self {
+impl AddressState {
+    fn nothing(wanted: LoginMode) -> Self {
         let since = Mono::default();
         let rounds = Rounds { stored: Stored::Perhaps, count: 0, since };
         Self {
-            manner: wanted,
+            login_mode: wanted,
             is_proven: false,
             by_silence: false,
             fallback: None,
@@ -128,21 +132,21 @@ impl Known {
 
 /// The manners for all addresses of a link.
 #[derive(Clone, Debug)]
-pub struct Manners {
-    wanted: Manner,
+pub struct LoginFallback {
+    wanted: LoginMode,
     /// MQTT 3.1.1 is no choice: messages would go in circles.
     needs_v5: bool,
     /// The link is there only for what waits at the upstream.
     needs_session: bool,
     /// Standbys hear of the gateway from this link too.
     are_standbys_told: bool,
-    known: Vec<Known>,
+    known: Vec<AddressState>,
 }
 
-impl Manners {
+impl LoginFallback {
     /// Everything is tried as `wanted` first.
-    pub fn new(wanted: Manner, needs_v5: bool, addresses: usize) -> Self {
-        let known = vec![Known::nothing(wanted); addresses.max(1)];
+    pub fn new(wanted: LoginMode, needs_v5: bool, addresses: usize) -> Self {
+        let known = vec![AddressState::nothing(wanted); addresses.max(1)];
         Self { wanted, needs_v5, needs_session: false, are_standbys_told: true, known }
     }
 
@@ -154,17 +158,18 @@ impl Manners {
     /// The standbys hear of the gateway from links of their own, and nothing from this one.
     pub fn leave_standbys_alone(&mut self) {
         self.are_standbys_told = false;
-        self.known.iter_mut().skip(1).for_each(|known| known.manner = known.manner.quieter());
+        self.known.iter_mut().skip(1).for_each(|known| known.login_mode = known.login_mode.quieter());
     }
 
     /// How to log in at this address if the upstream takes it.
-    pub fn wanted(&self, address: usize) -> Manner {
+    pub fn wanted(&self, address: usize) -> LoginMode {
         if address == 0 || self.are_standbys_told { self.wanted } else { self.wanted.quieter() }
     }
 
     /// There are so many addresses now, and those that were there before have these places.
-    pub fn relist(&mut self, addresses: usize, places: &Places) {
-        let known = (0..addresses.max(1)).map(|address| Known::nothing(self.wanted(address))).collect();
+    pub fn relist(&mut self, addresses: usize, places: &AddressMap) {
+        let known =
+            (0..addresses.max(1)).map(|address| AddressState::nothing(self.wanted(address))).collect();
         for (before, known) in std::mem::replace(&mut self.known, known).into_iter().enumerate() {
             if let Some(now) = places.now(before) {
                 self.known[now] = known;
@@ -173,25 +178,26 @@ impl Manners {
     }
 
     /// How to log in at this address now.
-    pub fn choose(&mut self, address: usize, now: Mono) -> Manner {
+    pub fn choose(&mut self, address: usize, now: Mono) -> LoginMode {
         let wanted = self.wanted(address);
         let known = &mut self.known[address];
-        if known.is_proven && known.manner != wanted && now.millis_since(known.since) >= RETRY_MILLIS {
-            known.manner = wanted;
+        if known.is_proven && known.login_mode != wanted && now.millis_since(known.since) >= RETRY_MILLIS {
+            known.login_mode = wanted;
             known.is_proven = false;
         }
-        known.manner
+        known.login_mode
     }
 
-    /// The upstream has taken the login. `false`: the wanted manner must be tried once more before this one is believed.
+    /// The upstream has taken the login. `false`: the wanted manner must be tried once more before this one
+    /// is believed.
     pub fn accepted(&mut self, address: usize, now: Mono) -> bool {
         let wanted = self.wanted(address);
         let known = &mut self.known[address];
-        let stored = if known.manner.keeps_session { Stored::Surely } else { Stored::Nothing };
+        let stored = if known.login_mode.keeps_session { Stored::Surely } else { Stored::Nothing };
         known.rounds = Rounds { stored, count: 0, since: now };
-        if known.manner != wanted && known.by_silence && known.fallback.is_none() {
-            known.fallback = Some(known.manner);
-            known.manner = wanted;
+        if known.login_mode != wanted && known.by_silence && known.fallback.is_none() {
+            known.fallback = Some(known.login_mode);
+            known.login_mode = wanted;
             return false;
         }
         if !known.is_proven {
@@ -207,33 +213,41 @@ impl Manners {
     pub fn refused(&mut self, address: usize, how: Refusal, now: Mono) -> bool {
         let (wanted, needs_v5) = (self.wanted(address), self.needs_v5);
         let known = &mut self.known[address];
-        if known.manner.keeps_session {
+        if known.login_mode.keeps_session {
             known.rounds.refused(now);
         }
         let may_forget = !self.needs_session && known.rounds.may_forget(how, now);
         // Whatever else is tried, it is tried with the word about the gateway first.
-        let older = |manner: Manner| Manner { protocol: Protocol::V4, presence: wanted.presence, ..manner };
-        let shorter = |manner: Manner| Manner { keeps_session: false, presence: wanted.presence, ..manner };
-        let manner = known.manner;
-        let is_doubtful = how == Refusal::Silent || how == Refusal::NotAuthorized && manner.presence;
+        let older = |login_mode: LoginMode| LoginMode {
+            protocol: Protocol::V4,
+            presence: wanted.presence,
+            ..login_mode
+        };
+        let shorter = |login_mode: LoginMode| LoginMode {
+            keeps_session: false,
+            presence: wanted.presence,
+            ..login_mode
+        };
+        let login_mode = known.login_mode;
+        let is_doubtful = how == Refusal::Silent || how == Refusal::NotAuthorized && login_mode.presence;
         let next = match how {
             Refusal::Silent if known.is_proven => return false,
-            _ if is_doubtful && known.fallback.is_some() && manner == wanted => known.fallback,
-            Refusal::Silent | Refusal::NotAuthorized | Refusal::Will if manner.presence => {
-                Some(manner.quieter())
+            _ if is_doubtful && known.fallback.is_some() && login_mode == wanted => known.fallback,
+            Refusal::Silent | Refusal::NotAuthorized | Refusal::Will if login_mode.presence => {
+                Some(login_mode.quieter())
             }
-            Refusal::Silent | Refusal::Version if manner.protocol == Protocol::V5 && !needs_v5 => {
-                Some(older(manner))
+            Refusal::Silent | Refusal::Version if login_mode.protocol == Protocol::V5 && !needs_v5 => {
+                Some(older(login_mode))
             }
-            Refusal::Silent if manner.keeps_session && may_forget => {
-                Some(Manner { protocol: wanted.protocol, ..shorter(manner) })
+            Refusal::Silent if login_mode.keeps_session && may_forget => {
+                Some(LoginMode { protocol: wanted.protocol, ..shorter(login_mode) })
             }
-            Refusal::NotAuthorized if manner.keeps_session && may_forget => Some(shorter(manner)),
+            Refusal::NotAuthorized if login_mode.keeps_session && may_forget => Some(shorter(login_mode)),
             _ => None,
         };
         known.by_silence |= is_doubtful && next.is_some();
         known.is_proven = false;
-        known.manner = next.unwrap_or(wanted);
+        known.login_mode = next.unwrap_or(wanted);
         if next.is_none() {
             known.by_silence = false;
             known.fallback = None;
@@ -247,7 +261,12 @@ impl Manners {
         known.strikes += 1;
         if known.strikes >= STRIKES_MAX {
             let rounds = known.rounds;
-            *known = Known { is_proven: true, since: now, rounds, ..Known::nothing(known.manner.quieter()) };
+            *known = AddressState {
+                is_proven: true,
+                since: now,
+                rounds,
+                ..AddressState::nothing(known.login_mode.quieter())
+            };
         }
     }
 
@@ -261,81 +280,84 @@ impl Manners {
 mod tests {
     use super::*;
 
-    const WANTED: Manner = Manner { protocol: Protocol::V5, keeps_session: true, presence: false };
-    const OLD: Manner = Manner { protocol: Protocol::V4, ..WANTED };
-    const SHORT: Manner = Manner { keeps_session: false, ..WANTED };
-    const TELLING: Manner = Manner { presence: true, ..WANTED };
+    const WANTED: LoginMode = LoginMode { protocol: Protocol::V5, keeps_session: true, presence: false };
+    const OLD: LoginMode = LoginMode { protocol: Protocol::V4, ..WANTED };
+    const SHORT: LoginMode = LoginMode { keeps_session: false, ..WANTED };
+    const TELLING: LoginMode = LoginMode { presence: true, ..WANTED };
 
-    fn manners() -> Manners {
-        Manners::new(WANTED, false, 2)
+    fn login_fallback() -> LoginFallback {
+        LoginFallback::new(WANTED, false, 2)
     }
 
     #[test]
     fn a_refused_version_is_followed_by_the_older_one_at_once_and_for_an_hour() {
-        let mut manners = manners();
-        assert!(manners.refused(1, Refusal::Version, Mono(0)));
-        assert_eq!((manners.choose(0, Mono(0)), manners.choose(1, Mono(0))), (WANTED, OLD));
-        assert!(manners.accepted(1, Mono(0)));
-        assert_eq!(manners.choose(1, Mono(0).plus_millis(RETRY_MILLIS - 1)), OLD);
-        assert_eq!(manners.choose(1, Mono(0).plus_millis(RETRY_MILLIS)), WANTED);
+        let mut login_fallback = login_fallback();
+        assert!(login_fallback.refused(1, Refusal::Version, Mono(0)));
+        assert_eq!((login_fallback.choose(0, Mono(0)), login_fallback.choose(1, Mono(0))), (WANTED, OLD));
+        assert!(login_fallback.accepted(1, Mono(0)));
+        assert_eq!(login_fallback.choose(1, Mono(0).plus_millis(RETRY_MILLIS - 1)), OLD);
+        assert_eq!(login_fallback.choose(1, Mono(0).plus_millis(RETRY_MILLIS)), WANTED);
     }
 
     #[test]
     fn silence_must_be_repeated_before_the_older_version_is_kept() {
-        let mut manners = manners();
-        assert!(manners.refused(0, Refusal::Silent, Mono(0)));
-        assert_eq!(manners.choose(0, Mono(0)), OLD);
-        assert!(!manners.accepted(0, Mono(0)), "the upstream may just have started");
-        assert_eq!(manners.choose(0, Mono(0)), WANTED);
-        assert!(manners.refused(0, Refusal::Silent, Mono(0)));
-        assert_eq!(manners.choose(0, Mono(0)), OLD);
-        assert!(manners.accepted(0, Mono(0)));
+        let mut login_fallback = login_fallback();
+        assert!(login_fallback.refused(0, Refusal::Silent, Mono(0)));
+        assert_eq!(login_fallback.choose(0, Mono(0)), OLD);
+        assert!(!login_fallback.accepted(0, Mono(0)), "the upstream may just have started");
+        assert_eq!(login_fallback.choose(0, Mono(0)), WANTED);
+        assert!(login_fallback.refused(0, Refusal::Silent, Mono(0)));
+        assert_eq!(login_fallback.choose(0, Mono(0)), OLD);
+        assert!(login_fallback.accepted(0, Mono(0)));
     }
 
     #[test]
     fn an_upstream_that_was_only_starting_is_spoken_to_as_wanted() {
-        let mut manners = manners();
-        assert!(manners.refused(0, Refusal::Silent, Mono(0)));
-        assert!(!manners.accepted(0, Mono(0)));
-        assert!(manners.accepted(0, Mono(0)));
-        assert_eq!(manners.choose(0, Mono(0)), WANTED);
-        assert!(!manners.refused(0, Refusal::Silent, Mono(0)), "it has taken such a login before");
-        assert_eq!(manners.choose(0, Mono(0)), WANTED);
+        let mut login_fallback = login_fallback();
+        assert!(login_fallback.refused(0, Refusal::Silent, Mono(0)));
+        assert!(!login_fallback.accepted(0, Mono(0)));
+        assert!(login_fallback.accepted(0, Mono(0)));
+        assert_eq!(login_fallback.choose(0, Mono(0)), WANTED);
+        assert!(!login_fallback.refused(0, Refusal::Silent, Mono(0)), "it has taken such a login before");
+        assert_eq!(login_fallback.choose(0, Mono(0)), WANTED);
     }
 
     #[test]
     fn a_refused_session_is_followed_by_one_that_ends_with_the_connection() {
-        let mut manners = manners();
-        assert!(manners.refused(0, Refusal::NotAuthorized, Mono(0)));
-        assert_eq!(manners.choose(0, Mono(0)), SHORT);
-        assert!(!manners.refused(0, Refusal::NotAuthorized, Mono(0)), "then it is the user that is refused");
-        assert_eq!(manners.choose(0, Mono(0)), WANTED);
+        let mut login_fallback = login_fallback();
+        assert!(login_fallback.refused(0, Refusal::NotAuthorized, Mono(0)));
+        assert_eq!(login_fallback.choose(0, Mono(0)), SHORT);
+        assert!(
+            !login_fallback.refused(0, Refusal::NotAuthorized, Mono(0)),
+            "then it is the user that is refused"
+        );
+        assert_eq!(login_fallback.choose(0, Mono(0)), WANTED);
     }
 
     #[test]
     fn every_manner_is_tried_when_the_upstream_says_nothing_and_rules_may_forbid_the_older_version() {
         let tried = |needs_v5| {
-            let mut manners = Manners::new(WANTED, needs_v5, 1);
-            assert!(!silences(&mut manners, 59).iter().any(|manner| !manner.keeps_session));
+            let mut login_fallback = LoginFallback::new(WANTED, needs_v5, 1);
+            assert!(!silences(&mut login_fallback, 59).iter().any(|login_mode| !login_mode.keeps_session));
             let now = Mono(0).plus_millis(SILENCE_MILLIS);
-            let mut tried = vec![manners.choose(0, now)];
-            while manners.refused(0, Refusal::Silent, now) {
-                tried.push(manners.choose(0, now));
+            let mut tried = vec![login_fallback.choose(0, now)];
+            while login_fallback.refused(0, Refusal::Silent, now) {
+                tried.push(login_fallback.choose(0, now));
             }
-            assert_eq!(manners.choose(0, now), WANTED);
+            assert_eq!(login_fallback.choose(0, now), WANTED);
             tried
         };
-        assert_eq!(tried(false), [WANTED, OLD, SHORT, Manner { keeps_session: false, ..OLD }]);
+        assert_eq!(tried(false), [WANTED, OLD, SHORT, LoginMode { keeps_session: false, ..OLD }]);
         assert_eq!(tried(true), [WANTED, SHORT]);
     }
 
     /// What is tried at an upstream that says nothing, one round in each of the first `seconds`.
-    fn silences(manners: &mut Manners, seconds: u64) -> Vec<Manner> {
+    fn silences(login_fallback: &mut LoginFallback, seconds: u64) -> Vec<LoginMode> {
         let mut tried = vec![];
         for now in (0..=seconds).map(|second| Mono(0).plus_millis(second * 1000)) {
-            tried.push(manners.choose(0, now));
-            while manners.refused(0, Refusal::Silent, now) {
-                tried.push(manners.choose(0, now));
+            tried.push(login_fallback.choose(0, now));
+            while login_fallback.refused(0, Refusal::Silent, now) {
+                tried.push(login_fallback.choose(0, now));
             }
         }
         tried
@@ -343,15 +365,18 @@ mod tests {
 
     #[test]
     fn what_waits_at_an_upstream_is_not_deleted_because_it_is_away_or_refuses_everybody_for_a_while() {
-        let keeps = |tried: &[Manner]| tried.iter().all(|manner| manner.keeps_session);
-        let mut manners = Manners::new(OLD, false, 1);
-        assert!(manners.accepted(0, Mono(0)));
-        assert!(keeps(&silences(&mut manners, RETRY_MILLIS / 1000 - 1)));
-        assert!(!manners.refused(0, Refusal::NotAuthorized, Mono(0).plus_millis(RETRY_MILLIS - 1)));
-        assert!(manners.refused(0, Refusal::NotAuthorized, Mono(0).plus_millis(RETRY_MILLIS)));
-        assert!(manners.accepted(0, Mono(0).plus_millis(RETRY_MILLIS)), "a rule of the upstream has changed");
+        let keeps = |tried: &[LoginMode]| tried.iter().all(|login_mode| login_mode.keeps_session);
+        let mut login_fallback = LoginFallback::new(OLD, false, 1);
+        assert!(login_fallback.accepted(0, Mono(0)));
+        assert!(keeps(&silences(&mut login_fallback, RETRY_MILLIS / 1000 - 1)));
+        assert!(!login_fallback.refused(0, Refusal::NotAuthorized, Mono(0).plus_millis(RETRY_MILLIS - 1)));
+        assert!(login_fallback.refused(0, Refusal::NotAuthorized, Mono(0).plus_millis(RETRY_MILLIS)));
+        assert!(
+            login_fallback.accepted(0, Mono(0).plus_millis(RETRY_MILLIS)),
+            "a rule of the upstream has changed"
+        );
 
-        let mut last = Manners::new(OLD, false, 1);
+        let mut last = LoginFallback::new(OLD, false, 1);
         last.keep_session();
         assert!(keeps(&silences(&mut last, 2 * RETRY_MILLIS / 1000)));
         assert!(!last.refused(0, Refusal::NotAuthorized, Mono(0).plus_millis(3 * RETRY_MILLIS)));
@@ -359,58 +384,58 @@ mod tests {
 
     #[test]
     fn an_upstream_that_is_known_to_keep_no_session_is_not_waited_for_again() {
-        let mut manners = Manners::new(OLD, false, 1);
-        let shorter = Manner { keeps_session: false, ..OLD };
+        let mut login_fallback = LoginFallback::new(OLD, false, 1);
+        let shorter = LoginMode { keeps_session: false, ..OLD };
         let at = |seconds: u64| Mono(0).plus_millis(seconds * 1000);
-        assert_eq!(silences(&mut manners, 59).last(), Some(&OLD));
-        assert!(manners.refused(0, Refusal::Silent, at(60)));
-        assert_eq!(manners.choose(0, at(60)), shorter);
-        assert!(!manners.accepted(0, at(60)) && manners.refused(0, Refusal::Silent, at(60)));
-        assert!(manners.accepted(0, at(60)));
+        assert_eq!(silences(&mut login_fallback, 59).last(), Some(&OLD));
+        assert!(login_fallback.refused(0, Refusal::Silent, at(60)));
+        assert_eq!(login_fallback.choose(0, at(60)), shorter);
+        assert!(!login_fallback.accepted(0, at(60)) && login_fallback.refused(0, Refusal::Silent, at(60)));
+        assert!(login_fallback.accepted(0, at(60)));
         let later = at(60).plus_millis(RETRY_MILLIS);
-        assert_eq!(manners.choose(0, later), OLD);
-        assert!(manners.refused(0, Refusal::Silent, later));
-        assert_eq!(manners.choose(0, later), shorter);
+        assert_eq!(login_fallback.choose(0, later), OLD);
+        assert!(login_fallback.refused(0, Refusal::Silent, later));
+        assert_eq!(login_fallback.choose(0, later), shorter);
     }
 
     #[test]
     fn a_will_that_is_refused_is_left_out_after_the_second_time_and_tried_again_after_an_hour() {
         for how in [Refusal::NotAuthorized, Refusal::Silent] {
-            let mut manners = Manners::new(TELLING, false, 1);
-            assert!(manners.refused(0, how, Mono(0)));
-            assert_eq!(manners.choose(0, Mono(0)), WANTED);
-            assert!(!manners.accepted(0, Mono(0)), "{how:?}: it may have been another reason");
-            assert_eq!(manners.choose(0, Mono(0)), TELLING);
-            assert!(manners.refused(0, how, Mono(0)));
-            assert!(manners.accepted(0, Mono(0)));
-            assert_eq!(manners.choose(0, Mono(0).plus_millis(RETRY_MILLIS - 1)), WANTED);
-            assert_eq!(manners.choose(0, Mono(0).plus_millis(RETRY_MILLIS)), TELLING);
+            let mut login_fallback = LoginFallback::new(TELLING, false, 1);
+            assert!(login_fallback.refused(0, how, Mono(0)));
+            assert_eq!(login_fallback.choose(0, Mono(0)), WANTED);
+            assert!(!login_fallback.accepted(0, Mono(0)), "{how:?}: it may have been another reason");
+            assert_eq!(login_fallback.choose(0, Mono(0)), TELLING);
+            assert!(login_fallback.refused(0, how, Mono(0)));
+            assert!(login_fallback.accepted(0, Mono(0)));
+            assert_eq!(login_fallback.choose(0, Mono(0).plus_millis(RETRY_MILLIS - 1)), WANTED);
+            assert_eq!(login_fallback.choose(0, Mono(0).plus_millis(RETRY_MILLIS)), TELLING);
         }
     }
 
     #[test]
     fn a_will_is_not_given_up_for_a_session_or_a_version_that_is_refused() {
-        let mut manners = Manners::new(TELLING, false, 1);
-        assert!(manners.refused(0, Refusal::Version, Mono(0)));
-        assert_eq!(manners.choose(0, Mono(0)), Manner { presence: true, ..OLD });
-        let mut manners = Manners::new(TELLING, false, 1);
+        let mut login_fallback = LoginFallback::new(TELLING, false, 1);
+        assert!(login_fallback.refused(0, Refusal::Version, Mono(0)));
+        assert_eq!(login_fallback.choose(0, Mono(0)), LoginMode { presence: true, ..OLD });
+        let mut login_fallback = LoginFallback::new(TELLING, false, 1);
         assert!(
-            manners.refused(0, Refusal::NotAuthorized, Mono(0))
-                && manners.refused(0, Refusal::NotAuthorized, Mono(0))
+            login_fallback.refused(0, Refusal::NotAuthorized, Mono(0))
+                && login_fallback.refused(0, Refusal::NotAuthorized, Mono(0))
         );
-        assert_eq!(manners.choose(0, Mono(0)), Manner { presence: true, ..SHORT });
+        assert_eq!(login_fallback.choose(0, Mono(0)), LoginMode { presence: true, ..SHORT });
     }
 
     #[test]
     fn an_upstream_that_ends_two_connections_at_the_topics_is_told_nothing_for_an_hour() {
-        let mut manners = Manners::new(TELLING, false, 1);
-        manners.closed_at_presence(0, Mono(0));
-        manners.stood_presence(0);
-        manners.closed_at_presence(0, Mono(0));
-        assert_eq!(manners.choose(0, Mono(0)), TELLING);
-        manners.closed_at_presence(0, Mono(0));
-        assert_eq!(manners.choose(0, Mono(0)), WANTED);
-        assert!(manners.accepted(0, Mono(0)));
-        assert_eq!(manners.choose(0, Mono(0).plus_millis(RETRY_MILLIS)), TELLING);
+        let mut login_fallback = LoginFallback::new(TELLING, false, 1);
+        login_fallback.closed_at_presence(0, Mono(0));
+        login_fallback.stood_presence(0);
+        login_fallback.closed_at_presence(0, Mono(0));
+        assert_eq!(login_fallback.choose(0, Mono(0)), TELLING);
+        login_fallback.closed_at_presence(0, Mono(0));
+        assert_eq!(login_fallback.choose(0, Mono(0)), WANTED);
+        assert!(login_fallback.accepted(0, Mono(0)));
+        assert_eq!(login_fallback.choose(0, Mono(0).plus_millis(RETRY_MILLIS)), TELLING);
     }
 }

@@ -4,18 +4,18 @@
 //! |---|---|
 //! | `packets` | packets in words that belong to no codec; what reason codes mean |
 //! | `codec` | packets to bytes and back |
-//! | `manners` | which version and which kind of session the upstream takes |
+//! | `login_fallback` | which version and which kind of session the upstream takes |
 //! | `demand` | which filters are wanted |
 //! | `wants` | what follows from it for the session |
 //! | `filters` | subscriptions, a few at a time, and those that the upstream does not stand |
-//! | `herald` | what the upstream is told about this gateway, before messages flow |
+//! | `presence_reporter` | what the upstream is told about this gateway, before messages flow |
 //!
-//! A driver calls [`Session::open`] when a connection is open, then [`Session::receive`] with what was read until it says `None`,
-//! [`Session::handle_timeout`] at [`Session::next_deadline`], and [`Session::lost`] when the connection is gone. What the session
-//! writes by itself waits in [`Session::take_output`].
+//! A driver calls [`Session::open`] when a connection is open, then [`Session::receive`] with what was read
+//! until it says `None`, [`Session::handle_timeout`] at [`Session::next_deadline`], and [`Session::lost`]
+//! when the connection is gone. What the session writes by itself waits in [`Session::take_output`].
 //!
-//! Packet identifiers follow from tags, so that a message keeps its identifier when it is sent again: the tags under way lie
-//! within [`WINDOW_MAX`](crate::config::WINDOW_MAX) of each other.
+//! Packet identifiers follow from tags, so that a message keeps its identifier when it is sent again: the
+//! tags in flight lie within [`WINDOW_MAX`](crate::config::WINDOW_MAX) of each other.
 
 mod codec;
 mod demand;
@@ -39,12 +39,12 @@ use tidegate_model::time::Mono;
 use crate::config::rules::{Direction, RuleSet, remote_filters_overlap};
 use crate::config::standbys::Standbys;
 use crate::config::{LinkConfig, Protocol};
-use crate::orders::{Cause, Memory, Order, OutMessage, Outcome, Stay, Tag, Terms};
-use crate::presence::{Herald, Presence};
-use crate::targets::Places;
+use crate::orders::{Cause, Memory, Order, OutMessage, Outcome, SessionTerms, Tag, Terms};
+use crate::presence::{Presence, PresenceReporter};
+use crate::targets::AddressMap;
 use demand::Demand;
 use filters::{Filters, Request};
-use login_fallback::{Manner, Manners, Refusal};
+use login_fallback::{LoginFallback, LoginMode, Refusal};
 use packets::{ConnAck, Incoming, LoginRefused, disconnection, reason_text, refusal};
 
 /// Packet identifiers of messages; those above are for SUBSCRIBE.
@@ -74,13 +74,13 @@ enum Stage {
 pub struct Session {
     config: LinkConfig,
     codec: Codec,
-    manners: Manners,
-    manner: Manner,
+    login_fallback: LoginFallback,
+    login_mode: LoginMode,
     demand: Demand,
     filters: Filters,
     /// Those of the session at home while the link is elsewhere, or the other way round.
     elsewhere: Filters,
-    stay: Stay,
+    stay: SessionTerms,
     /// Filters that the local broker remembers for the next run of the link.
     noted: BTreeSet<Box<str>>,
     /// They may be others now.
@@ -91,7 +91,7 @@ pub struct Session {
     inherited: Vec<String>,
     /// A login that was given up has made a new session at this address.
     renewed_at: Option<usize>,
-    herald: Herald,
+    presence_reporter: PresenceReporter,
     /// The upstream takes only messages without an answer.
     is_qos0: bool,
     address: usize,
@@ -126,18 +126,19 @@ impl Session {
     #[must_use]
     pub fn new(config: LinkConfig) -> Self {
         let rules = RuleSet::new(Direction::In, &config.inbound);
-        let wanted = Manner {
+        let wanted = LoginMode {
             protocol: config.protocol,
             // Session Present tells whether the upstream still has its retained values.
             keeps_session: true,
             presence: config.presence.is_some(),
         };
-        let mut manners = Manners::new(wanted, remote_filters_overlap(&config), config.addresses.len());
+        let mut login_fallback =
+            LoginFallback::new(wanted, remote_filters_overlap(&config), config.addresses.len());
         if config.standbys == Standbys::Others && config.presence.as_ref().is_some_and(Presence::is_shared) {
-            manners.leave_standbys_alone();
+            login_fallback.leave_standbys_alone();
         }
         if config.says_farewell() {
-            manners.keep_session();
+            login_fallback.keep_session();
         }
         // A link that is over wants nothing. What it has asked for is given up once it is quiet.
         let wanted_rules = if config.is_over() { &[][..] } else { &config.inbound };
@@ -148,18 +149,18 @@ impl Session {
         }
         Self {
             codec: Codec::new(&config, config.protocol),
-            manners,
-            manner: wanted,
+            login_fallback,
+            login_mode: wanted,
             filters,
             elsewhere: Filters::new(&[], &[]),
-            stay: Stay::Long,
+            stay: SessionTerms::Long,
             demand,
             noted: config.asked_before.iter().map(|name| name.as_str().into()).collect(),
             is_changed: false,
             is_known: false,
             inherited: config.asked_before.clone(),
             renewed_at: None,
-            herald: Herald::new(config.presence.clone()),
+            presence_reporter: PresenceReporter::new(config.presence.clone()),
             is_qos0: false,
             address: 0,
             stage: Stage::Closed,
@@ -176,9 +177,9 @@ impl Session {
     }
 
     /// The link goes on as `new`, and its addresses have other places.
-    pub fn relist(&mut self, new: &LinkConfig, places: &Places) {
+    pub fn relist(&mut self, new: &LinkConfig, places: &AddressMap) {
         self.config = self.config.with_part_of(new);
-        self.manners.relist(new.addresses.len(), places);
+        self.login_fallback.relist(new.addresses.len(), places);
         self.address = places.now(self.address).unwrap_or(0);
     }
 
@@ -189,10 +190,10 @@ impl Session {
     pub fn open(&mut self, address: usize, login: Credentials, now: Mono) -> Result<(), String> {
         self.close();
         self.address = address;
-        self.manner = self.manners.choose(address, now);
-        self.codec = Codec::new(&self.config, self.manner.protocol);
+        self.login_mode = self.login_fallback.choose(address, now);
+        self.codec = Codec::new(&self.config, self.login_mode.protocol);
         let config = self.config_here();
-        self.codec.connect(&config, self.manner, login, &mut self.output)?;
+        self.codec.connect(&config, self.login_mode, login, &mut self.output)?;
         self.stage = Stage::Login;
         self.life = Life { sent_at: now, received_at: now, ..Life::default() };
         Ok(())
@@ -204,7 +205,7 @@ impl Session {
         self.outcomes.clear();
         self.output.clear();
         self.answer_by = None;
-        self.herald.closed();
+        self.presence_reporter.closed();
     }
 
     /// Bytes that the session wants to send by itself.
@@ -320,17 +321,17 @@ impl Session {
             return self.end(Cause::LoginRefused, why);
         }
         let is_resumed = self.renewed_at.take_if(|at| *at == self.address).is_none() && ack.session_present;
-        if !self.manners.accepted(self.address, now) {
+        if !self.login_fallback.accepted(self.address, now) {
             self.renewed_at = (!is_resumed).then_some(self.address);
             let why =
-                format!("the upstream takes {}; the wanted login is tried once more", self.manner_text());
+                format!("the upstream takes {}; the wanted login is tried once more", self.login_mode_text());
             return self.end(Cause::OtherLogin, why);
         }
         // A server keep-alive of 0 switches off the server's check, not ours.
         let server = ack.keep_alive_secs.filter(|secs| *secs > 0).unwrap_or(u16::MAX);
         self.life.keep_alive_millis = u64::from(server.min(self.config.keep_alive_secs)) * 1000;
         self.packet_bytes_max = ack.packet_bytes_max.unwrap_or(u32::MAX).min(self.config.packet_bytes_max);
-        let memory = match (self.manner.keeps_session, is_resumed) {
+        let memory = match (self.login_mode.keeps_session, is_resumed) {
             (false, _) => Memory::Unwanted,
             (true, true) => Memory::Kept,
             (true, false) => Memory::New,
@@ -338,7 +339,7 @@ impl Session {
         self.is_qos0 = ack.qos_max == Some(0);
         let terms = Terms { window: ack.receive_max, no_retain: ack.no_retain, memory };
         self.outcomes.push_back(Outcome::Welcome(terms));
-        self.remark_on_manner();
+        self.remark_on_login_mode();
         self.meet(ack.gateway.as_deref());
         self.begin_filters(memory == Memory::Kept, now);
         self.stage = Stage::Subscribing;
@@ -346,14 +347,14 @@ impl Session {
     }
 
     /// A sentence for people when the upstream did not take the login that the configuration wants.
-    fn remark_on_manner(&mut self) {
-        if self.manner.protocol != self.config.protocol {
+    fn remark_on_login_mode(&mut self) {
+        if self.login_mode.protocol != self.config.protocol {
             let text =
                 "the upstream does not speak MQTT 5.0: MQTT 3.1.1 is used, without properties of messages";
             self.outcomes.push_back(Outcome::Remark(text.to_owned()));
         }
         self.remark_on_presence();
-        if !self.manner.keeps_session && !self.config.inbound.is_empty() {
+        if !self.login_mode.keeps_session && !self.config.inbound.is_empty() {
             let text = "the upstream keeps no session for this client: what is sent there while the link is away does not arrive";
             self.outcomes.push_back(Outcome::Remark(text.to_owned()));
         }
@@ -369,11 +370,11 @@ impl Session {
         }
     }
 
-    fn manner_text(&self) -> &'static str {
+    fn login_mode_text(&self) -> &'static str {
         if self.is_quiet() {
             return "a login without a will";
         }
-        match (self.manner.protocol, self.manner.keeps_session) {
+        match (self.login_mode.protocol, self.login_mode.keeps_session) {
             (Protocol::V4, true) => "a login of MQTT 3.1.1",
             (Protocol::V4, false) => "a login of MQTT 3.1.1 without a session that lasts",
             (Protocol::V5, _) => "a login without a session that lasts",
@@ -388,8 +389,8 @@ impl Session {
             _ => Refusal::Other,
         };
         let mut why = format!("the upstream refused the connection: {}", refused.why);
-        let has_other = self.manners.refused(self.address, how, now);
-        if how == Refusal::Version && !has_other && self.manner.protocol == Protocol::V5 {
+        let has_other = self.login_fallback.refused(self.address, how, now);
+        if how == Refusal::Version && !has_other && self.login_mode.protocol == Protocol::V5 {
             why.push_str(
                 "; MQTT 3.1.1 cannot be used, because rules for both directions overlap and messages would come back",
             );
@@ -502,7 +503,7 @@ impl Session {
         match self.stage {
             Stage::Closed => {}
             Stage::Login => {
-                let cause = match self.manners.refused(self.address, Refusal::Silent, now) {
+                let cause = match self.login_fallback.refused(self.address, Refusal::Silent, now) {
                     true => Cause::OtherLogin,
                     false => Cause::LoginRefused,
                 };
@@ -528,8 +529,8 @@ impl Session {
             self.outcomes.push_back(Outcome::Remark(text));
             self.subscribe(now);
         }
-        if self.herald.waits_until().is_some_and(|at| at <= now) {
-            self.herald.give_up();
+        if self.presence_reporter.waits_until().is_some_and(|at| at <= now) {
+            self.presence_reporter.give_up();
             self.flow();
         }
         if !self.is_logged_in() {
@@ -547,7 +548,8 @@ impl Session {
         }
     }
 
-    /// While the upstream is not read, its answers may lie unread: that wait is ours and is not held against it.
+    /// While the upstream is not read, its answers may lie unread: that wait is ours and is not held against
+    /// it.
     pub fn excuse(&mut self, now: Mono) {
         self.life.received_at = now;
         self.life.ping_at = self.life.ping_at.map(|_| now);
@@ -559,7 +561,7 @@ impl Session {
         let live = self.is_logged_in();
         let pong = self.life.ping_at.map(|at| at.plus_millis(self.config.ack_timeout_millis));
         let ping = live.then(|| pong.unwrap_or_else(|| self.ping_due()));
-        let others = [self.answer_by, self.herald.waits_until(), self.demand.next_deadline()];
+        let others = [self.answer_by, self.presence_reporter.waits_until(), self.demand.next_deadline()];
         ping.into_iter().chain(others.into_iter().flatten()).min()
     }
 
@@ -567,8 +569,8 @@ impl Session {
         matches!(self.stage, Stage::Subscribing | Stage::Introducing | Stage::Open)
     }
 
-    /// A ping is due when either direction was silent for three quarters of the keep-alive interval: the one side keeps the
-    /// upstream content, the other finds out that it is gone.
+    /// A ping is due when either direction was silent for three quarters of the keep-alive interval: the one
+    /// side keeps the upstream content, the other finds out that it is gone.
     fn ping_due(&self) -> Mono {
         let since = self.life.sent_at.min(self.life.received_at);
         since.plus_millis(self.life.keep_alive_millis / 4 * 3)

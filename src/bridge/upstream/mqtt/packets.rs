@@ -109,8 +109,8 @@ impl Incoming {
     }
 }
 
-/// How a PUBACK with an error is meant: 0x87 not authorized, 0x90 topic name invalid, 0x99 payload format invalid, 0x97 quota
-/// exceeded. The others do not say whether the message is at fault.
+/// How a PUBACK with an error is meant: 0x87 not authorized, 0x90 topic name invalid, 0x99 payload format
+/// invalid, 0x97 quota exceeded. The others do not say whether the message is at fault.
 pub fn refusal(reason: u8) -> Refused {
     match reason {
         0x87 | 0x90 | 0x99 => Refused::ForGood,
@@ -123,7 +123,8 @@ pub fn refusal(reason: u8) -> Refused {
 pub fn disconnection(reason: u8) -> Cause {
     match reason {
         0x8e => Cause::TakenOver,
-        // Malformed packet, protocol error, not authorized, topic, packet size, payload format, RETAIN, quality of service.
+        // Malformed packet, protocol error, not authorized, topic, packet size, payload format, RETAIN,
+        // quality of service.
         0x81 | 0x82 | 0x87 | 0x90 | 0x95 | 0x99 | 0x9a | 0x9b => Cause::MessageRefused,
         // Receive Maximum, message rate, quota.
         0x93 | 0x96 | 0x97 => Cause::TooMuch,

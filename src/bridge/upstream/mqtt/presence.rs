@@ -1,7 +1,8 @@
-//! Tells the upstream about this gateway, before messages flow and whenever there is news. See [`presence`](crate::presence).
+//! Tells the upstream about this gateway, before messages flow and whenever there is news. See
+//! [`presence`](crate::presence).
 //!
-//! The first words of a connection have identifiers of their own and want answers. Later ones are sent as QoS 0, so that they take no
-//! place from messages under way.
+//! The first words of a connection have identifiers of their own and want answers. Later ones are sent as QoS
+//! 0, so that they take no place from messages in flight.
 
 use std::num::NonZeroU16;
 
@@ -12,7 +13,7 @@ use tidegate_model::time::Mono;
 use super::packets::{FAILURE, reason_text};
 use super::{Session, Stage};
 use crate::orders::{Cause, OutMessage, Outcome};
-use crate::presence::{About, GONE, News};
+use crate::presence::{About, GONE, PresenceUpdate};
 
 /// Packet identifiers, above those of messages and of SUBSCRIBE.
 const IDS: [(u16, About); 2] = [(65_501, About::Online), (65_502, About::Health)];
@@ -25,7 +26,7 @@ pub fn about(id: u16) -> Option<About> {
 impl Session {
     /// There is a newer report of the gateway's health.
     pub fn report(&mut self, report: Bytes) {
-        self.herald.report(report);
+        self.presence_reporter.report(report);
         if self.stage == Stage::Open {
             self.tell_news();
         }
@@ -34,8 +35,8 @@ impl Session {
     /// The upstream hears of the gateway first.
     pub(super) fn introduce(&mut self, now: Mono) {
         self.stage = Stage::Introducing;
-        if self.manner.presence {
-            let news = self.herald.begin(!self.is_qos0, now);
+        if self.login_mode.presence {
+            let news = self.presence_reporter.begin(!self.is_qos0, now);
             for news in news {
                 let id = IDS.iter().find(|(_, about)| *about == news.about).map(|(id, _)| *id);
                 self.tell(&news, id.and_then(NonZeroU16::new).filter(|_| !self.is_qos0));
@@ -46,7 +47,7 @@ impl Session {
 
     /// Messages may flow, unless an answer is waited for.
     pub(super) fn flow(&mut self) {
-        if self.stage == Stage::Introducing && self.herald.waits_until().is_none() {
+        if self.stage == Stage::Introducing && self.presence_reporter.waits_until().is_none() {
             self.stage = Stage::Open;
             self.outcomes.push_back(Outcome::Ready);
             self.tell_news();
@@ -54,14 +55,14 @@ impl Session {
     }
 
     fn tell_news(&mut self) {
-        if self.manner.presence {
-            for news in self.herald.news() {
+        if self.login_mode.presence {
+            for news in self.presence_reporter.news() {
                 self.tell(&news, None);
             }
         }
     }
 
-    fn tell(&mut self, news: &News, id: Option<NonZeroU16>) {
+    fn tell(&mut self, news: &PresenceUpdate, id: Option<NonZeroU16>) {
         let message = last_value(&news.topic, &news.payload);
         // An upstream whose packets are that small is told nothing.
         let _too_large = self.codec.publish(&message, id, self.packet_bytes_max, &mut self.output);
@@ -69,14 +70,16 @@ impl Session {
 
     /// The link ends on purpose, so the upstream does not publish the will.
     pub(super) fn tell_end(&self, out: &mut BytesMut) {
-        if let Some(topic) = self.herald.online().filter(|_| self.manner.presence && self.is_logged_in()) {
+        if let Some(topic) =
+            self.presence_reporter.online().filter(|_| self.login_mode.presence && self.is_logged_in())
+        {
             let _too_large = self.codec.publish(&last_value(topic, GONE), None, self.packet_bytes_max, out);
         }
     }
 
     pub(super) fn on_introduced(&mut self, about: About, reason: u8) {
-        self.manners.stood_presence(self.address);
-        if let Some(topic) = self.herald.answered(about, reason < FAILURE) {
+        self.login_fallback.stood_presence(self.address);
+        if let Some(topic) = self.presence_reporter.answered(about, reason < FAILURE) {
             let text = format!(
                 "the upstream refuses what this gateway says about itself on {topic}: {}",
                 reason_text(reason)
@@ -88,15 +91,15 @@ impl Session {
 
     /// The upstream ended the connection in place of an answer.
     pub(super) fn on_closed_at_presence(&mut self, why: &str, now: Mono) {
-        self.manners.closed_at_presence(self.address, now);
-        let topic = self.herald.online().unwrap_or_default();
+        self.login_fallback.closed_at_presence(self.address, now);
+        let topic = self.presence_reporter.online().unwrap_or_default();
         let why = format!("{why}, instead of taking what this gateway says about itself on {topic}");
         self.end(Cause::OtherLogin, why);
     }
 
     /// The upstream is not told about the gateway, although it should be.
     pub(super) fn is_quiet(&self) -> bool {
-        self.manners.wanted(self.address).presence && !self.manner.presence
+        self.login_fallback.wanted(self.address).presence && !self.login_mode.presence
     }
 
     pub(super) fn remark_on_presence(&mut self) {

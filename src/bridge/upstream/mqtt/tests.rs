@@ -43,7 +43,7 @@ fn written(session: &mut Session) -> Vec<(u8, Vec<u8>)> {
     packets
 }
 
-fn hear(session: &mut Session, bytes: &[u8], now: u64) -> Vec<Outcome> {
+fn receive(session: &mut Session, bytes: &[u8], now: u64) -> Vec<Outcome> {
     let mut input = BytesMut::from(bytes);
     std::iter::from_fn(|| session.receive(&mut input, Mono(now))).collect()
 }
@@ -57,7 +57,7 @@ fn open(session: &mut Session, now: u64) -> (u8, bool) {
 
 fn lose(session: &mut Session) -> Cause {
     session.lost("closed".into(), Mono(0));
-    let Some(Outcome::Over { cause, .. }) = hear(session, &[], 0).pop() else { panic!("not over") };
+    let Some(Outcome::Over { cause, .. }) = receive(session, &[], 0).pop() else { panic!("not over") };
     cause
 }
 
@@ -65,15 +65,15 @@ fn lose(session: &mut Session) -> Cause {
 fn filters_are_asked_for_in_groups_of_eight_before_messages_flow() {
     let mut session = Session::new(config(9));
     assert_eq!(open(&mut session, 0), (5, false));
-    assert_eq!(hear(&mut session, &[0x20, 3, 0, 0, 0], 0), [BEGUN]);
+    assert_eq!(receive(&mut session, &[0x20, 3, 0, 0, 0], 0), [BEGUN]);
     let subscribe = written(&mut session).remove(0);
     assert_eq!(subscribe.0, 0x82);
     let id = [subscribe.1[0], subscribe.1[1]];
     let mut suback = vec![0x90, 11, id[0], id[1], 0];
     suback.extend([1; 8]);
-    assert!(hear(&mut session, &suback, 0).is_empty(), "one filter is left");
+    assert!(receive(&mut session, &suback, 0).is_empty(), "one filter is left");
     let id = written(&mut session).remove(0).1;
-    let outcomes = hear(&mut session, &[0x90, 4, id[0], id[1], 0, 0x87], 0);
+    let outcomes = receive(&mut session, &[0x90, 4, id[0], id[1], 0, 0x87], 0);
     assert!(
         matches!(&outcomes[..], [Outcome::FilterRefused { filter, .. }, Outcome::Ready] if filter == "down/8")
     );
@@ -85,14 +85,14 @@ fn an_upstream_that_closes_at_a_filter_gets_the_others() {
     let mut ready = false;
     for connection in 0..6 {
         open(&mut session, 0);
-        let mut outcomes = hear(&mut session, &[0x20, 3, 0, 0, 0], 0);
+        let mut outcomes = receive(&mut session, &[0x20, 3, 0, 0, 0], 0);
         while let Some((_, body)) = written(&mut session).pop() {
             let count = body.windows(5).filter(|part| part == b"down/").count();
             if body.ends_with(b"down/1\x1d") || count > 1 {
                 assert_eq!(lose(&mut session), Cause::OtherLogin, "{connection}");
                 break;
             }
-            outcomes.extend(hear(&mut session, &[0x90, 4, body[0], body[1], 0, 1], 0));
+            outcomes.extend(receive(&mut session, &[0x90, 4, body[0], body[1], 0, 1], 0));
         }
         ready = outcomes.contains(&Outcome::Ready);
         if ready {
@@ -107,13 +107,13 @@ fn an_upstream_that_closes_at_a_filter_gets_the_others() {
 fn an_upstream_that_never_answers_subscribe_gets_the_messages_all_the_same() {
     let mut session = Session::new(config(1));
     open(&mut session, 0);
-    assert_eq!(hear(&mut session, &[0x20, 3, 0, 0, 0], 0), [BEGUN]);
+    assert_eq!(receive(&mut session, &[0x20, 3, 0, 0, 0], 0), [BEGUN]);
     session.handle_timeout(Mono(5 * SECOND));
-    let outcomes = hear(&mut session, &[], 5 * SECOND);
+    let outcomes = receive(&mut session, &[], 5 * SECOND);
     assert!(matches!(&outcomes[..], [Outcome::Remark(_), Outcome::Ready]), "{outcomes:?}");
     lose(&mut session);
     open(&mut session, 0);
-    assert_eq!(hear(&mut session, &[0x20, 3, 0, 0, 0], 0), [BEGUN, Outcome::Ready], "now it is known");
+    assert_eq!(receive(&mut session, &[0x20, 3, 0, 0, 0], 0), [BEGUN, Outcome::Ready], "now it is known");
 }
 
 #[test]
@@ -122,10 +122,10 @@ fn an_old_broker_is_spoken_to_in_its_version_and_that_is_said() {
     for refusal in [&[0x20, 2, 0, 1][..], &[0x20, 3, 0, 0x84, 0], &[0x20, 2, 0, 0]] {
         let mut session = Session::new(config(0));
         assert_eq!(open(&mut session, 0), (5, false));
-        let outcomes = hear(&mut session, refusal, 0);
+        let outcomes = receive(&mut session, refusal, 0);
         assert!(matches!(outcomes[..], [Outcome::Over { cause: Cause::OtherLogin, .. }]), "{outcomes:?}");
         assert_eq!(open(&mut session, 0), (4, false));
-        let outcomes = hear(&mut session, &[0x20, 2, 0, 0], 0);
+        let outcomes = receive(&mut session, &[0x20, 2, 0, 0], 0);
         assert!(
             matches!(&outcomes[..], [_, Outcome::Remark(text), Outcome::Ready] if text.contains("3.1.1"))
         );
@@ -138,7 +138,7 @@ fn an_old_broker_is_not_used_when_messages_would_come_back() {
     overlapping.inbound = vec![Rule { filter: "up/x".into(), ..Rule::default() }];
     let mut session = Session::new(overlapping);
     open(&mut session, 0);
-    let outcomes = hear(&mut session, &[0x20, 2, 0, 1], 0);
+    let outcomes = receive(&mut session, &[0x20, 2, 0, 1], 0);
     let [Outcome::Over { cause: Cause::LoginRefused, why }] = &outcomes[..] else { panic!("{outcomes:?}") };
     assert!(why.contains("overlap"), "{why}");
     assert_eq!(open(&mut session, 0).0, 5);
@@ -148,9 +148,9 @@ fn an_old_broker_is_not_used_when_messages_would_come_back() {
 fn a_refused_session_is_replaced_by_one_that_ends_with_the_connection() {
     let mut session = Session::new(config(1));
     assert_eq!(open(&mut session, 0), (5, false));
-    hear(&mut session, &[0x20, 3, 0, 0x87, 0], 0);
+    receive(&mut session, &[0x20, 3, 0, 0x87, 0], 0);
     assert_eq!(open(&mut session, 0), (5, true));
-    let outcomes = hear(&mut session, &[0x20, 3, 0, 0, 0], 0);
+    let outcomes = receive(&mut session, &[0x20, 3, 0, 0, 0], 0);
     assert!(matches!(&outcomes[..], [_, Outcome::Remark(text)] if text.contains("session")));
 }
 
@@ -158,7 +158,7 @@ fn a_refused_session_is_replaced_by_one_that_ends_with_the_connection() {
 fn a_message_keeps_its_identifier_and_answers_find_their_tag() {
     let mut session = Session::new(config(0));
     open(&mut session, 0);
-    hear(&mut session, &[0x20, 3, 0, 0, 0], 0);
+    receive(&mut session, &[0x20, 3, 0, 0, 0], 0);
     for tag in [0, 64_999, 65_000, 1_000_000] {
         let message = OutMessage {
             tag: Some(Tag(tag)),
@@ -173,27 +173,27 @@ fn a_message_keeps_its_identifier_and_answers_find_their_tag() {
         session.send(&Order::Send(message), Mono(0), &mut out).unwrap();
         let id = [out[5], out[6]];
         assert_eq!(u16::from_be_bytes(id), (tag % 65_000) as u16 + 1);
-        assert_eq!(hear(&mut session, &[0x40, 2, id[0], id[1]], 0), [Outcome::Taken(Tag(tag))]);
-        let refused = hear(&mut session, &[0x40, 3, id[0], id[1], 0x97], 0);
+        assert_eq!(receive(&mut session, &[0x40, 2, id[0], id[1]], 0), [Outcome::Taken(Tag(tag))]);
+        let refused = receive(&mut session, &[0x40, 3, id[0], id[1], 0x97], 0);
         assert!(matches!(refused[..], [Outcome::Refused { how: Refused::TooMuch, .. }]));
     }
-    assert_eq!(hear(&mut session, &[0x40, 2, 0xff, 0xff], 0), [Outcome::Stray]);
+    assert_eq!(receive(&mut session, &[0x40, 2, 0xff, 0xff], 0), [Outcome::Stray]);
 }
 
 #[test]
 fn the_servers_keep_alive_shortens_ours_and_a_ping_waits_for_silence() {
     let mut session = Session::new(config(0));
     open(&mut session, 0);
-    hear(&mut session, &[0x20, 6, 0, 0, 3, 0x13, 0, 8], 0);
+    receive(&mut session, &[0x20, 6, 0, 0, 3, 0x13, 0, 8], 0);
     assert_eq!(session.next_deadline(), Some(Mono(6 * SECOND)));
     session.handle_timeout(Mono(6 * SECOND));
     assert_eq!(written(&mut session), [(0xc0, vec![])]);
-    assert_eq!(hear(&mut session, &[0xd0, 0], 7 * SECOND), [Outcome::Alive]);
+    assert_eq!(receive(&mut session, &[0xd0, 0], 7 * SECOND), [Outcome::Alive]);
     session.handle_timeout(Mono(11 * SECOND));
     assert!(written(&mut session).is_empty());
     session.handle_timeout(Mono(13 * SECOND));
     session.handle_timeout(Mono(18 * SECOND));
-    let outcomes = hear(&mut session, &[], 18 * SECOND);
+    let outcomes = receive(&mut session, &[], 18 * SECOND);
     assert!(matches!(outcomes[..], [Outcome::Over { cause: Cause::Silent, .. }]), "{outcomes:?}");
 }
 
@@ -202,7 +202,7 @@ fn an_upstream_that_speaks_before_connack_or_takes_only_qos_0_is_left() {
     for bytes in [&[0x40, 2, 0, 1][..], &[0x20, 5, 0, 0, 2, 0x24, 0]] {
         let mut session = Session::new(config(0));
         open(&mut session, 0);
-        let outcomes = hear(&mut session, bytes, 0);
+        let outcomes = receive(&mut session, bytes, 0);
         assert!(matches!(outcomes[..], [Outcome::Over { .. }]), "{outcomes:?}");
     }
 }
@@ -217,25 +217,25 @@ fn filters_on_demand_come_and_go_while_messages_flow() {
     };
     want(&mut session, &[], 0);
     open(&mut session, 0);
-    assert_eq!(hear(&mut session, &[0x20, 3, 0, 0, 0], 0), [BEGUN, Outcome::Ready]);
+    assert_eq!(receive(&mut session, &[0x20, 3, 0, 0, 0], 0), [BEGUN, Outcome::Ready]);
     want(&mut session, &["down/a", "down/b"], 0);
     let [(0x82, subscribe)] = &written(&mut session)[..] else { panic!("no SUBSCRIBE") };
     assert_eq!(&*session.take_note().unwrap(), ["down/a".into(), "down/b".into()]);
-    assert_eq!(hear(&mut session, &[0x90, 5, subscribe[0], subscribe[1], 0, 1, 1], 0), []);
+    assert_eq!(receive(&mut session, &[0x90, 5, subscribe[0], subscribe[1], 0, 1, 1], 0), []);
     want(&mut session, &["down/a"], SECOND);
     assert!(written(&mut session).is_empty(), "it may come back");
-    hear(&mut session, &[0xd0, 0], 60 * SECOND);
+    receive(&mut session, &[0xd0, 0], 60 * SECOND);
     session.handle_timeout(Mono(61 * SECOND));
     let packets = written(&mut session);
     let (_, body) = packets.iter().find(|(first, _)| *first == 0xa2).expect("UNSUBSCRIBE");
     assert!(body.ends_with(b"\0\x06down/b") && body.len() == 11, "{body:?}");
-    assert_eq!(hear(&mut session, &[0xb0, 4, body[0], body[1], 0, 0], 61 * SECOND), []);
+    assert_eq!(receive(&mut session, &[0xb0, 4, body[0], body[1], 0, 0], 61 * SECOND), []);
     assert_eq!(&*session.take_note().unwrap(), ["down/a".into()]);
 
     // A filter that is refused is replaced by that of the rule.
     want(&mut session, &["down/a", "down/c"], 62 * SECOND);
     let (_, body) = written(&mut session).remove(0);
-    let outcomes = hear(&mut session, &[0x90, 4, body[0], body[1], 0, 0x87], 62 * SECOND);
+    let outcomes = receive(&mut session, &[0x90, 4, body[0], body[1], 0, 0x87], 62 * SECOND);
     assert!(matches!(&outcomes[..], [Outcome::Remark(text)] if text.contains("down/c")), "{outcomes:?}");
     let (_, body) = written(&mut session).remove(0);
     assert!(body.ends_with(b"down/#\x1d"), "{body:?}");

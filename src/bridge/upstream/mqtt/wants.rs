@@ -1,19 +1,21 @@
 //! Which filters the session wants of its upstream, and what the local broker remembers of them.
 //!
-//! A link that stands at another address for a while has another session there. What its own session has is kept in mind meanwhile.
+//! A link that stands at another address for a while has another session there. What its own session has is
+//! kept in mind meanwhile.
 
 use std::collections::BTreeSet;
 
 use bytes::{BufMut, BytesMut};
-use tidegate_model::api::Wanted;
+use tidegate_model::api::DemandFilters;
 use tidegate_model::time::Mono;
 
 use super::filters::Request;
 use super::{HANGS_UP, Session};
 use crate::config::{LinkConfig, Protocol};
-use crate::orders::{Outcome, Stay};
+use crate::orders::{Outcome, SessionTerms};
 
-/// How long a standby keeps the session of a link whose home is away, in seconds. Older commands are out of date.
+/// How long a standby keeps the session of a link whose home is away, in seconds. Older commands are out of
+/// date.
 const STANDBY_EXPIRY_SECS_MAX: u32 = 600;
 /// Packet identifier of the last UNSUBSCRIBE of a session.
 const LAST_ID: u16 = 65_503;
@@ -22,8 +24,8 @@ const DISCONNECT_FOR_GOOD: [u8; 9] = [0xe0, 7, 0, 5, 0x11, 0, 0, 0, 0];
 
 impl Session {
     /// The local broker says what is wanted of each rule with `on_demand`.
-    pub fn want(&mut self, wanted: &[Wanted], now: Mono) {
-        self.demand.hear(wanted, now);
+    pub fn want(&mut self, wanted: &[DemandFilters], now: Mono) {
+        self.demand.receive(wanted, now);
         self.want_again(now);
     }
 
@@ -35,7 +37,8 @@ impl Session {
         }
     }
 
-    /// A wanted filter waits for the answer to an earlier request. Nothing waits for an upstream that never answers.
+    /// A wanted filter waits for the answer to an earlier request. Nothing waits for an upstream that never
+    /// answers.
     #[must_use]
     pub fn is_subscribe_due(&self) -> bool {
         self.answer_by.is_some() && !self.is_mute && self.filters.is_due()
@@ -63,7 +66,7 @@ impl Session {
             self.filters.may_have(self.demand.wholes());
         }
         self.is_known = true;
-        if self.stay != Stay::Silent {
+        if self.stay != SessionTerms::Silent {
             self.filters.may_have(self.inherited.iter().map(String::as_str));
         }
         for filter in self.filters.begin(is_resumed, now) {
@@ -81,8 +84,8 @@ impl Session {
     }
 
     /// The next upstream is to treat the link like this.
-    pub fn stay(&mut self, stay: Stay, now: Mono) {
-        if (stay == Stay::Long) != (self.stay == Stay::Long) {
+    pub fn stay(&mut self, stay: SessionTerms, now: Mono) {
+        if (stay == SessionTerms::Long) != (self.stay == SessionTerms::Long) {
             std::mem::swap(&mut self.filters, &mut self.elsewhere);
             self.filters.want(&self.demand.filters(now));
         }
@@ -91,8 +94,8 @@ impl Session {
 
     /// What the login says of the session.
     pub(super) fn config_here(&self) -> LinkConfig {
-        let most = match (self.stay, self.manner.protocol) {
-            (Stay::Long, _) => u32::MAX,
+        let most = match (self.stay, self.login_mode.protocol) {
+            (SessionTerms::Long, _) => u32::MAX,
             // This version knows only sessions that end with the connection, and others that never do.
             (_, Protocol::V4) => 0,
             (_, Protocol::V5) => STANDBY_EXPIRY_SECS_MAX,
@@ -101,17 +104,17 @@ impl Session {
         LinkConfig { session_expiry_secs, ..self.config.clone() }
     }
 
-    /// The link goes to another address, or ends for good. `forget`: the session ends. In MQTT 3.1.1 the login has said whether it does; one that
-    /// stays is to collect nothing more.
+    /// The link goes to another address, or ends for good. `forget`: the session ends. In MQTT 3.1.1 the
+    /// login has said whether it does; one that stays is to collect nothing more.
     pub(super) fn leave(&self, forget: bool, out: &mut BytesMut) {
         if forget {
             self.tell_end(out);
         }
-        match self.manner.protocol {
+        match self.login_mode.protocol {
             Protocol::V5 if forget => out.put_slice(&DISCONNECT_FOR_GOOD),
             _ => {
                 let names: Vec<String> = self.filters.names().map(str::to_owned).collect();
-                if forget && self.stay == Stay::Long && !names.is_empty() {
+                if forget && self.stay == SessionTerms::Long && !names.is_empty() {
                     // They were written before, in SUBSCRIBE.
                     let _too_long = self.codec.unsubscribe(LAST_ID, &names, out);
                 }
@@ -123,6 +126,6 @@ impl Session {
     /// What to tell the upstream about filters next.
     pub(super) fn next_request(&mut self) -> Option<Request> {
         let is_left_as_it_is = self.config.says_farewell() && !self.config.is_quiet();
-        if self.stay == Stay::Silent || is_left_as_it_is { None } else { self.filters.next() }
+        if self.stay == SessionTerms::Silent || is_left_as_it_is { None } else { self.filters.next() }
     }
 }

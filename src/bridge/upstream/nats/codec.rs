@@ -2,7 +2,8 @@
 //!
 //! Source: "Client Protocol" of the NATS documentation, and ADR-4 for headers.
 //!
-//! Bounds: [`LINE_BYTES_MAX`], [`MESSAGE_BYTES_MAX`]. A server sends lists of its cluster and answers to messages, both short.
+//! Bounds: [`LINE_BYTES_MAX`], [`MESSAGE_BYTES_MAX`]. A server sends lists of its cluster and answers to
+//! messages, both short.
 
 use std::fmt::Write;
 
@@ -70,7 +71,7 @@ pub struct Connect<'a> {
 
 /// Something that a server says.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Said {
+pub enum ServerOp {
     /// INFO.
     Info(Info),
     /// MSG and HMSG.
@@ -96,7 +97,7 @@ pub enum Said {
 ///
 /// # Errors
 /// A sentence about what no server sends.
-pub fn decode(input: &mut BytesMut) -> Result<Option<Said>, String> {
+pub fn decode(input: &mut BytesMut) -> Result<Option<ServerOp>, String> {
     let Some(end) = memchr(b'\n', &input[..input.len().min(LINE_BYTES_MAX)]) else {
         return match input.len() >= LINE_BYTES_MAX {
             true => Err(format!("the upstream sent a line of more than {LINE_BYTES_MAX} bytes")),
@@ -110,21 +111,22 @@ pub fn decode(input: &mut BytesMut) -> Result<Option<Said>, String> {
     let said = match word.to_ascii_uppercase().as_str() {
         "MSG" => return message(input, end + 1, false),
         "HMSG" => return message(input, end + 1, true),
-        "INFO" => Said::Info(
+        "INFO" => ServerOp::Info(
             serde_json::from_str(rest).map_err(|e| format!("the upstream's INFO is damaged: {e}"))?,
         ),
-        "PING" => Said::Ping,
-        "PONG" => Said::Pong,
-        "+OK" => Said::Ok,
-        "-ERR" => Said::Error(rest.trim().trim_matches('\'').to_owned()),
+        "PING" => ServerOp::Ping,
+        "PONG" => ServerOp::Pong,
+        "+OK" => ServerOp::Ok,
+        "-ERR" => ServerOp::Error(rest.trim().trim_matches('\'').to_owned()),
         _ => return Err("the upstream does not speak NATS on this port: check `url`".to_owned()),
     };
     input.advance(end + 1);
     Ok(Some(said))
 }
 
-/// `MSG subject sid [reply] size` or `HMSG subject sid [reply] header-size size`, and the bytes from `body_at` on.
-fn message(input: &mut BytesMut, body_at: usize, has_headers: bool) -> Result<Option<Said>, String> {
+/// `MSG subject sid [reply] size` or `HMSG subject sid [reply] header-size size`, and the bytes from
+/// `body_at` on.
+fn message(input: &mut BytesMut, body_at: usize, has_headers: bool) -> Result<Option<ServerOp>, String> {
     let bad = || "the upstream sent a message that cannot be read".to_owned();
     let line = std::str::from_utf8(&input[..body_at]).map_err(|_| bad())?;
     let words: Vec<&str> = line.split_ascii_whitespace().collect();
@@ -150,7 +152,7 @@ fn message(input: &mut BytesMut, body_at: usize, has_headers: bool) -> Result<Op
     }
     input.advance(END.len());
     let status = status(&body.split_to(header));
-    Ok(Some(Said::Message { subject, status, payload: body }))
+    Ok(Some(ServerOp::Message { subject, status, payload: body }))
 }
 
 /// The number behind the version in the first line of headers.
@@ -193,7 +195,8 @@ pub fn publish(subject: &str, reply: Option<&str>, headers: &str, payload: &[u8]
     out.put_slice(END);
 }
 
-/// A block of headers. No text of a header begins another one: ends of lines become spaces, and so does what a name must not have.
+/// A block of headers. No text of a header begins another one: ends of lines become spaces, and so does what
+/// a name must not have.
 pub fn headers<'a>(all: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
     let mut text = format!("{HEADER_LINE}\r\n");
     for (name, value) in all {
@@ -216,7 +219,7 @@ mod tests {
     use super::*;
 
     /// Everything in `bytes`, which come in pieces of `size`.
-    fn all(bytes: &[u8], size: usize) -> Result<Vec<Said>, String> {
+    fn all(bytes: &[u8], size: usize) -> Result<Vec<ServerOp>, String> {
         let (mut input, mut found) = (BytesMut::new(), Vec::new());
         for piece in bytes.chunks(size) {
             input.extend_from_slice(piece);
@@ -240,17 +243,17 @@ mod tests {
             headers: true,
             ..Info::default()
         };
-        let answer = |subject: &str, status, payload: &'static [u8]| Said::Message {
+        let answer = |subject: &str, status, payload: &'static [u8]| ServerOp::Message {
             subject: subject.into(),
             status,
             payload: Bytes::from_static(payload),
         };
         let expected = [
-            Said::Info(info),
-            Said::Ping,
-            Said::Pong,
-            Said::Ok,
-            Said::Error("Stale Connection".into()),
+            ServerOp::Info(info),
+            ServerOp::Ping,
+            ServerOp::Pong,
+            ServerOp::Ok,
+            ServerOp::Error("Stale Connection".into()),
             answer("_INBOX.S.7.1", None, b"{\r\n}\n"),
             answer("_INBOX.S.7.2", Some(503), b""),
             answer("a", None, b"hi"),

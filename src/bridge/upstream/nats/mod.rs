@@ -1,18 +1,19 @@
 //! NATS with JetStream as the protocol of an upstream. Pure.
 //!
-//! Each message asks for an answer, and the stream that stores it gives one: JSON with its place there, or an error. The answer goes to a
-//! subject that ends with the message's tag. A header carries the message's id, so a stream drops a repetition.
+//! Each message asks for an answer, and the stream that stores it gives one: JSON with its place there, or an
+//! error. The answer goes to a subject that ends with the message's tag. A header carries the message's id,
+//! so a stream drops a repetition.
 //!
 //! | the upstream | the link |
 //! |---|---|
 //! | no stream takes the subject, or the stream is full | waits, and tries again. It is never the message's fault. |
 //! | the message is too large, or its subject forbidden | the message is refused |
 //!
-//! While the link waits, each connection begins with the one message that no stream took. The link hears of the connection when a stream
-//! has taken it, and then sends it as well: the stream knows it by its name. A standby that takes it says nothing of the stream at home, so home is
-//! asked with the same message.
+//! While the link waits, each connection begins with the one message that no stream took. The link hears of
+//! the connection when a stream has taken it, and then sends it as well: the stream knows it by its name. A
+//! standby that takes it says nothing of the stream at home, so home is asked with the same message.
 //!
-//! Bounds: those of the codec; the messages under way, and one that waits.
+//! Bounds: those of the codec; the messages in flight, and one that waits.
 
 mod codec;
 #[cfg(test)]
@@ -23,10 +24,10 @@ use std::collections::VecDeque;
 use bytes::BytesMut;
 use serde::Deserialize;
 
-use super::plain::{self, Heard, Pulse, Session, Words, shown};
+use super::plain::{self, Dialect, Heartbeats, Received, Session, shown};
 use crate::config::LinkConfig;
 use crate::orders::{Cause, Credentials, Order, OutMessage, Outcome, Refused, Tag};
-use codec::{Connect, Info, Said};
+use codec::{Connect, Info, ServerOp};
 
 /// Longest subject, in bytes. A server takes lines of 4096 bytes, the place for the answer included.
 const SUBJECT_BYTES_MAX: usize = 3800;
@@ -59,7 +60,8 @@ pub struct Nats {
     is_open: bool,
     /// Messages without an answer, in the order in which they left.
     asked: VecDeque<(Tag, OutMessage)>,
-    /// No stream took this message. Connections begin with it until it is taken at home, or the link sends something itself.
+    /// No stream took this message. Connections begin with it until it is taken at home, or the link sends
+    /// something itself.
     waiting: Option<OutMessage>,
     /// The connection is one to the first address.
     is_home: bool,
@@ -67,7 +69,7 @@ pub struct Nats {
 
 /// What a stream answers.
 #[derive(Debug, Deserialize)]
-struct Answer {
+struct StreamAck {
     /// Its name.
     stream: Option<String>,
     /// The place of the message in it.
@@ -83,7 +85,7 @@ struct Fault {
     description: String,
 }
 
-impl Answer {
+impl StreamAck {
     /// Somebody else may answer too. Only a stream speaks of a place, or of what is wrong with it.
     fn is_of_stream(&self) -> bool {
         self.error.is_some() || (self.stream.is_some() && self.seq.is_some())
@@ -130,9 +132,11 @@ impl Nats {
     }
 
     /// The server has introduced itself: logs in.
-    fn on_info(&mut self, info: &Info, out: &mut BytesMut) -> Result<Heard, String> {
+    fn on_info(&mut self, info: &Info, out: &mut BytesMut) -> Result<Received, String> {
         self.payload_bytes_max = if info.max_payload == 0 { u64::MAX } else { info.max_payload };
-        let Some(Credentials { username, password }) = self.login.take() else { return Ok(Heard::Nothing) };
+        let Some(Credentials { username, password }) = self.login.take() else {
+            return Ok(Received::Nothing);
+        };
         if info.tls_required && !self.is_tls {
             return Ok(over(Cause::LoginRefused, "it wants TLS: write nats+tls:// in `url`"));
         }
@@ -162,35 +166,36 @@ impl Nats {
         codec::subscribe(&format!("{}*", self.inbox), ANSWERS, out);
         // Its answer comes behind whatever is wrong with the login.
         codec::ping(out);
-        Ok(Heard::Nothing)
+        Ok(Received::Nothing)
     }
 
-    fn on_pong(&mut self, out: &mut BytesMut) -> Heard {
+    fn on_pong(&mut self, out: &mut BytesMut) -> Received {
         if self.is_open || self.inbox.is_empty() {
-            return Heard::Nothing;
+            return Received::Nothing;
         }
         match self.waiting.clone() {
-            Some(message) if self.publish(&message, out).is_ok() => Heard::Nothing,
+            Some(message) if self.publish(&message, out).is_ok() => Received::Nothing,
             _ => self.welcome(),
         }
     }
 
-    fn welcome(&mut self) -> Heard {
+    fn welcome(&mut self) -> Received {
         self.is_open = true;
         let every = u64::from(self.config.keep_alive_secs) * 1000 / 4 * 3;
         let silence_max = Some(every + self.config.ack_timeout_millis);
-        Heard::Welcome(Pulse { every: Some(every), silence_max }, Vec::new())
+        Received::Welcome(Heartbeats { every: Some(every), silence_max }, Vec::new())
     }
 
-    /// Before the link knows of the connection, any verdict about the message that has waited is a reason to go on.
-    fn tell(&mut self, outcome: Outcome) -> Heard {
+    /// Before the link knows of the connection, any verdict about the message that has waited is a reason to
+    /// go on.
+    fn tell(&mut self, outcome: Outcome) -> Received {
         match outcome {
             Outcome::Taken(_) | Outcome::Refused { .. } if !self.is_open => {
                 self.waiting = self.waiting.take().filter(|_| !self.is_home);
                 self.welcome()
             }
-            Outcome::Stray if !self.is_open => Heard::Nothing,
-            outcome => Heard::Outcome(outcome),
+            Outcome::Stray if !self.is_open => Received::Nothing,
+            outcome => Received::Outcome(outcome),
         }
     }
 
@@ -201,7 +206,7 @@ impl Nats {
         };
         let answer = match status {
             Some(NO_RESPONDERS) => None,
-            _ => match serde_json::from_slice::<Answer>(payload) {
+            _ => match serde_json::from_slice::<StreamAck>(payload) {
                 Ok(answer) if answer.is_of_stream() => Some(answer),
                 _ => return Outcome::Stray,
             },
@@ -215,7 +220,7 @@ impl Nats {
                     message.topic
                 ),
             ),
-            Some(Answer { error: Some(fault), stream, .. }) => refused(tag, &fault, stream.as_deref()),
+            Some(StreamAck { error: Some(fault), stream, .. }) => refused(tag, &fault, stream.as_deref()),
             Some(_) => Outcome::Taken(tag),
         };
         if matches!(outcome, Outcome::Over { .. }) {
@@ -247,7 +252,7 @@ impl Nats {
     }
 }
 
-impl Words for Nats {
+impl Dialect for Nats {
     fn relist(&mut self, new: &LinkConfig) {
         self.config = self.config.with_part_of(new);
     }
@@ -284,21 +289,21 @@ impl Words for Nats {
         codec::ping(out);
     }
 
-    fn hear(&mut self, input: &mut BytesMut, out: &mut BytesMut) -> Result<Heard, String> {
-        let Some(said) = codec::decode(input)? else { return Ok(Heard::Part) };
+    fn receive(&mut self, input: &mut BytesMut, out: &mut BytesMut) -> Result<Received, String> {
+        let Some(said) = codec::decode(input)? else { return Ok(Received::Part) };
         Ok(match said {
-            Said::Info(info) => self.on_info(&info, out)?,
-            Said::Ping => {
+            ServerOp::Info(info) => self.on_info(&info, out)?,
+            ServerOp::Ping => {
                 codec::pong(out);
-                Heard::Nothing
+                Received::Nothing
             }
-            Said::Pong => self.on_pong(out),
-            Said::Ok => Heard::Nothing,
-            Said::Message { subject, status, payload } => {
+            ServerOp::Pong => self.on_pong(out),
+            ServerOp::Ok => Received::Nothing,
+            ServerOp::Message { subject, status, payload } => {
                 let outcome = self.on_message(&subject, status, &payload);
                 self.tell(outcome)
             }
-            Said::Error(why) => {
+            ServerOp::Error(why) => {
                 let outcome = self.on_error(&why);
                 self.tell(outcome)
             }
@@ -306,8 +311,8 @@ impl Words for Nats {
     }
 }
 
-fn over(cause: Cause, why: &str) -> Heard {
-    Heard::Outcome(Outcome::over(cause, why))
+fn over(cause: Cause, why: &str) -> Received {
+    Received::Outcome(Outcome::over(cause, why))
 }
 
 /// A stream that has no room, or no leader, takes the message later.

@@ -30,7 +30,7 @@ fn written(session: &mut Session<Nats>) -> String {
     String::from_utf8(out.to_vec()).unwrap()
 }
 
-fn hear(session: &mut Session<Nats>, text: &str) -> Vec<Outcome> {
+fn receive(session: &mut Session<Nats>, text: &str) -> Vec<Outcome> {
     let mut input = BytesMut::from(text.as_bytes());
     std::iter::from_fn(|| session.receive(&mut input, Mono(0))).collect()
 }
@@ -43,11 +43,11 @@ fn open() -> Session<Nats> {
     let mut session = session(&config());
     session.open(0, login("gateway", "s\"ecret"), Mono(0)).unwrap();
     assert_eq!(written(&mut session), "", "the server speaks first");
-    assert_eq!(hear(&mut session, INFO), []);
+    assert_eq!(receive(&mut session, INFO), []);
     let said = written(&mut session);
     assert!(said.starts_with("CONNECT {") && said.ends_with("}\r\nSUB _INBOX.S.7.* 1\r\nPING\r\n"), "{said}");
     assert!(said.contains("\"no_responders\":true,\"user\":\"gateway\",\"pass\":\"s\\\"ecret\"}"), "{said}");
-    let outcomes = hear(&mut session, "PONG\r\n");
+    let outcomes = receive(&mut session, "PONG\r\n");
     assert!(matches!(&outcomes[..], [Outcome::Welcome(_), Outcome::Ready]), "{outcomes:?}");
     session
 }
@@ -100,7 +100,7 @@ fn the_answer_of_the_stream_decides_what_becomes_of_a_message() {
     ] {
         let mut session = open();
         send(&mut session, 1);
-        let found = hear(&mut session, &answer(1, text));
+        let found = receive(&mut session, &answer(1, text));
         match expected {
             Some(expected) => assert_eq!(found, [expected]),
             None => {
@@ -114,7 +114,7 @@ fn the_answer_of_the_stream_decides_what_becomes_of_a_message() {
 fn a_subject_without_a_stream_makes_the_link_wait_and_say_which() {
     let mut session = open();
     send(&mut session, 1);
-    let found = hear(&mut session, "HMSG _INBOX.S.7.1 1 16 16\r\nNATS/1.0 503\r\n\r\n\r\n");
+    let found = receive(&mut session, "HMSG _INBOX.S.7.1 1 16 16\r\nNATS/1.0 503\r\n\r\n\r\n");
     let [Outcome::Over { cause: Cause::Unrelated, why }] = &found[..] else { panic!("{found:?}") };
     assert!(why.contains("no stream of the upstream takes the subject plant.1"), "{why}");
 }
@@ -124,16 +124,16 @@ fn while_a_link_waits_for_a_stream_each_connection_costs_one_message_and_the_lin
     let mut session = open();
     (1..=9).for_each(|tag| send(&mut session, tag));
     let full = "{\"error\":{\"code\":503,\"err_code\":10077,\"description\":\"full\"}}";
-    let first = hear(&mut session, &answer(1, full));
+    let first = receive(&mut session, &answer(1, full));
     for answered in [full, full, "{\"stream\":\"S\",\"seq\":1}"] {
         session.open(0, login("", ""), Mono(0)).unwrap();
-        assert_eq!(hear(&mut session, &format!("{INFO}PONG\r\n")), []);
+        assert_eq!(receive(&mut session, &format!("{INFO}PONG\r\n")), []);
         let said = written(&mut session);
         assert_eq!(
             (said.matches("HPUB").count(), said.matches("HPUB plant.1 _INBOX.S.7.1 ").count()),
             (1, 1)
         );
-        let found = hear(&mut session, &answer(1, answered));
+        let found = receive(&mut session, &answer(1, answered));
         match answered == full {
             true => assert_eq!(found, first, "the same words, so that they are logged once"),
             false => assert!(matches!(found[..], [Outcome::Welcome(_), Outcome::Ready]), "{found:?}"),
@@ -141,7 +141,7 @@ fn while_a_link_waits_for_a_stream_each_connection_costs_one_message_and_the_lin
     }
     send(&mut session, 1);
     let known = answer(1, "{\"stream\":\"S\",\"seq\":1,\"duplicate\":true}");
-    assert_eq!(hear(&mut session, &known), [Outcome::Taken(Tag(1))]);
+    assert_eq!(receive(&mut session, &known), [Outcome::Taken(Tag(1))]);
 }
 
 #[test]
@@ -152,12 +152,12 @@ fn a_standby_that_takes_a_message_does_not_hide_that_no_stream_takes_it_at_home(
     );
     let mut session = open();
     send(&mut session, 1);
-    hear(&mut session, &answer(1, full));
+    receive(&mut session, &answer(1, full));
     // Before the link stays at a standby, it asks home once more.
     for (address, answered) in [(1, taken), (0, full), (1, taken)] {
         session.open(address, login("", ""), Mono(0)).unwrap();
-        assert_eq!(hear(&mut session, &format!("{INFO}PONG\r\n")), [], "address {address}");
-        let found = hear(&mut session, &answer(1, answered));
+        assert_eq!(receive(&mut session, &format!("{INFO}PONG\r\n")), [], "address {address}");
+        let found = receive(&mut session, &answer(1, answered));
         assert_eq!(found.contains(&Outcome::Ready), answered == taken, "{found:?}");
     }
 }
@@ -166,10 +166,10 @@ fn a_standby_that_takes_a_message_does_not_hide_that_no_stream_takes_it_at_home(
 fn a_message_that_waits_for_a_stream_and_is_thrown_away_here_does_not_arrive_later() {
     let mut session = open();
     send(&mut session, 1);
-    hear(&mut session, "HMSG _INBOX.S.7.1 1 16 16\r\nNATS/1.0 503\r\n\r\n\r\n");
+    receive(&mut session, "HMSG _INBOX.S.7.1 1 16 16\r\nNATS/1.0 503\r\n\r\n\r\n");
     session.attached();
     session.open(0, login("", ""), Mono(0)).unwrap();
-    let found = hear(&mut session, &format!("{INFO}PONG\r\n"));
+    let found = receive(&mut session, &format!("{INFO}PONG\r\n"));
     assert!(matches!(found[..], [Outcome::Welcome(_), Outcome::Ready]), "{found:?}");
     assert!(!written(&mut session).contains("HPUB"));
 }
@@ -179,11 +179,11 @@ fn what_others_answer_counts_for_nothing() {
     let mut session = open();
     send(&mut session, 1);
     for text in ["thanks", "{}", "{\"stream\":\"S\"}", "null"] {
-        assert_eq!(hear(&mut session, &answer(1, text)), [Outcome::Stray], "{text}");
+        assert_eq!(receive(&mut session, &answer(1, text)), [Outcome::Stray], "{text}");
     }
-    assert_eq!(hear(&mut session, &answer(2, "{\"stream\":\"S\",\"seq\":1}")), [Outcome::Stray]);
+    assert_eq!(receive(&mut session, &answer(2, "{\"stream\":\"S\",\"seq\":1}")), [Outcome::Stray]);
     let twice = answer(1, "{\"stream\":\"S\",\"seq\":1}").repeat(2);
-    assert_eq!(hear(&mut session, &twice), [Outcome::Taken(Tag(1)), Outcome::Stray]);
+    assert_eq!(receive(&mut session, &twice), [Outcome::Taken(Tag(1)), Outcome::Stray]);
 }
 
 #[test]
@@ -191,11 +191,12 @@ fn a_forbidden_subject_is_the_fault_of_its_message_alone() {
     let mut session = open();
     (1..=3).for_each(|tag| send(&mut session, tag));
     let text = "-ERR 'Permissions Violation for Publish to \"plant.2\"'\r\n";
-    let [Outcome::Refused { tag: Tag(2), how: Refused::ForGood, .. }] = hear(&mut session, text)[..] else {
+    let [Outcome::Refused { tag: Tag(2), how: Refused::ForGood, .. }] = receive(&mut session, text)[..]
+    else {
         panic!("not refused")
     };
-    assert!(matches!(hear(&mut session, text)[..], [Outcome::Remark(_)]), "a message of QoS 0");
-    let ends = |session: &mut Session<Nats>, text: &str| match &hear(session, text)[..] {
+    assert!(matches!(receive(&mut session, text)[..], [Outcome::Remark(_)]), "a message of QoS 0");
+    let ends = |session: &mut Session<Nats>, text: &str| match &receive(session, text)[..] {
         [Outcome::Over { cause, .. }] => *cause,
         other => panic!("{other:?}"),
     };
@@ -230,8 +231,8 @@ fn a_login_that_cannot_work_says_what_to_do() {
     let refuse = |info: &str, rest: &str, login: Credentials| {
         let mut session = session(&config());
         session.open(0, login, Mono(0)).unwrap();
-        let mut found = hear(&mut session, info);
-        found.extend(hear(&mut session, rest));
+        let mut found = receive(&mut session, info);
+        found.extend(receive(&mut session, rest));
         let Some(Outcome::Over { cause: Cause::LoginRefused, why }) = found.pop() else {
             panic!("{found:?}")
         };
@@ -248,19 +249,19 @@ fn a_login_that_cannot_work_says_what_to_do() {
     assert!(refuse(INFO, answers, login("a", "b")).contains("_INBOX.>"));
     let mut token = session(&config());
     token.open(0, login("", "t"), Mono(0)).unwrap();
-    hear(&mut token, INFO);
+    receive(&mut token, INFO);
     assert!(written(&mut token).contains("\"auth_token\":\"t\"}"));
 }
 
 #[test]
 fn both_sides_ask_for_signs_of_life() {
     let mut session = open();
-    assert_eq!(hear(&mut session, "PING\r\n"), []);
+    assert_eq!(receive(&mut session, "PING\r\n"), []);
     assert_eq!(written(&mut session), "PONG\r\n");
     assert_eq!(session.next_deadline(), Some(Mono(45 * SECOND)));
     session.handle_timeout(Mono(45 * SECOND));
     assert_eq!(written(&mut session), "PING\r\n");
     assert_eq!(session.next_deadline(), Some(Mono(65 * SECOND)));
     session.handle_timeout(Mono(65 * SECOND));
-    assert!(matches!(hear(&mut session, "")[..], [Outcome::Over { cause: Cause::Silent, .. }]));
+    assert!(matches!(receive(&mut session, "")[..], [Outcome::Over { cause: Cause::Silent, .. }]));
 }

@@ -1,7 +1,7 @@
 //! STOMP 1.0 to 1.2 as the protocol of an upstream, such as RabbitMQ and ActiveMQ. Pure.
 //!
-//! Each message is a SEND that asks for a receipt. The receipt names the message's tag. An ERROR that names a receipt is about that message
-//! alone; any other one is the end of the connection.
+//! Each message is a SEND that asks for a receipt. The receipt names the message's tag. An ERROR that names a
+//! receipt is about that message alone; any other one is the end of the connection.
 //!
 //! Bounds: [`LIMITS`] for what the upstream says.
 
@@ -12,7 +12,7 @@ use bytes::{Buf, BufMut, BytesMut};
 use tidegate_stomp::client::{Client, Login};
 use tidegate_stomp::{Command, DecodeLimits, Decoded, EncodeError, Frame, FrameWriter, HeartBeat, Version};
 
-use super::plain::{Heard, Pulse, Session, Words, headers, shown};
+use super::plain::{Dialect, Heartbeats, Received, Session, headers, shown};
 use crate::config::{LinkConfig, Rule};
 use crate::orders::{Cause, Credentials, Order, OutMessage, Outcome, Refused, Tag};
 
@@ -88,12 +88,12 @@ impl Stomp {
         Ok(())
     }
 
-    fn on_frame(&self, frame: &Frame<'_>) -> Heard {
+    fn on_frame(&self, frame: &Frame<'_>) -> Received {
         let receipt = frame.headers.get("receipt-id").and_then(|id| id.parse().ok()).map(Tag);
-        Heard::Outcome(match (frame.command, receipt) {
+        Received::Outcome(match (frame.command, receipt) {
             (Command::Connected, _) => {
                 let theirs = frame.headers.get("heart-beat").and_then(|text| HeartBeat::parse(&text));
-                return Heard::Welcome(self.pulse(theirs.unwrap_or_default()), self.remarks.clone());
+                return Received::Welcome(self.pulse(theirs.unwrap_or_default()), self.remarks.clone());
             }
             (Command::Receipt, Some(tag)) => Outcome::Taken(tag),
             (Command::Error, Some(tag)) => {
@@ -108,10 +108,10 @@ impl Stomp {
     }
 
     /// Half of the interval is left for the way, and an upstream may be late once.
-    fn pulse(&self, theirs: HeartBeat) -> Pulse {
+    fn pulse(&self, theirs: HeartBeat) -> Heartbeats {
         let ours = self.heart_beat();
         let interval = |millis: u32| Some(u64::from(millis)).filter(|millis| *millis > 0);
-        Pulse {
+        Heartbeats {
             every: interval(ours.interval_to(theirs)).map(|millis| millis / 2),
             silence_max: interval(theirs.interval_to(ours)).map(|millis| millis * 2),
         }
@@ -122,7 +122,7 @@ impl Stomp {
     }
 }
 
-impl Words for Stomp {
+impl Dialect for Stomp {
     fn begin(&mut self, _address: usize, login: Credentials, out: &mut BytesMut) -> Result<(), String> {
         self.client = Client::new(LIMITS);
         let mut frame = Vec::new();
@@ -158,12 +158,12 @@ impl Words for Stomp {
         out.put_u8(b'\n');
     }
 
-    fn hear(&mut self, input: &mut BytesMut, _out: &mut BytesMut) -> Result<Heard, String> {
+    fn receive(&mut self, input: &mut BytesMut, _out: &mut BytesMut) -> Result<Received, String> {
         let decoded = self.client.receive(input);
         let (consumed, heard) = match decoded.map_err(|e| format!("the upstream sent no STOMP: {e}"))? {
             Decoded::Frame { frame, consumed } => (consumed, self.on_frame(&frame)),
-            Decoded::Gap { consumed } => (consumed, Heard::Nothing),
-            Decoded::Incomplete { .. } => return Ok(Heard::Part),
+            Decoded::Gap { consumed } => (consumed, Received::Nothing),
+            Decoded::Incomplete { .. } => return Ok(Received::Part),
         };
         input.advance(consumed);
         Ok(heard)

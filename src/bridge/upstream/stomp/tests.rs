@@ -29,7 +29,7 @@ fn written(session: &mut Session<Stomp>) -> String {
     String::from_utf8(out.to_vec()).unwrap()
 }
 
-fn hear(session: &mut Session<Stomp>, text: &str) -> Vec<Outcome> {
+fn receive(session: &mut Session<Stomp>, text: &str) -> Vec<Outcome> {
     let mut input = BytesMut::from(text.as_bytes());
     std::iter::from_fn(|| session.receive(&mut input, Mono(0))).collect()
 }
@@ -48,7 +48,7 @@ fn open(config: &LinkConfig, headers: &str) -> Session<Stomp> {
     assert!(
         connect.contains("login:gateway\npasscode:s:ecret\n") && connect.contains("heart-beat:60000,60000\n")
     );
-    let outcomes = hear(&mut session, &format!("CONNECTED\n{headers}\n\0\n"));
+    let outcomes = receive(&mut session, &format!("CONNECTED\n{headers}\n\0\n"));
     assert_eq!((&outcomes[0], outcomes.last()), (&WELCOME, Some(&Outcome::Ready)));
     session
 }
@@ -101,7 +101,7 @@ fn receipts_and_complaints_name_their_message() {
     let text = "RECEIPT\nreceipt-id:41\n\n\0\n\nRECEIPT\nreceipt-id:goodbye\n\n\0ERROR\nreceipt-id:42\nmessage:not\\nallowed\n\n\0";
     let why = "not allowed".to_owned();
     let refused = Outcome::Refused { tag: Tag(42), how: Refused::Perhaps, why };
-    assert_eq!(hear(&mut session, text), [Outcome::Taken(Tag(41)), Outcome::Stray, refused]);
+    assert_eq!(receive(&mut session, text), [Outcome::Taken(Tag(41)), Outcome::Stray, refused]);
     for cut in 1..text.len() {
         let mut input = BytesMut::from(&text.as_bytes()[..cut]);
         let early = std::iter::from_fn(|| session.receive(&mut input, Mono(0))).count();
@@ -124,14 +124,16 @@ fn an_end_is_told_with_the_words_of_the_broker() {
         ("HTTP/1.1 400 Bad Request\r\n\r\n", Cause::Nonsense, "no STOMP"),
     ] {
         let mut session = open(&config("/queue/sensors"), "version:1.2\n");
-        let [Outcome::Over { cause: found, why }] = &hear(&mut session, text)[..] else { panic!("{text}") };
+        let [Outcome::Over { cause: found, why }] = &receive(&mut session, text)[..] else {
+            panic!("{text}")
+        };
         assert!(*found == cause && why.contains(part), "{found:?} {why}");
     }
     let mut session = session(&config("/queue/sensors"));
     session.open(0, Credentials::default(), Mono(0)).unwrap();
     assert!(!written(&mut session).contains("login:"), "a certificate may say who it is");
     let [Outcome::Over { cause: Cause::LoginRefused, why }] =
-        &hear(&mut session, "ERROR\nmessage:Bad CONNECT\n\nAccess refused\0")[..]
+        &receive(&mut session, "ERROR\nmessage:Bad CONNECT\n\nAccess refused\0")[..]
     else {
         panic!("not refused")
     };
@@ -157,6 +159,6 @@ fn both_sides_give_signs_of_life_and_a_silent_upstream_is_gone() {
     session.handle_timeout(Mono(60 * SECOND));
     assert_eq!(written(&mut session), "\n");
     session.handle_timeout(Mono(151 * SECOND));
-    let [Outcome::Over { cause, why }] = &hear(&mut session, "")[..] else { panic!("it lives") };
+    let [Outcome::Over { cause, why }] = &receive(&mut session, "")[..] else { panic!("it lives") };
     assert_eq!((*cause, why.as_str()), (Cause::Silent, "nothing was heard of the upstream for 120000 ms"));
 }

@@ -1,8 +1,9 @@
-//! Rules that have changed since messages were stored: what a session has on the disk then comes before what it gets in memory alone, since
-//! it may be of the same topics.
+//! Rules that have changed since messages were stored: what a session has on the disk then comes before what
+//! it gets in memory alone, since it may be of the same topics.
 //!
-//! The store keeps a mark of the rules under which everything in sessions' queues was stored. At a start with other rules each session that has
-//! messages gets those first, and the mark says that they are mixed, until a start finds no messages.
+//! The store keeps a mark of the rules under which everything in sessions' queues was stored. At a start with
+//! other rules each session that has messages gets those first, and the mark says that they are mixed, until
+//! a start finds no messages.
 
 use tidegate_model::api::table::SessionKey;
 use tidegate_model::limits::{Durability, TopicRule};
@@ -47,7 +48,8 @@ impl Broker {
         self.journal.put_with_next(Space::Broker, KEY.into(), mark.to_le_bytes().into());
     }
 
-    /// The oldest messages of the session are on the disk, and may be of topics that are in memory alone by now.
+    /// The oldest messages of the session are on the disk, and may be of topics that are in memory alone by
+    /// now.
     pub(crate) fn has_older_first(&self, key: SessionKey) -> bool {
         let session = &self.sessions[key];
         if session.older_to == 0 {

@@ -1,9 +1,11 @@
-//! What the rules for topics change: when publishers are told, what is never written, and for whom the disk is full sooner.
+//! What the rules for topics change: when publishers are told, what is never written, and for whom the disk
+//! is full sooner.
 //!
-//! Messages that are never written wait in memory alone. Each session that gets some has one more queue for them: a group with the session
-//! as its only member. Such a queue is bounded like any other one without a copy in the store, and where those go to disk, it drops its
-//! oldest messages. It lives and dies with the session, and ends with the process. A named queue and a shared subscription keep one order for
-//! all their messages, so they store these like others.
+//! Messages that are never written wait in memory alone. Each session that gets some has one more queue for
+//! them: a group with the session as its only member. Such a queue is bounded like any other one without a
+//! copy in the store, and where those go to disk, it drops its oldest messages. It lives and dies with the
+//! session, and ends with the process. A named queue and a shared subscription keep one order for all their
+//! messages, so they store these like others.
 
 mod changed;
 
@@ -19,7 +21,7 @@ use tidegate_model::time::Now;
 
 use super::deliver::Outgoing;
 use crate::Broker;
-use crate::journal::Patience;
+use crate::journal::AckPolicy;
 use crate::queue::group::{Group, Member};
 use crate::queue::window::{Entry, added_memory, entry_memory};
 use crate::queue::{Discard, Owner, Queue};
@@ -66,14 +68,14 @@ impl Broker {
 
     /// What the publisher of a message waits for, if the message is to be written.
     #[inline]
-    pub(crate) fn patience(&self, decides: Decides, now: Now) -> Patience {
-        let until = |millis: u32| Patience::Until(now.mono.plus_millis(millis.into()));
+    pub(crate) fn patience(&self, decides: Decides, now: Now) -> AckPolicy {
+        let until = |millis: u32| AckPolicy::Until(now.mono.plus_millis(millis.into()));
         match self.rule(decides).map(|rule| rule.durability) {
             None if self.limits.hold_millis > 0 => until(self.limits.hold_millis),
-            None | Some(Durability::Sync) => Patience::No,
+            None | Some(Durability::Sync) => AckPolicy::No,
             Some(Durability::Group(millis)) => until(millis.into()),
             Some(Durability::Relaxed(millis) | Durability::Memory(millis)) => {
-                Patience::Early(millis, now.mono)
+                AckPolicy::Early(millis, now.mono)
             }
         }
     }
@@ -114,7 +116,8 @@ impl Broker {
         self.sessions[session].memory = Some(key);
     }
 
-    /// Earlier processes have stored retained messages of topics that are in memory alone by now: those are there until this process ends.
+    /// Earlier processes have stored retained messages of topics that are in memory alone by now: those are
+    /// there until this process ends.
     pub(crate) fn forget_stored_values(&mut self) {
         let rules = self.limits.topic_rules.iter();
         let in_memory = rules.filter(|rule| matches!(rule.durability, Durability::Memory(_)));
@@ -170,7 +173,8 @@ impl Broker {
         group.map_or(0, |group| self.queues[self.groups[group].queue()].window_memory())
     }
 
-    /// The oldest messages of a queue in memory make room for one more, unless it is there once what the disk has too has left the memory.
+    /// The oldest messages of a queue in memory make room for one more, unless it is there once what the disk
+    /// has too has left the memory.
     pub(crate) fn make_room_in_memory(&mut self, key: QueueKey, message: &Message) {
         let added = added_memory(message);
         if !self.budget.has_room(added) {
@@ -246,7 +250,8 @@ impl Broker {
         self.send(session, Outgoing { queue, seq, message: &message, options, held, after });
     }
 
-    /// Memory for other queues is taken from the one that has most of it, if that is one which is never written: its oldest messages go.
+    /// Memory for other queues is taken from the one that has most of it, if that is one which is never
+    /// written: its oldest messages go.
     pub(crate) fn reclaim_in_memory(&mut self) -> bool {
         let volatile = self.queues.iter().filter(|(_, queue)| queue.is_volatile());
         let largest = volatile.map(|(key, queue)| (queue.window_memory(), key)).max();

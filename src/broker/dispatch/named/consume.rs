@@ -47,7 +47,7 @@ impl Broker {
         if let Some(probe) = request.selector.as_ref().and_then(|selector| selector.probe()) {
             self.note_asked(group, &probe);
         }
-        let (under_way, under_way_bytes) = self.left_under_way(key, group, request.consumer);
+        let (under_way, in_flight_bytes) = self.left_in_flight(key, group, request.consumer);
         let consumer = Consumer {
             id: request.consumer,
             messages_max: request.messages_max.max(1),
@@ -62,7 +62,7 @@ impl Broker {
             is_asked_for: false,
             active: false,
             under_way,
-            under_way_bytes,
+            in_flight_bytes,
         };
         self.subscription_bytes += consumer.memory();
         let member = Member {
@@ -80,7 +80,7 @@ impl Broker {
     }
 
     /// What an earlier consumer of the same name left unsettled, by number and bytes: it counts for this one.
-    fn left_under_way(&self, key: SessionKey, group: GroupKey, id: ConsumerId) -> (u16, u64) {
+    fn left_in_flight(&self, key: SessionKey, group: GroupKey, id: ConsumerId) -> (u16, u64) {
         let queue = self.queue_ref(self.groups[group].queue());
         let is_its = |slot: &&Slot| {
             slot.queue == queue && slot.held.as_ref().is_some_and(|held| held.consumer == Some(id))
@@ -143,7 +143,8 @@ impl Broker {
         }
     }
 
-    /// Ends all consumers of a session, whose connection is gone; their queues are left to the caller to serve.
+    /// Ends all consumers of a session, whose connection is gone; their queues are left to the caller to
+    /// serve.
     pub(crate) fn end_consumers(&mut self, key: SessionKey) {
         let Some(own) = self.sessions[key].consumers.take() else { return };
         for (id, group_key) in *own {
@@ -186,7 +187,7 @@ impl Broker {
         let Owner::Group(group) = queue.owner() else { return };
         if let Some(consumer) = self.groups[group].consumer_mut(key, id) {
             consumer.under_way -= 1;
-            consumer.under_way_bytes -= u64::from(slot.size);
+            consumer.in_flight_bytes -= u64::from(slot.size);
         }
     }
 }

@@ -1,9 +1,11 @@
-//! Dead letters: messages that leave a named queue without having been taken, for a queue where somebody looks at them.
+//! Dead letters: messages that leave a named queue without having been taken, for a queue where somebody
+//! looks at them.
 //!
-//! The copy joins the dead-letter queue in the batch in which the original leaves its own. It carries the original's topic,
-//! payload and properties, and four user properties more: see [`ORIGIN`] and its neighbours. It does not expire. A queue has no
-//! dead letters when it is defined so, and a dead-letter queue has none of its own. When the dead-letter queue takes nothing, a
-//! message that was rejected stays where it is (`aside` has more for those of links); one that has expired is dropped.
+//! The copy joins the dead-letter queue in the batch in which the original leaves its own. It carries the
+//! original's topic, payload and properties, and four user properties more: see [`ORIGIN`] and its
+//! neighbours. It does not expire. A queue has no dead letters when it is defined so, and a dead-letter queue
+//! has none of its own. When the dead-letter queue takes nothing, a message that was rejected stays where it
+//! is (`aside` has more for those of links); one that has expired is dropped.
 
 use tidegate_model::api::DeliveryId;
 use tidegate_model::api::table::{GroupKey, QueueKey, SessionKey};
@@ -53,7 +55,8 @@ pub(crate) fn is_dead_letter_property(name: &str) -> bool {
 }
 
 impl Broker {
-    /// The client is done with a delivery that it did not take: it leaves its queue, as a dead letter if that is possible.
+    /// The client is done with a delivery that it did not take: it leaves its queue, as a dead letter if that
+    /// is possible.
     pub(crate) fn reject_for_good(&mut self, key: SessionKey, id: DeliveryId, now: Now) {
         let slot = self.sessions[key].inflight.get(id);
         let held = slot.filter(|slot| slot.stage == Stage::AwaitAck).and_then(|slot| slot.held.clone());
@@ -67,16 +70,17 @@ impl Broker {
         self.settle(key, id, false, now);
     }
 
-    /// A message that its consumer, a link, can never pass on. When the dead-letter queue takes nothing, it is set aside.
+    /// A message that its consumer, a link, can never pass on. When the dead-letter queue takes nothing, it
+    /// is set aside.
     pub(crate) fn poison(&mut self, key: SessionKey, id: DeliveryId, message: &Message, now: Now) {
         self.note_retained_refusal(key, message);
         let session = &self.sessions[key];
         // What the link has in memory alone has no dead letters.
         let is_stored = |slot: &Slot| slot.stage == Stage::AwaitAck && slot.held.is_none();
-        let is_under_way = session.inflight.get(id).is_some_and(is_stored);
+        let is_in_flight = session.inflight.get(id).is_some_and(is_stored);
         let origin = session.client_id.clone();
         let def = self.queue_def(&format!("{QUEUE_PREFIX}{origin}"));
-        let dead_letters = def.dead_letter.filter(|_| is_under_way);
+        let dead_letters = def.dead_letter.filter(|_| is_in_flight);
         let outflow = if dead_letters.is_some() { Outflow::DeadLetter } else { Outflow::settled(false) };
         self.queues[session.queue].note_topic(outflow, message);
         if let Some(name) = dead_letters {
@@ -85,7 +89,8 @@ impl Broker {
                 return self.set_aside(key, id, &name, now);
             }
         }
-        // The original must not leave the batch before it is written, as a message that nobody waits for would.
+        // The original must not leave the batch before it is written, as a message that nobody waits for
+        // would.
         self.as_one(|broker| broker.settle_as(key, id, outflow, now));
     }
 
@@ -132,7 +137,8 @@ impl Broker {
         self.enqueue_dead(group, &held, Reason::Expired, now)
     }
 
-    /// A message that is under way comes back once too often: it leaves its queue instead. `false`: it goes back to its place.
+    /// A message that is in flight comes back once too often: it leaves its queue instead. `false`: it goes
+    /// back to its place.
     pub(crate) fn bury(&mut self, group: GroupKey, slot: &Slot, held: &Held, count: u32, now: Now) -> bool {
         let max = self.groups[group].as_named().and_then(|named| named.def.redeliveries_max);
         if max.is_none_or(|max| count <= max) || !self.has_dead_letters(group) {
@@ -161,8 +167,8 @@ impl Broker {
         self.put_dead_letter(&topic, message, held.options.qos, now)
     }
 
-    /// A message of no known queue joins the dead-letter queue `target`, beyond its bounds if need be: it has no other
-    /// place to wait in.
+    /// A message of no known queue joins the dead-letter queue `target`, beyond its bounds if need be: it has
+    /// no other place to wait in.
     pub(crate) fn put_ownerless(&mut self, target: GroupKey, message: &Message, now: Now) {
         let letter = dead_letter(message, "", Reason::Damage, 0, self.calendar.date(now.wall));
         self.stats.dead_letters += 1;

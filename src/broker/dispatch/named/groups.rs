@@ -1,8 +1,9 @@
 //! Shared subscriptions and named queues: competing consumers of one queue.
 //!
-//! QoS 1 messages stay in the group's queue until the member that got them acknowledges; if it goes away first, they return to
-//! their place and go to others. A QoS 2 message moves to the member's own queue when it is handed out: it must reach this member
-//! and no other from then on, even if the member's session ends [MQTT-4.8.2-5].
+//! QoS 1 messages stay in the group's queue until the member that got them acknowledges; if it goes away
+//! first, they return to their place and go to others. A QoS 2 message moves to the member's own queue when
+//! it is handed out: it must reach this member and no other from then on, even if the member's session ends
+//! [MQTT-4.8.2-5].
 
 use tidegate_model::api::table::{GroupKey, QueueKey, SessionKey};
 use tidegate_model::api::{ConsumerId, SubscribeOptions};
@@ -22,7 +23,8 @@ use crate::session::inflight::Held;
 use crate::session::rows::encode_group;
 
 impl Broker {
-    /// Makes a session a member of the group `name` (`$share/<group>/<filter>`), which is made if it does not exist.
+    /// Makes a session a member of the group `name` (`$share/<group>/<filter>`), which is made if it does not
+    /// exist.
     pub(crate) fn join_group(&mut self, name: &str, filter: &str, member: Member) -> GroupKey {
         let session = &self.sessions[member.session];
         let durable = session.is_durable();
@@ -79,7 +81,7 @@ impl Broker {
             return;
         }
         if queue.is_volatile() {
-            self.promote_queue(queue_key, false);
+            self.spill_queue(queue_key, false);
         } else {
             queue.make_lasting();
             self.place_queue(queue_key);
@@ -90,8 +92,8 @@ impl Broker {
         }
     }
 
-    /// Takes a member out of a group; the last one of a shared subscription takes the queue with it. What the member has under
-    /// way stays with it until it acknowledges or goes away.
+    /// Takes a member out of a group; the last one of a shared subscription takes the queue with it. What the
+    /// member has under way stays with it until it acknowledges or goes away.
     pub(crate) fn leave_group(
         &mut self,
         session: SessionKey,
@@ -249,7 +251,8 @@ impl Broker {
         self.hand_out_entry(key, queue_key, member, entry);
     }
 
-    /// A message that was taken from the queue goes to the member, which keeps it until it is settled or comes back.
+    /// A message that was taken from the queue goes to the member, which keeps it until it is settled or
+    /// comes back.
     pub(crate) fn hand_out_entry(
         &mut self,
         key: GroupKey,
@@ -264,7 +267,7 @@ impl Broker {
             && let Some(consumer) = self.groups[key].consumer_mut(member.session, id)
         {
             consumer.under_way += 1;
-            consumer.under_way_bytes += u64::from(entry.message.size());
+            consumer.in_flight_bytes += u64::from(entry.message.size());
         }
         let joined = self.queues[queue.key].joined(entry.seq);
         let after = self.mark_handed_out(key, entry.seq).and(joined);

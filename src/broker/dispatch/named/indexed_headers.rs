@@ -1,8 +1,9 @@
-//! Which headers selectors ask named queues for. The store makes filters for these, so that a page holds little else than what is wanted.
+//! Which headers selectors ask named queues for. The store makes filters for these, so that a page holds
+//! little else than what is wanted.
 
 use tidegate_model::api::table::GroupKey;
 use tidegate_model::message::probe::Probe;
-use tidegate_model::storage::indexed_headers::Asked;
+use tidegate_model::storage::indexed_headers::IndexedHeaders;
 use tidegate_model::storage::{QueueId, Space};
 
 use crate::Broker;
@@ -11,7 +12,7 @@ use crate::queue::Owner;
 impl Broker {
     /// A named queue is made: from its first message on the store notes what selectors may ask it for.
     pub(crate) fn begin_asking(&mut self, queue: QueueId) {
-        self.journal.put(Space::Broker, Asked::key(queue), Asked::default().encode());
+        self.journal.put(Space::Broker, IndexedHeaders::key(queue), IndexedHeaders::default().encode());
     }
 
     /// Somebody looks for messages of a named queue: from now on its segments say where such messages may be.
@@ -22,7 +23,7 @@ impl Broker {
             && named.asked.note(probe.names())
             && let Some(id) = self.queues[queue].id()
         {
-            self.journal.put(Space::Broker, Asked::key(id), named.asked.encode());
+            self.journal.put(Space::Broker, IndexedHeaders::key(id), named.asked.encode());
         }
     }
 
@@ -34,9 +35,9 @@ impl Broker {
             _ => None,
         };
         match named {
-            Some(named) => named.asked = Asked::decode(value),
+            Some(named) => named.asked = IndexedHeaders::decode(value),
             // An older program has ended the queue.
-            None => self.journal.delete(Space::Broker, Asked::key(queue)),
+            None => self.journal.delete(Space::Broker, IndexedHeaders::key(queue)),
         }
     }
 }

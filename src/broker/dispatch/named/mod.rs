@@ -1,8 +1,8 @@
 //! Named queues: making them, finding them, taking them up again.
 //!
-//! A named queue is a group without an end: its queue is always a durable one, and its row remembers beside the queue's number
-//! how far it was handed out. It gets the messages published to its topic, and those of the filters that its definition binds.
-//! Bound: `named_queues_max`; a name is as long as a topic may be.
+//! A named queue is a group without an end: its queue is always a durable one, and its row remembers beside
+//! the queue's number how far it was handed out. It gets the messages published to its topic, and those of
+//! the filters that its definition binds. Bound: `named_queues_max`; a name is as long as a topic may be.
 
 mod consume;
 pub(crate) mod dead_letters;
@@ -107,8 +107,8 @@ impl Broker {
         }
     }
 
-    /// Makes the queues that are defined, and binds their filters. What cannot be made now is made on first use. Topics that are in memory alone
-    /// leave the store.
+    /// Makes the queues that are defined, and binds their filters. What cannot be made now is made on first
+    /// use. Topics that are in memory alone leave the store.
     pub(crate) fn define_queues(&mut self) {
         self.forget_stored_values();
         let defs = self.limits.queue_defs.clone();
@@ -132,7 +132,8 @@ impl Broker {
         found.cloned().unwrap_or_else(|| QueueDef { limits: self.limits.queue, ..QueueDef::default() })
     }
 
-    /// The bounds of the queue called `name`: a client identifier, `$share/<group>/<filter>`, or a named queue's topic.
+    /// The bounds of the queue called `name`: a client identifier, `$share/<group>/<filter>`, or a named
+    /// queue's topic.
     pub(crate) fn limits_of_queue(&self, name: &str) -> QueueLimits {
         if topic::is_queue(name) { self.queue_def(name).limits } else { limits_of_client(&self.limits, name) }
     }

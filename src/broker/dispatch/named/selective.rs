@@ -1,10 +1,11 @@
 //! Consumers that want some messages only, and browsers.
 //!
-//! Both walk through a queue on their own: first through what is in memory, then through pages read for them alone, which are
-//! looked at and thrown away. A consumer with a selector takes what it wants out of turn and remembers how far it has looked; a
-//! browser gets copies, and hears when it has come to what was the end when it started. So neither holds up the others, and no
-//! message is read twice for the same consumer but the ones it found no room for. Where all of them have selectors, a page holds what any
-//! of these may be true of; whoever comes later asks for a page of its own. Bounds: one page per queue at a time, for
+//! Both walk through a queue on their own: first through what is in memory, then through pages read for them
+//! alone, which are looked at and thrown away. A consumer with a selector takes what it wants out of turn and
+//! remembers how far it has looked; a browser gets copies, and hears when it has come to what was the end
+//! when it started. So neither holds up the others, and no message is read twice for the same consumer but
+//! the ones it found no room for. Where all of them have selectors, a page holds what any of these may be
+//! true of; whoever comes later asks for a page of its own. Bounds: one page per queue at a time, for
 //! whatever purpose; nothing is kept of it.
 
 use std::sync::Arc;
@@ -24,7 +25,7 @@ use crate::queue::window::Entry;
 use crate::queue::{Load, Owner};
 
 /// What a walking consumer makes of a message.
-enum Look {
+enum ScanStep {
     /// It does not want it.
     Pass,
     /// It has no room, or cannot be sent anything now: it stays here.
@@ -36,7 +37,8 @@ enum Look {
 }
 
 impl Broker {
-    /// Lets the walking consumers of a named queue look at what is in memory, then asks for a page for one that has seen it all.
+    /// Lets the walking consumers of a named queue look at what is in memory, then asks for a page for one
+    /// that has seen it all.
     pub(crate) fn walk(&mut self, key: GroupKey, now: Now) {
         let Some(group) = self.groups.get(key).filter(|group| group.has_walkers()) else { return };
         let walkers: Vec<Taker> = group.walkers().collect();
@@ -58,33 +60,33 @@ impl Broker {
         };
         let Some(entry) = self.queues[queue_key].next_waiting(from).cloned() else { return false };
         let look = self.look(key, walker, &entry, now);
-        if matches!(look, Look::Stop) {
+        if matches!(look, ScanStep::Stop) {
             return false;
         }
         if let Some(consumer) = self.groups[key].consumer_mut(walker.session, id) {
             consumer.scan = entry.seq + 1;
         }
         match look {
-            Look::Take => {
+            ScanStep::Take => {
                 let queue = &mut self.queues[queue_key];
                 if let Some(entry) = queue.hand_out_of_turn(entry.seq, &mut self.budget) {
                     self.hand_out_entry(key, queue_key, walker, entry);
                 }
             }
-            Look::Copy => self.send_copy(queue_key, walker.session, id, &entry),
-            Look::Pass | Look::Stop => {}
+            ScanStep::Copy => self.send_copy(queue_key, walker.session, id, &entry),
+            ScanStep::Pass | ScanStep::Stop => {}
         }
         true
     }
 
-    fn look(&self, key: GroupKey, walker: &Taker, entry: &Entry, now: Now) -> Look {
-        let Some(id) = walker.consumer else { return Look::Stop };
-        let Some(consumer) = self.walker(key, walker.session, id) else { return Look::Stop };
+    fn look(&self, key: GroupKey, walker: &Taker, entry: &Entry, now: Now) -> ScanStep {
+        let Some(id) = walker.consumer else { return ScanStep::Stop };
+        let Some(consumer) = self.walker(key, walker.session, id) else { return ScanStep::Stop };
         if consumer.browse.is_some_and(|end| entry.seq >= end) {
-            return Look::Stop;
+            return ScanStep::Stop;
         }
         if entry.message.is_expired(&self.calendar, now.wall) {
-            return Look::Pass;
+            return ScanStep::Pass;
         }
         let returns = self.returns_of(key, entry.seq);
         if consumer
@@ -92,16 +94,16 @@ impl Broker {
             .as_ref()
             .is_some_and(|selector| !selector.wants(Dated(&entry.message, &self.calendar), returns))
         {
-            return Look::Pass;
+            return ScanStep::Pass;
         }
         let session = &self.sessions[walker.session];
         let size = entry.message.size();
         match consumer.browse {
-            Some(_) if consumer.active && session.ready().is_some() => Look::Copy,
+            Some(_) if consumer.active && session.ready().is_some() => ScanStep::Copy,
             None if consumer.has_room(size) && session.takes(size, self.limits.inflight_bytes_max) => {
-                Look::Take
+                ScanStep::Take
             }
-            _ => Look::Stop,
+            _ => ScanStep::Stop,
         }
     }
 
@@ -169,7 +171,8 @@ impl Broker {
         }
     }
 
-    /// What any of the walkers may want; `None`: some may want everything. Notes who of them may look at the page.
+    /// What any of the walkers may want; `None`: some may want everything. Notes who of them may look at the
+    /// page.
     fn probe_of(&mut self, key: GroupKey, walkers: &[Taker]) -> Option<Arc<Probe>> {
         let mut probes = Vec::with_capacity(walkers.len());
         for walker in walkers {
@@ -241,13 +244,13 @@ impl Broker {
                 continue;
             }
             match self.look(key, walker, entry, now) {
-                Look::Pass => {}
-                Look::Stop => {
+                ScanStep::Pass => {}
+                ScanStep::Stop => {
                     *walks = false;
                     self.has_looked(key, walker, entry.seq);
                 }
-                Look::Copy => self.send_copy(queue_key, walker.session, id, entry),
-                Look::Take => {
+                ScanStep::Copy => self.send_copy(queue_key, walker.session, id, entry),
+                ScanStep::Take => {
                     self.queues[queue_key].hold_out_of_turn(entry.seq);
                     self.hand_out_entry(key, queue_key, walker, entry.clone());
                     return;

@@ -1,7 +1,7 @@
 //! One way for a message from queue to queue: dead letters, and what operators move.
 //!
-//! The copy joins its new queue in the batch in which the original leaves the old one, and is delivered when that batch is durable: it
-//! is in one of them, never in both, never in neither.
+//! The copy joins its new queue in the batch in which the original leaves the old one, and is delivered when
+//! that batch is durable: it is in one of them, never in both, never in neither.
 
 use tidegate_model::api::table::QueueKey;
 use tidegate_model::link::ledger::Inflow;
@@ -14,8 +14,8 @@ use crate::queue::Owner;
 use crate::queue::overflow::Verdict;
 
 impl Broker {
-    /// The queue takes one more message, for which others may have to go, as its overflow policy says. Within a transaction too:
-    /// that has planned its own messages alone.
+    /// The queue takes one more message, for which others may have to go, as its overflow policy says. Within
+    /// a transaction too: that has planned its own messages alone.
     pub(crate) fn makes_room_for(&mut self, target: QueueKey, message: &Message) -> bool {
         self.takes_transfer(target) && self.makes_room_within_bounds(target, message)
     }

@@ -10,7 +10,8 @@ use tidegate_model::storage::{Capacity, Room};
 
 use crate::journal::{Journal, Moment};
 
-/// A file counts as less full only when this part of its reserve has become free. So it does not take and refuse messages by turns.
+/// A file counts as less full only when this part of its reserve has become free. So it does not take and
+/// refuse messages by turns.
 const SLACK_PART: u64 = 8;
 
 /// The store's own file, which counts the scratch file too, or a file for backlogs.

@@ -1,7 +1,8 @@
-//! Watches the queues that hold much: removes what has expired there, and finds the clients that take nothing.
+//! Watches the queues that hold much: removes what has expired there, and finds the clients that take
+//! nothing.
 //!
-//! Bounds: an entry for each queue that is not nearly empty. All queues are looked at when a disk's percentage changes, and once a second while a
-//! disk is half full.
+//! Bounds: an entry for each queue that is not nearly empty. All queues are looked at when a disk's
+//! percentage changes, and once a second while a disk is half full.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -53,7 +54,8 @@ struct Holder {
     is_stalled: bool,
     /// It is a stalled session's, and fills the disk.
     is_to_give_way: bool,
-    /// While its file is full: what its consumer acknowledges beyond so many bytes is room for new messages of this queue.
+    /// While its file is full: what its consumer acknowledges beyond so many bytes is room for new messages
+    /// of this queue.
     freed_from: Option<u64>,
 }
 
@@ -234,7 +236,8 @@ impl Broker {
         }
     }
 
-    /// Ends the connections of clients that have nothing but a connection to lose, hold much, and take nothing.
+    /// Ends the connections of clients that have nothing but a connection to lose, hold much, and take
+    /// nothing.
     fn disconnect_if_stalled(&mut self, key: QueueKey, id: FileId, now: Now) {
         let Some(queue) = self.queues.get(key) else { return };
         let Some(holder) = self.space.holders.get(key, queue) else { return };

@@ -1,13 +1,17 @@
-//! Who gives way when a disk fills. One rule holds for the store's file, the scratch file and the files for backlogs. In this order:
+//! Who gives way when a disk fills. One rule holds for the store's file, the scratch file and the files for
+//! backlogs. In this order:
 //!
 //! 1. Expired messages leave from the head of each queue ([`holders`]).
-//! 2. A client whose session ends with its connection, and who holds much and takes nothing, is disconnected ([`holders`]).
-//! 3. With `store.stalled_sessions_give_way`, a stalled session that fills the disk misses new messages ([`Lack::Stalled`]).
-//! 4. What a rule of the owner gives up: new messages of `keep_qos0` and of `drop-tail`, and the oldest ones of `drop-head` ([`oldest`]).
+//! 2. A client whose session ends with its connection, and who holds much and takes nothing, is disconnected
+//!    ([`holders`]).
+//! 3. With `store.stalled_sessions_give_way`, a stalled session that fills the disk misses new messages
+//!    ([`NoSpace::Stalled`]).
+//! 4. What a rule of the owner gives up: new messages of `keep_qos0` and of `drop-tail`, and the oldest ones
+//!    of `drop-head` ([`oldest`]).
 //! 5. The publisher is refused.
 //!
-//! [`Broker::lack`] says whether a queue has room for a message, [`Broker::verdict_without_room`] what follows if it has none. While there is
-//! plenty of room a message meets one comparison, [`Space::is_tight`].
+//! [`Broker::lack`] says whether a queue has room for a message, [`Broker::verdict_without_room`] what
+//! follows if it has none. While there is plenty of room a message meets one comparison, [`Space::is_tight`].
 
 mod files;
 mod holders;
@@ -17,7 +21,7 @@ use tidegate_model::api::PublishOutcome;
 use tidegate_model::api::table::QueueKey;
 use tidegate_model::limits::{KEEP_QOS0_DISK_PERCENT, Limits, Overflow, WHOLE_DISK};
 use tidegate_model::link::LINK_PREFIX;
-use tidegate_model::link::priority::Lane;
+use tidegate_model::link::priority::Priority;
 use tidegate_model::message::{Message, Qos};
 use tidegate_model::storage::{Capacity, Room, disk_bytes};
 use tidegate_model::time::{Mono, Now};
@@ -30,7 +34,7 @@ use crate::router::Sink;
 use crate::{Broker, QueueStatus};
 use files::{File, FileId, Files};
 use holders::Holders;
-use oldest::{Debts, Displacing};
+use oldest::{Displacing, PendingDrops};
 
 /// From here on a disk counts as filling: the session that holds the most of it may have to give way.
 pub const FILLING_PERCENT: u8 = 80;
@@ -40,7 +44,8 @@ pub const SCARCE_PERCENT: u8 = 95;
 const WATCHED_PERCENT: u8 = 50;
 /// A queue with fewer bytes is nearly empty.
 const NEARLY_EMPTY_BYTES: u64 = 256 << 10;
-/// Eighths of a full file's reserve for messages that take the place of others. What has left is free only after the next checkpoint.
+/// Eighths of a full file's reserve for messages that take the place of others. What has left is free only
+/// after the next checkpoint.
 const REPLACING_EIGHTHS: u64 = 6;
 /// Eighths of it for messages of high priority. The rest is for queues that are served and nearly empty.
 const URGENT_EIGHTHS: u64 = 7;
@@ -50,7 +55,7 @@ const URGENT_EIGHTHS: u64 = 7;
 pub(crate) struct Space {
     files: Files,
     holders: Holders,
-    debts: Debts,
+    debts: PendingDrops,
     /// The lowest `disk_part` of any topic rule.
     lowest_part: u8,
     /// So many bytes may be on their way to the store.
@@ -76,7 +81,7 @@ pub(crate) struct Claim {
 
 /// Why a queue has no room for a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Lack {
+pub(crate) enum NoSpace {
     /// Its session is stalled and gives way.
     Stalled,
     /// The disk is filling, and the message was published with QoS 0.
@@ -96,7 +101,7 @@ impl Space {
         Self {
             files: Files::default(),
             holders: Holders::default(),
-            debts: Debts::default(),
+            debts: PendingDrops::default(),
             lowest_part: limits.topic_rules.iter().map(|rule| rule.disk_part).min().unwrap_or(WHOLE_DISK),
             queue_bytes_max: limits.store_queue_bytes_max,
             is_tight: false,
@@ -226,14 +231,16 @@ impl Broker {
             {
                 continue;
             }
-            is_missed |= lack == Lack::Stalled;
+            is_missed |= lack == NoSpace::Stalled;
             let queue = &self.queues[planned.queue];
-            let has_begun = |whole| queue.has_joined_since(self.spills.moving_since().unwrap_or(whole));
+            let has_begun = |whole| queue.has_joined_since(self.on_disk.moving_since().unwrap_or(whole));
             planned.fate = match self.verdict_without_room(planned.queue, lack) {
                 // Nothing of a commit is refused any more, and a queue gets all of it or nothing.
                 Verdict::Refuse if whole.is_some() => Verdict::Accept,
                 Verdict::DropNew if whole.is_some_and(has_begun) => Verdict::Accept,
-                Verdict::Refuse if planned.is_kept || !can_refuse && lack == Lack::Part => Verdict::DropNew,
+                Verdict::Refuse if planned.is_kept || !can_refuse && lack == NoSpace::Part => {
+                    Verdict::DropNew
+                }
                 Verdict::Refuse => return Err(PublishOutcome::QuotaExceeded),
                 verdict => verdict,
             };
@@ -246,50 +253,52 @@ impl Broker {
     }
 
     /// Why the queue has no room on the disk for a message; `None`: it has.
-    pub(crate) fn lack(&self, key: QueueKey, claim: Claim) -> Option<Lack> {
+    pub(crate) fn lack(&self, key: QueueKey, claim: Claim) -> Option<NoSpace> {
         let queue = &self.queues[key];
         if queue.is_volatile() {
             return None;
         }
         if self.limits.stalled_sessions_give_way && self.is_to_give_way(key) {
-            return Some(Lack::Stalled);
+            return Some(NoSpace::Stalled);
         }
         let file = &self.space.files[self.file_of(queue)];
         if self.full || file.is_exhausted() {
-            return Some(Lack::Exhausted);
+            return Some(NoSpace::Exhausted);
         }
         let (is_served, is_nearly_empty) = (self.is_served(key), queue.bytes() < NEARLY_EMPTY_BYTES);
         let percent = file.percent();
         if is_served && (is_nearly_empty || !queue.has_waiting()) {
             None
         } else if claim.is_kept && percent >= KEEP_QOS0_DISK_PERCENT {
-            Some(Lack::Qos0)
+            Some(NoSpace::Qos0)
         } else if claim.disk_part.is_some_and(|part| percent >= part) {
-            Some(Lack::Part)
+            Some(NoSpace::Part)
         } else if file.is_full() {
             let has_freed = self.space.holders.freed_bytes(key, queue) >= u64::from(claim.size);
             let fits = claim.is_urgent && file.is_within(URGENT_EIGHTHS)
                 || has_freed && file.is_within(REPLACING_EIGHTHS);
-            (!fits).then_some(Lack::Full)
+            (!fits).then_some(NoSpace::Full)
         } else {
             let fits = percent < SCARCE_PERCENT || is_served || is_nearly_empty || claim.is_urgent;
-            (!fits).then_some(Lack::Unserved)
+            (!fits).then_some(NoSpace::Unserved)
         }
     }
 
     /// What becomes of a message that lacks room in a queue.
-    pub(crate) fn verdict_without_room(&self, key: QueueKey, lack: Lack) -> Verdict {
+    pub(crate) fn verdict_without_room(&self, key: QueueKey, lack: NoSpace) -> Verdict {
         let queue = &self.queues[key];
         match lack {
-            Lack::Stalled | Lack::Qos0 => Verdict::DropNew,
+            NoSpace::Stalled | NoSpace::Qos0 => Verdict::DropNew,
             // Nothing is promised to it beyond its connection, and it must not stop the others.
-            Lack::Exhausted if self.full && queue.is_scratch() => Verdict::DropNew,
-            Lack::Exhausted if self.full => Verdict::Refuse,
+            NoSpace::Exhausted if self.full && queue.is_scratch() => Verdict::DropNew,
+            NoSpace::Exhausted if self.full => Verdict::Refuse,
             _ if queue.overflow() == Overflow::DropTail => Verdict::DropNew,
             _ => match (self.displacing(key, lack), lack) {
-                (Displacing::Now, Lack::Part) => Verdict::ReplaceLike,
+                (Displacing::Now, NoSpace::Part) => Verdict::ReplaceLike,
                 (Displacing::Now, _) => Verdict::Replace,
-                (Displacing::Never, Lack::Part) if queue.overflow() == Overflow::DropHead => Verdict::DropNew,
+                (Displacing::Never, NoSpace::Part) if queue.overflow() == Overflow::DropHead => {
+                    Verdict::DropNew
+                }
                 (Displacing::Soon | Displacing::Never, _) => Verdict::Refuse,
             },
         }
@@ -333,15 +342,15 @@ impl Broker {
             || self.lack(to, Claim::default()).is_none()
     }
 
-    /// An operator's move may take its next step. It frees what it takes, but only with the next checkpoint, and on a full disk it waits for
-    /// that.
+    /// An operator's move may take its next step. It frees what it takes, but only with the next checkpoint,
+    /// and on a full disk it waits for that.
     pub(crate) fn may_move(&self) -> bool {
         let is_short = self.space.files.all().any(|(_, file)| !file.is_within(REPLACING_EIGHTHS));
         !is_short || !self.space.has_moved
     }
 
     /// Why a message is refused for the sake of this queue's disk, for people; `whose` names the queue.
-    pub(crate) fn explain_lack(&self, key: QueueKey, lack: Lack, whose: &str, filter: &str) -> String {
+    pub(crate) fn explain_lack(&self, key: QueueKey, lack: NoSpace, whose: &str, filter: &str) -> String {
         let backlog = self.file_of(&self.queues[key]).backlog().filter(|_| !self.full);
         let backlog = backlog.and_then(|at| self.limits.backlogs.get(usize::from(at)));
         let disk =
@@ -353,16 +362,16 @@ impl Broker {
         };
         let percent = self.space.files[self.file_of(&self.queues[key])].percent();
         match lack {
-            Lack::Stalled => {
+            NoSpace::Stalled => {
                 format!("only {whose} subscribes to it{state} and has filled its part of {disk}")
             }
-            Lack::Part | Lack::Qos0 => {
+            NoSpace::Part | NoSpace::Qos0 => {
                 format!("{disk} is {percent} % full, and the rule for \"{filter}\" leaves the rest to others")
             }
-            Lack::Unserved => {
+            NoSpace::Unserved => {
                 format!("{disk} is nearly full, and it would have to be kept for {whose}{state}")
             }
-            Lack::Full | Lack::Exhausted => {
+            NoSpace::Full | NoSpace::Exhausted => {
                 format!("{disk} is full, and it would have to be kept for {whose}{state}")
             }
         }
@@ -374,7 +383,8 @@ impl Broker {
         if self.space.files[named].is_in_use() { named } else { FileId::OWN }
     }
 
-    /// Somebody takes from the queue. A bridge counts while its central broker is offline too: to keep its messages is what the gateway is for.
+    /// Somebody takes from the queue. A bridge counts while its central broker is offline too: to keep its
+    /// messages is what the gateway is for.
     fn is_served(&self, key: QueueKey) -> bool {
         self.is_of_bridge(key)
             || self.is_connected(key) && !self.space.holders.is_stalled(key, &self.queues[key])
@@ -394,7 +404,7 @@ impl Broker {
     }
 
     fn is_high_priority(&self, key: QueueKey) -> bool {
-        self.client_of(key).and_then(Lane::split).is_some_and(|(_, lane)| lane == Lane::High)
+        self.client_of(key).and_then(Priority::split).is_some_and(|(_, priority)| priority == Priority::High)
     }
 
     fn client_of(&self, key: QueueKey) -> Option<&str> {
@@ -414,7 +424,7 @@ impl Broker {
     }
 }
 
-impl Lack {
+impl NoSpace {
     /// A new message may take the place of an older one of its queue.
     fn allows_trade(self) -> bool {
         matches!(self, Self::Part | Self::Unserved | Self::Full)

@@ -1,9 +1,12 @@
-//! `drop-head` on a full disk: the oldest messages of the longest backlog make room for a new one, whichever queue that joins.
+//! `drop-head` on a full disk: the oldest messages of the longest backlog make room for a new one, whichever
+//! queue that joins.
 //!
-//! They are usually not in memory. So the new message is taken at once, and the backlog owes its size until its next page is there. Messages
-//! whose topics have a `disk_part` go first, and such a message takes the place of no others.
+//! They are usually not in memory. So the new message is taken at once, and the backlog owes its size until
+//! its next page is there. Messages whose topics have a `disk_part` go first, and such a message takes the
+//! place of no others.
 //!
-//! Bound: a queue owes at most half of its file's reserve, or what a nearly empty queue holds. Beyond that publishers wait.
+//! Bound: a queue owes at most half of its file's reserve, or what a nearly empty queue holds. Beyond that
+//! publishers wait.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +17,7 @@ use tidegate_model::message::Message;
 use tidegate_model::storage::Seq;
 
 use super::files::FileId;
-use super::{Lack, NEARLY_EMPTY_BYTES, REPLACING_EIGHTHS};
+use super::{NEARLY_EMPTY_BYTES, NoSpace, REPLACING_EIGHTHS};
 use crate::Broker;
 use crate::dispatch::publish::Planned;
 use crate::queue::overflow::Verdict;
@@ -33,7 +36,7 @@ pub(super) enum Displacing {
 
 /// What queues have still to drop.
 #[derive(Debug, Default)]
-pub(super) struct Debts(BTreeMap<QueueRef, Debt>);
+pub(super) struct PendingDrops(BTreeMap<QueueRef, Debt>);
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Debt {
@@ -45,7 +48,7 @@ struct Debt {
     percent: u8,
 }
 
-impl Debts {
+impl PendingDrops {
     pub(super) fn forgive_all(&mut self) {
         self.0.clear();
     }
@@ -57,20 +60,21 @@ impl Debts {
 
 impl Broker {
     /// Whether older messages make room for one that lacks it in this queue.
-    pub(super) fn displacing(&self, key: QueueKey, lack: Lack) -> Displacing {
+    pub(super) fn displacing(&self, key: QueueKey, lack: NoSpace) -> Displacing {
         let id = self.file_of(&self.queues[key]);
-        let Some(longest) = self.longest_backlog(id, Some(key), lack == Lack::Part) else {
+        let Some(longest) = self.longest_backlog(id, Some(key), lack == NoSpace::Part) else {
             return Displacing::Never;
         };
         let owes_little = self.space.debts.bytes(self.queue_ref(longest)) < self.debt_bytes_max(id);
-        match lack != Lack::Exhausted && owes_little && self.space.files[id].is_within(REPLACING_EIGHTHS) {
+        match lack != NoSpace::Exhausted && owes_little && self.space.files[id].is_within(REPLACING_EIGHTHS) {
             true => Displacing::Now,
             false => Displacing::Soon,
         }
     }
 
-    /// A message that is refused for this queue will find room when older ones are off the disk. Its publisher is taken to wait for that.
-    pub(crate) fn awaits_displacing(&mut self, key: QueueKey, lack: Lack) -> bool {
+    /// A message that is refused for this queue will find room when older ones are off the disk. Its
+    /// publisher is taken to wait for that.
+    pub(crate) fn awaits_displacing(&mut self, key: QueueKey, lack: NoSpace) -> bool {
         let is_soon = self.displacing(key, lack) == Displacing::Soon;
         if is_soon {
             let id = self.file_of(&self.queues[key]);
@@ -79,8 +83,8 @@ impl Broker {
         is_soon
     }
 
-    /// Older messages make room for the planned copies that ask for it. None of these has joined a queue yet: no page may be asked for
-    /// between a message's joining and its offer.
+    /// Older messages make room for the planned copies that ask for it. None of these has joined a queue yet:
+    /// no page may be asked for between a message's joining and its offer.
     #[inline(never)]
     pub(crate) fn displace_for(&mut self, plan: &mut [Planned], message: &Message) {
         for planned in plan {
@@ -91,8 +95,8 @@ impl Broker {
         }
     }
 
-    /// Older messages make room for one that is to join the queue; with `likes_only` those whose `disk_part` is reached. `false`: there are
-    /// none, and the queue drops the new one.
+    /// Older messages make room for one that is to join the queue; with `likes_only` those whose `disk_part`
+    /// is reached. `false`: there are none, and the queue drops the new one.
     fn displace(&mut self, key: QueueKey, message: &Message, likes_only: bool) -> bool {
         let id = self.file_of(&self.queues[key]);
         while let Some(longest) = self.longest_backlog(id, Some(key), likes_only) {
@@ -103,7 +107,8 @@ impl Broker {
         !likes_only || self.queues[key].overflow() != Overflow::DropHead
     }
 
-    /// New messages may take more of the disk than those that have gone for them. Where publishers have waited for a second, more go.
+    /// New messages may take more of the disk than those that have gone for them. Where publishers have
+    /// waited for a second, more go.
     pub(super) fn make_room_for_waiting(&mut self) {
         for id in self.space.files.all().map(|(id, _)| id).collect::<Vec<_>>() {
             let file = &mut self.space.files[id];
@@ -125,7 +130,8 @@ impl Broker {
         }
     }
 
-    /// Drops what the queue owes, as far as it is in memory, and asks for the rest. `false`: it has nothing to pay with, and owes nothing now.
+    /// Drops what the queue owes, as far as it is in memory, and asks for the rest. `false`: it has nothing
+    /// to pay with, and owes nothing now.
     #[inline(never)]
     pub(crate) fn pay(&mut self, key: QueueKey) -> bool {
         let queue_ref = self.queue_ref(key);
@@ -169,8 +175,8 @@ impl Broker {
         self.pay(key) || self.queues[key].messages() < before
     }
 
-    /// The longest queue in a file that has `drop-head` and something to drop: one that is not nearly empty, or `own`. A bridge's queue of high
-    /// priority makes room for itself alone.
+    /// The longest queue in a file that has `drop-head` and something to drop: one that is not nearly empty,
+    /// or `own`. A bridge's queue of high priority makes room for itself alone.
     fn longest_backlog(&self, id: FileId, own: Option<QueueKey>, likes_only: bool) -> Option<QueueKey> {
         let others = self.space.holders.keys().filter(|key| self.queues.get(*key).is_some());
         let all = others.filter(|key| !self.is_high_priority(*key)).chain(own).filter(|key| {
@@ -203,7 +209,8 @@ impl Broker {
             && queue.window_memory() < self.limits.queue_window_bytes_max as usize
     }
 
-    /// The oldest message in memory whose topic finds a disk full at `percent`. Those before it were looked at once and are not asked again.
+    /// The oldest message in memory whose topic finds a disk full at `percent`. Those before it were looked
+    /// at once and are not asked again.
     fn oldest_like(&mut self, key: QueueKey, percent: u8) -> Option<Seq> {
         loop {
             let from = self.queues[key].spares_below;

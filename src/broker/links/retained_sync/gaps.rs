@@ -167,7 +167,8 @@ impl Gaps {
         }
     }
 
-    /// Drops the gaps that `keep` does not want. It sets seams, so it must not be part of an atomic step.
+    /// Drops the gaps that `keep` does not want. It sets split points, so it must not be part of an atomic
+    /// step.
     pub(super) fn retain(
         &mut self,
         journal: &mut Journal,

@@ -23,7 +23,7 @@ mod resend;
 mod rows;
 
 use tidegate_model::api::table::SessionKey;
-use tidegate_model::link::priority::Lane;
+use tidegate_model::link::priority::Priority;
 use tidegate_model::message::Message;
 use tidegate_model::storage::QueueId;
 use tidegate_model::time::{Mono, Now};
@@ -79,7 +79,7 @@ impl RetainedSync {
 
     /// The link that has the queue with this name.
     fn link_of(&self, queue: &str) -> Option<LinkAt> {
-        let (client_id, _) = Lane::split(queue)?;
+        let (client_id, _) = Priority::split(queue)?;
         self.bridges.iter().enumerate().find_map(|(bridge, state)| {
             let link = state.links.iter().position(|link| *link.client_id == *client_id)?;
             Some(LinkAt { bridge, link })

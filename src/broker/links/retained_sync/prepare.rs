@@ -159,7 +159,7 @@ impl Broker {
         for (central, topic) in
             needless.map(|(central, topic, _)| (central, topic.clone())).collect::<Vec<_>>()
         {
-            self.journal.seam();
+            self.journal.split_point();
             self.retained_sync.bridges[at].close(central, &topic, &mut self.journal);
         }
     }
@@ -169,7 +169,7 @@ impl Bridge {
     fn copy_deletions(&mut self, from: CentralId, to: CentralId, journal: &mut Journal) {
         let deletions = self.gaps.iter().filter(|(central, _, gap)| *central == from && gap.is_deletion());
         for topic in deletions.map(|(_, topic, _)| topic.clone()).collect::<Vec<_>>() {
-            journal.seam();
+            journal.split_point();
             self.gaps.open(to, &topic, Change { is_deletion: true, is_stored: true, queue: None }, journal);
         }
     }

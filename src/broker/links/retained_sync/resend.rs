@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tidegate_model::api::table::SessionKey;
-use tidegate_model::link::priority::Lane;
+use tidegate_model::link::priority::Priority;
 use tidegate_model::message::{DeliveryOptions, Message, MessageHead, Qos};
 use tidegate_model::storage::Seq;
 use tidegate_model::time::{Mono, Now};
@@ -253,7 +253,7 @@ impl Broker {
         if key.is_some_and(|key| !self.enqueue_retained(key, message, options, now)) {
             return false;
         }
-        self.journal.seam();
+        self.journal.split_point();
         slice.messages += 1;
         slice.bytes += u64::from(message.size());
         true
@@ -261,7 +261,9 @@ impl Broker {
 
     fn sessions_of(&self, at: LinkAt) -> impl Iterator<Item = SessionKey> {
         let link = &self.retained_sync.bridges[at.bridge].links[at.link];
-        Lane::ALL.into_iter().filter_map(|lane| self.link_session(&lane.queue_of(&link.client_id)))
+        Priority::ALL
+            .into_iter()
+            .filter_map(|priority| self.link_session(&priority.queue_of(&link.client_id)))
     }
 
     /// The ends of the link's queues in which messages wait.

@@ -1,19 +1,23 @@
 //! Another list of central brokers, or other rules: what is old leaves before what is new.
 //!
-//! The old list stays in force until at most [`CHANGE_MESSAGES_MAX`] messages wait in all queues of the bridge. Then, in one turn, the new list comes
-//! into force and the tail of each queue is noted; nothing behind a note leaves before everything in front of all notes is settled. So the pause is
-//! short, and no message overtakes an older one on its topic, whichever brokers they go to. If the queues stay long for an hour in which messages
-//! flow, the list changes all the same: brokers that cannot keep up are why one is added.
+//! The old list stays in force until at most [`CHANGE_MESSAGES_MAX`] messages wait in all queues of the
+//! bridge. Then, in one turn, the new list comes into force and the tail of each queue is noted; nothing
+//! behind a note leaves before everything in front of all notes is settled. So the pause is short, and no
+//! message overtakes an older one on its topic, whichever brokers they go to. If the queues stay long for an
+//! hour in which messages flow, the list changes all the same: brokers that cannot keep up are why one is
+//! added.
 //!
-//! A link that is away ([`away`](super::offline)) is waited for before the list changes, and not with everything else held up. One that is away for
-//! long is not waited for at all: what it holds leaves when it is back, behind newer messages on topics that have moved.
+//! A link that is away ([`away`](super::offline)) is waited for before the list changes, and not with
+//! everything else held up. One that is away for long is not waited for at all: what it holds leaves when it
+//! is back, behind newer messages on topics that have moved.
 //!
-//! Rules decide where a topic goes too. When they have changed, there is nothing to wait with, and the notes are made at once.
+//! Rules decide where a topic goes too. When they have changed, there is nothing to wait with, and the notes
+//! are made at once.
 //!
 //! Each priority has notes of its own: a topic has one, so an alarm does not wait for readings.
 
 use tidegate_model::api::table::{QueueKey, SessionKey};
-use tidegate_model::link::priority::Lane;
+use tidegate_model::link::priority::Priority;
 use tidegate_model::link::sharding::CHANGE_MESSAGES_MAX;
 use tidegate_model::storage::Seq;
 use tidegate_model::time::{Mono, Now};
@@ -25,7 +29,8 @@ use crate::Broker;
 const FLOW_MILLIS_MAX: u64 = 3_600_000;
 /// Without a message for so long nothing flows, in milliseconds.
 const STILL_MILLIS: u64 = 10_000;
-/// Changes of rules that may wait for each other. One more joins the last of them, without an order between the two.
+/// Changes of rules that may wait for each other. One more joins the last of them, without an order between
+/// the two.
 const CHANGES_MAX: usize = 16;
 /// Time between two looks while something is to change, in milliseconds.
 const LOOK_MILLIS: u64 = 1_000;
@@ -108,11 +113,13 @@ impl Broker {
 
     /// Lets go what has waited for older messages that are settled by now; `false`: nothing.
     fn pass_notes(&mut self, at: usize, now: Now) -> bool {
-        let passed: Vec<(usize, Lane)> =
-            Lane::ALL.into_iter().filter_map(|lane| Some((self.first_notes(at, lane)?, lane))).collect();
+        let passed: Vec<(usize, Priority)> = Priority::ALL
+            .into_iter()
+            .filter_map(|priority| Some((self.first_notes(at, priority)?, priority)))
+            .collect();
         let standing = &mut self.upstreams.running[at].standing;
-        for (level, lane) in &passed {
-            standing.notes[*level].retain(|queue, _| lane_of(queue) != *lane);
+        for (level, priority) in &passed {
+            standing.notes[*level].retain(|queue, _| priority_of(queue) != *priority);
         }
         if passed.is_empty() {
             return false;
@@ -127,12 +134,12 @@ impl Broker {
     }
 
     /// The oldest notes of queues with this priority, if nothing in front of them is unsettled.
-    fn first_notes(&self, at: usize, lane: Lane) -> Option<usize> {
+    fn first_notes(&self, at: usize, priority: Priority) -> Option<usize> {
         let sharing = &self.upstreams.running[at];
         let notes = &sharing.standing.notes;
-        let is_of_lane = |notes: &Notes| notes.keys().any(|queue| lane_of(queue) == lane);
-        let level = notes.iter().position(is_of_lane)?;
-        let of_lane = notes[level].iter().filter(|(queue, _)| lane_of(queue) == lane);
+        let is_of_priority = |notes: &Notes| notes.keys().any(|queue| priority_of(queue) == priority);
+        let level = notes.iter().position(is_of_priority)?;
+        let of_priority = notes[level].iter().filter(|(queue, _)| priority_of(queue) == priority);
         let is_passed = |(queue, note): (&str, &Note)| {
             // A queue that is gone holds nobody up.
             let Some(key) = self.clients.get(queue) else { return true };
@@ -141,10 +148,11 @@ impl Broker {
                 && memory.is_none_or(|queue| self.has_left(queue, note.memory));
             has_left || sharing.away.given_up.contains(key)
         };
-        of_lane.map(|(queue, note)| (&**queue, note)).all(is_passed).then_some(level)
+        of_priority.map(|(queue, note)| (&**queue, note)).all(is_passed).then_some(level)
     }
 
-    /// Everything in front of `note` has left the queue. What its broker refuses and no queue of dead letters takes does not count.
+    /// Everything in front of `note` has left the queue. What its broker refuses and no queue of dead letters
+    /// takes does not count.
     fn has_left(&self, queue: QueueKey, note: Seq) -> bool {
         self.queues[queue].unsettled() == 0 && !self.waits_before(queue, note)
     }
@@ -196,12 +204,13 @@ impl Broker {
     fn note_tails(&mut self, at: usize) {
         let members = &self.upstreams.running[at].members;
         let mut notes = Notes::new();
-        for lane in Lane::ALL {
-            let of_lane = members.iter().filter(|key| lane_of(&self.sessions[**key].client_id) == lane);
-            if !of_lane.clone().any(|key| self.has_backlog(*key)) {
+        for priority in Priority::ALL {
+            let of_priority =
+                members.iter().filter(|key| priority_of(&self.sessions[**key].client_id) == priority);
+            if !of_priority.clone().any(|key| self.has_backlog(*key)) {
                 continue;
             }
-            notes.extend(of_lane.map(|key| {
+            notes.extend(of_priority.map(|key| {
                 let session = &self.sessions[*key];
                 let memory = self.memory_queue(*key).map_or(1, |queue| self.queues[queue].tail());
                 (Box::from(&*session.client_id), Note { queue: self.queues[session.queue].tail(), memory })
@@ -231,6 +240,6 @@ impl Broker {
     }
 }
 
-fn lane_of(queue: &str) -> Lane {
-    Lane::split(queue).map(|(_, lane)| lane).unwrap_or_default()
+fn priority_of(queue: &str) -> Priority {
+    Priority::split(queue).map(|(_, priority)| priority).unwrap_or_default()
 }

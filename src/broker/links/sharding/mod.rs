@@ -1,13 +1,15 @@
 //! Central brokers that share the topics of one bridge.
 //!
-//! Each has a session of its own, `$bridge/dc/a`, with the subscriptions of all rules, and a message joins the queue of the one broker that
-//! its topic belongs to by the list *in force* ([`placement`](tidegate_model::link::placement)). How the list changes is told in `change`.
+//! Each has a session of its own, `$bridge/dc/a`, with the subscriptions of all rules, and a message joins
+//! the queue of the one broker that its topic belongs to by the list *in force*
+//! ([`placement`](tidegate_model::link::placement)). How the list changes is told in `change`.
 //!
-//! A plain bridge is a list with one broker that has no name and the queue `$bridge/dc`. So a plain bridge can get more brokers, and
-//! back, without losing anything or its order. Nothing of this costs a plain bridge more than a look at an absent value.
+//! A plain bridge is a list with one broker that has no name and the queue `$bridge/dc`. So a plain bridge
+//! can get more brokers, and back, without losing anything or its order. Nothing of this costs a plain bridge
+//! more than a look at an absent value.
 //!
-//! Invariants: a list is in force only when each of its brokers has its session; what is unsettled of a topic lies in one queue, but for what
-//! is behind a note. Bound: 16 bridges with 16 brokers each, by the settings.
+//! Invariants: a list is in force only when each of its brokers has its session; what is unsettled of a topic
+//! lies in one queue, but for what is behind a note. Bound: 16 bridges with 16 brokers each, by the settings.
 
 mod change;
 mod offline;
@@ -20,22 +22,22 @@ use std::fmt::Debug;
 use tidegate_model::api::table::{QueueKey, SessionKey};
 use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::link::placement::Brokers;
-use tidegate_model::link::priority::Lane;
-use tidegate_model::link::sharding::Wanted;
+use tidegate_model::link::priority::Priority;
+use tidegate_model::link::sharding::ShardingConfig;
 use tidegate_model::storage::Space;
 use tidegate_model::time::{Mono, Now, Wall};
 
 use crate::Broker;
 use crate::session::share::Share;
-use offline::Away;
-use row::Standing;
+use offline::Offline;
+use row::ShardingState;
 pub use tidegate_model::link::sharding::{BrokerList, CHANGE_MESSAGES_MAX};
 
 /// One bridge as it runs.
 #[derive(Debug)]
-struct Sharing {
-    wanted: Wanted,
-    standing: Standing,
+struct ShardedBridge {
+    wanted: ShardingConfig,
+    standing: ShardingState,
     /// The list in force, ready to rank.
     brokers: Brokers,
     /// The own sessions of the brokers in force, in the order of the list.
@@ -46,10 +48,10 @@ struct Sharing {
     last: RefCell<(String, Option<SessionKey>)>,
     flow: change::Flow,
     /// Whose links reach no central broker.
-    away: Away,
+    away: Offline,
 }
 
-impl Sharing {
+impl ShardedBridge {
     /// The own session of the broker that gets messages on this topic.
     fn owner(&self, topic: &str) -> Option<SessionKey> {
         if let [only] = &self.owners[..] {
@@ -68,17 +70,17 @@ impl Sharing {
 
 /// All bridges whose topics are shared, now or until lately.
 #[derive(Debug, Default)]
-pub(crate) struct Upstreams {
-    running: Vec<Sharing>,
+pub(crate) struct Sharding {
+    running: Vec<ShardedBridge>,
     /// What the store says of bridges that do not run, by their names.
-    stored: BTreeMap<Box<str>, Standing>,
+    stored: BTreeMap<Box<str>, ShardingState>,
     /// When to look whether a change may go on.
     look_at: Option<Mono>,
 }
 
 /// How the brokers of a bridge share its topics.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SharingStatus {
+pub struct ShardingStatus {
     /// The name of the bridge.
     pub bridge: Box<str>,
     /// Topics are shared by this list.
@@ -120,27 +122,28 @@ impl Broker {
     /// The sessions of a bridge's links, each with the name of its broker.
     fn sessions_of_bridge<'a>(&'a self, bridge: &'a str) -> impl Iterator<Item = (&'a str, SessionKey)> {
         self.clients.iter().filter_map(move |(client_id, key)| {
-            let (link, _) = Lane::split(client_id)?;
+            let (link, _) = Priority::split(client_id)?;
             let rest = link.strip_prefix(LINK_PREFIX)?.strip_prefix(bridge)?;
             let broker = if rest.is_empty() { rest } else { rest.strip_prefix('/')? };
             Some((broker, *key))
         })
     }
 
-    /// The central brokers of a bridge that need a link now, whether or not the configuration still lists them: topics belong to them, or
-    /// messages wait for them.
+    /// The central brokers of a bridge that need a link now, whether or not the configuration still lists
+    /// them: topics belong to them, or messages wait for them.
     #[must_use]
     pub fn brokers_in_use(&self, bridge: &str) -> BTreeSet<Box<str>> {
-        let running = self.sharing_of(bridge);
+        let running = self.sharding_of(bridge);
         let standing = running.map(|sharing| &sharing.standing).or_else(|| self.upstreams.stored.get(bridge));
         let in_force = standing.into_iter().flat_map(|standing| &standing.list);
         let waiting = self.sessions_of_bridge(bridge).filter(|(_, key)| self.has_backlog(*key));
         in_force.map(|(name, _)| name.clone()).chain(waiting.map(|(name, _)| name.into())).collect()
     }
 
-    /// Puts the lists of the configuration into force, or has them wait for what is older. To be called behind
-    /// [`prepare_links`](Self::prepare_links), with links for all [`brokers_in_use`](Self::brokers_in_use).
-    pub fn prepare_upstreams(&mut self, wanted: Vec<Wanted>, now: Now) {
+    /// Puts the lists of the configuration into force, or has them wait for what is older. To be called
+    /// behind [`prepare_links`](Self::prepare_links), with links for all
+    /// [`brokers_in_use`](Self::brokers_in_use).
+    pub fn prepare_upstreams(&mut self, wanted: Vec<ShardingConfig>, now: Now) {
         for sharing in std::mem::take(&mut self.upstreams.running) {
             self.upstreams.stored.insert(sharing.wanted.bridge, sharing.standing);
         }
@@ -159,7 +162,7 @@ impl Broker {
     }
 
     /// How the bridge stands now. `None`: it has one broker, and had no others.
-    fn take_up(&mut self, wanted: Wanted, now: Now) -> Option<Sharing> {
+    fn take_up(&mut self, wanted: ShardingConfig, now: Now) -> Option<ShardedBridge> {
         let sessions: Vec<(Box<str>, SessionKey)> =
             self.sessions_of_bridge(&wanted.bridge).map(|(name, key)| (name.into(), key)).collect();
         let stored = self.upstreams.stored.remove(&wanted.bridge);
@@ -169,7 +172,7 @@ impl Broker {
             // Until now it had one broker, for which messages wait.
             let waits = sessions.iter().any(|(name, key)| name.is_empty() && self.has_backlog(*key));
             let list = if waits { vec![("".into(), 1)] } else { wanted.list.clone() };
-            Standing { list, mark: wanted.mark, since: now.wall, notes: Vec::new() }
+            ShardingState { list, mark: wanted.mark, since: now.wall, notes: Vec::new() }
         });
         // Somebody has deleted a queue while the bridge was not configured: its topics go to the others.
         standing.list.retain(|(name, _)| has_queue(name));
@@ -179,7 +182,7 @@ impl Broker {
         let is_alone = sessions.iter().all(|(name, _)| name.is_empty());
         if wanted.is_plain() && is_alone && standing.list == wanted.list && standing.notes.is_empty() {
             if before.is_some() {
-                self.journal.delete(Space::Broker, Standing::key(&wanted.bridge));
+                self.journal.delete(Space::Broker, ShardingState::key(&wanted.bridge));
             }
             return None;
         }
@@ -189,9 +192,9 @@ impl Broker {
             note.queue = note.queue.min(tail.unwrap_or(1));
         }
         if before.as_ref() != Some(&standing) {
-            self.journal.put(Space::Broker, Standing::key(&wanted.bridge), standing.encode());
+            self.journal.put(Space::Broker, ShardingState::key(&wanted.bridge), standing.encode());
         }
-        Some(Sharing {
+        Some(ShardedBridge {
             wanted,
             standing,
             brokers: Brokers::default(),
@@ -199,7 +202,7 @@ impl Broker {
             members: Vec::new(),
             last: RefCell::default(),
             flow: change::Flow::default(),
-            away: Away::default(),
+            away: Offline::default(),
         })
     }
 
@@ -207,10 +210,11 @@ impl Broker {
     fn enter_members(&mut self, at: usize) {
         let bridge = self.upstreams.running[at].wanted.bridge.clone();
         let speaker_of = |key: SessionKey| {
-            let (link, _) = Lane::split(&self.sessions[key].client_id)?;
+            let (link, _) = Priority::split(&self.sessions[key].client_id)?;
             self.clients.get(link).copied().filter(|speaker| self.sessions[*speaker].internal)
         };
-        // The queue of a priority that no rule uses any more is drained by its link, and keeps its place in the order.
+        // The queue of a priority that no rule uses any more is drained by its link, and keeps its place in
+        // the order.
         let sessions = self.sessions_of_bridge(&bridge).filter_map(|(_, key)| Some((key, speaker_of(key)?)));
         let speakers: BTreeMap<SessionKey, SessionKey> = sessions.collect();
         for (key, speaker) in &speakers {
@@ -236,14 +240,14 @@ impl Broker {
 
     fn put_standing(&mut self, at: usize) {
         let sharing = &self.upstreams.running[at];
-        let key = Standing::key(&sharing.wanted.bridge);
+        let key = ShardingState::key(&sharing.wanted.bridge);
         self.journal.put(Space::Broker, key, sharing.standing.encode());
     }
 
     /// Takes up such a row.
     pub(crate) fn restore_standing(&mut self, key: &[u8], value: &[u8]) {
-        if let Some(bridge) = Standing::bridge_of(Space::Broker, key)
-            && let Some(standing) = Standing::decode(value)
+        if let Some(bridge) = ShardingState::bridge_of(Space::Broker, key)
+            && let Some(standing) = ShardingState::decode(value)
         {
             self.upstreams.stored.insert(bridge.into(), standing);
         }
@@ -256,7 +260,7 @@ impl Broker {
             if self.sessions_of_bridge(&bridge).next().is_some() {
                 self.upstreams.stored.insert(bridge, standing);
             } else {
-                self.journal.delete(Space::Broker, Standing::key(&bridge));
+                self.journal.delete(Space::Broker, ShardingState::key(&bridge));
             }
         }
     }
@@ -267,22 +271,22 @@ impl Broker {
         share.upstreams.is_none_or(|at| self.upstreams.running[at].owner(topic) == Some(share.speaker))
     }
 
-    fn sharing_of(&self, bridge: &str) -> Option<&Sharing> {
+    fn sharding_of(&self, bridge: &str) -> Option<&ShardedBridge> {
         self.upstreams.running.iter().find(|sharing| *sharing.wanted.bridge == *bridge)
     }
 
     /// The list by which a bridge shares its topics. `None`: it has one broker.
     pub(crate) fn list_in_force(&self, bridge: &str) -> Option<&BrokerList> {
-        self.sharing_of(bridge).map(|sharing| &sharing.standing.list)
+        self.sharding_of(bridge).map(|sharing| &sharing.standing.list)
     }
 
     /// The client identifier of the link that gets a topic. `None`: the bridge has one broker.
     pub(crate) fn owner_of_topic(&self, bridge: &str, topic: &str) -> Option<&str> {
-        Some(&self.sessions.get(self.sharing_of(bridge)?.owner(topic)?)?.client_id)
+        Some(&self.sessions.get(self.sharding_of(bridge)?.owner(topic)?)?.client_id)
     }
 
-    /// An earlier `list`, of which `brokers` was made, gave the topic to the link that has it now. An empty one
-    /// stands for a bridge with one broker.
+    /// An earlier `list`, of which `brokers` was made, gave the topic to the link that has it now. An empty
+    /// one stands for a bridge with one broker.
     pub(crate) fn had_same_broker(
         &self,
         bridge: &str,
@@ -290,7 +294,7 @@ impl Broker {
         brokers: &Brokers,
         topic: &str,
     ) -> bool {
-        let Some(sharing) = self.sharing_of(bridge) else {
+        let Some(sharing) = self.sharding_of(bridge) else {
             return list.iter().all(|(name, _)| name.is_empty());
         };
         let (key, masters) = sharing.wanted.keys.key(topic);
@@ -307,16 +311,17 @@ impl Broker {
     }
 
     /// All sessions that share the topics of the bridge whose own queue is called `name`.
-    pub(crate) fn sharing_sessions(&self, name: &str) -> &[SessionKey] {
-        let is_it = |sharing: &&Sharing| name.strip_prefix(LINK_PREFIX) == Some(&*sharing.wanted.bridge);
+    pub(crate) fn sharded_sessions(&self, name: &str) -> &[SessionKey] {
+        let is_it =
+            |sharing: &&ShardedBridge| name.strip_prefix(LINK_PREFIX) == Some(&*sharing.wanted.bridge);
         self.upstreams.running.iter().find(is_it).map_or(&[], |sharing| &sharing.members)
     }
 
     /// The bridges whose topics are shared by several central brokers.
-    pub fn sharings(&self) -> impl Iterator<Item = SharingStatus> {
+    pub fn sharings(&self) -> impl Iterator<Item = ShardingStatus> {
         self.upstreams.running.iter().map(|sharing| {
             let (standing, wanted) = (&sharing.standing, &sharing.wanted);
-            SharingStatus {
+            ShardingStatus {
                 bridge: wanted.bridge.clone(),
                 in_force: standing.list.clone(),
                 since: standing.since,
@@ -328,7 +333,7 @@ impl Broker {
         })
     }
 
-    fn waiting_for_all(&self, sharing: &Sharing) -> u64 {
+    fn waiting_for_all(&self, sharing: &ShardedBridge) -> u64 {
         sharing.members.iter().map(|key| self.waiting_for(*key)).sum()
     }
 

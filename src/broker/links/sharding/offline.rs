@@ -1,34 +1,37 @@
-//! Links that reach no central broker while others of the same bridge do. What waits for them must not hold up everything else for ever.
+//! Links that reach no central broker while others of the same bridge do. What waits for them must not hold
+//! up everything else for ever.
 //!
-//! Each link says on a topic of its own whether it is up, and the broker keeps the last word. It is of this run: what is below `$SYS` is never
-//! stored. When no link of the bridge is up, nothing could leave anyway, and nobody counts as away.
+//! Each link says on a topic of its own whether it is up, and the broker keeps the last word. It is of this
+//! run: what is below `$SYS` is never stored. When no link of the bridge is up, nothing could leave anyway,
+//! and nobody counts as away.
 
 use std::collections::BTreeMap;
 
 use tidegate_model::api::table::SessionKey;
-use tidegate_model::link::priority::Lane;
+use tidegate_model::link::priority::Priority;
 use tidegate_model::link::{LINK_PREFIX, state_topic};
 use tidegate_model::time::{Mono, Now, Wall};
 
-use super::Sharing;
+use super::ShardedBridge;
 use crate::Broker;
 
 /// What is away for which messages wait.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Away {
+pub(super) struct Offline {
     /// A link that may come back, or reach another broker, soon.
     pub(super) has_some: bool,
     /// The sessions of links that were away for so long that nobody waits for them.
     pub(super) given_up: Vec<SessionKey>,
-    /// For so long each link was away while another one was up, all times together: an uplink may break again and again.
+    /// For so long each link was away while another one was up, all times together: an uplink may break again
+    /// and again.
     waited: BTreeMap<SessionKey, u64>,
     looked_at: Option<Mono>,
 }
 
 impl Broker {
     /// Looks who is away now.
-    pub(super) fn find_away(&self, sharing: &Sharing, now: Now) -> Away {
-        let mut away = Away { looked_at: Some(now.mono), ..Away::default() };
+    pub(super) fn find_away(&self, sharing: &ShardedBridge, now: Now) -> Offline {
+        let mut away = Offline { looked_at: Some(now.mono), ..Offline::default() };
         let pause = sharing.away.looked_at.map_or(0, |at| now.mono.millis_since(at));
         for key in sharing.members.iter().filter(|key| self.has_backlog(**key)) {
             let Some((false, _)) = self.link_state(*key) else { continue };
@@ -44,8 +47,9 @@ impl Broker {
         away
     }
 
-    /// For so long the session's link has been down while another one of the bridge was up. `None`: it is up, or no other one is.
-    fn away_millis(&self, sharing: &Sharing, key: SessionKey, now: Now) -> Option<u64> {
+    /// For so long the session's link has been down while another one of the bridge was up. `None`: it is up,
+    /// or no other one is.
+    fn away_millis(&self, sharing: &ShardedBridge, key: SessionKey, now: Now) -> Option<u64> {
         let (false, down_since) = self.link_state(key)? else { return None };
         let states = sharing.members.iter().filter_map(|other| self.link_state(*other));
         let up_since = states.filter(|(is_up, _)| *is_up).map(|(_, since)| since).min()?;
@@ -54,7 +58,7 @@ impl Broker {
 
     /// Whether the session's link is up, and since when. `None`: it has not said.
     fn link_state(&self, key: SessionKey) -> Option<(bool, Wall)> {
-        let (link, _) = Lane::split(&self.sessions[key].client_id)?;
+        let (link, _) = Priority::split(&self.sessions[key].client_id)?;
         let said = self.retained.get(&state_topic(link.strip_prefix(LINK_PREFIX)?))?;
         Some((said.payload() == b"1", said.published()))
     }

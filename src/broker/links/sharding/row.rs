@@ -1,4 +1,5 @@
-//! What outlives a restart of how the central brokers of a bridge share its topics: the list in force, and where it began. Pure.
+//! What outlives a restart of how the central brokers of a bridge share its topics: the list in force, and
+//! where it began. Pure.
 //!
 //! One row of [`Space::Broker`] for each bridge, `placement/<bridge>`. Older programs leave it as it is.
 
@@ -29,7 +30,7 @@ pub(super) type Notes = BTreeMap<Box<str>, Note>;
 
 /// How things stand for one bridge.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Standing {
+pub(super) struct ShardingState {
     /// Topics are shared by this list.
     pub(super) list: BrokerList,
     /// What else decides about a topic's broker: it changes with the rules.
@@ -40,7 +41,7 @@ pub(super) struct Standing {
     pub(super) notes: Vec<Notes>,
 }
 
-impl Standing {
+impl ShardingState {
     /// The key of a bridge's row in [`Space::Broker`].
     pub(super) fn key(bridge: &str) -> Box<[u8]> {
         format!("{KEY}{bridge}").into_bytes().into()
@@ -108,7 +109,7 @@ mod tests {
     #[test]
     fn a_row_says_again_what_was_written_and_a_damaged_or_newer_one_says_nothing() {
         let note = |queue| Note { queue, memory: 1 };
-        let standing = Standing {
+        let standing = ShardingState {
             list: vec![("a".into(), 1), ("".into(), 100)],
             mark: u64::MAX,
             since: Wall(1_700_000_000_000),
@@ -118,13 +119,13 @@ mod tests {
             ],
         };
         let value = standing.encode();
-        assert_eq!(Standing::decode(&value), Some(standing));
+        assert_eq!(ShardingState::decode(&value), Some(standing));
         for end in 0..value.len() {
             // Cut between two changes it is a whole row.
-            assert!(Standing::decode(&value[..end]).is_none_or(|cut| cut.notes.len() < 2), "{end}");
+            assert!(ShardingState::decode(&value[..end]).is_none_or(|cut| cut.notes.len() < 2), "{end}");
         }
-        assert_eq!(Standing::decode(&[2, 0, 0, 0]), None);
-        assert_eq!(Standing::bridge_of(Space::Broker, &Standing::key("dc")), Some("dc"));
-        assert_eq!(Standing::bridge_of(Space::Broker, b"upstream/dc"), None);
+        assert_eq!(ShardingState::decode(&[2, 0, 0, 0]), None);
+        assert_eq!(ShardingState::bridge_of(Space::Broker, &ShardingState::key("dc")), Some("dc"));
+        assert_eq!(ShardingState::bridge_of(Space::Broker, b"upstream/dc"), None);
     }
 }

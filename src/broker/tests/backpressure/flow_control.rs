@@ -9,7 +9,8 @@ fn rig() -> Rig {
     Rig::with(Limits { queue_memory_bytes_max: MEMORY as u64, ..Limits::default() })
 }
 
-/// What the hub does for a publisher: it keeps a command that was given back, and offers it again when the broker says so.
+/// What the hub does for a publisher: it keeps a command that was given back, and offers it again when the
+/// broker says so.
 struct Publisher {
     conn: ConnId,
     topic: &'static str,
@@ -51,7 +52,8 @@ impl Publisher {
         (0..1000).take_while(|_| self.offer(rig)).count()
     }
 
-    /// Waits for so long, with a look at it now and then; says after how many milliseconds it waited no longer.
+    /// Waits for so long, with a look at it now and then; says after how many milliseconds it waited no
+    /// longer.
     fn wait(&mut self, rig: &mut Rig, millis: u64) -> Option<u64> {
         for at in (0..millis).step_by(5) {
             if self.offer(rig) {
@@ -64,7 +66,7 @@ impl Publisher {
     }
 }
 
-/// A consumer that has ten messages under way at most.
+/// A consumer that has ten messages in flight at most.
 fn consumer(rig: &mut Rig, name: &str, filter: &str) -> ConnId {
     let conn = rig.connect_with(name, |request| {
         request.expiry = SessionExpiry::WithConnection;

@@ -6,7 +6,8 @@ use super::*;
 
 const UNMATCHED: &str = "$bridge/up:unmatched";
 
-/// 1,500 messages wait, two of three for the rule `b`, which is then removed. `memory`: they are never written.
+/// 1,500 messages wait, two of three for the rule `b`, which is then removed. `memory`: they are never
+/// written.
 fn without_rule(memory: bool) -> Rig {
     let rule = TopicRule { filter: "#".into(), durability: Durability::Memory(1000), disk_part: 100 };
     let mut rig =

@@ -1,4 +1,5 @@
-//! Every option that mosquitto.conf(5) has in "Configuring Bridges", of all versions up to 2.1, with a value that needs something done.
+//! Every option that mosquitto.conf(5) has in "Configuring Bridges", of all versions up to 2.1, with a value
+//! that needs something done.
 
 use super::{imported, said};
 use crate::import::Verdict::{self, Carried, Differs, Dropped, Same};

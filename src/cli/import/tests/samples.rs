@@ -1,4 +1,5 @@
-//! The corpus in `samples/`: each is carried over, but for the lines that are listed here, and the result passes the check.
+//! The corpus in `samples/`: each is carried over, but for the lines that are listed here, and the result
+//! passes the check.
 
 use super::*;
 

@@ -33,19 +33,19 @@ pub fn open(args: &OpenArgs) -> anyhow::Result<ExitCode> {
         )?;
         return Ok(ExitCode::from(EXIT_FAILURE));
     };
-    let place = Place::of(url).context("the answer does not fit this version")?;
+    let place = UiAddress::of(url).context("the answer does not fit this version")?;
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
     say(&told(&opened, &place, &lan::addresses(), &host))?;
     Ok(ExitCode::SUCCESS)
 }
 
 /// Where the page is served.
-struct Place<'a> {
+struct UiAddress<'a> {
     scheme: &'a str,
     address: SocketAddr,
 }
 
-impl<'a> Place<'a> {
+impl<'a> UiAddress<'a> {
     fn of(url: &'a str) -> Option<Self> {
         let (scheme, address) = url.split_once("://")?;
         Some(Self { scheme, address: address.parse().ok()? })
@@ -72,7 +72,7 @@ impl<'a> Place<'a> {
     }
 }
 
-fn told(opened: &Opened, place: &Place<'_>, own: &[Ipv4Addr], host: &str) -> String {
+fn told(opened: &Opened, place: &UiAddress<'_>, own: &[Ipv4Addr], host: &str) -> String {
     let url = |address: &str| format!("{}://{address}/#key={}", place.scheme, opened.key);
     let (here, there) = (place.here(), place.there(own));
     let mut text = format!("Open this address in a browser on this machine:\n\n  {}\n\n", url(&here));
@@ -104,7 +104,8 @@ fn told(opened: &Opened, place: &Place<'_>, own: &[Ipv4Addr], host: &str) -> Str
 /// Light modules around a code: readers need them.
 const BORDER: i32 = 2;
 
-/// A text for the camera of a phone, two rows of it in each line. Dark is what the terminal leaves dark, so light is drawn.
+/// A text for the camera of a phone, two rows of it in each line. Dark is what the terminal leaves dark, so
+/// light is drawn.
 fn code(text: &str) -> String {
     let Ok(code) = QrCode::encode_text(text, QrCodeEcc::Low) else { return String::new() };
     let places = -BORDER..code.size() + BORDER;
@@ -127,7 +128,7 @@ mod tests {
 
     fn shown(url: &str) -> String {
         let opened = Opened { key: "ab12".into(), good_for_s: 600, url: None };
-        told(&opened, &Place::of(url).unwrap(), &[Ipv4Addr::new(192, 168, 1, 20)], "gateway-17")
+        told(&opened, &UiAddress::of(url).unwrap(), &[Ipv4Addr::new(192, 168, 1, 20)], "gateway-17")
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use anyhow::{Context, anyhow, bail};
 use serde_json::Value;
 use tidegate_admin::client::{self, ClientError};
-use tidegate_admin::routes::queues::Answer;
+use tidegate_admin::routes::queues::QueueResponse;
 
 use super::{Common, percent, queue_table};
 
@@ -37,7 +37,7 @@ impl Common {
         if !text.trim().is_empty() {
             done += self.put(queue, &text, first).map_err(|error| so_far(done, &error))?;
         }
-        self.tell(&Answer::Progress(done, 0), queue_table)
+        self.tell(&QueueResponse::Progress(done, 0), queue_table)
     }
 
     /// Puts some lines in, the first of which has this number; says how many messages they were.

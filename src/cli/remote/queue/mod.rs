@@ -1,4 +1,5 @@
-//! `tidegate queue` and `tidegate txn`: named queues, those of links, and prepared transactions of a running broker.
+//! `tidegate queue` and `tidegate txn`: named queues, those of links, and prepared transactions of a running
+//! broker.
 
 mod import;
 mod search;
@@ -11,7 +12,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, anyhow, bail};
 use clap::{Args, Subcommand};
 use tidegate_admin::client;
-use tidegate_admin::routes::queues::{Answer, FoundPart, PEEK_COUNT, Peeked, QueueLine, TransactionLine};
+use tidegate_admin::routes::queues::{
+    FoundPart, PEEK_COUNT, Peeked, QueueLine, QueueResponse, TransactionLine,
+};
 use tidegate_model::link::queue_names::{UNMATCHED_SUFFIX, queues_named};
 
 use super::local::Here;
@@ -59,12 +62,14 @@ enum QueueJob {
     List,
     /// Shows one queue, or all queues of a bridge.
     Show {
-        /// Its name, without $queue/. A bridge's name, or '$bridge/NAME' in quotes, stands for all of its queues.
+        /// Its name, without $queue/. A bridge's name, or '$bridge/NAME' in quotes, stands for all of its
+        /// queues.
         queue: String,
     },
     /// Shows the first messages that wait, and takes none.
     Peek {
-        /// The name of a queue, or of a bridge for all of its queues. '$bridge/NAME:unmatched' is what waits for a removed rule.
+        /// The name of a queue, or of a bridge for all of its queues. '$bridge/NAME:unmatched' is what waits
+        /// for a removed rule.
         queue: String,
         /// How many, at most 1000.
         #[arg(long, default_value_t = PEEK_COUNT)]
@@ -74,7 +79,8 @@ enum QueueJob {
     },
     /// Writes messages that wait to the standard output, each as a line of JSON, and takes none.
     Export {
-        /// The name of a queue, or of a bridge for all of its queues. '$bridge/NAME:unmatched' is what waits for a removed rule.
+        /// The name of a queue, or of a bridge for all of its queues. '$bridge/NAME:unmatched' is what waits
+        /// for a removed rule.
         queue: String,
         #[command(flatten)]
         only: Only,
@@ -86,9 +92,11 @@ enum QueueJob {
         /// What the export has written.
         file: Option<std::path::PathBuf>,
     },
-    /// Moves everything that waits to another queue, or dead letters to where they come from, a bridge's queue too.
+    /// Moves everything that waits to another queue, or dead letters to where they come from, a bridge's
+    /// queue too.
     Move {
-        /// The name of a queue, or of a bridge for all of its queues. '$bridge/NAME:unmatched' is what waits for a removed rule.
+        /// The name of a queue, or of a bridge for all of its queues. '$bridge/NAME:unmatched' is what waits
+        /// for a removed rule.
         queue: String,
         /// The queue to move to.
         #[arg(long, value_name = "QUEUE")]
@@ -96,10 +104,11 @@ enum QueueJob {
         #[command(flatten)]
         only: Only,
     },
-    /// Removes everything that waits. What is under way to consumers stays, but a bridge's queue is emptied as a whole.
-    /// On a terminal it asks first.
+    /// Removes everything that waits. What is under way to consumers stays, but a bridge's queue is emptied
+    /// as a whole. On a terminal it asks first.
     Purge {
-        /// The name of a queue, or of a bridge for all of its queues. '$bridge/NAME:unmatched' is what waits for a removed rule.
+        /// The name of a queue, or of a bridge for all of its queues. '$bridge/NAME:unmatched' is what waits
+        /// for a removed rule.
         queue: String,
         /// Does not ask. Programs that call this command are never asked.
         #[arg(long, short)]
@@ -152,14 +161,14 @@ pub fn queue(args: &QueueArgs) -> anyhow::Result<ExitCode> {
             if found.is_empty() {
                 bail!("there is no queue \"{queue}\"");
             }
-            common.tell(&Answer::Queues(found), queue_table)
+            common.tell(&QueueResponse::Queues(found), queue_table)
         }
         QueueJob::Export { queue, only } => common.export(queue, only),
         QueueJob::Import { queue, file } => common.import(queue, file.as_deref()),
         QueueJob::Peek { queue, count, only } if !only.is_all() => common.peek_only(queue, *count, only),
         QueueJob::Peek { queue, count, .. } => {
             let path = format!("/queues/peek?queue={}&count={count}", percent(queue));
-            let has_come = |answer: &Answer| !matches!(answer, Answer::Messages(seen, left) if seen.is_empty() && *left > 0);
+            let has_come = |answer: &QueueResponse| !matches!(answer, QueueResponse::Messages(seen, left) if seen.is_empty() && *left > 0);
             let until = Instant::now() + STUCK_AFTER;
             loop {
                 let answer = common.get(&path)?;
@@ -227,22 +236,23 @@ impl Common {
         }
     }
 
-    fn get(&self, path: &str) -> anyhow::Result<Answer> {
+    fn get(&self, path: &str) -> anyhow::Result<QueueResponse> {
         serde_json::from_str(&self.reach()?.get(path)?).context("the answer does not fit this version")
     }
 
-    fn post(&self, path: &str) -> anyhow::Result<Answer> {
+    fn post(&self, path: &str) -> anyhow::Result<QueueResponse> {
         serde_json::from_str(&client::post(&self.socket()?, path)?)
             .context("the answer does not fit this version")
     }
 
     /// The queues that the name stands for.
     fn queues_named(&self, name: &str) -> anyhow::Result<Vec<QueueLine>> {
-        let Answer::Queues(lines) = self.get("/queues")? else { bail!("an unexpected answer") };
+        let QueueResponse::Queues(lines) = self.get("/queues")? else { bail!("an unexpected answer") };
         Ok(queues_named(name, lines, |line| &line.name))
     }
 
-    /// Moves or purges. Several queues are searched, each up to its end: what arrives in one must not keep the next one from its turn.
+    /// Moves or purges. Several queues are searched, each up to its end: what arrives in one must not keep
+    /// the next one from its turn.
     fn work_through(&self, queue: &str, path: &str, only: &Only) -> anyhow::Result<ExitCode> {
         self.socket()?;
         let filled = self.queues_named(queue)?.iter().filter(|line| line.messages > 0).count();
@@ -271,17 +281,18 @@ impl Common {
         Ok(matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes"))
     }
 
-    /// Asks again and again until everything is done that was there at the start, or no progress is made. What comes meanwhile may
-    /// come for ever: a dead letter that goes back to its bridge may be refused once more.
+    /// Asks again and again until everything is done that was there at the start, or no progress is made.
+    /// What comes meanwhile may come for ever: a dead letter that goes back to its bridge may be refused once
+    /// more.
     fn work(&self, path: &str) -> anyhow::Result<ExitCode> {
         let (mut sum, mut total) = (0, None);
         let mut since = Instant::now();
         loop {
             let answer = self.post(path).map_err(|error| after(sum, error))?;
-            let Answer::Progress(done, left) = answer else { bail!("an unexpected answer") };
+            let QueueResponse::Progress(done, left) = answer else { bail!("an unexpected answer") };
             sum += done;
             if left == 0 || sum >= *total.get_or_insert(sum + left) {
-                return self.tell(&Answer::Progress(sum, 0), queue_table);
+                return self.tell(&QueueResponse::Progress(sum, 0), queue_table);
             }
             if done > 0 {
                 since = Instant::now();
@@ -293,7 +304,7 @@ impl Common {
         }
     }
 
-    fn tell(&self, answer: &Answer, table: fn(&Answer) -> String) -> anyhow::Result<ExitCode> {
+    fn tell(&self, answer: &QueueResponse, table: fn(&QueueResponse) -> String) -> anyhow::Result<ExitCode> {
         let text = if self.json { format!("{}\n", serde_json::to_string(answer)?) } else { table(answer) };
         say(&text)?;
         Ok(ExitCode::SUCCESS)
@@ -308,13 +319,15 @@ fn after(done: u64, error: anyhow::Error) -> anyhow::Error {
     }
 }
 
-fn queue_table(answer: &Answer) -> String {
+fn queue_table(answer: &QueueResponse) -> String {
     match answer {
-        Answer::Queues(lines) => queues(lines),
-        Answer::Messages(messages, left) => peeked(messages, *left),
-        Answer::Progress(done, _) | Answer::Found(FoundPart { done, .. }) => format!("{done} messages\n"),
-        Answer::Transactions(lines) => transactions(lines),
-        Answer::Done => "done\n".to_owned(),
+        QueueResponse::Queues(lines) => queues(lines),
+        QueueResponse::Messages(messages, left) => peeked(messages, *left),
+        QueueResponse::Progress(done, _) | QueueResponse::Found(FoundPart { done, .. }) => {
+            format!("{done} messages\n")
+        }
+        QueueResponse::Transactions(lines) => transactions(lines),
+        QueueResponse::Done => "done\n".to_owned(),
     }
 }
 

@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use clap::Args;
-use tidegate_admin::routes::conditions::{Conditions, NotMeant};
-use tidegate_admin::routes::queues::{Answer, FoundPart, Peeked};
+use tidegate_admin::routes::conditions::{ConditionError, Conditions};
+use tidegate_admin::routes::queues::{FoundPart, Peeked, QueueResponse};
 use tidegate_admin::routes::transfer;
 
 use super::{Common, STUCK_AFTER, after, percent, queue_table};
@@ -44,7 +44,7 @@ impl Only {
         };
         let Err(error) = typed.meant() else { return true };
         eprintln!("tidegate: {error}");
-        if let (NotMeant::Selector(error), Some(text)) = (&error, &self.selector) {
+        if let (ConditionError::Selector(error), Some(text)) = (&error, &self.selector) {
             eprintln!("{}", pointed_at(text, error.position));
         }
         false
@@ -91,7 +91,7 @@ impl Common {
         })?;
         seen.truncate(count);
         let count = seen.len() as u64;
-        let told = self.tell(&Answer::Messages(seen, count), queue_table)?;
+        let told = self.tell(&QueueResponse::Messages(seen, count), queue_table)?;
         Ok(missing.map_or(told, |missing| incomplete(&missing)))
     }
 
@@ -105,7 +105,7 @@ impl Common {
             Ok(true)
         });
         result.map_err(|error| after(done, error))?;
-        self.tell(&Answer::Progress(done, stay), queue_table)?;
+        self.tell(&QueueResponse::Progress(done, stay), queue_table)?;
         match why {
             Some(why) => bail!("{stay} messages stay: {why}"),
             None => Ok(std::process::ExitCode::SUCCESS),
@@ -149,7 +149,7 @@ impl Common {
         loop {
             let path = format!("{path}&from={from}&end={end}");
             let answer = if is_order { self.post(&path)? } else { self.get(&path)? };
-            let Answer::Found(part) = answer else { bail!("an unexpected answer") };
+            let QueueResponse::Found(part) = answer else { bail!("an unexpected answer") };
             let next = part.next;
             if part.end > 0 {
                 end = part.end;

@@ -1,7 +1,8 @@
 //! `tidegate init`: five questions, and a configuration that works.
 //!
-//! Everything is written into a folder of its own first and read there as the broker would read it. Only what is good takes its place, so a
-//! question without an answer, a mistake or a full disk leaves everything as it was.
+//! Everything is written into a folder of its own first and read there as the broker would read it. Only what
+//! is good takes its place, so a question without an answer, a mistake or a full disk leaves everything as it
+//! was.
 
 mod prompt;
 
@@ -21,7 +22,7 @@ use super::{passwd, service};
 use crate::import::command::{Disk, set_aside, write_one};
 use crate::import::{self, CONFIG_NAME, OutFile, Target};
 use crate::{EXIT_INCOMPLETE, SettingsArgs, say};
-use prompt::Ask;
+use prompt::Prompt;
 
 /// Where the service looks for its configuration.
 const SYSTEM_FOLDER: &str = "/etc/tidegate";
@@ -152,7 +153,7 @@ fn free<'a>(folder: &Path, names: impl Iterator<Item = &'a str>, force: bool) ->
 }
 
 fn ask_all(args: &InitArgs, devices: bool, center: bool) -> anyhow::Result<Answers> {
-    let ask = Ask { yes: args.yes };
+    let ask = Prompt { yes: args.yes };
     let mut answers = Answers::default();
     if center {
         let host = Environment::of_this_process().host_name.unwrap_or_default();

@@ -1,4 +1,5 @@
-//! The questions of `tidegate init`. Somebody at a terminal is asked until the answer is good; a flag or a line of a script has one try.
+//! The questions of `tidegate init`. Somebody at a terminal is asked until the answer is good; a flag or a
+//! line of a script has one try.
 
 use std::io::{self, BufRead, IsTerminal, Read};
 
@@ -12,12 +13,12 @@ const ANSWER_BYTES_MAX: u64 = 4096;
 const TRIES_MAX: usize = 5;
 
 /// Asks on the terminal, or reads the answers of a script.
-pub struct Ask {
+pub struct Prompt {
     /// Nothing is asked: each answer is the one in brackets.
     pub yes: bool,
 }
 
-impl Ask {
+impl Prompt {
     /// The flag's answer, or one to the question, without blanks around it; the empty one means `default`.
     pub fn text(
         &self,

@@ -8,7 +8,7 @@ use crate::links::*;
 #[test]
 fn links_that_stay_as_they_are_go_on_as_they_were_started() {
     let link = |name: &str, window| LinkConfig { name: name.into(), window, ..LinkConfig::default() };
-    let running = LinkConfig { leftover: vec![Lane::High], ..link("same", 1) };
+    let running = LinkConfig { leftover: vec![Priority::High], ..link("same", 1) };
     let old = [running.clone(), link("other", 1), link("gone", 1)];
     let plan = Plan::new(&old, &[link("new", 1), link("other", 2), link("same", 1)]);
     let changes: Vec<_> = plan.changes.iter().map(|c| (&*c.name, &*c.change)).collect();

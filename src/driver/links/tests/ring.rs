@@ -1,5 +1,6 @@
-//! Several central brokers in virtual time: the broker's core with a store that forgets what was not synced, the machines of the links, lists that
-//! change as `tidegate reload` changes them, and central brokers that die. All of it in one thread.
+//! Several central brokers in virtual time: the broker's core with a store that forgets what was not synced,
+//! the machines of the links, lists that change as `tidegate reload` changes them, and central brokers that
+//! die. All of it in one thread.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -34,7 +35,7 @@ const ROUND: u64 = 240 * SECOND;
 const MESSAGES_DEFAULT: u32 = 3_000;
 const TOPICS: u32 = 30;
 const PUBLISHER: ConnId = ConnId(1);
-/// What the publisher and each link may have under way.
+/// What the publisher and each link may have in flight.
 const WINDOW: u16 = 100;
 const LISTS: [&[(&str, u8)]; 4] = [
     &[("a", 1), ("b", 1), ("c", 1), ("d", 1)],
@@ -470,7 +471,8 @@ impl World {
         self.links.iter().map(|link| link.config.clone()).collect()
     }
 
-    /// Messages at random moments, and one event. Of twelve rounds five have a dead broker, five a cut uplink, and two another list.
+    /// Messages at random moments, and one event. Of twelve rounds five have a dead broker, five a cut
+    /// uplink, and two another list.
     fn round(&mut self, round: u32, messages: u32, tally: &mut Tally) {
         let begin = self.now;
         let event = self.random.between(SECOND, ROUND / 8);

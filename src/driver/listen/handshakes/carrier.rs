@@ -8,7 +8,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::fault::Fault;
 use crate::transport::stream::Stream;
-use crate::transport::tls_machine::{Heard, TlsMachine};
+use crate::transport::tls_machine::{TlsEvent, TlsMachine};
 
 /// Bytes that are read at a time. More would only wait here for what is inside.
 const READ_BYTES: usize = 2 << 10;
@@ -88,7 +88,7 @@ impl Carrier {
             Err(error) => Err(Fault::Tls(error)),
             Ok(_) if written.is_err() => Err(Fault::left()),
             // One who says goodbye may have said something before; the end of the stream follows.
-            Ok(Heard::Open | Heard::Closed) if read > 0 => Ok(()),
+            Ok(TlsEvent::Open | TlsEvent::Closed) if read > 0 => Ok(()),
             Ok(_) => Err(Fault::left()),
         }
     }
@@ -104,7 +104,8 @@ impl Carrier {
         Ok(self.stream.write_all(&out).await?)
     }
 
-    /// Says a last word, then waits until the peer has closed too: closing a socket with unread input could destroy the answer.
+    /// Says a last word, then waits until the peer has closed too: closing a socket with unread input could
+    /// destroy the answer.
     ///
     /// # Errors
     /// When the socket is broken.

@@ -4,7 +4,7 @@ use std::io;
 
 use rustls::{AlertDescription, CertificateError, Error, PeerIncompatible};
 use tidegate_model::refusals::Cause;
-use tidegate_net::detect::Spoken;
+use tidegate_net::detect::DetectedProtocol;
 
 /// Why a connection is not let in.
 #[derive(Debug)]
@@ -29,7 +29,8 @@ impl Fault {
         Self::Left("the peer left in the middle of the handshake".to_owned())
     }
 
-    /// `said_nothing`: there was TLS, and nothing inside. Whoever leaves then has often not liked the certificate.
+    /// `said_nothing`: there was TLS, and nothing inside. Whoever leaves then has often not liked the
+    /// certificate.
     pub fn early(self, said_nothing: bool) -> Self {
         match self {
             Self::Left(_) if said_nothing => {
@@ -41,9 +42,9 @@ impl Fault {
 
     /// What is known of a failure in the handshake of TLS, when the peer began with these bytes.
     pub fn of_tls(self, first: &[u8]) -> Self {
-        match (&self, Spoken::of(first)) {
+        match (&self, DetectedProtocol::of(first)) {
             (Self::Known(..), _) => self,
-            (_, Some(spoken)) if spoken != Spoken::Tls => {
+            (_, Some(spoken)) if spoken != DetectedProtocol::Tls => {
                 Self::Known(Cause::PlainOnTls, spoken.name().to_owned())
             }
             (Self::Tls(error), _) => {

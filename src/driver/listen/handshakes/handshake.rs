@@ -24,8 +24,8 @@ use crate::transport::{Layers, WebSocket};
 
 /// How long a peer that is refused may take to read why.
 const REFUSAL_MAX: Duration = Duration::from_secs(2);
-/// Frames longer than so many of the largest packets are refused. They would cost nothing, but nobody honest sends them; and a
-/// packet that is too large should be answered by its own protocol.
+/// Frames longer than so many of the largest packets are refused. They would cost nothing, but nobody honest
+/// sends them; and a packet that is too large should be answered by its own protocol.
 const FRAME_PACKETS_MAX: u64 = 4;
 
 /// Longest WebSocket frame.

@@ -1,9 +1,11 @@
-//! What comes before the protocol, on a thread of its own: PROXY protocol headers, TLS handshakes, WebSocket handshakes.
+//! What comes before the protocol, on a thread of its own: PROXY protocol headers, TLS handshakes, WebSocket
+//! handshakes.
 //!
-//! A handshake costs more than a thousand messages, and a hostile peer can make it last. So neither holds up the broker's thread:
-//! it gets a connection when the first byte of the protocol may come. The thread runs only where a listener needs it. Bounds: each
-//! handshake as a whole has the time of a login; at most `handshakes_max` are under way, beyond which the oldest one makes room,
-//! for an honest one is short; each holds a socket, a TLS machine and a request of at most 8 KiB.
+//! A handshake costs more than a thousand messages, and a hostile peer can make it last. So neither holds up
+//! the broker's thread: it gets a connection when the first byte of the protocol may come. The thread runs
+//! only where a listener needs it. Bounds: each handshake as a whole has the time of a login; at most
+//! `handshakes_max` are in flight, beyond which the oldest one makes room, for an honest one is short; each
+//! holds a socket, a TLS machine and a request of at most 8 KiB.
 
 mod carrier;
 mod fault;
@@ -39,7 +41,7 @@ pub const ADMITTED_MAX: usize = 64;
 
 /// One listener whose connections need a handshake.
 #[derive(Debug)]
-pub struct DoorListener {
+pub struct AdminListener {
     /// Its place in the configuration.
     pub index: u16,
     /// Its settings.
@@ -72,13 +74,13 @@ pub struct Admitted {
 pub enum Arrival {
     /// A connection.
     Admitted(Admitted),
-    /// Somebody was turned away.
-    TurnedAway(TurnedAway),
+    /// Somebody was rejected.
+    TurnedAway(RejectedHandshakes),
 }
 
-/// Whom it has turned away, and why.
+/// Whom it has rejected, and why.
 #[derive(Debug)]
-pub struct TurnedAway {
+pub struct RejectedHandshakes {
     /// In one word.
     pub cause: Cause,
     /// What fits into the cause's sentence.
@@ -88,14 +90,14 @@ pub struct TurnedAway {
 }
 
 /// What all handshakes share.
-struct Door {
+struct HttpListener {
     gate: Arc<Gate>,
     arrivals: mpsc::Sender<Arrival>,
     handshake: Duration,
     handshakes_max: usize,
     frame_bytes_max: u64,
     accept_rate_max: Option<u32>,
-    /// Those under way, the oldest first; ended ones are removed when a new one comes.
+    /// Those in flight, the oldest first; ended ones are removed when a new one comes.
     under_way: RefCell<VecDeque<AbortHandle>>,
 }
 
@@ -104,7 +106,7 @@ struct Door {
 /// # Errors
 /// When the system has no thread to give.
 pub fn start(
-    listeners: Vec<DoorListener>,
+    listeners: Vec<AdminListener>,
     limits: &Limits,
     gate: Arc<Gate>,
     arrivals: mpsc::Sender<Arrival>,
@@ -117,7 +119,7 @@ pub fn start(
             Ok(runtime) => runtime,
             Err(error) => return error!(%error, "listeners with TLS, WebSocket or PROXY protocol cannot run"),
         };
-        let door = Rc::new(Door {
+        let door = Rc::new(HttpListener {
             gate,
             arrivals,
             handshake: Duration::from_millis(limits.login_millis_max.into()),
@@ -136,8 +138,8 @@ pub fn start(
     Ok(())
 }
 
-async fn accept(door: Rc<Door>, listener: DoorListener) {
-    let DoorListener { index, listener, bound, certificates } = listener;
+async fn accept(door: Rc<HttpListener>, listener: AdminListener) {
+    let AdminListener { index, listener, bound, certificates } = listener;
     let parts = Rc::new(handshake::Parts { index, listener, certificates });
     let mut listening = match Listening::new(bound, door.accept_rate_max, Arc::clone(&door.gate)) {
         Ok(listening) => listening,
@@ -162,10 +164,10 @@ async fn accept(door: Rc<Door>, listener: DoorListener) {
     }
 }
 
-impl Door {
+impl HttpListener {
     /// Has it noted. While the broker's thread is behind, the counters alone know of it.
     fn turn_away(&self, cause: Cause, detail: String, from: PeerAddress) {
-        let _ = self.arrivals.try_send(Arrival::TurnedAway(TurnedAway { cause, detail, from }));
+        let _ = self.arrivals.try_send(Arrival::TurnedAway(RejectedHandshakes { cause, detail, from }));
     }
 
     fn make_room(&self) {
@@ -183,7 +185,7 @@ impl Door {
 }
 
 async fn handshake(
-    door: Rc<Door>,
+    door: Rc<HttpListener>,
     parts: Rc<handshake::Parts>,
     stream: Stream,
     from: PeerAddress,

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use tidegate_admin::routes::queues::{
-    Answer, DeskRequests, Imported, Peeked, Question, QueueLine, Reply, TransactionLine,
+    Imported, Peeked, QueueCalls, QueueLine, QueueRequest, QueueResponse, Reply, TransactionLine,
 };
 use tidegate_bridge::status::LinkStatus;
 use tidegate_broker::Broker;
@@ -18,33 +18,33 @@ use tidegate_model::time::{Calendar, Now, Wall};
 use tidegate_model::topic::QUEUE_PREFIX;
 
 use crate::links::tasks::Links;
-use crate::reactor::Shell;
+use crate::reactor::Reactor;
 
 /// Characters of a payload that a peek shows.
 const TEXT_CHARS_MAX: usize = 200;
 
-/// Answers for ever. A question is answered at once and writes nothing; an order is answered when what it did is durable, and
-/// nobody waits behind it.
-pub async fn serve(shell: Rc<Shell>, links: Links, mut requests: DeskRequests) {
+/// Answers for ever. A question is answered at once and writes nothing; an order is answered when what it did
+/// is durable, and nobody waits behind it.
+pub async fn serve(reactor: Rc<Reactor>, links: Links, mut requests: QueueCalls) {
     while let Some((question, answer)) = requests.recv().await {
-        if let Question::Search(asked) = question {
-            tokio::task::spawn_local(search::search(Rc::clone(&shell), *asked, answer));
+        if let QueueRequest::Search(asked) = question {
+            tokio::task::spawn_local(search::search(Rc::clone(&reactor), *asked, answer));
             continue;
         }
-        if let Question::Peek(name, count) = question {
-            tokio::task::spawn_local(search::peek(Rc::clone(&shell), name, count, answer));
+        if let QueueRequest::Peek(name, count) = question {
+            tokio::task::spawn_local(search::peek(Rc::clone(&reactor), name, count, answer));
             continue;
         }
-        let now = shell.now();
+        let now = reactor.now();
         let result = {
-            let mut hub = shell.hub.borrow_mut();
+            let mut hub = reactor.hub.borrow_mut();
             let result = carry_out(hub.broker_mut(), &links.all(), &question, now);
             hub.finish_turn(now);
             result
         };
-        shell.flush.ring();
+        reactor.flush.wake();
         if question.is_order() {
-            tokio::task::spawn_local(answer_when_durable(Rc::clone(&shell), result, answer));
+            tokio::task::spawn_local(answer_when_durable(Rc::clone(&reactor), result, answer));
         } else {
             // The asker may have given up.
             let _ = answer.send(result);
@@ -52,46 +52,47 @@ pub async fn serve(shell: Rc<Shell>, links: Links, mut requests: DeskRequests) {
     }
 }
 
-async fn answer_when_durable(shell: Rc<Shell>, result: Result<Answer, String>, answer: Reply) {
-    let is_durable = shell.confirm().await;
+async fn answer_when_durable(reactor: Rc<Reactor>, result: Result<QueueResponse, String>, answer: Reply) {
+    let is_durable = reactor.confirm().await;
     let _ = answer.send(if is_durable { result } else { Err("the store has not confirmed it yet".into()) });
 }
 
 fn carry_out(
     broker: &mut Broker,
     links: &[Arc<LinkStatus>],
-    question: &Question,
+    question: &QueueRequest,
     now: Now,
-) -> Result<Answer, String> {
+) -> Result<QueueResponse, String> {
     match question {
-        Question::Queues => Ok(Answer::Queues(queues(broker))),
-        Question::Peek(..) | Question::Search(_) => Err("a search is answered elsewhere".to_owned()),
-        Question::Purge(name) => {
+        QueueRequest::Queues => Ok(QueueResponse::Queues(queues(broker))),
+        QueueRequest::Peek(..) | QueueRequest::Search(_) => Err("a search is answered elsewhere".to_owned()),
+        QueueRequest::Purge(name) => {
             let progress = broker.purge_some(name, now).map_err(|error| error.to_string())?;
-            Ok(Answer::Progress(progress.done, progress.left))
+            Ok(QueueResponse::Progress(progress.done, progress.left))
         }
-        Question::Delete(name) => {
+        QueueRequest::Delete(name) => {
             let of_link = broker.delete_link_queue(name, now);
             let deleted = of_link.unwrap_or_else(|| broker.delete_queue(name));
             let messages = deleted.map_err(|error| error.to_string())?;
-            Ok(Answer::Progress(messages, 0))
+            Ok(QueueResponse::Progress(messages, 0))
         }
-        Question::Move(name, to) => {
-            // Dead letters go back because somebody has mended an upstream: its link is to try again what it did not send any more.
+        QueueRequest::Move(name, to) => {
+            // Dead letters go back because somebody has mended an upstream: its link is to try again what it
+            // did not send any more.
             links.iter().for_each(|link| link.ask_retry());
             let progress = broker.move_some(name, to.as_deref(), now).map_err(|error| error.to_string())?;
-            Ok(Answer::Progress(progress.done, progress.left))
+            Ok(QueueResponse::Progress(progress.done, progress.left))
         }
-        Question::Import(name, messages) => {
+        QueueRequest::Import(name, messages) => {
             let all: Vec<Message> =
                 messages.iter().map(|message| imported(message, broker.calendar(), now)).collect();
             let done = broker.import_some(name, &all, now).map_err(|error| error.to_string())?;
-            Ok(Answer::Progress(done, all.len() as u64 - done))
+            Ok(QueueResponse::Progress(done, all.len() as u64 - done))
         }
-        Question::Retry(name) => retry(links, name),
-        Question::Transactions => Ok(Answer::Transactions(transactions(broker))),
-        Question::Decide(xid, commit) => match broker.decide(xid, *commit, now) {
-            TransactOutcome::Done => Ok(Answer::Done),
+        QueueRequest::Retry(name) => retry(links, name),
+        QueueRequest::Transactions => Ok(QueueResponse::Transactions(transactions(broker))),
+        QueueRequest::Decide(xid, commit) => match broker.decide(xid, *commit, now) {
+            TransactOutcome::Done => Ok(QueueResponse::Done),
             TransactOutcome::Unknown => Err(format!("no transaction \"{xid}\" is prepared, or was lately")),
             TransactOutcome::DecidedOtherwise => {
                 Err(format!("the opposite was decided for \"{xid}\" before"))
@@ -102,7 +103,7 @@ fn carry_out(
 }
 
 /// Has a link try its upstream now, or all links of a bridge with several central brokers.
-fn retry(links: &[Arc<LinkStatus>], name: &str) -> Result<Answer, String> {
+fn retry(links: &[Arc<LinkStatus>], name: &str) -> Result<QueueResponse, String> {
     let name = BridgeQueues::parse(name).map_or(name, |bridge| bridge.link);
     let is_meant = |link: &&Arc<LinkStatus>| {
         let link = link.snapshot().name;
@@ -113,7 +114,7 @@ fn retry(links: &[Arc<LinkStatus>], name: &str) -> Result<Answer, String> {
         return Err(format!("there is no bridge \"{name}\""));
     }
     meant.into_iter().for_each(|link| link.ask_retry());
-    Ok(Answer::Done)
+    Ok(QueueResponse::Done)
 }
 
 fn queues(broker: &Broker) -> Vec<QueueLine> {

@@ -5,15 +5,19 @@ use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use tidegate_admin::routes::conditions::Meant;
-use tidegate_admin::routes::queues::{Answer, Deed, FoundPart, PAYLOAD_BYTES_MAX, Peeked, Reply, Search};
-use tidegate_broker::operate::{Condition, DESK_MESSAGES_MAX, Deed as BrokerDeed, DeskError, Found, Stretch};
+use tidegate_admin::routes::conditions::MessageFilter;
+use tidegate_admin::routes::queues::{
+    FoundPart, PAYLOAD_BYTES_MAX, Peeked, QueueAction, QueueResponse, Reply, Search,
+};
+use tidegate_broker::operate::{
+    Condition, Found, OPERATE_MESSAGES_MAX, OperateError, SearchAction as BrokerDeed, Stretch,
+};
 use tidegate_model::message::Message;
 use tidegate_model::storage::Seq;
 use tidegate_model::time::Wall;
 
 use super::{answer_when_durable, peeked};
-use crate::reactor::Shell;
+use crate::reactor::Reactor;
 
 /// How often it is seen whether the page has come.
 const LOOK_EVERY: Duration = Duration::from_millis(1);
@@ -24,22 +28,23 @@ const LOOKS_MAX: u32 = 2000;
 /// After this time a peek answers with the messages that it has.
 const PEEK_TIME_MAX: Duration = Duration::from_secs(3);
 
-/// Answers a peek with the first messages of a search without conditions, so that it shows what an export writes.
-pub(super) async fn peek(shell: Rc<Shell>, queue: String, count: usize, answer: Reply) {
-    shell.hub.borrow_mut().broker_mut().read_ahead(&queue);
-    let (meant, deed) = (Meant::default(), Deed::Show { whole: false });
-    let mut search = Search { queue, meant, deed, count: count.min(DESK_MESSAGES_MAX), from: 0, end: 0 };
+/// Answers a peek with the first messages of a search without conditions, so that it shows what an export
+/// writes.
+pub(super) async fn peek(reactor: Rc<Reactor>, queue: String, count: usize, answer: Reply) {
+    reactor.hub.borrow_mut().broker_mut().read_ahead(&queue);
+    let (meant, deed) = (MessageFilter::default(), QueueAction::Show { whole: false });
+    let mut search = Search { queue, meant, deed, count: count.min(OPERATE_MESSAGES_MAX), from: 0, end: 0 };
     let (mut seen, began) = (Vec::new(), Instant::now());
     let ended = loop {
         if search.count == 0 || began.elapsed() > PEEK_TIME_MAX {
             break Ok(());
         }
-        match step(&shell, &search, Wall(0)) {
+        match step(&reactor, &search, Wall(0)) {
             Ok(None) => tokio::time::sleep(LOOK_EVERY).await,
             Ok(Some(found)) => {
-                seen.extend(found.messages.iter().map(|(_, message)| peeked(message, &shell.calendar())));
+                seen.extend(found.messages.iter().map(|(_, message)| peeked(message, &reactor.calendar())));
                 match found.next {
-                    None if found.lacks_some && seen.is_empty() => break Err(DeskError::Away.to_string()),
+                    None if found.lacks_some && seen.is_empty() => break Err(OperateError::Away.to_string()),
                     None => break Ok(()),
                     Some(next) => (search.from, search.end) = (next, found.end),
                 }
@@ -49,24 +54,25 @@ pub(super) async fn peek(shell: Rc<Shell>, queue: String, count: usize, answer: 
             Err(error) => break if seen.is_empty() { Err(error) } else { Ok(()) },
         }
     };
-    let waiting = shell.hub.borrow().broker().messages_in(&search.queue).unwrap_or(0).max(seen.len() as u64);
+    let waiting =
+        reactor.hub.borrow().broker().messages_in(&search.queue).unwrap_or(0).max(seen.len() as u64);
     // The asker may have given up.
-    let _ = answer.send(ended.map(|()| Answer::Messages(seen, waiting)));
+    let _ = answer.send(ended.map(|()| QueueResponse::Messages(seen, waiting)));
 }
 
 /// Answers a search, when what it did is durable.
-pub(super) async fn search(shell: Rc<Shell>, search: Search, answer: Reply) {
-    let begun = shell.now().wall;
+pub(super) async fn search(reactor: Rc<Reactor>, search: Search, answer: Reply) {
+    let begun = reactor.now().wall;
     for _ in 0..LOOKS_MAX {
-        match step(&shell, &search, begun) {
+        match step(&reactor, &search, begun) {
             Ok(None) => tokio::time::sleep(LOOK_EVERY).await,
             Ok(Some(found)) if search.deed.is_order() => {
-                let found = Answer::Found(part(&shell, &search, found));
-                return answer_when_durable(shell, Ok(found), answer).await;
+                let found = QueueResponse::Found(part(&reactor, &search, found));
+                return answer_when_durable(reactor, Ok(found), answer).await;
             }
             result => {
-                let found =
-                    result.map(|found| Answer::Found(part(&shell, &search, found.unwrap_or_default())));
+                let found = result
+                    .map(|found| QueueResponse::Found(part(&reactor, &search, found.unwrap_or_default())));
                 // The asker may have given up.
                 let _ = answer.send(found);
                 return;
@@ -74,12 +80,12 @@ pub(super) async fn search(shell: Rc<Shell>, search: Search, answer: Reply) {
         }
     }
     let nothing = FoundPart { next: Some(search.from), end: search.end, ..FoundPart::default() };
-    let _ = answer.send(Ok(Answer::Found(nothing)));
+    let _ = answer.send(Ok(QueueResponse::Found(nothing)));
 }
 
-fn step(shell: &Shell, search: &Search, begun: Wall) -> Result<Option<Found>, String> {
-    let now = shell.now();
-    let calendar = shell.calendar();
+fn step(reactor: &Reactor, search: &Search, begun: Wall) -> Result<Option<Found>, String> {
+    let now = reactor.now();
+    let calendar = reactor.calendar();
     let begun = calendar.date(begun);
     let condition = Condition {
         selector: search.meant.selector.clone().map(|selector| selector as _),
@@ -87,25 +93,25 @@ fn step(shell: &Shell, search: &Search, begun: Wall) -> Result<Option<Found>, St
         until: search.meant.until.map(|until| calendar.instant(until.at(begun))),
     };
     let deed = match &search.deed {
-        Deed::Show { .. } => BrokerDeed::Show,
-        Deed::Purge => BrokerDeed::Purge,
-        Deed::Move(to) => BrokerDeed::Move(to.as_deref()),
+        QueueAction::Show { .. } => BrokerDeed::Show,
+        QueueAction::Purge => BrokerDeed::Purge,
+        QueueAction::Move(to) => BrokerDeed::Move(to.as_deref()),
     };
     let stretch = Stretch { from: search.from, end: search.end, count: search.count };
-    let mut hub = shell.hub.borrow_mut();
+    let mut hub = reactor.hub.borrow_mut();
     let found = hub.broker_mut().search(&search.queue, &condition, deed, stretch, now);
     hub.finish_turn(now);
     drop(hub);
-    shell.flush.ring();
+    reactor.flush.wake();
     found.map_err(|error| error.to_string())
 }
 
-fn part(shell: &Shell, search: &Search, found: Found) -> FoundPart {
-    let is_whole = search.deed == Deed::Show { whole: true };
+fn part(reactor: &Reactor, search: &Search, found: Found) -> FoundPart {
+    let is_whole = search.deed == QueueAction::Show { whole: true };
     let shown = |(number, message): &(Seq, Message)| {
         let fits = is_whole && message.payload().len() <= PAYLOAD_BYTES_MAX;
         let payload = fits.then(|| STANDARD.encode(message.payload()));
-        Peeked { number: Some(*number), payload, ..peeked(message, &shell.calendar()) }
+        Peeked { number: Some(*number), payload, ..peeked(message, &reactor.calendar()) }
     };
     FoundPart {
         messages: found.messages.iter().map(shown).collect(),

@@ -12,7 +12,7 @@ use tidegate_model::link::ledger::BridgeLedger;
 use tidegate_model::time::Now;
 
 use super::{Reporter, snapshot};
-use crate::reactor::Shell;
+use crate::reactor::Reactor;
 
 /// Between two samples while messages wait for a bridge.
 const BUSY: Duration = Duration::from_secs(1);
@@ -64,16 +64,16 @@ pub(super) fn progress(link: &LinkSnapshot, now: Now) -> LinkProgress {
 
 /// Shows the observer the bridges every few seconds, for ever. So the first request finds trends, and times
 /// that are exact, whoever has asked before.
-pub(super) async fn sample(shell: Rc<Shell>, reporter: Rc<Reporter>) {
+pub(super) async fn sample(reactor: Rc<Reactor>, reporter: Rc<Reporter>) {
     loop {
         let status: Status =
-            snapshot(&shell, &reporter, |reporter, hub, _, now| reporter.of_bridges(hub, now));
+            snapshot(&reactor, &reporter, |reporter, hub, _, now| reporter.of_bridges(hub, now));
         if status.links.is_empty() {
             tokio::time::sleep(IDLE).await;
             continue;
         }
         for (key, value) in reporter.observer.sample(&status) {
-            shell.hub.borrow_mut().broker_mut().keep_with_next(key, value);
+            reactor.hub.borrow_mut().broker_mut().keep_with_next(key, value);
         }
         let is_busy = status.bridges.iter().any(|bridge| bridge.backlog() > 0);
         tokio::time::sleep(if is_busy { BUSY } else { IDLE }).await;

@@ -22,7 +22,7 @@ use tidegate_admin::report::status::{
 };
 use tidegate_bridge::status::LinkStatus;
 use tidegate_broker::Broker;
-use tidegate_broker::links::sharding::SharingStatus;
+use tidegate_broker::links::sharding::ShardingStatus;
 use tidegate_model::limits::{CONNECTION_BYTES, SESSION_BYTES};
 use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::link::ledger::DropCause;
@@ -32,13 +32,13 @@ use tidegate_model::time::{Now, Wall};
 use tidegate_model::topic::QUEUE_PREFIX;
 use tidegate_net::hub::Hub;
 use tidegate_settings::{Settings, memory_parts, memory_sum};
-use tidegate_store::{BacklogStatus, Counters, StoreTools, Why};
+use tidegate_store::{BacklogStatus, Counters, StoreTools, Unavailable};
 use tokio::time::MissedTickBehavior;
 
-use super::certificate_expiry::Ends;
+use super::certificate_expiry::CertificateExpiries;
 use super::observer::Observer;
 use crate::links::tasks::Links;
-use crate::reactor::Shell;
+use crate::reactor::Reactor;
 use crate::reactor::admission::Gate;
 
 /// After a snapshot, so many times as long passes before the next one.
@@ -199,7 +199,8 @@ fn backlog_snapshot(backlog: &BacklogStatus, broker: &Broker) -> BacklogSnapshot
         None if backlog.is_full || broker.backlog_is_full(&backlog.name) => "full",
         None => "in_use",
     };
-    let remedy = |why: &Why| format!("{}. {}", sentence(why), why.remedy(&backlog.name, &backlog.path));
+    let remedy =
+        |why: &Unavailable| format!("{}. {}", sentence(why), why.remedy(&backlog.name, &backlog.path));
     BacklogSnapshot {
         name: backlog.name.to_string(),
         file: backlog.path.display().to_string(),
@@ -213,7 +214,7 @@ fn backlog_snapshot(backlog: &BacklogStatus, broker: &Broker) -> BacklogSnapshot
 }
 
 /// With a capital letter in front.
-fn sentence(why: &Why) -> String {
+fn sentence(why: &Unavailable) -> String {
     let text = why.to_string();
     let mut letters = text.chars();
     letters.next().map_or_else(String::new, |first| first.to_uppercase().chain(letters).collect())
@@ -254,7 +255,7 @@ fn link_snapshot(link: &LinkStatus, broker: &Broker, now: Now) -> LinkSnapshot {
     }
 }
 
-fn upstreams(sharing: SharingStatus, broker: &Broker) -> UpstreamsStatus {
+fn upstreams(sharing: ShardingStatus, broker: &Broker) -> UpstreamsStatus {
     let list = |list: BrokerList| {
         list.into_iter().map(|(name, weight)| BrokerShare { name: name.into(), weight }).collect()
     };
@@ -404,9 +405,10 @@ pub fn stored_history(recovered: &Recovered) -> Vec<Row> {
     rows.map(|(_, key, value)| (key.clone(), value.clone())).collect()
 }
 
-/// Answers for ever. Snapshots take at most one part in [`PAUSE_FACTOR`] of the broker thread's time, however many ask: who asks in the
-/// pause after a snapshot shares the next one. So nobody gets a snapshot from before the question.
-pub async fn serve(shell: Rc<Shell>, reporter: Rc<Reporter>, mut requests: StatusRequests) {
+/// Answers for ever. Snapshots take at most one part in [`PAUSE_FACTOR`] of the broker thread's time, however
+/// many ask: who asks in the pause after a snapshot shares the next one. So nobody gets a snapshot from
+/// before the question.
+pub async fn serve(reactor: Rc<Reactor>, reporter: Rc<Reporter>, mut requests: StatusRequests) {
     while let Some(first) = requests.recv().await {
         let before = thread_time();
         let (mut status, mut overview) = (None, None);
@@ -415,12 +417,12 @@ pub async fn serve(shell: Rc<Shell>, reporter: Rc<Reporter>, mut requests: Statu
             // The asker may have given up.
             match request {
                 StatusRequest::Status(asker) => {
-                    let status =
-                        status.get_or_insert_with(|| Arc::new(snapshot(&shell, &reporter, Reporter::status)));
+                    let status = status
+                        .get_or_insert_with(|| Arc::new(snapshot(&reactor, &reporter, Reporter::status)));
                     let _ = asker.send(Arc::clone(status));
                 }
                 StatusRequest::Overview(asker) => {
-                    let make = || Arc::new(snapshot(&shell, &reporter, Reporter::overview));
+                    let make = || Arc::new(snapshot(&reactor, &reporter, Reporter::overview));
                     let _ = asker.send(Arc::clone(overview.get_or_insert_with(make)));
                 }
             }
@@ -431,30 +433,30 @@ pub async fn serve(shell: Rc<Shell>, reporter: Rc<Reporter>, mut requests: Statu
 }
 
 /// Notes once a minute how things stand, for ever.
-pub async fn remember(shell: Rc<Shell>, reporter: Rc<Reporter>, mut ends: Ends) {
-    tokio::task::spawn_local(bridges::sample(Rc::clone(&shell), Rc::clone(&reporter)));
+pub async fn remember(reactor: Rc<Reactor>, reporter: Rc<Reporter>, mut ends: CertificateExpiries) {
+    tokio::task::spawn_local(bridges::sample(Rc::clone(&reactor), Rc::clone(&reporter)));
     let mut minutes = tokio::time::interval(MINUTE);
     minutes.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         minutes.tick().await;
-        let now = shell.now();
-        let heard = shell.hub.borrow_mut().take_heard(now);
+        let now = reactor.now();
+        let heard = reactor.hub.borrow_mut().take_last_seen(now);
         reporter.observer.note_certificates(ends.look().await);
-        reporter.observer.note_heard(heard, (now.mono.as_millis() / 1000) as u32);
-        let rows = snapshot(&shell, &reporter, |reporter, hub, counters, now| {
+        reporter.observer.note_last_seen(heard, (now.mono.as_millis() / 1000) as u32);
+        let rows = snapshot(&reactor, &reporter, |reporter, hub, counters, now| {
             reporter.observer.note_minute(&reporter.figures(hub, counters, QUEUES_SHOWN_MAX, now))
         });
         for (key, value) in rows {
-            shell.hub.borrow_mut().broker_mut().keep_with_next(key, value);
+            reactor.hub.borrow_mut().broker_mut().keep_with_next(key, value);
         }
     }
 }
 
 type Make<T> = fn(&Reporter, &Hub, Option<&Counters>, Now) -> T;
 
-fn snapshot<T>(shell: &Shell, reporter: &Reporter, make: Make<T>) -> T {
-    let (now, hub) = (shell.now(), shell.hub.borrow());
-    shell
+fn snapshot<T>(reactor: &Reactor, reporter: &Reporter, make: Make<T>) -> T {
+    let (now, hub) = (reactor.now(), reactor.hub.borrow());
+    reactor
         .with_store(|store| make(reporter, &hub, Some(store.counters()), now))
         .unwrap_or_else(|| make(reporter, &hub, None, now))
 }

@@ -1,4 +1,5 @@
-//! Random conversations of clients that prove who they are, beside a model that knows what each packet may lead to.
+//! Random conversations of clients that prove who they are, beside a model that knows what each packet may
+//! lead to.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

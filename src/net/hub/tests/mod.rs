@@ -1,5 +1,5 @@
-//! Tests of the hub: single turns, and two machines that compare random conversations with a model of what may come back. A fuzzer
-//! can drive the one for STOMP.
+//! Tests of the hub: single turns, and two machines that compare random conversations with a model of what
+//! may come back. A fuzzer can drive the one for STOMP.
 
 #[cfg(test)]
 mod mqtt_machine;

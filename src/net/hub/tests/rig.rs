@@ -1,4 +1,5 @@
-//! What tests do with a hub that they hold in their hands: read everything it writes, make everything durable, choose how long to run.
+//! What tests do with a hub that they hold in their hands: read everything it writes, make everything
+//! durable, choose how long to run.
 
 use std::collections::BTreeMap;
 
@@ -53,8 +54,8 @@ impl Hub {
     }
 }
 
-/// The seed and the number of steps of a random test, from `TIDEGATE_SEED` and `TIDEGATE_MACHINE_STEPS` or else from the clock and
-/// `usual`; printed, so that it can be repeated.
+/// The seed and the number of steps of a random test, from `TIDEGATE_SEED` and `TIDEGATE_MACHINE_STEPS` or
+/// else from the clock and `usual`; printed, so that it can be repeated.
 #[cfg(test)]
 pub(crate) fn seed_and_steps(usual: u64) -> (u64, u64) {
     let env = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());

@@ -44,11 +44,11 @@ impl Rig {
     fn say(&mut self, id: ConnId, frames: &[&str]) -> Vec<String> {
         let bytes: String = frames.iter().flat_map(|frame| [*frame, "\0"]).collect();
         self.hub.received(id, bytes.as_bytes(), Self::now());
-        self.hear(id)
+        self.receive(id)
     }
 
     /// Everything becomes durable: what a client has been sent since it was asked last.
-    fn hear(&mut self, id: ConnId) -> Vec<String> {
+    fn receive(&mut self, id: ConnId) -> Vec<String> {
         self.hub.settle(&mut self.store, Self::now(), &mut self.read);
         let bytes = String::from_utf8(self.read.remove(&id).unwrap_or_default()).unwrap();
         bytes.split_terminator('\0').map(str::to_owned).collect()

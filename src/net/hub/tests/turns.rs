@@ -286,7 +286,7 @@ fn partly_received_packets_that_take_too_much_memory_end_the_largest_one() {
 }
 
 /// Three packets of 100 KiB, of which two fit beside each other.
-fn crowd(rig: &mut Rig) -> ([ConnId; 3], Vec<u8>) {
+fn read_order(rig: &mut Rig) -> ([ConnId; 3], Vec<u8>) {
     let ids = ["a", "b", "c"].map(|name| rig.connect(name));
     (ids, publish("t", &vec![7; 100 << 10], 1, 1))
 }
@@ -298,7 +298,7 @@ fn narrow() -> Limits {
 #[test]
 fn large_packets_that_do_not_fit_beside_each_other_are_received_one_after_the_other() {
     let mut rig = Rig::new(narrow());
-    let ([a, b, c], large) = crowd(&mut rig);
+    let ([a, b, c], large) = read_order(&mut rig);
     assert_eq!(
         [a, b, c].map(|id| rig.receive(id, &large[..9000])),
         [Turn::Continue, Turn::Continue, Turn::Blocked]
@@ -325,7 +325,7 @@ fn large_packets_that_do_not_fit_beside_each_other_are_received_one_after_the_ot
 #[test]
 fn a_peer_that_goes_gives_its_place_or_its_wish_for_one_back() {
     let mut rig = Rig::new(narrow());
-    let ([a, b, c], large) = crowd(&mut rig);
+    let ([a, b, c], large) = read_order(&mut rig);
     let d = rig.connect("d");
     for id in [a, b, c, d] {
         rig.receive(id, &large[..9000]);
@@ -339,7 +339,7 @@ fn a_peer_that_goes_gives_its_place_or_its_wish_for_one_back() {
 #[test]
 fn a_peer_that_stops_in_a_large_packet_is_ended_only_once_another_one_needs_its_place() {
     let mut rig = Rig::new(narrow());
-    let ([a, b, c], large) = crowd(&mut rig);
+    let ([a, b, c], large) = read_order(&mut rig);
     rig.receive(a, &large[..9000]);
     rig.pass(60_000);
     assert!(!rig.hub.is_ending(a));

@@ -16,14 +16,14 @@ use tidegate_bridge::config::standbys::Standbys;
 use tidegate_bridge::config::template::Template;
 use tidegate_bridge::config::{self, LinkConfig, Protocol, Rule, Secret, TlsConfig, WINDOW_MAX};
 use tidegate_model::limits::Limits;
-use tidegate_model::link::priority::Lane;
+use tidegate_model::link::priority::Priority;
 use tidegate_model::message::Qos;
 use tidegate_model::text::units::{Count, Size};
 use tidegate_model::topic;
 
 use super::{Check, fleet};
 use crate::Listener;
-use crate::place::{Place, SettingsError};
+use crate::place::{KeySource, SettingsError};
 use crate::raw::{RawBridge, RawIn, RawOut, RawRule};
 
 /// Links of one broker; each one has a thread.
@@ -39,7 +39,7 @@ const HOUR_MILLIS: u64 = 3_600_000;
 const YEAR_SECS: u64 = 365 * 86_400;
 
 /// What the links are checked against.
-pub struct Surroundings<'a> {
+pub struct BridgeContext<'a> {
     pub check: &'a Check<'a>,
     pub limits: &'a Limits,
     pub listeners: &'a [Listener],
@@ -48,7 +48,7 @@ pub struct Surroundings<'a> {
 /// All links; fills derived values into `raw` and adds what is doubtful to `warnings`.
 pub fn bridges(
     raw: &mut [RawBridge],
-    around: &Surroundings<'_>,
+    around: &BridgeContext<'_>,
     warnings: &mut Vec<String>,
 ) -> Result<Vec<LinkConfig>, SettingsError> {
     if raw.len() > BRIDGES_MAX {
@@ -272,11 +272,11 @@ fn out_rules(raw: &[RawOut], at: &str, check: &Check<'_>) -> Result<Vec<Rule>, S
     rules(&plain, at, check)?.into_iter().enumerate().map(with_the_rest).collect()
 }
 
-fn priority(word: &str, key: &str, check: &Check<'_>) -> Result<Lane, SettingsError> {
+fn priority(word: &str, key: &str, check: &Check<'_>) -> Result<Priority, SettingsError> {
     match word.trim().to_ascii_lowercase().as_str() {
-        "high" => Ok(Lane::High),
-        "normal" => Ok(Lane::Normal),
-        "low" => Ok(Lane::Low),
+        "high" => Ok(Priority::High),
+        "normal" => Ok(Priority::Normal),
+        "low" => Ok(Priority::Low),
         _ => check.fail(key, format!("expected \"high\", \"normal\" or \"low\", found \"{word}\"")),
     }
 }
@@ -294,7 +294,7 @@ fn beside_others(
     link: &LinkConfig,
     others: &[LinkConfig],
     at: &str,
-    around: &Surroundings<'_>,
+    around: &BridgeContext<'_>,
 ) -> Result<(), SettingsError> {
     for other in others {
         if other.bridge() == link.bridge() {
@@ -314,7 +314,7 @@ fn beside_others(
     Ok(())
 }
 
-fn not_ourselves(link: &LinkConfig, at: &str, around: &Surroundings<'_>) -> Result<(), SettingsError> {
+fn not_ourselves(link: &LinkConfig, at: &str, around: &BridgeContext<'_>) -> Result<(), SettingsError> {
     // Behind a proxy an address of this machine may be one of the proxy's.
     let own = if link.standbys == Standbys::Others { 1 } else { link.addresses.len() };
     let addresses = link.addresses.iter().take(own).filter(|_| link.proxy.is_none());
@@ -341,7 +341,7 @@ fn doubts(link: &LinkConfig, at: &str, check: &Check<'_>, warnings: &mut Vec<Str
     let proxy_password = link.proxy.as_ref().and_then(|proxy| proxy.password.as_ref());
     for (key, password) in [("password", link.password.as_ref()), ("proxy_password", proxy_password)] {
         if password.is_some()
-            && let Place::Line(file, line) = check.origins.of(&format!("{at}.{key}"))
+            && let KeySource::Line(file, line) = check.origins.of(&format!("{at}.{key}"))
             && readable_by_all(&file)
         {
             warnings.push(format!(

@@ -1,13 +1,13 @@
 //! Warnings about bridges that would drop or reorder Sparkplug B messages.
 //!
-//! An edge node numbers its messages across all of its topics, and publishes all but NDEATH with QoS 0. A host that sees a gap, or an NDEATH
-//! behind the next NBIRTH, takes the node's data for stale. The rules are tried on one topic of each message type, for each node that a
-//! filter names.
+//! An edge node numbers its messages across all of its topics, and publishes all but NDEATH with QoS 0. A
+//! host that sees a gap, or an NDEATH behind the next NBIRTH, takes the node's data for stale. The rules are
+//! tried on one topic of each message type, for each node that a filter names.
 
 use tidegate_bridge::config::rules::{Direction, RuleSet};
 use tidegate_bridge::config::{LinkConfig, Rule};
 use tidegate_bridge::targets::sharding::key_of;
-use tidegate_model::link::priority::Lane;
+use tidegate_model::link::priority::Priority;
 use tidegate_model::topic;
 
 const NAMESPACE: &str = "spBv1.0";
@@ -18,7 +18,7 @@ const MESSAGE_TYPES: [&str; 6] = ["NBIRTH", "NDATA", "NDEATH", "DBIRTH", "DDATA"
 struct Forwarded<'a> {
     remote_topic: String,
     rule: &'a Rule,
-    lane: Lane,
+    priority: Priority,
 }
 
 /// Adds the warnings for the bridge with these links, each once.
@@ -60,7 +60,7 @@ fn topics_of_node(filter: &str) -> Vec<String> {
 fn forwarded<'a>(rules: &'a RuleSet, topic: &str) -> Option<Forwarded<'a>> {
     let (remote_topic, rule) = rules.map(topic)?;
     let matching = rules.subscriptions().filter(|(filter, _)| topic::matches(filter, topic));
-    Some(Forwarded { remote_topic, rule, lane: matching.map(|(_, rule)| rule.priority).min()? })
+    Some(Forwarded { remote_topic, rule, priority: matching.map(|(_, rule)| rule.priority).min()? })
 }
 
 fn drops(node: &[Forwarded<'_>]) -> Option<String> {
@@ -73,12 +73,12 @@ fn drops(node: &[Forwarded<'_>]) -> Option<String> {
 
 fn priorities(node: &[Forwarded<'_>]) -> Option<String> {
     let what = "rules with different priorities reorder the Sparkplug messages of a node: give all rules that match them the same `priority`";
-    node.windows(2).any(|pair| pair[0].lane != pair[1].lane).then(|| what.to_owned())
+    node.windows(2).any(|pair| pair[0].priority != pair[1].priority).then(|| what.to_owned())
 }
 
 fn live_first(link: &LinkConfig, node: &[Forwarded<'_>]) -> Option<String> {
     let what = "live_first reorders Sparkplug messages after an outage: remove it, or set priority = \"high\" or \"low\" in their rule";
-    (link.live_first && node.iter().any(|topic| topic.lane == Lane::Normal)).then(|| what.to_owned())
+    (link.live_first && node.iter().any(|topic| topic.priority == Priority::Normal)).then(|| what.to_owned())
 }
 
 fn ring(links: &[LinkConfig], node: &[Forwarded<'_>]) -> Option<String> {

@@ -70,7 +70,8 @@ fn shared(link: &LinkConfig, other: &LinkConfig) -> Option<String> {
     urls(link).into_iter().find(|url| known.contains(url))
 }
 
-/// While a broker is away, the others take what waits for it. One with several addresses of its own needs nobody.
+/// While a broker is away, the others take what waits for it. One with several addresses of its own needs
+/// nobody.
 fn stand_in(links: &mut [LinkConfig]) {
     type Place = (String, u8, Address, Option<String>);
     let place = |link: &LinkConfig| -> Place {

@@ -1,5 +1,5 @@
-//! redb may panic over pages that hold nothing of its own. Where a damaged file is read, that is an answer and no bug: it must not end
-//! the process, or the next one would end at the same place.
+//! redb may panic over pages that hold nothing of its own. Where a damaged file is read, that is an answer
+//! and no bug: it must not end the process, or the next one would end at the same place.
 
 use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -37,7 +37,8 @@ pub fn guarded<T>(work: impl FnOnce() -> T) -> Option<T> {
     guarded_by(Guard::Everything, work)
 }
 
-/// Works in a database that is in use. If redb panics over a page, that is an error like others. A panic of ours ends the process.
+/// Works in a database that is in use. If redb panics over a page, that is an error like others. A panic of
+/// ours ends the process.
 ///
 /// # Errors
 /// Those of `work`, and damage.
@@ -45,7 +46,8 @@ pub fn guard_pages<T>(work: impl FnOnce() -> Result<T, StoreError>) -> Result<T,
     guarded_by(Guard::Redb, work).unwrap_or_else(|| Err(damaged("a page of the database")))
 }
 
-/// Lets go of a database as a kill would. redb commits once more when it is dropped, but not while its thread unwinds.
+/// Lets go of a database as a kill would. redb commits once more when it is dropped, but not while its thread
+/// unwinds.
 pub fn abandon(database: Database) {
     guarded(move || {
         let _dropped_on_the_way = database;

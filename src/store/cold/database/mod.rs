@@ -1,16 +1,20 @@
 //! redb's storage: a region of the store's file.
 //!
-//! Beside moving offsets it does three things. It keeps **copies of redb's page 0**: both of redb's commit slots are in that
-//! page, and a power cut that tears it while it is written would lose the database. Before each write that changes page 0, unless
-//! the newest copy holds its present content, the page as it is goes to the older of two slots (page, then a trailer block with
-//! magic, sequence, CRC and [second copies](self::page_copies) of other pages), synced; a write that changes nothing is left out. It **trickles**: after every step it syncs and pauses, so that a
-//! checkpoint does not pile up a burst in front of the ring's next commit. A step is 128 KiB, and more on a disk that syncs so fast that
-//! no commit notices: each sync that makes a file grow costs about 24 KiB of the file system's journal. It **writes no page twice**: redb takes pages that its
-//! small write buffer had to let go back into it to compute their checksums, and writes them again as they are; such a page is
-//! compared with what is there and left alone. And when the disk is full it has the ballast of [`Space`] to draw on.
+//! Beside moving offsets it does three things. It keeps **copies of redb's page 0**: both of redb's commit
+//! slots are in that page, and a power cut that tears it while it is written would lose the database. Before
+//! each write that changes page 0, unless the newest copy holds its present content, the page as it is goes
+//! to the older of two slots (page, then a trailer block with magic, sequence, CRC and [second
+//! copies](self::page_copies) of other pages), synced; a write that changes nothing is left out.
+//! It **trickles**: after every step it syncs and pauses, so that a checkpoint does not pile up a burst in
+//! front of the ring's next commit. A step is 128 KiB, and more on a disk that syncs so fast that no commit
+//! notices: each sync that makes a file grow costs about 24 KiB of the file system's journal. It **writes no
+//! page twice**: redb takes pages that its small write buffer had to let go back into it to compute their
+//! checksums, and writes them again as they are; such a page is compared with what is there and left alone.
+//! And when the disk is full it has the ballast of [`Space`] to draw on.
 //!
-//! **After a failed sync** the system has dropped what it could not write, says so once, and still shows it to readers. So nothing is tried
-//! again then: redb refuses everything until the database is opened anew, from what the disk has.
+//! **After a failed sync** the system has dropped what it could not write, says so once, and still shows it
+//! to readers. So nothing is tried again then: redb refuses everything until the database is opened anew,
+//! from what the disk has.
 
 pub(crate) mod catch_panic;
 pub(crate) mod page_copies;
@@ -44,8 +48,8 @@ const PARTS_AT: usize = 24;
 pub(crate) const TRICKLE_BYTES: u64 = 128 << 10;
 /// The largest one.
 const TRICKLE_BYTES_MAX: u64 = 2 << 20;
-/// After a sync of anybody that took longer the step is halved, if all took less than half of this it is doubled: a commit may have to
-/// wait for a step.
+/// After a sync of anybody that took longer the step is halved, if all took less than half of this it is
+/// doubled: a commit may have to wait for a step.
 const TRICKLE_SYNC_MAX: Duration = Duration::from_millis(10);
 /// Pages from this size on are compared before they are written again.
 const COMPARED_BYTES_MIN: usize = 16 << 10;
@@ -64,18 +68,21 @@ pub struct Region {
     header: Mutex<HeaderPage>,
     /// Where large pages were written since the last commit.
     written: Mutex<HashSet<u64>>,
-    /// Where pages were written since page 0 was. redb goes on working after a commit, in pages that the commit has noted as free.
+    /// Where pages were written since page 0 was. redb goes on working after a commit, in pages that the
+    /// commit has noted as free.
     fresh: Mutex<Vec<Range<u64>>>,
     unsynced: AtomicU64,
     /// The trickle's present step.
     step: AtomicU64,
     /// The store has failed.
     is_stopped: AtomicBool,
-    /// A sync has failed since the database was opened. redb forgets that where it has only written to make room in its cache.
+    /// A sync has failed since the database was opened. redb forgets that where it has only written to make
+    /// room in its cache.
     failed_sync: Mutex<Option<io::ErrorKind>>,
     /// Sync and pause now and then while writing.
     pub trickle: AtomicBool,
-    /// The checkpoint writes a flood that gives way to other commits: its steps are the smallest, however fast the disk is.
+    /// The checkpoint writes a flood that gives way to other commits: its steps are the smallest, however
+    /// fast the disk is.
     pub gives_way: AtomicBool,
     /// Length of the pause.
     pub pause: Duration,
@@ -152,7 +159,8 @@ impl Region {
         self.base
     }
 
-    /// Nothing is written any more, not even when the database is closed: the file stays as a kill would leave it.
+    /// Nothing is written any more, not even when the database is closed: the file stays as a kill would
+    /// leave it.
     pub fn stop(&self) {
         self.is_stopped.store(true, Ordering::Release);
     }
@@ -165,8 +173,8 @@ impl Region {
         failed.map_or(Ok(()), |kind| Err(kind.into()))
     }
 
-    /// After an error, before the database is opened again: what its last handle has written may be lost, and the system's cache may show it
-    /// all the same. From now on only that counts which is on the disk.
+    /// After an error, before the database is opened again: what its last handle has written may be lost, and
+    /// the system's cache may show it all the same. From now on only that counts which is on the disk.
     ///
     /// # Errors
     /// Of the medium, or when the database cannot be opened.
@@ -207,14 +215,15 @@ impl Region {
         self.allocation().and_then(|allocation| allocation.count())
     }
 
-    /// Gives free pages back to the disk as far as the file would pass its bound with `need` more bytes. The scratch file takes `beside`.
-    /// Nobody may be writing to the database.
+    /// Gives free pages back to the disk as far as the file would pass its bound with `need` more bytes. The
+    /// scratch file takes `beside`. Nobody may be writing to the database.
     pub fn make_room(&self, beside: u64, need: u64) {
         self.give_back(self.space.excess(beside, need), false);
         self.space.look(beside, need);
     }
 
-    /// The database was opened again after it had found no space. So nobody reads older commits, and their pages can go too.
+    /// The database was opened again after it had found no space. So nobody reads older commits, and their
+    /// pages can go too.
     pub fn give_all_back(&self) {
         self.give_back(u64::MAX / 2, true);
     }
@@ -242,13 +251,13 @@ impl Region {
         }
     }
 
-    /// To be asked before redb writes, while nobody else does. See [`Pages::has_wrong_books`].
+    /// To be asked before redb writes, while nobody else does. See [`Pages::has_wrong_system_tables`].
     ///
     /// # Errors
     /// Damage.
-    pub fn check_books(&self) -> Result<(), StoreError> {
+    pub fn check_system_tables(&self) -> Result<(), StoreError> {
         let header = self.header.lock().unwrap_or_else(PoisonError::into_inner);
-        if Pages::has_wrong_books(&self.media, self.base, &header.page[..]) {
+        if Pages::has_wrong_system_tables(&self.media, self.base, &header.page[..]) {
             return Err(damaged("the database's list of tables or of free pages"));
         }
         Ok(())
@@ -373,7 +382,8 @@ fn without(range: Range<u64>, taken: &[Range<u64>], visit: &mut dyn FnMut(Range<
     without(part.end..range.end, rest, visit) && without(range.start..part.start, rest, visit)
 }
 
-/// The step that follows one in whose time the longest sync took so long: a commit's sync may have written what the step had left.
+/// The step that follows one in whose time the longest sync took so long: a commit's sync may have written
+/// what the step had left.
 fn next_step(step: u64, took: Duration) -> u64 {
     if took > TRICKLE_SYNC_MAX {
         (step / 2).max(TRICKLE_BYTES)
@@ -384,7 +394,8 @@ fn next_step(step: u64, took: Duration) -> u64 {
     }
 }
 
-/// Without the system's number nobody takes it for a sector that cannot be read: what was committed is still there.
+/// Without the system's number nobody takes it for a sector that cannot be read: what was committed is still
+/// there.
 fn of_writing(error: io::Error) -> io::Error {
     io::Error::new(error.kind(), error)
 }
@@ -479,7 +490,8 @@ impl StorageBackend for OffsetBackend {
         region.trickle(unsynced)
     }
 
-    // The store holds a lock on the whole file before redb sees it, and for longer: redb's own locks always succeed.
+    // The store holds a lock on the whole file before redb sees it, and for longer: redb's own locks always
+    // succeed.
     fn try_lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<bool, BackendError> {
         whole_storage(start, end).map(|()| true)
     }

@@ -1,19 +1,20 @@
 //! Second copies of the pages on which everything else hangs.
 //!
-//! Who looks for a message needs redb's list of tables, the checkpoint's row, its queue's row and its session's. If the disk cannot read the page of
-//! one of these, all that hangs on it would be lost with it. So each such page is copied before a commit counts that has it. The copies lie before
-//! the ring or right behind it, far from the database:
+//! Who looks for a message needs redb's list of tables, the checkpoint's row, its queue's row and its
+//! session's. If the disk cannot read the page of one of these, all that hangs on it would be lost with it.
+//! So each such page is copied before a commit counts that has it. The copies lie before the ring or right
+//! behind it, far from the database:
 //!
 //! ```text
 //! trailer       of each copy of redb's page 0: parts, one after the other. It is written anyway, so they cost nothing.
 //! spare pages   a part each, for what finds no room in the trailer. It is written once.
-//! part          bytes that the page uses u32 | bytes that follow u32 | these bytes, squeezed if that makes them fewer
+//! part          bytes that the page uses u32 | bytes that follow u32 | these bytes, compressed if that makes them fewer
 //! ```
-//! A copy has neither name nor age. The parent of a page names its checksum, and what has this checksum is the page. So copies that are out of date are
-//! never taken for anything, whoever has left them there.
+//! A copy has neither name nor age. The parent of a page names its checksum, and what has this checksum is
+//! the page. So copies that are out of date are never taken for anything, whoever has left them there.
 //!
-//! Copies are an addition: where there is no room for one, the store goes on without it. With rings of the usual size there is room for the rows of 5,000
-//! sessions, or of 20,000 queues.
+//! Copies are an addition: where there is no room for one, the store goes on without it. With rings of the
+//! usual size there is room for the rows of 5,000 sessions, or of 20,000 queues.
 
 use std::collections::HashSet;
 use std::ops::{Range, RangeInclusive};
@@ -30,7 +31,7 @@ use super::pages::{Copies, Pages, VitalRows};
 use crate::cold::{META, QUEUE, ROW};
 use crate::media::Media;
 use crate::media::layout::{BLOCK_BYTES, Superblock, le32};
-use crate::media::lenient::Patient;
+use crate::media::lenient::Lenient;
 
 /// Lengths before each part.
 const HEAD_BYTES: usize = 8;
@@ -42,7 +43,7 @@ const PAGE_BYTES_MAX: usize = 64 << 10;
 const TRAILER_PAGES_MAX: u64 = 16;
 
 /// Places of copies on spare pages, by the checksums of what they hold.
-type Places = HashMap<u128, Range<u64>>;
+type CopyLocations = HashMap<u128, Range<u64>>;
 
 /// The copies of one open database.
 #[derive(Debug, Default)]
@@ -52,7 +53,7 @@ pub struct SecondCopies {
     /// Where the spare pages are.
     room: Range<u64>,
     /// `None`: nobody has needed them yet.
-    places: Option<Places>,
+    places: Option<CopyLocations>,
     /// Pages that were vital at the last call: their commit may still be the newest one that is durable.
     last: HashSet<u128>,
 }
@@ -65,8 +66,9 @@ impl SecondCopies {
         Self { parts, room, ..Self::default() }
     }
 
-    /// Copies what is vital once `first` is the first page of the database at `base`. What the trailer is to hold, of `bytes_max` at most, is in
-    /// [`parts`](Self::parts) then; everything else is written, and durable with the next sync. Returns how many bytes were written.
+    /// Copies what is vital once `first` is the first page of the database at `base`. What the trailer is to
+    /// hold, of `bytes_max` at most, is in [`parts`](Self::parts) then; everything else is written, and
+    /// durable with the next sync. Returns how many bytes were written.
     pub fn renew(&mut self, media: &Arc<dyn Media>, base: u64, first: &[u8], bytes_max: usize) -> u64 {
         let mut known = Copies::new();
         read_parts(&self.parts, &mut known);
@@ -104,7 +106,8 @@ impl SecondCopies {
         &self.parts
     }
 
-    /// Writes a part to spare pages that nobody needs, unless it is there already. Returns the bytes written; `None`: there is no room.
+    /// Writes a part to spare pages that nobody needs, unless it is there already. Returns the bytes written;
+    /// `None`: there is no room.
     fn spare(
         &mut self,
         media: &dyn Media,
@@ -130,7 +133,7 @@ impl SecondCopies {
 
 /// The first place of so many bytes on which nothing lies that is needed.
 fn free_place(
-    places: &Places,
+    places: &CopyLocations,
     room: &Range<u64>,
     bytes: u64,
     is_needed: impl Fn(&u128) -> bool,
@@ -161,7 +164,7 @@ fn vital_rows() -> [VitalRows; 3] {
 pub fn read_all(media: &Arc<dyn Media>, trailers: &[HeaderCopy]) -> Copies {
     let mut copies = Copies::new();
     trailers.iter().for_each(|copy| read_parts(&copy.parts, &mut copies));
-    let media = Patient(media.clone());
+    let media = Lenient(media.clone());
     if let Ok(superblock) = Superblock::read(&media) {
         each_spare(&media, &superblock.spare_pages(), |_, page| {
             copies.insert(xxh3_128(&page), page);
@@ -170,15 +173,16 @@ pub fn read_all(media: &Arc<dyn Media>, trailers: &[HeaderCopy]) -> Copies {
     copies
 }
 
-fn find_places(media: &dyn Media, room: &Range<u64>) -> Places {
-    let mut places = Places::new();
+fn find_places(media: &dyn Media, room: &Range<u64>) -> CopyLocations {
+    let mut places = CopyLocations::new();
     each_spare(media, room, |place, page| {
         places.insert(xxh3_128(&page), place);
     });
     places
 }
 
-/// Calls `each` for what spare pages hold. Something newer may lie on the rest of an old part, so a part may begin on every page.
+/// Calls `each` for what spare pages hold. Something newer may lie on the rest of an old part, so a part may
+/// begin on every page.
 fn each_spare(media: &dyn Media, room: &Range<u64>, mut each: impl FnMut(Range<u64>, Vec<u8>)) {
     for at in room.clone().step_by(BLOCK_BYTES as usize) {
         let mut raw = vec![0; BLOCK_BYTES as usize];
@@ -198,8 +202,8 @@ fn each_spare(media: &dyn Media, room: &Range<u64>, mut each: impl FnMut(Range<u
 }
 
 fn part_of(page: &[u8]) -> Vec<u8> {
-    let squeezed = compress(page);
-    let stored = if squeezed.len() < page.len() { &squeezed } else { page };
+    let compressed = compress(page);
+    let stored = if compressed.len() < page.len() { &compressed } else { page };
     let lengths = [page, stored].map(|bytes| (bytes.len() as u32).to_le_bytes());
     [lengths.as_flattened(), stored].concat()
 }

@@ -31,7 +31,8 @@ pub fn restore_header(media: &Arc<dyn Media>, base: u64) -> Result<(), StoreErro
     if opens_at_once(Overlay::new(media.clone(), base, None).map_err(StoreError::io(failed))?) {
         return Ok(());
     }
-    // redb looks through all pages now, and would take the system's word for some that the disk does not have.
+    // redb looks through all pages now, and would take the system's word for some that the disk does not
+    // have.
     media.forget_cached(u64::MAX);
     let Err(error) = probe(media, base, None) else { return Ok(()) };
     for copy in read_copies(&**media).map_err(StoreError::io(failed))? {
@@ -48,8 +49,9 @@ pub fn restore_header(media: &Arc<dyn Media>, base: u64) -> Result<(), StoreErro
 fn opens_at_once(overlay: Overlay) -> bool {
     let mut builder = Builder::new();
     builder.set_cache_size(CACHE_BYTES).set_repair_callback(|session| session.abort());
-    // To abandon a database brings 0.7 MiB of the program's tables for unwinding into memory. A sound one is dropped instead.
-    let let_go = if overlay.may_have_wrong_books() { abandon } else { drop };
+    // To abandon a database brings 0.7 MiB of the program's tables for unwinding into memory. A sound one is
+    // dropped instead.
+    let let_go = if overlay.may_have_wrong_system_tables() { abandon } else { drop };
     guarded(|| builder.create_with_backend(overlay).map(let_go).is_ok()).unwrap_or(false)
 }
 
@@ -85,10 +87,11 @@ impl Overlay {
         Ok(Self { media, base, changes: Mutex::new(Changes { len, backed: len, blocks }) })
     }
 
-    /// See [`Pages::has_wrong_books`]. A region that is still empty has none.
-    fn may_have_wrong_books(&self) -> bool {
+    /// See [`Pages::has_wrong_system_tables`]. A region that is still empty has none.
+    fn may_have_wrong_system_tables(&self) -> bool {
         let changes = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_sound = |page: Box<[u8; BLOCK]>| !Pages::has_wrong_books(&self.media, self.base, &page[..]);
+        let is_sound =
+            |page: Box<[u8; BLOCK]>| !Pages::has_wrong_system_tables(&self.media, self.base, &page[..]);
         changes.len > 0 && !self.block(&changes, 0).is_ok_and(is_sound)
     }
 

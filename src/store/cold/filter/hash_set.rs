@@ -1,7 +1,7 @@
 //! A set of hashes in ten bits for each. Of hashes that are not in the set, one in 256 seems to be.
 //!
-//! A set of n hashes has n groups. A hash belongs to the group that its upper half chooses, and has a *mark* of up to 8 bits, by which it is told
-//! from others there.
+//! A set of n hashes has n groups. A hash belongs to the group that its upper half chooses, and has a *mark*
+//! of up to 8 bits, by which it is told from others there.
 //!
 //! ```text
 //! set    hashes varint | bits, the lowest one of each byte first

@@ -8,11 +8,14 @@
 //!          for each bucket: the set of its items, see `marks`
 //! kind     bit 0: the name's values are in the buckets; bit 1: some are numbers, between these
 //! ```
-//! A bucket is 256 messages; the last one of a segment has half as many more at most, or half as many less. It has the distinct [`item`](tidegate_model::message::values::item)s of its messages. Where they would take more than a byte and a half for each
-//! message, their marks get shorter, and then the name with most distinct values is left out.
+//! A bucket is 256 messages; the last one of a segment has half as many more at most, or half as many less.
+//! It has the distinct [`item`](tidegate_model::message::values::item)s of its messages. Where they would
+//! take more than a byte and a half for each message, their marks get shorter, and then the name with most
+//! distinct values is left out.
 //!
-//! A filter belongs to a segment as it was when the filter was made: where the numbers at its front are not the segment's, it says nothing.
-//! Nor does one of another version, or one that does not decode: then the segment is read.
+//! A filter belongs to a segment as it was when the filter was made: where the numbers at its front are not
+//! the segment's, it says nothing. Nor does one of another version, or one that does not decode: then the
+//! segment is read.
 
 mod hash_set;
 pub(crate) mod pending;
@@ -23,7 +26,7 @@ use tidegate_model::message::fields::Fields;
 use tidegate_model::message::probe::{Probe, Summary};
 use tidegate_model::message::values::{Header, name_hash};
 use tidegate_model::storage::Seq;
-use tidegate_model::storage::indexed_headers::{Asked, NAMES_MAX, TOPIC};
+use tidegate_model::storage::indexed_headers::{IndexedHeaders, NAMES_MAX, TOPIC};
 use tidegate_model::time::Wall;
 use tidegate_model::varint::{put_varint, take_varint};
 
@@ -122,7 +125,8 @@ impl<'a> Gathered<'a> {
     }
 }
 
-/// Takes repetitions out of the items of a bucket. Items are hashes, so each one names its own place in a table that is mostly empty.
+/// Takes repetitions out of the items of a bucket. Items are hashes, so each one names its own place in a
+/// table that is mostly empty.
 fn keep_distinct(items: &mut Vec<u64>) {
     const PLACES: usize = 16 * BUCKET_MESSAGES;
     const FREE: u16 = u16::MAX;
@@ -144,7 +148,7 @@ fn keep_distinct(items: &mut Vec<u64>) {
 
 /// The filter of a segment that begins with `first` and holds these messages; `None`: it is not worth one.
 #[must_use]
-pub fn build(asked: &Asked, (first, last): (Seq, Seq), messages: &[&Message]) -> Option<Vec<u8>> {
+pub fn build(asked: &IndexedHeaders, (first, last): (Seq, Seq), messages: &[&Message]) -> Option<Vec<u8>> {
     if messages.len() < MESSAGES_MIN {
         return None;
     }
@@ -174,7 +178,7 @@ pub fn build(asked: &Asked, (first, last): (Seq, Seq), messages: &[&Message]) ->
     Some(out)
 }
 
-fn gather<'a>(asked: &'a Asked, messages: &[&'a Message]) -> Vec<Gathered<'a>> {
+fn gather<'a>(asked: &'a IndexedHeaders, messages: &[&'a Message]) -> Vec<Gathered<'a>> {
     let mut names: Vec<Gathered> = asked.names().map(Gathered::new).collect();
     let buckets = buckets_of(messages.len());
     for bucket in 0..buckets {
@@ -220,8 +224,8 @@ pub struct Filter<'a> {
 }
 
 impl<'a> Filter<'a> {
-    /// Reads the filter of the segment that begins with `first`; `None`: it is not one that can be understood, or belongs to the segment as it
-    /// was before.
+    /// Reads the filter of the segment that begins with `first`; `None`: it is not one that can be
+    /// understood, or belongs to the segment as it was before.
     #[must_use]
     pub fn read(raw: &'a [u8], first: Seq, index: &Index) -> Option<Self> {
         let (version, mut input) = raw.split_first_chunk::<2>()?;
@@ -323,8 +327,8 @@ mod tests {
         Index { last, count, chunked: 0, stored: 0, min_expiry: 0, packs: vec![] }
     }
 
-    fn asked(names: &[&str]) -> Asked {
-        let mut asked = Asked::default();
+    fn asked(names: &[&str]) -> IndexedHeaders {
+        let mut asked = IndexedHeaders::default();
         asked.note(names.iter().copied());
         asked
     }

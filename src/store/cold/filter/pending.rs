@@ -1,17 +1,19 @@
-//! Filters that are not in the file yet. Checkpoints make them for new segments. The loader makes them for older ones that have none, or one that
-//! tells less, so the first search pays for all.
+//! Filters that are not in the file yet. Checkpoints make them for new segments. The loader makes them for
+//! older ones that have none, or one that tells less, so the first search pays for all.
 //!
-//! Filters are short, and whoever adds some to their table writes some pages of it again. So they wait here until that is worth it or the store
-//! closes. Readers find them here meanwhile. A kill takes what waits; the next search makes it again.
+//! Filters are short, and whoever adds some to their table writes some pages of it again. So they wait here
+//! until that is worth it or the store closes. Readers find them here meanwhile. A kill takes what waits; the
+//! next search makes it again.
 //!
-//! Bounds: [`WORTH_BYTES`] of checkpoints. What readers make beyond [`BYTES_MAX`] is made again by the next search.
+//! Bounds: [`WORTH_BYTES`] of checkpoints. What readers make beyond [`BYTES_MAX`] is made again by the next
+//! search.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use hashbrown::HashMap;
 use tidegate_model::message::Message;
 use tidegate_model::storage::Seq;
-use tidegate_model::storage::indexed_headers::Asked;
+use tidegate_model::storage::indexed_headers::IndexedHeaders;
 
 use crate::cold::filter;
 use crate::cold::segment::{Index, SegmentKey, split_key};
@@ -40,7 +42,12 @@ pub struct FoundFilter {
 impl FoundFilter {
     /// Makes the filter of a segment that holds these messages; `None`: it is not worth one.
     #[must_use]
-    pub fn make(asked: &Asked, key: &SegmentKey, index: &Index, messages: &[&Message]) -> Option<Self> {
+    pub fn make(
+        asked: &IndexedHeaders,
+        key: &SegmentKey,
+        index: &Index,
+        messages: &[&Message],
+    ) -> Option<Self> {
         let filter = filter::build(asked, (split_key(key).1, index.last), messages)?;
         Some(Self { key: *key, last: index.last, count: index.count, filter: filter.into() })
     }
@@ -119,13 +126,14 @@ impl FoundFilters {
     }
 }
 
-/// What waits, for the one checkpoint that is under way.
+/// What waits, for the one checkpoint that is in progress.
 #[derive(Debug)]
 pub struct Taken<'a>(&'a FoundFilters);
 
 impl Taken<'_> {
-    /// Takes what a checkpoint has made. Returns what it is to write, in the order of the keys: everything, or nothing yet. `is_last`: there may be
-    /// no later one. Once it is durable, [`forget`](Self::forget) has to follow.
+    /// Takes what a checkpoint has made. Returns what it is to write, in the order of the keys: everything,
+    /// or nothing yet. `is_last`: there may be no later one. Once it is durable, [`forget`](Self::forget) has
+    /// to follow.
     #[must_use]
     pub fn join(&self, made: Vec<FoundFilter>, is_last: bool) -> Vec<FoundFilter> {
         let mut waiting = self.0.lock();

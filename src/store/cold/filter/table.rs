@@ -1,10 +1,11 @@
-//! Filters in the cold tier: written with their segments or later, asked by readers, removed when an older program has left them behind.
+//! Filters in the cold tier: written with their segments or later, asked by readers, removed when an older
+//! program has left them behind.
 
 use std::ops::Bound;
 
 use redb::{CursorError, ReadableTable};
 use tidegate_model::message::Message;
-use tidegate_model::storage::indexed_headers::Asked;
+use tidegate_model::storage::indexed_headers::IndexedHeaders;
 
 use super::pending::{FoundFilter, FoundFilters, Taken};
 use super::{ALL, Buckets, Filter};
@@ -18,7 +19,7 @@ use crate::error::StoreError;
 const STALE_PER_CHECKPOINT: usize = 1024;
 
 /// What a query wants of a segment.
-pub struct Wanted {
+pub struct SegmentQuery {
     /// These buckets; 0: nothing of it.
     pub buckets: Buckets,
     /// Its filter tells less than one that is made now would.
@@ -32,8 +33,8 @@ pub fn wanted(
     query: &ColdQuery,
     key: &SegmentKey,
     index: &Index,
-) -> Result<Wanted, StoreError> {
-    let Some(probe) = &query.probe else { return Ok(Wanted { buckets: ALL, is_blind: false }) };
+) -> Result<SegmentQuery, StoreError> {
+    let Some(probe) = &query.probe else { return Ok(SegmentQuery { buckets: ALL, is_blind: false }) };
     let found = found.find(key);
     let stored = match &tables.filter {
         Some(table) if found.is_none() => table.get(key).map_err(redb_error("read"))?,
@@ -41,19 +42,28 @@ pub fn wanted(
     };
     let raw = found.as_deref().or_else(|| stored.as_ref().map(|raw| raw.value()));
     let filter = raw.and_then(|raw| Filter::read(raw, split_key(key).1, index));
-    let Some(filter) = filter else { return Ok(Wanted { buckets: ALL, is_blind: query.asked.is_some() }) };
+    let Some(filter) = filter else {
+        return Ok(SegmentQuery { buckets: ALL, is_blind: query.asked.is_some() });
+    };
     let is_asked = |name: &str| query.asked.as_ref().is_some_and(|asked| asked.names().any(|n| n == name));
     let is_blind = !filter.knows(probe) && probe.names().all(is_asked);
-    Ok(Wanted { buckets: filter.buckets(probe), is_blind })
+    Ok(SegmentQuery { buckets: filter.buckets(probe), is_blind })
 }
 
 impl Tables<'_> {
     /// Makes the filter of a new segment, if it is worth one.
-    pub fn make_filter(&mut self, asked: &Asked, key: &SegmentKey, index: &Index, messages: &[&Message]) {
+    pub fn make_filter(
+        &mut self,
+        asked: &IndexedHeaders,
+        key: &SegmentKey,
+        index: &Index,
+        messages: &[&Message],
+    ) {
         self.made.extend(FoundFilter::make(asked, key, index, messages));
     }
 
-    /// Writes the filters that are due, with those that this checkpoint has made. Whoever commits tells `found` that they are durable.
+    /// Writes the filters that are due, with those that this checkpoint has made. Whoever commits tells
+    /// `found` that they are durable.
     pub fn write_filters(
         &mut self,
         found: &Taken<'_>,
@@ -82,8 +92,8 @@ impl Tables<'_> {
         Ok(index.is_some_and(|index| index.last == found.last && index.count == found.count))
     }
 
-    /// Inserts the first filter, and those behind it up to the next one that is there already; returns how many. Together they fill their pages,
-    /// wherever in the table they go.
+    /// Inserts the first filter, and those behind it up to the next one that is there already; returns how
+    /// many. Together they fill their pages, wherever in the table they go.
     fn insert_run(&mut self, filters: &[&FoundFilter]) -> Result<usize, StoreError> {
         let first = filters[0].key;
         self.filter.remove(&first).map_err(redb_error("remove"))?;

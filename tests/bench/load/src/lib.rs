@@ -1,8 +1,8 @@
 //! Puts a load on an MQTT broker, checks what it delivers and prints one line of JSON.
 //!
-//! Every payload names its publisher, its number and the time it was sent, and is filled with bytes that depend on both, so that
-//! a loss, a repetition, a disorder and a damaged byte are all seen. The broker's processor time, memory and writes are read
-//! from `/proc` right before and right after the load.
+//! Every payload names its publisher, its number and the time it was sent, and is filled with bytes that
+//! depend on both, so that a loss, a repetition, a disorder and a damaged byte are all seen. The broker's
+//! processor time, memory and writes are read from `/proc` right before and right after the load.
 
 mod check;
 mod histogram;

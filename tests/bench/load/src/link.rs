@@ -1,5 +1,5 @@
-//! One connection to the broker: a socket, what arrived and what is to leave. A single task drives it by readiness, so that a
-//! publisher goes on writing while it reads acknowledgements.
+//! One connection to the broker: a socket, what arrived and what is to leave. A single task drives it by
+//! readiness, so that a publisher goes on writing while it reads acknowledgements.
 
 use std::io::{self, Error, ErrorKind};
 use std::net::SocketAddr;

@@ -82,7 +82,8 @@ impl Job {
 /// Starts a publisher.
 pub fn publish(link: Link, setup: &Rc<Setup>, job: Job) -> Shared<Sent> {
     let sent = Shared::<Sent>::default();
-    // Zeros that the system gives out page by page: a thousand publishers must not fill memory before the first message leaves.
+    // Zeros that the system gives out page by page: a thousand publishers must not fill memory before the
+    // first message leaves.
     let times = vec![0; usize::from(u16::MAX) + 1];
     let publisher = Publisher { job, setup: setup.clone(), sent: sent.clone(), times, topic: String::new() };
     spawn_local(publisher.run(link));
@@ -125,7 +126,8 @@ impl Publisher {
         Ok(())
     }
 
-    /// Writes as many messages as the window and the socket's buffer take. Returns the number of the next one.
+    /// Writes as many messages as the window and the socket's buffer take. Returns the number of the next
+    /// one.
     fn write(&mut self, mut number: u64, out: &mut Outgoing) -> io::Result<u64> {
         let qos = self.setup.options.qos();
         while number < self.job.count && out.len() < WRITE_AHEAD_BYTES {
@@ -180,7 +182,8 @@ pub struct Subscriber {
     pub task: JoinHandle<()>,
 }
 
-/// Subscribes, and takes and acknowledges everything from then on. With `filters` empty the session has its subscriptions.
+/// Subscribes, and takes and acknowledges everything from then on. With `filters` empty the session has its
+/// subscriptions.
 pub async fn subscribe(mut link: Link, setup: &Rc<Setup>, filters: &[String]) -> io::Result<Subscriber> {
     let ledger = Shared::<Ledger>::default();
     let mut inbox = Inbox { ledger: ledger.clone(), setup: setup.clone(), unreleased: HashSet::new() };

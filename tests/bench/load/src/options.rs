@@ -33,7 +33,8 @@ pub enum Kind {
     Retained,
 }
 
-/// Loads an MQTT broker, checks what it delivers, and prints one line of JSON. Exit code 1: it delivered something wrong.
+/// Loads an MQTT broker, checks what it delivers, and prints one line of JSON. Exit code 1: it delivered
+/// something wrong.
 #[derive(Clone, Debug, Parser)]
 pub struct Options {
     /// The scenario.
@@ -59,7 +60,7 @@ pub struct Options {
     /// Messages, over all publishers.
     #[arg(long, default_value_t = 100_000)]
     pub count: u64,
-    /// Messages that a publisher has under way without their acknowledgement.
+    /// Messages that a publisher has in flight without their acknowledgement.
     #[arg(long, default_value_t = 50)]
     pub window: u16,
     /// Publishers.

@@ -52,7 +52,8 @@ impl Report {
         self.set("rss_peak_bytes", after.peak_bytes as f64);
     }
 
-    /// What subscribers received of `expected` messages in all. With QoS 0 a loss is a figure, otherwise a fault.
+    /// What subscribers received of `expected` messages in all. With QoS 0 a loss is a figure, otherwise a
+    /// fault.
     pub fn received(&mut self, options: &Options, ledgers: &[&Ledger], expected: u64) {
         let sum = |of: fn(&Ledger) -> u64| ledgers.iter().map(|ledger| of(ledger)).sum::<u64>();
         let lost = expected.saturating_sub(sum(|ledger| ledger.distinct));

@@ -1,5 +1,5 @@
-//! A device's messages on their way to a central broker that ends twice, through a gateway that is killed, with messages and a
-//! filter among them that the central broker refuses.
+//! A device's messages on their way to a central broker that ends twice, through a gateway that is killed,
+//! with messages and a filter among them that the central broker refuses.
 
 use std::net::SocketAddr;
 use std::time::Instant;

@@ -1,7 +1,8 @@
 //! Other people's brokers as the central one, each in a folder and on ports of its own.
 //!
-//! All have the same users. `gateway` may publish below `plant/hall/` and read below `cmd/`; what else it asks for is refused in
-//! the way of that broker. `operator` may do everything. The password of both is `secret`.
+//! All have the same users. `gateway` may publish below `plant/hall/` and read below `cmd/`; what else it
+//! asks for is refused in the way of that broker. `operator` may do everything. The password of both is
+//! `secret`.
 
 mod activemq;
 mod journey;
@@ -23,7 +24,8 @@ use tempfile::TempDir;
 
 use crate::harness::{Authority, Login, Version, eventually, free_port};
 
-/// How long a broker may take to start. One that runs on Java or Erlang takes half a minute on a busy machine.
+/// How long a broker may take to start. One that runs on Java or Erlang takes half a minute on a busy
+/// machine.
 const START: Duration = Duration::from_secs(120);
 
 /// What is different about one broker.
@@ -31,8 +33,8 @@ pub struct Kind {
     name: &'static str,
     /// Files that must exist.
     needs: &'static [&'static str],
-    /// Files for its folder, beside an authority and a certificate for localhost. `{dir}` is the folder, `{port}` the one for MQTT, `{port2}` another one,
-    /// `{port3}` the one for STOMP.
+    /// Files for its folder, beside an authority and a certificate for localhost. `{dir}` is the folder,
+    /// `{port}` the one for MQTT, `{port2}` another one, `{port3}` the one for STOMP.
     files: &'static [(&'static str, &'static str)],
     /// A program that must run beside it.
     helper: Option<fn(&Place) -> Command>,
@@ -44,7 +46,8 @@ pub struct Kind {
     forgets_queues_for: Duration,
     /// A topic below `plant/` that it does not take from the gateway, in its most unpleasant way.
     forbidden: &'static str,
-    /// The gateway hears that, and keeps the message as a dead letter. Otherwise it is acknowledged and dropped.
+    /// The gateway hears that, and keeps the message as a dead letter. Otherwise it is acknowledged and
+    /// dropped.
     tells: bool,
     /// It says that a session is resumed.
     says_resumed: bool,

@@ -1,5 +1,5 @@
-//! The central brokers in their own protocols: STOMP and NATS. A device's messages go up while the broker is killed again and again, and
-//! the gateway once.
+//! The central brokers in their own protocols: STOMP and NATS. A device's messages go up while the broker is
+//! killed again and again, and the gateway once.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

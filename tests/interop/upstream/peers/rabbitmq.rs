@@ -18,7 +18,8 @@ static RABBITMQ: Kind = Kind {
     helper: Some(register_of_names),
     command,
     end: Signal::KILL,
-    // Its database may keep the decision to make a queue in memory for 2 s. Without the decision the next start deletes the queue.
+    // Its database may keep the decision to make a queue in memory for 2 s. Without the decision the next
+    // start deletes the queue.
     forgets_queues_for: Duration::from_secs(4),
     forbidden: "plant/secret",
     tells: true,

@@ -1,4 +1,5 @@
-//! A proxy by hand: it opens tunnels for who logs in as `gw` with the password that it is given, or answers as it is told.
+//! A proxy by hand: it opens tunnels for who logs in as `gw` with the password that it is given, or answers
+//! as it is told.
 
 use std::sync::{Arc, Mutex};
 

@@ -43,7 +43,7 @@ fn a_broker_that_has_forgotten_nothing_gets_nothing_again() {
     world.kill();
     assert_eq!(world.arrivals("a"), [""; 0], "after a kill");
     let mut other = bridge();
-    other.out[0].priority = Lane::High;
+    other.out[0].priority = Priority::High;
     world.reload(&links("a", &LinkConfig { live_first: true, ..other }));
     assert_eq!(world.arrivals("a"), [""; 0], "after a reload");
 }
@@ -237,7 +237,7 @@ fn past_the_bound_all_values_are_sent_again_and_missed_deletions_are_counted() {
 
 #[test]
 fn a_subscribe_on_demand_leaves_before_what_is_published_after_it() {
-    for (priority, qos) in [(Lane::Normal, QOS1), (Lane::High, QOS1), (Lane::Normal, QOS0)] {
+    for (priority, qos) in [(Priority::Normal, QOS1), (Priority::High, QOS1), (Priority::Normal, QOS0)] {
         let inbound = vec![Rule { on_demand: true, ..rule("answers/#") }];
         let (mut world, _) =
             site("a", &LinkConfig { out: vec![Rule { priority, ..rule("ask") }], inbound, ..bridge() });
@@ -271,8 +271,8 @@ fn a_subscribe_on_demand_leaves_before_what_is_published_after_it() {
 #[test]
 fn a_changed_list_and_then_a_changed_priority_keep_the_order_of_what_waits() {
     let with = |priority| LinkConfig { out: vec![Rule { priority, ..rule("s/#") }], window: 4, ..bridge() };
-    let lanes = [Lane::High, Lane::Normal, Lane::Low];
-    for (before, after) in lanes.into_iter().flat_map(|before| lanes.map(|after| (before, after))) {
+    let priorities = [Priority::High, Priority::Normal, Priority::Low];
+    for (before, after) in priorities.into_iter().flat_map(|before| priorities.map(|after| (before, after))) {
         let (mut world, device) = site("a b", &with(before));
         let say = |world: &mut World, round: u32| {
             let head = MessageHead { qos: QOS1, ..MessageHead::default() };

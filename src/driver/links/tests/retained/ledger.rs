@@ -1,5 +1,5 @@
-//! The ledger of a bridge with all features on. After every step it must balance, and its terms must agree with
-//! what the devices, the operator and the wire have seen.
+//! The ledger of a bridge with all features on. After every step it must balance, and its terms must agree
+//! with what the devices, the operator and the wire have seen.
 
 use std::collections::BTreeMap;
 

@@ -18,7 +18,7 @@ use tidegate_model::api::{
 };
 use tidegate_model::limits::{Limits, Overflow, QueueLimits};
 use tidegate_model::link::placement::backups;
-use tidegate_model::link::priority::Lane;
+use tidegate_model::link::priority::Priority;
 use tidegate_model::message::{Message, MessageHead, Qos};
 
 use crate::links::configured;
@@ -133,7 +133,7 @@ fn random_links(random: &mut Jitter, hosts: &[&str]) -> Vec<LinkConfig> {
     let mut bridge =
         LinkConfig { live_first: pick(random, &[false, true]), window: pick(random, &[4, 100]), ..bridge() };
     for rule in &mut bridge.out {
-        rule.priority = pick(random, &[Lane::Normal, Lane::Normal, Lane::High, Lane::Low]);
+        rule.priority = pick(random, &[Priority::Normal, Priority::Normal, Priority::High, Priority::Low]);
         let kinds = [
             (Qos::AtLeastOnce, false),
             (Qos::AtLeastOnce, false),

@@ -8,12 +8,12 @@ use tidegate_bridge::link::backoff::Jitter;
 use tidegate_bridge::link::{Detached, Transport};
 use tidegate_bridge::orders::Credentials;
 use tidegate_bridge::status::{LinkSnapshot, LinkState};
-use tidegate_bridge::targets::Look;
+use tidegate_bridge::targets::ProbeDepth;
 use tidegate_bridge::uplink::Uplink;
 use tidegate_broker::{Broker, Effect};
 use tidegate_model::api::{ClientCommand, ClientEvent, CloseReason, ConnId};
 use tidegate_model::limits::Limits;
-use tidegate_model::link::priority::Lane;
+use tidegate_model::link::priority::Priority;
 use tidegate_model::storage::StoreEvent;
 use tidegate_model::time::{Mono, Now, Wall};
 
@@ -31,14 +31,14 @@ enum Event {
     ToCentral(u64, Vec<u8>),
     ToLink(u64, Vec<u8>),
     Closed(u64),
-    Looked(String, Look),
+    Looked(String, ProbeDepth),
     Commit,
 }
 
 struct Link {
     config: LinkConfig,
     uplink: Uplink,
-    ports: Vec<(Lane, ConnId)>,
+    ports: Vec<(Priority, ConnId)>,
     wire: u64,
     is_open: bool,
 }
@@ -136,7 +136,8 @@ impl World {
     fn start_link(&mut self, config: LinkConfig) {
         let mut uplink = Uplink::new(config.clone(), self.fresh());
         uplink.link.handle_attached();
-        let ports = config.lanes().into_iter().map(|lane| (lane, ConnId(self.fresh()))).collect();
+        let ports =
+            config.priorities().into_iter().map(|priority| (priority, ConnId(self.fresh()))).collect();
         self.links.push(Link { config, uplink, ports, wire: 0, is_open: false });
     }
 
@@ -273,16 +274,17 @@ impl World {
 
     fn tell(&mut self, conn: ConnId, event: ClientEvent) {
         let now = self.at();
-        let lane_of = |link: &Link| link.ports.iter().find(|(_, port)| *port == conn).map(|(lane, _)| *lane);
-        let found = self.links.iter().enumerate().find_map(|(at, link)| Some((at, lane_of(link)?)));
-        let Some((at, lane)) = found else { return };
+        let priority_of =
+            |link: &Link| link.ports.iter().find(|(_, port)| *port == conn).map(|(priority, _)| *priority);
+        let found = self.links.iter().enumerate().find_map(|(at, link)| Some((at, priority_of(link)?)));
+        let Some((at, priority)) = found else { return };
         if let ClientEvent::Deliver(delivery) = &event
             && self.fault.take_if(|fault| fault.takes(delivery)).is_some()
         {
             let settle = delivery.id.map(|delivery| ClientCommand::Settle { delivery, accepted: true });
             return settle.into_iter().for_each(|settle| drop(self.broker.handle(conn, settle, now)));
         }
-        if let Err(why) = self.links[at].uplink.handle_event(lane, event, now) {
+        if let Err(why) = self.links[at].uplink.handle_event(priority, event, now) {
             assert_eq!(
                 why,
                 Detached::Closed(CloseReason::Administrative),
@@ -312,8 +314,8 @@ impl World {
             link.uplink.fill(&mut out, now);
             self.observed.written(&out);
         }
-        while let Some((lane, command)) = link.uplink.link.poll_local() {
-            let (_, conn) = link.ports.iter().find(|(of, _)| *of == lane).unwrap();
+        while let Some((priority, command)) = link.uplink.link.poll_local() {
+            let (_, conn) = link.ports.iter().find(|(of, _)| *of == priority).unwrap();
             self.broker.handle(*conn, command, now);
             is_quiet = false;
         }
@@ -375,14 +377,14 @@ impl World {
         }
     }
 
-    fn look(&mut self, name: &str, look: Look) {
+    fn look(&mut self, name: &str, look: ProbeDepth) {
         let Some(at) = self.links.iter().position(|link| link.config.name == name) else { return };
         let (now, wire, host) = (self.at(), self.fresh(), self.links[at].config.addresses[0].host.clone());
         let (is_reached, is_away) = (self.is_reached(&host), self.links[at].uplink.link.address() != 0);
         let (link, central) = (&mut self.links[at], self.centrals.get_mut(&host).unwrap());
         if is_reached
             && is_away
-            && look == Look::Login
+            && look == ProbeDepth::Login
             && !central.log_in(&link.config.client_id, wire, self.now)
         {
             link.uplink.link.handle_home_forgot();

@@ -1,8 +1,10 @@
-//! Random conversations of several clients with a hub and its broker, compared packet by packet with a model that knows what may
-//! happen next: answers, deliveries, identifiers, DUP flags, quotas, wills, takeovers, kills, and which connections must end.
+//! Random conversations of several clients with a hub and its broker, compared packet by packet with a model
+//! that knows what may happen next: answers, deliveries, identifiers, DUP flags, quotas, wills, takeovers,
+//! kills, and which connections must end.
 //!
-//! Every step is one write of one client, of one or more packets that may break any rule, cut into pieces anywhere; then everything
-//! becomes durable and is compared. `TIDEGATE_MACHINE_STEPS` sets the number of steps, `TIDEGATE_SEED` repeats a run.
+//! Every step is one write of one client, of one or more packets that may break any rule, cut into pieces
+//! anywhere; then everything becomes durable and is compared. `TIDEGATE_MACHINE_STEPS` sets the number of
+//! steps, `TIDEGATE_SEED` repeats a run.
 
 mod model;
 mod wire;
@@ -178,8 +180,8 @@ impl World {
         self.settle();
     }
 
-    /// `used`: identifiers of this write's own messages. What becomes of one that comes twice before it is answered depends on
-    /// when the store answers.
+    /// `used`: identifiers of this write's own messages. What becomes of one that comes twice before it is
+    /// answered depends on when the store answers.
     fn packet(&mut self, who: Who, used: &mut BTreeSet<u16>) -> Vec<u8> {
         let version = self.model.version(who);
         let id = self.random.below(9) as u16 + 1;
@@ -385,8 +387,8 @@ impl Drop for World {
     }
 }
 
-/// Answers that need no store may overtake others, but CONNACK comes first and acknowledgements of level 1 keep their order. What
-/// was on its way when the connection ended may have been sent or not.
+/// Answers that need no store may overtake others, but CONNACK comes first and acknowledgements of QoS 1 keep
+/// their order. What was on its way when the connection ended may have been sent or not.
 fn compare_answers(seen: &[Seen], expected: &Expected, who: Who) {
     let acks = |list: &[Seen]| -> Vec<Seen> {
         list.iter().filter(|packet| matches!(packet, Seen::Ack { kind: PUBACK, .. })).cloned().collect()

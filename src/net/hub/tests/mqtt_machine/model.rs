@@ -1,4 +1,5 @@
-//! What must happen: a plain model of sessions, windows and quotas that knows nothing of how the broker does it.
+//! What must happen: a plain model of sessions, windows and quotas that knows nothing of how the broker does
+//! it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -58,7 +59,7 @@ struct Connection {
 /// What one connection is to be sent in a step.
 #[derive(Debug, Default)]
 pub(super) struct Expected {
-    /// Acknowledgements of level 1 among them in this order.
+    /// Acknowledgements of QoS 1 among them in this order.
     pub(super) answers: Vec<Seen>,
     /// In this order. An identifier of 0 stands for any that is free.
     pub(super) deliveries: Vec<Seen>,
@@ -117,7 +118,7 @@ impl Model {
         }
     }
 
-    /// With so many messages of one write under way the quota may be full before they are answered.
+    /// With so many messages of one write in flight the quota may be full before they are answered.
     pub(super) fn is_near_quota(&self, who: Who, under_way: usize) -> bool {
         self.connections[&who].counted.len() + under_way > RECEIVE_MAX
     }
@@ -171,7 +172,7 @@ impl Model {
     pub(super) fn publish(&mut self, who: Who, topic: &str, text: &str, qos: u8, id: u16) {
         let v5 = self.version(who) == 5;
         let connection = self.connections.get_mut(&who).expect("it is connected");
-        // One of level 1 counts for itself, even beside one of level 2 with its identifier.
+        // One of QoS 1 counts for itself, even beside one of QoS 2 with its identifier.
         let counts = qos == 1 || (qos == 2 && !connection.counted.contains(&id));
         if v5 && counts && connection.counted.len() >= RECEIVE_MAX {
             return self.violation(who);
@@ -228,7 +229,7 @@ impl Model {
         let deliveries = &mut self.expected.entry(who).or_default().deliveries;
         for entry in next {
             let parked = entry.stage == Stage::Parked;
-            // After a restart the identifier of a level 1 message follows from its place again.
+            // After a restart the identifier of a QoS 1 message follows from its place again.
             let known = parked || (entry.was_sent && u64::from(entry.id) == (entry.place - 1) % 65_535 + 1);
             deliveries.push(Seen::Publish {
                 topic: entry.topic.clone(),

@@ -1,4 +1,5 @@
-//! Packets as bytes, written and read without the protocol crate: what it takes for granted is not taken for granted here.
+//! Packets as bytes, written and read without the protocol crate: what it takes for granted is not taken for
+//! granted here.
 
 use crate::hub::tests::rig::packet;
 

@@ -1,10 +1,10 @@
-//! Random conversations of several STOMP clients with a hub and its broker, compared frame by frame with a model that knows what
-//! may come back: receipts and errors in order, messages of queues and topics, flags of what comes again, transactions,
-//! prepared ones, kills, and which connections must end.
+//! Random conversations of several STOMP clients with a hub and its broker, compared frame by frame with a
+//! model that knows what may come back: receipts and errors in order, messages of queues and topics, flags of
+//! what comes again, transactions, prepared ones, kills, and which connections must end.
 //!
-//! Every step is one write of one client, of one or more frames that may break any rule, cut into pieces anywhere; then everything
-//! becomes durable and is compared. `TIDEGATE_MACHINE_STEPS` sets the number of steps, `TIDEGATE_SEED` repeats a run. A fuzzer
-//! makes the choices instead in [`fuzz`].
+//! Every step is one write of one client, of one or more frames that may break any rule, cut into pieces
+//! anywhere; then everything becomes durable and is compared. `TIDEGATE_MACHINE_STEPS` sets the number of
+//! steps, `TIDEGATE_SEED` repeats a run. A fuzzer makes the choices instead in [`fuzz`].
 
 mod choices;
 mod model;
@@ -528,7 +528,8 @@ fn any_bytes_leave_the_hub_whole() {
 #[cfg(test)]
 #[test]
 fn whatever_stomp_clients_send_the_broker_does_what_may_happen_next() {
-    /// Steps unless a variable says otherwise, and those of one world: fewer than there are decisions remembered.
+    /// Steps unless a variable says otherwise, and those of one world: fewer than there are decisions
+    /// remembered.
     const STEPS: u64 = 30_000;
     const LIFE_STEPS: u64 = 500;
     let (seed, steps) = super::rig::seed_and_steps(STEPS);

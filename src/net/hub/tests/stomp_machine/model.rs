@@ -1,6 +1,6 @@
-//! What may happen: a plain model of queues, subscriptions and transactions that knows nothing of how the broker does it. Which of
-//! several consumers gets a message is the broker's choice; that somebody with room gets it, in order, once, and flagged when it
-//! comes again, is not.
+//! What may happen: a plain model of queues, subscriptions and transactions that knows nothing of how the
+//! broker does it. Which of several consumers gets a message is the broker's choice; that somebody with room
+//! gets it, in order, once, and flagged when it comes again, is not.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -93,7 +93,7 @@ pub(super) struct Subscription {
     pub(super) mode: Mode,
     prefetch: usize,
     pub(super) live: bool,
-    /// Texts of topics that are due in this step: of level 1, and of level 0.
+    /// Texts of topics that are due in this step: of QoS 1, and of QoS 0.
     due: [Vec<String>; 2],
     pub(super) unacked: Vec<Unacked>,
     /// Place of the last message of this step.
@@ -212,7 +212,8 @@ impl Model {
         open.expect("it is open").actions.push(action);
     }
 
-    /// The client acknowledges, or refuses, its `at`th message of a subscription, and those before it in mode `client`.
+    /// The client acknowledges, or refuses, its `at`th message of a subscription, and those before it in mode
+    /// `client`.
     pub(super) fn acknowledge(
         &mut self,
         who: Who,

@@ -17,8 +17,8 @@ const LOGINS: [&str; 4] = [
 /// Bytes that clients may have sent and not finished, each: the largest frame and its headers.
 const PARTIAL_BYTES_MAX: u64 = 2 << 20;
 
-/// Plays an input to four connections: each piece of it is a byte that says who speaks and what happens besides, a length and
-/// that many bytes.
+/// Plays an input to four connections: each piece of it is a byte that says who speaks and what happens
+/// besides, a length and that many bytes.
 pub fn fuzz_bytes(input: &[u8]) {
     let mut world = World::new(Choices::Input(vec![]));
     let mut ids = LOGINS.map(|_| None);

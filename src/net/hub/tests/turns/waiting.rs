@@ -9,7 +9,7 @@ fn blocking(messages_max: u64) -> QueueLimits {
     QueueLimits { messages_max: Some(messages_max), overflow: Overflow::Block, ..QueueLimits::default() }
 }
 
-/// The acknowledgement of a message of level 1.
+/// The acknowledgement of a message of QoS 1.
 const fn puback(id: u8) -> [u8; 4] {
     [0x40, 2, 0, id]
 }
@@ -42,7 +42,7 @@ fn a_large_message_that_has_waited_for_room_leaves_its_place_to_others() {
     let mut rig = Rig::new(Limits { queue: blocking(1), ..narrow() });
     let consumer = rig.connect("consumer");
     rig.receive(consumer, &subscribe("t", 1));
-    let ([publisher, a, b], large) = crowd(&mut rig);
+    let ([publisher, a, b], large) = read_order(&mut rig);
     rig.receive(publisher, &publish("t", b"first", 1, 7));
     assert_eq!(rig.receive(publisher, &large[..9000]), Turn::Continue);
     assert_eq!(rig.receive(publisher, &large[9000..]), Turn::Blocked);
@@ -93,7 +93,8 @@ fn a_publisher_that_need_not_wait_for_a_consumer_still_waits_for_room() {
     for id in [1, 2] {
         rig.receive(source, &publish("t", &[7; 8000], 1, id));
     }
-    // The queue is full, and its consumer has to catch up. Of two messages that wait for that, one is as much as there may be.
+    // The queue is full, and its consumer has to catch up. Of two messages that wait for that, one is as much
+    // as there may be.
     let message = publish("t", &[7; 20 << 10], 1, 1);
     assert_eq!([first, second].map(|id| rig.receive(id, &message)), [Turn::Blocked; 2]);
     assert_eq!((rig.hub.held_back(), rig.hub.waiting_for_room()), (1, 1));

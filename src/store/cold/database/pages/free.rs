@@ -1,5 +1,5 @@
-//! Counts the pages that are in use and finds the free ones, by what redb notes down with each commit. redb itself tells that only after
-//! reading every page.
+//! Counts the pages that are in use and finds the free ones, by what redb notes down with each commit. redb
+//! itself tells that only after reading every page.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -53,8 +53,8 @@ impl Allocation {
         Some(PageCount { used_bytes: used * BLOCK_BYTES, is_pinned })
     }
 
-    /// Shows `visit` where free pages lie in the database, in bytes, until it says `false`: first those that redb would use last.
-    /// `with_older`: also those that only older commits need.
+    /// Shows `visit` where free pages lie in the database, in bytes, until it says `false`: first those that
+    /// redb would use last. `with_older`: also those that only older commits need.
     pub fn each_free(&self, with_older: bool, visit: &mut dyn FnMut(Range<u64>) -> bool) {
         if self.each_region(&mut |_, _| {}).is_none() {
             return;

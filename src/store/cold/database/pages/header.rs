@@ -105,8 +105,8 @@ pub struct Header {
 }
 
 impl Header {
-    /// Reads the first page of a database of `len` bytes. A copy of it was made before the page was written: by then its newest commit was durable,
-    /// whatever its flags say.
+    /// Reads the first page of a database of `len` bytes. A copy of it was made before the page was written:
+    /// by then its newest commit was durable, whatever its flags say.
     pub fn parse(page: &[u8], len: u64, is_copy: bool) -> Option<Self> {
         if !page.starts_with(MAGIC) || u32_at(page, 12)? as u64 != BLOCK_BYTES {
             return None;

@@ -1,7 +1,8 @@
 //! Finds pages whose parent cannot be read.
 //!
-//! redb notes down with each commit which pages are in use, and which of these hold only older commits. What is left, and is not reached from any
-//! root, hangs on a page that cannot be read. So no page of an older commit passes for one of the newest. Without these notes nothing is looked for.
+//! redb notes down with each commit which pages are in use, and which of these hold only older commits. What
+//! is left, and is not reached from any root, hangs on a page that cannot be read. So no page of an older
+//! commit passes for one of the newest. Without these notes nothing is looked for.
 
 use hashbrown::HashMap;
 
@@ -10,7 +11,8 @@ use super::set::{PageSet, add_used};
 use super::{Pages, Table};
 use crate::media::layout::BLOCK_BYTES;
 
-/// redb's tables, by their names: which pages of each region are free, and pages that only older commits need.
+/// redb's tables, by their names: which pages of each region are free, and pages that only older commits
+/// need.
 pub(super) const REGIONS: &str = "allocator_state";
 pub(super) const OLDER: [&str; 2] = ["data_pages_unreachable", "system_pages_unreachable"];
 
@@ -18,14 +20,16 @@ pub(super) const OLDER: [&str; 2] = ["data_pages_unreachable", "system_pages_unr
 pub(super) const REGION: u8 = 3;
 pub(super) const COMMIT: u8 = 5;
 
-/// Behind a page that cannot be read nothing is looked for up to the next multiple of this: it may be the rest of a page.
+/// Behind a page that cannot be read nothing is looked for up to the next multiple of this: it may be the
+/// rest of a page.
 const PAGE_SPAN: u64 = 16;
 
 /// A table's name, and what tells whether a leaf may be one of it.
 pub type PagesOf = (&'static str, fn(&Leaf<'_>) -> bool);
 
 impl Pages {
-    /// Looks for what hangs on pages that cannot be read, and gives it to the first of these tables that lacks pages and to which it may belong.
+    /// Looks for what hangs on pages that cannot be read, and gives it to the first of these tables that
+    /// lacks pages and to which it may belong.
     pub fn find_lost(&mut self, kinds: &[PagesOf]) {
         let mut reached = PageSet::new(self.header.regions.count);
         let mut torn = Vec::new();

@@ -1,9 +1,10 @@
 //! A damaged database, read without redb.
 //!
-//! redb refuses a database, or panics over it, once a page on its way cannot be read. The other pages are still there, so this reads them one by one:
-//! the first page, the trees of tables, their leaves. Each page is compared with its checksum, which stands in its parent, so what decays
-//! counts as unreadable. Where a parent itself is gone, see [`lost`]; of pages on which much hangs there are [second copies](super::page_copies).
-//! Formats: [`header`], [`node`], [`set`]. It is the file format 3 of redb.
+//! redb refuses a database, or panics over it, once a page on its way cannot be read. The other pages are
+//! still there, so this reads them one by one: the first page, the trees of tables, their leaves. Each page
+//! is compared with its checksum, which stands in its parent, so what decays counts as unreadable. Where a
+//! parent itself is gone, see [`lost`]; of pages on which much hangs there are [second
+//! copies](super::page_copies). Formats: [`header`], [`node`], [`set`]. It is the file format 3 of redb.
 //!
 //! Bounds: one page at a time, and two bits of memory for each 4 KiB of the file.
 
@@ -35,7 +36,7 @@ use crate::cold::damaged;
 use crate::error::StoreError;
 use crate::media::Media;
 use crate::media::layout::BLOCK_BYTES;
-use crate::media::lenient::Patient;
+use crate::media::lenient::Lenient;
 
 /// What pages hold, as far as they are in use, by their checksums.
 pub type Copies = HashMap<u128, Vec<u8>>;
@@ -71,12 +72,13 @@ impl Pages {
     pub fn open(media: &Arc<dyn Media>, base: u64) -> Result<Self, StoreError> {
         let failed = "read its database";
         let len = media.size().map_err(StoreError::io(failed))?.saturating_sub(base);
-        let copies = read_copies(&Patient(media.clone())).map_err(StoreError::io(failed))?;
+        let copies = read_copies(&Lenient(media.clone())).map_err(StoreError::io(failed))?;
         let mut first = vec![0; BLOCK_BYTES as usize];
         // What cannot be read is no first page.
         let own = media.read_at(base, &mut first).is_ok().then(|| Header::parse(&first, len, false));
         let copied = copies.iter().map(|copy| Header::parse(&copy.page[..], len, true));
-        // An older commit would bring back what is settled: if the newest one has lost its list of tables, there is nothing to read.
+        // An older commit would bring back what is settled: if the newest one has lost its list of tables,
+        // there is nothing to read.
         let header = own.into_iter().chain(copied).flatten().next();
         let header = header.ok_or_else(|| damaged("the database's first page"))?;
         let pages = Self::with(media, base, header, page_copies::read_all(media, &copies));
@@ -90,7 +92,8 @@ impl Pages {
         Some(pages)
     }
 
-    /// Calls `visit` for the entries of a table that can be read: those of each tree in order, and there may be several trees.
+    /// Calls `visit` for the entries of a table that can be read: those of each tree in order, and there may
+    /// be several trees.
     ///
     /// # Errors
     /// Those of `visit`.

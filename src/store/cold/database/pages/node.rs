@@ -5,8 +5,9 @@
 //! leaf         1 u8 | unused u8 | entries u16 | end of each key u32 | end of each value u32 | keys | values
 //! branch       2 u8 | unused u8 | keys u16 | unused u32 | checksum u128 of each child | number of each child | end of each key u32 | keys
 //! ```
-//! Numbers are little-endian. Ends are left out where the table says that all keys, or all values, have one width. A page's checksum is the XXH3 of
-//! what it uses of its space, and stands in its parent. A page may be damaged: nothing here takes its numbers for granted.
+//! Numbers are little-endian. Ends are left out where the table says that all keys, or all values, have one
+//! width. A page's checksum is the XXH3 of what it uses of its space, and stands in its parent. A page may be
+//! damaged: nothing here takes its numbers for granted.
 
 use std::ops::Range;
 
@@ -118,7 +119,8 @@ pub fn links(page: &[u8]) -> Option<Vec<Link>> {
     if count > 1 { (0..count).map(link).collect() } else { None }
 }
 
-/// The first bytes of the keys between the children of a branch. A child holds no key behind the one that follows it.
+/// The first bytes of the keys between the children of a branch. A child holds no key behind the one that
+/// follows it.
 pub fn first_bytes(page: &[u8], width: Option<usize>) -> Option<Vec<u8>> {
     let keys = usize::from(u16_at(page, 2)?);
     let at = BRANCH_HEAD + LINK_BYTES * (keys + 1);

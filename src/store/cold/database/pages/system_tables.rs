@@ -1,9 +1,11 @@
 //! redb's books: its lists of tables, and its own tables of free and freed pages.
 //!
-//! redb compares no checksum while it works. From a wrong page of its books it frees pages that are in use, or it panics while it holds a
-//! lock. Its destructors then panic too, which nobody can catch. So the books are compared before redb writes.
+//! redb compares no checksum while it works. From a wrong page of its books it frees pages that are in use,
+//! or it panics while it holds a lock. Its destructors then panic too, which nobody can catch. So the books
+//! are compared before redb writes.
 //!
-//! These are the books of the last durable commit. What redb has noted since is in its write buffer, and no page on the disk leads to it.
+//! These are the books of the last durable commit. What redb has noted since is in its write buffer, and no
+//! page on the disk leads to it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,9 +16,9 @@ use super::{Copies, Pages, table_of};
 use crate::media::Media;
 
 impl Pages {
-    /// A page of the books holds something else, in the database whose first page is `first`. One that cannot be read does not count: redb
-    /// has it in its cache, or gets an error.
-    pub fn has_wrong_books(media: &Arc<dyn Media>, base: u64, first: &[u8]) -> bool {
+    /// A page of the books holds something else, in the database whose first page is `first`. One that cannot
+    /// be read does not count: redb has it in its cache, or gets an error.
+    pub fn has_wrong_system_tables(media: &Arc<dyn Media>, base: u64, first: &[u8]) -> bool {
         let header = media.size().ok().and_then(|len| Header::parse(first, len.saturating_sub(base), false));
         let Some(header) = header else { return false };
         let pages =

@@ -98,7 +98,8 @@ fn left_over(media: SimMedia, base: u64) -> PageSet {
     pages.unreached(&mut reached).unwrap()
 }
 
-/// All pages of the database below its first one, each with its table and its rank there, and where it begins on the medium.
+/// All pages of the database below its first one, each with its table and its rank there, and where it begins
+/// on the medium.
 pub fn pages_of(media: &Arc<dyn Media>, base: u64) -> Vec<(String, u64)> {
     let pages = Pages::open(media, base).unwrap();
     let commit = pages.header.commit;
@@ -200,7 +201,7 @@ fn redb_never_writes_by_a_wrong_page_of_its_books() {
     for (to, from) in used.iter().zip(used.iter().cycle().skip(1)) {
         let (media, cold) = open();
         media.write_at(*to as u64, &content[*from..from + PAGE]).unwrap();
-        if cold.region().check_books().is_ok() {
+        if cold.region().check_system_tables().is_ok() {
             cold.close().unwrap();
             closed += 1;
             continue;

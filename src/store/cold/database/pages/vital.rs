@@ -1,4 +1,5 @@
-//! The pages on which the rest of a database hangs: its list of tables, and leaves of those tables that say what is in the others.
+//! The pages on which the rest of a database hangs: its list of tables, and leaves of those tables that say
+//! what is in the others.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -31,7 +32,8 @@ impl Pages {
         Self::with(media, base, Header::parse(first, len, false)?, copies)
     }
 
-    /// All vital pages, in the order of the tables. They are found by what their parents say, and need not be readable.
+    /// All vital pages, in the order of the tables. They are found by what their parents say, and need not be
+    /// readable.
     pub fn vital(&self, rows: &[VitalRows]) -> Vec<VitalPage> {
         let mut found = Vec::new();
         let mut lists: Vec<Link> = self.header.commit.data.into_iter().collect();
@@ -49,7 +51,8 @@ impl Pages {
         found
     }
 
-    /// Adds the leaves of a tree that may hold rows which count, the last one first. Only branches are read, and one leaf below each.
+    /// Adds the leaves of a tree that may hold rows which count, the last one first. Only branches are read,
+    /// and one leaf below each.
     fn add_leaves(
         &self,
         root: Link,

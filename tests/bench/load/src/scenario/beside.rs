@@ -1,4 +1,5 @@
-//! A subscriber that takes everything, alone and beside one that reads slowly, by turns: how much of its rate it keeps.
+//! A subscriber that takes everything, alone and beside one that reads slowly, by turns: how much of its rate
+//! it keeps.
 
 use std::io;
 use std::rc::Rc;

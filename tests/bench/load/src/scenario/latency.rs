@@ -24,8 +24,8 @@ use crate::report::Report;
 const TOPIC: &str = "latency/a";
 const PACED_CLIENT: &str = "paced-subscriber";
 
-/// One connection publishes to itself; the next message leaves when the last one is back and, with QoS 1 and 2, both ends of
-/// it are acknowledged.
+/// One connection publishes to itself; the next message leaves when the last one is back and, with QoS 1 and
+/// 2, both ends of it are acknowledged.
 pub async fn ping_pong(setup: &Rc<Setup>) -> io::Result<Report> {
     let options = &setup.options;
     let (mut link, _) = Link::open(options.address, setup.login("ping-pong", false)).await?;
@@ -80,8 +80,8 @@ async fn round(
     .await
 }
 
-/// A publisher on a thread of its own, because sleeps of a thread are finer than timers of the event loop. Times count from when a
-/// message was due, so that a stall is charged to every message that it delays.
+/// A publisher on a thread of its own, because sleeps of a thread are finer than timers of the event loop.
+/// Times count from when a message was due, so that a stall is charged to every message that it delays.
 pub async fn paced(setup: &Rc<Setup>) -> io::Result<Report> {
     let options = &setup.options;
     let (link, _) = Link::open(options.address, setup.login(PACED_CLIENT, options.persistent)).await?;

@@ -1,5 +1,5 @@
-//! The queue of a subscriber that is away. `fill` and `drain` are two runs, so that each has its own cost, and a broker may be
-//! restarted in between.
+//! The queue of a subscriber that is away. `fill` and `drain` are two runs, so that each has its own cost,
+//! and a broker may be restarted in between.
 
 use std::io;
 use std::rc::Rc;
