@@ -13,10 +13,11 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod edit;
+pub mod error;
 mod exchange;
 pub mod explain;
 mod limiter;
-pub mod lines;
+mod lines;
 pub mod logins;
 pub mod password;
 mod pattern;

@@ -1,41 +1,9 @@
-//! Lines of words: how the files of rules are written, and where their mistakes are.
+//! Splits password files and ACL files into lines, and lines into words.
 
-use std::fmt;
+use crate::error::LineFault;
 
 /// Longest line in bytes.
-pub const LINE_BYTES_MAX: usize = 16 << 10;
-
-/// A mistake in a file, with its line.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LineError {
-    /// Counted from 1; 0: the file as a whole.
-    pub line: u32,
-    /// What is wrong and what is expected.
-    pub what: String,
-}
-
-impl LineError {
-    pub(crate) fn new(line: u32, what: impl Into<String>) -> Self {
-        Self { line, what: what.into() }
-    }
-
-    /// With the name of the file in front, as people read places.
-    #[must_use]
-    pub fn in_file(&self, file: &str) -> String {
-        match self.line {
-            0 => format!("{file}: {}", self.what),
-            line => format!("{file}:{line}: {}", self.what),
-        }
-    }
-}
-
-impl fmt::Display for LineError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "line {}: {}", self.line, self.what)
-    }
-}
-
-impl std::error::Error for LineError {}
+pub(crate) const LINE_BYTES_MAX: usize = 16 << 10;
 
 /// The lines of a text that say something, with their numbers from 1.
 pub(crate) fn lines(text: &str) -> impl Iterator<Item = (u32, &str)> {
@@ -63,9 +31,9 @@ impl Word {
 
 /// Takes a line apart at white space. Between quotes white space is part of the word; `\"` and `\\` stand for
 /// themselves there.
-pub(crate) fn words(line: &str) -> Result<Vec<Word>, String> {
+pub(crate) fn words(line: &str) -> Result<Vec<Word>, LineFault> {
     if line.len() > LINE_BYTES_MAX {
-        return Err(format!("is longer than {LINE_BYTES_MAX} bytes"));
+        return Err(LineFault::TooLong);
     }
     let mut found = Vec::new();
     let mut rest = line.trim();
@@ -78,7 +46,7 @@ pub(crate) fn words(line: &str) -> Result<Vec<Word>, String> {
             }
         };
         if !tail.is_empty() && !tail.starts_with(char::is_whitespace) {
-            return Err("has no space after a closing quote".into());
+            return Err(LineFault::NoSpaceAfterQuote);
         }
         found.push(word);
         rest = tail.trim_start();
@@ -86,7 +54,7 @@ pub(crate) fn words(line: &str) -> Result<Vec<Word>, String> {
     Ok(found)
 }
 
-fn quoted(inside: &str) -> Result<(Word, &str), String> {
+fn quoted(inside: &str) -> Result<(Word, &str), LineFault> {
     let mut text = String::new();
     let mut chars = inside.char_indices();
     while let Some((at, c)) = chars.next() {
@@ -94,12 +62,12 @@ fn quoted(inside: &str) -> Result<(Word, &str), String> {
             '"' => return Ok((Word { text, quoted: true }, &inside[at + 1..])),
             '\\' => match chars.next() {
                 Some((_, c @ ('"' | '\\'))) => text.push(c),
-                _ => return Err("has a \\ that is followed by neither \" nor \\; write \\\\ for one".into()),
+                _ => return Err(LineFault::Escape),
             },
             c => text.push(c),
         }
     }
-    Err("has an opening quote without a closing one".into())
+    Err(LineFault::UnclosedQuote)
 }
 
 #[cfg(test)]

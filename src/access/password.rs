@@ -18,6 +18,7 @@ use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use ring::{digest, pbkdf2};
 use subtle::ConstantTimeEq;
 
+use crate::error::HashError;
 use crate::scram::{ITERATIONS_MAX, ITERATIONS_MIN, Verifier};
 
 /// Memory that checking passwords may take, in bytes. Lines that ask for more are refused.
@@ -89,10 +90,10 @@ impl Stored {
     ///
     /// # Errors
     /// What is wrong with it, and what to do.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, HashError> {
         let mut parts = text.split('$');
         if parts.next() != Some("") {
-            return Err("the password is not hashed; set it with: tidegate passwd FILE USER".into());
+            return Err(HashError::Plaintext);
         }
         let kind = match parts.next() {
             Some("argon2id") => argon2_of(Algorithm::Argon2id, parts),
@@ -101,33 +102,18 @@ impl Stored {
             Some("scram-sha-256") => Verifier::parse(parts).map(|verifier| Kind::Scram(Box::new(verifier))),
             Some("7") => pbkdf2_of(parts),
             Some("6") => sha512_of(parts),
-            Some(other) => {
-                return Err(format!(
-                    "the kind of hash \"${other}$\" is not known; known are $argon2id$, $scram-sha-256$, $7$ and $6$. Set the password anew \
-                     with: tidegate passwd FILE USER"
-                ));
-            }
+            Some(other) => return Err(HashError::UnknownKind(other.into())),
             None => None,
         };
-        let kind = kind
-            .ok_or("the hash is damaged or cut off; set the password anew with: tidegate passwd FILE USER")?;
-        let stored = Self(kind);
-        if stored.memory() > HASH_MEMORY_BYTES_MAX || stored.rounds() > u64::from(ROUNDS_MAX) {
-            return Err(format!(
-                "checking this password would take {} bytes and {} rounds; {HASH_MEMORY_BYTES_MAX} and {ROUNDS_MAX} are \
-                 the most. Set it anew with: tidegate passwd FILE USER",
-                stored.memory(),
-                stored.rounds()
-            ));
+        let stored = Self(kind.ok_or(HashError::Malformed)?);
+        let (bytes, rounds) = (stored.memory(), stored.rounds());
+        if bytes > HASH_MEMORY_BYTES_MAX || rounds > u64::from(ROUNDS_MAX) {
+            return Err(HashError::TooCostly { bytes, rounds });
         }
         if let Some(verifier) = stored.scram()
             && !(ITERATIONS_MIN..=ITERATIONS_MAX).contains(&verifier.iterations().get())
         {
-            return Err(format!(
-                "it has {} iterations of SCRAM; {ITERATIONS_MIN} to {ITERATIONS_MAX} are possible. Set it anew with: tidegate \
-                 passwd FILE USER --scram",
-                verifier.iterations()
-            ));
+            return Err(HashError::ScramIterations(verifier.iterations().get()));
         }
         Ok(stored)
     }
@@ -310,7 +296,7 @@ mod tests {
             ("$7$101$c29tZXNhbHQ=$AAAA", "damaged"),
             ("$6$c29tZXNhbHQ=$!!!!", "damaged"),
         ] {
-            let error = Stored::parse(line).unwrap_err();
+            let error = Stored::parse(line).unwrap_err().to_string();
             assert!(error.contains(said), "{line}: {error}");
             assert!(error.contains("tidegate passwd FILE USER"), "{error}");
         }

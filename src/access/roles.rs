@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::error::EmptyMember;
 use crate::password::Stored;
 use crate::{RuleSet, Users};
 
@@ -37,10 +38,10 @@ impl Member {
     ///
     /// # Errors
     /// When there is no name.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, EmptyMember> {
         let name = text.strip_prefix(GROUP).map(str::trim);
         match name.unwrap_or(text) {
-            "" => Err("expected the name of a user, or \"group NAME\"".to_owned()),
+            "" => Err(EmptyMember),
             found if name.is_some() => Ok(Self::Group(found.into())),
             found => Ok(Self::User(found.into())),
         }

@@ -16,7 +16,8 @@ use tidegate_model::glob::pattern_matches;
 use tidegate_model::limits::Limits;
 use tidegate_model::topic::Filter;
 
-use crate::lines::{LineError, Word, lines, words};
+use crate::error::{LineError, LineFault};
+use crate::lines::{Word, lines, words};
 
 /// Rules of one file.
 pub const RULES_MAX: usize = 100_000;
@@ -107,7 +108,7 @@ impl RuleSet {
         let mut set = Self::empty(source, default_allow);
         let mut members = 0;
         for (line, text) in lines(text) {
-            let error = |what: String| LineError::new(line, what);
+            let error = |what| LineError { line, what };
             let found = words(text).map_err(error)?;
             match found.first() {
                 Some(word) if word.is("group") => members += set.group(&found[1..]).map_err(error)?,
@@ -116,12 +117,10 @@ impl RuleSet {
                     set.rules.push(rule);
                     set.texts.push(text.trim().into());
                 }
-                _ => return Err(error("expected a line that begins with allow, deny or group".into())),
+                _ => return Err(error(LineFault::Keyword)),
             }
             if set.rules.len() > RULES_MAX || members > MEMBERS_MAX {
-                let what =
-                    format!("there are more than {RULES_MAX} rules or {MEMBERS_MAX} members of groups");
-                return Err(error(what));
+                return Err(error(LineFault::TooManyRules));
             }
         }
         set.index()?;
@@ -129,9 +128,9 @@ impl RuleSet {
     }
 
     /// `NAME MEMBER…`; says how many members.
-    fn group(&mut self, words: &[Word]) -> Result<usize, String> {
+    fn group(&mut self, words: &[Word]) -> Result<usize, LineFault> {
         let Some((name, members)) = words.split_first().filter(|(_, members)| !members.is_empty()) else {
-            return Err("expected group NAME and its members, all on one line".into());
+            return Err(LineFault::EmptyGroup);
         };
         let group = self.groups.entry(name.text.as_str().into()).or_default();
         group.extend(members.iter().map(|member| Box::from(member.text.as_str())));
@@ -143,8 +142,7 @@ impl RuleSet {
         for (at, rule) in (0u32..).zip(&self.rules) {
             if let Some(group) = &rule.who.group {
                 let Some(members) = self.groups.get(group) else {
-                    let what = format!("there is no group \"{group}\"; add a line: group {group} MEMBER…");
-                    return Err(LineError::new(rule.line, what));
+                    return Err(LineError { line: rule.line, what: LineFault::UnknownGroup(group.clone()) });
                 };
                 for member in members {
                     self.by_user.entry(member.clone()).or_default().push(at);
@@ -230,29 +228,26 @@ impl RuleSet {
 }
 
 /// `ACTIONS [exactly] TOPIC [CONDITION…]`
-fn rule(line: u32, allow: bool, found: &[Word]) -> Result<Rule, String> {
-    const SHAPE: &str = "expected allow or deny, then actions, then a topic, then conditions";
-    let (actions, rest) = found.split_first().ok_or(SHAPE)?;
+fn rule(line: u32, allow: bool, found: &[Word]) -> Result<Rule, LineFault> {
+    let (actions, rest) = found.split_first().ok_or(LineFault::IncompleteRule)?;
     let actions = actions_of(&actions.text)?;
-    let (topic, rest) = rest.split_first().ok_or(SHAPE)?;
+    let (topic, rest) = rest.split_first().ok_or(LineFault::IncompleteRule)?;
     let (exactly, topic, rest) = match rest.split_first() {
         Some((next, after)) if topic.is("exactly") => (true, next, after),
         _ => (false, topic, rest),
     };
     if exactly && actions != Actions::SUBSCRIBE {
-        return Err(
-            "exactly is about the filters of SUBSCRIBE: use it with the action subscribe alone".into()
-        );
+        return Err(LineFault::Exactly);
     }
     check_topic(&topic.text)?;
     let who = who(rest)?;
     if topic.text.contains("%u") && who.anonymous {
-        return Err("has %u in its topic, but anonymous clients have no user name".into());
+        return Err(LineFault::AnonymousPlaceholder);
     }
     Ok(Rule { allow, actions, topic: topic.text.as_str().into(), exactly, who, line })
 }
 
-fn actions_of(text: &str) -> Result<Actions, String> {
+fn actions_of(text: &str) -> Result<Actions, LineFault> {
     let mut all = 0;
     for name in text.split(',') {
         all |= match name {
@@ -261,26 +256,22 @@ fn actions_of(text: &str) -> Result<Actions, String> {
             "readwrite" => Actions::READ.0 | Actions::WRITE.0,
             "subscribe" => Actions::SUBSCRIBE.0,
             "all" => Actions::ALL.0,
-            other => {
-                return Err(format!(
-                    "\"{other}\" is no action; expected read, write, subscribe or all, several with commas and no spaces"
-                ));
-            }
+            other => return Err(LineFault::UnknownAction(other.into())),
         };
     }
     Ok(Actions(all))
 }
 
-fn check_topic(topic: &str) -> Result<(), String> {
+fn check_topic(topic: &str) -> Result<(), LineFault> {
     let limits = Limits { topic_bytes_max: u16::MAX, ..Limits::default() };
-    let filter = Filter::parse(topic, &limits).map_err(|error| format!("the topic \"{topic}\" {error}"))?;
+    let filter = Filter::parse(topic, &limits).map_err(|error| LineFault::Topic(topic.into(), error))?;
     if filter.is_shared() {
-        return Err(format!("rules are about topics: write \"{}\" without $share/<group>/", filter.filter));
+        return Err(LineFault::SharedFilter(filter.filter.into()));
     }
     Ok(())
 }
 
-fn who(found: &[Word]) -> Result<Who, String> {
+fn who(found: &[Word]) -> Result<Who, LineFault> {
     let mut who = Who::default();
     let mut rest = found.iter();
     while let Some(word) = rest.next() {
@@ -290,30 +281,23 @@ fn who(found: &[Word]) -> Result<Who, String> {
         }
         let name = rest.next().map(|word| Box::<str>::from(word.text.as_str()));
         let twice = match (word.text.as_str(), name) {
-            _ if word.quoted => return Err(unknown_condition(&word.text)),
+            _ if word.quoted => return Err(LineFault::UnknownCondition(word.text.as_str().into())),
             ("user", Some(name)) => who.user.replace(NamePattern(name)).is_some(),
             ("client", Some(name)) => who.client.replace(NamePattern(name)).is_some(),
             ("group", Some(name)) => who.group.replace(name).is_some(),
             ("user" | "client" | "group", None) => {
-                return Err(format!("has no name behind {}", word.text));
+                return Err(LineFault::NoName(word.text.as_str().into()));
             }
-            (other, _) => return Err(unknown_condition(other)),
+            (other, _) => return Err(LineFault::UnknownCondition(other.into())),
         };
         if twice {
-            return Err(format!("has two conditions on {}; write two rules", word.text));
+            return Err(LineFault::DuplicateCondition(word.text.as_str().into()));
         }
     }
     if who.anonymous && (who.user.is_some() || who.group.is_some()) {
-        return Err("an anonymous client has no user name and is in no group".into());
+        return Err(LineFault::AnonymousUser);
     }
     Ok(who)
-}
-
-fn unknown_condition(word: &str) -> String {
-    format!(
-        "found \"{word}\" behind the topic; expected user NAME, group NAME, client NAME or anonymous (a topic with spaces \
-         must stand between quotes)"
-    )
 }
 
 #[cfg(test)]
@@ -343,7 +327,7 @@ mod tests {
         ] {
             let error = RuleSet::parse("acl", text, false).unwrap_err();
             assert_eq!(error.line, line, "{text}");
-            assert!(error.what.contains(said), "{text}: {error}");
+            assert!(error.what.to_string().contains(said), "{text}: {error}");
             assert!(error.in_file("acl").starts_with(&format!("acl:{line}: ")), "{error:?}");
         }
     }

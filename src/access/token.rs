@@ -15,6 +15,7 @@ use ring::{digest, hmac, signature as sign};
 use serde_json::{Map, Value};
 use signature::Verifier;
 
+use crate::error::TokenKeyError;
 use crate::{Identity, Method, RuleSet};
 
 /// Rules in one token.
@@ -112,7 +113,7 @@ impl TokenKeys {
     ///
     /// # Errors
     /// What is wrong with the key.
-    pub fn new(algorithm: &str, key: &[u8], terms: &TokenTerms) -> Result<Self, String> {
+    pub fn new(algorithm: &str, key: &[u8], terms: &TokenTerms) -> Result<Self, TokenKeyError> {
         // Installing it again changes nothing.
         let _installed_before = CryptoProvider::install_default(&PROVIDER);
         let fingerprint = format!("{algorithm:?} {terms:?} {key:?}");
@@ -121,7 +122,7 @@ impl TokenKeys {
             "HS256" => (Algorithm::HS256, secret(key)?),
             "RS256" => (Algorithm::RS256, DecodingKey::from_rsa_pem(key).map_err(not_a_key("an RSA"))?),
             "ES256" => (Algorithm::ES256, DecodingKey::from_ec_pem(key).map_err(not_a_key("an EC (P-256)"))?),
-            other => return Err(format!("\"{other}\" is not supported; expected HS256, RS256 or ES256")),
+            other => return Err(TokenKeyError::Algorithm(other.into())),
         };
         let mut validation = Validation::new(algorithm);
         validation.set_required_spec_claims::<&str>(&[]);
@@ -194,20 +195,17 @@ pub fn looks_like_one(password: &[u8]) -> bool {
     password.starts_with(b"ey") && password.iter().filter(|byte| **byte == b'.').count() == 2
 }
 
-fn secret(key: &[u8]) -> Result<DecodingKey, String> {
+fn secret(key: &[u8]) -> Result<DecodingKey, TokenKeyError> {
     let key = key.strip_suffix(b"\n").unwrap_or(key);
     let key = key.strip_suffix(b"\r").unwrap_or(key);
     if key.len() < SECRET_BYTES_MIN {
-        return Err(format!(
-            "the secret has {} bytes, and HS256 needs at least {SECRET_BYTES_MIN}: make one with openssl rand -base64 48",
-            key.len()
-        ));
+        return Err(TokenKeyError::ShortSecret(key.len()));
     }
     DecodingKey::from_secret(key).map_err(not_a_key("a secret"))
 }
 
-fn not_a_key(kind: &str) -> impl Fn(Error) -> String {
-    move |error| format!("is not {kind} public key in PEM: {error}")
+fn not_a_key(kind: &'static str) -> impl Fn(Error) -> TokenKeyError {
+    move |error| TokenKeyError::Malformed(kind, error)
 }
 
 /// Whole seconds; issuers write fractions too.
@@ -446,7 +444,9 @@ Md2om3joO+P3FvyRpd3Fp4mhSsCefsDzNRWX0hvoVXUDI9iv7m9u7Nc9Eg==
 
     #[test]
     fn a_key_that_is_none_is_refused_in_words() {
-        let said = |algorithm, key: &str| TokenKeys::new(algorithm, key.as_bytes(), &terms()).unwrap_err();
+        let said = |algorithm, key: &str| {
+            TokenKeys::new(algorithm, key.as_bytes(), &terms()).unwrap_err().to_string()
+        };
         assert!(said("HS256", "short").contains("at least 32"));
         assert!(said("RS256", EC_KEY).contains("RSA public key"));
         assert!(said("ES256", "nonsense").contains("EC (P-256) public key"));

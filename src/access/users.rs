@@ -14,7 +14,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hashbrown::HashMap;
 
-use crate::lines::{LineError, lines};
+use crate::error::{LineError, LineFault, UserNameError};
+use crate::lines::lines;
 use crate::password::Stored;
 use crate::scram::Verifier;
 
@@ -58,10 +59,10 @@ impl Users {
         let (mut users, mut wrong) = (Self::default(), Vec::new());
         for (line, text) in lines(text) {
             if users.stored.len() >= USERS_MAX {
-                wrong.push(LineError::new(line, format!("there are more than {USERS_MAX} users")));
+                wrong.push(LineError { line, what: LineFault::TooManyUsers });
                 break;
             }
-            wrong.extend(users.add(text).err().map(|what| LineError::new(line, what)));
+            wrong.extend(users.add(text).err().map(|what| LineError { line, what }));
         }
         users.has_own = !users.stored.is_empty();
         (users, wrong)
@@ -78,31 +79,26 @@ impl Users {
             {
                 *users -= 1;
             }
-            let added = if self.stored.len() < USERS_MAX {
-                self.add(text)
-            } else {
-                Err("there are too many users".into())
-            };
-            wrong.extend(added.err().map(|what| LineError::new(line, what)));
+            let added =
+                if self.stored.len() < USERS_MAX { self.add(text) } else { Err(LineFault::TooManyUsers) };
+            wrong.extend(added.err().map(|what| LineError { line, what }));
         }
         self.scram.retain(|_, users| *users > 0);
         wrong
     }
 
-    fn add(&mut self, text: &str) -> Result<(), String> {
+    fn add(&mut self, text: &str) -> Result<(), LineFault> {
         if let Some(secret) = text.strip_prefix(DECOY_PREFIX).filter(|secret| !secret.contains(':')) {
             return self.set_decoy_secret(secret.trim_end());
         }
-        let (user, stored) = text
-            .split_once(':')
-            .ok_or("expected USER:HASH; set a password with: tidegate passwd FILE USER")?;
+        let (user, stored) = text.split_once(':').ok_or(LineFault::NoHash)?;
         check_name(user)?;
         if stored.trim_end() == NO_PASSWORD {
             return Ok(());
         }
-        let stored = Stored::parse(stored.trim_end()).map_err(|what| format!("user \"{user}\": {what}"))?;
+        let stored = Stored::parse(stored.trim_end()).map_err(|error| LineFault::Hash(user.into(), error))?;
         if self.stored.contains_key(user) {
-            return Err(format!("user \"{user}\" stands on an earlier line already; remove one"));
+            return Err(LineFault::DuplicateUser(user.into()));
         }
         if self.decoy.as_ref().is_none_or(|decoy| decoy.rounds() < stored.rounds()) {
             self.decoy = Some(stored.clone());
@@ -114,13 +110,12 @@ impl Users {
         Ok(())
     }
 
-    fn set_decoy_secret(&mut self, text: &str) -> Result<(), String> {
+    fn set_decoy_secret(&mut self, text: &str) -> Result<(), LineFault> {
         let secret = STANDARD.decode(text).ok().and_then(|secret| secret.try_into().ok());
-        let secret =
-            secret.ok_or("the secret of the decoys is damaged; remove the line and set a password")?;
+        let secret = secret.ok_or(LineFault::DecoySecret)?;
         match self.decoy_secret.replace(secret) {
             None => Ok(()),
-            Some(_) => Err("the secret of the decoys stands on an earlier line already; remove one".into()),
+            Some(_) => Err(LineFault::DuplicateDecoySecret),
         }
     }
 
@@ -211,17 +206,13 @@ impl Users {
 ///
 /// # Errors
 /// What is wrong with it.
-pub fn check_name(user: &str) -> Result<(), String> {
+pub fn check_name(user: &str) -> Result<(), UserNameError> {
     match user {
-        "" => Err("the user name is empty".into()),
-        _ if user.len() > USER_BYTES_MAX => {
-            Err(format!("the user name is longer than {USER_BYTES_MAX} bytes"))
-        }
-        _ if user.contains(':') => Err("the user name contains a colon, which ends it in the file".into()),
-        _ if user.chars().any(char::is_control) => Err("the user name contains a control character".into()),
-        _ if user.starts_with('#') || user.trim() != user => {
-            Err("the user name begins with # or has spaces at an end".into())
-        }
+        "" => Err(UserNameError::Empty),
+        _ if user.len() > USER_BYTES_MAX => Err(UserNameError::TooLong),
+        _ if user.contains(':') => Err(UserNameError::Colon),
+        _ if user.chars().any(char::is_control) => Err(UserNameError::ControlCharacter),
+        _ if user.starts_with('#') || user.trim() != user => Err(UserNameError::CommentOrSpace),
         _ => Ok(()),
     }
 }

@@ -2,7 +2,7 @@
 //! command that makes good ones.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustls::RootCertStore;
@@ -10,6 +10,8 @@ use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SigningKey};
 use x509_parser::certificate::X509Certificate;
+use x509_parser::error::X509Error;
+use x509_parser::nom;
 use x509_parser::prelude::FromDer;
 use x509_parser::revocation_list::CertificateRevocationList;
 use x509_parser::time::ASN1Time;
@@ -25,37 +27,100 @@ const SOON_SECS: i64 = 14 * 86_400;
 const SIGN: &str = "openssl req -new -key KEYFILE -subj /CN=HOSTNAME -addext subjectAltName=DNS:HOSTNAME | openssl x509 -req -CA \
                     ca.crt -CAkey ca.key -CAcreateserial -days 825 -copy_extensions copy -out CERTFILE";
 
-/// A certificate with its chain, and the key that belongs to it.
+/// Why a certificate, key or revocation list cannot be used. The message names the file and the remedy.
+#[derive(Debug, thiserror::Error)]
+pub enum CertificateError {
+    /// One file is wrong.
+    #[error("{key} {}: {fault}", path.display())]
+    File {
+        /// The configuration key that names the file.
+        key: &'static str,
+        /// The file.
+        path: PathBuf,
+        /// What is wrong with it.
+        fault: FileFault,
+    },
+    /// The key (second path) belongs to no certificate of the certificate file (first path).
+    #[error(
+        "cert_file {} and key_file {} do not work together: the key belongs to another certificate; both \
+         commands must print the same: openssl x509 -in CERTFILE -noout -pubkey, and openssl pkey -in \
+         KEYFILE -pubout",
+        .0.display(), .1.display()
+    )]
+    KeyMismatch(PathBuf, PathBuf),
+    /// As above, but the key belongs to a certificate that is not the first of its file.
+    #[error(
+        "cert_file {} and key_file {} do not work together: the key belongs to a later certificate of the \
+         file: put that one first",
+        .0.display(), .1.display()
+    )]
+    ChainOrder(PathBuf, PathBuf),
+}
+
+/// What is wrong with a PEM file. The message follows the name of the file.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages say it")]
+pub enum FileFault {
+    #[error("{0}")]
+    Unreadable(String),
+    #[error("is larger than {FILE_BYTES_MAX} bytes")]
+    TooLarge,
+    #[error(
+        "is in binary form (DER or PKCS #12), and PEM is needed; convert it: openssl x509 -inform der -in \
+         FILE -out NEWFILE (for a key: openssl pkey; for a .p12 or .pfx file: openssl pkcs12 -nodes)"
+    )]
+    Binary,
+    #[error("is empty: it holds no {0} in PEM form")]
+    Empty(&'static str),
+    #[error("holds no {0} in PEM form")]
+    Missing(&'static str),
+    #[error("holds no {expected} in PEM form, but {found}")]
+    WrongKind { expected: &'static str, found: &'static str },
+    #[error(
+        "the key is protected by a passphrase, and nobody is there to type it; take it off: openssl pkey \
+         -in FILE -out NEWFILE"
+    )]
+    Encrypted,
+    #[error("is damaged, perhaps cut off in a copy: {0:?}")]
+    Pem(pem::Error),
+    #[error("is damaged: {0}")]
+    Certificate(Box<nom::Err<X509Error>>),
+    #[error("a list cannot be read: {0}")]
+    RevocationList(Box<nom::Err<X509Error>>),
+    #[error(
+        "this kind of key cannot be used ({0}); RSA keys have 2048 bits or more, others are of P-256, P-384 \
+         or Ed25519"
+    )]
+    KeyType(Box<rustls::Error>),
+    #[error("{0}")]
+    Ca(Box<rustls::Error>),
+}
+
+impl FileFault {
+    fn at(self, key: &'static str, path: &Path) -> CertificateError {
+        CertificateError::File { key, path: path.to_owned(), fault: self }
+    }
+}
+
+/// Loads a certificate with its chain, and its key.
 ///
 /// # Errors
-/// A sentence that names the file and the remedy.
-pub fn identity(cert_file: &Path, key_file: &Path) -> Result<CertifiedKey, String> {
+/// If a file cannot be used, or the key does not belong to the first certificate.
+pub fn identity(cert_file: &Path, key_file: &Path) -> Result<CertifiedKey, CertificateError> {
     let chain = certificates("cert_file", cert_file)?;
-    let key = private_key(key_file)?;
-    let signing: Arc<dyn SigningKey> = rustls::crypto::ring::sign::any_supported_type(&key).map_err(|error| {
-        format!(
-            "key_file {}: this kind of key cannot be used ({error}); RSA keys have 2048 bits or more, others are of P-256, P-384 \
-             or Ed25519",
-            key_file.display()
-        )
-    })?;
+    let key = private_key(key_file).map_err(|fault| fault.at("key_file", key_file))?;
+    let signing: Arc<dyn SigningKey> = rustls::crypto::ring::sign::any_supported_type(&key)
+        .map_err(|error| FileFault::KeyType(error.into()).at("key_file", key_file))?;
     let (_, first) = X509Certificate::from_der(&chain[0])
-        .map_err(|error| format!("cert_file {}: is damaged: {error}", cert_file.display()))?;
+        .map_err(|error| FileFault::Certificate(error.into()).at("cert_file", cert_file))?;
     let fits = |certificate: &X509Certificate<'_>| {
         signing.public_key().is_some_and(|spki| spki.as_ref() == certificate.public_key().raw)
     };
     if !fits(&first) {
-        let other =
+        let is_later =
             chain.iter().skip(1).any(|der| X509Certificate::from_der(der).is_ok_and(|(_, c)| fits(&c)));
-        let what = match other {
-            true => "the key belongs to a later certificate of the file: put that one first",
-            false => {
-                "the key belongs to another certificate; both commands must print the same: openssl x509 -in CERTFILE \
-                      -noout -pubkey, and openssl pkey -in KEYFILE -pubout"
-            }
-        };
-        let (cert_file, key_file) = (cert_file.display(), key_file.display());
-        return Err(format!("cert_file {cert_file} and key_file {key_file} do not work together: {what}"));
+        let error = if is_later { CertificateError::ChainOrder } else { CertificateError::KeyMismatch };
+        return Err(error(cert_file.to_owned(), key_file.to_owned()));
     }
     Ok(CertifiedKey::new(chain, signing))
 }
@@ -66,7 +131,7 @@ pub fn identity(cert_file: &Path, key_file: &Path) -> Result<CertifiedKey, Strin
 pub fn text_doubts(text: &str, is_servers: bool) -> Vec<String> {
     match CertificateDer::from_pem_slice(text.as_bytes()) {
         Ok(der) => doubts(&der, is_servers),
-        Err(error) => vec![fault(&error, "no certificate in PEM form", text)],
+        Err(error) => vec![diagnose(error, "certificate", text).to_string()],
     }
 }
 
@@ -119,29 +184,30 @@ pub fn end(path: &Path) -> Option<u64> {
     u64::try_from(first.validity().not_after.timestamp()).ok()?.checked_mul(1000)
 }
 
-/// Those whose certificates are trusted.
+/// Loads the trusted CAs. `key` is the configuration key that names the file.
 ///
 /// # Errors
-/// A sentence that names the file and the remedy.
-pub fn authorities(key: &str, file: &Path) -> Result<RootCertStore, String> {
+/// If the file cannot be used.
+pub fn authorities(key: &'static str, file: &Path) -> Result<RootCertStore, CertificateError> {
     let mut roots = RootCertStore::empty();
     for certificate in certificates(key, file)? {
-        roots.add(certificate).map_err(|error| format!("{key} {}: {error}", file.display()))?;
+        roots.add(certificate).map_err(|error| FileFault::Ca(error.into()).at(key, file))?;
     }
     Ok(roots)
 }
 
-/// The lists of a file. One that is past its time still counts: the gateway may be offline, and clients that
-/// are not revoked are not to suffer from it. The log says so.
+/// Loads certificate revocation lists. An outdated list is used, with a warning: the gateway may be offline,
+/// and that must not lock out valid clients.
 ///
 /// # Errors
-/// A sentence that names the file and the remedy.
-pub fn revoked(file: &Path) -> Result<Vec<CertificateRevocationListDer<'static>>, String> {
-    let none = "no list of revoked certificates in PEM form";
-    let found: Vec<CertificateRevocationListDer<'static>> = pem_items("client_crl_file", file, none)?;
+/// If the file cannot be used.
+pub fn revoked(file: &Path) -> Result<Vec<CertificateRevocationListDer<'static>>, CertificateError> {
+    let at = |fault: FileFault| fault.at("client_crl_file", file);
+    let found: Vec<CertificateRevocationListDer<'static>> =
+        pem_items(file, "list of revoked certificates").map_err(at)?;
     for list in &found {
         let (_, list) = CertificateRevocationList::from_der(list)
-            .map_err(|error| format!("client_crl_file {}: a list cannot be read: {error}", file.display()))?;
+            .map_err(|error| at(FileFault::RevocationList(error.into())))?;
         if let Some(due) = list.next_update()
             && due < ASN1Time::now()
         {
@@ -151,31 +217,33 @@ pub fn revoked(file: &Path) -> Result<Vec<CertificateRevocationListDer<'static>>
     Ok(found)
 }
 
-/// All certificates of a file, at least one.
+/// Loads all certificates of a file, at least one. `key` is the configuration key that names the file.
 ///
 /// # Errors
-/// A sentence that names `key`, the file and the remedy.
-pub fn certificates(key: &str, path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
-    pem_items(key, path, "no certificate in PEM form")
+/// If the file cannot be used.
+pub fn certificates(
+    key: &'static str,
+    path: &Path,
+) -> Result<Vec<CertificateDer<'static>>, CertificateError> {
+    pem_items(path, "certificate").map_err(|fault| fault.at(key, path))
 }
 
-fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, String> {
-    let at = |what: String| format!("key_file {}: {what}", path.display());
-    let text = pem_text(path).map_err(at)?;
-    PrivateKeyDer::from_pem_slice(text.as_bytes())
-        .map_err(|error| at(fault(&error, "no private key in PEM form", &text)))
+fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, FileFault> {
+    let text = pem_text(path)?;
+    PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|error| {
+        let is_encrypted =
+            text.contains("-----BEGIN ENCRYPTED PRIVATE KEY") || text.contains("Proc-Type: 4,ENCRYPTED");
+        if is_encrypted { FileFault::Encrypted } else { diagnose(error, "private key", &text) }
+    })
 }
 
-/// What a file holds, at least one; `none` says what is missing.
-fn pem_items<T: PemObject>(key: &str, path: &Path, none: &str) -> Result<Vec<T>, String> {
-    let at = |what: String| format!("{key} {}: {what}", path.display());
-    let text = pem_text(path).map_err(at)?;
-    let found: Result<Vec<T>, _> = T::pem_slice_iter(text.as_bytes()).collect();
-    let found = found.map_err(|error| at(fault(&error, none, &text)))?;
-    if found.is_empty() {
-        return Err(at(fault(&pem::Error::NoItemsFound, none, &text)));
+/// All items of one kind, at least one.
+fn pem_items<T: PemObject>(path: &Path, expected: &'static str) -> Result<Vec<T>, FileFault> {
+    let text = pem_text(path)?;
+    match T::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<T>, _>>() {
+        Ok(found) if !found.is_empty() => Ok(found),
+        other => Err(diagnose(other.err().unwrap_or(pem::Error::NoItemsFound), expected, &text)),
     }
-    Ok(found)
 }
 
 /// One sequence of DER, which begins with its length.
@@ -189,31 +257,26 @@ fn is_der(bytes: &[u8]) -> bool {
 }
 
 /// A file in PEM form, without what editors and copies add to its lines.
-fn pem_text(path: &Path) -> Result<String, String> {
-    let length = fs::metadata(path).map_err(|error| cannot_read(path, &error))?.len();
-    if length > FILE_BYTES_MAX {
-        return Err(format!("is larger than {FILE_BYTES_MAX} bytes"));
+fn pem_text(path: &Path) -> Result<String, FileFault> {
+    let unreadable = |error| FileFault::Unreadable(cannot_read(path, &error));
+    if fs::metadata(path).map_err(unreadable)?.len() > FILE_BYTES_MAX {
+        return Err(FileFault::TooLarge);
     }
-    let bytes = fs::read(path).map_err(|error| cannot_read(path, &error))?;
+    let bytes = fs::read(path).map_err(unreadable)?;
     if is_der(&bytes) {
-        return Err("is in binary form (DER or PKCS #12), and PEM is needed; convert it: openssl x509 -inform der -in FILE -out \
-                    NEWFILE (for a key: openssl pkey; for a .p12 or .pfx file: openssl pkcs12 -nodes)"
-            .into());
+        return Err(FileFault::Binary);
     }
     // Comments between the parts may be in any code page.
     let text = text::decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned());
     Ok(text.lines().map(str::trim).collect::<Vec<_>>().join("\n"))
 }
 
-fn fault(error: &pem::Error, none: &str, text: &str) -> String {
-    let has = |kind: &str| text.contains(&format!("-----BEGIN {kind}"));
+fn diagnose(error: pem::Error, expected: &'static str, text: &str) -> FileFault {
     if text.trim().is_empty() {
-        return format!("is empty: it holds {none}");
+        return FileFault::Empty(expected);
     }
-    if none.contains("key") && (has("ENCRYPTED PRIVATE KEY") || text.contains("Proc-Type: 4,ENCRYPTED")) {
-        return "the key is protected by a passphrase, and nobody is there to type it; take it off: openssl pkey -in FILE -out \
-                NEWFILE"
-            .into();
+    if !matches!(error, pem::Error::NoItemsFound) {
+        return FileFault::Pem(error);
     }
     let other = [
         ("CERTIFICATE REQUEST", "a request for a certificate"),
@@ -229,20 +292,14 @@ fn fault(error: &pem::Error, none: &str, text: &str) -> String {
         ("EC PRIVATE KEY", "a private key"),
         ("OPENSSH PRIVATE KEY", "a key of SSH"),
     ];
-    match error {
-        pem::Error::NoItemsFound => match other.iter().find(|(kind, _)| has(&format!("{kind}-----"))) {
-            Some((_, what)) => format!("holds {none}, but {what}"),
-            None => format!("holds {none}"),
-        },
-        pem::Error::Io(error) => format!("cannot be read: {error}"),
-        error => format!("is damaged, perhaps cut off in a copy: {error:?}"),
+    match other.into_iter().find(|(kind, _)| text.contains(&format!("-----BEGIN {kind}-----"))) {
+        Some((_, found)) => FileFault::WrongKind { expected, found },
+        None => FileFault::Missing(expected),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::path::PathBuf;
-
     use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 
     use super::*;
@@ -265,12 +322,12 @@ mod tests {
             self.0.path().join(name)
         }
 
-        fn load(&self) -> Result<CertifiedKey, String> {
+        fn load(&self) -> Result<CertifiedKey, CertificateError> {
             identity(&self.path("s.pem"), &self.path("s.key"))
         }
 
         fn complaint(&self) -> String {
-            self.load().unwrap_err()
+            self.load().unwrap_err().to_string()
         }
     }
 

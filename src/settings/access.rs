@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use tidegate_access::lines::LineError;
+use tidegate_access::error::LineError;
 use tidegate_access::policy::{Access, AccessRules};
 use tidegate_access::roles::{Operators, Roles};
 use tidegate_access::token::TokenTerms;
@@ -122,8 +122,9 @@ impl AccessSettings {
             key = text.into_bytes();
         }
         let keys = TokenKeys::new(&jwt.algorithm, &key, &jwt.terms);
-        let keys =
-            keys.map_err(|what| SettingsError::new(KeySource::File(jwt.key_file.clone()), "", what))?;
+        let keys = keys.map_err(|error| {
+            SettingsError::new(KeySource::File(jwt.key_file.clone()), "", error.to_string())
+        })?;
         Ok(Some(Arc::new(keys)))
     }
 
@@ -232,10 +233,10 @@ impl Settings {
 
 fn at_line(path: &Path, text: &str, error: LineError) -> SettingsError {
     let Some(before) = (error.line as usize).checked_sub(1) else {
-        return SettingsError::new(KeySource::File(path.to_owned()), "", error.what);
+        return SettingsError::new(KeySource::File(path.to_owned()), "", error.what.to_string());
     };
     let unseen = text.lines().nth(before).and_then(text::deceptive);
-    let what = unseen.map_or_else(|| error.what.clone(), |unseen| format!("{}; {unseen}", error.what));
+    let what = unseen.map_or_else(|| error.what.to_string(), |unseen| format!("{}; {unseen}", error.what));
     SettingsError::new(KeySource::Line(path.to_owned(), before + 1), "", what)
 }
 

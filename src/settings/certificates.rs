@@ -31,7 +31,7 @@ pub fn server_config(files: &ListenerTls) -> Result<ServerConfig, String> {
         Some(verifier) => builder.with_client_cert_verifier(verifier),
         None => builder.with_no_client_auth(),
     };
-    let pair = identity(&files.cert_file, &files.key_file)?;
+    let pair = identity(&files.cert_file, &files.key_file).map_err(|error| error.to_string())?;
     Ok(builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(pair))))
 }
 
@@ -55,7 +55,7 @@ pub fn link_findings(tls: &TlsConfig) -> Vec<Result<String, String>> {
     let mut found = Vec::new();
     if let Some(file) = &tls.ca_file {
         match authorities("ca_file", file) {
-            Err(what) => found.push(Err(what)),
+            Err(error) => found.push(Err(error.to_string())),
             Ok(_) => {
                 let chain = certificates("ca_file", file).unwrap_or_default();
                 let dated =
@@ -66,7 +66,7 @@ pub fn link_findings(tls: &TlsConfig) -> Vec<Result<String, String>> {
     }
     if let (Some(cert_file), Some(key_file)) = (&tls.cert_file, &tls.key_file) {
         match identity(cert_file, key_file) {
-            Err(what) => found.push(Err(what)),
+            Err(error) => found.push(Err(error.to_string())),
             Ok(pair) => {
                 let doubts = doubts(&pair.cert[0], false);
                 found.extend(
@@ -81,7 +81,7 @@ pub fn link_findings(tls: &TlsConfig) -> Vec<Result<String, String>> {
 fn client_verifier(files: &ListenerTls) -> Result<Option<Arc<dyn ClientCertVerifier>>, String> {
     let Some(file) = &files.client_ca_file else { return Ok(None) };
     let at = |what: &dyn Display| format!("client_ca_file {}: {what}", file.display());
-    let roots = authorities("client_ca_file", file)?;
+    let roots = authorities("client_ca_file", file).map_err(|error| error.to_string())?;
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
     let builder = match files.client_certificate {
@@ -89,7 +89,9 @@ fn client_verifier(files: &ListenerTls) -> Result<Option<Arc<dyn ClientCertVerif
         ClientCertificate::Optional | ClientCertificate::None => builder.allow_unauthenticated(),
     };
     let builder = match &files.client_crl_file {
-        Some(file) => builder.with_crls(revoked(file)?).only_check_end_entity_revocation(),
+        Some(file) => builder
+            .with_crls(revoked(file).map_err(|error| error.to_string())?)
+            .only_check_end_entity_revocation(),
         None => builder,
     };
     let verifier = builder.build().map_err(|error| match (&error, &files.client_crl_file) {

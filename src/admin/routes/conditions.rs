@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use serde::Deserialize;
 use tidegate_model::selector::{Selector, SelectorError};
-use tidegate_model::time::Wall;
+use tidegate_model::text::units::Span;
+use tidegate_model::time::{Wall, parse_utc};
 
 /// What is typed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -84,44 +85,9 @@ impl Conditions {
     }
 }
 
-/// Milliseconds of the units in which people say how long ago something was.
-const UNITS: [(&str, u64); 5] =
-    [("s", 1000), ("m", 60_000), ("min", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
-
 fn when(text: &str) -> Result<When, ConditionError> {
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let factor = UNITS.iter().find(|(name, _)| *name == unit).map(|(_, factor)| *factor);
-    let ago = factor.and_then(|factor| number.parse::<u64>().ok()?.checked_mul(factor)).map(When::Ago);
-    ago.or_else(|| date(text).map(When::At)).ok_or_else(|| ConditionError::Time(text.to_owned()))
-}
-
-/// `2026-03-01`, perhaps with `T06:30` or ` 06:30:15`, perhaps with `Z`.
-fn date(text: &str) -> Option<Wall> {
-    let text = text.strip_suffix('Z').unwrap_or(text);
-    let (date, time) = text.split_once(['T', ' ']).unwrap_or((text, "00:00"));
-    let numbers = |text: &str, sign: char| -> Option<Vec<u64>> {
-        let is_plain = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
-        text.split(sign).map(|part| part.parse().ok().filter(|_| is_plain(part))).collect()
-    };
-    let &[year, month, day] = numbers(date, '-')?.as_slice() else { return None };
-    let (hour, minute, second) = match *numbers(time, ':')?.as_slice() {
-        [hour, minute] => (hour, minute, 0),
-        [hour, minute, second] => (hour, minute, second),
-        _ => return None,
-    };
-    let is_leap = year % 4 == 0 && (year % 100 != 0 || year % 400 == 0);
-    let days = [31, if is_leap { 29 } else { 28 }, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
-    let is_date = (1970..10_000).contains(&year)
-        && (1..=12).contains(&month)
-        && (1..=days[month as usize - 1]).contains(&day);
-    if !is_date || hour > 23 || minute > 59 || second > 59 {
-        return None;
-    }
-    let leaps = |year: u64| year / 4 - year / 100 + year / 400;
-    let before = (year - 1970) * 365 + leaps(year - 1) - leaps(1969);
-    let days = before + days[..month as usize - 1].iter().sum::<u64>() + day - 1;
-    Some(Wall((((days * 24 + hour) * 60 + minute) * 60 + second) * 1000))
+    let ago = text.parse().ok().map(|Span(millis)| When::Ago(millis));
+    ago.or_else(|| parse_utc(text).map(When::At)).ok_or_else(|| ConditionError::Time(text.to_owned()))
 }
 
 #[cfg(test)]

@@ -104,7 +104,10 @@ async fn set(
     let given = wish.unwrap_or_default().0.password;
     let (operators, shown) = (desk.operator_logins.operators().await, plain(&user, NAME_BYTES_MAX));
     let Some(files) = desk.files(&operators) else { return everybody_may() };
-    if let Err(what) = check_name(&user).and_then(|()| given.as_deref().map_or(Ok(()), check_password)) {
+    if let Err(what) = check_name(&user)
+        .map_err(|error| error.to_string())
+        .and_then(|()| given.as_deref().map_or(Ok(()), check_password))
+    {
         return refuse(StatusCode::BAD_REQUEST, "bad_input", &format!("{what}; nothing was changed"));
     }
     let Some((made, salt)) = random::<8>().map(spoken).zip(random::<SALT_BYTES>()) else {

@@ -38,14 +38,18 @@ fn client_config(tls: Option<&TlsConfig>) -> Result<ClientConfig, String> {
     let builder = match tls.and_then(|t| t.ca_file.as_deref()) {
         None => builder.with_root_certificates(roots_of_the_system()?),
         Some(file) => {
-            let verifier = verifier(authorities("ca_file", file)?, certificates("ca_file", file)?)?;
+            let verifier = verifier(
+                authorities("ca_file", file).map_err(|error| error.to_string())?,
+                certificates("ca_file", file).map_err(|error| error.to_string())?,
+            )?;
             builder.dangerous().with_custom_certificate_verifier(verifier)
         }
     };
     let mut config = match tls.and_then(|t| t.cert_file.as_deref().zip(t.key_file.as_deref())) {
         None => builder.with_no_client_auth(),
         Some((cert_file, key_file)) => {
-            let pair = SingleCertAndKey::from(identity(cert_file, key_file)?);
+            let pair =
+                SingleCertAndKey::from(identity(cert_file, key_file).map_err(|error| error.to_string())?);
             builder.with_client_cert_resolver(Arc::new(pair))
         }
     };

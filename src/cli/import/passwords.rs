@@ -62,8 +62,8 @@ pub fn convert(file: &str, text: &str, report: &mut Report) -> Passwords {
 fn entry(line: &str) -> Result<(String, String), String> {
     let (user, hash) = line.split_once(':').ok_or("expected USER:HASH, as mosquitto_passwd writes it")?;
     let (user, hash) = (user.trim(), hash.trim());
-    check_name(user)?;
-    Stored::parse(hash)?;
+    check_name(user).map_err(|error| error.to_string())?;
+    Stored::parse(hash).map_err(|error| error.to_string())?;
     Ok((user.to_owned(), hash.to_owned()))
 }
 

@@ -179,7 +179,7 @@ fn new_passwords(args: &PasswdArgs) -> anyhow::Result<Option<Vec<(String, String
     match &args.user {
         Some(_) if args.delete => Ok(None),
         Some(user) => {
-            check_name(user).map_err(anyhow::Error::msg)?;
+            check_name(user)?;
             let password = ask()?;
             check_password(&password)?;
             Ok(Some(vec![(user.clone(), password)]))
@@ -204,7 +204,7 @@ fn batch(input: impl Read) -> anyhow::Result<Vec<(String, String)>> {
         let Some((user, password)) = line.split_once(':') else {
             return Err(wrong("expected USER:PASSWORD".into()));
         };
-        check_name(user).map_err(wrong)?;
+        check_name(user).map_err(|error| wrong(error.to_string()))?;
         check_password(password).map_err(|error| wrong(error.to_string()))?;
         if let Some(earlier) = seen.insert(user, number) {
             return Err(wrong(format!("user \"{user}\" stands in line {earlier} already; remove one")));

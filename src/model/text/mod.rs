@@ -1,10 +1,12 @@
-//! Numbers and times as people say them.
+//! Text for and from people: counts, durations, sizes, URLs and tables.
 
+pub mod table;
 pub mod units;
+pub mod url;
 
 use std::net::SocketAddr;
 
-use std::fmt::Write as _;
+pub use url::encode_segment as percent;
 
 /// Far more than any real reason has: the end of it is often the part that matters.
 pub const CAUSE_BYTES_MAX: usize = 2000;
@@ -70,20 +72,6 @@ pub fn topic(text: &str) -> Box<str> {
 #[must_use]
 pub fn name(text: &str) -> Box<str> {
     crate::refusals::text::plain(text, 60)
-}
-
-/// A name as a part of a path: everything but letters, digits and a few signs as %XX.
-#[must_use]
-pub fn percent(text: &str) -> String {
-    let mut out = String::new();
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || b"_-".contains(&byte) {
-            out.push(char::from(byte));
-        } else {
-            let _ = write!(out, "%{byte:02X}");
-        }
-    }
-    out
 }
 
 /// An address as a URL.

@@ -1,4 +1,4 @@
-//! The units that a configuration is written in: sizes, durations, counts and their absence.
+//! Sizes, durations and counts, as the configuration, the command line and the admin API take them.
 //!
 //! Each type parses from text (environment variables and flags hold nothing else) and, where TOML has a
 //! number, from that number; each displays in the largest unit that loses nothing, so that what
@@ -14,7 +14,7 @@ use serde::{Serialize, Serializer};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Size(pub u64);
 
-/// A duration in milliseconds: `250ms`, `10s`, `5m`, `12h`, `90d`.
+/// A duration in milliseconds: `250ms`, `10s`, `5m` or `5min`, `12h`, `90d`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Span(pub u64);
 
@@ -27,7 +27,7 @@ pub struct Count(pub u64);
 pub struct Bound<T>(pub Option<T>);
 
 /// What every unit can do; the derive-like glue below turns it into serde.
-pub trait Unit: Copy + fmt::Display + FromStr {
+pub trait Unit: Copy + fmt::Display + FromStr<Err = UnitError> {
     /// Ends the sentence "expected ...".
     const EXPECTED: &'static str;
     /// The same where the absence of a bound is allowed too.
@@ -109,21 +109,32 @@ impl Unit for Count {
     }
 }
 
-/// The text is no value of this unit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct NotAUnit;
+/// Why a text is no size, duration or count. The message follows the text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum UnitError {
+    /// It does not begin with digits.
+    #[error("is no whole number with a unit")]
+    Number,
+    /// The unit is missing or unknown; holds the known ones.
+    #[error("needs a unit: {0}")]
+    Unit(&'static str),
+    /// It exceeds 64 bits.
+    #[error("is too large")]
+    Overflow,
+}
 
-/// Splits `8MiB` into 8 and `MiB`; digits only in front.
-fn number_and_unit(text: &str) -> Result<(u64, &str), NotAUnit> {
+/// Splits `8MiB` into 8 and `MiB`.
+fn number_and_unit(text: &str) -> Result<(u64, &str), UnitError> {
     let text = text.trim();
     let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let (number, unit) = text.split_at(digits);
-    Ok((number.parse().map_err(|_| NotAUnit)?, unit.trim_start()))
+    let error = if number.is_empty() { UnitError::Number } else { UnitError::Overflow };
+    Ok((number.parse().map_err(|_| error)?, unit.trim_start()))
 }
 
-fn scaled(number: u64, unit: &str, units: &[(&str, u64)]) -> Result<u64, NotAUnit> {
-    let (_, factor) = units.iter().find(|(name, _)| *name == unit).ok_or(NotAUnit)?;
-    number.checked_mul(*factor).ok_or(NotAUnit)
+fn scaled(number: u64, unit: &str, units: &[(&str, u64)], known: &'static str) -> Result<u64, UnitError> {
+    let (_, factor) = units.iter().find(|(name, _)| *name == unit).ok_or(UnitError::Unit(known))?;
+    number.checked_mul(*factor).ok_or(UnitError::Overflow)
 }
 
 /// The sum of `1.5GB` or `1h 30min`; `None`: it is nothing of that kind, or no whole number.
@@ -157,39 +168,45 @@ fn write_scaled(f: &mut fmt::Formatter<'_>, value: u64, units: &[(&str, u64)]) -
 }
 
 impl FromStr for Size {
-    type Err = NotAUnit;
+    type Err = UnitError;
 
-    fn from_str(text: &str) -> Result<Self, NotAUnit> {
+    fn from_str(text: &str) -> Result<Self, UnitError> {
         let (number, unit) = number_and_unit(text)?;
-        scaled(number, if unit.is_empty() { "B" } else { unit }, &SIZE_UNITS).map(Self)
+        scaled(number, if unit.is_empty() { "B" } else { unit }, &SIZE_UNITS, "B, KiB, MiB, GiB or TiB")
+            .map(Self)
     }
 }
 
 impl FromStr for Span {
-    type Err = NotAUnit;
+    type Err = UnitError;
 
-    fn from_str(text: &str) -> Result<Self, NotAUnit> {
+    fn from_str(text: &str) -> Result<Self, UnitError> {
         let (number, unit) = number_and_unit(text)?;
-        scaled(number, if number == 0 && unit.is_empty() { "ms" } else { unit }, &SPAN_UNITS).map(Self)
+        let unit = match unit {
+            "" if number == 0 => "ms",
+            "min" => "m",
+            unit => unit,
+        };
+        scaled(number, unit, &SPAN_UNITS, "ms, s, m, h or d, such as 15m").map(Self)
     }
 }
 
 impl FromStr for Count {
-    type Err = NotAUnit;
+    type Err = UnitError;
 
-    fn from_str(text: &str) -> Result<Self, NotAUnit> {
-        text.trim().parse().map(Self).map_err(|_| NotAUnit)
+    fn from_str(text: &str) -> Result<Self, UnitError> {
+        text.trim().parse().map(Self).map_err(|_| UnitError::Number)
     }
 }
 
 impl<T: Unit> FromStr for Bound<T> {
-    type Err = NotAUnit;
+    type Err = UnitError;
 
-    fn from_str(text: &str) -> Result<Self, NotAUnit> {
+    fn from_str(text: &str) -> Result<Self, UnitError> {
         if text.trim() == T::NONE {
             return Ok(Self(None));
         }
-        text.parse().map(|value| Self(Some(value))).map_err(|_| NotAUnit)
+        text.parse().map(|value| Self(Some(value)))
     }
 }
 
@@ -340,7 +357,7 @@ mod tests {
             assert_eq!(text.parse(), Ok(Size(bytes)), "{text}");
         }
         for text in ["8MB", "8mib", "-1", "", "MiB", "1.5MiB", "99999999999TiB"] {
-            assert_eq!(text.parse::<Size>(), Err(NotAUnit), "{text}");
+            assert!(text.parse::<Size>().is_err(), "{text}");
         }
     }
 
@@ -352,8 +369,11 @@ mod tests {
             assert_eq!(text.parse(), Ok(Span(millis)), "{text}");
         }
         for text in ["10", "never", "1 fortnight", "s", "1h30m"] {
-            assert_eq!(text.parse::<Span>(), Err(NotAUnit), "{text}");
+            assert!(text.parse::<Span>().is_err(), "{text}");
         }
+        assert_eq!("90min".parse(), Ok(Span(5_400_000)));
+        assert!(matches!("10".parse::<Span>(), Err(UnitError::Unit(_))));
+        assert_eq!("99999999999999999d".parse::<Span>(), Err(UnitError::Overflow));
         assert_eq!("never".parse::<Bound<Span>>(), Ok(Bound(None)));
     }
 

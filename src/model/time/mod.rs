@@ -91,21 +91,31 @@ impl Timeline {
     }
 }
 
-/// A date as RFC 3339 writes it, in UTC: `2026-12-24T09:35:02.007Z`.
+/// A date in the format of RFC 3339, in UTC: `2026-12-24T09:35:02.007Z`. Dates after the year 9999 are
+/// written as its last millisecond.
 #[must_use]
 pub fn rfc3339(Wall(millis): Wall) -> String {
-    let (days, seconds) = (millis / 86_400_000, millis / 1000 % 86_400);
-    // Years begin in March here, so that a leap day is their last one.
-    let days = days + 719_468;
-    let (era, day) = (days / 146_097, days % 146_097);
-    let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day + 2) / 153;
-    let day = day - (153 * month + 2) / 5 + 1;
-    let month = if month < 10 { month + 3 } else { month - 9 };
-    let year = year + era * 400 + u64::from(month < 3);
-    let (hour, minute, second) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{:03}Z", millis % 1000)
+    let at = ::time::UtcDateTime::from_unix_timestamp_nanos(i128::from(millis) * 1_000_000);
+    let at = at.unwrap_or(::time::UtcDateTime::MAX);
+    let (year, month, day) = (at.year(), u8::from(at.month()), at.day());
+    let (hour, minute, second, milli) = at.as_hms_milli();
+    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{milli:03}Z")
+}
+
+/// Reads a date in UTC from 1970 on: `2026-03-01`, optionally with `T06:30` or ` 06:30:15`, and with `Z`.
+#[must_use]
+pub fn parse_utc(text: &str) -> Option<Wall> {
+    fn number<T: std::str::FromStr>(text: &str) -> Option<T> {
+        text.parse().ok().filter(|_| text.bytes().all(|byte| byte.is_ascii_digit()))
+    }
+    let text = text.strip_suffix('Z').unwrap_or(text);
+    let (date, clock) = text.split_once(['T', ' ']).unwrap_or((text, "00:00"));
+    let (mut date, mut clock) = (date.splitn(3, '-'), clock.splitn(3, ':'));
+    let (year, month) = (number(date.next()?)?, ::time::Month::try_from(number::<u8>(date.next()?)?).ok()?);
+    let date = ::time::Date::from_calendar_date(year, month, number(date.next()?)?).ok()?;
+    let (hour, minute) = (number(clock.next()?)?, number(clock.next()?)?);
+    let at = date.with_hms(hour, minute, clock.next().map_or(Some(0), number)?).ok()?.as_utc();
+    Some(Wall(u64::try_from(at.unix_timestamp()).ok()? * 1000))
 }
 
 #[cfg(test)]
@@ -116,6 +126,18 @@ mod tests {
     fn dates_are_written_in_utc_with_milliseconds() {
         assert_eq!(rfc3339(DATE_MIN), "2026-01-01T00:00:00.000Z");
         assert_eq!(rfc3339(Wall(951_868_799_007)), "2000-02-29T23:59:59.007Z");
+        assert_eq!(rfc3339(Wall(u64::MAX)), "9999-12-31T23:59:59.999Z");
+    }
+
+    #[test]
+    fn dates_from_1970_to_9999_are_read() {
+        assert_eq!(parse_utc("2026-1-1"), Some(DATE_MIN));
+        assert_eq!(parse_utc("9999-12-31 23:59:59Z"), Some(Wall(253_402_300_799_000)));
+        for text in
+            ["1969-12-31", "10000-01-01", "2100-02-29", "2026-01-01T6", "2026-01-01T0:0:0:0", "2026-+1-1"]
+        {
+            assert_eq!(parse_utc(text), None, "{text}");
+        }
     }
 
     #[test]

@@ -88,7 +88,10 @@ fn roles(raw: &RawAdmin, has_passwords: bool, check: &Check<'_>) -> Result<Roles
         if !texts.is_empty() && !has_passwords {
             return check.fail(key, "needs `access.password_file`: their passwords stand there");
         }
-        texts.iter().map(|text| Member::parse(text).or_else(|what| check.fail(key, what))).collect()
+        texts
+            .iter()
+            .map(|text| Member::parse(text).or_else(|error| check.fail(key, error.to_string())))
+            .collect()
     };
     Ok(Roles {
         operators: members("admin.operators", &raw.operators)?,

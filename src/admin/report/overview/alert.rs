@@ -2,6 +2,7 @@
 
 use std::str::FromStr;
 
+use tidegate_model::text::units::Span;
 use tidegate_model::text::{messages, name, span};
 
 use super::Overview;
@@ -26,17 +27,9 @@ impl FromStr for Alert {
     fn from_str(text: &str) -> Result<Self, String> {
         let (what, value) = text.split_once('=').ok_or(EXPECTED)?;
         let number = |text: &str| text.parse::<u64>().map_err(|_| format!("{EXPECTED}, found {text}"));
-        let seconds = || {
-            let (number_of, unit) =
-                value.split_at(value.len() - value.chars().next_back().map_or(0, char::len_utf8));
-            let factor = match unit {
-                "s" => 1,
-                "m" => 60,
-                "h" => 3600,
-                "d" => 86_400,
-                _ => return Err(format!("{value} needs a unit: s, m, h or d, such as 15m")),
-            };
-            number(number_of)?.checked_mul(factor).ok_or_else(|| format!("{value} is too long"))
+        let seconds = || match value.strip_prefix('+').unwrap_or(value).parse() {
+            Ok(Span(millis)) => Ok(millis.div_ceil(1000)),
+            Err(error) => Err(format!("{value} {error}")),
         };
         match what.trim() {
             "away" => Ok(Self::Away(seconds()?)),
@@ -81,6 +74,7 @@ mod tests {
     #[test]
     fn conditions_are_read_and_mistakes_say_what_was_expected() {
         assert_eq!("away=15m".parse(), Ok(Alert::Away(900)));
+        assert_eq!("away=90min".parse(), Ok(Alert::Away(5400)));
         assert_eq!("full=7d".parse(), Ok(Alert::Full(604_800)));
         assert_eq!("waiting=100000".parse(), Ok(Alert::Waiting(100_000)));
         for wrong in [
@@ -96,7 +90,7 @@ mod tests {
         ] {
             let error = wrong.parse::<Alert>().unwrap_err();
             assert!(
-                error.contains("expected") || error.contains("unit") || error.contains("too long"),
+                error.contains("expected") || error.contains("unit") || error.contains("too large"),
                 "{wrong}: {error}"
             );
         }

@@ -166,7 +166,9 @@ fn ask_all(args: &InitArgs, devices: bool, center: bool) -> anyhow::Result<Answe
     if devices {
         let (given, usual) = (args.listen.as_deref(), "mqtt://0.0.0.0:1883");
         let url = ask.text("2. Devices connect to", "--listen", given, usual, &takes_devices)?;
-        let user = ask.text("3. Their user name", "--user", args.user.as_deref(), "device", &check_name)?;
+        let user = ask.text("3. Their user name", "--user", args.user.as_deref(), "device", &|name| {
+            check_name(name).map_err(|error| error.to_string())
+        })?;
         let password = ask.password("   Their password (empty: make one)", true)?;
         answers.made = password.is_empty();
         let password = if answers.made { passwd::new_password()? } else { password };

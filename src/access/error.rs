@@ -1,0 +1,148 @@
+//! What can be wrong with a password file, an ACL file, a token key or a role. Each message says what to do.
+#![allow(missing_docs, reason = "the messages say what each variant means")]
+
+use tidegate_model::topic::TopicError;
+
+use crate::lines::LINE_BYTES_MAX;
+use crate::password::{HASH_MEMORY_BYTES_MAX, ROUNDS_MAX};
+use crate::rules::{MEMBERS_MAX, RULES_MAX};
+use crate::scram::{ITERATIONS_MAX, ITERATIONS_MIN};
+use crate::token::SECRET_BYTES_MIN;
+use crate::users::{USER_BYTES_MAX, USERS_MAX};
+
+/// A wrong line of a password file or an ACL file.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("line {line}: {what}")]
+pub struct LineError {
+    /// Counted from 1.
+    pub line: u32,
+    pub what: LineFault,
+}
+
+impl LineError {
+    /// The message as `FILE:LINE: what`.
+    #[must_use]
+    pub fn in_file(&self, file: &str) -> String {
+        format!("{file}:{}: {}", self.line, self.what)
+    }
+}
+
+/// What is wrong with a line.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum LineFault {
+    #[error("is longer than {LINE_BYTES_MAX} bytes")]
+    TooLong,
+    #[error("has no space after a closing quote")]
+    NoSpaceAfterQuote,
+    #[error("has a \\ that is followed by neither \" nor \\; write \\\\ for one")]
+    Escape,
+    #[error("has an opening quote without a closing one")]
+    UnclosedQuote,
+
+    #[error("expected USER:HASH; set a password with: tidegate passwd FILE USER")]
+    NoHash,
+    #[error(transparent)]
+    UserName(#[from] UserNameError),
+    #[error("user \"{0}\": {1}")]
+    Hash(Box<str>, HashError),
+    #[error("user \"{0}\" stands on an earlier line already; remove one")]
+    DuplicateUser(Box<str>),
+    #[error("there are more than {USERS_MAX} users")]
+    TooManyUsers,
+    #[error("the secret of the decoys is damaged; remove the line and set a password")]
+    DecoySecret,
+    #[error("the secret of the decoys stands on an earlier line already; remove one")]
+    DuplicateDecoySecret,
+
+    #[error("expected a line that begins with allow, deny or group")]
+    Keyword,
+    #[error("there are more than {RULES_MAX} rules or {MEMBERS_MAX} members of groups")]
+    TooManyRules,
+    #[error("expected group NAME and its members, all on one line")]
+    EmptyGroup,
+    #[error("there is no group \"{0}\"; add a line: group {0} MEMBER…")]
+    UnknownGroup(Box<str>),
+    #[error("expected allow or deny, then actions, then a topic, then conditions")]
+    IncompleteRule,
+    #[error(
+        "\"{0}\" is no action; expected read, write, subscribe or all, several with commas and no spaces"
+    )]
+    UnknownAction(Box<str>),
+    #[error("exactly is about the filters of SUBSCRIBE: use it with the action subscribe alone")]
+    Exactly,
+    #[error("the topic \"{0}\" {1}")]
+    Topic(Box<str>, TopicError),
+    #[error("rules are about topics: write \"{0}\" without $share/<group>/")]
+    SharedFilter(Box<str>),
+    #[error("has %u in its topic, but anonymous clients have no user name")]
+    AnonymousPlaceholder,
+    #[error("an anonymous client has no user name and is in no group")]
+    AnonymousUser,
+    #[error(
+        "found \"{0}\" behind the topic; expected user NAME, group NAME, client NAME or anonymous (a topic \
+         with spaces must stand between quotes)"
+    )]
+    UnknownCondition(Box<str>),
+    #[error("has no name behind {0}")]
+    NoName(Box<str>),
+    #[error("has two conditions on {0}; write two rules")]
+    DuplicateCondition(Box<str>),
+}
+
+/// Why a name cannot stand in a password file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum UserNameError {
+    #[error("the user name is empty")]
+    Empty,
+    #[error("the user name is longer than {USER_BYTES_MAX} bytes")]
+    TooLong,
+    #[error("the user name contains a colon, which ends it in the file")]
+    Colon,
+    #[error("the user name contains a control character")]
+    ControlCharacter,
+    #[error("the user name begins with # or has spaces at an end")]
+    CommentOrSpace,
+}
+
+/// Why a password hash cannot be used.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum HashError {
+    #[error("the password is not hashed; set it with: tidegate passwd FILE USER")]
+    Plaintext,
+    #[error(
+        "the kind of hash \"${0}$\" is not known; known are $argon2id$, $scram-sha-256$, $7$ and $6$. Set \
+         the password anew with: tidegate passwd FILE USER"
+    )]
+    UnknownKind(Box<str>),
+    #[error("the hash is damaged or cut off; set the password anew with: tidegate passwd FILE USER")]
+    Malformed,
+    #[error(
+        "checking this password would take {bytes} bytes and {rounds} rounds; {HASH_MEMORY_BYTES_MAX} and \
+         {ROUNDS_MAX} are the most. Set it anew with: tidegate passwd FILE USER"
+    )]
+    TooCostly { bytes: u64, rounds: u64 },
+    #[error(
+        "it has {0} iterations of SCRAM; {ITERATIONS_MIN} to {ITERATIONS_MAX} are possible. Set it anew \
+         with: tidegate passwd FILE USER --scram"
+    )]
+    ScramIterations(u32),
+}
+
+/// Why a key cannot verify tokens.
+#[derive(Debug, thiserror::Error)]
+pub enum TokenKeyError {
+    #[error("\"{0}\" is not supported; expected HS256, RS256 or ES256")]
+    Algorithm(Box<str>),
+    #[error(
+        "the secret has {0} bytes, and HS256 needs at least {SECRET_BYTES_MIN}: make one with openssl rand \
+         -base64 48"
+    )]
+    ShortSecret(usize),
+    #[error("is not {0} public key in PEM: {1}")]
+    Malformed(&'static str, jsonwebtoken::errors::Error),
+}
+
+/// An entry of `admin.operators` or `admin.viewers` is empty.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("expected the name of a user, or \"group NAME\"")]
+pub struct EmptyMember;

@@ -1,0 +1,106 @@
+//! Text tables for terminals. Widths are terminal columns: a CJK character takes two, an accent none.
+
+use std::fmt::Display;
+
+use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
+
+/// The alignment and width of a column.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Column {
+    /// For text.
+    Left(usize),
+    /// For numbers.
+    Right(usize),
+}
+
+impl Column {
+    /// Pads `text` with spaces. A wider text stays whole; see [`cut`].
+    #[must_use]
+    pub fn pad(self, text: &str) -> String {
+        let (Self::Left(columns) | Self::Right(columns)) = self;
+        let spaces = " ".repeat(columns.saturating_sub(width(text)));
+        match self {
+            Self::Left(_) => format!("{text}{spaces}"),
+            Self::Right(_) => spaces + text,
+        }
+    }
+}
+
+/// The layout of a table.
+#[derive(Clone, Copy, Debug)]
+pub struct Table<'a> {
+    /// From left to right.
+    pub columns: &'a [Column],
+    /// Spaces between two columns.
+    pub gap: usize,
+}
+
+impl Table<'_> {
+    /// One row, without trailing spaces or a line end. Cells beyond the last column are not padded.
+    #[must_use]
+    pub fn row(&self, cells: &[&dyn Display]) -> String {
+        let column = |at: usize| self.columns.get(at).copied().unwrap_or(Column::Left(0));
+        let cells: Vec<_> =
+            cells.iter().enumerate().map(|(at, cell)| column(at).pad(&cell.to_string())).collect();
+        cells.join(&" ".repeat(self.gap)).trim_end().to_owned()
+    }
+}
+
+/// The terminal columns that `text` takes.
+#[must_use]
+pub fn width(text: &str) -> usize {
+    text.width()
+}
+
+/// `text` in at most `columns`, with `…` in place of its end.
+#[must_use]
+pub fn cut(text: &str, columns: usize) -> String {
+    match columns {
+        _ if width(text) <= columns => text.to_owned(),
+        0 => String::new(),
+        _ => fitting(text.chars(), columns - 1).chain(['…']).collect(),
+    }
+}
+
+/// As [`cut`], with `…` in the middle: names of devices often differ only at their ends.
+#[must_use]
+pub fn cut_middle(text: &str, columns: usize) -> String {
+    if width(text) <= columns || columns < 3 {
+        return cut(text, columns);
+    }
+    let tail_columns = (columns - 1) / 2;
+    let tail: Vec<char> = fitting(text.chars().rev(), tail_columns).collect();
+    fitting(text.chars(), columns - 1 - tail_columns).chain(['…']).chain(tail.into_iter().rev()).collect()
+}
+
+fn fitting(chars: impl Iterator<Item = char>, columns: usize) -> impl Iterator<Item = char> {
+    chars.scan(columns, |left, c| {
+        // The emoji selector widens the character before it by one column.
+        *left = left.checked_sub(if c == '\u{fe0f}' { 1 } else { c.width().unwrap_or(1) })?;
+        Some(c)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn columns_line_up_with_wide_and_combining_characters() {
+        let table = Table { columns: &[Column::Left(6), Column::Right(3)], gap: 1 };
+        assert_eq!(table.row(&[&"温度", &7, &"x"]), "温度     7 x");
+        assert_eq!(table.row(&[&"e\u{301}", &1234]), "e\u{301}      1234");
+        assert_eq!(table.row(&[&"a", &""]), "a");
+    }
+
+    #[test]
+    fn a_cut_text_fits_its_columns() {
+        assert_eq!(cut("sensor-17", 6), "senso…");
+        assert_eq!(cut_middle("sensor-17", 6), "sen…17");
+        for text in ["sensor-17", "温度温度温度", "\u{2764}\u{fe0f}\u{2764}\u{fe0f}\u{2764}\u{fe0f}"] {
+            for columns in 0..14 {
+                assert!(width(&cut(text, columns)).max(width(&cut_middle(text, columns))) <= columns);
+            }
+        }
+    }
+}
