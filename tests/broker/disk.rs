@@ -143,7 +143,7 @@ fn after_a_disk_has_failed_nothing_is_acknowledged_and_what_was_is_there_when_it
         assert!(gateway.log().contains("nothing can be acknowledged any more"), "{}", gateway.log());
     }
 
-    disk.repair(96);
+    disk.repair();
     gateway.restart();
     let mut client = consumer.open(gateway.address()).unwrap();
     assert!(client.connack.session_present);

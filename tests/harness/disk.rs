@@ -14,7 +14,7 @@ pub struct Disk {
     /// What lies under the file system, if that is a small one too.
     below: Option<Mount>,
     disk: Mount,
-    _folder: TempDir,
+    folder: TempDir,
 }
 
 #[derive(Debug)]
@@ -65,7 +65,7 @@ impl Disk {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let at = folder.path().join("disk");
         let disk = mount_image(&folder.path().join("disk.img"), at, mebibytes);
-        Self::or_say(disk.map(|disk| Self { below: None, disk, _folder: folder }))
+        Self::or_say(disk.map(|disk| Self { below: None, disk, folder }))
     }
 
     /// As [`mount`](Self::mount), with btrfs: it writes changed blocks to new places, unless a file says
@@ -74,7 +74,7 @@ impl Disk {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let (image, at) = (folder.path().join("disk.img"), folder.path().join("disk"));
         let disk = mount_made(&["mkfs.btrfs", "-q", "--mixed"], &image, at, mebibytes);
-        Self::or_say(disk.map(|disk| Self { below: None, disk, _folder: folder }))
+        Self::or_say(disk.map(|disk| Self { below: None, disk, folder }))
     }
 
     /// A disk that claims to have `mebibytes` and takes nothing in new places once `real_mebibytes` of them
@@ -92,7 +92,7 @@ impl Disk {
         let below = Mount(below);
         let image = below.0.join("disk.img");
         let disk = mount_image(&image, folder.path().join("disk"), mebibytes);
-        Self::or_say(disk.map(|disk| Self { below: Some(below), disk, _folder: folder }))
+        Self::or_say(disk.map(|disk| Self { below: Some(below), disk, folder }))
     }
 
     fn or_say(disk: Option<Self>) -> Option<Self> {
@@ -104,15 +104,18 @@ impl Disk {
         disk
     }
 
-    /// The failing disk is in order again: the file system is mounted afresh, as after a new start of the
-    /// machine.
-    pub fn repair(&mut self, mebibytes: u64) {
-        let below = self.below.as_ref().expect("a failing disk");
-        let size = format!("remount,size={mebibytes}m");
-        assert!(run("mount", &["-o".as_ref(), size.as_ref(), below.0.as_ref()]));
-        let (image, at) = (below.0.join("disk.img"), &self.disk.0);
+    /// What the failing disk holds is copied to a sound one, which is mounted in its place.
+    ///
+    /// A second mount of the same image would not do. A test beside this one may have a mount namespace of
+    /// its own, which keeps the failed file system alive, and read-only.
+    pub fn repair(&mut self) {
+        let image = self.below.as_ref().expect("a failing disk").0.join("disk.img");
+        let (copy, at) = (self.folder.path().join("sound.img"), &self.disk.0);
+        // It may fail. Afterwards nothing is left to be written during the copy.
+        run("sync", &["--file-system".as_ref(), at.as_ref()]);
         assert!(run("umount", &[at.as_ref()]), "nobody uses the disk");
-        assert!(run("mount", &["-o".as_ref(), "loop".as_ref(), image.as_ref(), at.as_ref()]));
+        assert!(run("cp", &["--sparse=always".as_ref(), image.as_ref(), copy.as_ref()]));
+        assert!(run("mount", &["-o".as_ref(), "loop".as_ref(), copy.as_ref(), at.as_ref()]));
     }
 
     /// Where it is mounted.
