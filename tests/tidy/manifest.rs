@@ -29,7 +29,7 @@ fn dependencies_have_reasons(file: &File) -> Vec<String> {
         } else if in_dependencies && depth == 0 && line.contains('=') && !line.starts_with('#') {
             // A crate of this workspace is part of the house, and what members share has its reason in the
             // list of the workspace.
-            let own = line.contains("path =") || line.contains("path=") || line.contains(".workspace = true");
+            let own = line.contains("path =") || line.contains("path=") || line.contains("workspace = true");
             if !own && !previous.starts_with('#') {
                 findings.push(finding(file, number, "a dependency without a comment that gives the reason"));
             }
