@@ -1,12 +1,10 @@
-//! What a link tells its upstream about this gateway, beside the queue: that it is there, and how it is.
-//! Pure.
+//! Presence: the gateway's online state and health report, published as retained messages beside the queue.
+//! Sans-IO.
 //!
-//! Both are last values of their topics. Of a report only the newest is kept, in memory: after an outage it
-//! leaves before the backlog.
+//! Only the newest report is kept, in memory. After an outage it is sent before the backlog.
 //!
-//! At the start of a connection the upstream has to answer for both before anything else is sent. An upstream
-//! that ends the connection at such topics does so while no message is in flight, and no message is blamed
-//! for it.
+//! On a new connection both are acknowledged before any other message is sent. So a central broker that
+//! disconnects at these topics does so with no message in flight, and none is suspected of being poison.
 //!
 //! Bounds: one report of [`REPORT_BYTES_MAX`], [`ANSWER_MILLIS_MAX`] of waiting at each connection.
 
@@ -15,21 +13,21 @@ use std::time::Duration;
 use bytes::Bytes;
 use tidegate_model::limits::Limits;
 use tidegate_model::time::Mono;
-use tidegate_model::topic::{check_name, matches};
+use tidegate_model::topic::{TopicError, check_name, matches};
 
 /// Longest report, in bytes. Nobody makes a longer one.
 pub const REPORT_BYTES_MAX: usize = 4096;
-/// The upstream may take so long to answer before messages flow all the same, in milliseconds.
+/// The central broker may take so long to answer before messages flow all the same, in milliseconds.
 pub const ANSWER_MILLIS_MAX: u64 = 5_000;
-/// What the first topic says while the link is up.
-const HERE: &[u8] = b"1";
+/// What the first topic says while the bridge is up.
+const ONLINE: &[u8] = b"1";
 /// What the will, or the end, makes of it.
-pub const GONE: &[u8] = b"0";
+pub const OFFLINE: &[u8] = b"0";
 
-/// The topics at the upstream.
+/// The topics at the central broker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Presence {
-    /// Holds `1` while the link is up. The link's will, or its end, makes it `0`.
+    /// Holds `1` while the bridge is up. The bridge's will, or its end, makes it `0`.
     pub online: String,
     /// Holds the newest report. `None`: there are no reports.
     pub health: Option<String>,
@@ -48,54 +46,64 @@ impl Presence {
 /// Where Mosquitto has links write their state, at both ends. Nothing else below `$` is for links.
 const STATE_TOPICS: &str = "$SYS/broker/connection/+/state";
 
-/// Whether a link may write its state to this topic.
+/// Why a topic cannot hold the state of a bridge.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum StateTopicError {
+    /// It is no valid topic name.
+    #[error("\"{0}\" cannot be a topic: {1}")]
+    Invalid(String, TopicError),
+    /// It begins with `$`.
+    #[error(
+        "\"{0}\" is the broker's own: take a topic that does not begin with $, or {STATE_TOPICS} with a name for +"
+    )]
+    Reserved(String),
+}
+
+/// Checks that a bridge may publish its state to this topic.
 ///
 /// # Errors
-/// Says what is wrong with it.
-pub fn check_state_topic(topic: &str) -> Result<(), String> {
-    check_name(topic, &Limits::default())
-        .map_err(|error| format!("\"{topic}\" cannot be a topic: {error}"))?;
+/// It may not.
+pub fn check_state_topic(topic: &str) -> Result<(), StateTopicError> {
+    check_name(topic, &Limits::default()).map_err(|error| StateTopicError::Invalid(topic.into(), error))?;
     if topic.starts_with('$') && !matches(STATE_TOPICS, topic) {
-        return Err(format!(
-            "\"{topic}\" is the broker's own: take a topic that does not begin with $, or {STATE_TOPICS} with a name for +"
-        ));
+        return Err(StateTopicError::Reserved(topic.into()));
     }
     Ok(())
 }
 
-/// One of the two.
+/// Which presence topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum About {
-    /// Whether the gateway is there.
+    /// The online state.
     Online,
-    /// How it is.
+    /// The health report.
     Health,
 }
 
-/// Something to be told: a last value.
+/// A retained message to publish.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PresenceUpdate {
-    /// Which.
+    /// Which presence topic it is for.
     pub about: About,
-    /// The topic at the upstream.
+    /// The topic at the central broker.
     pub topic: String,
     /// What it holds now.
     pub payload: Bytes,
 }
 
-/// Knows what the upstream was told, over all connections of a link.
+/// Knows what the central broker was told, over all connections of a bridge.
 #[derive(Clone, Debug, Default)]
 pub struct PresenceReporter {
     topics: Option<Presence>,
     report: Option<Bytes>,
-    /// The upstream does not have the newest report.
-    is_late: bool,
+    /// The central broker does not have the newest report.
+    is_pending: bool,
     /// Refused on this connection.
     refused: Vec<About>,
     awaited: Vec<About>,
     answer_by: Option<Mono>,
-    /// The upstream has not answered in time. It is not waited for any more.
-    is_mute: bool,
+    /// The central broker has not answered in time. It is not waited for any more.
+    is_unresponsive: bool,
 }
 
 impl PresenceReporter {
@@ -109,29 +117,30 @@ impl PresenceReporter {
     pub fn report(&mut self, report: Bytes) {
         if report.len() <= REPORT_BYTES_MAX {
             self.report = Some(report);
-            self.is_late = true;
+            self.is_pending = true;
         }
     }
 
-    /// A connection is ready: what to tell first. With `wants_answers` the upstream has to answer for each.
+    /// A connection is ready: what to tell first. With `wants_answers` the central broker has to answer for
+    /// each.
     pub fn begin(&mut self, wants_answers: bool, now: Mono) -> Vec<PresenceUpdate> {
         self.refused.clear();
-        self.is_late = true;
+        self.is_pending = true;
         let news = self.news();
         self.awaited = news.iter().map(|news| news.about).filter(|_| wants_answers).collect();
-        let waits = !self.awaited.is_empty() && !self.is_mute;
+        let waits = !self.awaited.is_empty() && !self.is_unresponsive;
         self.answer_by = waits.then(|| now.plus_millis(ANSWER_MILLIS_MAX));
         news
     }
 
-    /// What the upstream should be told now, if there is something new. That the gateway is there is
-    /// repeated: the upstream may have found the connection before this one dead only now.
+    /// What the central broker should be told now, if there is something new. That the gateway is there is
+    /// repeated: the central broker may have found the connection before this one dead only now.
     pub fn news(&mut self) -> Vec<PresenceUpdate> {
-        if !std::mem::take(&mut self.is_late) {
+        if !std::mem::take(&mut self.is_pending) {
             return Vec::new();
         }
         let Some(topics) = &self.topics else { return Vec::new() };
-        let online = Some((About::Online, &topics.online, Bytes::from_static(HERE)));
+        let online = Some((About::Online, &topics.online, Bytes::from_static(ONLINE)));
         let health = topics.health.as_ref().zip(self.report.clone());
         let health = health.map(|(topic, report)| (About::Health, topic, report));
         let taken = |(about, ..): &(About, &String, Bytes)| !self.refused.contains(about);
@@ -139,16 +148,16 @@ impl PresenceReporter {
         all.map(|(about, topic, payload)| PresenceUpdate { about, topic: topic.clone(), payload }).collect()
     }
 
-    /// Nothing else is to be sent before the upstream has answered, or before then.
+    /// Nothing else is to be sent before the central broker has answered, or before then.
     #[must_use]
     pub fn waits_until(&self) -> Option<Mono> {
         self.answer_by
     }
 
-    /// The upstream has answered. `Some`: it refuses this topic.
+    /// The central broker has answered. `Some`: it refuses this topic.
     pub fn answered(&mut self, about: About, is_taken: bool) -> Option<&str> {
         self.awaited.retain(|awaited| *awaited != about);
-        self.is_mute = false;
+        self.is_unresponsive = false;
         if self.awaited.is_empty() {
             self.answer_by = None;
         }
@@ -163,9 +172,9 @@ impl PresenceReporter {
         }
     }
 
-    /// The upstream was waited for long enough.
+    /// The central broker was waited for long enough.
     pub fn give_up(&mut self) {
-        self.is_mute = true;
+        self.is_unresponsive = true;
         self.answer_by = None;
     }
 
@@ -175,7 +184,7 @@ impl PresenceReporter {
         self.answer_by = None;
     }
 
-    /// The topic that says whether the gateway is there, if the upstream takes it.
+    /// The topic that says whether the gateway is there, if the central broker takes it.
     #[must_use]
     pub fn online(&self) -> Option<&str> {
         let topics = self.topics.as_ref().filter(|_| !self.refused.contains(&About::Online));

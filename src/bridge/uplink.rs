@@ -70,7 +70,9 @@ impl Uplink {
     pub fn handle_connected(&mut self, login: Result<Credentials, String>, now: Now) {
         self.link.handle_connected(now);
         self.session.stay(self.link.stay(), now.mono);
-        let opened = login.and_then(|login| self.session.open(self.link.address(), login, now.mono));
+        let opened = login.and_then(|login| {
+            self.session.open(self.link.address(), login, now.mono).map_err(|e| e.to_string())
+        });
         if let Err(why) = opened {
             self.link.handle_outcome(Outcome::over(Cause::LoginRefused, why), now);
         }
@@ -154,8 +156,8 @@ impl Uplink {
         let Some(order) = self.link.poll_send(now) else { return false };
         match (self.session.send(&order, now.mono, out), &order) {
             (Ok(()), _) => self.link.handle_sent(),
-            (Err(why), Order::Send(message)) => self.link.handle_unsendable(message, why, now),
-            (Err(why), _) => self.link.handle_outcome(Outcome::over(Cause::Nonsense, why), now),
+            (Err(why), Order::Send(message)) => self.link.handle_unsendable(message, why.to_string(), now),
+            (Err(why), _) => self.link.handle_outcome(Outcome::over(Cause::Nonsense, why.to_string()), now),
         }
         true
     }

@@ -1,4 +1,6 @@
-//! Where an upstream is. Pure.
+//! The address of a central broker, and the URL that names it. Sans-IO.
+
+use tidegate_model::text::url::{Url, UrlError, authority, redacted};
 
 use super::LinkConfig;
 use super::kind::Kind;
@@ -17,18 +19,66 @@ pub struct Address {
     pub tls: bool,
 }
 
+/// Why a text is not the URL of a central broker or a proxy. The first field is the URL without its password.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages say it")]
+pub enum AddressError {
+    #[error("`{0}` is no address: write mqtt://host:port or mqtts://host:port")]
+    NoScheme(String),
+    #[error("`{0}` is no proxy: write http://host:port or socks5://host:port")]
+    NoProxyScheme(String),
+    #[error("`{0}`: scheme `{1}` is unknown: write {2}")]
+    UnknownScheme(String, String, &'static str),
+    #[error(
+        "`{0}`: a user name and a password do not belong into the address: write {1}, and give them on their own"
+    )]
+    Credentials(String, String),
+    #[error("credentials do not belong into a URL: use proxy_username and proxy_password_file")]
+    ProxyCredentials,
+    #[error("`{0}` {1}")]
+    Malformed(String, UrlError),
+    #[error("`{0}`: `{1}` is no port")]
+    InvalidPort(String, String),
+    #[error("`{0}`: `{1}` is no host name; credentials and paths have keys of their own")]
+    UnexpectedPath(String, String),
+    #[error("`{0}`: the path must not hold {1:?}: write it percent-encoded")]
+    CharacterInPath(String, char),
+    #[error("`{0}`: a WebSocket cannot be used here: write mqtt:// or mqtts://")]
+    UnexpectedWebSocket(String),
+    #[error(
+        "`{0}`: TLS to a proxy is not supported: write http://, if the proxy has a port without TLS; TLS to the \
+         upstream goes through it all the same"
+    )]
+    TlsProxy(String),
+}
+
+impl AddressError {
+    /// For a text that [`Url::parse`] has refused.
+    pub(super) fn of(text: &str, error: UrlError) -> Self {
+        let shown = redacted(text).into_owned();
+        match error {
+            UrlError::NoScheme => Self::NoScheme(shown),
+            UrlError::Port(port) => Self::InvalidPort(shown, port.into()),
+            UrlError::Credentials => {
+                let scheme = text.split("://").next().unwrap_or_default();
+                let host = text.rsplit('@').next().unwrap_or_default();
+                Self::Credentials(shown, format!("{scheme}://{host}"))
+            }
+            other => Self::Malformed(shown, other),
+        }
+    }
+}
+
 impl Address {
     /// Reads `mqtt://host[:port]` or `mqtts://host[:port]`; an IPv6 address stands in brackets. The default
     /// ports are 1883 and 8883.
     ///
     /// # Errors
-    /// A sentence that says what is wrong with the text.
-    pub fn parse(url: &str) -> Result<Self, String> {
+    /// The text is no such URL.
+    pub fn parse(url: &str) -> Result<Self, AddressError> {
         match parse(url)? {
             (address, None) => Ok(address),
-            (_, Some(_)) => {
-                Err(format!("`{url}`: a WebSocket cannot be used here: write mqtt:// or mqtts://"))
-            }
+            (_, Some(_)) => Err(AddressError::UnexpectedWebSocket(url.into())),
         }
     }
 }
@@ -38,22 +88,10 @@ impl Address {
 /// `nats+tls://`, with the ports 61613, 61614 and 4222.
 ///
 /// # Errors
-/// A sentence that says what is wrong with the text.
-pub fn parse(url: &str) -> Result<(Address, Option<String>), String> {
-    let (scheme, rest) = url
-        .split_once("://")
-        .ok_or_else(|| format!("`{url}` is no address: write mqtt://host:port or mqtts://host:port"))?;
-    let authority = rest.split(['/', '?']).next().unwrap_or_default();
-    if let Some((login, host)) = authority.rsplit_once('@') {
-        let shown = match login.split_once(':') {
-            Some((user, _)) => url.replacen(login, &format!("{user}:***"), 1),
-            None => url.to_owned(),
-        };
-        return Err(format!(
-            "`{shown}`: a user name and a password do not belong into the address: write {scheme}://{host}, and give them on their own"
-        ));
-    }
-    let (tls, is_websocket, port) = match scheme {
+/// The text is no such URL.
+pub fn parse(text: &str) -> Result<(Address, Option<String>), AddressError> {
+    let url = Url::parse(text).map_err(|error| AddressError::of(text, error))?;
+    let (tls, is_websocket, default_port) = match url.scheme.as_str() {
         "mqtt" | "tcp" => (false, false, 1883),
         "mqtts" | "ssl" | "tls" => (true, false, 8883),
         "ws" => (false, true, 80),
@@ -63,24 +101,34 @@ pub fn parse(url: &str) -> Result<(Address, Option<String>), String> {
         "nats" => (false, false, 4222),
         "nats+tls" => (true, false, 4222),
         _ => {
-            return Err(format!(
-                "`{url}`: scheme `{scheme}` is unknown: write mqtt://, mqtts://, ws:// or wss://, stomp:// or stomps://, nats:// or \
-                 nats+tls://"
-            ));
+            let known = "mqtt://, mqtts://, ws:// or wss://, stomp:// or stomps://, nats:// or nats+tls://";
+            return Err(AddressError::UnknownScheme(redacted(text).into(), url.scheme, known));
         }
     };
-    let (rest, path) = match rest.find(['/', '?']).filter(|_| is_websocket) {
-        Some(at) => rest.split_at(at),
-        None => (rest, ""),
+    let path = match is_websocket {
+        true => Some(request_path(text, url.path)?),
+        false => check_no_path(text, &url).map(|()| None)?,
     };
-    let (host, port) = host_and_port(url, rest, port)?;
-    let path = if is_websocket { Some(request_path(url, path)?) } else { None };
-    Ok((Address { host, port, tls }, path))
+    Ok((Address { host: url.host.into(), port: port(text, &url, default_port)?, tls }, path))
 }
 
-fn request_path(url: &str, path: &str) -> Result<String, String> {
+pub(super) fn port(text: &str, url: &Url<'_>, default: u16) -> Result<u16, AddressError> {
+    match url.port.unwrap_or(default) {
+        0 => Err(AddressError::InvalidPort(redacted(text).into(), "0".into())),
+        port => Ok(port),
+    }
+}
+
+pub(super) fn check_no_path(text: &str, url: &Url<'_>) -> Result<(), AddressError> {
+    if url.has_path() {
+        return Err(AddressError::UnexpectedPath(redacted(text).into(), format!("{}{}", url.host, url.path)));
+    }
+    Ok(())
+}
+
+fn request_path(url: &str, path: &str) -> Result<String, AddressError> {
     if let Some(wrong) = path.chars().find(|c| !c.is_ascii_graphic() || *c == '#') {
-        return Err(format!("`{url}`: the path must not hold {wrong:?}: write it percent-encoded"));
+        return Err(AddressError::CharacterInPath(url.into(), wrong));
     }
     Ok(match path.chars().next() {
         None => PATH_DEFAULT.to_owned(),
@@ -97,8 +145,7 @@ impl std::fmt::Display for Address {
 
 impl Address {
     fn authority(&self) -> String {
-        let Self { host, port, .. } = self;
-        if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+        authority(&self.host, self.port)
     }
 }
 
@@ -109,7 +156,7 @@ impl LinkConfig {
         self.websockets.get(index)?.as_deref()
     }
 
-    /// The address with this index, for people.
+    /// The address with this index, for display.
     #[must_use]
     pub fn url(&self, index: usize) -> Option<String> {
         let address = self.addresses.get(index)?;
@@ -123,34 +170,6 @@ impl LinkConfig {
     }
 }
 
-/// Takes `host`, `host:port`, `[v6]` or `[v6]:port` apart. `url` is what complaints show.
-pub fn host_and_port(url: &str, rest: &str, default: u16) -> Result<(String, u16), String> {
-    let rest = rest.strip_suffix('/').unwrap_or(rest);
-    let (host, port) = match rest.strip_prefix('[').and_then(|r| r.split_once(']')) {
-        Some((host, "")) => (host, None),
-        Some((host, tail)) => {
-            let port = tail.strip_prefix(':').ok_or_else(|| format!("`{url}`: `{tail}` is no port"))?;
-            (host, Some(port))
-        }
-        None => rest.rsplit_once(':').map_or((rest, None), |(host, port)| (host, Some(port))),
-    };
-    let plain_host = !host.is_empty() && !host.contains(['/', '@', '[', ']', '?', '#', ' ']);
-    if !plain_host || (host.contains(':') && !rest.starts_with('[')) {
-        return Err(format!(
-            "`{url}`: `{host}` is no host name; credentials and paths have keys of their own"
-        ));
-    }
-    let port = match port {
-        None => default,
-        Some(text) => text
-            .parse()
-            .ok()
-            .filter(|port| *port != 0)
-            .ok_or_else(|| format!("`{url}`: `{text}` is no port"))?,
-    };
-    Ok((host.to_owned(), port))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -161,10 +180,10 @@ mod tests {
         assert_eq!(read("ws://cloud.example"), Ok((80, false, "/mqtt".into())));
         assert_eq!(read("wss://cloud.example/"), Ok((443, true, "/".into())));
         assert_eq!(read("wss://[::1]:8084/a/b?c=%20"), Ok((8084, true, "/a/b?c=%20".into())));
-        let said = parse("mqtts://ann:hunter2@h").unwrap_err();
+        let said = parse("mqtts://ann:hunter2@h").unwrap_err().to_string();
         assert!(said.contains("write mqtts://h,") && !said.contains("hunter2"), "{said}");
         for bad in ["ws://a/b c", "ws://a/b#c", "ws://u@h/x", "ws:///mqtt", "mqtt://[::1]9"] {
-            assert!(parse(bad).is_err_and(|text| text.contains(bad)), "{bad}");
+            assert!(parse(bad).is_err_and(|text| text.to_string().contains(bad)), "{bad}");
         }
     }
 }

@@ -1,13 +1,15 @@
-//! Which protocol an upstream speaks, and what that asks of a link's rules. Pure.
+//! Which protocol a central broker speaks, and what that asks of a bridge's rules. Sans-IO.
 //!
 //! Brokers that speak no MQTT name a message by levels with dots between them. [`dotted`] gives each topic a
 //! name of its own there.
 
+use tidegate_model::text::url::{encode_segment, split_scheme};
+
+use super::error::RuleError;
 use super::rules::Mistake;
-use super::template::encoded;
 use super::{LinkConfig, Rule};
 
-/// The protocol of an upstream.
+/// The protocol of a central broker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Kind {
     /// MQTT.
@@ -20,10 +22,10 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// What the upstream at this URL speaks, by the scheme.
+    /// What the central broker at this URL speaks, by the scheme.
     #[must_use]
     pub fn of(url: &str) -> Self {
-        match url.split_once("://").map(|(scheme, _)| scheme) {
+        match split_scheme(url).map(|(scheme, _)| scheme).as_deref() {
             Some("stomp" | "stomps" | "stomp+ssl") => Self::Stomp,
             Some("nats" | "nats+tls") => Self::Nats,
             _ => Self::Mqtt,
@@ -59,12 +61,12 @@ pub fn dotted(topic: &str) -> String {
     let level = |level: &str| match level {
         "" => "_".to_owned(),
         "_" => "%5F".to_owned(),
-        _ => encoded(level).replace('.', "%2E"),
+        _ => encode_segment(level),
     };
     topic.split('/').map(level).collect::<Vec<_>>().join(".")
 }
 
-/// Refuses what an upstream of this kind cannot do.
+/// Refuses what a central broker of this kind cannot do.
 ///
 /// # Errors
 /// The first [`Mistake`].
@@ -78,54 +80,45 @@ pub fn check(config: &LinkConfig) -> Result<(), Mistake> {
         let what = format!(
             "over {name} messages go up only: take the rules `in` out, or add a bridge for them that reaches the same broker with mqtt://"
         );
-        return Err(mistake("in[0]", what));
+        return Err(Mistake::at("in[0]", what));
     }
     if config.presence.is_some() {
         let what = format!("{name} knows no retained topics: write state_at = \"here\"");
-        return Err(mistake("state_at", what));
+        return Err(Mistake::at("state_at", what));
     }
     for (i, rule) in config.out.iter().enumerate() {
         if rule.topic_property.is_some() {
             let what = format!(
                 "over {name} each message has the topic here in its header `topic`: take this key out"
             );
-            return Err(mistake(&format!("out[{i}].topic_property"), what));
+            return Err(Mistake::at(&format!("out[{i}].topic_property"), what));
         }
         let (key, text) = match &rule.remote_topic {
             Some(template) => ("remote_topic", template.fill("t")),
             None => ("remote_prefix", rule.remote_prefix.clone()),
         };
         let checked = if kind == Kind::Stomp { check_destination(&text) } else { check_subject(&text, rule) };
-        checked.map_err(|what| mistake(&format!("out[{i}].{key}"), what))?;
+        checked.map_err(|what| Mistake::at(&format!("out[{i}].{key}"), what))?;
     }
     Ok(())
 }
 
-fn mistake(key: &str, what: String) -> Mistake {
-    Mistake { key: Some(key.to_owned()), what }
-}
-
-fn check_destination(text: &str) -> Result<(), String> {
+fn check_destination(text: &str) -> Result<(), RuleError> {
     if text.is_empty() || (text.contains('/') && !text.starts_with('/')) {
-        return Err(format!(
-            "`{text}` does not say where the broker takes the messages: write remote_topic = \"/queue/NAME\" for one queue, or \
-             remote_prefix = \"/queue/NAME.\" for one queue for each topic"
-        ));
+        return Err(RuleError::InvalidDestination(text.into()));
     }
     Ok(())
 }
 
-fn check_subject(text: &str, rule: &Rule) -> Result<(), String> {
+fn check_subject(text: &str, rule: &Rule) -> Result<(), RuleError> {
     let is_whole = rule.remote_topic.is_some() || rule.filter.is_empty();
     let inner = if is_whole { text } else { text.strip_suffix('.').unwrap_or(text) };
     let is_fine = |token: &str| !token.is_empty() && !token.contains(['*', '>']);
     if let Some(wrong) = text.chars().find(|c| !c.is_ascii_graphic() || *c == '/') {
-        return Err(format!(
-            "`{text}` is no subject: it must not hold {wrong:?}; levels have dots between them, such as \"sites.17.\""
-        ));
+        return Err(RuleError::CharacterInSubject(text.into(), wrong));
     }
     if !text.is_empty() && !inner.split('.').all(is_fine) {
-        return Err(format!("`{text}` is no subject: it has an empty level, * or >"));
+        return Err(RuleError::InvalidSubjectLevel(text.into()));
     }
     Ok(())
 }

@@ -1,6 +1,7 @@
-//! The configuration of a link, as plain data, and its checks.
+//! The configuration of a bridge, as plain data, and its checks.
 
 pub mod address;
+mod error;
 pub mod kind;
 pub mod proxy;
 pub mod retained;
@@ -32,19 +33,20 @@ pub const ADDRESSES_MAX: usize = 16;
 pub const RULES_MAX: usize = 256;
 /// QoS 0 messages that wait for a place in the write buffer; beyond it they are dropped and counted.
 pub const QOS0_WAITING_MAX: usize = 256;
-/// Times that the upstream may refuse one message with a reason that could pass before the message is parked.
+/// Times that the central broker may refuse one message with a reason that could pass before the message is
+/// parked.
 pub const REFUSALS_MAX: u8 = 3;
 
-/// One upstream link, checked by [`check`]. Plain data, filled by the settings.
+/// One upstream link, checked by [`rules::check`]. Plain data, filled by the settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LinkConfig {
     /// Letters, digits, `-`, `_` and `.`: names the session `$bridge/<name>` and the topic
     /// `$SYS/broker/connection/<name>/state`. With several central brokers it is `<bridge>/<upstream>`.
     pub name: String,
-    /// What the upstream speaks, at all its addresses.
+    /// What the central broker speaks, at all its addresses.
     pub kind: Kind,
-    /// Where the upstream is: its home, and behind it the standbys, which are used while home is away, in
-    /// their order.
+    /// Where the central broker is: its home, and behind it the standbys, which are used while home is
+    /// offline, in their order.
     pub addresses: Vec<Address>,
     /// The paths of the WebSockets at the addresses that are reached over one, each at the place of its
     /// address. `None`, or nothing there: MQTT without a WebSocket.
@@ -59,7 +61,7 @@ pub struct LinkConfig {
     pub protocol: Protocol,
     /// A part of the broker that has queues of its own, as RabbitMQ names it (STOMP). `None`: the first one.
     pub virtual_host: Option<String>,
-    /// Client identifier at the upstream; two links with the same one throw each other out.
+    /// Client identifier at the central broker; two links with the same one throw each other out.
     pub client_id: String,
     /// Names this gateway in [`VIA_PROPERTY`]; the same for all its links. Empty: `client_id`.
     pub gateway_id: String,
@@ -67,23 +69,23 @@ pub struct LinkConfig {
     pub username: Option<String>,
     /// Password; `password_file` wins.
     pub password: Option<Secret>,
-    /// Holds the password; read anew for each connection, so that it can be changed while the link runs.
+    /// Holds the password; read anew for each connection, so that it can be changed while the bridge runs.
     pub password_file: Option<PathBuf>,
     /// Keep-alive interval in seconds, at least 1.
     pub keep_alive_secs: u16,
-    /// Messages in flight to the upstream, 1 to [`WINDOW_MAX`]; also what is held in memory while the
-    /// upstream is away.
+    /// Messages in flight to the central broker, 1 to [`WINDOW_MAX`]; also what is held in memory while the
+    /// upstream is offline.
     pub window: u16,
     /// Bytes of messages in flight; one message is always allowed.
     pub inflight_bytes_max: u32,
-    /// Messages that may leave in a second; `None`: as many as the upstream takes.
+    /// Messages that may leave in a second; `None`: as many as the central broker takes.
     pub rate_max: Option<u32>,
     /// Bytes that may leave in a second, those of every packet; `None`: any number.
     pub bytes_per_second_max: Option<u32>,
     /// Messages from upstream that may wait for the local commit (Receive Maximum that is announced), at
     /// least 1.
     pub inbound_window: u16,
-    /// Largest packet in either direction, in bytes. The upstream's own limit (MQTT 5.0) lowers it; an
+    /// Largest packet in either direction, in bytes. The central broker's own limit (MQTT 5.0) lowers it; an
     /// upstream that speaks 3.1.1 cannot tell its limit, so set it here.
     pub packet_bytes_max: u32,
     /// For the name lookup, for each address, for the TLS handshake and for the answer to CONNECT, in
@@ -100,34 +102,34 @@ pub struct LinkConfig {
     pub stable_after_millis: u64,
     /// Home must fail for so long before a standby is used, in milliseconds.
     pub down_after_millis: u64,
-    /// Home must answer for so long before the link goes back, in milliseconds.
+    /// Home must answer for so long before the bridge goes back, in milliseconds.
     pub back_after_millis: u64,
     /// What the standbys are.
     pub standbys: standbys::Standbys,
-    /// How long the upstream keeps the session of the link (MQTT 5.0), in seconds.
+    /// How long the central broker keeps the session of the bridge (MQTT 5.0), in seconds.
     pub session_expiry_secs: u32,
     /// Outgoing messages carry [`VIA_PROPERTY`] (MQTT 5.0 only): costs about 30 bytes a message and stops
     /// loops over several brokers.
     pub mark_path: bool,
     /// A local topic that tells the same as [`state_topic`](Self::state_topic).
     pub own_state_topic: Option<String>,
-    /// What the upstream is told about this gateway, by the will of the login too; `None`: nothing.
+    /// What the central broker is told about this gateway, by the will of the login too; `None`: nothing.
     pub presence: Option<crate::presence::Presence>,
     /// Certificates for addresses with `tls`; `None`: the system's roots, no client certificate.
     pub tls: Option<TlsConfig>,
     /// After an outage what is new leaves first, and what has waited follows beside it.
     pub live_first: bool,
-    /// Topics that go up.
+    /// Topics that are forwarded.
     pub out: Vec<Rule>,
     /// Queues that no rule uses any more, and in which messages wait.
     pub leftover: Vec<Priority>,
-    /// Topics that come down.
+    /// Topics that are received.
     pub inbound: Vec<Rule>,
-    /// Filters that an earlier run of the link has subscribed to at its upstream.
+    /// Filters that an earlier run of the bridge has subscribed to at its central broker.
     pub asked_before: Vec<String>,
     /// Its part of the bridge's topics. `None`: all.
     pub upstream: Option<Upstream>,
-    /// What an earlier run of the link has noted.
+    /// What an earlier run of the bridge has noted.
     pub noted: Option<String>,
 }
 
@@ -180,13 +182,13 @@ impl Default for LinkConfig {
 }
 
 impl LinkConfig {
-    /// The client identifier of the link's session at the local broker.
+    /// The client identifier of the bridge's session at the local broker.
     #[must_use]
     pub fn session_id(&self) -> String {
         format!("$bridge/{}", self.name)
     }
 
-    /// The link's queues, in the order in which they leave.
+    /// The bridge's queues, in the order in which they leave.
     #[must_use]
     pub fn priorities(&self) -> Vec<Priority> {
         let is_used = |priority: &Priority| {
@@ -198,7 +200,7 @@ impl LinkConfig {
         Priority::ALL.into_iter().filter(is_used).collect()
     }
 
-    /// The local topic that tells whether the link is up (`1`) or not (`0`), retained.
+    /// The local topic that tells whether the bridge is up (`1`) or not (`0`), retained.
     #[must_use]
     pub fn state_topic(&self) -> String {
         tidegate_model::link::state_topic(&self.name)
@@ -221,7 +223,7 @@ impl std::fmt::Debug for Secret {
     }
 }
 
-/// The MQTT version that a link speaks.
+/// The MQTT version that a bridge speaks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Protocol {
     /// MQTT 3.1.1.
@@ -231,17 +233,17 @@ pub enum Protocol {
     V5,
 }
 
-/// Certificates of a link. Files are read anew for each connection, so that they can be renewed while the
+/// Certificates of a bridge. Files are read anew for each connection, so that they can be renewed while the
 /// link runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsConfig {
-    /// PEM file with the certificates of the authorities to trust; `None`: the system's.
+    /// PEM file with the certificates of the CAs to trust; `None`: the system's.
     pub ca_file: Option<PathBuf>,
     /// PEM file with the client certificate and its chain; needs `key_file`.
     pub cert_file: Option<PathBuf>,
     /// PEM file with the client's private key.
     pub key_file: Option<PathBuf>,
-    /// The name to be found in the upstream's certificate; `None`: the address's host.
+    /// The name to be found in the central broker's certificate; `None`: the address's host.
     pub server_name: Option<String>,
     /// The protocol that is asked for in the handshake (ALPN); `None`: none.
     pub alpn: Option<String>,
@@ -261,7 +263,7 @@ pub struct Upstream {
     pub is_quiet: bool,
 }
 
-/// Which topics cross a link, and how. `filter` stands for the part that both sides share: locally it is
+/// Which topics cross a bridge, and how. `filter` stands for the part that both sides share: locally it is
 /// preceded by `local_prefix`, upstream by `remote_prefix`. A topic that crosses loses one prefix and gains
 /// the other.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -270,28 +272,30 @@ pub struct Rule {
     pub filter: String,
     /// In front of the filter at the local broker.
     pub local_prefix: String,
-    /// In front of the filter at the upstream.
+    /// In front of the filter at the central broker.
     pub remote_prefix: String,
-    /// Highest quality of service; 2 is treated as 1, since a link delivers at least once.
+    /// Highest quality of service; 2 is treated as 1, since a bridge delivers at least once.
     pub qos: Qos,
-    /// Of a rule for topics that go up: QoS 0 messages join the queue too, and go up with QoS 1.
+    /// Of a rule for topics that are forwarded: QoS 0 messages join the queue too, and are forwarded with
+    /// QoS 1.
     pub keep_qos0: bool,
-    /// Of a rule for topics that come down: only what sessions here want of them.
+    /// Of a rule for topics that are received: only what sessions here want of them.
     pub on_demand: bool,
     /// Keep the RETAIN flag; otherwise it is cleared.
     pub retain: bool,
-    /// The queue that its messages wait in, if they go up.
+    /// The queue that its messages wait in, if they are forwarded.
     pub priority: Priority,
-    /// Of a rule for topics that go up: makes the whole topic at the upstream, in place of `remote_prefix`.
+    /// Of a rule for topics that are forwarded: makes the whole topic at the central broker, in place of
+    /// `remote_prefix`.
     pub remote_topic: Option<Template>,
-    /// Names at the upstream have dots between their levels: it speaks no MQTT.
+    /// Names at the central broker have dots between their levels: it speaks no MQTT.
     pub is_dotted: bool,
-    /// Of a rule for topics that go up: the user property that tells the local topic (MQTT 5.0).
+    /// Of a rule for topics that are forwarded: the user property that tells the local topic (MQTT 5.0).
     pub topic_property: Option<String>,
     /// Of the same: where the time of receipt and the id go.
     pub stamps: StampNames,
-    /// Of a rule for topics that go up to several central brokers: what makes the key that a topic is placed
-    /// by.
+    /// Of a rule for topics that are forwarded to several central brokers: what makes the key that a topic is
+    /// placed by.
     pub key: KeyLevels,
     /// Of the same: so many of them share a topic, of which each gateway uses one.
     pub masters: u8,

@@ -1,7 +1,11 @@
 //! The proxy between a bridge and its central broker.
 
-use super::Secret;
 use std::path::PathBuf;
+
+use tidegate_model::text::url::{Url, UrlError, authority, redacted};
+
+use super::Secret;
+use super::address::{AddressError, check_no_path, port};
 
 /// What a proxy speaks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,28 +37,22 @@ impl Proxy {
     /// Reads `http://host[:port]` or `socks5://host[:port]`. The default ports are 3128 and 1080.
     ///
     /// # Errors
-    /// A sentence that says what is wrong with the text.
-    pub fn parse(url: &str) -> Result<Self, String> {
-        let (scheme, rest) = url
-            .split_once("://")
-            .ok_or_else(|| format!("`{url}` is no proxy: write http://host:port or socks5://host:port"))?;
-        let (kind, port) = match scheme {
+    /// The text is no such URL.
+    pub fn parse(text: &str) -> Result<Self, AddressError> {
+        let shown = || redacted(text).into_owned();
+        let url = Url::parse(text).map_err(|error| match error {
+            UrlError::NoScheme => AddressError::NoProxyScheme(shown()),
+            UrlError::Credentials => AddressError::ProxyCredentials,
+            other => AddressError::of(text, other),
+        })?;
+        let (kind, default_port) = match url.scheme.as_str() {
             "http" => (ProxyKind::Http, 3128),
             "socks5" | "socks5h" => (ProxyKind::Socks5, 1080),
-            "https" => {
-                return Err(format!(
-                    "`{url}`: TLS to a proxy is not supported: write http://, if the proxy has a port without TLS; TLS to \
-                     the upstream goes through it all the same"
-                ));
-            }
-            _ => return Err(format!("`{url}`: scheme `{scheme}` is unknown: write http:// or socks5://")),
+            "https" => return Err(AddressError::TlsProxy(shown())),
+            _ => return Err(AddressError::UnknownScheme(shown(), url.scheme, "http:// or socks5://")),
         };
-        if rest.contains('@') {
-            return Err(
-                "credentials do not belong into a URL: use proxy_username and proxy_password_file".to_owned()
-            );
-        }
-        let (host, port) = super::address::host_and_port(url, rest, port)?;
+        check_no_path(text, &url)?;
+        let (host, port) = (url.host.to_owned(), port(text, &url, default_port)?);
         Ok(Self { kind, host, port, username: None, password: None, password_file: None })
     }
 }
@@ -73,9 +71,4 @@ pub struct ProxyLogin {
     pub username: String,
     /// Password; may be empty.
     pub password: Secret,
-}
-
-/// `host:port`, an IPv6 address in brackets.
-pub(crate) fn authority(host: &str, port: u16) -> String {
-    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }

@@ -1,4 +1,4 @@
-//! What the configuration means for the retained values at the central brokers. Pure.
+//! What the configuration means for the retained values at the central brokers. Sans-IO.
 
 use tidegate_model::api::{RetainHandling, SubscribeFilter};
 use tidegate_model::link::placement::fnv;
@@ -17,7 +17,7 @@ impl LinkConfig {
         self.kind == Kind::Mqtt && rule.keeps_retain()
     }
 
-    /// What the link's session for a priority subscribes to here. A new filter brings the retained values
+    /// What the bridge's session for a priority subscribes to here. A new filter brings the retained values
     /// along, unless they are kept equal anyway.
     #[must_use]
     pub fn local_subscriptions(&self, priority: Priority) -> Vec<SubscribeFilter> {

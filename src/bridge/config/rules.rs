@@ -1,15 +1,18 @@
-//! Which topics cross a link and under which name; which configurations would loop. Pure.
+//! Which topics cross a bridge and under which name; which configurations would loop. Sans-IO.
 //!
 //! A rule's filter is shared by both sides: `local_prefix + filter` is what the local broker matches,
-//! `remote_prefix + filter` what the upstream matches. A topic that crosses loses the one prefix and gains
-//! the other. The first rule that matches decides; the others do not see the message. A topic that matches
-//! only as the parent of `#` lacks the prefix and stays. A rule with `remote_topic` gives all that it matches
-//! the name that the template makes.
+//! `remote_prefix + filter` what the central broker matches. A topic that crosses loses the one prefix and
+//! gains the other. The first rule that matches decides; the others do not see the message. A topic that
+//! matches only as the parent of `#` lacks the prefix and stays. A rule with `remote_topic` gives all that it
+//! matches the name that the template makes.
 //!
-//! Loops are stopped in three places: No Local at both brokers keeps a link from hearing itself; a user
-//! property lists the gateways that a message has crossed (see [`path`]), so that one that comes home over
-//! other brokers is dropped; and where the protocol has neither (MQTT 3.1.1), [`check`] refuses rules whose
-//! remote filters overlap.
+//! Loops are prevented in three ways:
+//! * No Local at both brokers keeps a bridge from receiving its own messages.
+//! * A user property lists the gateways that a message has crossed. A bridge adds this gateway's name to what
+//!   it sends and the central broker's name to what it receives, so the path is complete whichever side
+//!   opened the connection. The bridge checks inbound messages ([`path`]), the broker checks what clients
+//!   publish.
+//! * MQTT 3.1.1 has neither, so [`check`] refuses rules whose remote filters overlap.
 
 use std::collections::BTreeMap;
 
@@ -20,6 +23,7 @@ use tidegate_model::link::priority::Priority;
 use tidegate_model::message::{Properties, Qos};
 use tidegate_model::topic;
 
+use super::error::{FilterError, RuleError};
 use super::{ADDRESSES_MAX, LinkConfig, Protocol, RULES_MAX, Rule, WINDOW_MAX, kind, stamps, template};
 
 /// Longest topic name that MQTT can carry, in bytes.
@@ -27,12 +31,12 @@ pub(crate) const TOPIC_BYTES_MAX: usize = 65_535;
 /// The smallest packet limit that makes sense, in bytes: everything but PUBLISH fits.
 const PACKET_BYTES_MIN: u32 = 1024;
 
-/// The way a rule looks at a link.
+/// The way a rule looks at a bridge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
-    /// From the local broker to the upstream.
+    /// From the local broker to the central broker.
     Out,
-    /// From the upstream to the local broker.
+    /// From the central broker to the local broker.
     In,
 }
 
@@ -62,8 +66,8 @@ impl RuleSet {
         self.rules.iter().map(|(rule, filter)| (filter.as_str(), rule))
     }
 
-    /// What one of a link's sessions subscribes to at the local broker: each filter of its priority once, at
-    /// the highest level that its rules ask for. Rules of other priorities count too, if both match some
+    /// What one of a bridge's sessions subscribes to at the local broker: each filter of its priority once,
+    /// at the highest level that its rules ask for. Rules of other priorities count too, if both match some
     /// topic: the first rule that matches decides.
     #[must_use]
     pub fn local_subscriptions(
@@ -114,7 +118,8 @@ impl RuleSet {
     }
 
     /// The topic under which a message crosses, and the rule that says so; `None`: it does not cross. On the
-    /// way up it may be longer than MQTT can carry: then the message cannot be sent, and is set apart.
+    /// way up it may be longer than MQTT can carry: then the message cannot be sent, and becomes a dead
+    /// letter.
     #[must_use]
     pub fn map(&self, topic: &str) -> Option<(String, &Rule)> {
         self.rules.iter().find_map(|(rule, filter)| {
@@ -163,18 +168,18 @@ pub fn path(properties: &Properties, own_id: &str) -> Path {
     if goes_in_circles(properties, own_id) { Path::Loop } else { Path::Fresh }
 }
 
-/// What is wrong with the configuration of a link.
+/// What is wrong with the configuration of a bridge.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mistake {
-    /// The key below `[[bridge]]`, such as `url` or `out[0]`. `None`: the link as a whole.
+    /// The key below `[[bridge]]`, such as `url` or `out[0]`. `None`: the bridge as a whole.
     pub key: Option<String>,
     /// What is wrong, and what to do.
     pub what: String,
 }
 
 impl Mistake {
-    fn at(key: &str, what: impl Into<String>) -> Self {
-        Self { key: Some(key.to_owned()), what: what.into() }
+    pub(super) fn at(key: &str, what: impl std::fmt::Display) -> Self {
+        Self { key: Some(key.to_owned()), what: what.to_string() }
     }
 
     fn of_link(what: impl Into<String>) -> Self {
@@ -273,52 +278,50 @@ fn check_bounds(config: &LinkConfig) -> Result<(), Mistake> {
     first.map_or(Ok(()), |(_, key, what)| Err(Mistake::at(key, *what)))
 }
 
-fn check_rule(kind: &str, rule: &Rule) -> Result<(), String> {
+fn check_rule(kind: &str, rule: &Rule) -> Result<(), RuleError> {
     for (key, prefix) in [("local_prefix", &rule.local_prefix), ("remote_prefix", &rule.remote_prefix)] {
         if prefix.contains(['+', '#', '\0']) {
-            return Err(format!("{key} `{prefix}` must not hold wildcards: they belong into `filter`"));
+            return Err(RuleError::WildcardInPrefix { key, prefix: prefix.clone() });
         }
     }
     // Where names have dots, only the filter here is one.
     let sides = [("local", &rule.local_prefix), ("remote", &rule.remote_prefix)];
     for (side, prefix) in &sides[..if rule.is_dotted { 1 } else { 2 }] {
         let filter = format!("{prefix}{}", rule.filter);
-        if let Err(why) = valid_filter(&filter) {
+        if let Err(error) = valid_filter(&filter) {
             let hint =
                 if prefix.is_empty() || prefix.ends_with('/') { "" } else { "; does the prefix lack a `/`?" };
-            return Err(format!("the {side} filter `{filter}` {why}{hint}"));
+            return Err(RuleError::InvalidFilter { side, filter, error, hint });
         }
     }
     let local = format!("{}{}", rule.local_prefix, rule.filter);
     if kind == "in" && local.starts_with("$SYS") {
-        return Err(format!("`{local}` would write below $SYS: set another local_prefix"));
+        return Err(RuleError::WritesToSys(local));
     }
     Ok(())
 }
 
-fn check_keep_qos0(rule: &Rule) -> Result<(), &'static str> {
+fn check_keep_qos0(rule: &Rule) -> Result<(), RuleError> {
     if rule.keep_qos0 && rule.qos == Qos::AtMostOnce {
-        return Err(
-            "cannot be used with `qos = 0`: stored messages are forwarded with QoS 1. Set `qos = 1`, or remove `keep_qos0`",
-        );
+        return Err(RuleError::KeepQos0WithQos0);
     }
     Ok(())
 }
 
-fn valid_filter(filter: &str) -> Result<(), &'static str> {
+fn valid_filter(filter: &str) -> Result<(), FilterError> {
     if filter.is_empty() || filter.len() > TOPIC_BYTES_MAX || filter.contains('\0') {
-        return Err("is empty, too long or holds a NUL character");
+        return Err(FilterError::Malformed);
     }
     if filter.starts_with("$share/") {
-        return Err("is a shared subscription, which cannot keep No Local and order");
+        return Err(FilterError::Shared);
     }
     let mut levels = filter.split('/').peekable();
     while let Some(level) = levels.next() {
         if level.contains('#') && (level != "#" || levels.peek().is_some()) {
-            return Err("has `#` elsewhere than alone in the last level");
+            return Err(FilterError::MisplacedHash);
         }
         if level.contains('+') && level != "+" {
-            return Err("has `+` beside other characters of its level");
+            return Err(FilterError::MisplacedPlus);
         }
     }
     Ok(())
@@ -330,7 +333,7 @@ pub fn remote_filters_overlap(config: &LinkConfig) -> bool {
     overlapping(config).is_some()
 }
 
-/// The first pair of rules whose filters at the upstream overlap.
+/// The first pair of rules whose filters at the central broker overlap.
 fn overlapping(config: &LinkConfig) -> Option<(usize, usize)> {
     let overlap = |(i, k): &(usize, usize)| {
         topic::overlap(&remote_filter(&config.out[*i]), &remote_filter(&config.inbound[*k]))

@@ -1,7 +1,8 @@
-//! Adds the time of receipt and the id to a message as it leaves. Pure.
+//! Adds the time of receipt and the id to a message as it leaves. Sans-IO.
 //!
 //! Nothing of it is stored: the time is the best one known at each sending, and a changed rule applies to the
-//! backlog too.
+//! backlog too. The id is a part of the stored message ([`Message::id`]), so it survives restarts and
+//! retries.
 
 use std::fmt;
 
@@ -12,10 +13,11 @@ use tidegate_model::link::priority::Priority;
 use tidegate_model::message::{Message, MessageHead};
 use tidegate_model::time::{Wall, rfc3339};
 
+use super::error::RuleError;
 use super::kind::Kind;
 use super::template::check_property;
 use super::{LinkConfig, Protocol, Rule};
-use crate::upstream::plain::USER_PROPERTY;
+use crate::upstream::publish_only::USER_PROPERTY;
 
 /// Headers that the bridge writes itself, or to which STOMP brokers give a meaning of their own.
 const RESERVED_HEADERS: [&str; 18] = [
@@ -41,7 +43,7 @@ const RESERVED_HEADERS: [&str; 18] = [
 /// NATS keeps headers with this prefix for itself.
 const NATS_PREFIX: &str = "nats-";
 /// Longest name of a header or a JSON field, in bytes.
-const NAME_BYTES_MAX: usize = 255;
+pub(super) const NAME_BYTES_MAX: usize = 255;
 
 /// Under which names a rule adds time and id.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -136,25 +138,27 @@ impl LinkConfig {
 ///
 /// # Errors
 /// The key, what is wrong with it, and the remedy.
-pub(crate) fn check(rule: &Rule, config: &LinkConfig) -> Result<(), (&'static str, String)> {
+pub(crate) fn check(rule: &Rule, config: &LinkConfig) -> Result<(), (&'static str, RuleError)> {
     let StampNames { time_property, id_property, time_field } = &rule.stamps;
     if time_field.as_ref().is_some_and(|name| name.is_empty() || name.len() > NAME_BYTES_MAX) {
-        let what = format!("must be a JSON field name of 1 to {NAME_BYTES_MAX} bytes, such as \"time\"");
-        return Err(("time_field", what));
+        return Err(("time_field", RuleError::InvalidField));
     }
     let mut taken = vec![&rule.topic_property];
     for (key, name, example) in [("time_property", time_property, "time"), ("id_property", id_property, "id")]
     {
         let Some(text) = name else { continue };
         if taken.contains(&name) {
-            return Err((key, format!("this rule already adds a property `{text}`: choose another name")));
+            return Err((key, RuleError::DuplicateProperty(text.clone())));
         }
         taken.push(name);
         if config.kind != Kind::Mqtt {
-            header_fault(text, example).map_or(Ok(()), |what| Err((key, what)))?;
+            check_header(text, example).map_err(|error| (key, error))?;
         } else if config.protocol == Protocol::V4 {
-            let other = if key == "time_property" { ", or use `time_field`" } else { "" };
-            return Err((key, format!("MQTT 3.1.1 has no user properties: set `protocol = 5`{other}")));
+            let remedy = match key {
+                "time_property" => "set `protocol = 5`, or use `time_field`",
+                _ => "set `protocol = 5`",
+            };
+            return Err((key, RuleError::NeedsMqtt5 { remedy }));
         } else {
             check_property(text, example).map_err(|what| (key, what))?;
         }
@@ -162,18 +166,17 @@ pub(crate) fn check(rule: &Rule, config: &LinkConfig) -> Result<(), (&'static st
     Ok(())
 }
 
-fn header_fault(name: &str, example: &str) -> Option<String> {
+fn check_header(name: &str, example: &'static str) -> Result<(), RuleError> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.chars().all(is_plain) {
-        return Some(format!(
-            "must be a header name of letters, digits, `-`, `_` or `.`, such as \"{example}\""
-        ));
+        return Err(RuleError::InvalidHeader { example });
     }
     let lower = name.to_ascii_lowercase();
     let has_prefix = lower.starts_with(NATS_PREFIX) || lower.starts_with(USER_PROPERTY);
-    (has_prefix || RESERVED_HEADERS.contains(&&*lower)).then(|| {
-        format!("the header `{name}` has another meaning: choose another name, such as \"{example}\"")
-    })
+    if has_prefix || RESERVED_HEADERS.contains(&&*lower) {
+        return Err(RuleError::ReservedHeader { name: name.into(), example });
+    }
+    Ok(())
 }
 
 /// The payload is one JSON object, and `field` is none of its own keys.
@@ -326,7 +329,7 @@ mod tests {
             (config(Kind::Nats), rule(Some("a: b"), None, None), "time_property", "header name"),
         ] {
             let (at, what) = check(&rule, &config).unwrap_err();
-            assert!(at == key && what.contains(part), "{at}: {what}");
+            assert!(at == key && what.to_string().contains(part), "{at}: {what}");
         }
         assert_eq!(check(&rule(None, None, Some("ts")), &old), Ok(()));
     }

@@ -1,9 +1,9 @@
 //! What the further addresses of a central broker stand for.
 
-/// What the addresses of a link are to each other.
+/// What the addresses of a bridge are to each other.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Standbys {
-    /// The link finds out whether they are one cluster.
+    /// The bridge finds out whether they are one cluster.
     #[default]
     Unknown,
     /// They are the nodes of one cluster.

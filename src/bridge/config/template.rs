@@ -1,30 +1,35 @@
-//! A topic at the upstream that is made of the topic here: `devices/gateway-17/messages/events/topic=%t`.
-//! Pure.
+//! A topic at the central broker that is made of the topic here:
+//! `devices/gateway-17/messages/events/topic=%t`. Sans-IO.
 //!
 //! `%t` stands for the topic, percent-encoded as in the query of a URL, so that it is a part of one level.
 //! `%%` is a percent sign. A user property can tell the topic instead.
 
-use std::fmt::Write;
-
 use tidegate_model::link::VIA_PROPERTY;
 use tidegate_model::message::Message;
+use tidegate_model::text::url::encode;
 
+use super::error::RuleError;
 use super::rules::TOPIC_BYTES_MAX;
 use super::{Protocol, Rule};
 
-/// The topic, taken apart once.
+/// A parsed `remote_topic`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Template {
     /// The text around the places where the topic goes; at least one.
     pieces: Vec<String>,
 }
 
+/// A template has a `%` that is followed by this instead of `t` or `%`.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("%{0} stands for nothing: write %t for the topic, %% for a percent sign")]
+pub struct UnknownPlaceholder(String);
+
 impl Template {
-    /// Takes `text` apart.
+    /// Parses `text`.
     ///
     /// # Errors
-    /// A sentence about a `%` that stands for nothing.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    /// A `%` starts no placeholder.
+    pub fn parse(text: &str) -> Result<Self, UnknownPlaceholder> {
         let mut pieces = vec![String::new()];
         let mut rest = text.chars();
         while let Some(c) = rest.next() {
@@ -32,12 +37,7 @@ impl Template {
             match (c, if c == '%' { rest.next() } else { None }) {
                 ('%', Some('t')) => pieces.push(String::new()),
                 ('%', Some('%')) => piece.push('%'),
-                ('%', other) => {
-                    let other = other.map(String::from).unwrap_or_default();
-                    return Err(format!(
-                        "%{other} stands for nothing: write %t for the topic, %% for a percent sign"
-                    ));
-                }
+                ('%', other) => return Err(UnknownPlaceholder(other.map(String::from).unwrap_or_default())),
                 _ => piece.push(c),
             }
         }
@@ -50,10 +50,10 @@ impl Template {
         self.pieces.len() > 1
     }
 
-    /// The name at the upstream for `topic`.
+    /// The name at the central broker for `topic`.
     #[must_use]
     pub fn fill(&self, topic: &str) -> String {
-        if self.holds_topic() { self.pieces.join(&encoded(topic)) } else { self.pieces[0].clone() }
+        if self.holds_topic() { self.pieces.join(&encode(topic)) } else { self.pieces[0].clone() }
     }
 
     /// A filter that matches every name that [`fill`](Self::fill) makes.
@@ -68,7 +68,8 @@ impl Template {
 }
 
 impl Rule {
-    /// Whether RETAIN goes up. The last value of a topic that others share would belong to none of them.
+    /// Whether RETAIN is forwarded. The retained value of a topic that others share would belong to none of
+    /// them.
     #[must_use]
     pub fn keeps_retain(&self) -> bool {
         self.retain && self.remote_topic.as_ref().is_none_or(Template::holds_topic)
@@ -84,68 +85,51 @@ impl Rule {
     }
 }
 
-/// Checks what a rule says about the topic at the upstream.
+/// Checks what a rule says about the topic at the central broker.
 ///
 /// # Errors
 /// The key, what is wrong with it, and the remedy.
-pub(crate) fn check(rule: &Rule, protocol: Protocol) -> Result<(), (&'static str, String)> {
+pub(crate) fn check(rule: &Rule, protocol: Protocol) -> Result<(), (&'static str, RuleError)> {
     if let Some(template) = &rule.remote_topic {
         check_topic(template, rule).map_err(|what| ("remote_topic", what))?;
     }
     if let Some(name) = &rule.topic_property {
         if protocol == Protocol::V4 {
-            let what = "MQTT 3.1.1 has no user properties: write %t into remote_topic, or set `protocol = 5`";
-            return Err(("topic_property", what.into()));
+            let remedy = "write %t into remote_topic, or set `protocol = 5`";
+            return Err(("topic_property", RuleError::NeedsMqtt5 { remedy }));
         }
         check_property(name, "topic").map_err(|what| ("topic_property", what))?;
     }
     Ok(())
 }
 
-fn check_topic(template: &Template, rule: &Rule) -> Result<(), String> {
+fn check_topic(template: &Template, rule: &Rule) -> Result<(), RuleError> {
     let text = template.pieces.join("%t");
     let shortest = template.fill("t").len();
     if !rule.remote_prefix.is_empty() {
-        return Err(
-            "is the whole topic at the upstream, so remote_prefix has no meaning: remove one of them".into(),
-        );
+        return Err(RuleError::TopicWithPrefix);
     }
     if text.is_empty() {
-        return Err("is empty: write the topic at the upstream, or remove the key".into());
+        return Err(RuleError::EmptyTopic);
     }
     if text.contains(['+', '#', '\0']) {
-        return Err(format!("`{text}` is no topic: it must not hold +, # or a NUL character"));
+        return Err(RuleError::InvalidTopic(text));
     }
     if shortest > TOPIC_BYTES_MAX {
-        return Err(format!("makes topics of {shortest} bytes, MQTT carries at most {TOPIC_BYTES_MAX}"));
+        return Err(RuleError::TopicTooLong(shortest));
     }
     Ok(())
 }
 
 /// Checks the name of a user property that a rule adds.
-pub(crate) fn check_property(name: &str, example: &str) -> Result<(), String> {
+pub(crate) fn check_property(name: &str, example: &'static str) -> Result<(), RuleError> {
     if name.is_empty() || name.len() > TOPIC_BYTES_MAX || name.contains('\0') {
-        return Err(format!("must be the name of a user property, such as \"{example}\""));
+        return Err(RuleError::InvalidProperty { example });
     }
     if name == VIA_PROPERTY {
-        return Err(format!(
-            "{VIA_PROPERTY} tells the way of a message: choose another name, such as \"{example}\""
-        ));
+        return Err(RuleError::ReservedProperty { example });
     }
     Ok(())
-}
-
-/// Percent-encoded, as in the query of a URL.
-pub(crate) fn encoded(topic: &str) -> String {
-    let mut text = String::with_capacity(topic.len() * 2);
-    for byte in topic.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            text.push(char::from(byte));
-        } else {
-            write!(text, "%{byte:02X}").expect("writing into a string cannot fail");
-        }
-    }
-    text
 }
 
 #[cfg(test)]
@@ -176,7 +160,7 @@ mod tests {
     #[test]
     fn a_percent_sign_that_stands_for_nothing_is_refused() {
         for bad in ["a/%x", "a/%", "%T"] {
-            let said = Template::parse(bad).unwrap_err();
+            let said = Template::parse(bad).unwrap_err().to_string();
             assert!(said.contains("%t for the topic"), "{said}");
         }
     }
@@ -200,11 +184,11 @@ mod tests {
             (telling(VIA_PROPERTY), "topic_property", "choose another name"),
         ] {
             let (at, what) = check(&rule, Protocol::V5).unwrap_err();
-            assert!(at == key && what.contains(part), "{at}: {what}");
+            assert!(at == key && what.to_string().contains(part), "{at}: {what}");
         }
         assert_eq!(check(&Rule { topic_property: Some("topic".into()), ..to("a/%t") }, Protocol::V5), Ok(()));
         assert_eq!(check(&to("a/%t"), Protocol::V4), Ok(()));
-        assert!(check(&telling("topic"), Protocol::V4).unwrap_err().1.contains("protocol = 5"));
+        assert!(check(&telling("topic"), Protocol::V4).unwrap_err().1.to_string().contains("protocol = 5"));
     }
 
     #[test]

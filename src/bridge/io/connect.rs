@@ -1,7 +1,8 @@
-//! Name lookup and opening of TCP connections, to an upstream or to the proxy in front of it.
+//! Name lookup and opening of TCP connections, to a central broker or to the proxy in front of it.
 //!
 //! A name lookup runs on a thread of its own, since the system's resolver cannot be interrupted; never more
-//! than one at a time for a link, however long it hangs. The thread is not waited for when the process stops.
+//! than one at a time for a bridge, however long it hangs. The thread is not waited for when the process
+//! stops.
 //!
 //! Bounds: one lookup thread, [`SOCKET_ADDRESSES_MAX`] addresses of a name.
 
@@ -14,6 +15,7 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
+use super::error::{ConnectError, LookupError};
 use crate::config::LinkConfig;
 
 /// Addresses of one name that are tried.
@@ -43,14 +45,14 @@ impl Resolver {
         Self { lookup, pending: None }
     }
 
-    /// The addresses of `host`, within `patience`. A lookup that takes longer goes on, and the next call
+    /// The addresses of `host`, within `limit`. A lookup that takes longer goes on, and the next call
     /// waits for it.
     pub async fn resolve(
         &mut self,
         host: &str,
         port: u16,
-        patience: Duration,
-    ) -> Result<Vec<SocketAddr>, String> {
+        limit: Duration,
+    ) -> Result<Vec<SocketAddr>, LookupError> {
         if let Ok(ip) = host.parse::<IpAddr>() {
             return Ok(vec![SocketAddr::new(ip, port)]);
         }
@@ -62,10 +64,10 @@ impl Resolver {
             empty => empty.insert((host.to_owned(), start(&self.lookup, host, port)?)),
         };
         if name != host {
-            return Err(format!("the lookup of {name} still hangs; {host} waits for it"));
+            return Err(LookupError::Busy { pending: name.clone(), host: host.into() });
         }
-        let Ok(result) = timeout(patience, answer).await else {
-            return Err(format!("the lookup of {host} takes longer than {} ms", patience.as_millis()));
+        let Ok(result) = timeout(limit, answer).await else {
+            return Err(LookupError::Timeout { host: host.into(), millis: limit.as_millis() });
         };
         self.pending = None;
         match result {
@@ -74,9 +76,9 @@ impl Resolver {
                 found.iter_mut().for_each(|address| address.set_port(port));
                 Ok(found)
             }
-            Ok(Ok(_)) => Err(format!("{host} has no address")),
-            Ok(Err(e)) => Err(format!("{host} does not resolve: {e}")),
-            Err(_) => Err(format!("the lookup of {host} ended without an answer")),
+            Ok(Ok(_)) => Err(LookupError::NoAddress(host.into())),
+            Ok(Err(e)) => Err(LookupError::Failed(host.into(), e)),
+            Err(_) => Err(LookupError::Aborted(host.into())),
         }
     }
 }
@@ -85,7 +87,7 @@ fn still_hangs(answer: &mut oneshot::Receiver<Answer>) -> bool {
     matches!(answer.try_recv(), Err(oneshot::error::TryRecvError::Empty))
 }
 
-fn start(lookup: &Lookup, host: &str, port: u16) -> Result<oneshot::Receiver<Answer>, String> {
+fn start(lookup: &Lookup, host: &str, port: u16) -> Result<oneshot::Receiver<Answer>, LookupError> {
     let (tell, answer) = oneshot::channel();
     let (lookup, host) = (lookup.clone(), host.to_owned());
     std::thread::Builder::new()
@@ -93,19 +95,19 @@ fn start(lookup: &Lookup, host: &str, port: u16) -> Result<oneshot::Receiver<Ans
         .stack_size(LOOKUP_STACK_BYTES)
         // Nobody may wait for the answer any more; then it is of no use.
         .spawn(move || drop(tell.send(lookup(&host, port))))
-        .map_err(|e| format!("no thread for the name lookup: {e}"))?;
+        .map_err(LookupError::NoThread)?;
     Ok(answer)
 }
 
 /// Opens a TCP connection to the first of `found` that answers. Returns its address and those behind it too.
 ///
 /// # Errors
-/// A sentence about the last address tried.
+/// That of the last address tried.
 pub async fn connect(
     found: Vec<SocketAddr>,
     config: &LinkConfig,
-) -> Result<(TcpStream, SocketAddr, Vec<SocketAddr>), String> {
-    let mut last = "there is no address to connect to".to_owned();
+) -> Result<(TcpStream, SocketAddr, Vec<SocketAddr>), ConnectError> {
+    let mut last = ConnectError::NoAddress;
     let mut targets = found.into_iter().take(SOCKET_ADDRESSES_MAX);
     while let Some(target) = targets.next() {
         match connect_to(target, config).await {
@@ -119,57 +121,50 @@ pub async fn connect(
 /// Opens a TCP connection to `target`.
 ///
 /// # Errors
-/// A sentence that says what failed.
-pub async fn connect_to(target: SocketAddr, config: &LinkConfig) -> Result<TcpStream, String> {
-    let patience = Duration::from_millis(config.connect_timeout_millis);
+/// The socket cannot be set up, or the peer does not accept within `connect_timeout`.
+pub async fn connect_to(target: SocketAddr, config: &LinkConfig) -> Result<TcpStream, ConnectError> {
+    let limit = Duration::from_millis(config.connect_timeout_millis);
     let socket = socket_for(target, config)?;
-    let stream = timeout(patience, socket.connect(target))
+    let stream = timeout(limit, socket.connect(target))
         .await
-        .map_err(|_| format!("{target} did not answer within {} ms", patience.as_millis()))?
-        .map_err(|e| format!("no connection to {target}: {e}"))?;
-    set_options(&stream, config).map_err(|e| format!("socket options for {target}: {e}"))?;
+        .map_err(|_| ConnectError::Timeout(target, config.connect_timeout_millis))?
+        .map_err(|e| ConnectError::Failed(target, e))?;
+    set_options(&stream, config).map_err(|e| ConnectError::SocketOptions(target, e))?;
     Ok(stream)
 }
 
 /// A socket that leaves this machine where the configuration wants it to.
-fn socket_for(target: SocketAddr, config: &LinkConfig) -> Result<TcpSocket, String> {
+fn socket_for(target: SocketAddr, config: &LinkConfig) -> Result<TcpSocket, ConnectError> {
     let socket = if target.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() };
-    let socket = socket.map_err(|e| format!("no socket for {target}: {e}"))?;
+    let socket = socket.map_err(|e| ConnectError::NoSocket(target, e))?;
     if let Some(interface) = &config.interface {
         bind_interface(&socket, interface)?;
     }
     let Some(own) = config.local_address else { return Ok(socket) };
     if own.is_ipv4() != target.is_ipv4() {
-        return Err(format!(
-            "{target} cannot be reached from local_address {own}: one is IPv4 and the other one IPv6"
-        ));
+        return Err(ConnectError::AddressFamily(target, own));
     }
     socket.bind(SocketAddr::new(own, 0)).map_err(|e| match e.kind() {
-        io::ErrorKind::AddrNotAvailable => {
-            format!("local_address {own} is not an address of this machine now: `ip address` lists them")
-        }
-        _ => format!("local_address {own} cannot be used: {e}"),
+        io::ErrorKind::AddrNotAvailable => ConnectError::LocalAddressMissing(own),
+        _ => ConnectError::LocalAddress(own, e),
     })?;
     Ok(socket)
 }
 
 #[cfg(target_os = "linux")]
-fn bind_interface(socket: &TcpSocket, interface: &str) -> Result<(), String> {
+fn bind_interface(socket: &TcpSocket, interface: &str) -> Result<(), ConnectError> {
     socket.bind_device(Some(interface.as_bytes())).map_err(|e| match e.kind() {
-        io::ErrorKind::PermissionDenied => format!(
-            "interface {interface}: this kernel lets only root choose an interface: give the service AmbientCapabilities=CAP_NET_RAW, \
-             or use local_address"
-        ),
-        _ => format!("interface {interface} cannot be used: {e}: `ip link` lists the interfaces of this machine"),
+        io::ErrorKind::PermissionDenied => ConnectError::InterfaceDenied(interface.into()),
+        _ => ConnectError::Interface(interface.into(), e),
     })
 }
 
 #[cfg(not(target_os = "linux"))]
-fn bind_interface(_: &TcpSocket, interface: &str) -> Result<(), String> {
-    Err(format!("interface {interface}: only Linux lets a program choose one: use local_address"))
+fn bind_interface(_: &TcpSocket, interface: &str) -> Result<(), ConnectError> {
+    Err(ConnectError::Interface(interface.into(), io::ErrorKind::Unsupported.into()))
 }
 
-/// The kernel gives up on a peer that acknowledges no data at about the time when the link does.
+/// The kernel gives up on a peer that acknowledges no data at about the time when the bridge does.
 fn set_options(stream: &TcpStream, config: &LinkConfig) -> io::Result<()> {
     stream.set_nodelay(true)?;
     #[cfg(target_os = "linux")]

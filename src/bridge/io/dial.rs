@@ -1,4 +1,4 @@
-//! Opens connections to upstreams: name lookup, TCP, and what else is on the way.
+//! Opens connections to central brokers: name lookup, TCP, then the steps of the tunnel.
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -9,21 +9,22 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 
 use super::connect::{Lookup, Resolver, connect};
+use super::error::DialError;
 use super::socket::Wire;
 use super::tunnel::{Step, Tunnel};
 use crate::config::LinkConfig;
 
-/// What a part of an attempt has come to.
+/// The result of one step of a connection attempt.
 pub enum DialStep {
-    /// The upstream or the proxy has these addresses.
+    /// The central broker or the proxy has these addresses.
     Resolved(usize, Vec<SocketAddr>),
-    /// A step of the way is done.
+    /// TCP is connected, or a step of the tunnel is done.
     Reached(Box<Tunnel>, Box<dyn Wire>),
     /// The attempt is over.
-    Failed(String),
+    Failed(DialError),
 }
 
-/// A part of an attempt that goes on.
+/// A step in progress.
 pub type Dialing = Pin<Box<dyn Future<Output = DialStep> + Send>>;
 
 /// Opens connections, one at a time.
@@ -34,17 +35,17 @@ pub struct Dialer {
 }
 
 impl Dialer {
-    /// For the addresses of this link.
+    /// For the addresses of this bridge.
     pub fn new(config: Arc<LinkConfig>, lookup: Lookup) -> Self {
         Self { config, resolver: Arc::new(Mutex::new(Resolver::new(lookup))) }
     }
 
-    /// The link has other addresses. What goes on goes on.
+    /// The bridge has other addresses. An attempt in progress is not affected.
     pub fn relist(&mut self, config: Arc<LinkConfig>) {
         self.config = config;
     }
 
-    /// Looks up whom to connect to: the proxy, or the upstream.
+    /// Looks up whom to connect to: the proxy, or the central broker.
     pub fn resolve(&self, index: usize) -> Dialing {
         let Self { config, resolver } = self.clone();
         Box::pin(async move {
@@ -53,10 +54,10 @@ impl Dialer {
                 .proxy
                 .as_ref()
                 .map_or((&address.host, address.port), |proxy| (&proxy.host, proxy.port));
-            let patience = Duration::from_millis(config.connect_timeout_millis);
-            match resolver.lock().await.resolve(host, port, patience).await {
+            let limit = Duration::from_millis(config.connect_timeout_millis);
+            match resolver.lock().await.resolve(host, port, limit).await {
                 Ok(found) => DialStep::Resolved(index, found),
-                Err(why) => DialStep::Failed(at_proxy(&config, why)),
+                Err(error) => DialStep::Failed(at_proxy(&config, error.into())),
             }
         })
     }
@@ -67,45 +68,45 @@ impl Dialer {
         Box::pin(async move {
             match connect(found, &config).await {
                 Ok((stream, peer, rest)) => {
-                    let way = Tunnel { config, index, resolver, peer, rest, done: Step::Tcp };
-                    DialStep::Reached(Box::new(way), Box::new(stream))
+                    let tunnel = Tunnel { config, index, resolver, peer, rest, done: Step::Tcp };
+                    DialStep::Reached(Box::new(tunnel), Box::new(stream))
                 }
-                Err(why) => DialStep::Failed(at_proxy(&config, why)),
+                Err(error) => DialStep::Failed(at_proxy(&config, error.into())),
             }
         })
     }
 
-    /// The whole way, until the upstream's protocol can log in.
-    pub async fn reach(&self, index: usize) -> Result<Box<dyn Wire>, String> {
+    /// All steps, until the central broker's protocol can log in.
+    pub async fn reach(&self, index: usize) -> Result<Box<dyn Wire>, DialError> {
         let mut dialing = self.resolve(index);
         loop {
             dialing = match dialing.await {
                 DialStep::Resolved(index, found) => self.connect(index, found),
-                DialStep::Reached(way, stream) => match way.next() {
-                    Some(step) => advance(way, step, stream),
+                DialStep::Reached(tunnel, stream) => match tunnel.next() {
+                    Some(step) => advance(tunnel, step, stream),
                     None => return Ok(stream),
                 },
-                DialStep::Failed(why) => return Err(why),
+                DialStep::Failed(error) => return Err(error),
             };
         }
     }
 }
 
 /// Takes the next step. If it fails, the next address of the same name is tried.
-pub fn advance(mut way: Box<Tunnel>, step: Step, stream: Box<dyn Wire>) -> Dialing {
+pub fn advance(mut tunnel: Box<Tunnel>, step: Step, stream: Box<dyn Wire>) -> Dialing {
     Box::pin(async move {
-        match way.take(step, stream).await {
-            Ok(stream) => DialStep::Reached(way, stream),
-            Err(why) if way.rest.is_empty() => DialStep::Failed(why),
-            Err(_) => DialStep::Resolved(way.index, way.rest),
+        match tunnel.take(step, stream).await {
+            Ok(stream) => DialStep::Reached(tunnel, stream),
+            Err(error) if tunnel.rest.is_empty() => DialStep::Failed(error),
+            Err(_) => DialStep::Resolved(tunnel.index, tunnel.rest),
         }
     })
 }
 
-/// Says whom an attempt has not reached, if it is the proxy.
-fn at_proxy(config: &LinkConfig, why: String) -> String {
+/// Names the proxy in the error, if there is one.
+fn at_proxy(config: &LinkConfig, error: DialError) -> DialError {
     match &config.proxy {
-        Some(proxy) => format!("the proxy {proxy} is not reached: {why}: check `proxy`"),
-        None => why,
+        Some(proxy) => DialError::ProxyUnreachable { proxy: proxy.to_string(), error: Box::new(error) },
+        None => error,
     }
 }

@@ -6,16 +6,17 @@
 //! write buffer.
 
 pub(crate) mod connect;
+mod credentials;
 mod dial;
+mod error;
 mod nats_tls;
 pub mod port;
 mod ports;
 mod probe;
-mod secrets;
 mod socket;
 mod tls;
-mod trust;
 mod tunnel;
+mod verifier;
 mod websocket;
 mod websocket_handshake;
 
@@ -38,11 +39,11 @@ use crate::link::{Detached, Notice, Transport};
 use crate::status::LinkStatus;
 use crate::uplink::Uplink;
 use connect::{Lookup, system_lookup};
+use credentials::credentials;
 use dial::{DialStep, Dialer, Dialing, advance};
 use port::PortRequests;
 use ports::Ports;
-use probe::{Looking, Watcher, part};
-use secrets::credentials;
+use probe::{ProbeError, Prober, Probing, part};
 use socket::{Socket, Turn};
 use tunnel::Step;
 
@@ -105,7 +106,7 @@ enum Wake {
     Events(Priority, usize),
     Room,
     Dialed(DialStep),
-    Looked(Box<Watcher>, Result<(), String>),
+    Probed(Box<Prober>, Result<(), ProbeError>),
     Parted,
     Socket(std::io::Result<Turn>),
     Timer,
@@ -120,8 +121,8 @@ pub(crate) struct LinkTask {
     lookup: Lookup,
     dialer: Dialer,
     /// Looks at home; `None` while it does, and where there is no other address.
-    watcher: Option<Box<Watcher>>,
-    looking: Option<Looking>,
+    prober: Option<Box<Prober>>,
+    probing: Option<Probing>,
     status: Arc<LinkStatus>,
     clock: LinkClock,
     /// When the date is read again.
@@ -142,10 +143,10 @@ impl LinkTask {
         Self {
             uplink,
             dialer: Dialer::new(config.clone(), lookup.clone()),
-            watcher: (config.addresses.len() > 1)
-                .then(|| Box::new(Watcher::new(config.clone(), lookup.clone(), clock))),
+            prober: (config.addresses.len() > 1)
+                .then(|| Box::new(Prober::new(config.clone(), lookup.clone(), clock))),
             lookup,
-            looking: None,
+            probing: None,
             parting: None,
             config,
             status,
@@ -213,7 +214,7 @@ impl LinkTask {
             () = ports.commands.room() => Wake::Room,
             (priority, count) = ports.events.receive(&mut self.events, EVENTS_PER_TURN) => Wake::Events(priority, count),
             step = done(&mut self.dialing) => Wake::Dialed(step),
-            (watcher, seen) = done(&mut self.looking) => Wake::Looked(watcher, seen),
+            (prober, seen) = done(&mut self.probing) => Wake::Probed(prober, seen),
             () = done(&mut self.parting) => Wake::Parted,
             turn = socket_turn(&mut self.socket, wants_read) => Wake::Socket(turn),
             () = timer => Wake::Timer,
@@ -244,12 +245,12 @@ impl LinkTask {
                 }
             }
             Wake::Dialed(step) => self.on_dial_step(step, now),
-            Wake::Looked(mut watcher, seen) => {
-                if watcher.take_lost_session() {
+            Wake::Probed(mut prober, seen) => {
+                if prober.take_lost_session() {
                     self.uplink.link.handle_home_forgot();
                 }
-                (self.looking, self.watcher) = (None, Some(watcher));
-                self.uplink.link.handle_look(seen, now);
+                (self.probing, self.prober) = (None, Some(prober));
+                self.uplink.link.handle_look(seen.err().map(|error| error.to_string()), now);
             }
             Wake::Parted => self.parting = None,
             Wake::Socket(Ok(Turn::Read)) => self.on_input(now),
@@ -275,9 +276,9 @@ impl LinkTask {
         self.config = Arc::new(self.config.with_part_of(&new));
         self.dialer.relist(Arc::clone(&self.config));
         // Home is the same, so whoever looks at it may go on.
-        if self.watcher.is_none() && self.looking.is_none() && self.config.addresses.len() > 1 {
-            let watcher = Watcher::new(Arc::clone(&self.config), self.lookup.clone(), self.clock);
-            self.watcher = Some(Box::new(watcher));
+        if self.prober.is_none() && self.probing.is_none() && self.config.addresses.len() > 1 {
+            let prober = Prober::new(Arc::clone(&self.config), self.lookup.clone(), self.clock);
+            self.prober = Some(Box::new(prober));
         }
     }
 
@@ -297,10 +298,10 @@ impl LinkTask {
                 }
                 None => {
                     self.socket = Some(Box::new(Socket::new(stream)));
-                    self.uplink.handle_connected(credentials(&self.config), now);
+                    self.uplink.handle_connected(credentials(&self.config).map_err(|e| e.to_string()), now);
                 }
             },
-            DialStep::Failed(why) => self.uplink.link.handle_unreachable(why, now),
+            DialStep::Failed(why) => self.uplink.link.handle_unreachable(why.to_string(), now),
         }
     }
 
@@ -324,8 +325,8 @@ impl LinkTask {
         self.change_connection();
         if let Some(how) = self.uplink.link.poll_look(now) {
             // An earlier look may go on. Its answer does as well.
-            if let Some(watcher) = self.watcher.take() {
-                self.looking = Some(watcher.look(how));
+            if let Some(prober) = self.prober.take() {
+                self.probing = Some(prober.start(how));
             }
         }
         ports.commands.tell(|| self.uplink.link.poll_local());

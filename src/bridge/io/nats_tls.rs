@@ -5,7 +5,7 @@
 use tokio::io::AsyncReadExt;
 
 use super::socket::{Wire, unread};
-use super::tls;
+use super::tls::{self, TlsError};
 use crate::config::TlsConfig;
 
 /// Longest introduction, in bytes.
@@ -19,14 +19,14 @@ pub async fn handshake(
     mut stream: Box<dyn Wire>,
     host: &str,
     tls: Option<&TlsConfig>,
-) -> Result<Box<dyn Wire>, String> {
+) -> Result<Box<dyn Wire>, TlsError> {
     let mut introduction = Vec::new();
     // The server waits for the handshake behind it, so nothing else can be read here.
     while !introduction.ends_with(b"\n") {
         let read = stream.read_buf(&mut introduction).await;
-        let read = read.map_err(|e| format!("the connection to {host} broke before TLS: {e}"))?;
+        let read = read.map_err(|error| TlsError::Handshake { name: host.into(), error })?;
         if read == 0 || introduction.len() > INTRODUCTION_BYTES_MAX {
-            return Err(format!("{host} does not introduce itself as NATS servers do: check `url`"));
+            return Err(TlsError::NotNats(host.into()));
         }
     }
     let stream = tls::handshake(stream, host, tls).await?;

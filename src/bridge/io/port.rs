@@ -1,6 +1,6 @@
-//! A client inside this process: how a bridge link, which lives on a thread of its own, attaches to the
-//! broker like any other connection. Both channels are bounded; the broker bounds deliveries by the session's
-//! receive maximum.
+//! An in-process client connection. A bridge runs on another thread and attaches to the broker through it.
+//!
+//! Both channels are bounded; the broker bounds deliveries by the session's Receive Maximum.
 
 use tidegate_model::api::{ClientCommand, ClientEvent};
 use tokio::sync::mpsc;
@@ -8,15 +8,15 @@ use tokio::sync::mpsc;
 /// Commands that may wait for the broker, in messages.
 pub const PORT_COMMANDS_MAX: usize = 256;
 
-/// Answers that may wait for the link: one for each message that it has brought from its upstream, which
-/// names them with 16 bits. A commit answers for all of them at a time.
+/// Answers that may wait for the bridge: one for each message that it has brought from its central broker,
+/// which names them with 16 bits. A commit answers for all of them at a time.
 pub const PORT_ANSWERS_MAX: usize = 65_535;
 
-/// QoS 0 messages that may wait for the link; those beyond are dropped. They have places of their own, so
+/// QoS 0 messages that may wait for the bridge; those beyond are dropped. They have places of their own, so
 /// that they take none from what must not be lost.
 pub const PORT_UNQUEUED_MAX: usize = 256;
 
-/// The link's end. Dropping it ends the connection (`ClientCommand::Lost`).
+/// The bridge's end. Dropping it ends the connection (`ClientCommand::Lost`).
 #[derive(Debug)]
 pub struct Port {
     /// To the broker. Waits when the broker is behind.
@@ -28,14 +28,14 @@ pub struct Port {
 /// The broker's end.
 #[derive(Debug)]
 pub struct PortPeer {
-    /// From the link.
+    /// From the bridge.
     pub commands: mpsc::Receiver<ClientCommand>,
-    /// To the link. An event that finds no place ends the connection: the window bounds what may be in
+    /// To the bridge. An event that finds no place ends the connection: the window bounds what may be in
     /// flight.
     pub events: mpsc::Sender<ClientEvent>,
 }
 
-/// Makes both ends. `receive_max` is the window that the link's `Connect` will offer.
+/// Makes both ends. `receive_max` is the window that the bridge's `Connect` will offer.
 #[must_use]
 pub fn port(receive_max: u16) -> (Port, PortPeer) {
     let (command_tx, command_rx) = mpsc::channel(PORT_COMMANDS_MAX);
@@ -44,5 +44,5 @@ pub fn port(receive_max: u16) -> (Port, PortPeer) {
     (Port { commands: command_tx, events: event_rx }, PortPeer { commands: command_rx, events: event_tx })
 }
 
-/// Where a link gets its port: the driver serves the requests.
+/// Where a bridge gets its port: the driver serves the requests.
 pub type PortRequests = mpsc::Sender<PortPeer>;

@@ -1,4 +1,4 @@
-//! The ports of a link to the local broker: one for each of its queues.
+//! The ports of a bridge to the local broker: one for each of its queues.
 //!
 //! Bounds: those of each port, and one command beside them.
 
@@ -12,7 +12,7 @@ use tokio::sync::mpsc::{Receiver, Sender};
 
 use super::port::{PortRequests, port};
 
-/// Open ports. Dropping them ends the connections of the link's sessions.
+/// Open ports. Dropping them ends the connections of the bridge's sessions.
 pub struct Ports {
     /// To the broker.
     pub commands: Commands,
@@ -20,14 +20,14 @@ pub struct Ports {
     pub events: Events,
 }
 
-/// What the link tells the broker.
+/// What the bridge tells the broker.
 pub struct Commands {
     open: Vec<(Priority, Sender<ClientCommand>)>,
     /// A command that found its port full.
     stalled: Option<(Priority, ClientCommand)>,
 }
 
-/// What the broker tells the link.
+/// What the broker tells the bridge.
 pub struct Events {
     open: Vec<(Priority, Receiver<ClientEvent>)>,
     /// Which one is asked first.

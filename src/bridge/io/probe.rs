@@ -1,4 +1,4 @@
-//! Looks at home beside the connection in use.
+//! Probes the first address of a bridge, beside the connection to a standby.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -9,75 +9,91 @@ use tokio::time::timeout;
 
 use super::LinkClock;
 use super::connect::Lookup;
+use super::credentials::credentials;
 use super::dial::Dialer;
-use super::secrets::credentials;
+use super::error::DialError;
 use super::socket::{Socket, Turn, Wire};
 use crate::config::LinkConfig;
+use crate::orders::Credentials;
 use crate::targets::ProbeDepth;
 use crate::upstream::probe::{LoginProbe, ProbeResult};
 
-/// Ways to log in that one look tries.
+/// Login modes that one probe tries.
 const LOGINS_MAX: usize = 6;
-/// Time to take leave of an upstream.
-const PARTING_MAX: Duration = Duration::from_secs(1);
+/// Time for a graceful close.
+const CLOSE_MAX: Duration = Duration::from_secs(1);
 
-/// A look that goes on. It gives back who looked, and what it has shown.
-pub type Looking = Pin<Box<dyn Future<Output = (Box<Watcher>, Result<(), String>)> + Send>>;
+/// Why the first address is not usable yet.
+#[derive(Debug, thiserror::Error)]
+pub enum ProbeError {
+    #[error(transparent)]
+    Dial(#[from] DialError),
+    #[error("no answer to the login within {0} ms")]
+    LoginTimeout(u64),
+    /// With the reason that the protocol gives.
+    #[error("{0}")]
+    LoginRefused(String),
+    #[error("the upstream takes no way to log in")]
+    NoLoginMode,
+}
 
-/// Looks at home, one look at a time.
-pub struct Watcher {
+/// A probe in progress. It returns the prober with the result.
+pub type Probing = Pin<Box<dyn Future<Output = (Box<Prober>, Result<(), ProbeError>)> + Send>>;
+
+/// Runs one probe at a time.
+pub struct Prober {
     config: Arc<LinkConfig>,
     dialer: Dialer,
     login_probe: LoginProbe,
     clock: LinkClock,
 }
 
-impl Watcher {
-    /// For this link.
+impl Prober {
+    /// For this bridge.
     pub fn new(config: Arc<LinkConfig>, lookup: Lookup, clock: LinkClock) -> Self {
-        // A lookup that hangs must not hold up the link itself.
+        // Its own dialer: a lookup that hangs must not block the bridge itself.
         let dialer = Dialer::new(config.clone(), lookup);
         Self { login_probe: LoginProbe::new(&config), dialer, config, clock }
     }
 
-    /// A look has found no session of the link at home.
+    /// A probe has found no session of the bridge at the first address.
     pub fn take_lost_session(&mut self) -> bool {
         self.login_probe.take_lost_session()
     }
 
-    /// Has a look.
-    pub fn look(mut self: Box<Self>, how: ProbeDepth) -> Looking {
+    /// Starts a probe.
+    pub fn start(mut self: Box<Self>, depth: ProbeDepth) -> Probing {
         Box::pin(async move {
-            let seen = self.see(how).await;
-            (self, seen)
+            let result = self.run(depth).await;
+            (self, result)
         })
     }
 
-    async fn see(&mut self, how: ProbeDepth) -> Result<(), String> {
+    async fn run(&mut self, depth: ProbeDepth) -> Result<(), ProbeError> {
+        if depth == ProbeDepth::Knock {
+            self.dialer.reach(0).await?;
+            return Ok(());
+        }
+        let millis = self.config.connect_timeout_millis;
         for _ in 0..LOGINS_MAX {
+            let login = credentials(&self.config).map_err(DialError::from)?;
             let stream = self.dialer.reach(0).await?;
-            if how == ProbeDepth::Knock {
-                return Ok(());
-            }
-            let patience = Duration::from_millis(self.config.connect_timeout_millis);
-            let answer = timeout(patience, self.log_in(stream)).await;
-            match answer.map_err(|_| format!("no answer to the login within {} ms", patience.as_millis()))? {
-                ProbeResult::Welcome => return Ok(()),
+            let result = timeout(Duration::from_millis(millis), self.log_in(stream, login)).await;
+            match result.map_err(|_| ProbeError::LoginTimeout(millis))? {
+                ProbeResult::Accepted => return Ok(()),
                 ProbeResult::TryAgain => {}
-                ProbeResult::No(why) => return Err(why),
+                ProbeResult::Refused(why) => return Err(ProbeError::LoginRefused(why)),
             }
         }
-        Err("the upstream takes no way to log in".to_owned())
+        Err(ProbeError::NoLoginMode)
     }
 
-    async fn log_in(&mut self, stream: Box<dyn Wire>) -> ProbeResult {
-        let Self { config, login_probe, clock, .. } = self;
+    async fn log_in(&mut self, stream: Box<dyn Wire>, login: Credentials) -> ProbeResult {
+        let Self { login_probe, clock, .. } = self;
         let now = || clock.now().mono;
         let mut socket = Socket::new(stream);
-        let entered =
-            credentials(config).and_then(|login| login_probe.enter(login, now(), &mut socket.output));
-        if let Err(why) = entered {
-            return ProbeResult::No(why);
+        if let Err(error) = login_probe.open(login, now(), &mut socket.output) {
+            return ProbeResult::Refused(error.to_string());
         }
         loop {
             let Socket { input, output, .. } = &mut socket;
@@ -96,8 +112,8 @@ impl Watcher {
     }
 }
 
-/// Has everything that was written arrive, and ends the connection.
+/// Flushes the socket and closes it gracefully, within [`CLOSE_MAX`].
 pub async fn part(socket: Socket) {
-    // A peer that is gone needs no goodbye.
-    drop(timeout(PARTING_MAX, socket.part()).await);
+    // An error means that the peer has closed already.
+    drop(timeout(CLOSE_MAX, socket.part()).await);
 }

@@ -1,5 +1,5 @@
-//! The way from an open TCP connection to one that leads to the upstream: a proxy, TLS and a WebSocket, each
-//! where it is wanted. Each step has `connect_timeout`.
+//! The steps between an open TCP connection and the login: proxy, TLS and WebSocket, each if configured. Each
+//! step has `connect_timeout`.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -10,8 +10,9 @@ use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 use super::connect::{Resolver, connect_to};
+use super::credentials::{CredentialsError, password};
+use super::error::DialError;
 use super::nats_tls;
-use super::secrets::password;
 use super::socket::{Wire, unread};
 use super::tls::handshake;
 use super::websocket::WebSocket;
@@ -19,16 +20,16 @@ use crate::config::address::Address;
 use crate::config::kind::Kind;
 use crate::config::proxy::{Proxy, ProxyLogin};
 use crate::config::{LinkConfig, Secret};
-use crate::proxy::{Handshake, NoTunnel};
+use crate::proxy::{Handshake, ProxyError};
 
-/// A part of the way.
+/// A step of a connection attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     /// The TCP connection.
     Tcp,
-    /// Has the proxy open a way to the upstream.
+    /// The handshake with the proxy.
     Proxy,
-    /// The TLS session with the upstream.
+    /// The TLS session with the central broker.
     Tls,
     /// The WebSocket.
     WebSocket,
@@ -37,11 +38,11 @@ pub enum Step {
 /// Where a connection goes, and how far it is.
 pub struct Tunnel {
     pub config: Arc<LinkConfig>,
-    /// Of the upstream's address.
+    /// Of the central broker's address.
     pub index: usize,
     /// For a proxy that looks no names up.
     pub resolver: Arc<Mutex<Resolver>>,
-    /// Whom the TCP connection is to: the upstream or the proxy.
+    /// Whom the TCP connection is to: the central broker or the proxy.
     pub peer: SocketAddr,
     /// Other addresses of the same name, which were not tried.
     pub rest: Vec<SocketAddr>,
@@ -54,7 +55,7 @@ impl Tunnel {
         &self.config.addresses[self.index]
     }
 
-    /// What has to be done next; `None`: the connection is ready for the upstream's protocol.
+    /// What has to be done next; `None`: the connection is ready for the central broker's protocol.
     pub fn next(&self) -> Option<Step> {
         let steps = [
             (Step::Proxy, self.config.proxy.is_some()),
@@ -65,22 +66,22 @@ impl Tunnel {
         steps[done..].iter().find(|(_, is_wanted)| *is_wanted).map(|(step, _)| *step)
     }
 
-    /// Does it.
+    /// Runs the step.
     ///
     /// # Errors
-    /// A sentence that names the step and the remedy.
-    pub async fn take(&mut self, step: Step, stream: Box<dyn Wire>) -> Result<Box<dyn Wire>, String> {
-        let patience = Duration::from_millis(self.config.connect_timeout_millis);
-        let done = timeout(patience, self.step(step, stream)).await;
-        let stream = done.map_err(|_| self.late(step, patience))??;
+    /// The step has failed or timed out.
+    pub async fn take(&mut self, step: Step, stream: Box<dyn Wire>) -> Result<Box<dyn Wire>, DialError> {
+        let limit = Duration::from_millis(self.config.connect_timeout_millis);
+        let done = timeout(limit, self.step(step, stream)).await;
+        let stream = done.map_err(|_| self.timed_out(step))??;
         self.done = step;
         Ok(stream)
     }
 
-    async fn step(&self, step: Step, stream: Box<dyn Wire>) -> Result<Box<dyn Wire>, String> {
+    async fn step(&self, step: Step, stream: Box<dyn Wire>) -> Result<Box<dyn Wire>, DialError> {
         let address = self.address();
         Ok(match (step, &self.config.proxy) {
-            (Step::Proxy, Some(proxy)) => self.tunnel(proxy, stream).await?,
+            (Step::Proxy, Some(proxy)) => self.through(proxy, stream).await?,
             (Step::WebSocket, _) => Box::new(
                 WebSocket::open(stream, address, self.config.websocket(self.index).unwrap_or("/")).await?,
             ),
@@ -91,62 +92,53 @@ impl Tunnel {
         })
     }
 
-    fn late(&self, step: Step, patience: Duration) -> String {
-        let (Address { host, port, .. }, millis) = (self.address(), patience.as_millis());
+    fn timed_out(&self, step: Step) -> DialError {
+        let Address { host, port, .. } = self.address().clone();
+        let millis = self.config.connect_timeout_millis;
         match (step, &self.config.proxy) {
-            (Step::Proxy, Some(proxy)) => format!(
-                "the proxy {proxy} opened no way to {host}:{port} within {millis} ms: check `url`, and whether the proxy may connect \
-                 there"
-            ),
-            (Step::WebSocket, _) => format!("WebSocket: {host} did not answer within {millis} ms"),
-            _ => format!("TLS: {host} did not answer within {millis} ms"),
+            (Step::Proxy, Some(proxy)) => {
+                DialError::ProxyTimeout { proxy: proxy.to_string(), host, port, millis }
+            }
+            (Step::WebSocket, _) => DialError::HandshakeTimeout { step: "WebSocket", host, millis },
+            _ => DialError::HandshakeTimeout { step: "TLS", host, millis },
         }
     }
 
-    /// Has the proxy open a way to the upstream. The proxy looks the name up, if it can.
-    async fn tunnel(&self, proxy: &Proxy, stream: Box<dyn Wire>) -> Result<Box<dyn Wire>, String> {
+    /// Has the proxy connect to the central broker. The proxy resolves the name, if it can.
+    async fn through(&self, proxy: &Proxy, stream: Box<dyn Wire>) -> Result<Box<dyn Wire>, DialError> {
         let Address { host, port, .. } = self.address();
         let kind = self.config.kind;
-        match ask(proxy, stream, host, *port, kind).await {
-            Ok(stream) => return Ok(stream),
-            Err(NoTunnel::Refused(why)) => return Err(why),
-            Err(NoTunnel::NameNotTaken) => {}
+        match proxy_handshake(proxy, stream, host, *port, kind).await {
+            Err(DialError::Proxy(ProxyError::NamesUnsupported)) => {}
+            done => return done,
         }
-        let patience = Duration::from_millis(self.config.connect_timeout_millis);
-        let found = self.resolver.lock().await.resolve(host, *port, patience).await;
-        let found = found.map_err(|why| format!("the proxy {proxy} looks no names up, and {why}"))?;
+        let limit = Duration::from_millis(self.config.connect_timeout_millis);
+        let found = self.resolver.lock().await.resolve(host, *port, limit).await;
+        let found = found.map_err(|error| DialError::LookupForProxy { proxy: proxy.to_string(), error })?;
         let ip = found.first().map(|address| address.ip().to_string()).unwrap_or_default();
         let stream = Box::new(connect_to(self.peer, &self.config).await?);
-        ask(proxy, stream, &ip, *port, kind).await.map_err(|failed| match failed {
-            NoTunnel::Refused(why) => why,
-            NoTunnel::NameNotTaken => format!("the proxy {proxy} takes no address of {host}"),
-        })
+        proxy_handshake(proxy, stream, &ip, *port, kind).await
     }
 }
 
-async fn ask(
+async fn proxy_handshake(
     proxy: &Proxy,
     mut stream: Box<dyn Wire>,
     host: &str,
     port: u16,
     kind: Kind,
-) -> Result<Box<dyn Wire>, NoTunnel> {
-    let broken =
-        |e: std::io::Error| NoTunnel::Refused(format!("the connection to the proxy {proxy} broke: {e}"));
-    let login = login(proxy).map_err(NoTunnel::Refused)?;
-    let mut handshake = Handshake::new(proxy.kind, login, host, port).map_err(NoTunnel::Refused)?;
+) -> Result<Box<dyn Wire>, DialError> {
+    let lost = |error| DialError::ProxyConnectionLost { proxy: proxy.to_string(), error };
+    let mut handshake = Handshake::new(proxy.kind, login(proxy)?, host, port)?;
     if kind == Kind::Nats {
         handshake.expect_greeting();
     }
     let mut piece = [0; 1024];
     loop {
-        stream.write_all(&handshake.take_output()).await.map_err(broken)?;
-        let n = stream.read(&mut piece).await.map_err(broken)?;
+        stream.write_all(&handshake.take_output()).await.map_err(lost)?;
+        let n = stream.read(&mut piece).await.map_err(lost)?;
         if n == 0 {
-            return Err(NoTunnel::Refused(format!(
-                "the proxy {proxy} closed the connection instead of answering: check the port in `proxy`, and whether the proxy \
-                 takes connections from this gateway"
-            )));
+            return Err(DialError::ProxyClosed { proxy: proxy.to_string() });
         }
         if handshake.receive(&piece[..n])? {
             return Ok(unread(handshake.take_greeting(), stream));
@@ -155,7 +147,7 @@ async fn ask(
 }
 
 /// The password file is read anew for each connection.
-fn login(proxy: &Proxy) -> Result<Option<ProxyLogin>, String> {
+fn login(proxy: &Proxy) -> Result<Option<ProxyLogin>, CredentialsError> {
     let Some(username) = proxy.username.clone() else { return Ok(None) };
     let password = password("proxy_password_file", proxy.password.as_ref(), proxy.password_file.as_deref())?;
     Ok(Some(ProxyLogin { username, password: Secret(password) }))

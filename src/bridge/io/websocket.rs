@@ -1,7 +1,7 @@
 //! A WebSocket as a stream of bytes, on top of any other connection.
 //!
 //! Bounds: one frame of [`FRAME_BYTES_MAX`] that waits for the connection below, [`PONG_BYTES_MAX`] of
-//! answers to pings, and what came with the upstream's answer to the handshake.
+//! answers to pings, and what came with the central broker's answer to the handshake.
 
 use std::io;
 use std::pin::Pin;
@@ -13,10 +13,10 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tungstenite::handshake::client::generate_key;
 
 use super::socket::Wire;
-use super::websocket_handshake::{answer, request};
+use super::websocket_handshake::{WebSocketError, answer, request};
 use crate::config::address::Address;
 
-/// Payload of one frame to the upstream.
+/// Payload of one frame to the central broker.
 const FRAME_BYTES_MAX: usize = 64 << 10;
 /// Answers to pings that may wait; further pings go unanswered.
 const PONG_BYTES_MAX: usize = 4 << 10;
@@ -25,9 +25,9 @@ const PONG_BYTES_MAX: usize = 4 << 10;
 pub struct WebSocket {
     below: Box<dyn Wire>,
     framing: Framing,
-    /// Came with the upstream's answer to the handshake and is not unframed yet.
+    /// Came with the central broker's answer to the handshake and is not unframed yet.
     early: Vec<u8>,
-    /// The upstream has closed it with this code.
+    /// The central broker has closed it with this code.
     end: Option<u16>,
     /// Frames on their way, and how much of them is written.
     out: Vec<u8>,
@@ -35,23 +35,24 @@ pub struct WebSocket {
 }
 
 impl WebSocket {
-    /// Asks the upstream at the other end of `below` for a WebSocket.
+    /// Asks the central broker at the other end of `below` for a WebSocket.
     ///
     /// # Errors
-    /// A sentence that names the remedy.
-    pub async fn open(mut below: Box<dyn Wire>, address: &Address, path: &str) -> Result<Self, String> {
-        let broken = |e: io::Error| format!("WebSocket: the connection broke: {e}");
+    /// The handshake has failed.
+    pub async fn open(
+        mut below: Box<dyn Wire>,
+        address: &Address,
+        path: &str,
+    ) -> Result<Self, WebSocketError> {
         let key = generate_key();
-        below.write_all(request(address, path, &key).as_bytes()).await.map_err(broken)?;
-        below.flush().await.map_err(broken)?;
+        below.write_all(request(address, path, &key).as_bytes()).await?;
+        below.flush().await?;
         let mut early = Vec::new();
         loop {
             let mut piece = [0; 1024];
-            let n = below.read(&mut piece).await.map_err(broken)?;
+            let n = below.read(&mut piece).await?;
             if n == 0 {
-                return Err("WebSocket: the upstream closed the connection instead of answering: check the port and the \
-                            path in `url`"
-                    .to_owned());
+                return Err(WebSocketError::Closed);
             }
             early.extend_from_slice(&piece[..n]);
             if let Some(length) = answer(&early, &key)? {
@@ -59,8 +60,7 @@ impl WebSocket {
                 break;
             }
         }
-        let seed =
-            generate::<[u8; 8]>(&SystemRandom::new()).map_err(|_| "no random numbers for a WebSocket")?;
+        let seed = generate::<[u8; 8]>(&SystemRandom::new()).map_err(|_| WebSocketError::NoRandom)?;
         let framing = Framing::of_client(u64::from_ne_bytes(seed.expose()));
         Ok(Self { below, framing, early, end: None, out: Vec::new(), written: 0 })
     }

@@ -1,16 +1,45 @@
-//! The opening handshake of a WebSocket with an upstream (RFC 6455, 4.1), for the sub-protocol `mqtt`
-//! [MQTT-6.0.0-3]. Pure.
+//! The opening handshake of a WebSocket with a central broker (RFC 6455, 4.1), for the sub-protocol `mqtt`
+//! [MQTT-6.0.0-3]. Sans-IO.
 
-use tungstenite::handshake::client::Response;
+use std::io;
+
+use httparse::{EMPTY_HEADER, Response, Status};
 use tungstenite::handshake::derive_accept_key;
-use tungstenite::handshake::machine::TryParse;
+use tungstenite::http::StatusCode;
 
 use crate::config::address::Address;
 
 /// Longest answer to the request, in bytes.
 pub const ANSWER_BYTES_MAX: usize = 8 << 10;
+/// Header fields of the answer.
+const HEADERS_MAX: usize = 128;
 
-/// What asks the upstream for a WebSocket at `path`. `key`: 16 random bytes in base64.
+/// The central broker opens no WebSocket.
+#[derive(Debug, thiserror::Error)]
+pub enum WebSocketError {
+    #[error("WebSocket: the connection broke: {0}")]
+    ConnectionLost(#[from] io::Error),
+    #[error(
+        "WebSocket: the upstream closed the connection instead of answering: check the port and the path in `url`"
+    )]
+    Closed,
+    #[error("no random numbers for a WebSocket")]
+    NoRandom,
+    #[error("WebSocket: what answers does not speak HTTP: check the port in `url`")]
+    NotHttp,
+    #[error("WebSocket: the upstream's answer has no end: check `url`")]
+    ResponseTooLong,
+    #[error("WebSocket: the upstream's answer cannot be read: {0}")]
+    Malformed(httparse::Error),
+    #[error("WebSocket: the answer is not to this request: does a proxy keep answers?")]
+    WrongAcceptKey,
+    #[error("WebSocket: the upstream speaks something else than MQTT at this path: check the path in `url`")]
+    WrongSubprotocol,
+    #[error("WebSocket: the upstream answers {0}: {remedy}", remedy = remedy(*.0))]
+    Status(StatusCode),
+}
+
+/// What asks the central broker for a WebSocket at `path`. `key`: 16 random bytes in base64.
 pub fn request(address: &Address, path: &str, key: &str) -> String {
     let host = if address.host.contains(':') { format!("[{}]", address.host) } else { address.host.clone() };
     // As browsers write it: some signatures cover this header.
@@ -28,37 +57,44 @@ pub fn request(address: &Address, path: &str, key: &str) -> String {
 /// bytes are needed.
 ///
 /// # Errors
-/// There is no WebSocket: a sentence that names the remedy.
-pub fn answer(input: &[u8], key: &str) -> Result<Option<usize>, String> {
-    let start = &b"HTTP/1."[..input.len().min(7)];
-    if !input.starts_with(start) {
-        return Err("WebSocket: what answers does not speak HTTP: check the port in `url`".to_owned());
+/// The answer opens no WebSocket for MQTT.
+pub fn answer(input: &[u8], key: &str) -> Result<Option<usize>, WebSocketError> {
+    if !input.starts_with(&b"HTTP/1."[..input.len().min(7)]) {
+        return Err(WebSocketError::NotHttp);
     }
-    match Response::try_parse(input) {
-        Ok(Some((length, response))) => check(&response, key).map(|()| Some(length)),
-        Ok(None) if input.len() < ANSWER_BYTES_MAX => Ok(None),
-        Ok(None) => Err("WebSocket: the upstream's answer has no end: check `url`".to_owned()),
-        Err(error) => Err(format!("WebSocket: the upstream's answer cannot be read: {error}")),
+    let mut headers = [EMPTY_HEADER; HEADERS_MAX];
+    let mut response = Response::new(&mut headers);
+    match response.parse(input).map_err(WebSocketError::Malformed)? {
+        Status::Complete(length) => check(&response, key).map(|()| Some(length)),
+        Status::Partial if input.len() < ANSWER_BYTES_MAX => Ok(None),
+        Status::Partial => Err(WebSocketError::ResponseTooLong),
     }
 }
 
-fn check(response: &Response, key: &str) -> Result<(), String> {
-    let header =
-        |name| response.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    let status = response.status();
-    let remedy = match status.as_u16() {
-        101 => {
-            let is_good = header("Sec-WebSocket-Accept") == derive_accept_key(key.as_bytes());
-            let inside = header("Sec-WebSocket-Protocol");
-            return if !is_good {
-                Err("WebSocket: the answer is not to this request: does a proxy keep answers?".to_owned())
-            } else if inside.is_empty() || inside.eq_ignore_ascii_case("mqtt") {
-                Ok(())
-            } else {
-                Err("WebSocket: the upstream speaks something else than MQTT at this path: check the path in `url`"
-                    .to_owned())
-            };
-        }
+fn check(response: &Response<'_, '_>, key: &str) -> Result<(), WebSocketError> {
+    let header = |name: &str| {
+        response
+            .headers
+            .iter()
+            .find(|header| header.name.eq_ignore_ascii_case(name))
+            .map(|header| header.value)
+    };
+    let status = StatusCode::from_u16(response.code.unwrap_or_default());
+    let status = status.map_err(|_| WebSocketError::Malformed(httparse::Error::Status))?;
+    if status != StatusCode::SWITCHING_PROTOCOLS {
+        return Err(WebSocketError::Status(status));
+    }
+    if header("Sec-WebSocket-Accept") != Some(derive_accept_key(key.as_bytes()).as_bytes()) {
+        return Err(WebSocketError::WrongAcceptKey);
+    }
+    match header("Sec-WebSocket-Protocol").unwrap_or_default() {
+        name if name.is_empty() || name.eq_ignore_ascii_case(b"mqtt") => Ok(()),
+        _ => Err(WebSocketError::WrongSubprotocol),
+    }
+}
+
+fn remedy(status: StatusCode) -> &'static str {
+    match status.as_u16() {
         200..=299 => "an ordinary web server answers: check the port and the path in `url`",
         300..=399 => "the upstream sends clients to another address: write that one in `url`",
         401 | 403 => {
@@ -70,8 +106,7 @@ fn check(response: &Response, key: &str) -> Result<(), String> {
         400 | 426 => "no MQTT over WebSocket is spoken there: check the port and the path in `url`",
         500..=599 => "the web server in front of the upstream does not reach it",
         _ => "check `url`",
-    };
-    Err(format!("WebSocket: the upstream answers {status}: {remedy}"))
+    }
 }
 
 #[cfg(test)]
@@ -100,10 +135,10 @@ mod tests {
     fn an_answer_opens_the_websocket_and_frames_may_follow() {
         let head = format!("{ACCEPTED}Sec-WebSocket-Protocol: mqtt\r\n\r\n");
         for cut in 0..head.len() {
-            assert_eq!(answer(&head.as_bytes()[..cut], KEY), Ok(None));
+            assert_eq!(answer(&head.as_bytes()[..cut], KEY).unwrap(), None);
         }
-        assert_eq!(answer(format!("{head}\u{2}\0").as_bytes(), KEY), Ok(Some(head.len())));
-        assert_eq!(answer(format!("{ACCEPTED}\r\n").as_bytes(), KEY).map(|it| it.is_some()), Ok(true));
+        assert_eq!(answer(format!("{head}\u{2}\0").as_bytes(), KEY).unwrap(), Some(head.len()));
+        assert!(answer(format!("{ACCEPTED}\r\n").as_bytes(), KEY).unwrap().is_some());
     }
 
     #[test]
@@ -119,7 +154,7 @@ mod tests {
             (" \u{2}\0\0".to_owned(), "does not speak HTTP"),
             (format!("HTTP/1.1 101 x\r\nX: {}", "x".repeat(ANSWER_BYTES_MAX)), "has no end"),
         ] {
-            let said = answer(head.as_bytes(), KEY).unwrap_err();
+            let said = answer(head.as_bytes(), KEY).unwrap_err().to_string();
             assert!(said.contains(part), "{said}");
         }
     }

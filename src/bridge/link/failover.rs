@@ -84,9 +84,9 @@ impl Link {
     }
 
     /// What a look at home has shown: an error says why it is no use yet.
-    pub fn handle_look(&mut self, seen: Result<(), String>, now: Now) {
-        self.home.looked(seen.is_ok(), now.mono);
-        if let Err(why) = seen {
+    pub fn handle_look(&mut self, error: Option<String>, now: Now) {
+        self.home.looked(error.is_none(), now.mono);
+        if let Some(why) = error {
             self.errors.insert(0, why);
         }
     }

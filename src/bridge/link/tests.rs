@@ -278,13 +278,13 @@ fn on_the_way_home_nothing_new_is_sent_and_the_link_leaves_when_all_is_answered(
     let tag = sends(&mut link, SECOND)[0].tag.unwrap();
     link.handle_timeout(at(SECOND));
     assert_eq!(link.poll_look(at(SECOND)), Some(ProbeDepth::Knock));
-    link.handle_look(Ok(()), at(SECOND));
+    link.handle_look(None, at(SECOND));
     deliver(&mut link, 2);
     assert!(orders(&mut link, SECOND).is_empty(), "the first message is not answered");
     link.handle_outcome(Outcome::Taken(tag), at(SECOND));
     assert!(orders(&mut link, SECOND).is_empty());
     assert_eq!(link.poll_look(at(SECOND)), Some(ProbeDepth::Login));
-    link.handle_look(Ok(()), at(SECOND));
+    link.handle_look(None, at(SECOND));
     assert!(matches!(orders(&mut link, SECOND)[..], [Order::Probe]));
     link.handle_outcome(Outcome::Alive, at(SECOND));
     assert!(matches!(orders(&mut link, SECOND)[..], [Order::Leave { forget: true }]));
@@ -300,10 +300,10 @@ fn an_upstream_that_sends_nothing_is_left_at_once() {
     let mut link = at_standby(LinkConfig { kind: Kind::Nats, ..config(2, false) });
     link.handle_timeout(at(SECOND));
     assert_eq!(link.poll_look(at(SECOND)), Some(ProbeDepth::Knock));
-    link.handle_look(Ok(()), at(SECOND));
+    link.handle_look(None, at(SECOND));
     assert!(orders(&mut link, SECOND).is_empty());
     assert_eq!(link.poll_look(at(SECOND)), Some(ProbeDepth::Login));
-    link.handle_look(Ok(()), at(SECOND));
+    link.handle_look(None, at(SECOND));
     assert!(matches!(orders(&mut link, SECOND)[..], [Order::Leave { .. }]));
 }
 
@@ -320,7 +320,7 @@ fn what_a_standby_does_not_take_is_sent_at_home_all_the_same() {
     link.handle_timeout(at(SECOND));
     for look in [ProbeDepth::Knock, ProbeDepth::Login] {
         assert_eq!(link.poll_look(at(SECOND)), Some(look));
-        link.handle_look(Ok(()), at(SECOND));
+        link.handle_look(None, at(SECOND));
         orders(&mut link, SECOND);
     }
     link.handle_outcome(Outcome::Alive, at(SECOND));

@@ -2,24 +2,22 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use memchr::memmem;
+use httparse::{EMPTY_HEADER, Header, Response, Status};
+use tidegate_model::text::url::authority;
 
-use super::{NoTunnel, ProxyReply, words};
-use crate::config::proxy::{ProxyLogin, authority};
+use super::{ProxyError, ProxyReply};
+use crate::config::proxy::ProxyLogin;
+
+/// Header fields of a response.
+const HEADERS_MAX: usize = 128;
+/// Characters of a reason phrase that are shown.
+const REASON_CHARS_MAX: usize = 80;
 
 /// The one request and its answer.
 #[derive(Debug)]
 pub struct Http {
     target: String,
     with_login: bool,
-}
-
-/// The head of an answer.
-struct Answer<'a> {
-    status: u16,
-    /// What the status line says behind the number.
-    reason: &'a [u8],
-    headers: &'a [u8],
 }
 
 impl Http {
@@ -35,76 +33,57 @@ impl Http {
         Self { target, with_login: login.is_some() }
     }
 
-    /// Looks at what has come.
-    pub fn receive(&self, input: &[u8]) -> Result<ProxyReply, NoTunnel> {
-        let start = &b"HTTP/1."[..input.len().min(7)];
-        if !input.starts_with(start) {
-            return Err(NoTunnel::Refused(not_http(input)));
+    /// Parses the response at the start of `input`.
+    pub fn receive(&self, input: &[u8]) -> Result<ProxyReply, ProxyError> {
+        if !input.starts_with(&b"HTTP/1."[..input.len().min(7)]) {
+            return Err(not_http(input[0]));
         }
-        let Some(end) = memmem::find(input, b"\r\n\r\n") else { return Ok(ProxyReply::Half) };
-        let Some(answer) = parse(&input[..end]) else {
-            return Err(NoTunnel::refused("the proxy's answer is no HTTP: check the port in `proxy`"));
+        let mut headers = [EMPTY_HEADER; HEADERS_MAX];
+        let mut response = Response::new(&mut headers);
+        // Only the status decides, so a proxy's malformed header is no reason to fail.
+        let mut parser = httparse::ParserConfig::default();
+        let parsed = parser.ignore_invalid_headers_in_responses(true).parse_response(&mut response, input);
+        let Status::Complete(length) = parsed.map_err(|_| ProxyError::MalformedHttp)? else {
+            return Ok(ProxyReply::Incomplete);
         };
-        match answer.status {
-            100..=199 => Ok(ProxyReply::Answer(end + 4)),
-            200..=299 => Ok(ProxyReply::Open(end + 4)),
-            _ => Err(NoTunnel::Refused(self.refusal(&answer))),
+        match response.code.unwrap_or_default() {
+            100..=199 => Ok(ProxyReply::Answer(length)),
+            200..=299 => Ok(ProxyReply::Open(length)),
+            code => Err(self.refusal(code, &response)),
         }
     }
 
-    fn refusal(&self, answer: &Answer<'_>) -> String {
-        let target = &self.target;
-        let said = format!("{} {}", answer.status, words(answer.reason));
-        let said = said.trim_end();
-        match answer.status {
+    fn refusal(&self, code: u16, response: &Response<'_, '_>) -> ProxyError {
+        // The parser lets no control character through but the tab.
+        let reason: String = response.reason.unwrap_or_default().chars().take(REASON_CHARS_MAX).collect();
+        let status = format!("{code} {}", reason.replace('\t', " ").trim()).trim_end().to_owned();
+        let target = self.target.clone();
+        match code {
             // tinyproxy says 401 to a wrong password.
-            401 | 407 if !takes_basic(answer.headers) => format!(
-                "the proxy wants a login of a kind that is not spoken here ({said}): ask for the kind Basic, or for leave to pass \
-                 without a login"
-            ),
-            401 | 407 if self.with_login => format!(
-                "the proxy refuses the login ({said}): check proxy_username and the password in proxy_password_file"
-            ),
-            401 | 407 => {
-                format!("the proxy wants a login ({said}): set proxy_username and proxy_password_file")
-            }
-            403 | 405 => format!(
-                "the proxy does not let connections to {target} pass ({said}): have it allow CONNECT to this port, or use port 443 \
-                 of the upstream"
-            ),
-            502..=504 => format!(
-                "the proxy cannot reach {target} ({said}): check `url`, and whether the proxy may connect there"
-            ),
-            _ => format!("the proxy refuses a connection to {target} ({said}): look into the proxy's log"),
+            401 | 407 if !offers_basic(response.headers) => ProxyError::UnsupportedAuthScheme(status),
+            401 | 407 if self.with_login => ProxyError::LoginRefused(Some(status)),
+            401 | 407 => ProxyError::LoginRequired(Some(status)),
+            403 | 405 => ProxyError::HttpForbidden(target, status),
+            502..=504 => ProxyError::HttpUnreachable(target, status),
+            _ => ProxyError::HttpRefused(target, status),
         }
     }
 }
 
-fn parse(head: &[u8]) -> Option<Answer<'_>> {
-    let line_end = memmem::find(head, b"\r\n").unwrap_or(head.len());
-    let (line, headers) = head.split_at(line_end);
-    let digits = line.get(9..12)?;
-    let status = std::str::from_utf8(digits).ok()?.parse().ok()?;
-    let is_apart = line[8] == b' ' && line.get(12).is_none_or(|byte| *byte == b' ');
-    is_apart.then_some(Answer { status, reason: &line[12..], headers })
+/// The proxy offers Basic authentication, or names no scheme.
+fn offers_basic(headers: &[Header<'_>]) -> bool {
+    let challenges =
+        headers.iter().filter(|header| header.name.to_ascii_lowercase().ends_with("-authenticate"));
+    let mut schemes = challenges.flat_map(|header| header.value.split(|byte| *byte == b',')).peekable();
+    schemes.peek().is_none()
+        || schemes.any(|scheme| scheme.trim_ascii().to_ascii_lowercase().starts_with(b"basic"))
 }
 
-/// The proxy offers the login "Basic", or does not say what it offers.
-fn takes_basic(headers: &[u8]) -> bool {
-    let text = String::from_utf8_lossy(headers).to_ascii_lowercase();
-    let mut offers = text
-        .lines()
-        .filter_map(|line| line.split_once("-authenticate:").map(|(_, offers)| offers))
-        .flat_map(|offers| offers.split(','))
-        .peekable();
-    offers.peek().is_none() || offers.any(|offer| offer.trim().starts_with("basic"))
-}
-
-fn not_http(input: &[u8]) -> String {
-    let what = match input[0] {
+fn not_http(first: u8) -> ProxyError {
+    let hint = match first {
         0x05 => "it speaks SOCKS5: write socks5:// in `proxy`",
         0x15 | 0x16 => "it speaks TLS: use its port without TLS",
         _ => "check the address and the port in `proxy`",
     };
-    format!("what answers at the proxy's address is no HTTP proxy: {what}")
+    ProxyError::WrongProtocol { expected: "HTTP", hint }
 }

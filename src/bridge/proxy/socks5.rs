@@ -2,8 +2,10 @@
 
 use std::net::IpAddr;
 
-use super::{NoTunnel, ProxyReply};
-use crate::config::proxy::{ProxyLogin, authority};
+use tidegate_model::text::url::authority;
+
+use super::{ProxyError, ProxyReply};
+use crate::config::proxy::ProxyLogin;
 
 const VERSION: u8 = 5;
 /// The version of the exchange of user name and password.
@@ -31,7 +33,7 @@ enum Stage {
 pub struct Socks5 {
     stage: Stage,
     login: Option<ProxyLogin>,
-    /// What the upstream is asked for by.
+    /// What the central broker is asked for by.
     address: Vec<u8>,
     by_name: bool,
     target: String,
@@ -39,7 +41,12 @@ pub struct Socks5 {
 
 impl Socks5 {
     /// Appends the greeting to `out`.
-    pub fn new(login: Option<ProxyLogin>, host: &str, port: u16, out: &mut Vec<u8>) -> Result<Self, String> {
+    pub fn new(
+        login: Option<ProxyLogin>,
+        host: &str,
+        port: u16,
+        out: &mut Vec<u8>,
+    ) -> Result<Self, ProxyError> {
         let mut address = Vec::new();
         let by_name = match host.parse() {
             Ok(IpAddr::V4(ip)) => {
@@ -67,75 +74,48 @@ impl Socks5 {
     }
 
     /// Looks at what has come, and appends what to say next to `out`.
-    pub fn receive(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<ProxyReply, NoTunnel> {
+    pub fn receive(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<ProxyReply, ProxyError> {
         let version = if self.stage == Stage::Login { LOGIN_VERSION } else { VERSION };
         match input {
-            [first, ..] if *first != version => Err(NoTunnel::Refused(not_socks(*first))),
+            [first, ..] if *first != version => Err(not_socks(*first)),
             [_, answer, ..] if self.stage != Stage::Connect => {
                 self.on_answer(*answer, out)?;
                 Ok(ProxyReply::Answer(2))
             }
             [_, code, ..] if *code != 0 => Err(self.no_connection(*code)),
-            _ => Ok(reply_length(input).map_or(ProxyReply::Half, ProxyReply::Open)),
+            _ => Ok(reply_length(input).map_or(ProxyReply::Incomplete, ProxyReply::Open)),
         }
     }
 
-    fn on_answer(&mut self, answer: u8, out: &mut Vec<u8>) -> Result<(), NoTunnel> {
-        let refused = NoTunnel::refused;
+    fn on_answer(&mut self, answer: u8, out: &mut Vec<u8>) -> Result<(), ProxyError> {
         match (self.stage, answer, &self.login) {
-            (Stage::Method, WITHOUT_LOGIN, _) | (Stage::Login, 0, _) => self.ask(out),
+            (Stage::Method, WITHOUT_LOGIN, _) | (Stage::Login, 0, _) => self.request_connect(out),
             (Stage::Method, WITH_PASSWORD, Some(login)) => {
                 out.push(LOGIN_VERSION);
-                put_text("proxy_username", &login.username, out).map_err(NoTunnel::Refused)?;
-                put_text("the proxy's password", &login.password.0, out).map_err(NoTunnel::Refused)?;
+                put_text("proxy_username", &login.username, out)?;
+                put_text("the proxy's password", &login.password.0, out)?;
                 self.stage = Stage::Login;
             }
-            (Stage::Login, ..) => {
-                return Err(refused(
-                    "the proxy refuses the login: check proxy_username and the password in proxy_password_file",
-                ));
-            }
-            (_, _, None) => {
-                return Err(refused("the proxy wants a login: set proxy_username and proxy_password_file"));
-            }
-            (_, NO_METHOD, _) => {
-                return Err(refused(
-                    "the proxy takes no login with user name and password: have it allow that, or take proxy_username out if \
-                     the gateway may pass without a login",
-                ));
-            }
-            _ => {
-                return Err(refused("the proxy wants a kind of login that was not offered: it is no SOCKS5"));
-            }
+            (Stage::Login, ..) => return Err(ProxyError::LoginRefused(None)),
+            (_, _, None) => return Err(ProxyError::LoginRequired(None)),
+            (_, NO_METHOD, _) => return Err(ProxyError::NoAcceptableMethod),
+            _ => return Err(ProxyError::UnofferedMethod),
         }
         Ok(())
     }
 
-    fn ask(&mut self, out: &mut Vec<u8>) {
+    fn request_connect(&mut self, out: &mut Vec<u8>) {
         out.extend([VERSION, CONNECT, 0]);
         out.extend_from_slice(&self.address);
         self.stage = Stage::Connect;
     }
 
-    fn no_connection(&self, code: u8) -> NoTunnel {
-        let target = &self.target;
-        let why = match code {
-            2 => {
-                return NoTunnel::Refused(format!(
-                    "the proxy does not let connections to {target} pass: have it allow this port, or use port 443 of the upstream"
-                ));
-            }
-            8 if self.by_name => return NoTunnel::NameNotTaken,
-            3 => "there is no way to its network",
-            4 => "the host cannot be reached, or its name does not resolve there",
-            5 => "the upstream refuses the connection",
-            6 => "the connection took too long",
-            8 => "the proxy does not take this kind of address",
-            _ => "the proxy does not say why",
-        };
-        NoTunnel::Refused(format!(
-            "the proxy cannot reach {target}: {why} (code {code}); check `url`, and whether the proxy may connect there"
-        ))
+    fn no_connection(&self, code: u8) -> ProxyError {
+        match code {
+            2 => ProxyError::SocksForbidden(self.target.clone()),
+            8 if self.by_name => ProxyError::NamesUnsupported,
+            _ => ProxyError::SocksUnreachable(self.target.clone(), code),
+        }
     }
 }
 
@@ -151,20 +131,19 @@ fn reply_length(input: &[u8]) -> Option<usize> {
     (input.len() >= length).then_some(length)
 }
 
-fn put_text(what: &str, text: &str, out: &mut Vec<u8>) -> Result<(), String> {
-    let length = u8::try_from(text.len())
-        .map_err(|_| format!("{what} is longer than SOCKS5 carries, which is {TEXT_BYTES_MAX} bytes"))?;
+fn put_text(field: &'static str, text: &str, out: &mut Vec<u8>) -> Result<(), ProxyError> {
+    let length = u8::try_from(text.len()).map_err(|_| ProxyError::FieldTooLong(field))?;
     out.push(length);
     out.extend_from_slice(text.as_bytes());
     Ok(())
 }
 
-fn not_socks(first: u8) -> String {
-    let what = match first {
+fn not_socks(first: u8) -> ProxyError {
+    let hint = match first {
         b'H' => "it speaks HTTP: write http:// in `proxy`",
         0x15 | 0x16 => "it speaks TLS",
         0 | 4 => "it speaks SOCKS4, which has no names and no logins",
         _ => "check the address and the port in `proxy`",
     };
-    format!("what answers at the proxy's address is no SOCKS5 proxy: {what}")
+    ProxyError::WrongProtocol { expected: "SOCKS5", hint }
 }

@@ -19,7 +19,7 @@ fn socks(with_login: bool) -> Handshake {
 }
 
 /// What becomes of a conversation in which the proxy says `answer`, byte by byte.
-fn receive(mut handshake: Handshake, answer: &[u8]) -> Result<bool, NoTunnel> {
+fn receive(mut handshake: Handshake, answer: &[u8]) -> Result<bool, ProxyError> {
     let mut is_open = false;
     for byte in answer {
         assert!(!is_open, "it opens with the last byte");
@@ -30,7 +30,7 @@ fn receive(mut handshake: Handshake, answer: &[u8]) -> Result<bool, NoTunnel> {
 
 fn why(handshake: Handshake, answer: &[u8]) -> String {
     match receive(handshake, answer) {
-        Err(NoTunnel::Refused(why)) => why,
+        Err(error) => error.to_string(),
         other => panic!("{other:?}"),
     }
 }
@@ -62,14 +62,15 @@ fn each_refusal_of_an_http_proxy_names_its_remedy() {
         (true, "HTTP/1.1 407 No\r\n\r\n".into(), "check proxy_username"),
         (false, "HTTP/1.0 403 Access violation\r\n\r\n<html>".into(), "use port 443"),
         (false, "HTTP/1.1 503 Service Unavailable\r\n\r\n".into(), "cannot reach broker.example.com:8883"),
-        (false, "HTTP/1.1 400 Bad\x1b[31m\tRequest\r\n\r\n".into(), "(400 Bad [31m Request)"),
+        (false, "HTTP/1.1 400 Bad\tRequest\r\n\r\n".into(), "(400 Bad Request)"),
+        (false, "HTTP/1.1 400 Bad\x1b[31m\r\n\r\n".into(), "no HTTP"),
         (false, "HTTP/1.1 2000 x\r\n\r\n".into(), "no HTTP"),
         (false, "HTTP/1.1\r\n\r\n".into(), "no HTTP"),
         (false, "\u{5}\0".into(), "write socks5://"),
         (false, "SSH-2.0-x".into(), "is no HTTP proxy"),
     ] {
         let said = why(http(with_login), answer.as_bytes());
-        assert!(said.contains(part), "{answer}: {said}");
+        assert!(said.contains(part) && !said.contains(char::is_control), "{answer}: {said}");
     }
 }
 
@@ -107,14 +108,14 @@ fn each_refusal_of_a_socks5_proxy_names_its_remedy() {
         let said = why(socks(with_login), answer);
         assert!(said.contains(part), "{answer:?}: {said}");
     }
-    assert_eq!(receive(socks(false), &[5, 0, 5, 8]), Err(NoTunnel::NameNotTaken));
+    assert_eq!(receive(socks(false), &[5, 0, 5, 8]), Err(ProxyError::NamesUnsupported));
     let by_address = Handshake::new(ProxyKind::Socks5, None, "192.0.2.1", 1883).unwrap();
     assert!(why(by_address, &[5, 0, 5, 8]).contains("this kind of address"));
 }
 
 #[test]
 fn what_socks5_cannot_carry_is_said_before_it_is_sent() {
-    let long = Handshake::new(ProxyKind::Socks5, None, &"n".repeat(256), 1).unwrap_err();
+    let long = Handshake::new(ProxyKind::Socks5, None, &"n".repeat(256), 1).unwrap_err().to_string();
     assert!(long.contains("255 bytes"), "{long}");
 }
 
@@ -122,11 +123,9 @@ fn what_socks5_cannot_carry_is_said_before_it_is_sent() {
 fn an_answer_without_an_end_and_bytes_behind_an_answer_end_the_conversation() {
     let mut endless = http(false);
     let flood = [b"HTTP/1.1 200 OK\r\nX: ".to_vec(), vec![b'x'; ANSWER_BYTES_MAX]].concat();
-    let Err(NoTunnel::Refused(said)) = endless.receive(&flood) else { panic!("it is refused") };
+    let said = endless.receive(&flood).unwrap_err().to_string();
     assert!(said.contains("has no end"), "{said}");
-    let Err(NoTunnel::Refused(said)) = http(false).receive(b"HTTP/1.1 200 OK\r\n\r\n<html>") else {
-        panic!("it is refused")
-    };
+    let said = http(false).receive(b"HTTP/1.1 200 OK\r\n\r\n<html>").unwrap_err().to_string();
     assert!(said.contains("behind its answer"), "{said}");
 }
 
@@ -143,7 +142,7 @@ fn proxies_are_read_with_default_ports_and_bad_ones_refused_with_the_reason() {
         ("http://proxy:x", "no port"),
         ("http://proxy/path", "no host name"),
     ] {
-        let said = Proxy::parse(url).unwrap_err();
+        let said = Proxy::parse(url).unwrap_err().to_string();
         assert!(said.contains(part), "{url}: {said}");
     }
 }

@@ -31,6 +31,6 @@ fn addresses_that_are_none_are_refused_with_the_reason() {
         "mqtt://::1",
         "mqtt://a/b",
     ] {
-        assert!(Address::parse(bad).is_err_and(|text| text.contains(bad)), "{bad}");
+        assert!(Address::parse(bad).is_err_and(|text| text.to_string().contains(bad)), "{bad}");
     }
 }

@@ -1,14 +1,19 @@
-//! The conversation with one upstream over all connections of a link, whatever protocol it speaks. Pure.
+//! The protocols that a bridge speaks to its central broker. Sans-IO.
+//!
+//! The link state machine knows no protocol: it emits [`Order`]s and receives [`Outcome`]s. `mqtt`, `stomp`
+//! and `nats` translate both to and from bytes, so a new kind of central broker is a new folder beside them
+//! that implements [`Conversation`]. One value lives across all connections of a bridge.
 //!
 //! A driver calls [`Conversation::open`] when a connection is open, then [`receive`](Conversation::receive)
 //! with what was read until it says `None`, [`handle_timeout`](Conversation::handle_timeout) at
 //! [`next_deadline`](Conversation::next_deadline), and [`lost`](Conversation::lost) when the connection is
 //! gone. What the conversation writes by itself waits in [`take_output`](Conversation::take_output).
 
-pub(crate) mod mqtt;
+mod error;
+mod mqtt;
 mod nats;
-pub(crate) mod plain;
 pub(crate) mod probe;
+pub(crate) mod publish_only;
 mod stomp;
 
 use std::fmt::Debug;
@@ -21,22 +26,23 @@ use crate::config::LinkConfig;
 use crate::config::kind::Kind;
 use crate::orders::{Credentials, Order, Outcome, SessionTerms};
 use crate::targets::AddressMap;
+pub use error::{DecodeError, EncodeError};
 
-/// What a link needs of a protocol.
+/// What a bridge needs of a protocol.
 pub trait Conversation: Debug + Send {
     /// A connection to the address with this index is open: logs in.
     ///
     /// # Errors
-    /// A sentence that says why the login cannot be written.
-    fn open(&mut self, address: usize, login: Credentials, now: Mono) -> Result<(), String>;
+    /// The login cannot be encoded.
+    fn open(&mut self, address: usize, login: Credentials, now: Mono) -> Result<(), EncodeError>;
 
-    /// The local broker hands out the link's messages anew. Some that the link had may be gone.
+    /// The local broker hands out the bridge's messages anew. Some that the bridge had may be gone.
     fn attached(&mut self) {}
 
-    /// The next upstream is to treat the link like this. Without sessions there is nothing to say.
+    /// The next central broker is to treat the bridge like this. Without sessions there is nothing to say.
     fn stay(&mut self, _stay: SessionTerms, _now: Mono) {}
 
-    /// The link has given the connection up.
+    /// The bridge has closed the connection.
     fn close(&mut self);
 
     /// Bytes that the conversation wants to send by itself.
@@ -45,28 +51,29 @@ pub trait Conversation: Debug + Send {
     /// Bytes that [`take_output`](Self::take_output) would give.
     fn output_bytes(&self) -> usize;
 
-    /// Appends what the link wants to say to `out`.
+    /// Appends what the bridge has to send to `out`.
     ///
     /// # Errors
-    /// The message cannot be sent to this upstream: a sentence that says why. Nothing was appended.
-    fn send(&mut self, order: &Order, now: Mono, out: &mut BytesMut) -> Result<(), String>;
+    /// The message cannot be sent to this central broker. Nothing was appended.
+    fn send(&mut self, order: &Order, now: Mono, out: &mut BytesMut) -> Result<(), EncodeError>;
 
-    /// Bytes came.
+    /// Bytes were received.
     fn heard(&mut self, now: Mono);
 
     /// The rest of something has to come, and `input` is what is there of it.
     fn is_half_way(&self, input: &BytesMut) -> bool;
 
-    /// What the upstream says next; `None`: more bytes are needed.
+    /// What the central broker says next; `None`: more bytes are needed.
     fn receive(&mut self, input: &mut BytesMut, now: Mono) -> Option<Outcome>;
 
-    /// The upstream closed the connection, or it broke. [`receive`](Self::receive) says what that means.
+    /// The central broker closed the connection, or it broke. [`receive`](Self::receive) says what that
+    /// means.
     fn lost(&mut self, why: String, now: Mono);
 
     /// A deadline may have passed.
     fn handle_timeout(&mut self, now: Mono);
 
-    /// The upstream's silence is not held against it: its answers may lie unread.
+    /// The central broker's silence does not count against it: its answers may lie unread.
     fn excuse(&mut self, now: Mono);
 
     /// When [`handle_timeout`](Self::handle_timeout) has something to do.
@@ -80,7 +87,7 @@ pub trait Conversation: Debug + Send {
         false
     }
 
-    /// The filters that the upstream may have, if the local broker does not remember them yet.
+    /// The filters that the central broker may have, if the local broker does not remember them yet.
     fn take_note(&mut self) -> Option<Box<[Box<str>]>> {
         None
     }
@@ -88,11 +95,11 @@ pub trait Conversation: Debug + Send {
     /// There is a newer report of the gateway's health.
     fn report(&mut self, _report: Bytes) {}
 
-    /// The link goes on as `new`, and its addresses have other places.
+    /// The bridge goes on as `new`, and its addresses have other places.
     fn relist(&mut self, _new: &LinkConfig, _places: &AddressMap) {}
 }
 
-/// The conversation of a link that has not connected yet.
+/// The conversation of a bridge that has not connected yet.
 #[must_use]
 pub fn begin(config: &LinkConfig) -> Box<dyn Conversation> {
     match config.kind {
@@ -103,7 +110,7 @@ pub fn begin(config: &LinkConfig) -> Box<dyn Conversation> {
 }
 
 impl Conversation for mqtt::Session {
-    fn open(&mut self, address: usize, login: Credentials, now: Mono) -> Result<(), String> {
+    fn open(&mut self, address: usize, login: Credentials, now: Mono) -> Result<(), EncodeError> {
         self.open(address, login, now)
     }
 
@@ -123,7 +130,7 @@ impl Conversation for mqtt::Session {
         self.output_bytes()
     }
 
-    fn send(&mut self, order: &Order, now: Mono, out: &mut BytesMut) -> Result<(), String> {
+    fn send(&mut self, order: &Order, now: Mono, out: &mut BytesMut) -> Result<(), EncodeError> {
         self.send(order, now, out)
     }
 

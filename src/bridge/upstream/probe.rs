@@ -1,28 +1,28 @@
-//! Sees whether an upstream takes logins, and leaves at once. Pure.
+//! Tests whether a central broker accepts the login, and disconnects at once. Sans-IO.
 //!
-//! A driver calls [`LoginProbe::enter`] when a connection is open, and [`LoginProbe::receive`] with what was
+//! A driver calls [`LoginProbe::open`] when a connection is open, and [`LoginProbe::receive`] with what was
 //! read, until it says something.
 
 use bytes::BytesMut;
 use tidegate_model::time::Mono;
 
-use super::Conversation;
+use super::{Conversation, EncodeError};
 use crate::config::LinkConfig;
 use crate::orders::{Cause, Credentials, Memory, Order, Outcome};
 use crate::upstream;
 
-/// What an upstream has said to a probe.
+/// What a central broker has said to a probe.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ProbeResult {
-    /// It takes logins.
-    Welcome,
-    /// It takes none like this one. Another way to log in is worth a try.
+    /// It accepts the login.
+    Accepted,
+    /// It refuses this login mode. Another one may work.
     TryAgain,
-    /// It takes none, and this is why.
-    No(String),
+    /// It refuses the login for this reason.
+    Refused(String),
 }
 
-/// Logs in as the link does, but for its will. It learns how an upstream wants that, so keep it.
+/// Logs in as the bridge does, without the will. It learns the login mode, so keep it between probes.
 #[derive(Debug)]
 pub struct LoginProbe {
     session: Box<dyn Conversation>,
@@ -30,15 +30,16 @@ pub struct LoginProbe {
 }
 
 impl LoginProbe {
-    /// Nothing is known of the upstream.
+    /// Nothing is known of the central broker.
     #[must_use]
     pub fn new(config: &LinkConfig) -> Self {
-        // What waits at the upstream stays there.
+        // What waits at the central broker stays there.
         let config = LinkConfig { presence: None, inbound_window: 1, ..config.clone() };
         Self { session: upstream::begin(&config), found_no_session: false }
     }
 
-    /// A login since the last call has found no session. It has made one, so the link itself will not notice.
+    /// A login since the last call has found no session. It has made one, so the bridge itself will not
+    /// notice.
     pub fn take_lost_session(&mut self) -> bool {
         std::mem::take(&mut self.found_no_session)
     }
@@ -46,18 +47,18 @@ impl LoginProbe {
     /// A connection is open: logs in.
     ///
     /// # Errors
-    /// A sentence that says why the login cannot be written.
-    pub fn enter(&mut self, login: Credentials, now: Mono, out: &mut BytesMut) -> Result<(), String> {
+    /// The login cannot be encoded.
+    pub fn open(&mut self, login: Credentials, now: Mono, out: &mut BytesMut) -> Result<(), EncodeError> {
         self.session.open(0, login, now)?;
         self.session.take_output(out);
         Ok(())
     }
 
-    /// Bytes came. `None`: more are needed.
+    /// Bytes were received. `None`: more are needed.
     pub fn receive(&mut self, input: &mut BytesMut, now: Mono, out: &mut BytesMut) -> Option<ProbeResult> {
         loop {
             let Some(outcome) = self.session.receive(input, now) else {
-                // Some upstreams speak first, and the login is the answer.
+                // Some central brokers speak first, and the login is the answer.
                 self.session.take_output(out);
                 return None;
             };
@@ -68,21 +69,21 @@ impl LoginProbe {
                     self.session.take_output(&mut BytesMut::new());
                     let leave = Order::Leave { forget: false };
                     return Some(match self.session.send(&leave, now, out) {
-                        Ok(()) => ProbeResult::Welcome,
-                        Err(why) => ProbeResult::No(why),
+                        Ok(()) => ProbeResult::Accepted,
+                        Err(error) => ProbeResult::Refused(error.to_string()),
                     });
                 }
                 Outcome::Over { cause: Cause::OtherLogin, .. } => return Some(ProbeResult::TryAgain),
-                Outcome::Over { why, .. } => return Some(ProbeResult::No(why)),
+                Outcome::Over { why, .. } => return Some(ProbeResult::Refused(why)),
                 _ => {}
             }
         }
     }
 
-    /// The connection has ended before the upstream has said anything.
+    /// The connection has ended before the central broker has said anything.
     pub fn lost(&mut self, why: String, now: Mono) -> ProbeResult {
         self.session.lost(why.clone(), now);
-        self.receive(&mut BytesMut::new(), now, &mut BytesMut::new()).unwrap_or(ProbeResult::No(why))
+        self.receive(&mut BytesMut::new(), now, &mut BytesMut::new()).unwrap_or(ProbeResult::Refused(why))
     }
 }
 
@@ -98,12 +99,12 @@ mod tests {
         let mut login_probe =
             LoginProbe::new(&LinkConfig { kind: Kind::Nats, addresses, ..LinkConfig::default() });
         let mut out = BytesMut::new();
-        login_probe.enter(Credentials::default(), Mono(0), &mut out).unwrap();
+        login_probe.open(Credentials::default(), Mono(0), &mut out).unwrap();
         assert!(out.is_empty());
         let mut receive =
             |text: &str| login_probe.receive(&mut BytesMut::from(text.as_bytes()), Mono(0), &mut out);
         assert_eq!(receive("INFO {\"server_id\":\"S\",\"client_id\":7,\"headers\":true}\r\n"), None);
-        assert_eq!(receive("PONG\r\n"), Some(ProbeResult::Welcome));
+        assert_eq!(receive("PONG\r\n"), Some(ProbeResult::Accepted));
         assert!(out.starts_with(b"CONNECT ") && out.ends_with(b"PING\r\n"), "{out:?}");
     }
 }

@@ -535,7 +535,9 @@ impl<'a> Link<'a, '_> {
 /// A topic that a link may write its state to.
 fn notification_topic(text: &str) -> Result<String, String> {
     let topic = value::string(text)?;
-    tidegate_bridge::presence::check_state_topic(topic).map(|()| topic.to_owned())
+    tidegate_bridge::presence::check_state_topic(topic)
+        .map(|()| topic.to_owned())
+        .map_err(|error| error.to_string())
 }
 
 /// The address in a URL, which may be quoted, if it is one of IP.

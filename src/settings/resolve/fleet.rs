@@ -36,7 +36,7 @@ pub fn state(
             false => Ok((None, None)),
         };
     };
-    check_state_topic(topic).or_else(|what| check.fail(&format!("{at}.state_topic"), what))?;
+    check_state_topic(topic).or_else(|what| check.fail(&format!("{at}.state_topic"), what.to_string()))?;
     let presence = there.then(|| Presence { online: topic.clone(), ..Presence::default() });
     Ok((Some(topic.clone()).filter(|_| here), presence))
 }

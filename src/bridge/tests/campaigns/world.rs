@@ -15,9 +15,9 @@ use super::cloud::{Cloud, Habits, Reply};
 use crate::config::address::Address;
 use crate::config::{LinkConfig, Rule};
 use crate::link::Transport;
+use crate::orders::Credentials;
 use crate::status::LinkSnapshot;
 use crate::uplink::Uplink;
-use crate::upstream::mqtt::Credentials;
 
 pub const SECOND: u64 = 1_000_000;
 /// Messages of QoS 0 have numbers from here on.

@@ -1,4 +1,5 @@
-//! Stands in for the local broker: one durable session with a queue, and a record of what the link published.
+//! Stands in for the local broker: one durable session with a queue, and a record of what the bridge
+//! published.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
@@ -19,9 +20,9 @@ pub struct State {
     unsettled: BTreeMap<u16, Message>,
     /// Topic and whether it was accepted, in order.
     pub settled: Vec<(String, bool)>,
-    /// What the link published below anything but `$SYS`.
+    /// What the bridge published below anything but `$SYS`.
     pub published: Vec<PublishRequest>,
-    /// Payloads of the link's state topic.
+    /// Payloads of the bridge's state topic.
     pub states: Vec<String>,
     pub connects: Vec<ConnectRequest>,
     pub filters: Vec<SubscribeFilter>,

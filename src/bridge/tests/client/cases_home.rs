@@ -1,4 +1,4 @@
-//! Two addresses: messages go to the second one while the first one is away, and only then.
+//! Two addresses: messages go to the second one while the first one is offline, and only then.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ pub(super) fn numbers(published: &[Published]) -> Vec<u32> {
     published.iter().map(|one| u32::from_be_bytes(one.payload[..4].try_into().unwrap())).collect()
 }
 
-/// The upstream is away; the port stays known.
+/// The central broker is offline; the port stays known.
 fn stop(upstream: Upstream) -> u16 {
     upstream.port()
 }
@@ -47,7 +47,7 @@ fn session(connect: &Packet) -> (bool, Option<u32>) {
     (clean, expiry)
 }
 
-/// Answers everything until the link says goodbye; gives that packet, `None` if the connection ends without
+/// Answers everything until the bridge says goodbye; gives that packet, `None` if the connection ends without
 /// one.
 async fn until_goodbye(peer: &mut Peer) -> Option<Packet> {
     loop {
@@ -64,7 +64,7 @@ async fn until_goodbye(peer: &mut Peer) -> Option<Packet> {
     }
 }
 
-/// Visitors of an upstream until one stays.
+/// Visitors of a central broker until one stays.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Visits {
     /// Opened a connection and went.
@@ -93,7 +93,7 @@ async fn until_one_stays(upstream: &Upstream, session_present: bool) -> (Peer, V
     }
 }
 
-/// The link has gone to the standby; gives the connection in use, and what the two logins said.
+/// The bridge has gone to the standby; gives the connection in use, and what the two logins said.
 pub(super) async fn standby_in_use(standby: &Upstream, subscribes: bool, knows: bool) -> (Peer, [Packet; 2]) {
     let mut asked = standby.accept().await;
     let first = asked.expect(1).await;

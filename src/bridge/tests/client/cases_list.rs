@@ -1,4 +1,5 @@
-//! Another list of central brokers while a link runs: the link keeps its connection and what is in flight.
+//! Another list of central brokers while a bridge runs: the bridge keeps its connection and what is in
+//! flight.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Rules that send many topics to one at the upstream.
+//! Rules that send many topics to one at the central broker.
 
 use super::upstream::Upstream;
 use super::*;

@@ -1,4 +1,4 @@
-//! What an upstream is told about the gateway, over real sockets.
+//! What a central broker is told about the gateway, over real sockets.
 
 use std::time::Duration;
 
@@ -105,7 +105,7 @@ async fn an_upstream_that_forbids_the_topics_gets_every_message_without_them_and
                 }
                 _ => {
                     peer.connack(0, &[], false).await;
-                    // A link that tries the wanted login once more closes this one.
+                    // A bridge that tries the wanted login once more closes this one.
                     if let Some(packet) = peer.read_within(Duration::from_millis(300)).await {
                         let first = peer.parse(&packet);
                         peer.puback(first.id).await;

@@ -1,11 +1,11 @@
-//! One message that the upstream does not take, over real sockets, for each way to refuse it.
+//! One message that the central broker does not take, over real sockets, for each way to refuse it.
 
 use std::time::Duration;
 
 use super::upstream::{Peer, Upstream};
 use super::*;
 
-/// What the upstream does when it gets `up/bad`.
+/// What the central broker does when it gets `up/bad`.
 #[derive(Clone, Copy, Debug)]
 enum Way {
     /// Closes the connection, after so many milliseconds.
@@ -28,8 +28,8 @@ const WAYS: [(Protocol, Way); 9] = [
     (Protocol::V5, Way::PubAck(0x83)),
 ];
 
-/// Serves a connection until the upstream ends it or nothing comes any more. Returns whether the link is
-/// done.
+/// Serves a connection until the central broker ends it or nothing comes any more. Returns whether the bridge
+/// is done.
 async fn serve(peer: &mut Peer, way: Way, taken: &mut Vec<String>, tries: &mut u32) -> bool {
     while let Some(packet) = peer.read_within(Duration::from_millis(1_500)).await {
         if packet.kind != 3 {

@@ -1,5 +1,5 @@
 //! TLS: who may speak with whom, and what is said when they may not. Below it the other things that may stand
-//! on the way to an upstream.
+//! on the way to a central broker.
 
 mod proxy;
 mod tunnel;
@@ -128,7 +128,7 @@ async fn a_client_certificate_is_shown_and_a_missing_one_is_explained() {
     link.stop().await;
 }
 
-/// The error of a link whose handshake `acceptor` serves.
+/// The error of a bridge whose handshake `acceptor` serves.
 async fn error_of(
     authority: &Authority,
     acceptor: TlsAcceptor,

@@ -1,4 +1,5 @@
-//! A link between a scripted upstream and a stand-in for the local broker, over real sockets on the loopback.
+//! A bridge between a scripted upstream and a stand-in for the local broker, over real sockets on the
+//! loopback.
 
 mod broker;
 mod cases_home;
@@ -28,7 +29,7 @@ use broker::FakeBroker;
 
 /// Longest wait for anything in a test.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// The versions that a link speaks.
+/// The versions that a bridge speaks.
 const BOTH: [Protocol; 2] = [Protocol::V4, Protocol::V5];
 
 /// Short deadlines and one rule that sends `out/...` up as `up/...`.

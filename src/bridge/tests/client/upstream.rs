@@ -1,4 +1,4 @@
-//! A scripted upstream: reads and writes MQTT by hand, so that it does not share the link's codec.
+//! A scripted upstream: reads and writes MQTT by hand, so that it does not share the bridge's codec.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::config::Protocol;
 pub trait Wire: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Wire for T {}
 
-/// A packet from the link.
+/// A packet from the bridge.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Packet {
     pub kind: u8,
@@ -20,7 +20,7 @@ pub struct Packet {
     pub body: Vec<u8>,
 }
 
-/// A PUBLISH from the link.
+/// A PUBLISH from the bridge.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Published {
     pub topic: String,
@@ -84,7 +84,7 @@ impl Peer {
         Self { stream: Box::new(stream), protocol }
     }
 
-    /// The next packet; `None` when the link has closed the connection.
+    /// The next packet; `None` when the bridge has closed the connection.
     pub async fn read(&mut self) -> Option<Packet> {
         timeout(PATIENCE, self.read_packet()).await.expect("the link sends something or closes")
     }
@@ -153,7 +153,7 @@ impl Peer {
         Published { topic, id, dup, retain, properties, payload: body.to_vec() }
     }
 
-    /// Writes bytes; a link that is gone is no error.
+    /// Writes bytes; a bridge that is gone is no error.
     pub async fn write(&mut self, bytes: &[u8]) -> bool {
         self.stream.write_all(bytes).await.is_ok() && self.stream.flush().await.is_ok()
     }

@@ -1,11 +1,13 @@
-//! Translates between the words of an upstream and bytes, with `rumqttc`'s public codec; its event loop is
-//! not used.
+//! Encodes and decodes MQTT packets with the public codec of `rumqttc`.
+//!
+//! Only the codec is used. The event loop of `rumqttc` loses messages or stalls in cases that an unreliable
+//! uplink causes: a stray acknowledgement, a resumed session with QoS 2, a keep-alive of 0.
 //!
 //! Packets of a fixed shape (acknowledgements, PINGREQ, DISCONNECT) are read and written here: the codec
 //! fails on reason codes that it does not list and on a DISCONNECT without a body, and one unknown code must
 //! not end a connection.
 //!
-//! A message that is too large or damaged is passed over and named. Whatever else cannot be read ends the
+//! A message that is too large or damaged is skipped and reported. Whatever else cannot be read ends the
 //! connection.
 //!
 //! Bounds: a packet over `packet_bytes_max` is never gathered; a text over 65,535 bytes is refused before the
@@ -23,13 +25,13 @@ use smallvec::SmallVec;
 
 use super::login_fallback::LoginMode;
 use super::packets::{ConnAck, Incoming, LoginRefused, SUCCESS};
-pub use crate::orders::Credentials;
-use crate::presence::GONE;
+use crate::presence::OFFLINE;
 use tidegate_model::link::VIA_PROPERTY;
 use tidegate_model::message::{Properties, Qos};
 
 use crate::config::{LinkConfig, Protocol};
-use crate::orders::{InMessage, OutMessage, Receipt};
+use crate::orders::{Credentials, InMessage, OutMessage, Receipt};
+use crate::upstream::{DecodeError, EncodeError};
 
 /// Longest text or byte string in an MQTT packet, in bytes.
 const TEXT_BYTES_MAX: usize = 65_535;
@@ -46,14 +48,14 @@ pub struct Codec {
     protocol: Protocol,
     packet_bytes_max: u32,
     via: Option<String>,
-    /// The upstream is a gateway with this name: what it sends has crossed it.
+    /// The central broker is a gateway with this name: what it sends has crossed it.
     upstream: Option<String>,
     /// Bytes to come of a message that is too large.
     skipped: usize,
 }
 
 impl Codec {
-    /// For a link with this configuration that speaks `protocol`.
+    /// For a bridge with this configuration that speaks `protocol`.
     pub fn new(config: &LinkConfig, protocol: Protocol) -> Self {
         Self {
             protocol,
@@ -64,9 +66,10 @@ impl Codec {
         }
     }
 
-    /// The upstream has said how it is called in the path of messages. `false`: this gateway has the same
-    /// name. Then both use another one between them, or each would take what the other one sends for its own.
-    pub fn meet(&mut self, name: &str) -> bool {
+    /// The central broker has said how it is called in the path of messages. `false`: this gateway has the
+    /// same name. Then both use another one between them, or each would take what the other one sends for its
+    /// own.
+    pub fn set_peer_gateway(&mut self, name: &str) -> bool {
         let Some(own) = &mut self.via else { return true };
         let is_other = own.as_str() != name;
         if !is_other {
@@ -87,7 +90,7 @@ impl Codec {
     }
 
     /// Appends PUBACK, or PUBREC for a message of QoS 2. There is no other answer than success: an error does
-    /// not make the upstream send anything better, and some upstreams end the connection at it.
+    /// not make the central broker send anything better, and some central brokers end the connection at it.
     pub fn accept(&self, receipt: Receipt, out: &mut BytesMut) {
         out.put_slice(&[if receipt.0 >= RECEIPT_QOS2 { 0x50 } else { 0x40 }, 2]);
         out.put_u16((receipt.0 & 0xffff) as u16);
@@ -99,25 +102,25 @@ impl Codec {
         out.put_u16(id);
     }
 
-    /// Appends PUBLISH; appends nothing on an error. `bytes_max` is the upstream's bound on the packet.
+    /// Appends PUBLISH; appends nothing on an error. `bytes_max` is the central broker's bound on the packet.
     pub fn publish(
         &self,
         publish: &OutMessage,
         id: Option<NonZeroU16>,
         bytes_max: u32,
         out: &mut BytesMut,
-    ) -> Result<(), String> {
+    ) -> Result<(), EncodeError> {
         let payload = publish.message.payload_shared();
         let pkid = id.map_or(0, u16::from);
         let (dup, retain) = (publish.duplicate, publish.retain);
-        check_text("topic", &publish.topic)?;
+        check_field("topic", &publish.topic)?;
         match self.protocol {
             Protocol::V4 => {
                 let qos = if pkid == 0 { v4::QoS::AtMostOnce } else { v4::QoS::AtLeastOnce };
                 let topic = publish.topic.clone();
                 let packet = v4::v4::Publish { dup, qos, retain, topic, pkid, payload };
                 check_size(packet.size(), bytes_max)?;
-                packet.write(out).map(drop).map_err(|e| e.to_string())
+                packet.write(out).map(drop).map_err(refused_by_codec)
             }
             Protocol::V5 => {
                 let qos = if pkid == 0 { v5::QoS::AtMostOnce } else { v5::QoS::AtLeastOnce };
@@ -125,12 +128,12 @@ impl Codec {
                 let topic = publish.topic.clone().into();
                 let packet = v5::v5::Publish { dup, qos, retain, topic, pkid, payload, properties };
                 check_size(packet.size(), bytes_max)?;
-                packet.write(out).map(drop).map_err(|e| e.to_string())
+                packet.write(out).map(drop).map_err(refused_by_codec)
             }
         }
     }
 
-    fn properties_out(&self, publish: &OutMessage) -> Result<Option<v5::v5::PublishProperties>, String> {
+    fn properties_out(&self, publish: &OutMessage) -> Result<Option<v5::v5::PublishProperties>, EncodeError> {
         let own = publish.message.properties();
         if own.is_none() && self.via.is_none() && publish.expiry_secs.is_none() {
             return Ok(None);
@@ -144,11 +147,11 @@ impl Codec {
     }
 
     /// Takes the next whole packet off the front of `input`; `None`: more bytes are needed.
-    pub fn decode(&mut self, input: &mut BytesMut) -> Result<Option<Incoming>, String> {
+    pub fn decode(&mut self, input: &mut BytesMut) -> Result<Option<Incoming>, DecodeError> {
         self.skip(input);
         let Some((body_at, length)) = header(input)? else { return Ok(None) };
         if length > self.packet_bytes_max as usize {
-            return self.pass_over(input, body_at, length);
+            return self.skip_oversized(input, body_at, length);
         }
         if input.len() < body_at + length {
             return Ok(None);
@@ -166,14 +169,14 @@ impl Codec {
             (9, Some(id)) => self.decode_suback(id, body),
             (13, _) => Ok(Incoming::Pong),
             (14, _) => Ok(Incoming::Disconnect { reason: body.first().copied().unwrap_or(SUCCESS) }),
-            _ => Err(format!("the upstream sent a packet that no client gets: type {kind}, {length} bytes")),
+            _ => Err(DecodeError::UnexpectedPacket { kind, bytes: length }),
         }
         .map(Some)
     }
 
-    fn decode_connack(&self, mut frame: BytesMut, body_at: usize) -> Result<Incoming, String> {
+    fn decode_connack(&self, mut frame: BytesMut, body_at: usize) -> Result<Incoming, DecodeError> {
         let Some(&[_, code]) = frame[body_at..].first_chunk() else {
-            return Err("the upstream's answer to CONNECT cannot be read".to_owned());
+            return Err(DecodeError::MalformedConnAck("it is too short".to_owned()));
         };
         let of_311 = frame.len() == body_at + 2;
         let ack = match self.protocol {
@@ -183,13 +186,13 @@ impl Codec {
             Protocol::V5 if of_311 => connack_refused(WRONG_VERSION, None),
             Protocol::V5 => match v5::v5::Packet::read(&mut frame, Some(self.packet_bytes_max)) {
                 Ok(v5::v5::Packet::ConnAck(ack)) => connack_accepted(ack),
-                other => return Err(format!("the upstream's answer to CONNECT cannot be read: {other:?}")),
+                other => return Err(DecodeError::MalformedConnAck(format!("{other:?}"))),
             },
         };
         Ok(Incoming::ConnAck(ack))
     }
 
-    /// What the upstream says in its own words about a refused login.
+    /// What the central broker says in its reason string about a refused login.
     fn reason_string(&self, mut frame: BytesMut) -> Option<String> {
         match v5::v5::Packet::read(&mut frame, Some(self.packet_bytes_max)) {
             Ok(v5::v5::Packet::ConnAck(ack)) if self.protocol == Protocol::V5 => {
@@ -212,12 +215,12 @@ impl Codec {
     }
 
     /// A packet that is too large, as soon as its topic and its identifier are there.
-    fn pass_over(
+    fn skip_oversized(
         &mut self,
         input: &mut BytesMut,
         body_at: usize,
         length: usize,
-    ) -> Result<Option<Incoming>, String> {
+    ) -> Result<Option<Incoming>, DecodeError> {
         let why = format!("it is larger than packet_max, which is {} bytes", self.packet_bytes_max);
         let Some(envelope) = Envelope::read(input[0], &input[body_at..], length)? else { return Ok(None) };
         self.skipped = body_at + length;
@@ -225,14 +228,15 @@ impl Codec {
         Ok(Some(envelope.unfit(why)))
     }
 
-    fn decode_publish(&self, frame: BytesMut, body_at: usize) -> Result<Incoming, String> {
+    fn decode_publish(&self, frame: BytesMut, body_at: usize) -> Result<Incoming, DecodeError> {
         let length = frame.len() - body_at;
         let envelope = Envelope::read(frame[0], &frame[body_at..], length)?;
-        self.decode_message(frame).or_else(|why| envelope.map(|it| it.unfit(why.clone())).ok_or(why))
+        self.decode_message(frame)
+            .or_else(|error| envelope.map(|it| it.unfit(error.to_string())).ok_or(error))
     }
 
-    fn decode_message(&self, mut frame: BytesMut) -> Result<Incoming, String> {
-        let bad = |what: String| format!("it cannot be read: {what}");
+    fn decode_message(&self, mut frame: BytesMut) -> Result<Incoming, DecodeError> {
+        let bad = DecodeError::MalformedPublish;
         let publish = match self.protocol {
             Protocol::V4 => match v4::v4::Packet::read(&mut frame, self.packet_bytes_max as usize) {
                 Ok(v4::v4::Packet::Publish(p)) => InMessage {
@@ -248,7 +252,7 @@ impl Codec {
             },
             Protocol::V5 => match v5::v5::Packet::read(&mut frame, Some(self.packet_bytes_max)) {
                 Ok(v5::v5::Packet::Publish(p)) => {
-                    let mut message = translate_in(p).map_err(bad)?;
+                    let mut message = translate_in(p)?;
                     let hop = self.upstream.as_deref().map(|name| (VIA_PROPERTY.into(), name.into()));
                     message.properties.user.extend(hop);
                     message
@@ -257,24 +261,22 @@ impl Codec {
             },
         };
         if publish.topic.is_empty() {
-            return Err("it has no topic, or an abbreviation of one that nobody granted".to_owned());
+            return Err(DecodeError::MissingTopic);
         }
         Ok(Incoming::Publish(publish))
     }
 
     /// The codes of a SUBACK; in MQTT 5.0 they follow the properties.
-    fn decode_suback(&self, id: u16, body: &[u8]) -> Result<Incoming, String> {
+    fn decode_suback(&self, id: u16, body: &[u8]) -> Result<Incoming, DecodeError> {
         let rest = &body[2..];
         let codes = match self.protocol {
             Protocol::V4 => Some(rest),
             Protocol::V5 => variable_int(rest).and_then(|(length, width)| rest.get(width + length..)),
         };
-        let codes = codes.ok_or("the upstream sent a SUBACK that cannot be read")?;
+        let codes = codes.ok_or(DecodeError::MalformedSubAck)?;
         Ok(Incoming::SubAck { id, codes: codes.to_vec() })
     }
-}
 
-impl Codec {
     /// Appends CONNECT. Without a session that is kept, that of an earlier connection ends.
     pub fn connect(
         &self,
@@ -282,9 +284,9 @@ impl Codec {
         login_mode: LoginMode,
         login: Credentials,
         out: &mut BytesMut,
-    ) -> Result<(), String> {
-        check_text("username", &login.username)?;
-        check_text("password", &login.password)?;
+    ) -> Result<(), EncodeError> {
+        check_field("username", &login.username)?;
+        check_field("password", &login.password)?;
         let with_login = !login.username.is_empty() || !login.password.is_empty();
         let (client_id, keep_alive) = (config.client_id.clone(), config.keep_alive_secs);
         let clean = !login_mode.keeps_session;
@@ -296,11 +298,11 @@ impl Codec {
                 // This version knows only sessions that end with the connection, and others that never do.
                 connect.clean_session = clean || config.session_expiry_secs == 0;
                 connect.last_will =
-                    will.map(|topic| v4::v4::LastWill::new(topic, GONE, v4::QoS::AtLeastOnce, true));
+                    will.map(|topic| v4::v4::LastWill::new(topic, OFFLINE, v4::QoS::AtLeastOnce, true));
                 if with_login {
                     connect.set_login(login.username, login.password);
                 }
-                connect.write(out).map(drop).map_err(|e| e.to_string())
+                connect.write(out).map(drop).map_err(refused_by_codec)
             }
             Protocol::V5 => {
                 let properties = v5::v5::ConnectProperties {
@@ -313,21 +315,26 @@ impl Codec {
                 let connect = v5::v5::Connect { keep_alive, client_id, clean_start: clean, properties };
                 let login = v5::v5::Login { username: login.username, password: login.password };
                 let will =
-                    will.map(|topic| v5::v5::LastWill::new(topic, GONE, v5::QoS::AtLeastOnce, true, None));
-                connect.write(&will, &with_login.then_some(login), out).map(drop).map_err(|e| e.to_string())
+                    will.map(|topic| v5::v5::LastWill::new(topic, OFFLINE, v5::QoS::AtLeastOnce, true, None));
+                connect.write(&will, &with_login.then_some(login), out).map(drop).map_err(refused_by_codec)
             }
         }
     }
 
     /// Appends SUBSCRIBE for these filters, each with the highest quality of service that is wanted.
-    pub fn subscribe(&self, pkid: u16, filters: &[(String, Qos)], out: &mut BytesMut) -> Result<(), String> {
+    pub fn subscribe(
+        &self,
+        pkid: u16,
+        filters: &[(String, Qos)],
+        out: &mut BytesMut,
+    ) -> Result<(), EncodeError> {
         let at_most_once = |qos: Qos| qos == Qos::AtMostOnce;
         match self.protocol {
             Protocol::V4 => {
                 let qos = |q| if at_most_once(q) { v4::QoS::AtMostOnce } else { v4::QoS::AtLeastOnce };
                 let filter = |(path, q): &(String, Qos)| v4::v4::SubscribeFilter::new(path.clone(), qos(*q));
                 let packet = v4::v4::Subscribe { pkid, filters: filters.iter().map(filter).collect() };
-                packet.write(out).map(drop).map_err(|e| e.to_string())
+                packet.write(out).map(drop).map_err(refused_by_codec)
             }
             Protocol::V5 => {
                 let qos = |q| if at_most_once(q) { v5::QoS::AtMostOnce } else { v5::QoS::AtLeastOnce };
@@ -340,24 +347,22 @@ impl Codec {
                 };
                 let filters = filters.iter().map(filter).collect();
                 let packet = v5::v5::Subscribe { pkid, filters, properties: None };
-                packet.write(out).map(drop).map_err(|e| e.to_string())
+                packet.write(out).map(drop).map_err(refused_by_codec)
             }
         }
     }
-}
 
-impl Codec {
     /// Appends UNSUBSCRIBE.
-    pub fn unsubscribe(&self, pkid: u16, filters: &[String], out: &mut BytesMut) -> Result<(), String> {
+    pub fn unsubscribe(&self, pkid: u16, filters: &[String], out: &mut BytesMut) -> Result<(), EncodeError> {
         let filters = filters.to_vec();
         match self.protocol {
             Protocol::V4 => {
                 let packet = v4::v4::Unsubscribe { pkid, topics: filters };
-                packet.write(out).map(drop).map_err(|e| e.to_string())
+                packet.write(out).map(drop).map_err(refused_by_codec)
             }
             Protocol::V5 => {
                 let packet = v5::v5::Unsubscribe { pkid, filters, properties: None };
-                packet.write(out).map(drop).map_err(|e| e.to_string())
+                packet.write(out).map(drop).map_err(refused_by_codec)
             }
         }
     }
@@ -379,8 +384,8 @@ struct Envelope {
 impl Envelope {
     /// Of the packet with this first byte and what is there of its `length` bytes; `None`: more bytes are
     /// needed.
-    fn read(first: u8, body: &[u8], length: usize) -> Result<Option<Self>, String> {
-        let damaged = || format!("the upstream sent a packet of type {} with {length} bytes", first >> 4);
+    fn read(first: u8, body: &[u8], length: usize) -> Result<Option<Self>, DecodeError> {
+        let damaged = || DecodeError::MalformedPacket { kind: first >> 4, bytes: length };
         let qos = first >> 1 & 3;
         if first >> 4 != 3 || qos == 3 || length < 2 {
             return Err(damaged());
@@ -406,16 +411,16 @@ impl Envelope {
 
 /// Where the body of the packet at the front of `input` begins, and its length; `None`: more bytes are
 /// needed.
-fn header(input: &[u8]) -> Result<Option<(usize, usize)>, String> {
-    // A TLS alert in the place of a packet: the upstream waits for a TLS handshake.
+fn header(input: &[u8]) -> Result<Option<(usize, usize)>, DecodeError> {
+    // A TLS alert in the place of a packet: the central broker waits for a TLS handshake.
     if input.starts_with(&[0x15, 0x03]) {
-        return Err("the upstream speaks TLS on this port: write mqtts:// in `url`".to_owned());
+        return Err(DecodeError::Tls);
     }
     if input.len() < 2 {
         return Ok(None);
     }
     let Some((length, width)) = variable_int(&input[1..]) else {
-        return if input.len() > 4 { Err("the upstream sent no MQTT packet".to_owned()) } else { Ok(None) };
+        return if input.len() > 4 { Err(DecodeError::NotMqtt) } else { Ok(None) };
     };
     Ok(Some((1 + width, length)))
 }
@@ -432,32 +437,35 @@ fn variable_int(input: &[u8]) -> Option<(usize, usize)> {
     None
 }
 
-fn check_size(size: usize, bytes_max: u32) -> Result<(), String> {
+fn refused_by_codec(error: impl std::fmt::Display) -> EncodeError {
+    EncodeError::MqttCodec(error.to_string())
+}
+
+fn check_size(size: usize, bytes_max: u32) -> Result<(), EncodeError> {
     if size > bytes_max as usize {
-        return Err(format!("the packet has {size} bytes, the upstream takes {bytes_max}"));
+        return Err(EncodeError::TooLarge { unit: "packet", bytes: size, bytes_max });
     }
     Ok(())
 }
 
-fn check_text(what: &str, text: &str) -> Result<(), String> {
-    if text.len() > TEXT_BYTES_MAX {
-        return Err(format!("its {what} has {} bytes, MQTT carries at most {TEXT_BYTES_MAX}", text.len()));
+fn check_field(field: &'static str, text: impl AsRef<[u8]>) -> Result<(), EncodeError> {
+    let bytes = text.as_ref().len();
+    if bytes > TEXT_BYTES_MAX {
+        return Err(EncodeError::FieldTooLong { field, bytes });
     }
     Ok(())
 }
 
-fn translate_out(own: &Properties) -> Result<v5::v5::PublishProperties, String> {
-    let text = |what: &str, value: &Option<Box<str>>| match value {
-        Some(value) => check_text(what, value).map(|()| Some(value.to_string())),
+fn translate_out(own: &Properties) -> Result<v5::v5::PublishProperties, EncodeError> {
+    let text = |field: &'static str, value: &Option<Box<str>>| match value {
+        Some(value) => check_field(field, &**value).map(|()| Some(value.to_string())),
         None => Ok(None),
     };
     let correlation = own.correlation_data.as_deref();
-    if correlation.is_some_and(|data| data.len() > TEXT_BYTES_MAX) {
-        return Err("its correlation data is longer than MQTT carries".to_owned());
-    }
+    check_field("correlation data", correlation.unwrap_or_default())?;
     for (name, value) in &own.user {
-        check_text("user property", name)?;
-        check_text("user property", value)?;
+        check_field("user property", &**name)?;
+        check_field("user property", &**value)?;
     }
     Ok(v5::v5::PublishProperties {
         payload_format_indicator: (own.payload_is_text || own.payload_is_bytes)
@@ -470,8 +478,9 @@ fn translate_out(own: &Properties) -> Result<v5::v5::PublishProperties, String> 
     })
 }
 
-fn translate_in(publish: v5::v5::Publish) -> Result<InMessage, String> {
-    let topic = String::from_utf8(publish.topic.to_vec()).map_err(|_| "its topic is not UTF-8".to_owned())?;
+fn translate_in(publish: v5::v5::Publish) -> Result<InMessage, DecodeError> {
+    let topic = String::from_utf8(publish.topic.to_vec())
+        .map_err(|_| DecodeError::MalformedPublish("its topic is not UTF-8".to_owned()))?;
     let theirs = publish.properties.unwrap_or_default();
     Ok(InMessage {
         receipt: receipt(publish.pkid, publish.qos as u8),
@@ -492,7 +501,7 @@ fn translate_in(publish: v5::v5::Publish) -> Result<InMessage, String> {
     })
 }
 
-fn connack_refused(code: u8, own_words: Option<String>) -> ConnAck {
+fn connack_refused(code: u8, reason_string: Option<String>) -> ConnAck {
     let what = match code {
         0x01 | WRONG_VERSION => "it does not speak this version of MQTT",
         0x02 | 0x85 => "the client identifier is not accepted",
@@ -507,13 +516,13 @@ fn connack_refused(code: u8, own_words: Option<String>) -> ConnAck {
         0x9f => "too many connections in a short time",
         _ => "no reason that is known",
     };
-    let own_words = own_words.map(|text| format!(", \"{text}\"")).unwrap_or_default();
+    let reason_string = reason_string.map(|text| format!(", \"{text}\"")).unwrap_or_default();
     let refused = LoginRefused {
         version: matches!(code, 0x01 | WRONG_VERSION),
         not_authorized: matches!(code, 0x05 | 0x87),
         // Nothing else in a login has a topic, RETAIN or a quality of service.
         will: matches!(code, 0x90 | 0x9a | 0x9b),
-        why: format!("{what} (0x{code:02x}{own_words})"),
+        why: format!("{what} (0x{code:02x}{reason_string})"),
     };
     ConnAck { refused: Some(refused), ..ConnAck::default() }
 }

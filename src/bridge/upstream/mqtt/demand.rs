@@ -1,12 +1,12 @@
-//! Which filters a link asks its upstream for: those of its rules, or, where a rule says `on_demand`, what
-//! sessions here want of it. Pure.
+//! Which filters a bridge asks its central broker for: those of its rules, or, where a rule says `on_demand`,
+//! what sessions here want of it. Sans-IO.
 //!
 //! A new filter is asked for at once. One that nobody wants any more stays for [`LINGER_MILLIS`], so that a
 //! client that comes and goes costs nothing upstream. Filters that overlap become one, so that no message
-//! comes twice. Where a rule has too many of them, or where the upstream refuses one, the rule's own filter
-//! takes their place. If that is refused, the single ones are asked for again.
+//! comes twice. Where a rule has too many of them, or where the central broker refuses one, the rule's own
+//! filter takes their place. If that is refused, the single ones are asked for again.
 //!
-//! Bounds: [`SUBSCRIPTIONS_MAX`] less [`SPARE`] filters of the whole link, unless it has more rules;
+//! Bounds: [`SUBSCRIPTIONS_MAX`] less [`SPARE`] filters of the whole bridge, unless it has more rules;
 //! [`RECENT_MAX`] and one answer of the local broker for each rule.
 
 use std::collections::BTreeMap;
@@ -18,7 +18,7 @@ use tidegate_model::topic;
 
 use crate::config::Rule;
 
-/// Subscriptions of one connection. The strictest upstream that we know (AWS IoT Core) allows so many.
+/// Subscriptions of one connection. The strictest central broker that we know (AWS IoT Core) allows so many.
 pub const SUBSCRIPTIONS_MAX: usize = 50;
 /// Places that are left for new filters while those that they replace are still there.
 const SPARE: usize = 10;
@@ -39,12 +39,12 @@ pub struct Demand {
     /// Those of rules without `on_demand`.
     fixed: Vec<(String, Qos)>,
     rules: Vec<OnDemand>,
-    /// What an earlier run of the link subscribed to, until the local broker has answered.
+    /// What an earlier run of the bridge subscribed to, until the local broker has answered.
     before: Vec<String>,
     due: Option<Mono>,
 }
 
-/// What the upstream has refused of a rule, and until when that counts.
+/// What the central broker has refused of a rule, and until when that counts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Refused {
     #[default]
@@ -58,9 +58,9 @@ enum Refused {
 #[derive(Clone, Debug)]
 struct OnDemand {
     rule: Rule,
-    /// The rule's own filter at the upstream.
+    /// The rule's own filter at the central broker.
     whole: String,
-    /// Filters at the upstream. `None`: somebody wants it. Otherwise it stays until then.
+    /// Filters at the central broker. `None`: somebody wants it. Otherwise it stays until then.
     recent: BTreeMap<String, Option<Mono>>,
     /// So many filters at most.
     room: usize,
@@ -68,7 +68,7 @@ struct OnDemand {
 }
 
 impl Demand {
-    /// For a link with these `inbound` rules. `before` is what an earlier run of it asked for on demand.
+    /// For a bridge with these `inbound` rules. `before` is what an earlier run of it asked for on demand.
     pub fn new(inbound: &[Rule], before: &[String]) -> Self {
         let (on_demand, fixed): (Vec<&Rule>, Vec<&Rule>) = inbound.iter().partition(|rule| rule.on_demand);
         let fixed: Vec<_> = fixed.into_iter().map(|rule| (whole(rule), rule.qos)).collect();
@@ -82,8 +82,8 @@ impl Demand {
         &self.fixed
     }
 
-    /// The rules' own filters that are asked for only in need. Before a rule said `on_demand`, the upstream
-    /// had them.
+    /// The rules' own filters that are asked for only in need. Before a rule said `on_demand`, the central
+    /// broker had them.
     pub fn wholes(&self) -> impl Iterator<Item = &str> {
         self.rules.iter().map(|rule| &*rule.whole)
     }
@@ -98,13 +98,13 @@ impl Demand {
         }
     }
 
-    /// The upstream does not let this filter in. `true`: there are others in its place.
+    /// The central broker refuses this filter. `true`: there are others in its place.
     pub fn refuse(&mut self, filter: &str, now: Mono) -> bool {
         let changes = self.rules.iter_mut().map(|rule| rule.refuse(filter, now));
         changes.fold(false, |any, one| any | one)
     }
 
-    /// The filters to have at the upstream now, each once.
+    /// The filters to have at the central broker now, each once.
     pub fn filters(&mut self, now: Mono) -> Vec<(String, Qos)> {
         let mut all = self.fixed.clone();
         for rule in &mut self.rules {
@@ -152,7 +152,7 @@ impl OnDemand {
         self.bound(now);
     }
 
-    /// The name at the upstream of a filter here. `None`: nothing crosses under it.
+    /// The name at the central broker of a filter here. `None`: nothing crosses under it.
     fn at_upstream(&self, filter: &str) -> Option<String> {
         let rest = filter.strip_prefix(&*self.rule.local_prefix)?;
         let name = format!("{}{rest}", self.rule.remote_prefix);

@@ -1,11 +1,12 @@
-//! The filters that a link subscribes to, a few at a time, and those that the upstream does not stand. Pure.
+//! The filters that a bridge subscribes to, a few at a time, and those that the central broker disconnects
+//! at. Sans-IO.
 //!
-//! Some upstreams end the connection at a filter that is forbidden, and say nothing. Then the filters of that
-//! SUBSCRIBE are asked for one by one. A filter that ends [`STRIKES_MAX`] connections by itself is left out
-//! for [`RETRY_MILLIS`].
+//! Some central brokers end the connection at a filter that is forbidden, and say nothing. Then the filters
+//! of that SUBSCRIBE are asked for one by one. A filter that ends [`STRIKES_MAX`] connections by itself is
+//! left out for [`RETRY_MILLIS`].
 //!
-//! Which filters are wanted may change at any time. New ones are asked for first, and then the upstream is
-//! told which ones to forget, so that no message falls between two filters. If [`SUBSCRIPTIONS_MAX`] are
+//! Which filters are wanted may change at any time. New ones are asked for first, and then the central broker
+//! is told which ones to forget, so that no message falls between two filters. If [`SUBSCRIPTIONS_MAX`] are
 //! there, those that no new one replaces go first.
 
 use std::collections::BTreeSet;
@@ -18,12 +19,12 @@ use super::demand::SUBSCRIPTIONS_MAX;
 use super::login_fallback::RETRY_MILLIS;
 use super::packets::{FAILURE, reason_text};
 
-/// Filters of one SUBSCRIBE. The strictest upstream that we know takes so many.
+/// Filters of one SUBSCRIBE. The strictest central broker that we know takes so many.
 pub const FILTERS_PER_SUBSCRIBE_MAX: usize = 8;
 /// Connections that may end at one filter.
 const STRIKES_MAX: u8 = 2;
 
-/// What to tell the upstream.
+/// What to tell the central broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
     /// Send what these match.
@@ -38,9 +39,9 @@ struct Filter {
     qos: Qos,
     /// It was asked for on this connection.
     is_asked: bool,
-    /// The upstream has it.
+    /// The central broker has it.
     is_held: bool,
-    /// The upstream has ended a connection at this filter, or at one that was asked for with it.
+    /// The central broker has ended a connection at this filter, or at one that was asked for with it.
     is_suspect: bool,
     strikes: u8,
     left_out_at: Option<Mono>,
@@ -64,14 +65,14 @@ pub struct Filters {
     all: Vec<Filter>,
     /// Asked for and not answered.
     asked: Vec<String>,
-    /// The upstream may have them, and nobody wants them.
+    /// The central broker may have them, and nobody wants them.
     over: BTreeSet<String>,
-    /// The upstream was told to forget them, and has not answered.
+    /// The central broker was told to forget them, and has not answered.
     given_up: Vec<String>,
 }
 
 impl Filters {
-    /// Nothing is known about them. The upstream may have those of `before`.
+    /// Nothing is known about them. The central broker may have those of `before`.
     pub fn new(filters: &[(String, Qos)], before: &[String]) -> Self {
         let all = filters.iter().map(|(name, qos)| Filter::new(name, *qos)).collect();
         let mut new = Self { all, asked: Vec::new(), over: BTreeSet::new(), given_up: Vec::new() };
@@ -79,13 +80,13 @@ impl Filters {
         new
     }
 
-    /// The upstream may have these from another time.
+    /// The central broker may have these from another time.
     pub fn may_have<'a>(&mut self, names: impl Iterator<Item = &'a str>) {
         let others = names.filter(|name| !self.all.iter().any(|filter| filter.name == **name));
         self.over.extend(others.map(str::to_owned));
     }
 
-    /// All that the upstream has, may have or is to have.
+    /// All that the central broker has, may have or is to have.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.all.iter().map(|filter| &*filter.name).chain(self.over.iter().map(String::as_str))
     }
@@ -112,8 +113,8 @@ impl Filters {
         }
     }
 
-    /// A new connection: all are asked for again. Returns those that are left out. `is_resumed`: the upstream
-    /// has what it had.
+    /// A new connection: all are asked for again. Returns those that are left out. `is_resumed`: the central
+    /// broker has what it had.
     pub fn begin(&mut self, is_resumed: bool, now: Mono) -> Vec<String> {
         self.asked.clear();
         self.given_up.clear();
@@ -137,8 +138,8 @@ impl Filters {
         self.all.iter().any(Filter::is_due)
     }
 
-    /// What to tell the upstream next; `None`: it knows everything. What it did not answer in time counts as
-    /// done.
+    /// What to tell the central broker next; `None`: it knows everything. What it did not answer in time
+    /// counts as done.
     pub fn next(&mut self) -> Option<Request> {
         for name in std::mem::take(&mut self.asked) {
             self.all.iter_mut().filter(|filter| filter.name == name).for_each(|filter| filter.is_held = true);
@@ -157,7 +158,7 @@ impl Filters {
 
     fn ask(&mut self) -> Vec<(String, Qos)> {
         let held = self.over.len() + self.all.iter().filter(|filter| filter.is_held).count();
-        // A configuration may have more rules. Then it is the upstream's to say so.
+        // A configuration may have more rules. Then it is the central broker's to say so.
         let mut room = if self.over.is_empty() { usize::MAX } else { SUBSCRIPTIONS_MAX.saturating_sub(held) };
         let mut asked = Vec::new();
         for filter in self.all.iter_mut().filter(|filter| filter.is_due()) {
@@ -175,8 +176,8 @@ impl Filters {
         asked
     }
 
-    /// Filters for the upstream to forget. Those come last whose messages will come through another one that
-    /// is not there yet.
+    /// Filters for the central broker to forget. Those come last whose messages will come through another one
+    /// that is not there yet.
     fn give_up(&self) -> Vec<String> {
         let due: Vec<&Filter> = self.all.iter().filter(|filter| filter.is_due()).collect();
         let is_free = |name: &&String| !due.iter().any(|filter| topic::overlap(&filter.name, name));
@@ -185,8 +186,8 @@ impl Filters {
         next.into_iter().take(FILTERS_PER_SUBSCRIBE_MAX).cloned().collect()
     }
 
-    /// The upstream has answered for the filters that were asked for last. Returns those that it refuses, and
-    /// why.
+    /// The central broker has answered for the filters that were asked for last. Returns those that it
+    /// refuses, and why.
     pub fn answered(&mut self, codes: &[u8]) -> Vec<(String, String)> {
         let mut refused = Vec::new();
         for (name, code) in std::mem::take(&mut self.asked).into_iter().zip(codes) {
@@ -200,8 +201,8 @@ impl Filters {
         refused
     }
 
-    /// The upstream has ended the connection instead of answering. Returns the filter that is left out from
-    /// now on.
+    /// The central broker has ended the connection instead of answering. Returns the filter that is left out
+    /// from now on.
     pub fn closed(&mut self, now: Mono) -> Option<String> {
         let asked = std::mem::take(&mut self.asked);
         let mut asked: Vec<&mut Filter> = self.all.iter_mut().filter(|f| asked.contains(&f.name)).collect();
@@ -237,8 +238,8 @@ mod tests {
         }
     }
 
-    /// Subscribes on connections that the upstream ends at one of `forbidden`. Returns how many it took, and
-    /// what was granted.
+    /// Subscribes on connections that the central broker ends at one of `forbidden`. Returns how many it
+    /// took, and what was granted.
     fn subscribe(filters: &mut Filters, forbidden: &[&str]) -> (usize, Vec<String>) {
         for connection in 1.. {
             filters.begin(true, Mono(0));

@@ -1,17 +1,15 @@
-//! How to log in at an upstream that refuses the way that the configuration wants: an older version of MQTT,
-//! a session that ends with its connection, or no word about the gateway itself
-//! ([`presence`](crate::presence)). Pure.
+//! Falls back to another login mode when a central broker refuses the configured one: MQTT 3.1.1, a clean
+//! session, or no will and no [`presence`](crate::presence). Sans-IO.
 //!
-//! Old brokers answer a CONNECT of MQTT 5.0 with a refusal, or close the connection without a word. A word is
-//! believed at once. Silence is not: a broker that starts, or a load balancer in front of it, is silent too.
-//! So a way that works after a silent refusal is only kept when the wanted one is refused once more.
+//! Old brokers refuse an MQTT 5.0 CONNECT with a reason code, or close the connection silently. A reason code
+//! is trusted at once. Silence is not, because a broker that is starting, or its load balancer, is silent
+//! too. So a fallback that works after a silent refusal is kept only if the configured mode is refused again.
 //!
-//! A login without a session deletes what waits at the upstream for this client, so it comes last: at once
-//! only where the upstream says no and has never taken a session, see [`Rounds::may_forget`]. A link that
-//! only fetches what waits never tries it.
+//! A clean session deletes what the central broker holds for this client, so it is tried last: at once only
+//! after an explicit refusal by a broker that has never accepted a session, see [`Rounds::may_forget`]. A
+//! bridge that only drains such a session never tries it.
 //!
-//! What was found out holds for [`RETRY_MILLIS`]. The first login after that starts with the wanted way
-//! again.
+//! A fallback is kept for [`RETRY_MILLIS`]. The first login after that tries the configured mode again.
 
 use tidegate_model::time::Mono;
 
@@ -20,27 +18,27 @@ use crate::targets::AddressMap;
 
 /// The wanted way is tried again after so many milliseconds.
 pub const RETRY_MILLIS: u64 = 3_600_000;
-/// For so long an upstream must end each login without a word before one is tried that deletes the session
+/// For so long a central broker must end each login silently before one is tried that deletes the session
 /// there.
 const SILENCE_MILLIS: u64 = 60_000;
 /// And so often.
 const SILENCES_MIN: u32 = 5;
-/// Connections in a row that may end while the upstream is told about the gateway.
+/// Connections in a row that may end while the central broker is told about the gateway.
 const STRIKES_MAX: u8 = 2;
 
-/// One way to log in.
+/// One login mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LoginMode {
     /// MQTT version.
     pub protocol: Protocol,
-    /// The upstream keeps a session while the link is away.
+    /// The central broker keeps a session while the bridge is offline.
     pub keeps_session: bool,
-    /// The upstream is told about the gateway itself, by the will too.
+    /// The central broker is told about the gateway itself, by the will too.
     pub presence: bool,
 }
 
 impl LoginMode {
-    fn quieter(self) -> Self {
+    fn without_presence(self) -> Self {
         Self { presence: false, ..self }
     }
 }
@@ -56,7 +54,7 @@ pub enum Refusal {
     NotAuthorized,
     /// The will is not allowed.
     Will,
-    /// For a reason that no other way to log in would change.
+    /// For a reason that no other login mode would change.
     Other,
 }
 
@@ -65,9 +63,9 @@ pub enum Refusal {
 enum Stored {
     /// Another program, or an earlier run of this one, may have left a session there.
     Perhaps,
-    /// The upstream has taken a login with a session: messages may wait there.
+    /// The central broker has accepted a login with a session: messages may wait there.
     Surely,
-    /// The upstream has taken a login without one: there is nothing to lose.
+    /// The central broker has accepted a login without one: there is nothing to lose.
     Nothing,
 }
 
@@ -102,15 +100,15 @@ impl Rounds {
 #[derive(Clone, Copy, Debug)]
 struct AddressState {
     login_mode: LoginMode,
-    /// The upstream has taken a login of this manner.
+    /// The central broker has accepted a login of this login mode.
     is_proven: bool,
-    /// Only silence speaks against the wanted manner.
+    /// Only silence speaks against the wanted login mode.
     by_silence: bool,
-    /// This manner has worked after a silent refusal of the wanted one, which is tried once more.
+    /// This login mode has worked after a silent refusal of the wanted one, which is tried once more.
     fallback: Option<LoginMode>,
     since: Mono,
     rounds: Rounds,
-    /// Connections in a row that ended while the upstream was told about the gateway.
+    /// Connections in a row that ended while the central broker was told about the gateway.
     strikes: u8,
 }
 
@@ -130,16 +128,16 @@ impl AddressState {
     }
 }
 
-/// The manners for all addresses of a link.
+/// The login modes for all addresses of a bridge.
 #[derive(Clone, Debug)]
 pub struct LoginFallback {
     wanted: LoginMode,
-    /// MQTT 3.1.1 is no choice: messages would go in circles.
+    /// MQTT 3.1.1 is no choice: messages would loop.
     needs_v5: bool,
-    /// The link is there only for what waits at the upstream.
+    /// The bridge is there only for what waits at the central broker.
     needs_session: bool,
-    /// Standbys hear of the gateway from this link too.
-    are_standbys_told: bool,
+    /// Standbys hear of the gateway from this bridge too.
+    has_presence_at_standbys: bool,
     known: Vec<AddressState>,
 }
 
@@ -147,23 +145,30 @@ impl LoginFallback {
     /// Everything is tried as `wanted` first.
     pub fn new(wanted: LoginMode, needs_v5: bool, addresses: usize) -> Self {
         let known = vec![AddressState::nothing(wanted); addresses.max(1)];
-        Self { wanted, needs_v5, needs_session: false, are_standbys_told: true, known }
+        Self { wanted, needs_v5, needs_session: false, has_presence_at_standbys: true, known }
     }
 
-    /// The link is there only for what waits at the upstream: a login that deletes it is none.
+    /// The bridge is there only for what waits at the central broker: a login that deletes it is none.
     pub fn keep_session(&mut self) {
         self.needs_session = true;
     }
 
     /// The standbys hear of the gateway from links of their own, and nothing from this one.
-    pub fn leave_standbys_alone(&mut self) {
-        self.are_standbys_told = false;
-        self.known.iter_mut().skip(1).for_each(|known| known.login_mode = known.login_mode.quieter());
+    pub fn skip_presence_at_standbys(&mut self) {
+        self.has_presence_at_standbys = false;
+        self.known
+            .iter_mut()
+            .skip(1)
+            .for_each(|known| known.login_mode = known.login_mode.without_presence());
     }
 
-    /// How to log in at this address if the upstream takes it.
+    /// How to log in at this address if the central broker takes it.
     pub fn wanted(&self, address: usize) -> LoginMode {
-        if address == 0 || self.are_standbys_told { self.wanted } else { self.wanted.quieter() }
+        if address == 0 || self.has_presence_at_standbys {
+            self.wanted
+        } else {
+            self.wanted.without_presence()
+        }
     }
 
     /// There are so many addresses now, and those that were there before have these places.
@@ -188,8 +193,8 @@ impl LoginFallback {
         known.login_mode
     }
 
-    /// The upstream has taken the login. `false`: the wanted manner must be tried once more before this one
-    /// is believed.
+    /// The central broker has accepted the login. `false`: the wanted login mode must be tried once more
+    /// before this one is believed.
     pub fn accepted(&mut self, address: usize, now: Mono) -> bool {
         let wanted = self.wanted(address);
         let known = &mut self.known[address];
@@ -209,7 +214,8 @@ impl LoginFallback {
         true
     }
 
-    /// The upstream has refused the login. `true`: another manner is worth a try at the same address.
+    /// The central broker has refused the login. `true`: another login mode is worth a try at the same
+    /// address.
     pub fn refused(&mut self, address: usize, how: Refusal, now: Mono) -> bool {
         let (wanted, needs_v5) = (self.wanted(address), self.needs_v5);
         let known = &mut self.known[address];
@@ -217,7 +223,7 @@ impl LoginFallback {
             known.rounds.refused(now);
         }
         let may_forget = !self.needs_session && known.rounds.may_forget(how, now);
-        // Whatever else is tried, it is tried with the word about the gateway first.
+        // Whatever else is tried, it is tried with presence first.
         let older = |login_mode: LoginMode| LoginMode {
             protocol: Protocol::V4,
             presence: wanted.presence,
@@ -234,7 +240,7 @@ impl LoginFallback {
             Refusal::Silent if known.is_proven => return false,
             _ if is_doubtful && known.fallback.is_some() && login_mode == wanted => known.fallback,
             Refusal::Silent | Refusal::NotAuthorized | Refusal::Will if login_mode.presence => {
-                Some(login_mode.quieter())
+                Some(login_mode.without_presence())
             }
             Refusal::Silent | Refusal::Version if login_mode.protocol == Protocol::V5 && !needs_v5 => {
                 Some(older(login_mode))
@@ -255,7 +261,7 @@ impl LoginFallback {
         next.is_some()
     }
 
-    /// The connection ended before the upstream had answered for what it was told about the gateway.
+    /// The connection ended before the central broker had answered for what it was told about the gateway.
     pub fn closed_at_presence(&mut self, address: usize, now: Mono) {
         let known = &mut self.known[address];
         known.strikes += 1;
@@ -265,13 +271,13 @@ impl LoginFallback {
                 is_proven: true,
                 since: now,
                 rounds,
-                ..AddressState::nothing(known.login_mode.quieter())
+                ..AddressState::nothing(known.login_mode.without_presence())
             };
         }
     }
 
-    /// The upstream has answered for it, whatever it said.
-    pub fn stood_presence(&mut self, address: usize) {
+    /// The central broker has answered for it, whatever it said.
+    pub fn presence_acknowledged(&mut self, address: usize) {
         self.known[address].strikes = 0;
     }
 }
@@ -335,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn every_manner_is_tried_when_the_upstream_says_nothing_and_rules_may_forbid_the_older_version() {
+    fn every_mode_is_tried_when_the_upstream_says_nothing_and_rules_may_forbid_the_older_version() {
         let tried = |needs_v5| {
             let mut login_fallback = LoginFallback::new(WANTED, needs_v5, 1);
             assert!(!silences(&mut login_fallback, 59).iter().any(|login_mode| !login_mode.keeps_session));
@@ -351,7 +357,7 @@ mod tests {
         assert_eq!(tried(true), [WANTED, SHORT]);
     }
 
-    /// What is tried at an upstream that says nothing, one round in each of the first `seconds`.
+    /// What is tried at a central broker that says nothing, one round in each of the first `seconds`.
     fn silences(login_fallback: &mut LoginFallback, seconds: u64) -> Vec<LoginMode> {
         let mut tried = vec![];
         for now in (0..=seconds).map(|second| Mono(0).plus_millis(second * 1000)) {
@@ -430,7 +436,7 @@ mod tests {
     fn an_upstream_that_ends_two_connections_at_the_topics_is_told_nothing_for_an_hour() {
         let mut login_fallback = LoginFallback::new(TELLING, false, 1);
         login_fallback.closed_at_presence(0, Mono(0));
-        login_fallback.stood_presence(0);
+        login_fallback.presence_acknowledged(0);
         login_fallback.closed_at_presence(0, Mono(0));
         assert_eq!(login_fallback.choose(0, Mono(0)), TELLING);
         login_fallback.closed_at_presence(0, Mono(0));

@@ -1,14 +1,16 @@
-//! MQTT 3.1.1 and 5.0 as the protocol of an upstream: packets below, outcomes above. Pure.
+//! The MQTT 3.1.1 and 5.0 client of a bridge: packets in, outcomes out. Sans-IO.
+//!
+//! One connection carries both directions, so that No Local suppresses echoes.
 //!
 //! | file | owns |
 //! |---|---|
-//! | `packets` | packets in words that belong to no codec; what reason codes mean |
-//! | `codec` | packets to bytes and back |
-//! | `login_fallback` | which version and which kind of session the upstream takes |
+//! | `packets` | decoded packets, independent of the codec; the meaning of reason codes |
+//! | `codec` | encoding and decoding |
+//! | `login_fallback` | which version and which kind of session the central broker accepts |
 //! | `demand` | which filters are wanted |
-//! | `wants` | what follows from it for the session |
-//! | `filters` | subscriptions, a few at a time, and those that the upstream does not stand |
-//! | `presence_reporter` | what the upstream is told about this gateway, before messages flow |
+//! | `subscriptions` | the session's subscriptions at home and at a standby |
+//! | `filters` | SUBSCRIBE in batches, and filters that end the connection |
+//! | `presence` | the gateway's state and health, published before messages flow |
 //!
 //! A driver calls [`Session::open`] when a connection is open, then [`Session::receive`] with what was read
 //! until it says `None`, [`Session::handle_timeout`] at [`Session::next_deadline`], and [`Session::lost`]
@@ -23,9 +25,9 @@ mod filters;
 mod login_fallback;
 mod packets;
 mod presence;
+mod subscriptions;
 #[cfg(test)]
 mod tests;
-mod wants;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::num::NonZeroU16;
@@ -33,15 +35,15 @@ use std::num::NonZeroU16;
 use bytes::BytesMut;
 
 use codec::Codec;
-pub use codec::Credentials;
 use tidegate_model::time::Mono;
 
 use crate::config::rules::{Direction, RuleSet, remote_filters_overlap};
 use crate::config::standbys::Standbys;
 use crate::config::{LinkConfig, Protocol};
-use crate::orders::{Cause, Memory, Order, OutMessage, Outcome, SessionTerms, Tag, Terms};
+use crate::orders::{Cause, Credentials, Memory, Order, OutMessage, Outcome, SessionTerms, Tag, Terms};
 use crate::presence::{Presence, PresenceReporter};
 use crate::targets::AddressMap;
+use crate::upstream::EncodeError;
 use demand::Demand;
 use filters::{Filters, Request};
 use login_fallback::{LoginFallback, LoginMode, Refusal};
@@ -51,7 +53,7 @@ use packets::{ConnAck, Incoming, LoginRefused, disconnection, reason_text, refus
 const MESSAGE_IDS: u64 = 65_000;
 
 /// Why a filter is left out.
-const HANGS_UP: &str = "the upstream ends the connection at it";
+const CLOSES_CONNECTION: &str = "the upstream ends the connection at it";
 
 /// Where a connection stands.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -63,13 +65,13 @@ enum Stage {
     Login,
     /// SUBSCRIBE waits for its answer.
     Subscribing,
-    /// What the upstream was told about the gateway waits for its answers.
-    Introducing,
+    /// What the central broker was told about the gateway waits for its answers.
+    Announcing,
     /// Messages flow.
     Open,
 }
 
-/// The conversation with one upstream, over all connections of a link.
+/// The conversation with one central broker, over all connections of a bridge.
 #[derive(Debug)]
 pub struct Session {
     config: LinkConfig,
@@ -78,21 +80,21 @@ pub struct Session {
     login_mode: LoginMode,
     demand: Demand,
     filters: Filters,
-    /// Those of the session at home while the link is elsewhere, or the other way round.
-    elsewhere: Filters,
+    /// Those of the session at home while the bridge is elsewhere, or the other way round.
+    other_session_filters: Filters,
     stay: SessionTerms,
-    /// Filters that the local broker remembers for the next run of the link.
+    /// Filters that the local broker remembers for the next run of the bridge.
     noted: BTreeSet<Box<str>>,
     /// They may be others now.
     is_changed: bool,
-    /// The upstream has taken a login.
+    /// The central broker has accepted a login.
     is_known: bool,
     /// Filters of an earlier run, until the first address has been asked to drop those that are not wanted.
     inherited: Vec<String>,
     /// A login that was given up has made a new session at this address.
     renewed_at: Option<usize>,
     presence_reporter: PresenceReporter,
-    /// The upstream takes only messages without an answer.
+    /// The central broker takes only messages without an answer.
     is_qos0: bool,
     address: usize,
     stage: Stage,
@@ -102,16 +104,17 @@ pub struct Session {
     subscribe_id: u16,
     /// When SUBSCRIBE must be answered.
     answer_by: Option<Mono>,
-    /// The upstream has not answered a SUBSCRIBE in time. Messages do not wait for its answers any more.
-    is_mute: bool,
+    /// The central broker has not answered a SUBSCRIBE in time. Messages do not wait for its answers any
+    /// more.
+    is_unresponsive: bool,
     /// The highest tag that was sent.
     newest: u64,
-    life: Life,
+    keep_alive: KeepAlive,
 }
 
 /// When a connection was heard of last.
 #[derive(Clone, Debug, Default)]
-struct Life {
+struct KeepAlive {
     keep_alive_millis: u64,
     sent_at: Mono,
     received_at: Mono,
@@ -122,25 +125,25 @@ struct Life {
 }
 
 impl Session {
-    /// For a link that has not connected yet.
+    /// For a bridge that has not connected yet.
     #[must_use]
     pub fn new(config: LinkConfig) -> Self {
         let rules = RuleSet::new(Direction::In, &config.inbound);
         let wanted = LoginMode {
             protocol: config.protocol,
-            // Session Present tells whether the upstream still has its retained values.
+            // Session Present tells whether the central broker still has its retained values.
             keeps_session: true,
             presence: config.presence.is_some(),
         };
         let mut login_fallback =
             LoginFallback::new(wanted, remote_filters_overlap(&config), config.addresses.len());
         if config.standbys == Standbys::Others && config.presence.as_ref().is_some_and(Presence::is_shared) {
-            login_fallback.leave_standbys_alone();
+            login_fallback.skip_presence_at_standbys();
         }
         if config.says_farewell() {
             login_fallback.keep_session();
         }
-        // A link that is over wants nothing. What it has asked for is given up once it is quiet.
+        // A bridge that is over wants nothing. What it has asked for is given up once it is quiet.
         let wanted_rules = if config.is_over() { &[][..] } else { &config.inbound };
         let demand = Demand::new(wanted_rules, &config.asked_before);
         let mut filters = Filters::new(demand.fixed(), &config.asked_before);
@@ -152,7 +155,7 @@ impl Session {
             login_fallback,
             login_mode: wanted,
             filters,
-            elsewhere: Filters::new(&[], &[]),
+            other_session_filters: Filters::new(&[], &[]),
             stay: SessionTerms::Long,
             demand,
             noted: config.asked_before.iter().map(|name| name.as_str().into()).collect(),
@@ -169,14 +172,14 @@ impl Session {
             packet_bytes_max: config.packet_bytes_max,
             subscribe_id: 0,
             answer_by: None,
-            is_mute: false,
+            is_unresponsive: false,
             newest: 0,
-            life: Life::default(),
+            keep_alive: KeepAlive::default(),
             config,
         }
     }
 
-    /// The link goes on as `new`, and its addresses have other places.
+    /// The bridge goes on as `new`, and its addresses have other places.
     pub fn relist(&mut self, new: &LinkConfig, places: &AddressMap) {
         self.config = self.config.with_part_of(new);
         self.login_fallback.relist(new.addresses.len(), places);
@@ -186,8 +189,8 @@ impl Session {
     /// A connection to the address with this index is open: logs in.
     ///
     /// # Errors
-    /// A sentence that says why the login cannot be written.
-    pub fn open(&mut self, address: usize, login: Credentials, now: Mono) -> Result<(), String> {
+    /// The login cannot be encoded.
+    pub fn open(&mut self, address: usize, login: Credentials, now: Mono) -> Result<(), EncodeError> {
         self.close();
         self.address = address;
         self.login_mode = self.login_fallback.choose(address, now);
@@ -195,11 +198,11 @@ impl Session {
         let config = self.config_here();
         self.codec.connect(&config, self.login_mode, login, &mut self.output)?;
         self.stage = Stage::Login;
-        self.life = Life { sent_at: now, received_at: now, ..Life::default() };
+        self.keep_alive = KeepAlive { sent_at: now, received_at: now, ..KeepAlive::default() };
         Ok(())
     }
 
-    /// The link has given the connection up.
+    /// The bridge has closed the connection.
     pub fn close(&mut self) {
         self.stage = Stage::Closed;
         self.outcomes.clear();
@@ -222,29 +225,29 @@ impl Session {
         self.output.len()
     }
 
-    /// Appends what the link wants to say to `out`.
+    /// Appends what the bridge has to send to `out`.
     ///
     /// # Errors
-    /// The message cannot be sent to this upstream: a sentence that says why. Nothing was appended.
-    pub fn send(&mut self, order: &Order, now: Mono, out: &mut BytesMut) -> Result<(), String> {
+    /// The message cannot be sent to this central broker. Nothing was appended.
+    pub fn send(&mut self, order: &Order, now: Mono, out: &mut BytesMut) -> Result<(), EncodeError> {
         match order {
             Order::Send(message) => self.send_message(message, out)?,
             Order::Accept(receipt) => self.codec.accept(*receipt, out),
             Order::Probe => {
-                self.life.pongs += 1;
+                self.keep_alive.pongs += 1;
                 self.codec.ping(out);
             }
             Order::Goodbye => {
-                self.tell_end(out);
+                self.publish_offline(out);
                 self.codec.disconnect(out);
             }
             Order::Leave { forget } => self.leave(*forget, out),
         }
-        self.life.sent_at = now;
+        self.keep_alive.sent_at = now;
         Ok(())
     }
 
-    fn send_message(&mut self, message: &OutMessage, out: &mut BytesMut) -> Result<(), String> {
+    fn send_message(&mut self, message: &OutMessage, out: &mut BytesMut) -> Result<(), EncodeError> {
         self.codec.publish(message, message.tag.map(packet_id), self.packet_bytes_max, out)?;
         if let Some(Tag(tag)) = message.tag {
             self.newest = self.newest.max(tag);
@@ -252,10 +255,10 @@ impl Session {
         Ok(())
     }
 
-    /// Bytes came. A large packet may take longer than the keep-alive interval.
+    /// Bytes were received. A large packet may take longer than the keep-alive interval.
     pub fn heard(&mut self, now: Mono) {
-        self.life.received_at = now;
-        self.life.ping_at = None;
+        self.keep_alive.received_at = now;
+        self.keep_alive.ping_at = None;
     }
 
     /// The rest of a packet has to come, and `input` is what is there of it.
@@ -264,7 +267,7 @@ impl Session {
         !input.is_empty() || self.codec.is_skipping()
     }
 
-    /// What the upstream says next; `None`: more bytes are needed.
+    /// What the central broker says next; `None`: more bytes are needed.
     pub fn receive(&mut self, input: &mut BytesMut, now: Mono) -> Option<Outcome> {
         loop {
             if let Some(outcome) = self.outcomes.pop_front() {
@@ -276,7 +279,7 @@ impl Session {
             match self.codec.decode(input) {
                 Ok(Some(packet)) => self.on_packet(packet, now),
                 Ok(None) => return None,
-                Err(why) => self.end(Cause::Nonsense, why),
+                Err(error) => self.end(Cause::Nonsense, error.to_string()),
             }
         }
     }
@@ -329,7 +332,7 @@ impl Session {
         }
         // A server keep-alive of 0 switches off the server's check, not ours.
         let server = ack.keep_alive_secs.filter(|secs| *secs > 0).unwrap_or(u16::MAX);
-        self.life.keep_alive_millis = u64::from(server.min(self.config.keep_alive_secs)) * 1000;
+        self.keep_alive.keep_alive_millis = u64::from(server.min(self.config.keep_alive_secs)) * 1000;
         self.packet_bytes_max = ack.packet_bytes_max.unwrap_or(u32::MAX).min(self.config.packet_bytes_max);
         let memory = match (self.login_mode.keeps_session, is_resumed) {
             (false, _) => Memory::Unwanted,
@@ -340,13 +343,13 @@ impl Session {
         let terms = Terms { window: ack.receive_max, no_retain: ack.no_retain, memory };
         self.outcomes.push_back(Outcome::Welcome(terms));
         self.remark_on_login_mode();
-        self.meet(ack.gateway.as_deref());
+        self.on_peer_gateway(ack.gateway.as_deref());
         self.begin_filters(memory == Memory::Kept, now);
         self.stage = Stage::Subscribing;
         self.subscribe(now);
     }
 
-    /// A sentence for people when the upstream did not take the login that the configuration wants.
+    /// A remark when the central broker did not take the login that the configuration wants.
     fn remark_on_login_mode(&mut self) {
         if self.login_mode.protocol != self.config.protocol {
             let text =
@@ -360,8 +363,8 @@ impl Session {
         }
     }
 
-    fn meet(&mut self, gateway: Option<&str>) {
-        if let Some(name) = gateway.filter(|name| !self.codec.meet(name)) {
+    fn on_peer_gateway(&mut self, gateway: Option<&str>) {
+        if let Some(name) = gateway.filter(|name| !self.codec.set_peer_gateway(name)) {
             let text = format!(
                 "the upstream is a gateway that is called {name} too: give each gateway a gateway_id of its own, or messages that \
                  cross several gateways may be taken for ones that came back"
@@ -406,7 +409,7 @@ impl Session {
             if self.address == 0 {
                 self.inherited.clear();
             }
-            return self.be_ready(now);
+            return self.end_subscribing(now);
         };
         self.subscribe_id = self.subscribe_id % 500 + 1;
         let id = MESSAGE_IDS as u16 + self.subscribe_id;
@@ -420,15 +423,15 @@ impl Session {
             return self.end(Cause::Nonsense, format!("SUBSCRIBE cannot be written: {why}"));
         }
         self.answer_by = Some(now.plus_millis(self.config.ack_timeout_millis));
-        if self.is_mute || is_last {
-            self.be_ready(now);
+        if self.is_unresponsive || is_last {
+            self.end_subscribing(now);
         }
     }
 
     /// The filters are answered, or not waited for.
-    fn be_ready(&mut self, now: Mono) {
+    fn end_subscribing(&mut self, now: Mono) {
         if self.stage == Stage::Subscribing {
-            self.introduce(now);
+            self.announce(now);
         }
     }
 
@@ -436,7 +439,7 @@ impl Session {
         if self.answer_by.is_none() || id != MESSAGE_IDS as u16 + self.subscribe_id {
             return self.outcomes.push_back(Outcome::Stray);
         }
-        self.is_mute = false;
+        self.is_unresponsive = false;
         for (filter, why) in self.filters.answered(codes) {
             let outcome = self.on_filter_refused(filter, why, now);
             self.outcomes.push_back(outcome);
@@ -453,7 +456,7 @@ impl Session {
 
     fn on_puback(&mut self, id: u16, reason: u8) {
         if let Some(about) = presence::about(id) {
-            return self.on_introduced(about, reason);
+            return self.on_presence_ack(about, reason);
         }
         let outcome = match self.tag(id) {
             None => Outcome::Stray,
@@ -476,7 +479,7 @@ impl Session {
         if matches!(cause, Cause::Closed | Cause::MessageRefused) && self.stage == Stage::Subscribing {
             return self.on_closed_at_filters(why, now);
         }
-        if matches!(cause, Cause::Closed | Cause::MessageRefused) && self.stage == Stage::Introducing {
+        if matches!(cause, Cause::Closed | Cause::MessageRefused) && self.stage == Stage::Announcing {
             return self.on_closed_at_presence(&why, now);
         }
         self.end(cause, why);
@@ -486,19 +489,20 @@ impl Session {
         let named = self.filters.closed(now);
         self.end(Cause::OtherLogin, format!("{why}, instead of answering SUBSCRIBE"));
         if let Some(filter) = named {
-            let outcome = self.on_filter_refused(filter, HANGS_UP.to_owned(), now);
+            let outcome = self.on_filter_refused(filter, CLOSES_CONNECTION.to_owned(), now);
             self.outcomes.push_front(outcome);
         }
     }
 
     fn on_pong(&mut self) {
-        self.life.pongs = self.life.pongs.saturating_sub(1);
-        if self.life.pongs == 0 {
+        self.keep_alive.pongs = self.keep_alive.pongs.saturating_sub(1);
+        if self.keep_alive.pongs == 0 {
             self.outcomes.push_back(Outcome::Alive);
         }
     }
 
-    /// The upstream closed the connection, or it broke. [`receive`](Self::receive) says what that means.
+    /// The central broker closed the connection, or it broke. [`receive`](Self::receive) says what that
+    /// means.
     pub fn lost(&mut self, why: String, now: Mono) {
         match self.stage {
             Stage::Closed => {}
@@ -510,7 +514,7 @@ impl Session {
                 self.end(cause, format!("{why}, instead of answering CONNECT"));
             }
             Stage::Subscribing => self.on_closed_at_filters(why, now),
-            Stage::Introducing => self.on_closed_at_presence(&why, now),
+            Stage::Announcing => self.on_closed_at_presence(&why, now),
             Stage::Open => self.end(Cause::Closed, why),
         }
     }
@@ -518,11 +522,11 @@ impl Session {
     /// A deadline may have passed.
     pub fn handle_timeout(&mut self, now: Mono) {
         if self.demand.next_deadline().is_some_and(|at| at <= now) {
-            self.want_again(now);
+            self.update_filters(now);
         }
         let millis = self.config.ack_timeout_millis;
         if self.answer_by.is_some_and(|at| at <= now) {
-            self.is_mute = true;
+            self.is_unresponsive = true;
             let text = format!(
                 "the upstream did not answer SUBSCRIBE within {millis} ms: messages go out all the same"
             );
@@ -531,49 +535,49 @@ impl Session {
         }
         if self.presence_reporter.waits_until().is_some_and(|at| at <= now) {
             self.presence_reporter.give_up();
-            self.flow();
+            self.end_announcing();
         }
         if !self.is_logged_in() {
             return;
         }
-        if let Some(sent) = self.life.ping_at {
+        if let Some(sent) = self.keep_alive.ping_at {
             if sent.plus_millis(millis) <= now {
                 self.end(Cause::Silent, format!("the upstream did not answer PINGREQ within {millis} ms"));
             }
         } else if self.ping_due() <= now {
-            self.life.ping_at = Some(now);
-            self.life.sent_at = now;
-            self.life.pongs += 1;
+            self.keep_alive.ping_at = Some(now);
+            self.keep_alive.sent_at = now;
+            self.keep_alive.pongs += 1;
             self.codec.ping(&mut self.output);
         }
     }
 
-    /// While the upstream is not read, its answers may lie unread: that wait is ours and is not held against
-    /// it.
+    /// While the central broker is not read, its answers may lie unread: that wait is ours and does not count
+    /// against it.
     pub fn excuse(&mut self, now: Mono) {
-        self.life.received_at = now;
-        self.life.ping_at = self.life.ping_at.map(|_| now);
+        self.keep_alive.received_at = now;
+        self.keep_alive.ping_at = self.keep_alive.ping_at.map(|_| now);
     }
 
     /// When [`handle_timeout`](Self::handle_timeout) has something to do.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Mono> {
         let live = self.is_logged_in();
-        let pong = self.life.ping_at.map(|at| at.plus_millis(self.config.ack_timeout_millis));
+        let pong = self.keep_alive.ping_at.map(|at| at.plus_millis(self.config.ack_timeout_millis));
         let ping = live.then(|| pong.unwrap_or_else(|| self.ping_due()));
         let others = [self.answer_by, self.presence_reporter.waits_until(), self.demand.next_deadline()];
         ping.into_iter().chain(others.into_iter().flatten()).min()
     }
 
     fn is_logged_in(&self) -> bool {
-        matches!(self.stage, Stage::Subscribing | Stage::Introducing | Stage::Open)
+        matches!(self.stage, Stage::Subscribing | Stage::Announcing | Stage::Open)
     }
 
     /// A ping is due when either direction was silent for three quarters of the keep-alive interval: the one
-    /// side keeps the upstream content, the other finds out that it is gone.
+    /// side keeps the central broker content, the other finds out that it is gone.
     fn ping_due(&self) -> Mono {
-        let since = self.life.sent_at.min(self.life.received_at);
-        since.plus_millis(self.life.keep_alive_millis / 4 * 3)
+        let since = self.keep_alive.sent_at.min(self.keep_alive.received_at);
+        since.plus_millis(self.keep_alive.keep_alive_millis / 4 * 3)
     }
 }
 

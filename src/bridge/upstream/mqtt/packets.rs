@@ -1,4 +1,4 @@
-//! The packets of the upstream in words that belong to no codec, and what reason codes mean. Pure data.
+//! The packets of the central broker independent of the codec, and what reason codes mean. Pure data.
 
 use crate::orders::{Cause, InMessage, Receipt, Refused};
 
@@ -7,7 +7,7 @@ pub const SUCCESS: u8 = 0x00;
 /// SUBACK code of MQTT 3.1.1, and the first code that is an error in MQTT 5.0.
 pub const FAILURE: u8 = 0x80;
 
-/// The upstream's answer to CONNECT.
+/// The central broker's answer to CONNECT.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConnAck {
     /// It resumes an earlier session.
@@ -28,7 +28,7 @@ pub struct ConnAck {
     pub keep_alive_secs: Option<u16>,
 }
 
-/// Why the upstream refused the login.
+/// Why the central broker refused the login.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LoginRefused {
     /// It does not speak this version of MQTT.
@@ -37,11 +37,11 @@ pub struct LoginRefused {
     pub not_authorized: bool,
     /// It does not take the will.
     pub will: bool,
-    /// For people.
+    /// For display.
     pub why: String,
 }
 
-/// A packet from the upstream.
+/// A packet from the central broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Incoming {
     /// CONNACK.
@@ -88,12 +88,12 @@ pub enum Incoming {
         /// Reason code.
         reason: u8,
     },
-    /// A packet that answers nothing that a link sends (PUBREC, PUBCOMP).
+    /// A packet that answers nothing that a bridge sends (PUBREC, PUBCOMP).
     Stray,
 }
 
 impl Incoming {
-    /// For people.
+    /// For display.
     pub fn name(&self) -> &'static str {
         match self {
             Self::ConnAck(_) => "CONNACK",

@@ -1,8 +1,7 @@
-//! Tells the upstream about this gateway, before messages flow and whenever there is news. See
-//! [`presence`](crate::presence).
+//! Publishes the gateway's [`presence`](crate::presence): before messages flow, and after each change.
 //!
-//! The first words of a connection have identifiers of their own and want answers. Later ones are sent as QoS
-//! 0, so that they take no place from messages in flight.
+//! The first messages of a connection use QoS 1 with reserved packet identifiers. Later ones use QoS 0, so
+//! that they do not count against Receive Maximum.
 
 use std::num::NonZeroU16;
 
@@ -13,7 +12,7 @@ use tidegate_model::time::Mono;
 use super::packets::{FAILURE, reason_text};
 use super::{Session, Stage};
 use crate::orders::{Cause, OutMessage, Outcome};
-use crate::presence::{About, GONE, PresenceUpdate};
+use crate::presence::{About, OFFLINE, PresenceUpdate};
 
 /// Packet identifiers, above those of messages and of SUBSCRIBE.
 const IDS: [(u16, About); 2] = [(65_501, About::Online), (65_502, About::Health)];
@@ -28,57 +27,58 @@ impl Session {
     pub fn report(&mut self, report: Bytes) {
         self.presence_reporter.report(report);
         if self.stage == Stage::Open {
-            self.tell_news();
+            self.publish_presence_updates();
         }
     }
 
-    /// The upstream hears of the gateway first.
-    pub(super) fn introduce(&mut self, now: Mono) {
-        self.stage = Stage::Introducing;
+    /// The central broker hears of the gateway first.
+    pub(super) fn announce(&mut self, now: Mono) {
+        self.stage = Stage::Announcing;
         if self.login_mode.presence {
             let news = self.presence_reporter.begin(!self.is_qos0, now);
             for news in news {
                 let id = IDS.iter().find(|(_, about)| *about == news.about).map(|(id, _)| *id);
-                self.tell(&news, id.and_then(NonZeroU16::new).filter(|_| !self.is_qos0));
+                self.publish_presence(&news, id.and_then(NonZeroU16::new).filter(|_| !self.is_qos0));
             }
         }
-        self.flow();
+        self.end_announcing();
     }
 
     /// Messages may flow, unless an answer is waited for.
-    pub(super) fn flow(&mut self) {
-        if self.stage == Stage::Introducing && self.presence_reporter.waits_until().is_none() {
+    pub(super) fn end_announcing(&mut self) {
+        if self.stage == Stage::Announcing && self.presence_reporter.waits_until().is_none() {
             self.stage = Stage::Open;
             self.outcomes.push_back(Outcome::Ready);
-            self.tell_news();
+            self.publish_presence_updates();
         }
     }
 
-    fn tell_news(&mut self) {
+    fn publish_presence_updates(&mut self) {
         if self.login_mode.presence {
             for news in self.presence_reporter.news() {
-                self.tell(&news, None);
+                self.publish_presence(&news, None);
             }
         }
     }
 
-    fn tell(&mut self, news: &PresenceUpdate, id: Option<NonZeroU16>) {
-        let message = last_value(&news.topic, &news.payload);
-        // An upstream whose packets are that small is told nothing.
+    fn publish_presence(&mut self, news: &PresenceUpdate, id: Option<NonZeroU16>) {
+        let message = retained_message(&news.topic, &news.payload);
+        // A central broker whose packets are that small is told nothing.
         let _too_large = self.codec.publish(&message, id, self.packet_bytes_max, &mut self.output);
     }
 
-    /// The link ends on purpose, so the upstream does not publish the will.
-    pub(super) fn tell_end(&self, out: &mut BytesMut) {
+    /// The bridge ends on purpose, so the central broker does not publish the will.
+    pub(super) fn publish_offline(&self, out: &mut BytesMut) {
         if let Some(topic) =
             self.presence_reporter.online().filter(|_| self.login_mode.presence && self.is_logged_in())
         {
-            let _too_large = self.codec.publish(&last_value(topic, GONE), None, self.packet_bytes_max, out);
+            let _too_large =
+                self.codec.publish(&retained_message(topic, OFFLINE), None, self.packet_bytes_max, out);
         }
     }
 
-    pub(super) fn on_introduced(&mut self, about: About, reason: u8) {
-        self.login_fallback.stood_presence(self.address);
+    pub(super) fn on_presence_ack(&mut self, about: About, reason: u8) {
+        self.login_fallback.presence_acknowledged(self.address);
         if let Some(topic) = self.presence_reporter.answered(about, reason < FAILURE) {
             let text = format!(
                 "the upstream refuses what this gateway says about itself on {topic}: {}",
@@ -86,10 +86,10 @@ impl Session {
             );
             self.outcomes.push_back(Outcome::Remark(text));
         }
-        self.flow();
+        self.end_announcing();
     }
 
-    /// The upstream ended the connection in place of an answer.
+    /// The central broker ended the connection in place of an answer.
     pub(super) fn on_closed_at_presence(&mut self, why: &str, now: Mono) {
         self.login_fallback.closed_at_presence(self.address, now);
         let topic = self.presence_reporter.online().unwrap_or_default();
@@ -97,7 +97,7 @@ impl Session {
         self.end(Cause::OtherLogin, why);
     }
 
-    /// The upstream is not told about the gateway, although it should be.
+    /// The central broker is not told about the gateway, although it should be.
     pub(super) fn is_quiet(&self) -> bool {
         self.login_fallback.wanted(self.address).presence && !self.login_mode.presence
     }
@@ -113,7 +113,7 @@ impl Session {
     }
 }
 
-fn last_value(topic: &str, payload: &[u8]) -> OutMessage {
+fn retained_message(topic: &str, payload: &[u8]) -> OutMessage {
     OutMessage {
         tag: None,
         stamps: Default::default(),

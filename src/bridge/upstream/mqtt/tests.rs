@@ -1,4 +1,4 @@
-//! The protocol alone, with an upstream whose packets are written by hand.
+//! The protocol alone, with a central broker whose packets are written by hand.
 
 use bytes::BytesMut;
 use tidegate_model::message::{Message, MessageHead};
@@ -9,7 +9,7 @@ use crate::config::address::Address;
 use crate::orders::Refused;
 
 const SECOND: u64 = 1_000_000;
-/// The first answer to a link.
+/// The first answer to a bridge.
 const BEGUN: Outcome = Outcome::Welcome(Terms { window: None, no_retain: false, memory: Memory::New });
 
 fn config(inbound: usize) -> LinkConfig {
@@ -118,7 +118,7 @@ fn an_upstream_that_never_answers_subscribe_gets_the_messages_all_the_same() {
 
 #[test]
 fn an_old_broker_is_spoken_to_in_its_version_and_that_is_said() {
-    // MQTT 3.1.1 in its own words, MQTT 5.0 in its, and a login that was taken as one of 3.1.1.
+    // MQTT 3.1.1 in its reason string, MQTT 5.0 in its, and a login that was taken as one of 3.1.1.
     for refusal in [&[0x20, 2, 0, 1][..], &[0x20, 3, 0, 0x84, 0], &[0x20, 2, 0, 0]] {
         let mut session = Session::new(config(0));
         assert_eq!(open(&mut session, 0), (5, false));

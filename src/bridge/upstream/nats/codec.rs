@@ -1,4 +1,4 @@
-//! The words of NATS: a line, and bytes behind some of them. Pure.
+//! The NATS wire format: a control line, followed by a payload for some operations. Sans-IO.
 //!
 //! Source: "Client Protocol" of the NATS documentation, and ADR-4 for headers.
 //!
@@ -10,6 +10,8 @@ use std::fmt::Write;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use memchr::memchr;
 use serde::{Deserialize, Serialize};
+
+use crate::upstream::DecodeError;
 
 /// Longest line of a server, in bytes.
 pub const LINE_BYTES_MAX: usize = 64 << 10;
@@ -46,11 +48,11 @@ pub struct Connect<'a> {
     pub pedantic: bool,
     /// The connection uses TLS.
     pub tls_required: bool,
-    /// For people.
+    /// For display.
     pub name: &'a str,
-    /// For people.
+    /// For display.
     pub lang: &'a str,
-    /// For people.
+    /// For display.
     pub version: &'a str,
     /// 1: takes INFO at any time.
     pub protocol: u8,
@@ -96,38 +98,37 @@ pub enum ServerOp {
 /// Takes the next thing off the front of `input`; `None`: more bytes are needed.
 ///
 /// # Errors
-/// A sentence about what no server sends.
-pub fn decode(input: &mut BytesMut) -> Result<Option<ServerOp>, String> {
+/// The input is not valid NATS, or exceeds a bound.
+pub fn decode(input: &mut BytesMut) -> Result<Option<ServerOp>, DecodeError> {
     let Some(end) = memchr(b'\n', &input[..input.len().min(LINE_BYTES_MAX)]) else {
         return match input.len() >= LINE_BYTES_MAX {
-            true => Err(format!("the upstream sent a line of more than {LINE_BYTES_MAX} bytes")),
+            true => Err(DecodeError::LineTooLong),
             false => Ok(None),
         };
     };
     let line = input[..end].strip_suffix(b"\r").unwrap_or(&input[..end]);
-    let line =
-        std::str::from_utf8(line).map_err(|_| "the upstream sent a line that is no text".to_owned())?;
+    let line = std::str::from_utf8(line).map_err(|_| DecodeError::LineNotUtf8)?;
     let (word, rest) = line.split_once([' ', '\t']).unwrap_or((line, ""));
-    let said = match word.to_ascii_uppercase().as_str() {
+    let op = match word.to_ascii_uppercase().as_str() {
         "MSG" => return message(input, end + 1, false),
         "HMSG" => return message(input, end + 1, true),
-        "INFO" => ServerOp::Info(
-            serde_json::from_str(rest).map_err(|e| format!("the upstream's INFO is damaged: {e}"))?,
-        ),
+        "INFO" => {
+            ServerOp::Info(serde_json::from_str(rest).map_err(|e| DecodeError::MalformedInfo(e.to_string()))?)
+        }
         "PING" => ServerOp::Ping,
         "PONG" => ServerOp::Pong,
         "+OK" => ServerOp::Ok,
         "-ERR" => ServerOp::Error(rest.trim().trim_matches('\'').to_owned()),
-        _ => return Err("the upstream does not speak NATS on this port: check `url`".to_owned()),
+        _ => return Err(DecodeError::NotNats),
     };
     input.advance(end + 1);
-    Ok(Some(said))
+    Ok(Some(op))
 }
 
 /// `MSG subject sid [reply] size` or `HMSG subject sid [reply] header-size size`, and the bytes from
 /// `body_at` on.
-fn message(input: &mut BytesMut, body_at: usize, has_headers: bool) -> Result<Option<ServerOp>, String> {
-    let bad = || "the upstream sent a message that cannot be read".to_owned();
+fn message(input: &mut BytesMut, body_at: usize, has_headers: bool) -> Result<Option<ServerOp>, DecodeError> {
+    let bad = || DecodeError::MalformedMessage;
     let line = std::str::from_utf8(&input[..body_at]).map_err(|_| bad())?;
     let words: Vec<&str> = line.split_ascii_whitespace().collect();
     let sizes = if has_headers { 2 } else { 1 };
@@ -137,9 +138,7 @@ fn message(input: &mut BytesMut, body_at: usize, has_headers: bool) -> Result<Op
     let size = |back: usize| words[words.len() - back].parse::<usize>().map_err(|_| bad());
     let (header, total) = (if has_headers { size(2)? } else { 0 }, size(1)?);
     if header > total || total > MESSAGE_BYTES_MAX {
-        return Err(format!(
-            "the upstream sent an answer of {total} bytes, {MESSAGE_BYTES_MAX} are the most"
-        ));
+        return Err(DecodeError::MessageTooLarge(total));
     }
     let subject = words[1].to_owned();
     if input.len() < body_at + total + END.len() {
@@ -163,10 +162,9 @@ fn status(headers: &[u8]) -> Option<u16> {
 }
 
 /// Appends CONNECT.
-pub fn connect(words: &Connect<'_>, out: &mut BytesMut) -> Result<(), String> {
-    let text = serde_json::to_string(words).map_err(|e| e.to_string())?;
+pub fn connect(connect: &Connect<'_>, out: &mut BytesMut) {
+    let text = serde_json::to_string(connect).expect("strings and booleans are valid JSON");
     line(out, format_args!("CONNECT {text}"));
-    Ok(())
 }
 
 /// Appends SUB.
@@ -219,12 +217,12 @@ mod tests {
     use super::*;
 
     /// Everything in `bytes`, which come in pieces of `size`.
-    fn all(bytes: &[u8], size: usize) -> Result<Vec<ServerOp>, String> {
+    fn all(bytes: &[u8], size: usize) -> Result<Vec<ServerOp>, DecodeError> {
         let (mut input, mut found) = (BytesMut::new(), Vec::new());
         for piece in bytes.chunks(size) {
             input.extend_from_slice(piece);
-            while let Some(said) = decode(&mut input)? {
-                found.push(said);
+            while let Some(op) = decode(&mut input)? {
+                found.push(op);
             }
         }
         assert!(input.is_empty(), "{} bytes are left", input.len());

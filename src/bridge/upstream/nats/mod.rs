@@ -1,21 +1,21 @@
-//! NATS with JetStream as the protocol of an upstream. Pure.
+//! NATS with JetStream as the protocol of a central broker. Sans-IO.
 //!
 //! Each message asks for an answer, and the stream that stores it gives one: JSON with its place there, or an
 //! error. The answer goes to a subject that ends with the message's tag. A header carries the message's id,
 //! so a stream drops a repetition.
 //!
-//! | the upstream | the link |
+//! | the central broker | the bridge |
 //! |---|---|
 //! | no stream takes the subject, or the stream is full | waits, and tries again. It is never the message's fault. |
 //! | the message is too large, or its subject forbidden | the message is refused |
 //!
-//! While the link waits, each connection begins with the one message that no stream took. The link hears of
-//! the connection when a stream has taken it, and then sends it as well: the stream knows it by its name. A
-//! standby that takes it says nothing of the stream at home, so home is asked with the same message.
+//! While the bridge waits, each connection begins with the one message that no stream took. The bridge hears
+//! of the connection when a stream has taken it, and then sends it as well: the stream knows it by its name.
+//! A standby that takes it says nothing of the stream at home, so home is asked with the same message.
 //!
 //! Bounds: those of the codec; the messages in flight, and one that waits.
 
-mod codec;
+pub(super) mod codec;
 #[cfg(test)]
 mod tests;
 
@@ -24,7 +24,8 @@ use std::collections::VecDeque;
 use bytes::BytesMut;
 use serde::Deserialize;
 
-use super::plain::{self, Dialect, Heartbeats, Received, Session, shown};
+use super::publish_only::{self, Dialect, Heartbeats, Received, Session, one_line};
+use super::{DecodeError, EncodeError};
 use crate::config::LinkConfig;
 use crate::orders::{Cause, Credentials, Order, OutMessage, Outcome, Refused, Tag};
 use codec::{Connect, Info, ServerOp};
@@ -34,15 +35,15 @@ const SUBJECT_BYTES_MAX: usize = 3800;
 /// A header with this name tells a stream what it has already.
 const MESSAGE_ID: &str = "Nats-Msg-Id";
 /// The number of the subscription to answers.
-const ANSWERS: u8 = 1;
+const REPLY_SID: u8 = 1;
 /// Status: nobody takes the message.
 const NO_RESPONDERS: u16 = 503;
 /// Error of a stream: the message is larger than it takes.
 const TOO_LARGE: u32 = 10_054;
 /// Error of a server: it gets too much.
-const TOO_MUCH: u16 = 429;
+const TOO_MANY_REQUESTS: u16 = 429;
 
-/// The conversation of a link with this configuration.
+/// The conversation of a bridge with this configuration.
 #[must_use]
 pub fn session(config: &LinkConfig) -> Session<Nats> {
     Session::new(Nats::new(config))
@@ -59,8 +60,8 @@ pub struct Nats {
     inbox: String,
     is_open: bool,
     /// Messages without an answer, in the order in which they left.
-    asked: VecDeque<(Tag, OutMessage)>,
-    /// No stream took this message. Connections begin with it until it is taken at home, or the link sends
+    in_flight: VecDeque<(Tag, OutMessage)>,
+    /// No stream took this message. Connections begin with it until it is taken at home, or the bridge sends
     /// something itself.
     waiting: Option<OutMessage>,
     /// The connection is one to the first address.
@@ -74,12 +75,12 @@ struct StreamAck {
     stream: Option<String>,
     /// The place of the message in it.
     seq: Option<u64>,
-    error: Option<Fault>,
+    error: Option<ApiError>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Fault {
+struct ApiError {
     code: u16,
     err_code: u32,
     description: String,
@@ -101,50 +102,49 @@ impl Nats {
             payload_bytes_max: 0,
             inbox: String::new(),
             is_open: false,
-            asked: VecDeque::new(),
+            in_flight: VecDeque::new(),
             waiting: None,
             is_home: true,
         }
     }
 
-    fn publish(&mut self, message: &OutMessage, out: &mut BytesMut) -> Result<(), String> {
+    fn publish(&mut self, message: &OutMessage, out: &mut BytesMut) -> Result<(), EncodeError> {
         let subject = &message.topic;
         if subject.len() > SUBJECT_BYTES_MAX {
-            let (size, most) = (subject.len(), SUBJECT_BYTES_MAX);
-            return Err(format!("its subject has {size} bytes, NATS takes {most}"));
+            return Err(EncodeError::SubjectTooLong { bytes: subject.len(), bytes_max: SUBJECT_BYTES_MAX });
         }
         if subject.split('.').any(str::is_empty) {
-            return Err(format!("its subject {} has an empty level, which no stream takes", shown(subject)));
+            return Err(EncodeError::EmptySubjectLevel(one_line(subject)));
         }
         let id = message.stamps.id.iter().map(|id| (MESSAGE_ID, id.as_str()));
-        let others = plain::headers(message);
+        let others = publish_only::headers(message);
         let headers = codec::headers(id.chain(others.iter().map(|(name, value)| (&**name, &**value))));
         let payload = message.message.payload();
         let size = (headers.len() + payload.len()) as u64;
         let most = self.payload_bytes_max.min(self.config.packet_bytes_max.into());
         if size > most {
-            return Err(format!("the message has {size} bytes with its headers, the upstream takes {most}"));
+            return Err(EncodeError::TooLargeWithHeaders { bytes: size, bytes_max: most });
         }
         let reply = message.tag.map(|Tag(tag)| format!("{}{tag}", self.inbox));
         codec::publish(subject, reply.as_deref(), &headers, payload, out);
-        self.asked.extend(message.tag.map(|tag| (tag, message.clone())));
+        self.in_flight.extend(message.tag.map(|tag| (tag, message.clone())));
         Ok(())
     }
 
     /// The server has introduced itself: logs in.
-    fn on_info(&mut self, info: &Info, out: &mut BytesMut) -> Result<Received, String> {
+    fn on_info(&mut self, info: &Info, out: &mut BytesMut) -> Received {
         self.payload_bytes_max = if info.max_payload == 0 { u64::MAX } else { info.max_payload };
         let Some(Credentials { username, password }) = self.login.take() else {
-            return Ok(Received::Nothing);
+            return Received::Nothing;
         };
         if info.tls_required && !self.is_tls {
-            return Ok(over(Cause::LoginRefused, "it wants TLS: write nats+tls:// in `url`"));
+            return over(Cause::LoginRefused, "it wants TLS: write nats+tls:// in `url`");
         }
         if !info.headers {
-            return Ok(over(
+            return over(
                 Cause::LoginRefused,
                 "messages may have no headers there: NATS 2.2 or later is needed",
-            ));
+            );
         }
         self.inbox = format!("_INBOX.{}.{}.", info.server_id, info.client_id);
         let user = Some(&*username).filter(|name| !name.is_empty());
@@ -162,11 +162,11 @@ impl Nats {
             auth_token: secret.filter(|_| user.is_none()),
             ..Connect::default()
         };
-        codec::connect(&connect, out)?;
-        codec::subscribe(&format!("{}*", self.inbox), ANSWERS, out);
+        codec::connect(&connect, out);
+        codec::subscribe(&format!("{}*", self.inbox), REPLY_SID, out);
         // Its answer comes behind whatever is wrong with the login.
         codec::ping(out);
-        Ok(Received::Nothing)
+        Received::Nothing
     }
 
     fn on_pong(&mut self, out: &mut BytesMut) -> Received {
@@ -186,9 +186,9 @@ impl Nats {
         Received::Welcome(Heartbeats { every: Some(every), silence_max }, Vec::new())
     }
 
-    /// Before the link knows of the connection, any verdict about the message that has waited is a reason to
-    /// go on.
-    fn tell(&mut self, outcome: Outcome) -> Received {
+    /// Before the bridge knows of the connection, any verdict about the message that has waited is a reason
+    /// to go on.
+    fn report(&mut self, outcome: Outcome) -> Received {
         match outcome {
             Outcome::Taken(_) | Outcome::Refused { .. } if !self.is_open => {
                 self.waiting = self.waiting.take().filter(|_| !self.is_home);
@@ -201,7 +201,7 @@ impl Nats {
 
     fn on_message(&mut self, subject: &str, status: Option<u16>, payload: &[u8]) -> Outcome {
         let tag = subject.strip_prefix(&self.inbox).and_then(|tag| tag.parse().ok()).map(Tag);
-        let Some(at) = self.asked.iter().position(|(asked, _)| Some(*asked) == tag) else {
+        let Some(at) = self.in_flight.iter().position(|(sent, _)| Some(*sent) == tag) else {
             return Outcome::Stray;
         };
         let answer = match status {
@@ -211,7 +211,7 @@ impl Nats {
                 _ => return Outcome::Stray,
             },
         };
-        let Some((tag, message)) = self.asked.remove(at) else { return Outcome::Stray };
+        let Some((tag, message)) = self.in_flight.remove(at) else { return Outcome::Stray };
         let outcome = match answer {
             None => Outcome::over(
                 Cause::Unrelated,
@@ -220,7 +220,7 @@ impl Nats {
                     message.topic
                 ),
             ),
-            Some(StreamAck { error: Some(fault), stream, .. }) => refused(tag, &fault, stream.as_deref()),
+            Some(StreamAck { error: Some(error), stream, .. }) => refused(tag, &error, stream.as_deref()),
             Some(_) => Outcome::Taken(tag),
         };
         if matches!(outcome, Outcome::Over { .. }) {
@@ -233,22 +233,23 @@ impl Nats {
         let forbidden =
             why.strip_prefix("Permissions Violation for Publish to ").map(|text| text.trim_matches('"'));
         if let Some(subject) = forbidden {
-            let at = self.asked.iter().position(|(_, asked)| asked.topic == subject);
-            return match at.and_then(|at| self.asked.remove(at)) {
-                Some((tag, _)) => Outcome::Refused { tag, how: Refused::ForGood, why: shown(why) },
+            let at = self.in_flight.iter().position(|(_, sent)| sent.topic == subject);
+            return match at.and_then(|at| self.in_flight.remove(at)) {
+                Some((tag, _)) => Outcome::Refused { tag, how: Refused::ForGood, why: one_line(why) },
                 None => Outcome::Remark(format!(
                     "the upstream forbids this gateway the subject {}",
-                    shown(subject)
+                    one_line(subject)
                 )),
             };
         }
         if why.starts_with("Permissions Violation for Subscription") {
-            let why = format!("{}: let this user subscribe to _INBOX.>, where a stream answers", shown(why));
+            let why =
+                format!("{}: let this user subscribe to _INBOX.>, where a stream answers", one_line(why));
             return Outcome::over(Cause::LoginRefused, why);
         }
         let is_of_message = ["Maximum Payload", "Maximum Control Line", "Parser Error", "Unknown Protocol"];
         let is_of_message = is_of_message.iter().any(|start| why.starts_with(start));
-        Outcome::over(if is_of_message { Cause::MessageRefused } else { Cause::Dismissed }, shown(why))
+        Outcome::over(if is_of_message { Cause::MessageRefused } else { Cause::Dismissed }, one_line(why))
     }
 }
 
@@ -261,38 +262,38 @@ impl Dialect for Nats {
         self.waiting = None;
     }
 
-    fn begin(&mut self, address: usize, login: Credentials, _out: &mut BytesMut) -> Result<(), String> {
+    fn begin(&mut self, address: usize, login: Credentials, _out: &mut BytesMut) -> Result<(), EncodeError> {
         self.login = Some(login);
         self.is_tls = self.config.addresses.get(address).is_some_and(|address| address.tls);
         self.is_home = address == 0;
         self.is_open = false;
         self.inbox.clear();
-        self.asked.clear();
+        self.in_flight.clear();
         Ok(())
     }
 
-    fn say(&mut self, order: &Order, out: &mut BytesMut) -> Result<(), String> {
+    fn encode(&mut self, order: &Order, out: &mut BytesMut) -> Result<(), EncodeError> {
         match order {
             Order::Send(message) => {
                 self.waiting = None;
                 self.publish(message, out)?;
             }
             // The server lives while its stream is slow, so only `ack_timeout` counts.
-            Order::Probe => self.beat(out),
+            Order::Probe => self.heartbeat(out),
             // NATS has no word for the end, and nothing comes from it that could be accepted.
             Order::Goodbye | Order::Leave { .. } | Order::Accept(_) => {}
         }
         Ok(())
     }
 
-    fn beat(&self, out: &mut BytesMut) {
+    fn heartbeat(&self, out: &mut BytesMut) {
         codec::ping(out);
     }
 
-    fn receive(&mut self, input: &mut BytesMut, out: &mut BytesMut) -> Result<Received, String> {
-        let Some(said) = codec::decode(input)? else { return Ok(Received::Part) };
-        Ok(match said {
-            ServerOp::Info(info) => self.on_info(&info, out)?,
+    fn receive(&mut self, input: &mut BytesMut, out: &mut BytesMut) -> Result<Received, DecodeError> {
+        let Some(op) = codec::decode(input)? else { return Ok(Received::Incomplete) };
+        Ok(match op {
+            ServerOp::Info(info) => self.on_info(&info, out),
             ServerOp::Ping => {
                 codec::pong(out);
                 Received::Nothing
@@ -301,11 +302,11 @@ impl Dialect for Nats {
             ServerOp::Ok => Received::Nothing,
             ServerOp::Message { subject, status, payload } => {
                 let outcome = self.on_message(&subject, status, &payload);
-                self.tell(outcome)
+                self.report(outcome)
             }
             ServerOp::Error(why) => {
                 let outcome = self.on_error(&why);
-                self.tell(outcome)
+                self.report(outcome)
             }
         })
     }
@@ -316,19 +317,21 @@ fn over(cause: Cause, why: &str) -> Received {
 }
 
 /// A stream that has no room, or no leader, takes the message later.
-fn refused(tag: Tag, fault: &Fault, stream: Option<&str>) -> Outcome {
-    let Fault { code, err_code, description } = fault;
-    let why = format!("{} ({err_code})", shown(description));
+fn refused(tag: Tag, error: &ApiError, stream: Option<&str>) -> Outcome {
+    let ApiError { code, err_code, description } = error;
+    let why = format!("{} ({err_code})", one_line(description));
     match (*code, *err_code) {
         (_, TOO_LARGE) => Outcome::Refused { tag, how: Refused::ForGood, why },
-        (TOO_MUCH, _) => Outcome::Refused { tag, how: Refused::TooMuch, why },
-        (400..500, code) if !WAITS.contains(&code) => Outcome::Refused { tag, how: Refused::Perhaps, why },
+        (TOO_MANY_REQUESTS, _) => Outcome::Refused { tag, how: Refused::TooMuch, why },
+        (400..500, code) if !ACCOUNT_LIMITS.contains(&code) => {
+            Outcome::Refused { tag, how: Refused::Perhaps, why }
+        }
         _ => {
-            let stream = stream.map(|name| format!(" {}", shown(name))).unwrap_or_default();
+            let stream = stream.map(|name| format!(" {}", one_line(name))).unwrap_or_default();
             Outcome::over(Cause::Unrelated, format!("the stream{stream} takes no messages now: {why}"))
         }
     }
 }
 
 /// Errors below 500 that have nothing to do with the message: the resources of the account are used up.
-const WAITS: [u32; 1] = [10_002];
+const ACCOUNT_LIMITS: [u32; 1] = [10_002];

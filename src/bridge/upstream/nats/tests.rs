@@ -153,7 +153,7 @@ fn a_standby_that_takes_a_message_does_not_hide_that_no_stream_takes_it_at_home(
     let mut session = open();
     send(&mut session, 1);
     receive(&mut session, &answer(1, full));
-    // Before the link stays at a standby, it asks home once more.
+    // Before the bridge stays at a standby, it asks home once more.
     for (address, answered) in [(1, taken), (0, full), (1, taken)] {
         session.open(address, login("", ""), Mono(0)).unwrap();
         assert_eq!(receive(&mut session, &format!("{INFO}PONG\r\n")), [], "address {address}");
@@ -209,7 +209,7 @@ fn a_forbidden_subject_is_the_fault_of_its_message_alone() {
 fn a_message_that_is_too_large_is_never_sent() {
     let mut session = open();
     let mut out = BytesMut::new();
-    let large = session.send(&message(1, 1, &[0; 300]), Mono(0), &mut out).unwrap_err();
+    let large = session.send(&message(1, 1, &[0; 300]), Mono(0), &mut out).unwrap_err().to_string();
     assert!(large.ends_with("the upstream takes 300") && out.is_empty(), "{large}");
 }
 
@@ -221,7 +221,7 @@ fn a_subject_that_no_stream_can_take_is_the_fault_of_its_message_alone() {
     for topic in ["sites.a%2Fb.", "sites..", "sites.a..b"] {
         let Order::Send(message) = message(1, 1, b"") else { panic!("it is sent") };
         let order = Order::Send(OutMessage { topic: topic.into(), ..message });
-        let why = session.send(&order, Mono(0), &mut out).unwrap_err();
+        let why = session.send(&order, Mono(0), &mut out).unwrap_err().to_string();
         assert!(why.contains(topic) && out.is_empty(), "{why}");
     }
 }

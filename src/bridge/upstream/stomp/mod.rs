@@ -1,22 +1,23 @@
-//! STOMP 1.0 to 1.2 as the protocol of an upstream, such as RabbitMQ and ActiveMQ. Pure.
+//! STOMP 1.0 to 1.2 as the protocol of a central broker, such as RabbitMQ and ActiveMQ. Sans-IO.
 //!
 //! Each message is a SEND that asks for a receipt. The receipt names the message's tag. An ERROR that names a
 //! receipt is about that message alone; any other one is the end of the connection.
 //!
-//! Bounds: [`LIMITS`] for what the upstream says.
+//! Bounds: [`LIMITS`] for what the central broker says.
 
 #[cfg(test)]
 mod tests;
 
 use bytes::{Buf, BufMut, BytesMut};
 use tidegate_stomp::client::{Client, Login};
-use tidegate_stomp::{Command, DecodeLimits, Decoded, EncodeError, Frame, FrameWriter, HeartBeat, Version};
+use tidegate_stomp::{Command, DecodeLimits, Decoded, Frame, FrameWriter, HeartBeat, Version};
 
-use super::plain::{Dialect, Heartbeats, Received, Session, headers, shown};
+use super::publish_only::{Dialect, Heartbeats, Received, Session, headers, one_line};
+use super::{DecodeError, EncodeError};
 use crate::config::{LinkConfig, Rule};
 use crate::orders::{Cause, Credentials, Order, OutMessage, Outcome, Refused, Tag};
 
-/// An upstream sends receipts and short complaints.
+/// A central broker sends receipts and short errors.
 const LIMITS: DecodeLimits = DecodeLimits {
     command_bytes_max: 64,
     header_line_bytes_max: 16 << 10,
@@ -31,7 +32,7 @@ const EXPIRATION_MILLIS_MAX: u64 = u32::MAX as u64;
 /// Destinations whose receipt says nothing about a queue.
 const WITHOUT_QUEUE: [&str; 3] = ["/topic/", "/exchange/", "/amq/queue/"];
 
-/// The conversation of a link with this configuration.
+/// The conversation of a bridge with this configuration.
 #[must_use]
 pub fn session(config: &LinkConfig) -> Session<Stomp> {
     Session::new(Stomp::new(config))
@@ -54,11 +55,11 @@ impl Stomp {
             virtual_host: config.virtual_host.clone().unwrap_or_else(|| VIRTUAL_HOST.to_owned()),
             keep_alive_millis: u32::from(config.keep_alive_secs) * 1000,
             frame_bytes_max: config.packet_bytes_max,
-            remarks: worth(&config.out).into_iter().collect(),
+            remarks: receipt_remark(&config.out).into_iter().collect(),
         }
     }
 
-    fn head(&self, message: &OutMessage, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+    fn head(&self, message: &OutMessage, out: &mut Vec<u8>) -> Result<(), tidegate_stomp::EncodeError> {
         let payload = message.message.payload().len();
         let mut frame = FrameWriter::new(out, self.client.version(), Command::Send)?;
         frame.content_length(payload)?.header("destination", &message.topic)?;
@@ -73,13 +74,13 @@ impl Stomp {
         frame.end_headers(payload)
     }
 
-    fn send(&self, message: &OutMessage, out: &mut BytesMut) -> Result<(), String> {
+    fn send(&self, message: &OutMessage, out: &mut BytesMut) -> Result<(), EncodeError> {
         let mut head = Vec::with_capacity(256);
-        self.head(message, &mut head).map_err(|e| format!("STOMP cannot carry it: {e}"))?;
+        self.head(message, &mut head).map_err(EncodeError::StompFrame)?;
         let payload = message.message.payload();
         let (size, most) = (head.len() + payload.len() + 1, self.frame_bytes_max);
         if size > most as usize {
-            return Err(format!("the frame has {size} bytes, the upstream takes {most}"));
+            return Err(EncodeError::TooLarge { unit: "frame", bytes: size, bytes_max: most });
         }
         out.reserve(size);
         out.put_slice(&head);
@@ -93,23 +94,23 @@ impl Stomp {
         Received::Outcome(match (frame.command, receipt) {
             (Command::Connected, _) => {
                 let theirs = frame.headers.get("heart-beat").and_then(|text| HeartBeat::parse(&text));
-                return Received::Welcome(self.pulse(theirs.unwrap_or_default()), self.remarks.clone());
+                return Received::Welcome(self.heartbeats(theirs.unwrap_or_default()), self.remarks.clone());
             }
             (Command::Receipt, Some(tag)) => Outcome::Taken(tag),
             (Command::Error, Some(tag)) => {
-                Outcome::Refused { tag, how: Refused::Perhaps, why: complaint(frame) }
+                Outcome::Refused { tag, how: Refused::Perhaps, why: error_text(frame) }
             }
             (Command::Error, None) => {
-                let why = complaint(frame);
+                let why = error_text(frame);
                 Outcome::over(cause(&why), why)
             }
             _ => Outcome::Stray,
         })
     }
 
-    /// Half of the interval is left for the way, and an upstream may be late once.
-    fn pulse(&self, theirs: HeartBeat) -> Heartbeats {
-        let ours = self.heart_beat();
+    /// Heartbeats are sent at half the interval, and the broker may miss one.
+    fn heartbeats(&self, theirs: HeartBeat) -> Heartbeats {
+        let ours = self.offered_heart_beat();
         let interval = |millis: u32| Some(u64::from(millis)).filter(|millis| *millis > 0);
         Heartbeats {
             every: interval(ours.interval_to(theirs)).map(|millis| millis / 2),
@@ -117,63 +118,63 @@ impl Stomp {
         }
     }
 
-    fn heart_beat(&self) -> HeartBeat {
+    fn offered_heart_beat(&self) -> HeartBeat {
         HeartBeat { send_ms: self.keep_alive_millis, receive_ms: self.keep_alive_millis }
     }
 }
 
 impl Dialect for Stomp {
-    fn begin(&mut self, _address: usize, login: Credentials, out: &mut BytesMut) -> Result<(), String> {
+    fn begin(&mut self, _address: usize, login: Credentials, out: &mut BytesMut) -> Result<(), EncodeError> {
         self.client = Client::new(LIMITS);
         let mut frame = Vec::new();
-        let words = Login {
+        let connect = Login {
             versions: &Version::ALL,
             host: &self.virtual_host,
             login: (!login.username.is_empty()).then_some((&login.username, &login.password)),
-            heart_beat: self.heart_beat(),
+            heart_beat: self.offered_heart_beat(),
         };
-        let written = self.client.connect(&mut frame, &words);
-        written.map_err(|e| format!("username, password or virtual_host: STOMP cannot carry it: {e}"))?;
+        let written = self.client.connect(&mut frame, &connect);
+        written.map_err(EncodeError::StompLogin)?;
         out.put_slice(&frame);
         Ok(())
     }
 
-    fn say(&mut self, order: &Order, out: &mut BytesMut) -> Result<(), String> {
+    fn encode(&mut self, order: &Order, out: &mut BytesMut) -> Result<(), EncodeError> {
         match order {
             Order::Send(message) => self.send(message, out)?,
             Order::Goodbye | Order::Leave { .. } => {
                 let mut frame = Vec::new();
-                self.client.disconnect(&mut frame, "goodbye").map_err(|e| e.to_string())?;
+                self.client.disconnect(&mut frame, "goodbye").map_err(EncodeError::StompFrame)?;
                 out.put_slice(&frame);
             }
-            // Nothing answers a sign of life, so only `ack_timeout` counts.
-            Order::Probe => self.beat(out),
-            // Nothing comes from this upstream that could be accepted.
+            // Nothing answers a heartbeat, so only `ack_timeout` counts.
+            Order::Probe => self.heartbeat(out),
+            // Nothing comes from this central broker that could be accepted.
             Order::Accept(_) => {}
         }
         Ok(())
     }
 
-    fn beat(&self, out: &mut BytesMut) {
+    fn heartbeat(&self, out: &mut BytesMut) {
         out.put_u8(b'\n');
     }
 
-    fn receive(&mut self, input: &mut BytesMut, _out: &mut BytesMut) -> Result<Received, String> {
+    fn receive(&mut self, input: &mut BytesMut, _out: &mut BytesMut) -> Result<Received, DecodeError> {
         let decoded = self.client.receive(input);
-        let (consumed, heard) = match decoded.map_err(|e| format!("the upstream sent no STOMP: {e}"))? {
+        let (consumed, received) = match decoded.map_err(|e| DecodeError::NotStomp(e.to_string()))? {
             Decoded::Frame { frame, consumed } => (consumed, self.on_frame(&frame)),
             Decoded::Gap { consumed } => (consumed, Received::Nothing),
-            Decoded::Incomplete { .. } => return Ok(Received::Part),
+            Decoded::Incomplete { .. } => return Ok(Received::Incomplete),
         };
         input.advance(consumed);
-        Ok(heard)
+        Ok(received)
     }
 }
 
-/// What an upstream says in an ERROR.
-fn complaint(frame: &Frame<'_>) -> String {
+/// What a central broker says in an ERROR.
+fn error_text(frame: &Frame<'_>) -> String {
     let message = frame.headers.get("message").unwrap_or_default();
-    match (shown(&message), shown(&String::from_utf8_lossy(frame.body))) {
+    match (one_line(&message), one_line(&String::from_utf8_lossy(frame.body))) {
         (message, body) if body.is_empty() => message,
         // Some say the same twice.
         (message, body) if body.contains(&message) => body,
@@ -181,15 +182,15 @@ fn complaint(frame: &Frame<'_>) -> String {
     }
 }
 
-/// An upstream that stops says so in the way in which it refuses messages.
+/// A broker announces its shutdown with the same ERROR frame that refuses a message.
 fn cause(why: &str) -> Cause {
     let why = why.to_ascii_lowercase();
     let is_stopping = ["shut", "forced", "stopp"].iter().any(|word| why.contains(word));
     if is_stopping { Cause::Dismissed } else { Cause::MessageRefused }
 }
 
-/// What people should know about receipts for these rules.
-fn worth(rules: &[Rule]) -> Option<String> {
+/// A remark if a rule has a destination whose receipts do not prove that a queue has the message.
+fn receipt_remark(rules: &[Rule]) -> Option<String> {
     let destination = |rule: &Rule| match &rule.remote_topic {
         Some(template) => template.fill("TOPIC"),
         None => rule.remote_prefix.clone(),

@@ -1,4 +1,4 @@
-//! The protocol alone, with an upstream whose frames are written by hand.
+//! The protocol alone, with a central broker whose frames are written by hand.
 
 use tidegate_model::message::{Message, MessageHead, Properties};
 use tidegate_model::time::Mono;
@@ -87,11 +87,11 @@ fn what_the_upstream_cannot_take_is_refused_before_it_is_sent() {
     let mut session = open(&config("/queue/sensors"), "version:1.2\n");
     let mut out = BytesMut::new();
     let large = session.send(&message(Some(1), &[b'x'; 1024], Properties::default()), Mono(0), &mut out);
-    assert!(large.unwrap_err().contains("the upstream takes 1024"));
+    assert!(large.unwrap_err().to_string().contains("the upstream takes 1024"));
     let user = vec![("a".into(), "\0".into())];
     let damaged =
         session.send(&message(Some(1), b"", Properties { user, ..Properties::default() }), Mono(0), &mut out);
-    assert!(damaged.unwrap_err().contains("NUL"));
+    assert!(damaged.unwrap_err().to_string().contains("NUL"));
     assert!(out.is_empty());
 }
 
@@ -142,7 +142,7 @@ fn an_end_is_told_with_the_words_of_the_broker() {
 
 #[test]
 fn people_hear_when_a_receipt_does_not_mean_that_a_queue_has_the_message() {
-    let told = |topic: &str| worth(&config(topic).out);
+    let told = |topic: &str| receipt_remark(&config(topic).out);
     assert!(told("/topic/site17").unwrap().contains("no queue takes them"));
     assert!(told("/exchange/amq.topic/%t").is_some());
     assert!(told("/amq/queue/x").is_some(), "RabbitMQ does not say that this queue is missing");

@@ -176,7 +176,13 @@ fn ask_all(args: &InitArgs, devices: bool, center: bool) -> anyhow::Result<Answe
     }
     if center {
         let is_none = |text: &str| text.eq_ignore_ascii_case("none");
-        let url = |text: &str| if is_none(text) { Ok(()) } else { Address::parse(text).map(drop) };
+        let url = |text: &str| {
+            if is_none(text) {
+                Ok(())
+            } else {
+                Address::parse(text).map(drop).map_err(|error| error.to_string())
+            }
+        };
         let url = ask.text(
             "4. Central broker, as mqtts://HOST",
             "--upstream",

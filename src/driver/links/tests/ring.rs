@@ -373,9 +373,9 @@ impl World {
             Event::ToCentral(wire, bytes) if self.wires.contains_key(&wire) => self.central(wire, &bytes),
             Event::ToCentral(..) => {}
             Event::Looked(name, is_well) => {
-                let seen = if is_well { Ok(()) } else { Err("refused".to_owned()) };
+                let error = (!is_well).then(|| "refused".to_owned());
                 if let Some(link) = self.links.iter_mut().find(|link| link.config.name == name) {
-                    link.uplink.link.handle_look(seen, now);
+                    link.uplink.link.handle_look(error, now);
                 }
             }
             Event::Opened(wire) | Event::Refused(wire) | Event::ToLink(wire, _) | Event::Closed(wire) => {

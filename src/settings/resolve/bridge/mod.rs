@@ -196,7 +196,9 @@ fn addresses(raw: &RawBridge, at: &str, check: &Check<'_>) -> Result<Vec<Url>, S
         (Some(_), _) => return check.fail(&format!("{at}.urls"), "set `url` or `urls`, not both"),
     };
     let key = format!("{at}.{key}");
-    urls.iter().map(|url| config::address::parse(url).or_else(|what| check.fail(&key, what))).collect()
+    urls.iter()
+        .map(|url| config::address::parse(url).or_else(|what| check.fail(&key, what.to_string())))
+        .collect()
 }
 
 fn protocol(value: Count, key: &str, check: &Check<'_>) -> Result<Protocol, SettingsError> {
@@ -256,7 +258,7 @@ fn out_rules(raw: &[RawOut], at: &str, check: &Check<'_>) -> Result<Vec<Rule>, S
         let (placed_by, masters) = upstreams::placed_by(raw, &format!("{at}[{index}]"), check)?;
         Ok(Rule {
             priority: priority(&raw.priority, &key("priority"), check)?,
-            remote_topic: remote_topic.or_else(|what| check.fail(&key("remote_topic"), what))?,
+            remote_topic: remote_topic.or_else(|what| check.fail(&key("remote_topic"), what.to_string()))?,
             keep_qos0: raw.keep_qos0,
             topic_property: raw.topic_property.clone(),
             stamps: StampNames {

@@ -28,7 +28,7 @@ pub fn proxy(raw: &RawBridge, at: &str, check: &Check<'_>) -> Result<Option<Prox
             None => Ok(None),
         };
     };
-    let proxy = Proxy::parse(url).or_else(|what| check.fail(&key("proxy"), what))?;
+    let proxy = Proxy::parse(url).or_else(|what| check.fail(&key("proxy"), what.to_string()))?;
     match (&raw.proxy_username, login) {
         (None, Some((name, _))) => check.fail(&key(name), "a password needs `proxy_username`"),
         (Some(name), _) if name.is_empty() => check.fail(&key("proxy_username"), "must not be empty"),

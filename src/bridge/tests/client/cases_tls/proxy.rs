@@ -68,7 +68,7 @@ impl FakeProxy {
         Self { port, kind, task, asked }
     }
 
-    /// For a link that logs in as `gw`.
+    /// For a bridge that logs in as `gw`.
     pub fn config(&self) -> Proxy {
         Proxy {
             kind: self.kind,

@@ -175,7 +175,7 @@ async fn the_protocol_that_alpn_names_is_asked_for_and_a_refusal_is_explained() 
     }
 }
 
-/// A link whose upstream is reached over a WebSocket at this path.
+/// A bridge whose upstream is reached over a WebSocket at this path.
 fn over_websocket(port: u16, path: &str) -> LinkConfig {
     let websockets = vec![Some(path.to_owned())];
     LinkConfig { websockets, connect_timeout_millis: 2_000, ..config(Protocol::V5, port) }

@@ -389,7 +389,7 @@ impl World {
         {
             link.uplink.link.handle_home_forgot();
         }
-        link.uplink.link.handle_look(if is_reached { Ok(()) } else { Err("refused".to_owned()) }, now);
+        link.uplink.link.handle_look((!is_reached).then(|| "refused".to_owned()), now);
     }
 
     fn on_wire(&mut self, at: usize, event: Event) {

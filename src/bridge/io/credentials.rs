@@ -1,32 +1,43 @@
 //! User names and passwords. Their files are read anew for each connection, so that they can be changed while
-//! the link runs.
+//! the bridge runs.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use tidegate_files::rights::cannot_read;
 use tidegate_files::text;
 
 use crate::config::{LinkConfig, Secret};
-use crate::upstream::mqtt::Credentials;
+use crate::orders::Credentials;
 
-/// What to log in with at the upstream.
+/// There is no password for a login.
+#[derive(Debug, thiserror::Error)]
+pub enum CredentialsError {
+    #[error("{key} {}: {why}", path.display())]
+    Unreadable { key: &'static str, path: PathBuf, why: String },
+}
+
+/// What to log in with at the central broker.
 ///
 /// # Errors
-/// A sentence about the file.
-pub fn credentials(config: &LinkConfig) -> Result<Credentials, String> {
+/// The file cannot be read.
+pub fn credentials(config: &LinkConfig) -> Result<Credentials, CredentialsError> {
     let password = password("password_file", config.password.as_ref(), config.password_file.as_deref())?;
     Ok(Credentials { username: config.username.clone().unwrap_or_default(), password })
 }
 
-/// The password in the file, if there is one; `key` names it in complaints.
+/// The password in the file, if there is one; `key` names it in errors.
 ///
 /// # Errors
-/// A sentence about the file.
-pub fn password(key: &str, password: Option<&Secret>, file: Option<&Path>) -> Result<String, String> {
+/// The file cannot be read.
+pub fn password(
+    key: &'static str,
+    password: Option<&Secret>,
+    file: Option<&Path>,
+) -> Result<String, CredentialsError> {
     let Some(path) = file else {
         return Ok(password.map(|secret| secret.0.clone()).unwrap_or_default());
     };
-    let at = |what: String| format!("{key} {}: {what}", path.display());
+    let at = |why| CredentialsError::Unreadable { key, path: path.into(), why };
     let bytes = std::fs::read(path).map_err(|e| at(cannot_read(path, &e)))?;
     let text = text::decode(&bytes).map_err(|fault| at(fault.to_string()))?;
     Ok(text.trim_end_matches(['\r', '\n']).to_owned())

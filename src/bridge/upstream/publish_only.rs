@@ -1,8 +1,8 @@
-//! A conversation in which the upstream takes a login, then messages, and answers for each. Pure. STOMP and
-//! NATS are two [`Dialect`] for it.
+//! A session that only publishes: login, then messages, each of them acknowledged. Sans-IO. STOMP and NATS
+//! are its two [`Dialect`]s.
 //!
-//! Both sides send a sign of life when nothing else is to be said. An upstream of which nothing is heard for
-//! too long is gone.
+//! Both sides send heartbeats on an idle connection. A central broker that is silent for too long counts as
+//! disconnected.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -13,66 +13,66 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::BytesMut;
 use tidegate_model::time::Mono;
 
-use super::Conversation;
+use super::{Conversation, DecodeError, EncodeError};
 use crate::config::LinkConfig;
 use crate::orders::{Cause, Credentials, Memory, Order, OutMessage, Outcome, Terms};
 use crate::targets::AddressMap;
 
-/// Longest text of an upstream that people are shown, in characters.
+/// Longest text of a central broker that people are shown, in characters.
 const SHOWN_CHARS_MAX: usize = 200;
-/// Before the name of a user property. Many names mean something to a broker, and nobody on site may say such
-/// things to it.
+/// Prefix of the header for a user property. Brokers act on many header names, and a local client must not be
+/// able to set those.
 pub(crate) const USER_PROPERTY: &str = "user-property-";
 
-/// How a protocol says it.
+/// The encoding of one protocol.
 pub trait Dialect: Debug + Send {
-    /// A connection to the address with this index is open. Appends what the upstream hears first.
+    /// A connection to the address with this index is open. Appends what the central broker hears first.
     ///
     /// # Errors
-    /// A sentence that says why the login cannot be written.
-    fn begin(&mut self, address: usize, login: Credentials, out: &mut BytesMut) -> Result<(), String>;
+    /// The login cannot be encoded.
+    fn begin(&mut self, address: usize, login: Credentials, out: &mut BytesMut) -> Result<(), EncodeError>;
 
-    /// Appends what the link wants to say.
+    /// Appends what the bridge has to send.
     ///
     /// # Errors
-    /// The message cannot be sent to this upstream: a sentence that says why. Nothing was appended.
-    fn say(&mut self, order: &Order, out: &mut BytesMut) -> Result<(), String>;
+    /// The message cannot be sent to this central broker. Nothing was appended.
+    fn encode(&mut self, order: &Order, out: &mut BytesMut) -> Result<(), EncodeError>;
 
-    /// The link goes on as `new`, whose addresses may be others.
+    /// The bridge goes on as `new`, whose addresses may be others.
     fn relist(&mut self, _new: &LinkConfig) {}
 
     /// As [`Conversation::attached`].
     fn attached(&mut self) {}
 
-    /// Appends a sign of life.
-    fn beat(&self, out: &mut BytesMut);
+    /// Appends a heartbeat.
+    fn heartbeat(&self, out: &mut BytesMut);
 
     /// Takes the next thing off the front of `input`. An answer that it needs goes to `out`.
     ///
     /// # Errors
-    /// It cannot be read: a sentence that says why.
-    fn receive(&mut self, input: &mut BytesMut, out: &mut BytesMut) -> Result<Received, String>;
+    /// The input is malformed.
+    fn receive(&mut self, input: &mut BytesMut, out: &mut BytesMut) -> Result<Received, DecodeError>;
 }
 
-/// What an upstream has said.
+/// What a central broker has said.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Received {
     /// More bytes are needed.
-    Part,
-    /// Nothing that the link has to know.
+    Incomplete,
+    /// Nothing that the bridge has to know.
     Nothing,
-    /// It took the login. An operator should know these sentences about it.
+    /// It accepted the login. The strings are remarks for the status.
     Welcome(Heartbeats, Vec<String>),
     /// Something else.
     Outcome(Outcome),
 }
 
-/// Signs of life, in milliseconds.
+/// Heartbeat intervals, in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Heartbeats {
-    /// After so long without a word a side has to send one; `None`: it need not.
+    /// After so long silently a side has to send one; `None`: it need not.
     pub every: Option<u64>,
-    /// An upstream that is silent for so long is gone; `None`: it may be silent.
+    /// A central broker that is silent for so long is gone; `None`: it may be silent.
     pub silence_max: Option<u64>,
 }
 
@@ -87,32 +87,32 @@ enum Stage {
     Open,
 }
 
-/// The conversation with one upstream.
+/// The conversation with one central broker.
 #[derive(Debug)]
-pub struct Session<W> {
-    words: W,
+pub struct Session<D> {
+    dialect: D,
     stage: Stage,
     outcomes: VecDeque<Outcome>,
     output: BytesMut,
-    pulse: Heartbeats,
+    heartbeats: Heartbeats,
     sent_at: Mono,
     received_at: Mono,
-    beat_at: Mono,
+    heartbeat_at: Mono,
 }
 
-impl<W: Dialect> Session<W> {
-    /// For a link that has not connected yet.
+impl<D: Dialect> Session<D> {
+    /// For a bridge that has not connected yet.
     #[must_use]
-    pub fn new(words: W) -> Self {
+    pub fn new(dialect: D) -> Self {
         Self {
-            words,
+            dialect,
             stage: Stage::Closed,
             outcomes: VecDeque::new(),
             output: BytesMut::new(),
-            pulse: Heartbeats::default(),
+            heartbeats: Heartbeats::default(),
             sent_at: Mono::default(),
             received_at: Mono::default(),
-            beat_at: Mono::default(),
+            heartbeat_at: Mono::default(),
         }
     }
 
@@ -121,12 +121,12 @@ impl<W: Dialect> Session<W> {
         self.outcomes.push_back(Outcome::Over { cause, why });
     }
 
-    fn on_heard(&mut self, heard: Received) {
-        match heard {
-            Received::Part | Received::Nothing => {}
-            Received::Welcome(pulse, remarks) => {
+    fn on_received(&mut self, received: Received) {
+        match received {
+            Received::Incomplete | Received::Nothing => {}
+            Received::Welcome(heartbeats, remarks) => {
                 self.stage = Stage::Open;
-                self.pulse = pulse;
+                self.heartbeats = heartbeats;
                 let terms = Terms { window: None, no_retain: true, memory: Memory::Unwanted };
                 self.outcomes.push_back(Outcome::Welcome(terms));
                 self.outcomes.extend(remarks.into_iter().map(Outcome::Remark));
@@ -142,23 +142,23 @@ impl<W: Dialect> Session<W> {
         }
     }
 
-    /// When a sign of life is due: one side was silent for long, and no other sign was sent since.
-    fn beat_due(&self) -> Option<Mono> {
-        let since = self.sent_at.min(self.received_at).max(self.beat_at);
-        self.pulse.every.map(|millis| since.plus_millis(millis))
+    /// When a heartbeat is due: one side was silent for long, and no other sign was sent since.
+    fn heartbeat_due(&self) -> Option<Mono> {
+        let since = self.sent_at.min(self.received_at).max(self.heartbeat_at);
+        self.heartbeats.every.map(|millis| since.plus_millis(millis))
     }
 
-    fn gone_at(&self) -> Option<Mono> {
-        self.pulse.silence_max.map(|millis| self.received_at.plus_millis(millis))
+    fn silence_deadline(&self) -> Option<Mono> {
+        self.heartbeats.silence_max.map(|millis| self.received_at.plus_millis(millis))
     }
 }
 
-impl<W: Dialect> Conversation for Session<W> {
-    fn open(&mut self, address: usize, login: Credentials, now: Mono) -> Result<(), String> {
+impl<D: Dialect> Conversation for Session<D> {
+    fn open(&mut self, address: usize, login: Credentials, now: Mono) -> Result<(), EncodeError> {
         self.close();
-        self.words.begin(address, login, &mut self.output)?;
+        self.dialect.begin(address, login, &mut self.output)?;
         self.stage = Stage::Login;
-        (self.sent_at, self.received_at, self.beat_at) = (now, now, now);
+        (self.sent_at, self.received_at, self.heartbeat_at) = (now, now, now);
         Ok(())
     }
 
@@ -166,7 +166,7 @@ impl<W: Dialect> Conversation for Session<W> {
         self.stage = Stage::Closed;
         self.outcomes.clear();
         self.output.clear();
-        self.pulse = Heartbeats::default();
+        self.heartbeats = Heartbeats::default();
     }
 
     fn take_output(&mut self, out: &mut BytesMut) {
@@ -180,8 +180,8 @@ impl<W: Dialect> Conversation for Session<W> {
         self.output.len()
     }
 
-    fn send(&mut self, order: &Order, now: Mono, out: &mut BytesMut) -> Result<(), String> {
-        self.words.say(order, out)?;
+    fn send(&mut self, order: &Order, now: Mono, out: &mut BytesMut) -> Result<(), EncodeError> {
+        self.dialect.encode(order, out)?;
         self.sent_at = now;
         Ok(())
     }
@@ -202,10 +202,10 @@ impl<W: Dialect> Conversation for Session<W> {
             if self.stage == Stage::Closed {
                 return None;
             }
-            match self.words.receive(input, &mut self.output) {
-                Ok(Received::Part) => return None,
-                Ok(heard) => self.on_heard(heard),
-                Err(why) => self.end(Cause::Nonsense, why),
+            match self.dialect.receive(input, &mut self.output) {
+                Ok(Received::Incomplete) => return None,
+                Ok(received) => self.on_received(received),
+                Err(error) => self.end(Cause::Nonsense, error.to_string()),
             }
         }
     }
@@ -219,13 +219,13 @@ impl<W: Dialect> Conversation for Session<W> {
     }
 
     fn handle_timeout(&mut self, now: Mono) {
-        if self.gone_at().is_some_and(|at| at <= now) {
+        if self.silence_deadline().is_some_and(|at| at <= now) {
             let millis = now.millis_since(self.received_at);
             return self.end(Cause::Silent, format!("nothing was heard of the upstream for {millis} ms"));
         }
-        if self.beat_due().is_some_and(|at| at <= now) {
-            self.words.beat(&mut self.output);
-            (self.sent_at, self.beat_at) = (now, now);
+        if self.heartbeat_due().is_some_and(|at| at <= now) {
+            self.dialect.heartbeat(&mut self.output);
+            (self.sent_at, self.heartbeat_at) = (now, now);
         }
     }
 
@@ -234,20 +234,20 @@ impl<W: Dialect> Conversation for Session<W> {
     }
 
     fn relist(&mut self, new: &LinkConfig, _places: &AddressMap) {
-        self.words.relist(new);
+        self.dialect.relist(new);
     }
 
     fn attached(&mut self) {
-        self.words.attached();
+        self.dialect.attached();
     }
 
     fn next_deadline(&self) -> Option<Mono> {
-        self.beat_due().into_iter().chain(self.gone_at()).min()
+        self.heartbeat_due().into_iter().chain(self.silence_deadline()).min()
     }
 }
 
-/// A text of the upstream in one line, and not too long.
-pub fn shown(text: &str) -> String {
+/// A text of the central broker in one line, and not too long.
+pub fn one_line(text: &str) -> String {
     let plain = text.split(|c: char| c.is_control() || c.is_whitespace()).filter(|word| !word.is_empty());
     let line = plain.collect::<Vec<_>>().join(" ");
     match line.char_indices().nth(SHOWN_CHARS_MAX) {

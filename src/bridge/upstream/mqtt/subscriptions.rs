@@ -1,7 +1,6 @@
-//! Which filters the session wants of its upstream, and what the local broker remembers of them.
+//! The subscriptions of the session, and the list of them that the local broker stores for the next run.
 //!
-//! A link that stands at another address for a while has another session there. What its own session has is
-//! kept in mind meanwhile.
+//! At a standby the bridge has a separate session. The filters of the session at home are kept meanwhile.
 
 use std::collections::BTreeSet;
 
@@ -10,12 +9,12 @@ use tidegate_model::api::DemandFilters;
 use tidegate_model::time::Mono;
 
 use super::filters::Request;
-use super::{HANGS_UP, Session};
+use super::{CLOSES_CONNECTION, Session};
 use crate::config::{LinkConfig, Protocol};
 use crate::orders::{Outcome, SessionTerms};
 
-/// How long a standby keeps the session of a link whose home is away, in seconds. Older commands are out of
-/// date.
+/// How long a standby keeps the session of a bridge whose home is offline, in seconds. Older commands are out
+/// of date.
 const STANDBY_EXPIRY_SECS_MAX: u32 = 600;
 /// Packet identifier of the last UNSUBSCRIBE of a session.
 const LAST_ID: u16 = 65_503;
@@ -26,10 +25,10 @@ impl Session {
     /// The local broker says what is wanted of each rule with `on_demand`.
     pub fn want(&mut self, wanted: &[DemandFilters], now: Mono) {
         self.demand.receive(wanted, now);
-        self.want_again(now);
+        self.update_filters(now);
     }
 
-    pub(super) fn want_again(&mut self, now: Mono) {
+    pub(super) fn update_filters(&mut self, now: Mono) {
         self.filters.want(&self.demand.filters(now));
         self.is_changed = true;
         if self.is_logged_in() && self.answer_by.is_none() {
@@ -37,21 +36,21 @@ impl Session {
         }
     }
 
-    /// A wanted filter waits for the answer to an earlier request. Nothing waits for an upstream that never
-    /// answers.
+    /// A wanted filter waits for the answer to an earlier request. Nothing waits for a central broker that
+    /// never answers.
     #[must_use]
     pub fn is_subscribe_due(&self) -> bool {
-        self.answer_by.is_some() && !self.is_mute && self.filters.is_due()
+        self.answer_by.is_some() && !self.is_unresponsive && self.filters.is_due()
     }
 
-    /// The filters that the upstream may have, if the local broker does not remember them yet. A later run
-    /// unsubscribes from those whose rule is gone.
+    /// The filters that the central broker may have, if the local broker does not remember them yet. A later
+    /// run unsubscribes from those whose rule is gone.
     pub fn take_note(&mut self) -> Option<Box<[Box<str>]>> {
         if !std::mem::take(&mut self.is_changed) {
             return None;
         }
         let inherited = self.inherited.iter().map(String::as_str);
-        let names = self.filters.names().chain(self.elsewhere.names()).chain(inherited);
+        let names = self.filters.names().chain(self.other_session_filters.names()).chain(inherited);
         let names: BTreeSet<Box<str>> = names.map(Into::into).collect();
         if names == self.noted {
             return None;
@@ -70,11 +69,11 @@ impl Session {
             self.filters.may_have(self.inherited.iter().map(String::as_str));
         }
         for filter in self.filters.begin(is_resumed, now) {
-            self.outcomes.push_back(Outcome::FilterRefused { filter, why: HANGS_UP.to_owned() });
+            self.outcomes.push_back(Outcome::FilterRefused { filter, why: CLOSES_CONNECTION.to_owned() });
         }
     }
 
-    /// There may be other filters in the place of one that the upstream does not let in.
+    /// There may be other filters in the place of one that the central broker refuses.
     pub(super) fn on_filter_refused(&mut self, filter: String, why: String, now: Mono) -> Outcome {
         if !self.demand.refuse(&filter, now) {
             return Outcome::FilterRefused { filter, why };
@@ -83,10 +82,10 @@ impl Session {
         Outcome::Remark(format!("the upstream refuses the filter {filter}, so others take its place: {why}"))
     }
 
-    /// The next upstream is to treat the link like this.
+    /// The next central broker is to treat the bridge like this.
     pub fn stay(&mut self, stay: SessionTerms, now: Mono) {
         if (stay == SessionTerms::Long) != (self.stay == SessionTerms::Long) {
-            std::mem::swap(&mut self.filters, &mut self.elsewhere);
+            std::mem::swap(&mut self.filters, &mut self.other_session_filters);
             self.filters.want(&self.demand.filters(now));
         }
         self.stay = stay;
@@ -104,11 +103,11 @@ impl Session {
         LinkConfig { session_expiry_secs, ..self.config.clone() }
     }
 
-    /// The link goes to another address, or ends for good. `forget`: the session ends. In MQTT 3.1.1 the
+    /// The bridge goes to another address, or ends for good. `forget`: the session ends. In MQTT 3.1.1 the
     /// login has said whether it does; one that stays is to collect nothing more.
     pub(super) fn leave(&self, forget: bool, out: &mut BytesMut) {
         if forget {
-            self.tell_end(out);
+            self.publish_offline(out);
         }
         match self.login_mode.protocol {
             Protocol::V5 if forget => out.put_slice(&DISCONNECT_FOR_GOOD),
@@ -123,7 +122,7 @@ impl Session {
         }
     }
 
-    /// What to tell the upstream about filters next.
+    /// What to tell the central broker about filters next.
     pub(super) fn next_request(&mut self) -> Option<Request> {
         let is_left_as_it_is = self.config.says_farewell() && !self.config.is_quiet();
         if self.stay == SessionTerms::Silent || is_left_as_it_is { None } else { self.filters.next() }

@@ -1,16 +1,14 @@
-//! Verifies the certificate of an upstream server. One that itself stands among the trusted ones is taken by
-//! its bytes.
+//! Verifies the certificate of a central broker: by a CA, or by pinning if `ca_file` holds that certificate.
 //!
-//! Many brokers on private networks show a certificate that they have signed themselves, one of X.509 version
-//! 1, or one with a common name only. rustls refuses them as signed by an authority. Whoever puts that very
-//! certificate into `ca_file` says more than an authority could: this key and no other. Its name and its
-//! dates count all the same.
+//! Many brokers on private networks have a self-signed certificate, one of X.509 version 1, or one with only
+//! a common name. rustls rejects these in a chain. A pinned certificate is compared byte by byte instead. Its
+//! name and its validity period are still checked.
 
 use std::sync::Arc;
 
-use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_name;
+use rustls::client::{VerifierBuilderError, WebPkiServerVerifier};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
 use rustls::pki_types::{CertificateDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
 use rustls::server::ParsedCertificate;
@@ -18,25 +16,24 @@ use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, Sign
 use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer;
 
-/// Verifies servers by the authorities of `roots`, and by the certificates in `known` themselves.
+/// Verifies servers by the CAs of `roots`, and by the certificates in `pinned`.
 ///
 /// # Errors
 /// When there is nothing to trust.
 pub fn verifier(
     roots: RootCertStore,
-    known: Vec<CertificateDer<'static>>,
-) -> Result<Arc<dyn ServerCertVerifier>, String> {
+    pinned: Vec<CertificateDer<'static>>,
+) -> Result<Arc<dyn ServerCertVerifier>, VerifierBuilderError> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let algorithms = provider.signature_verification_algorithms;
-    let usual = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build();
-    let usual = usual.map_err(|error| format!("TLS: {error}"))?;
-    Ok(Arc::new(Verifier { usual, known, algorithms }))
+    let web_pki = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build()?;
+    Ok(Arc::new(Verifier { web_pki, pinned, algorithms }))
 }
 
 #[derive(Debug)]
 struct Verifier {
-    usual: Arc<WebPkiServerVerifier>,
-    known: Vec<CertificateDer<'static>>,
+    web_pki: Arc<WebPkiServerVerifier>,
+    pinned: Vec<CertificateDer<'static>>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -49,10 +46,10 @@ impl ServerCertVerifier for Verifier {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        if self.known.iter().any(|known| known == end_entity) {
+        if self.pinned.iter().any(|pinned| pinned == end_entity) {
             return is_for(end_entity, server_name, now).map(|()| ServerCertVerified::assertion());
         }
-        self.usual.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)
+        self.web_pki.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)
     }
 
     fn verify_tls12_signature(
@@ -61,7 +58,7 @@ impl ServerCertVerifier for Verifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.usual.verify_tls12_signature(message, cert, dss)
+        self.web_pki.verify_tls12_signature(message, cert, dss)
     }
 
     fn verify_tls13_signature(
@@ -72,7 +69,7 @@ impl ServerCertVerifier for Verifier {
     ) -> Result<HandshakeSignatureValid, Error> {
         let (_, parsed) = X509Certificate::from_der(cert).map_err(|_| CertificateError::BadEncoding)?;
         if parsed.version().0 > 0 {
-            return self.usual.verify_tls13_signature(message, cert, dss);
+            return self.web_pki.verify_tls13_signature(message, cert, dss);
         }
         // Of version 1 only the key is looked at; the certificate was compared as a whole.
         let key = SubjectPublicKeyInfoDer::from(parsed.public_key().raw);
@@ -80,7 +77,7 @@ impl ServerCertVerifier for Verifier {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.usual.supported_verify_schemes()
+        self.web_pki.supported_verify_schemes()
     }
 }
 
@@ -120,13 +117,13 @@ mod tests {
     const OLD_KEY: &str = include_str!("../../files/certificates/old.key");
 
     /// A handshake with a server that shows this certificate, which the client has among the trusted ones.
-    fn shaken(certificate: &str, key: &str, name: &'static str) -> Result<(), Error> {
+    fn handshake(certificate: &str, key: &str, name: &'static str) -> Result<(), Error> {
         let folder = tempfile::tempdir().unwrap();
         let (cert_file, key_file) = (folder.path().join("s.pem"), folder.path().join("s.key"));
         fs::write(&cert_file, certificate).unwrap();
         fs::write(&key_file, key).unwrap();
         let roots = authorities("ca_file", &cert_file).unwrap();
-        let known = certificates("ca_file", &cert_file).unwrap();
+        let pinned = certificates("ca_file", &cert_file).unwrap();
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let identity = SingleCertAndKey::from(identity(&cert_file, &key_file).unwrap());
         let server = ServerConfig::builder_with_provider(Arc::clone(&provider))
@@ -137,7 +134,7 @@ mod tests {
         let config = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()?
             .dangerous()
-            .with_custom_certificate_verifier(verifier(roots, known).unwrap())
+            .with_custom_certificate_verifier(verifier(roots, pinned).unwrap())
             .with_no_client_auth();
         let mut client = ClientConnection::new(Arc::new(config), name.try_into().unwrap())?;
         while client.is_handshaking() || server.is_handshaking() {
@@ -168,21 +165,21 @@ mod tests {
 
     #[test]
     fn a_certificate_among_the_trusted_ones_is_taken_whatever_its_form() {
-        assert_eq!(shaken(OLD, OLD_KEY, "localhost"), Ok(()), "version 1");
+        assert_eq!(handshake(OLD, OLD_KEY, "localhost"), Ok(()), "version 1");
         let (certificate, key) = own(|_| {});
-        assert_eq!(shaken(&certificate, &key, "broker.local"), Ok(()), "a common name only");
+        assert_eq!(handshake(&certificate, &key, "broker.local"), Ok(()), "a common name only");
         let (certificate, key) = own(|params| {
             params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
             params.subject_alt_names.push(rcgen::SanType::DnsName("localhost".try_into().unwrap()));
         });
-        assert_eq!(shaken(&certificate, &key, "localhost"), Ok(()), "as openssl req -x509 makes it");
+        assert_eq!(handshake(&certificate, &key, "localhost"), Ok(()), "as openssl req -x509 makes it");
     }
 
     #[test]
     fn its_name_and_its_dates_count_all_the_same() {
         let wrong = |error: CertificateError| Err(Error::InvalidCertificate(error));
-        assert_eq!(shaken(OLD, OLD_KEY, "broker.local"), wrong(CertificateError::NotValidForName));
+        assert_eq!(handshake(OLD, OLD_KEY, "broker.local"), wrong(CertificateError::NotValidForName));
         let (certificate, key) = own(|params| params.not_after = rcgen::date_time_ymd(2020, 1, 1));
-        assert_eq!(shaken(&certificate, &key, "broker.local"), wrong(CertificateError::Expired));
+        assert_eq!(handshake(&certificate, &key, "broker.local"), wrong(CertificateError::Expired));
     }
 }

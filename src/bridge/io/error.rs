@@ -1,0 +1,91 @@
+//! Why no connection to the central broker comes about. Each message names the step and the remedy.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+
+use thiserror::Error;
+
+use super::credentials::CredentialsError;
+use super::tls::TlsError;
+use super::websocket_handshake::WebSocketError;
+use crate::proxy::ProxyError;
+
+/// A connection attempt has failed. `proxy` is the proxy's URL.
+#[derive(Debug, Error)]
+pub enum DialError {
+    #[error(transparent)]
+    Lookup(#[from] LookupError),
+    #[error(transparent)]
+    Connect(#[from] ConnectError),
+    #[error(transparent)]
+    Proxy(#[from] ProxyError),
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+    #[error(transparent)]
+    WebSocket(#[from] WebSocketError),
+    #[error(transparent)]
+    Credentials(#[from] CredentialsError),
+    #[error("the proxy {proxy} is not reached: {error}: check `proxy`")]
+    ProxyUnreachable { proxy: String, error: Box<Self> },
+    #[error(
+        "the proxy {proxy} opened no way to {host}:{port} within {millis} ms: check `url`, and whether the proxy may \
+         connect there"
+    )]
+    ProxyTimeout { proxy: String, host: String, port: u16, millis: u64 },
+    #[error("the connection to the proxy {proxy} broke: {error}")]
+    ProxyConnectionLost { proxy: String, error: io::Error },
+    #[error(
+        "the proxy {proxy} closed the connection instead of answering: check the port in `proxy`, and whether the \
+         proxy takes connections from this gateway"
+    )]
+    ProxyClosed { proxy: String },
+    #[error("the proxy {proxy} looks no names up, and {error}")]
+    LookupForProxy { proxy: String, error: LookupError },
+    #[error("{step}: {host} did not answer within {millis} ms")]
+    HandshakeTimeout { step: &'static str, host: String, millis: u64 },
+}
+
+/// A host name was not resolved.
+#[derive(Debug, Error)]
+pub enum LookupError {
+    #[error("the lookup of {pending} still hangs; {host} waits for it")]
+    Busy { pending: String, host: String },
+    #[error("the lookup of {host} takes longer than {millis} ms")]
+    Timeout { host: String, millis: u128 },
+    #[error("{0} has no address")]
+    NoAddress(String),
+    #[error("{0} does not resolve: {1}")]
+    Failed(String, io::Error),
+    #[error("the lookup of {0} ended without an answer")]
+    Aborted(String),
+    #[error("no thread for the name lookup: {0}")]
+    NoThread(io::Error),
+}
+
+/// No TCP connection was opened.
+#[derive(Debug, Error)]
+pub enum ConnectError {
+    #[error("there is no address to connect to")]
+    NoAddress,
+    #[error("{0} did not answer within {1} ms")]
+    Timeout(SocketAddr, u64),
+    #[error("no connection to {0}: {1}")]
+    Failed(SocketAddr, io::Error),
+    #[error("no socket for {0}: {1}")]
+    NoSocket(SocketAddr, io::Error),
+    #[error("socket options for {0}: {1}")]
+    SocketOptions(SocketAddr, io::Error),
+    #[error("{0} cannot be reached from local_address {1}: one is IPv4 and the other one IPv6")]
+    AddressFamily(SocketAddr, IpAddr),
+    #[error("local_address {0} is not an address of this machine now: `ip address` lists them")]
+    LocalAddressMissing(IpAddr),
+    #[error("local_address {0} cannot be used: {1}")]
+    LocalAddress(IpAddr, io::Error),
+    #[error(
+        "interface {0}: this kernel lets only root choose an interface: give the service \
+         AmbientCapabilities=CAP_NET_RAW, or use local_address"
+    )]
+    InterfaceDenied(String),
+    #[error("interface {0} cannot be used: {1}: `ip link` lists the interfaces of this machine")]
+    Interface(String, io::Error),
+}
