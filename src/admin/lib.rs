@@ -1,19 +1,30 @@
-//! The admin interface: health, metrics, status and the web UI over HTTP, on a Unix socket beside the store
-//! and, if asked for, on a TCP address. Whoever may open the socket may do everything. On the address,
-//! health, metrics, status and the overview are for whoever asks from this machine, all else needs a session
-//! (see [`authorizer`]), and jobs of the store are not there.
+//! The admin interface: health, metrics, status, the HTTP API and the web UI.
 //!
-//! It runs on the background thread's runtime and asks the driver for a [`Status`] through a bounded channel;
-//! a driver that does not answer in time is reported as not live and costs nothing else. Bounds:
-//! [`http::guard::CONNECTIONS_MAX`] connections for each listener, [`http::guard::REQUEST_BYTES_MAX`] for a
-//! request, [`http::guard::EXCHANGE_MILLIS_MAX`] for an exchange, [`STATUS_REQUESTS_MAX`] requests that wait
-//! for the driver, [`STATUS_MILLIS_MAX`] for its answer.
+//! It is served on a Unix socket beside the store and, if configured, on a TCP address. Whoever can open the
+//! socket may do everything. On the address, health, metrics, status and the overview are open to the local
+//! machine, everything else needs a login, and store jobs are not served.
+//!
+//! It runs on the background thread and reaches the broker only through [`request`]. A broker that does not
+//! respond in time is reported as not live and blocks nothing else.
+//!
+//! | module | owns |
+//! |---|---|
+//! | [`report`] | status, overview, metrics, `$SYS` topics: pure functions of a snapshot |
+//! | [`request`] | the bounded channel to the broker thread, and what travels through it |
+//! | [`http`] | listeners, TLS, logins, authorization; limits on connections, request size and time |
+//! | [`client`] | the HTTP client of the command line |
+//! | [`routes`] | the handlers |
+//! | [`fleet`] | reports and requests between gateways and a central broker |
+//!
+//! Each module uses only those above it in this table.
+
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod client;
 pub mod fleet;
 pub mod http;
 pub mod report;
+pub mod request;
 pub mod routes;
 #[cfg(test)]
 mod tests;
@@ -33,8 +44,8 @@ use tokio::sync::watch;
 use http::authorize::Authorizer;
 use http::listener::{Certificate, HttpListener, Peer};
 pub use report::overview::Overview;
-use report::source::StatusSource;
 pub use report::status::Status;
+use request::Requester;
 
 use tidegate_model::limits::Limits;
 use tidegate_store::StoreTools;
@@ -59,47 +70,27 @@ pub struct AdminOptions {
     pub support: Arc<[OsString]>,
 }
 
-/// Serves until `shutdown` holds `true` or its sender is gone, then removes the socket file.
-///
-/// # Errors
-/// When the socket or the address cannot be bound: another process answers on the socket, its path is no
-/// socket, or others reach the address and there is no certificate for it.
-pub async fn serve(
-    options: AdminOptions,
-    source: StatusSource,
-    shutdown: watch::Receiver<bool>,
-) -> io::Result<()> {
-    serve_with_owner(options, source, None, shutdown).await
-}
-
 /// What the owner of the process may ask for, on the socket.
 #[derive(Clone, Debug)]
 pub struct Owner {
     /// The store's figures and jobs.
     pub tools: StoreTools,
-    /// Named queues and prepared transactions.
-    pub desk: routes::queues::QueueRequester,
-    /// Reading the configuration again.
-    pub reloads: routes::reload::ReloadSource,
-    /// Sessions, and who was refused what.
-    pub clients: routes::clients::Clients,
-    /// Messages as they pass.
-    pub watches: routes::watch::Watches,
-    /// Who logs in to the page with a password.
-    pub operator_logins: http::operator_logins::OperatorLogins,
+
     /// The file in which the web UI changes users.
     pub page_file: PathBuf,
     /// What topics may be.
     pub limits: Arc<Limits>,
 }
 
-/// As [`serve`], with what the owner may ask for on the socket.
+/// Serves until `shutdown` holds `true` or its sender is dropped, then removes the socket file. Without
+/// `owner` only health, metrics, status and the web UI's files are served.
 ///
 /// # Errors
-/// As [`serve`].
-pub async fn serve_with_owner(
+/// When the socket or the address cannot be bound: another process listens on the socket, its path is not a
+/// socket, or the address is reachable from other machines and has no certificate.
+pub async fn serve(
     options: AdminOptions,
-    source: StatusSource,
+    broker: Requester,
     owner: Option<Owner>,
     shutdown: watch::Receiver<bool>,
 ) -> io::Result<()> {
@@ -119,25 +110,23 @@ pub async fn serve_with_owner(
     let url =
         options.http.map(|address| tidegate_model::text::url_of(address, options.certificate.is_some()));
     tracing::info!(socket = %options.socket.display(), http = url, "the admin interface is up");
-    let authorizer = Authorizer::new(
-        url.filter(|_| remote.is_some()),
-        owner.as_ref().map(|owner| owner.operator_logins.clone()),
-    );
+    let authorizer =
+        Authorizer::new(url.filter(|_| remote.is_some()), owner.as_ref().map(|_| broker.clone()));
     let bundles = routes::support::Source::new(options.support.clone(), options.socket.clone());
-    let (owners, router) = routers(source, owner, bundles, &authorizer);
+    let (owners, router) = routers(broker, owner, bundles, &authorizer);
     // Whoever may open the socket may put messages into queues.
     let local = http::guard::Capped::new(local).for_requests_of(routes::transfer::IMPORT_BYTES_MAX);
     let on_socket = axum::serve(local, owners);
     let on_socket = on_socket.with_graceful_shutdown(stopped(shutdown.clone())).into_future();
     let on_address = async {
         let Some(listener) = remote else { return Ok(()) };
-        let door = HttpListener { listener, certificate: options.certificate.clone() };
+        let listener = HttpListener { listener, certificate: options.certificate.clone() };
         let router = router
             .layer(from_fn_with_state(Arc::clone(&options.names), http::host::known_only))
             .layer(from_fn(routes::page::confine))
             .layer(from_fn(http::listener::in_tls_only));
         let service = router.into_make_service_with_connect_info::<Peer>();
-        axum::serve(http::guard::Capped::new(door), service)
+        axum::serve(http::guard::Capped::new(listener), service)
             .with_graceful_shutdown(stopped(shutdown.clone()))
             .await
     };
@@ -150,29 +139,29 @@ pub async fn serve_with_owner(
 
 /// What is served on the socket, and what on the address.
 fn routers(
-    source: StatusSource,
+    broker: Requester,
     owner: Option<Owner>,
     bundles: routes::support::Source,
     authorizer: &Authorizer,
 ) -> (Router, Router) {
-    let mut owners = routes::router(source.clone());
+    let mut owners = routes::router(broker.clone());
     let near = from_fn_with_state(authorizer.clone(), http::authorize::neighbours);
     let figures = owners.clone().route_layer(near);
     let mut everybody = figures.merge(routes::page::router()).merge(http::login::router(authorizer.clone()));
-    let looks = routes::live::router(source.clone());
+    let viewer_routes = routes::live::router(broker.clone());
     if let Some(owner) = owner {
-        let acts = acts(&source, &owner, bundles);
-        let looks = looks.merge(self::looks(source, &owner));
+        let operator_routes = operator_routes(&broker, &owner, bundles);
+        let viewer_routes = viewer_routes.merge(self::viewer_routes(&broker, &owner));
         owners = owners
             .merge(routes::store::router(owner.tools, owner.page_file.clone()))
-            .merge(routes::queues::router(owner.desk))
-            .merge(routes::reload::router(owner.reloads))
+            .merge(routes::queues::router(broker.clone()))
+            .merge(routes::reload::router(broker))
             .merge(http::login::owners(authorizer.clone()))
-            .merge(looks.clone().merge(acts.clone()));
+            .merge(viewer_routes.clone().merge(operator_routes.clone()));
         let admit = from_fn_with_state(authorizer.clone(), http::authorize::operators);
-        everybody = everybody.merge(acts.route_layer(admit));
+        everybody = everybody.merge(operator_routes.route_layer(admit));
         let admit = from_fn_with_state(authorizer.clone(), http::authorize::viewers);
-        everybody = everybody.merge(looks.route_layer(admit));
+        everybody = everybody.merge(viewer_routes.route_layer(admit));
     }
     let everybody = everybody.method_not_allowed_fallback(routes::other_method);
     let everybody = everybody.layer(from_fn(http::authorize::own_pages_only));
@@ -180,39 +169,27 @@ fn routers(
 }
 
 /// For operators alone.
-fn acts(source: &StatusSource, owner: &Owner, bundles: routes::support::Source) -> Router {
-    let sources = routes::queues_page::Sources { status: source.clone(), desk: owner.desk.clone() };
-    let operator_logins = owner.operator_logins.clone();
-    let messages = routes::messages::MessageRoutes {
-        broker: owner.watches.clone(),
-        operator_logins: operator_logins.clone(),
-        limits: Arc::clone(&owner.limits),
-    };
-    let users = routes::users::UserRoutes {
-        operator_logins,
-        reloads: owner.reloads.clone(),
-        file: owner.page_file.clone(),
-    };
-    routes::queues_page::acts(sources)
+fn operator_routes(broker: &Requester, owner: &Owner, bundles: routes::support::Source) -> Router {
+    let messages =
+        routes::messages::MessageRoutes { broker: broker.clone(), limits: Arc::clone(&owner.limits) };
+    let users = routes::users::UserRoutes { broker: broker.clone(), file: owner.page_file.clone() };
+    routes::queues_page::operator_routes(broker.clone())
         .merge(routes::log::router())
         .merge(routes::users::router(users))
-        .merge(routes::transfer::router(owner.desk.clone()))
-        .merge(routes::watch::acts(owner.watches.clone()))
+        .merge(routes::transfer::router(broker.clone()))
+        .merge(routes::watch::operator_routes(broker.clone()))
         .merge(routes::messages::router(messages))
         .merge(routes::support::router(bundles))
-        .merge(routes::reload::acts(owner.reloads.clone()))
+        .merge(routes::reload::operator_routes(broker.clone()))
 }
 
-/// For viewers too. What changes something there is for operators.
-fn looks(source: StatusSource, owner: &Owner) -> Router {
-    let rules = routes::explain::Rules {
-        operator_logins: owner.operator_logins.clone(),
-        limits: Arc::clone(&owner.limits),
-    };
-    routes::queues_page::looks(routes::queues_page::Sources { status: source, desk: owner.desk.clone() })
+/// Routes that viewers may read. Methods other than GET and HEAD need an operator here too.
+fn viewer_routes(broker: &Requester, owner: &Owner) -> Router {
+    let rules = routes::explain::Rules { broker: broker.clone(), limits: Arc::clone(&owner.limits) };
+    routes::queues_page::viewer_routes(broker.clone())
         .merge(routes::explain::router(rules))
-        .merge(routes::watch::looks(owner.watches.clone()))
-        .merge(routes::clients::router(owner.clients.clone()))
+        .merge(routes::watch::viewer_routes(broker.clone()))
+        .merge(routes::clients::router(broker.clone()))
 }
 
 async fn bind_address(address: SocketAddr, options: &AdminOptions) -> io::Result<TcpListener> {

@@ -11,8 +11,8 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::client::{ClientError, get, get_tcp};
-use crate::report::source::{StatusRequest, status_channel};
 use crate::report::status::{Health, HealthState};
+use crate::request::{self, Request, StatusRequest};
 
 /// A served admin interface; stops when it goes away.
 struct Admin {
@@ -67,15 +67,15 @@ fn serve_on_this_thread(
     stopping: watch::Receiver<bool>,
     mut answer: impl FnMut(StatusRequest) + Send + 'static,
 ) -> io::Result<()> {
-    let (source, mut requests) = status_channel();
+    let (source, mut requests) = request::channel();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         tokio::spawn(async move {
-            while let Some(request) = requests.recv().await {
+            while let Some((Request::Status(request), _)) = requests.recv().await {
                 answer(request);
             }
         });
-        serve(options, source, stopping).await
+        serve(options, source, None, stopping).await
     })
 }
 
@@ -221,7 +221,7 @@ fn stopping_ends_the_server_despite_an_open_connection_and_removes_the_socket() 
 
 #[test]
 fn whoever_comes_from_another_machine_sees_nothing_without_a_session() {
-    let (source, mut requests) = status_channel();
+    let (source, mut requests) = request::channel();
     let addresses = [free_address(), free_address()];
     std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -233,7 +233,7 @@ fn whoever_comes_from_another_machine_sees_nothing_without_a_session() {
                 let listener = TcpListener::bind(address).await.unwrap();
                 tokio::spawn(axum::serve(listener, router.layer(from)).into_future());
             }
-            while let Some(request) = requests.recv().await {
+            while let Some((Request::Status(request), _)) = requests.recv().await {
                 tell(request, status_with(HealthState::Ready));
             }
         });
@@ -254,10 +254,10 @@ fn an_address_that_others_can_reach_is_refused() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let dir = tempfile::tempdir().unwrap();
     let http = Some("0.0.0.0:0".parse().unwrap());
-    let (source, _requests) = status_channel();
+    let (source, _requests) = request::channel();
     let (_shutdown, stopping) = watch::channel(false);
     let options = AdminOptions { socket: socket_in(dir.path()), http, ..AdminOptions::default() };
-    let error = runtime.block_on(serve(options, source, stopping)).unwrap_err();
+    let error = runtime.block_on(serve(options, source, None, stopping)).unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::InvalidInput);
 }
 

@@ -7,12 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tidegate_admin::http::listener::Certificate;
-use tidegate_admin::http::operator_logins::operator_login_channel;
-use tidegate_admin::report::source::StatusSource;
-use tidegate_admin::routes::clients::clients_channel;
-use tidegate_admin::routes::queues::QueueRequester;
-use tidegate_admin::routes::reload::ReloadSource;
-use tidegate_admin::routes::watch::watch_channel;
+use tidegate_bridge::io::port::PortRequests;
+
+use tidegate_admin::request::Requester;
 use tidegate_admin::{AdminOptions, Owner};
 use tidegate_bridge::io::LinkClock;
 use tidegate_model::limits::Limits;
@@ -23,7 +20,6 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tracing::{error, warn};
 
 use crate::links::tasks::{self, Order};
-use crate::requests::BrokerRequest;
 
 /// Threads for name look-ups.
 const BLOCKING_THREADS_MAX: usize = 8;
@@ -37,16 +33,12 @@ pub struct BackgroundThread {
 /// What the thread needs.
 #[derive(Debug)]
 pub struct BackgroundParts {
-    /// To the broker's thread.
-    pub ports: mpsc::Sender<BrokerRequest>,
+    /// Where bridges ask for a port.
+    pub ports: PortRequests,
     /// For the admin interface.
     pub tools: StoreTools,
-    /// For the admin interface too.
-    pub desk: QueueRequester,
-    /// Where the admin interface gets its snapshots.
-    pub source: StatusSource,
-    /// Where the admin interface asks for the configuration to be read again.
-    pub reloads: ReloadSource,
+    /// Requests to the broker thread.
+    pub broker: Requester,
     /// Becomes true when everything is to stop.
     pub stop: watch::Receiver<bool>,
     /// What is to become of links.
@@ -74,7 +66,7 @@ pub fn start(settings: &Settings, parts: BackgroundParts) -> io::Result<Backgrou
         names: settings.admin.names.clone().into(),
         support: settings.admin.support.clone().into(),
     };
-    parts.ports.try_send(BrokerRequest::WatchDisk).expect("the first errand finds room");
+
     let (done_tx, done) = oneshot::channel();
     std::thread::Builder::new().name("side".into()).spawn(move || {
         let builder = Builder::new_current_thread()
@@ -96,56 +88,18 @@ pub fn start(settings: &Settings, parts: BackgroundParts) -> io::Result<Backgrou
 
 async fn run(admin: AdminOptions, parts: BackgroundParts) {
     let mut tasks = tokio::task::JoinSet::new();
-    let (ports, attaching) = mpsc::channel(1);
-    tasks.spawn_local(pass_on(attaching, parts.ports.clone(), BrokerRequest::Port));
-    let (clients, questions) = clients_channel();
-    let ask = |(question, reply)| BrokerRequest::Clients(question, reply);
-    tasks.spawn_local(pass_on(questions, parts.ports.clone(), ask));
-    let (watches, sights) = watch_channel();
-    tasks.spawn_local(pass_on(sights, parts.ports.clone(), BrokerRequest::Watch));
-    let (operator_logins, logins) = operator_login_channel();
-    tasks.spawn_local(pass_on(logins, parts.ports, BrokerRequest::Person));
-    // What passes the links' wishes on ends with the last of them.
-    tasks.spawn_local(tasks::serve(
-        parts.orders,
-        ports,
-        parts.clock,
-        parts.source.clone(),
-        parts.stop.clone(),
-    ));
-    let (source, mut stop) = (parts.source, parts.stop);
-    let owner = Owner {
-        tools: parts.tools,
-        desk: parts.desk,
-        reloads: parts.reloads,
-        clients,
-        operator_logins,
-        watches,
-        page_file: parts.page_file,
-        limits: parts.limits,
-    };
+    let BackgroundParts { ports, tools, broker, mut stop, orders, clock, page_file, limits, .. } = parts;
+    tasks.spawn_local(tasks::serve(orders, ports, clock, broker.clone(), stop.clone()));
+    let owner = Owner { tools, page_file, limits };
     let shutdown = stop.clone();
     tasks.spawn_local(async move {
         let socket = admin.socket.clone();
-        if let Err(error) = tidegate_admin::serve_with_owner(admin, source, Some(owner), shutdown).await {
+        if let Err(error) = tidegate_admin::serve(admin, broker, Some(owner), shutdown).await {
             error!(%error, socket = %socket.display(), "the admin interface is not available; clients are served all the same");
         }
     });
     let _ = stop.wait_for(|stopped| *stopped).await;
     while tasks.join_next().await.is_some() {}
-}
-
-/// Makes requests of what comes, until nothing more does.
-async fn pass_on<T>(
-    mut from: mpsc::Receiver<T>,
-    to: mpsc::Sender<BrokerRequest>,
-    request: impl Fn(T) -> BrokerRequest,
-) {
-    while let Some(wish) = from.recv().await {
-        if to.send(request(wish)).await.is_err() {
-            return;
-        }
-    }
 }
 
 impl BackgroundThread {

@@ -8,6 +8,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod background_thread;
+mod error;
 mod links;
 mod listen;
 pub mod logging;
@@ -24,10 +25,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::Context;
 use ring::rand::{SecureRandom, SystemRandom};
 use tidegate_access::policy::Access;
 use tidegate_admin::http::listener::Certificate;
+use tidegate_admin::request::{self, Kind};
 use tidegate_broker::Broker;
 use tidegate_files::system_clock::SystemClock;
 use tidegate_model::storage::Recovered;
@@ -35,7 +36,7 @@ use tidegate_net::hub::Hub;
 use tidegate_settings::Settings;
 use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::{Notify, mpsc, watch};
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, spawn_local};
 use tracing::{info, warn};
 
 use background_thread::BackgroundParts;
@@ -44,10 +45,12 @@ use opening::{Opened, Plan};
 use reactor::admission::Gate;
 use reactor::{Clock, Reactor};
 use reload::Reloader;
+use requests::SerialTasks;
 use requests::certificate_expiry::{CertificateExpiries, LinkFiles};
 use signals::Signals;
 use transport::tls::ListenerCertificates;
 
+pub use error::RunError;
 pub use reload::{Load, Reload};
 
 /// How long clients get to take their last bytes at shutdown.
@@ -63,13 +66,14 @@ const PORT_REQUESTS_MAX: usize = 16;
 /// # Errors
 /// When it cannot start (a port in use, a store in use or of a newer version) or the store fails while it
 /// runs.
-pub fn run(settings: Settings, access: Access, reload: Reload, standby: bool) -> anyhow::Result<()> {
+pub fn run(settings: Settings, access: Access, reload: Reload, standby: bool) -> Result<(), RunError> {
     let descriptors = signals::raise_descriptor_limit();
     signals::abort_on_panic();
     let runtime = Builder::new_current_thread()
         .enable_all()
         .thread_name("blocking")
-        .build_local(LocalOptions::default())?;
+        .build_local(LocalOptions::default())
+        .map_err(RunError::Runtime)?;
     let plan = Plan { settings, access, standby };
     let served = runtime.block_on(serve(plan, reload, descriptors));
     // A thread that still reads the store may take minutes, and nothing depends on it.
@@ -92,8 +96,8 @@ fn fit_connections(settings: &mut Settings, descriptors: u64) {
     }
 }
 
-async fn serve(plan: Plan, reload: Reload, descriptors: Option<u64>) -> anyhow::Result<()> {
-    tokio::task::spawn_local(signals::feed_watchdog());
+async fn serve(plan: Plan, reload: Reload, descriptors: Option<u64>) -> Result<(), RunError> {
+    spawn_local(signals::feed_watchdog());
     let mut signals = Signals::watch();
     let hangups = Rc::new(Notify::new());
     let (wake, standby) = (Arc::new(Notify::new()), plan.standby);
@@ -118,7 +122,7 @@ async fn serve(plan: Plan, reload: Reload, descriptors: Option<u64>) -> anyhow::
     let waiting: u64 = recovered.queues.iter().map(|q| q.messages).sum();
     let (mut broker, clock) = new_broker(&settings, &recovered, started)?;
     let history = requests::status::stored_history(&recovered);
-    broker.restore(recovered, clock.now()).context("the store holds rows that this version cannot read")?;
+    broker.restore(recovered, clock.now()).map_err(|error| RunError::Restore(error.into()))?;
     links::recall(&broker, &mut settings.bridges);
     links::prepare(&mut broker, &mut settings.bridges, clock.now());
     info!(queues, messages = waiting, millis = started.elapsed().as_millis() as u64, "store open");
@@ -131,16 +135,17 @@ async fn serve(plan: Plan, reload: Reload, descriptors: Option<u64>) -> anyhow::
     hub.set_access(access, clock.now());
     let reactor = Rc::new(Reactor::new(hub, store, clock, settings.limits.store_queue_bytes_max));
     let (port_tx, port_rx) = mpsc::channel(PORT_REQUESTS_MAX);
-    let (source, status_rx) = tidegate_admin::report::source::status_channel();
-    let (reloads, requests) = tidegate_admin::routes::reload::reload_channel();
-    let (desk, queue_rx) = tidegate_admin::routes::queues::queue_channel();
+    let (requester, admin_requests) = request::channel();
+    let (status, status_rx) = mpsc::channel(Kind::Status.slots());
+    let (reloads, requests) = mpsc::channel(Kind::Reload.slots());
     let (links, orders) = links::tasks::links_channel();
     let (stop_tx, stop) = watch::channel(false);
     let stop_listeners = stop.clone();
     let mut certificates = listeners.certificates.clone();
-    let page = settings.admin.tls.as_ref();
-    let page = page.map(|files| ListenerCertificates::of(settings.admin.url().unwrap_or_default(), files));
-    page.iter().for_each(|page| certificates.add(page));
+    let web_ui = settings.admin.tls.as_ref();
+    let web_ui =
+        web_ui.map(|files| ListenerCertificates::of(settings.admin.url().unwrap_or_default(), files));
+    web_ui.iter().for_each(|web_ui| certificates.add(web_ui));
     let link_files = LinkFiles::default();
     link_files.note(&settings.bridges);
     let ends = CertificateExpiries::new(certificates.clone(), link_files.clone());
@@ -148,17 +153,15 @@ async fn serve(plan: Plan, reload: Reload, descriptors: Option<u64>) -> anyhow::
     let parts = BackgroundParts {
         ports: port_tx,
         tools,
-        desk,
-        source,
-        reloads,
+        broker: requester,
         stop,
         orders,
         clock: clock.for_links(),
-        certificate: page.map(|page| page as Arc<dyn Certificate>),
+        certificate: web_ui.map(|web_ui| web_ui as Arc<dyn Certificate>),
         page_file: settings.access.page_file.clone(),
         limits: Arc::new(settings.limits.clone()),
     };
-    let side = background_thread::start(&settings, parts).context("the background thread could not start")?;
+    let background = background_thread::start(&settings, parts).map_err(RunError::BackgroundThread)?;
     let names: Vec<String> = settings.bridges.iter().map(|link| link.name.clone()).collect();
     links.start(settings.bridges.clone(), &names).await;
     let gate = Arc::new(Gate::new(&settings.listeners, &settings.limits));
@@ -166,19 +169,21 @@ async fn serve(plan: Plan, reload: Reload, descriptors: Option<u64>) -> anyhow::
         Rc::new(requests::status::Reporter::new(&settings, links.clone(), store, Arc::clone(&gate)));
     reporter.remember(history, reactor.calendar().date(clock.now().wall));
 
-    tokio::task::spawn_local(reactor::flush::run(Rc::clone(&reactor)));
-    tokio::task::spawn_local(reactor::flush::timers(Rc::clone(&reactor)));
-    tokio::task::spawn_local(reactor::flush::store_events(Rc::clone(&reactor), wake));
+    spawn_local(reactor::flush::run(Rc::clone(&reactor)));
+    spawn_local(reactor::flush::timers(Rc::clone(&reactor)));
+    spawn_local(reactor::flush::store_events(Rc::clone(&reactor), wake));
     for _ in 0..login_threads {
-        tokio::task::spawn_local(reactor::logins::serve(Rc::clone(&reactor)));
+        spawn_local(reactor::logins::serve(Rc::clone(&reactor)));
     }
-    tokio::task::spawn_local(requests::serve(Rc::clone(&reactor), port_rx));
-    tokio::task::spawn_local(requests::queues::serve(Rc::clone(&reactor), links.clone(), queue_rx));
-    tokio::task::spawn_local(requests::status::serve(Rc::clone(&reactor), Rc::clone(&reporter), status_rx));
-    tokio::task::spawn_local(requests::remote::serve(Rc::clone(&reactor), settings.admin.socket.clone()));
-    tokio::task::spawn_local(requests::status::remember(Rc::clone(&reactor), Rc::clone(&reporter), ends));
+    let serial = SerialTasks { status, reload: reloads };
+    spawn_local(requests::serve(Rc::clone(&reactor), links.clone(), serial, admin_requests));
+    spawn_local(requests::serve_ports(Rc::clone(&reactor), port_rx));
+    spawn_local(requests::disk::watch(Rc::clone(&reactor)));
+    spawn_local(requests::status::serve(Rc::clone(&reactor), Rc::clone(&reporter), status_rx));
+    spawn_local(requests::remote::serve(Rc::clone(&reactor), settings.admin.socket.clone()));
+    spawn_local(requests::status::remember(Rc::clone(&reactor), Rc::clone(&reporter), ends));
     if let Some(interval) = settings.admin.sys_interval {
-        tokio::task::spawn_local(requests::sys::run(Rc::clone(&reactor), reporter, interval));
+        spawn_local(requests::sys::run(Rc::clone(&reactor), reporter, interval));
     }
     let accepting = start_accepting(&reactor, listeners, &settings, &gate, stop_listeners)?;
     let running = RefCell::new(settings.bridges.clone());
@@ -194,22 +199,20 @@ async fn serve(plan: Plan, reload: Reload, descriptors: Option<u64>) -> anyhow::
         links,
         running,
     };
-    tokio::task::spawn_local(reloader.serve(Rc::clone(&reactor)));
+    spawn_local(reloader.serve(Rc::clone(&reactor)));
     signals::notify_ready();
 
     let ended = tokio::select! {
         name = signals.wait_for_stop(&hangups) => { info!(signal = name, "stopping"); Ok(()) }
-        reason = reactor.failed() => Err(anyhow::anyhow!("the store failed and nothing can be acknowledged any more: {reason}. Restart after the disk is in order: everything acknowledged is in the file")),
+        reason = reactor.failed() => Err(RunError::StoreFailed(reason)),
     };
     signals::notify_stopping();
     accepting.iter().for_each(JoinHandle::abort);
     let _ = stop_tx.send(true);
-    side.join(GOODBYE_MAX).await;
+    background.join(GOODBYE_MAX).await;
     if ended.is_ok() {
         goodbye(&reactor).await;
-        reactor
-            .close_store()
-            .context("the store could not be closed cleanly; nothing acknowledged is lost")?;
+        reactor.close_store().map_err(RunError::CloseStore)?;
         info!("stopped");
     } else {
         warn!("stopped after a failure of the store");
@@ -222,7 +225,7 @@ fn new_broker(
     settings: &Settings,
     recovered: &Recovered,
     started: Instant,
-) -> anyhow::Result<(Broker, Clock)> {
+) -> Result<(Broker, Clock), RunError> {
     let random = random_seed()?;
     let number = |at: usize| u64::from_le_bytes(random.as_chunks().0[at]);
     let mut broker = Broker::new(settings.limits.clone(), number(0));
@@ -240,33 +243,34 @@ fn start_accepting(
     settings: &Settings,
     gate: &Arc<Gate>,
     stop: watch::Receiver<bool>,
-) -> anyhow::Result<Vec<JoinHandle<()>>> {
+) -> Result<Vec<JoinHandle<()>>, RunError> {
     let rate_max = settings.limits.accept_rate_max;
     let plain = listeners.plain.into_iter();
     let mut accepting: Vec<_> = plain
         .map(|listener| {
-            tokio::task::spawn_local(listen::accept::run(
-                Rc::clone(reactor),
-                listener,
-                rate_max,
-                Arc::clone(gate),
-            ))
+            spawn_local(listen::accept::run(Rc::clone(reactor), listener, rate_max, Arc::clone(gate)))
         })
         .collect();
-    if !listeners.doors.is_empty() {
+    if !listeners.with_handshake.is_empty() {
         let (admitted_tx, admitted) = mpsc::channel(listen::handshakes::ADMITTED_MAX);
-        listen::handshakes::start(listeners.doors, &settings.limits, Arc::clone(gate), admitted_tx, stop)
-            .context("the thread for handshakes could not start")?;
-        accepting.push(tokio::task::spawn_local(listen::accept::receive(Rc::clone(reactor), admitted)));
+        listen::handshakes::start(
+            listeners.with_handshake,
+            &settings.limits,
+            Arc::clone(gate),
+            admitted_tx,
+            stop,
+        )
+        .map_err(RunError::HandshakeThread)?;
+        accepting.push(spawn_local(listen::accept::receive(Rc::clone(reactor), admitted)));
     }
     Ok(accepting)
 }
 
 /// What nobody can guess.
-fn random_seed() -> anyhow::Result<[u8; 32]> {
+fn random_seed() -> Result<[u8; 32], RunError> {
     let mut seed = [0; 32];
     let filled = SystemRandom::new().fill(&mut seed);
-    filled.map_err(|_| anyhow::anyhow!("the system has no random bytes to give")).map(|()| seed)
+    filled.map_err(|_| RunError::NoRandom).map(|()| seed)
 }
 
 /// Tells every client that the broker stops and gives it a moment to hear it.

@@ -5,7 +5,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, anyhow};
 use tidegate_access::policy::Access;
 use tidegate_model::storage::Recovered;
 use tidegate_settings::{Listener, Settings};
@@ -13,6 +12,8 @@ use tidegate_store::{Store, StoreError, StoreOptions, is_in_use};
 use tokio::sync::Notify;
 use tracing::{error, info, warn};
 
+use crate::RunError;
+use crate::listen::ListenError;
 use crate::listen::accept::{self, Listeners};
 use crate::reload::Reload;
 use crate::signals;
@@ -56,7 +57,7 @@ pub struct Opened {
 ///
 /// # Errors
 /// Names the file, the cause and the remedy.
-pub async fn open(mut plan: Plan, reload: &Reload, wake: &Arc<Notify>) -> anyhow::Result<Opened> {
+pub async fn open(mut plan: Plan, reload: &Reload, wake: &Arc<Notify>) -> Result<Opened, RunError> {
     loop {
         if plan.standby && wait_until_free(&plan.settings.store_path).await {
             read_again(&mut plan, reload).await;
@@ -67,16 +68,14 @@ pub async fn open(mut plan: Plan, reload: &Reload, wake: &Arc<Notify>) -> anyhow
         let opening =
             tokio::task::spawn_blocking(move || Store::open(options, Arc::new(move || wake.notify_one())));
         let asking = tokio::task::spawn_local(ask_for_time());
-        let opened = opening.await.context("the thread that opens the store has ended")?;
+        let opened = opening.await.map_err(RunError::OpenThread)?;
         asking.abort();
         match opened {
             // Another one that stands by was faster, and may not have given the file its name yet.
             Err(StoreError::InUse { .. }) if plan.standby => tokio::time::sleep(LOOK_EVERY).await,
             other => {
-                let path = plan.settings.store_path.display();
-                // The error holds its source in words already.
-                let (store, recovered) =
-                    other.map_err(|error| anyhow!("the store {path} cannot be opened: {error}"))?;
+                let path = plan.settings.store_path.clone();
+                let (store, recovered) = other.map_err(|error| RunError::OpenStore(path, error))?;
                 let Plan { settings, access, .. } = plan;
                 return Ok(Opened { settings, access, store, recovered, since });
             }
@@ -88,7 +87,7 @@ pub async fn open(mut plan: Plan, reload: &Reload, wake: &Arc<Notify>) -> anyhow
 ///
 /// # Errors
 /// As [`accept::bind`].
-pub async fn bind(listeners: &[Listener], standby: bool) -> anyhow::Result<Listeners> {
+pub async fn bind(listeners: &[Listener], standby: bool) -> Result<Listeners, ListenError> {
     let until = Instant::now() + if standby { PORTS_WAIT_MAX } else { Duration::ZERO };
     loop {
         match accept::bind(listeners) {

@@ -4,34 +4,50 @@
 //! clients to say. What a listener or a link has to *verify* must be of version 3, because that is all that
 //! rustls verifies.
 
-use std::fmt::Display;
+use std::path::PathBuf;
 use std::sync::Arc;
 
-use rustls::ServerConfig;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{VerifierBuilderError, WebPkiClientVerifier};
 use rustls::sign::SingleCertAndKey;
+use rustls::{CertRevocationListError, ServerConfig};
 use tidegate_bridge::config::TlsConfig;
-use tidegate_files::certificates::{authorities, certificates, date_doubt, doubts, identity, revoked};
+use tidegate_files::certificates::{
+    CertificateError, authorities, certificates, date_doubt, doubts, identity, revoked,
+};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer;
 
 use crate::{ClientCertificate, ListenerTls};
 
+/// Why the files of a TLS listener cannot be used. The message names the file and the remedy.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "each message documents its variant")]
+pub enum TlsSetupError {
+    #[error(transparent)]
+    File(#[from] CertificateError),
+    #[error("TLS: {0}")]
+    Versions(rustls::Error),
+    #[error("client_ca_file {0}: {1}")]
+    ClientCa(PathBuf, VerifierBuilderError),
+    #[error("client_crl_file {0}: a list is of no use: {1:?}")]
+    ClientCrl(PathBuf, CertRevocationListError),
+}
+
 /// The configuration of a TLS listener.
 ///
 /// # Errors
-/// A sentence that names the file and the remedy.
-pub fn server_config(files: &ListenerTls) -> Result<ServerConfig, String> {
+/// The first file that cannot be used.
+pub fn server_config(files: &ListenerTls) -> Result<ServerConfig, TlsSetupError> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
-        .map_err(|error| format!("TLS: {error}"))?;
+        .map_err(TlsSetupError::Versions)?;
     let builder = match client_verifier(files)? {
         Some(verifier) => builder.with_client_cert_verifier(verifier),
         None => builder.with_no_client_auth(),
     };
-    let pair = identity(&files.cert_file, &files.key_file).map_err(|error| error.to_string())?;
+    let pair = identity(&files.cert_file, &files.key_file)?;
     Ok(builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(pair))))
 }
 
@@ -49,13 +65,13 @@ pub fn listener_doubts(files: &ListenerTls) -> Vec<String> {
     doubts.into_iter().map(|doubt| format!("cert_file {name}: {doubt}")).collect()
 }
 
-/// What would keep a link from using its files, and what is doubtful about them: `Err` and `Ok` sentences.
+/// Checks the TLS files of a bridge. `Ok` is a warning; `Err` keeps the bridge down.
 #[must_use]
-pub fn link_findings(tls: &TlsConfig) -> Vec<Result<String, String>> {
+pub fn link_findings(tls: &TlsConfig) -> Vec<Result<String, CertificateError>> {
     let mut found = Vec::new();
     if let Some(file) = &tls.ca_file {
         match authorities("ca_file", file) {
-            Err(error) => found.push(Err(error.to_string())),
+            Err(error) => found.push(Err(error)),
             Ok(_) => {
                 let chain = certificates("ca_file", file).unwrap_or_default();
                 let dated =
@@ -66,7 +82,7 @@ pub fn link_findings(tls: &TlsConfig) -> Vec<Result<String, String>> {
     }
     if let (Some(cert_file), Some(key_file)) = (&tls.cert_file, &tls.key_file) {
         match identity(cert_file, key_file) {
-            Err(error) => found.push(Err(error.to_string())),
+            Err(error) => found.push(Err(error)),
             Ok(pair) => {
                 let doubts = doubts(&pair.cert[0], false);
                 found.extend(
@@ -78,10 +94,10 @@ pub fn link_findings(tls: &TlsConfig) -> Vec<Result<String, String>> {
     found
 }
 
-fn client_verifier(files: &ListenerTls) -> Result<Option<Arc<dyn ClientCertVerifier>>, String> {
+fn client_verifier(files: &ListenerTls) -> Result<Option<Arc<dyn ClientCertVerifier>>, TlsSetupError> {
     let Some(file) = &files.client_ca_file else { return Ok(None) };
-    let at = |what: &dyn Display| format!("client_ca_file {}: {what}", file.display());
-    let roots = authorities("client_ca_file", file).map_err(|error| error.to_string())?;
+
+    let roots = authorities("client_ca_file", file)?;
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
     let builder = match files.client_certificate {
@@ -89,16 +105,11 @@ fn client_verifier(files: &ListenerTls) -> Result<Option<Arc<dyn ClientCertVerif
         ClientCertificate::Optional | ClientCertificate::None => builder.allow_unauthenticated(),
     };
     let builder = match &files.client_crl_file {
-        Some(file) => builder
-            .with_crls(revoked(file).map_err(|error| error.to_string())?)
-            .only_check_end_entity_revocation(),
+        Some(file) => builder.with_crls(revoked(file)?).only_check_end_entity_revocation(),
         None => builder,
     };
-    let verifier = builder.build().map_err(|error| match (&error, &files.client_crl_file) {
-        (VerifierBuilderError::InvalidCrl(why), Some(file)) => {
-            format!("client_crl_file {}: a list is of no use: {why:?}", file.display())
-        }
-        _ => at(&error),
-    })?;
-    Ok(Some(verifier))
+    builder.build().map(Some).map_err(|error| match (error, &files.client_crl_file) {
+        (VerifierBuilderError::InvalidCrl(why), Some(list)) => TlsSetupError::ClientCrl(list.clone(), why),
+        (error, _) => TlsSetupError::ClientCa(file.clone(), error),
+    })
 }

@@ -107,7 +107,9 @@ impl Layers {
         let path = target.path();
         let value = typed::value(&target.key(), value);
         let value = match takes_texts(&target.key()) {
-            true => texts(value).map_err(|what| SettingsError::new(place.clone(), &path, what))?,
+            true => texts(value).ok_or_else(|| {
+                SettingsError::new(place.clone(), &path, "expected a list such as a,b or [\"a\", \"b\"]")
+            })?,
             false => value.into(),
         };
         if let Some((list, index)) = target.element()
@@ -165,12 +167,13 @@ fn is_secret(key: &str, value: &str) -> bool {
 }
 
 /// A list of texts: as TOML, or with commas between them.
-fn texts(value: &str) -> Result<Value, String> {
+fn texts(value: &str) -> Option<Value> {
     if !value.trim_start().starts_with('[') {
-        return Ok(value.split(',').map(str::trim).filter(|one| !one.is_empty()).collect::<Vec<_>>().into());
+        return Some(
+            value.split(',').map(str::trim).filter(|one| !one.is_empty()).collect::<Vec<_>>().into(),
+        );
     }
     let parsed = File::from_str(&format!("list = {value}"), FileFormat::Toml).collect();
     let list = parsed.ok().filter(|parsed| parsed.len() == 1).and_then(|mut parsed| parsed.remove("list"));
     list.filter(|list| matches!(list.kind, ValueKind::Array(_)))
-        .ok_or_else(|| "expected a list such as a,b or [\"a\", \"b\"]".to_owned())
 }

@@ -1,11 +1,10 @@
 //! Addresses that clients connect to, and what is between the socket and the protocol there.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 use tidegate_model::api::protocol::Protocol;
-
-use crate::url::Url;
+use tidegate_model::text::url::{Url, UrlError, split_scheme};
 
 /// What carries the protocol's bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -183,61 +182,95 @@ const SCHEMES: [Scheme; 8] = [
 /// Longest path of a Unix socket in bytes (`sun_path` less the final zero).
 pub(crate) const SOCKET_PATH_BYTES_MAX: usize = 107;
 
+/// Why a text is not the URL of a listener.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ListenerUrlError {
+    #[error("\"{text}\" is no URL; write for example \"mqtt://{example}\"")]
+    NoScheme { text: String, example: String },
+    #[error("unknown scheme {0}://; listeners are {known}", known = SCHEMES.map(|known| format!("{}://", known.0)).join(", "))]
+    UnknownScheme(String),
+    #[error("credentials do not belong into a URL; use the keys `username` and `password_file`")]
+    Credentials,
+    #[error("\"{0}\" names no host; write 0.0.0.0 for all addresses of this machine")]
+    NoHost(String),
+    #[error("\"{0}\" is no IP address; a listener binds to an address of this machine, 0.0.0.0 for all")]
+    NotAnAddress(String),
+    #[error("\"{text}\" holds an IPv6 address, which needs brackets, such as \"{scheme}://[::1]:1883\"")]
+    Brackets { text: String, scheme: String },
+    #[error("the port of \"{0}\" is no number up to 65535")]
+    Port(String),
+    #[error("\"{0}\" has more than scheme, host and port")]
+    Path(String),
+    #[error("\"{0}\" has more than scheme, host, port and path")]
+    Query(String),
+    #[error("\"{0}\" names no socket; write for example \"mqtt+unix:///run/tidegate/mqtt.sock\"")]
+    NoSocket(String),
+    #[error("{0} is longer than the {SOCKET_PATH_BYTES_MAX} bytes of a Unix socket's path")]
+    SocketTooLong(String),
+}
+
 impl ListenerUrl {
-    /// Takes `text` apart.
-    ///
-    /// # Errors
-    /// A sentence that says what is wrong.
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str) -> Result<Self, ListenerUrlError> {
         let text = text.trim();
-        let (scheme, rest) = text.split_once("://").ok_or_else(|| no_url(text))?;
-        let scheme = scheme.to_ascii_lowercase();
+        let (scheme, rest) = split_scheme(text).ok_or_else(|| no_scheme(text))?;
         let Some((_, transport, protocol, port)) = SCHEMES.into_iter().find(|known| known.0 == scheme) else {
-            let known: Vec<_> = SCHEMES.iter().map(|known| format!("{}://", known.0)).collect();
-            return Err(format!("unknown scheme {scheme}://; listeners are {}", known.join(", ")));
+            return Err(ListenerUrlError::UnknownScheme(scheme));
         };
         if transport == Transport::Unix {
             let endpoint = Endpoint::Path(socket_path(text, rest)?);
             return Ok(Self { transport, endpoint, both_loopbacks: false, protocol, path: None });
         }
-        let (authority, path) = match rest.split_once('/') {
-            Some((authority, path)) if transport.is_websocket() && !path.is_empty() => {
-                (authority, Some(path))
+        let url = Url::parse(text).map_err(|error| match error {
+            UrlError::NoScheme => no_scheme(text),
+            UrlError::Credentials => ListenerUrlError::Credentials,
+            UrlError::NoHost => ListenerUrlError::NoHost(text.into()),
+            UrlError::Host(host) => ListenerUrlError::NotAnAddress(host.into()),
+            UrlError::Brackets if !rest.starts_with('[') => {
+                ListenerUrlError::Brackets { text: text.into(), scheme }
             }
-            _ => (rest, None),
-        };
-        if path.is_some_and(|path| path.contains(['?', '#']) || path.contains(char::is_whitespace)) {
-            return Err(format!("\"{text}\" has more than scheme, host, port and path"));
+            UrlError::Brackets | UrlError::Port(_) => ListenerUrlError::Port(text.into()),
+        })?;
+        if url.has_path() && !(transport.is_websocket() && url.path.starts_with('/')) {
+            // What looks like a path may be the rest of a password, which must not be shown.
+            return Err(if rest.contains('@') {
+                ListenerUrlError::Credentials
+            } else {
+                ListenerUrlError::Path(text.into())
+            });
         }
-        let url = Url::parse(&format!("{scheme}://{authority}"))?;
-        let endpoint = Endpoint::Ip(SocketAddr::new(url.local_ip()?, url.port.unwrap_or(port)));
-        let path = path.map(|path| format!("/{path}"));
-        Ok(Self { transport, endpoint, both_loopbacks: url.is_localhost(), protocol, path })
+        if url.path.contains(['?', '#']) || url.path.contains(char::is_whitespace) {
+            return Err(ListenerUrlError::Query(text.into()));
+        }
+        let both_loopbacks = url.host.eq_ignore_ascii_case("localhost");
+        let ip = if both_loopbacks { Ok(Ipv4Addr::LOCALHOST.into()) } else { url.host.parse::<IpAddr>() };
+        let ip = ip.map_err(|_| ListenerUrlError::NotAnAddress(url.host.into()))?;
+        let endpoint = Endpoint::Ip(SocketAddr::new(ip, url.port.unwrap_or(port)));
+        Ok(Self {
+            transport,
+            endpoint,
+            both_loopbacks,
+            protocol,
+            path: url.has_path().then(|| url.path.into()),
+        })
     }
 }
 
-fn no_url(text: &str) -> String {
-    // An address or a port alone is what many other programs want.
-    let address = match text.parse::<u16>() {
+/// Many other programs take an address or a port alone, so the example is made from it.
+fn no_scheme(text: &str) -> ListenerUrlError {
+    let example = match text.parse::<u16>() {
         Ok(port) => format!("0.0.0.0:{port}"),
-        Err(_) if Url::parse(&format!("mqtt://{text}")).is_ok_and(|url| url.local_ip().is_ok()) => {
-            text.to_owned()
-        }
+        Err(_) if ListenerUrl::parse(&format!("mqtt://{text}")).is_ok() => text.to_owned(),
         Err(_) => "127.0.0.1:1883".to_owned(),
     };
-    format!("\"{text}\" is no URL; write for example \"mqtt://{address}\"")
+    ListenerUrlError::NoScheme { text: text.into(), example }
 }
 
-fn socket_path(url: &str, path: &str) -> Result<PathBuf, String> {
+fn socket_path(url: &str, path: &str) -> Result<PathBuf, ListenerUrlError> {
     if !path.starts_with('/') || path.ends_with('/') {
-        return Err(format!(
-            "\"{url}\" names no socket; write for example \"mqtt+unix:///run/tidegate/mqtt.sock\""
-        ));
+        return Err(ListenerUrlError::NoSocket(url.into()));
     }
     if path.len() > SOCKET_PATH_BYTES_MAX {
-        return Err(format!(
-            "{path} is longer than the {SOCKET_PATH_BYTES_MAX} bytes of a Unix socket's path"
-        ));
+        return Err(ListenerUrlError::SocketTooLong(path.into()));
     }
     Ok(path.into())
 }
@@ -247,7 +280,7 @@ mod tests {
     use super::*;
 
     fn said(url: &str) -> String {
-        ListenerUrl::parse(url).unwrap_err()
+        ListenerUrl::parse(url).unwrap_err().to_string()
     }
 
     #[test]

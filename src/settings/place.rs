@@ -46,12 +46,12 @@ pub struct SettingsError {
 }
 
 impl SettingsError {
-    pub(crate) fn new(place: KeySource, key: impl Into<String>, what: impl Into<String>) -> Self {
-        Self { place, key: key.into(), what: what.into() }
+    pub(crate) fn new(place: KeySource, key: impl Into<String>, what: impl ToString) -> Self {
+        Self { place, key: key.into(), what: what.to_string() }
     }
 
     /// Something that no place is to blame for.
-    pub fn whole(what: impl Into<String>) -> Self {
+    pub fn whole(what: impl ToString) -> Self {
         Self::new(KeySource::BuiltIn, "", what)
     }
 
@@ -133,7 +133,7 @@ impl Origins {
     }
 
     /// An error about `key` at its place.
-    pub fn error(&self, key: &str, what: impl Into<String>) -> SettingsError {
+    pub fn error(&self, key: &str, what: impl ToString) -> SettingsError {
         SettingsError::new(self.of(key), key, what)
     }
 }

@@ -8,7 +8,7 @@
 use config::{Value, ValueKind};
 
 use crate::load::Environment;
-use crate::place::{Origins, SettingsError};
+use crate::place::{KeySource, Origins, SettingsError};
 
 /// The keys whose values hold placeholders: identifiers, topics and files.
 pub(crate) const KEYS: [&str; 31] = [
@@ -55,43 +55,74 @@ const IMAGE_NAMES: [&str; 7] =
 /// Digits of a machine id.
 const MACHINE_ID_CHARS: usize = 32;
 
+/// How to give this machine a name.
+const SET_HOSTNAME: &str = "run as root: hostnamectl set-hostname NAME";
+
+/// Why a placeholder has no value.
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
+enum NameError {
+    #[error("this machine has no name of its own, it is called \"{0}\"; {SET_HOSTNAME}")]
+    GenericHost(String),
+    #[error(
+        "the name of this machine, \"{0}\", has other characters than letters, digits, - _ and . ; {SET_HOSTNAME}"
+    )]
+    InvalidHost(String),
+    #[error("this machine has no id yet, /etc/machine-id {0}; run as root: systemd-machine-id-setup")]
+    NoMachineId(String),
+    #[error("{0}, or set gateway_id of the bridge")]
+    NoGatewayId(Box<NameError>),
+    #[error("gateway_id is empty ({0}): give this gateway a name, or take the key out")]
+    EmptyGatewayId(KeySource),
+    #[error("gateway_id is itself what %g stands for; write %h or %m")]
+    Recursive,
+}
+
+/// Why a value cannot be expanded.
+#[derive(Debug, PartialEq, thiserror::Error)]
+enum PlaceholderError {
+    #[error("%{0}: {1}")]
+    NoValue(char, NameError),
+    #[error(
+        "%{word} stands for nothing: %h is the host name, %g gateway_id or else the host name, %m the machine \
+         id{later}, and no letter follows them; if a percent sign is meant, write %%{word}"
+    )]
+    Unknown { word: String, later: String },
+}
+
 /// What the placeholders stand for, or why they stand for nothing.
 #[derive(Clone, Debug)]
 struct Names {
-    host: Result<String, String>,
-    gateway: Result<String, String>,
-    machine: Result<String, String>,
+    host: Result<String, NameError>,
+    gateway: Result<String, NameError>,
+    machine: Result<String, NameError>,
 }
 
 impl Names {
     fn of(environment: &Environment) -> Self {
         let host = host(environment.host_name.as_deref().unwrap_or_default());
-        let gateway = host.clone().map_err(|what| format!("{what}, or set gateway_id of the bridge"));
+        let gateway = host.clone().map_err(|error| NameError::NoGatewayId(Box::new(error)));
         let machine = machine(environment.machine_id.as_deref().map(str::trim));
         Self { host, gateway, machine }
     }
 }
 
 /// The host name, if it tells this machine from others and is good for topics and files.
-fn host(name: &str) -> Result<String, String> {
-    let remedy = "run as root: hostnamectl set-hostname NAME";
+fn host(name: &str) -> Result<String, NameError> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     let is_everybodys = name.eq_ignore_ascii_case("localhost")
         || name.to_ascii_lowercase().starts_with("localhost.")
         || name == "(none)";
     if name.is_empty() || is_everybodys || !name.contains(|c: char| c.is_ascii_alphanumeric()) {
-        return Err(format!("this machine has no name of its own, it is called \"{name}\"; {remedy}"));
+        return Err(NameError::GenericHost(name.to_owned()));
     }
     if !name.chars().all(is_plain) {
-        return Err(format!(
-            "the name of this machine, \"{name}\", has other characters than letters, digits, - _ and . ; {remedy}"
-        ));
+        return Err(NameError::InvalidHost(name.to_owned()));
     }
     Ok(name.to_owned())
 }
 
 /// The machine id, if one was made for this machine.
-fn machine(id: Option<&str>) -> Result<String, String> {
+fn machine(id: Option<&str>) -> Result<String, NameError> {
     let is_good = |id: &&str| {
         id.len() == MACHINE_ID_CHARS
             && id.bytes().all(|byte| byte.is_ascii_hexdigit())
@@ -99,20 +130,17 @@ fn machine(id: Option<&str>) -> Result<String, String> {
     };
     match id.filter(is_good) {
         Some(id) => Ok(id.to_owned()),
-        None => Err(format!(
-            "this machine has no id yet, /etc/machine-id {}; run as root: systemd-machine-id-setup",
-            match id {
-                None => "is not there".to_owned(),
-                Some("") => "is empty".to_owned(),
-                Some(id) => format!("says \"{}\"", id.chars().take(MACHINE_ID_CHARS).collect::<String>()),
-            }
-        )),
+        None => Err(NameError::NoMachineId(match id {
+            None => "is not there".to_owned(),
+            Some("") => "is empty".to_owned(),
+            Some(id) => format!("says \"{}\"", id.chars().take(MACHINE_ID_CHARS).collect::<String>()),
+        })),
     }
 }
 
 /// A value with the names in it. With `later` placeholders these and `%%` stay as they are, and a percent
 /// sign of a name is doubled.
-fn expand(text: &str, names: &Names, later: &[char]) -> Result<String, String> {
+fn expand(text: &str, names: &Names, later: &[char]) -> Result<String, PlaceholderError> {
     let percent = if later.is_empty() { "%" } else { "%%" };
     let mut filled = String::with_capacity(text.len());
     let mut rest = text;
@@ -133,7 +161,9 @@ fn expand(text: &str, names: &Names, later: &[char]) -> Result<String, String> {
                     b'g' => &names.gateway,
                     _ => &names.machine,
                 };
-                let name = name.as_ref().map_err(|what| format!("%{}: {what}", char::from(*letter)))?;
+                let name = name
+                    .as_ref()
+                    .map_err(|error| PlaceholderError::NoValue(char::from(*letter), error.clone()))?;
                 filled += &name.replace('%', percent);
                 ("", 1)
             }
@@ -145,12 +175,9 @@ fn expand(text: &str, names: &Names, later: &[char]) -> Result<String, String> {
     Ok(filled + rest)
 }
 
-fn unknown(word: &str, later: &[char]) -> String {
+fn unknown(word: &str, later: &[char]) -> PlaceholderError {
     let later: String = later.iter().map(|letter| format!(", %{letter} the topic")).collect();
-    format!(
-        "%{word} stands for nothing: %h is the host name, %g gateway_id or else the host name, %m the machine id{later}, and no letter \
-         follows them; if a percent sign is meant, write %%{word}"
-    )
+    PlaceholderError::Unknown { word: word.to_owned(), later }
 }
 
 /// Whether the value of a key, such as `bridge.client_id`, holds placeholders.
@@ -169,7 +196,7 @@ pub fn are_left_in(key: &str) -> bool {
 /// A text as a value has to be written that is to mean this very text.
 #[must_use]
 pub fn quoted(text: &str) -> String {
-    let nothing = || Err(String::new());
+    let nothing = || Err(NameError::Recursive);
     let names = Names { host: nothing(), gateway: nothing(), machine: nothing() };
     match expand(text, &names, &[]) {
         Ok(same) if same == text => same,
@@ -224,14 +251,11 @@ pub(crate) fn fill(
 }
 
 /// A bridge's own `gateway_id`, or why it is no name; `None`: it has none.
-type OwnName = Option<Result<String, String>>;
+type OwnName = Option<Result<String, NameError>>;
 
 /// Fills in each bridge's `gateway_id` and returns them.
 fn gateways(tree: &mut Value, names: &Names, origins: &Origins) -> Result<Vec<OwnName>, SettingsError> {
-    let names = Names {
-        gateway: Err("gateway_id is itself what %g stands for; write %h or %m".into()),
-        ..names.clone()
-    };
+    let names = Names { gateway: Err(NameError::Recursive), ..names.clone() };
     let mut own = Vec::new();
     let ValueKind::Table(sections) = &mut tree.kind else { return Ok(own) };
     let Some(ValueKind::Array(links)) = sections.get_mut("bridge").map(|value| &mut value.kind) else {
@@ -244,10 +268,7 @@ fn gateways(tree: &mut Value, names: &Names, origins: &Origins) -> Result<Vec<Ow
                 let path = format!("bridge[{index}].gateway_id");
                 *text = expand(text, &names, &[]).map_err(|what| origins.error(&path, what))?;
                 Some(if text.trim().is_empty() {
-                    let place = origins.of(&path);
-                    Err(format!(
-                        "gateway_id is empty ({place}): give this gateway a name, or take the key out"
-                    ))
+                    Err(NameError::EmptyGatewayId(origins.of(&path)))
                 } else {
                     Ok(text.clone())
                 })
@@ -313,7 +334,7 @@ mod tests {
     #[test]
     fn a_letter_that_stands_for_nothing_is_refused_with_what_to_write() {
         for (text, word) in [("gw-%x", "x"), ("%H", "H"), ("%hostname", "hostname"), ("a%rh/b", "rh")] {
-            let said = expand(text, &names(), &[]).unwrap_err();
+            let said = expand(text, &names(), &[]).unwrap_err().to_string();
             assert!(said.starts_with(&format!("%{word} stands for nothing")), "{said}");
             assert!(said.ends_with(&format!("write %%{word}")), "{said}");
         }
@@ -323,7 +344,7 @@ mod tests {
     fn placeholders_of_a_key_that_is_filled_in_later_stay_with_all_percent_signs_doubled() {
         let filled = expand("%h/%t/%%t/%g/%2F%", &names(), &['t']);
         assert_eq!(filled.as_deref(), Ok("gw-7/%t/%%t/50%%x/%%2F%%"));
-        assert!(expand("%x", &names(), &['t']).unwrap_err().contains("%t the topic"));
+        assert!(expand("%x", &names(), &['t']).unwrap_err().to_string().contains("%t the topic"));
     }
 
     #[test]
@@ -344,12 +365,12 @@ mod tests {
     #[test]
     fn names_that_other_machines_have_too_are_none() {
         for name in ["", "localhost", "Localhost.localdomain", "(none)", "-", "a/b", "a b", "gw+"] {
-            assert!(host(name).unwrap_err().contains("hostnamectl set-hostname"), "{name}");
+            assert!(host(name).unwrap_err().to_string().contains("hostnamectl set-hostname"), "{name}");
         }
         assert_eq!(host("gw-7.example.com").as_deref(), Ok("gw-7.example.com"));
         let zeros = "0".repeat(32);
         for id in [None, Some(""), Some("uninitialized"), Some("12"), Some(&*zeros)] {
-            assert!(machine(id).unwrap_err().contains("systemd-machine-id-setup"), "{id:?}");
+            assert!(machine(id).unwrap_err().to_string().contains("systemd-machine-id-setup"), "{id:?}");
         }
         assert!(machine(Some("0123456789abcdef0123456789abcdef")).is_ok());
     }

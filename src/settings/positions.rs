@@ -198,10 +198,9 @@ fn line_of(text: &str, offset: usize) -> usize {
 mod tests {
     use super::*;
 
-    fn walk(text: &str) -> Result<Origins, String> {
+    fn walk(text: &str) -> Result<Origins, SettingsError> {
         let mut origins = Origins::default();
-        note_positions(Path::new("t.toml"), text, &mut BTreeMap::new(), &mut origins)
-            .map_err(|e| e.to_string())?;
+        note_positions(Path::new("t.toml"), text, &mut BTreeMap::new(), &mut origins)?;
         Ok(origins)
     }
 
@@ -255,7 +254,7 @@ mod tests {
             ),
             ("store = 5", "t.toml:1: store: is a section; write it as [store]"),
         ] {
-            assert_eq!(walk(text).unwrap_err(), said);
+            assert_eq!(walk(text).unwrap_err().to_string(), said);
         }
     }
 
@@ -271,10 +270,10 @@ mod tests {
             ("```", "remove it"),
             ("// the ring", "a comment begins with #"),
         ] {
-            let said = walk(&format!("[store]\n{line}\n")).unwrap_err();
+            let said = walk(&format!("[store]\n{line}\n")).unwrap_err().to_string();
             assert!(said.starts_with("t.toml:2: ") && said.contains(remedy), "{said}");
         }
-        let said = walk("[[bridge.out]]\nfilter = '#'\n[[bridge]]\n").unwrap_err();
+        let said = walk("[[bridge.out]]\nfilter = '#'\n[[bridge]]\n").unwrap_err().to_string();
         assert_eq!(
             said,
             "t.toml:3: duplicate key; [[bridge]] stands above its parts, whose lines begin with [[bridge."

@@ -5,6 +5,29 @@
 use crate::keys::{self, Section};
 use crate::tree::{Step, Tree, name_key};
 
+/// Why a key of a flag or variable cannot be set.
+#[derive(Debug, thiserror::Error)]
+pub enum KeyError {
+    #[error("there is no key \"{0}\"; keys are written as section.key, such as limits.packet_max")]
+    Unknown(String),
+    #[error("there is no key \"{key}\"; did you mean \"{near}\"?")]
+    Misspelt { key: String, near: String },
+    #[error("there is no key \"{key}\" in section {section}; known are {}", .known.join(", "))]
+    UnknownInSection { key: String, section: String, known: &'static [&'static str] },
+    #[error("there is no key \"{key}\" in section {section}; did you mean \"{near}\"?")]
+    MisspeltInSection { key: String, section: String, near: &'static str },
+    #[error("which {list} is not said; write {list}.{name}.{key} or {list}[0].{key}")]
+    NoElement { list: &'static str, name: String, key: &'static str },
+    #[error("there are {count} elements of {list}; the next one is number {count}")]
+    IndexTooLarge { list: String, count: usize },
+    #[error("the elements of {0} have no names; write {0}[0]")]
+    Unnamed(&'static str),
+    #[error("\"{element}\" may be more than one {list}; write its number, such as {list}[0]")]
+    Ambiguous { list: &'static str, element: String },
+    #[error("is a list; write its keys one by one, such as {0}[0].filter")]
+    IsList(&'static str),
+}
+
 /// Where a value goes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
@@ -18,8 +41,8 @@ impl Target {
     /// Finds the place of `key` in what the layers before have made of `tree`.
     ///
     /// # Errors
-    /// A sentence that says what to write.
-    pub fn find(key: &str, tree: &Tree) -> Result<Self, String> {
+    /// When the key does not exist, or does not say which element of a list it means.
+    pub fn find(key: &str, tree: &Tree) -> Result<Self, KeyError> {
         let end = key.find(['.', '[']).unwrap_or(key.len());
         let list =
             keys::section("").into_iter().flat_map(|root| root.keys()).find(|name| ***name == key[..end]);
@@ -31,18 +54,20 @@ impl Target {
         }
     }
 
-    fn in_list(list: &'static str, rest: &str, tree: &Tree) -> Result<Self, String> {
-        let whose = || {
+    fn in_list(list: &'static str, rest: &str, tree: &Tree) -> Result<Self, KeyError> {
+        let no_element = || {
             let name = tree.names(list).flatten().next().unwrap_or(match list {
                 "listener" => "mqtt://0.0.0.0:1883",
                 _ => "NAME",
             });
             let key = if list == "listener" { "connections_max" } else { "KEY" };
-            format!("which {list} is not said; write {list}.{name}.{key} or {list}[0].{key}")
+            KeyError::NoElement { list, name: name.to_owned(), key }
         };
         let (first, rest) = match rest.strip_prefix('[') {
-            Some(rest) => rest.split_once("].").map(|(index, rest)| (Some(index), rest)).ok_or_else(whose)?,
-            None => (None, rest.strip_prefix('.').ok_or_else(whose)?),
+            Some(rest) => {
+                rest.split_once("].").map(|(index, rest)| (Some(index), rest)).ok_or_else(no_element)?
+            }
+            None => (None, rest.strip_prefix('.').ok_or_else(no_element)?),
         };
         let (front, key) = rest.rsplit_once('.').unwrap_or(("", rest));
         let (element, inner) = match inner(list, front) {
@@ -52,7 +77,7 @@ impl Target {
         let element = match (first, element) {
             (Some(index), "") => index,
             (None, name) if !name.is_empty() => name,
-            _ => return Err(whose()),
+            _ => return Err(no_element()),
         };
         let (index, named) = select(list, element, tree)?;
         let mut steps = vec![(list, Some(index))];
@@ -60,9 +85,7 @@ impl Target {
         if let Some((name, at)) = inner {
             let count = tree.count_inner(list, index, name);
             if at > count {
-                return Err(format!(
-                    "there are {count} elements of {list}.{name}; the next one is number {count}"
-                ));
+                return Err(KeyError::IndexTooLarge { list: format!("{list}.{name}"), count });
             }
             steps.push((name, Some(at)));
             section = format!("{list}.{name}");
@@ -97,7 +120,7 @@ impl Target {
     }
 }
 
-fn plain(key: &str) -> Result<Target, String> {
+fn plain(key: &str) -> Result<Target, KeyError> {
     if let Some((section, name)) = key.split_once('.')
         && let Some(Section::Table(names)) = keys::section(section)
         && let Some(name) = names.iter().find(|known| **known == name)
@@ -107,24 +130,22 @@ fn plain(key: &str) -> Result<Target, String> {
         return Ok(Target { steps: vec![(section, None), (name, None)], named: None });
     }
     Err(match keys::nearest(key, keys::plain_keys()) {
-        Some(near) => format!("there is no key \"{key}\"; did you mean \"{near}\"?"),
-        None => {
-            format!("there is no key \"{key}\"; keys are written as section.key, such as limits.packet_max")
-        }
+        Some(near) => KeyError::Misspelt { key: key.to_owned(), near },
+        None => KeyError::Unknown(key.to_owned()),
     })
 }
 
-fn known_key(section: &str, key: &str) -> Result<&'static str, String> {
+fn known_key(section: &str, key: &str) -> Result<&'static str, KeyError> {
     let known = keys::section(section).map_or(&[][..], Section::keys);
     let Some(found) = known.iter().find(|known| **known == key) else {
-        let hint = match keys::nearest(key, known) {
-            Some(near) => format!("did you mean \"{near}\"?"),
-            None => format!("known are {}", known.join(", ")),
-        };
-        return Err(format!("there is no key \"{key}\" in section {section}; {hint}"));
+        let (key, section) = (key.to_owned(), section.to_owned());
+        return Err(match keys::nearest(&key, known) {
+            Some(near) => KeyError::MisspeltInSection { key, section, near },
+            None => KeyError::UnknownInSection { key, section, known },
+        });
     };
     if matches!(keys::section(&format!("{section}.{key}")), Some(Section::List(_))) {
-        return Err(format!("is a list; write its keys one by one, such as {key}[0].filter"));
+        return Err(KeyError::IsList(found));
     }
     Ok(found)
 }
@@ -148,7 +169,7 @@ fn as_variable(name: &str) -> String {
 }
 
 /// The element that is meant, by its name or number, and the name that it gets if it is new.
-fn select(list: &'static str, element: &str, tree: &Tree) -> Result<(usize, Option<String>), String> {
+fn select(list: &'static str, element: &str, tree: &Tree) -> Result<(usize, Option<String>), KeyError> {
     if let Some(index) = tree.find(list, element) {
         return Ok((index, None));
     }
@@ -156,7 +177,7 @@ fn select(list: &'static str, element: &str, tree: &Tree) -> Result<(usize, Opti
     if let Ok(index) = element.parse::<usize>() {
         return match index <= count {
             true => Ok((index, None)),
-            false => Err(format!("there are {count} elements of {list}; the next one is number {count}")),
+            false => Err(KeyError::IndexTooLarge { list: list.to_owned(), count }),
         };
     }
     let alike: Vec<usize> = (0..)
@@ -167,8 +188,8 @@ fn select(list: &'static str, element: &str, tree: &Tree) -> Result<(usize, Opti
     match (&alike[..], name_key(list)) {
         ([index], _) => Ok((*index, None)),
         ([], Some(_)) => Ok((count, Some(element.to_owned()))),
-        ([], None) => Err(format!("the elements of {list} have no names; write {list}[0]")),
-        _ => Err(format!("\"{element}\" may be more than one {list}; write its number, such as {list}[0]")),
+        ([], None) => Err(KeyError::Unnamed(list)),
+        _ => Err(KeyError::Ambiguous { list, element: element.to_owned() }),
     }
 }
 

@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex};
 use devtools::Browser;
 use serde_json::json;
 use states::HOSTILE;
-use tidegate_admin::report::source::StatusRequest;
+use tidegate_admin::request::{Request, StatusRequest};
 use tidegate_admin::{AdminOptions, Overview};
 use tokio::sync::watch;
 
@@ -60,15 +60,15 @@ impl Drop for Site {
 fn serve(options: AdminOptions, stopping: watch::Receiver<bool>, shown: Arc<Mutex<Overview>>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
-        let (source, mut requests) = tidegate_admin::report::source::status_channel();
+        let (source, mut requests) = tidegate_admin::request::channel();
         tokio::spawn(async move {
-            while let Some(request) = requests.recv().await {
-                if let StatusRequest::Overview(asker) = request {
+            while let Some((request, _)) = requests.recv().await {
+                if let Request::Status(StatusRequest::Overview(asker)) = request {
                     drop(asker.send(Arc::new(shown.lock().unwrap().clone())));
                 }
             }
         });
-        tidegate_admin::serve(options, source, stopping).await.unwrap();
+        tidegate_admin::serve(options, source, None, stopping).await.unwrap();
     });
 }
 

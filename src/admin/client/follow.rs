@@ -8,7 +8,7 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
 
-use super::ClientError;
+use super::{ClientError, Head, connect};
 
 /// Longest line.
 pub const LINE_BYTES_MAX: u64 = 8 << 20;
@@ -24,12 +24,7 @@ pub struct StreamedResponse(BufReader<UnixStream>);
 /// # Errors
 /// See [`ClientError`].
 pub fn follow(socket: &Path, path: &str) -> Result<StreamedResponse, ClientError> {
-    let mut stream = UnixStream::connect(socket).map_err(|error| match error.kind() {
-        io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => {
-            ClientError::NotRunning(socket.display().to_string())
-        }
-        _ => ClientError::Io(error),
-    })?;
+    let mut stream = connect(socket)?;
     stream.set_read_timeout(Some(SILENCE_MAX))?;
     stream.set_write_timeout(Some(SILENCE_MAX))?;
     // In this version the body is what comes until the end, without a frame around each piece.
@@ -46,10 +41,13 @@ pub fn follow(socket: &Path, path: &str) -> Result<StreamedResponse, ClientError
 
 impl StreamedResponse {
     fn head(&mut self) -> Result<u16, ClientError> {
-        let first = self.line()?.ok_or(ClientError::BadAnswer("it is empty"))?;
-        let code = first.split(' ').nth(1).and_then(|code| code.parse().ok());
-        while self.line()?.is_some_and(|line| !line.is_empty()) {}
-        code.ok_or(ClientError::BadAnswer("its first line has no status code"))
+        let mut head = Vec::new();
+        let mut source = (&mut self.0).take(LINE_BYTES_MAX);
+        while !head.ends_with(b"\r\n\r\n") && source.read_until(b'\n', &mut head)? > 0 {}
+        if head.is_empty() {
+            return Err(ClientError::BadAnswer("it is empty"));
+        }
+        Ok(Head::parse(&head)?.code)
     }
 
     /// The next line without its end; `None`: the answer is over.

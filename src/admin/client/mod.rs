@@ -6,7 +6,7 @@
 pub mod follow;
 
 use std::io::{self, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -17,7 +17,10 @@ pub const ANSWER_BYTES_MAX: usize = 8 << 20;
 /// Milliseconds for a whole exchange; more than the server needs to find that its broker is stalled.
 pub const ANSWER_MILLIS_MAX: u64 = 5000;
 
-/// Why there is no answer.
+/// Most headers of a response.
+const HEADERS_MAX: usize = 32;
+
+/// Why a request has failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     /// Nobody serves there: the gateway does not run, or runs with another store.
@@ -51,61 +54,66 @@ impl ClientError {
     }
 }
 
-/// The body at `path` of the admin interface on `socket`.
+/// Sends `GET path` and returns the body.
 ///
 /// # Errors
 /// See [`ClientError`].
 pub fn get(socket: &Path, path: &str) -> Result<String, ClientError> {
-    let stream =
-        UnixStream::connect(socket).map_err(|error| refused(error, || socket.display().to_string()))?;
-    exchange(stream, ("GET", path, ""), UnixStream::set_read_timeout, UnixStream::set_write_timeout)
+    send(socket, "GET", path, "")
 }
 
-/// The body of the answer to a POST without a body of its own.
+/// Sends `POST path` without a body.
 ///
 /// # Errors
 /// See [`ClientError`].
 pub fn post(socket: &Path, path: &str) -> Result<String, ClientError> {
-    let stream =
-        UnixStream::connect(socket).map_err(|error| refused(error, || socket.display().to_string()))?;
-    exchange(stream, ("POST", path, ""), UnixStream::set_read_timeout, UnixStream::set_write_timeout)
+    send(socket, "POST", path, "")
 }
 
-/// The body of the answer to a POST with this body.
+/// Sends `POST path` with a JSON body.
 ///
 /// # Errors
 /// See [`ClientError`].
 pub fn post_text(socket: &Path, path: &str, body: &str) -> Result<String, ClientError> {
-    let stream =
-        UnixStream::connect(socket).map_err(|error| refused(error, || socket.display().to_string()))?;
-    exchange(stream, ("POST", path, body), UnixStream::set_read_timeout, UnixStream::set_write_timeout)
+    send(socket, "POST", path, body)
 }
 
-/// The body of the answer to a DELETE.
+/// Sends `DELETE path`.
 ///
 /// # Errors
 /// See [`ClientError`].
 pub fn delete(socket: &Path, path: &str) -> Result<String, ClientError> {
-    let stream =
-        UnixStream::connect(socket).map_err(|error| refused(error, || socket.display().to_string()))?;
-    exchange(stream, ("DELETE", path, ""), UnixStream::set_read_timeout, UnixStream::set_write_timeout)
+    send(socket, "DELETE", path, "")
 }
 
-/// The body at `path` of the admin interface on a TCP address.
-///
-/// # Errors
-/// See [`ClientError`].
-pub fn get_tcp(address: SocketAddr, path: &str) -> Result<String, ClientError> {
-    let stream = TcpStream::connect_timeout(&address, Duration::from_millis(ANSWER_MILLIS_MAX))
-        .map_err(|error| refused(error, || address.to_string()))?;
-    exchange(stream, ("GET", path, ""), TcpStream::set_read_timeout, TcpStream::set_write_timeout)
+fn send(socket: &Path, method: &str, path: &str, body: &str) -> Result<String, ClientError> {
+    exchange(
+        connect(socket)?,
+        (method, path, body),
+        UnixStream::set_read_timeout,
+        UnixStream::set_write_timeout,
+    )
 }
 
-fn refused(error: io::Error, place: impl FnOnce() -> String) -> ClientError {
-    match error.kind() {
-        io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => ClientError::NotRunning(place()),
+/// As [`get`], on a TCP address.
+#[cfg(test)]
+pub(crate) fn get_tcp(address: std::net::SocketAddr, path: &str) -> Result<String, ClientError> {
+    use std::net::TcpStream;
+    exchange(
+        TcpStream::connect(address)?,
+        ("GET", path, ""),
+        TcpStream::set_read_timeout,
+        TcpStream::set_write_timeout,
+    )
+}
+
+fn connect(socket: &Path) -> Result<UnixStream, ClientError> {
+    UnixStream::connect(socket).map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => {
+            ClientError::NotRunning(socket.display().to_string())
+        }
         _ => ClientError::Io(error),
-    }
+    })
 }
 
 type SetTimeout<S> = fn(&S, Option<Duration>) -> io::Result<()>;
@@ -143,27 +151,39 @@ fn exchange<S: Read + Write>(
     }
 }
 
-fn parse(answer: &[u8]) -> Result<String, ClientError> {
-    let answer = std::str::from_utf8(answer).map_err(|_| ClientError::BadAnswer("it is not UTF-8"))?;
-    let (head, body) =
-        answer.split_once("\r\n\r\n").ok_or(ClientError::BadAnswer("its head does not end"))?;
-    let mut lines = head.split("\r\n");
-    let code = lines
-        .next()
-        .and_then(|line| line.strip_prefix("HTTP/1."))
-        .and_then(|line| line.split(' ').nth(1))
-        .and_then(|code| code.parse().ok())
-        .ok_or(ClientError::BadAnswer("its first line has no status code"))?;
-    let length = lines
-        .filter_map(|line| line.split_once(':'))
-        .find(|(name, _)| name.eq_ignore_ascii_case("content-length"))
-        .and_then(|(_, value)| value.trim().parse().ok());
-    if length != Some(body.len()) {
+fn parse(response: &[u8]) -> Result<String, ClientError> {
+    let head = Head::parse(response)?;
+    let body =
+        str::from_utf8(&response[head.bytes..]).map_err(|_| ClientError::BadAnswer("it is not UTF-8"))?;
+    if head.content_length != Some(body.len()) {
         return Err(ClientError::BadAnswer("its length is not the one announced"));
     }
-    match code {
+    match head.code {
         200 => Ok(body.to_owned()),
-        _ => Err(ClientError::Refused { code, body: body.to_owned() }),
+        code => Err(ClientError::Refused { code, body: body.to_owned() }),
+    }
+}
+
+/// What the client needs of the status line and headers.
+struct Head {
+    code: u16,
+    content_length: Option<usize>,
+    /// Where the body begins.
+    bytes: usize,
+}
+
+impl Head {
+    fn parse(response: &[u8]) -> Result<Self, ClientError> {
+        let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
+        let mut head = httparse::Response::new(&mut headers);
+        let (bytes, code) = match (head.parse(response), head.code) {
+            (Ok(httparse::Status::Complete(bytes)), Some(code)) => (bytes, code),
+            (Ok(_), _) | (_, Some(_)) => return Err(ClientError::BadAnswer("its head does not end")),
+            (Err(_), None) => return Err(ClientError::BadAnswer("its first line has no status code")),
+        };
+        let length = head.headers.iter().find(|header| header.name.eq_ignore_ascii_case("content-length"));
+        let content_length = length.and_then(|header| str::from_utf8(header.value).ok()?.parse().ok());
+        Ok(Self { code, content_length, bytes })
     }
 }
 

@@ -13,7 +13,7 @@
 //! | `exporter` | serves the metrics over HTTP |
 //! | `question` | PURE: what one gateway is asked from the datacenter, and its answer |
 //! | `ask` | asks it there, over a link of its own |
-//! | `desk` | answers here |
+//! | `broker` | answers here |
 //! | `listen` | hears what they say, over a link of its own |
 
 pub mod alert;

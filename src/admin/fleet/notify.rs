@@ -7,7 +7,7 @@ use tidegate_bridge::status::LinkStatus;
 use tokio::sync::{oneshot, watch};
 
 use super::Reporter;
-use crate::report::source::StatusSource;
+use crate::request::Requester;
 
 /// Time between two looks.
 const LOOK: Duration = Duration::from_secs(10);
@@ -15,7 +15,7 @@ const LOOK: Duration = Duration::from_secs(10);
 /// Reports until `stop` holds `true`. `first` is told when the link has its first report, or when there was
 /// none to be had.
 pub async fn tell(
-    source: StatusSource,
+    broker: Requester,
     link: Arc<LinkStatus>,
     mut reporter: Reporter,
     first: oneshot::Sender<()>,
@@ -24,7 +24,7 @@ pub async fn tell(
     let mut first = Some(first);
     loop {
         // A broker that does not answer now is asked again.
-        if let Ok(overview) = source.overview().await
+        if let Ok(overview) = broker.overview().await
             && let Some(report) = reporter.look(&overview)
         {
             link.report(report.to_json().into());

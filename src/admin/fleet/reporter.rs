@@ -6,9 +6,10 @@
 //!
 //! Bound: one number an hour for a day.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use heapless::Deque;
 use tidegate_model::refusals::text::plain;
 
 use super::report::{DEGRADED, LEDGERS_MAX, OTHER_BRIDGES, PROBLEM_BYTES_MAX, PROBLEMS_MAX, Report, VERSION};
@@ -28,7 +29,7 @@ pub struct Reporter {
     link: String,
     every_millis: u64,
     /// When each hour began, and for how long the link was away in it.
-    hours: VecDeque<(u64, u64)>,
+    hours: Deque<(u64, u64), HOURS_MAX>,
     /// The date of the start, which jumps with the system's.
     started: Option<u64>,
     looked: Option<u64>,
@@ -43,15 +44,7 @@ impl Reporter {
     #[must_use]
     pub fn new(link: String, every: Duration) -> Self {
         let every_millis = u64::try_from(every.as_millis()).unwrap_or(u64::MAX);
-        Self {
-            link,
-            every_millis,
-            hours: VecDeque::new(),
-            started: None,
-            looked: None,
-            since: None,
-            told: None,
-        }
+        Self { link, every_millis, hours: Deque::new(), started: None, looked: None, since: None, told: None }
     }
 
     /// Takes a look. `Some`: the upstream should get this report.
@@ -89,10 +82,10 @@ impl Reporter {
 
     fn remember(&mut self, is_up: bool, now: u64) {
         if self.hours.back().is_none_or(|(began, _)| now.saturating_sub(*began) >= HOUR_MILLIS) {
-            if self.hours.len() >= HOURS_MAX {
+            if self.hours.is_full() {
                 self.hours.pop_front();
             }
-            self.hours.push_back((now, 0));
+            self.hours.push_back((now, 0)).expect("there is room");
         }
         let passed = now.saturating_sub(self.looked.replace(now).unwrap_or(now));
         if let Some((_, away)) = self.hours.back_mut().filter(|_| !is_up) {
@@ -182,7 +175,7 @@ mod tests {
         };
         look(5_000, 0);
         assert_eq!(look(1_800_000_000_000, 10_000).since, 1_800_000_000);
-        assert_eq!(reporter.hours, [(1_800_000_000_000, 10_000)]);
+        assert_eq!(Vec::from_iter(reporter.hours.clone()), [(1_800_000_000_000, 10_000)]);
     }
 
     #[test]

@@ -17,8 +17,8 @@ use tidegate_access::roles::Role;
 
 use super::listener::Peer;
 use super::login::by_header;
-use super::operator_logins::OperatorLogins;
 use super::sessions::{Secret, Sessions, Who, read};
+use crate::request::Requester;
 
 /// The name of the cookie.
 pub(crate) const COOKIE: &str = "tidegate";
@@ -34,7 +34,7 @@ struct Inner {
     /// Where the page is served, as a URL; `None`: nowhere.
     url: Option<String>,
     /// Asks the broker about users; `None`: nobody has a password.
-    operator_logins: Option<OperatorLogins>,
+    broker: Option<Requester>,
 }
 
 /// Who acts, for the log. Without a session it is whoever holds the Unix socket.
@@ -46,10 +46,10 @@ pub struct By(pub String);
 pub struct User(pub Arc<str>);
 
 impl Authorizer {
-    /// Nobody has logged in; the page is served at `url`. Without `operator_logins` nobody has a password.
+    /// Nobody has logged in; the page is served at `url`. Without `broker` nobody has a password.
     #[must_use]
-    pub fn new(url: Option<String>, operator_logins: Option<OperatorLogins>) -> Self {
-        Self(Arc::new(Inner { sessions: Mutex::default(), started: Instant::now(), url, operator_logins }))
+    pub fn new(url: Option<String>, broker: Option<Requester>) -> Self {
+        Self(Arc::new(Inner { sessions: Mutex::default(), started: Instant::now(), url, broker }))
     }
 
     pub(crate) fn sessions(&self) -> MutexGuard<'_, Sessions> {
@@ -65,8 +65,8 @@ impl Authorizer {
         self.0.url.as_deref()
     }
 
-    pub(crate) fn operator_logins(&self) -> Option<&OperatorLogins> {
-        self.0.operator_logins.as_ref()
+    pub(crate) fn broker(&self) -> Option<&Requester> {
+        self.0.broker.as_ref()
     }
 
     /// Whose request it is, with the role that this somebody has now. A session ends with the password that
@@ -75,7 +75,7 @@ impl Authorizer {
         let secret = cookie(headers)?;
         let who = self.sessions().who(&secret, self.now()).cloned()?;
         let Some(password) = &who.password else { return Some(who) };
-        let operators = self.operator_logins()?.operators().await;
+        let operators = self.broker()?.operators().await;
         let role = operators.role_of(&who.name).filter(|_| operators.stored(&who.name) == Some(password));
         if role.is_none() {
             self.sessions().close(&secret);

@@ -74,8 +74,8 @@ async fn open(State(authorizer): State<Authorizer>) -> Response {
 
 async fn whoami(State(authorizer): State<Authorizer>, headers: HeaderMap) -> Response {
     let (name, rights) = authorizer.who(&headers).await.map(|who| (who.name.to_string(), who.role)).unzip();
-    let passwords = match authorizer.operator_logins() {
-        Some(operator_logins) => operator_logins.operators().await.takes_passwords(),
+    let passwords = match authorizer.broker() {
+        Some(broker) => broker.operators().await.takes_passwords(),
         None => false,
     };
     Json(json!({ "api": 1, "name": name, "rights": rights, "passwords": passwords })).into_response()
@@ -130,8 +130,8 @@ async fn by_password(
         let error = "nobody logs in with a password here: name users in admin.operators, or get a key with tidegate open";
         refuse(StatusCode::FORBIDDEN, "no_passwords", error)
     };
-    let operator_logins = authorizer.operator_logins().ok_or_else(no_passwords)?;
-    if !operator_logins.operators().await.takes_passwords() {
+    let broker = authorizer.broker().ok_or_else(no_passwords)?;
+    if !broker.operators().await.takes_passwords() {
         return Err(no_passwords());
     }
     let login = Login {
@@ -142,14 +142,13 @@ async fn by_password(
         anonymous_allowed: false,
     };
     let shown = with_address(&plain(&user, NAME_BYTES_MAX), peer);
-    match operator_logins.check(login).await {
-        Ok(identity) if identity.method == Method::Password => {
-            with_role(&operator_logins.operators().await, &user).ok_or_else(|| {
+    match broker.check_login(login).await {
+        Ok(identity) if identity.method == Method::Password => with_role(&broker.operators().await, &user)
+            .ok_or_else(|| {
                 info!("{shown} has a password here and may not open the page");
                 let error = "this user may not open the page: name it in admin.operators or admin.viewers";
                 refuse(StatusCode::FORBIDDEN, "no_rights", error)
-            })
-        }
+            }),
         Err(Denied::TooManyFailures) => {
             let error = "too many wrong passwords came from your address: wait for a minute";
             Err(refuse(StatusCode::TOO_MANY_REQUESTS, "too_many_tries", error))

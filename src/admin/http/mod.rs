@@ -6,6 +6,6 @@ pub(crate) mod guard;
 pub(crate) mod host;
 pub mod listener;
 pub mod login;
-pub mod operator_logins;
+
 mod sessions;
 pub(crate) mod socket;

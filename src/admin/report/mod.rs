@@ -5,7 +5,7 @@ mod loss;
 pub(crate) mod metrics;
 pub mod overview;
 pub mod refused;
-pub mod source;
+
 pub mod status;
 pub mod sys_topics;
 pub mod table;

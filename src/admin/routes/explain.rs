@@ -18,12 +18,12 @@ use tidegate_access::{Action, Rights, RuleSet};
 use tidegate_model::limits::Limits;
 
 use crate::http::authorize::refuse;
-use crate::http::operator_logins::OperatorLogins;
+use crate::request::Requester;
 
 /// The rules in force, and what a topic may be.
 #[derive(Clone, Debug)]
 pub(crate) struct Rules {
-    pub operator_logins: OperatorLogins,
+    pub broker: Requester,
     pub limits: Arc<Limits>,
 }
 
@@ -52,7 +52,7 @@ async fn answer(State(rules): State<Rules>, Query(asked): Query<ExplainQuery>) -
             return refuse(StatusCode::BAD_REQUEST, "action", "expected the action read, write or subscribe");
         }
     };
-    let file = rules.operator_logins.operators().await.rules;
+    let file = rules.broker.operators().await.rules;
     let has_rules = file.is_some();
     let file = file.unwrap_or_else(|| Arc::new(RuleSet::empty("", true)));
     let (user, client) = (asked.user.as_deref().filter(|user| !user.is_empty()), asked.client.as_deref());

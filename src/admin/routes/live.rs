@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use crate::Overview;
 use crate::http::authorize::refuse;
 use crate::http::chunks;
-use crate::report::source::StatusSource;
+use crate::request::Requester;
 
 /// Viewers at a time.
 pub const VIEWERS_MAX: usize = 8;
@@ -37,17 +37,17 @@ const BEHIND_MAX: usize = 4;
 
 #[derive(Clone)]
 struct Live {
-    source: StatusSource,
+    broker: Requester,
     places: Arc<Semaphore>,
     events: broadcast::Sender<Bytes>,
     is_looking: Arc<AtomicBool>,
 }
 
 /// The route.
-pub(crate) fn router(source: StatusSource) -> Router {
+pub(crate) fn router(broker: Requester) -> Router {
     let (events, _) = broadcast::channel(BEHIND_MAX);
     let live =
-        Live { source, places: Arc::new(Semaphore::new(VIEWERS_MAX)), events, is_looking: Arc::default() };
+        Live { broker, places: Arc::new(Semaphore::new(VIEWERS_MAX)), events, is_looking: Arc::default() };
     Router::new().route("/api/v1/live", get(watch)).with_state(live)
 }
 
@@ -95,7 +95,7 @@ async fn look(live: Live) {
     let mut known = Vec::new();
     let mut looks = 0u32;
     while live.events.receiver_count() > 0 {
-        if let Ok(overview) = live.source.overview().await {
+        if let Ok(overview) = live.broker.overview().await {
             let problems: Vec<String> =
                 overview.health.problems.iter().map(crate::report::overview::Problem::short).collect();
             if std::mem::replace(&mut known, problems) != known && looks > 0 {

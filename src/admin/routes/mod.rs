@@ -1,21 +1,20 @@
 //! What there is to ask: `/health`, `/health/live`, `/health/ready`, `/metrics`, `/status`,
 //! `/api/v1/overview` and `/api`. Everything else gets a JSON answer that lists these.
 
-pub mod clients;
-pub mod conditions;
+pub(crate) mod clients;
 pub(crate) mod explain;
 pub(crate) mod live;
 pub mod log;
-pub mod messages;
+pub(crate) mod messages;
 pub(crate) mod page;
-pub mod queues;
+pub(crate) mod queues;
 pub(crate) mod queues_page;
-pub mod reload;
+pub(crate) mod reload;
 pub mod store;
 pub(crate) mod support;
 pub mod transfer;
 pub(crate) mod users;
-pub mod watch;
+pub(crate) mod watch;
 
 use std::sync::Arc;
 
@@ -29,8 +28,8 @@ use serde_json::json;
 
 use crate::Overview;
 use crate::report::metrics;
-use crate::report::source::StatusSource;
 use crate::report::status::{Health, HealthState};
+use crate::request::{RequestError, Requester};
 
 /// Every path that exists.
 pub(crate) const PATHS: [&str; 6] =
@@ -72,8 +71,8 @@ const ROUTES: [&str; 32] = [
     "POST open: a key; on the Unix socket alone",
 ];
 
-/// The routes over `source`.
-pub(crate) fn router(source: StatusSource) -> Router {
+/// The routes over `broker`.
+pub(crate) fn router(broker: Requester) -> Router {
     Router::new()
         .route("/health", get(health))
         .route("/health/live", get(health))
@@ -84,21 +83,21 @@ pub(crate) fn router(source: StatusSource) -> Router {
         .route("/api", get(async || Json(json!({ "api": 1, "routes": ROUTES }))))
         .fallback(unknown_path)
         .method_not_allowed_fallback(wrong_method)
-        .with_state(source)
+        .with_state(broker)
 }
 
-async fn health(State(source): State<StatusSource>) -> Response {
-    let health = current_health(&source).await;
+async fn health(State(broker): State<Requester>) -> Response {
+    let health = current_health(&broker).await;
     health_response(&health, health.state.is_live())
 }
 
-async fn health_ready(State(source): State<StatusSource>) -> Response {
-    let health = current_health(&source).await;
+async fn health_ready(State(broker): State<Requester>) -> Response {
+    let health = current_health(&broker).await;
     health_response(&health, health.state.is_ready())
 }
 
-async fn current_health(source: &StatusSource) -> Health {
-    match source.status().await {
+async fn current_health(broker: &Requester) -> Health {
+    match broker.status().await {
         Ok(status) => status.health.clone(),
         Err(error) => Health { state: HealthState::NotLive, reasons: vec![error.to_string()] },
     }
@@ -109,20 +108,20 @@ fn health_response(health: &Health, well: bool) -> Response {
     (code, Json(health)).into_response()
 }
 
-async fn metrics_text(State(source): State<StatusSource>) -> Response {
-    match source.status().await {
+async fn metrics_text(State(broker): State<Requester>) -> Response {
+    match broker.status().await {
         Ok(status) => {
             ([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], metrics::render(Arc::unwrap_or_clone(status)))
                 .into_response()
         }
-        Err(error) => unavailable(&error.to_string()),
+        Err(error) => failure(StatusCode::SERVICE_UNAVAILABLE, error),
     }
 }
 
-async fn status(State(source): State<StatusSource>) -> Response {
-    match source.status().await {
+async fn status(State(broker): State<Requester>) -> Response {
+    match broker.status().await {
         Ok(status) => Json(&*status).into_response(),
-        Err(error) => unavailable(&error.to_string()),
+        Err(error) => failure(StatusCode::SERVICE_UNAVAILABLE, error),
     }
 }
 
@@ -131,8 +130,8 @@ struct RouteQuery {
     history: Option<u8>,
 }
 
-async fn overview(State(source): State<StatusSource>, Query(wanted): Query<RouteQuery>) -> Response {
-    match source.overview().await {
+async fn overview(State(broker): State<Requester>, Query(wanted): Query<RouteQuery>) -> Response {
+    match broker.overview().await {
         Ok(overview) if wanted.history == Some(0) => {
             Json(Overview { history: None, ..Arc::unwrap_or_clone(overview) }).into_response()
         }
@@ -141,12 +140,24 @@ async fn overview(State(source): State<StatusSource>, Query(wanted): Query<Route
             Json(Overview { history: Some(overview.month.clone()), ..overview }).into_response()
         }
         Ok(overview) => Json(&*overview).into_response(),
-        Err(error) => unavailable(&error.to_string()),
+        Err(error) => failure(StatusCode::SERVICE_UNAVAILABLE, error),
     }
 }
 
-fn unavailable(error: &str) -> Response {
-    (StatusCode::SERVICE_UNAVAILABLE, Json(json!({ "error": error }))).into_response()
+/// A response with the body `{"error": …}`.
+fn failure(status: StatusCode, error: impl ToString) -> Response {
+    (status, Json(json!({ "error": error.to_string() }))).into_response()
+}
+
+impl IntoResponse for RequestError {
+    fn into_response(self) -> Response {
+        let status = match self {
+            Self::NoReply(_) => StatusCode::SERVICE_UNAVAILABLE,
+            Self::NoSession(_) | Self::NotConnected(_) => StatusCode::NOT_FOUND,
+            _ => StatusCode::CONFLICT,
+        };
+        failure(status, self)
+    }
 }
 
 async fn unknown_path(uri: Uri) -> Response {
@@ -160,7 +171,7 @@ pub(crate) async fn other_method(method: Method, uri: Uri) -> Response {
         "{} does not take {method}: the header Allow of this answer says what it takes, and GET /api what it does",
         uri.path()
     );
-    (StatusCode::METHOD_NOT_ALLOWED, Json(json!({ "error": error }))).into_response()
+    failure(StatusCode::METHOD_NOT_ALLOWED, error)
 }
 
 async fn wrong_method() -> Response {

@@ -16,10 +16,11 @@ use tidegate_model::link::queue_names::{UNMATCHED_SUFFIX, queues_named};
 use tidegate_model::refusals::text::plain;
 use tidegate_model::text;
 
-use super::queues::{Peeked, QueueRequest, QueueRequester, QueueResponse};
+use super::queues::call;
 use crate::http::authorize::{By, name, refuse};
 use crate::report::overview::QueueView;
-use crate::report::source::StatusSource;
+use crate::request::queues::{Peeked, QueueRequest, QueueResponse};
+use crate::request::{NoReply, RequestError, Requester};
 
 /// Entries of a list, if the request does not say.
 const LIST_DEFAULT: usize = 100;
@@ -28,34 +29,27 @@ const LIST_MAX: usize = 1000;
 /// Messages that are shown at a time.
 const MESSAGES_MAX: usize = 100;
 /// Looks until a page of the store has come, and the pause between them.
-const LOOKS_MAX: usize = 40;
-const LOOK_EVERY: std::time::Duration = std::time::Duration::from_millis(50);
+const POLLS_MAX: usize = 40;
+const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(50);
 /// Bytes of a name in the log.
 const NAME_BYTES_MAX: usize = 64;
 
-/// What the routes ask.
-#[derive(Clone, Debug)]
-pub(crate) struct Sources {
-    pub status: StatusSource,
-    pub desk: QueueRequester,
-}
-
 /// For viewers.
-pub(crate) fn looks(sources: Sources) -> Router {
+pub(crate) fn viewer_routes(broker: Requester) -> Router {
     Router::new()
         .route("/api/v1/queues", get(queues))
         .route("/api/v1/queues/{name}", get(queue))
-        .with_state(sources)
+        .with_state(broker)
 }
 
 /// For operators.
-pub(crate) fn acts(sources: Sources) -> Router {
+pub(crate) fn operator_routes(broker: Requester) -> Router {
     Router::new()
         .route("/api/v1/queues/{name}/messages", get(messages))
         .route("/api/v1/queues/{name}/move", post(move_messages))
         .route("/api/v1/queues/{name}/purge", post(purge))
         .route("/api/v1/links/{name}/retry", post(retry))
-        .with_state(sources)
+        .with_state(broker)
 }
 
 #[derive(Deserialize)]
@@ -64,12 +58,10 @@ struct Page {
     after: Option<String>,
 }
 
-async fn all(sources: &Sources) -> Result<(u64, Vec<QueueView>), Response> {
-    let failed = |error: crate::report::source::NoStatus| {
-        refuse(StatusCode::SERVICE_UNAVAILABLE, "no_answer", &error.to_string())
-    };
-    let overview = sources.status.overview().await.map_err(failed)?;
-    let status = sources.status.status().await.map_err(failed)?;
+async fn all(broker: &Requester) -> Result<(u64, Vec<QueueView>), Response> {
+    let failed = |error: NoReply| refuse(StatusCode::SERVICE_UNAVAILABLE, "no_answer", &error.to_string());
+    let overview = broker.overview().await.map_err(failed)?;
+    let status = broker.status().await.map_err(failed)?;
     let queues = status.queues.iter().map(|queue| {
         // What has a rate is in the overview already.
         let view =
@@ -79,8 +71,8 @@ async fn all(sources: &Sources) -> Result<(u64, Vec<QueueView>), Response> {
     Ok((overview.now, queues.collect()))
 }
 
-async fn queues(State(sources): State<Sources>, Query(page): Query<Page>) -> Response {
-    let (now, all) = match all(&sources).await {
+async fn queues(State(broker): State<Requester>, Query(page): Query<Page>) -> Response {
+    let (now, all) = match all(&broker).await {
         Ok(found) => found,
         Err(response) => return response,
     };
@@ -92,13 +84,13 @@ async fn queues(State(sources): State<Sources>, Query(page): Query<Page>) -> Res
     Json(json!({ "api": 1, "now": now, "queues": shown, "next": next })).into_response()
 }
 
-async fn queue(State(sources): State<Sources>, Path(name): Path<String>) -> Response {
+async fn queue(State(broker): State<Requester>, Path(name): Path<String>) -> Response {
     // The totals of the bridge's queues would include the messages that do have a rule.
     if name.starts_with("$bridge/") && name.ends_with(UNMATCHED_SUFFIX) {
         let error = "the messages of a removed rule have no totals here; ask for /messages below this path";
         return refuse(StatusCode::NOT_FOUND, "unknown_queue", error);
     }
-    let (now, all) = match all(&sources).await {
+    let (now, all) = match all(&broker).await {
         Ok(found) => found,
         Err(response) => return response,
     };
@@ -124,16 +116,16 @@ fn unknown(name: &str) -> Response {
 }
 
 async fn messages(
-    State(sources): State<Sources>,
+    State(broker): State<Requester>,
     Path(name): Path<String>,
     Query(page): Query<Page>,
 ) -> Response {
     let limit = page.limit.unwrap_or(MESSAGES_MAX).clamp(1, MESSAGES_MAX);
-    for _ in 0..LOOKS_MAX {
-        match sources.desk.question(QueueRequest::Peek(name.clone(), limit), "").await {
+    for _ in 0..POLLS_MAX {
+        match call(&broker, QueueRequest::Peek(name.clone(), limit), "").await {
             // The first page is on its way from the disk.
             Ok(QueueResponse::Messages(found, left)) if found.is_empty() && left > 0 => {
-                tokio::time::sleep(LOOK_EVERY).await
+                tokio::time::sleep(POLL_INTERVAL).await
             }
             Ok(QueueResponse::Messages(found, left)) => {
                 let found: Vec<Value> = found.iter().map(message).collect();
@@ -168,7 +160,7 @@ fn message(one: &Peeked) -> Value {
 }
 
 #[derive(Deserialize)]
-struct QueuePageQuery {
+struct ChangeBody {
     /// Where the messages are to go; without it, back to where each came from.
     to: Option<String>,
     /// The queue's name once more, for what cannot be undone.
@@ -178,9 +170,9 @@ struct QueuePageQuery {
 }
 
 /// More messages wait than were seen: the decision was made about others.
-async fn is_outdated(sources: &Sources, name: &str, seen: Option<u64>) -> Option<Response> {
+async fn is_outdated(broker: &Requester, name: &str, seen: Option<u64>) -> Option<Response> {
     let seen = seen?;
-    let Ok(QueueResponse::Queues(queues)) = sources.desk.question(QueueRequest::Queues, "").await else {
+    let Ok(QueueResponse::Queues(queues)) = call(broker, QueueRequest::Queues, "").await else {
         return None;
     };
     let waiting: u64 =
@@ -190,53 +182,53 @@ async fn is_outdated(sources: &Sources, name: &str, seen: Option<u64>) -> Option
 }
 
 async fn move_messages(
-    State(sources): State<Sources>,
+    State(broker): State<Requester>,
     Path(queue): Path<String>,
     by: Option<Extension<By>>,
-    Json(wish): Json<QueuePageQuery>,
+    Json(body): Json<ChangeBody>,
 ) -> Response {
-    if let Some(response) = is_outdated(&sources, &queue, wish.seen).await {
+    if let Some(response) = is_outdated(&broker, &queue, body.seen).await {
         return response;
     }
-    let done = sources.desk.question(QueueRequest::Move(queue, wish.to), &name(by)).await;
+    let done = call(&broker, QueueRequest::Move(queue, body.to), &name(by)).await;
     progress(done, "moved")
 }
 
 async fn purge(
-    State(sources): State<Sources>,
+    State(broker): State<Requester>,
     Path(queue): Path<String>,
     by: Option<Extension<By>>,
-    Json(wish): Json<QueuePageQuery>,
+    Json(body): Json<ChangeBody>,
 ) -> Response {
-    if wish.name.as_deref() != Some(&queue) {
+    if body.name.as_deref() != Some(&queue) {
         let error = "repeat the name of the queue: its messages are gone for good";
         return refuse(StatusCode::CONFLICT, "name", error);
     }
-    if let Some(response) = is_outdated(&sources, &queue, wish.seen).await {
+    if let Some(response) = is_outdated(&broker, &queue, body.seen).await {
         return response;
     }
-    let done = sources.desk.question(QueueRequest::Purge(queue), &name(by)).await;
+    let done = call(&broker, QueueRequest::Purge(queue), &name(by)).await;
     progress(done, "deleted")
 }
 
 async fn retry(
-    State(sources): State<Sources>,
+    State(broker): State<Requester>,
     Path(link): Path<String>,
     by: Option<Extension<By>>,
 ) -> Response {
-    match sources.desk.question(QueueRequest::Retry(link), &name(by)).await {
+    match call(&broker, QueueRequest::Retry(link), &name(by)).await {
         Ok(_) => Json(json!({ "api": 1 })).into_response(),
-        Err(refusal) => refusal.into_response(),
+        Err(error) => error.into_response(),
     }
 }
 
-fn progress(done: Result<QueueResponse, super::queues::Refusal>, what: &str) -> Response {
+fn progress(done: Result<QueueResponse, RequestError>, what: &str) -> Response {
     match done {
         Ok(QueueResponse::Progress(done, left)) => {
             Json(json!({ "api": 1, what: done, "left": left })).into_response()
         }
         Ok(_) => refuse(StatusCode::SERVICE_UNAVAILABLE, "no_answer", "the broker gave another answer"),
-        Err(refusal) => refusal.into_response(),
+        Err(error) => error.into_response(),
     }
 }
 

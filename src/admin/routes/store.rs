@@ -61,10 +61,10 @@ impl StoreRoutes {
         let answer = Json(job.clone()).into_response();
         drop(job);
         info!("the terminal has begun a {name} of the store");
-        let desk = self.clone();
+        let routes = self.clone();
         tokio::task::spawn_blocking(move || {
-            let done = work(&desk.tools);
-            let mut job = desk.job();
+            let done = work(&routes.tools);
+            let mut job = routes.job();
             job.running = false;
             match done {
                 Ok(result) => job.result = Some(result),
@@ -87,24 +87,24 @@ pub(crate) fn router(tools: StoreTools, passwords: PathBuf) -> Router {
         .with_state(StoreRoutes { tools, passwords, job: Arc::default() })
 }
 
-async fn stats(State(desk): State<StoreRoutes>) -> Json<Value> {
-    Json(stats_of(&desk.tools))
+async fn stats(State(routes): State<StoreRoutes>) -> Json<Value> {
+    Json(stats_of(&routes.tools))
 }
 
-async fn job(State(desk): State<StoreRoutes>) -> Json<Job> {
-    Json(desk.job().clone())
+async fn job(State(routes): State<StoreRoutes>) -> Json<Job> {
+    Json(routes.job().clone())
 }
 
-async fn verify(State(desk): State<StoreRoutes>) -> Response {
-    desk.begin("verify", |tools| tools.verify().map(|found| verification(&found)))
+async fn verify(State(routes): State<StoreRoutes>) -> Response {
+    routes.begin("verify", |tools| tools.verify().map(|found| verification(&found)))
 }
 
-async fn compact(State(desk): State<StoreRoutes>) -> Response {
-    desk.begin("compact", compact_in)
+async fn compact(State(routes): State<StoreRoutes>) -> Response {
+    routes.begin("compact", compact_in)
 }
 
-async fn acknowledge(State(desk): State<StoreRoutes>) -> Response {
-    desk.begin("loss acknowledgement", acknowledge_in)
+async fn acknowledge(State(routes): State<StoreRoutes>) -> Response {
+    routes.begin("loss acknowledgement", acknowledge_in)
 }
 
 #[derive(Deserialize)]
@@ -114,9 +114,9 @@ struct Target {
     folder: Option<String>,
 }
 
-async fn backup(State(desk): State<StoreRoutes>, Query(target): Query<Target>) -> Response {
-    let passwords = desk.passwords.clone();
-    desk.begin("backup", move |tools| {
+async fn backup(State(routes): State<StoreRoutes>, Query(target): Query<Target>) -> Response {
+    let passwords = routes.passwords.clone();
+    routes.begin("backup", move |tools| {
         target.is_seen()?;
         backup_in(tools, &target.to, &passwords)
     })

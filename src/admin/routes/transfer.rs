@@ -22,12 +22,12 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::sync::mpsc;
 
-use super::conditions::{Conditions, MessageFilter};
-use super::queues::{
-    FoundPart, Imported, Peeked, QueueAction, QueueRequest, QueueRequester, QueueResponse, Refusal, Search,
-};
+use super::queues::call;
 use crate::http::authorize::{By, name, refuse};
 use crate::http::chunks;
+use crate::request::conditions::{Conditions, MessageFilter};
+use crate::request::queues::{FoundPart, Imported, Peeked, QueueAction, QueueRequest, QueueResponse, Search};
+use crate::request::{NoReply, RequestError, Requester};
 
 /// Messages that an export reads at a time.
 const PART_MESSAGES: usize = 256;
@@ -38,11 +38,11 @@ const TRY_EVERY: Duration = Duration::from_millis(100);
 pub const IMPORT_BYTES_MAX: usize = 8 << 20;
 
 /// For operators.
-pub(crate) fn router(desk: QueueRequester) -> Router {
+pub(crate) fn router(broker: Requester) -> Router {
     Router::new()
         .route("/api/v1/queues/{name}/export", get(export))
         .route("/api/v1/queues/{name}/import", post(import).layer(DefaultBodyLimit::max(IMPORT_BYTES_MAX)))
-        .with_state(desk)
+        .with_state(broker)
 }
 
 /// A message as a line, without its end.
@@ -75,20 +75,19 @@ struct ExportCursor {
 }
 
 impl ExportCursor {
-    async fn read(&mut self, desk: &QueueRequester) -> Result<FoundPart, Refusal> {
+    async fn read(&mut self, broker: &Requester) -> Result<FoundPart, RequestError> {
         for _ in 0..TRIES_MAX {
             let search = Search {
                 queue: self.queue.clone(),
                 meant: self.meant.clone(),
-                deed: QueueAction::Show { whole: true },
+                action: QueueAction::Show { whole: true },
                 count: PART_MESSAGES,
                 from: self.from,
                 end: self.end,
             };
-            let QueueResponse::Found(part) =
-                desk.question(QueueRequest::Search(Box::new(search)), "").await?
+            let QueueResponse::Found(part) = call(broker, QueueRequest::Search(Box::new(search)), "").await?
             else {
-                return Err(Refusal::Late);
+                return Err(NoReply::OutcomeUnknown.into());
             };
             if part.next.is_none_or(|next| next > self.from) {
                 self.missing = self.missing.take().or_else(|| part.missing.clone());
@@ -98,12 +97,12 @@ impl ExportCursor {
             }
             tokio::time::sleep(TRY_EVERY).await;
         }
-        Err(Refusal::Late)
+        Err(NoReply::OutcomeUnknown.into())
     }
 }
 
 async fn export(
-    State(desk): State<QueueRequester>,
+    State(broker): State<Requester>,
     Path(queue): Path<String>,
     Query(conditions): Query<Conditions>,
 ) -> Response {
@@ -112,13 +111,13 @@ async fn export(
         Err(error) => return refuse(StatusCode::BAD_REQUEST, "condition", &error.to_string()),
     };
     let file: String = queue.chars().filter(|c| c.is_ascii_alphanumeric() || "-_.".contains(*c)).collect();
-    let mut place = ExportCursor { queue, meant, from: 0, end: 0, missing: None };
-    let first = match place.read(&desk).await {
+    let mut cursor = ExportCursor { queue, meant, from: 0, end: 0, missing: None };
+    let first = match cursor.read(&broker).await {
         Ok(part) => part,
-        Err(refusal) => return refusal.into_response(),
+        Err(error) => return error.into_response(),
     };
     let (sender, lines) = mpsc::channel(1);
-    tokio::spawn(write(desk, place, first, sender));
+    tokio::spawn(write(broker, cursor, first, sender));
     let about = [
         (header::CONTENT_TYPE, "application/x-ndjson".to_owned()),
         (header::CONTENT_DISPOSITION, format!("attachment; filename=\"{file}.ndjson\"")),
@@ -128,7 +127,7 @@ async fn export(
 
 /// Writes one part after the other, until all is written or nobody reads. An export that lacks something or
 /// cannot go on says so in its last lines.
-async fn write(desk: QueueRequester, mut place: ExportCursor, first: FoundPart, lines: mpsc::Sender<Bytes>) {
+async fn write(broker: Requester, mut cursor: ExportCursor, first: FoundPart, lines: mpsc::Sender<Bytes>) {
     let (mut part, mut too_large) = (first, 0);
     loop {
         too_large += part.messages.iter().filter(|message| message.payload.is_none()).count();
@@ -138,12 +137,12 @@ async fn write(desk: QueueRequester, mut place: ExportCursor, first: FoundPart, 
         }
         if part.next.is_none() {
             let too_large = (too_large > 0).then(|| without_payload(too_large));
-            for error in place.missing.into_iter().chain(too_large) {
+            for error in cursor.missing.into_iter().chain(too_large) {
                 let _ = lines.send(format!("{}\n", json!({ "error": error })).into()).await;
             }
             return;
         }
-        part = match place.read(&desk).await {
+        part = match cursor.read(&broker).await {
             Ok(part) => part,
             Err(_) => {
                 let error =
@@ -172,16 +171,28 @@ struct Line {
     payload_base64: Option<String>,
 }
 
-/// The messages of an import, or what is wrong in which line.
-fn read(body: &str) -> Result<Vec<Imported>, String> {
-    let lines = body.lines().enumerate().filter(|(_, line)| !line.trim().is_empty());
+/// What is wrong with a line of an import, counted from 1.
+#[derive(Debug, thiserror::Error)]
+enum ImportError {
+    #[error("line {0}: {1}")]
+    Json(usize, serde_json::Error),
+    #[error("line {0}: {1}")]
+    Base64(usize, base64::DecodeError),
+    #[error("line {0}: expected payload or payload_base64")]
+    NoPayload(usize),
+}
+
+/// Parses the lines of an import.
+fn read(body: &str) -> Result<Vec<Imported>, ImportError> {
+    let lines = (1..).zip(body.lines()).filter(|(_, line)| !line.trim().is_empty());
     let message = |(number, line): (usize, &str)| {
-        let wrong = |what: &str| format!("line {}: {what}", number + 1);
-        let line: Line = serde_json::from_str(line).map_err(|error| wrong(&error.to_string()))?;
+        let line: Line = serde_json::from_str(line).map_err(|error| ImportError::Json(number, error))?;
         let payload = match (line.payload, line.payload_base64) {
             (Some(text), None) => text.into_bytes(),
-            (None, Some(text)) => STANDARD.decode(text).map_err(|error| wrong(&error.to_string()))?,
-            _ => return Err(wrong("expected payload or payload_base64")),
+            (None, Some(text)) => {
+                STANDARD.decode(text).map_err(|error| ImportError::Base64(number, error))?
+            }
+            _ => return Err(ImportError::NoPayload(number)),
         };
         Ok(Imported { topic: line.topic, published: line.published, properties: line.properties, payload })
     };
@@ -189,33 +200,32 @@ fn read(body: &str) -> Result<Vec<Imported>, String> {
 }
 
 async fn import(
-    State(desk): State<QueueRequester>,
+    State(broker): State<Requester>,
     Path(queue): Path<String>,
     by: Option<Extension<By>>,
     body: String,
 ) -> Response {
     let messages: Arc<[Imported]> = match read(&body) {
         Ok(messages) => messages.into(),
-        Err(error) => return refuse(StatusCode::BAD_REQUEST, "line", &error),
+        Err(error) => return refuse(StatusCode::BAD_REQUEST, "line", &error.to_string()),
     };
-    match desk.question(QueueRequest::Import(queue, messages), &name(by)).await {
+    match call(&broker, QueueRequest::Import(queue, messages), &name(by)).await {
         Ok(QueueResponse::Progress(done, left)) => {
             Json(json!({ "api": 1, "imported": done, "left": left })).into_response()
         }
-        Ok(_) => Refusal::Late.into_response(),
-        Err(refusal) => refusal.into_response(),
+        Ok(_) => RequestError::from(NoReply::OutcomeUnknown).into_response(),
+        Err(error) => error.into_response(),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::routes::queues::queue_channel;
 
     #[tokio::test]
     async fn an_export_without_all_payloads_says_so_in_its_last_line() {
-        let (desk, _nobody) = queue_channel();
-        let place = ExportCursor {
+        let (broker, _nobody) = crate::request::channel();
+        let cursor = ExportCursor {
             queue: "films".into(),
             meant: MessageFilter::default(),
             from: 0,
@@ -225,7 +235,7 @@ mod tests {
         let large = Peeked { topic: "film".into(), payload_bytes: 9 << 20, ..Peeked::default() };
         let first = FoundPart { messages: vec![large], ..FoundPart::default() };
         let (sender, mut lines) = mpsc::channel(4);
-        write(desk, place, first, sender).await;
+        write(broker, cursor, first, sender).await;
         let (film, end) = (lines.recv().await.unwrap(), lines.recv().await.unwrap());
         assert!(film.starts_with(b"{") && !film.windows(9).any(|part| part == b"\"payload\""), "{film:?}");
         assert_eq!(end, "{\"error\":\"lines without a payload, because their messages are too large: 1\"}\n");
@@ -250,7 +260,7 @@ mod tests {
             ("{\"topic\":\"a\"}", "line 1: expected payload or payload_base64"),
             ("{\"topic\":\"a\",\"payload_base64\":\"?\"}", "line 1: "),
         ] {
-            assert!(read(text).unwrap_err().starts_with(said), "{text}");
+            assert!(read(text).unwrap_err().to_string().starts_with(said), "{text}");
         }
     }
 }

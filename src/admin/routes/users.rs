@@ -25,9 +25,8 @@ use tidegate_files::password_files::PasswordFiles;
 use tidegate_model::refusals::text::plain;
 use tracing::info;
 
-use super::reload::ReloadSource;
 use crate::http::authorize::{By, name, refuse};
-use crate::http::operator_logins::OperatorLogins;
+use crate::request::Requester;
 
 /// Users of an answer, if the request does not say.
 const LIST_DEFAULT: usize = 100;
@@ -41,8 +40,7 @@ const NAME_BYTES_MAX: usize = 64;
 /// What the routes need.
 #[derive(Clone, Debug)]
 pub(crate) struct UserRoutes {
-    pub operator_logins: OperatorLogins,
-    pub reloads: ReloadSource,
+    pub broker: Requester,
     /// What the page writes.
     pub file: PathBuf,
 }
@@ -56,11 +54,11 @@ impl UserRoutes {
 }
 
 /// For operators.
-pub(crate) fn router(desk: UserRoutes) -> Router {
+pub(crate) fn router(routes: UserRoutes) -> Router {
     Router::new()
         .route("/api/v1/users", get(list))
         .route("/api/v1/users/{name}", put(set).delete(remove))
-        .with_state(desk)
+        .with_state(routes)
 }
 
 #[derive(Deserialize)]
@@ -70,9 +68,9 @@ struct Page {
     limit: Option<usize>,
 }
 
-async fn list(State(desk): State<UserRoutes>, Query(page): Query<Page>) -> Response {
-    let operators = desk.operator_logins.operators().await;
-    let Some((users, files)) = operators.users.as_ref().zip(desk.files(&operators)) else {
+async fn list(State(routes): State<UserRoutes>, Query(page): Query<Page>) -> Response {
+    let operators = routes.broker.operators().await;
+    let Some((users, files)) = operators.users.as_ref().zip(routes.files(&operators)) else {
         return Json(json!({ "api": 1, "users": [], "total": 0, "next": null, "file": null }))
             .into_response();
     };
@@ -96,17 +94,17 @@ struct PasswordBody {
 }
 
 async fn set(
-    State(desk): State<UserRoutes>,
+    State(routes): State<UserRoutes>,
     Part(user): Part<String>,
     by: Option<Extension<By>>,
-    wish: Option<Json<PasswordBody>>,
+    body: Option<Json<PasswordBody>>,
 ) -> Response {
-    let given = wish.unwrap_or_default().0.password;
-    let (operators, shown) = (desk.operator_logins.operators().await, plain(&user, NAME_BYTES_MAX));
-    let Some(files) = desk.files(&operators) else { return everybody_may() };
-    if let Err(what) = check_name(&user)
-        .map_err(|error| error.to_string())
-        .and_then(|()| given.as_deref().map_or(Ok(()), check_password))
+    let given = body.unwrap_or_default().0.password;
+    let (operators, shown) = (routes.broker.operators().await, plain(&user, NAME_BYTES_MAX));
+    let Some(files) = routes.files(&operators) else { return no_password_file() };
+    let bad_password = given.as_deref().and_then(|given| check_password(given).err());
+    if let Some(what) =
+        check_name(&user).err().map(|error| error.to_string()).or(bad_password.map(|error| error.to_string()))
     {
         return refuse(StatusCode::BAD_REQUEST, "bad_input", &format!("{what}; nothing was changed"));
     }
@@ -129,45 +127,53 @@ async fn set(
     }
     info!("{} has set the password of the user {shown}", name(by));
     let made = given.is_none().then_some(made);
-    Json(json!({ "api": 1, "password": made, "trouble": taken_up(&desk).await })).into_response()
+    Json(json!({ "api": 1, "password": made, "trouble": reload(&routes).await })).into_response()
 }
 
 async fn remove(
-    State(desk): State<UserRoutes>,
+    State(routes): State<UserRoutes>,
     Part(user): Part<String>,
     by: Option<Extension<By>>,
 ) -> Response {
-    let (operators, shown) = (desk.operator_logins.operators().await, plain(&user, NAME_BYTES_MAX));
-    let Some(files) = desk.files(&operators) else { return everybody_may() };
+    let (operators, shown) = (routes.broker.operators().await, plain(&user, NAME_BYTES_MAX));
+    let Some(files) = routes.files(&operators) else { return no_password_file() };
     if operators.stored(&user).is_none() {
         let error = format!("there is no user \"{shown}\"");
         return refuse(StatusCode::NOT_FOUND, "unknown_user", &error);
     }
-    if let Err(response) = written(move || take_out(&files, &user)).await {
+    if let Err(response) = written(move || remove_user(&files, &user)).await {
         return response;
     }
     info!("{} has deleted the user {shown}", name(by));
-    Json(json!({ "api": 1, "trouble": taken_up(&desk).await })).into_response()
+    Json(json!({ "api": 1, "trouble": reload(&routes).await })).into_response()
 }
 
-fn take_out(files: &PasswordFiles, user: &str) -> std::io::Result<()> {
+fn remove_user(files: &PasswordFiles, user: &str) -> std::io::Result<()> {
     let is_configured = !files.are_one() && names(&edit::read(&files.configured, FILE_BYTES_MAX)?, user);
     let change = if is_configured { Change::Bar } else { Change::Remove };
     edit::edit(&files.own, FILE_BYTES_MAX, |text| changed(text, user, change))
 }
 
-fn everybody_may() -> Response {
+fn no_password_file() -> Response {
     let error = "there are no users here: set access.password_file, then run tidegate reload";
     refuse(StatusCode::CONFLICT, "no_users", error)
 }
 
-fn check_password(password: &str) -> Result<(), String> {
+#[derive(Debug, thiserror::Error)]
+enum PasswordError {
+    #[error("the password is empty")]
+    Empty,
+    #[error("the password is longer than {PASSWORD_BYTES_MAX} bytes")]
+    TooLong,
+    #[error("the password holds a control character")]
+    ControlCharacter,
+}
+
+fn check_password(password: &str) -> Result<(), PasswordError> {
     match password.len() {
-        0 => Err("the password is empty".into()),
-        length if length > PASSWORD_BYTES_MAX => {
-            Err(format!("the password is longer than {PASSWORD_BYTES_MAX} bytes"))
-        }
-        _ if password.chars().any(char::is_control) => Err("the password holds a control character".into()),
+        0 => Err(PasswordError::Empty),
+        length if length > PASSWORD_BYTES_MAX => Err(PasswordError::TooLong),
+        _ if password.chars().any(char::is_control) => Err(PasswordError::ControlCharacter),
         _ => Ok(()),
     }
 }
@@ -187,8 +193,8 @@ async fn written(write: impl FnOnce() -> std::io::Result<()> + Send + 'static) -
 }
 
 /// Puts into force what was written; a sentence, if something is in the way.
-async fn taken_up(desk: &UserRoutes) -> Option<String> {
-    let what = desk.reloads.reload().await.err()?;
+async fn reload(routes: &UserRoutes) -> Option<String> {
+    let what = routes.broker.reload().await.err()?;
     Some(format!("It is written, and counts once the configuration is in order: {what}"))
 }
 
@@ -208,7 +214,7 @@ mod tests {
         for saved in [text.as_bytes(), &wide[..]] {
             std::fs::write(&files.configured, saved).unwrap();
             for user in ["ann", "bob"] {
-                take_out(&files, user).unwrap();
+                remove_user(&files, user).unwrap();
             }
             let own = std::fs::read_to_string(&files.own).unwrap();
             assert!(own.ends_with("\nann:!\nbob:!\n"), "{own}");

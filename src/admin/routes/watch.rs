@@ -13,144 +13,38 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::{Value, json};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::messages::{KeptReply, PublishBody, PublishReply, RetainedQuery};
 use crate::http::authorize::refuse;
 use crate::http::chunks;
+use crate::request::messages::{MessageRequest, Topics, WatchUpdate};
+use crate::request::{NoReply, Request, Requester};
 
 /// How long somebody may watch.
 pub const WATCH_MAX: Duration = Duration::from_secs(600);
 /// When nothing passes, the connection is kept open so often.
 const ALIVE_EVERY: Duration = Duration::from_secs(10);
-/// Questions that may wait for the broker.
-const REQUESTS_MAX: usize = 16;
-/// Milliseconds that the broker has for an answer.
-const ANSWER_MILLIS_MAX: u64 = 4000;
-
-/// A message that has passed.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Passed {
-    /// When, in milliseconds since 1970.
-    pub at: u64,
-    /// Its topic.
-    pub topic: String,
-    /// Who has sent it; `None`: it is a will.
-    pub client: Option<String>,
-    /// Its quality of service.
-    pub qos: u8,
-    /// Its RETAIN flag.
-    pub retain: bool,
-    /// Bytes of its payload.
-    pub bytes: u64,
-    /// The payload's beginning, if it is text.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub text: Option<String>,
-    /// The payload's beginning, if it is no text.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub hex: Option<String>,
-}
-
-/// What has passed since the last one.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct WatchUpdate {
-    /// The messages that are shown.
-    pub messages: Vec<Passed>,
-    /// How many are not.
-    pub skipped: u64,
-}
-
-/// Topics that begin alike.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Topic {
-    /// A topic, or a filter for all that begin so.
-    pub topic: String,
-    /// Messages a second.
-    pub per_s: f64,
-    /// Their sizes.
-    pub bytes_per_s: f64,
-}
-
-/// The answer of `GET /api/v1/topics`.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Topics {
-    /// Version of the interface.
-    pub api: u32,
-    /// The most frequent ones first; `None`: counting has just begun, ask again in two seconds.
-    pub topics: Option<Vec<Topic>>,
-}
-
-/// Where the answer to somebody who wants to watch goes; the error is a sentence.
-pub type WatchReply = oneshot::Sender<Result<mpsc::Receiver<WatchUpdate>, String>>;
-
-/// What is asked.
-#[derive(Debug)]
-pub enum WatchRequest {
-    /// Somebody watches this filter until the channel is closed.
-    Watch(String, WatchReply),
-    /// Which topics occur most.
-    Topics(oneshot::Sender<Option<Vec<Topic>>>),
-    /// Some of the retained messages.
-    Retained(RetainedQuery, KeptReply),
-    /// A message is to be published, whoever may do so.
-    Publish(PublishBody, PublishReply),
-}
-
-/// The driver's end.
-pub type WatchRequests = mpsc::Receiver<WatchRequest>;
-
-/// Asks the driver. Cheap to clone.
-#[derive(Clone, Debug)]
-pub struct Watches {
-    requests: mpsc::Sender<WatchRequest>,
-}
-
-/// Makes both ends.
-#[must_use]
-pub fn watch_channel() -> (Watches, WatchRequests) {
-    let (requests, receiver) = mpsc::channel(REQUESTS_MAX);
-    (Watches { requests }, receiver)
-}
-
-impl Watches {
-    /// `None`: the broker did not answer in time.
-    pub(crate) async fn ask<T>(
-        &self,
-        question: impl FnOnce(oneshot::Sender<T>) -> WatchRequest,
-    ) -> Option<T> {
-        let (sender, answer) = oneshot::channel();
-        let ask = async {
-            self.requests.send(question(sender)).await.ok()?;
-            answer.await.ok()
-        };
-        tokio::time::timeout(Duration::from_millis(ANSWER_MILLIS_MAX), ask).await.ok().flatten()
-    }
-}
-
 /// For viewers: no payload is shown.
-pub(crate) fn looks(source: Watches) -> Router {
-    Router::new().route("/api/v1/topics", get(topics)).with_state(source)
+pub(crate) fn viewer_routes(broker: Requester) -> Router {
+    Router::new().route("/api/v1/topics", get(topics)).with_state(broker)
 }
 
 /// For operators.
-pub(crate) fn acts(source: Watches) -> Router {
-    Router::new().route("/api/v1/watch", get(watch)).with_state(source)
+pub(crate) fn operator_routes(broker: Requester) -> Router {
+    Router::new().route("/api/v1/watch", get(watch)).with_state(broker)
 }
 
 pub(crate) fn unavailable() -> Response {
-    refuse(StatusCode::SERVICE_UNAVAILABLE, "no_answer", "the broker did not answer in time")
+    refuse(StatusCode::SERVICE_UNAVAILABLE, "no_answer", &NoReply::Timeout.to_string())
 }
 
-async fn topics(State(source): State<Watches>) -> Response {
-    match source.ask(WatchRequest::Topics).await {
-        Some(topics) => Json(Topics { api: 1, topics }).into_response(),
-        None => unavailable(),
+async fn topics(State(broker): State<Requester>) -> Response {
+    match broker.call(|reply| Request::Message(MessageRequest::Topics(reply))).await {
+        Ok(topics) => Json(Topics { api: 1, topics }).into_response(),
+        Err(_) => unavailable(),
     }
 }
 
@@ -159,44 +53,44 @@ struct WatchQuery {
     filter: String,
 }
 
-async fn watch(State(source): State<Watches>, Query(wanted): Query<WatchQuery>) -> Response {
-    match source.ask(|reply| WatchRequest::Watch(wanted.filter, reply)).await {
-        Some(Ok(sights)) => {
+async fn watch(State(broker): State<Requester>, Query(query): Query<WatchQuery>) -> Response {
+    match broker.call(|reply| Request::Message(MessageRequest::Watch(query.filter, reply))).await {
+        Ok(Ok(updates)) => {
             let (sender, events) = mpsc::channel(1);
-            tokio::spawn(tell(sights, sender));
-            let about = [(header::CONTENT_TYPE, "text/event-stream"), (header::CACHE_CONTROL, "no-store")];
-            (about, chunks::body(events)).into_response()
+            tokio::spawn(stream_events(updates, sender));
+            let headers = [(header::CONTENT_TYPE, "text/event-stream"), (header::CACHE_CONTROL, "no-store")];
+            (headers, chunks::body(events)).into_response()
         }
-        Some(Err(error)) => refuse(StatusCode::CONFLICT, "not_watched", &error),
-        None => unavailable(),
+        Ok(Err(error)) => refuse(StatusCode::CONFLICT, "not_watched", &error.to_string()),
+        Err(_) => unavailable(),
     }
 }
 
 /// Makes events of what is seen, until nobody reads them any more or the time is over.
-async fn tell(mut sights: mpsc::Receiver<WatchUpdate>, events: mpsc::Sender<Bytes>) {
+async fn stream_events(mut updates: mpsc::Receiver<WatchUpdate>, events: mpsc::Sender<Bytes>) {
     let end = Instant::now() + WATCH_MAX;
     loop {
-        let sight = tokio::select! {
-            sight = sights.recv() => sight,
+        let update = tokio::select! {
+            update = updates.recv() => update,
             () = tokio::time::sleep(ALIVE_EVERY) => Some(WatchUpdate::default()),
             () = tokio::time::sleep_until(end) => None,
             () = events.closed() => return,
         };
-        let text = sight.as_ref().map_or_else(|| event("end", &json!({})), written);
-        if events.send(text.into()).await.is_err() || sight.is_none() {
+        let text = update.as_ref().map_or_else(|| event("end", &json!({})), written);
+        if events.send(text.into()).await.is_err() || update.is_none() {
             return;
         }
     }
 }
 
-fn written(sight: &WatchUpdate) -> String {
-    if *sight == WatchUpdate::default() {
+fn written(update: &WatchUpdate) -> String {
+    if *update == WatchUpdate::default() {
         return ":\n\n".to_owned();
     }
-    let messages = sight.messages.iter().map(|message| event("message", &json!(message)));
+    let messages = update.messages.iter().map(|message| event("message", &json!(message)));
     let mut out: String = messages.collect();
-    if sight.skipped > 0 {
-        out += &event("skipped", &json!({ "skipped": sight.skipped }));
+    if update.skipped > 0 {
+        out += &event("skipped", &json!({ "skipped": update.skipped }));
     }
     out
 }
@@ -208,6 +102,7 @@ fn event(name: &str, data: &Value) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::request::messages::Passed;
 
     #[test]
     fn what_is_seen_becomes_events_and_silence_a_sign_of_life() {

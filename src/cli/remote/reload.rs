@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use anyhow::bail;
 use serde_json::Value;
 use tidegate_admin::client::{self, ClientError};
-use tidegate_admin::routes::reload::{ReloadReport, Waiting};
+use tidegate_admin::request::reload::{ReloadReport, Waiting};
 use tidegate_settings::{KeySource, SettingsError};
 
 use crate::{EXIT_INCOMPLETE, SettingsArgs, say};

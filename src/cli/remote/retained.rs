@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use anyhow::{Context, anyhow};
 use clap::{Args, Subcommand};
 use tidegate_admin::client;
-use tidegate_admin::routes::messages::{Kept, KeptPart};
+use tidegate_admin::request::messages::{Kept, KeptPart};
 use tidegate_model::refusals::text::plain;
 use tidegate_model::text::percent;
 

@@ -9,7 +9,7 @@ use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use tidegate_admin::client;
 use tidegate_admin::report::table::{bytes, duration};
-use tidegate_admin::routes::clients::{CLIENTS_LISTED_MAX, Client, ClientResponse, Framed};
+use tidegate_admin::request::clients::{CLIENTS_LISTED_MAX, Client, ClientEnvelope, ClientResponse};
 use tidegate_model::refusals::text::plain;
 use tidegate_model::text::percent;
 
@@ -84,7 +84,8 @@ pub fn session(args: &SessionArgs) -> anyhow::Result<ExitCode> {
 }
 
 fn read(body: &str) -> anyhow::Result<ClientResponse> {
-    let framed: Framed = serde_json::from_str(body).context("the answer does not fit this version")?;
+    let framed: ClientEnvelope =
+        serde_json::from_str(body).context("the answer does not fit this version")?;
     Ok(framed.answer)
 }
 

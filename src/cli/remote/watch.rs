@@ -6,7 +6,7 @@ use anyhow::Context;
 use clap::Args;
 use serde_json::Value;
 use tidegate_admin::client::follow::follow;
-use tidegate_admin::routes::watch::Passed;
+use tidegate_admin::request::messages::Passed;
 use tidegate_model::refusals::text::plain;
 use tidegate_model::text::percent;
 

@@ -6,7 +6,7 @@ use anyhow::{Context, bail};
 use clap::Args;
 use tidegate_admin::report::refused::Refused;
 use tidegate_admin::report::table::{bytes, duration};
-use tidegate_admin::routes::clients::{Client, ClientDetails, ClientResponse, Framed};
+use tidegate_admin::request::clients::{Client, ClientDetails, ClientEnvelope, ClientResponse};
 use tidegate_model::refusals::text::plain;
 use tidegate_model::text::percent;
 
@@ -45,7 +45,8 @@ pub fn why(args: &WhyArgs) -> anyhow::Result<ExitCode> {
         say(&format!("{body}\n"))?;
         return Ok(ExitCode::SUCCESS);
     }
-    let framed: Framed = serde_json::from_str(&body).context("the answer does not fit this version")?;
+    let framed: ClientEnvelope =
+        serde_json::from_str(&body).context("the answer does not fit this version")?;
     let text = match (&framed.answer, &args.name) {
         (ClientResponse::Refused(refused), _) => lately(refused, framed.now),
         (ClientResponse::Client(known), Some(name)) => about(name, known, framed.now),
@@ -172,7 +173,7 @@ fn list(texts: impl ExactSizeIterator<Item = String>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use tidegate_admin::routes::clients::{SentTo, Subscription};
+    use tidegate_admin::request::clients::{SentTo, Subscription};
 
     use super::*;
 

@@ -170,7 +170,7 @@ fn listeners(settings: &Settings, unit: Option<&Unit>, found: &mut Findings) {
     for listener in &settings.listeners {
         let at = |what: String| format!("listener {}: {what}", listener.url);
         if let Some(files) = &listener.tls {
-            found.faults.extend(server_config(files).err().map(at));
+            found.faults.extend(server_config(files).err().map(|error| at(error.to_string())));
             found.warnings.extend(listener_doubts(files).into_iter().map(at));
         }
         if let Endpoint::Path(path) = &listener.endpoint {
@@ -197,7 +197,7 @@ fn listeners(settings: &Settings, unit: Option<&Unit>, found: &mut Findings) {
 fn page(settings: &Settings, found: &mut Findings) {
     let Some(files) = &settings.admin.tls else { return };
     let at = |what: String| format!("admin.http: {what}");
-    found.faults.extend(server_config(files).err().map(at));
+    found.faults.extend(server_config(files).err().map(|error| at(error.to_string())));
     found.warnings.extend(listener_doubts(files).into_iter().map(at));
 }
 
@@ -258,7 +258,7 @@ fn bridges(settings: &Settings, found: &mut Findings) {
         for finding in link_findings(&tls) {
             match finding {
                 Ok(doubt) => found.warnings.push(at(doubt)),
-                Err(fault) => found.faults.push(at(fault)),
+                Err(fault) => found.faults.push(at(fault.to_string())),
             }
         }
         if let Some(path) = &link.password_file

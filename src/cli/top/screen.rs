@@ -10,8 +10,8 @@ use serde_json::Value;
 use tidegate_admin::client::{self, ClientError};
 use tidegate_admin::report::overview::QueueView;
 use tidegate_admin::report::refused::Refused;
-use tidegate_admin::routes::clients::{Client, ClientResponse, Framed};
-use tidegate_admin::routes::watch::{Topic, Topics};
+use tidegate_admin::request::clients::{Client, ClientEnvelope, ClientResponse};
+use tidegate_admin::request::messages::{Topic, Topics};
 use tidegate_admin::{Overview, Status};
 use tidegate_model::refusals::text::plain;
 use tidegate_model::text::percent;
@@ -178,7 +178,7 @@ impl Source {
             View::Devices => {
                 let (sort, find, limit) = (wish.sort, percent(&wish.find), wish.rows);
                 let path = format!("/api/v1/clients?sort={sort}&find={find}&limit={limit}");
-                let ClientResponse::Clients(clients) = self.get::<Framed>(&path)?.answer else {
+                let ClientResponse::Clients(clients) = self.get::<ClientEnvelope>(&path)?.answer else {
                     anyhow::bail!("an unexpected answer")
                 };
                 List::Devices(clients)
@@ -191,7 +191,8 @@ impl Source {
             }
             View::Topics => List::Topics(self.get::<Topics>("/api/v1/topics")?.topics),
             View::Refused => {
-                let ClientResponse::Refused(refused) = self.get::<Framed>("/api/v1/refused")?.answer else {
+                let ClientResponse::Refused(refused) = self.get::<ClientEnvelope>("/api/v1/refused")?.answer
+                else {
                     anyhow::bail!("an unexpected answer")
                 };
                 List::Refused(refused)
@@ -211,7 +212,7 @@ impl Source {
     }
 
     fn client(&self, name: &str) -> anyhow::Result<String> {
-        let framed: Framed = self.get(&format!("/api/v1/clients/{}", percent(name)))?;
+        let framed: ClientEnvelope = self.get(&format!("/api/v1/clients/{}", percent(name)))?;
         let ClientResponse::Client(known) = framed.answer else { anyhow::bail!("an unexpected answer") };
         Ok(why::about(name, &known, framed.now))
     }

@@ -1,6 +1,6 @@
 use tidegate_admin::report::overview::{Flow, GatewayView, LinkView, Overview, Problem, ProcessView};
 use tidegate_admin::report::status::{QueueStatus, Status};
-use tidegate_admin::routes::clients::Client;
+use tidegate_admin::request::clients::Client;
 
 use super::app::{App, Step, Subject, TopAction};
 use super::screen::{Counted, Histories, List, Rates, Snapshot};

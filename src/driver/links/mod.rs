@@ -8,7 +8,7 @@ mod tests;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use tidegate_admin::routes::reload::{BridgeChange, Waiting};
+use tidegate_admin::request::reload::{BridgeChange, Waiting};
 use tidegate_bridge::config::LinkConfig;
 use tidegate_bridge::config::rules::{Direction, RuleSet};
 use tidegate_bridge::targets::sharding;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tidegate_admin::fleet::Reporter;
 use tidegate_admin::fleet::notify::tell;
-use tidegate_admin::report::source::StatusSource;
+use tidegate_admin::request::Requester;
 use tidegate_bridge::config::LinkConfig;
 use tidegate_bridge::io::port::PortRequests;
 use tidegate_bridge::io::{LinkClock, run_link};
@@ -128,7 +128,7 @@ impl Running {
         status: Arc<LinkStatus>,
         ports: PortRequests,
         clock: LinkClock,
-        source: StatusSource,
+        broker: Requester,
     ) -> Self {
         let (stop, stopped) = watch::channel(false);
         let name = config.name.clone();
@@ -143,7 +143,7 @@ impl Running {
                 let _first_report = tokio::time::timeout(FIRST_REPORT_MAX, reported).await;
                 link.await;
             };
-            tokio::join!(tell(source, status, reporter, first, stopped), link);
+            tokio::join!(tell(broker, status, reporter, first, stopped), link);
         });
         Self { name, stop, task }
     }
@@ -166,7 +166,7 @@ pub async fn serve(
     mut orders: mpsc::Receiver<Order>,
     ports: PortRequests,
     clock: LinkClock,
-    source: StatusSource,
+    broker: Requester,
     mut stop: watch::Receiver<bool>,
 ) {
     let mut running: Vec<Running> = Vec::new();
@@ -178,7 +178,7 @@ pub async fn serve(
         match order {
             Some(Order::Start(links)) => {
                 let start =
-                    |(config, status)| Running::start(config, status, ports.clone(), clock, source.clone());
+                    |(config, status)| Running::start(config, status, ports.clone(), clock, broker.clone());
                 running.extend(links.into_iter().map(start));
             }
             Some(Order::End(names, ended)) => {

@@ -3,7 +3,6 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use anyhow::{Context, anyhow};
 use tidegate_model::api::protocol::Protocol;
 use tidegate_model::refusals::{Cause, Who};
 use tidegate_net::origin::{Origin, PeerAddress};
@@ -11,8 +10,8 @@ use tidegate_settings::{Listener, Transport};
 use tokio::sync::{Notify, mpsc};
 use tracing::debug;
 
-use super::handshakes::{AdminListener, Admitted, Arrival, RejectedHandshakes};
-use super::{Bound, Listening};
+use super::handshakes::{Admitted, Arrival, HandshakeListener, Rejection};
+use super::{Bound, ListenError, Listening};
 use crate::listen;
 use crate::reactor::admission::Gate;
 use crate::reactor::connection::{self, Incoming};
@@ -26,7 +25,7 @@ pub struct Listeners {
     /// Those that need no handshake.
     pub plain: Vec<PlainListener>,
     /// Those that do.
-    pub doors: Vec<AdminListener>,
+    pub with_handshake: Vec<HandshakeListener>,
     /// What they show to clients.
     pub certificates: Certificates,
 }
@@ -44,11 +43,11 @@ pub struct PlainListener {
 ///
 /// # Errors
 /// Names the address that cannot be bound, or the file that cannot be used, and why.
-pub fn bind(settings: &[Listener]) -> anyhow::Result<Listeners> {
+pub fn bind(settings: &[Listener]) -> Result<Listeners, ListenError> {
     let mut listeners = Listeners::default();
     for (index, listener) in settings.iter().enumerate() {
-        let index = u16::try_from(index).context("more listeners than can be counted")?;
-        let certificates = ListenerCertificates::load(listener).map_err(|what| anyhow!(what))?;
+        let index = u16::try_from(index).map_err(|_| ListenError::TooMany)?;
+        let certificates = ListenerCertificates::load(listener);
         certificates.iter().for_each(|certificates| listeners.certificates.add(certificates));
         let Some(bound) = listen::bind(listener)? else { continue };
         let plain =
@@ -64,15 +63,16 @@ pub fn bind(settings: &[Listener]) -> anyhow::Result<Listeners> {
                 };
                 listeners.plain.push(PlainListener { bound, protocol, origin });
             }
-            _ => {
-                listeners.doors.push(AdminListener { index, listener: listener.clone(), bound, certificates })
-            }
+            _ => listeners.with_handshake.push(HandshakeListener {
+                index,
+                listener: listener.clone(),
+                bound,
+                certificates,
+            }),
         }
     }
-    if listeners.plain.is_empty() && listeners.doors.is_empty() {
-        anyhow::bail!(
-            "this machine has no IPv6, and all listeners are for it: write an IPv4 address, 0.0.0.0 for all of them"
-        );
+    if listeners.plain.is_empty() && listeners.with_handshake.is_empty() {
+        return Err(ListenError::NoIpv6);
     }
     Ok(listeners)
 }
@@ -96,10 +96,7 @@ pub async fn run(reactor: Rc<Reactor>, listener: PlainListener, rate_max: Option
                 admit(&reactor, stream, protocol, Origin { peer, ..origin.clone() }, incoming);
             }
             Err(full) => {
-                turn_away(
-                    &reactor,
-                    &RejectedHandshakes { cause: Cause::Full, detail: full.to_string(), from: peer },
-                );
+                reject(&reactor, &Rejection { cause: Cause::Full, detail: full.to_string(), from: peer });
             }
         }
     }
@@ -110,8 +107,8 @@ pub async fn receive(reactor: Rc<Reactor>, mut arrivals: mpsc::Receiver<Arrival>
     while let Some(arrival) = arrivals.recv().await {
         let Admitted { socket, layers, early, protocol, origin, pass } = match arrival {
             Arrival::Admitted(admitted) => admitted,
-            Arrival::TurnedAway(away) => {
-                turn_away(&reactor, &away);
+            Arrival::Rejected(rejection) => {
+                reject(&reactor, &rejection);
                 continue;
             }
         };
@@ -123,13 +120,13 @@ pub async fn receive(reactor: Rc<Reactor>, mut arrivals: mpsc::Receiver<Arrival>
     }
 }
 
-fn turn_away(reactor: &Reactor, away: &RejectedHandshakes) {
-    let address = match away.from {
+fn reject(reactor: &Reactor, rejection: &Rejection) {
+    let address = match rejection.from {
         PeerAddress::Ip(address) => Some(address.ip()),
         PeerAddress::Local => None,
     };
     let who = Who { address, ..Who::default() };
-    reactor.hub.borrow_mut().note_refusal(away.cause, who, &away.detail, reactor.now());
+    reactor.hub.borrow_mut().note_refusal(rejection.cause, who, &rejection.detail, reactor.now());
 }
 
 fn admit(reactor: &Rc<Reactor>, stream: Stream, protocol: Protocol, origin: Origin, incoming: Incoming) {

@@ -6,12 +6,11 @@ pub(crate) mod handshakes;
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
-use anyhow::{Context, anyhow};
 use rustix::io::Errno;
 use socket2::{Domain, SockAddr, Socket, TcpKeepalive, Type};
 use tidegate_files::rights;
@@ -35,6 +34,38 @@ const FOLDER_PAUSE: Duration = Duration::from_secs(1);
 const TCP_KEEPALIVE_IDLE: Duration = Duration::from_secs(120);
 const TCP_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
 
+/// Why the listeners cannot be bound.
+#[derive(Debug, thiserror::Error)]
+pub enum ListenError {
+    #[error("cannot listen on {url} ({addr}): {error}; {}", rights::cannot_listen(.error, *.addr))]
+    Tcp { url: String, addr: SocketAddr, error: io::Error },
+    #[error("cannot listen on {0}: {1}")]
+    Unix(String, UnixSocketError),
+    #[error("more listeners than can be counted")]
+    TooMany,
+    #[error(
+        "this machine has no IPv6, and all listeners are for it: write an IPv4 address, 0.0.0.0 for all of them"
+    )]
+    NoIpv6,
+}
+
+/// Why a Unix socket cannot be bound.
+#[derive(Debug, thiserror::Error)]
+pub enum UnixSocketError {
+    #[error("{0}")]
+    NotASocket(&'static str),
+    #[error("another process answers on this socket")]
+    InUse,
+    #[error("{error}; {}", rights::remedy(.folder, true))]
+    Denied { error: io::Error, folder: PathBuf },
+    #[error("{}", rights::no_folder(.0))]
+    NoFolder(PathBuf),
+    #[error("its permissions cannot be set: {0}")]
+    Permissions(io::Error),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
 /// A bound socket that no event loop knows yet.
 #[derive(Debug)]
 pub enum Bound {
@@ -53,14 +84,12 @@ pub enum Bound {
 ///
 /// # Errors
 /// Names the address that cannot be bound, why, and what to do.
-pub fn bind(listener: &Listener) -> anyhow::Result<Option<Bound>> {
+pub fn bind(listener: &Listener) -> Result<Option<Bound>, ListenError> {
     match &listener.endpoint {
-        Endpoint::Ip(addr) => bind_tcp(*addr, listener).map_err(|error| {
-            anyhow!(
-                "cannot listen on {} ({addr}): {error}; {}",
-                listener.url,
-                rights::cannot_listen(&error, *addr)
-            )
+        Endpoint::Ip(addr) => bind_tcp(*addr, listener).map_err(|error| ListenError::Tcp {
+            url: listener.url.clone(),
+            addr: *addr,
+            error,
         }),
         Endpoint::Path(path) if path.parent().is_some_and(|folder| !folder.exists()) => {
             // Folders below /run are gone after each boot, until the program that they belong to makes them
@@ -74,7 +103,7 @@ pub fn bind(listener: &Listener) -> anyhow::Result<Option<Bound>> {
         }
         Endpoint::Path(path) => {
             let bound = bind_unix(path, listener).map(Bound::Unix);
-            bound.map(Some).with_context(|| format!("cannot listen on {}", listener.url))
+            bound.map(Some).map_err(|error| ListenError::Unix(listener.url.clone(), error))
         }
     }
 }
@@ -155,14 +184,14 @@ fn open(addr: SocketAddr, ipv6_only: bool, is_awaited: bool) -> io::Result<std::
 }
 
 /// Replaces a socket on which nobody answers.
-fn bind_unix(path: &Path, listener: &Listener) -> anyhow::Result<std::os::unix::net::UnixListener> {
+fn bind_unix(path: &Path, listener: &Listener) -> Result<std::os::unix::net::UnixListener, UnixSocketError> {
     if let Some(what) = rights::not_a_socket(path) {
-        anyhow::bail!(what);
+        return Err(UnixSocketError::NotASocket(what));
     }
     match fs::symlink_metadata(path) {
         Ok(_) => match std::os::unix::net::UnixStream::connect(path) {
             Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => fs::remove_file(path)?,
-            _ => anyhow::bail!("another process answers on this socket"),
+            _ => return Err(UnixSocketError::InUse),
         },
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(error) => return Err(error.into()),
@@ -172,15 +201,14 @@ fn bind_unix(path: &Path, listener: &Listener) -> anyhow::Result<std::os::unix::
     socket.bind(&SockAddr::unix(path)?).map_err(|error| {
         let folder = path.parent().unwrap_or(Path::new("/"));
         match error.kind() {
-            io::ErrorKind::PermissionDenied => anyhow!("{error}; {}", rights::remedy(folder, true)),
-            io::ErrorKind::NotFound => anyhow!(rights::no_folder(path)),
+            io::ErrorKind::PermissionDenied => UnixSocketError::Denied { error, folder: folder.to_owned() },
+            io::ErrorKind::NotFound => UnixSocketError::NoFolder(path.to_owned()),
             _ => error.into(),
         }
     })?;
     if let Some(mode) = listener.mode {
         // Before anybody can connect: nobody can until the socket listens.
-        fs::set_permissions(path, fs::Permissions::from_mode(mode))
-            .context("its permissions cannot be set")?;
+        fs::set_permissions(path, fs::Permissions::from_mode(mode)).map_err(UnixSocketError::Permissions)?;
     }
     socket.listen(BACKLOG)?;
     info!(path = %path.display(), url = listener.url, "listening for {}", listener.protocol.map_or("WebSockets".into(), |p| p.to_string()));
@@ -198,7 +226,7 @@ async fn bind_later(path: &Path, listener: &Listener) -> UnixListener {
         match bind_unix(path, listener).and_then(|bound| Ok(UnixListener::from_std(bound)?)) {
             Ok(bound) => return bound,
             Err(error) if !std::mem::replace(&mut told, true) => {
-                warn!("cannot listen on {} yet: {error:#}", listener.url);
+                warn!("cannot listen on {} yet: {error}", listener.url);
             }
             Err(_) => {}
         }

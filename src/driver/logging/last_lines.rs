@@ -63,7 +63,7 @@ mod tests {
         });
         let lines = log::lines(0).lines;
         let line = lines.iter().find(|line| line.text.contains("last lines")).unwrap();
-        assert_eq!((line.level.as_str(), line.part.as_str()), ("warn", "logging"));
+        assert_eq!((line.level.as_str(), line.part.as_str()), ("warn", "driver"));
         assert_eq!(line.text, "nearly full of last lines queue=\"a\\u{1b}\" error=b");
         assert!(lines.iter().all(|line| !line.text.contains("not this one")));
     }

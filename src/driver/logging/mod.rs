@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use memchr::memmem;
-use tidegate_settings::{CRATE_PREFIX, LogFormat, LogSettings, TARGET_PREFIX};
+use tidegate_settings::{CRATE_PREFIX, DirectiveError, LogFormat, LogSettings, TARGET_PREFIX};
 use tracing::{Event, Level, Metadata, Subscriber};
 use tracing_appender::non_blocking::{ErrorCounter, NonBlocking, NonBlockingBuilder, WorkerGuard};
 use tracing_subscriber::filter::Targets;
@@ -39,7 +39,7 @@ pub enum LogError {
         /// As they were written.
         directives: String,
         /// What is wrong.
-        reason: String,
+        reason: DirectiveError,
     },
     /// A process has one log.
     #[error("logging was started before")]
@@ -147,7 +147,7 @@ fn filter(place: &'static str, directives: &str) -> Result<Targets, LogError> {
     LogSettings::directives(directives).map_err(|error| LogError::BadLevel {
         place,
         directives: directives.to_owned(),
-        reason: error.to_string(),
+        reason: error,
     })
 }
 
@@ -304,8 +304,8 @@ mod tests {
     fn directives_name_levels_for_all_and_for_parts() {
         let filter = LogSettings::directives("info, tidegate::bridge=debug,, tidegate::store=warn").unwrap();
         let shown = |target: &str, level| filter.would_enable(target, &level);
-        assert!(shown("tidegate::driver", Level::INFO) && !shown("tidegate::driver", Level::DEBUG));
-        assert!(shown("tidegate::bridge::link", Level::DEBUG));
+        assert!(shown("tidegate_driver", Level::INFO) && !shown("tidegate_driver", Level::DEBUG));
+        assert!(shown("tidegate_bridge::link", Level::DEBUG));
         assert!(LogSettings::directives("tidegate=loud").is_err());
         assert!(!LogSettings::directives("off").unwrap().would_enable("tidegate", &Level::ERROR));
     }
@@ -327,7 +327,7 @@ mod tests {
         });
         assert_eq!(
             text,
-            "<4> WARN tidegate::logging::tests: nearly full queue=\"a\"\n<6> INFO tidegate::logging::tests: up\n"
+            "<4> WARN tidegate::driver::logging::tests: nearly full queue=\"a\"\n<6> INFO tidegate::driver::logging::tests: up\n"
         );
     }
 

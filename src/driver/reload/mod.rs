@@ -13,11 +13,12 @@ use std::time::Duration;
 
 use tidegate_access::Users;
 use tidegate_access::policy::Access;
-use tidegate_admin::routes::reload::{ReloadReport, ReloadRequests};
+use tidegate_admin::request::reload::ReloadReport;
+use tidegate_admin::request::{Reply, RequestError, Slot};
 use tidegate_bridge::config::LinkConfig;
 use tidegate_model::limits::Limits;
 use tidegate_settings::{Listener, Loaded, Settings, SettingsError};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, mpsc};
 use tracing::{error, info, warn};
 
 use crate::links;
@@ -50,7 +51,7 @@ pub struct Reloader {
     /// What it takes.
     pub reload: Reload,
     /// Who asks for it.
-    pub requests: ReloadRequests,
+    pub requests: mpsc::Receiver<(Reply<ReloadReport>, Slot)>,
     /// SIGHUP arrived.
     pub hangups: Rc<Notify>,
     /// Those of the listeners.
@@ -72,9 +73,10 @@ impl Reloader {
             let (has_leftovers, pause) = (self.has_leftovers(), self.look_pause());
             tokio::select! {
                 request = self.requests.recv() => {
-                    let Some(answer) = request else { return };
+                    let Some((reply, slot)) = request else { return };
+                    drop(slot);
                     // The asker may have given up; what was done is in the log.
-                    let _ = answer.send(self.run(&reactor).await);
+                    let _ = reply.send(self.run(&reactor).await);
                 }
                 () = self.hangups.notified() => {
                     let _logged = self.run(&reactor).await;
@@ -110,7 +112,7 @@ impl Reloader {
         self.running.replace(running);
     }
 
-    async fn run(&self, reactor: &Rc<Reactor>) -> Result<ReloadReport, String> {
+    async fn run(&self, reactor: &Rc<Reactor>) -> Result<ReloadReport, RequestError> {
         let done = self.try_run(reactor).await;
         match &done {
             Ok(report) => {
@@ -129,19 +131,19 @@ impl Reloader {
         done
     }
 
-    async fn try_run(&self, reactor: &Rc<Reactor>) -> Result<ReloadReport, String> {
+    async fn try_run(&self, reactor: &Rc<Reactor>) -> Result<ReloadReport, RequestError> {
         let load = Arc::clone(&self.reload.load);
         let certificates = self.certificates.clone();
         let old = reactor.hub.borrow().operators();
-        let read = move || -> Result<(Loaded, Access, Renewal), String> {
-            let loaded = load().map_err(|error| error.to_string())?;
-            let access = loaded.settings.read_access_again(&old).map_err(|error| error.to_string())?;
-            Ok((loaded, access, certificates.read()?))
+        let read = move || -> Result<(Loaded, Access, Renewal), RequestError> {
+            let loaded = load().map_err(RequestError::rejected)?;
+            let access = loaded.settings.read_access_again(&old).map_err(RequestError::rejected)?;
+            Ok((loaded, access, certificates.read().map_err(RequestError::rejected)?))
         };
-        let read = tokio::task::spawn_blocking(read).await.map_err(|error| error.to_string())?;
+        let read = tokio::task::spawn_blocking(read).await.map_err(RequestError::rejected)?;
         let (loaded, mut access, renewal) = read?;
         let settings = &loaded.settings;
-        let level = self.reload.log.prepare(&settings.log.level).map_err(|error| error.to_string())?;
+        let level = self.reload.log.prepare(&settings.log.level).map_err(RequestError::rejected)?;
         access.anonymous = self.anonymous(settings);
         let mut report = ReloadReport {
             users: access.policy.users.as_ref().map(|users| users.len() as u64),

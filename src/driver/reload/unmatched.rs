@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use tidegate_admin::routes::reload::UnmatchedMessages;
+use tidegate_admin::request::reload::UnmatchedMessages;
 use tidegate_broker::links::unmatched::Unmatched;
 use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::link::queue_names::UNMATCHED_SUFFIX;

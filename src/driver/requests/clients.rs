@@ -3,10 +3,11 @@
 use std::rc::Rc;
 
 use tidegate_admin::report::refused::Refused;
-use tidegate_admin::routes::clients::{
-    CLIENTS_LISTED_MAX, Client, ClientDetails, ClientListQuery, ClientRequest, ClientResponse, Declined,
-    Framed, Reply, SentTo, Sort, Subscription,
+use tidegate_admin::request::clients::{
+    CLIENTS_LISTED_MAX, Client, ClientDetails, ClientEnvelope, ClientListQuery, ClientRequest,
+    ClientResponse, SentTo, Sort, Subscription,
 };
+use tidegate_admin::request::{Reply, RequestError};
 use tidegate_broker::{Broker, SessionStatus};
 use tidegate_model::api::SessionExpiry;
 use tidegate_model::refusals::Entry;
@@ -17,16 +18,16 @@ use tidegate_net::origin::{Origin, PeerAddress};
 use crate::reactor::Reactor;
 
 /// Answers one question; the answer to an act comes when that is durable.
-pub fn answer(reactor: &Rc<Reactor>, question: ClientRequest, reply: Reply) {
+pub fn handle(reactor: &Rc<Reactor>, request: ClientRequest, reply: Reply<ClientEnvelope>) {
     let now = reactor.now();
     reactor.hub.borrow().look_at_senders(now.mono);
-    let result = match question {
+    let result = match request {
         ClientRequest::Refused => Ok(ClientResponse::Refused(refused(&reactor.hub.borrow(), |_| true))),
-        ClientRequest::Clients(wish) => {
-            Ok(ClientResponse::Clients(clients(&reactor.hub.borrow(), &wish, now)))
+        ClientRequest::Clients(query) => {
+            Ok(ClientResponse::Clients(clients(&reactor.hub.borrow(), &query, now)))
         }
         ClientRequest::Client(name) => {
-            Ok(ClientResponse::Client(Box::new(known(&reactor.hub.borrow(), &name, now))))
+            Ok(ClientResponse::Client(Box::new(details(&reactor.hub.borrow(), &name, now))))
         }
         ClientRequest::Disconnect(name) => {
             disconnect(&mut reactor.hub.borrow_mut(), &name, now).inspect(|_| reactor.flush.wake())
@@ -36,11 +37,11 @@ pub fn answer(reactor: &Rc<Reactor>, question: ClientRequest, reply: Reply) {
         }
     };
     // The asker may have given up.
-    let _ = reply.send(result.map(|answer| framed(reactor, answer, now)));
+    let _ = reply.send(result.map(|answer| envelope(reactor, answer, now)));
 }
 
-fn framed(reactor: &Reactor, answer: ClientResponse, now: Now) -> Framed {
-    Framed { api: 1, now: reactor.calendar().date(now.wall).0, answer }
+fn envelope(reactor: &Reactor, answer: ClientResponse, now: Now) -> ClientEnvelope {
+    ClientEnvelope { api: 1, now: reactor.calendar().date(now.wall).0, answer }
 }
 
 /// Those who were rejected, the latest first.
@@ -62,17 +63,17 @@ pub fn refused(hub: &Hub, wanted: impl Fn(&Entry) -> bool) -> Vec<Refused> {
         .collect()
 }
 
-fn clients(hub: &Hub, wish: &ClientListQuery, now: Now) -> Vec<Client> {
+fn clients(hub: &Hub, query: &ClientListQuery, now: Now) -> Vec<Client> {
     let all = hub.broker().sessions();
-    let is_meant = |session: &SessionStatus<'_>| {
+    let matches = |session: &SessionStatus<'_>| {
         let from = || address(hub.origin(session.conn?)?);
-        let from = if wish.find.is_empty() { None } else { from() };
-        wish.means(&[Some(session.client_id), session.user, from.as_deref()])
+        let from = if query.find.is_empty() { None } else { from() };
+        query.means(&[Some(session.client_id), session.user, from.as_deref()])
     };
-    let mut sessions: Vec<SessionStatus<'_>> = all.filter(is_meant).collect();
-    let place = |session: &SessionStatus<'_>| {
+    let mut sessions: Vec<SessionStatus<'_>> = all.filter(matches).collect();
+    let sort_key = |session: &SessionStatus<'_>| {
         let sent = session.conn.and_then(|conn| hub.sent_by(conn));
-        match wish.sort {
+        match query.sort {
             Sort::Waiting => u64::MAX - session.queued_bytes,
             // A thousandth of a message is enough to tell two apart.
             Sort::PerS => u64::MAX - (sent.unwrap_or_default().per_s * 1000.0) as u64,
@@ -81,8 +82,8 @@ fn clients(hub: &Hub, wish: &ClientListQuery, now: Now) -> Vec<Client> {
             Sort::Name => 0,
         }
     };
-    sessions.sort_by_cached_key(|session| (place(session), session.client_id));
-    let most = wish.limit.unwrap_or(CLIENTS_LISTED_MAX).min(CLIENTS_LISTED_MAX);
+    sessions.sort_by_cached_key(|session| (sort_key(session), session.client_id));
+    let most = query.limit.unwrap_or(CLIENTS_LISTED_MAX).min(CLIENTS_LISTED_MAX);
     sessions.iter().take(most).map(|session| client(hub, session, now)).collect()
 }
 
@@ -124,7 +125,7 @@ pub fn address(origin: &Origin) -> Option<String> {
     }
 }
 
-fn known(hub: &Hub, name: &str, now: Now) -> ClientDetails {
+fn details(hub: &Hub, name: &str, now: Now) -> ClientDetails {
     let broker = hub.broker();
     let session = broker.session(name);
     let shown = Entry::shown_client(name);
@@ -152,16 +153,16 @@ fn known(hub: &Hub, name: &str, now: Now) -> ClientDetails {
 }
 
 /// Ends the connection of a client; its session stays.
-fn disconnect(hub: &mut Hub, name: &str, now: Now) -> Result<ClientResponse, Declined> {
+fn disconnect(hub: &mut Hub, name: &str, now: Now) -> Result<ClientResponse, RequestError> {
     let is_over = hub.broker().connection_of(name).is_some_and(|conn| hub.disconnect(conn, now));
     if is_over {
         Ok(ClientResponse::Disconnected(true))
     } else {
-        Err(Declined::Unknown(format!("\"{name}\" is not connected")))
+        Err(RequestError::NotConnected(name.to_owned()))
     }
 }
 
-async fn end(reactor: Rc<Reactor>, name: String, seen: Option<u64>, reply: Reply) {
+async fn end(reactor: Rc<Reactor>, name: String, seen: Option<u64>, reply: Reply<ClientEnvelope>) {
     let now = reactor.now();
     let mut ended = {
         let mut hub = reactor.hub.borrow_mut();
@@ -170,26 +171,24 @@ async fn end(reactor: Rc<Reactor>, name: String, seen: Option<u64>, reply: Reply
         ended
     };
     if ended.is_ok() && !reactor.confirm().await {
-        ended = Err(Declined::Conflict("the store has not confirmed it yet".to_owned()));
+        ended = Err(RequestError::NotDurable);
     }
-    let _ = reply.send(ended.map(|messages| framed(&reactor, ClientResponse::Ended(messages), now)));
+    let _ = reply.send(ended.map(|messages| envelope(&reactor, ClientResponse::Ended(messages), now)));
 }
 
 /// Ends the session of a client that is away; says how many messages go with it.
-fn end_session(broker: &mut Broker, name: &str, seen: Option<u64>, now: Now) -> Result<u64, Declined> {
-    let unknown = || Declined::Unknown(format!("there is no session \"{name}\""));
+fn end_session(broker: &mut Broker, name: &str, seen: Option<u64>, now: Now) -> Result<u64, RequestError> {
+    let unknown = || RequestError::NoSession(name.to_owned());
     let session = broker.session(name).ok_or_else(unknown)?;
     let messages = session.queued;
     if session.internal {
-        let what = "it belongs to a link of this gateway: take the link out of the configuration instead";
-        return Err(Declined::Conflict(what.to_owned()));
+        return Err(RequestError::BridgeSession);
     }
     if session.conn.is_some() {
-        let what = "the client is connected, so nothing is left behind: switch it off first";
-        return Err(Declined::Conflict(what.to_owned()));
+        return Err(RequestError::StillConnected);
     }
     if seen.is_some_and(|seen| messages > seen) {
-        return Err(Declined::Conflict(format!("{messages} messages wait for it by now: look again")));
+        return Err(RequestError::BacklogGrew(messages));
     }
     if broker.delete_session(name, now) { Ok(messages) } else { Err(unknown()) }
 }

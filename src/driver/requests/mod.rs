@@ -1,12 +1,15 @@
-//! What the background thread asks of the broker's thread: ports for links, whose commands become turns of
-//! the hub, answers about single clients, and an eye on the disk.
+//! Serves the other threads on the broker thread: requests of the admin interface, and ports for bridges,
+//! whose commands become turns of the hub.
+//!
+//! No request blocks the next one. Whatever waits for the disk, a password hash or a reload runs in a task of
+//! its own. Bounds: the slots of each [`Kind`](tidegate_admin::request::Kind), [`TURN_COMMANDS_MAX`].
 
 pub(crate) mod certificate_expiry;
 mod clients;
-mod disk;
+pub(crate) mod disk;
 mod observer;
 mod publish;
-pub(crate) mod queues;
+mod queues;
 pub(crate) mod remote;
 pub(crate) mod status;
 pub(crate) mod sys;
@@ -14,55 +17,61 @@ mod watch;
 
 use std::rc::Rc;
 
-use tidegate_admin::http::operator_logins::PersonRequest;
-use tidegate_admin::routes::clients::{ClientRequest, Reply};
-use tidegate_admin::routes::watch::WatchRequest as Sight;
+use tidegate_admin::request::reload::ReloadReport;
+use tidegate_admin::request::{Reply, Request, Slot, StatusRequest};
 use tidegate_bridge::io::port::PortPeer;
 use tidegate_model::api::{ClientCommand, ConnId};
 use tokio::sync::mpsc;
 
+use crate::links::tasks::Links;
 use crate::reactor::{PeerIo, Reactor, logins};
 
 /// Commands of one turn.
 const TURN_COMMANDS_MAX: usize = 64;
 
-/// What the background thread wants.
-#[derive(Debug)]
-pub enum BrokerRequest {
-    /// A link attaches.
-    Port(PortPeer),
-    /// Somebody asks about clients.
-    Clients(ClientRequest, Reply),
-    /// Somebody looks at messages that pass.
-    Watch(Sight),
-    /// Somebody is at the web UI.
-    Person(PersonRequest),
-    /// The disk is to be watched from now on.
-    WatchDisk,
+/// Queues of the tasks that serve requests one after the other. Each has room for all slots of its kind, and
+/// a request keeps its slot while it waits there.
+pub struct SerialTasks {
+    pub status: mpsc::Sender<(StatusRequest, Slot)>,
+    pub reload: mpsc::Sender<(Reply<ReloadReport>, Slot)>,
 }
 
-/// Runs every request.
-pub async fn serve(reactor: Rc<Reactor>, mut broker_requests: mpsc::Receiver<BrokerRequest>) {
-    while let Some(request) = broker_requests.recv().await {
+/// Dispatches the requests of the admin interface until it has stopped.
+pub async fn serve(
+    reactor: Rc<Reactor>,
+    links: Links,
+    serial: SerialTasks,
+    mut requests: mpsc::Receiver<(Request, Slot)>,
+) {
+    while let Some((request, slot)) = requests.recv().await {
         match request {
-            BrokerRequest::Port(peer) => {
-                let id = reactor.hub.borrow_mut().open_port();
-                reactor.add_peer(id, PeerIo::Port(peer.events));
-                tokio::task::spawn_local(run(Rc::clone(&reactor), id, peer.commands));
-            }
-            BrokerRequest::Clients(question, reply) => clients::answer(&reactor, question, reply),
-            BrokerRequest::Watch(question) => watch::answer(&reactor, question),
-            BrokerRequest::Person(PersonRequest::Login(login, reply)) => {
+            Request::Status(request) => drop(serial.status.try_send((request, slot))),
+            Request::Reload(reply) => drop(serial.reload.try_send((reply, slot))),
+            Request::Queue(request, reply) => queues::handle(&reactor, &links, request, reply),
+            Request::Client(request, reply) => clients::handle(&reactor, request, reply),
+            Request::Message(request) => watch::handle(&reactor, request),
+            Request::Login(login, reply) => {
                 tokio::task::spawn_local(logins::check_person(Rc::clone(&reactor), login, reply));
             }
-            BrokerRequest::Person(PersonRequest::Operators(reply)) => {
-                drop(reply.send(reactor.hub.borrow().operators()))
-            }
-            BrokerRequest::WatchDisk => drop(tokio::task::spawn_local(disk::watch(Rc::clone(&reactor)))),
+            Request::Operators(reply) => drop(reply.send(reactor.hub.borrow().operators())),
         }
     }
 }
 
+/// Attaches every bridge that asks for a port.
+pub async fn serve_ports(reactor: Rc<Reactor>, mut peers: mpsc::Receiver<PortPeer>) {
+    while let Some(peer) = peers.recv().await {
+        attach(&reactor, peer);
+    }
+}
+
+fn attach(reactor: &Rc<Reactor>, peer: PortPeer) {
+    let id = reactor.hub.borrow_mut().open_port();
+    reactor.add_peer(id, PeerIo::Port(peer.events));
+    tokio::task::spawn_local(run(Rc::clone(reactor), id, peer.commands));
+}
+
+/// Passes the commands of a port to the hub, until either side ends.
 async fn run(reactor: Rc<Reactor>, id: ConnId, mut commands: mpsc::Receiver<ClientCommand>) {
     let mut turn = Vec::with_capacity(TURN_COMMANDS_MAX);
     loop {

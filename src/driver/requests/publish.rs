@@ -3,30 +3,36 @@
 
 use std::rc::Rc;
 
-use tidegate_admin::routes::messages::{PublishBody, PublishReply};
-use tidegate_bridge::io::port::{Port, port};
+use tidegate_admin::request::messages::PublishBody;
+use tidegate_bridge::io::port::port;
 use tidegate_broker::Broker;
 use tidegate_model::api::{
     ClientCommand, ClientEvent, ConnectRequest, PublishOutcome, PublishRequest, ReplyTag, SessionExpiry,
 };
 use tidegate_model::message::{Message, MessageHead, Qos};
+use tokio::sync::oneshot;
 
-use crate::reactor::{PeerIo, Reactor};
+use crate::reactor::Reactor;
 
 /// Publishes the message and says what became of it, when it is as safe as the gateway makes it. Ends when
 /// nobody waits for the answer.
-pub(super) async fn publish(reactor: Rc<Reactor>, draft: PublishBody, mut reply: PublishReply) {
+pub(super) async fn publish(
+    reactor: Rc<Reactor>,
+    body: PublishBody,
+    mut reply: oneshot::Sender<Option<PublishOutcome>>,
+) {
     let outcome = tokio::select! {
-        outcome = published(&reactor, &draft) => outcome,
+        outcome = published(&reactor, &body) => outcome,
         () = reply.closed() => return,
     };
     // The asker may have given up just now.
     let _ = reply.send(outcome);
 }
 
-async fn published(reactor: &Rc<Reactor>, draft: &PublishBody) -> Option<PublishOutcome> {
-    let mut port = attach(reactor);
-    let hello = ConnectRequest {
+async fn published(reactor: &Rc<Reactor>, body: &PublishBody) -> Option<PublishOutcome> {
+    let (mut port, peer) = port(1);
+    super::attach(reactor, peer);
+    let connect = ConnectRequest {
         client_id: free_name(reactor.hub.borrow().broker()).into(),
         clean_start: true,
         expiry: SessionExpiry::WithConnection,
@@ -35,28 +41,20 @@ async fn published(reactor: &Rc<Reactor>, draft: &PublishBody) -> Option<Publish
         // Who may publish what was decided before.
         internal: true,
     };
-    port.commands.send(ClientCommand::Connect(Box::new(hello))).await.ok()?;
+    port.commands.send(ClientCommand::Connect(Box::new(connect))).await.ok()?;
     let ClientEvent::Connected(_) = port.events.recv().await? else { return None };
     let head = MessageHead {
         qos: Qos::AtLeastOnce,
-        retain: draft.retain,
+        retain: body.retain,
         published: reactor.now().wall,
         ..MessageHead::default()
     };
-    let message = Message::new(&draft.topic, draft.text.as_bytes(), head);
+    let message = Message::new(&body.topic, body.text.as_bytes(), head);
     port.commands.send(ClientCommand::Publish(PublishRequest { tag: ReplyTag(1), message })).await.ok()?;
     match port.events.recv().await? {
         ClientEvent::Published { outcome, .. } => Some(outcome),
         _ => None,
     }
-}
-
-fn attach(reactor: &Rc<Reactor>) -> Port {
-    let (port, peer) = port(1);
-    let id = reactor.hub.borrow_mut().open_port();
-    reactor.add_peer(id, PeerIo::Port(peer.events));
-    tokio::task::spawn_local(super::run(Rc::clone(reactor), id, peer.commands));
-    port
 }
 
 /// A name that no client has.

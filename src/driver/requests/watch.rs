@@ -4,8 +4,10 @@ use std::fmt::Write as _;
 use std::rc::Rc;
 use std::time::Duration;
 
-use tidegate_admin::routes::messages::{Kept, KeptPart, RetainedQuery};
-use tidegate_admin::routes::watch::{Passed, Topic, WatchRequest, WatchUpdate};
+use tidegate_admin::request::RequestError;
+use tidegate_admin::request::messages::{
+    Kept, KeptPart, MessageRequest, Passed, RetainedQuery, Topic, WatchUpdate,
+};
 use tidegate_broker::Broker;
 use tidegate_broker::operate::tap::{SEEN_BYTES_MAX, TappedMessage, TopicRate};
 use tidegate_model::message::Message;
@@ -16,40 +18,40 @@ use super::publish::publish;
 use crate::reactor::Reactor;
 
 /// Time between two looks at what a watcher has seen.
-const EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Bytes of retained messages that one answer shows; one message is always shown.
 const RETAINED_BYTES_MAX: usize = 256 << 10;
 
 /// Answers one question.
-pub fn answer(reactor: &Rc<Reactor>, question: WatchRequest) {
+pub fn handle(reactor: &Rc<Reactor>, request: MessageRequest) {
     let now = reactor.now();
     let mut hub = reactor.hub.borrow_mut();
     let broker = hub.broker_mut();
-    match question {
-        WatchRequest::Topics(reply) => {
+    match request {
+        MessageRequest::Topics(reply) => {
             let topics = broker.top_topics(now).map(|topics| topics.iter().map(topic).collect());
             // The asker may have given up.
             let _ = reply.send(topics);
         }
-        WatchRequest::Watch(filter, reply) => match broker.watch_messages(&filter) {
+        MessageRequest::Watch(filter, reply) => match broker.watch_messages(&filter) {
             Ok(watcher) => {
-                let (sights, receiver) = mpsc::channel(1);
+                let (updates, receiver) = mpsc::channel(1);
                 // Whoever has given up has closed the channel.
                 let _ = reply.send(Ok(receiver));
-                tokio::task::spawn_local(show(Rc::clone(reactor), watcher, sights));
+                tokio::task::spawn_local(show(Rc::clone(reactor), watcher, updates));
             }
-            Err(error) => drop(reply.send(Err(error.to_string()))),
+            Err(error) => drop(reply.send(Err(RequestError::rejected(error)))),
         },
-        WatchRequest::Retained(glance, reply) => drop(reply.send(retained(broker, &glance, now))),
-        WatchRequest::Publish(draft, reply) => {
-            drop(tokio::task::spawn_local(publish(Rc::clone(reactor), draft, reply)));
+        MessageRequest::Retained(query, reply) => drop(reply.send(retained(broker, &query, now))),
+        MessageRequest::Publish(body, reply) => {
+            drop(tokio::task::spawn_local(publish(Rc::clone(reactor), body, reply)));
         }
     }
 }
 
-fn retained(broker: &Broker, glance: &RetainedQuery, now: Now) -> Result<KeptPart, String> {
-    let found = broker.look_at_retained(&glance.filter, glance.after.as_deref(), glance.count, now);
-    let found = found.map_err(|error| error.to_string())?;
+fn retained(broker: &Broker, query: &RetainedQuery, now: Now) -> Result<KeptPart, RequestError> {
+    let found = broker.look_at_retained(&query.filter, query.after.as_deref(), query.count, now);
+    let found = found.map_err(RequestError::rejected)?;
     let (mut part, mut bytes) = (KeptPart::default(), 0);
     let mut messages = found.messages.iter().peekable();
     while let Some(message) = messages.next() {
@@ -84,17 +86,17 @@ fn topic(rate: &TopicRate) -> Topic {
 
 /// Hands over what the watcher has seen, until nobody takes it any more. The broker bounds what waits
 /// meanwhile.
-async fn show(reactor: Rc<Reactor>, watcher: u64, sights: mpsc::Sender<WatchUpdate>) {
+async fn show(reactor: Rc<Reactor>, watcher: u64, updates: mpsc::Sender<WatchUpdate>) {
     loop {
         tokio::select! {
-            () = tokio::time::sleep(EVERY) => {}
-            () = sights.closed() => break,
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
+            () = updates.closed() => break,
         }
         let (seen, skipped) = reactor.hub.borrow_mut().broker_mut().take_seen(watcher);
         let calendar = reactor.calendar();
-        let sight =
+        let update =
             WatchUpdate { messages: seen.into_iter().map(|seen| passed(seen, &calendar)).collect(), skipped };
-        if sight != WatchUpdate::default() && sights.send(sight).await.is_err() {
+        if update != WatchUpdate::default() && updates.send(update).await.is_err() {
             break;
         }
     }

@@ -12,7 +12,7 @@ use rustls::sign::CertifiedKey;
 use tidegate_admin::http::listener::Certificate;
 use tidegate_admin::report::overview::CertificateEnd;
 use tidegate_files::certificates::end;
-use tidegate_settings::certificates::{listener_doubts, server_config};
+use tidegate_settings::certificates::{TlsSetupError, listener_doubts, server_config};
 use tidegate_settings::{CertificateUser, Listener, ListenerTls};
 use tracing::{error, info, warn};
 use x509_parser::certificate::X509Certificate;
@@ -24,6 +24,20 @@ use x509_parser::x509::AttributeTypeAndValue;
 const USER_BYTES_MAX: usize = 1024;
 /// Files that were no good are looked at again with a new connection, but not more often.
 const LOOK_AGAIN: Duration = Duration::from_secs(5);
+
+/// The files of the listener with this URL cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("listener {0}: {1}")]
+pub struct RenewalError(String, TlsSetupError);
+
+/// Why a client certificate gives no user name.
+#[derive(Debug, thiserror::Error)]
+pub enum UserNameError {
+    #[error("the client's certificate cannot be read: {0}")]
+    Malformed(x509_parser::nom::Err<x509_parser::error::X509Error>),
+    #[error("the client's certificate has no name that can be a user name")]
+    NoName,
+}
 
 /// The certificates of one listener, as they are now.
 #[derive(Debug)]
@@ -75,11 +89,9 @@ pub struct Certificates(Vec<Arc<ListenerCertificates>>);
 impl ListenerCertificates {
     /// Reads the listener's files; `None`: it has no TLS. Files that are no good are told, and the listener
     /// lets nobody in until they are: clients of other listeners are not to suffer from them.
-    ///
-    /// # Errors
-    /// None at present.
-    pub fn load(listener: &Listener) -> Result<Option<Arc<Self>>, String> {
-        Ok(listener.tls.as_ref().map(|files| Self::of(listener.url.clone(), files)))
+
+    pub fn load(listener: &Listener) -> Option<Arc<Self>> {
+        listener.tls.as_ref().map(|files| Self::of(listener.url.clone(), files))
     }
 
     /// As [`load`](Self::load), for what is served at a URL.
@@ -129,7 +141,7 @@ impl ListenerCertificates {
     ///
     /// # Errors
     /// A certificate that was shown and has no such name.
-    pub fn user(&self, chain: Option<&[CertificateDer<'_>]>) -> Result<Option<Box<str>>, String> {
+    pub fn user(&self, chain: Option<&[CertificateDer<'_>]>) -> Result<Option<Box<str>>, UserNameError> {
         match (self.files.user, chain.and_then(<[_]>::first)) {
             (Some(which), Some(certificate)) => user_name(certificate, which).map(Some),
             _ => Ok(None),
@@ -164,10 +176,10 @@ impl Certificates {
     ///
     /// # Errors
     /// A sentence that names the listener, the file and the remedy.
-    pub fn read(&self) -> Result<Renewal, String> {
+    pub fn read(&self) -> Result<Renewal, RenewalError> {
         let read = |listener: &Arc<ListenerCertificates>| match server_config(&listener.files) {
             Ok(config) => Ok((Arc::clone(listener), config)),
-            Err(what) => Err(format!("listener {}: {what}", listener.url)),
+            Err(error) => Err(RenewalError(listener.url.clone(), error)),
         };
         self.0.iter().map(read).collect::<Result<_, _>>().map(Renewal)
     }
@@ -188,9 +200,8 @@ impl Renewal {
     }
 }
 
-fn user_name(certificate: &CertificateDer<'_>, which: CertificateUser) -> Result<Box<str>, String> {
-    let (_, certificate) = X509Certificate::from_der(certificate)
-        .map_err(|error| format!("the client's certificate cannot be read: {error}"))?;
+fn user_name(certificate: &CertificateDer<'_>, which: CertificateUser) -> Result<Box<str>, UserNameError> {
+    let (_, certificate) = X509Certificate::from_der(certificate).map_err(UserNameError::Malformed)?;
     let name = match which {
         CertificateUser::CommonName => {
             certificate.subject().iter_common_name().find_map(|name| name.as_str().ok()).map(str::to_owned)
@@ -204,9 +215,7 @@ fn user_name(certificate: &CertificateDer<'_>, which: CertificateUser) -> Result
     let usable = |name: &String| {
         !name.is_empty() && name.len() <= USER_BYTES_MAX && !name.chars().any(char::is_control)
     };
-    name.filter(usable)
-        .map(Into::into)
-        .ok_or_else(|| "the client's certificate has no name that can be a user name".to_owned())
+    name.filter(usable).map(Into::into).ok_or(UserNameError::NoName)
 }
 
 /// The subject in the form of RFC 2253, letter by letter as OpenSSL writes it, and so Mosquitto: the most
@@ -411,7 +420,7 @@ mod tests {
             client_certificate: ClientCertificate::None,
             user: None,
         });
-        ListenerCertificates::load(&listener).unwrap().unwrap()
+        ListenerCertificates::load(&listener).unwrap()
     }
 
     #[test]
@@ -424,11 +433,11 @@ mod tests {
         let before = first.current();
         for (bad, said) in [("nothing", "holds no certificate"), ("-----BEGIN CERTIFICATE-----", "s.pem: ")] {
             std::fs::write(folder.path().join("s.pem"), bad).unwrap();
-            let error = all.read().unwrap_err();
+            let error = all.read().unwrap_err().to_string();
             assert!(error.contains(said), "{error}");
         }
         std::fs::remove_file(folder.path().join("s.pem")).unwrap();
-        assert!(all.read().unwrap_err().contains("cannot be opened"));
+        assert!(all.read().unwrap_err().to_string().contains("cannot be opened"));
         assert!(Arc::ptr_eq(&before, &first.current()));
         write_pair(folder.path());
         all.read().unwrap().put_into_force();

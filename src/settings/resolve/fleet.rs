@@ -123,7 +123,3 @@ fn check_topic(topic: &str, check: &Check<'_>) -> Result<(), SettingsError> {
     }
     Ok(())
 }
-
-#[cfg(test)]
-#[path = "../tests/fleet.rs"]
-mod tests;

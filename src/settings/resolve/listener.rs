@@ -178,7 +178,7 @@ impl At<'_> {
         format!("{}.{name}", self.at)
     }
 
-    fn fail<T>(&self, name: &str, what: impl Into<String>) -> Result<T, SettingsError> {
+    fn fail<T>(&self, name: &str, what: impl ToString) -> Result<T, SettingsError> {
         self.check.fail(&self.key(name), what)
     }
 

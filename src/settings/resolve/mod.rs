@@ -73,7 +73,7 @@ struct Check<'a> {
 }
 
 impl Check<'_> {
-    fn fail<T>(&self, key: &str, what: impl Into<String>) -> Result<T, SettingsError> {
+    fn fail<T>(&self, key: &str, what: impl ToString) -> Result<T, SettingsError> {
         Err(self.origins.error(key, what))
     }
 

@@ -2,11 +2,13 @@
 
 mod admin;
 mod bridges;
+mod fleet;
 mod layers;
 mod listeners;
 mod memory;
 mod placeholders;
 mod shipped;
+mod upstreams;
 
 use std::path::{Path, PathBuf};
 

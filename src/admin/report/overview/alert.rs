@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use tidegate_model::text::units::Span;
+use tidegate_model::text::units::{Span, UnitError};
 use tidegate_model::text::{messages, name, span};
 
 use super::Overview;
@@ -21,21 +21,32 @@ pub enum Alert {
     Waiting(u64),
 }
 
-impl FromStr for Alert {
-    type Err = String;
+/// Why a text is not a condition.
+#[derive(Debug, PartialEq, thiserror::Error)]
+#[expect(missing_docs, reason = "each message documents its variant")]
+pub enum AlertError {
+    #[error("{EXPECTED}")]
+    NoValue,
+    #[error("{EXPECTED}, found {0}")]
+    Unexpected(String),
+    #[error("{0} {1}")]
+    Duration(String, UnitError),
+}
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        let (what, value) = text.split_once('=').ok_or(EXPECTED)?;
-        let number = |text: &str| text.parse::<u64>().map_err(|_| format!("{EXPECTED}, found {text}"));
+impl FromStr for Alert {
+    type Err = AlertError;
+
+    fn from_str(text: &str) -> Result<Self, AlertError> {
+        let (what, value) = text.split_once('=').ok_or(AlertError::NoValue)?;
         let seconds = || match value.strip_prefix('+').unwrap_or(value).parse() {
             Ok(Span(millis)) => Ok(millis.div_ceil(1000)),
-            Err(error) => Err(format!("{value} {error}")),
+            Err(error) => Err(AlertError::Duration(value.into(), error)),
         };
         match what.trim() {
-            "away" => Ok(Self::Away(seconds()?)),
-            "full" => Ok(Self::Full(seconds()?)),
-            "waiting" => Ok(Self::Waiting(number(value)?)),
-            other => Err(format!("{EXPECTED}, found {other}")),
+            "away" => seconds().map(Self::Away),
+            "full" => seconds().map(Self::Full),
+            "waiting" => value.parse().map(Self::Waiting).map_err(|_| AlertError::Unexpected(value.into())),
+            other => Err(AlertError::Unexpected(other.into())),
         }
     }
 }
@@ -88,7 +99,7 @@ mod tests {
             "lost=1",
             "waiting=-1",
         ] {
-            let error = wrong.parse::<Alert>().unwrap_err();
+            let error = wrong.parse::<Alert>().unwrap_err().to_string();
             assert!(
                 error.contains("expected") || error.contains("unit") || error.contains("too large"),
                 "{wrong}: {error}"

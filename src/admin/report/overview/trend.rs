@@ -4,7 +4,9 @@
 //! Times are the process's uptime. Bounds for each bridge: [`SAMPLES_MAX`] samples, one entry for each cause.
 
 use std::cmp::Ordering;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
+
+use heapless::Deque;
 
 use super::links_of;
 use crate::report::ledger::BridgeStatus;
@@ -30,7 +32,7 @@ pub(crate) struct Trends(BTreeMap<String, Trend>);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Trend {
     /// Uptime and backlog while the bridge has been connected.
-    samples: VecDeque<(u64, u64)>,
+    samples: Deque<(u64, u64), SAMPLES_MAX>,
     drops: BTreeMap<String, Drops>,
     filters: Vec<String>,
     matched: u64,
@@ -118,10 +120,10 @@ impl Trend {
         let oldest = since.saturating_sub(status.started_wall).max(now.saturating_sub(SAMPLE_MILLIS_MAX));
         self.samples.retain(|(at, _)| *at >= oldest);
         if self.samples.back().is_none_or(|(at, _)| now.saturating_sub(*at) >= SAMPLE_MILLIS_MIN) {
-            if self.samples.len() >= SAMPLES_MAX {
+            if self.samples.is_full() {
                 self.samples.pop_front();
             }
-            self.samples.push_back((now, bridge.backlog()));
+            self.samples.push_back((now, bridge.backlog())).expect("there is room");
         }
     }
 
@@ -167,7 +169,10 @@ impl Trend {
             }
         }
         let (end, now) = *self.samples.back()?;
-        let since = |at: usize| Change { before: self.samples[at].1, now, millis: end - self.samples[at].0 };
+        let since = |at: usize| {
+            let (start, before) = *self.samples.get(at).expect("the index comes from the samples");
+            Change { before, now, millis: end - start }
+        };
         let is_steady = since(steady_from).millis >= SETTLED_MILLIS;
         let run = since(if is_steady { steady_from } else { turned_at });
         let change = if turns <= 1 || run.millis >= SETTLED_MILLIS { run } else { since(0) };
@@ -181,7 +186,8 @@ mod tests {
 
     /// Of a backlog that was sampled each second.
     fn per_s(backlog: impl IntoIterator<Item = u64>) -> Option<f64> {
-        let samples = (0..).step_by(1000).zip(backlog).collect();
+        let mut samples = Deque::new();
+        samples.extend((0..).step_by(1000).zip(backlog));
         Trend { samples, ..Trend::default() }.change().map(Change::per_s)
     }
 

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use anyhow::{Context, anyhow, bail};
 use serde_json::Value;
 use tidegate_admin::client::{self, ClientError};
-use tidegate_admin::routes::queues::QueueResponse;
+use tidegate_admin::request::queues::QueueResponse;
 
 use super::{Common, percent, queue_table};
 

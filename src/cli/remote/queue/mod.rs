@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, anyhow, bail};
 use clap::{Args, Subcommand};
 use tidegate_admin::client;
-use tidegate_admin::routes::queues::{
+use tidegate_admin::request::queues::{
     FoundPart, PEEK_COUNT, Peeked, QueueLine, QueueResponse, TransactionLine,
 };
 use tidegate_model::link::queue_names::{UNMATCHED_SUFFIX, queues_named};

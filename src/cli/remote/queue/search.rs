@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use clap::Args;
-use tidegate_admin::routes::conditions::{ConditionError, Conditions};
-use tidegate_admin::routes::queues::{FoundPart, Peeked, QueueResponse};
+use tidegate_admin::request::conditions::{ConditionError, Conditions};
+use tidegate_admin::request::queues::{FoundPart, Peeked, QueueResponse};
 use tidegate_admin::routes::transfer;
 
 use super::{Common, STUCK_AFTER, after, percent, queue_table};
@@ -142,13 +142,13 @@ impl Common {
     fn each_part(
         &self,
         path: &str,
-        is_order: bool,
+        is_change: bool,
         mut each: impl FnMut(FoundPart) -> anyhow::Result<bool>,
     ) -> anyhow::Result<()> {
         let (mut from, mut end, mut since) = (0, 0, Instant::now());
         loop {
             let path = format!("{path}&from={from}&end={end}");
-            let answer = if is_order { self.post(&path)? } else { self.get(&path)? };
+            let answer = if is_change { self.post(&path)? } else { self.get(&path)? };
             let QueueResponse::Found(part) = answer else { bail!("an unexpected answer") };
             let next = part.next;
             if part.end > 0 {

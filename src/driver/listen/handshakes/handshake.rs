@@ -70,7 +70,7 @@ impl Parts {
         let user = match &self.certificates {
             Some(certificates) => {
                 let user = certificates.user(carrier.peer_certificates());
-                user.map_err(|what| Fault::Known(Cause::Tls, what))?
+                user.map_err(|error| Fault::Known(Cause::Tls, error.to_string()))?
             }
             None => None,
         };

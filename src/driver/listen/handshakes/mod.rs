@@ -41,7 +41,7 @@ pub const ADMITTED_MAX: usize = 64;
 
 /// One listener whose connections need a handshake.
 #[derive(Debug)]
-pub struct AdminListener {
+pub struct HandshakeListener {
     /// Its place in the configuration.
     pub index: u16,
     /// Its settings.
@@ -75,12 +75,12 @@ pub enum Arrival {
     /// A connection.
     Admitted(Admitted),
     /// Somebody was rejected.
-    TurnedAway(RejectedHandshakes),
+    Rejected(Rejection),
 }
 
 /// Whom it has rejected, and why.
 #[derive(Debug)]
-pub struct RejectedHandshakes {
+pub struct Rejection {
     /// In one word.
     pub cause: Cause,
     /// What fits into the cause's sentence.
@@ -90,7 +90,7 @@ pub struct RejectedHandshakes {
 }
 
 /// What all handshakes share.
-struct HttpListener {
+struct Handshakes {
     gate: Arc<Gate>,
     arrivals: mpsc::Sender<Arrival>,
     handshake: Duration,
@@ -98,7 +98,7 @@ struct HttpListener {
     frame_bytes_max: u64,
     accept_rate_max: Option<u32>,
     /// Those in flight, the oldest first; ended ones are removed when a new one comes.
-    under_way: RefCell<VecDeque<AbortHandle>>,
+    in_flight: RefCell<VecDeque<AbortHandle>>,
 }
 
 /// Starts the thread; it ends with `stop`.
@@ -106,7 +106,7 @@ struct HttpListener {
 /// # Errors
 /// When the system has no thread to give.
 pub fn start(
-    listeners: Vec<AdminListener>,
+    listeners: Vec<HandshakeListener>,
     limits: &Limits,
     gate: Arc<Gate>,
     arrivals: mpsc::Sender<Arrival>,
@@ -119,18 +119,18 @@ pub fn start(
             Ok(runtime) => runtime,
             Err(error) => return error!(%error, "listeners with TLS, WebSocket or PROXY protocol cannot run"),
         };
-        let door = Rc::new(HttpListener {
+        let shared = Rc::new(Handshakes {
             gate,
             arrivals,
             handshake: Duration::from_millis(limits.login_millis_max.into()),
             handshakes_max: limits.handshakes_max as usize,
             frame_bytes_max: handshake::frame_bytes_max(&limits),
             accept_rate_max: limits.accept_rate_max,
-            under_way: RefCell::default(),
+            in_flight: RefCell::default(),
         });
         runtime.block_on(async move {
             for listener in listeners {
-                tokio::task::spawn_local(accept(Rc::clone(&door), listener));
+                tokio::task::spawn_local(accept(Rc::clone(&shared), listener));
             }
             let _ = stop.wait_for(|stopped| *stopped).await;
         });
@@ -138,10 +138,10 @@ pub fn start(
     Ok(())
 }
 
-async fn accept(door: Rc<HttpListener>, listener: AdminListener) {
-    let AdminListener { index, listener, bound, certificates } = listener;
+async fn accept(shared: Rc<Handshakes>, listener: HandshakeListener) {
+    let HandshakeListener { index, listener, bound, certificates } = listener;
     let parts = Rc::new(handshake::Parts { index, listener, certificates });
-    let mut listening = match Listening::new(bound, door.accept_rate_max, Arc::clone(&door.gate)) {
+    let mut listening = match Listening::new(bound, shared.accept_rate_max, Arc::clone(&shared.gate)) {
         Ok(listening) => listening,
         Err(error) => return error!(%error, url = parts.listener.url, "the listener cannot run"),
     };
@@ -152,31 +152,31 @@ async fn accept(door: Rc<HttpListener>, listener: AdminListener) {
             PeerAddress::Ip(address) if !parts.listener.proxy_protocol => Some(address.ip()),
             _ => None,
         };
-        match door.gate.enter(index, address) {
+        match shared.gate.enter(index, address) {
             Ok(pass) => {
-                let task = handshake(Rc::clone(&door), Rc::clone(&parts), stream, from, pass);
-                door.make_room();
+                let task = handshake(Rc::clone(&shared), Rc::clone(&parts), stream, from, pass);
+                shared.make_room();
                 let handle = tokio::task::spawn_local(task).abort_handle();
-                door.under_way.borrow_mut().push_back(handle);
+                shared.in_flight.borrow_mut().push_back(handle);
             }
-            Err(full) => door.turn_away(Cause::Full, full.to_string(), from),
+            Err(full) => shared.reject(Cause::Full, full.to_string(), from),
         }
     }
 }
 
-impl HttpListener {
+impl Handshakes {
     /// Has it noted. While the broker's thread is behind, the counters alone know of it.
-    fn turn_away(&self, cause: Cause, detail: String, from: PeerAddress) {
-        let _ = self.arrivals.try_send(Arrival::TurnedAway(RejectedHandshakes { cause, detail, from }));
+    fn reject(&self, cause: Cause, detail: String, from: PeerAddress) {
+        let _ = self.arrivals.try_send(Arrival::Rejected(Rejection { cause, detail, from }));
     }
 
     fn make_room(&self) {
-        let mut under_way = self.under_way.borrow_mut();
-        if under_way.len() >= self.handshakes_max {
-            under_way.retain(|handle| !handle.is_finished());
+        let mut in_flight = self.in_flight.borrow_mut();
+        if in_flight.len() >= self.handshakes_max {
+            in_flight.retain(|handle| !handle.is_finished());
         }
-        if under_way.len() >= self.handshakes_max
-            && let Some(oldest) = under_way.pop_front()
+        if in_flight.len() >= self.handshakes_max
+            && let Some(oldest) = in_flight.pop_front()
         {
             count(&self.gate.refusals.handshake_displaced);
             oldest.abort();
@@ -185,29 +185,30 @@ impl HttpListener {
 }
 
 async fn handshake(
-    door: Rc<HttpListener>,
+    shared: Rc<Handshakes>,
     parts: Rc<handshake::Parts>,
     stream: Stream,
     from: PeerAddress,
     pass: Option<Box<Pass>>,
 ) {
-    let refusals = &door.gate.refusals;
+    let refusals = &shared.gate.refusals;
     let url = &parts.listener.url;
-    match timeout(door.handshake, parts.admit(stream, from, pass, door.frame_bytes_max)).await {
+    match timeout(shared.handshake, parts.admit(stream, from, pass, shared.frame_bytes_max)).await {
         // The broker's thread is gone: so is this one soon.
-        Ok(Ok(admitted)) => drop(door.arrivals.send(Arrival::Admitted(admitted)).await),
+        Ok(Ok(admitted)) => drop(shared.arrivals.send(Arrival::Admitted(admitted)).await),
         Ok(Err(fault)) => {
             count(&refusals.handshake_failed);
             match fault {
-                Fault::Known(cause, detail) => door.turn_away(cause, detail, from),
-                Fault::Tls(error) => door.turn_away(Cause::Tls, error.to_string(), from),
+                Fault::Known(cause, detail) => shared.reject(cause, detail, from),
+                Fault::Tls(error) => shared.reject(Cause::Tls, error.to_string(), from),
                 Fault::Left(reason) => debug!(%from, url, reason, "handshake failed"),
             }
         }
         Err(_) => {
             count(&refusals.handshake_late);
-            let time = format!("{} s, not even the handshake of TLS or WebSocket", door.handshake.as_secs());
-            door.turn_away(Cause::NoLogin, time, from);
+            let time =
+                format!("{} s, not even the handshake of TLS or WebSocket", shared.handshake.as_secs());
+            shared.reject(Cause::NoLogin, time, from);
         }
     }
 }

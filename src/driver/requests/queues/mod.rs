@@ -5,17 +5,20 @@ mod search;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use tidegate_admin::routes::queues::{
-    Imported, Peeked, QueueCalls, QueueLine, QueueRequest, QueueResponse, Reply, TransactionLine,
+use tidegate_admin::request::queues::{
+    Imported, Peeked, QueueLine, QueueRequest, QueueResponse, TransactionLine,
 };
+use tidegate_admin::request::{Reply, RequestError};
 use tidegate_bridge::status::LinkStatus;
 use tidegate_broker::Broker;
+use tidegate_broker::operate::OperateError;
 use tidegate_model::api::TransactOutcome;
 use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::link::queue_names::BridgeQueues;
 use tidegate_model::message::{Message, MessageHead, Properties, Qos};
 use tidegate_model::time::{Calendar, Now, Wall};
 use tidegate_model::topic::QUEUE_PREFIX;
+use tokio::task::spawn_local;
 
 use crate::links::tasks::Links;
 use crate::reactor::Reactor;
@@ -23,87 +26,75 @@ use crate::reactor::Reactor;
 /// Characters of a payload that a peek shows.
 const TEXT_CHARS_MAX: usize = 200;
 
-/// Answers for ever. A question is answered at once and writes nothing; an order is answered when what it did
-/// is durable, and nobody waits behind it.
-pub async fn serve(reactor: Rc<Reactor>, links: Links, mut requests: QueueCalls) {
-    while let Some((question, answer)) = requests.recv().await {
-        if let QueueRequest::Search(asked) = question {
-            tokio::task::spawn_local(search::search(Rc::clone(&reactor), *asked, answer));
-            continue;
+/// Handles one request. A query is answered at once and writes nothing. A change is answered when it is
+/// durable.
+pub fn handle(reactor: &Rc<Reactor>, links: &Links, request: QueueRequest, reply: Reply<QueueResponse>) {
+    let (now, is_change) = (reactor.now(), request.is_change());
+    let mut hub = reactor.hub.borrow_mut();
+    let broker = hub.broker_mut();
+    let result = match request {
+        QueueRequest::Search(search) => {
+            return drop(spawn_local(search::search(Rc::clone(reactor), *search, reply)));
         }
-        if let QueueRequest::Peek(name, count) = question {
-            tokio::task::spawn_local(search::peek(Rc::clone(&reactor), name, count, answer));
-            continue;
+        QueueRequest::Peek(name, count) => {
+            return drop(spawn_local(search::peek(Rc::clone(reactor), name, count, reply)));
         }
-        let now = reactor.now();
-        let result = {
-            let mut hub = reactor.hub.borrow_mut();
-            let result = carry_out(hub.broker_mut(), &links.all(), &question, now);
-            hub.finish_turn(now);
-            result
-        };
-        reactor.flush.wake();
-        if question.is_order() {
-            tokio::task::spawn_local(answer_when_durable(Rc::clone(&reactor), result, answer));
-        } else {
-            // The asker may have given up.
-            let _ = answer.send(result);
+        QueueRequest::Queues => Ok(QueueResponse::Queues(queues(broker))),
+        QueueRequest::Purge(name) => {
+            progress(broker.purge_some(&name, now).map(|part| (part.done, part.left)))
         }
+        QueueRequest::Delete(name) => {
+            let deleted = broker.delete_link_queue(&name, now).unwrap_or_else(|| broker.delete_queue(&name));
+            progress(deleted.map(|messages| (messages, 0)))
+        }
+        QueueRequest::Move(name, to) => {
+            // Dead letters are moved back after a central broker was fixed, so bridges retry what they had
+            // stopped sending.
+            links.all().iter().for_each(|link| link.ask_retry());
+            progress(broker.move_some(&name, to.as_deref(), now).map(|part| (part.done, part.left)))
+        }
+        QueueRequest::Import(name, messages) => {
+            let all: Vec<_> =
+                messages.iter().map(|message| imported(message, broker.calendar(), now)).collect();
+            progress(broker.import_some(&name, &all, now).map(|done| (done, all.len() as u64 - done)))
+        }
+        QueueRequest::Retry(name) => retry(&links.all(), &name),
+        QueueRequest::Transactions => Ok(QueueResponse::Transactions(transactions(broker))),
+        QueueRequest::Decide(xid, commit) => decided(broker.decide(&xid, commit, now), xid),
+    };
+    hub.finish_turn(now);
+    reactor.flush.wake();
+    if is_change {
+        spawn_local(reply_when_durable(Rc::clone(reactor), result, reply));
+    } else {
+        let _ = reply.send(result);
     }
 }
 
-async fn answer_when_durable(reactor: Rc<Reactor>, result: Result<QueueResponse, String>, answer: Reply) {
+async fn reply_when_durable(
+    reactor: Rc<Reactor>,
+    result: Result<QueueResponse, RequestError>,
+    reply: Reply<QueueResponse>,
+) {
     let is_durable = reactor.confirm().await;
-    let _ = answer.send(if is_durable { result } else { Err("the store has not confirmed it yet".into()) });
+    let _ = reply.send(if is_durable { result } else { Err(RequestError::NotDurable) });
 }
 
-fn carry_out(
-    broker: &mut Broker,
-    links: &[Arc<LinkStatus>],
-    question: &QueueRequest,
-    now: Now,
-) -> Result<QueueResponse, String> {
-    match question {
-        QueueRequest::Queues => Ok(QueueResponse::Queues(queues(broker))),
-        QueueRequest::Peek(..) | QueueRequest::Search(_) => Err("a search is answered elsewhere".to_owned()),
-        QueueRequest::Purge(name) => {
-            let progress = broker.purge_some(name, now).map_err(|error| error.to_string())?;
-            Ok(QueueResponse::Progress(progress.done, progress.left))
-        }
-        QueueRequest::Delete(name) => {
-            let of_link = broker.delete_link_queue(name, now);
-            let deleted = of_link.unwrap_or_else(|| broker.delete_queue(name));
-            let messages = deleted.map_err(|error| error.to_string())?;
-            Ok(QueueResponse::Progress(messages, 0))
-        }
-        QueueRequest::Move(name, to) => {
-            // Dead letters go back because somebody has mended an upstream: its link is to try again what it
-            // did not send any more.
-            links.iter().for_each(|link| link.ask_retry());
-            let progress = broker.move_some(name, to.as_deref(), now).map_err(|error| error.to_string())?;
-            Ok(QueueResponse::Progress(progress.done, progress.left))
-        }
-        QueueRequest::Import(name, messages) => {
-            let all: Vec<Message> =
-                messages.iter().map(|message| imported(message, broker.calendar(), now)).collect();
-            let done = broker.import_some(name, &all, now).map_err(|error| error.to_string())?;
-            Ok(QueueResponse::Progress(done, all.len() as u64 - done))
-        }
-        QueueRequest::Retry(name) => retry(links, name),
-        QueueRequest::Transactions => Ok(QueueResponse::Transactions(transactions(broker))),
-        QueueRequest::Decide(xid, commit) => match broker.decide(xid, *commit, now) {
-            TransactOutcome::Done => Ok(QueueResponse::Done),
-            TransactOutcome::Unknown => Err(format!("no transaction \"{xid}\" is prepared, or was lately")),
-            TransactOutcome::DecidedOtherwise => {
-                Err(format!("the opposite was decided for \"{xid}\" before"))
-            }
-            outcome => Err(format!("\"{xid}\" stays prepared: {outcome:?}")),
-        },
+fn progress(result: Result<(u64, u64), OperateError>) -> Result<QueueResponse, RequestError> {
+    result.map(|(done, left)| QueueResponse::Progress(done, left)).map_err(RequestError::rejected)
+}
+
+fn decided(outcome: TransactOutcome, xid: String) -> Result<QueueResponse, RequestError> {
+    match outcome {
+        TransactOutcome::Done => Ok(QueueResponse::Done),
+        TransactOutcome::Unknown => Err(RequestError::NoTransaction(xid)),
+        TransactOutcome::DecidedOtherwise => Err(RequestError::DecidedOtherwise(xid)),
+        outcome => Err(RequestError::StaysPrepared(xid, outcome)),
     }
 }
 
 /// Has a link try its upstream now, or all links of a bridge with several central brokers.
-fn retry(links: &[Arc<LinkStatus>], name: &str) -> Result<QueueResponse, String> {
+fn retry(links: &[Arc<LinkStatus>], name: &str) -> Result<QueueResponse, RequestError> {
     let name = BridgeQueues::parse(name).map_or(name, |bridge| bridge.link);
     let is_meant = |link: &&Arc<LinkStatus>| {
         let link = link.snapshot().name;
@@ -111,7 +102,7 @@ fn retry(links: &[Arc<LinkStatus>], name: &str) -> Result<QueueResponse, String>
     };
     let meant: Vec<_> = links.iter().filter(is_meant).collect();
     if meant.is_empty() {
-        return Err(format!("there is no bridge \"{name}\""));
+        return Err(RequestError::NoBridge(name.to_owned()));
     }
     meant.into_iter().for_each(|link| link.ask_retry());
     Ok(QueueResponse::Done)

@@ -5,46 +5,47 @@ use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use tidegate_admin::routes::conditions::MessageFilter;
-use tidegate_admin::routes::queues::{
-    FoundPart, PAYLOAD_BYTES_MAX, Peeked, QueueAction, QueueResponse, Reply, Search,
+use tidegate_admin::request::conditions::MessageFilter;
+use tidegate_admin::request::queues::{
+    FoundPart, PAYLOAD_BYTES_MAX, Peeked, QueueAction, QueueResponse, Search,
 };
-use tidegate_broker::operate::{
-    Condition, Found, OPERATE_MESSAGES_MAX, OperateError, SearchAction as BrokerDeed, Stretch,
-};
+use tidegate_admin::request::{Reply, RequestError};
+use tidegate_broker::operate::{Condition, Found, OPERATE_MESSAGES_MAX, OperateError, SearchAction, Stretch};
 use tidegate_model::message::Message;
 use tidegate_model::storage::Seq;
 use tidegate_model::time::Wall;
 
-use super::{answer_when_durable, peeked};
+use super::{peeked, reply_when_durable};
 use crate::reactor::Reactor;
 
 /// How often it is seen whether the page has come.
-const LOOK_EVERY: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// What a search says that could not look everywhere.
 const MISSING: &str = "messages are missing here: they are in the file of a backlog that is not in use; tidegate status says why, and what to do";
 /// Looks for one answer; then the asker hears that it has to ask again.
-const LOOKS_MAX: u32 = 2000;
+const POLLS_MAX: u32 = 2000;
 /// After this time a peek answers with the messages that it has.
 const PEEK_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// Answers a peek with the first messages of a search without conditions, so that it shows what an export
 /// writes.
-pub(super) async fn peek(reactor: Rc<Reactor>, queue: String, count: usize, answer: Reply) {
+pub(super) async fn peek(reactor: Rc<Reactor>, queue: String, count: usize, reply: Reply<QueueResponse>) {
     reactor.hub.borrow_mut().broker_mut().read_ahead(&queue);
-    let (meant, deed) = (MessageFilter::default(), QueueAction::Show { whole: false });
-    let mut search = Search { queue, meant, deed, count: count.min(OPERATE_MESSAGES_MAX), from: 0, end: 0 };
+    let (meant, action) = (MessageFilter::default(), QueueAction::Show { whole: false });
+    let mut search = Search { queue, meant, action, count: count.min(OPERATE_MESSAGES_MAX), from: 0, end: 0 };
     let (mut seen, began) = (Vec::new(), Instant::now());
     let ended = loop {
         if search.count == 0 || began.elapsed() > PEEK_TIME_MAX {
             break Ok(());
         }
         match step(&reactor, &search, Wall(0)) {
-            Ok(None) => tokio::time::sleep(LOOK_EVERY).await,
+            Ok(None) => tokio::time::sleep(POLL_INTERVAL).await,
             Ok(Some(found)) => {
                 seen.extend(found.messages.iter().map(|(_, message)| peeked(message, &reactor.calendar())));
                 match found.next {
-                    None if found.lacks_some && seen.is_empty() => break Err(OperateError::Away.to_string()),
+                    None if found.lacks_some && seen.is_empty() => {
+                        break Err(RequestError::rejected(OperateError::Away));
+                    }
                     None => break Ok(()),
                     Some(next) => (search.from, search.end) = (next, found.end),
                 }
@@ -57,33 +58,33 @@ pub(super) async fn peek(reactor: Rc<Reactor>, queue: String, count: usize, answ
     let waiting =
         reactor.hub.borrow().broker().messages_in(&search.queue).unwrap_or(0).max(seen.len() as u64);
     // The asker may have given up.
-    let _ = answer.send(ended.map(|()| QueueResponse::Messages(seen, waiting)));
+    let _ = reply.send(ended.map(|()| QueueResponse::Messages(seen, waiting)));
 }
 
 /// Answers a search, when what it did is durable.
-pub(super) async fn search(reactor: Rc<Reactor>, search: Search, answer: Reply) {
+pub(super) async fn search(reactor: Rc<Reactor>, search: Search, reply: Reply<QueueResponse>) {
     let begun = reactor.now().wall;
-    for _ in 0..LOOKS_MAX {
+    for _ in 0..POLLS_MAX {
         match step(&reactor, &search, begun) {
-            Ok(None) => tokio::time::sleep(LOOK_EVERY).await,
-            Ok(Some(found)) if search.deed.is_order() => {
+            Ok(None) => tokio::time::sleep(POLL_INTERVAL).await,
+            Ok(Some(found)) if search.action.is_change() => {
                 let found = QueueResponse::Found(part(&reactor, &search, found));
-                return answer_when_durable(reactor, Ok(found), answer).await;
+                return reply_when_durable(reactor, Ok(found), reply).await;
             }
             result => {
                 let found = result
                     .map(|found| QueueResponse::Found(part(&reactor, &search, found.unwrap_or_default())));
                 // The asker may have given up.
-                let _ = answer.send(found);
+                let _ = reply.send(found);
                 return;
             }
         }
     }
     let nothing = FoundPart { next: Some(search.from), end: search.end, ..FoundPart::default() };
-    let _ = answer.send(Ok(QueueResponse::Found(nothing)));
+    let _ = reply.send(Ok(QueueResponse::Found(nothing)));
 }
 
-fn step(reactor: &Reactor, search: &Search, begun: Wall) -> Result<Option<Found>, String> {
+fn step(reactor: &Reactor, search: &Search, begun: Wall) -> Result<Option<Found>, RequestError> {
     let now = reactor.now();
     let calendar = reactor.calendar();
     let begun = calendar.date(begun);
@@ -92,22 +93,22 @@ fn step(reactor: &Reactor, search: &Search, begun: Wall) -> Result<Option<Found>
         since: search.meant.since.map(|since| calendar.instant(since.at(begun))),
         until: search.meant.until.map(|until| calendar.instant(until.at(begun))),
     };
-    let deed = match &search.deed {
-        QueueAction::Show { .. } => BrokerDeed::Show,
-        QueueAction::Purge => BrokerDeed::Purge,
-        QueueAction::Move(to) => BrokerDeed::Move(to.as_deref()),
+    let action = match &search.action {
+        QueueAction::Show { .. } => SearchAction::Show,
+        QueueAction::Purge => SearchAction::Purge,
+        QueueAction::Move(to) => SearchAction::Move(to.as_deref()),
     };
     let stretch = Stretch { from: search.from, end: search.end, count: search.count };
     let mut hub = reactor.hub.borrow_mut();
-    let found = hub.broker_mut().search(&search.queue, &condition, deed, stretch, now);
+    let found = hub.broker_mut().search(&search.queue, &condition, action, stretch, now);
     hub.finish_turn(now);
     drop(hub);
     reactor.flush.wake();
-    found.map_err(|error| error.to_string())
+    found.map_err(RequestError::rejected)
 }
 
 fn part(reactor: &Reactor, search: &Search, found: Found) -> FoundPart {
-    let is_whole = search.deed == QueueAction::Show { whole: true };
+    let is_whole = search.action == QueueAction::Show { whole: true };
     let shown = |(number, message): &(Seq, Message)| {
         let fits = is_whole && message.payload().len() <= PAYLOAD_BYTES_MAX;
         let payload = fits.then(|| STANDARD.encode(message.payload()));

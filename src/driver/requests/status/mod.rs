@@ -14,12 +14,12 @@ use std::time::Duration;
 use tidegate_admin::Overview;
 use tidegate_admin::report::ledger::BridgeStatus;
 use tidegate_admin::report::overview::{QUEUES_SHOWN_MAX, Row};
-use tidegate_admin::report::source::{StatusRequest, StatusRequests};
 use tidegate_admin::report::status::{
     BacklogSnapshot, BrokerShare, ByCause, LargestQueues, LinkSnapshot, Memory, QUEUES_LISTED_MAX,
     QueueStatus, QueueTotals, Retained, Sessions, Status, StoreCapacity, StoreStatus, Traffic,
     UpstreamsStatus, Work,
 };
+use tidegate_admin::request::{Slot, StatusRequest};
 use tidegate_bridge::status::LinkStatus;
 use tidegate_broker::Broker;
 use tidegate_broker::links::sharding::ShardingStatus;
@@ -33,6 +33,7 @@ use tidegate_model::topic::QUEUE_PREFIX;
 use tidegate_net::hub::Hub;
 use tidegate_settings::{Settings, memory_parts, memory_sum};
 use tidegate_store::{BacklogStatus, Counters, StoreTools, Unavailable};
+use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 
 use super::certificate_expiry::CertificateExpiries;
@@ -408,22 +409,26 @@ pub fn stored_history(recovered: &Recovered) -> Vec<Row> {
 /// Answers for ever. Snapshots take at most one part in [`PAUSE_FACTOR`] of the broker thread's time, however
 /// many ask: who asks in the pause after a snapshot shares the next one. So nobody gets a snapshot from
 /// before the question.
-pub async fn serve(reactor: Rc<Reactor>, reporter: Rc<Reporter>, mut requests: StatusRequests) {
+pub async fn serve(
+    reactor: Rc<Reactor>,
+    reporter: Rc<Reporter>,
+    mut requests: mpsc::Receiver<(StatusRequest, Slot)>,
+) {
     while let Some(first) = requests.recv().await {
         let before = thread_time();
         let (mut status, mut overview) = (None, None);
         let rest = std::iter::from_fn(|| requests.try_recv().ok());
-        for request in std::iter::once(first).chain(rest) {
+        for (request, _slot) in std::iter::once(first).chain(rest) {
             // The asker may have given up.
             match request {
-                StatusRequest::Status(asker) => {
+                StatusRequest::Status(reply) => {
                     let status = status
                         .get_or_insert_with(|| Arc::new(snapshot(&reactor, &reporter, Reporter::status)));
-                    let _ = asker.send(Arc::clone(status));
+                    let _ = reply.send(Arc::clone(status));
                 }
-                StatusRequest::Overview(asker) => {
+                StatusRequest::Overview(reply) => {
                     let make = || Arc::new(snapshot(&reactor, &reporter, Reporter::overview));
-                    let _ = asker.send(Arc::clone(overview.get_or_insert_with(make)));
+                    let _ = reply.send(Arc::clone(overview.get_or_insert_with(make)));
                 }
             }
         }

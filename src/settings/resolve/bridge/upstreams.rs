@@ -215,7 +215,3 @@ fn is_one_key(rule: &Rule, filter: &str) -> bool {
             KeyLevels::These(chosen) => chosen.iter().all(|level| is_fixed(usize::from(*level))),
         }
 }
-
-#[cfg(test)]
-#[path = "../../tests/upstreams.rs"]
-mod tests;

@@ -1,0 +1,184 @@
+//! Requests about clients and their sessions.
+
+use serde::{Deserialize, Serialize};
+
+use crate::report::refused::Refused;
+
+/// Clients that are listed: those for whom the most bytes wait.
+pub const CLIENTS_LISTED_MAX: usize = 1000;
+
+/// A client that has a session.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Client {
+    /// Client identifier.
+    pub client: String,
+    /// It has a connection.
+    pub connected: bool,
+    /// Where that comes from; `None`: this machine.
+    pub address: Option<String>,
+    /// `MQTT` or `STOMP`; `None`: not connected, or a link of this gateway.
+    pub protocol: Option<String>,
+    /// User name; `None`: anonymous.
+    pub user: Option<String>,
+    /// A link of this gateway: its session cannot be ended.
+    pub link: bool,
+    /// When its connection ended, in milliseconds since 1970.
+    pub away_since: Option<u64>,
+    /// The session is stored and outlives its connection.
+    pub kept: bool,
+    /// Seconds that it is kept for after the connection; `None`: until somebody ends it.
+    pub kept_s: Option<u64>,
+    /// Messages that wait for it, with those in flight.
+    pub waiting: u64,
+    /// Their sizes' sum.
+    pub waiting_bytes: u64,
+    /// Age of the oldest one in milliseconds; `None`: none waits, or it is not known without reading the
+    /// disk.
+    pub oldest_ms: Option<u64>,
+    /// Of the messages that wait, those that were sent and are not acknowledged.
+    pub under_way: u64,
+    /// Subscriptions.
+    pub subscriptions: u64,
+    /// Messages a second that it sends.
+    pub per_s: f64,
+    /// Their topics and payloads in bytes.
+    pub bytes_per_s: f64,
+    /// Messages a second that it gets.
+    pub gets_per_s: f64,
+    /// How long ago anything came from it, in milliseconds; `None`: it is not connected.
+    pub last_ms: Option<u64>,
+}
+
+/// A subscription.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Subscription {
+    /// As subscribed to.
+    pub filter: String,
+    /// Granted quality of service.
+    pub qos: u8,
+}
+
+/// A topic that a client has published to.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SentTo {
+    /// The topic.
+    pub topic: String,
+    /// Its messages since the start. Of more than 4 of this client in a second some are counted.
+    pub count: u64,
+    /// When the last of them came, in milliseconds since 1970.
+    pub last: u64,
+}
+
+/// All that is known of one client.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ClientDetails {
+    /// Its session, if it has one.
+    pub client: Option<Client>,
+    /// What it subscribes to.
+    pub subscriptions: Vec<Subscription>,
+    /// What it has published to lately, the latest first.
+    pub topics: Vec<SentTo>,
+    /// The rules that apply to it, with their places, in their order; `None`: everybody may do everything.
+    pub rules: Option<Vec<String>>,
+    /// What holds where no rule decides.
+    pub allowed_by_default: bool,
+    /// What it was refused.
+    pub refused: Vec<Refused>,
+}
+
+/// Who comes first in a list.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Sort {
+    /// For whom the most bytes wait.
+    #[default]
+    Waiting,
+    /// Who sends most.
+    PerS,
+    /// Who was heard of last.
+    Last,
+    /// By name.
+    Name,
+}
+
+/// Which clients are to be listed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ClientListQuery {
+    /// In which order.
+    pub sort: Sort,
+    /// Only those whose identifier, user name or address has this in it, in capital letters or small ones.
+    pub find: String,
+    /// How many, at most [`CLIENTS_LISTED_MAX`].
+    pub limit: Option<usize>,
+}
+
+impl ClientListQuery {
+    /// A client with these names and addresses is to be listed.
+    #[must_use]
+    pub fn means(&self, texts: &[Option<&str>]) -> bool {
+        let find = self.find.to_lowercase();
+        find.is_empty() || texts.iter().flatten().any(|text| text.to_lowercase().contains(&find))
+    }
+}
+
+/// What is asked.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ClientRequest {
+    /// Who was refused what.
+    Refused,
+    /// Who has a session.
+    Clients(ClientListQuery),
+    /// All about one client.
+    Client(String),
+    /// The client's connection is to end; its session stays.
+    Disconnect(String),
+    /// The session is to end, unless more messages wait for it than were seen.
+    End(String, Option<u64>),
+}
+
+/// The answer.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ClientResponse {
+    /// The latest first.
+    Refused(Vec<Refused>),
+    /// Most bytes first.
+    Clients(Vec<Client>),
+    /// What is known.
+    Client(Box<ClientDetails>),
+    /// So many messages went with the session.
+    Ended(u64),
+    /// The connection has ended.
+    Disconnected(bool),
+}
+
+/// An answer as it is sent.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ClientEnvelope {
+    /// Version of the interface.
+    pub api: u32,
+    /// Milliseconds since 1970.
+    pub now: u64,
+    /// The rest.
+    #[serde(flatten)]
+    pub answer: ClientResponse,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_is_found_by_its_name_its_user_and_its_address() {
+        let means = |find: &str| {
+            let wish = ClientListQuery { find: find.into(), ..ClientListQuery::default() };
+            wish.means(&[Some("Pump-3"), None, Some("192.0.2.7")])
+        };
+        assert_eq!(["", "pump", "2.0.2", "ann"].map(means), [true, true, true, false]);
+    }
+}

@@ -1,0 +1,132 @@
+//! Requests about messages: live traffic, topic rates, retained messages, publishing.
+
+use serde::{Deserialize, Serialize};
+use tidegate_model::api::PublishOutcome;
+use tokio::sync::{mpsc, oneshot};
+
+use super::Reply;
+
+/// A request about messages, with the sender for its response.
+#[derive(Debug)]
+pub enum MessageRequest {
+    /// Streams the messages that match a filter, until the receiver is dropped.
+    Watch(String, Reply<mpsc::Receiver<WatchUpdate>>),
+    /// Lists the busiest topics; `None` while counting has only just begun.
+    Topics(oneshot::Sender<Option<Vec<Topic>>>),
+    /// Lists a page of retained messages.
+    Retained(RetainedQuery, Reply<KeptPart>),
+    /// Publishes a message. The caller has checked the ACL. `None`: the outcome is unknown.
+    Publish(PublishBody, oneshot::Sender<Option<PublishOutcome>>),
+}
+
+/// A retained message.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Kept {
+    /// Its topic.
+    pub topic: String,
+    /// When it was published, in milliseconds since 1970.
+    pub at: u64,
+    /// When it will be forgotten; `None`: when somebody deletes it.
+    pub expires: Option<u64>,
+    /// Its quality of service.
+    pub qos: u8,
+    /// Bytes of its payload.
+    pub bytes: u64,
+    /// The payload's beginning, if it is text.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub text: Option<String>,
+    /// The payload's beginning, if it is no text.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hex: Option<String>,
+}
+
+/// Some retained messages, in the order of their topics.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct KeptPart {
+    /// Version of the interface.
+    pub api: u32,
+    /// The messages.
+    pub retained: Vec<Kept>,
+    /// For the next question: `?after=`. `None`: that was all.
+    pub next: Option<String>,
+}
+
+/// Which retained messages are to be seen.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RetainedQuery {
+    /// Those of these topics.
+    pub filter: String,
+    /// Behind this topic.
+    pub after: Option<String>,
+    /// How many at most.
+    pub count: usize,
+}
+
+/// A message that is to be published.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct PublishBody {
+    /// Its topic.
+    pub topic: String,
+    /// What it says.
+    pub text: String,
+    /// The broker keeps it for those who subscribe later.
+    pub retain: bool,
+}
+
+/// A message that has passed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Passed {
+    /// When, in milliseconds since 1970.
+    pub at: u64,
+    /// Its topic.
+    pub topic: String,
+    /// Who has sent it; `None`: it is a will.
+    pub client: Option<String>,
+    /// Its quality of service.
+    pub qos: u8,
+    /// Its RETAIN flag.
+    pub retain: bool,
+    /// Bytes of its payload.
+    pub bytes: u64,
+    /// The payload's beginning, if it is text.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub text: Option<String>,
+    /// The payload's beginning, if it is no text.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hex: Option<String>,
+}
+
+/// What has passed since the last one.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct WatchUpdate {
+    /// The messages that are shown.
+    pub messages: Vec<Passed>,
+    /// How many are not.
+    pub skipped: u64,
+}
+
+/// Topics that begin alike.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Topic {
+    /// A topic, or a filter for all that begin so.
+    pub topic: String,
+    /// Messages a second.
+    pub per_s: f64,
+    /// Their sizes.
+    pub bytes_per_s: f64,
+}
+
+/// The answer of `GET /api/v1/topics`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Topics {
+    /// Version of the interface.
+    pub api: u32,
+    /// The most frequent ones first; `None`: counting has just begun, ask again in two seconds.
+    pub topics: Option<Vec<Topic>>,
+}

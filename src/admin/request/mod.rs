@@ -1,0 +1,269 @@
+//! Requests from the admin interface to the broker thread, and the types of their responses.
+//!
+//! All requests travel through one channel. Each [`Kind`] has its own number of slots in it and its own
+//! timeout, so a burst of one kind cannot delay another. A caller that finds no free slot waits within the
+//! same timeout. A request that timed out may still be carried out.
+
+pub mod clients;
+pub mod conditions;
+pub mod messages;
+pub mod queues;
+pub mod reload;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tidegate_access::logins::Verdict;
+use tidegate_access::roles::Operators;
+use tidegate_access::{Denied, Login};
+use tidegate_model::api::TransactOutcome;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+
+use crate::report::overview::Overview;
+use crate::report::status::Status;
+use clients::{ClientEnvelope, ClientRequest};
+use messages::MessageRequest;
+use queues::{QueueRequest, QueueResponse};
+use reload::ReloadReport;
+
+/// Timeout of a status request in milliseconds. After it the broker is reported as not live.
+const STATUS_MILLIS_MAX: u64 = 2000;
+/// Timeout of a login in milliseconds. A hash takes tens of them, and other logins may be ahead.
+const LOGIN_MILLIS_MAX: u64 = 20_000;
+/// Timeout of every other request in milliseconds.
+const REPLY_MILLIS_MAX: u64 = 4000;
+
+/// Takes the result of a request that can fail. Sending fails if the caller has timed out.
+pub type Reply<T> = oneshot::Sender<Result<T, RequestError>>;
+
+/// A request to the broker thread, with the sender for its response.
+#[derive(Debug)]
+pub enum Request {
+    /// Takes a snapshot.
+    Status(StatusRequest),
+    /// Inspects or changes queues and prepared transactions.
+    Queue(QueueRequest, Reply<QueueResponse>),
+    /// Inspects or ends sessions.
+    Client(ClientRequest, Reply<ClientEnvelope>),
+    /// Watches, lists or publishes messages.
+    Message(MessageRequest),
+    /// Checks a password of the web UI like that of a client, with the same limit of attempts.
+    Login(Login, oneshot::Sender<Verdict>),
+    /// Returns the users, roles and ACL in force.
+    Operators(oneshot::Sender<Operators>),
+    /// Reloads the configuration. On an error the old one stays in force.
+    Reload(Reply<ReloadReport>),
+}
+
+/// A request for a snapshot.
+#[derive(Debug)]
+pub enum StatusRequest {
+    /// All figures.
+    Status(oneshot::Sender<Arc<Status>>),
+    /// The summary, which costs the broker much less.
+    Overview(oneshot::Sender<Arc<Overview>>),
+}
+
+/// Requests that share slots and a timeout.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// [`Request::Status`].
+    Status,
+    /// [`Request::Queue`].
+    Queue,
+    /// [`Request::Client`].
+    Client,
+    /// [`Request::Message`].
+    Message,
+    /// [`Request::Login`] and [`Request::Operators`].
+    Login,
+    /// [`Request::Reload`].
+    Reload,
+}
+
+/// A request's share of the bound of its kind. The receiver drops it when it starts on the request.
+pub type Slot = OwnedSemaphorePermit;
+
+/// The sending end of the channel. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Requester {
+    sender: mpsc::Sender<(Request, Slot)>,
+    /// Indexed by [`Kind`].
+    slots: Arc<[Arc<Semaphore>; Kind::ALL.len()]>,
+}
+
+/// The broker thread has not responded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs, reason = "each message documents its variant")]
+pub enum NoReply {
+    #[error("the broker has stopped")]
+    Stopped,
+    #[error("the broker did not answer in time")]
+    Timeout,
+    #[error("the broker did not answer within {STATUS_MILLIS_MAX} ms")]
+    StatusTimeout,
+    #[error("the broker did not answer in time; its log tells what became of the reload")]
+    ReloadTimeout,
+    #[error("the broker did not answer in time; what was asked may still be done")]
+    OutcomeUnknown,
+}
+
+/// Why a request has failed.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "each message documents its variant")]
+pub enum RequestError {
+    #[error(transparent)]
+    NoReply(#[from] NoReply),
+    #[error("the store has not confirmed it yet")]
+    NotDurable,
+    #[error("there is no bridge \"{0}\"")]
+    NoBridge(String),
+    #[error("no transaction \"{0}\" is prepared, or was lately")]
+    NoTransaction(String),
+    #[error("the opposite was decided for \"{0}\" before")]
+    DecidedOtherwise(String),
+    #[error("\"{0}\" stays prepared: {1:?}")]
+    StaysPrepared(String, TransactOutcome),
+    #[error("there is no session \"{0}\"")]
+    NoSession(String),
+    #[error("\"{0}\" is not connected")]
+    NotConnected(String),
+    #[error("the client is connected, so nothing is left behind: switch it off first")]
+    StillConnected,
+    #[error("it belongs to a link of this gateway: take the link out of the configuration instead")]
+    BridgeSession,
+    #[error("{0} messages wait for it by now: look again")]
+    BacklogGrew(u64),
+    /// An error of the broker or the settings, whose crates this one does not depend on.
+    #[error(transparent)]
+    Rejected(Box<dyn std::error::Error + Send + Sync>),
+}
+
+/// Makes both ends of the channel. It has room for the slots of all kinds.
+#[must_use]
+pub fn channel() -> (Requester, mpsc::Receiver<(Request, Slot)>) {
+    let (sender, receiver) = mpsc::channel(Kind::ALL.map(Kind::slots).iter().sum());
+    let slots = Arc::new(Kind::ALL.map(|kind| Arc::new(Semaphore::new(kind.slots()))));
+    (Requester { sender, slots }, receiver)
+}
+
+impl Request {
+    fn kind(&self) -> Kind {
+        match self {
+            Self::Status(_) => Kind::Status,
+            Self::Queue(..) => Kind::Queue,
+            Self::Client(..) => Kind::Client,
+            Self::Message(_) => Kind::Message,
+            Self::Login(..) | Self::Operators(_) => Kind::Login,
+            Self::Reload(_) => Kind::Reload,
+        }
+    }
+}
+
+impl Kind {
+    const ALL: [Self; 6] =
+        [Self::Status, Self::Queue, Self::Client, Self::Message, Self::Login, Self::Reload];
+
+    /// How many requests of this kind may wait for the broker thread.
+    #[must_use]
+    pub const fn slots(self) -> usize {
+        match self {
+            Self::Status | Self::Queue | Self::Client | Self::Message => 16,
+            Self::Login => 8,
+            Self::Reload => 4,
+        }
+    }
+
+    /// The timeout in milliseconds, the error after it, and the error if the broker thread has ended.
+    const fn timeout(self) -> (u64, NoReply, NoReply) {
+        match self {
+            Self::Status => (STATUS_MILLIS_MAX, NoReply::StatusTimeout, NoReply::Stopped),
+            Self::Queue | Self::Client => {
+                (REPLY_MILLIS_MAX, NoReply::OutcomeUnknown, NoReply::OutcomeUnknown)
+            }
+            Self::Message => (REPLY_MILLIS_MAX, NoReply::Timeout, NoReply::Timeout),
+            Self::Login => (LOGIN_MILLIS_MAX, NoReply::Timeout, NoReply::Stopped),
+            Self::Reload => (REPLY_MILLIS_MAX, NoReply::ReloadTimeout, NoReply::Stopped),
+        }
+    }
+}
+
+impl RequestError {
+    /// Wraps an error of another crate.
+    pub fn rejected(error: impl std::error::Error + Send + Sync + 'static) -> Self {
+        Self::Rejected(Box::new(error))
+    }
+}
+
+impl Requester {
+    /// Sends a request and waits for its response.
+    pub(crate) async fn call<T>(
+        &self,
+        request: impl FnOnce(oneshot::Sender<T>) -> Request,
+    ) -> Result<T, NoReply> {
+        let (reply, response) = oneshot::channel();
+        let request = request(reply);
+        let kind = request.kind();
+        let exchange = async {
+            let slot = Arc::clone(&self.slots[kind as usize]).acquire_owned().await.ok()?;
+            self.sender.send((request, slot)).await.ok()?;
+            response.await.ok()
+        };
+        let (millis, late, stopped) = kind.timeout();
+        tokio::time::timeout(Duration::from_millis(millis), exchange).await.map_err(|_| late)?.ok_or(stopped)
+    }
+
+    /// A snapshot taken after this call. Concurrent callers may share it.
+    pub(crate) async fn status(&self) -> Result<Arc<Status>, NoReply> {
+        self.call(|reply| Request::Status(StatusRequest::Status(reply))).await
+    }
+
+    /// The overview, as [`status`](Self::status).
+    pub(crate) async fn overview(&self) -> Result<Arc<Overview>, NoReply> {
+        self.call(|reply| Request::Status(StatusRequest::Overview(reply))).await
+    }
+
+    /// Checks a password. A timeout counts as [`Denied::Busy`].
+    pub(crate) async fn check_login(&self, login: Login) -> Verdict {
+        self.call(|reply| Request::Login(login, reply)).await.unwrap_or(Err(Denied::Busy))
+    }
+
+    /// The users and roles in force; none after a timeout.
+    pub(crate) async fn operators(&self) -> Operators {
+        self.call(Request::Operators).await.unwrap_or_default()
+    }
+
+    /// Reloads the configuration, as `tidegate reload` does.
+    pub(crate) async fn reload(&self) -> Result<ReloadReport, RequestError> {
+        self.call(Request::Reload).await?
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_burst_of_one_kind_fills_its_own_slots_only() {
+        let (broker, mut requests) = channel();
+        for _ in 0..100 {
+            let broker = broker.clone();
+            tokio::spawn(async move { broker.reload().await });
+        }
+        let mut waiting = Vec::new();
+        while waiting.len() < Kind::Reload.slots() {
+            waiting.push(requests.recv().await.unwrap());
+        }
+        tokio::spawn(async move { broker.status().await });
+        assert_eq!(requests.recv().await.unwrap().0.kind(), Kind::Status);
+        assert!(requests.is_empty());
+        waiting.pop();
+        assert_eq!(requests.recv().await.unwrap().0.kind(), Kind::Reload, "a free slot is used again");
+    }
+
+    #[tokio::test]
+    async fn a_request_to_a_stopped_broker_fails_at_once() {
+        let (broker, _) = channel();
+        assert_eq!(broker.status().await.unwrap_err(), NoReply::Stopped);
+    }
+}

@@ -1,0 +1,204 @@
+//! Requests about named queues, bridge queues and prepared transactions.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::conditions::MessageFilter;
+
+/// Messages shown by a peek unless it says otherwise.
+pub const PEEK_COUNT: usize = 10;
+
+/// A named queue, or a link's.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct QueueLine {
+    /// Its name, without `$queue/`. A link's is `$bridge/<link>`.
+    pub name: String,
+    /// Unsettled messages.
+    pub messages: u64,
+    /// Their sizes' sum.
+    pub bytes: u64,
+    /// Messages in flight to consumers or held by prepared transactions.
+    pub under_way: u64,
+    /// Consumers, subscriptions included. A link is its queue's only one, whether its upstream is there or
+    /// not.
+    pub consumers: u64,
+    /// Messages that have joined it since the start.
+    pub enqueued: u64,
+    /// Messages that consumers took since the start.
+    pub taken: u64,
+    /// Messages that consumers rejected for good, or that came back too often, since the start.
+    pub rejected: u64,
+    /// Messages that expired since the start.
+    pub expired: u64,
+    /// Messages that were moved to another queue since the start.
+    #[serde(default)]
+    pub moved: u64,
+    /// Messages that an operator removed since the start.
+    #[serde(default)]
+    pub purged: u64,
+}
+
+/// A message as a peek shows it.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Peeked {
+    /// Its topic.
+    pub topic: String,
+    /// When it was published, in milliseconds since 1970.
+    pub published: u64,
+    /// User properties, in order.
+    pub properties: Vec<(String, String)>,
+    /// Bytes of its payload.
+    pub payload_bytes: u64,
+    /// The payload's beginning, if it is text.
+    pub text: Option<String>,
+    /// Its place in the queue, of a search.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub number: Option<u64>,
+    /// All of the payload in Base64, if it was asked for and has at most [`PAYLOAD_BYTES_MAX`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub payload: Option<String>,
+}
+
+/// Payloads that a search shows as a whole.
+pub const PAYLOAD_BYTES_MAX: usize = 4 << 20;
+
+/// A part of a queue that is searched.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Search {
+    /// The queue.
+    pub queue: String,
+    /// Which messages are meant.
+    pub meant: MessageFilter,
+    /// What is to be done with them.
+    pub action: QueueAction,
+    /// Messages for one answer.
+    pub count: usize,
+    /// From this number on; 0: from the start.
+    pub from: u64,
+    /// Up to here, exclusive; 0: up to what comes last now.
+    pub end: u64,
+}
+
+/// What is to be done with messages that are meant.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum QueueAction {
+    /// They are shown.
+    Show {
+        /// With their payloads.
+        whole: bool,
+    },
+    /// They are removed.
+    Purge,
+    /// They go to a queue, or to where they come from.
+    Move(Option<String>),
+}
+
+impl QueueAction {
+    /// It changes something.
+    #[must_use]
+    pub fn is_change(&self) -> bool {
+        !matches!(self, Self::Show { .. })
+    }
+}
+
+/// What a part of a queue held.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct FoundPart {
+    /// Messages that are shown.
+    pub messages: Vec<Peeked>,
+    /// Messages moved or removed.
+    pub done: u64,
+    /// Messages that are meant and stay.
+    pub stay: u64,
+    /// Why the first of them does.
+    pub why: Option<String>,
+    /// A sentence, if messages that may be meant could not be looked at.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missing: Option<String>,
+    /// Where to go on; absent: everything was searched.
+    pub next: Option<u64>,
+    /// Where the search ends.
+    pub end: u64,
+}
+
+/// A message that is to join a queue.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Imported {
+    /// Its topic.
+    pub topic: String,
+    /// When it was published, in milliseconds since 1970; `None`: now.
+    pub published: Option<u64>,
+    /// User properties, in order.
+    pub properties: Vec<(String, String)>,
+    /// What it says.
+    pub payload: Vec<u8>,
+}
+
+/// A prepared transaction.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct TransactionLine {
+    /// Its name.
+    pub xid: String,
+    /// When it was prepared, in milliseconds since 1970.
+    pub since: u64,
+    /// Messages that it will publish.
+    pub publishes: u64,
+    /// Deliveries that it will settle.
+    pub settles: u64,
+}
+
+/// What is asked.
+#[derive(Clone, Debug, PartialEq)]
+pub enum QueueRequest {
+    /// All queues.
+    Queues,
+    /// The first messages of one.
+    Peek(String, usize),
+    /// Deals with the messages of a queue that are meant.
+    Search(Box<Search>),
+    /// Removes messages that wait.
+    Purge(String),
+    /// Ends a queue.
+    Delete(String),
+    /// Moves messages to a queue, or to where they come from.
+    Move(String, Option<String>),
+    /// Puts messages into a queue.
+    Import(String, Arc<[Imported]>),
+    /// Has a link try its upstream now instead of at the end of a pause.
+    Retry(String),
+    /// Prepared transactions.
+    Transactions,
+    /// Commits one, or rolls it back.
+    Decide(String, bool),
+}
+
+impl QueueRequest {
+    /// It changes something.
+    #[must_use]
+    pub fn is_change(&self) -> bool {
+        match self {
+            Self::Queues | Self::Peek(..) | Self::Transactions | Self::Retry(_) => false,
+            Self::Search(search) => search.action.is_change(),
+            Self::Purge(_) | Self::Delete(_) | Self::Move(..) | Self::Import(..) | Self::Decide(..) => true,
+        }
+    }
+}
+
+/// The answer.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum QueueResponse {
+    /// All queues.
+    Queues(Vec<QueueLine>),
+    /// Messages, and how many wait.
+    Messages(Vec<Peeked>, u64),
+    /// Messages dealt with, and how many are left.
+    Progress(u64, u64),
+    /// What a part of a queue held.
+    Found(FoundPart),
+    /// Prepared transactions.
+    Transactions(Vec<TransactionLine>),
+    /// It is as was asked.
+    Done,
+}

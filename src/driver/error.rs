@@ -1,0 +1,38 @@
+//! Why the gateway cannot start, or has to stop.
+
+use std::io;
+use std::path::PathBuf;
+
+use tidegate_store::StoreError;
+use tokio::task::JoinError;
+
+use crate::listen::ListenError;
+
+/// What ends [`run`](crate::run). Each message includes its cause.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "each message documents its variant")]
+pub enum RunError {
+    #[error(transparent)]
+    Runtime(io::Error),
+    #[error("the thread that opens the store has ended: {0}")]
+    OpenThread(JoinError),
+    #[error("the store {0} cannot be opened: {1}")]
+    OpenStore(PathBuf, StoreError),
+    #[error("the store holds rows that this version cannot read: {0}")]
+    Restore(Box<dyn std::error::Error + Send + Sync>),
+    #[error(transparent)]
+    Listen(#[from] ListenError),
+    #[error("the system has no random bytes to give")]
+    NoRandom,
+    #[error("the background thread could not start: {0}")]
+    BackgroundThread(io::Error),
+    #[error("the thread for handshakes could not start: {0}")]
+    HandshakeThread(io::Error),
+    #[error(
+        "the store failed and nothing can be acknowledged any more: {0}. Restart after the disk is in order: \
+         everything acknowledged is in the file"
+    )]
+    StoreFailed(String),
+    #[error("the store could not be closed cleanly; nothing acknowledged is lost: {0}")]
+    CloseStore(StoreError),
+}
