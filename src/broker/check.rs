@@ -7,30 +7,32 @@ use tidegate_model::api::table::SessionKey;
 
 use crate::Broker;
 use crate::clients::subscribe::subscription_bytes;
+use crate::dispatch::Timer;
+use crate::operate::sys::is_sys_filter;
 use crate::queue::expiry::Pass;
 use crate::queue::window::entry_memory;
 use crate::queue::{Discard, Load, Owner};
 use crate::session::Session;
 use crate::session::inflight::Stage;
-use crate::tick::Timer;
 
 impl Broker {
     /// For a test that must notice it; see [`Journal::trust_disk`](crate::journal::Journal::trust_disk).
     pub fn trust_disk(&mut self) {
-        self.journal.trust_disk();
+        self.dispatcher.journal.trust_disk();
     }
 
     /// See [`Journal::split_everywhere`](crate::journal::Journal::split_everywhere).
     pub fn split_everywhere(&mut self) {
-        self.journal.split_everywhere();
+        self.dispatcher.journal.split_everywhere();
     }
 
     /// For a test that must notice it: the first waiting message of each queue of a bridge is lost, and the
     /// ledger does not count it.
     pub fn drop_uncounted(&mut self) {
-        for (_, queue) in self.queues.iter_mut().filter(|(_, queue)| queue.ledger().is_some()) {
-            let lost = queue.past_ledger(|queue| queue.discard(&mut self.budget, Discard::Purged, |_| true));
-            self.stats.purged += u64::from(lost.is_some());
+        for (_, queue) in self.dispatcher.queues.iter_mut().filter(|(_, queue)| queue.ledger().is_some()) {
+            let lost = queue
+                .past_ledger(|queue| queue.discard(&mut self.dispatcher.budget, Discard::Purged, |_| true));
+            self.dispatcher.stats.purged += u64::from(lost.is_some());
         }
     }
 
@@ -40,60 +42,68 @@ impl Broker {
     /// When an invariant does not hold.
     pub fn check(&self) {
         self.check_queues();
-        self.check_demand();
+        self.links.demand.check_demand(&self.dispatcher);
         for bridge in self.ledgers() {
             assert!(bridge.ledger.balances(bridge.waiting), "I11: the ledger balances: {bridge:?}");
         }
-        let s = &self.stats;
+        let s = &self.dispatcher.stats;
         let gone =
             s.settled + s.settled_refused + s.dropped_expired + s.dropped_oldest + s.dropped_with_session;
         let gone = gone + s.dropped_denied + s.purged;
         assert_eq!(s.enqueued + s.restored, gone + self.gauges().queued, "I4: every copy is accounted for");
-        for (key, session) in self.sessions.iter() {
+        for (key, session) in self.dispatcher.sessions.iter() {
             self.check_session(key, session);
         }
-        assert_eq!(self.clients.len(), self.sessions.len(), "every session has its client identifier");
-        for (conn, key) in &self.conns {
-            assert_eq!(self.sessions[*key].conn, Some(*conn), "connections and sessions know each other");
+        assert_eq!(
+            self.dispatcher.sessions.by_client().len(),
+            self.dispatcher.sessions.len(),
+            "every session has its client identifier"
+        );
+        for (conn, key) in self.dispatcher.sessions.by_conn() {
+            assert_eq!(
+                self.dispatcher.sessions[*key].conn,
+                Some(*conn),
+                "connections and sessions know each other"
+            );
         }
         let of_session = |session: &Session| {
             session.subscriptions.len() + session.consumers.as_ref().map_or(0, |own| own.len())
         };
-        let subscriptions: usize = self.sessions.iter().map(|(_, session)| of_session(session)).sum();
-        assert_eq!(subscriptions, self.subscriptions, "I4: subscriptions");
-        let all = self.sessions.iter().flat_map(|(_, session)| session.subscriptions.keys());
-        let sys = all.filter(|filter| crate::clients::sys::is_sys_filter(filter)).count();
-        assert_eq!(sys, self.sys.subscriptions, "I4: subscriptions to the broker's own topics");
-        let open = self.sessions.iter().filter_map(|(_, session)| session.transactions.as_deref());
-        let held: u64 = open.flat_map(|own| own.values()).map(|transaction| transaction.bytes).sum();
-        let prepared: u64 = self.prepared.open.values().map(|prepared| prepared.bytes).sum();
-        assert_eq!(held + prepared, self.transaction_bytes, "I4: memory of transactions");
-        let filters = self.sessions.iter().flat_map(|(_, session)| session.subscriptions.keys());
-        let members = self.groups.iter().flat_map(|(_, group)| group.members());
+        let subscriptions: usize =
+            self.dispatcher.sessions.iter().map(|(_, session)| of_session(session)).sum();
+        assert_eq!(subscriptions, self.dispatcher.subscriptions, "I4: subscriptions");
+        let all = self.dispatcher.sessions.iter().flat_map(|(_, session)| session.subscriptions.keys());
+        let sys = all.filter(|filter| is_sys_filter(filter)).count();
+        assert_eq!(sys, self.operate.sys.subscriptions(), "I4: subscriptions to the broker's own topics");
+        self.transactions.check_transactions(&self.dispatcher);
+        let filters = self.dispatcher.sessions.iter().flat_map(|(_, session)| session.subscriptions.keys());
+        let members = self.dispatcher.groups.iter().flat_map(|(_, group)| group.members());
         let consumers: usize = members.filter_map(|m| m.consumer.as_ref()).map(|c| c.memory()).sum();
-        let selectors: usize = self.sessions.iter().map(|(_, session)| session.selector_memory()).sum();
+        let selectors: usize =
+            self.dispatcher.sessions.iter().map(|(_, session)| session.selector_memory()).sum();
         let bytes = selectors + consumers + filters.map(|filter| subscription_bytes(filter)).sum::<usize>();
-        assert_eq!(bytes, self.subscription_bytes, "I4: memory of subscriptions");
-        let timers = self.sessions.iter().filter(|(_, session)| session.end_at.is_some()).count()
-            + self.wills.values().filter(|pending| pending.due.is_some()).count()
-            + self.queues.iter().filter(|(_, queue)| matches!(queue.pass, Pass::Due(_))).count()
-            + self.prepared.open.values().filter(|prepared| prepared.deadline.is_some()).count();
+        assert_eq!(bytes, self.dispatcher.subscription_bytes, "I4: memory of subscriptions");
+        let timers = self.dispatcher.sessions.iter().filter(|(_, session)| session.end_at.is_some()).count()
+            + self.wills.will_timers().count()
+            + self.dispatcher.queues.iter().filter(|(_, queue)| matches!(queue.pass, Pass::Due(_))).count()
+            + self.transactions.prepared_timers();
         let is_count = |(_, timer): &&(_, Timer)| matches!(timer, Timer::CountUnmatched(_));
-        let counts = self.timers.iter().filter(is_count).count();
-        assert_eq!(timers + counts, self.timers.len(), "I4: deadlines");
-        let uncounted = self.queues.iter().filter(|(_, queue)| queue.uncounted().is_some()).count();
+        let counts = self.dispatcher.timers.iter().filter(is_count).count();
+        assert_eq!(timers + counts, self.dispatcher.timers.len(), "I4: deadlines");
+        let uncounted =
+            self.dispatcher.queues.iter().filter(|(_, queue)| queue.uncounted().is_some()).count();
         assert!(uncounted <= counts, "unmatched messages are being counted");
-        for (client, pending) in &self.wills {
-            let set = pending.due.is_none_or(|at| self.timers.contains(&(at, Timer::Will(client.clone()))));
-            assert!(set, "a will's deadline is set");
-        }
+        assert!(
+            self.wills.will_timers().all(|timer| self.dispatcher.timers.contains(&timer)),
+            "a will's deadline is set"
+        );
     }
 
     fn check_queues(&self) {
         let mut memory = 0;
         let mut loads = 0;
         let mut seen = HashSet::new();
-        for (key, queue) in self.queues.iter() {
+        for (key, queue) in self.dispatcher.queues.iter() {
             queue.check();
             for entry in queue.window_entries() {
                 let is_first = seen.insert(entry.message.address());
@@ -101,38 +111,42 @@ impl Broker {
             }
             loads += u32::from(matches!(queue.load(), Load::Asked { .. }));
             let owned = match queue.owner() {
-                Owner::Session(session) => self.sessions[session].queue,
-                Owner::Group(group) => self.groups[group].queue(),
+                Owner::Session(session) => self.dispatcher.sessions[session].queue,
+                Owner::Group(group) => self.dispatcher.groups[group].queue(),
             };
             assert_eq!(owned, key, "a queue and its owner know each other");
-            let queue_ref = self.queue_ref(key);
-            let slots = self.sessions.iter().flat_map(|(_, session)| session.inflight.iter());
+            let queue_ref = self.dispatcher.queue_ref(key);
+            let slots = self.dispatcher.sessions.iter().flat_map(|(_, session)| session.inflight.iter());
             let under_way = slots
-                .chain(self.prepared_slots())
+                .chain(self.transactions.prepared_slots())
                 .filter(|slot| matches!(slot.stage, Stage::AwaitAck | Stage::AwaitReceived))
                 .filter(|slot| slot.queue == queue_ref)
                 .count();
             assert_eq!(under_way, queue.unsettled() as usize, "I4: deliveries under way");
         }
-        let slots = self.sessions.iter().flat_map(|(_, session)| session.inflight.iter());
+        let slots = self.dispatcher.sessions.iter().flat_map(|(_, session)| session.inflight.iter());
         memory += slots
-            .chain(self.prepared_slots())
+            .chain(self.transactions.prepared_slots())
             .filter_map(|slot| slot.held.as_ref())
             .map(|held| entry_memory(&held.message))
             .sum::<usize>();
-        assert_eq!(memory, self.budget.used(), "I4: memory of queued messages");
-        assert_eq!(loads, self.loads, "I4: pages under way");
+        assert_eq!(memory, self.dispatcher.budget.used(), "I4: memory of queued messages");
+        assert_eq!(loads, self.dispatcher.loads_in_flight(), "I4: pages under way");
     }
 
     fn check_session(&self, key: SessionKey, session: &Session) {
         session.inflight.check();
         assert_eq!(
-            self.clients.get(&session.client_id),
+            self.dispatcher.sessions.by_client().get(&session.client_id),
             Some(&key),
             "a session is found by its client identifier"
         );
         if let Some(conn) = session.conn {
-            assert_eq!(self.conns.get(&conn), Some(&key), "a session's connection is known");
+            assert_eq!(
+                self.dispatcher.sessions.by_conn().get(&conn),
+                Some(&key),
+                "a session's connection is known"
+            );
             // Those that wait for PUBCOMP may come from a connection with a larger window.
             let slots = session.inflight.iter();
             let sent =
@@ -145,10 +159,10 @@ impl Broker {
         let resend: Vec<_> = session.resend.iter().map(|(seq, id)| (*seq, *id)).collect();
         assert_eq!(parked, resend, "what is parked is sent again");
         if let Some(at) = session.end_at {
-            assert!(session.conn.is_none() && self.timers.contains(&(at, Timer::SessionEnd(key))));
+            assert!(session.conn.is_none() && self.dispatcher.timers.contains(&(at, Timer::SessionEnd(key))));
         }
         for group in &session.groups {
-            let members = self.groups[*group].members();
+            let members = self.dispatcher.groups[*group].members();
             assert!(members.iter().any(|member| member.session == key), "a group knows its members");
         }
     }

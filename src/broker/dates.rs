@@ -8,15 +8,16 @@ use tidegate_model::storage::{Op, Recovered, Space};
 use tidegate_model::time::{Calendar, Now, Start, Timeline, Wall};
 
 use crate::Broker;
-use crate::tick::Timer;
+use crate::dispatch::Timer;
 
 impl Broker {
     /// Resumes the timeline and the calendar of the store. Call it before [`restore`](Self::restore), so that
     /// the row of this boot is durable before any of its times.
     pub fn resume_time(&mut self, recovered: &Recovered, start: Start) -> Timeline {
         let rows = recovered.rows.iter().filter(|(space, ..)| *space == Space::Broker);
-        self.calendar = Arc::new(Calendar::from_rows(rows.map(|(_, key, value)| (&**key, &**value))));
-        let (timeline, calendar) = self.calendar.resume(recovered.newest_wall, start);
+        self.dispatcher.calendar =
+            Arc::new(Calendar::from_rows(rows.map(|(_, key, value)| (&**key, &**value))));
+        let (timeline, calendar) = self.dispatcher.calendar.resume(recovered.newest_wall, start);
         if recovered.newest_wall > Wall(0) {
             self.store_calendar(Arc::new(calendar));
         } else {
@@ -25,8 +26,10 @@ impl Broker {
                 Some(value) => Op::Put { space: Space::Broker, key, value },
                 None => Op::Delete { space: Space::Broker, key },
             };
-            self.journal.set_preamble(calendar.rows_since(&self.calendar).into_iter().map(op).collect());
-            self.calendar = Arc::new(calendar);
+            self.dispatcher
+                .journal
+                .set_preamble(calendar.rows_since(&self.dispatcher.calendar).into_iter().map(op).collect());
+            self.dispatcher.calendar = Arc::new(calendar);
         }
         timeline
     }
@@ -35,15 +38,16 @@ impl Broker {
     #[must_use]
     #[inline]
     pub fn calendar(&self) -> &Arc<Calendar> {
-        &self.calendar
+        &self.dispatcher.calendar
     }
 
     /// The date has jumped, or has been set.
     pub fn set_calendar(&mut self, calendar: Arc<Calendar>, now: Now) {
-        let has_learned_downtime = calendar.missed_since(Wall(0)) > self.calendar.missed_since(Wall(0));
+        let has_learned_downtime =
+            calendar.missed_since(Wall(0)) > self.dispatcher.calendar.missed_since(Wall(0));
         if self.store_calendar(calendar) {
             // After a power cut the old date would look like downtime.
-            self.journal.make_urgent();
+            self.dispatcher.journal.make_urgent();
         }
         if has_learned_downtime {
             self.replan_deadlines(now);
@@ -52,42 +56,42 @@ impl Broker {
 
     /// Sets the timer of an offline session, from its expiry interval and the end of its connection.
     pub(crate) fn plan_session_end(&mut self, key: SessionKey, now: Now) {
-        let session = &mut self.sessions[key];
+        let session = &mut self.dispatcher.sessions[key];
         let seconds = match session.expiry {
             SessionExpiry::WithConnection => 0,
             SessionExpiry::After(seconds) => seconds.into(),
             SessionExpiry::Never => return,
         };
-        let due = self.calendar.due(session.disconnected, session.disconnected.plus_secs(seconds));
+        let due = self.dispatcher.calendar.due(session.disconnected, session.disconnected.plus_secs(seconds));
         let at = now.mono.plus_millis(due.millis_since(now.wall));
         if let Some(before) = session.end_at.replace(at) {
-            self.timers.remove(&(before, Timer::SessionEnd(key)));
+            self.dispatcher.timers.remove(&(before, Timer::SessionEnd(key)));
         }
-        self.timers.insert((at, Timer::SessionEnd(key)));
+        self.dispatcher.timers.insert((at, Timer::SessionEnd(key)));
     }
 
     /// `false`: no row has changed.
     fn store_calendar(&mut self, calendar: Arc<Calendar>) -> bool {
-        let rows = calendar.rows_since(&self.calendar);
+        let rows = calendar.rows_since(&self.dispatcher.calendar);
         let has_changed = !rows.is_empty();
         for (key, value) in rows {
             match value {
-                Some(value) => self.journal.put(Space::Broker, key, value),
-                None => self.journal.delete(Space::Broker, key),
+                Some(value) => self.dispatcher.journal.put(Space::Broker, key, value),
+                None => self.dispatcher.journal.delete(Space::Broker, key),
             }
         }
-        self.calendar = calendar;
+        self.dispatcher.calendar = calendar;
         has_changed
     }
 
     fn replan_deadlines(&mut self, now: Now) {
-        let offline = self.sessions.iter().filter(|(_, session)| session.end_at.is_some());
+        let offline = self.dispatcher.sessions.iter().filter(|(_, session)| session.end_at.is_some());
         for key in offline.map(|(key, _)| key).collect::<Vec<_>>() {
             self.plan_session_end(key, now);
         }
-        for key in self.queues.iter().map(|(key, _)| key).collect::<Vec<QueueKey>>() {
-            self.replan_pass(key, now);
+        for key in self.dispatcher.queues.iter().map(|(key, _)| key).collect::<Vec<QueueKey>>() {
+            self.dispatcher.replan_pass(key, now);
         }
-        self.replan_time_outs(now);
+        self.transactions.replan_time_outs(&mut self.dispatcher, now);
     }
 }

@@ -7,7 +7,7 @@ use super::{caught, finding, hold};
 
 /// The structs that count, each with the names under which it is read.
 const COUNTERS: [(&str, &str, &[&str]); 3] = [
-    ("src/broker/operate/stats.rs", "Stats", &["stats"]),
+    ("src/broker/dispatch/observe/stats.rs", "Stats", &["stats"]),
     ("src/net/traffic.rs", "Traffic", &["seen"]),
     ("src/broker/queue/counters.rs", "QueueCounters", &["counters"]),
 ];
@@ -71,7 +71,7 @@ fn no_counter_is_hidden() {
 #[test]
 fn a_hidden_counter_is_caught() {
     let stats = "pub struct Stats {\n    pub wills: u64,\n    pub nobody_reads: u64,\n}\n";
-    caught(each_counter_is_shown, 1, "src/broker/operate/stats.rs", stats);
+    caught(each_counter_is_shown, 1, "src/broker/dispatch/observe/stats.rs", stats);
     let link = "pub struct LinkCounters {\n    pub sent: u64,\n    #[serde(skip)]\n    pub lost: u64,\n}\n";
     caught(each_counter_is_shown, 1, "src/bridge/status.rs", link);
     caught(each_counter_is_shown, 1, "src/net/traffic.rs", "pub struct Renamed {\n}\n");

@@ -1,8 +1,11 @@
-//! Commands of a client that concern its session: connect, subscribe, disconnect, wills.
+//! The commands of a client: connect, publish, subscribe, acknowledge, disconnect.
+//!
+//! These are methods of the [`Broker`](crate::Broker) itself, because each involves several of its parts: the
+//! end of a connection aborts transactions, returns deliveries, publishes a will and tells the bridges.
 
+mod acks;
 mod connect;
 mod disconnect;
+mod publish;
 mod select;
 pub(crate) mod subscribe;
-pub(crate) mod sys;
-pub(crate) mod wills;

@@ -8,8 +8,6 @@
 use std::sync::Arc;
 
 use tidegate_model::api::table::SessionKey;
-use tidegate_model::message::Message;
-use tidegate_model::message::fields::Dated;
 use tidegate_model::selector::Selector;
 use tidegate_model::storage::{QueueId, Space};
 
@@ -34,35 +32,33 @@ impl Broker {
     /// From now on only what the selector wants is stored for the session; `None`: everything.
     pub(crate) fn select(&mut self, key: SessionKey, selector: Option<&str>) {
         let selector = selector.and_then(|text| Selector::parse(text).ok()).map(Arc::new);
-        let before = self.sessions[key].selector_memory();
-        let free =
-            self.limits.subscriptions_bytes_max.saturating_sub((self.subscription_memory() - before) as u64);
+        let before = self.dispatcher.sessions[key].selector_memory();
+        let free = self
+            .dispatcher
+            .limits
+            .subscriptions_bytes_max
+            .saturating_sub((self.dispatcher.subscription_memory() - before) as u64);
         let selector = selector.filter(|selector| selector.memory() as u64 <= free);
-        let session = &mut self.sessions[key];
+        let session = &mut self.dispatcher.sessions[key];
         if session.selector == selector {
             return;
         }
         if let Some(number) = session.number {
             match &selector {
                 Some(selector) => {
-                    self.journal.put(Space::Broker, key_of(number), selector.text().as_bytes().into());
+                    self.dispatcher.journal.put(
+                        Space::Broker,
+                        key_of(number),
+                        selector.text().as_bytes().into(),
+                    );
                 }
-                None => self.journal.delete(Space::Broker, key_of(number)),
+                None => self.dispatcher.journal.delete(Space::Broker, key_of(number)),
             }
-            session.selected_at = self.journal.moment();
+            session.selected_at = self.dispatcher.journal.moment();
         }
-        self.subscription_bytes += selector.as_ref().map_or(0, |selector| selector.memory());
-        self.subscription_bytes -= before;
+        self.dispatcher.subscription_bytes += selector.as_ref().map_or(0, |selector| selector.memory());
+        self.dispatcher.subscription_bytes -= before;
         session.selector = selector;
-    }
-
-    /// The message is to be stored for the session, as far as its selector says.
-    #[inline]
-    pub(crate) fn selects(&self, key: SessionKey, message: &Message) -> bool {
-        self.sessions[key]
-            .selector
-            .as_ref()
-            .is_none_or(|selector| selector.selects(&Dated(message, &self.calendar)))
     }
 
     /// Takes up a session's selector. `None`: the row is another one.
@@ -78,23 +74,24 @@ impl Broker {
             Some(key) => {
                 // What a newer program understood and this one does not wants everything.
                 let selector = selector.map(Arc::new);
-                self.subscription_bytes += selector.as_ref().map_or(0, |selector| selector.memory());
-                self.sessions[key].selector = selector;
+                self.dispatcher.subscription_bytes +=
+                    selector.as_ref().map_or(0, |selector| selector.memory());
+                self.dispatcher.sessions[key].selector = selector;
             }
             // An older program has ended the session.
-            None => self.journal.delete(Space::Broker, row.into()),
+            None => self.dispatcher.journal.delete(Space::Broker, row.into()),
         }
         Some(())
     }
 
     /// The session ends.
-    pub(crate) fn forget_selector(&mut self, key: SessionKey) {
-        let session = &mut self.sessions[key];
-        self.subscription_bytes -= session.selector_memory();
+    pub(super) fn forget_selector(&mut self, key: SessionKey) {
+        let session = &mut self.dispatcher.sessions[key];
+        self.dispatcher.subscription_bytes -= session.selector_memory();
         if session.selector.take().is_some()
             && let Some(number) = session.number
         {
-            self.journal.delete(Space::Broker, key_of(number));
+            self.dispatcher.journal.delete(Space::Broker, key_of(number));
         }
     }
 }

@@ -24,6 +24,7 @@ use tidegate_model::storage::Space;
 use tidegate_model::time::Now;
 use tidegate_model::topic::Filter;
 
+use super::Dispatcher;
 use super::classes::is_memory;
 use super::publish::is_sys;
 use crate::Broker;
@@ -41,8 +42,64 @@ pub(crate) struct WillOwner {
 impl Broker {
     /// Other rules are in force from now on.
     pub fn set_access(&mut self, access: AccessRules, now: Now) {
+        self.dispatcher.set_access(access, now);
+    }
+
+    /// Ends a connection whose login no longer counts; `false` when it is over already.
+    pub fn end_login(&mut self, conn: ConnId, now: Now) -> bool {
+        let Some(key) = self.dispatcher.sessions.of_conn(conn) else { return false };
+        self.dispatcher.stats.logins_ended += 1;
+        self.dispatcher.notice(key, "", |_| (Cause::LoginEnded, String::new()));
+        self.close(key, CloseReason::NotAuthorized, now)
+    }
+
+    /// Who the client of a connection is.
+    #[must_use]
+    pub fn identity(&self, conn: ConnId) -> Identity {
+        let session =
+            self.dispatcher.sessions.by_conn().get(&conn).map(|key| &self.dispatcher.sessions[*key]);
+        session
+            .and_then(|session| session.access.as_ref())
+            .map(|access| access.identity.clone())
+            .unwrap_or_default()
+    }
+
+    /// The client identifier of a connection's session; `None`: it has none.
+    #[must_use]
+    pub fn client_id(&self, conn: ConnId) -> Option<Arc<str>> {
+        self.dispatcher
+            .sessions
+            .by_conn()
+            .get(&conn)
+            .map(|key| self.dispatcher.sessions[*key].client_id.clone())
+    }
+
+    /// Every connection and who its client is; `None`: anonymous.
+    pub fn logins(&self) -> impl Iterator<Item = (ConnId, Option<&Identity>)> {
+        self.dispatcher.sessions.by_conn().iter().map(|(conn, key)| {
+            let access = self.dispatcher.sessions[*key].access.as_ref();
+            (*conn, access.map(|access| &access.identity))
+        })
+    }
+
+    /// The access rules that apply to a client, with their places, and whether everything else is allowed.
+    /// `None`: there are no rules.
+    #[must_use]
+    pub fn rules_about(&self, client_id: &str, user: Option<&str>) -> Option<(Vec<String>, bool)> {
+        let session =
+            self.dispatcher.sessions.by_client().get(client_id).map(|key| &self.dispatcher.sessions[*key]);
+        if let Some(rights) = session.and_then(|session| session.access.as_ref()?.rights.as_ref()) {
+            return Some((rights.texts(), rights.default_allow()));
+        }
+        let rights = Rights::new(self.dispatcher.access.rules.as_ref()?, user, client_id, None);
+        Some((rights.texts(), rights.default_allow()))
+    }
+}
+
+impl Dispatcher {
+    pub(crate) fn set_access(&mut self, access: AccessRules, now: Now) {
         self.access = access;
-        let mut keys: Vec<SessionKey> = self.clients.values().copied().collect();
+        let mut keys: Vec<SessionKey> = self.sessions.by_client().values().copied().collect();
         keys.sort_unstable();
         for key in keys {
             self.refresh_rights(key);
@@ -56,30 +113,6 @@ impl Broker {
         }
     }
 
-    /// Ends a connection whose login no longer counts; `false` when it is over already.
-    pub fn end_login(&mut self, conn: ConnId, now: Now) -> bool {
-        let Some(&key) = self.conns.get(&conn) else { return false };
-        self.stats.logins_ended += 1;
-        self.notice(key, "", |_| (Cause::LoginEnded, String::new()));
-        self.close(key, CloseReason::NotAuthorized, now)
-    }
-
-    /// Who the client of a connection is.
-    #[must_use]
-    pub fn identity(&self, conn: ConnId) -> Identity {
-        let session = self.conns.get(&conn).map(|key| &self.sessions[*key]);
-        session
-            .and_then(|session| session.access.as_ref())
-            .map(|access| access.identity.clone())
-            .unwrap_or_default()
-    }
-
-    /// The client identifier of a connection's session; `None`: it has none.
-    #[must_use]
-    pub fn client_id(&self, conn: ConnId) -> Option<Arc<str>> {
-        self.conns.get(&conn).map(|key| self.sessions[*key].client_id.clone())
-    }
-
     /// Where a client may have its answers sent. `None` if nothing is configured, or a name of the client
     /// cannot stand in a topic.
     pub(crate) fn response_information(&self, key: SessionKey) -> Option<Box<str>> {
@@ -87,14 +120,6 @@ impl Broker {
         let session = &self.sessions[key];
         let user = session.access.as_ref().and_then(|access| access.identity.user.as_deref());
         tidegate_access::fill_in_names(template, user, &session.client_id).map(Box::from)
-    }
-
-    /// Every connection and who its client is; `None`: anonymous.
-    pub fn logins(&self) -> impl Iterator<Item = (ConnId, Option<&Identity>)> {
-        self.conns.iter().map(|(conn, key)| {
-            let access = self.sessions[*key].access.as_ref();
-            (*conn, access.map(|access| &access.identity))
-        })
     }
 
     /// A client may not take another one's session, or a link's, and may publish its will.
@@ -111,7 +136,8 @@ impl Broker {
             return Err(Refusal::ClientIdInvalid);
         }
         let owner = self
-            .clients
+            .sessions
+            .by_client()
             .get(client_id)
             .and_then(|key| self.sessions[*key].access.as_ref()?.identity.user.as_ref());
         if self.access.owned_sessions && owner.is_some_and(|owner| Some(owner) != identity.user.as_ref()) {
@@ -223,7 +249,7 @@ impl Broker {
     }
 
     /// Whether the session's client may consume a named queue.
-    pub(crate) fn may_consume(&mut self, key: SessionKey, queue: &str) -> bool {
+    pub(super) fn may_consume(&mut self, key: SessionKey, queue: &str) -> bool {
         let filter = Filter { share: None, filter: queue.into() };
         let may = self.may_subscribe_to(key, &filter, true);
         if !may {
@@ -253,14 +279,14 @@ impl Broker {
 
     /// Whether the session's client may read the topic. To be asked of a session that is filtered.
     #[cold]
-    pub(crate) fn may_read(&self, key: SessionKey, topic: &str) -> bool {
+    pub(super) fn may_read(&self, key: SessionKey, topic: &str) -> bool {
         let access = self.sessions[key].access.as_ref();
         let rights = access.and_then(|access| access.rights.as_ref());
         rights.is_none_or(|rights| rights.read(topic).allowed)
     }
 
     /// The message in front of the session's queue may no longer go to its client: it leaves the queue.
-    pub(crate) fn drop_denied_front(&mut self, key: SessionKey) {
+    pub(super) fn drop_denied_front(&mut self, key: SessionKey) {
         let session = &mut self.sessions[key];
         let own = session.queue;
         let queue = &mut self.queues[own];

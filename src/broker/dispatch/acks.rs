@@ -1,21 +1,33 @@
 //! Answers and acknowledgements: what may leave at once and what waits for the store, and what clients
 //! acknowledge.
 
+use smallvec::SmallVec;
 use tidegate_model::api::table::{QueueKey, SessionKey};
 use tidegate_model::api::{ClientEvent, ConsumeOutcome, DeliveryId, ReplyTag};
 use tidegate_model::link::ledger::Outflow;
-use tidegate_model::storage::Space;
+use tidegate_model::storage::{Seq, Space};
 use tidegate_model::time::Now;
 
+use super::Dispatcher;
 use super::effects::Effect;
-use crate::Broker;
 use crate::journal::{AckPolicy, Moment};
 use crate::queue::QueueRef;
 use crate::queue::window::entry_memory;
 use crate::session::inflight::{Slot, Stage};
 use crate::session::rows::{encode_outbound, qos2_key};
 
-impl Broker {
+/// What an acknowledgement has caused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AckOutcome {
+    /// A QoS 1 delivery is settled, or one of either QoS is rejected.
+    Settled,
+    /// Nothing that concerns another part of the broker.
+    Other,
+    /// It does not fit the delivery's stage. The connection is to be closed.
+    Violation,
+}
+
+impl Dispatcher {
     /// Sends the answer `event` at the moment `after`, and never before an earlier answer of the same
     /// connection. `true`: it is on its way already.
     pub(crate) fn answer(&mut self, key: SessionKey, after: Moment, event: ClientEvent) -> bool {
@@ -33,7 +45,7 @@ impl Broker {
     /// Sends the acknowledgement of a message when the batch being built is durable, or when everybody has
     /// settled the message, which is all that it waits for: it stands at `place` of the batch. With
     /// [`AckPolicy::Early`] it leaves at once if the store keeps up.
-    pub(crate) fn answer_held(
+    pub(super) fn answer_held(
         &mut self,
         key: SessionKey,
         place: Option<usize>,
@@ -56,7 +68,7 @@ impl Broker {
 
     /// Sends the delivery `event` at the moment `after`, and never before an earlier delivery of the session.
     #[inline(always)]
-    pub(crate) fn send_ordered(&mut self, key: SessionKey, after: Moment, event: ClientEvent) {
+    pub(super) fn send_ordered(&mut self, key: SessionKey, after: Moment, event: ClientEvent) {
         let session = &mut self.sessions[key];
         let Some(conn) = session.conn else { return };
         if session.held == 0 && self.journal.is_durable(after) {
@@ -98,32 +110,35 @@ impl Broker {
         }
         self.run_retained(now);
         self.forget_followers();
-        if !self.on_disk.is_idle() {
-            self.go_on_moving();
-        }
     }
 
     /// PUBACK, or a refusal.
     #[inline]
-    pub(crate) fn settle(&mut self, key: SessionKey, id: DeliveryId, accepted: bool, now: Now) {
-        self.settle_as(key, id, Outflow::settled(accepted), now);
+    pub(crate) fn settle(&mut self, key: SessionKey, id: DeliveryId, accepted: bool, now: Now) -> AckOutcome {
+        self.settle_as(key, id, Outflow::settled(accepted), now)
     }
 
     /// The delivery is done with, and its message leaves the queue as `outflow`.
-    pub(crate) fn settle_as(&mut self, key: SessionKey, id: DeliveryId, outflow: Outflow, now: Now) {
+    pub(crate) fn settle_as(
+        &mut self,
+        key: SessionKey,
+        id: DeliveryId,
+        outflow: Outflow,
+        now: Now,
+    ) -> AckOutcome {
         let session = &mut self.sessions[key];
         match session.inflight.get(id).map(|slot| slot.stage) {
             Some(Stage::AwaitAck) => {}
             Some(Stage::AwaitReceived) if outflow.is_refusal() => {}
             Some(Stage::AwaitReceived | Stage::AwaitCompleted) if !outflow.is_refusal() => {
-                return self.violation(key, now);
+                return AckOutcome::Violation;
             }
             _ => {
                 self.stats.acknowledgements_ignored += 1;
-                return;
+                return AckOutcome::Other;
             }
         }
-        let Some(slot) = session.inflight.remove(id) else { return };
+        let Some(slot) = session.inflight.remove(id) else { return AckOutcome::Other };
         if slot.has_row
             && let Some(number) = session.number
         {
@@ -137,7 +152,7 @@ impl Broker {
             self.release_waiters(now);
         }
         self.pump_session(key, now);
-        self.settled_upstream(key, now);
+        AckOutcome::Settled
     }
 
     /// `true`: the message leaves the batch being built, so its publisher may be told.
@@ -177,28 +192,25 @@ impl Broker {
     }
 
     /// PUBREC. The message is settled and the new stage stored in one batch; PUBREL leaves after it.
-    pub(crate) fn received(&mut self, key: SessionKey, id: DeliveryId, now: Now) {
+    pub(crate) fn received(&mut self, key: SessionKey, id: DeliveryId, now: Now) -> AckOutcome {
         let session = &mut self.sessions[key];
         let (stage, stored_at) =
             session.inflight.get(id).map_or((None, Moment::PAST), |s| (Some(s.stage), s.stored_at));
         match stage {
             Some(Stage::AwaitReceived) => {}
-            Some(Stage::AwaitAck) => return self.violation(key, now),
+            Some(Stage::AwaitAck) => return AckOutcome::Violation,
             Some(Stage::Parked) => {
                 self.stats.acknowledgements_ignored += 1;
-                return;
+                return AckOutcome::Other;
             }
             // The peer's handshake is to end, even if nothing is known here of its beginning.
             Some(Stage::AwaitCompleted) | None => {
                 let known = stage.is_some();
-                return self.send_ordered(
-                    key,
-                    stored_at,
-                    ClientEvent::DeliverRelease { delivery: id, known },
-                );
+                self.send_ordered(key, stored_at, ClientEvent::DeliverRelease { delivery: id, known });
+                return AckOutcome::Other;
             }
         }
-        let Some(slot) = session.inflight.get(id).cloned() else { return };
+        let Some(slot) = session.inflight.get(id).cloned() else { return AckOutcome::Other };
         let (mut after, mut stored_at) = (Moment::PAST, slot.stored_at);
         if slot.has_row
             && let Some(number) = session.number
@@ -212,17 +224,18 @@ impl Broker {
         self.settle_in_queue(&slot, Outflow::Acknowledged);
         self.send_ordered(key, after, ClientEvent::DeliverRelease { delivery: id, known: true });
         self.pump_session(key, now);
+        AckOutcome::Other
     }
 
     /// PUBCOMP.
-    pub(crate) fn completed(&mut self, key: SessionKey, id: DeliveryId, now: Now) {
+    pub(crate) fn completed(&mut self, key: SessionKey, id: DeliveryId, now: Now) -> AckOutcome {
         let session = &mut self.sessions[key];
         match session.inflight.get(id).map(|slot| slot.stage) {
             Some(Stage::AwaitCompleted) => {}
-            Some(Stage::AwaitAck | Stage::AwaitReceived) => return self.violation(key, now),
+            Some(Stage::AwaitAck | Stage::AwaitReceived) => return AckOutcome::Violation,
             Some(Stage::Parked) | None => {
                 self.stats.acknowledgements_ignored += 1;
-                return;
+                return AckOutcome::Other;
             }
         }
         if let Some(slot) = session.inflight.remove(id)
@@ -232,6 +245,7 @@ impl Broker {
             self.journal.delete(Space::OutboundQos2, qos2_key(number, id.get()));
         }
         self.pump_session(key, now);
+        AckOutcome::Other
     }
 
     /// PUBREL.
@@ -253,5 +267,24 @@ impl Broker {
     /// What tells the queue at `key` apart from later ones in its place.
     pub(crate) fn queue_ref(&self, key: QueueKey) -> QueueRef {
         QueueRef { key, serial: self.queues[key].serial() }
+    }
+
+    /// The client knows that it is connected: what is unfinished goes on. First PUBREL for what it has
+    /// received, then what it has not acknowledged, in order, then the rest.
+    pub(crate) fn open(&mut self, key: SessionKey, now: Now) {
+        let session = &mut self.sessions[key];
+        session.open = true;
+        let mut releases: SmallVec<[(Seq, DeliveryId); 8]> = session
+            .inflight
+            .iter()
+            .filter(|slot| slot.stage == Stage::AwaitCompleted)
+            .map(|slot| (slot.seq, slot.id))
+            .collect();
+        releases.sort_unstable();
+        let after = session.qos2_stored_at;
+        for (_, delivery) in releases {
+            self.send_ordered(key, after, ClientEvent::DeliverRelease { delivery, known: true });
+        }
+        self.pump_session(key, now);
     }
 }

@@ -8,12 +8,12 @@ use tidegate_model::api::table::QueueKey;
 use tidegate_model::storage::Page;
 use tidegate_model::time::Now;
 
-use crate::Broker;
+use super::Dispatcher;
 use crate::queue::{Load, Owner};
 
-impl Broker {
+impl Dispatcher {
     /// What waits long in the queue goes to the file that its rule names.
-    pub(crate) fn place_queue(&mut self, key: QueueKey) {
+    pub(super) fn place_queue(&mut self, key: QueueKey) {
         let queue = &self.queues[key];
         if let (Some(id), Some(backlog)) = (queue.id().filter(|_| queue.is_lasting()), queue.backlog()) {
             self.journal.place(id, backlog);
@@ -21,11 +21,11 @@ impl Broker {
     }
 
     /// A page could not be read, because its file is away. The queue waits until it is back.
-    pub(crate) fn page_is_away(&mut self, page: &Page, now: Now) {
-        if let Some(&key) = self.queue_keys.get(&page.queue)
+    pub(super) fn page_is_away(&mut self, page: &Page, now: Now) {
+        if let Some(&key) = self.queues.by_id().get(&page.queue)
             && self.queues[key].wait_for_file(page.from, &mut self.budget)
         {
-            self.loads -= 1;
+            self.loads.in_flight -= 1;
             self.go_on_with_pass(key, now);
             if let Owner::Session(session) = self.queues[key].owner() {
                 // What it has in memory alone does not wait for the file.

@@ -6,12 +6,12 @@
 //! takes the refusal.
 
 use tidegate_model::api::table::QueueKey;
-use tidegate_model::api::{ClientCommand, ClientEvent, ConnId};
+use tidegate_model::api::{ClientCommand, ClientEvent};
 use tidegate_model::limits::Overflow;
 use tidegate_model::message::Message;
-use tidegate_model::time::Now;
 use tidegate_model::topic;
 
+use super::Dispatcher;
 use super::classes::Treatment;
 use super::space::Claim;
 use crate::Broker;
@@ -32,6 +32,17 @@ pub enum Handled {
 }
 
 impl Handled {
+    /// The command waits for room.
+    #[cold]
+    pub(crate) fn retry(command: ClientCommand) -> Self {
+        Self::NotNow(NotNow { command: Box::new(command), consumer: None })
+    }
+
+    /// For a command that is answered with `event`.
+    pub(crate) fn answered(event: &ClientEvent, is_refused: bool) -> Self {
+        if is_refused { Self::Refused(Box::new(event.clone())) } else { Self::Done }
+    }
+
     /// The command, if it is to be tried again.
     #[must_use]
     pub fn not_now(self) -> Option<NotNow> {
@@ -52,10 +63,9 @@ pub struct NotNow {
 }
 
 /// What the client in hand waits for.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MayWait {
     /// Nothing: it is told that there is no room.
-    #[default]
     No,
     /// Queues that are defined so.
     WhereDefined,
@@ -64,56 +74,27 @@ pub(crate) enum MayWait {
 }
 
 impl Broker {
-    /// As [`handle`](Self::handle), but a message or a commit that finds no room may come back, to be tried
-    /// again. `patient`: the client waits for any queue and for the disk; otherwise only for queues whose
-    /// overflow policy is to block.
-    #[inline(always)]
-    pub fn handle_or_wait(
-        &mut self,
-        conn: ConnId,
-        command: ClientCommand,
-        patient: bool,
-        now: Now,
-    ) -> Handled {
-        if let Some(wait) = self.waits_for_consumers(conn, &command, now) {
-            return Handled::NotNow(NotNow { command: Box::new(command), consumer: Some(wait) });
-        }
-        self.may_wait = if patient { MayWait::Always } else { MayWait::WhereDefined };
-        let handled = self.handle(conn, command, now);
-        self.may_wait = MayWait::No;
-        handled
-    }
-
-    /// What became of the command in hand.
-    pub(crate) fn outcome(&mut self) -> Handled {
-        if let Some(command) = self.given_back.take() {
-            return Handled::NotNow(NotNow { command, consumer: None });
-        }
-        self.refusal.take().map_or(Handled::Done, Handled::Refused)
-    }
-
-    pub(crate) fn note_refusal(&mut self, event: &ClientEvent) {
-        self.refusal = Some(Box::new(event.clone()));
-    }
-
     /// Changes whenever a queue or the disk gets room. Compare it with the last value to know when to try
     /// again.
     #[must_use]
     pub fn room_made(&self) -> u64 {
-        self.budget.room_made()
+        self.dispatcher.budget.room_made()
     }
+}
 
+impl Dispatcher {
     /// The message was refused for want of room, and its client rather waits: every full queue that it would
     /// join is waited for.
-    pub(crate) fn waits_for_room(&mut self, message: &Message) -> bool {
-        if self.may_wait == MayWait::No {
+    pub(crate) fn waits_for_room(&mut self, message: &Message, may_wait: MayWait) -> bool {
+        if may_wait == MayWait::No {
             return false;
         }
-        let patient = self.may_wait == MayWait::Always;
+        let patient = may_wait == MayWait::Always;
         let topic = message.topic();
-        if topic::is_queue(topic) && !self.group_keys.contains_key(topic) {
+        if topic::is_queue(topic) && !self.groups.by_name().contains_key(topic) {
             // A queue that cannot be made: more of them than allowed never become fewer by waiting.
-            return self.full && (patient || self.queue_def(topic).limits.overflow == Overflow::Block);
+            return self.disk.store_is_full()
+                && (patient || self.queue_def(topic).limits.overflow == Overflow::Block);
         }
         let mut waits = false;
         let (routes, decides) = self.router.route_and_rule(topic);

@@ -8,9 +8,9 @@ use tidegate_model::message::{DeliveryOptions, Message, Qos};
 use tidegate_model::storage::{Seq, Space};
 use tidegate_model::time::Now;
 
+use super::Dispatcher;
 use super::classes::is_memory;
 use super::effects::Effect;
-use crate::Broker;
 use crate::journal::Moment;
 use crate::queue::overflow::VOLATILE_QUEUE_BYTES_MAX;
 use crate::queue::window::{added_memory, entry_memory};
@@ -34,7 +34,7 @@ pub(crate) struct Outgoing<'a> {
     pub(crate) after: Moment,
 }
 
-impl Broker {
+impl Dispatcher {
     /// QoS 0: now or never.
     #[inline]
     pub(crate) fn deliver_unqueued(&mut self, key: SessionKey, message: &Message, options: DeliveryOptions) {
@@ -42,7 +42,7 @@ impl Broker {
     }
 
     /// The same; the ledger of a bridge counts the message as `inflow`.
-    pub(crate) fn deliver_unqueued_as(
+    pub(super) fn deliver_unqueued_as(
         &mut self,
         key: SessionKey,
         inflow: Inflow,
@@ -74,8 +74,8 @@ impl Broker {
             consumer: None,
             redeliveries: 0,
         };
-        if let Some(after) = self.journal.whole().or(self.behind.sending) {
-            self.behind.note_delivery();
+        if let Some(after) = self.journal.whole().or(self.qos0_order.sending) {
+            self.qos0_order.note_delivery();
             return self.send_ordered(key, after, ClientEvent::Deliver(delivery));
         }
         self.effects.push(Effect::Client(conn, ClientEvent::Deliver(delivery)));
@@ -83,7 +83,7 @@ impl Broker {
 
     /// The newest message of a session's queue: straight to the client if nothing is before it, otherwise it
     /// waits.
-    pub(crate) fn offer(&mut self, key: SessionKey, seq: Seq, message: &Message, options: DeliveryOptions) {
+    pub(super) fn offer(&mut self, key: SessionKey, seq: Seq, message: &Message, options: DeliveryOptions) {
         let session = &self.sessions[key];
         let queue = &mut self.queues[session.queue];
         if let Some(whole) = self.journal.whole() {
@@ -102,7 +102,7 @@ impl Broker {
 
     /// The newest message of a queue stays in memory if it may; a durable queue's message is in the store
     /// anyway.
-    pub(crate) fn keep_or_spill(
+    pub(super) fn keep_or_spill(
         &mut self,
         key: QueueKey,
         seq: Seq,
@@ -114,7 +114,7 @@ impl Broker {
         if queue.is_volatile() {
             if self.is_in_memory(key) {
                 self.make_room_in_memory(key, message);
-            } else if !self.full && self.is_short_of_memory(key, message) {
+            } else if !self.disk.store_is_full() && self.is_short_of_memory(key, message) {
                 self.queues[key].keep(seq, message.clone(), options, &mut self.budget);
                 self.spill_queue(key, true);
                 return self.lags_behind(key);
@@ -143,7 +143,7 @@ impl Broker {
 
     /// A queue without a copy in the store has outgrown its share of the memory, or there is none left: its
     /// messages go to disk before any of them would have to be dropped.
-    pub(crate) fn is_short_of_memory(&self, key: QueueKey, message: &Message) -> bool {
+    pub(super) fn is_short_of_memory(&self, key: QueueKey, message: &Message) -> bool {
         let share =
             (self.budget.bytes_max() / VOLATILE_SHARE).max(self.limits.queue_window_bytes_max as usize);
         let queue = &self.queues[key];
@@ -179,12 +179,12 @@ impl Broker {
 
     /// Drops the oldest message of a queue that waits and was not in flight before; `false` when none is in
     /// memory.
-    pub(crate) fn drop_oldest(&mut self, key: QueueKey, cause: DropCause) -> bool {
+    pub(super) fn drop_oldest(&mut self, key: QueueKey, cause: DropCause) -> bool {
         self.drop_waiting(key, None, cause)
     }
 
     /// The message was not in flight before.
-    pub(crate) fn may_be_dropped(&self, key: QueueKey, seq: Seq) -> bool {
+    pub(super) fn may_be_dropped(&self, key: QueueKey, seq: Seq) -> bool {
         match self.queues[key].owner() {
             Owner::Session(session) => !self.sessions[session].resend.contains_key(&seq),
             Owner::Group(_) => true,
@@ -192,7 +192,7 @@ impl Broker {
     }
 
     /// As [`drop_oldest`](Self::drop_oldest), for the message `only`, if it is given.
-    pub(crate) fn drop_waiting(&mut self, key: QueueKey, only: Option<Seq>, cause: DropCause) -> bool {
+    pub(super) fn drop_waiting(&mut self, key: QueueKey, only: Option<Seq>, cause: DropCause) -> bool {
         let queue = &mut self.queues[key];
         let is_meant = |seq: Seq| only.is_none_or(|only| only == seq);
         let dropped = match queue.owner() {
@@ -216,7 +216,7 @@ impl Broker {
     }
 
     /// The front of the queue leaves it because its time is over.
-    pub(crate) fn drop_expired_front(&mut self, key: QueueKey, now: Now) {
+    pub(super) fn drop_expired_front(&mut self, key: QueueKey, now: Now) {
         let queue = &mut self.queues[key];
         if let Some(entry) = queue.discard(&mut self.budget, Discard::Expired, |_| true) {
             self.stats.dropped_expired += 1;
@@ -296,7 +296,7 @@ impl Broker {
     }
 
     /// Puts a message in flight to a session that takes it.
-    pub(crate) fn send(&mut self, key: SessionKey, out: Outgoing<'_>) {
+    pub(super) fn send(&mut self, key: SessionKey, out: Outgoing<'_>) {
         let qos = out.options.qos;
         let session = &mut self.sessions[key];
         let parked = if out.held.is_none() && !session.resend.is_empty() {

@@ -16,10 +16,9 @@ use tidegate_model::api::table::QueueKey;
 use tidegate_model::storage::Seq;
 use tidegate_model::time::{Now, Wall};
 
-use crate::Broker;
+use super::{Dispatcher, Timer};
 use crate::queue::expiry::Pass;
 use crate::queue::{Load, Owner, QueueRef};
-use crate::tick::Timer;
 
 /// Least time between two passes over one queue: each reads up to a page for nothing.
 pub const PASS_MILLIS_MIN: u64 = 600_000;
@@ -30,11 +29,11 @@ const RETRY_MILLIS: u64 = 10_000;
 /// Pages that passes may have in flight.
 const PASS_LOADS_MAX: u32 = 4;
 
-impl Broker {
+impl Dispatcher {
     /// A message that expires at `at` has joined the queue. If it is the first one there, it decides when a
     /// pass is due. In a bridge's queue the first ones may be in flight throughout an outage, so each one
     /// counts.
-    pub(crate) fn note_expiry(&mut self, key: QueueKey, at: Wall, now: Now) {
+    pub(super) fn note_expiry(&mut self, key: QueueKey, at: Wall, now: Now) {
         let queue = &self.queues[key];
         let millis = at.millis_since(now.wall).max(self.pass_millis_min(key));
         let decides = match queue.pass {
@@ -56,7 +55,7 @@ impl Broker {
     }
 
     /// The disk has begun to fill: passes that are planned come at once.
-    pub(crate) fn hasten_passes(&mut self, now: Now) {
+    pub(super) fn hasten_passes(&mut self, now: Now) {
         let planned = self.queues.iter().filter(|(_, queue)| matches!(queue.pass, Pass::Due(_)));
         for key in planned.map(|(key, _)| key).collect::<Vec<_>>() {
             self.plan_pass(key, 0, now);
@@ -64,7 +63,7 @@ impl Broker {
     }
 
     /// Begins a pass now, unless one is in flight.
-    pub(crate) fn begin_pass_now(&mut self, key: QueueKey, now: Now) {
+    pub(super) fn begin_pass_now(&mut self, key: QueueKey, now: Now) {
         if self.queues.get(key).is_some_and(|queue| queue.pass != Pass::Reading) {
             self.cancel_pass(key);
             self.begin_pass(self.queue_ref(key), now);
@@ -99,7 +98,7 @@ impl Broker {
     }
 
     /// The queue goes, or its pass is over.
-    pub(crate) fn cancel_pass(&mut self, key: QueueKey) {
+    pub(super) fn cancel_pass(&mut self, key: QueueKey) {
         let planned = std::mem::take(&mut self.queues[key].pass);
         if let Pass::Due(at) = planned {
             self.timers.remove(&(at, Timer::Expiry(self.queue_ref(key))));
@@ -117,7 +116,7 @@ impl Broker {
     }
 
     /// Settles what has expired of what is in memory, and asks for more while everything has.
-    pub(crate) fn go_on_with_pass(&mut self, key: QueueKey, now: Now) {
+    pub(super) fn go_on_with_pass(&mut self, key: QueueKey, now: Now) {
         if self.queues[key].pass != Pass::Reading {
             return;
         }
@@ -134,7 +133,7 @@ impl Broker {
             return self.end_pass(key, None, now);
         }
         let page = self.full_page();
-        let has_room = self.loads < PASS_LOADS_MAX && self.budget.has_room(page.memory());
+        let has_room = self.loads.in_flight < PASS_LOADS_MAX && self.budget.has_room(page.memory());
         if queue.load() == Load::Idle && has_room {
             self.ask(key, page);
         } else if !matches!(queue.load(), Load::Asked { .. }) {

@@ -19,6 +19,7 @@ use tidegate_model::message::{Message, Qos};
 use tidegate_model::time::{Mono, Now};
 use tidegate_model::topic;
 
+use super::Dispatcher;
 use super::classes::Treatment;
 use crate::Broker;
 use crate::queue::flow_control::{ConsumerState, FlowCheck, Wait};
@@ -47,20 +48,47 @@ const HUNGRY_BYTES: u64 = 2 << 20;
 const HUNGRY_WINDOWS: u64 = 8;
 
 impl Broker {
+    /// Whoever sent the command that waits goes on waiting.
+    pub fn keeps_waiting(&mut self, conn: ConnId, wait: &Wait, now: Now) -> bool {
+        self.dispatcher.keeps_waiting(conn, wait, now)
+    }
+
+    /// The client waits for nobody's consumers for so long, in microseconds.
+    pub fn let_through(&mut self, conn: ConnId, micros: u64, now: Now) {
+        self.dispatcher.let_through(conn, micros, now);
+    }
+
+    /// Looks whether those who are waited for get on, if it is time.
+    pub fn look_at_paces(&mut self, now: Now) {
+        self.dispatcher.look_at_paces(now);
+    }
+
     /// When [`look_at_paces`](Self::look_at_paces) has to be called next.
     #[must_use]
     pub fn next_pace_look(&self) -> Option<Mono> {
-        self.budget.waits.look_at
+        self.dispatcher.budget.waits.look_at
     }
 
     /// Another number than before: somebody may wait no longer, or has to say again that it does.
     #[must_use]
     pub fn paces_moved(&self) -> u64 {
-        self.budget.waits.moved
+        self.dispatcher.budget.waits.moved
     }
 
+    /// Deliveries are in flight to the client.
+    #[must_use]
+    pub fn owes_acknowledgements(&self, conn: ConnId) -> bool {
+        self.dispatcher
+            .sessions
+            .by_conn()
+            .get(&conn)
+            .is_some_and(|key| self.dispatcher.sessions[*key].inflight.count() > 0)
+    }
+}
+
+impl Dispatcher {
     /// Memory that the queue may fill while its consumer keeps up. It shrinks as others fill theirs.
-    pub(crate) fn lent(&self, queue: &Queue) -> usize {
+    fn lent(&self, queue: &Queue) -> usize {
         let lent = self.budget.free(!queue.is_lasting()) / LENT_PART;
         // Whoever has set a bound for each queue has its publishers wait in time.
         let bound = if self.limits.queue_window_is_set() {
@@ -72,7 +100,7 @@ impl Broker {
     }
 
     /// What the queue may hold in memory if the store has a copy of it.
-    pub(crate) fn window_max(&self, queue: &Queue) -> usize {
+    pub(super) fn window_max(&self, queue: &Queue) -> usize {
         let is_lent = queue.pace.footing == ConsumerState::KeepsUp
             && !self.limits.queue_window_is_set()
             && self.has_client(queue.owner());
@@ -80,7 +108,7 @@ impl Broker {
     }
 
     /// A client on site consumes the queue now.
-    pub(crate) fn has_client(&self, owner: Owner) -> bool {
+    fn has_client(&self, owner: Owner) -> bool {
         let is_client = |key: SessionKey| {
             let session = &self.sessions[key];
             session.conn.is_some() && !session.internal
@@ -102,7 +130,7 @@ impl Broker {
 
     /// A message has joined the queue and waits in memory.
     #[inline]
-    pub(crate) fn note_fill(&mut self, key: QueueKey) {
+    pub(super) fn note_fill(&mut self, key: QueueKey) {
         let queue = &self.queues[key];
         if queue.pace.footing == ConsumerState::KeepsUp
             && queue.window_memory() > self.lent(queue)
@@ -139,7 +167,7 @@ impl Broker {
             return None;
         }
         let is_queued = message.qos() != Qos::AtMostOnce || topic::is_queue(message.topic());
-        let key = *self.conns.get(&conn).filter(|_| is_queued && !self.failed && !self.stopping)?;
+        let key = *self.sessions.by_conn().get(&conn).filter(|_| is_queued)?;
         self.find_awaited(key, message, now.mono)
     }
 
@@ -208,9 +236,8 @@ impl Broker {
         }
     }
 
-    /// Whoever sent the command that waits goes on waiting.
-    pub fn keeps_waiting(&mut self, conn: ConnId, wait: &Wait, now: Now) -> bool {
-        let Some(&session) = self.conns.get(&conn) else { return false };
+    pub(crate) fn keeps_waiting(&mut self, conn: ConnId, wait: &Wait, now: Now) -> bool {
+        let Some(session) = self.sessions.of_conn(conn) else { return false };
         let queue = self.queues.get_mut(wait.queue.key);
         let queue = queue.filter(|queue| queue.serial() == wait.queue.serial);
         let Some(queue) = queue.filter(|queue| queue.pace.footing == ConsumerState::Awaited) else {
@@ -225,22 +252,15 @@ impl Broker {
         true
     }
 
-    /// Deliveries are in flight to the client.
-    #[must_use]
-    pub fn owes_acknowledgements(&self, conn: ConnId) -> bool {
-        self.conns.get(&conn).is_some_and(|key| self.sessions[*key].inflight.count() > 0)
-    }
-
-    /// The client waits for nobody's consumers for so long, in microseconds.
-    pub fn let_through(&mut self, conn: ConnId, micros: u64, now: Now) {
-        if let Some(&session) = self.conns.get(&conn) {
+    fn let_through(&mut self, conn: ConnId, micros: u64, now: Now) {
+        if let Some(session) = self.sessions.of_conn(conn) {
             self.budget.waits.publishers.entry(session).or_default().free_until = Mono(now.mono.0 + micros);
         }
     }
 
     /// The queue's consumer has settled or taken something.
     #[inline]
-    pub(crate) fn consumer_moved(&mut self, key: QueueKey, now: Now) {
+    pub(super) fn consumer_moved(&mut self, key: QueueKey, now: Now) {
         let queue = &self.queues[key];
         if queue.is_spilled() && queue.pace.footing != ConsumerState::Awaited {
             self.may_come_back(key, now.mono);
@@ -267,7 +287,7 @@ impl Broker {
 
     /// The queue goes to disk for want of memory, though its publishers should have waited: some of them
     /// cannot.
-    pub(crate) fn lags_behind(&mut self, key: QueueKey) {
+    pub(super) fn lags_behind(&mut self, key: QueueKey) {
         self.waits_no_longer(key);
         self.queues[key].pace.footing = ConsumerState::Lags;
     }
@@ -297,8 +317,7 @@ impl Broker {
         }
     }
 
-    /// Looks whether those who are waited for get on, if it is time.
-    pub fn look_at_paces(&mut self, now: Now) {
+    pub(crate) fn look_at_paces(&mut self, now: Now) {
         if self.budget.waits.look_at.is_none_or(|at| at > now.mono) {
             return;
         }

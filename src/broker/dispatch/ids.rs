@@ -9,6 +9,7 @@ use std::sync::Arc;
 use tidegate_model::api::table::{QueueKey, SessionKey};
 use tidegate_model::message::{Message, MessageId};
 
+use super::Dispatcher;
 use crate::Broker;
 use crate::queue::Owner;
 use crate::router::{Route, Sink};
@@ -42,23 +43,25 @@ impl Ids {
 impl Broker {
     /// Sets the random part of this run's ids, before anything is published.
     pub fn set_id_run(&mut self, run: u64) {
-        self.ids.last.run = run;
+        self.dispatcher.ids.last.run = run;
     }
 
     /// From now on messages for the bridge sessions with these client identifiers get an id.
     pub fn give_ids_for(&mut self, sessions: impl IntoIterator<Item = Arc<str>>) {
-        self.ids.wanted_by = sessions.into_iter().collect();
+        self.dispatcher.ids.wanted_by = sessions.into_iter().collect();
     }
+}
 
+impl Dispatcher {
     /// The message with an id, if it lacks one and needs it on one of its routes.
     #[inline(never)]
-    pub(crate) fn with_id_for_routes(&mut self, message: &Message, routes: &[Route]) -> Option<Message> {
+    pub(super) fn with_id_for_routes(&mut self, message: &Message, routes: &[Route]) -> Option<Message> {
         let wants = |route: &Route| matches!(route.sink, Sink::Session(key) if self.wants_ids(key));
         routes.iter().any(wants).then(|| self.ids.identify(message))?
     }
 
     /// The message with an id, if it lacks one and needs it in this queue.
-    pub(crate) fn with_id_for_queue(&mut self, message: &Message, queue: QueueKey) -> Option<Message> {
+    pub(super) fn with_id_for_queue(&mut self, message: &Message, queue: QueueKey) -> Option<Message> {
         let Owner::Session(key) = self.queues[queue].owner() else { return None };
         self.wants_ids(key).then(|| self.ids.identify(message))?
     }

@@ -9,22 +9,22 @@ use tidegate_model::api::table::SessionKey;
 use tidegate_model::limits::{Durability, KEEP_QOS0_WITHIN_MILLIS};
 use tidegate_model::time::Now;
 
+use super::Dispatcher;
 use super::publish::is_sys;
-use crate::Broker;
 use crate::journal::AckPolicy;
 use crate::router::Decides;
 
-impl Broker {
+impl Dispatcher {
     /// The session is a bridge's, and QoS 0 messages on this topic join its queue.
     #[inline]
-    pub(crate) fn keeps_qos0(&self, key: SessionKey, topic: &str) -> bool {
+    pub(super) fn keeps_qos0(&self, key: SessionKey, topic: &str) -> bool {
         self.sessions[key].keep_qos0.as_ref().is_some_and(|rules| !is_sys(topic) && rules.keeps(topic))
     }
 
     /// How long the write of such a message may wait. A topic rule that accepts a loss sets the time for QoS
     /// 0 too.
     #[inline(never)]
-    pub(crate) fn patience_of_kept(&self, decides: Decides, now: Now) -> AckPolicy {
+    pub(super) fn patience_of_kept(&self, decides: Decides, now: Now) -> AckPolicy {
         let millis = match self.rule(decides).map(|rule| rule.durability) {
             Some(Durability::Relaxed(millis) | Durability::Memory(millis)) => millis,
             None | Some(Durability::Sync | Durability::Group(_)) => KEEP_QOS0_WITHIN_MILLIS,
@@ -34,7 +34,7 @@ impl Broker {
 
     /// Such a message is in the batch being built, which is now due within the time of `patience`.
     #[inline(never)]
-    pub(crate) fn owe_kept(&mut self, patience: AckPolicy) {
+    pub(super) fn owe_kept(&mut self, patience: AckPolicy) {
         if let AckPolicy::Early(within_millis, since) = patience {
             // If the disk is behind, the batch is written at once. There is no acknowledgement to hold back.
             self.journal.owe(within_millis, since);

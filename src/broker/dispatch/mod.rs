@@ -1,7 +1,17 @@
 //! The path of a message: routing, admission, queues, delivery and acknowledgement.
+//!
+//! The [`Dispatcher`] owns sessions, queues, subscriptions, retained messages and the journal. It calls no
+//! other part of the broker. What must happen elsewhere, such as closing a connection, is a return value.
+//! What it needs to know of bridges while it routes is a table here: [`placement`] and [`retained_sync`].
+//!
+//! Start with [`publish`], then [`deliver`] and [`acks`].
+//!
+//! A feature that a message does not use should cost it one comparison. So the question is inlined, and the
+//! work behind it is a function with `#[inline(never)]`. Otherwise the compiler joins the two, and every
+//! message pays for a call.
 
 pub(crate) mod access;
-mod acks;
+pub(crate) mod acks;
 mod backlogs;
 pub(crate) mod backpressure;
 pub(crate) mod classes;
@@ -11,10 +21,165 @@ pub(crate) mod expiry;
 mod flow_control;
 pub(crate) mod ids;
 mod keep_qos0;
+mod ledgers;
 pub(crate) mod named;
 pub(crate) mod notices;
+pub(crate) mod observe;
 mod paging;
+pub(crate) mod placement;
 pub(crate) mod publish;
+mod qos0_order;
+mod queues;
 mod retained;
+mod retained_sync;
 pub(crate) mod space;
 mod spill;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use tidegate_access::policy::AccessRules;
+use tidegate_model::api::table::SessionKey;
+use tidegate_model::limits::Limits;
+use tidegate_model::time::{Calendar, Mono};
+
+use crate::journal::{Journal, Moment};
+use crate::queue::QueueRef;
+use crate::queue::table::{Groups, Queues};
+use crate::queue::window::Budget;
+use crate::router::Router;
+use crate::session::table::Sessions;
+use effects::Effect;
+use ids::Ids;
+use ledgers::Ledgers;
+use notices::Notice;
+use observe::stats::Stats;
+use observe::tap::Tap;
+use observe::topics::Topics;
+use paging::Loads;
+use placement::Placement;
+use publish::Planned;
+use qos0_order::PendingQos0;
+use retained::RetainedState;
+use retained_sync::RetainedSync;
+use space::Disk;
+
+/// Moves messages from publishers to consumers. The other parts of the broker borrow it for one call.
+#[derive(Debug)]
+pub(crate) struct Dispatcher {
+    pub(crate) limits: Limits,
+    pub(crate) sessions: Sessions,
+    pub(crate) queues: Queues,
+    pub(crate) groups: Groups,
+    pub(crate) router: Router,
+    /// Subscriptions and consumers of all sessions.
+    pub(crate) subscriptions: usize,
+    /// Their memory in the sessions; the router counts its own.
+    pub(crate) subscription_bytes: usize,
+    /// When the newest named queue is durable.
+    pub(crate) named_at: Moment,
+    pub(crate) retained: RetainedState,
+    pub(crate) retained_sync: RetainedSync,
+    /// One for each bridge with several central brokers.
+    pub(crate) placements: Vec<Placement>,
+    pub(crate) budget: Budget,
+    pub(crate) disk: Disk,
+    pub(crate) journal: Journal,
+    pub(crate) calendar: Arc<Calendar>,
+    pub(crate) timers: BTreeSet<(Mono, Timer)>,
+    pub(crate) effects: Vec<Effect>,
+    pub(crate) stats: Stats,
+    access: AccessRules,
+    /// The copies of the message being published. Empty between messages, and kept for its allocation.
+    plan: Vec<Planned>,
+    /// When the transaction was committed of which a page is being published, if one is.
+    moving_since: Option<Moment>,
+    qos0_order: PendingQos0,
+    loads: Loads,
+    ids: Ids,
+    ledgers: Ledgers,
+    /// Rejections that the hub has not taken yet.
+    notices: Vec<Notice>,
+    tap: Tap,
+    topics: Topics,
+}
+
+/// What a deadline is for.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Timer {
+    /// The session ends, since nobody came back.
+    SessionEnd(SessionKey),
+    /// The client's will is published.
+    Will(Arc<str>),
+    /// Nobody has decided what becomes of the prepared transaction of this name.
+    Prepared(Box<str>),
+    /// Expired messages of a queue without a consumer are settled.
+    Expiry(QueueRef),
+    /// The next part of a bridge's queue is searched for messages that no rule matches.
+    CountUnmatched(QueueRef),
+}
+
+impl Dispatcher {
+    pub(crate) fn new(limits: Limits, seed: u64) -> Self {
+        let mut router = Router::new();
+        router.set_rules(limits.topic_rules.iter().map(|rule| &*rule.filter));
+        Self {
+            sessions: Sessions::default(),
+            queues: Queues::default(),
+            groups: Groups::default(),
+            router,
+            subscriptions: 0,
+            subscription_bytes: 0,
+            named_at: Moment::PAST,
+            retained: RetainedState::new(&limits),
+            retained_sync: RetainedSync::default(),
+            placements: Vec::new(),
+            budget: Budget::new(limits.queue_memory_bytes_max),
+            disk: Disk::new(&limits),
+            journal: Journal::new(limits.hold_millis),
+            calendar: Arc::default(),
+            timers: BTreeSet::new(),
+            effects: Vec::new(),
+            stats: Stats::default(),
+            access: AccessRules::default(),
+            plan: Vec::new(),
+            moving_since: None,
+            qos0_order: PendingQos0::default(),
+            loads: Loads::default(),
+            ids: Ids::new(seed),
+            ledgers: Ledgers::default(),
+            notices: Vec::new(),
+            tap: Tap::default(),
+            topics: Topics::default(),
+            limits,
+        }
+    }
+
+    /// Does work that becomes durable together or not at all. Nothing that it causes leaves before that.
+    pub(crate) fn as_one<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
+        let outer = self.journal.begin_whole();
+        let done = work(self);
+        self.journal.end_whole(outer);
+        done
+    }
+
+    /// The same for a further part of a transaction that was committed at the moment `since`. A queue that
+    /// has taken an earlier part takes this one too.
+    pub(crate) fn continue_commit(&mut self, since: Moment, work: impl FnOnce(&mut Self)) {
+        self.moving_since = Some(since);
+        self.as_one(work);
+        self.moving_since = None;
+    }
+
+    /// Pages that the store has been asked for.
+    #[cfg(any(test, feature = "simulation"))]
+    pub(crate) fn loads_in_flight(&self) -> u32 {
+        self.loads.in_flight
+    }
+
+    /// Estimated memory of all subscriptions in bytes, and of the routes that the router has looked up
+    /// lately.
+    pub(crate) fn subscription_memory(&self) -> usize {
+        self.subscription_bytes + self.router.memory()
+    }
+}

@@ -15,6 +15,7 @@ use tidegate_model::refusals::Cause;
 use tidegate_model::refusals::text::owner;
 use tidegate_model::topic::{self, Filter};
 
+use super::Dispatcher;
 use super::space::{Claim, NoSpace};
 use crate::Broker;
 use crate::queue::overflow::Verdict;
@@ -49,14 +50,16 @@ impl Broker {
     #[must_use]
     #[inline]
     pub fn has_notices(&self) -> bool {
-        !self.notices.is_empty()
+        !self.dispatcher.notices.is_empty()
     }
 
     /// What was refused since the last call.
     pub fn take_notices(&mut self) -> Vec<Notice> {
-        std::mem::take(&mut self.notices)
+        std::mem::take(&mut self.dispatcher.notices)
     }
+}
 
+impl Dispatcher {
     /// A session's client is refused something. `detail` is asked only if that is news.
     #[cold]
     pub(crate) fn notice(
@@ -99,16 +102,16 @@ impl Broker {
     pub(crate) fn notice_publish(&mut self, key: SessionKey, message: &Message, refused: PublishOutcome) {
         let topic = message.topic();
         let (routes, decides) = self.router.route_and_rule(topic);
-        self.notice(key, topic, |broker| match refused {
+        self.notice(key, topic, |dispatcher| match refused {
             PublishOutcome::NotAuthorized => {
-                let access = broker.sessions[key].access.as_ref();
+                let access = dispatcher.sessions[key].access.as_ref();
                 let rights = access.and_then(|access| access.rights.as_ref());
                 let why = rights.map(|rights| in_short(rights, &rights.write(topic))).unwrap_or_default();
                 (Cause::PublishDenied, format!("{topic}{why}"))
             }
-            PublishOutcome::QuotaExceeded => broker.why_no_room(message, &routes, decides),
+            PublishOutcome::QuotaExceeded => dispatcher.why_no_room(message, &routes, decides),
             _ => {
-                let why = topic::check_name(topic, &broker.limits).err();
+                let why = topic::check_name(topic, &dispatcher.limits).err();
                 let why = why
                     .map_or_else(|| "is a topic of the gateway's own".to_owned(), |error| error.to_string());
                 (Cause::TopicRefused, format!("\"{topic}\" {why}"))
@@ -145,7 +148,7 @@ impl Broker {
         if let Some(why) = stalled {
             return why;
         }
-        if self.full {
+        if self.disk.store_is_full() {
             return (Cause::DiskFull, format!("{topic}: the disk is full"));
         }
         if topic::is_queue(topic) {
@@ -160,11 +163,11 @@ impl Broker {
 
     #[cold]
     pub(crate) fn notice_subscribe(&mut self, key: SessionKey, filter: &str, refused: SubscribeOutcome) {
-        self.notice(key, filter, |broker| match refused {
+        self.notice(key, filter, |dispatcher| match refused {
             SubscribeOutcome::NotAuthorized => {
-                let access = broker.sessions[key].access.as_ref();
+                let access = dispatcher.sessions[key].access.as_ref();
                 let rights = access.and_then(|access| access.rights.as_ref());
-                let parsed = Filter::parse(filter, &broker.limits).ok();
+                let parsed = Filter::parse(filter, &dispatcher.limits).ok();
                 let why = rights.zip(parsed).map(|(rights, filter)| {
                     let shared = filter.is_shared() || topic::is_queue(&filter.filter);
                     in_short(rights, &rights.subscribe(&filter.filter, shared))
@@ -172,13 +175,13 @@ impl Broker {
                 (Cause::SubscribeDenied, format!("{filter}{}", why.unwrap_or_default()))
             }
             SubscribeOutcome::QuotaExceeded => {
-                (Cause::FilterRefused, format!("{filter}: {}", broker.why_no_subscription(key)))
+                (Cause::FilterRefused, format!("{filter}: {}", dispatcher.why_no_subscription(key)))
             }
             SubscribeOutcome::SharedNoLocal => {
                 (Cause::FilterRefused, format!("{filter}: a shared subscription cannot have No Local"))
             }
             SubscribeOutcome::FilterInvalid | SubscribeOutcome::Granted(_) => {
-                let why = Filter::parse(filter, &broker.limits).err();
+                let why = Filter::parse(filter, &dispatcher.limits).err();
                 let why = why.map_or_else(|| "is not valid".to_owned(), |error| error.to_string());
                 (Cause::FilterRefused, format!("\"{filter}\" {why}"))
             }
@@ -199,7 +202,7 @@ impl Broker {
                 "all clients have {all} subscriptions, as many as limits.subscriptions_max allows"
             );
         }
-        if self.full {
+        if self.disk.store_is_full() {
             return "the disk is full".to_owned();
         }
         "all subscriptions take as much memory as limits.subscriptions_memory_max allows".to_owned()
@@ -250,7 +253,7 @@ impl Broker {
     }
 
     fn is_owned_by_another(&self, client_id: &str, identity: &Identity) -> bool {
-        let session = self.clients.get(client_id).map(|key| &self.sessions[*key]);
+        let session = self.sessions.by_client().get(client_id).map(|key| &self.sessions[*key]);
         let owner = session.and_then(|session| session.access.as_ref()?.identity.user.as_ref());
         self.access.owned_sessions && owner.is_some_and(|owner| Some(owner) != identity.user.as_ref())
     }

@@ -5,6 +5,7 @@
 //! not enough, the request waits, but when no page is in flight at all, a single message is asked for: so
 //! every queue moves on.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use tidegate_model::api::table::{QueueKey, SessionKey};
@@ -13,10 +14,10 @@ use tidegate_model::message::probe::Probe;
 use tidegate_model::storage::{Page, PageRequest, Seq};
 use tidegate_model::time::Now;
 
+use super::Dispatcher;
 use super::effects::Effect;
-use crate::Broker;
 use crate::queue::window::ENTRY_OVERHEAD_BYTES;
-use crate::queue::{Load, Owner};
+use crate::queue::{Load, Owner, QueueRef};
 
 /// Pages in flight at a time.
 const LOADS_MAX: u32 = 64;
@@ -41,12 +42,20 @@ impl PageSize {
     }
 }
 
-impl Broker {
+/// Page requests of all queues.
+#[derive(Debug, Default)]
+pub(super) struct Loads {
+    pub(super) in_flight: u32,
+    /// Queues that wait for memory or for a free slot, in order.
+    waiting: VecDeque<QueueRef>,
+}
+
+impl Dispatcher {
     /// Asks for more of a spilled queue: because its consumer could take a message and none is in memory, or
     /// ahead of need while memory is plentiful. Other windows are cut down for the former alone: a page that
     /// nobody can take yet must not push out another that nobody can take yet, without end.
     #[inline]
-    pub(crate) fn refill(&mut self, key: QueueKey) {
+    pub(super) fn refill(&mut self, key: QueueKey) {
         let queue = &self.queues[key];
         if queue.is_spilled() && queue.load() == Load::Idle {
             self.refill_spilled(key);
@@ -67,7 +76,7 @@ impl Broker {
         let page = self.page_for(key);
         if ready
             && queue.window_memory() <= low
-            && self.loads < LOADS_MAX
+            && self.loads.in_flight < LOADS_MAX
             && self.budget.has_room(page.memory())
         {
             self.ask(key, page);
@@ -101,15 +110,15 @@ impl Broker {
         let Some(page) = self.page_size(self.page_for(key)) else {
             let wanted = self.queue_ref(key);
             self.queues[key].set_wanted(true);
-            self.loads_wanted.push_back(wanted);
+            self.loads.waiting.push_back(wanted);
             return;
         };
         self.ask(key, page);
     }
 
-    pub(crate) fn ask(&mut self, key: QueueKey, page: PageSize) {
+    pub(super) fn ask(&mut self, key: QueueKey, page: PageSize) {
         self.budget.reserve(page.memory());
-        self.loads += 1;
+        self.loads.in_flight += 1;
         self.stats.loads += 1;
         let queue = &mut self.queues[key];
         let from = queue.asked(page.memory());
@@ -129,15 +138,15 @@ impl Broker {
 
     /// Asks for a page that is looked at and thrown away, now or when there is memory for it. With a `probe`
     /// it holds what that may be true of.
-    pub(crate) fn ask_probe(&mut self, key: QueueKey, from: Seq, probe: Option<Arc<Probe>>) {
+    pub(super) fn ask_probe(&mut self, key: QueueKey, from: Seq, probe: Option<Arc<Probe>>) {
         let Some(page) = self.page_size(self.full_page()) else {
             let wanted = self.queue_ref(key);
             self.queues[key].set_wanted(true);
-            self.loads_wanted.push_back(wanted);
+            self.loads.waiting.push_back(wanted);
             return;
         };
         self.budget.reserve(page.memory());
-        self.loads += 1;
+        self.loads.in_flight += 1;
         self.stats.loads += 1;
         let queue = &mut self.queues[key];
         queue.probed_from(from, page.memory(), probe.is_some());
@@ -157,7 +166,7 @@ impl Broker {
     /// The page that memory allows: a full one, a small one, and a single message when nothing else is in
     /// flight.
     fn page_size(&mut self, full: PageSize) -> Option<PageSize> {
-        if self.loads >= LOADS_MAX {
+        if self.loads.in_flight >= LOADS_MAX {
             return None;
         }
         if !self.budget.has_room(full.memory()) {
@@ -165,11 +174,11 @@ impl Broker {
         }
         let small = PageSize { bytes_max: full.bytes_max / 8, messages_max: (full.messages_max / 8).max(1) };
         let fitting = [full, small].into_iter().find(|page| self.budget.has_room(page.memory()));
-        let single = (self.loads == 0).then_some(PageSize { bytes_max: 1, messages_max: 1 });
+        let single = (self.loads.in_flight == 0).then_some(PageSize { bytes_max: 1, messages_max: 1 });
         fitting.or(single)
     }
 
-    pub(crate) fn full_page(&self) -> PageSize {
+    pub(super) fn full_page(&self) -> PageSize {
         let bytes_max = (self.limits.queue_window_bytes_max / 4).max(PAGE_BYTES_MIN);
         let messages_max = PAGE_MESSAGES_MAX.min(bytes_max / ENTRY_OVERHEAD_BYTES as u32);
         PageSize { bytes_max, messages_max }
@@ -195,15 +204,11 @@ impl Broker {
 
     /// A page is there. It may belong to a queue that is gone or whose cursor has moved meanwhile.
     pub(crate) fn page(&mut self, page: Page, now: Now) {
-        if page.is_look {
-            return self.take_in_look(page);
-        }
         if page.is_away {
             return self.page_is_away(&page, now);
         }
-        let page = if self.on_disk.is_idle() { Some(page) } else { self.move_page(page, now) };
-        let Some(page) = page else { return };
-        if let Some(&key) = self.queue_keys.get(&page.queue) {
+
+        if let Some(&key) = self.queues.by_id().get(&page.queue) {
             let queue = &mut self.queues[key];
             let page = queue.completed(page);
             if let Owner::Group(group) = queue.owner()
@@ -216,10 +221,10 @@ impl Broker {
             if !queue.ingest(page, &mut self.budget) {
                 return;
             }
-            self.loads -= 1;
+            self.loads.in_flight -= 1;
             while self.queues[key].is_over_bound() && self.drop_oldest(key, DropCause::QueueFull) {}
             self.go_on_with_pass(key, now);
-            if self.space.is_tight() {
+            if self.disk.is_tight() {
                 self.pay(key);
             }
             self.pump_queue(key, now);
@@ -227,7 +232,7 @@ impl Broker {
         self.serve_wanted();
     }
 
-    pub(crate) fn pump_queue(&mut self, key: QueueKey, now: Now) {
+    pub(super) fn pump_queue(&mut self, key: QueueKey, now: Now) {
         match self.queues[key].owner() {
             Owner::Session(session) => self.pump_session(session, now),
             Owner::Group(group) => {
@@ -238,12 +243,12 @@ impl Broker {
     }
 
     /// Page requests that had to wait: as many as there is room for.
-    pub(crate) fn serve_wanted(&mut self) {
-        for _ in 0..self.loads_wanted.len() {
-            if self.loads >= LOADS_MAX {
+    pub(super) fn serve_wanted(&mut self) {
+        for _ in 0..self.loads.waiting.len() {
+            if self.loads.in_flight >= LOADS_MAX {
                 return;
             }
-            let Some(wanted) = self.loads_wanted.pop_front() else { return };
+            let Some(wanted) = self.loads.waiting.pop_front() else { return };
             let Some(queue) = self.queues.get_mut(wanted.key) else { continue };
             if queue.serial() != wanted.serial || queue.load() != Load::Wanted {
                 continue;
@@ -287,7 +292,7 @@ impl Broker {
     }
 
     /// Takes a quarter of the largest queue that has no copy in the store, unless `but` is large itself.
-    pub(crate) fn reclaim_volatile(&mut self, but: QueueKey) -> bool {
+    pub(super) fn reclaim_volatile(&mut self, but: QueueKey) -> bool {
         let large = self.budget.bytes_max() / 16;
         if self.queues[but].window_memory() >= large {
             return false;

@@ -7,18 +7,19 @@
 use std::sync::Arc;
 
 use tidegate_model::api::table::{GroupKey, QueueKey, SessionKey};
-use tidegate_model::api::{ClientCommand, ClientEvent, PublishOutcome, PublishRequest, ReplyTag};
+use tidegate_model::api::{ClientEvent, PublishOutcome, ReplyTag};
 use tidegate_model::link::ledger::{DropCause, Inflow};
+use tidegate_model::message::fields::Dated;
 use tidegate_model::message::{DeliveryOptions, Message, Qos};
 use tidegate_model::storage::{Seq, Space, Target, Targets};
 use tidegate_model::time::Now;
 use tidegate_model::topic;
 
+use super::Dispatcher;
 use super::classes::{Treatment, is_memory};
-use crate::Broker;
 use crate::journal::{AckPolicy, Moment};
 use crate::queue::overflow::{DROP_OVERSHOOT_MESSAGES_MAX, Verdict};
-use crate::router::{Grant, Route, SetOutcome, Sink};
+use crate::router::{Decides, Grant, Route, Sink};
 use crate::session::rows::{encode_inbound, qos2_key};
 
 /// Topics of the broker's own: published by this process alone, never stored.
@@ -67,131 +68,24 @@ pub(crate) struct Distributed {
 
 impl Distributed {
     /// Nobody gets it, or nothing was done.
-    fn not_stored(outcome: PublishOutcome) -> Self {
+    pub(crate) fn not_stored(outcome: PublishOutcome) -> Self {
         Self { outcome, stored: false, place: None, patience: AckPolicy::No, in_memory: false }
     }
 }
 
-impl Broker {
-    pub(crate) fn publish(&mut self, key: SessionKey, request: PublishRequest, now: Now) {
-        if self.follows_a_move(key) || self.must_wait_behind(key, &request.message) {
-            self.given_back = Some(Box::new(ClientCommand::Publish(request)));
-            return;
-        }
-        let PublishRequest { tag, message } = request;
-        let qos = message.qos();
-        let session = &self.sessions[key];
-        if qos == Qos::ExactlyOnce
-            && let Some(at) = session.inbound.durable_at(tag)
-        {
-            self.stats.published_again += 1;
-            let event = ClientEvent::Published { tag, qos, outcome: PublishOutcome::Accepted };
-            self.answer(key, at, event);
-            return;
-        }
-        let topic = message.topic();
-        let may_be_sys = session.internal || is_sys(topic) && self.tells_own_state(key, topic);
-        let mut result = if !self.topic_is_valid(topic, may_be_sys) {
-            Err(PublishOutcome::TopicInvalid)
-        } else if !self.may_publish_to(key, topic) {
-            Err(PublishOutcome::NotAuthorized)
-        } else if qos != Qos::AtMostOnce && self.comes_behind_refused(key, topic) {
-            Err(PublishOutcome::QuotaExceeded)
-        } else if !session.internal && self.has_been_here(&message) {
-            self.came_back += 1;
-            Ok(Distributed::not_stored(PublishOutcome::NoSubscribers))
-        } else if self.takes_ask(key, &message) {
-            Ok(Distributed::not_stored(PublishOutcome::NoSubscribers))
-        } else {
-            self.distribute_behind(&message, topic, key, now)
-        };
-        if matches!(result, Err(PublishOutcome::QuotaExceeded)) && self.waits_for_room(&message) {
-            let command = ClientCommand::Publish(PublishRequest { tag, message });
-            self.given_back = Some(Box::new(command));
-            return;
-        }
-        if let Err(refused) = result {
-            self.notice_publish(key, &message, refused);
-            // Of QoS 0 messages a link does not hear, so it never offers them again.
-            if refused == PublishOutcome::QuotaExceeded
-                && qos != Qos::AtMostOnce
-                && self.sessions[key].internal
-            {
-                self.no_room.entry(key).or_default().insert(message.topic().into());
-            }
-        }
-        self.count_published(&message, result.err());
-        if qos != Qos::AtMostOnce {
-            if let Ok(done) = &mut result
-                && done.stored
-                && let Some(until) = self.journal.gives_way(done.patience, key, message.memory(), now.mono)
-            {
-                (done.patience, done.place) = (AckPolicy::Until(until), None);
-            }
-            self.answer_publish(key, tag, qos, result);
-        }
-    }
+/// A message whose routes and topic rule are known.
+#[derive(Clone, Copy, Debug)]
+struct Routed<'a> {
+    message: &'a Message,
+    topic: &'a str,
+    to_queue: bool,
+    publisher: Option<SessionKey>,
+    routes: &'a [Route],
+    decides: Decides,
+    treatment: Treatment,
+}
 
-    /// An earlier message of this link on the same topic found no room. It comes first when the link offers
-    /// it again.
-    fn comes_behind_refused(&self, key: SessionKey, topic: &str) -> bool {
-        self.no_room.get(&key).is_some_and(|topics| topics.contains(topic))
-    }
-
-    fn count_published(&mut self, message: &Message, refused: Option<PublishOutcome>) {
-        self.stats.published[message.qos() as usize] += 1;
-        self.stats.published_bytes += u64::from(message.size());
-        match refused {
-            Some(PublishOutcome::QuotaExceeded) => self.stats.refused_quota += 1,
-            Some(PublishOutcome::NotAuthorized) => self.stats.denied_publishes += 1,
-            Some(_) => self.stats.refused_topic += 1,
-            None => {}
-        }
-    }
-
-    pub(crate) fn topic_is_valid(&self, topic: &str, internal: bool) -> bool {
-        topic::check_name(topic, &self.limits).is_ok() && (internal || !is_sys(topic))
-    }
-
-    fn answer_publish(
-        &mut self,
-        key: SessionKey,
-        tag: ReplyTag,
-        qos: Qos,
-        result: Result<Distributed, PublishOutcome>,
-    ) {
-        let mut done = result.unwrap_or_else(Distributed::not_stored);
-        if qos == Qos::ExactlyOnce && result.is_ok() {
-            self.note_received(key, tag, &mut done);
-        }
-        let event = ClientEvent::Published { tag, qos, outcome: done.outcome };
-        if result.is_err() {
-            self.note_refusal(&event);
-        }
-        if done.stored {
-            self.answer_held(key, done.place, done.patience, event);
-        } else {
-            self.answer(key, Moment::PAST, event);
-        }
-    }
-
-    /// A QoS 2 message was accepted: its identifier is known until it is released, over a restart too if the
-    /// session is.
-    fn note_received(&mut self, key: SessionKey, tag: ReplyTag, done: &mut Distributed) {
-        let session = &mut self.sessions[key];
-        let mut row = None;
-        let is_written = done.stored || !done.in_memory;
-        if let Some(number) = session.number.filter(|_| is_written) {
-            row = self.journal.put_for_now(Space::InboundQos2, qos2_key(number, tag.0), encode_inbound());
-            (done.stored, done.place) = (true, None);
-        }
-        match done.patience {
-            AckPolicy::Early(..) => session.inbound.insert_early(tag, row, is_written),
-            _ if done.stored => session.inbound.insert(tag, self.journal.moment()),
-            _ => session.inbound.insert(tag, Moment::PAST),
-        }
-    }
-
+impl Dispatcher {
     /// Gives `message`, whose topic is `topic`, to everybody who wants it. `publisher` is told when it is
     /// refused; a will, which has none, is not refused by a full queue but dropped there.
     pub(crate) fn distribute(
@@ -216,28 +110,9 @@ impl Broker {
             let is_wanted = self.pass_on(&routes, message, publisher);
             Ok(Distributed::not_stored(self.outcome_of(is_wanted, topic)))
         } else {
+            let routed = Routed { message, topic, to_queue, publisher, routes: &routes, decides, treatment };
             let mut plan = std::mem::take(&mut self.plan);
-            let mut result = self.plan_routes(&routes, treatment, message, publisher, &mut plan);
-            let is_kept = message.qos() == Qos::AtMostOnce && plan.iter().any(|planned| planned.is_kept);
-            let patience =
-                if is_kept { self.patience_of_kept(decides, now) } else { self.patience(decides, now) };
-            if result.is_ok() && message.retain() && !to_queue {
-                result = self.retain(message, treatment, publisher.is_none(), now);
-            }
-            let result = result.map(|retained| {
-                let place = self.enqueue_planned(message, &mut plan, patience);
-                if is_kept && place.is_some() {
-                    self.owe_kept(patience);
-                }
-                if message.retain() && !to_queue && !self.retained_sync.is_unused() {
-                    self.note_retained(message, publisher, &plan, now);
-                }
-                self.offer_planned(message, &mut plan, now);
-                let outcome = self.outcome_of(!plan.is_empty(), topic);
-                let stored = place.is_some() || retained;
-                let place = place.filter(|_| !retained);
-                Distributed { outcome, stored, place, patience, in_memory: treatment.in_memory }
-            });
+            let result = self.plan_and_enqueue(routed, &mut plan, now);
             plan.clear();
             self.plan = plan;
             result
@@ -250,6 +125,137 @@ impl Broker {
             self.tap.see(message, publisher.map(|session| &session.client_id), now);
         }
         result
+    }
+
+    /// Finds out who gets the message and whether there is room, and only then stores and delivers it.
+    #[inline(always)]
+    fn plan_and_enqueue(
+        &mut self,
+        routed: Routed<'_>,
+        plan: &mut Vec<Planned>,
+        now: Now,
+    ) -> Result<Distributed, PublishOutcome> {
+        let Routed { message, topic, to_queue, publisher, routes, decides, treatment } = routed;
+        self.plan_routes(routes, treatment, message, publisher, plan)?;
+        let retained =
+            message.retain() && !to_queue && self.retain(message, treatment, publisher.is_none(), now)?;
+
+        let is_kept = message.qos() == Qos::AtMostOnce && plan.iter().any(|planned| planned.is_kept);
+        let patience =
+            if is_kept { self.patience_of_kept(decides, now) } else { self.patience(decides, now) };
+        let place = self.enqueue_planned(message, plan, patience);
+        if is_kept && place.is_some() {
+            self.owe_kept(patience);
+        }
+        if message.retain() && !to_queue && !self.retained_sync.is_unused() {
+            self.note_retained(message, publisher, plan, now);
+        }
+
+        self.offer_planned(message, plan, now);
+        let outcome = self.outcome_of(!plan.is_empty(), topic);
+        let stored = place.is_some() || retained;
+        let place = place.filter(|_| !retained);
+        Ok(Distributed { outcome, stored, place, patience, in_memory: treatment.in_memory })
+    }
+
+    /// Whether [`distribute`](Self::distribute) would take the message. Changes nothing, except that queues
+    /// are created.
+    pub(crate) fn check_room(
+        &mut self,
+        message: &Message,
+        publisher: Option<SessionKey>,
+    ) -> Result<(), PublishOutcome> {
+        if topic::is_queue(message.topic()) {
+            self.named_queue(message.topic())?;
+        }
+        let (routes, decides) = self.router.route_and_rule(message.topic());
+        let treatment = self.treatment(decides);
+        if treatment.in_memory {
+            self.make_memory_queues(&routes);
+        }
+        let mut plan = std::mem::take(&mut self.plan);
+        let result = self.plan_routes(&routes, treatment, message, publisher, &mut plan);
+        plan.clear();
+        self.plan = plan;
+        result?;
+        if publisher.is_some() && !self.can_retain(message, treatment) {
+            return Err(PublishOutcome::QuotaExceeded);
+        }
+        Ok(())
+    }
+
+    /// Acknowledges a QoS 2 message that was accepted before. `false`: it is new.
+    #[inline]
+    pub(crate) fn acknowledge_duplicate(&mut self, key: SessionKey, tag: ReplyTag) -> bool {
+        let Some(at) = self.sessions[key].inbound.durable_at(tag) else { return false };
+        self.stats.published_again += 1;
+        let event = ClientEvent::Published { tag, qos: Qos::ExactlyOnce, outcome: PublishOutcome::Accepted };
+        self.answer(key, at, event);
+        true
+    }
+
+    /// Counts a message that was accepted, and acknowledges it as soon as its topic's rule allows.
+    #[inline(always)]
+    pub(crate) fn acknowledge_publish(
+        &mut self,
+        key: SessionKey,
+        tag: ReplyTag,
+        message: &Message,
+        mut done: Distributed,
+        now: Now,
+    ) {
+        self.count_published(message, None);
+        let qos = message.qos();
+        if qos == Qos::AtMostOnce {
+            return;
+        }
+        if done.stored
+            && let Some(until) = self.journal.gives_way(done.patience, key, message.memory(), now.mono)
+        {
+            (done.patience, done.place) = (AckPolicy::Until(until), None);
+        }
+        if qos == Qos::ExactlyOnce {
+            self.note_received(key, tag, &mut done);
+        }
+        let event = ClientEvent::Published { tag, qos, outcome: done.outcome };
+        if done.stored {
+            self.answer_held(key, done.place, done.patience, event);
+        } else {
+            self.answer(key, Moment::PAST, event);
+        }
+    }
+
+    #[inline(always)]
+    pub(crate) fn count_published(&mut self, message: &Message, refused: Option<PublishOutcome>) {
+        self.stats.published[message.qos() as usize] += 1;
+        self.stats.published_bytes += u64::from(message.size());
+        match refused {
+            Some(PublishOutcome::QuotaExceeded) => self.stats.refused_quota += 1,
+            Some(PublishOutcome::NotAuthorized) => self.stats.denied_publishes += 1,
+            Some(_) => self.stats.refused_topic += 1,
+            None => {}
+        }
+    }
+
+    pub(crate) fn topic_is_valid(&self, topic: &str, internal: bool) -> bool {
+        topic::check_name(topic, &self.limits).is_ok() && (internal || !is_sys(topic))
+    }
+
+    /// A QoS 2 message was accepted: its identifier is known until it is released, over a restart too if the
+    /// session is.
+    fn note_received(&mut self, key: SessionKey, tag: ReplyTag, done: &mut Distributed) {
+        let session = &mut self.sessions[key];
+        let mut row = None;
+        let is_written = done.stored || !done.in_memory;
+        if let Some(number) = session.number.filter(|_| is_written) {
+            row = self.journal.put_for_now(Space::InboundQos2, qos2_key(number, tag.0), encode_inbound());
+            (done.stored, done.place) = (true, None);
+        }
+        match done.patience {
+            AckPolicy::Early(..) => session.inbound.insert_early(tag, row, is_written),
+            _ if done.stored => session.inbound.insert(tag, self.journal.moment()),
+            _ => session.inbound.insert(tag, Moment::PAST),
+        }
     }
 
     /// What the publisher hears of a message that was not refused. Counts those that nobody wants.
@@ -305,14 +311,14 @@ impl Broker {
     }
 
     /// Who gets the message, and how. Changes nothing.
-    pub(crate) fn plan_routes(
+    fn plan_routes(
         &self,
         routes: &[Route],
         treatment: Treatment,
         message: &Message,
         publisher: Option<SessionKey>,
         plan: &mut Vec<Planned>,
-    ) -> Result<bool, PublishOutcome> {
+    ) -> Result<(), PublishOutcome> {
         let qos_max = if message.topic_bytes().starts_with(SYS_PREFIX.as_bytes()) {
             Qos::AtMostOnce
         } else {
@@ -342,10 +348,10 @@ impl Broker {
             }
             plan.push(planned);
         }
-        if self.space.is_tight() {
+        if self.disk.is_tight() {
             self.plan_space(plan, message, treatment, publisher.is_some())?;
         }
-        Ok(false)
+        Ok(())
     }
 
     /// A named queue takes every message, QoS 0 too, but for those that are never stored.
@@ -364,7 +370,7 @@ impl Broker {
         let Some(whole) = self.journal.whole() else { return self.fate_alone(queue, message, can_refuse) };
         // It was planned as a part of its transaction: nothing of that is refused any more, and a queue gets
         // all of it or nothing.
-        let since = self.on_disk.moving_since().unwrap_or(whole);
+        let since = self.moving_since.unwrap_or(whole);
         match self.fate_alone(queue, message, true) {
             Err(_) => Ok(Verdict::Accept),
             Ok(Verdict::DropNew) if self.queues[queue].has_joined_since(since) => Ok(Verdict::Accept),
@@ -373,7 +379,7 @@ impl Broker {
     }
 
     /// As [`fate`](Self::fate) of a message that is no part of a transaction.
-    pub(crate) fn fate_alone(
+    pub(super) fn fate_alone(
         &self,
         queue: QueueKey,
         message: &Message,
@@ -390,61 +396,6 @@ impl Broker {
         }
     }
 
-    /// The message can take its place among the retained ones, if it is to be one of them.
-    pub(crate) fn can_retain(&self, message: &Message, treatment: Treatment) -> bool {
-        let is_kept = message.retain() && !message.payload().is_empty() && !topic::is_queue(message.topic());
-        let finds_full = self.full && !treatment.in_memory && !is_sys(message.topic());
-        !is_kept || !finds_full && self.retained.has_room_for(message) && !self.is_too_large_to_keep(message)
-    }
-
-    /// The store writes a retained message twice: for its consumers, and as the last value of its topic.
-    fn is_too_large_to_keep(&self, message: &Message) -> bool {
-        u64::from(message.size()) * 2 > self.limits.storable_bytes_max()
-    }
-
-    /// Keeps or removes the topic's retained message; `true` when the store is to know.
-    fn retain(
-        &mut self,
-        message: &Message,
-        treatment: Treatment,
-        is_will: bool,
-        now: Now,
-    ) -> Result<bool, PublishOutcome> {
-        let stored = !is_sys(message.topic()) && !treatment.in_memory;
-        let key: Box<[u8]> = message.topic_bytes().into();
-        if message.payload().is_empty() {
-            let existed = self.retained.remove(message.topic()).is_some();
-            // What is gone already may be gone in memory alone, and what is not here may be in the store.
-            let changes =
-                stored && (existed || self.retains_more || !self.journal.is_durable(self.retained_at));
-            if changes {
-                self.retained_at = self.journal.moment();
-                self.journal.delete(Space::Retained, key);
-            }
-            return Ok(changes);
-        }
-        // A topic's last value takes the place of the one before, so it is kept while others find the disk
-        // full. And a will takes the place of its own row.
-        let finds_full = self.full && stored && !is_will;
-        let room = !(finds_full || stored && self.is_too_large_to_keep(message));
-        if !room || matches!(self.retained.set(message.clone()), SetOutcome::Refused(_)) {
-            self.stats.retained_refused += 1;
-            let can_refuse = !is_will && self.journal.whole().is_none();
-            return if can_refuse { Err(PublishOutcome::QuotaExceeded) } else { Ok(false) };
-        }
-        if message.expires().is_some() {
-            self.plan_retained_expiry(now);
-        }
-        if stored {
-            let mut value = Vec::with_capacity(message.size() as usize);
-            message.encode(&mut value);
-            self.retained_at = self.journal.moment();
-            self.journal.put(Space::Retained, key, value.into());
-            self.stats.retained_stored += 1;
-        }
-        Ok(stored)
-    }
-
     /// Joins all queues in one operation; returns its place in the batch when it has to be durable.
     fn enqueue_planned(
         &mut self,
@@ -452,7 +403,7 @@ impl Broker {
         plan: &mut [Planned],
         patience: AckPolicy,
     ) -> Option<usize> {
-        let is_tight = self.space.is_tight();
+        let is_tight = self.disk.is_tight();
         if is_tight {
             self.displace_for(plan, message);
         }
@@ -481,7 +432,7 @@ impl Broker {
     }
 
     /// Carries out a verdict; `false` when the message is dropped for this queue.
-    pub(crate) fn admit(&mut self, queue: QueueKey, verdict: Verdict, message: &Message) -> bool {
+    pub(super) fn admit(&mut self, queue: QueueKey, verdict: Verdict, message: &Message) -> bool {
         match verdict {
             Verdict::DropNew | Verdict::Refuse => {
                 self.drop_new(queue, self.cause_of_no_room(queue, message), message);
@@ -494,7 +445,7 @@ impl Broker {
     }
 
     /// The message joins one queue's tail; a durable queue becomes one more target.
-    pub(crate) fn append(
+    pub(super) fn append(
         &mut self,
         queue: QueueKey,
         inflow: Inflow,
@@ -511,7 +462,7 @@ impl Broker {
         seq
     }
 
-    pub(crate) fn offer_planned(&mut self, message: &Message, plan: &mut [Planned], now: Now) {
+    fn offer_planned(&mut self, message: &Message, plan: &mut [Planned], now: Now) {
         for planned in plan {
             let options = std::mem::take(&mut planned.options);
             match (planned.sink, planned.queued) {
@@ -537,6 +488,30 @@ impl Broker {
                 break;
             }
         }
+    }
+
+    /// The message is to be stored for the session, as far as its selector says.
+    #[inline]
+    fn selects(&self, key: SessionKey, message: &Message) -> bool {
+        self.sessions[key]
+            .selector
+            .as_ref()
+            .is_none_or(|selector| selector.selects(&Dated(message, &self.calendar)))
+    }
+
+    pub(crate) fn send_sys(&mut self, message: &Message, now: Now) {
+        let routes = self.router.route(message.topic());
+        let mut plan = std::mem::take(&mut self.plan);
+        // It joins no queue, so none can refuse it.
+        if self.plan_routes(&routes, Treatment::default(), message, None, &mut plan).is_ok() {
+            plan.retain(|planned| match planned.sink {
+                Sink::Session(key) => self.sessions[key].conn.is_some(),
+                Sink::Group(_) => true,
+            });
+            self.offer_planned(message, &mut plan, now);
+        }
+        plan.clear();
+        self.plan = plan;
     }
 }
 

@@ -1,18 +1,27 @@
-//! Sending retained messages to new subscriptions, a slice at a time.
+//! Retained messages: storing them, expiring them, and sending them to new subscriptions a slice at a time.
 //!
 //! A subscription to a hundred thousand retained topics must neither stop the broker nor fill a client's
 //! outbox: slices come one per turn, and a session whose queue already holds a backlog or is half full, or
 //! whose connection is slow, waits.
 
+use std::collections::VecDeque;
+
+use tidegate_model::api::PublishOutcome;
 use tidegate_model::api::table::SessionKey;
+use tidegate_model::limits::Limits;
 use tidegate_model::link::ledger::Inflow;
 use tidegate_model::message::{DeliveryOptions, Message, Qos};
-use tidegate_model::storage::Targets;
-use tidegate_model::time::Now;
+use tidegate_model::storage::{Space, Targets};
+use tidegate_model::time::{Mono, Now};
+use tidegate_model::topic;
 
+use super::Dispatcher;
+use super::classes::Treatment;
+use super::observe::tap::WatchError;
+use super::publish::is_sys;
 use crate::Broker;
-use crate::operate::tap::WatchError;
-use crate::router::{RetainedSlice, Sink};
+use crate::journal::Moment;
+use crate::router::{Retained, RetainedSlice, SetOutcome, Sink};
 use crate::session::RetainedJob;
 
 /// Messages of one slice.
@@ -23,6 +32,49 @@ const SLICE_BYTES_MAX: u64 = 64 << 10;
 const SLICES_PER_TURN_MAX: usize = 8;
 /// Unsettled messages of a session from which on its retained messages wait.
 const BACKLOG_MESSAGES_MAX: u64 = 1024;
+
+/// Retained messages that expire in one turn.
+const RETAINED_EXPIRED_PER_TURN_MAX: usize = 1024;
+
+/// The retained messages, and the work that is pending for them.
+#[derive(Debug)]
+pub(crate) struct RetainedState {
+    values: Retained,
+    /// When the last change of a retained row by a client's message is durable.
+    changed_at: Moment,
+    /// The store has retained messages that found no room in memory at the start.
+    store_has_more: bool,
+    next_expiry: Option<Mono>,
+    /// Sessions that can take their next slice, in order.
+    ready: VecDeque<SessionKey>,
+}
+
+impl RetainedState {
+    pub(super) fn new(limits: &Limits) -> Self {
+        Self {
+            values: Retained::new(limits),
+            changed_at: Moment::PAST,
+            store_has_more: false,
+            next_expiry: None,
+            ready: VecDeque::new(),
+        }
+    }
+
+    pub(crate) fn values(&self) -> &Retained {
+        &self.values
+    }
+
+    /// A session waits for its next slice.
+    #[inline]
+    pub(crate) fn has_slices(&self) -> bool {
+        !self.ready.is_empty()
+    }
+
+    #[inline]
+    pub(crate) fn next_expiry(&self) -> Option<Mono> {
+        self.next_expiry
+    }
+}
 
 impl Broker {
     /// Some of the retained messages that `filter` matches, behind the topic `after`, for an operator. There
@@ -38,12 +90,14 @@ impl Broker {
         messages_max: usize,
         now: Now,
     ) -> Result<RetainedSlice, WatchError> {
-        let filter = self.filter_to_watch(filter)?;
-        let mut slice = self.retained.matching_after(&filter, after, messages_max.max(1));
-        slice.messages.retain(|message| !message.is_expired(&self.calendar, now.wall));
+        let filter = self.dispatcher.filter_to_watch(filter)?;
+        let mut slice = self.dispatcher.retained.values().matching_after(&filter, after, messages_max.max(1));
+        slice.messages.retain(|message| !message.is_expired(&self.dispatcher.calendar, now.wall));
         Ok(slice)
     }
+}
 
+impl Dispatcher {
     /// The session may have retained messages to send, and may be able to take them.
     #[inline]
     pub(crate) fn wake_retained(&mut self, key: SessionKey) {
@@ -52,7 +106,7 @@ impl Broker {
             return;
         }
         self.sessions[key].retained_queued = true;
-        self.retained_ready.push_back(key);
+        self.retained.ready.push_back(key);
     }
 
     fn takes_retained(&self, key: SessionKey) -> bool {
@@ -64,7 +118,7 @@ impl Broker {
             && session.waiting == 0
             && queue.messages_to_send() < BACKLOG_MESSAGES_MAX
             && (self.memory_of_session(key) as u64) < SLICE_BYTES_MAX
-            && !(self.full && stored && !queue.is_volatile())
+            && !(self.disk.store_is_full() && stored && !queue.is_volatile())
             && self.slice_messages_max(key, qos) > 0
     }
 
@@ -83,7 +137,7 @@ impl Broker {
     /// Sends some slices; sessions take turns.
     pub(crate) fn run_retained(&mut self, now: Now) {
         for _ in 0..SLICES_PER_TURN_MAX {
-            let Some(key) = self.retained_ready.pop_front() else { return };
+            let Some(key) = self.retained.ready.pop_front() else { return };
             let Some(session) = self.sessions.get_mut(key) else { continue };
             if !std::mem::take(&mut session.retained_queued) {
                 continue;
@@ -99,7 +153,7 @@ impl Broker {
         let Some(mut job) = self.sessions[key].retained_jobs.pop_front() else { return true };
         let most = self.slice_messages_max(key, job.qos).max(1);
         let RetainedSlice { messages, mut resume } =
-            self.retained.matching_after(&job.filter, job.after.as_deref(), most);
+            self.retained.values().matching_after(&job.filter, job.after.as_deref(), most);
         let (mut bytes, mut has_room) = (0, true);
         for (at, message) in messages.iter().enumerate() {
             if message.is_expired(&self.calendar, now.wall) {
@@ -129,7 +183,7 @@ impl Broker {
         if !self.may_deliver(key, message) {
             return true;
         }
-        let sys = super::publish::is_sys(message.topic());
+        let sys = is_sys(message.topic());
         let is_kept = message.qos() == Qos::AtMostOnce && self.keeps_qos0(key, message.topic());
         let published = if is_kept { Qos::AtLeastOnce } else { message.qos() };
         let qos = if sys { Qos::AtMostOnce } else { job.qos.min(published) };
@@ -143,7 +197,7 @@ impl Broker {
 
     /// A retained value joins the queue that newer values join, so that none of them comes first. `false`:
     /// that is half full.
-    pub(crate) fn enqueue_retained(
+    pub(super) fn enqueue_retained(
         &mut self,
         key: SessionKey,
         message: &Message,
@@ -151,7 +205,7 @@ impl Broker {
         now: Now,
     ) -> bool {
         let mut treatment = self.treatment_of(message.topic());
-        treatment.in_memory |= super::publish::is_sys(message.topic());
+        treatment.in_memory |= is_sys(message.topic());
         if treatment.in_memory {
             self.make_memory_queue(key);
             options.qos = Qos::AtLeastOnce;
@@ -174,5 +228,92 @@ impl Broker {
             Sink::Session(key) => self.offer(key, seq, message, options),
         }
         true
+    }
+
+    /// Keeps or removes the topic's retained message; `true` when the store is to know.
+    pub(crate) fn retain(
+        &mut self,
+        message: &Message,
+        treatment: Treatment,
+        is_will: bool,
+        now: Now,
+    ) -> Result<bool, PublishOutcome> {
+        let stored = !is_sys(message.topic()) && !treatment.in_memory;
+        let key: Box<[u8]> = message.topic_bytes().into();
+        if message.payload().is_empty() {
+            let existed = self.retained.values.remove(message.topic()).is_some();
+            // What is gone already may be gone in memory alone, and what is not here may be in the store.
+            let changes = stored
+                && (existed
+                    || self.retained.store_has_more
+                    || !self.journal.is_durable(self.retained.changed_at));
+            if changes {
+                self.retained.changed_at = self.journal.moment();
+                self.journal.delete(Space::Retained, key);
+            }
+            return Ok(changes);
+        }
+        // A topic's last value takes the place of the one before, so it is kept while others find the disk
+        // full. And a will takes the place of its own row.
+        let finds_full = self.disk.store_is_full() && stored && !is_will;
+        let room = !(finds_full || stored && self.is_too_large_to_keep(message));
+        if !room || matches!(self.retained.values.set(message.clone()), SetOutcome::Refused(_)) {
+            self.stats.retained_refused += 1;
+            let can_refuse = !is_will && self.journal.whole().is_none();
+            return if can_refuse { Err(PublishOutcome::QuotaExceeded) } else { Ok(false) };
+        }
+        if message.expires().is_some() {
+            self.plan_retained_expiry(now);
+        }
+        if stored {
+            let mut value = Vec::with_capacity(message.size() as usize);
+            message.encode(&mut value);
+            self.retained.changed_at = self.journal.moment();
+            self.journal.put(Space::Retained, key, value.into());
+            self.stats.retained_stored += 1;
+        }
+        Ok(stored)
+    }
+
+    /// The message can take its place among the retained ones, if it is to be one of them.
+    pub(super) fn can_retain(&self, message: &Message, treatment: Treatment) -> bool {
+        let is_kept = message.retain() && !message.payload().is_empty() && !topic::is_queue(message.topic());
+        let finds_full = self.disk.store_is_full() && !treatment.in_memory && !is_sys(message.topic());
+        !is_kept
+            || !finds_full
+                && self.retained.values().has_room_for(message)
+                && !self.is_too_large_to_keep(message)
+    }
+
+    /// The store writes a retained message twice: for its consumers, and as the last value of its topic.
+    fn is_too_large_to_keep(&self, message: &Message) -> bool {
+        u64::from(message.size()) * 2 > self.limits.storable_bytes_max()
+    }
+
+    pub(crate) fn expire_retained(&mut self, now: Now) {
+        if self.retained.next_expiry.is_some_and(|at| at <= now.mono) {
+            for topic in self.retained.values.expire(now.wall, RETAINED_EXPIRED_PER_TURN_MAX) {
+                self.stats.retained_expired += 1;
+                if !is_sys(&topic) {
+                    self.journal.delete_leftover(Space::Retained, topic.as_bytes().into());
+                }
+                self.note_retained_expiry(&topic);
+            }
+            self.plan_retained_expiry(now);
+        }
+    }
+
+    /// Sets the deadline for the retained message that expires first.
+    pub(crate) fn plan_retained_expiry(&mut self, now: Now) {
+        let next = self.retained.values().next_expiry();
+        self.retained.next_expiry = next.map(|at| now.mono.plus_millis(at.millis_since(now.wall)));
+    }
+
+    /// Takes up a retained message from the store.
+    pub(crate) fn restore_retained(&mut self, message: Message) {
+        if matches!(self.retained.values.set(message), SetOutcome::Refused(_)) {
+            self.stats.retained_refused += 1;
+            self.retained.store_has_more = true;
+        }
     }
 }

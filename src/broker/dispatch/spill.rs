@@ -3,9 +3,9 @@
 
 use tidegate_model::api::DeliveryId;
 use tidegate_model::api::table::{QueueKey, SessionKey};
-use tidegate_model::storage::{QueueId, Seq, Target, Targets};
+use tidegate_model::storage::{Seq, Target, Targets};
 
-use crate::Broker;
+use super::Dispatcher;
 use crate::queue::window::Entry;
 use crate::queue::{Owner, Queue};
 use crate::session::transaction::Action;
@@ -20,19 +20,18 @@ type Held = (Seq, SessionKey, DeliveryId);
 /// new one.
 type Renumbered = (SessionKey, DeliveryId, Seq, Seq);
 
-impl Broker {
+impl Dispatcher {
     /// The messages of a volatile queue are stored from now on, under new numbers. A session's own deliveries
     /// in flight are not: if its connection breaks, they end with it. With `scratch` the copy is for want of
     /// memory only.
-    pub(crate) fn spill_queue(&mut self, key: QueueKey, scratch: bool) {
-        let id = self.next_queue;
-        self.next_queue = QueueId(id.0.checked_add(1).expect("a queue each second lasts 136 years"));
+    pub(super) fn spill_queue(&mut self, key: QueueKey, scratch: bool) {
+        let id = self.queues.new_id();
         if scratch && self.may_use_scratch_file(key) {
             self.journal.create_scratch(id);
         } else {
             self.journal.create_queue(id);
         }
-        self.queue_keys.insert(id, key);
+        self.queues.set_id(key, id);
         let (held, entries, mut renumbered) = self.held_of(key);
         let queue = &mut self.queues[key];
         let unstored = u64::from(queue.unsettled()) - entries.len() as u64;
@@ -90,8 +89,9 @@ impl Broker {
             self.sessions[session].inflight.set_seq(delivery, new);
         }
         renumbered.sort_unstable();
-        let (queue_ref, conns) = (self.queue_ref(key), &self.conns);
-        for (own, session) in self.sessions.iter_mut() {
+        let queue_ref = self.queue_ref(key);
+        let (sessions, conns) = self.sessions.iter_mut_with_conns();
+        for (own, session) in sessions {
             let transactions = session.transactions.iter_mut().flat_map(|all| all.values_mut());
             for action in transactions.flat_map(|transaction| transaction.actions.iter_mut()) {
                 let Action::Settle { of, delivery, queue, seq, .. } = action else { continue };
@@ -109,9 +109,9 @@ impl Broker {
     }
 
     /// A scratch queue that has become empty, or fits into memory again, needs the store no longer.
-    pub(crate) fn demote_queue(&mut self, key: QueueKey) {
+    pub(super) fn demote_queue(&mut self, key: QueueKey) {
         if let Some(id) = self.queues[key].demote(&mut self.budget) {
-            self.queue_keys.remove(&id);
+            self.queues.forget_id(id);
             self.journal.delete_queue(id);
         }
     }

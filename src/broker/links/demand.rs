@@ -16,7 +16,7 @@ use tidegate_model::link::priority::Priority;
 use tidegate_model::time::Now;
 use tidegate_model::topic;
 
-use crate::Broker;
+use crate::dispatch::Dispatcher;
 use crate::dispatch::effects::Effect;
 use crate::journal::Moment;
 
@@ -124,15 +124,17 @@ impl Watched {
     }
 }
 
-impl Broker {
+impl Demand {
     /// A link wants to know who wants what below `filters`. The first answer of a connection comes at once,
     /// each other one when there is news.
-    pub(crate) fn watch(&mut self, key: SessionKey, filters: &[Box<str>]) {
-        let Some(conn) = self.sessions[key].conn.filter(|_| self.sessions[key].internal) else { return };
-        match self.demand.watchers.iter_mut().find(|watcher| watcher.conn == conn) {
+    pub(crate) fn watch(&mut self, dispatcher: &mut Dispatcher, key: SessionKey, filters: &[Box<str>]) {
+        let Some(conn) = dispatcher.sessions[key].conn.filter(|_| dispatcher.sessions[key].internal) else {
+            return;
+        };
+        match self.watchers.iter_mut().find(|watcher| watcher.conn == conn) {
             Some(watcher) => watcher.is_asking = true,
             None => {
-                let watched = filters.iter().map(|filter| self.collect_demand(filter)).collect();
+                let watched = filters.iter().map(|filter| collect_demand(dispatcher, filter)).collect();
                 let watcher = Watcher {
                     session: key,
                     conn,
@@ -143,27 +145,33 @@ impl Broker {
                     answers: 0,
                     after: Moment::PAST,
                 };
-                self.demand.watchers.push(watcher);
+                self.watchers.push(watcher);
             }
         }
-        self.tell_demand(Moment::PAST);
+        self.tell_demand(dispatcher, Moment::PAST);
     }
 
     /// A subscription has joined the session.
-    pub(crate) fn is_wanted(&mut self, key: SessionKey, subscription: &str) {
-        self.note_demand(key, subscription, Watched::add);
+    pub(crate) fn is_wanted(&mut self, dispatcher: &Dispatcher, key: SessionKey, subscription: &str) {
+        self.note_demand(dispatcher, key, subscription, Watched::add);
     }
 
     /// A subscription has left the session.
-    pub(crate) fn is_unwanted(&mut self, key: SessionKey, subscription: &str) {
-        self.note_demand(key, subscription, Watched::remove);
+    pub(crate) fn is_unwanted(&mut self, dispatcher: &Dispatcher, key: SessionKey, subscription: &str) {
+        self.note_demand(dispatcher, key, subscription, Watched::remove);
     }
 
-    fn note_demand(&mut self, key: SessionKey, subscription: &str, note: fn(&mut Watched, &str) -> bool) {
-        if self.demand.watchers.is_empty() || self.sessions[key].internal {
+    fn note_demand(
+        &mut self,
+        dispatcher: &Dispatcher,
+        key: SessionKey,
+        subscription: &str,
+        note: fn(&mut Watched, &str) -> bool,
+    ) {
+        if self.watchers.is_empty() || dispatcher.sessions[key].internal {
             return;
         }
-        for watcher in &mut self.demand.watchers {
+        for watcher in &mut self.watchers {
             for watched in &mut watcher.watched {
                 watcher.is_news |= note(watched, proper(subscription));
             }
@@ -172,30 +180,29 @@ impl Broker {
 
     /// Tells links at once that new subscriptions have changed what they watch. The answer itself may wait
     /// for the link or for the store, and later messages would overtake it.
-    pub(crate) fn announce_demand(&mut self, now: Now) {
-        for watcher in
-            self.demand.watchers.iter_mut().filter(|watcher| watcher.is_news && !watcher.is_announced)
-        {
-            if self.conns.get(&watcher.conn) != Some(&watcher.session) {
+    pub(crate) fn announce_demand(&mut self, dispatcher: &mut Dispatcher, now: Now) {
+        for watcher in self.watchers.iter_mut().filter(|watcher| watcher.is_news && !watcher.is_announced) {
+            if dispatcher.sessions.of_conn(watcher.conn) != Some(watcher.session) {
                 continue;
             }
             watcher.is_announced = true;
-            let link = &self.sessions[watcher.session].client_id;
-            let keys =
-                Priority::ALL.into_iter().filter_map(|priority| self.clients.get(&*priority.queue_of(link)));
-            for conn in keys.filter_map(|key| self.sessions[*key].conn) {
+            let link = &dispatcher.sessions[watcher.session].client_id;
+            let keys = Priority::ALL
+                .into_iter()
+                .filter_map(|priority| dispatcher.sessions.by_client().get(&*priority.queue_of(link)));
+            for conn in keys.filter_map(|key| dispatcher.sessions[*key].conn) {
                 let event = ClientEvent::WantedChanged { answer: watcher.answers + 1, at: now.wall };
-                self.effects.push(Effect::Client(conn, event));
+                dispatcher.effects.push(Effect::Client(conn, event));
             }
         }
     }
 
     /// Answers the links that have asked and for which there is news. To be called when all changes of a
     /// command are noted, which are durable at the moment `after`.
-    pub(crate) fn tell_demand(&mut self, after: Moment) {
-        let mut watchers = std::mem::take(&mut self.demand.watchers);
+    pub(crate) fn tell_demand(&mut self, dispatcher: &mut Dispatcher, after: Moment) {
+        let mut watchers = std::mem::take(&mut self.watchers);
         // A link that is gone watches no more.
-        watchers.retain(|watcher| self.conns.get(&watcher.conn) == Some(&watcher.session));
+        watchers.retain(|watcher| dispatcher.sessions.of_conn(watcher.conn) == Some(watcher.session));
         for watcher in watchers.iter_mut().filter(|watcher| watcher.is_news) {
             watcher.after = watcher.after.and(after);
             if !watcher.is_asking {
@@ -205,34 +212,21 @@ impl Broker {
             watcher.answers += 1;
             for watched in &mut watcher.watched {
                 if matches!(watched.wanted, WatchedFilter::Unknown) {
-                    *watched = self.collect_demand(&watched.filter);
+                    *watched = collect_demand(dispatcher, &watched.filter);
                 }
             }
             let filters = watcher.watched.iter().map(Watched::answer).collect();
             let after = std::mem::replace(&mut watcher.after, Moment::PAST);
-            self.answer(watcher.session, after, ClientEvent::Wanted { filters });
+            dispatcher.answer(watcher.session, after, ClientEvent::Wanted { filters });
         }
-        self.demand.watchers = watchers;
-    }
-
-    /// Goes through all subscriptions but those of links, and through what named queues are bound to.
-    fn collect_demand(&self, filter: &str) -> Watched {
-        let mut watched = Watched::new(filter);
-        let clients = self.sessions.iter().filter(|(_, session)| !session.internal);
-        for subscription in clients.flat_map(|(_, session)| session.subscriptions.keys()) {
-            watched.add(proper(subscription));
-        }
-        for bound in self.limits.queue_defs.iter().flat_map(|def| &def.bind) {
-            watched.add(bound);
-        }
-        watched
+        self.watchers = watchers;
     }
 
     /// Compares what is counted with a full scan.
     #[cfg(any(test, feature = "simulation"))]
-    pub(crate) fn check_demand(&self) {
-        for watched in self.demand.watchers.iter().flat_map(|watcher| &watcher.watched) {
-            match (&watched.wanted, &self.collect_demand(&watched.filter).wanted) {
+    pub(crate) fn check_demand(&self, dispatcher: &Dispatcher) {
+        for watched in self.watchers.iter().flat_map(|watcher| &watcher.watched) {
+            match (&watched.wanted, &collect_demand(dispatcher, &watched.filter).wanted) {
                 (WatchedFilter::Few(counted), WatchedFilter::Few(found)) => {
                     assert_eq!(counted, found, "{}", watched.filter)
                 }
@@ -247,6 +241,19 @@ impl Broker {
             }
         }
     }
+}
+
+/// Goes through all subscriptions but those of links, and through what named queues are bound to.
+fn collect_demand(dispatcher: &Dispatcher, filter: &str) -> Watched {
+    let mut watched = Watched::new(filter);
+    let clients = dispatcher.sessions.iter().filter(|(_, session)| !session.internal);
+    for subscription in clients.flat_map(|(_, session)| session.subscriptions.keys()) {
+        watched.add(proper(subscription));
+    }
+    for bound in dispatcher.limits.queue_defs.iter().flat_map(|def| &def.bind) {
+        watched.add(bound);
+    }
+    watched
 }
 
 /// The filter of a subscription, which may be a shared one.

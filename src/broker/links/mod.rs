@@ -5,27 +5,63 @@
 //! at the first start nor after a rule was added, and nothing new is kept for a rule that is gone. What
 //! already waits for it stays: see `unmatched`.
 
-pub(crate) mod demand;
-pub(crate) mod ledgers;
-pub(crate) mod priorities;
+mod demand;
+
 pub mod remote_requests;
-pub(crate) mod retained_sync;
-pub(crate) mod saved_state;
+
+mod saved_state;
 mod set_aside;
 pub mod sharding;
 pub mod unmatched;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use hashbrown::HashMap;
 use tidegate_model::api::table::SessionKey;
 use tidegate_model::api::{CloseReason, RetainHandling, SessionExpiry, SubscribeFilter};
 use tidegate_model::link::keep_qos0::KeepQos0;
 use tidegate_model::link::priority::Priority;
 use tidegate_model::link::{LINK_PREFIX, goes_in_circles, is_own_state};
 use tidegate_model::message::Message;
-use tidegate_model::time::Now;
+use tidegate_model::time::{Mono, Now};
 
-use crate::Broker;
+use crate::dispatch::Dispatcher;
+use crate::session::share::Share;
+use crate::{Broker, SessionStatus};
+use demand::Demand;
+use remote_requests::RemoteRequests;
+use saved_state::LinkNotes;
+use sharding::Sharding;
+
+/// What the broker keeps for bridges, beside their sessions and queues.
+#[derive(Debug, Default)]
+pub(crate) struct Links {
+    pub(crate) demand: Demand,
+    pub(crate) sharding: Sharding,
+    pub(crate) notes: LinkNotes,
+    requests: RemoteRequests,
+    /// Topics on which a bridge's messages found no room and have not been offered again. The bridge keeps
+    /// these messages, which bounds them.
+    rejected_topics: HashMap<SessionKey, BTreeSet<Box<str>>>,
+    /// When to check whether there is room again for messages that were set aside.
+    set_aside_check_at: Option<Mono>,
+    /// The name of this gateway in the path of messages; `None`: it has no bridges.
+    gateway: Option<Arc<str>>,
+    /// Messages that clients published and that had passed this gateway before.
+    came_back: u64,
+}
+
+impl Links {
+    pub(crate) fn gateway(&self) -> Option<Arc<str>> {
+        self.gateway.clone()
+    }
+
+    #[inline]
+    pub(crate) fn set_aside_check_at(&self) -> Option<Mono> {
+        self.set_aside_check_at
+    }
+}
 
 /// What a link wants of one of its sessions. The one that bears its name comes first.
 #[derive(Clone, Debug)]
@@ -60,13 +96,14 @@ impl Broker {
         self.note_removed_rules(links, now);
         links.iter().for_each(|link| self.prepare_link(link));
         for link in links {
-            let key = self.clients[&link.client_id];
+            let key = self.dispatcher.sessions.by_client()[&link.client_id];
             self.unsubscribe_all_but(key, &link.filters, now);
             self.set_share(key, &link.others, link.live);
         }
         let is_gone =
             |id: &str| id.starts_with(LINK_PREFIX) && !links.iter().any(|link| &*link.client_id == id);
-        let mut gone: Vec<Arc<str>> = self.clients.keys().filter(|id| is_gone(id)).cloned().collect();
+        let mut gone: Vec<Arc<str>> =
+            self.dispatcher.sessions.by_client().keys().filter(|id| is_gone(id)).cloned().collect();
         gone.sort_unstable();
         gone.into_iter().filter_map(|client_id| self.abandon_link(client_id, now)).collect()
     }
@@ -75,37 +112,32 @@ impl Broker {
     /// clients of MQTT 5.0 hear the name when they log in, so that another gateway can add it to the path of
     /// what it takes from here.
     pub fn set_gateway(&mut self, name: &str) {
-        self.gateway = Some(name.into());
+        self.links.gateway = Some(name.into());
     }
 
     /// Messages that clients published and that were not taken in, since they had been here before.
     #[must_use]
     pub fn came_back(&self) -> u64 {
-        self.came_back
-    }
-
-    /// The message has been here before. Links look for themselves.
-    pub(crate) fn has_been_here(&self, message: &Message) -> bool {
-        let (Some(own), Some(properties)) = (&self.gateway, message.properties()) else { return false };
-        goes_in_circles(properties, own)
+        self.links.came_back
     }
 
     /// The client's own state would be that of a link of the same name.
     pub(crate) fn is_state_of_a_link(&self, client_id: &str, topic: &str) -> bool {
-        is_own_state(client_id, topic) && self.clients.contains_key(&*format!("{LINK_PREFIX}{client_id}"))
+        is_own_state(client_id, topic)
+            && self.dispatcher.sessions.by_client().contains_key(&*format!("{LINK_PREFIX}{client_id}"))
     }
 
     /// The topic is that of the client's own state, and of nobody else's.
     pub(crate) fn tells_own_state(&self, key: SessionKey, topic: &str) -> bool {
-        let client_id = &self.sessions[key].client_id;
+        let client_id = &self.dispatcher.sessions[key].client_id;
         is_own_state(client_id, topic) && !self.is_state_of_a_link(client_id, topic)
     }
 
     fn prepare_link(&mut self, link: &LinkSession) {
-        let known = self.clients.get(&link.client_id).copied();
+        let known = self.dispatcher.sessions.of_client(&link.client_id);
         let key = known.unwrap_or_else(|| self.create_session(&link.client_id, SessionExpiry::Never));
-        self.sessions[key].internal = true;
-        self.sessions[key].keep_qos0 = link.keep_qos0.clone().map(Arc::new);
+        self.dispatcher.sessions[key].internal = true;
+        self.dispatcher.sessions[key].keep_qos0 = link.keep_qos0.clone().map(Arc::new);
         self.keep_for_ever(key, known.is_none());
         for asked in &link.filters {
             let mut asked = asked.clone();
@@ -122,13 +154,14 @@ impl Broker {
     fn is_known_to_others(&self, client_id: &str, filter: &str) -> bool {
         let Some((link, own)) = Priority::split(client_id) else { return false };
         let others = Priority::ALL.into_iter().filter(|priority| *priority != own);
-        let sessions = others.filter_map(|priority| self.clients.get(&*priority.queue_of(link)));
-        sessions.into_iter().any(|key| self.sessions[*key].subscriptions.contains_key(filter))
+        let sessions =
+            others.filter_map(|priority| self.dispatcher.sessions.by_client().get(&*priority.queue_of(link)));
+        sessions.into_iter().any(|key| self.dispatcher.sessions[*key].subscriptions.contains_key(filter))
     }
 
     /// Earlier versions let the sessions of links expire like those of clients.
     fn keep_for_ever(&mut self, key: SessionKey, is_new: bool) {
-        let session = &mut self.sessions[key];
+        let session = &mut self.dispatcher.sessions[key];
         let end_at = session.end_at.take();
         let had_end = std::mem::replace(&mut session.expiry, SessionExpiry::Never) != SessionExpiry::Never;
         self.stop_session_timer(key, end_at);
@@ -138,7 +171,7 @@ impl Broker {
     }
 
     fn unsubscribe_all_but(&mut self, key: SessionKey, kept: &[SubscribeFilter], now: Now) {
-        let subscriptions = self.sessions[key].subscriptions.keys();
+        let subscriptions = self.dispatcher.sessions[key].subscriptions.keys();
         let over: Vec<Box<str>> = subscriptions
             .filter(|filter| !kept.iter().any(|asked| asked.filter == **filter))
             .cloned()
@@ -149,17 +182,82 @@ impl Broker {
     }
 
     fn abandon_link(&mut self, client_id: Arc<str>, now: Now) -> Option<Abandoned> {
-        let key = *self.clients.get(&client_id)?;
+        let key = *self.dispatcher.sessions.by_client().get(&client_id)?;
         self.close(key, CloseReason::Administrative, now);
         self.unsubscribe_all_but(key, &[], now);
-        self.sessions[key].internal = false;
-        self.sessions[key].share = None;
-        let messages = self.queues_of_session(key).map(|queue| self.queues[queue].messages()).sum();
+        self.dispatcher.sessions[key].internal = false;
+        self.dispatcher.sessions[key].share = None;
+        let messages = self
+            .dispatcher
+            .queues_of_session(key)
+            .map(|queue| self.dispatcher.queues[queue].messages())
+            .sum();
         if messages == 0 {
             self.end_session(key, now);
             return None;
         }
         self.keep_for_ever(key, false);
         Some(Abandoned { client_id, messages })
+    }
+
+    /// All queues of the link whose own queue is called `link`.
+    #[must_use]
+    pub fn queues_of_link(&self, link: &str) -> Vec<SessionStatus<'_>> {
+        Priority::ALL.into_iter().filter_map(|priority| self.session(&priority.queue_of(link))).collect()
+    }
+
+    /// What the session's queue leaves to other queues of its link from now on.
+    fn set_share(&mut self, key: SessionKey, others: &[Box<str>], live: Option<bool>) {
+        let client_id = self.dispatcher.sessions[key].client_id.clone();
+        let speaker =
+            Priority::split(&client_id).and_then(|(link, _)| self.dispatcher.sessions.of_client(link));
+        let speaker = speaker.unwrap_or(key);
+        if speaker == key && others.is_empty() && live.is_none() {
+            self.dispatcher.sessions[key].share = None;
+            return;
+        }
+        // A link that goes on has said which queue gets what is new.
+        let leads = self.dispatcher.sessions[key].share.as_ref().is_some_and(|share| share.leads);
+        self.dispatcher.sessions[key].share =
+            Some(Box::new(Share { others: others.to_vec(), live, leads, ..Share::of(speaker) }));
+    }
+
+    /// What is published from now on joins the queue of what is live of this link, or the link's own queue
+    /// again.
+    pub(crate) fn lead(&mut self, key: SessionKey, is_live: bool) {
+        if let Some(share) = &mut self.dispatcher.sessions[key].share {
+            share.leads = is_live;
+        }
+    }
+}
+
+impl Links {
+    /// The message is not to be routed: it is a request to the gateway itself, or has passed it before.
+    /// Bridges check the path of their messages themselves.
+    #[inline]
+    pub(crate) fn intercepts(&mut self, dispatcher: &Dispatcher, key: SessionKey, message: &Message) -> bool {
+        if dispatcher.sessions[key].internal {
+            return self.requests.takes_ask(dispatcher, key, message);
+        }
+        let (Some(own), Some(properties)) = (&self.gateway, message.properties()) else { return false };
+        let is_loop = goes_in_circles(properties, own);
+        self.came_back += u64::from(is_loop);
+        is_loop
+    }
+
+    /// A bridge's message found no room. Later ones on its topic must not overtake it.
+    pub(crate) fn note_rejected(&mut self, key: SessionKey, topic: &str) {
+        self.rejected_topics.entry(key).or_default().insert(topic.into());
+    }
+
+    /// An earlier message of this bridge on the same topic found no room, and has not been offered again.
+    #[inline]
+    pub(crate) fn follows_rejected(&self, key: SessionKey, topic: &str) -> bool {
+        self.rejected_topics.get(&key).is_some_and(|topics| topics.contains(topic))
+    }
+
+    /// The bridge offers its rejected messages again, or has disconnected.
+    pub(crate) fn forget_rejected(&mut self, key: SessionKey) {
+        self.rejected_topics.remove(&key);
     }
 }

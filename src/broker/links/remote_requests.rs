@@ -13,6 +13,7 @@ use tidegate_model::link::ASK;
 use tidegate_model::message::{DeliveryOptions, Message};
 
 use crate::Broker;
+use crate::dispatch::Dispatcher;
 
 /// Questions that wait for the driver. More are forgotten: whoever asks hears nothing and asks again.
 const ASKS_MAX: usize = 8;
@@ -33,37 +34,44 @@ pub struct RemoteRequest {
 pub(crate) struct RemoteRequests(VecDeque<RemoteRequest>);
 
 impl Broker {
-    /// The message is a question for the gateway itself. `false`: it goes its way.
-    #[inline]
-    pub(crate) fn takes_ask(&mut self, key: SessionKey, message: &Message) -> bool {
-        let session = &self.sessions[key];
-        if !session.internal || message.topic_bytes() != ASK.as_bytes() {
-            return false;
-        }
-        if self.asks.0.len() < ASKS_MAX && message.payload().len() <= ASK_BYTES_MAX {
-            self.asks
-                .0
-                .push_back(RemoteRequest { link: Arc::clone(&session.client_id), message: message.clone() });
-        }
-        true
-    }
-
     /// A question waits.
     #[must_use]
     #[inline]
     pub fn is_asked(&self) -> bool {
-        !self.asks.0.is_empty()
+        !self.links.requests.0.is_empty()
     }
 
     /// Questions since the last call.
     pub fn take_asks(&mut self) -> impl Iterator<Item = RemoteRequest> + '_ {
-        self.asks.0.drain(..)
+        self.links.requests.0.drain(..)
     }
 
     /// Gives an answer to a link, which loses it if its upstream is away. Its topic begins with [`ANSWERS`].
     pub fn answer_ask(&mut self, link: &str, answer: &Message) {
-        if let Some(&key) = self.clients.get(link).filter(|key| self.sessions[**key].internal) {
-            self.deliver_unqueued(key, answer, DeliveryOptions::default());
+        if let Some(&key) = self
+            .dispatcher
+            .sessions
+            .by_client()
+            .get(link)
+            .filter(|key| self.dispatcher.sessions[**key].internal)
+        {
+            self.dispatcher.deliver_unqueued(key, answer, DeliveryOptions::default());
         }
+    }
+}
+
+impl RemoteRequests {
+    /// The message is a question for the gateway itself. `false`: it goes its way.
+    #[inline]
+    pub(super) fn takes_ask(&mut self, dispatcher: &Dispatcher, key: SessionKey, message: &Message) -> bool {
+        let session = &dispatcher.sessions[key];
+        if message.topic_bytes() != ASK.as_bytes() {
+            return false;
+        }
+        if self.0.len() < ASKS_MAX && message.payload().len() <= ASK_BYTES_MAX {
+            self.0
+                .push_back(RemoteRequest { link: Arc::clone(&session.client_id), message: message.clone() });
+        }
+        true
     }
 }

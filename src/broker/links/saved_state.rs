@@ -14,6 +14,7 @@ use tidegate_model::storage::Space;
 use tidegate_model::varint::{put_bytes, take_bytes};
 
 use crate::Broker;
+use crate::dispatch::Dispatcher;
 
 /// Texts in a note. A longer one is not kept.
 const TEXTS_MAX: usize = 1024;
@@ -43,13 +44,13 @@ impl Broker {
     /// What the link with this client identifier has noted, in this run or an earlier one.
     #[must_use]
     pub fn link_note(&self, about: Note, client_id: &str) -> Vec<String> {
-        let texts = self.link_notes.0.get(&(about, client_id.into()));
+        let texts = self.links.notes.0.get(&(about, client_id.into()));
         texts.into_iter().flatten().map(ToString::to_string).collect()
     }
 
     /// What all links have noted about this, by their client identifiers.
     pub fn link_notes(&self, about: Note) -> impl Iterator<Item = (&str, Vec<String>)> {
-        let all = self.link_notes.0.iter().filter(move |((of, _), _)| *of == about);
+        let all = self.links.notes.0.iter().filter(move |((of, _), _)| *of == about);
         all.map(|((_, client_id), texts)| (&**client_id, texts.iter().map(ToString::to_string).collect()))
     }
 
@@ -58,36 +59,49 @@ impl Broker {
         if self.link_note(about, client_id) == texts {
             return;
         }
-        if let Some(key) = self.clients.get(client_id).copied() {
-            self.note_link(key, about, texts.iter().map(|text| text.as_str().into()).collect());
+        if let Some(key) = self.dispatcher.sessions.of_client(client_id) {
+            self.links.notes.note_link(
+                &mut self.dispatcher,
+                key,
+                about,
+                texts.iter().map(|text| text.as_str().into()).collect(),
+            );
         }
     }
+}
 
+impl LinkNotes {
     /// A link notes something, in place of what it has noted before.
-    pub(crate) fn note_link(&mut self, key: SessionKey, about: Note, texts: Box<[Box<str>]>) {
-        let session = &self.sessions[key];
+    pub(crate) fn note_link(
+        &mut self,
+        dispatcher: &mut Dispatcher,
+        key: SessionKey,
+        about: Note,
+        texts: Box<[Box<str>]>,
+    ) {
+        let session = &dispatcher.sessions[key];
         let is_link = session.internal || session.client_id.starts_with(LINK_PREFIX);
         if !is_link || texts.len() > TEXTS_MAX {
             return;
         }
         let client_id = session.client_id.clone();
         if texts.is_empty() {
-            return self.forget_link_note(about, &client_id);
+            return self.forget_link_note(dispatcher, about, &client_id);
         }
         let mut value = vec![VERSION];
         texts.iter().for_each(|text| put_bytes(&mut value, text.as_bytes()));
-        self.journal.put(Space::Broker, row(about, &client_id), value.into());
-        self.link_notes.0.insert((about, (&*client_id).into()), texts);
+        dispatcher.journal.put(Space::Broker, row(about, &client_id), value.into());
+        self.0.insert((about, (&*client_id).into()), texts);
     }
 
     /// The link has gone for good.
-    pub(crate) fn forget_link_notes(&mut self, client_id: &str) {
-        NOTES.into_iter().for_each(|about| self.forget_link_note(about, client_id));
+    pub(crate) fn forget_link_notes(&mut self, dispatcher: &mut Dispatcher, client_id: &str) {
+        NOTES.into_iter().for_each(|about| self.forget_link_note(dispatcher, about, client_id));
     }
 
-    fn forget_link_note(&mut self, about: Note, client_id: &str) {
-        if self.link_notes.0.remove(&(about, client_id.into())).is_some() {
-            self.journal.delete(Space::Broker, row(about, client_id));
+    fn forget_link_note(&mut self, dispatcher: &mut Dispatcher, about: Note, client_id: &str) {
+        if self.0.remove(&(about, client_id.into())).is_some() {
+            dispatcher.journal.delete(Space::Broker, row(about, client_id));
         }
     }
 
@@ -98,7 +112,7 @@ impl Broker {
         let (Some((about, name)), Some((&VERSION, mut rest))) = (found, value.split_first()) else { return };
         let texts = std::iter::from_fn(|| take_bytes(&mut rest)).take(TEXTS_MAX);
         let texts = texts.filter_map(|text| Some(std::str::from_utf8(text).ok()?.into())).collect();
-        self.link_notes.0.insert((about, name.into()), texts);
+        self.0.insert((about, name.into()), texts);
     }
 }
 

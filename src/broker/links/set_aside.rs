@@ -4,23 +4,70 @@
 //! in its window. Once a minute the broker looks whether there is a place for them again. Then the link
 //! attaches anew and meets them once more.
 
+use tidegate_model::api::DeliveryId;
 use tidegate_model::api::table::SessionKey;
-use tidegate_model::api::{CloseReason, DeliveryId};
+use tidegate_model::link::ledger::Outflow;
+use tidegate_model::message::Message;
 use tidegate_model::refusals::Cause;
 use tidegate_model::time::Now;
 use tidegate_model::topic::QUEUE_PREFIX;
 
-use crate::Broker;
-use crate::session::inflight::Slot;
+use super::Links;
+use crate::dispatch::Dispatcher;
+use crate::dispatch::acks::AckOutcome;
+use crate::dispatch::named::dead_letters::{Reason, dead_letter};
+use crate::session::inflight::{Slot, Stage};
 
 /// Time between two looks, in milliseconds.
 const LOOK_MILLIS: u64 = 60_000;
 
-impl Broker {
+impl Links {
+    /// A message that its consumer, a link, can never pass on. When the dead-letter queue takes nothing, it
+    /// is set aside.
+    pub(crate) fn poison(
+        &mut self,
+        dispatcher: &mut Dispatcher,
+        key: SessionKey,
+        id: DeliveryId,
+        message: &Message,
+        now: Now,
+    ) {
+        dispatcher.note_retained_refusal(key, message);
+        let session = &dispatcher.sessions[key];
+        // What the link has in memory alone has no dead letters.
+        let is_stored = |slot: &Slot| slot.stage == Stage::AwaitAck && slot.held.is_none();
+        let is_in_flight = session.inflight.get(id).is_some_and(is_stored);
+        let origin = session.client_id.clone();
+        let def = dispatcher.queue_def(&format!("{QUEUE_PREFIX}{origin}"));
+        let dead_letters = def.dead_letter.filter(|_| is_in_flight);
+        let outflow = if dead_letters.is_some() { Outflow::DeadLetter } else { Outflow::settled(false) };
+        dispatcher.queues[session.queue].note_topic(outflow, message);
+        if let Some(name) = dead_letters {
+            let letter = dead_letter(message, &origin, Reason::Poison, 0, dispatcher.calendar.date(now.wall));
+            if !dispatcher.put_dead_letter(&format!("{QUEUE_PREFIX}{name}"), letter, message.qos(), now) {
+                return self.set_aside(dispatcher, key, id, &name, now);
+            }
+        }
+        // The original must not leave the batch before it is written, as a message that nobody waits for
+        // would.
+        dispatcher.as_one(|dispatcher| {
+            if dispatcher.settle_as(key, id, outflow, now) == AckOutcome::Settled {
+                self.sharding.settled_upstream(dispatcher, key, now);
+            }
+        });
+    }
+
     /// A link's delivery stays in its queue, since the queue called `dead_letters` does not take it.
-    pub(crate) fn set_aside(&mut self, key: SessionKey, id: DeliveryId, dead_letters: &str, now: Now) {
-        let session = &mut self.sessions[key];
-        let queue = &mut self.queues[session.queue];
+    fn set_aside(
+        &mut self,
+        dispatcher: &mut Dispatcher,
+        key: SessionKey,
+        id: DeliveryId,
+        dead_letters: &str,
+        now: Now,
+    ) {
+        let session = &mut dispatcher.sessions[key];
+        let queue = &mut dispatcher.queues[session.queue];
         // A link has no other deliveries than those of its own queue.
         let is_own = |slot: &Slot| slot.held.is_none() && slot.queue.key == session.queue;
         if !queue.is_lasting() || !session.inflight.get(id).is_some_and(is_own) {
@@ -28,48 +75,46 @@ impl Broker {
         }
         let Some(slot) = session.inflight.remove(id) else { return };
         queue.set_aside(slot.seq);
-        self.aside_look.get_or_insert(now.mono.plus_millis(LOOK_MILLIS));
-        self.notice_aside(key, dead_letters);
-        self.pump_session(key, now);
+        self.set_aside_check_at.get_or_insert(now.mono.plus_millis(LOOK_MILLIS));
+        notice_aside(dispatcher, key, dead_letters);
+        dispatcher.pump_session(key, now);
     }
 
-    fn notice_aside(&mut self, key: SessionKey, dead_letters: &str) {
-        self.notice_any(key, dead_letters, |broker| {
-            let what = if broker.full { "disk" } else { "queue" };
-            let so = "what the central broker refuses stays with the bridge";
-            (Cause::QueueFull, format!("{QUEUE_PREFIX}{dead_letters}: the {what} is full, so {so}"))
-        });
-    }
-
-    /// Lets links meet again what they have set aside, where there is a place for it now.
-    pub(crate) fn look_after_aside(&mut self, now: Now) {
-        if self.aside_look.is_none_or(|at| at > now.mono) {
-            return;
+    /// The sessions that have set messages aside for which there is room now. They are to reconnect.
+    pub(crate) fn look_after_aside(&mut self, dispatcher: &Dispatcher, now: Now) -> Vec<SessionKey> {
+        if self.set_aside_check_at.is_none_or(|at| at > now.mono) {
+            return Vec::new();
         }
-        let aside = |queue| self.queues[queue].messages_aside();
-        let holders = self.sessions.iter().filter(|(_, session)| aside(session.queue) > 0);
+        let aside = |queue| dispatcher.queues[queue].messages_aside();
+        let holders = dispatcher.sessions.iter().filter(|(_, session)| aside(session.queue) > 0);
         let holders: Vec<SessionKey> = holders.map(|(key, _)| key as SessionKey).collect();
         let (free, stuck): (Vec<_>, Vec<_>) =
-            holders.into_iter().partition(|key| self.has_place_for_aside(*key));
-        self.aside_look = (!stuck.is_empty()).then(|| now.mono.plus_millis(LOOK_MILLIS));
-        for key in free {
-            self.close(key, CloseReason::Administrative, now);
-        }
+            holders.into_iter().partition(|key| has_place_for_aside(dispatcher, *key));
+        self.set_aside_check_at = (!stuck.is_empty()).then(|| now.mono.plus_millis(LOOK_MILLIS));
+        free
     }
+}
 
-    fn has_place_for_aside(&self, key: SessionKey) -> bool {
-        let session = &self.sessions[key];
-        let own = format!("{QUEUE_PREFIX}{}", session.client_id);
-        let Some(name) = self.queue_def(&own).dead_letter else { return true };
-        if self.full {
-            return false;
+fn notice_aside(dispatcher: &mut Dispatcher, key: SessionKey, dead_letters: &str) {
+    dispatcher.notice_any(key, dead_letters, |dispatcher| {
+        let what = if dispatcher.disk.store_is_full() { "disk" } else { "queue" };
+        let so = "what the central broker refuses stays with the bridge";
+        (Cause::QueueFull, format!("{QUEUE_PREFIX}{dead_letters}: the {what} is full, so {so}"))
+    });
+}
+
+fn has_place_for_aside(dispatcher: &Dispatcher, key: SessionKey) -> bool {
+    let session = &dispatcher.sessions[key];
+    let own = format!("{QUEUE_PREFIX}{}", session.client_id);
+    let Some(name) = dispatcher.queue_def(&own).dead_letter else { return true };
+    if dispatcher.disk.store_is_full() {
+        return false;
+    }
+    match dispatcher.groups.by_name().get(&*format!("{QUEUE_PREFIX}{name}")) {
+        Some(group) => {
+            let queue = &dispatcher.queues[dispatcher.groups[*group].queue()];
+            queue.has_much_room(dispatcher.queues[session.queue].messages_aside())
         }
-        match self.group_keys.get(&*format!("{QUEUE_PREFIX}{name}")) {
-            Some(group) => {
-                let queue = &self.queues[self.groups[*group].queue()];
-                queue.has_much_room(self.queues[session.queue].messages_aside())
-            }
-            None => self.named_queues < self.limits.named_queues_max,
-        }
+        None => dispatcher.groups.named_count() < dispatcher.limits.named_queues_max,
     }
 }

@@ -19,12 +19,12 @@ use tidegate_model::time::Now;
 use tidegate_model::topic;
 
 use super::LinkSession;
-use super::sharding::bridge_of;
 use crate::Broker;
+use crate::dispatch::Timer;
+use crate::dispatch::placement::bridge_of;
 use crate::operate::Condition;
 use crate::queue::unmatched::OutFilters;
 use crate::queue::{Owner, QueueRef};
-use crate::tick::Timer;
 
 /// Removed filters that are noted for a queue.
 const FILTERS_MAX: usize = 1024;
@@ -52,14 +52,16 @@ impl Broker {
     pub fn unmatched(&self) -> Vec<Unmatched> {
         let mut bridges: BTreeMap<&str, Unmatched> = BTreeMap::new();
         for (client_id, filters) in self.link_notes(Note::Removed) {
-            let Some(&key) = self.clients.get(client_id).filter(|key| self.has_unmatched(**key)) else {
+            let Some(&key) =
+                self.dispatcher.sessions.by_client().get(client_id).filter(|key| self.has_unmatched(**key))
+            else {
                 continue;
             };
             let name = bridge_of(link_of(client_id)).trim_start_matches(LINK_PREFIX);
             let found = bridges.entry(name).or_default();
             name.clone_into(&mut found.bridge);
             found.filters.extend(filters);
-            for queue in self.queues_of_session(key).map(|queue| &self.queues[queue]) {
+            for queue in self.dispatcher.queues_of_session(key).map(|queue| &self.dispatcher.queues[queue]) {
                 found.messages += queue.messages_unmatched();
                 found.is_counting |= queue.uncounted().is_some();
             }
@@ -68,8 +70,13 @@ impl Broker {
     }
 
     /// Compares the subscriptions of all bridge sessions with the rules of `links`, before they are replaced.
-    pub(crate) fn note_removed_rules(&mut self, links: &[LinkSession], now: Now) {
-        let sessions = self.clients.iter().filter(|(client_id, _)| client_id.starts_with(LINK_PREFIX));
+    pub(super) fn note_removed_rules(&mut self, links: &[LinkSession], now: Now) {
+        let sessions = self
+            .dispatcher
+            .sessions
+            .by_client()
+            .iter()
+            .filter(|(client_id, _)| client_id.starts_with(LINK_PREFIX));
         let sessions: BTreeMap<_, _> = sessions.map(|(client_id, key)| (client_id.clone(), *key)).collect();
         for (client_id, key) in sessions {
             let filters = out_filters(links, link_of(&client_id));
@@ -82,83 +89,81 @@ impl Broker {
     /// The filters under which messages may have joined the session's queues, and that none of `filters`
     /// covers.
     fn removed_filters(&self, key: SessionKey, filters: &[Box<str>]) -> Vec<String> {
-        let session = &self.sessions[key];
+        let session = &self.dispatcher.sessions[key];
         let mut removed: BTreeSet<String> = session.subscriptions.keys().map(ToString::to_string).collect();
-        let is_known_clear = self.queues[session.queue].out_filters().is_some() && !self.has_unmatched(key);
+        let is_known_clear =
+            self.dispatcher.queues[session.queue].out_filters().is_some() && !self.has_unmatched(key);
         if !is_known_clear {
             removed.extend(self.link_note(Note::Removed, &session.client_id));
         }
-        let matters =
-            |old: &String| self.has_backlog(key) && !filters.iter().any(|new| topic::covers(new, old));
+        let matters = |old: &String| {
+            self.dispatcher.has_backlog(key) && !filters.iter().any(|new| topic::covers(new, old))
+        };
         removed.into_iter().filter(matters).take(FILTERS_MAX).collect()
     }
 
     fn set_out_filters(&mut self, key: SessionKey, filters: Option<OutFilters>, now: Now) {
-        let own = self.sessions[key].queue;
-        if self.queues[own].out_filters() == filters.as_ref() {
+        let own = self.dispatcher.sessions[key].queue;
+        if self.dispatcher.queues[own].out_filters() == filters.as_ref() {
             return;
         }
         if filters.is_some() || self.has_unmatched(key) {
             // What is in flight or set aside waits again, and meets the new rules.
             self.close(key, CloseReason::Administrative, now);
         }
-        for queue in self.queues_of_session(key).collect::<Vec<_>>() {
-            self.queues[queue].set_out_filters(filters.clone());
+        for queue in self.dispatcher.queues_of_session(key).collect::<Vec<_>>() {
+            self.dispatcher.queues[queue].set_out_filters(filters.clone());
         }
-        let timer = Timer::CountUnmatched(self.queue_ref(own));
-        self.timers.retain(|(_, other)| *other != timer);
+        let timer = Timer::CountUnmatched(self.dispatcher.queue_ref(own));
+        self.dispatcher.timers.retain(|(_, other)| *other != timer);
         if filters.is_some() {
-            self.timers.insert((now.mono, timer));
+            self.dispatcher.timers.insert((now.mono, timer));
         }
     }
 
     fn has_unmatched(&self, key: SessionKey) -> bool {
-        self.queues_of_session(key).any(|queue| self.queues[queue].unmatched_range().is_some())
-    }
-
-    /// The session's own queue, and the one for what it has in memory alone.
-    pub(crate) fn queues_of_session(&self, key: SessionKey) -> impl Iterator<Item = QueueKey> + use<> {
-        let session = &self.sessions[key];
-        std::iter::once(session.queue).chain(session.memory.map(|group| self.groups[group].queue()))
-    }
-
-    /// The message in front of a bridge's stored queue is unmatched: the bridge goes on behind it.
-    #[inline(never)]
-    pub(crate) fn skip_unmatched(&mut self, queue: QueueKey) {
-        if let Some(entry) = self.queues[queue].hand_out(&mut self.budget) {
-            self.queues[queue].set_aside_unmatched(entry.seq);
-            self.forget_delivery(queue, entry.seq);
-        }
+        self.dispatcher
+            .queues_of_session(key)
+            .any(|queue| self.dispatcher.queues[queue].unmatched_range().is_some())
     }
 
     /// One step of counting the unmatched messages of a stored queue.
     pub(crate) fn count_unmatched(&mut self, counted: QueueRef, now: Now) {
-        let Some(queue) = self.queues.get(counted.key).filter(|queue| queue.serial() == counted.serial)
+        let Some(queue) =
+            self.dispatcher.queues.get(counted.key).filter(|queue| queue.serial() == counted.serial)
         else {
             return;
         };
         let Some(range) = queue.uncounted() else { return self.end_count(counted.key) };
-        let pause = match self.stored_part(counted.key, range, &Condition::default(), now) {
+        let pause = match self.operate.reader.stored_part(
+            &mut self.dispatcher,
+            counted.key,
+            range,
+            &Condition::default(),
+            now,
+        ) {
             Some(part) if part.is_away => FILE_AWAY_MILLIS,
             Some(part) => {
-                let queue = &mut self.queues[counted.key];
+                let queue = &mut self.dispatcher.queues[counted.key];
                 let messages = part.entries.iter().filter(|entry| queue.is_unmatched(entry)).count();
                 queue.count_unmatched(messages as u64, part.next);
                 STEP_MILLIS
             }
             None => STEP_MILLIS,
         };
-        self.timers.insert((now.mono.plus_millis(pause), Timer::CountUnmatched(counted)));
+        self.dispatcher.timers.insert((now.mono.plus_millis(pause), Timer::CountUnmatched(counted)));
     }
 
     /// If nothing waits for the removed rules, the next start need not count again.
     fn end_count(&mut self, queue: QueueKey) {
-        self.queues[queue].count_unmatched(0, Seq::MAX);
-        if let Owner::Session(key) = self.queues[queue].owner()
+        self.dispatcher.queues[queue].count_unmatched(0, Seq::MAX);
+        if let Owner::Session(key) = self.dispatcher.queues[queue].owner()
             && !self.has_unmatched(key)
         {
-            self.note_link(key, Note::Removed, Box::default());
-            self.queues_of_session(key).for_each(|queue| self.queues[queue].set_out_filters(None));
+            self.links.notes.note_link(&mut self.dispatcher, key, Note::Removed, Box::default());
+            self.dispatcher
+                .queues_of_session(key)
+                .for_each(|queue| self.dispatcher.queues[queue].set_out_filters(None));
         }
     }
 }

@@ -27,16 +27,16 @@ impl Broker {
     }
 
     fn import_one(&mut self, name: &str, message: &Message, now: Now) -> Result<(), OperateError> {
-        if !self.topic_is_valid(message.topic(), true) {
+        if !self.dispatcher.topic_is_valid(message.topic(), true) {
             return Err(OperateError::BadTopic);
         }
         let target = self.operate_target(name, None, message)?;
-        let lacks_disk = self.lack(target, Claim::of(message, Treatment::default())).is_some();
-        if lacks_disk || !self.makes_room_for(target, message) {
+        let lacks_disk = self.dispatcher.lack(target, Claim::of(message, Treatment::default())).is_some();
+        if lacks_disk || !self.dispatcher.makes_room_for(target, message) {
             return Err(OperateError::TargetFull);
         }
         let options = DeliveryOptions { qos: message.qos(), ..DeliveryOptions::default() };
-        self.join_from_elsewhere(target, message, &options, now);
+        self.dispatcher.join_from_elsewhere(target, message, &options, now);
         Ok(())
     }
 }

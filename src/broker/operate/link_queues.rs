@@ -5,91 +5,53 @@
 //! what it holds first: its session rests, which ends by itself when the work is done or nobody goes on with
 //! it.
 
-use tidegate_model::api::CloseReason;
+use std::collections::BTreeSet;
+
 use tidegate_model::api::table::{QueueKey, SessionKey};
-use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::link::priority::Priority;
 use tidegate_model::message::Message;
-use tidegate_model::storage::Seq;
-use tidegate_model::time::Now;
+use tidegate_model::time::{Mono, Now};
 use tidegate_model::topic;
 
 use super::OperateError;
 use crate::Broker;
-use crate::links::sharding::bridge_of;
-use crate::queue::Owner;
+use crate::dispatch::Dispatcher;
+use crate::dispatch::placement::bridge_of;
 
 /// How long a session rests after the last step of an operator's work, in milliseconds.
 const REST_MILLIS: u64 = 5_000;
 
+/// The sessions of bridges on whose queues an operator works, and until when they are paused at most.
+#[derive(Debug, Default)]
+pub(crate) struct Pauses(BTreeSet<(Mono, SessionKey)>);
+
+impl Pauses {
+    #[inline]
+    pub(crate) fn deadline(&self) -> Option<Mono> {
+        self.0.first().map(|(until, _)| *until)
+    }
+}
+
 impl Broker {
-    /// The session of the link whose queue is called `name`.
-    pub(crate) fn link_session(&self, name: &str) -> Option<SessionKey> {
-        if name.starts_with(LINK_PREFIX) { self.clients.get(name).copied() } else { None }
-    }
-
-    /// Has a link give back what it holds of its queue, and keeps it from getting more while an operator
-    /// works on it.
-    pub(crate) fn rest(&mut self, key: SessionKey, now: Now) {
-        let until = now.mono.plus_millis(REST_MILLIS);
-        let before = self.sessions[key].rests_until.replace(until);
-        self.rests.insert((until, key));
-        match before {
-            Some(before) if before == until => {}
-            Some(before) => {
-                self.rests.remove(&(before, key));
-            }
-            None => {
-                self.close(key, CloseReason::Administrative, now);
-            }
-        }
-    }
-
-    /// The work is done.
-    pub(crate) fn end_rest(&mut self, key: SessionKey, now: Now) {
-        let until = self.sessions.get_mut(key).and_then(|session| session.rests_until.take());
-        if let Some(until) = until {
-            self.rests.remove(&(until, key));
-            self.pump_session(key, now);
-        }
-    }
-
-    /// Whoever worked on a queue has not gone on: its link does.
-    pub(crate) fn end_forgotten_rests(&mut self, now: Now) {
-        while let Some(&(until, key)) = self.rests.first().filter(|(until, _)| *until <= now.mono) {
-            self.rests.remove(&(until, key));
-            self.end_rest(key, now);
-        }
-    }
-
-    /// A message has left its queue without its consumer: nothing of it is to be repeated.
-    pub(crate) fn forget_delivery(&mut self, queue: QueueKey, seq: Seq) {
-        if let Owner::Session(key) = self.queues[queue].owner() {
-            let session = &mut self.sessions[key];
-            if let Some(id) = session.resend.remove(&seq) {
-                session.inflight.remove(id);
-            }
-        }
-        self.forget_returns(queue, seq);
-    }
-
     /// The queue that the message joins of the link whose queue is called `name`, if the link carries it. A
     /// rule's priority may have changed since the message left that queue.
-    pub(crate) fn link_target(&self, name: &str, message: &Message) -> Result<QueueKey, OperateError> {
+    pub(super) fn link_target(&self, name: &str, message: &Message) -> Result<QueueKey, OperateError> {
         let link = Priority::split(name).map_or(name, |(link, _)| link);
         let bridge = bridge_of(link);
         // Since the message left, the bridge may have got more central brokers, or other ones.
-        let sharing = self.sharded_sessions(bridge);
-        let of_link = |link: &str| Priority::ALL.map(|priority| self.link_session(&priority.queue_of(link)));
-        let own = if self.link_session(link).is_some() { of_link(link) } else { of_link(bridge) };
+        let sharing = self.links.sharding.sharded_sessions(bridge);
+        let of_link =
+            |link: &str| Priority::ALL.map(|priority| self.dispatcher.link_session(&priority.queue_of(link)));
+        let own = if self.dispatcher.link_session(link).is_some() { of_link(link) } else { of_link(bridge) };
         let mut sessions = own.into_iter().flatten().chain(sharing.iter().copied()).peekable();
         sessions.peek().ok_or(OperateError::NoSuchLink)?;
         let takes = |key: &SessionKey| {
-            let mut filters = self.sessions[*key].subscriptions.keys();
-            filters.any(|filter| topic::matches(filter, message.topic())) && self.may_deliver(*key, message)
+            let mut filters = self.dispatcher.sessions[*key].subscriptions.keys();
+            filters.any(|filter| topic::matches(filter, message.topic()))
+                && self.dispatcher.may_deliver(*key, message)
         };
         let key = sessions.find(takes).ok_or(OperateError::NotCovered)?;
-        Ok(self.sessions[key].queue)
+        Ok(self.dispatcher.sessions[key].queue)
     }
 
     /// Ends the sessions of a bridge that is not configured any more, with everything in their queues;
@@ -99,11 +61,44 @@ impl Broker {
     /// The bridge is configured.
     pub fn delete_link_queue(&mut self, name: &str, now: Now) -> Option<Result<u64, OperateError>> {
         let selection = self.select_queues(name).ok().filter(|selection| !selection.sessions.is_empty())?;
-        if selection.only_unmatched || selection.sessions.iter().any(|key| self.sessions[*key].internal) {
+        if selection.only_unmatched
+            || selection.sessions.iter().any(|key| self.dispatcher.sessions[*key].internal)
+        {
             return Some(Err(OperateError::OfLink));
         }
         let messages = self.messages_in(name);
         selection.sessions.into_iter().for_each(|key| self.end_session(key, now));
         Some(messages)
+    }
+}
+
+impl Pauses {
+    /// Keeps a bridge from getting messages while an operator works on its queue. `true`: the pause is new, and
+    /// the connection is to be closed, so that the bridge returns what it holds.
+    pub(super) fn rest(&mut self, dispatcher: &mut Dispatcher, key: SessionKey, now: Now) -> bool {
+        let until = now.mono.plus_millis(REST_MILLIS);
+        let before = dispatcher.sessions[key].rests_until.replace(until);
+        if let Some(before) = before {
+            self.0.remove(&(before, key));
+        }
+        self.0.insert((until, key));
+        before.is_none()
+    }
+
+    /// The work is done.
+    pub(super) fn end_rest(&mut self, dispatcher: &mut Dispatcher, key: SessionKey, now: Now) {
+        let until = dispatcher.sessions.get_mut(key).and_then(|session| session.rests_until.take());
+        if let Some(until) = until {
+            self.0.remove(&(until, key));
+            dispatcher.pump_session(key, now);
+        }
+    }
+
+    /// Whoever worked on a queue has not gone on: its link does.
+    pub(crate) fn end_forgotten_rests(&mut self, dispatcher: &mut Dispatcher, now: Now) {
+        while let Some(&(until, key)) = self.0.first().filter(|(until, _)| *until <= now.mono) {
+            self.0.remove(&(until, key));
+            self.end_rest(dispatcher, key, now);
+        }
     }
 }

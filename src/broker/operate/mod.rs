@@ -10,10 +10,10 @@ mod link_queues;
 mod names;
 mod parts;
 mod search;
-pub(crate) mod stats;
-pub mod tap;
-pub(crate) mod topics;
+pub(crate) mod status;
+pub(crate) mod sys;
 
+use tidegate_model::api::CloseReason;
 use tidegate_model::api::table::{GroupKey, QueueKey};
 use tidegate_model::limits::QueueDef;
 use tidegate_model::message::dead_letter::ORIGIN;
@@ -26,14 +26,26 @@ use crate::dispatch::named::dead_letters::is_dead_letter_property;
 use crate::journal::Moment;
 use crate::queue::window::Entry;
 use crate::queue::{Discard, Load, Owner};
+use link_queues::Pauses;
 use names::Selection;
-pub(crate) use parts::PendingPage;
+use parts::PageReader;
+use sys::SysTopics;
+
+pub use crate::dispatch::observe::tap;
 pub use search::{Condition, Found, SearchAction, Stretch};
 
 /// Messages that one call moves or removes.
 pub const OPERATE_MESSAGES_MAX: usize = 1000;
 /// Bytes of messages that one call moves.
 pub const OPERATE_BYTES_MAX: u64 = 256 << 10;
+
+/// What the broker keeps for operators.
+#[derive(Debug, Default)]
+pub(crate) struct Operate {
+    pub(crate) reader: PageReader,
+    pub(crate) pauses: Pauses,
+    pub(crate) sys: SysTopics,
+}
 
 /// How far a job has come.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -96,14 +108,14 @@ impl OperateError {
 impl Broker {
     /// The queue's next messages can be read.
     fn check_readable(&self, key: QueueKey) -> Result<(), OperateError> {
-        let queue = &self.queues[key];
+        let queue = &self.dispatcher.queues[key];
         let is_away = queue.load() == Load::Away && queue.window_len() == 0;
         if is_away { Err(OperateError::Away) } else { Ok(()) }
     }
 
     /// Begins a step of work on the first of the queues that is not empty.
     fn begin_work(&mut self, selection: &Selection, now: Now) -> Result<QueueKey, OperateError> {
-        let first = selection.keys().min_by_key(|key| self.queues[*key].messages() == 0);
+        let first = selection.keys().min_by_key(|key| self.dispatcher.queues[*key].messages() == 0);
         let key = first.ok_or(OperateError::NoSuchQueue)?;
         self.check_readable(key)?;
         self.rest_all(selection, now);
@@ -113,35 +125,39 @@ impl Broker {
     /// A bridge gives back what it holds of these queues, and sends nothing of them while an operator works.
     fn rest_all(&mut self, selection: &Selection, now: Now) {
         for key in &selection.sessions {
-            if self.has_backlog(*key) {
-                self.rest(*key, now);
+            if self.dispatcher.has_backlog(*key) && self.operate.pauses.rest(&mut self.dispatcher, *key, now)
+            {
+                self.close(*key, CloseReason::Administrative, now);
             }
         }
     }
 
     /// The work is done: consumers go on.
     fn end_work(&mut self, selection: &Selection, now: Now) {
-        selection.sessions.iter().for_each(|key| self.end_rest(*key, now));
+        selection
+            .sessions
+            .iter()
+            .for_each(|key| self.operate.pauses.end_rest(&mut self.dispatcher, *key, now));
         for key in selection.keys().filter(|_| selection.sessions.is_empty()) {
-            if let Owner::Group(group) = self.queues[key].owner() {
-                self.pump_group(group, now);
-                self.idle_group(group, now);
+            if let Owner::Group(group) = self.dispatcher.queues[key].owner() {
+                self.dispatcher.pump_group(group, now);
+                self.dispatcher.idle_group(group, now);
             }
         }
     }
 
     fn operated_named_queue(&self, name: &str) -> Result<(GroupKey, QueueKey), OperateError> {
         let topic = format!("{QUEUE_PREFIX}{name}");
-        let key = *self.group_keys.get(&*topic).ok_or(OperateError::NoSuchQueue)?;
-        Ok((key, self.groups[key].queue()))
+        let key = *self.dispatcher.groups.by_name().get(&*topic).ok_or(OperateError::NoSuchQueue)?;
+        Ok((key, self.dispatcher.groups[key].queue()))
     }
 
     /// How many messages wait. If none of them is in memory, some are on their way there.
     fn waiting_in(&mut self, key: QueueKey) -> u64 {
-        let queue = &self.queues[key];
+        let queue = &self.dispatcher.queues[key];
         let waiting = queue.messages() - u64::from(queue.unsettled());
         if waiting > 0 && queue.window_len() == 0 {
-            self.request_load(key);
+            self.dispatcher.request_load(key);
         }
         waiting
     }
@@ -167,11 +183,13 @@ impl Broker {
         let key = self.begin_work(&selection, now)?;
         let mut done = 0;
         while done < OPERATE_MESSAGES_MAX as u64 {
-            let queue = &mut self.queues[key];
-            let Some(entry) = queue.discard(&mut self.budget, Discard::Purged, |_| true) else { break };
-            queue.settle_stored_in(&mut self.journal, entry.seq, entry.message.size());
-            self.forget_delivery(key, entry.seq);
-            self.stats.purged += 1;
+            let queue = &mut self.dispatcher.queues[key];
+            let Some(entry) = queue.discard(&mut self.dispatcher.budget, Discard::Purged, |_| true) else {
+                break;
+            };
+            queue.settle_stored_in(&mut self.dispatcher.journal, entry.seq, entry.message.size());
+            self.dispatcher.forget_delivery(key, entry.seq);
+            self.dispatcher.stats.purged += 1;
             done += 1;
         }
         Ok(self.operate_progress(&selection, done, now))
@@ -187,12 +205,12 @@ impl Broker {
             return self.work_on_unmatched(name, SearchAction::Move(to), now);
         }
         let key = self.begin_work(&selection, now)?;
-        if !self.may_move() {
+        if !self.dispatcher.may_move() {
             return Ok(self.operate_progress(&selection, 0, now));
         }
         let (mut done, mut bytes, mut next, mut stays) = (0, 0, 0, None);
         while done < OPERATE_MESSAGES_MAX as u64 && bytes < OPERATE_BYTES_MAX {
-            let Some(entry) = self.queues[key].next_waiting(next).cloned() else { break };
+            let Some(entry) = self.dispatcher.queues[key].next_waiting(next).cloned() else { break };
             next = entry.seq + 1;
             match self.move_one(key, name, to, &entry, now) {
                 Ok(()) => {}
@@ -233,17 +251,19 @@ impl Broker {
         if target == from {
             return Err(OperateError::SameQueue);
         }
-        if !self.has_room_to_move(from, target) || !self.makes_room_within_bounds(target, &message) {
+        if !self.dispatcher.has_room_to_move(from, target)
+            || !self.dispatcher.makes_room_within_bounds(target, &message)
+        {
             return Err(OperateError::TargetFull);
         }
         if !self.take_out(from, entry, Discard::Moved) {
             return Err(OperateError::TargetFull);
         }
-        self.stats.moved += 1;
-        self.space.note_move();
-        self.join_from_elsewhere(target, &message, &entry.options, now);
+        self.dispatcher.stats.moved += 1;
+        self.dispatcher.disk.note_move();
+        self.dispatcher.join_from_elsewhere(target, &message, &entry.options, now);
         // It is counted once, where it was published.
-        self.stats.enqueued -= 1;
+        self.dispatcher.stats.enqueued -= 1;
         Ok(())
     }
 
@@ -257,8 +277,11 @@ impl Broker {
         if let Some(link) = self.target_link(name, from) {
             return self.link_target(&link, message);
         }
-        let key = self.named_queue(&format!("{QUEUE_PREFIX}{name}")).map_err(|_| OperateError::TargetFull)?;
-        Ok(self.groups[key].queue())
+        let key = self
+            .dispatcher
+            .named_queue(&format!("{QUEUE_PREFIX}{name}"))
+            .map_err(|_| OperateError::TargetFull)?;
+        Ok(self.dispatcher.groups[key].queue())
     }
 
     /// Ends a queue that nobody uses, with everything in it; returns how many messages that were.
@@ -267,35 +290,35 @@ impl Broker {
     /// [`OperateError`] says why it stays.
     pub fn delete_queue(&mut self, name: &str) -> Result<u64, OperateError> {
         let (key, queue_key) = self.operated_named_queue(name)?;
-        let queue = &self.queues[queue_key];
-        if self.limits.queue_defs.iter().any(|def: &QueueDef| &*def.name == name) {
+        let queue = &self.dispatcher.queues[queue_key];
+        if self.dispatcher.limits.queue_defs.iter().any(|def: &QueueDef| &*def.name == name) {
             return Err(OperateError::Defined);
         }
-        if !self.groups[key].members().is_empty() || queue.unsettled() > 0 {
+        if !self.dispatcher.groups[key].members().is_empty() || queue.unsettled() > 0 {
             return Err(OperateError::InUse);
         }
         let messages = queue.messages();
-        self.delete_group(key);
+        self.dispatcher.delete_group(key);
         Ok(messages)
     }
 
     /// Everything done so far is written at once; gives when that is done, for
     /// [`is_written`](Self::is_written).
     pub fn write_at_once(&mut self) -> Moment {
-        self.journal.write_at_once()
+        self.dispatcher.journal.write_at_once()
     }
 
     /// What [`write_at_once`](Self::write_at_once) was asked for is durable, as far as it is to be written at
     /// all.
     pub fn is_written(&mut self, asked: Moment) -> bool {
-        self.journal.is_written(asked)
+        self.dispatcher.journal.is_written(asked)
     }
 
     /// Consumers of a named queue, subscriptions included; `None`: there is no such queue.
     #[must_use]
     pub fn consumers_of(&self, topic: &str) -> Option<usize> {
-        let key = *self.group_keys.get(topic)?;
-        Some(self.groups[key].members().len())
+        let key = *self.dispatcher.groups.by_name().get(topic)?;
+        Some(self.dispatcher.groups[key].members().len())
     }
 }
 

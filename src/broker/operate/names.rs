@@ -36,14 +36,19 @@ impl Selection {
 
 impl Broker {
     /// What `name` stands for.
-    pub(crate) fn select_queues(&self, name: &str) -> Result<Selection, OperateError> {
-        if let Some(group) = self.group_keys.get(&*format!("{QUEUE_PREFIX}{name}")) {
-            let queues = vec![(0, self.groups[*group].queue())];
+    pub(super) fn select_queues(&self, name: &str) -> Result<Selection, OperateError> {
+        if let Some(group) = self.dispatcher.groups.by_name().get(&*format!("{QUEUE_PREFIX}{name}")) {
+            let queues = vec![(0, self.dispatcher.groups[*group].queue())];
             return Ok(Selection { queues, sessions: Vec::new(), only_unmatched: false });
         }
         let bridge = BridgeQueues::parse(name).ok_or(OperateError::NoSuchQueue)?;
-        let mut found: Vec<_> =
-            self.clients.iter().filter(|(client_id, _)| bridge.contains(client_id)).collect();
+        let mut found: Vec<_> = self
+            .dispatcher
+            .sessions
+            .by_client()
+            .iter()
+            .filter(|(client_id, _)| bridge.contains(client_id))
+            .collect();
         if found.is_empty() {
             return Err(OperateError::NoSuchQueue);
         }
@@ -51,7 +56,8 @@ impl Broker {
             (Priority::split(client_id).map(|(_, priority)| priority), *client_id)
         });
         let sessions: Vec<SessionKey> = found.into_iter().map(|(_, key)| *key).collect();
-        let numbered = |(at, key): (u64, &SessionKey)| (2 * at..).zip(self.queues_of_session(*key));
+        let numbered =
+            |(at, key): (u64, &SessionKey)| (2 * at..).zip(self.dispatcher.queues_of_session(*key));
         let queues = (0..).zip(&sessions).flat_map(numbered).collect();
         Ok(Selection { queues, sessions, only_unmatched: bridge.only_unmatched })
     }
@@ -62,7 +68,7 @@ impl Broker {
     /// There is no such queue.
     pub fn messages_in(&self, name: &str) -> Result<u64, OperateError> {
         let selection = self.select_queues(name)?;
-        let queues = selection.keys().map(|key| &self.queues[key]);
+        let queues = selection.keys().map(|key| &self.dispatcher.queues[key]);
         Ok(queues
             .map(|queue| if selection.only_unmatched { queue.messages_unmatched() } else { queue.messages() })
             .sum())
@@ -81,7 +87,7 @@ impl Broker {
     /// messages come from.
     pub(super) fn target_link(&self, name: &str, from: Option<QueueKey>) -> Option<String> {
         let is_other_bridge = |selection: Selection| {
-            selection.sessions.iter().any(|key| self.sessions[*key].internal)
+            selection.sessions.iter().any(|key| self.dispatcher.sessions[*key].internal)
                 && selection.keys().all(|key| Some(key) != from)
         };
         let is_link = name.starts_with(LINK_PREFIX) || self.select_queues(name).is_ok_and(is_other_bridge);

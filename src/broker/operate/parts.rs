@@ -13,7 +13,7 @@ use tidegate_model::storage::{Page, PageRequest, QueueId, Seq};
 use tidegate_model::time::{Mono, Now};
 
 use super::{Condition, OPERATE_BYTES_MAX};
-use crate::Broker;
+use crate::dispatch::Dispatcher;
 use crate::dispatch::effects::Effect;
 use crate::queue::window::Entry;
 use crate::queue::{Owner, Queue, QueueRef};
@@ -35,7 +35,7 @@ pub(crate) struct Part {
 
 /// The page that a reader has asked the store for.
 #[derive(Debug)]
-pub(crate) struct PendingPage {
+struct PendingPage {
     queue: QueueRef,
     id: QueueId,
     from: Seq,
@@ -46,71 +46,67 @@ pub(crate) struct PendingPage {
     page: Option<Page>,
 }
 
-impl Broker {
+/// Reads stored queues, one page at a time.
+#[derive(Debug, Default)]
+pub(crate) struct PageReader {
+    pending: Option<PendingPage>,
+}
+
+impl PageReader {
     /// A page has come that a reader asked for.
     pub(crate) fn take_in_look(&mut self, page: Page) {
-        if let Some(look) = self.look.as_mut().filter(|look| (look.id, look.from) == (page.queue, page.from))
+        if let Some(look) =
+            self.pending.as_mut().filter(|look| (look.id, look.from) == (page.queue, page.from))
         {
             look.page = Some(page);
         }
-    }
-
-    /// The first part of `range` of a queue in memory, with what is in flight.
-    pub(super) fn memory_part(&self, key: QueueKey, range: Range<Seq>) -> Part {
-        let queue = &self.queues[key];
-        let waiting =
-            std::iter::successors(queue.next_waiting(range.start), |last| queue.next_waiting(last.seq + 1));
-        let mut entries: Vec<Entry> = waiting.take(PART_MESSAGES_MAX as usize).cloned().collect();
-        let next = entries.last().map_or(range.end, |last| range.end.min(last.seq + 1));
-        if let Owner::Group(group) = queue.owner() {
-            let members = self.groups[group].members().iter();
-            let slots = members.flat_map(|member| self.sessions[member.session].inflight.iter());
-            entries.extend(slots.filter(|slot| slot.queue.key == key).filter_map(|slot| {
-                let held = slot.held.as_ref()?;
-                Some(Entry { seq: slot.seq, message: held.message.clone(), options: held.options.clone() })
-            }));
-        }
-        entries.retain(|entry| (range.start..next).contains(&entry.seq));
-        entries.sort_unstable_by_key(|entry| entry.seq);
-        Part { entries, next, is_away: false }
     }
 
     /// The first part of `range` of a stored queue, without what `condition` cannot be true of. `None`: it is
     /// on its way, ask again.
     pub(crate) fn stored_part(
         &mut self,
+        dispatcher: &mut Dispatcher,
         key: QueueKey,
         range: Range<Seq>,
         condition: &Condition,
         now: Now,
     ) -> Option<Part> {
-        let (queue, probe) = (self.queue_ref(key), self.probe_of_condition(condition).map(Arc::new));
-        if let Some(look) = &mut self.look {
+        let (queue, probe) =
+            (dispatcher.queue_ref(key), probe_of_condition(dispatcher, condition).map(Arc::new));
+        if let Some(look) = &mut self.pending {
             let is_it = look.queue == queue && look.from == range.start && look.probe == probe;
             let page = look.page.take_if(|_| is_it);
             if page.is_none() && now.mono.millis_since(look.asked) < FORGOTTEN_MILLIS {
                 return None;
             }
             let (asked, tail) = (look.queue, look.tail);
-            let queue = self.queues.get_mut(asked.key).filter(|queue| queue.serial() == asked.serial);
+            let queue = dispatcher.queues.get_mut(asked.key).filter(|queue| queue.serial() == asked.serial);
             if let (Some(page), Some(gone)) = (page, queue.and_then(Queue::end_look)) {
-                self.look = None;
+                self.pending = None;
                 return Some(part_of(page, &gone, range.end.min(tail)));
             }
         }
-        self.ask_for_look(queue, range.start, probe, now);
+        self.ask_for_look(dispatcher, queue, range.start, probe, now);
         None
     }
 
-    fn ask_for_look(&mut self, queue: QueueRef, from: Seq, probe: Option<Arc<Probe>>, now: Now) {
-        if let (Owner::Group(group), Some(probe)) = (self.queues[queue.key].owner(), &probe) {
-            self.note_asked(group, probe);
+    fn ask_for_look(
+        &mut self,
+        dispatcher: &mut Dispatcher,
+        queue: QueueRef,
+        from: Seq,
+        probe: Option<Arc<Probe>>,
+        now: Now,
+    ) {
+        if let (Owner::Group(group), Some(probe)) = (dispatcher.queues[queue.key].owner(), &probe) {
+            dispatcher.note_asked(group, probe);
         }
-        let Some(id) = self.queues[queue.key].id() else { return };
-        self.queues[queue.key].begin_look();
+        let Some(id) = dispatcher.queues[queue.key].id() else { return };
+        dispatcher.queues[queue.key].begin_look();
         // The page is to hold what the batch holds.
-        self.journal.end_hold();
-        self.effects.push(Effect::Load(PageRequest {
+        dispatcher.journal.end_hold();
+        dispatcher.effects.push(Effect::Load(PageRequest {
             queue: id,
             from,
             bytes_max: OPERATE_BYTES_MAX as u32,
@@ -118,9 +114,34 @@ impl Broker {
             probe: probe.clone(),
             is_look: true,
         }));
-        let tail = self.queues[queue.key].tail();
-        self.look = Some(PendingPage { queue, id, from, tail, probe, asked: now.mono, page: None });
+        let tail = dispatcher.queues[queue.key].tail();
+        self.pending = Some(PendingPage { queue, id, from, tail, probe, asked: now.mono, page: None });
     }
+}
+
+/// The first part of `range` of a queue in memory, with what is in flight.
+pub(super) fn memory_part(dispatcher: &Dispatcher, key: QueueKey, range: Range<Seq>) -> Part {
+    let queue = &dispatcher.queues[key];
+    let waiting =
+        std::iter::successors(queue.next_waiting(range.start), |last| queue.next_waiting(last.seq + 1));
+    let mut entries: Vec<Entry> = waiting.take(PART_MESSAGES_MAX as usize).cloned().collect();
+    let next = entries.last().map_or(range.end, |last| range.end.min(last.seq + 1));
+    if let Owner::Group(group) = queue.owner() {
+        let members = dispatcher.groups[group].members().iter();
+        let slots = members.flat_map(|member| dispatcher.sessions[member.session].inflight.iter());
+        entries.extend(slots.filter(|slot| slot.queue.key == key).filter_map(|slot| {
+            let held = slot.held.as_ref()?;
+            Some(Entry { seq: slot.seq, message: held.message.clone(), options: held.options.clone() })
+        }));
+    }
+    entries.retain(|entry| (range.start..next).contains(&entry.seq));
+    entries.sort_unstable_by_key(|entry| entry.seq);
+    Part { entries, next, is_away: false }
+}
+
+/// What the store can use of a condition to pass over messages.
+fn probe_of_condition(dispatcher: &Dispatcher, condition: &Condition) -> Option<Probe> {
+    condition.probe().filter(|probe| probe.holds_with(&dispatcher.calendar))
 }
 
 /// What a page holds below `end`, without what is `gone` since it was asked for.

@@ -15,7 +15,7 @@ use tidegate_model::storage::Seq;
 use tidegate_model::time::{Now, Wall};
 
 use super::names::Selection;
-use super::parts::Part;
+use super::parts::{Part, memory_part};
 use super::{OPERATE_BYTES_MAX, OPERATE_MESSAGES_MAX, OperateError, Progress};
 use crate::Broker;
 use crate::queue::window::Entry;
@@ -43,7 +43,7 @@ impl Condition {
             && self.selector.as_ref().is_none_or(|selector| selector.wants(dated, returns))
     }
 
-    fn probe(&self) -> Option<Probe> {
+    pub(super) fn probe(&self) -> Option<Probe> {
         let selector = self.selector.as_ref().and_then(|selector| selector.probe());
         let (from, until) = (self.since.unwrap_or(Wall(0)), self.until.unwrap_or(Wall(u64::MAX)));
         let is_timed = self.since.is_some() || self.until.is_some();
@@ -118,7 +118,7 @@ impl Broker {
         if deed != SearchAction::Show {
             self.rest_all(&selection, now);
         }
-        if matches!(deed, SearchAction::Move(_)) && !self.may_move() {
+        if matches!(deed, SearchAction::Move(_)) && !self.dispatcher.may_move() {
             return Ok(None);
         }
         let Some(part) = self.meant_part(&selection, key, range.clone(), condition, now) else {
@@ -165,7 +165,7 @@ impl Broker {
     fn next_to_search(&self, selection: &Selection, stretch: Stretch) -> Option<(u64, QueueKey, Range<Seq>)> {
         selection.queues.iter().filter(|(number, _)| *number >= stretch.from >> SEQ_BITS).find_map(
             |&(number, key)| {
-                let queue = &self.queues[key];
+                let queue = &self.dispatcher.queues[key];
                 let within = |place: u64| {
                     (place > 0 && place >> SEQ_BITS == number).then(|| place - (number << SEQ_BITS))
                 };
@@ -187,27 +187,22 @@ impl Broker {
         now: Now,
     ) -> Option<Part> {
         let from = range.start;
-        let mut part = match self.queues[key].is_volatile() {
-            true => self.memory_part(key, range),
-            false => self.stored_part(key, range, condition, now)?,
+        let mut part = match self.dispatcher.queues[key].is_volatile() {
+            true => memory_part(&self.dispatcher, key, range),
+            false => self.operate.reader.stored_part(&mut self.dispatcher, key, range, condition, now)?,
         };
         if selection.only_unmatched {
-            part.entries.retain(|entry| self.queues[key].is_unmatched(entry));
+            part.entries.retain(|entry| self.dispatcher.queues[key].is_unmatched(entry));
             if condition.probe().is_none() && !part.is_away {
-                self.queues[key]
+                self.dispatcher.queues[key]
                     .narrow_unmatched(from..part.entries.first().map_or(part.next, |first| first.seq));
             }
         }
         let wants = |entry: &Entry| {
-            condition.wants(Dated(&entry.message, &self.calendar), self.returns_in(key, entry.seq))
+            condition.wants(Dated(&entry.message, &self.dispatcher.calendar), self.returns_in(key, entry.seq))
         };
         part.entries.retain(wants);
         Some(part)
-    }
-
-    /// What the store can use of a condition to pass over messages.
-    pub(super) fn probe_of_condition(&self, condition: &Condition) -> Option<Probe> {
-        condition.probe().filter(|probe| probe.holds_with(&self.calendar))
     }
 
     /// Does what is to be done with up to `count` messages of a part. `next` is a number in the queue.
@@ -252,14 +247,14 @@ impl Broker {
             found.messages.push((entry.seq, entry.message));
             return Ok(true);
         }
-        if !self.queues[key].waits(entry.seq) {
+        if !self.dispatcher.queues[key].waits(entry.seq) {
             // It is in flight to a consumer.
             return Ok(true);
         }
         let done = match deed {
             SearchAction::Move(to) => self.move_one(key, name, to, &entry, now),
             SearchAction::Show | SearchAction::Purge => {
-                self.stats.purged += u64::from(self.take_out(key, &entry, Discard::Purged));
+                self.dispatcher.stats.purged += u64::from(self.take_out(key, &entry, Discard::Purged));
                 Ok(())
             }
         };
@@ -275,21 +270,21 @@ impl Broker {
     /// A waiting message leaves its queue; `false`: it does not wait there.
     pub(super) fn take_out(&mut self, key: QueueKey, entry: &Entry, cause: Discard) -> bool {
         let (seq, size) = (entry.seq, entry.message.size());
-        let queue = &mut self.queues[key];
-        if queue.discard(&mut self.budget, cause, |other| other == seq).is_none() {
-            if !queue.discard_beyond(seq, size, cause, &mut self.budget) {
+        let queue = &mut self.dispatcher.queues[key];
+        if queue.discard(&mut self.dispatcher.budget, cause, |other| other == seq).is_none() {
+            if !queue.discard_beyond(seq, size, cause, &mut self.dispatcher.budget) {
                 return false;
             }
             queue.uncount_unmatched(entry);
         }
-        queue.settle_stored_in(&mut self.journal, seq, size);
-        self.forget_delivery(key, seq);
+        queue.settle_stored_in(&mut self.dispatcher.journal, seq, size);
+        self.dispatcher.forget_delivery(key, seq);
         true
     }
 
     fn returns_in(&self, key: QueueKey, seq: Seq) -> u32 {
-        match self.queues[key].owner() {
-            Owner::Group(group) => self.returns_of(group, seq),
+        match self.dispatcher.queues[key].owner() {
+            Owner::Group(group) => self.dispatcher.returns_of(group, seq),
             Owner::Session(_) => 0,
         }
     }

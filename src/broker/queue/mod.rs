@@ -24,6 +24,7 @@ pub(crate) mod named;
 pub(crate) mod overflow;
 mod set_aside;
 mod spill;
+pub(crate) mod table;
 pub(crate) mod unmatched;
 pub(crate) mod window;
 

@@ -19,17 +19,14 @@ use tidegate_model::time::{Now, Wall};
 use tidegate_model::topic::{self, Filter};
 
 use crate::Broker;
-use crate::clients::wills::PendingWill;
 use crate::dispatch::classes::stored_mark;
 use crate::journal::Moment;
 use crate::queue::group::Group;
 use crate::queue::{Owner, Queue, QueueRef};
-use crate::router::SetOutcome;
 use crate::session::Session;
 use crate::session::inflight::{Slot, Stage};
 use crate::session::rows::{
-    BadRow, SessionRow, decode_group, decode_named, decode_outbound, decode_subscription, decode_will,
-    split_key, tag_of,
+    BadRow, SessionRow, decode_group, decode_named, decode_outbound, decode_subscription, split_key, tag_of,
 };
 
 /// Why a recovered state cannot be taken up.
@@ -65,8 +62,11 @@ impl Broker {
     /// # Panics
     /// When the broker is not empty.
     pub fn restore(&mut self, mut recovered: Recovered, now: Now) -> Result<(), RestoreError> {
-        assert!(self.sessions.is_empty() && self.conns.is_empty(), "the first call of a run");
-        self.next_queue = recovered.next_queue.max(QueueId(1));
+        assert!(
+            self.dispatcher.sessions.is_empty() && self.dispatcher.sessions.by_conn().is_empty(),
+            "the first call of a run"
+        );
+        self.dispatcher.queues.resume_ids(recovered.next_queue);
         let salvage = recovered.salvage.take();
         salvage.iter().for_each(|salvage| self.mend(&mut recovered, salvage));
         let mut state = Restoring {
@@ -92,17 +92,19 @@ impl Broker {
         for (space, key, value) in rows {
             let find = |queue| state.queues.remove(&queue);
             match space {
-                Space::Moving => self.restore_move(&key, &value, find)?,
-                Space::Prepared => self.restore_prepared(&key, &value, find, now)?,
+                Space::Moving => self.transactions.restore_move(&mut self.dispatcher, &key, &value, find)?,
+                Space::Prepared => {
+                    self.transactions.restore_prepared(&mut self.dispatcher, &key, &value, find, now)?
+                }
                 _ => self.restore_row(&state, space, &key, &value)?,
             }
         }
         self.delete_leftovers(state, salvage.is_some());
-        self.compare_rules(rules);
-        self.define_queues();
-        self.plan_retained_expiry(now);
-        let keys: Vec<QueueKey> = self.queue_keys.values().copied().collect();
-        keys.into_iter().for_each(|key| self.note_absence(key, now));
+        self.dispatcher.compare_rules(rules);
+        self.dispatcher.define_queues();
+        self.dispatcher.plan_retained_expiry(now);
+        let keys: Vec<QueueKey> = self.dispatcher.queues.by_id().values().copied().collect();
+        keys.into_iter().for_each(|key| self.dispatcher.note_absence(key, now));
         Ok(())
     }
 
@@ -114,13 +116,10 @@ impl Broker {
         name: &str,
     ) -> Result<QueueKey, RestoreError> {
         let found = state.queues.remove(&id).ok_or(RestoreError::MissingQueue(id.0))?;
-        self.next_serial += 1;
-        self.stats.restored += found.messages;
-        let queue = Queue::recovered(owner, self.next_serial, &found, self.limits_of_queue(name));
-        let key = self.add_queue(queue);
-        self.ledgers.open(name, key, &mut self.queues[key]);
-        self.place_queue(key);
-        Ok(key)
+        let serial = self.dispatcher.queues.new_serial();
+        self.dispatcher.stats.restored += found.messages;
+        let queue = Queue::recovered(owner, serial, &found, self.dispatcher.limits_of_queue(name));
+        Ok(self.dispatcher.add_queue(name, queue))
     }
 
     fn restore_session(
@@ -130,12 +129,12 @@ impl Broker {
         value: &[u8],
     ) -> Result<(), RestoreError> {
         let row = SessionRow::decode(value)?;
-        let key = self.sessions.next_key();
+        let key = self.dispatcher.sessions.next_key();
         let queue = self.restore_queue(state, row.queue, Owner::Session(key), client_id)?;
-        let tail = self.queues[queue].tail();
+        let tail = self.dispatcher.queues[queue].tail();
         let client_id: Arc<str> = client_id.into();
         let owner = row.owner.clone();
-        let mut session = Session::new(client_id.clone(), queue, Some(row.queue));
+        let mut session = Session::new(client_id, queue, Some(row.queue));
         session.expiry = row.expiry;
         // What was sent to a client that was there at the end is not known: anything may have been.
         session.sent_below = if row.connected { tail } else { row.sent_below };
@@ -143,16 +142,16 @@ impl Broker {
         // Nothing tells until when the client was there: an idle gateway stores no time. Its interval must
         // not end early.
         session.disconnected = if row.connected { state.now.wall } else { row.disconnected };
-        self.sessions.insert(session);
+        self.dispatcher.sessions.insert(session);
         self.plan_session_end(key, state.now);
-        self.clients.insert(client_id, key);
+
         state.sessions.insert(row.queue, key);
         if let Some(owner) = owner {
-            self.restore_owner(key, owner);
+            self.dispatcher.restore_owner(key, owner);
         }
         if row.connected {
             self.put_session_row(key);
-            self.journal.split_point();
+            self.dispatcher.journal.split_point();
         }
         Ok(())
     }
@@ -160,9 +159,9 @@ impl Broker {
     fn restore_group(&mut self, state: &mut Restoring, name: &str, value: &[u8]) -> Result<(), RestoreError> {
         let id = decode_group(value)?;
         let filter = stored_filter(Space::Group, name)?;
-        let key = self.groups.next_key();
+        let key = self.dispatcher.groups.next_key();
         let queue = self.restore_queue(state, id, Owner::Group(key), name)?;
-        self.add_group(Group::new(name, &filter.filter, queue));
+        self.dispatcher.add_group(Group::new(name, &filter.filter, queue));
         Ok(())
     }
 
@@ -176,9 +175,9 @@ impl Broker {
         if !topic::is_queue(topic) {
             return Err(BadRow("named queue's topic").into());
         }
-        let key = self.groups.next_key();
+        let key = self.dispatcher.groups.next_key();
         let queue = self.restore_queue(state, id, Owner::Group(key), topic)?;
-        self.restore_named(topic, queue, mark);
+        self.dispatcher.restore_named(topic, queue, mark);
         Ok(())
     }
 
@@ -194,24 +193,22 @@ impl Broker {
                 let (number, rest) = split_key(key)?;
                 match state.sessions.get(&number) {
                     Some(&session) => self.restore_part(session, space, key, rest, value)?,
-                    None => self.journal.delete_leftover(space, key.into()),
+                    None => self.dispatcher.journal.delete_leftover(space, key.into()),
                 }
             }
             Space::Retained => {
-                let message = Message::decode(&Bytes::copy_from_slice(value))?;
-                if matches!(self.retained.set(message), SetOutcome::Refused(_)) {
-                    self.stats.retained_refused += 1;
-                    self.retains_more = true;
-                }
+                self.dispatcher.restore_retained(Message::decode(&Bytes::copy_from_slice(value))?);
             }
-            Space::Will => self.restore_will(text(space, key)?, value, state.now)?,
-            Space::Decided => self.restore_decision(key, value)?,
+            Space::Will => {
+                self.wills.restore_will(&mut self.dispatcher, text(space, key)?, value, state.now)?
+            }
+            Space::Decided => self.transactions.restore_decision(key, value)?,
             Space::Broker => {
-                self.restore_link_note(key, value);
-                self.restore_standing(key, value);
-                self.retained_sync.restore(key, value);
+                self.links.notes.restore_link_note(key, value);
+                self.links.sharding.restore_standing(key, value);
+                self.dispatcher.retained_sync.restore(key, value);
                 if let Some(queue) = IndexedHeaders::queue_of(space, key) {
-                    self.restore_asked(queue, value);
+                    self.dispatcher.restore_asked(queue, value);
                 } else {
                     // Rows that a newer program has written are left alone.
                     let _ = self.restore_selector(key, value, |number| state.sessions.get(&number).copied());
@@ -239,7 +236,7 @@ impl Broker {
             }
             Space::InboundQos2 => {
                 let tag = tag_of(rest)?;
-                self.sessions[session].inbound.insert(tag, Moment::PAST);
+                self.dispatcher.sessions[session].inbound.insert(tag, Moment::PAST);
             }
             _ => self.restore_outbound(session, key, rest, value)?,
         }
@@ -254,8 +251,8 @@ impl Broker {
         value: &[u8],
     ) -> Result<(), RestoreError> {
         let (id, stage, seq) = decode_outbound(rest, value)?;
-        let session = &mut self.sessions[key];
-        let queue = &self.queues[session.queue];
+        let session = &mut self.dispatcher.sessions[key];
+        let queue = &self.dispatcher.queues[session.queue];
         let waits = queue.spilled_from() <= seq && seq < queue.tail();
         let queue = QueueRef { key: session.queue, serial: queue.serial() };
         let slot = Slot {
@@ -270,21 +267,10 @@ impl Broker {
             held: None,
         };
         if stage == Stage::Parked && !waits || !session.inflight.restore(slot) {
-            self.journal.delete_leftover(Space::OutboundQos2, row.into());
+            self.dispatcher.journal.delete_leftover(Space::OutboundQos2, row.into());
         } else if stage == Stage::Parked {
             session.resend.insert(seq, id);
         }
-        Ok(())
-    }
-
-    fn restore_will(&mut self, client_id: &str, value: &[u8], now: Now) -> Result<(), RestoreError> {
-        let will = decode_will(value)?;
-        let client_id: Arc<str> = client_id.into();
-        let grace = now.mono.plus_millis(u64::from(self.limits.will_grace_secs) * 1000);
-        let delay = now.mono.plus_millis(u64::from(will.delay_secs) * 1000);
-        let pending = PendingWill { will, owner: None, has_row: true, due: None, grace_until: Some(grace) };
-        self.wills.insert(client_id.clone(), pending);
-        self.schedule_will(&client_id, grace.max(delay));
         Ok(())
     }
 
@@ -292,23 +278,23 @@ impl Broker {
     fn delete_leftovers(&mut self, state: Restoring, is_damaged: bool) {
         let is_lonely = |group: &Group| group.members().is_empty() && !group.is_named();
         let lonely: Vec<_> =
-            self.groups.iter().filter(|(_, group)| is_lonely(group)).map(|(key, _)| key).collect();
+            self.dispatcher.groups.iter().filter(|(_, group)| is_lonely(group)).map(|(key, _)| key).collect();
         for key in lonely {
-            self.delete_group(key);
-            self.journal.split_point();
+            self.dispatcher.delete_group(key);
+            self.dispatcher.journal.split_point();
         }
         let mut orphans: Vec<RecoveredQueue> = state.queues.into_values().collect();
         orphans.sort_unstable_by_key(|orphan| orphan.queue);
         for orphan in orphans {
             if is_damaged && orphan.messages > 0 {
-                self.move_to_dead_letters(&orphan);
+                self.transactions.move_to_dead_letters(&mut self.dispatcher, &orphan);
             } else {
-                self.journal.delete_queue(orphan.queue);
+                self.dispatcher.journal.delete_queue(orphan.queue);
             }
-            self.journal.split_point();
+            self.dispatcher.journal.split_point();
         }
         if is_damaged {
-            self.journal.delete(Space::Broker, SALVAGE_KEY.into());
+            self.dispatcher.journal.delete(Space::Broker, SALVAGE_KEY.into());
         }
     }
 }

@@ -20,7 +20,7 @@ type Queues = BTreeMap<QueueId, RecoveredQueue>;
 
 impl Broker {
     /// Afterwards every row of `recovered` has its queue, and every prepared transaction is whole.
-    pub(crate) fn mend(&mut self, recovered: &mut Recovered, salvage: &Salvage) {
+    pub(super) fn mend(&mut self, recovered: &mut Recovered, salvage: &Salvage) {
         let known: Queues = recovered.queues.iter().map(|queue| (queue.queue, queue.clone())).collect();
         let broken = broken_transactions(&recovered.rows, &known, salvage);
         let mut unpublished = Vec::new();
@@ -35,11 +35,11 @@ impl Broker {
                 if is_broken && let Ok(StoredPart::Publish(message)) = read_part(&row.2) {
                     unpublished.push(message);
                 }
-                self.journal.delete(row.0, row.1);
+                self.dispatcher.journal.delete(row.0, row.1);
                 continue;
             }
             if let Some(queue) = missing {
-                self.journal.create_queue(queue);
+                self.dispatcher.journal.create_queue(queue);
                 recovered.queues.push(RecoveredQueue { queue, head: 1, tail: 1, messages: 0, bytes: 0 });
             }
             recovered.rows.push(row);
@@ -47,19 +47,18 @@ impl Broker {
         if !unpublished.is_empty() {
             recovered.queues.push(self.ownerless_queue(unpublished));
         }
-        self.journal.split_point();
+        self.dispatcher.journal.split_point();
     }
 
     fn ownerless_queue(&mut self, messages: Vec<Message>) -> RecoveredQueue {
-        let queue = self.next_queue;
-        self.next_queue = QueueId(queue.0.checked_add(1).expect("a queue each second lasts 136 years"));
-        self.journal.create_queue(queue);
+        let queue = self.dispatcher.queues.new_id();
+        self.dispatcher.journal.create_queue(queue);
         let mut made = RecoveredQueue { queue, head: 1, tail: 1, messages: 0, bytes: 0 };
         for message in messages {
             let target = Target { queue, seq: made.tail, options: DeliveryOptions::default() };
             (made.tail, made.messages) = (made.tail + 1, made.messages + 1);
             made.bytes += u64::from(message.size());
-            self.journal.enqueue(message, Targets::from_elem(target, 1));
+            self.dispatcher.journal.enqueue(message, Targets::from_elem(target, 1));
         }
         made
     }

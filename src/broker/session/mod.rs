@@ -13,6 +13,7 @@ pub(crate) mod inflight;
 pub(crate) mod prepared_rows;
 pub(crate) mod rows;
 pub(crate) mod share;
+pub(crate) mod table;
 pub(crate) mod transaction;
 
 use std::collections::{BTreeMap, VecDeque};

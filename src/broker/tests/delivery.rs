@@ -117,9 +117,9 @@ fn a_queue_whose_window_was_cut_down_goes_on_from_the_store() {
         rig.publish(conn, "t", &n.to_string(), Qos::AtLeastOnce, n + 1);
     }
     assert!(!rig.queue("a").spilled);
-    rig.broker.budget = crate::queue::window::Budget::new(1);
-    rig.broker.budget.add(rig.queue("a").in_memory_bytes, false);
-    rig.broker.reclaim(1);
+    rig.broker.dispatcher.budget = crate::queue::window::Budget::new(1);
+    rig.broker.dispatcher.budget.add(rig.queue("a").in_memory_bytes, false);
+    rig.broker.dispatcher.reclaim(1);
     assert!(rig.queue("a").spilled);
     rig.broker.set_congested(conn, false, rig.now());
     rig.turn();

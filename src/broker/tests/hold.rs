@@ -141,7 +141,7 @@ fn what_every_consumer_settles_in_time_is_never_written_and_acknowledged_at_once
     }
     assert_eq!(world.batches, before);
     assert_eq!(world.broker.stats().never_written, 40_000);
-    assert!(world.broker.journal.deadline().is_none());
+    assert!(world.broker.dispatcher.journal.deadline().is_none());
 }
 
 #[test]

@@ -117,7 +117,7 @@ impl Rig {
 
     /// I4: what the broker counts is what the store holds, and what is held.
     fn compare(&self) {
-        if self.broker.journal.held_until().is_some() {
+        if self.broker.dispatcher.journal.held_until().is_some() {
             return;
         }
         let mut stored = self.store.applied.queues.len();

@@ -265,7 +265,7 @@ impl World {
 
     fn lose(&mut self, conn: ConnId) {
         self.rig.lose(conn);
-        assert!(self.rig.broker.conns.get(&conn).is_none());
+        assert!(self.rig.broker.dispatcher.sessions.of_conn(conn).is_none());
         self.rig.heard(conn);
     }
 

@@ -138,11 +138,11 @@ fn retained_messages_are_looked_for_only_as_far_as_the_queue_has_room() {
     let (conn, _) = rig.durable("a");
     rig.subscribe(conn, "t", Qos::AtLeastOnce);
     let publisher = rig.transient("p");
-    let key = *rig.broker.clients.get("a").unwrap();
+    let key = rig.broker.dispatcher.sessions.of_client("a").unwrap();
     for (tag, most) in [(1, 128), (2, 1), (3, 1), (4, 0)] {
         rig.publish(publisher, "t", "x", Qos::AtLeastOnce, tag);
-        assert_eq!(rig.broker.slice_messages_max(key, Qos::AtLeastOnce), most);
-        assert_eq!(rig.broker.slice_messages_max(key, Qos::AtMostOnce), 128);
+        assert_eq!(rig.broker.dispatcher.slice_messages_max(key, Qos::AtLeastOnce), most);
+        assert_eq!(rig.broker.dispatcher.slice_messages_max(key, Qos::AtMostOnce), 128);
     }
 }
 

@@ -27,7 +27,7 @@ impl Rig {
     }
 
     fn store_bytes_in_memory(&self) -> u64 {
-        self.broker.transaction_bytes
+        self.broker.transactions.memory_bytes()
     }
 }
 

@@ -22,7 +22,10 @@ use tidegate_model::storage::{Page, PageRequest, QueueId, RecoveredQueue, Seq, S
 use tidegate_model::time::{Mono, Now};
 use tidegate_model::topic::{self, QUEUE_PREFIX};
 
+use super::{Transactions, answer_transacted, publish_committed};
 use crate::Broker;
+use crate::dispatch::Dispatcher;
+use crate::dispatch::backpressure::MayWait;
 use crate::dispatch::effects::Effect;
 use crate::journal::Moment;
 use crate::session::rows::BadRow;
@@ -41,7 +44,7 @@ const OWNERLESS: u8 = 2;
 
 /// A committed spill on its way to its targets.
 #[derive(Debug)]
-pub(crate) struct Move {
+pub(super) struct Move {
     queue: QueueId,
     next: Seq,
     end: Seq,
@@ -60,28 +63,21 @@ pub(crate) struct Move {
 
 /// What is spilled, and what moves.
 #[derive(Debug, Default)]
-pub(crate) struct OnDisk {
+pub(super) struct OnDisk {
     /// Sizes' sum of everything that open and committed transactions have in the store.
     bytes: u64,
     moves: VecDeque<Move>,
-    /// A page moves now, of a transaction that was committed then.
-    moving_since: Option<Moment>,
 }
 
 impl OnDisk {
     /// What they take of the disk.
-    pub(crate) fn bytes(&self) -> u64 {
+    pub(super) fn bytes(&self) -> u64 {
         self.bytes
-    }
-
-    /// When the transaction was committed of which a page moves now, if one does.
-    pub(crate) fn moving_since(&self) -> Option<Moment> {
-        self.moving_since
     }
 
     /// Nothing is committed and on its way.
     #[inline]
-    pub(crate) fn is_idle(&self) -> bool {
+    pub(super) fn is_idle(&self) -> bool {
         self.moves.is_empty()
     }
 
@@ -98,22 +94,34 @@ impl OnDisk {
 }
 
 impl Broker {
+    /// Transactions that have a part in the store, open, prepared or on their way, for checks.
+    #[cfg(test)]
+    pub(crate) fn spilled(&self) -> usize {
+        let open = self.dispatcher.sessions.iter().filter_map(|(_, session)| session.transactions.as_deref());
+        let open = open.flat_map(|own| own.values()).filter(|transaction| transaction.spill.is_some());
+        let prepared = self.transactions.prepared.open.values().filter(|prepared| prepared.spill.is_some());
+        open.count() + prepared.count() + self.transactions.on_disk.moves.len()
+    }
+}
+
+impl Transactions {
     /// The message goes to a transaction's spill; returns the memory that this takes.
-    pub(crate) fn spill(
+    pub(super) fn spill(
         &mut self,
+        dispatcher: &mut Dispatcher,
         spill: &mut Option<Box<Spill>>,
         message: Message,
     ) -> Result<u64, TransactOutcome> {
         let size = u64::from(message.size());
         let own = spill.as_ref().map_or(0, |spill| spill.bytes);
-        if self.full
-            || own + size > self.limits.transaction_disk_bytes_max
-            || self.on_disk.bytes + size > self.limits.transactions_disk_bytes_max
+        if dispatcher.disk.store_is_full()
+            || own + size > dispatcher.limits.transaction_disk_bytes_max
+            || self.on_disk.bytes + size > dispatcher.limits.transactions_disk_bytes_max
         {
             return Err(TransactOutcome::LimitExceeded);
         }
         if spill.is_none() {
-            *spill = Some(Box::new(self.new_spill()));
+            *spill = Some(Box::new(new_spill(dispatcher)));
         }
         let Some(spill) = spill else { return Err(TransactOutcome::LimitExceeded) };
         let mut memory = 0;
@@ -125,53 +133,58 @@ impl Broker {
             spill.topics.push(sample);
         } else if !is_known && topic::is_queue(message.topic()) {
             // Nobody asks at the commit whether there may be such a queue.
-            self.named_queue(message.topic()).map_err(|reason| TransactOutcome::Refused(reason.into()))?;
+            dispatcher
+                .named_queue(message.topic())
+                .map_err(|reason| TransactOutcome::Refused(reason.into()))?;
         }
         spill.messages += 1;
         spill.bytes += size;
         self.on_disk.bytes += size;
         let target =
             Target { queue: spill.queue, seq: spill.messages as Seq, options: DeliveryOptions::default() };
-        self.journal.enqueue(message, Targets::from_elem(target, 1));
+        dispatcher.journal.enqueue(message, Targets::from_elem(target, 1));
         Ok(memory)
     }
 
-    fn new_spill(&mut self) -> Spill {
-        let queue = self.next_queue;
-        self.next_queue = QueueId(queue.0.checked_add(1).expect("a queue each second lasts 136 years"));
-        self.journal.create_queue(queue);
-        self.stats.transactions_spilled += 1;
-        Spill { queue, messages: 0, bytes: 0, topics: Vec::new() }
-    }
-
     /// The transaction ends without effect.
-    pub(crate) fn drop_spill(&mut self, spill: Option<Box<Spill>>) {
+    pub(super) fn drop_spill(&mut self, dispatcher: &mut Dispatcher, spill: Option<Box<Spill>>) {
         if let Some(spill) = spill {
             self.on_disk.bytes -= spill.bytes;
-            self.journal.delete_queue(spill.queue);
+            dispatcher.journal.delete_queue(spill.queue);
         }
     }
 
     /// The transaction is committed with the batch being built; its spill moves, and then its client is
     /// answered.
-    pub(crate) fn commit_spill(&mut self, key: SessionKey, tag: ReplyTag, spill: &Spill) {
-        let conn = self.sessions[key].conn;
-        self.start_move(spill, conn.map(|conn| (key, conn, tag)));
+    pub(super) fn commit_spill(
+        &mut self,
+        dispatcher: &mut Dispatcher,
+        key: SessionKey,
+        tag: ReplyTag,
+        spill: &Spill,
+    ) {
+        let conn = dispatcher.sessions[key].conn;
+        self.start_move(dispatcher, spill, conn.map(|conn| (key, conn, tag)));
     }
 
     /// The spill belongs to its targets with the batch being built. `publisher` is answered when it has got
     /// there; `None`: nobody, and everybody who can waits for it.
-    pub(crate) fn start_move(&mut self, spill: &Spill, publisher: Option<(SessionKey, ConnId, ReplyTag)>) {
-        self.journal.put(Space::Moving, moving_key(spill.queue), [VERSION].into());
-        self.journal.make_urgent();
+    pub(super) fn start_move(
+        &mut self,
+        dispatcher: &mut Dispatcher,
+        spill: &Spill,
+        publisher: Option<(SessionKey, ConnId, ReplyTag)>,
+    ) {
+        dispatcher.journal.put(Space::Moving, moving_key(spill.queue), [VERSION].into());
+        dispatcher.journal.make_urgent();
         self.on_disk.moves.push_back(Move {
             queue: spill.queue,
             next: 1,
             end: spill.messages as Seq + 1,
             bytes: spill.bytes,
             publisher,
-            since: self.journal.moment(),
-            at: self.journal.moment(),
+            since: dispatcher.journal.moment(),
+            at: dispatcher.journal.moment(),
             asked: false,
             is_ownerless: false,
         });
@@ -180,32 +193,33 @@ impl Broker {
     /// A message of this client would overtake what it, or anybody before a restart, has committed before: it
     /// is to wait, if its client can. On a full disk, where nothing moves, only the client itself waits.
     #[inline]
-    pub(crate) fn follows_a_move(&self, key: SessionKey) -> bool {
+    pub(crate) fn follows_a_move(&self, dispatcher: &Dispatcher, key: SessionKey, may_wait: MayWait) -> bool {
         !self.on_disk.is_idle()
-            && self.may_wait != crate::dispatch::backpressure::MayWait::No
-            && (self.on_disk.of_session(key, self.sessions[key].conn)
-                || (!self.full && self.on_disk.are_taken_up()))
+            && may_wait != MayWait::No
+            && (self.on_disk.of_session(key, dispatcher.sessions[key].conn)
+                || (!dispatcher.disk.store_is_full() && self.on_disk.are_taken_up()))
     }
 
     /// The first move can go on.
-    pub(crate) fn next_move_is_due(&self) -> Option<Mono> {
+    pub(crate) fn next_move_is_due(&self, dispatcher: &Dispatcher) -> Option<Mono> {
         let first = self.on_disk.moves.front()?;
-        (!first.asked && !self.full && !self.stopping && self.journal.is_durable(first.at)).then_some(Mono(0))
+        (!first.asked && !dispatcher.disk.store_is_full() && dispatcher.journal.is_durable(first.at))
+            .then_some(Mono(0))
     }
 
     /// Asks for the next page when what moved before is durable.
-    pub(crate) fn go_on_moving(&mut self) {
-        if self.next_move_is_due().is_none() {
+    pub(crate) fn go_on_moving(&mut self, dispatcher: &mut Dispatcher) {
+        if self.next_move_is_due(dispatcher).is_none() {
             return;
         }
         let Some(first) = self.on_disk.moves.front_mut() else { return };
         first.asked = true;
         let (queue, from) = (first.queue, first.next);
-        self.stats.loads += 1;
+        dispatcher.stats.loads += 1;
         // The page is to hold what the batch holds.
-        self.journal.end_hold();
+        dispatcher.journal.end_hold();
         let (bytes_max, messages_max) = (PAGE_BYTES_MAX, PAGE_MESSAGES_MAX);
-        self.effects.push(Effect::Load(PageRequest {
+        dispatcher.effects.push(Effect::Load(PageRequest {
             queue,
             from,
             bytes_max,
@@ -215,75 +229,79 @@ impl Broker {
         }));
     }
 
-    /// A page of the first move. `Some`: it is none.
-    pub(crate) fn move_page(&mut self, page: Page, now: Now) -> Option<Page> {
-        let first = self.on_disk.moves.front_mut();
-        let Some(first) = first.filter(|first| first.queue == page.queue && first.next == page.from) else {
-            return Some(page);
-        };
+    /// Publishes a page that the first move [awaits](Self::awaits_page).
+    pub(crate) fn move_page(&mut self, dispatcher: &mut Dispatcher, page: &Page, now: Now) {
+        let Some(first) = self.on_disk.moves.front_mut() else { return };
         first.asked = false;
-        if self.full {
+        if dispatcher.disk.store_is_full() {
             // It is asked for again when there is room.
-            return None;
+            return;
         }
         let mut dead_letters = None;
         if first.is_ownerless {
-            let Ok(target) = self.named_queue(&format!("{QUEUE_PREFIX}{DEAD_LETTERS}")) else {
+            let Ok(target) = dispatcher.named_queue(&format!("{QUEUE_PREFIX}{DEAD_LETTERS}")) else {
                 // There may be no further queue. Its row stays, and the next start tries again.
-                self.on_disk.bytes -= self.on_disk.moves.pop_front()?.bytes;
-                self.budget.make_room();
-                return None;
+                self.on_disk.bytes -= self.on_disk.moves.pop_front().map_or(0, |first| first.bytes);
+                dispatcher.budget.make_room();
+                return;
             };
             dead_letters = Some(target);
         }
-        self.move_entries(&page, dead_letters, now);
-        None
+        self.move_entries(dispatcher, page, dead_letters, now);
     }
 
     /// The messages of a page of the first move go to their targets, or to `dead_letters`.
-    fn move_entries(&mut self, page: &Page, dead_letters: Option<GroupKey>, now: Now) {
+    fn move_entries(
+        &mut self,
+        dispatcher: &mut Dispatcher,
+        page: &Page,
+        dead_letters: Option<GroupKey>,
+        now: Now,
+    ) {
         let Some(first) = self.on_disk.moves.front_mut() else { return };
         first.next = page.next.max(page.from + 1);
-        first.at = self.journal.moment();
-        self.on_disk.moving_since = Some(first.since);
+        first.at = dispatcher.journal.moment();
+        let since = first.since;
         let (queue, is_last) = (first.queue, first.next >= first.end);
         let publisher = first.publisher.map(|(key, conn, _)| (key, conn));
-        let key = publisher.filter(|(_, conn)| self.conns.contains_key(conn)).map(|(key, _)| key);
-        self.journal.make_urgent();
-        self.as_one(|broker| {
+        let key = publisher
+            .filter(|(_, conn)| dispatcher.sessions.by_conn().contains_key(conn))
+            .map(|(key, _)| key);
+        dispatcher.journal.make_urgent();
+        dispatcher.continue_commit(since, |dispatcher| {
             page.entries.iter().for_each(|entry| match dead_letters {
-                Some(target) => broker.put_ownerless(target, &entry.message, now),
-                None => broker.publish_committed(&entry.message, key, now),
+                Some(target) => dispatcher.put_ownerless(target, &entry.message, now),
+                None => publish_committed(dispatcher, &entry.message, key, now),
             });
         });
-        self.on_disk.moving_since = None;
-        self.follow_commit(key);
+
+        dispatcher.follow_commit(key);
         for run in page.entries.chunk_by(|a, b| a.seq + 1 == b.seq) {
             let bytes = run.iter().map(|entry| u64::from(entry.message.size())).sum();
-            self.journal.settle_run(queue, run[0].seq, run.len() as u64, bytes);
+            dispatcher.journal.settle_run(queue, run[0].seq, run.len() as u64, bytes);
         }
         if is_last {
-            self.end_move();
+            self.end_move(dispatcher);
         }
     }
 
     /// Everything has moved.
-    fn end_move(&mut self) {
+    fn end_move(&mut self, dispatcher: &mut Dispatcher) {
         let Some(done) = self.on_disk.moves.pop_front() else { return };
         self.on_disk.bytes -= done.bytes;
-        self.journal.delete(Space::Moving, moving_key(done.queue));
-        self.journal.delete_queue(done.queue);
+        dispatcher.journal.delete(Space::Moving, moving_key(done.queue));
+        dispatcher.journal.delete_queue(done.queue);
         // Who waits for the end may go on.
-        self.budget.make_room();
+        dispatcher.budget.make_room();
         if let Some((key, conn, tag)) = done.publisher
-            && self.conns.get(&conn) == Some(&key)
+            && dispatcher.sessions.of_conn(conn) == Some(key)
         {
-            self.answer_transacted(key, self.journal.moment(), tag, TransactOutcome::Done);
+            answer_transacted(dispatcher, key, dispatcher.journal.moment(), tag, TransactOutcome::Done);
         }
     }
 
     /// Takes up the spill of a prepared transaction.
-    pub(crate) fn restore_spill(&mut self, found: &RecoveredQueue, topics: Vec<Message>) -> Box<Spill> {
+    pub(super) fn restore_spill(&mut self, found: &RecoveredQueue, topics: Vec<Message>) -> Box<Spill> {
         self.on_disk.bytes += found.bytes;
         let messages = usize::try_from(found.messages).expect("actions are bounded");
         Box::new(Spill { queue: found.queue, messages, bytes: found.bytes, topics })
@@ -292,6 +310,7 @@ impl Broker {
     /// Takes up a move that an earlier process did not finish.
     pub(crate) fn restore_move(
         &mut self,
+        dispatcher: &mut Dispatcher,
         key: &[u8],
         value: &[u8],
         find: impl FnOnce(QueueId) -> Option<RecoveredQueue>,
@@ -302,21 +321,21 @@ impl Broker {
             return Err(BadRow("unknown version"));
         }
         let Some(found) = find(queue) else {
-            self.journal.delete(Space::Moving, key.into());
+            dispatcher.journal.delete(Space::Moving, key.into());
             return Ok(());
         };
-        self.go_on_with(&found, value == [OWNERLESS]);
+        self.go_on_with(dispatcher, &found, value == [OWNERLESS]);
         Ok(())
     }
 
     /// The messages of a queue that damage has left without an owner become dead letters.
-    pub(crate) fn move_to_dead_letters(&mut self, found: &RecoveredQueue) {
-        self.journal.put(Space::Moving, moving_key(found.queue), [OWNERLESS].into());
-        self.journal.make_urgent();
-        self.go_on_with(found, true);
+    pub(crate) fn move_to_dead_letters(&mut self, dispatcher: &mut Dispatcher, found: &RecoveredQueue) {
+        dispatcher.journal.put(Space::Moving, moving_key(found.queue), [OWNERLESS].into());
+        dispatcher.journal.make_urgent();
+        self.go_on_with(dispatcher, found, true);
     }
 
-    fn go_on_with(&mut self, found: &RecoveredQueue, is_ownerless: bool) {
+    fn go_on_with(&mut self, dispatcher: &mut Dispatcher, found: &RecoveredQueue, is_ownerless: bool) {
         self.on_disk.bytes += found.bytes;
         self.on_disk.moves.push_back(Move {
             queue: found.queue,
@@ -325,20 +344,24 @@ impl Broker {
             bytes: found.bytes,
             publisher: None,
             since: Moment::PAST,
-            at: if is_ownerless { self.journal.all() } else { Moment::PAST },
+            at: if is_ownerless { dispatcher.journal.all() } else { Moment::PAST },
             asked: false,
             is_ownerless,
         });
     }
 
-    /// Transactions that have a part in the store, open, prepared or on their way, for checks.
-    #[cfg(test)]
-    pub(crate) fn spilled(&self) -> usize {
-        let open = self.sessions.iter().filter_map(|(_, session)| session.transactions.as_deref());
-        let open = open.flat_map(|own| own.values()).filter(|transaction| transaction.spill.is_some());
-        let prepared = self.prepared.open.values().filter(|prepared| prepared.spill.is_some());
-        open.count() + prepared.count() + self.on_disk.moves.len()
+    /// The page is the next one of the first move.
+    pub(crate) fn awaits_page(&self, page: &Page) -> bool {
+        let first = self.on_disk.moves.front();
+        !page.is_away && first.is_some_and(|first| first.queue == page.queue && first.next == page.from)
     }
+}
+
+fn new_spill(dispatcher: &mut Dispatcher) -> Spill {
+    let queue = dispatcher.queues.new_id();
+    dispatcher.journal.create_queue(queue);
+    dispatcher.stats.transactions_spilled += 1;
+    Spill { queue, messages: 0, bytes: 0, topics: Vec::new() }
 }
 
 fn moving_key(queue: QueueId) -> Box<[u8]> {

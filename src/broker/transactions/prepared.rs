@@ -19,7 +19,11 @@ use tidegate_model::message::Message;
 use tidegate_model::storage::{QueueId, RecoveredQueue, Seq, Space};
 use tidegate_model::time::{Mono, Now, Wall};
 
+use super::{Transactions, answer_transacted, plan_all, plan_transaction, publish_committed};
 use crate::Broker;
+use crate::dispatch::backpressure::{Handled, MayWait};
+use crate::dispatch::named::dead_letters::Reason;
+use crate::dispatch::{Dispatcher, Timer};
 use crate::journal::Moment;
 use crate::queue::QueueRef;
 use crate::queue::window::entry_memory;
@@ -30,7 +34,6 @@ use crate::session::prepared_rows::{
 };
 use crate::session::rows::BadRow;
 use crate::session::transaction::{ACTION_OVERHEAD_BYTES, Action, Settlement, Spill};
-use crate::tick::Timer;
 
 /// Decisions that are remembered.
 pub const DECISIONS_MAX: usize = 1024;
@@ -39,7 +42,7 @@ pub const XID_BYTES_MAX: usize = 255;
 
 /// What a prepared transaction will do.
 #[derive(Debug)]
-pub(crate) enum Part {
+pub(super) enum Part {
     Publish(Message),
     /// The delivery as it was in its session.
     Settle(Slot, Settlement),
@@ -58,26 +61,26 @@ impl Part {
 
 /// A prepared transaction.
 #[derive(Debug)]
-pub(crate) struct Prepared {
-    pub(crate) number: u32,
-    pub(crate) since: Wall,
-    pub(crate) parts: Vec<Part>,
+pub(super) struct Prepared {
+    pub(super) number: u32,
+    pub(super) since: Wall,
+    pub(super) parts: Vec<Part>,
     /// What it publishes after them.
-    pub(crate) spill: Option<Box<Spill>>,
+    pub(super) spill: Option<Box<Spill>>,
     /// The number of its last row.
-    pub(crate) last: u32,
+    pub(super) last: u32,
     /// Memory that it counts for.
-    pub(crate) bytes: u64,
-    pub(crate) deadline: Option<Mono>,
+    pub(super) bytes: u64,
+    pub(super) deadline: Option<Mono>,
 }
 
 /// All prepared transactions, and what was decided lately.
 #[derive(Debug, Default)]
-pub(crate) struct PreparedTable {
-    pub(crate) open: BTreeMap<Box<str>, Prepared>,
+pub(super) struct PreparedTable {
+    pub(super) open: BTreeMap<Box<str>, Prepared>,
     /// Number, name, committed: in the order of the decisions.
-    pub(crate) decided: VecDeque<(u32, Box<str>, bool)>,
-    pub(crate) next_number: u32,
+    pub(super) decided: VecDeque<(u32, Box<str>, bool)>,
+    pub(super) next_number: u32,
     /// Rolled back since somebody last asked, since nobody decided in time.
     timed_out: Vec<Box<str>>,
 }
@@ -102,57 +105,91 @@ pub struct PreparedStatus {
 }
 
 impl Broker {
+    /// Commits or rolls back a prepared transaction. Its effects are durable with the batch being built.
+    pub fn decide(&mut self, xid: &str, commit: bool, now: Now) -> TransactOutcome {
+        self.transactions.decide(&mut self.dispatcher, xid, commit, now)
+    }
+
+    /// The names of those that were rolled back since the last call because nobody decided in time: at most
+    /// as many as decisions are remembered.
+    pub fn take_timed_out(&mut self) -> Vec<Box<str>> {
+        std::mem::take(&mut self.transactions.prepared.timed_out)
+    }
+
+    /// All prepared transactions, by name.
+    pub fn prepared_transactions(&self) -> impl Iterator<Item = PreparedStatus> + '_ {
+        self.transactions.prepared.open.iter().map(|(xid, prepared)| {
+            let publishes = prepared.parts.iter().filter(|part| matches!(part, Part::Publish(_))).count();
+            let settles = prepared.parts.len() - publishes;
+            let publishes = publishes + prepared.spill.as_ref().map_or(0, |spill| spill.messages);
+            PreparedStatus { xid: xid.clone(), since: prepared.since, publishes, settles }
+        })
+    }
+}
+
+impl Transactions {
     pub(crate) fn prepare(
         &mut self,
+        dispatcher: &mut Dispatcher,
         key: SessionKey,
         tag: ReplyTag,
         id: TransactionId,
         xid: Box<str>,
         now: Now,
-    ) {
-        let (after, outcome) = match self.prepare_transaction(key, id, xid, now) {
-            Ok(()) => (self.journal.moment(), TransactOutcome::Done),
+    ) -> Handled {
+        let (after, outcome) = match self.prepare_transaction(dispatcher, key, id, xid, now) {
+            Ok(()) => (dispatcher.journal.moment(), TransactOutcome::Done),
             Err(refused) => (Moment::PAST, refused),
         };
-        self.answer_transacted(key, after, tag, outcome);
+        let handled = answer_transacted(dispatcher, key, after, tag, outcome);
         if outcome == TransactOutcome::Done {
-            self.pump_session(key, now);
+            dispatcher.pump_session(key, now);
         }
+        handled
     }
 
     fn prepare_transaction(
         &mut self,
+        dispatcher: &mut Dispatcher,
         key: SessionKey,
         id: TransactionId,
         xid: Box<str>,
         now: Now,
     ) -> Result<(), TransactOutcome> {
-        let bytes = self.check_prepare(key, id, &xid)?;
-        let Some(transaction) = self.take_transaction(key, id) else { return Err(TransactOutcome::Unknown) };
-        if let Err(refused) = self.plan_transaction(key, &transaction) {
-            self.stats.transactions_aborted += 1;
-            self.drop_spill(transaction.spill);
+        let bytes = self.check_prepare(dispatcher, key, id, &xid)?;
+        let Some(transaction) = self.take_transaction(dispatcher, key, id) else {
+            return Err(TransactOutcome::Unknown);
+        };
+        if let Err(refused) = plan_transaction(dispatcher, key, &transaction) {
+            dispatcher.stats.transactions_aborted += 1;
+            self.drop_spill(dispatcher, transaction.spill);
             return Err(refused);
         }
         let number = self.prepared.next_number;
         self.prepared.next_number += 1;
-        let parts = self.store_parts(key, number, &xid, transaction.actions, now);
-        self.transaction_bytes += bytes;
+        let parts = store_parts(dispatcher, key, number, &xid, transaction.actions, now);
+        self.memory_bytes += bytes;
         let mut last = u32::try_from(parts.len()).expect("actions are bounded");
         let spill = transaction.spill;
         if let Some(spill) = &spill {
             last += 1;
-            self.journal.put(Space::Prepared, part_key(number, last), spill.row());
+            dispatcher.journal.put(Space::Prepared, part_key(number, last), spill.row());
         }
         let mut prepared = Prepared { number, since: now.wall, parts, spill, last, bytes, deadline: None };
-        self.plan_time_out(&mut prepared, &xid, now);
+        plan_time_out(dispatcher, &mut prepared, &xid, now);
         self.prepared.open.insert(xid, prepared);
         Ok(())
     }
 
     /// Whether the transaction may be prepared; the memory that it will count for.
-    fn check_prepare(&self, key: SessionKey, id: TransactionId, xid: &str) -> Result<u64, TransactOutcome> {
-        let session = &self.sessions[key];
+    fn check_prepare(
+        &self,
+        dispatcher: &Dispatcher,
+        key: SessionKey,
+        id: TransactionId,
+        xid: &str,
+    ) -> Result<u64, TransactOutcome> {
+        let session = &dispatcher.sessions[key];
         let own = session.transactions.as_ref().and_then(|own| own.get(&id));
         let transaction = own.ok_or(TransactOutcome::Unknown)?;
         if let Some(refused) = transaction.refused {
@@ -169,104 +206,74 @@ impl Broker {
             }
             let slot =
                 session.inflight.get(*delivery).filter(|slot| slot.queue == *queue && slot.seq == *seq);
-            let held =
-                slot.filter(|slot| self.group_of_slot(slot).is_some()).and_then(|slot| slot.held.as_ref());
+            let held = slot
+                .filter(|slot| dispatcher.group_of_slot(slot).is_some())
+                .and_then(|slot| slot.held.as_ref());
             bytes += entry_memory(&held.ok_or(TransactOutcome::DeliveryUnknown)?.message) as u64;
         }
-        let fits = self.transaction_bytes - transaction.bytes + bytes <= self.limits.transactions_bytes_max
-            && self.prepared.open.len() < self.limits.prepared_transactions_max as usize;
-        if xid.is_empty() || xid.len() > XID_BYTES_MAX || !fits || self.full {
+        let fits = self.memory_bytes - transaction.bytes + bytes <= dispatcher.limits.transactions_bytes_max
+            && self.prepared.open.len() < dispatcher.limits.prepared_transactions_max as usize;
+        if xid.is_empty() || xid.len() > XID_BYTES_MAX || !fits || dispatcher.disk.store_is_full() {
             return Err(TransactOutcome::LimitExceeded);
         }
         Ok(bytes)
     }
 
-    /// Writes everything that the transaction consists of, and takes its deliveries out of their session.
-    fn store_parts(
-        &mut self,
-        key: SessionKey,
-        number: u32,
-        xid: &str,
-        actions: Vec<Action>,
-        now: Now,
-    ) -> Vec<Part> {
-        self.journal.put(Space::Prepared, part_key(number, 0), head_row(xid, now.wall));
-        let mut parts = Vec::with_capacity(actions.len());
-        for action in actions {
-            let row_key = part_key(number, u32::try_from(parts.len() + 1).expect("actions are bounded"));
-            match action {
-                Action::Publish(message) => {
-                    self.journal.put(Space::Prepared, row_key, publish_row(&message));
-                    parts.push(Part::Publish(message));
-                }
-                Action::Settle { delivery, how, .. } => {
-                    let Some(slot) = self.sessions[key].inflight.remove(delivery) else { continue };
-                    self.free_consumer(key, &slot);
-                    let queue = &mut self.queues[slot.queue.key];
-                    queue.keep_out_of_turn(slot.seq);
-                    if let (Some(id), Some(held)) = (queue.id(), &slot.held) {
-                        let row = dequeue_row(id, slot.seq, how.code(), held);
-                        self.journal.put(Space::Prepared, row_key, row);
-                    }
-                    parts.push(Part::Settle(slot, how));
-                }
-            }
-        }
-        parts
-    }
-
-    pub(crate) fn plan_time_out(&mut self, prepared: &mut Prepared, xid: &str, now: Now) {
-        let Some(seconds) = self.limits.prepared_timeout_secs else { return };
-        let at = self.calendar.due(prepared.since, prepared.since.plus_secs(u64::from(seconds)));
-        let deadline = now.mono.plus_millis(at.millis_since(now.wall));
-        if let Some(before) = prepared.deadline.replace(deadline) {
-            self.timers.remove(&(before, Timer::Prepared(xid.into())));
-        }
-        self.timers.insert((deadline, Timer::Prepared(xid.into())));
-    }
-
     /// Transactions may be older than was known.
-    pub(crate) fn replan_time_outs(&mut self, now: Now) {
+    pub(crate) fn replan_time_outs(&mut self, dispatcher: &mut Dispatcher, now: Now) {
         let mut open = std::mem::take(&mut self.prepared.open);
         for (xid, prepared) in open.iter_mut().filter(|(_, prepared)| prepared.deadline.is_some()) {
-            self.plan_time_out(prepared, xid, now);
+            plan_time_out(dispatcher, prepared, xid, now);
         }
         self.prepared.open = open;
     }
 
     /// Nobody decided in time.
-    pub(crate) fn prepared_timed_out(&mut self, xid: &str, now: Now) {
+    pub(crate) fn prepared_timed_out(&mut self, dispatcher: &mut Dispatcher, xid: &str, now: Now) {
         if let Some(prepared) = self.prepared.open.get_mut(xid) {
             prepared.deadline = None;
-            self.stats.prepared_timed_out += 1;
+            dispatcher.stats.prepared_timed_out += 1;
             if self.prepared.timed_out.len() < DECISIONS_MAX {
                 self.prepared.timed_out.push(xid.into());
             }
-            let _rolled_back = self.decide(xid, false, now);
+            let _rolled_back = self.decide(dispatcher, xid, false, now);
         }
     }
 
-    pub(crate) fn decide_for(&mut self, key: SessionKey, tag: ReplyTag, xid: &str, commit: bool, now: Now) {
-        if commit && self.follows_a_move(key) {
-            self.given_back = Some(Box::new(ClientCommand::Decide { tag, xid: xid.into(), commit }));
-            return;
+    pub(crate) fn decide_for(
+        &mut self,
+        dispatcher: &mut Dispatcher,
+        (key, tag): (SessionKey, ReplyTag),
+        xid: &str,
+        commit: bool,
+        may_wait: MayWait,
+        now: Now,
+    ) -> Handled {
+        if commit && self.follows_a_move(dispatcher, key, may_wait) {
+            return Handled::retry(ClientCommand::Decide { tag, xid: xid.into(), commit });
         }
-        let (outcome, spill) = self.decide_by(Some(key), xid, commit, now);
+        let (outcome, spill) = self.decide_by(dispatcher, Some(key), xid, commit, now);
         if let Some(spill) = spill {
-            return self.commit_spill(key, tag, &spill);
+            self.commit_spill(dispatcher, key, tag, &spill);
+            return Handled::Done;
         }
         // A repeated decision may be answered when the first one is durable: that was in an earlier batch or
         // is in this one.
         let is_done = outcome == TransactOutcome::Done;
         let after = if is_done { self.decided_at } else { Moment::PAST };
-        self.answer_transacted(key, after, tag, outcome);
+        answer_transacted(dispatcher, key, after, tag, outcome)
     }
 
-    /// Commits or rolls back a prepared transaction. Its effects are durable with the batch being built.
-    pub fn decide(&mut self, xid: &str, commit: bool, now: Now) -> TransactOutcome {
-        let (outcome, spill) = self.decide_by(None, xid, commit, now);
+    pub(crate) fn decide(
+        &mut self,
+        dispatcher: &mut Dispatcher,
+        xid: &str,
+        commit: bool,
+        now: Now,
+    ) -> TransactOutcome {
+        let (outcome, spill) = self.decide_by(dispatcher, None, xid, commit, now);
         if let Some(spill) = spill {
-            self.start_move(&spill, None);
+            self.start_move(dispatcher, &spill, None);
         }
         outcome
     }
@@ -274,12 +281,13 @@ impl Broker {
     /// Also what is to move now.
     fn decide_by(
         &mut self,
+        dispatcher: &mut Dispatcher,
         client: Option<SessionKey>,
         xid: &str,
         commit: bool,
         now: Now,
     ) -> (TransactOutcome, Option<Box<Spill>>) {
-        if commit && let Err(refused) = self.plan_parts(xid) {
+        if commit && let Err(refused) = self.plan_parts(dispatcher, xid) {
             return (TransactOutcome::Refused(refused), None);
         }
         let Some(prepared) = self.prepared.open.remove(xid) else {
@@ -290,32 +298,32 @@ impl Broker {
             };
             return (outcome, None);
         };
-        self.transaction_bytes -= prepared.bytes;
+        self.memory_bytes -= prepared.bytes;
         if let Some(at) = prepared.deadline {
-            self.timers.remove(&(at, Timer::Prepared(xid.into())));
+            dispatcher.timers.remove(&(at, Timer::Prepared(xid.into())));
         }
         for part in 0..=prepared.last {
-            self.journal.delete(Space::Prepared, part_key(prepared.number, part));
+            dispatcher.journal.delete(Space::Prepared, part_key(prepared.number, part));
         }
-        self.remember_decision(prepared.number, xid, commit);
-        self.as_one(|broker| {
-            prepared.parts.into_iter().for_each(|part| broker.carry_out(part, commit, now));
+        self.remember_decision(dispatcher, prepared.number, xid, commit);
+        dispatcher.as_one(|dispatcher| {
+            prepared.parts.into_iter().for_each(|part| carry_out(dispatcher, part, commit, now));
         });
-        self.follow_commit(client);
+        dispatcher.follow_commit(client);
         let count = if commit {
-            &mut self.stats.transactions_committed
+            &mut dispatcher.stats.transactions_committed
         } else {
-            &mut self.stats.transactions_aborted
+            &mut dispatcher.stats.transactions_aborted
         };
         *count += 1;
         if !commit {
-            self.drop_spill(prepared.spill);
+            self.drop_spill(dispatcher, prepared.spill);
             return (TransactOutcome::Done, None);
         }
         (TransactOutcome::Done, prepared.spill)
     }
 
-    fn plan_parts(&mut self, xid: &str) -> Result<(), PublishOutcome> {
+    fn plan_parts(&mut self, dispatcher: &mut Dispatcher, xid: &str) -> Result<(), PublishOutcome> {
         let Some(prepared) = self.prepared.open.get(xid) else { return Ok(()) };
         let messages = prepared.parts.iter().filter_map(|part| match part {
             Part::Publish(message) => Some(message),
@@ -323,64 +331,18 @@ impl Broker {
         });
         let spilled = prepared.spill.iter().flat_map(|spill| &spill.topics);
         let actions: Vec<Action> = messages.chain(spilled).cloned().map(Action::Publish).collect();
-        self.plan_all(&actions, None)
+        plan_all(dispatcher, &actions, None)
     }
 
-    fn carry_out(&mut self, part: Part, commit: bool, now: Now) {
-        match part {
-            Part::Publish(message) if commit => self.publish_committed(&message, None, now),
-            Part::Publish(_) => {}
-            Part::Settle(slot, Settlement::Accept) if commit => {
-                self.settle_in_queue(&slot, Outflow::Acknowledged);
-            }
-            Part::Settle(slot, Settlement::Reject { requeue: false }) if commit => {
-                self.bury_prepared(slot, now)
-            }
-            Part::Settle(slot, _) => {
-                if let Some(group) = self.give_back(slot, now) {
-                    self.pump_group(group, now);
-                }
-            }
-        }
-    }
-
-    fn bury_prepared(&mut self, slot: Slot, now: Now) {
-        let group = self.group_of_slot(&slot);
-        if let (Some(group), Some(held)) = (group, &slot.held)
-            && self.has_dead_letters(group)
-            && !self.enqueue_dead(group, held, crate::dispatch::named::dead_letters::Reason::Rejected, now)
-        {
-            self.give_back(slot, now);
-            return self.pump_group(group, now);
-        }
-        self.settle_in_queue(&slot, Outflow::settled(false));
-    }
-
-    fn remember_decision(&mut self, number: u32, xid: &str, committed: bool) {
-        self.decided_at = self.journal.moment();
-        self.journal.put(Space::Decided, part_key(number, 0), decision_row(xid, committed));
+    fn remember_decision(&mut self, dispatcher: &mut Dispatcher, number: u32, xid: &str, committed: bool) {
+        self.decided_at = dispatcher.journal.moment();
+        dispatcher.journal.put(Space::Decided, part_key(number, 0), decision_row(xid, committed));
         self.prepared.decided.push_back((number, xid.into(), committed));
         if self.prepared.decided.len() > DECISIONS_MAX
             && let Some((oldest, ..)) = self.prepared.decided.pop_front()
         {
-            self.journal.delete(Space::Decided, part_key(oldest, 0));
+            dispatcher.journal.delete(Space::Decided, part_key(oldest, 0));
         }
-    }
-
-    /// The names of those that were rolled back since the last call because nobody decided in time: at most
-    /// as many as decisions are remembered.
-    pub fn take_timed_out(&mut self) -> Vec<Box<str>> {
-        std::mem::take(&mut self.prepared.timed_out)
-    }
-
-    /// All prepared transactions, by name.
-    pub fn prepared_transactions(&self) -> impl Iterator<Item = PreparedStatus> + '_ {
-        self.prepared.open.iter().map(|(xid, prepared)| {
-            let publishes = prepared.parts.iter().filter(|part| matches!(part, Part::Publish(_))).count();
-            let settles = prepared.parts.len() - publishes;
-            let publishes = publishes + prepared.spill.as_ref().map_or(0, |spill| spill.messages);
-            PreparedStatus { xid: xid.clone(), since: prepared.since, publishes, settles }
-        })
     }
 
     /// The prepared transactions' deliveries, for checks.
@@ -395,6 +357,7 @@ impl Broker {
     /// Takes up a row of a prepared transaction; its head comes first.
     pub(crate) fn restore_prepared(
         &mut self,
+        dispatcher: &mut Dispatcher,
         key: &[u8],
         value: &[u8],
         find: impl FnOnce(QueueId) -> Option<RecoveredQueue>,
@@ -406,14 +369,14 @@ impl Broker {
             let (xid, since) = read_head(value)?;
             let mut prepared =
                 Prepared { number, since, parts: Vec::new(), spill: None, last: 0, bytes: 0, deadline: None };
-            self.plan_time_out(&mut prepared, &xid, now);
+            plan_time_out(dispatcher, &mut prepared, &xid, now);
             self.prepared.open.insert(xid, prepared);
             return Ok(());
         }
         let head = self.prepared.open.iter().find(|(_, open)| open.number == number);
         let Some(xid) = head.map(|(xid, _)| xid.clone()) else {
             // The disk has lost the page with the head. What is left counts as rolled back, as a whole.
-            self.journal.delete(Space::Prepared, key.into());
+            dispatcher.journal.delete(Space::Prepared, key.into());
             return Ok(());
         };
         let mut spill = None;
@@ -426,7 +389,7 @@ impl Broker {
             StoredPart::Publish(message) => Some(Part::Publish(message)),
             StoredPart::Settle(how, queue, seq, held) => {
                 let how = Settlement::from_code(how).ok_or(BadRow("settlement"))?;
-                self.hold_restored(queue, seq, held).map(|slot| Part::Settle(slot, how))
+                hold_restored(dispatcher, queue, seq, held).map(|slot| Part::Settle(slot, how))
             }
         };
         let bytes = part.as_ref().map_or(0, Part::memory) + spill.as_ref().map_or(0, |spill| spill.memory());
@@ -435,7 +398,7 @@ impl Broker {
         prepared.parts.extend(part);
         prepared.spill = prepared.spill.take().or(spill);
         prepared.bytes += bytes;
-        self.transaction_bytes += bytes;
+        self.memory_bytes += bytes;
         Ok(())
     }
 
@@ -447,29 +410,103 @@ impl Broker {
         self.prepared.decided.push_back((number, xid, committed));
         Ok(())
     }
+}
 
-    /// A delivery that a prepared transaction holds. `None`: its queue is gone.
-    fn hold_restored(&mut self, id: QueueId, seq: Seq, held: Held) -> Option<Slot> {
-        let key = *self.queue_keys.get(&id)?;
-        let queue = &mut self.queues[key];
-        let slot = Slot {
-            id: DeliveryId::MIN,
-            stage: Stage::AwaitAck,
-            has_row: false,
-            size: held.message.size(),
-            published: held.message.published(),
-            seq,
-            queue: QueueRef { key, serial: queue.serial() },
-            stored_at: Moment::PAST,
-            held: Some(Box::new(held)),
-        };
-        if slot.seq < queue.spilled_from() || slot.seq >= queue.tail() || queue.is_taken(slot.seq) {
-            return None;
+/// Writes everything that the transaction consists of, and takes its deliveries out of their session.
+fn store_parts(
+    dispatcher: &mut Dispatcher,
+    key: SessionKey,
+    number: u32,
+    xid: &str,
+    actions: Vec<Action>,
+    now: Now,
+) -> Vec<Part> {
+    dispatcher.journal.put(Space::Prepared, part_key(number, 0), head_row(xid, now.wall));
+    let mut parts = Vec::with_capacity(actions.len());
+    for action in actions {
+        let row_key = part_key(number, u32::try_from(parts.len() + 1).expect("actions are bounded"));
+        match action {
+            Action::Publish(message) => {
+                dispatcher.journal.put(Space::Prepared, row_key, publish_row(&message));
+                parts.push(Part::Publish(message));
+            }
+            Action::Settle { delivery, how, .. } => {
+                let Some(slot) = dispatcher.sessions[key].inflight.remove(delivery) else { continue };
+                dispatcher.free_consumer(key, &slot);
+                let queue = &mut dispatcher.queues[slot.queue.key];
+                queue.keep_out_of_turn(slot.seq);
+                if let (Some(id), Some(held)) = (queue.id(), &slot.held) {
+                    let row = dequeue_row(id, slot.seq, how.code(), held);
+                    dispatcher.journal.put(Space::Prepared, row_key, row);
+                }
+                parts.push(Part::Settle(slot, how));
+            }
         }
-        queue.hold_out_of_turn(slot.seq);
-        if let Some(held) = &slot.held {
-            self.budget.add(entry_memory(&held.message), false);
-        }
-        Some(slot)
     }
+    parts
+}
+
+fn plan_time_out(dispatcher: &mut Dispatcher, prepared: &mut Prepared, xid: &str, now: Now) {
+    let Some(seconds) = dispatcher.limits.prepared_timeout_secs else { return };
+    let at = dispatcher.calendar.due(prepared.since, prepared.since.plus_secs(u64::from(seconds)));
+    let deadline = now.mono.plus_millis(at.millis_since(now.wall));
+    if let Some(before) = prepared.deadline.replace(deadline) {
+        dispatcher.timers.remove(&(before, Timer::Prepared(xid.into())));
+    }
+    dispatcher.timers.insert((deadline, Timer::Prepared(xid.into())));
+}
+
+fn carry_out(dispatcher: &mut Dispatcher, part: Part, commit: bool, now: Now) {
+    match part {
+        Part::Publish(message) if commit => publish_committed(dispatcher, &message, None, now),
+        Part::Publish(_) => {}
+        Part::Settle(slot, Settlement::Accept) if commit => {
+            dispatcher.settle_in_queue(&slot, Outflow::Acknowledged);
+        }
+        Part::Settle(slot, Settlement::Reject { requeue: false }) if commit => {
+            bury_prepared(dispatcher, slot, now)
+        }
+        Part::Settle(slot, _) => {
+            if let Some(group) = dispatcher.give_back(slot, now) {
+                dispatcher.pump_group(group, now);
+            }
+        }
+    }
+}
+
+fn bury_prepared(dispatcher: &mut Dispatcher, slot: Slot, now: Now) {
+    let group = dispatcher.group_of_slot(&slot);
+    if let (Some(group), Some(held)) = (group, &slot.held)
+        && dispatcher.has_dead_letters(group)
+        && !dispatcher.enqueue_dead(group, held, Reason::Rejected, now)
+    {
+        dispatcher.give_back(slot, now);
+        return dispatcher.pump_group(group, now);
+    }
+    dispatcher.settle_in_queue(&slot, Outflow::settled(false));
+}
+
+/// A delivery that a prepared transaction holds. `None`: its queue is gone.
+fn hold_restored(dispatcher: &mut Dispatcher, id: QueueId, seq: Seq, held: Held) -> Option<Slot> {
+    let key = *dispatcher.queues.by_id().get(&id)?;
+    let queue = &mut dispatcher.queues[key];
+    let slot = Slot {
+        id: DeliveryId::MIN,
+        stage: Stage::AwaitAck,
+        has_row: false,
+        size: held.message.size(),
+        published: held.message.published(),
+        seq,
+        queue: QueueRef { key, serial: queue.serial() },
+        stored_at: Moment::PAST,
+        held: Some(Box::new(held)),
+    };
+    if slot.seq < queue.spilled_from() || slot.seq >= queue.tail() || queue.is_taken(slot.seq) {
+        return None;
+    }
+    queue.hold_out_of_turn(slot.seq);
+    if let Some(held) = &slot.held {
+        dispatcher.budget.add(entry_memory(&held.message), false);
+    }
+    Some(slot)
 }

@@ -10,7 +10,7 @@ use tidegate_model::limits::{Durability, TopicRule};
 use tidegate_model::link::placement::fnv;
 use tidegate_model::storage::{Row, Space};
 
-use crate::Broker;
+use crate::dispatch::Dispatcher;
 use crate::queue::Load;
 
 /// The row with the mark.
@@ -19,7 +19,7 @@ const KEY: &[u8] = b"memory-topics";
 /// Messages were stored under several rules.
 const MIXED: u64 = 0;
 
-impl Broker {
+impl Dispatcher {
     /// Tells which topics are in memory alone; `None`: none are.
     fn mark_of_rules(&self) -> Option<u64> {
         let is_memory = |rule: &TopicRule| matches!(rule.durability, Durability::Memory(_));

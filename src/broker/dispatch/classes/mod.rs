@@ -19,8 +19,8 @@ use tidegate_model::message::{DeliveryOptions, Message, Qos};
 use tidegate_model::storage::{Seq, Space};
 use tidegate_model::time::Now;
 
+use super::Dispatcher;
 use super::deliver::Outgoing;
-use crate::Broker;
 use crate::journal::AckPolicy;
 use crate::queue::group::{Group, Member};
 use crate::queue::window::{Entry, added_memory, entry_memory};
@@ -43,14 +43,14 @@ pub(crate) struct Treatment {
     pub(crate) disk_part: Option<u8>,
 }
 
-impl Broker {
-    pub(crate) fn rule(&self, decides: Decides) -> Option<&TopicRule> {
+impl Dispatcher {
+    pub(super) fn rule(&self, decides: Decides) -> Option<&TopicRule> {
         decides.index().and_then(|at| self.limits.topic_rules.get(at))
     }
 
     /// How messages are treated, as the rule says that decides about their topic.
     #[inline]
-    pub(crate) fn treatment(&self, decides: Decides) -> Treatment {
+    pub(super) fn treatment(&self, decides: Decides) -> Treatment {
         self.rule(decides).map_or_else(Treatment::default, |rule| Treatment {
             in_memory: matches!(rule.durability, Durability::Memory(_)),
             disk_part: (rule.disk_part < WHOLE_DISK).then_some(rule.disk_part),
@@ -68,7 +68,7 @@ impl Broker {
 
     /// What the publisher of a message waits for, if the message is to be written.
     #[inline]
-    pub(crate) fn patience(&self, decides: Decides, now: Now) -> AckPolicy {
+    pub(super) fn patience(&self, decides: Decides, now: Now) -> AckPolicy {
         let until = |millis: u32| AckPolicy::Until(now.mono.plus_millis(millis.into()));
         match self.rule(decides).map(|rule| rule.durability) {
             None if self.limits.hold_millis > 0 => until(self.limits.hold_millis),
@@ -81,7 +81,7 @@ impl Broker {
     }
 
     /// Whoever is to have messages in memory alone gets a queue for them.
-    pub(crate) fn make_memory_queues(&mut self, routes: &[Route]) {
+    pub(super) fn make_memory_queues(&mut self, routes: &[Route]) {
         for route in routes {
             if let Sink::Session(key) = route.sink
                 && route.grant.qos != Qos::AtMostOnce
@@ -92,7 +92,7 @@ impl Broker {
     }
 
     /// The session gets a queue for what it is to have in memory alone, unless it has one.
-    pub(crate) fn make_memory_queue(&mut self, session: SessionKey) {
+    pub(super) fn make_memory_queue(&mut self, session: SessionKey) {
         if self.sessions[session].memory.is_some() {
             return;
         }
@@ -100,10 +100,10 @@ impl Broker {
         let own = self.limits_of_queue(&self.sessions[session].client_id);
         let limits = QueueLimits { overflow: Overflow::DropHead, ..own };
         let key = self.groups.next_key();
-        self.next_serial += 1;
-        let queue = self.add_queue(Queue::new(Owner::Group(key), self.next_serial, None, limits));
+        let serial = self.queues.new_serial();
+        let queue = self.queues.insert(Queue::new(Owner::Group(key), serial, None, limits));
         self.ledgers.open(&self.sessions[session].client_id, queue, &mut self.queues[queue]);
-        let key = self.groups.insert(Group::new(&name, "", queue));
+        let key = self.groups.insert_unlisted(Group::new(&name, "", queue));
         let all = SubscribeOptions { qos: Qos::AtLeastOnce, ..SubscribeOptions::default() };
         let member = Member {
             session,
@@ -118,14 +118,15 @@ impl Broker {
 
     /// Earlier processes have stored retained messages of topics that are in memory alone by now: those are
     /// there until this process ends.
-    pub(crate) fn forget_stored_values(&mut self) {
+    pub(super) fn forget_stored_values(&mut self) {
         let rules = self.limits.topic_rules.iter();
         let in_memory = rules.filter(|rule| matches!(rule.durability, Durability::Memory(_)));
         let filters: Vec<Box<str>> = in_memory.map(|rule| rule.filter.clone()).collect();
         for filter in filters {
             let mut after: Option<Box<str>> = None;
             loop {
-                let slice = self.retained.matching_after(&filter, after.as_deref(), SLICE_MESSAGES_MAX);
+                let slice =
+                    self.retained.values().matching_after(&filter, after.as_deref(), SLICE_MESSAGES_MAX);
                 for message in &slice.messages {
                     if self.treatment_of(message.topic()).in_memory {
                         self.journal.delete_leftover(Space::Retained, message.topic_bytes().into());
@@ -154,7 +155,7 @@ impl Broker {
     }
 
     /// Where the messages of a session join: its queue in memory, if they are of that kind.
-    pub(crate) fn queue_of_session(&self, key: SessionKey, treatment: Treatment) -> (Sink, QueueKey) {
+    pub(super) fn queue_of_session(&self, key: SessionKey, treatment: Treatment) -> (Sink, QueueKey) {
         let session = &self.sessions[key];
         match session.memory.filter(|_| treatment.in_memory) {
             Some(group) => (Sink::Group(group), self.groups[group].queue()),
@@ -163,19 +164,19 @@ impl Broker {
     }
 
     /// The queue is never written.
-    pub(crate) fn is_in_memory(&self, key: QueueKey) -> bool {
+    pub(super) fn is_in_memory(&self, key: QueueKey) -> bool {
         matches!(self.queues[key].owner(), Owner::Group(group) if is_memory(&self.groups[group]))
     }
 
     /// Memory of what the session has there alone, in bytes.
-    pub(crate) fn memory_of_session(&self, key: SessionKey) -> usize {
+    pub(super) fn memory_of_session(&self, key: SessionKey) -> usize {
         let group = self.sessions[key].memory;
         group.map_or(0, |group| self.queues[self.groups[group].queue()].window_memory())
     }
 
     /// The oldest messages of a queue in memory make room for one more, unless it is there once what the disk
     /// has too has left the memory.
-    pub(crate) fn make_room_in_memory(&mut self, key: QueueKey, message: &Message) {
+    pub(super) fn make_room_in_memory(&mut self, key: QueueKey, message: &Message) {
         let added = added_memory(message);
         if !self.budget.has_room(added) {
             self.reclaim(added);
@@ -184,7 +185,7 @@ impl Broker {
     }
 
     /// The newest message of a queue in memory.
-    pub(crate) fn offer_in_memory(
+    pub(super) fn offer_in_memory(
         &mut self,
         key: GroupKey,
         seq: Seq,
@@ -204,7 +205,7 @@ impl Broker {
     }
 
     /// Delivers what waits in memory for a session while its window is free.
-    pub(crate) fn pump_memory(&mut self, key: GroupKey, now: Now) {
+    pub(super) fn pump_memory(&mut self, key: GroupKey, now: Now) {
         let group = &self.groups[key];
         let Some(session) = group.members().first().map(|member| member.session) else { return };
         let queue = group.queue();
@@ -252,7 +253,7 @@ impl Broker {
 
     /// Memory for other queues is taken from the one that has most of it, if that is one which is never
     /// written: its oldest messages go.
-    pub(crate) fn reclaim_in_memory(&mut self) -> bool {
+    pub(super) fn reclaim_in_memory(&mut self) -> bool {
         let volatile = self.queues.iter().filter(|(_, queue)| queue.is_volatile());
         let largest = volatile.map(|(key, queue)| (queue.window_memory(), key)).max();
         let Some((held, key)) = largest.filter(|(held, key)| *held > 0 && self.is_in_memory(*key)) else {

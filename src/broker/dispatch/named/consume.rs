@@ -5,27 +5,28 @@ use tidegate_model::api::{ClientEvent, ConsumeOutcome, ConsumeRequest, ConsumerI
 use tidegate_model::message::Qos;
 use tidegate_model::time::Now;
 
-use crate::Broker;
+use crate::dispatch::Dispatcher;
+use crate::dispatch::acks::AckOutcome;
+use crate::dispatch::backpressure::Handled;
 use crate::journal::Moment;
 use crate::queue::Owner;
 use crate::queue::group::{Consumer, Member};
 use crate::session::inflight::{Slot, Stage};
 
-impl Broker {
-    pub(crate) fn consume(&mut self, key: SessionKey, request: ConsumeRequest, now: Now) {
+impl Dispatcher {
+    pub(crate) fn consume(&mut self, key: SessionKey, request: ConsumeRequest, now: Now) -> Handled {
         let (tag, consumer) = (request.tag, request.consumer);
         let outcome = match self.start_consumer(key, request) {
             Ok(()) => ConsumeOutcome::Started,
             Err(refused) => refused,
         };
         let event = ClientEvent::Consuming { tag, consumer, outcome };
-        if outcome != ConsumeOutcome::Started {
-            self.note_refusal(&event);
-        }
+        let handled = Handled::answered(&event, outcome != ConsumeOutcome::Started);
         let after = if outcome == ConsumeOutcome::Started { self.named_at } else { Moment::PAST };
         if self.answer(key, after, event) {
             self.consumer_knows(key, consumer, now);
         }
+        handled
     }
 
     fn start_consumer(&mut self, key: SessionKey, request: ConsumeRequest) -> Result<(), ConsumeOutcome> {
@@ -158,23 +159,24 @@ impl Broker {
     }
 
     /// The client did not take a delivery.
-    pub(crate) fn reject(&mut self, key: SessionKey, id: DeliveryId, requeue: bool, now: Now) {
+    pub(crate) fn reject(&mut self, key: SessionKey, id: DeliveryId, requeue: bool, now: Now) -> AckOutcome {
         if requeue { self.return_delivery(key, id, now) } else { self.reject_for_good(key, id, now) }
     }
 
     /// A delivery goes back to its queue.
-    pub(crate) fn return_delivery(&mut self, key: SessionKey, id: DeliveryId, now: Now) {
+    pub(super) fn return_delivery(&mut self, key: SessionKey, id: DeliveryId, now: Now) -> AckOutcome {
         let session = &mut self.sessions[key];
         let is_queued = |slot: &Slot| slot.stage == Stage::AwaitAck && slot.held.is_some();
         if !session.inflight.get(id).is_some_and(is_queued) {
             return self.settle(key, id, false, now);
         }
-        let Some(slot) = session.inflight.remove(id) else { return };
+        let Some(slot) = session.inflight.remove(id) else { return AckOutcome::Other };
         self.free_consumer(key, &slot);
         if let Some(group) = self.give_back(slot, now) {
             self.pump_group(group, now);
         }
         self.pump_session(key, now);
+        AckOutcome::Other
     }
 
     /// A delivery has ended: its consumer has room again.

@@ -15,7 +15,8 @@ use tidegate_model::message::{DeliveryOptions, Message, MessageHead, Properties,
 use tidegate_model::time::{Now, Wall};
 use tidegate_model::topic::QUEUE_PREFIX;
 
-use crate::Broker;
+use crate::dispatch::Dispatcher;
+use crate::dispatch::acks::AckOutcome;
 use crate::queue::Owner;
 use crate::queue::window::Entry;
 use crate::session::inflight::{Held, Slot, Stage};
@@ -54,10 +55,10 @@ pub(crate) fn is_dead_letter_property(name: &str) -> bool {
     [ORIGIN, REASON, COUNT, TIME, UPSTREAM, DETAIL].contains(&name)
 }
 
-impl Broker {
+impl Dispatcher {
     /// The client is done with a delivery that it did not take: it leaves its queue, as a dead letter if that
     /// is possible.
-    pub(crate) fn reject_for_good(&mut self, key: SessionKey, id: DeliveryId, now: Now) {
+    pub(crate) fn reject_for_good(&mut self, key: SessionKey, id: DeliveryId, now: Now) -> AckOutcome {
         let slot = self.sessions[key].inflight.get(id);
         let held = slot.filter(|slot| slot.stage == Stage::AwaitAck).and_then(|slot| slot.held.clone());
         let group = slot.and_then(|slot| self.group_of_slot(slot));
@@ -67,31 +68,7 @@ impl Broker {
         {
             return self.return_delivery(key, id, now);
         }
-        self.settle(key, id, false, now);
-    }
-
-    /// A message that its consumer, a link, can never pass on. When the dead-letter queue takes nothing, it
-    /// is set aside.
-    pub(crate) fn poison(&mut self, key: SessionKey, id: DeliveryId, message: &Message, now: Now) {
-        self.note_retained_refusal(key, message);
-        let session = &self.sessions[key];
-        // What the link has in memory alone has no dead letters.
-        let is_stored = |slot: &Slot| slot.stage == Stage::AwaitAck && slot.held.is_none();
-        let is_in_flight = session.inflight.get(id).is_some_and(is_stored);
-        let origin = session.client_id.clone();
-        let def = self.queue_def(&format!("{QUEUE_PREFIX}{origin}"));
-        let dead_letters = def.dead_letter.filter(|_| is_in_flight);
-        let outflow = if dead_letters.is_some() { Outflow::DeadLetter } else { Outflow::settled(false) };
-        self.queues[session.queue].note_topic(outflow, message);
-        if let Some(name) = dead_letters {
-            let letter = dead_letter(message, &origin, Reason::Poison, 0, self.calendar.date(now.wall));
-            if !self.put_dead_letter(&format!("{QUEUE_PREFIX}{name}"), letter, message.qos(), now) {
-                return self.set_aside(key, id, &name, now);
-            }
-        }
-        // The original must not leave the batch before it is written, as a message that nobody waits for
-        // would.
-        self.as_one(|broker| broker.settle_as(key, id, outflow, now));
+        self.settle(key, id, false, now)
     }
 
     /// The named queue that a delivery comes from.
@@ -176,7 +153,7 @@ impl Broker {
         self.join_from_elsewhere(self.groups[target].queue(), &letter, &options, now);
     }
 
-    fn put_dead_letter(&mut self, topic: &str, message: Message, qos: Qos, now: Now) -> bool {
+    pub(crate) fn put_dead_letter(&mut self, topic: &str, message: Message, qos: Qos, now: Now) -> bool {
         let Ok(target) = self.named_queue(topic) else { return false };
         let queue = self.groups[target].queue();
         if !self.makes_room_for(queue, &message) {
@@ -190,7 +167,13 @@ impl Broker {
 }
 
 /// The message with the story of its death.
-fn dead_letter(message: &Message, origin: &str, reason: Reason, count: u32, date: Wall) -> Message {
+pub(crate) fn dead_letter(
+    message: &Message,
+    origin: &str,
+    reason: Reason,
+    count: u32,
+    date: Wall,
+) -> Message {
     let mut properties: Properties = message.properties().cloned().unwrap_or_default();
     let is_of_link = |name: &str| reason == Reason::Poison && [UPSTREAM, DETAIL].contains(&name);
     properties.user.retain(|(name, _)| is_of_link(name) || !is_dead_letter_property(name));

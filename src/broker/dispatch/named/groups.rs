@@ -13,7 +13,7 @@ use tidegate_model::message::{DeliveryOptions, Message, Qos};
 use tidegate_model::storage::{Seq, Space, Targets};
 use tidegate_model::time::Now;
 
-use crate::Broker;
+use crate::dispatch::Dispatcher;
 use crate::dispatch::deliver::Outgoing;
 use crate::dispatch::publish::one_id;
 use crate::queue::group::{Group, Member, Taker};
@@ -22,13 +22,13 @@ use crate::queue::{Discard, Owner};
 use crate::session::inflight::Held;
 use crate::session::rows::encode_group;
 
-impl Broker {
+impl Dispatcher {
     /// Makes a session a member of the group `name` (`$share/<group>/<filter>`), which is made if it does not
     /// exist.
     pub(crate) fn join_group(&mut self, name: &str, filter: &str, member: Member) -> GroupKey {
         let session = &self.sessions[member.session];
         let durable = session.is_durable();
-        let key = match self.group_keys.get(name) {
+        let key = match self.groups.by_name().get(name) {
             Some(&key) => {
                 if durable {
                     self.make_group_lasting(key);
@@ -60,10 +60,9 @@ impl Broker {
     }
 
     pub(crate) fn add_group(&mut self, group: Group) -> GroupKey {
-        let name: Box<str> = group.name().into();
         let filter: Box<str> = group.filter().into();
         let key = self.groups.insert(group);
-        self.group_keys.insert(name, key);
+
         let all = SubscribeOptions {
             qos: Qos::ExactlyOnce,
             retain_as_published: true,
@@ -116,10 +115,9 @@ impl Broker {
     /// Removes a group without members, and its queue.
     pub(crate) fn delete_group(&mut self, key: GroupKey) {
         let group = self.groups.remove(key);
-        self.group_keys.remove(group.name());
+
         self.router.unsubscribe(group.filter(), Group::sink(key));
         if group.is_named() {
-            self.named_queues -= 1;
             self.journal.delete(Space::NamedQueue, group.name().as_bytes().into());
         } else if self.queues[group.queue()].is_lasting() {
             self.journal.delete(Space::Group, group.name().as_bytes().into());
@@ -253,7 +251,7 @@ impl Broker {
 
     /// A message that was taken from the queue goes to the member, which keeps it until it is settled or
     /// comes back.
-    pub(crate) fn hand_out_entry(
+    pub(super) fn hand_out_entry(
         &mut self,
         key: GroupKey,
         queue_key: QueueKey,

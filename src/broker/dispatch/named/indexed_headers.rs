@@ -6,10 +6,10 @@ use tidegate_model::message::probe::Probe;
 use tidegate_model::storage::indexed_headers::IndexedHeaders;
 use tidegate_model::storage::{QueueId, Space};
 
-use crate::Broker;
+use crate::dispatch::Dispatcher;
 use crate::queue::Owner;
 
-impl Broker {
+impl Dispatcher {
     /// A named queue is made: from its first message on the store notes what selectors may ask it for.
     pub(crate) fn begin_asking(&mut self, queue: QueueId) {
         self.journal.put(Space::Broker, IndexedHeaders::key(queue), IndexedHeaders::default().encode());
@@ -29,7 +29,7 @@ impl Broker {
 
     /// Takes up what the store knows of a queue's selectors.
     pub(crate) fn restore_asked(&mut self, queue: QueueId, value: &[u8]) {
-        let owner = self.queue_keys.get(&queue).map(|key| self.queues[*key].owner());
+        let owner = self.queues.by_id().get(&queue).map(|key| self.queues[*key].owner());
         let named = match owner {
             Some(Owner::Group(group)) => self.groups[group].as_named_mut(),
             _ => None,

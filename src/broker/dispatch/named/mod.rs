@@ -19,9 +19,9 @@ use tidegate_model::message::Qos;
 use tidegate_model::storage::{Seq, Space};
 use tidegate_model::topic::{self, QUEUE_PREFIX};
 
-use crate::Broker;
+use super::Dispatcher;
+use super::placement::limits_of_client;
 use crate::journal::Moment;
-use crate::links::priorities::limits_of_client;
 use crate::queue::Owner;
 use crate::queue::group::Group;
 use crate::queue::named::Named;
@@ -63,17 +63,17 @@ impl From<NoQueue> for ConsumeOutcome {
     }
 }
 
-impl Broker {
+impl Dispatcher {
     /// The named queue behind `topic`, which is made if it does not exist.
     pub(crate) fn named_queue(&mut self, topic: &str) -> Result<GroupKey, NoQueue> {
-        if let Some(&key) = self.group_keys.get(topic) {
+        if let Some(&key) = self.groups.by_name().get(topic) {
             return Ok(key);
         }
         let name = topic.strip_prefix(QUEUE_PREFIX).ok_or(NoQueue::NameInvalid)?;
         if name.is_empty() || topic::check_name(topic, &self.limits).is_err() {
             return Err(NoQueue::NameInvalid);
         }
-        if self.full || self.named_queues >= self.limits.named_queues_max {
+        if self.disk.store_is_full() || self.groups.named_count() >= self.limits.named_queues_max {
             return Err(NoQueue::QuotaExceeded);
         }
         let key = self.groups.next_key();
@@ -83,7 +83,6 @@ impl Broker {
     }
 
     fn add_named(&mut self, topic: &str, queue: QueueKey, named: Named) -> GroupKey {
-        self.named_queues += 1;
         let key = self.add_group(Group::named(topic, queue, named));
         self.put_named_row(key);
         self.named_at = self.journal.moment();
@@ -94,11 +93,11 @@ impl Broker {
     pub(crate) fn restore_named(&mut self, topic: &str, queue: QueueKey, mark: Seq) {
         let tail = self.queues[queue].tail();
         let named = Named::new(self.queue_def(topic), mark.min(tail));
-        self.named_queues += 1;
+
         self.add_group(Group::named(topic, queue, named));
     }
 
-    pub(crate) fn put_named_row(&mut self, key: GroupKey) {
+    fn put_named_row(&mut self, key: GroupKey) {
         let group = &self.groups[key];
         let Some(named) = group.as_named() else { return };
         if let Some(id) = self.queues[group.queue()].id() {
@@ -139,7 +138,7 @@ impl Broker {
     }
 
     /// A message of a named queue is about to leave: the queue's mark moves on. Returns when it may.
-    pub(crate) fn mark_handed_out(&mut self, key: GroupKey, seq: Seq) -> Moment {
+    fn mark_handed_out(&mut self, key: GroupKey, seq: Seq) -> Moment {
         let group = &mut self.groups[key];
         let queue = &self.queues[group.queue()];
         let Some(named) = group.as_named_mut() else { return Moment::PAST };
@@ -158,7 +157,7 @@ impl Broker {
     }
 
     /// The message has left its queue.
-    pub(crate) fn forget_returns(&mut self, queue: QueueKey, seq: Seq) {
+    pub(super) fn forget_returns(&mut self, queue: QueueKey, seq: Seq) {
         let queue = &mut self.queues[queue];
         queue.settled_out_of_turn(seq);
         if let Owner::Group(key) = queue.owner()

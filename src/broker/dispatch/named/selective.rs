@@ -18,7 +18,7 @@ use tidegate_model::message::probe::Probe;
 use tidegate_model::storage::{Page, Seq};
 use tidegate_model::time::Now;
 
-use crate::Broker;
+use crate::dispatch::Dispatcher;
 use crate::journal::Moment;
 use crate::queue::group::{Consumer, Taker};
 use crate::queue::window::Entry;
@@ -36,10 +36,10 @@ enum ScanStep {
     Copy,
 }
 
-impl Broker {
+impl Dispatcher {
     /// Lets the walking consumers of a named queue look at what is in memory, then asks for a page for one
     /// that has seen it all.
-    pub(crate) fn walk(&mut self, key: GroupKey, now: Now) {
+    pub(super) fn walk(&mut self, key: GroupKey, now: Now) {
         let Some(group) = self.groups.get(key).filter(|group| group.has_walkers()) else { return };
         let walkers: Vec<Taker> = group.walkers().collect();
         for walker in &walkers {
@@ -205,7 +205,7 @@ impl Broker {
         let (from, next) = (page.from, page.next);
         let is_filtered = self.queues[queue_key].is_filtered();
         let Some(entries) = self.queues[queue_key].end_probe(page, &mut self.budget) else { return };
-        self.loads -= 1;
+        self.loads.in_flight -= 1;
         let queue = &self.queues[queue_key];
         let loaded = queue.spilled_from();
         let mut walkers: Vec<(Taker, bool)> = self.groups[key]

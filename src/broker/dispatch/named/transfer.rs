@@ -9,11 +9,11 @@ use tidegate_model::message::{DeliveryOptions, Message, Qos};
 use tidegate_model::storage::Targets;
 use tidegate_model::time::Now;
 
-use crate::Broker;
+use crate::dispatch::Dispatcher;
 use crate::queue::Owner;
 use crate::queue::overflow::Verdict;
 
-impl Broker {
+impl Dispatcher {
     /// The queue takes one more message, for which others may have to go, as its overflow policy says. Within
     /// a transaction too: that has planned its own messages alone.
     pub(crate) fn makes_room_for(&mut self, target: QueueKey, message: &Message) -> bool {
@@ -45,14 +45,14 @@ impl Broker {
         let options = DeliveryOptions { qos, retain, subscription_ids: None };
         let mut targets = Targets::new();
         let seq = self.append(target, Inflow::MovedIn, message, &options, &mut targets);
-        if self.space.is_tight() {
+        if self.disk.is_tight() {
             self.count_on_way(target, message);
         }
         self.journal.enqueue(message.clone(), targets);
         // Otherwise it could leave, come again and have no mark, if the power failed in between.
-        self.as_one(|broker| match owner {
-            Owner::Group(group) => broker.offer_group(group, seq, message, options, now),
-            Owner::Session(session) => broker.offer(session, seq, message, options),
+        self.as_one(|dispatcher| match owner {
+            Owner::Group(group) => dispatcher.offer_group(group, seq, message, options, now),
+            Owner::Session(session) => dispatcher.offer(session, seq, message, options),
         });
     }
 }

@@ -7,15 +7,14 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use tidegate_model::api::SessionExpiry;
 use tidegate_model::api::table::{QueueKey, SessionKey};
-use tidegate_model::api::{CloseReason, SessionExpiry};
-use tidegate_model::refusals::Cause;
 use tidegate_model::storage::Room;
 use tidegate_model::time::{Mono, Now};
 
 use super::files::FileId;
 use super::{FILLING_PERCENT, NEARLY_EMPTY_BYTES, SCARCE_PERCENT};
-use crate::Broker;
+use crate::dispatch::Dispatcher;
 use crate::queue::expiry::Pass;
 use crate::queue::{Load, Owner, Queue};
 
@@ -122,71 +121,57 @@ impl Holder {
     }
 }
 
-impl Broker {
-    /// Looks after the disks, if that is due.
-    #[inline]
-    pub(crate) fn tick_space(&mut self, now: Now) {
-        if self.space.next_look.is_some_and(|at| at <= now.mono) {
-            self.space.next_look = None;
-            self.space.has_moved = false;
-            self.note_durable(now);
-            self.look_after_space(now);
-            self.make_room_for_waiting();
-        }
-    }
-
+impl Dispatcher {
     /// Some disk is so full that expired messages are worth a look each second.
     pub(crate) fn is_short_of_disk(&self) -> bool {
-        self.space.holders.is_watching
+        self.disk.holders.is_watching
     }
 
     /// The queue's first messages are looked at each second, whoever consumes it.
     pub(crate) fn is_swept(&self, key: QueueKey) -> bool {
-        self.space.holders.swept.contains(&key)
+        self.disk.holders.swept.contains(&key)
     }
 
     /// The queue is a session's that fills its disk, and is still offline or has acknowledged nothing since.
     pub(super) fn is_to_give_way(&self, key: QueueKey) -> bool {
         let Some(queue) = self.queues.get(key) else { return false };
-        let holder = self.space.holders.get(key, queue).filter(|holder| holder.is_to_give_way);
+        let holder = self.disk.holders.get(key, queue).filter(|holder| holder.is_to_give_way);
         holder.is_some_and(|holder| {
             holder.has_not_moved(queue) && (holder.is_stalled || !self.is_connected(key))
         })
     }
 
-    /// The first three steps of the rule.
+    /// Steps 1 and 3 of the rule. Returns the queues to ask [`stalled_clients`](Self::stalled_clients) about,
+    /// the largest first.
     #[inline(never)]
-    pub(super) fn look_after_space(&mut self, now: Now) {
-        if self.failed || self.stopping {
-            return;
-        }
+    pub(crate) fn look_after_space(&mut self, now: Now) -> Vec<QueueKey> {
         let largest = self.find_holders(now);
-        let watched = self.space.files.all().filter(|(_, file)| self.space.is_watched(file));
+        let watched = self.disk.files.all().filter(|(_, file)| self.disk.is_watched(file));
         let watched: Vec<FileId> = watched.map(|(id, _)| id).collect();
         let swept = largest.iter().filter(|(_, file)| watched.contains(file)).take(SWEPT_MAX);
-        self.space.holders.swept = swept.map(|(key, _)| *key).collect();
-        let was_watching = std::mem::replace(&mut self.space.holders.is_watching, !watched.is_empty());
+        self.disk.holders.swept = swept.map(|(key, _)| *key).collect();
+        let was_watching = std::mem::replace(&mut self.disk.holders.is_watching, !watched.is_empty());
         if watched.is_empty() {
-            self.space.holders.all.values_mut().for_each(|holder| holder.is_to_give_way = false);
-            self.space.debts.forgive_all();
-            self.space.next_look = None;
-            return;
+            self.disk.holders.all.values_mut().for_each(|holder| holder.is_to_give_way = false);
+            self.disk.debts.forgive_all();
+            self.disk.next_look = None;
+            return Vec::new();
         }
-        self.space.next_look.get_or_insert(now.mono.plus_millis(LOOK_MILLIS));
+        self.disk.next_look.get_or_insert(now.mono.plus_millis(LOOK_MILLIS));
         if !was_watching {
             self.hasten_passes(now);
         }
-        self.space.holders.swept.clone().into_iter().for_each(|key| self.begin_pass_now(key, now));
-        for id in self.space.files.all().map(|(id, _)| id).collect::<Vec<_>>() {
+        self.disk.holders.swept.clone().into_iter().for_each(|key| self.begin_pass_now(key, now));
+        for id in self.disk.files.all().map(|(id, _)| id).collect::<Vec<_>>() {
             let there = largest.iter().filter(|(_, file)| *file == id).map(|(key, _)| *key);
             self.find_stalled(id, &there.collect::<Vec<_>>());
         }
-        largest.into_iter().for_each(|(key, id)| self.disconnect_if_stalled(key, id, now));
+        largest.into_iter().map(|(key, _)| key).collect()
     }
 
     /// Brings the list up to date. Returns the holders with their files, the largest first.
     fn find_holders(&mut self, now: Now) -> Vec<(QueueKey, FileId)> {
-        let before = std::mem::take(&mut self.space.holders.all);
+        let before = std::mem::take(&mut self.disk.holders.all);
         let holds = |queue: &Queue| !queue.is_volatile() && queue.bytes() >= NEARLY_EMPTY_BYTES;
         let mut found = Vec::new();
         for (key, queue) in self.queues.iter().filter(|(_, queue)| holds(queue)) {
@@ -200,8 +185,8 @@ impl Broker {
             let known = before.get(&key).copied().filter(|holder| holder.serial == queue.serial());
             let mut holder = known.unwrap_or_else(|| Holder::new(queue.serial(), progress));
             let id = self.file_of(queue);
-            holder.follow(progress, self.space.files[id].room(), self.space.files[id].is_full());
-            self.space.holders.all.insert(key, holder);
+            holder.follow(progress, self.disk.files[id].room(), self.disk.files[id].is_full());
+            self.disk.holders.all.insert(key, holder);
             found.push((key, id));
         }
         // Among equals a session holds the most.
@@ -211,14 +196,13 @@ impl Broker {
 
     /// Finds the sessions that are to give way in one file. `there`: its holders, the largest first.
     fn find_stalled(&mut self, id: FileId, there: &[QueueKey]) {
-        let (room, percent) =
-            (self.space.files[id].room().unwrap_or_default(), self.space.files[id].percent());
+        let (room, percent) = (self.disk.files[id].room().unwrap_or_default(), self.disk.files[id].percent());
         let bytes_of = |key: &QueueKey| self.queues.get(*key).map_or(0, Queue::bytes);
         let much = (there.first().map_or(0, bytes_of) / 8 * 7).min(room.total / MUCH_PART);
         // Only those that give way hold more.
         let mut holds_most = true;
         for &key in there {
-            let Some((queue, holder)) = self.queues.get(key).zip(self.space.holders.all.get(&key)) else {
+            let Some((queue, holder)) = self.queues.get(key).zip(self.disk.holders.all.get(&key)) else {
                 continue;
             };
             let is_stalled = queue.is_lasting()
@@ -232,30 +216,26 @@ impl Broker {
                 false => is_stalled && fills && queue.pass != Pass::Reading,
             };
             holds_most &= gives_way;
-            self.space.holders.all.entry(key).and_modify(|holder| holder.is_to_give_way = gives_way);
+            self.disk.holders.all.entry(key).and_modify(|holder| holder.is_to_give_way = gives_way);
         }
     }
 
-    /// Ends the connections of clients that have nothing but a connection to lose, hold much, and take
-    /// nothing.
-    fn disconnect_if_stalled(&mut self, key: QueueKey, id: FileId, now: Now) {
-        let Some(queue) = self.queues.get(key) else { return };
-        let Some(holder) = self.space.holders.get(key, queue) else { return };
-        let (room, percent) =
-            (self.space.files[id].room().unwrap_or_default(), self.space.files[id].percent());
-        let is_short = holds_half(queue, room) || percent >= FILLING_PERCENT.min(self.space.lowest_part);
+    /// Step 2 of the rule: the clients of this queue that are to be disconnected, and why. They have nothing but
+    /// a connection to lose, hold much, and take nothing.
+    pub(crate) fn stalled_clients(&self, key: QueueKey) -> Option<(Vec<SessionKey>, String)> {
+        let queue = self.queues.get(key)?;
+        let holder = self.disk.holders.get(key, queue)?;
+        let id = self.file_of(queue);
+        let (room, percent) = (self.disk.files[id].room().unwrap_or_default(), self.disk.files[id].percent());
+        let is_short = holds_half(queue, room) || percent >= FILLING_PERCENT.min(self.disk.lowest_part);
         let trickles = percent >= SCARCE_PERCENT
             && queue.bytes() >= room.total / MUCH_PART
             && holder.takes_next_to_nothing(queue);
         if !(holder.is_stalled && is_short || trickles) || queue.pass == Pass::Reading {
-            return;
+            return None;
         }
         let detail = format!("{} messages wait for it, and the disk is {percent} % full", queue.messages());
-        for session in self.transient_consumers(key) {
-            self.notice(session, "", |_| (Cause::Stalled, detail.clone()));
-            self.close(session, CloseReason::QuotaExceeded, now);
-            self.journal.make_urgent();
-        }
+        Some((self.transient_consumers(key), detail))
     }
 
     /// The sessions with whose connections the queue ends.

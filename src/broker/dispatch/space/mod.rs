@@ -10,8 +10,8 @@
 //!    of `drop-head` ([`oldest`]).
 //! 5. The publisher is refused.
 //!
-//! [`Broker::lack`] says whether a queue has room for a message, [`Broker::verdict_without_room`] what
-//! follows if it has none. While there is plenty of room a message meets one comparison, [`Space::is_tight`].
+//! [`Dispatcher::lack`] says whether a queue has room for a message, [`Dispatcher::verdict_without_room`] what
+//! follows if it has none. While there is plenty of room a message meets one comparison, [`Disk::is_tight`].
 
 mod files;
 mod holders;
@@ -24,14 +24,16 @@ use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::link::priority::Priority;
 use tidegate_model::message::{Message, Qos};
 use tidegate_model::storage::{Capacity, Room, disk_bytes};
-use tidegate_model::time::{Mono, Now};
+use tidegate_model::time::Mono;
 
+use super::Dispatcher;
 use super::classes::Treatment;
+use super::observe::stats::QueueStatus;
 use super::publish::Planned;
+use crate::Broker;
 use crate::queue::overflow::Verdict;
 use crate::queue::{Owner, Queue};
 use crate::router::Sink;
-use crate::{Broker, QueueStatus};
 use files::{File, FileId, Files};
 use holders::Holders;
 use oldest::{Displacing, PendingDrops};
@@ -52,7 +54,9 @@ const URGENT_EIGHTHS: u64 = 7;
 
 /// What the broker knows of its disks, and of those who fill them.
 #[derive(Debug)]
-pub(crate) struct Space {
+pub(crate) struct Disk {
+    /// The store takes no new message at all.
+    store_is_full: bool,
     files: Files,
     holders: Holders,
     debts: PendingDrops,
@@ -96,9 +100,10 @@ pub(crate) enum NoSpace {
     Exhausted,
 }
 
-impl Space {
+impl Disk {
     pub(crate) fn new(limits: &Limits) -> Self {
         Self {
+            store_is_full: false,
             files: Files::default(),
             holders: Holders::default(),
             debts: PendingDrops::default(),
@@ -108,6 +113,12 @@ impl Space {
             next_look: None,
             has_moved: false,
         }
+    }
+
+    /// The store takes no new message at all.
+    #[inline]
+    pub(crate) fn store_is_full(&self) -> bool {
+        self.store_is_full
     }
 
     /// Some message may lack room, or will before the store can say so.
@@ -120,6 +131,14 @@ impl Space {
     #[inline]
     pub(crate) fn next_look(&self) -> Option<Mono> {
         self.next_look
+    }
+
+    /// Whether the periodic review is due. If so, the caller does it now.
+    #[inline]
+    pub(crate) fn take_due_review(&mut self, now: Mono) -> bool {
+        let is_due = self.next_look.take_if(|at| *at <= now).is_some();
+        self.has_moved &= !is_due;
+        is_due
     }
 
     /// An operator has moved a message.
@@ -150,70 +169,38 @@ impl Broker {
     /// What the store's own file has for messages; `None`: the store has not said yet.
     #[must_use]
     pub fn room(&self) -> Option<Room> {
-        self.space.files[FileId::OWN].room()
+        self.dispatcher.disk.files[FileId::OWN].room()
     }
 
     /// The store's own file is full: only its reserve is left, if that.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        self.space.files[FileId::OWN].is_full()
+        self.dispatcher.disk.files[FileId::OWN].is_full()
     }
 
     /// The same for the file of the backlog of this name.
     #[must_use]
     pub fn backlog_is_full(&self, name: &str) -> bool {
-        let mut places = (0u8..).zip(&self.limits.backlogs);
-        places.any(|(at, file)| *file.name == *name && self.space.files[FileId::of(Some(at))].is_full())
+        let mut places = (0u8..).zip(&self.dispatcher.limits.backlogs);
+        places.any(|(at, file)| {
+            *file.name == *name && self.dispatcher.disk.files[FileId::of(Some(at))].is_full()
+        })
     }
 
     /// Stalled sessions that fill a disk. With `store.stalled_sessions_give_way` they miss new messages.
     pub fn stalled_sessions(&self) -> impl Iterator<Item = QueueStatus<'_>> {
-        let stalled = self.space.holders.keys().filter(|key| self.is_to_give_way(*key));
-        stalled.map(|key| self.queue_status(&self.queues[key]))
+        let stalled = self.dispatcher.disk.holders.keys().filter(|key| self.dispatcher.is_to_give_way(*key));
+        stalled.map(|key| self.dispatcher.queue_status(&self.dispatcher.queues[key]))
     }
+}
 
-    /// The store says how much room a file has.
-    pub(crate) fn set_room(&mut self, backlog: Option<u8>, room: Option<Room>, now: Now) {
-        self.change_file(FileId::of(backlog), now, |file| file.set_room(room));
-    }
-
-    /// The store says whether a file takes anything at all.
-    pub(crate) fn set_capacity(&mut self, backlog: Option<u8>, capacity: Capacity, now: Now) {
-        if backlog.is_none() {
-            self.full = capacity == Capacity::Full;
-        }
-        self.change_file(FileId::of(backlog), now, |file| file.set_capacity(capacity));
-    }
-
-    /// The store has counted what has become durable.
-    #[inline(never)]
-    pub(crate) fn note_durable(&mut self, now: Now) {
-        while let Some((id, bytes)) = self.space.files.take_arrived(&self.journal) {
-            self.change_file(id, now, |file| file.arrive(bytes));
-        }
-    }
-
-    fn change_file(&mut self, id: FileId, now: Now, change: impl FnOnce(&mut File)) {
-        let file = &mut self.space.files[id];
-        let (percent, left) = (file.percent(), file.spare_bytes());
-        change(file);
-        let (is_news, has_more) = (file.percent() != percent, file.spare_bytes() > left);
-        if has_more {
-            self.space.has_moved = false;
-            self.budget.make_room();
-        }
-        self.space.review();
-        if is_news {
-            self.look_after_space(now);
-        }
-    }
-
+impl Dispatcher {
     /// Applies the rule to the copies of a message that are planned.
     ///
     /// # Errors
     /// Its publisher is to keep it.
     #[inline(never)]
-    pub(crate) fn plan_space(
+    pub(super) fn plan_space(
         &self,
         plan: &mut [Planned],
         message: &Message,
@@ -233,7 +220,7 @@ impl Broker {
             }
             is_missed |= lack == NoSpace::Stalled;
             let queue = &self.queues[planned.queue];
-            let has_begun = |whole| queue.has_joined_since(self.on_disk.moving_since().unwrap_or(whole));
+            let has_begun = |whole| queue.has_joined_since(self.moving_since.unwrap_or(whole));
             planned.fate = match self.verdict_without_room(planned.queue, lack) {
                 // Nothing of a commit is refused any more, and a queue gets all of it or nothing.
                 Verdict::Refuse if whole.is_some() => Verdict::Accept,
@@ -261,8 +248,8 @@ impl Broker {
         if self.limits.stalled_sessions_give_way && self.is_to_give_way(key) {
             return Some(NoSpace::Stalled);
         }
-        let file = &self.space.files[self.file_of(queue)];
-        if self.full || file.is_exhausted() {
+        let file = &self.disk.files[self.file_of(queue)];
+        if self.disk.store_is_full() || file.is_exhausted() {
             return Some(NoSpace::Exhausted);
         }
         let (is_served, is_nearly_empty) = (self.is_served(key), queue.bytes() < NEARLY_EMPTY_BYTES);
@@ -274,7 +261,7 @@ impl Broker {
         } else if claim.disk_part.is_some_and(|part| percent >= part) {
             Some(NoSpace::Part)
         } else if file.is_full() {
-            let has_freed = self.space.holders.freed_bytes(key, queue) >= u64::from(claim.size);
+            let has_freed = self.disk.holders.freed_bytes(key, queue) >= u64::from(claim.size);
             let fits = claim.is_urgent && file.is_within(URGENT_EIGHTHS)
                 || has_freed && file.is_within(REPLACING_EIGHTHS);
             (!fits).then_some(NoSpace::Full)
@@ -285,13 +272,13 @@ impl Broker {
     }
 
     /// What becomes of a message that lacks room in a queue.
-    pub(crate) fn verdict_without_room(&self, key: QueueKey, lack: NoSpace) -> Verdict {
+    pub(super) fn verdict_without_room(&self, key: QueueKey, lack: NoSpace) -> Verdict {
         let queue = &self.queues[key];
         match lack {
             NoSpace::Stalled | NoSpace::Qos0 => Verdict::DropNew,
             // Nothing is promised to it beyond its connection, and it must not stop the others.
-            NoSpace::Exhausted if self.full && queue.is_scratch() => Verdict::DropNew,
-            NoSpace::Exhausted if self.full => Verdict::Refuse,
+            NoSpace::Exhausted if self.disk.store_is_full() && queue.is_scratch() => Verdict::DropNew,
+            NoSpace::Exhausted if self.disk.store_is_full() => Verdict::Refuse,
             _ if queue.overflow() == Overflow::DropTail => Verdict::DropNew,
             _ => match (self.displacing(key, lack), lack) {
                 (Displacing::Now, NoSpace::Part) => Verdict::ReplaceLike,
@@ -306,12 +293,12 @@ impl Broker {
 
     /// The planned copies of a message have joined their queues.
     #[inline(never)]
-    pub(crate) fn count_joined(&mut self, plan: &[Planned], message: &Message) {
+    pub(super) fn count_joined(&mut self, plan: &[Planned], message: &Message) {
         let mut counted = 0u16;
         for planned in plan.iter().filter(|planned| planned.joined()) {
             let queue = &self.queues[planned.queue];
             let id = self.file_of(queue);
-            self.space.holders.use_freed(planned.queue, queue, message.size());
+            self.disk.holders.use_freed(planned.queue, queue, message.size());
             // Queues share a message in each file.
             if !queue.is_volatile() && counted & id.bit() == 0 {
                 counted |= id.bit();
@@ -321,19 +308,20 @@ impl Broker {
     }
 
     /// The message takes room in the queue's file, and the store does not know yet.
-    pub(crate) fn count_on_way(&mut self, key: QueueKey, message: &Message) {
+    pub(super) fn count_on_way(&mut self, key: QueueKey, message: &Message) {
         let id = self.file_of(&self.queues[key]);
-        let was_full = self.space.files[id].is_full();
-        self.space.files.send(id, disk_bytes(message.size()), &self.journal);
-        if self.space.files[id].is_full() && !was_full {
-            self.space.next_look = Some(Mono(0));
+        let was_full = self.disk.files[id].is_full();
+        self.disk.files.send(id, disk_bytes(message.size()), &self.journal);
+        if self.disk.files[id].is_full() && !was_full {
+            self.disk.next_look = Some(Mono(0));
         }
     }
 
     /// The queue's file takes a message that leaves another queue for it.
-    pub(crate) fn takes_transfer(&self, key: QueueKey) -> bool {
+    pub(super) fn takes_transfer(&self, key: QueueKey) -> bool {
         let queue = &self.queues[key];
-        queue.is_volatile() || !self.full && !self.space.files[self.file_of(queue)].is_exhausted()
+        queue.is_volatile()
+            || !self.disk.store_is_full() && !self.disk.files[self.file_of(queue)].is_exhausted()
     }
 
     /// An operator's move within one file takes no more room than it frees, however full that is.
@@ -345,13 +333,13 @@ impl Broker {
     /// An operator's move may take its next step. It frees what it takes, but only with the next checkpoint,
     /// and on a full disk it waits for that.
     pub(crate) fn may_move(&self) -> bool {
-        let is_short = self.space.files.all().any(|(_, file)| !file.is_within(REPLACING_EIGHTHS));
-        !is_short || !self.space.has_moved
+        let is_short = self.disk.files.all().any(|(_, file)| !file.is_within(REPLACING_EIGHTHS));
+        !is_short || !self.disk.has_moved
     }
 
     /// Why a message is refused for the sake of this queue's disk, for people; `whose` names the queue.
-    pub(crate) fn explain_lack(&self, key: QueueKey, lack: NoSpace, whose: &str, filter: &str) -> String {
-        let backlog = self.file_of(&self.queues[key]).backlog().filter(|_| !self.full);
+    pub(super) fn explain_lack(&self, key: QueueKey, lack: NoSpace, whose: &str, filter: &str) -> String {
+        let backlog = self.file_of(&self.queues[key]).backlog().filter(|_| !self.disk.store_is_full());
         let backlog = backlog.and_then(|at| self.limits.backlogs.get(usize::from(at)));
         let disk =
             backlog.map_or("the disk".into(), |file| format!("the file of the backlog \"{}\"", file.name));
@@ -360,7 +348,7 @@ impl Broker {
             (false, true) => ", which acknowledges nothing",
             (false, false) => ", which is offline",
         };
-        let percent = self.space.files[self.file_of(&self.queues[key])].percent();
+        let percent = self.disk.files[self.file_of(&self.queues[key])].percent();
         match lack {
             NoSpace::Stalled => {
                 format!("only {whose} subscribes to it{state} and has filled its part of {disk}")
@@ -380,18 +368,18 @@ impl Broker {
     /// The file that the queue's messages go to.
     fn file_of(&self, queue: &Queue) -> FileId {
         let named = FileId::of(queue.backlog().filter(|_| queue.is_lasting()));
-        if self.space.files[named].is_in_use() { named } else { FileId::OWN }
+        if self.disk.files[named].is_in_use() { named } else { FileId::OWN }
     }
 
     /// Somebody takes from the queue. A bridge counts while its central broker is offline too: to keep its
     /// messages is what the gateway is for.
     fn is_served(&self, key: QueueKey) -> bool {
         self.is_of_bridge(key)
-            || self.is_connected(key) && !self.space.holders.is_stalled(key, &self.queues[key])
+            || self.is_connected(key) && !self.disk.holders.is_stalled(key, &self.queues[key])
     }
 
     /// The queue has a consumer.
-    pub(crate) fn is_connected(&self, key: QueueKey) -> bool {
+    pub(super) fn is_connected(&self, key: QueueKey) -> bool {
         match self.queues[key].owner() {
             Owner::Session(session) => self.sessions[session].conn.is_some(),
             Owner::Group(group) => self.group_is_connected(group),
@@ -399,7 +387,7 @@ impl Broker {
     }
 
     /// The queue is one of a bridge's.
-    pub(crate) fn is_of_bridge(&self, key: QueueKey) -> bool {
+    pub(super) fn is_of_bridge(&self, key: QueueKey) -> bool {
         self.client_of(key).is_some_and(|name| name.starts_with(LINK_PREFIX))
     }
 
@@ -421,6 +409,40 @@ impl Broker {
             Sink::Session(session) => self.sessions[session].conn.is_some(),
             Sink::Group(group) => self.group_is_connected(group),
         }
+    }
+
+    /// The store says how much room a file has. `true`: its percentage has changed, and the disks are to be
+    /// [reviewed](Self::look_after_space).
+    pub(crate) fn set_room(&mut self, backlog: Option<u8>, room: Option<Room>) -> bool {
+        self.change_file(FileId::of(backlog), |file| file.set_room(room))
+    }
+
+    /// The store says whether a file takes anything at all. Returns the same as [`set_room`](Self::set_room).
+    pub(crate) fn set_capacity(&mut self, backlog: Option<u8>, capacity: Capacity) -> bool {
+        if backlog.is_none() {
+            self.disk.store_is_full = capacity == Capacity::Full;
+        }
+        self.change_file(FileId::of(backlog), |file| file.set_capacity(capacity))
+    }
+
+    /// Counts the next batch that has become durable. `None`: there is none. Otherwise as
+    /// [`set_room`](Self::set_room).
+    pub(crate) fn count_next_durable(&mut self) -> Option<bool> {
+        let (id, bytes) = self.disk.files.take_arrived(&self.journal)?;
+        Some(self.change_file(id, |file| file.arrive(bytes)))
+    }
+
+    fn change_file(&mut self, id: FileId, change: impl FnOnce(&mut File)) -> bool {
+        let file = &mut self.disk.files[id];
+        let (percent, left) = (file.percent(), file.spare_bytes());
+        change(file);
+        let (is_news, has_more) = (file.percent() != percent, file.spare_bytes() > left);
+        if has_more {
+            self.disk.has_moved = false;
+            self.budget.make_room();
+        }
+        self.disk.review();
+        is_news
     }
 }
 

@@ -18,7 +18,7 @@ use tidegate_model::storage::Seq;
 
 use super::files::FileId;
 use super::{NEARLY_EMPTY_BYTES, NoSpace, REPLACING_EIGHTHS};
-use crate::Broker;
+use crate::dispatch::Dispatcher;
 use crate::dispatch::publish::Planned;
 use crate::queue::overflow::Verdict;
 use crate::queue::{Load, QueueRef};
@@ -58,15 +58,15 @@ impl PendingDrops {
     }
 }
 
-impl Broker {
+impl Dispatcher {
     /// Whether older messages make room for one that lacks it in this queue.
     pub(super) fn displacing(&self, key: QueueKey, lack: NoSpace) -> Displacing {
         let id = self.file_of(&self.queues[key]);
         let Some(longest) = self.longest_backlog(id, Some(key), lack == NoSpace::Part) else {
             return Displacing::Never;
         };
-        let owes_little = self.space.debts.bytes(self.queue_ref(longest)) < self.debt_bytes_max(id);
-        match lack != NoSpace::Exhausted && owes_little && self.space.files[id].is_within(REPLACING_EIGHTHS) {
+        let owes_little = self.disk.debts.bytes(self.queue_ref(longest)) < self.debt_bytes_max(id);
+        match lack != NoSpace::Exhausted && owes_little && self.disk.files[id].is_within(REPLACING_EIGHTHS) {
             true => Displacing::Now,
             false => Displacing::Soon,
         }
@@ -78,7 +78,7 @@ impl Broker {
         let is_soon = self.displacing(key, lack) == Displacing::Soon;
         if is_soon {
             let id = self.file_of(&self.queues[key]);
-            self.space.files[id].set_awaited(true);
+            self.disk.files[id].set_awaited(true);
         }
         is_soon
     }
@@ -109,23 +109,23 @@ impl Broker {
 
     /// New messages may take more of the disk than those that have gone for them. Where publishers have
     /// waited for a second, more go.
-    pub(super) fn make_room_for_waiting(&mut self) {
-        for id in self.space.files.all().map(|(id, _)| id).collect::<Vec<_>>() {
-            let file = &mut self.space.files[id];
+    pub(crate) fn make_room_for_waiting(&mut self) {
+        for id in self.disk.files.all().map(|(id, _)| id).collect::<Vec<_>>() {
+            let file = &mut self.disk.files[id];
             if file.set_awaited(false)
                 && !file.is_within(REPLACING_EIGHTHS)
                 && let Some(longest) = self.longest_backlog(id, None, false)
-                && self.space.debts.bytes(self.queue_ref(longest)) == 0
+                && self.disk.debts.bytes(self.queue_ref(longest)) == 0
             {
                 self.owe(longest, self.debt_bytes_max(id), false);
             }
         }
         // Memory for a page may have been lacking.
-        for queue in self.space.debts.0.keys().copied().collect::<Vec<_>>() {
+        for queue in self.disk.debts.0.keys().copied().collect::<Vec<_>>() {
             if self.queues.get(queue.key).is_some_and(|known| known.serial() == queue.serial) {
                 self.pay(queue.key);
             } else {
-                self.space.debts.0.remove(&queue);
+                self.disk.debts.0.remove(&queue);
             }
         }
     }
@@ -135,8 +135,8 @@ impl Broker {
     #[inline(never)]
     pub(crate) fn pay(&mut self, key: QueueKey) -> bool {
         let queue_ref = self.queue_ref(key);
-        let Some(mut debt) = self.space.debts.0.remove(&queue_ref) else { return true };
-        let (has_likes, owed) = (self.space.lowest_part < WHOLE_DISK, debt.likes + debt.any);
+        let Some(mut debt) = self.disk.debts.0.remove(&queue_ref) else { return true };
+        let (has_likes, owed) = (self.disk.lowest_part < WHOLE_DISK, debt.likes + debt.any);
         while debt.likes + debt.any > 0 {
             let like = if has_likes { self.oldest_like(key, debt.percent) } else { None };
             if like.is_none() && has_likes && self.may_have_likes_on_disk(key) {
@@ -160,16 +160,16 @@ impl Broker {
         }
         let goes_on = debt.likes + debt.any > 0 && self.queues[key].is_spilled();
         if goes_on {
-            self.space.debts.0.insert(queue_ref, debt);
+            self.disk.debts.0.insert(queue_ref, debt);
         }
         goes_on || owed == 0
     }
 
     /// The queue is to drop so many bytes more. `false`: it has nothing of the kind.
     fn owe(&mut self, key: QueueKey, bytes: u64, likes_only: bool) -> bool {
-        let percent = self.space.files[self.file_of(&self.queues[key])].percent();
+        let percent = self.disk.files[self.file_of(&self.queues[key])].percent();
         let (queue_ref, before) = (self.queue_ref(key), self.queues[key].messages());
-        let debt = self.space.debts.0.entry(queue_ref).or_default();
+        let debt = self.disk.debts.0.entry(queue_ref).or_default();
         *(if likes_only { &mut debt.likes } else { &mut debt.any }) += bytes;
         debt.percent = debt.percent.max(percent);
         self.pay(key) || self.queues[key].messages() < before
@@ -178,7 +178,7 @@ impl Broker {
     /// The longest queue in a file that has `drop-head` and something to drop: one that is not nearly empty,
     /// or `own`. A bridge's queue of high priority makes room for itself alone.
     fn longest_backlog(&self, id: FileId, own: Option<QueueKey>, likes_only: bool) -> Option<QueueKey> {
-        let others = self.space.holders.keys().filter(|key| self.queues.get(*key).is_some());
+        let others = self.disk.holders.keys().filter(|key| self.queues.get(*key).is_some());
         let all = others.filter(|key| !self.is_high_priority(*key)).chain(own).filter(|key| {
             let queue = &self.queues[*key];
             let has_waiting = queue.window_len() > 0 || queue.is_spilled() && queue.load() != Load::Away;
@@ -188,12 +188,12 @@ impl Broker {
                 && self.file_of(queue) == id
                 && (!likes_only || self.may_have_likes(*key))
         });
-        let left = |key| self.queues[key].bytes().saturating_sub(self.space.debts.bytes(self.queue_ref(key)));
+        let left = |key| self.queues[key].bytes().saturating_sub(self.disk.debts.bytes(self.queue_ref(key)));
         all.max_by_key(|key| left(*key))
     }
 
     fn debt_bytes_max(&self, id: FileId) -> u64 {
-        self.space.files[id].room().map_or(0, |room| room.reserve / 2).max(NEARLY_EMPTY_BYTES)
+        self.disk.files[id].room().map_or(0, |room| room.reserve / 2).max(NEARLY_EMPTY_BYTES)
     }
 
     fn may_have_likes(&self, key: QueueKey) -> bool {

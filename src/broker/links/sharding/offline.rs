@@ -13,7 +13,7 @@ use tidegate_model::link::{LINK_PREFIX, state_topic};
 use tidegate_model::time::{Mono, Now, Wall};
 
 use super::ShardedBridge;
-use crate::Broker;
+use crate::dispatch::Dispatcher;
 
 /// What is away for which messages wait.
 #[derive(Clone, Debug, Default)]
@@ -28,38 +28,36 @@ pub(super) struct Offline {
     looked_at: Option<Mono>,
 }
 
-impl Broker {
-    /// Looks who is away now.
-    pub(super) fn find_away(&self, sharing: &ShardedBridge, now: Now) -> Offline {
-        let mut away = Offline { looked_at: Some(now.mono), ..Offline::default() };
-        let pause = sharing.away.looked_at.map_or(0, |at| now.mono.millis_since(at));
-        for key in sharing.members.iter().filter(|key| self.has_backlog(**key)) {
-            let Some((false, _)) = self.link_state(*key) else { continue };
-            let before = sharing.away.waited.get(key).copied().unwrap_or(0);
-            let millis = self.away_millis(sharing, *key, now).map(|millis| millis.max(before + pause));
-            away.waited.insert(*key, millis.unwrap_or(before));
-            match millis {
-                Some(millis) if millis < sharing.wanted.patience_millis => away.has_some = true,
-                Some(_) => away.given_up.push(*key),
-                None => {}
-            }
+/// Looks who is away now.
+pub(super) fn find_away(dispatcher: &Dispatcher, sharing: &ShardedBridge, now: Now) -> Offline {
+    let mut away = Offline { looked_at: Some(now.mono), ..Offline::default() };
+    let pause = sharing.away.looked_at.map_or(0, |at| now.mono.millis_since(at));
+    for key in sharing.members.iter().filter(|key| dispatcher.has_backlog(**key)) {
+        let Some((false, _)) = link_state(dispatcher, *key) else { continue };
+        let before = sharing.away.waited.get(key).copied().unwrap_or(0);
+        let millis = away_millis(dispatcher, sharing, *key, now).map(|millis| millis.max(before + pause));
+        away.waited.insert(*key, millis.unwrap_or(before));
+        match millis {
+            Some(millis) if millis < sharing.wanted.patience_millis => away.has_some = true,
+            Some(_) => away.given_up.push(*key),
+            None => {}
         }
-        away
     }
+    away
+}
 
-    /// For so long the session's link has been down while another one of the bridge was up. `None`: it is up,
-    /// or no other one is.
-    fn away_millis(&self, sharing: &ShardedBridge, key: SessionKey, now: Now) -> Option<u64> {
-        let (false, down_since) = self.link_state(key)? else { return None };
-        let states = sharing.members.iter().filter_map(|other| self.link_state(*other));
-        let up_since = states.filter(|(is_up, _)| *is_up).map(|(_, since)| since).min()?;
-        Some(now.wall.millis_since(down_since.max(up_since)))
-    }
+/// For so long the session's link has been down while another one of the bridge was up. `None`: it is up,
+/// or no other one is.
+fn away_millis(dispatcher: &Dispatcher, sharing: &ShardedBridge, key: SessionKey, now: Now) -> Option<u64> {
+    let (false, down_since) = link_state(dispatcher, key)? else { return None };
+    let states = sharing.members.iter().filter_map(|other| link_state(dispatcher, *other));
+    let up_since = states.filter(|(is_up, _)| *is_up).map(|(_, since)| since).min()?;
+    Some(now.wall.millis_since(down_since.max(up_since)))
+}
 
-    /// Whether the session's link is up, and since when. `None`: it has not said.
-    fn link_state(&self, key: SessionKey) -> Option<(bool, Wall)> {
-        let (link, _) = Priority::split(&self.sessions[key].client_id)?;
-        let said = self.retained.get(&state_topic(link.strip_prefix(LINK_PREFIX)?))?;
-        Some((said.payload() == b"1", said.published()))
-    }
+/// Whether the session's link is up, and since when. `None`: it has not said.
+fn link_state(dispatcher: &Dispatcher, key: SessionKey) -> Option<(bool, Wall)> {
+    let (link, _) = Priority::split(&dispatcher.sessions[key].client_id)?;
+    let said = dispatcher.retained.values().get(&state_topic(link.strip_prefix(LINK_PREFIX)?))?;
+    Some((said.payload() == b"1", said.published()))
 }

@@ -11,9 +11,9 @@ use tidegate_model::api::table::SessionKey;
 use tidegate_model::message::{DeliveryOptions, Message, Qos};
 use tidegate_model::time::Now;
 
-use crate::Broker;
-use crate::dispatch::backpressure::MayWait;
-use crate::dispatch::publish::Distributed;
+use super::Dispatcher;
+use super::backpressure::MayWait;
+use super::publish::Distributed;
 use crate::journal::{Journal, Moment};
 
 /// Messages that leave behind a commit because their clients cannot wait for it, in bytes.
@@ -27,7 +27,7 @@ pub(crate) struct PendingQos0 {
     /// The commit in hand has delivered a QoS 0 message.
     delivered: bool,
     /// The message in hand leaves after this moment.
-    pub(crate) sending: Option<Moment>,
+    pub(super) sending: Option<Moment>,
     /// Memory of what leaves behind the commits in the list.
     bytes: usize,
 }
@@ -49,23 +49,23 @@ impl PendingQos0 {
     }
 }
 
-impl Broker {
+impl Dispatcher {
     /// A commit of the client, if it is one's, has been carried out with the batch being built.
     pub(crate) fn follow_commit(&mut self, client: Option<SessionKey>) {
-        let delivered = std::mem::take(&mut self.behind.delivered);
+        let delivered = std::mem::take(&mut self.qos0_order.delivered);
         if let Some(key) = client.filter(|_| delivered) {
-            self.behind.list.retain(|(other, _)| *other != key);
-            self.behind.list.push((key, self.journal.moment()));
+            self.qos0_order.list.retain(|(other, _)| *other != key);
+            self.qos0_order.list.push((key, self.journal.moment()));
         }
     }
 
     /// The message would overtake its client's last commit, and the client can wait.
     #[inline]
-    pub(crate) fn must_wait_behind(&self, key: SessionKey, message: &Message) -> bool {
-        !self.behind.list.is_empty()
-            && self.may_wait != MayWait::No
+    pub(crate) fn must_wait_behind(&self, key: SessionKey, message: &Message, may_wait: MayWait) -> bool {
+        !self.qos0_order.list.is_empty()
+            && may_wait != MayWait::No
             && message.qos() == Qos::AtMostOnce
-            && self.behind.durable_at(key).is_some()
+            && self.qos0_order.durable_at(key).is_some()
     }
 
     /// As [`distribute`](Self::distribute) for a message of the client `key`: nobody gets it before what the
@@ -78,26 +78,26 @@ impl Broker {
         key: SessionKey,
         now: Now,
     ) -> Result<Distributed, PublishOutcome> {
-        if self.behind.list.is_empty() || message.qos() != Qos::AtMostOnce {
+        if self.qos0_order.list.is_empty() || message.qos() != Qos::AtMostOnce {
             return self.distribute(message, topic, Some(key), now);
         }
-        self.behind.sending = self.behind.durable_at(key);
-        if self.behind.sending.is_some() {
-            if self.behind.bytes + message.memory() > BEHIND_BYTES_MAX {
-                self.behind.sending = None;
+        self.qos0_order.sending = self.qos0_order.durable_at(key);
+        if self.qos0_order.sending.is_some() {
+            if self.qos0_order.bytes + message.memory() > BEHIND_BYTES_MAX {
+                self.qos0_order.sending = None;
                 return Err(PublishOutcome::QuotaExceeded);
             }
-            self.behind.bytes += message.memory();
+            self.qos0_order.bytes += message.memory();
         }
         let result = self.distribute(message, topic, Some(key), now);
-        (self.behind.sending, self.behind.delivered) = (None, false);
+        (self.qos0_order.sending, self.qos0_order.delivered) = (None, false);
         result
     }
 
     /// As [`deliver_unqueued`](Self::deliver_unqueued) for a message that has waited in a queue. It has
     /// `joined` that at this moment, perhaps in a commit that is not durable yet, and what comes behind it
     /// does not overtake it.
-    pub(crate) fn deliver_unqueued_after(
+    pub(super) fn deliver_unqueued_after(
         &mut self,
         joined: Moment,
         key: SessionKey,
@@ -108,24 +108,30 @@ impl Broker {
         if self.journal.whole().is_some() || !waits {
             return self.deliver_unqueued(key, message, options);
         }
-        self.behind.sending = Some(joined);
+        self.qos0_order.sending = Some(joined);
         self.deliver_unqueued(key, message, options);
-        (self.behind.sending, self.behind.delivered) = (None, false);
+        (self.qos0_order.sending, self.qos0_order.delivered) = (None, false);
     }
 
     /// Those whose commits are durable need not wait any longer.
     #[inline]
-    pub(crate) fn forget_followers(&mut self) {
-        if self.behind.list.is_empty() {
+    pub(super) fn forget_followers(&mut self) {
+        if self.qos0_order.list.is_empty() {
             return;
         }
-        let before = self.behind.list.len();
-        self.behind.list.retain(|(_, at)| !self.journal.is_durable(*at));
-        if self.behind.list.len() < before {
+        let before = self.qos0_order.list.len();
+        self.qos0_order.list.retain(|(_, at)| !self.journal.is_durable(*at));
+        if self.qos0_order.list.len() < before {
             self.budget.make_room();
         }
-        if self.behind.list.is_empty() {
-            self.behind.bytes = 0;
+        if self.qos0_order.list.is_empty() {
+            self.qos0_order.bytes = 0;
         }
+    }
+
+    /// Discards the batch being built, of which nothing is left to write.
+    pub(crate) fn discard_batch(&mut self) {
+        self.qos0_order.bring_forward(&self.journal);
+        self.journal.give_up();
     }
 }

@@ -12,7 +12,9 @@ use tidegate_model::link::{ANSWERS, LINK_PREFIX, is_answer};
 use tidegate_model::message::{Message, Qos};
 use tidegate_model::time::Now;
 
-use super::sharding::bridge_of;
+use super::Dispatcher;
+use super::acks::AckOutcome;
+use super::placement::bridge_of;
 use crate::Broker;
 use crate::queue::overflow::Verdict;
 use crate::queue::{Owner, Queue};
@@ -57,16 +59,16 @@ impl Ledgers {
 impl Broker {
     /// The ledgers of all bridges by name, removed ones for which messages wait included.
     pub fn ledgers(&self) -> impl Iterator<Item = BridgeLedger> + '_ {
-        self.ledgers.0.iter().map(|(bridge, queues)| {
+        self.dispatcher.ledgers.0.iter().map(|(bridge, queues)| {
             let (bridge, ledger) = (bridge.clone(), queues.closed.clone());
             let mut sum = BridgeLedger { bridge, ledger, ..BridgeLedger::default() };
-            for queue in queues.open.iter().map(|key| &self.queues[*key]) {
+            for queue in queues.open.iter().map(|key| &self.dispatcher.queues[*key]) {
                 let Some((ledger, waiting)) = queue.ledger() else { continue };
                 sum.ledger.add(ledger);
                 sum.waiting += waiting;
                 sum.in_memory += if queue.is_lasting() { waiting - queue.messages() } else { waiting };
                 sum.set_aside += queue.messages_aside();
-                let since = self.queue_status(queue).waiting_since;
+                let since = self.dispatcher.queue_status(queue).waiting_since;
                 sum.waiting_since = sum.waiting_since.into_iter().chain(since).min();
             }
             sum
@@ -76,9 +78,9 @@ impl Broker {
     /// The local filters of a bridge's `out` rules.
     #[must_use]
     pub fn filters_of_bridge(&self, bridge: &str) -> Vec<String> {
-        let queues = self.ledgers.0.get(bridge).into_iter().flat_map(|queues| &queues.open);
-        let sessions = queues.filter_map(|key| match self.queues[*key].owner() {
-            Owner::Session(session) => Some(&self.sessions[session]),
+        let queues = self.dispatcher.ledgers.0.get(bridge).into_iter().flat_map(|queues| &queues.open);
+        let sessions = queues.filter_map(|key| match self.dispatcher.queues[*key].owner() {
+            Owner::Session(session) => Some(&self.dispatcher.sessions[session]),
             Owner::Group(_) => None,
         });
         let filters = sessions.flat_map(|session| session.subscriptions.keys());
@@ -89,21 +91,23 @@ impl Broker {
 
     /// A QoS 0 message for the bridge on `conn` found no room on the way there.
     pub fn count_undelivered(&mut self, conn: ConnId, message: &Message) {
-        if let Some(&key) = self.conns.get(&conn).filter(|_| !is_answer(message)) {
-            self.unqueued_left(key, Outflow::Dropped(DropCause::Qos0Congested), 1, message);
+        if let Some(&key) = self.dispatcher.sessions.by_conn().get(&conn).filter(|_| !is_answer(message)) {
+            self.dispatcher.unqueued_left(key, Outflow::Dropped(DropCause::Qos0Congested), 1, message);
         }
     }
+}
 
+impl Dispatcher {
     /// A message that matched is dropped instead of joining the queue.
     #[inline(never)]
-    pub(crate) fn drop_new(&mut self, queue: QueueKey, cause: DropCause, message: &Message) {
+    pub(super) fn drop_new(&mut self, queue: QueueKey, cause: DropCause, message: &Message) {
         self.queues[queue].count_dropped_new(cause, message);
         self.stats.dropped_new += 1;
     }
 
     /// Why the queue has no room for the message.
     #[inline(never)]
-    pub(crate) fn cause_of_no_room(&self, queue: QueueKey, message: &Message) -> DropCause {
+    pub(super) fn cause_of_no_room(&self, queue: QueueKey, message: &Message) -> DropCause {
         match (self.queues[queue].verdict(message.size()), message.qos()) {
             (Verdict::Accept, Qos::AtMostOnce) => DropCause::Qos0DiskFull,
             (Verdict::Accept, _) => DropCause::DiskFull,
@@ -113,22 +117,25 @@ impl Broker {
 
     /// A bridge reports what became of messages that the central broker did not acknowledge.
     #[inline(never)]
-    pub(crate) fn account(&mut self, key: SessionKey, account: &Account, now: Now) {
+    pub(crate) fn account(&mut self, key: SessionKey, account: &Account, now: Now) -> AckOutcome {
         let Account { delivery, outflow, messages, last } = account;
         self.stats.expired_in_bridge += if *outflow == Outflow::Expired { u64::from(*messages) } else { 0 };
         match delivery {
             Some(id) => {
                 self.queues[self.sessions[key].queue].note_topic(*outflow, last);
-                self.settle_as(key, *id, *outflow, now);
+                self.settle_as(key, *id, *outflow, now)
             }
-            None => self.unqueued_left(key, *outflow, (*messages).into(), last),
+            None => {
+                self.unqueued_left(key, *outflow, (*messages).into(), last);
+                AckOutcome::Other
+            }
         }
     }
 
     /// A QoS 0 message is about to go to a bridge without being queued. `true`: the bridge is not ready, and
     /// the message is dropped.
     #[inline(never)]
-    pub(crate) fn count_unqueued(&mut self, key: SessionKey, inflow: Inflow, message: &Message) -> bool {
+    pub(super) fn count_unqueued(&mut self, key: SessionKey, inflow: Inflow, message: &Message) -> bool {
         let session = &self.sessions[key];
         if is_answer(message) || self.queues[session.queue].ledger().is_none() {
             return false;

@@ -28,8 +28,9 @@ use tidegate_model::message::Message;
 use tidegate_model::storage::QueueId;
 use tidegate_model::time::{Mono, Now};
 
+use super::Dispatcher;
+use super::publish::{Planned, is_sys};
 use crate::Broker;
-use crate::dispatch::publish::{Planned, is_sys};
 use crate::router::Sink;
 use bridge::Bridge;
 use gaps::Change;
@@ -41,7 +42,7 @@ const GAP_BYTES_MAX: usize = 4 << 20;
 #[derive(Debug, Default)]
 pub(crate) struct RetainedSync {
     bridges: Vec<Bridge>,
-    /// When [`Broker::sync_retained`] has work.
+    /// When [`Dispatcher::sync_retained`] has work.
     deadline: Option<Mono>,
     /// Numbers the messages that bridges report as sent.
     serial: u64,
@@ -95,12 +96,14 @@ impl Broker {
     /// Deletions of retained values that a central broker may never get because too many were pending, by
     /// bridge.
     pub fn retained_deletions_missed(&self) -> impl Iterator<Item = (&str, u64)> {
-        self.retained_sync.bridges.iter().map(|bridge| (&*bridge.name, bridge.deletions_missed))
+        self.dispatcher.retained_sync.bridges.iter().map(|bridge| (&*bridge.name, bridge.deletions_missed))
     }
+}
 
+impl Dispatcher {
     /// A message with RETAIN was accepted, and has joined the queues of `plan`.
     #[inline(never)]
-    pub(crate) fn note_retained(
+    pub(super) fn note_retained(
         &mut self,
         message: &Message,
         publisher: Option<SessionKey>,
@@ -131,7 +134,7 @@ impl Broker {
 
     /// A retained value has expired. A central broker that never got it may hold an older one, which does
     /// not.
-    pub(crate) fn note_retained_expiry(&mut self, topic: &str) {
+    pub(super) fn note_retained_expiry(&mut self, topic: &str) {
         for bridge in &mut self.retained_sync.bridges {
             bridge.set_inbound(topic, false, false, &mut self.journal);
             bridge.gaps.turn_into_deletion(topic, &mut self.journal);
@@ -141,7 +144,7 @@ impl Broker {
     /// Whether a message from the session's queue keeps its RETAIN flag. An outdated one does only while all
     /// newer ones on its topic are behind it in the same queue.
     #[inline(never)]
-    pub(crate) fn keeps_retain(&self, key: SessionKey, message: &Message) -> bool {
+    pub(super) fn keeps_retain(&self, key: SessionKey, message: &Message) -> bool {
         let session = &self.sessions[key];
         let Some(at) = self.retained_sync.link_of(&session.client_id) else { return true };
         let (bridge, topic) = (&self.retained_sync.bridges[at.bridge], message.topic());
@@ -156,7 +159,7 @@ impl Broker {
     /// dead letter.
     pub(crate) fn note_retained_refusal(&mut self, key: SessionKey, message: &Message) {
         let Some(at) = self.retained_sync.link_of(&self.sessions[key].client_id) else { return };
-        let present = self.retained.get(message.topic()).map_or(&[][..], Message::payload);
+        let present = self.retained.values().get(message.topic()).map_or(&[][..], Message::payload);
         if message.retain() && message.payload() == present {
             let bridge = &mut self.retained_sync.bridges[at.bridge];
             let central = bridge.links[at.link].target().central;
@@ -166,7 +169,9 @@ impl Broker {
 
     /// A broker that takes `message` retains on its topic what this one does.
     fn is_present_value(&self, message: &Message) -> bool {
-        let Some(value) = self.retained.get(message.topic()) else { return message.payload().is_empty() };
+        let Some(value) = self.retained.values().get(message.topic()) else {
+            return message.payload().is_empty();
+        };
         value.address() == message.address()
             || (value.expires(), value.payload(), value.properties())
                 == (message.expires(), message.payload(), message.properties())

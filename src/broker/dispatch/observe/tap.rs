@@ -14,6 +14,7 @@ use tidegate_model::time::{Mono, Now, Wall};
 use tidegate_model::topic::{Filter, TopicError, matches};
 
 use crate::Broker;
+use crate::dispatch::Dispatcher;
 
 /// Who may watch at a time.
 pub const WATCHERS_MAX: usize = 8;
@@ -214,13 +215,13 @@ impl Broker {
     /// # Errors
     /// [`WatchError`] says why nobody can.
     pub fn watch_messages(&mut self, filter: &str) -> Result<u64, WatchError> {
-        let filter = self.filter_to_watch(filter)?;
-        if self.tap.watchers.len() >= WATCHERS_MAX {
+        let filter = self.dispatcher.filter_to_watch(filter)?;
+        if self.dispatcher.tap.watchers.len() >= WATCHERS_MAX {
             return Err(WatchError::Full);
         }
-        self.tap.last_id += 1;
-        self.tap.watchers.push(Watcher {
-            id: self.tap.last_id,
+        self.dispatcher.tap.last_id += 1;
+        self.dispatcher.tap.watchers.push(Watcher {
+            id: self.dispatcher.tap.last_id,
             filter,
             second: 0,
             shown: 0,
@@ -228,19 +229,13 @@ impl Broker {
             waiting_bytes: 0,
             skipped: 0,
         });
-        self.tap.update();
-        Ok(self.tap.last_id)
-    }
-
-    /// The filter, if it is one of messages.
-    pub(crate) fn filter_to_watch(&self, filter: &str) -> Result<Box<str>, WatchError> {
-        let filter = Filter::parse(filter, &self.limits)?;
-        if filter.is_shared() { Err(WatchError::Shared) } else { Ok(filter.filter) }
+        self.dispatcher.tap.update();
+        Ok(self.dispatcher.tap.last_id)
     }
 
     /// What a watcher has seen since the last call, and how many messages it was not shown.
     pub fn take_seen(&mut self, watcher: u64) -> (Vec<TappedMessage>, u64) {
-        let Some(watcher) = self.tap.watchers.iter_mut().find(|known| known.id == watcher) else {
+        let Some(watcher) = self.dispatcher.tap.watchers.iter_mut().find(|known| known.id == watcher) else {
             return (Vec::new(), 0);
         };
         watcher.waiting_bytes = 0;
@@ -249,21 +244,29 @@ impl Broker {
 
     /// Nobody watches there any more.
     pub fn end_watch(&mut self, watcher: u64) {
-        self.tap.watchers.retain(|known| known.id != watcher);
-        self.tap.update();
+        self.dispatcher.tap.watchers.retain(|known| known.id != watcher);
+        self.dispatcher.tap.update();
     }
 
     /// The topics that occur most, the first levels of them; `None`: counting has just begun.
     pub fn top_topics(&mut self, now: Now) -> Option<&[TopicRate]> {
         let fresh = || Counts { asked: now.mono, since: now.mono, topics: HashMap::new(), rates: None };
         let is_old = |counts: &Counts| now.mono.millis_since(counts.asked) > COUNT_MILLIS_MAX;
-        if self.tap.counts.as_ref().is_some_and(is_old) {
-            self.tap.counts = None;
+        if self.dispatcher.tap.counts.as_ref().is_some_and(is_old) {
+            self.dispatcher.tap.counts = None;
         }
-        let counts = self.tap.counts.get_or_insert_with(fresh);
+        let counts = self.dispatcher.tap.counts.get_or_insert_with(fresh);
         counts.look(now.mono);
-        self.tap.is_open = true;
-        self.tap.counts.as_ref()?.rates.as_deref()
+        self.dispatcher.tap.is_open = true;
+        self.dispatcher.tap.counts.as_ref()?.rates.as_deref()
+    }
+}
+
+impl Dispatcher {
+    /// The filter, if it is one of messages.
+    pub(crate) fn filter_to_watch(&self, filter: &str) -> Result<Box<str>, WatchError> {
+        let filter = Filter::parse(filter, &self.limits)?;
+        if filter.is_shared() { Err(WatchError::Shared) } else { Ok(filter.filter) }
     }
 }
 
@@ -280,7 +283,7 @@ mod tests {
 
     fn pass(broker: &mut Broker, topic: &str, payload: &[u8], millis: u64) {
         let message = Message::new(topic, payload, MessageHead::default());
-        assert!(broker.distribute(&message, topic, None, at(millis)).is_ok());
+        assert!(broker.dispatcher.distribute(&message, topic, None, at(millis)).is_ok());
     }
 
     #[test]
@@ -297,7 +300,7 @@ mod tests {
         pass(&mut broker, "a/c", b"x", 1000);
         assert_eq!(&*broker.take_seen(watcher).0[0].topic, "a/c");
         broker.end_watch(watcher);
-        assert!(!broker.tap.is_open());
+        assert!(!broker.dispatcher.tap.is_open());
     }
 
     #[test]
@@ -329,7 +332,7 @@ mod tests {
         let shown: Vec<_> = rates.iter().map(|rate| (&*rate.topic, rate.per_s)).collect();
         assert_eq!(shown, [("hall/1/pump/#", 2.0), ("hall/1", 1.0)]);
         pass(&mut broker, "a", b"", 4001 + COUNT_MILLIS_MAX);
-        assert!(!broker.tap.is_open(), "nobody asks any more");
+        assert!(!broker.dispatcher.tap.is_open(), "nobody asks any more");
     }
 
     #[test]

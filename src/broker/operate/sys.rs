@@ -14,9 +14,8 @@ use tidegate_model::time::Now;
 use tidegate_model::topic;
 
 use crate::Broker;
-use crate::dispatch::classes::Treatment;
+use crate::dispatch::Dispatcher;
 use crate::dispatch::publish::is_sys;
-use crate::router::Sink;
 
 /// Subscriptions that wait for their first values; more get them with the next interval.
 const ASKS_MAX: usize = 256;
@@ -35,44 +34,26 @@ struct SysRequest {
 pub(crate) struct SysTopics {
     on: bool,
     /// Subscriptions whose filters begin with `$SYS`.
-    pub(crate) subscriptions: usize,
+    subscriptions: usize,
     asks: Vec<SysRequest>,
 }
 
+impl SysTopics {
+    pub(crate) fn add_subscription(&mut self, filter: &str) {
+        self.subscriptions += usize::from(is_sys_filter(filter));
+    }
+
+    pub(crate) fn remove_subscription(&mut self, filter: &str) {
+        self.subscriptions -= usize::from(is_sys_filter(filter));
+    }
+
+    #[cfg(any(test, feature = "simulation"))]
+    pub(crate) fn subscriptions(&self) -> usize {
+        self.subscriptions
+    }
+}
+
 impl Broker {
-    /// From now on a driver answers subscriptions to `$SYS/`.
-    pub fn enable_sys(&mut self) {
-        self.sys.on = true;
-    }
-
-    /// Somebody has subscribed to topics below `$SYS/`.
-    #[must_use]
-    pub fn sys_is_wanted(&self) -> bool {
-        self.sys.subscriptions > 0
-    }
-
-    /// A new subscription waits for its first values, and knows that it is granted.
-    #[must_use]
-    #[inline]
-    pub fn sys_is_asked(&self) -> bool {
-        !self.sys.asks.is_empty() && self.sys.asks.iter().any(|ask| self.sys_ask_is_due(ask))
-    }
-
-    fn sys_ask_is_due(&self, ask: &SysRequest) -> bool {
-        self.sessions.get(ask.session).is_none_or(|s| s.conn != Some(ask.conn) || s.waiting == 0)
-    }
-
-    pub(crate) fn ask_for_sys(&mut self, key: SessionKey, filter: &str, ids: Option<Arc<[u32]>>) {
-        let Some(conn) = self.sessions[key].conn else { return };
-        if !self.sys.on || !is_sys_filter(filter) {
-            return;
-        }
-        self.sys.asks.retain(|ask| ask.session != key || *ask.filter != *filter);
-        if self.sys.asks.len() < ASKS_MAX {
-            self.sys.asks.push(SysRequest { session: key, conn, filter: filter.into(), ids });
-        }
-    }
-
     /// Sends `values`, topics and their payloads: to the new subscriptions that wait, or, at an interval, to
     /// everybody.
     pub fn publish_sys<'a>(
@@ -81,9 +62,57 @@ impl Broker {
         to_everybody: bool,
         now: Now,
     ) {
-        let mut asks = std::mem::take(&mut self.sys.asks);
+        self.operate.sys.publish_sys(&mut self.dispatcher, values, to_everybody, now);
+    }
+
+    /// From now on a driver answers subscriptions to `$SYS/`.
+    pub fn enable_sys(&mut self) {
+        self.operate.sys.on = true;
+    }
+
+    /// Somebody has subscribed to topics below `$SYS/`.
+    #[must_use]
+    pub fn sys_is_wanted(&self) -> bool {
+        self.operate.sys.subscriptions > 0
+    }
+
+    /// A new subscription waits for its first values, and knows that it is granted.
+    #[must_use]
+    #[inline]
+    pub fn sys_is_asked(&self) -> bool {
+        !self.operate.sys.asks.is_empty()
+            && self.operate.sys.asks.iter().any(|ask| sys_ask_is_due(&self.dispatcher, ask))
+    }
+}
+
+impl SysTopics {
+    pub(crate) fn ask_for_sys(
+        &mut self,
+        dispatcher: &Dispatcher,
+        key: SessionKey,
+        filter: &str,
+        ids: Option<Arc<[u32]>>,
+    ) {
+        let Some(conn) = dispatcher.sessions[key].conn else { return };
+        if !self.on || !is_sys_filter(filter) {
+            return;
+        }
+        self.asks.retain(|ask| ask.session != key || *ask.filter != *filter);
+        if self.asks.len() < ASKS_MAX {
+            self.asks.push(SysRequest { session: key, conn, filter: filter.into(), ids });
+        }
+    }
+
+    fn publish_sys<'a>(
+        &mut self,
+        dispatcher: &mut Dispatcher,
+        values: impl Iterator<Item = (&'a str, &'a str)>,
+        to_everybody: bool,
+        now: Now,
+    ) {
+        let mut asks = std::mem::take(&mut self.asks);
         let (due, later): (Vec<SysRequest>, Vec<SysRequest>) =
-            asks.drain(..).partition(|ask| self.sys_ask_is_due(ask));
+            asks.drain(..).partition(|ask| sys_ask_is_due(dispatcher, ask));
         for (topic, payload) in values {
             let head = MessageHead {
                 qos: Qos::AtMostOnce,
@@ -93,36 +122,25 @@ impl Broker {
                 properties: None,
             };
             let message = Message::new(topic, payload.as_bytes(), head);
-            due.iter().for_each(|ask| self.answer_sys(ask, &message));
+            due.iter().for_each(|ask| answer_sys(dispatcher, ask, &message));
             if to_everybody {
-                self.send_sys(&message, now);
+                dispatcher.send_sys(&message, now);
             }
         }
-        self.sys.asks = later;
+        self.asks = later;
     }
+}
 
-    fn answer_sys(&mut self, ask: &SysRequest, message: &Message) {
-        let there = self.sessions.get(ask.session).is_some_and(|session| session.conn == Some(ask.conn));
-        if there && topic::matches(&ask.filter, message.topic()) {
-            let options =
-                DeliveryOptions { qos: Qos::AtMostOnce, retain: true, subscription_ids: ask.ids.clone() };
-            self.deliver_unqueued(ask.session, message, options);
-        }
-    }
+fn sys_ask_is_due(dispatcher: &Dispatcher, ask: &SysRequest) -> bool {
+    dispatcher.sessions.get(ask.session).is_none_or(|s| s.conn != Some(ask.conn) || s.waiting == 0)
+}
 
-    fn send_sys(&mut self, message: &Message, now: Now) {
-        let routes = self.router.route(message.topic());
-        let mut plan = std::mem::take(&mut self.plan);
-        // It joins no queue, so none can refuse it.
-        if self.plan_routes(&routes, Treatment::default(), message, None, &mut plan).is_ok() {
-            plan.retain(|planned| match planned.sink {
-                Sink::Session(key) => self.sessions[key].conn.is_some(),
-                Sink::Group(_) => true,
-            });
-            self.offer_planned(message, &mut plan, now);
-        }
-        plan.clear();
-        self.plan = plan;
+fn answer_sys(dispatcher: &mut Dispatcher, ask: &SysRequest, message: &Message) {
+    let there = dispatcher.sessions.get(ask.session).is_some_and(|session| session.conn == Some(ask.conn));
+    if there && topic::matches(&ask.filter, message.topic()) {
+        let options =
+            DeliveryOptions { qos: Qos::AtMostOnce, retain: true, subscription_ids: ask.ids.clone() };
+        dispatcher.deliver_unqueued(ask.session, message, options);
     }
 }
 

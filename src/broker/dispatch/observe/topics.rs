@@ -16,6 +16,7 @@ use tidegate_model::refusals::text::plain;
 use tidegate_model::time::{Now, Wall};
 
 use crate::Broker;
+use crate::dispatch::Dispatcher;
 
 /// As long as a client sends no more messages in a second, each is counted.
 pub const ALL_PER_S_MAX: u32 = 4;
@@ -114,24 +115,20 @@ fn is_counted(noted: &mut u32, now: Now) -> bool {
 }
 
 impl Broker {
-    /// A client has published to the topic.
-    #[inline]
-    pub(crate) fn note_topic(&mut self, key: SessionKey, topic: &str, now: Now) {
-        let session = &mut self.sessions[key];
-        if is_counted(&mut session.counted, now) {
-            self.topics.add(&session.client_id, topic, now.wall);
-        }
-    }
-
     /// The topic that clients have published to most, of those that none of `filters` matches. The counts are
     /// samples, so of two that are almost equally busy either may be named.
     #[must_use]
     pub fn busiest_topic_outside(&self, filters: &[&str]) -> Option<Box<str>> {
-        let links = self.sessions.iter().filter(|(_, session)| session.internal);
-        let links: Vec<u64> = links.map(|(_, link)| self.topics.hasher.hash_one(&*link.client_id)).collect();
+        let links = self.dispatcher.sessions.iter().filter(|(_, session)| session.internal);
+        let links: Vec<u64> =
+            links.map(|(_, link)| self.dispatcher.topics.hasher.hash_one(&*link.client_id)).collect();
         let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
-        for place in
-            self.topics.places.iter().filter(|place| place.sent.count > 0 && !links.contains(&place.client))
+        for place in self
+            .dispatcher
+            .topics
+            .places
+            .iter()
+            .filter(|place| place.sent.count > 0 && !links.contains(&place.client))
         {
             *counts.entry(&place.sent.topic).or_default() += u64::from(place.sent.count);
         }
@@ -146,7 +143,18 @@ impl Broker {
     /// The last topics that a client has published to, the latest first.
     #[must_use]
     pub fn topics_of(&self, client_id: &str) -> Vec<SentTo> {
-        self.topics.of(client_id)
+        self.dispatcher.topics.of(client_id)
+    }
+}
+
+impl Dispatcher {
+    /// A client has published to the topic.
+    #[inline]
+    pub(crate) fn note_topic(&mut self, key: SessionKey, topic: &str, now: Now) {
+        let session = &mut self.sessions[key];
+        if is_counted(&mut session.counted, now) {
+            self.topics.add(&session.client_id, topic, now.wall);
+        }
     }
 }
 

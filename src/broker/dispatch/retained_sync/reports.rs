@@ -14,7 +14,7 @@ use super::LinkAt;
 use super::bridge::Target;
 use super::gaps::{CentralId, Change};
 use super::resend::Schedule;
-use crate::Broker;
+use crate::dispatch::Dispatcher;
 use crate::dispatch::publish::is_sys;
 
 /// Unconfirmed messages of a link that are remembered. Beyond it the oldest counts as lost.
@@ -39,7 +39,7 @@ struct Sent {
     serial: Option<u64>,
 }
 
-impl Broker {
+impl Dispatcher {
     pub(crate) fn take_retained_report(&mut self, key: SessionKey, report: RetainedReport, now: Now) {
         let session = &self.sessions[key];
         let at = self.retained_sync.link_of(&session.client_id).filter(|_| session.internal);
@@ -113,7 +113,7 @@ impl Broker {
     fn note_sent(&mut self, at: LinkAt, message: &Message, now: Now) -> Option<Sent> {
         let (bridge, topic) = (&self.retained_sync.bridges[at.bridge], message.topic());
         // The statistics below $SYS/ have the flag, and are no retained values here.
-        if !bridge.syncs(topic) || is_sys(topic) && self.retained.get(topic).is_none() {
+        if !bridge.syncs(topic) || is_sys(topic) && self.retained.values().get(topic).is_none() {
             return None;
         }
         let central = bridge.links[at.link].target().central;
@@ -184,7 +184,7 @@ impl Broker {
             return;
         }
         if state.gaps.get(central, topic).is_none() {
-            let is_deletion = self.retained.get(topic).is_none();
+            let is_deletion = self.retained.values().get(topic).is_none();
             let change = Change { is_deletion, is_stored: self.is_stored_topic(topic), queue: None };
             let has_room = self.has_room_for_gap(bridge, now);
             self.retained_sync.bridges[bridge].open(central, topic, change, has_room, &mut self.journal);

@@ -16,7 +16,7 @@ use tidegate_model::topic;
 
 use super::LinkAt;
 use super::gaps::CentralId;
-use crate::Broker;
+use crate::dispatch::Dispatcher;
 use crate::queue::QueueRef;
 
 /// Time between two slices, in milliseconds.
@@ -74,7 +74,7 @@ impl Slice {
     }
 }
 
-impl Broker {
+impl Dispatcher {
     /// Does what is due: follows changed lists of brokers, keeps the bound, queues slices.
     pub(crate) fn sync_retained(&mut self, now: Now) {
         if self.retained_sync.deadline.take_if(|at| *at <= now.mono).is_none() {
@@ -127,12 +127,14 @@ impl Broker {
     fn sync_link(&mut self, at: LinkAt, now: Now) -> Option<Mono> {
         let link = &self.retained_sync.bridges[at.bridge].links[at.link];
         let connection = link.connection.as_ref().filter(|_| !link.is_over)?;
-        if !self.conns.contains_key(&connection.conn) {
+        if !self.sessions.by_conn().contains_key(&connection.conn) {
             self.on_down(at);
             return None;
         }
         let mut tails = connection.schedule.tails.iter();
-        if self.full || !tails.all(|(key, queue, tail)| self.has_settled_before(*key, *queue, *tail)) {
+        if self.disk.store_is_full()
+            || !tails.all(|(key, queue, tail)| self.has_settled_before(*key, *queue, *tail))
+        {
             return Some(now.mono.plus_millis(SLICE_PAUSE_MILLIS));
         }
         let target = self.retained_sync.bridges[at.bridge].links[at.link].target_mut();
@@ -171,7 +173,7 @@ impl Broker {
         let bridge = &self.retained_sync.bridges[at.bridge];
         let central = bridge.links[at.link].target().central;
         let gap = bridge.gaps.get(central, topic).copied();
-        let message = self.retained.get(topic).cloned().or_else(|| {
+        let message = self.retained.values().get(topic).cloned().or_else(|| {
             let head = MessageHead {
                 qos: Qos::AtLeastOnce,
                 retain: true,
@@ -202,8 +204,13 @@ impl Broker {
             let Some(sweep) = &self.retained_sync.bridges[at.bridge].links[at.link].target().sweep else {
                 return false;
             };
-            let values: Vec<Message> =
-                self.retained.iter_after(sweep.after.as_deref()).take(SLICE_MESSAGES_MAX).cloned().collect();
+            let values: Vec<Message> = self
+                .retained
+                .values()
+                .iter_after(sweep.after.as_deref())
+                .take(SLICE_MESSAGES_MAX)
+                .cloned()
+                .collect();
             let done = values.iter().take_while(|value| self.sweep_value(at, value, slice, now)).count();
             let sweep = &mut self.retained_sync.bridges[at.bridge].links[at.link].target_mut().sweep;
             if values.is_empty() {

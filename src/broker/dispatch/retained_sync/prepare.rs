@@ -16,6 +16,7 @@ use super::bridge::{Bridge, Link, Target};
 use super::gaps::{CentralId, Change};
 use super::{LinkAt, rows};
 use crate::Broker;
+use crate::dispatch::Dispatcher;
 use crate::journal::Journal;
 
 /// Central brokers of a bridge that are remembered while no link uses them.
@@ -31,6 +32,12 @@ pub(super) fn target_of(rules: &[RetainedRule], topic: &str) -> Option<u64> {
 impl Broker {
     /// Puts the configuration into force. To be called behind [`prepare_upstreams`](Self::prepare_upstreams).
     pub fn prepare_retained(&mut self, wanted: Vec<RetainedBridge>, now: Now) {
+        self.dispatcher.prepare_retained(wanted, now);
+    }
+}
+
+impl Dispatcher {
+    fn prepare_retained(&mut self, wanted: Vec<RetainedBridge>, now: Now) {
         let bridges = std::mem::take(&mut self.retained_sync.bridges);
         let is_wanted = |bridge: &Bridge| wanted.iter().any(|other| other.name == bridge.name);
         let (kept, removed): (Vec<Bridge>, Vec<Bridge>) = bridges.into_iter().partition(is_wanted);
@@ -41,7 +48,7 @@ impl Broker {
             self.prepare_retained_links(at, links);
             let bridge = &mut self.retained_sync.bridges[at];
             bridge.inbound.retain(|topic| {
-                let exists = self.retained.get(topic).is_some();
+                let exists = self.retained.values().get(topic).is_some();
                 if !exists {
                     self.journal.delete_leftover(Space::Broker, rows::inbound_key(&name, topic));
                 }
@@ -114,7 +121,7 @@ impl Broker {
         let old_brokers = Brokers::new(old_list.iter().map(|(name, weight)| (&**name, *weight)));
         let mut after: Option<Box<str>> = None;
         loop {
-            let values = self.retained.iter_after(after.as_deref()).take(SCAN_VALUES_MAX);
+            let values = self.retained.values().iter_after(after.as_deref()).take(SCAN_VALUES_MAX);
             let mut topics: Vec<Box<str>> = values.map(|value| value.topic().into()).collect();
             for topic in &topics {
                 let bridge = &self.retained_sync.bridges[at];

@@ -1,0 +1,36 @@
+//! A client's acknowledgements, and their consequences outside of the dispatcher.
+
+use tidegate_model::api::CloseReason;
+use tidegate_model::api::table::SessionKey;
+use tidegate_model::refusals::Cause;
+use tidegate_model::time::Now;
+
+use crate::Broker;
+use crate::dispatch::Dispatcher;
+use crate::dispatch::acks::AckOutcome;
+
+impl Broker {
+    /// Lets the dispatcher take an acknowledgement of the session, and acts on the outcome.
+    #[inline(always)]
+    pub(crate) fn acknowledge(
+        &mut self,
+        key: SessionKey,
+        now: Now,
+        take: impl FnOnce(&mut Dispatcher) -> AckOutcome,
+    ) {
+        match take(&mut self.dispatcher) {
+            AckOutcome::Settled => self.links.sharding.settled_upstream(&mut self.dispatcher, key, now),
+            AckOutcome::Other => {}
+            AckOutcome::Violation => self.violation(key, now),
+        }
+    }
+
+    /// The peer broke the rules.
+    #[cold]
+    pub(super) fn violation(&mut self, key: SessionKey, now: Now) {
+        self.dispatcher.stats.violations += 1;
+        self.dispatcher
+            .notice(key, "", |_| (Cause::Protocol, "a packet does not belong to what goes on".to_owned()));
+        self.close(key, CloseReason::ProtocolViolation, now);
+    }
+}

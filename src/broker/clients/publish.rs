@@ -1,0 +1,91 @@
+//! A client's PUBLISH: whether it may be published, and what its client hears. [`Dispatcher::distribute`]
+//! finds the receivers, checks for room and enqueues.
+
+use tidegate_model::api::table::SessionKey;
+use tidegate_model::api::{ClientCommand, ClientEvent, PublishOutcome, PublishRequest};
+use tidegate_model::message::{Message, Qos};
+use tidegate_model::time::Now;
+
+use crate::Broker;
+use crate::dispatch::backpressure::{Handled, MayWait};
+use crate::dispatch::publish::{Distributed, is_sys};
+use crate::journal::Moment;
+
+impl Broker {
+    pub(crate) fn publish(
+        &mut self,
+        key: SessionKey,
+        request: PublishRequest,
+        may_wait: MayWait,
+        now: Now,
+    ) -> Handled {
+        if self.transactions.follows_a_move(&self.dispatcher, key, may_wait)
+            || self.dispatcher.must_wait_behind(key, &request.message, may_wait)
+        {
+            return Handled::retry(ClientCommand::Publish(request));
+        }
+        let PublishRequest { tag, message } = request;
+        if message.qos() == Qos::ExactlyOnce && self.dispatcher.acknowledge_duplicate(key, tag) {
+            return Handled::Done;
+        }
+        let topic = message.topic();
+        let result = match self.authorize(key, &message, topic) {
+            Err(refused) => Err(refused),
+            Ok(()) if self.links.intercepts(&self.dispatcher, key, &message) => {
+                Ok(Distributed::not_stored(PublishOutcome::NoSubscribers))
+            }
+            Ok(()) => self.dispatcher.distribute_behind(&message, topic, key, now),
+        };
+        match result {
+            Ok(done) => {
+                self.dispatcher.acknowledge_publish(key, tag, &message, done, now);
+                Handled::Done
+            }
+            Err(refused) => self.reject_publish(key, PublishRequest { tag, message }, refused, may_wait),
+        }
+    }
+
+    /// Whether the client may publish the message now.
+    #[inline(always)]
+    fn authorize(&self, key: SessionKey, message: &Message, topic: &str) -> Result<(), PublishOutcome> {
+        let may_be_sys =
+            self.dispatcher.sessions[key].internal || is_sys(topic) && self.tells_own_state(key, topic);
+        if !self.dispatcher.topic_is_valid(topic, may_be_sys) {
+            Err(PublishOutcome::TopicInvalid)
+        } else if !self.dispatcher.may_publish_to(key, topic) {
+            Err(PublishOutcome::NotAuthorized)
+        } else if message.qos() != Qos::AtMostOnce && self.links.follows_rejected(key, topic) {
+            Err(PublishOutcome::QuotaExceeded)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// The message waits for room if its client can. Otherwise the client is told, unless it has QoS 0.
+    #[cold]
+    fn reject_publish(
+        &mut self,
+        key: SessionKey,
+        request: PublishRequest,
+        outcome: PublishOutcome,
+        may_wait: MayWait,
+    ) -> Handled {
+        let lacks_room = outcome == PublishOutcome::QuotaExceeded;
+        if lacks_room && self.dispatcher.waits_for_room(&request.message, may_wait) {
+            return Handled::retry(ClientCommand::Publish(request));
+        }
+        let PublishRequest { tag, message } = request;
+        self.dispatcher.notice_publish(key, &message, outcome);
+        self.dispatcher.count_published(&message, Some(outcome));
+        let qos = message.qos();
+        if qos == Qos::AtMostOnce {
+            return Handled::Done;
+        }
+        if lacks_room && self.dispatcher.sessions[key].internal {
+            self.links.note_rejected(key, message.topic());
+        }
+        let event = ClientEvent::Published { tag, qos, outcome };
+        self.dispatcher.answer(key, Moment::PAST, event.clone());
+        Handled::Refused(Box::new(event))
+    }
+}

@@ -1,0 +1,184 @@
+//! The broker's counters, and the status of a queue.
+
+use tidegate_model::api::table::{QueueKey, SessionKey};
+use tidegate_model::storage::QueueId;
+use tidegate_model::time::Wall;
+
+use crate::dispatch::Dispatcher;
+use crate::queue::{Owner, Queue, QueueCounters};
+
+/// Counters since the start; each only grows.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Stats {
+    /// Connections that opened a session.
+    pub connects: u64,
+    /// Most connections with a session at a time.
+    pub connected_max: u64,
+    /// Retained messages that were stored.
+    pub retained_stored: u64,
+    /// Connection requests refused.
+    pub connects_refused: u64,
+    /// Connections ended by another one with the same client identifier.
+    pub takeovers: u64,
+    /// Connections ended because they broke the rules.
+    pub violations: u64,
+    /// Commands of unknown or closed connections, ignored.
+    pub commands_ignored: u64,
+    /// Acknowledgements for deliveries that are not in flight, ignored.
+    pub acknowledgements_ignored: u64,
+    /// Sessions that ended because nobody came back in time.
+    pub sessions_expired: u64,
+    /// Messages published by clients, by quality of service.
+    pub published: [u64; 3],
+    /// Their payloads' and topics' stored sizes.
+    pub published_bytes: u64,
+    /// QoS 2 messages that were sent again and not taken a second time.
+    pub published_again: u64,
+    /// Messages that nobody had subscribed to.
+    pub published_to_nobody: u64,
+    /// Messages refused because a queue, the disk or the retained messages' space is full.
+    pub refused_quota: u64,
+    /// Messages refused because of their topic.
+    pub refused_topic: u64,
+    /// Copies found in the store at the start.
+    pub restored: u64,
+    /// Messages and wills that access rules refused.
+    pub denied_publishes: u64,
+    /// Filters that access rules refused.
+    pub denied_subscribes: u64,
+    /// Queued copies dropped because their client may not read them any more.
+    pub dropped_denied: u64,
+    /// Connections ended because their login no longer counts.
+    pub logins_ended: u64,
+    /// Copies that joined a queue (one message may join many). With `restored`, it is the sum of what was
+    /// settled, refused by its consumer, dropped after it had joined, and what is queued now.
+    pub enqueued: u64,
+    /// Deliveries sent, by quality of service, repeated ones included.
+    pub delivered: [u64; 3],
+    /// Their stored sizes.
+    pub delivered_bytes: u64,
+    /// Deliveries sent again.
+    pub redelivered: u64,
+    /// Queued copies that their consumer took.
+    pub settled: u64,
+    /// Queued copies of durable queues that were settled before they were written, and never were.
+    pub never_written: u64,
+    /// Queued copies that their consumer refused.
+    pub settled_refused: u64,
+    /// QoS 0 copies not sent: their client was away.
+    pub dropped_offline: u64,
+    /// QoS 0 copies not sent: their client was too slow.
+    pub dropped_congested: u64,
+    /// Copies dropped because their time was over.
+    pub dropped_expired: u64,
+    /// Copies whose time ran out after a bridge had got them. They count as settled, too.
+    pub expired_in_bridge: u64,
+    /// Queued copies dropped to make room.
+    pub dropped_oldest: u64,
+    /// New copies dropped because their queue was full.
+    pub dropped_new: u64,
+    /// Queued copies that ended with their session.
+    pub dropped_with_session: u64,
+    /// Queued copies that an operator removed.
+    pub purged: u64,
+    /// Copies sent to browsers.
+    pub browsed: u64,
+    /// Messages that became dead letters.
+    pub dead_letters: u64,
+    /// Transactions committed.
+    pub transactions_committed: u64,
+    /// Prepared transactions rolled back because nobody decided in time.
+    pub prepared_timed_out: u64,
+    /// Transactions that outgrew the memory for them: a part of them went to the store.
+    pub transactions_spilled: u64,
+    /// Transactions that ended without effect.
+    pub transactions_aborted: u64,
+    /// Copies that went from a shared subscription's queue to a member's own.
+    pub moved: u64,
+    /// Shared deliveries that came back from a member.
+    pub returned: u64,
+    /// Wills published.
+    pub wills: u64,
+    /// Retained messages not kept, for lack of room.
+    pub retained_refused: u64,
+    /// Retained messages whose time was over.
+    pub retained_expired: u64,
+    /// Page requests.
+    pub loads: u64,
+    /// Windows cut down because memory ran short.
+    pub windows_trimmed: u64,
+}
+
+/// One queue as an operator sees it.
+#[derive(Clone, Copy, Debug)]
+pub struct QueueStatus<'a> {
+    /// Client identifier, or `$share/<group>/<filter>`.
+    pub name: &'a str,
+    /// Its number in the store; `None`: in memory only.
+    pub id: Option<QueueId>,
+    /// It outlives this process.
+    pub lasting: bool,
+    /// A client is connected that takes from it.
+    pub connected: bool,
+    /// Unsettled messages.
+    pub messages: u64,
+    /// Their sizes' sum.
+    pub bytes: u64,
+    /// Messages sent and not acknowledged.
+    pub inflight: u32,
+    /// Memory of its window in bytes.
+    pub in_memory_bytes: usize,
+    /// A part of it is on the disk alone.
+    pub spilled: bool,
+    /// What happened to its messages.
+    pub counters: QueueCounters,
+    /// When the oldest message was published that nobody has acknowledged, as far as it is known.
+    pub waiting_since: Option<Wall>,
+}
+
+impl Dispatcher {
+    pub(crate) fn queue_status<'a>(&'a self, queue: &'a Queue) -> QueueStatus<'a> {
+        let (name, connected) = match queue.owner() {
+            Owner::Session(key) => {
+                let session = &self.sessions[key];
+                (&*session.client_id, session.conn.is_some())
+            }
+            Owner::Group(key) => {
+                let group = &self.groups[key];
+                (group.name(), self.group_is_connected(key))
+            }
+        };
+        QueueStatus {
+            name,
+            id: queue.id(),
+            lasting: queue.is_lasting(),
+            connected,
+            messages: queue.messages(),
+            bytes: queue.bytes(),
+            inflight: queue.unsettled(),
+            in_memory_bytes: queue.window_memory(),
+            spilled: queue.is_spilled(),
+            counters: queue.counters(),
+            waiting_since: self.oldest_of(queue),
+        }
+    }
+
+    /// When the oldest message of a queue was published, whether it waits or is in flight, as far as it is
+    /// known.
+    pub(crate) fn oldest_of(&self, queue: &Queue) -> Option<Wall> {
+        let under_way = |session: SessionKey, own: QueueKey| self.sessions[session].inflight.oldest_of(own);
+        let sent = match queue.owner() {
+            Owner::Session(key) => under_way(key, self.sessions[key].queue),
+            Owner::Group(key) => {
+                let group = &self.groups[key];
+                group.members().iter().filter_map(|member| under_way(member.session, group.queue())).min()
+            }
+        };
+        // What waits for a removed rule is not late.
+        let waiting = match queue.messages_unmatched() {
+            0 => queue.waiting_since(),
+            _ => queue.next_matched().map(|entry| entry.message.published()),
+        };
+        sent.into_iter().chain(waiting).min()
+    }
+}

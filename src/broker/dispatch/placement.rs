@@ -1,0 +1,170 @@
+//! Which of a bridge's queues a message joins: there is one for each central broker and priority.
+//!
+//! `$bridge/dc` is the queue of the link `dc`, with everything of normal priority. `$bridge/dc:high` and
+//! `$bridge/dc:low` are beside it where rules ask for them, and `$bridge/dc:live` where what is new is to
+//! overtake what has waited. No name of a link holds a colon, so none of these names can be that of another
+//! link.
+//!
+//! A message joins one of them, whichever rules match it: the one that leaves first.
+
+use std::cell::RefCell;
+use std::fmt::Debug;
+
+use tidegate_model::api::table::SessionKey;
+use tidegate_model::glob::pattern_matches;
+use tidegate_model::limits::{Limits, QueueLimits, QueueRule};
+use tidegate_model::link::LINK_PREFIX;
+use tidegate_model::link::placement::Brokers;
+use tidegate_model::link::priority::Priority;
+use tidegate_model::link::sharding::{BrokerList, ShardingConfig};
+
+use super::Dispatcher;
+use crate::queue::overflow::limits_for;
+use crate::session::share::Share;
+use crate::session::table::Sessions;
+
+/// The bounds of a client's queue. What a rule says of a bridge holds for each of its queues, unless an
+/// earlier rule names one of them.
+pub(crate) fn limits_of_client(limits: &Limits, name: &str) -> QueueLimits {
+    let Some((link, _)) = Priority::split(name) else { return limits_for(limits, name) };
+    let names = [name, link, bridge_of(link)];
+    let of_one = |rule: &&QueueRule| names.iter().any(|name| pattern_matches(&rule.client_pattern, name));
+    limits.queue_rules.iter().find(of_one).map_or(limits.queue, |rule| rule.limits)
+}
+
+/// How the topics of one bridge are divided among its central brokers now.
+#[derive(Debug)]
+pub(crate) struct Placement {
+    config: ShardingConfig,
+    /// The list in force, which may not be the configured one yet.
+    list: BrokerList,
+    /// The same, ready to rank.
+    brokers: Brokers,
+    /// The main sessions of these brokers, in the order of the list.
+    owners: Vec<SessionKey>,
+    /// The last topic that was asked for, and its owner: all sessions of the bridge ask in turn.
+    last: RefCell<(String, Option<SessionKey>)>,
+}
+
+impl Placement {
+    pub(crate) fn new(config: &ShardingConfig, list: &BrokerList, sessions: &Sessions) -> Self {
+        let owner = |name: &str| sessions.of_client(&queue_of(&config.bridge, name));
+        let owners = list.iter().map(|(name, _)| owner(name).expect("each broker in force has its session"));
+        Self {
+            config: config.clone(),
+            list: list.clone(),
+            brokers: Brokers::new(list.iter().map(|(name, weight)| (&**name, *weight))),
+            owners: owners.collect(),
+            last: RefCell::default(),
+        }
+    }
+
+    /// The own session of the broker that gets messages on this topic.
+    fn owner(&self, topic: &str) -> Option<SessionKey> {
+        if let [only] = &self.owners[..] {
+            return Some(*only);
+        }
+        let mut last = self.last.borrow_mut();
+        if last.0 != topic || last.1.is_none() {
+            let (key, masters) = self.config.keys.key(topic);
+            last.1 = self.brokers.master(key, masters, self.config.gateway).map(|at| self.owners[at]);
+            last.0.clear();
+            last.0.push_str(topic);
+        }
+        last.1
+    }
+}
+
+impl Dispatcher {
+    /// The session `publisher` is `key`, or belongs to the same bridge.
+    #[inline]
+    pub(super) fn is_same_client(&self, publisher: Option<SessionKey>, key: SessionKey) -> bool {
+        let Some(publisher) = publisher else { return false };
+        let share = self.sessions[key].share.as_ref();
+        let is_shared =
+            |share: &Share| share.speaker == publisher || self.is_of_same_bridge(publisher, share);
+        publisher == key || share.is_some_and(|share| is_shared(share))
+    }
+
+    /// A message on this topic joins this queue of its bridge, not another one.
+    #[inline(never)]
+    pub(super) fn may_join(&self, share: &Share, topic: &str) -> bool {
+        let of_speaker = self.sessions.get(share.speaker).and_then(|session| session.share.as_ref());
+        share.has(topic, of_speaker.is_some_and(|share| share.leads)) && self.is_owner(share, topic)
+    }
+
+    /// Messages on this topic belong to the broker whose link has this share.
+    #[inline]
+    fn is_owner(&self, share: &Share, topic: &str) -> bool {
+        share.upstreams.is_none_or(|at| self.placements[at].owner(topic) == Some(share.speaker))
+    }
+
+    /// The list by which a bridge shares its topics. `None`: it has one broker.
+    pub(super) fn list_in_force(&self, bridge: &str) -> Option<&BrokerList> {
+        self.placement_of(bridge).map(|placement| &placement.list)
+    }
+
+    /// The client identifier of the link that gets a topic. `None`: the bridge has one broker.
+    pub(super) fn owner_of_topic(&self, bridge: &str, topic: &str) -> Option<&str> {
+        Some(&self.sessions.get(self.placement_of(bridge)?.owner(topic)?)?.client_id)
+    }
+
+    /// An earlier `list`, of which `brokers` was made, gave the topic to the link that has it now. An empty
+    /// one stands for a bridge with one broker.
+    pub(super) fn had_same_broker(
+        &self,
+        bridge: &str,
+        list: &BrokerList,
+        brokers: &Brokers,
+        topic: &str,
+    ) -> bool {
+        let Some(placement) = self.placement_of(bridge) else {
+            return list.iter().all(|(name, _)| name.is_empty());
+        };
+        let (key, masters) = placement.config.keys.key(topic);
+        let master =
+            if list.is_empty() { None } else { brokers.master(key, masters, placement.config.gateway) };
+        self.owner_of_topic(bridge, topic) == Some(&queue_of(bridge, master.map_or("", |at| &list[at].0)))
+    }
+
+    /// The session publishes for a link of the same bridge.
+    #[inline(never)]
+    fn is_of_same_bridge(&self, publisher: SessionKey, share: &Share) -> bool {
+        let of_publisher = self.sessions[publisher].share.as_ref().and_then(|share| share.upstreams);
+        share.upstreams.is_some() && of_publisher == share.upstreams
+    }
+
+    fn placement_of(&self, bridge: &str) -> Option<&Placement> {
+        self.placements.iter().find(|placement| *placement.config.bridge == *bridge)
+    }
+}
+
+/// The name of a broker's own session. One without a name has that of the bridge.
+pub(crate) fn queue_of(bridge: &str, broker: &str) -> String {
+    if broker.is_empty() {
+        format!("{LINK_PREFIX}{bridge}")
+    } else {
+        format!("{LINK_PREFIX}{bridge}/{broker}")
+    }
+}
+
+/// The name of the bridge's own queue in that of one of its links: `$bridge/dc` of `$bridge/dc/a`.
+pub(crate) fn bridge_of(link: &str) -> &str {
+    let name = link.strip_prefix(LINK_PREFIX).unwrap_or(link);
+    let end = name.find('/').unwrap_or(name.len());
+    &link[..link.len() - name.len() + end]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_name_of_a_queue_tells_the_link_and_the_priority() {
+        for priority in Priority::ALL {
+            let name = priority.queue_of("$bridge/dc/a");
+            assert_eq!(Priority::split(&name), Some(("$bridge/dc/a", priority)), "{name}");
+        }
+        assert_eq!(Priority::split("device:high"), None);
+    }
+}

@@ -1,0 +1,192 @@
+//! What the broker has counted, and views of its queues and sessions for operators.
+
+use tidegate_model::api::{ConnId, SessionExpiry};
+use tidegate_model::message::Qos;
+use tidegate_model::time::Wall;
+
+use crate::Broker;
+use crate::dispatch::classes::is_memory;
+use crate::dispatch::observe::stats::{QueueStatus, Stats};
+use crate::session::Session;
+
+/// Gauges: how things stand now.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Gauges {
+    /// Connections.
+    pub connections: usize,
+    /// Sessions, connected or not.
+    pub sessions: usize,
+    /// Durable sessions without a connection.
+    pub sessions_away: usize,
+    /// Subscriptions of all sessions.
+    pub subscriptions: usize,
+    /// Estimated memory of the subscriptions and of the cache of routes, in bytes.
+    pub subscription_memory: usize,
+    /// Shared subscriptions.
+    pub groups: usize,
+    /// Named queues.
+    pub named_queues: usize,
+    /// Open transactions.
+    pub transactions_open: usize,
+    /// Prepared transactions.
+    pub transactions_prepared: usize,
+    /// Memory of both in bytes.
+    pub transaction_memory: u64,
+    /// Bytes that transactions have in the store.
+    pub transaction_disk_bytes: u64,
+    /// Retained messages.
+    pub retained: usize,
+    /// Memory of the retained messages in bytes.
+    pub retained_bytes: u64,
+    /// Messages of all queues.
+    pub queued: u64,
+    /// Their sizes' sum.
+    pub queued_bytes: u64,
+    /// Memory of queued messages in bytes.
+    pub queue_memory: usize,
+    /// Answers and deliveries that wait for the store.
+    pub waiting_for_store: usize,
+    /// Wills that may still be published.
+    pub wills: usize,
+    /// The store takes no more.
+    pub store_full: bool,
+}
+
+/// One session as an operator sees it.
+#[derive(Clone, Copy, Debug)]
+pub struct SessionStatus<'a> {
+    /// Client identifier.
+    pub client_id: &'a str,
+    /// Its connection.
+    pub conn: Option<ConnId>,
+    /// It is stored.
+    pub durable: bool,
+    /// Part of this process.
+    pub internal: bool,
+    /// Life after the connection.
+    pub expiry: SessionExpiry,
+    /// When its connection ended; 0 while it is there.
+    pub disconnected: Wall,
+    /// Subscriptions.
+    pub subscriptions: usize,
+    /// Deliveries in flight.
+    pub inflight: u16,
+    /// QoS 2 messages received and not released.
+    pub inbound: usize,
+    /// QoS 0 messages not sent to it.
+    pub dropped_qos0: u64,
+    /// Messages of its own queue.
+    pub queued: u64,
+    /// Their sizes' sum.
+    pub queued_bytes: u64,
+    /// When the oldest of them was published, as far as it is known.
+    pub waiting_since: Option<Wall>,
+    /// The user that it belongs to; `None`: an anonymous one.
+    pub user: Option<&'a str>,
+    /// Its connection cannot take more at the moment.
+    pub congested: bool,
+}
+
+impl Broker {
+    /// Counters.
+    #[must_use]
+    pub fn stats(&self) -> &Stats {
+        &self.dispatcher.stats
+    }
+
+    /// Gauges. Looks at every queue and session: not for each turn.
+    #[must_use]
+    pub fn gauges(&self) -> Gauges {
+        Gauges {
+            connections: self.dispatcher.sessions.by_conn().len(),
+            sessions: self.dispatcher.sessions.len(),
+            sessions_away: self
+                .dispatcher
+                .sessions
+                .iter()
+                .filter(|(_, session)| session.conn.is_none())
+                .count(),
+            subscriptions: self.dispatcher.subscriptions,
+            subscription_memory: self.dispatcher.subscription_memory(),
+            groups: self.dispatcher.groups.iter().filter(|(_, group)| !is_memory(group)).count(),
+            named_queues: self.dispatcher.groups.named_count() as usize,
+            transactions_open: self.open_transactions(),
+            transactions_prepared: self.transactions.prepared_count(),
+            transaction_memory: self.transactions.memory_bytes(),
+            transaction_disk_bytes: self.transactions.disk_bytes(),
+            retained: self.dispatcher.retained.values().len(),
+            retained_bytes: self.dispatcher.retained.values().bytes(),
+            queued: self.dispatcher.queues.iter().map(|(_, queue)| queue.messages()).sum(),
+            queued_bytes: self.dispatcher.queues.iter().map(|(_, queue)| queue.bytes()).sum(),
+            queue_memory: self.dispatcher.budget.used(),
+            waiting_for_store: self.dispatcher.journal.waiting(),
+            wills: self.wills.will_count(),
+            store_full: self.is_full(),
+        }
+    }
+
+    fn open_transactions(&self) -> usize {
+        let open = self.dispatcher.sessions.iter().filter_map(|(_, session)| session.transactions.as_ref());
+        open.map(|own| own.len()).sum()
+    }
+
+    /// All queues.
+    pub fn queues(&self) -> impl Iterator<Item = QueueStatus<'_>> {
+        self.dispatcher.queues.iter().map(|(_, queue)| self.dispatcher.queue_status(queue))
+    }
+
+    /// The connection of a client, if it has one.
+    #[must_use]
+    pub fn connection_of(&self, client_id: &str) -> Option<ConnId> {
+        self.dispatcher.sessions[*self.dispatcher.sessions.by_client().get(client_id)?].conn
+    }
+
+    /// The client identifier is one that this broker makes up for clients without one.
+    #[must_use]
+    pub fn is_assigned(client_id: &str) -> bool {
+        client_id
+            .strip_prefix("auto-")
+            .is_some_and(|number| number.len() == 16 && number.bytes().all(|digit| digit.is_ascii_hexdigit()))
+    }
+
+    /// The session of a client.
+    #[must_use]
+    pub fn session(&self, client_id: &str) -> Option<SessionStatus<'_>> {
+        let key = *self.dispatcher.sessions.by_client().get(client_id)?;
+        Some(self.session_status(&self.dispatcher.sessions[key]))
+    }
+
+    /// What a client subscribes to.
+    pub fn subscriptions_of(&self, client_id: &str) -> impl Iterator<Item = (&str, Qos)> {
+        let session =
+            self.dispatcher.sessions.by_client().get(client_id).map(|key| &self.dispatcher.sessions[*key]);
+        let subscriptions = session.into_iter().flat_map(|session| &session.subscriptions);
+        subscriptions.map(|(filter, subscription)| (&**filter, subscription.options.qos))
+    }
+
+    /// All sessions.
+    pub fn sessions(&self) -> impl Iterator<Item = SessionStatus<'_>> {
+        self.dispatcher.sessions.iter().map(|(_, session)| self.session_status(session))
+    }
+
+    fn session_status<'a>(&self, session: &'a Session) -> SessionStatus<'a> {
+        let queue = &self.dispatcher.queues[session.queue];
+        SessionStatus {
+            client_id: &session.client_id,
+            conn: session.conn,
+            durable: session.is_durable(),
+            internal: session.internal,
+            expiry: session.expiry,
+            disconnected: session.disconnected,
+            subscriptions: session.subscriptions.len(),
+            inflight: session.inflight.count(),
+            inbound: session.inbound.len(),
+            dropped_qos0: session.dropped_qos0,
+            queued: queue.messages(),
+            queued_bytes: queue.bytes(),
+            waiting_since: self.dispatcher.oldest_of(queue),
+            user: session.access.as_ref().and_then(|access| access.identity.user.as_deref()),
+            congested: session.congested,
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! All sessions, by key, by connection and by client identifier.
+
+use std::ops::{Index, IndexMut};
+use std::sync::Arc;
+
+use hashbrown::HashMap;
+use tidegate_model::api::ConnId;
+use tidegate_model::api::table::{SessionKey, Table};
+
+use super::Session;
+
+/// The sessions. Both indexes change with the table, and nowhere else.
+#[derive(Debug, Default)]
+pub(crate) struct Sessions {
+    table: Table<SessionKey, Session>,
+    by_conn: HashMap<ConnId, SessionKey>,
+    by_client: HashMap<Arc<str>, SessionKey>,
+}
+
+impl Sessions {
+    pub(crate) fn insert(&mut self, session: Session) {
+        self.by_client.insert(session.client_id.clone(), self.table.next_key());
+        self.table.insert(session);
+    }
+
+    pub(crate) fn remove(&mut self, key: SessionKey) -> Session {
+        let session = self.table.remove(key);
+        self.by_client.remove(&session.client_id);
+        session
+    }
+
+    pub(crate) fn attach(&mut self, key: SessionKey, conn: ConnId) {
+        self.table[key].conn = Some(conn);
+        self.by_conn.insert(conn, key);
+    }
+
+    pub(crate) fn detach(&mut self, key: SessionKey) {
+        if let Some(conn) = self.table[key].conn.take() {
+            self.by_conn.remove(&conn);
+        }
+    }
+
+    #[inline]
+    pub(crate) fn of_conn(&self, conn: ConnId) -> Option<SessionKey> {
+        self.by_conn.get(&conn).copied()
+    }
+
+    pub(crate) fn of_client(&self, client_id: &str) -> Option<SessionKey> {
+        self.by_client.get(client_id).copied()
+    }
+
+    #[inline]
+    pub(crate) fn by_conn(&self) -> &HashMap<ConnId, SessionKey> {
+        &self.by_conn
+    }
+
+    pub(crate) fn by_client(&self) -> &HashMap<Arc<str>, SessionKey> {
+        &self.by_client
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.table.len()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.table.is_empty()
+    }
+
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (SessionKey, &mut Session)> {
+        self.table.iter_mut()
+    }
+
+    /// As [`iter_mut`](Self::iter_mut), for a caller that looks up connections meanwhile.
+    pub(crate) fn iter_mut_with_conns(
+        &mut self,
+    ) -> (impl Iterator<Item = (SessionKey, &mut Session)>, &HashMap<ConnId, SessionKey>) {
+        (self.table.iter_mut(), &self.by_conn)
+    }
+
+    #[inline]
+    pub(crate) fn get(&self, key: SessionKey) -> Option<&Session> {
+        self.table.get(key)
+    }
+
+    #[inline]
+    pub(crate) fn get_mut(&mut self, key: SessionKey) -> Option<&mut Session> {
+        self.table.get_mut(key)
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (SessionKey, &Session)> {
+        self.table.iter()
+    }
+
+    /// The key that the next session will get.
+    pub(crate) fn next_key(&self) -> SessionKey {
+        self.table.next_key()
+    }
+}
+
+impl Index<SessionKey> for Sessions {
+    type Output = Session;
+
+    #[inline]
+    fn index(&self, key: SessionKey) -> &Session {
+        &self.table[key]
+    }
+}
+
+impl IndexMut<SessionKey> for Sessions {
+    #[inline]
+    fn index_mut(&mut self, key: SessionKey) -> &mut Session {
+        &mut self.table[key]
+    }
+}

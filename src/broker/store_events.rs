@@ -1,0 +1,104 @@
+//! Events of the store: commits, pages, disk space and failure.
+
+use tidegate_model::api::CloseReason;
+use tidegate_model::refusals::Cause;
+use tidegate_model::storage::{Page, StoreEvent};
+use tidegate_model::time::Now;
+
+use crate::dispatch::Dispatcher;
+use crate::{Broker, Phase};
+
+impl Broker {
+    /// An event of the store.
+    pub fn store_event(&mut self, event: StoreEvent, now: Now) {
+        match event {
+            StoreEvent::Committed(_) if self.phase == Phase::Failed => {}
+            StoreEvent::Committed(receipt) => {
+                self.dispatcher.journal.receipt(receipt);
+                if self.dispatcher.disk.is_tight() {
+                    self.count_durable(now);
+                }
+                self.resume_waiters(now);
+            }
+            StoreEvent::Page(page) => self.route_page(page, now),
+            StoreEvent::Capacity(capacity) => {
+                self.change_disk(now, |dispatcher| dispatcher.set_capacity(None, capacity));
+            }
+            StoreEvent::Backlog(backlog, capacity) => {
+                self.change_disk(now, |dispatcher| dispatcher.set_capacity(Some(backlog), capacity));
+            }
+            StoreEvent::Room(backlog, room) => {
+                self.change_disk(now, |dispatcher| dispatcher.set_room(backlog, room));
+            }
+            StoreEvent::Back => self.dispatcher.try_files_again(now),
+            StoreEvent::Failed(_) => {
+                self.phase = Phase::Failed;
+                self.dispatcher.journal.forget_waiters();
+                self.dispatcher.effects.clear();
+            }
+        }
+    }
+
+    /// Goes on with everything that has waited for a batch which is durable now.
+    #[inline]
+    pub(crate) fn resume_waiters(&mut self, now: Now) {
+        self.dispatcher.release_waiters(now);
+        if self.transactions.is_moving() && self.phase == Phase::Running {
+            self.transactions.go_on_moving(&mut self.dispatcher);
+        }
+    }
+
+    /// Gives a page to the part that has asked for it.
+    fn route_page(&mut self, page: Page, now: Now) {
+        if page.is_look {
+            self.operate.reader.take_in_look(page);
+        } else if self.transactions.awaits_page(&page) {
+            self.transactions.move_page(&mut self.dispatcher, &page, now);
+        } else {
+            self.dispatcher.page(page, now);
+        }
+    }
+
+    /// The periodic review of the disks, if it is due.
+    #[inline]
+    pub(crate) fn tick_disks(&mut self, now: Now) {
+        if self.dispatcher.disk.take_due_review(now.mono) {
+            self.count_durable(now);
+            self.review_disks(now);
+            self.dispatcher.make_room_for_waiting();
+        }
+    }
+
+    /// The store has counted what has become durable.
+    #[inline(never)]
+    fn count_durable(&mut self, now: Now) {
+        while let Some(has_changed) = self.dispatcher.count_next_durable() {
+            if has_changed {
+                self.review_disks(now);
+            }
+        }
+    }
+
+    /// `change` says whether a disk's percentage has changed.
+    fn change_disk(&mut self, now: Now, change: impl FnOnce(&mut Dispatcher) -> bool) {
+        if change(&mut self.dispatcher) {
+            self.review_disks(now);
+        }
+    }
+
+    /// Applies the rule for full disks, and disconnects the clients that it names.
+    #[inline(never)]
+    fn review_disks(&mut self, now: Now) {
+        if self.phase != Phase::Running {
+            return;
+        }
+        for queue in self.dispatcher.look_after_space(now) {
+            let Some((sessions, detail)) = self.dispatcher.stalled_clients(queue) else { continue };
+            for session in sessions {
+                self.dispatcher.notice(session, "", |_| (Cause::Stalled, detail.clone()));
+                self.close(session, CloseReason::QuotaExceeded, now);
+                self.dispatcher.journal.make_urgent();
+            }
+        }
+    }
+}

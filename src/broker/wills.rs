@@ -1,0 +1,157 @@
+//! Wills: kept with a row while their client is connected or may still come back, and published when it does
+//! not. Those for topics that are in memory alone have no row, so they end with the process.
+//!
+//! A will is published once: its row goes in the batch that enqueues the message.
+
+use std::sync::Arc;
+
+use hashbrown::HashMap;
+use tidegate_model::api::Will;
+use tidegate_model::api::table::SessionKey;
+use tidegate_model::storage::Space;
+use tidegate_model::time::{Mono, Now};
+
+use crate::dispatch::access::WillOwner;
+use crate::dispatch::{Dispatcher, Timer};
+use crate::recovery::RestoreError;
+use crate::session::rows::{decode_will, encode_will, will_message};
+
+/// Milliseconds after which a will that found the store full is tried again.
+const WILL_RETRY_MILLIS: u64 = 5_000;
+
+/// A will that may still be published.
+#[derive(Debug)]
+struct PendingWill {
+    will: Will,
+    /// Whose it is; `None`: not known, or one that may do everything.
+    owner: Option<WillOwner>,
+    /// The store has it.
+    has_row: bool,
+    /// When it is published; `None` while its client is connected.
+    due: Option<Mono>,
+    /// It was found at a restart: its client has until then to come back, whatever becomes of the session.
+    grace_until: Option<Mono>,
+}
+
+/// The wills of all clients, by client identifier.
+#[derive(Debug, Default)]
+pub(crate) struct Wills {
+    pending: HashMap<Arc<str>, PendingWill>,
+}
+
+impl Wills {
+    /// The client is back, or said goodbye: the will is forgotten.
+    pub(crate) fn cancel_will(&mut self, dispatcher: &mut Dispatcher, client_id: &Arc<str>) {
+        let Some(pending) = self.pending.remove(client_id) else { return };
+        if let Some(at) = pending.due {
+            dispatcher.timers.remove(&(at, Timer::Will(client_id.clone())));
+        }
+        if pending.has_row {
+            dispatcher.journal.delete(Space::Will, client_id.as_bytes().into());
+            // A will that a power cut brings back would tell of a death that was none.
+            dispatcher.journal.make_urgent();
+        }
+    }
+
+    /// The client's connection is gone.
+    pub(crate) fn connection_lost_will(
+        &mut self,
+        dispatcher: &mut Dispatcher,
+        client_id: &Arc<str>,
+        now: Now,
+    ) {
+        let Some(pending) = self.pending.get(client_id) else { return };
+        match pending.will.delay_secs {
+            0 => self.fire_will(dispatcher, client_id, now),
+            seconds => {
+                self.schedule_will(dispatcher, client_id, now.mono.plus_millis(u64::from(seconds) * 1000))
+            }
+        }
+    }
+
+    /// The client's session is gone: there is nothing more to wait for, except for the time that a restart
+    /// grants.
+    pub(crate) fn session_ended_will(&mut self, dispatcher: &mut Dispatcher, client_id: &Arc<str>, now: Now) {
+        match self.pending.get(client_id).map(|pending| pending.grace_until) {
+            Some(Some(grace)) if grace > now.mono => self.schedule_will(dispatcher, client_id, grace),
+            Some(_) => self.fire_will(dispatcher, client_id, now),
+            None => {}
+        }
+    }
+
+    fn schedule_will(&mut self, dispatcher: &mut Dispatcher, client_id: &Arc<str>, at: Mono) {
+        let Some(pending) = self.pending.get_mut(client_id) else { return };
+        if let Some(old) = pending.due.replace(at) {
+            dispatcher.timers.remove(&(old, Timer::Will(client_id.clone())));
+        }
+        dispatcher.timers.insert((at, Timer::Will(client_id.clone())));
+    }
+
+    /// Publishes the will now. When the store is full, it is kept and tried again.
+    pub(crate) fn fire_will(&mut self, dispatcher: &mut Dispatcher, client_id: &Arc<str>, now: Now) {
+        let Some(pending) = self.pending.get(client_id) else { return };
+        let message = will_message(&pending.will, now.wall);
+        if !dispatcher.may_publish_will(client_id, pending.owner.as_ref(), message.topic()) {
+            dispatcher.stats.denied_publishes += 1;
+            return self.cancel_will(dispatcher, client_id);
+        }
+        if dispatcher.distribute(&message, message.topic(), None, now).is_err() {
+            return self.schedule_will(dispatcher, client_id, now.mono.plus_millis(WILL_RETRY_MILLIS));
+        }
+        dispatcher.stats.wills += 1;
+        self.cancel_will(dispatcher, client_id);
+    }
+
+    /// Returns whether the will has a row: it has none where its message would be in memory alone.
+    pub(crate) fn keep_will(&mut self, dispatcher: &mut Dispatcher, key: SessionKey, will: Will) -> bool {
+        let client_id = dispatcher.sessions[key].client_id.clone();
+        let owner = dispatcher.will_owner(key);
+        let has_row = !dispatcher.treatment_of(&will.topic).in_memory;
+        if has_row {
+            dispatcher.journal.put(Space::Will, client_id.as_bytes().into(), encode_will(&will));
+        }
+        self.pending.insert(client_id, PendingWill { will, owner, has_row, due: None, grace_until: None });
+        has_row
+    }
+
+    pub(crate) fn restore_will(
+        &mut self,
+        dispatcher: &mut Dispatcher,
+        client_id: &str,
+        value: &[u8],
+        now: Now,
+    ) -> Result<(), RestoreError> {
+        let will = decode_will(value)?;
+        let client_id: Arc<str> = client_id.into();
+        let grace = now.mono.plus_millis(u64::from(dispatcher.limits.will_grace_secs) * 1000);
+        let delay = now.mono.plus_millis(u64::from(will.delay_secs) * 1000);
+        let pending = PendingWill { will, owner: None, has_row: true, due: None, grace_until: Some(grace) };
+        self.pending.insert(client_id.clone(), pending);
+        self.schedule_will(dispatcher, &client_id, grace.max(delay));
+        Ok(())
+    }
+
+    /// The will's timer has run out.
+    pub(crate) fn will_is_due(&mut self, dispatcher: &mut Dispatcher, client_id: &Arc<str>, now: Now) {
+        if let Some(pending) = self.pending.get_mut(client_id) {
+            pending.due = None;
+        }
+        self.fire_will(dispatcher, client_id, now);
+    }
+
+    pub(crate) fn will_delay_secs(&self, client_id: &str) -> Option<u32> {
+        self.pending.get(client_id).map(|pending| pending.will.delay_secs)
+    }
+
+    pub(crate) fn will_count(&self) -> usize {
+        self.pending.len()
+    }
+
+    /// The timers that wills have set.
+    #[cfg(any(test, feature = "simulation"))]
+    pub(crate) fn will_timers(&self) -> impl Iterator<Item = (Mono, Timer)> {
+        self.pending
+            .iter()
+            .filter_map(|(client_id, pending)| Some((pending.due?, Timer::Will(client_id.clone()))))
+    }
+}
