@@ -42,7 +42,7 @@ impl Broker {
     /// When an invariant does not hold.
     pub fn check(&self) {
         self.check_queues();
-        self.links.demand.check_demand(&self.dispatcher);
+        self.links.demand.check(&self.dispatcher);
         for bridge in self.ledgers() {
             assert!(bridge.ledger.balances(bridge.waiting), "I11: the ledger balances: {bridge:?}");
         }
@@ -75,7 +75,7 @@ impl Broker {
         let all = self.dispatcher.sessions.iter().flat_map(|(_, session)| session.subscriptions.keys());
         let sys = all.filter(|filter| is_sys_filter(filter)).count();
         assert_eq!(sys, self.operate.sys.subscriptions(), "I4: subscriptions to the broker's own topics");
-        self.transactions.check_transactions(&self.dispatcher);
+        self.transactions.check(&self.dispatcher);
         let filters = self.dispatcher.sessions.iter().flat_map(|(_, session)| session.subscriptions.keys());
         let members = self.dispatcher.groups.iter().flat_map(|(_, group)| group.members());
         let consumers: usize = members.filter_map(|m| m.consumer.as_ref()).map(|c| c.memory()).sum();
@@ -84,7 +84,7 @@ impl Broker {
         let bytes = selectors + consumers + filters.map(|filter| subscription_bytes(filter)).sum::<usize>();
         assert_eq!(bytes, self.dispatcher.subscription_bytes, "I4: memory of subscriptions");
         let timers = self.dispatcher.sessions.iter().filter(|(_, session)| session.end_at.is_some()).count()
-            + self.wills.will_timers().count()
+            + self.wills.timers().count()
             + self.dispatcher.queues.iter().filter(|(_, queue)| matches!(queue.pass, Pass::Due(_))).count()
             + self.transactions.prepared_timers();
         let is_count = |(_, timer): &&(_, Timer)| matches!(timer, Timer::CountUnmatched(_));
@@ -94,7 +94,7 @@ impl Broker {
             self.dispatcher.queues.iter().filter(|(_, queue)| queue.uncounted().is_some()).count();
         assert!(uncounted <= counts, "unmatched messages are being counted");
         assert!(
-            self.wills.will_timers().all(|timer| self.dispatcher.timers.contains(&timer)),
+            self.wills.timers().all(|timer| self.dispatcher.timers.contains(&timer)),
             "a will's deadline is set"
         );
     }
@@ -117,12 +117,12 @@ impl Broker {
             assert_eq!(owned, key, "a queue and its owner know each other");
             let queue_ref = self.dispatcher.queue_ref(key);
             let slots = self.dispatcher.sessions.iter().flat_map(|(_, session)| session.inflight.iter());
-            let under_way = slots
+            let in_flight = slots
                 .chain(self.transactions.prepared_slots())
                 .filter(|slot| matches!(slot.stage, Stage::AwaitAck | Stage::AwaitReceived))
                 .filter(|slot| slot.queue == queue_ref)
                 .count();
-            assert_eq!(under_way, queue.unsettled() as usize, "I4: deliveries under way");
+            assert_eq!(in_flight, queue.unsettled() as usize, "I4: deliveries under way");
         }
         let slots = self.dispatcher.sessions.iter().flat_map(|(_, session)| session.inflight.iter());
         memory += slots
@@ -153,7 +153,7 @@ impl Broker {
                 slots.filter(|slot| matches!(slot.stage, Stage::AwaitAck | Stage::AwaitReceived)).count();
             assert!(sent <= usize::from(session.window_max), "the window is kept");
         }
-        let parked = session.inflight.iter().filter(|slot| slot.stage == Stage::Parked);
+        let parked = session.inflight.iter().filter(|slot| slot.stage == Stage::AwaitResend);
         let mut parked: Vec<_> = parked.map(|slot| (slot.seq, slot.id)).collect();
         parked.sort_unstable();
         let resend: Vec<_> = session.resend.iter().map(|(seq, id)| (*seq, *id)).collect();

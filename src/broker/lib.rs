@@ -182,7 +182,7 @@ impl Broker {
                 self.acknowledge(key, now, |d| d.settle(key, delivery, true, now))
             }
             C::Settle { delivery, accepted: false } => {
-                self.acknowledge(key, now, |d| d.reject_for_good(key, delivery, now))
+                self.acknowledge(key, now, |d| d.reject_permanently(key, delivery, now))
             }
             C::Reject { delivery, requeue } => {
                 self.acknowledge(key, now, |d| d.reject(key, delivery, requeue, now))
@@ -212,9 +212,11 @@ impl Broker {
             }
             C::Abort { tag, transaction } => return transactions.abort(dispatcher, key, tag, transaction),
 
-            C::DeadLetter { delivery, message } => links.poison(dispatcher, key, delivery, &message, now),
+            C::DeadLetter { delivery, message } => {
+                links.reject_poison(dispatcher, key, delivery, &message, now)
+            }
             C::Watch { filters } => links.demand.watch(dispatcher, key, &filters),
-            C::Remember { about, texts } => links.notes.note_link(dispatcher, key, about, texts),
+            C::Remember { about, texts } => links.notes.set(dispatcher, key, about, texts),
             C::OfferAgain => links.forget_rejected(key),
             C::Lead { live } => self.lead(key, live),
         }

@@ -44,14 +44,14 @@ impl Broker {
     pub(crate) fn resume_waiters(&mut self, now: Now) {
         self.dispatcher.release_waiters(now);
         if self.transactions.is_moving() && self.phase == Phase::Running {
-            self.transactions.go_on_moving(&mut self.dispatcher);
+            self.transactions.continue_move(&mut self.dispatcher);
         }
     }
 
     /// Gives a page to the part that has asked for it.
     fn route_page(&mut self, page: Page, now: Now) {
         if page.is_look {
-            self.operate.reader.take_in_look(page);
+            self.operate.reader.receive_page(page);
         } else if self.transactions.awaits_page(&page) {
             self.transactions.move_page(&mut self.dispatcher, &page, now);
         } else {
@@ -92,7 +92,7 @@ impl Broker {
         if self.phase != Phase::Running {
             return;
         }
-        for queue in self.dispatcher.look_after_space(now) {
+        for queue in self.dispatcher.review_holders(now) {
             let Some((sessions, detail)) = self.dispatcher.stalled_clients(queue) else { continue };
             for session in sessions {
                 self.dispatcher.notice(session, "", |_| (Cause::Stalled, detail.clone()));

@@ -27,8 +27,8 @@ impl Broker {
             self.dispatcher.journal.deadline(),
             self.transactions.next_move_is_due(&self.dispatcher).filter(|_| self.phase == Phase::Running),
             self.links.set_aside_check_at(),
-            self.dispatcher.disk.next_look(),
-            self.links.sharding.upstreams_look(),
+            self.dispatcher.disk.next_review(),
+            self.links.sharding.deadline(),
         ])
     }
 
@@ -50,7 +50,7 @@ impl Broker {
                     self.end_session(key, now);
                 }
                 Some((_, Timer::Will(client_id))) => {
-                    self.wills.will_is_due(&mut self.dispatcher, &client_id, now)
+                    self.wills.timer_expired(&mut self.dispatcher, &client_id, now)
                 }
                 Some((_, Timer::Prepared(xid))) => {
                     self.transactions.prepared_timed_out(&mut self.dispatcher, &xid, now)
@@ -61,15 +61,15 @@ impl Broker {
             }
             self.dispatcher.journal.split_point();
         }
-        self.operate.pauses.end_forgotten_rests(&mut self.dispatcher, now);
-        for key in self.links.look_after_aside(&self.dispatcher, now) {
+        self.operate.pauses.resume_overdue(&mut self.dispatcher, now);
+        for key in self.links.check_set_aside(&self.dispatcher, now) {
             self.close(key, CloseReason::Administrative, now);
         }
         self.tick_disks(now);
-        self.links.sharding.look_after_upstreams(&mut self.dispatcher, now);
+        self.links.sharding.tick(&mut self.dispatcher, now);
         self.dispatcher.expire_retained(now);
         self.dispatcher.sync_retained(now);
         self.dispatcher.run_retained(now);
-        self.transactions.go_on_moving(&mut self.dispatcher);
+        self.transactions.continue_move(&mut self.dispatcher);
     }
 }

@@ -41,7 +41,7 @@ pub(crate) struct Wills {
 
 impl Wills {
     /// The client is back, or said goodbye: the will is forgotten.
-    pub(crate) fn cancel_will(&mut self, dispatcher: &mut Dispatcher, client_id: &Arc<str>) {
+    pub(crate) fn cancel(&mut self, dispatcher: &mut Dispatcher, client_id: &Arc<str>) {
         let Some(pending) = self.pending.remove(client_id) else { return };
         if let Some(at) = pending.due {
             dispatcher.timers.remove(&(at, Timer::Will(client_id.clone())));
@@ -54,32 +54,25 @@ impl Wills {
     }
 
     /// The client's connection is gone.
-    pub(crate) fn connection_lost_will(
-        &mut self,
-        dispatcher: &mut Dispatcher,
-        client_id: &Arc<str>,
-        now: Now,
-    ) {
+    pub(crate) fn connection_lost(&mut self, dispatcher: &mut Dispatcher, client_id: &Arc<str>, now: Now) {
         let Some(pending) = self.pending.get(client_id) else { return };
         match pending.will.delay_secs {
-            0 => self.fire_will(dispatcher, client_id, now),
-            seconds => {
-                self.schedule_will(dispatcher, client_id, now.mono.plus_millis(u64::from(seconds) * 1000))
-            }
+            0 => self.publish(dispatcher, client_id, now),
+            seconds => self.schedule(dispatcher, client_id, now.mono.plus_millis(u64::from(seconds) * 1000)),
         }
     }
 
     /// The client's session is gone: there is nothing more to wait for, except for the time that a restart
     /// grants.
-    pub(crate) fn session_ended_will(&mut self, dispatcher: &mut Dispatcher, client_id: &Arc<str>, now: Now) {
+    pub(crate) fn session_ended(&mut self, dispatcher: &mut Dispatcher, client_id: &Arc<str>, now: Now) {
         match self.pending.get(client_id).map(|pending| pending.grace_until) {
-            Some(Some(grace)) if grace > now.mono => self.schedule_will(dispatcher, client_id, grace),
-            Some(_) => self.fire_will(dispatcher, client_id, now),
+            Some(Some(grace)) if grace > now.mono => self.schedule(dispatcher, client_id, grace),
+            Some(_) => self.publish(dispatcher, client_id, now),
             None => {}
         }
     }
 
-    fn schedule_will(&mut self, dispatcher: &mut Dispatcher, client_id: &Arc<str>, at: Mono) {
+    fn schedule(&mut self, dispatcher: &mut Dispatcher, client_id: &Arc<str>, at: Mono) {
         let Some(pending) = self.pending.get_mut(client_id) else { return };
         if let Some(old) = pending.due.replace(at) {
             dispatcher.timers.remove(&(old, Timer::Will(client_id.clone())));
@@ -88,22 +81,22 @@ impl Wills {
     }
 
     /// Publishes the will now. When the store is full, it is kept and tried again.
-    pub(crate) fn fire_will(&mut self, dispatcher: &mut Dispatcher, client_id: &Arc<str>, now: Now) {
+    pub(crate) fn publish(&mut self, dispatcher: &mut Dispatcher, client_id: &Arc<str>, now: Now) {
         let Some(pending) = self.pending.get(client_id) else { return };
         let message = will_message(&pending.will, now.wall);
         if !dispatcher.may_publish_will(client_id, pending.owner.as_ref(), message.topic()) {
             dispatcher.stats.denied_publishes += 1;
-            return self.cancel_will(dispatcher, client_id);
+            return self.cancel(dispatcher, client_id);
         }
         if dispatcher.distribute(&message, message.topic(), None, now).is_err() {
-            return self.schedule_will(dispatcher, client_id, now.mono.plus_millis(WILL_RETRY_MILLIS));
+            return self.schedule(dispatcher, client_id, now.mono.plus_millis(WILL_RETRY_MILLIS));
         }
         dispatcher.stats.wills += 1;
-        self.cancel_will(dispatcher, client_id);
+        self.cancel(dispatcher, client_id);
     }
 
     /// Returns whether the will has a row: it has none where its message would be in memory alone.
-    pub(crate) fn keep_will(&mut self, dispatcher: &mut Dispatcher, key: SessionKey, will: Will) -> bool {
+    pub(crate) fn keep(&mut self, dispatcher: &mut Dispatcher, key: SessionKey, will: Will) -> bool {
         let client_id = dispatcher.sessions[key].client_id.clone();
         let owner = dispatcher.will_owner(key);
         let has_row = !dispatcher.treatment_of(&will.topic).in_memory;
@@ -114,7 +107,7 @@ impl Wills {
         has_row
     }
 
-    pub(crate) fn restore_will(
+    pub(crate) fn restore(
         &mut self,
         dispatcher: &mut Dispatcher,
         client_id: &str,
@@ -127,29 +120,29 @@ impl Wills {
         let delay = now.mono.plus_millis(u64::from(will.delay_secs) * 1000);
         let pending = PendingWill { will, owner: None, has_row: true, due: None, grace_until: Some(grace) };
         self.pending.insert(client_id.clone(), pending);
-        self.schedule_will(dispatcher, &client_id, grace.max(delay));
+        self.schedule(dispatcher, &client_id, grace.max(delay));
         Ok(())
     }
 
     /// The will's timer has run out.
-    pub(crate) fn will_is_due(&mut self, dispatcher: &mut Dispatcher, client_id: &Arc<str>, now: Now) {
+    pub(crate) fn timer_expired(&mut self, dispatcher: &mut Dispatcher, client_id: &Arc<str>, now: Now) {
         if let Some(pending) = self.pending.get_mut(client_id) {
             pending.due = None;
         }
-        self.fire_will(dispatcher, client_id, now);
+        self.publish(dispatcher, client_id, now);
     }
 
-    pub(crate) fn will_delay_secs(&self, client_id: &str) -> Option<u32> {
+    pub(crate) fn delay_secs(&self, client_id: &str) -> Option<u32> {
         self.pending.get(client_id).map(|pending| pending.will.delay_secs)
     }
 
-    pub(crate) fn will_count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.pending.len()
     }
 
     /// The timers that wills have set.
     #[cfg(any(test, feature = "simulation"))]
-    pub(crate) fn will_timers(&self) -> impl Iterator<Item = (Mono, Timer)> {
+    pub(crate) fn timers(&self) -> impl Iterator<Item = (Mono, Timer)> {
         self.pending
             .iter()
             .filter_map(|(client_id, pending)| Some((pending.due?, Timer::Will(client_id.clone()))))

@@ -19,7 +19,7 @@ impl Broker {
         take: impl FnOnce(&mut Dispatcher) -> AckOutcome,
     ) {
         match take(&mut self.dispatcher) {
-            AckOutcome::Settled => self.links.sharding.settled_upstream(&mut self.dispatcher, key, now),
+            AckOutcome::Settled => self.links.sharding.note_settled(&mut self.dispatcher, key, now),
             AckOutcome::Other => {}
             AckOutcome::Violation => self.violation(key, now),
         }

@@ -75,7 +75,7 @@ impl Broker {
         {
             self.end_session(key, now);
         }
-        self.wills.cancel_will(&mut self.dispatcher, &client_id);
+        self.wills.cancel(&mut self.dispatcher, &client_id);
         let present = self.dispatcher.sessions.by_client().contains_key(&client_id);
         let mut after = Moment::PAST;
         let key = match self.dispatcher.sessions.by_client().get(&client_id) {
@@ -93,14 +93,14 @@ impl Broker {
             after = self.dispatcher.journal.moment();
         }
         if let Some(will) = request.will
-            && self.wills.keep_will(&mut self.dispatcher, key, will)
+            && self.wills.keep(&mut self.dispatcher, key, will)
         {
             after = self.dispatcher.journal.moment();
         }
         self.dispatcher.stats.connects += 1;
         self.dispatcher.stats.connected_max =
             self.dispatcher.stats.connected_max.max(self.dispatcher.sessions.by_conn().len() as u64);
-        self.greet(key, after, present, assigned, now);
+        self.acknowledge_connect(key, after, present, assigned, now);
         Handled::Done
     }
 
@@ -166,10 +166,10 @@ impl Broker {
         let Some(conn) = self.dispatcher.sessions[key].conn else { return };
         self.dispatcher.stats.takeovers += 1;
         self.dispatcher.effects.push(Effect::Client(conn, ClientEvent::Close(CloseReason::TakenOver)));
-        let due = self.wills.will_delay_secs(client_id).is_some_and(|delay| delay == 0 || clean_start);
+        let due = self.wills.delay_secs(client_id).is_some_and(|delay| delay == 0 || clean_start);
         self.detach(key, now);
         if due {
-            self.wills.fire_will(&mut self.dispatcher, client_id, now);
+            self.wills.publish(&mut self.dispatcher, client_id, now);
         }
     }
 
@@ -230,7 +230,7 @@ impl Broker {
         self.dispatcher.journal.put(Space::Session, session.client_id.as_bytes().into(), row.encode());
     }
 
-    fn greet(
+    fn acknowledge_connect(
         &mut self,
         key: SessionKey,
         after: Moment,

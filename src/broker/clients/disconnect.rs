@@ -26,7 +26,7 @@ impl Broker {
         let session = &self.dispatcher.sessions[key];
         let client_id = session.client_id.clone();
         if !with_will {
-            self.wills.cancel_will(&mut self.dispatcher, &client_id);
+            self.wills.cancel(&mut self.dispatcher, &client_id);
         }
         // A session that was to end with its connection cannot be kept after all [MQTT-3.14.2.2.2].
         if let Some(expiry) = expiry.map(|asked| self.granted_expiry(asked))
@@ -42,7 +42,7 @@ impl Broker {
         let client_id = self.dispatcher.sessions[key].client_id.clone();
         self.detach(key, now);
         if self.phase == Phase::Running {
-            self.wills.connection_lost_will(&mut self.dispatcher, &client_id, now);
+            self.wills.connection_lost(&mut self.dispatcher, &client_id, now);
         }
         self.dispatcher.journal.split_point();
     }
@@ -95,7 +95,7 @@ impl Broker {
             if slot.queue.key == own && slot.held.is_none() {
                 first = first.or(Some(slot.seq));
                 let session = &mut self.dispatcher.sessions[key];
-                session.inflight.set_stage(slot.id, Stage::Parked, slot.stored_at);
+                session.inflight.set_stage(slot.id, Stage::AwaitResend, slot.stored_at);
                 session.resend.insert(slot.seq, slot.id);
             } else {
                 self.dispatcher.sessions[key].inflight.remove(slot.id);
@@ -149,7 +149,7 @@ impl Broker {
         }
         self.dispatcher.remove_queue(session.queue);
         if self.phase == Phase::Running {
-            self.wills.session_ended_will(&mut self.dispatcher, &session.client_id, now);
+            self.wills.session_ended(&mut self.dispatcher, &session.client_id, now);
         }
     }
 
@@ -158,7 +158,7 @@ impl Broker {
     fn delete_session_row(&mut self, key: SessionKey) {
         let client_id = self.dispatcher.sessions[key].client_id.clone();
         if client_id.starts_with(LINK_PREFIX) {
-            self.links.notes.forget_link_notes(&mut self.dispatcher, &client_id);
+            self.links.notes.remove_all(&mut self.dispatcher, &client_id);
         }
         if self.dispatcher.sessions[key].number.is_some() {
             self.dispatcher.journal.delete(Space::Session, client_id.as_bytes().into());
@@ -186,6 +186,6 @@ impl Broker {
                     .delete_leftover(Space::Subscription, numbered_key(number, filter.as_bytes()));
             }
         }
-        self.links.demand.tell_demand(&mut self.dispatcher, Moment::PAST);
+        self.links.demand.answer_watchers(&mut self.dispatcher, Moment::PAST);
     }
 }

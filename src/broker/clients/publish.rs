@@ -1,4 +1,4 @@
-//! A client's PUBLISH: whether it may be published, and what its client hears. [`Dispatcher::distribute`]
+//! A client's PUBLISH: whether it may be published, and what its client hears. `Dispatcher::distribute`
 //! finds the receivers, checks for room and enqueues.
 
 use tidegate_model::api::table::SessionKey;
@@ -19,8 +19,8 @@ impl Broker {
         may_wait: MayWait,
         now: Now,
     ) -> Handled {
-        if self.transactions.follows_a_move(&self.dispatcher, key, may_wait)
-            || self.dispatcher.must_wait_behind(key, &request.message, may_wait)
+        if self.transactions.must_wait_for_move(&self.dispatcher, key, may_wait)
+            || self.dispatcher.must_wait_for_commit(key, &request.message, may_wait)
         {
             return Handled::retry(ClientCommand::Publish(request));
         }
@@ -34,7 +34,7 @@ impl Broker {
             Ok(()) if self.links.intercepts(&self.dispatcher, key, &message) => {
                 Ok(Distributed::not_stored(PublishOutcome::NoSubscribers))
             }
-            Ok(()) => self.dispatcher.distribute_behind(&message, topic, key, now),
+            Ok(()) => self.dispatcher.distribute_in_order(&message, topic, key, now),
         };
         match result {
             Ok(done) => {
@@ -49,7 +49,7 @@ impl Broker {
     #[inline(always)]
     fn authorize(&self, key: SessionKey, message: &Message, topic: &str) -> Result<(), PublishOutcome> {
         let may_be_sys =
-            self.dispatcher.sessions[key].internal || is_sys(topic) && self.tells_own_state(key, topic);
+            self.dispatcher.sessions[key].internal || is_sys(topic) && self.is_own_state_topic(key, topic);
         if !self.dispatcher.topic_is_valid(topic, may_be_sys) {
             Err(PublishOutcome::TopicInvalid)
         } else if !self.dispatcher.may_publish_to(key, topic) {

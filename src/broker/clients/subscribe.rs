@@ -61,8 +61,8 @@ impl Broker {
         for group in joined {
             self.dispatcher.pump_group(group, now);
         }
-        self.links.demand.announce_demand(&mut self.dispatcher, now);
-        self.links.demand.tell_demand(&mut self.dispatcher, after);
+        self.links.demand.announce(&mut self.dispatcher, now);
+        self.links.demand.answer_watchers(&mut self.dispatcher, after);
         self.dispatcher.wake_retained(key);
         self.dispatcher.run_retained(now);
         handled
@@ -129,7 +129,7 @@ impl Broker {
 
     /// A subscription has left its session.
     pub(super) fn forget_subscription(&mut self, key: SessionKey, filter: &str) {
-        self.links.demand.is_unwanted(&self.dispatcher, key, filter);
+        self.links.demand.remove_subscription(&self.dispatcher, key, filter);
         self.dispatcher.subscriptions -= 1;
         self.dispatcher.subscription_bytes -= subscription_bytes(filter);
         self.operate.sys.remove_subscription(filter);
@@ -170,7 +170,7 @@ impl Broker {
             self.dispatcher.subscriptions += 1;
             self.dispatcher.subscription_bytes += subscription_bytes(text);
             self.operate.sys.add_subscription(text);
-            self.links.demand.is_wanted(&self.dispatcher, key, text);
+            self.links.demand.add_subscription(&self.dispatcher, key, text);
         }
         group
     }
@@ -189,7 +189,7 @@ impl Broker {
             RetainHandling::Skip => false,
         };
         if wanted {
-            self.operate.sys.ask_for_sys(&self.dispatcher, key, filter, one_id(id));
+            self.operate.sys.request_values(&self.dispatcher, key, filter, one_id(id));
         }
         if wanted && !self.dispatcher.retained.values().is_empty() {
             let jobs = &mut self.dispatcher.sessions[key].retained_jobs;
@@ -215,7 +215,7 @@ impl Broker {
                 Some(existed)
             })
             .collect();
-        self.links.demand.tell_demand(&mut self.dispatcher, Moment::PAST);
+        self.links.demand.answer_watchers(&mut self.dispatcher, Moment::PAST);
         let after = if stored { self.dispatcher.journal.moment() } else { Moment::PAST };
         self.dispatcher.answer(key, after, ClientEvent::Unsubscribed { tag, existed });
     }

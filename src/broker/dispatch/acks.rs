@@ -49,12 +49,12 @@ impl Dispatcher {
         &mut self,
         key: SessionKey,
         place: Option<usize>,
-        patience: AckPolicy,
+        ack_policy: AckPolicy,
         event: ClientEvent,
     ) {
         let session = &mut self.sessions[key];
         let Some(conn) = session.conn else { return };
-        if let AckPolicy::Early(within_millis, since) = patience
+        if let AckPolicy::Early(within_millis, since) = ack_policy
             && self.journal.owe(within_millis, since)
             && session.waiting == 0
         {
@@ -63,7 +63,7 @@ impl Dispatcher {
         }
         let is_first = session.waiting == 0 && session.held == 0;
         session.waiting += 1;
-        self.journal.wait_for_message((key, conn, is_first), place, patience, event);
+        self.journal.wait_for_message((key, conn, is_first), place, ack_policy, event);
     }
 
     /// Sends the delivery `event` at the moment `after`, and never before an earlier delivery of the session.
@@ -109,7 +109,7 @@ impl Dispatcher {
             }
         }
         self.run_retained(now);
-        self.forget_followers();
+        self.forget_durable_commits();
     }
 
     /// PUBACK, or a refusal.
@@ -199,7 +199,7 @@ impl Dispatcher {
         match stage {
             Some(Stage::AwaitReceived) => {}
             Some(Stage::AwaitAck) => return AckOutcome::Violation,
-            Some(Stage::Parked) => {
+            Some(Stage::AwaitResend) => {
                 self.stats.acknowledgements_ignored += 1;
                 return AckOutcome::Other;
             }
@@ -233,7 +233,7 @@ impl Dispatcher {
         match session.inflight.get(id).map(|slot| slot.stage) {
             Some(Stage::AwaitCompleted) => {}
             Some(Stage::AwaitAck | Stage::AwaitReceived) => return AckOutcome::Violation,
-            Some(Stage::Parked) | None => {
+            Some(Stage::AwaitResend) | None => {
                 self.stats.acknowledgements_ignored += 1;
                 return AckOutcome::Other;
             }

@@ -21,12 +21,12 @@ impl Dispatcher {
     }
 
     /// A page could not be read, because its file is away. The queue waits until it is back.
-    pub(super) fn page_is_away(&mut self, page: &Page, now: Now) {
+    pub(super) fn page_is_unavailable(&mut self, page: &Page, now: Now) {
         if let Some(&key) = self.queues.by_id().get(&page.queue)
             && self.queues[key].wait_for_file(page.from, &mut self.budget)
         {
             self.loads.in_flight -= 1;
-            self.go_on_with_pass(key, now);
+            self.continue_pass(key, now);
             if let Owner::Session(session) = self.queues[key].owner() {
                 // What it has in memory alone does not wait for the file.
                 self.pump_session(session, now);

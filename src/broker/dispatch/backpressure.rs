@@ -101,7 +101,7 @@ impl Dispatcher {
         let treatment = self.treatment(decides);
         for route in routes.iter() {
             let key = self.queue_of_sink(route.sink, treatment);
-            let lack = self.lack(key, Claim::of(message, treatment));
+            let lack = self.missing_space(key, Claim::of(message, treatment));
             let lack = lack.filter(|lack| self.verdict_without_room(key, *lack) == Verdict::Refuse);
             if lack.is_some_and(|lack| self.awaits_displacing(key, lack)) {
                 waits = true;

@@ -111,12 +111,12 @@ impl Dispatcher {
         self.queues[key].pass = Pass::None;
         if !self.has_consumer(key) {
             self.queues[key].pass = Pass::Reading;
-            self.go_on_with_pass(key, now);
+            self.continue_pass(key, now);
         }
     }
 
     /// Settles what has expired of what is in memory, and asks for more while everything has.
-    pub(super) fn go_on_with_pass(&mut self, key: QueueKey, now: Now) {
+    pub(super) fn continue_pass(&mut self, key: QueueKey, now: Now) {
         if self.queues[key].pass != Pass::Reading {
             return;
         }

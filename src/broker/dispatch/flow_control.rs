@@ -11,7 +11,7 @@
 //! clients that flood each other would otherwise stop each other.
 //!
 //! Bounds: the awaited queues and their publishers, by the sessions; how long anybody waits is in
-//! `queue::pace`.
+//! `queue::flow`.
 
 use tidegate_model::api::table::{QueueKey, SessionKey};
 use tidegate_model::api::{ClientCommand, ConnId, PublishRequest};
@@ -28,14 +28,14 @@ use crate::queue::{Owner, Queue, QueueRef};
 use crate::router::{Route, Sink};
 
 /// A queue may fill this part of the memory that is free.
-const LENT_PART: usize = 4;
+const MEMORY_SHARE_PART: usize = 4;
 /// A consumer that has lagged has caught up when only this part of that is left.
 const LITTLE_PART: usize = 8;
 /// Messages above this part of all memory for queues are looked at one by one: a queue that keeps up may hold
 /// a tenth of it, and goes to disk with an eighth.
 const LARGE_PART: usize = 64;
 /// Time between two looks at those who are waited for.
-const LOOK_MILLIS: u64 = 10;
+const CHECK_MILLIS: u64 = 10;
 /// How long a publisher that owes acknowledgements waits, and how long it does not wait after that.
 const OWING_MICROS_MAX: u64 = 20_000;
 const OWING_FREE_MICROS: u64 = 200_000;
@@ -43,9 +43,9 @@ const OWING_FREE_MICROS: u64 = 200_000;
 const FED_MICROS: u64 = 1_000_000;
 /// What a consumer of a queue on disk settles while it mostly has nothing more to do, until its publishers
 /// wait for it to come back to memory: more than fills its window.
-const HUNGRY_BYTES: u64 = 2 << 20;
+const DISK_BOUND_BYTES: u64 = 2 << 20;
 /// The same in windows, if that is less.
-const HUNGRY_WINDOWS: u64 = 8;
+const DISK_BOUND_WINDOWS: u64 = 8;
 
 impl Broker {
     /// Whoever sent the command that waits goes on waiting.
@@ -66,7 +66,7 @@ impl Broker {
     /// When [`look_at_paces`](Self::look_at_paces) has to be called next.
     #[must_use]
     pub fn next_pace_look(&self) -> Option<Mono> {
-        self.dispatcher.budget.waits.look_at
+        self.dispatcher.budget.waits.check_at
     }
 
     /// Another number than before: somebody may wait no longer, or has to say again that it does.
@@ -88,20 +88,20 @@ impl Broker {
 
 impl Dispatcher {
     /// Memory that the queue may fill while its consumer keeps up. It shrinks as others fill theirs.
-    fn lent(&self, queue: &Queue) -> usize {
-        let lent = self.budget.free(!queue.is_lasting()) / LENT_PART;
+    fn memory_share(&self, queue: &Queue) -> usize {
+        let memory_share = self.budget.free(!queue.is_lasting()) / MEMORY_SHARE_PART;
         // Whoever has set a bound for each queue has its publishers wait in time.
         let bound = if self.limits.queue_window_is_set() {
             self.limits.queue_window_bytes_max as usize / 2
         } else {
-            lent
+            memory_share
         };
-        lent.min(bound)
+        memory_share.min(bound)
     }
 
     /// What the queue may hold in memory if the store has a copy of it.
     pub(super) fn window_max(&self, queue: &Queue) -> usize {
-        let is_lent = queue.pace.footing == ConsumerState::KeepsUp
+        let is_lent = queue.flow.state == ConsumerState::KeepsUp
             && !self.limits.queue_window_is_set()
             && self.has_client(queue.owner());
         if is_lent { usize::MAX } else { self.limits.queue_window_bytes_max as usize }
@@ -132,8 +132,8 @@ impl Dispatcher {
     #[inline]
     pub(super) fn note_fill(&mut self, key: QueueKey) {
         let queue = &self.queues[key];
-        if queue.pace.footing == ConsumerState::KeepsUp
-            && queue.window_memory() > self.lent(queue)
+        if queue.flow.state == ConsumerState::KeepsUp
+            && queue.window_memory() > self.memory_share(queue)
             && self.has_client(queue.owner())
         {
             self.await_queue(key);
@@ -142,12 +142,12 @@ impl Dispatcher {
 
     fn await_queue(&mut self, key: QueueKey) {
         let queue_ref = self.queue_ref(key);
-        let pace = &mut self.queues[key].pace;
-        if pace.footing != ConsumerState::Awaited {
-            pace.footing = ConsumerState::Awaited;
+        let flow = &mut self.queues[key].flow;
+        if flow.state != ConsumerState::Awaited {
+            flow.state = ConsumerState::Awaited;
             self.budget.waits.awaited += 1;
         }
-        if !std::mem::replace(&mut pace.clocks().listed, true) {
+        if !std::mem::replace(&mut flow.clocks().listed, true) {
             self.budget.waits.list.push(queue_ref);
         }
     }
@@ -190,7 +190,7 @@ impl Dispatcher {
             }
         }
         let other = other.map(|queue| self.queue_ref(queue));
-        self.budget.waits.look_at.get_or_insert(now.plus_millis(LOOK_MILLIS));
+        self.budget.waits.check_at.get_or_insert(now.plus_millis(CHECK_MILLIS));
         let Some(queue) = awaited else {
             if let Some(queue) = other {
                 self.budget.waits.publishers.entry(key).or_default().fed = Some((queue, now));
@@ -200,7 +200,7 @@ impl Dispatcher {
         let fed = self.budget.waits.publishers.get(&key).and_then(|publisher| publisher.fed);
         let fed = fed.filter(|(_, at)| now.0 - at.0 < FED_MICROS).map(|(queue, _)| queue);
         self.await_queue(queue);
-        let clocks = self.queues[queue].pace.clocks();
+        let clocks = self.queues[queue].flow.clocks();
         (clocks.asked, clocks.other) = (true, other.or(fed));
         Some(Wait { queue: self.queue_ref(queue), since: now, owes: false })
     }
@@ -224,7 +224,7 @@ impl Dispatcher {
 
     fn has_to_catch_up(&self, key: QueueKey, message: &Message) -> bool {
         let queue = &self.queues[key];
-        match queue.pace.footing {
+        match queue.flow.state {
             ConsumerState::Lags => false,
             ConsumerState::Awaited => self.has_client(queue.owner()),
             ConsumerState::KeepsUp => {
@@ -240,10 +240,10 @@ impl Dispatcher {
         let Some(session) = self.sessions.of_conn(conn) else { return false };
         let queue = self.queues.get_mut(wait.queue.key);
         let queue = queue.filter(|queue| queue.serial() == wait.queue.serial);
-        let Some(queue) = queue.filter(|queue| queue.pace.footing == ConsumerState::Awaited) else {
+        let Some(queue) = queue.filter(|queue| queue.flow.state == ConsumerState::Awaited) else {
             return false;
         };
-        queue.pace.clocks().asked = true;
+        queue.flow.clocks().asked = true;
         let owes = wait.owes || self.sessions[session].inflight.count() > 0;
         if owes && now.mono.0 - wait.since.0 >= OWING_MICROS_MAX {
             self.let_through(conn, OWING_FREE_MICROS, now);
@@ -262,9 +262,9 @@ impl Dispatcher {
     #[inline]
     pub(super) fn consumer_moved(&mut self, key: QueueKey, now: Now) {
         let queue = &self.queues[key];
-        if queue.is_spilled() && queue.pace.footing != ConsumerState::Awaited {
-            self.may_come_back(key, now.mono);
-        } else if queue.pace.footing != ConsumerState::KeepsUp {
+        if queue.is_spilled() && queue.flow.state != ConsumerState::Awaited {
+            self.may_return_to_memory(key, now.mono);
+        } else if queue.flow.state != ConsumerState::KeepsUp {
             self.may_have_caught_up(key, now.mono);
         }
     }
@@ -272,28 +272,28 @@ impl Dispatcher {
     #[inline(never)]
     fn may_have_caught_up(&mut self, key: QueueKey, now: Mono) {
         let queue = &self.queues[key];
-        let lags = queue.pace.footing == ConsumerState::Lags;
+        let lags = queue.flow.state == ConsumerState::Lags;
         let part = if lags { LITTLE_PART } else { 2 };
-        let is_behind = queue.is_spilled() || queue.window_memory() > self.lent(queue) / part;
-        if !is_behind && (!lags || queue.pace.is_rested(now)) {
+        let is_behind = queue.is_spilled() || queue.window_memory() > self.memory_share(queue) / part;
+        if !is_behind && (!lags || queue.flow.is_rested(now)) {
             self.caught_up(key);
         }
     }
 
     fn caught_up(&mut self, key: QueueKey) {
         self.waits_no_longer(key);
-        self.queues[key].pace.caught_up();
+        self.queues[key].flow.caught_up();
     }
 
     /// The queue goes to disk for want of memory, though its publishers should have waited: some of them
     /// cannot.
     pub(super) fn lags_behind(&mut self, key: QueueKey) {
         self.waits_no_longer(key);
-        self.queues[key].pace.footing = ConsumerState::Lags;
+        self.queues[key].flow.state = ConsumerState::Lags;
     }
 
     fn waits_no_longer(&mut self, key: QueueKey) {
-        if self.queues[key].pace.footing == ConsumerState::Awaited {
+        if self.queues[key].flow.state == ConsumerState::Awaited {
             self.budget.waits.awaited -= 1;
             self.budget.waits.moved += 1;
         }
@@ -302,15 +302,15 @@ impl Dispatcher {
     /// The queue is on disk, at least in part. If its consumer keeps asking for more than the disk gives, its
     /// publishers may as well wait until it is served from memory again.
     #[inline(never)]
-    fn may_come_back(&mut self, key: QueueKey, now: Mono) {
+    fn may_return_to_memory(&mut self, key: QueueKey, now: Mono) {
         let queue = &self.queues[key];
-        let is_hungry = queue.window_len() == 0 && self.takes_now(queue.owner(), 0);
+        let is_waiting_for_disk = queue.window_len() == 0 && self.takes_now(queue.owner(), 0);
         let settled = queue.settled_bytes();
         // With small windows the disk serves less at a time.
-        let enough = HUNGRY_BYTES.min(u64::from(self.limits.queue_window_bytes_max) * HUNGRY_WINDOWS);
-        let pace = &mut self.queues[key].pace;
-        if pace.clocks().hunger(settled, is_hungry) >= enough
-            && pace.is_rested(now)
+        let enough = DISK_BOUND_BYTES.min(u64::from(self.limits.queue_window_bytes_max) * DISK_BOUND_WINDOWS);
+        let flow = &mut self.queues[key].flow;
+        if flow.clocks().hunger(settled, is_waiting_for_disk) >= enough
+            && flow.is_rested(now)
             && self.has_client(self.queues[key].owner())
         {
             self.await_queue(key);
@@ -318,12 +318,12 @@ impl Dispatcher {
     }
 
     pub(crate) fn look_at_paces(&mut self, now: Now) {
-        if self.budget.waits.look_at.is_none_or(|at| at > now.mono) {
+        if self.budget.waits.check_at.is_none_or(|at| at > now.mono) {
             return;
         }
         self.budget.waits.moved += 1;
         let mut list = std::mem::take(&mut self.budget.waits.list);
-        list.retain(|queue| self.look_at_pace(*queue, now.mono));
+        list.retain(|queue| self.check_consumer(*queue, now.mono));
         self.budget.waits.awaited = list.len();
         self.budget.waits.list = list;
         self.budget.waits.publishers.retain(|_, publisher| {
@@ -331,18 +331,18 @@ impl Dispatcher {
             feeds || now.mono < publisher.free_until
         });
         let is_over = self.budget.waits.list.is_empty() && self.budget.waits.publishers.is_empty();
-        self.budget.waits.look_at = (!is_over).then(|| now.mono.plus_millis(LOOK_MILLIS));
+        self.budget.waits.check_at = (!is_over).then(|| now.mono.plus_millis(CHECK_MILLIS));
     }
 
     /// `false`: nobody waits for the queue any more.
-    fn look_at_pace(&mut self, queue_ref: QueueRef, now: Mono) -> bool {
+    fn check_consumer(&mut self, queue_ref: QueueRef, now: Mono) -> bool {
         let key = queue_ref.key;
         let queue = self.queues.get_mut(key).filter(|queue| queue.serial() == queue_ref.serial);
         let Some(queue) = queue else { return false };
         // A publisher waits behind what is in flight: a large message, say. Only its consumer can change
         // that.
-        let is_all_in_flight = queue.window_len() == 0 && queue.unsettled() > 0 && queue.pace.clocks().asked;
-        if queue.pace.footing == ConsumerState::Awaited {
+        let is_all_in_flight = queue.window_len() == 0 && queue.unsettled() > 0 && queue.flow.clocks().asked;
+        if queue.flow.state == ConsumerState::Awaited {
             let owner = queue.owner();
             if !self.has_client(owner) {
                 self.caught_up(key);
@@ -355,19 +355,19 @@ impl Dispatcher {
             now,
             settled: queue.settled_bytes(),
             on_disk: if queue.is_spilled() { queue.bytes() } else { 0 },
-            others_starve: false,
+            others_are_idle: false,
         };
-        let other = queue.pace.clocks().other;
-        let others_starve = other.is_some_and(|other| self.is_starving(other));
+        let other = queue.flow.clocks().other;
+        let others_are_idle = other.is_some_and(|other| self.is_idle_consumer(other));
         let queue = &mut self.queues[key];
-        let stays = queue.pace.footing == ConsumerState::Awaited
-            && queue.pace.look(FlowCheck { others_starve, ..look });
-        queue.pace.clocks().listed = stays;
+        let stays = queue.flow.state == ConsumerState::Awaited
+            && queue.flow.look(FlowCheck { others_are_idle, ..look });
+        queue.flow.clocks().listed = stays;
         stays
     }
 
     /// The queue is there, and its consumer has nothing to do.
-    fn is_starving(&self, queue_ref: QueueRef) -> bool {
+    fn is_idle_consumer(&self, queue_ref: QueueRef) -> bool {
         let queue = self.queues.get(queue_ref.key);
         let queue = queue.filter(|queue| queue.serial() == queue_ref.serial && queue.messages() == 0);
         queue.is_some_and(|queue| self.has_client(queue.owner()))

@@ -24,7 +24,7 @@ impl Dispatcher {
     /// How long the write of such a message may wait. A topic rule that accepts a loss sets the time for QoS
     /// 0 too.
     #[inline(never)]
-    pub(super) fn patience_of_kept(&self, decides: Decides, now: Now) -> AckPolicy {
+    pub(super) fn ack_policy_of_kept(&self, decides: Decides, now: Now) -> AckPolicy {
         let millis = match self.rule(decides).map(|rule| rule.durability) {
             Some(Durability::Relaxed(millis) | Durability::Memory(millis)) => millis,
             None | Some(Durability::Sync | Durability::Group(_)) => KEEP_QOS0_WITHIN_MILLIS,
@@ -32,10 +32,10 @@ impl Dispatcher {
         AckPolicy::Early(millis, now.mono)
     }
 
-    /// Such a message is in the batch being built, which is now due within the time of `patience`.
+    /// Such a message is in the batch being built, which is now due within the time of `ack_policy`.
     #[inline(never)]
-    pub(super) fn owe_kept(&mut self, patience: AckPolicy) {
-        if let AckPolicy::Early(within_millis, since) = patience {
+    pub(super) fn schedule_kept_write(&mut self, ack_policy: AckPolicy) {
+        if let AckPolicy::Early(within_millis, since) = ack_policy {
             // If the disk is behind, the batch is written at once. There is no acknowledgement to hold back.
             self.journal.owe(within_millis, since);
         }

@@ -156,7 +156,7 @@ impl Dispatcher {
     }
 
     /// Does work that becomes durable together or not at all. Nothing that it causes leaves before that.
-    pub(crate) fn as_one<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
+    pub(crate) fn atomically<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
         let outer = self.journal.begin_whole();
         let done = work(self);
         self.journal.end_whole(outer);
@@ -167,7 +167,7 @@ impl Dispatcher {
     /// has taken an earlier part takes this one too.
     pub(crate) fn continue_commit(&mut self, since: Moment, work: impl FnOnce(&mut Self)) {
         self.moving_since = Some(since);
-        self.as_one(work);
+        self.atomically(work);
         self.moving_since = None;
     }
 

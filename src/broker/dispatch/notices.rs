@@ -129,7 +129,7 @@ impl Dispatcher {
             let key = self.queue_behind(route.sink);
             let queue = &self.queues[key];
             let whose = owner(self.queue_status(queue).name, OWNER_BYTES_MAX);
-            if let Some(lack) = self.lack(key, claim) {
+            if let Some(lack) = self.missing_space(key, claim) {
                 let why =
                     (Cause::DiskFull, format!("{topic}: {}", self.explain_lack(key, lack, &whose, filter)));
                 match lack {

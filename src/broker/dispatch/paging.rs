@@ -192,12 +192,12 @@ impl Dispatcher {
         if !self.consumer(owner).1 {
             return full;
         }
-        let lent = if self.limits.queue_window_is_set() {
+        let memory_share = if self.limits.queue_window_is_set() {
             self.limits.queue_window_bytes_max as usize / 2
         } else {
             self.budget.free(false) / PAGE_PART
         };
-        let bytes_max = u32::try_from(lent).unwrap_or(u32::MAX).min(self.limits.inflight_bytes_max);
+        let bytes_max = u32::try_from(memory_share).unwrap_or(u32::MAX).min(self.limits.inflight_bytes_max);
         let bytes_max = bytes_max.max(full.bytes_max);
         PageSize { bytes_max, messages_max: PAGE_MESSAGES_MAX.min(bytes_max / ENTRY_OVERHEAD_BYTES as u32) }
     }
@@ -205,7 +205,7 @@ impl Dispatcher {
     /// A page is there. It may belong to a queue that is gone or whose cursor has moved meanwhile.
     pub(crate) fn page(&mut self, page: Page, now: Now) {
         if page.is_away {
-            return self.page_is_away(&page, now);
+            return self.page_is_unavailable(&page, now);
         }
 
         if let Some(&key) = self.queues.by_id().get(&page.queue) {
@@ -214,7 +214,7 @@ impl Dispatcher {
             if let Owner::Group(group) = queue.owner()
                 && queue.is_probing()
             {
-                self.look_at_page(group, page, now);
+                self.scan_page(group, page, now);
                 self.pump_queue(key, now);
                 return self.serve_wanted();
             }
@@ -223,9 +223,9 @@ impl Dispatcher {
             }
             self.loads.in_flight -= 1;
             while self.queues[key].is_over_bound() && self.drop_oldest(key, DropCause::QueueFull) {}
-            self.go_on_with_pass(key, now);
+            self.continue_pass(key, now);
             if self.disk.is_tight() {
-                self.pay(key);
+                self.drop_pending(key);
             }
             self.pump_queue(key, now);
         }

@@ -82,21 +82,22 @@ impl Dispatcher {
         let Some(publisher) = publisher else { return false };
         let share = self.sessions[key].share.as_ref();
         let is_shared =
-            |share: &Share| share.speaker == publisher || self.is_of_same_bridge(publisher, share);
+            |share: &Share| share.main_session == publisher || self.is_of_same_bridge(publisher, share);
         publisher == key || share.is_some_and(|share| is_shared(share))
     }
 
     /// A message on this topic joins this queue of its bridge, not another one.
     #[inline(never)]
     pub(super) fn may_join(&self, share: &Share, topic: &str) -> bool {
-        let of_speaker = self.sessions.get(share.speaker).and_then(|session| session.share.as_ref());
-        share.has(topic, of_speaker.is_some_and(|share| share.leads)) && self.is_owner(share, topic)
+        let of_main_session =
+            self.sessions.get(share.main_session).and_then(|session| session.share.as_ref());
+        share.has(topic, of_main_session.is_some_and(|share| share.leads)) && self.is_owner(share, topic)
     }
 
     /// Messages on this topic belong to the broker whose link has this share.
     #[inline]
     fn is_owner(&self, share: &Share, topic: &str) -> bool {
-        share.upstreams.is_none_or(|at| self.placements[at].owner(topic) == Some(share.speaker))
+        share.upstreams.is_none_or(|at| self.placements[at].owner(topic) == Some(share.main_session))
     }
 
     /// The list by which a bridge shares its topics. `None`: it has one broker.

@@ -42,7 +42,7 @@ pub(crate) struct Planned {
     /// 0: it has not joined a queue.
     seq: Seq,
     options: DeliveryOptions,
-    pub(crate) fate: Verdict,
+    pub(crate) verdict: Verdict,
 }
 
 impl Planned {
@@ -61,7 +61,7 @@ pub(crate) struct Distributed {
     /// That is one operation, at this place: its joining the queues.
     place: Option<usize>,
     /// What its publisher waits for, if anything is stored.
-    patience: AckPolicy,
+    ack_policy: AckPolicy,
     /// Its publisher's part is not written either, unless something else of it is.
     in_memory: bool,
 }
@@ -69,7 +69,7 @@ pub(crate) struct Distributed {
 impl Distributed {
     /// Nobody gets it, or nothing was done.
     pub(crate) fn not_stored(outcome: PublishOutcome) -> Self {
-        Self { outcome, stored: false, place: None, patience: AckPolicy::No, in_memory: false }
+        Self { outcome, stored: false, place: None, ack_policy: AckPolicy::No, in_memory: false }
     }
 }
 
@@ -141,11 +141,11 @@ impl Dispatcher {
             message.retain() && !to_queue && self.retain(message, treatment, publisher.is_none(), now)?;
 
         let is_kept = message.qos() == Qos::AtMostOnce && plan.iter().any(|planned| planned.is_kept);
-        let patience =
-            if is_kept { self.patience_of_kept(decides, now) } else { self.patience(decides, now) };
-        let place = self.enqueue_planned(message, plan, patience);
+        let ack_policy =
+            if is_kept { self.ack_policy_of_kept(decides, now) } else { self.ack_policy(decides, now) };
+        let place = self.enqueue_planned(message, plan, ack_policy);
         if is_kept && place.is_some() {
-            self.owe_kept(patience);
+            self.schedule_kept_write(ack_policy);
         }
         if message.retain() && !to_queue && !self.retained_sync.is_unused() {
             self.note_retained(message, publisher, plan, now);
@@ -155,7 +155,7 @@ impl Dispatcher {
         let outcome = self.outcome_of(!plan.is_empty(), topic);
         let stored = place.is_some() || retained;
         let place = place.filter(|_| !retained);
-        Ok(Distributed { outcome, stored, place, patience, in_memory: treatment.in_memory })
+        Ok(Distributed { outcome, stored, place, ack_policy, in_memory: treatment.in_memory })
     }
 
     /// Whether [`distribute`](Self::distribute) would take the message. Changes nothing, except that queues
@@ -210,16 +210,16 @@ impl Dispatcher {
             return;
         }
         if done.stored
-            && let Some(until) = self.journal.gives_way(done.patience, key, message.memory(), now.mono)
+            && let Some(until) = self.journal.gives_way(done.ack_policy, key, message.memory(), now.mono)
         {
-            (done.patience, done.place) = (AckPolicy::Until(until), None);
+            (done.ack_policy, done.place) = (AckPolicy::Until(until), None);
         }
         if qos == Qos::ExactlyOnce {
             self.note_received(key, tag, &mut done);
         }
         let event = ClientEvent::Published { tag, qos, outcome: done.outcome };
         if done.stored {
-            self.answer_held(key, done.place, done.patience, event);
+            self.answer_held(key, done.place, done.ack_policy, event);
         } else {
             self.answer(key, Moment::PAST, event);
         }
@@ -251,7 +251,7 @@ impl Dispatcher {
             row = self.journal.put_for_now(Space::InboundQos2, qos2_key(number, tag.0), encode_inbound());
             (done.stored, done.place) = (true, None);
         }
-        match done.patience {
+        match done.ack_policy {
             AckPolicy::Early(..) => session.inbound.insert_early(tag, row, is_written),
             _ if done.stored => session.inbound.insert(tag, self.journal.moment()),
             _ => session.inbound.insert(tag, Moment::PAST),
@@ -339,12 +339,13 @@ impl Dispatcher {
                     };
                     let queued = options.qos != Qos::AtMostOnce;
                     let sink = if queued { sink } else { route.sink };
-                    Planned { sink, queue, queued, is_kept, seq: 0, options, fate: Verdict::Accept }
+                    Planned { sink, queue, queued, is_kept, seq: 0, options, verdict: Verdict::Accept }
                 }
                 Sink::Group(key) => self.plan_group(key, message, qos_max),
             };
             if planned.queued {
-                planned.fate = self.fate(planned.queue, message, publisher.is_some() && !planned.is_kept)?;
+                planned.verdict =
+                    self.verdict_for(planned.queue, message, publisher.is_some() && !planned.is_kept)?;
             }
             plan.push(planned);
         }
@@ -362,24 +363,29 @@ impl Dispatcher {
         let queued = qos != Qos::AtMostOnce || (is_named && !is_sys(message.topic()));
         let options = DeliveryOptions { qos, retain: message.retain(), subscription_ids: None };
         let (sink, queue) = (Sink::Group(key), group.queue());
-        Planned { sink, queue, queued, is_kept: false, seq: 0, options, fate: Verdict::Accept }
+        Planned { sink, queue, queued, is_kept: false, seq: 0, options, verdict: Verdict::Accept }
     }
 
     /// What the queue's own bounds make of the message; an error when the publisher is to keep it.
-    fn fate(&self, queue: QueueKey, message: &Message, can_refuse: bool) -> Result<Verdict, PublishOutcome> {
-        let Some(whole) = self.journal.whole() else { return self.fate_alone(queue, message, can_refuse) };
+    fn verdict_for(
+        &self,
+        queue: QueueKey,
+        message: &Message,
+        can_refuse: bool,
+    ) -> Result<Verdict, PublishOutcome> {
+        let Some(whole) = self.journal.whole() else { return self.verdict_alone(queue, message, can_refuse) };
         // It was planned as a part of its transaction: nothing of that is refused any more, and a queue gets
         // all of it or nothing.
         let since = self.moving_since.unwrap_or(whole);
-        match self.fate_alone(queue, message, true) {
+        match self.verdict_alone(queue, message, true) {
             Err(_) => Ok(Verdict::Accept),
             Ok(Verdict::DropNew) if self.queues[queue].has_joined_since(since) => Ok(Verdict::Accept),
-            fate => fate,
+            verdict => verdict,
         }
     }
 
-    /// As [`fate`](Self::fate) of a message that is no part of a transaction.
-    pub(super) fn fate_alone(
+    /// As [`verdict_for`](Self::verdict_for) of a message that is no part of a transaction.
+    pub(super) fn verdict_alone(
         &self,
         queue: QueueKey,
         message: &Message,
@@ -401,7 +407,7 @@ impl Dispatcher {
         &mut self,
         message: &Message,
         plan: &mut [Planned],
-        patience: AckPolicy,
+        ack_policy: AckPolicy,
     ) -> Option<usize> {
         let is_tight = self.disk.is_tight();
         if is_tight {
@@ -409,7 +415,7 @@ impl Dispatcher {
         }
         let mut targets = Targets::new();
         for planned in plan.iter_mut().filter(|planned| planned.queued) {
-            if !self.admit(planned.queue, planned.fate, message) {
+            if !self.admit(planned.queue, planned.verdict, message) {
                 continue;
             }
             planned.seq =
@@ -422,7 +428,7 @@ impl Dispatcher {
             self.count_joined(plan, message);
         }
         let place = self.journal.enqueue(message.clone(), targets);
-        if patience != AckPolicy::No {
+        if ack_policy != AckPolicy::No {
             self.journal.note_place(place);
         }
         // What is stored for want of memory alone need not be durable before it is acknowledged.
@@ -439,7 +445,7 @@ impl Dispatcher {
                 return false;
             }
             Verdict::DropOldest => self.make_room(queue, message.size()),
-            Verdict::Accept | Verdict::Replace | Verdict::ReplaceLike => {}
+            Verdict::Accept | Verdict::Replace | Verdict::ReplaceCapped => {}
         }
         true
     }

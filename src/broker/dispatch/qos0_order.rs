@@ -51,7 +51,7 @@ impl PendingQos0 {
 
 impl Dispatcher {
     /// A commit of the client, if it is one's, has been carried out with the batch being built.
-    pub(crate) fn follow_commit(&mut self, client: Option<SessionKey>) {
+    pub(crate) fn note_commit(&mut self, client: Option<SessionKey>) {
         let delivered = std::mem::take(&mut self.qos0_order.delivered);
         if let Some(key) = client.filter(|_| delivered) {
             self.qos0_order.list.retain(|(other, _)| *other != key);
@@ -61,7 +61,7 @@ impl Dispatcher {
 
     /// The message would overtake its client's last commit, and the client can wait.
     #[inline]
-    pub(crate) fn must_wait_behind(&self, key: SessionKey, message: &Message, may_wait: MayWait) -> bool {
+    pub(crate) fn must_wait_for_commit(&self, key: SessionKey, message: &Message, may_wait: MayWait) -> bool {
         !self.qos0_order.list.is_empty()
             && may_wait != MayWait::No
             && message.qos() == Qos::AtMostOnce
@@ -71,7 +71,7 @@ impl Dispatcher {
     /// As [`distribute`](Self::distribute) for a message of the client `key`: nobody gets it before what the
     /// client has committed.
     #[inline(always)]
-    pub(crate) fn distribute_behind(
+    pub(crate) fn distribute_in_order(
         &mut self,
         message: &Message,
         topic: &str,
@@ -115,7 +115,7 @@ impl Dispatcher {
 
     /// Those whose commits are durable need not wait any longer.
     #[inline]
-    pub(super) fn forget_followers(&mut self) {
+    pub(super) fn forget_durable_commits(&mut self) {
         if self.qos0_order.list.is_empty() {
             return;
         }

@@ -19,7 +19,7 @@ impl Dispatcher {
             id
         });
         if let Some(id) = id.filter(|_| topic::is_queue(name)) {
-            self.begin_asking(id);
+            self.begin_indexing(id);
         }
         let queue = Queue::new(owner, self.queues.new_serial(), id, self.limits_of_queue(name));
         self.add_queue(name, queue)
@@ -56,7 +56,7 @@ impl Dispatcher {
             && let Some(named) = self.groups[group].as_named_mut()
         {
             let count = named.count_return(slot.seq);
-            if self.bury(group, &slot, &held, count, now) {
+            if self.dead_letter_if_exhausted(group, &slot, &held, count, now) {
                 return Some(group);
             }
         }

@@ -148,16 +148,21 @@ impl Demand {
                 self.watchers.push(watcher);
             }
         }
-        self.tell_demand(dispatcher, Moment::PAST);
+        self.answer_watchers(dispatcher, Moment::PAST);
     }
 
     /// A subscription has joined the session.
-    pub(crate) fn is_wanted(&mut self, dispatcher: &Dispatcher, key: SessionKey, subscription: &str) {
+    pub(crate) fn add_subscription(&mut self, dispatcher: &Dispatcher, key: SessionKey, subscription: &str) {
         self.note_demand(dispatcher, key, subscription, Watched::add);
     }
 
     /// A subscription has left the session.
-    pub(crate) fn is_unwanted(&mut self, dispatcher: &Dispatcher, key: SessionKey, subscription: &str) {
+    pub(crate) fn remove_subscription(
+        &mut self,
+        dispatcher: &Dispatcher,
+        key: SessionKey,
+        subscription: &str,
+    ) {
         self.note_demand(dispatcher, key, subscription, Watched::remove);
     }
 
@@ -180,7 +185,7 @@ impl Demand {
 
     /// Tells links at once that new subscriptions have changed what they watch. The answer itself may wait
     /// for the link or for the store, and later messages would overtake it.
-    pub(crate) fn announce_demand(&mut self, dispatcher: &mut Dispatcher, now: Now) {
+    pub(crate) fn announce(&mut self, dispatcher: &mut Dispatcher, now: Now) {
         for watcher in self.watchers.iter_mut().filter(|watcher| watcher.is_news && !watcher.is_announced) {
             if dispatcher.sessions.of_conn(watcher.conn) != Some(watcher.session) {
                 continue;
@@ -199,7 +204,7 @@ impl Demand {
 
     /// Answers the links that have asked and for which there is news. To be called when all changes of a
     /// command are noted, which are durable at the moment `after`.
-    pub(crate) fn tell_demand(&mut self, dispatcher: &mut Dispatcher, after: Moment) {
+    pub(crate) fn answer_watchers(&mut self, dispatcher: &mut Dispatcher, after: Moment) {
         let mut watchers = std::mem::take(&mut self.watchers);
         // A link that is gone watches no more.
         watchers.retain(|watcher| dispatcher.sessions.of_conn(watcher.conn) == Some(watcher.session));
@@ -224,7 +229,7 @@ impl Demand {
 
     /// Compares what is counted with a full scan.
     #[cfg(any(test, feature = "simulation"))]
-    pub(crate) fn check_demand(&self, dispatcher: &Dispatcher) {
+    pub(crate) fn check(&self, dispatcher: &Dispatcher) {
         for watched in self.watchers.iter().flat_map(|watcher| &watcher.watched) {
             match (&watched.wanted, &collect_demand(dispatcher, &watched.filter).wanted) {
                 (WatchedFilter::Few(counted), WatchedFilter::Few(found)) => {

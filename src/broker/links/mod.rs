@@ -128,7 +128,7 @@ impl Broker {
     }
 
     /// The topic is that of the client's own state, and of nobody else's.
-    pub(crate) fn tells_own_state(&self, key: SessionKey, topic: &str) -> bool {
+    pub(crate) fn is_own_state_topic(&self, key: SessionKey, topic: &str) -> bool {
         let client_id = &self.dispatcher.sessions[key].client_id;
         is_own_state(client_id, topic) && !self.is_state_of_a_link(client_id, topic)
     }
@@ -138,7 +138,7 @@ impl Broker {
         let key = known.unwrap_or_else(|| self.create_session(&link.client_id, SessionExpiry::Never));
         self.dispatcher.sessions[key].internal = true;
         self.dispatcher.sessions[key].keep_qos0 = link.keep_qos0.clone().map(Arc::new);
-        self.keep_for_ever(key, known.is_none());
+        self.never_expire(key, known.is_none());
         for asked in &link.filters {
             let mut asked = asked.clone();
             if self.is_known_to_others(&link.client_id, &asked.filter) {
@@ -160,7 +160,7 @@ impl Broker {
     }
 
     /// Earlier versions let the sessions of links expire like those of clients.
-    fn keep_for_ever(&mut self, key: SessionKey, is_new: bool) {
+    fn never_expire(&mut self, key: SessionKey, is_new: bool) {
         let session = &mut self.dispatcher.sessions[key];
         let end_at = session.end_at.take();
         let had_end = std::mem::replace(&mut session.expiry, SessionExpiry::Never) != SessionExpiry::Never;
@@ -196,7 +196,7 @@ impl Broker {
             self.end_session(key, now);
             return None;
         }
-        self.keep_for_ever(key, false);
+        self.never_expire(key, false);
         Some(Abandoned { client_id, messages })
     }
 
@@ -209,17 +209,17 @@ impl Broker {
     /// What the session's queue leaves to other queues of its link from now on.
     fn set_share(&mut self, key: SessionKey, others: &[Box<str>], live: Option<bool>) {
         let client_id = self.dispatcher.sessions[key].client_id.clone();
-        let speaker =
+        let main_session =
             Priority::split(&client_id).and_then(|(link, _)| self.dispatcher.sessions.of_client(link));
-        let speaker = speaker.unwrap_or(key);
-        if speaker == key && others.is_empty() && live.is_none() {
+        let main_session = main_session.unwrap_or(key);
+        if main_session == key && others.is_empty() && live.is_none() {
             self.dispatcher.sessions[key].share = None;
             return;
         }
         // A link that goes on has said which queue gets what is new.
         let leads = self.dispatcher.sessions[key].share.as_ref().is_some_and(|share| share.leads);
         self.dispatcher.sessions[key].share =
-            Some(Box::new(Share { others: others.to_vec(), live, leads, ..Share::of(speaker) }));
+            Some(Box::new(Share { others: others.to_vec(), live, leads, ..Share::of(main_session) }));
     }
 
     /// What is published from now on joins the queue of what is live of this link, or the link's own queue
@@ -237,7 +237,7 @@ impl Links {
     #[inline]
     pub(crate) fn intercepts(&mut self, dispatcher: &Dispatcher, key: SessionKey, message: &Message) -> bool {
         if dispatcher.sessions[key].internal {
-            return self.requests.takes_ask(dispatcher, key, message);
+            return self.requests.take_request(dispatcher, key, message);
         }
         let (Some(own), Some(properties)) = (&self.gateway, message.properties()) else { return false };
         let is_loop = goes_in_circles(properties, own);

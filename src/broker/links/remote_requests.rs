@@ -46,7 +46,7 @@ impl Broker {
         self.links.requests.0.drain(..)
     }
 
-    /// Gives an answer to a link, which loses it if its upstream is away. Its topic begins with [`ANSWERS`].
+    /// Gives an answer to a link, which loses it if its upstream is away. Its topic begins with `ANSWERS`.
     pub fn answer_ask(&mut self, link: &str, answer: &Message) {
         if let Some(&key) = self
             .dispatcher
@@ -63,7 +63,12 @@ impl Broker {
 impl RemoteRequests {
     /// The message is a question for the gateway itself. `false`: it goes its way.
     #[inline]
-    pub(super) fn takes_ask(&mut self, dispatcher: &Dispatcher, key: SessionKey, message: &Message) -> bool {
+    pub(super) fn take_request(
+        &mut self,
+        dispatcher: &Dispatcher,
+        key: SessionKey,
+        message: &Message,
+    ) -> bool {
         let session = &dispatcher.sessions[key];
         if message.topic_bytes() != ASK.as_bytes() {
             return false;

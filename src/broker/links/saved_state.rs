@@ -60,7 +60,7 @@ impl Broker {
             return;
         }
         if let Some(key) = self.dispatcher.sessions.of_client(client_id) {
-            self.links.notes.note_link(
+            self.links.notes.set(
                 &mut self.dispatcher,
                 key,
                 about,
@@ -72,7 +72,7 @@ impl Broker {
 
 impl LinkNotes {
     /// A link notes something, in place of what it has noted before.
-    pub(crate) fn note_link(
+    pub(crate) fn set(
         &mut self,
         dispatcher: &mut Dispatcher,
         key: SessionKey,
@@ -86,7 +86,7 @@ impl LinkNotes {
         }
         let client_id = session.client_id.clone();
         if texts.is_empty() {
-            return self.forget_link_note(dispatcher, about, &client_id);
+            return self.remove(dispatcher, about, &client_id);
         }
         let mut value = vec![VERSION];
         texts.iter().for_each(|text| put_bytes(&mut value, text.as_bytes()));
@@ -95,18 +95,18 @@ impl LinkNotes {
     }
 
     /// The link has gone for good.
-    pub(crate) fn forget_link_notes(&mut self, dispatcher: &mut Dispatcher, client_id: &str) {
-        NOTES.into_iter().for_each(|about| self.forget_link_note(dispatcher, about, client_id));
+    pub(crate) fn remove_all(&mut self, dispatcher: &mut Dispatcher, client_id: &str) {
+        NOTES.into_iter().for_each(|about| self.remove(dispatcher, about, client_id));
     }
 
-    fn forget_link_note(&mut self, dispatcher: &mut Dispatcher, about: Note, client_id: &str) {
+    fn remove(&mut self, dispatcher: &mut Dispatcher, about: Note, client_id: &str) {
         if self.0.remove(&(about, client_id.into())).is_some() {
             dispatcher.journal.delete(Space::Broker, row(about, client_id));
         }
     }
 
     /// Takes up such a row. What a newer program has written says nothing.
-    pub(crate) fn restore_link_note(&mut self, key: &[u8], value: &[u8]) {
+    pub(crate) fn restore(&mut self, key: &[u8], value: &[u8]) {
         let named = |about: &Note| std::str::from_utf8(key.strip_prefix(prefix(*about).as_bytes())?).ok();
         let found = NOTES.into_iter().find_map(|about| Some((about, named(&about)?)));
         let (Some((about, name)), Some((&VERSION, mut rest))) = (found, value.split_first()) else { return };

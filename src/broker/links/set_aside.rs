@@ -19,12 +19,12 @@ use crate::dispatch::named::dead_letters::{Reason, dead_letter};
 use crate::session::inflight::{Slot, Stage};
 
 /// Time between two looks, in milliseconds.
-const LOOK_MILLIS: u64 = 60_000;
+const CHECK_MILLIS: u64 = 60_000;
 
 impl Links {
     /// A message that its consumer, a link, can never pass on. When the dead-letter queue takes nothing, it
     /// is set aside.
-    pub(crate) fn poison(
+    pub(crate) fn reject_poison(
         &mut self,
         dispatcher: &mut Dispatcher,
         key: SessionKey,
@@ -50,9 +50,9 @@ impl Links {
         }
         // The original must not leave the batch before it is written, as a message that nobody waits for
         // would.
-        dispatcher.as_one(|dispatcher| {
+        dispatcher.atomically(|dispatcher| {
             if dispatcher.settle_as(key, id, outflow, now) == AckOutcome::Settled {
-                self.sharding.settled_upstream(dispatcher, key, now);
+                self.sharding.note_settled(dispatcher, key, now);
             }
         });
     }
@@ -75,13 +75,13 @@ impl Links {
         }
         let Some(slot) = session.inflight.remove(id) else { return };
         queue.set_aside(slot.seq);
-        self.set_aside_check_at.get_or_insert(now.mono.plus_millis(LOOK_MILLIS));
+        self.set_aside_check_at.get_or_insert(now.mono.plus_millis(CHECK_MILLIS));
         notice_aside(dispatcher, key, dead_letters);
         dispatcher.pump_session(key, now);
     }
 
     /// The sessions that have set messages aside for which there is room now. They are to reconnect.
-    pub(crate) fn look_after_aside(&mut self, dispatcher: &Dispatcher, now: Now) -> Vec<SessionKey> {
+    pub(crate) fn check_set_aside(&mut self, dispatcher: &Dispatcher, now: Now) -> Vec<SessionKey> {
         if self.set_aside_check_at.is_none_or(|at| at > now.mono) {
             return Vec::new();
         }
@@ -89,8 +89,8 @@ impl Links {
         let holders = dispatcher.sessions.iter().filter(|(_, session)| aside(session.queue) > 0);
         let holders: Vec<SessionKey> = holders.map(|(key, _)| key as SessionKey).collect();
         let (free, stuck): (Vec<_>, Vec<_>) =
-            holders.into_iter().partition(|key| has_place_for_aside(dispatcher, *key));
-        self.set_aside_check_at = (!stuck.is_empty()).then(|| now.mono.plus_millis(LOOK_MILLIS));
+            holders.into_iter().partition(|key| has_room_for_set_aside(dispatcher, *key));
+        self.set_aside_check_at = (!stuck.is_empty()).then(|| now.mono.plus_millis(CHECK_MILLIS));
         free
     }
 }
@@ -103,7 +103,7 @@ fn notice_aside(dispatcher: &mut Dispatcher, key: SessionKey, dead_letters: &str
     });
 }
 
-fn has_place_for_aside(dispatcher: &Dispatcher, key: SessionKey) -> bool {
+fn has_room_for_set_aside(dispatcher: &Dispatcher, key: SessionKey) -> bool {
     let session = &dispatcher.sessions[key];
     let own = format!("{QUEUE_PREFIX}{}", session.client_id);
     let Some(name) = dispatcher.queue_def(&own).dead_letter else { return true };

@@ -31,7 +31,7 @@ const FILTERS_MAX: usize = 1024;
 /// Pause between two steps of a count, in milliseconds: operators' searches get their turn in it.
 const STEP_MILLIS: u64 = 2;
 /// Pause while the next messages are in a backlog file that is not in use, in milliseconds.
-const FILE_AWAY_MILLIS: u64 = 10_000;
+const FILE_UNAVAILABLE_MILLIS: u64 = 10_000;
 
 /// What waits for the removed rules of one bridge.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -142,7 +142,7 @@ impl Broker {
             &Condition::default(),
             now,
         ) {
-            Some(part) if part.is_away => FILE_AWAY_MILLIS,
+            Some(part) if part.is_away => FILE_UNAVAILABLE_MILLIS,
             Some(part) => {
                 let queue = &mut self.dispatcher.queues[counted.key];
                 let messages = part.entries.iter().filter(|entry| queue.is_unmatched(entry)).count();
@@ -160,7 +160,7 @@ impl Broker {
         if let Owner::Session(key) = self.dispatcher.queues[queue].owner()
             && !self.has_unmatched(key)
         {
-            self.links.notes.note_link(&mut self.dispatcher, key, Note::Removed, Box::default());
+            self.links.notes.set(&mut self.dispatcher, key, Note::Removed, Box::default());
             self.dispatcher
                 .queues_of_session(key)
                 .for_each(|queue| self.dispatcher.queues[queue].set_out_filters(None));

@@ -31,7 +31,8 @@ impl Broker {
             return Err(OperateError::BadTopic);
         }
         let target = self.operate_target(name, None, message)?;
-        let lacks_disk = self.dispatcher.lack(target, Claim::of(message, Treatment::default())).is_some();
+        let lacks_disk =
+            self.dispatcher.missing_space(target, Claim::of(message, Treatment::default())).is_some();
         if lacks_disk || !self.dispatcher.makes_room_for(target, message) {
             return Err(OperateError::TargetFull);
         }

@@ -19,7 +19,7 @@ use crate::dispatch::Dispatcher;
 use crate::dispatch::placement::bridge_of;
 
 /// How long a session rests after the last step of an operator's work, in milliseconds.
-const REST_MILLIS: u64 = 5_000;
+const PAUSE_MILLIS: u64 = 5_000;
 
 /// The sessions of bridges on whose queues an operator works, and until when they are paused at most.
 #[derive(Debug, Default)]
@@ -73,11 +73,11 @@ impl Broker {
 }
 
 impl Pauses {
-    /// Keeps a bridge from getting messages while an operator works on its queue. `true`: the pause is new, and
-    /// the connection is to be closed, so that the bridge returns what it holds.
-    pub(super) fn rest(&mut self, dispatcher: &mut Dispatcher, key: SessionKey, now: Now) -> bool {
-        let until = now.mono.plus_millis(REST_MILLIS);
-        let before = dispatcher.sessions[key].rests_until.replace(until);
+    /// Keeps a bridge from getting messages while an operator works on its queue. `true`: the pause is new,
+    /// and the connection is to be closed, so that the bridge returns what it holds.
+    pub(super) fn pause(&mut self, dispatcher: &mut Dispatcher, key: SessionKey, now: Now) -> bool {
+        let until = now.mono.plus_millis(PAUSE_MILLIS);
+        let before = dispatcher.sessions[key].paused_until.replace(until);
         if let Some(before) = before {
             self.0.remove(&(before, key));
         }
@@ -86,8 +86,8 @@ impl Pauses {
     }
 
     /// The work is done.
-    pub(super) fn end_rest(&mut self, dispatcher: &mut Dispatcher, key: SessionKey, now: Now) {
-        let until = dispatcher.sessions.get_mut(key).and_then(|session| session.rests_until.take());
+    pub(super) fn resume(&mut self, dispatcher: &mut Dispatcher, key: SessionKey, now: Now) {
+        let until = dispatcher.sessions.get_mut(key).and_then(|session| session.paused_until.take());
         if let Some(until) = until {
             self.0.remove(&(until, key));
             dispatcher.pump_session(key, now);
@@ -95,10 +95,10 @@ impl Pauses {
     }
 
     /// Whoever worked on a queue has not gone on: its link does.
-    pub(crate) fn end_forgotten_rests(&mut self, dispatcher: &mut Dispatcher, now: Now) {
+    pub(crate) fn resume_overdue(&mut self, dispatcher: &mut Dispatcher, now: Now) {
         while let Some(&(until, key)) = self.0.first().filter(|(until, _)| *until <= now.mono) {
             self.0.remove(&(until, key));
-            self.end_rest(dispatcher, key, now);
+            self.resume(dispatcher, key, now);
         }
     }
 }

@@ -118,14 +118,14 @@ impl Broker {
         let first = selection.keys().min_by_key(|key| self.dispatcher.queues[*key].messages() == 0);
         let key = first.ok_or(OperateError::NoSuchQueue)?;
         self.check_readable(key)?;
-        self.rest_all(selection, now);
+        self.pause_all(selection, now);
         Ok(key)
     }
 
     /// A bridge gives back what it holds of these queues, and sends nothing of them while an operator works.
-    fn rest_all(&mut self, selection: &Selection, now: Now) {
+    fn pause_all(&mut self, selection: &Selection, now: Now) {
         for key in &selection.sessions {
-            if self.dispatcher.has_backlog(*key) && self.operate.pauses.rest(&mut self.dispatcher, *key, now)
+            if self.dispatcher.has_backlog(*key) && self.operate.pauses.pause(&mut self.dispatcher, *key, now)
             {
                 self.close(*key, CloseReason::Administrative, now);
             }
@@ -134,10 +134,7 @@ impl Broker {
 
     /// The work is done: consumers go on.
     fn end_work(&mut self, selection: &Selection, now: Now) {
-        selection
-            .sessions
-            .iter()
-            .for_each(|key| self.operate.pauses.end_rest(&mut self.dispatcher, *key, now));
+        selection.sessions.iter().for_each(|key| self.operate.pauses.resume(&mut self.dispatcher, *key, now));
         for key in selection.keys().filter(|_| selection.sessions.is_empty()) {
             if let Owner::Group(group) = self.dispatcher.queues[key].owner() {
                 self.dispatcher.pump_group(group, now);
@@ -246,7 +243,7 @@ impl Broker {
         if target == name {
             return Err(OperateError::SameQueue);
         }
-        let message = revived(&entry.message);
+        let message = without_dead_letter_properties(&entry.message);
         let target = self.operate_target(target, Some(from), &message)?;
         if target == from {
             return Err(OperateError::SameQueue);
@@ -330,7 +327,7 @@ fn origin(message: &Message) -> Result<&str, OperateError> {
 }
 
 /// The message without the story of its death.
-fn revived(message: &Message) -> Message {
+fn without_dead_letter_properties(message: &Message) -> Message {
     let properties = message.properties().map(|properties| {
         let mut properties = properties.clone();
         properties.user.retain(|(name, _)| !is_dead_letter_property(name));

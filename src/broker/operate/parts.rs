@@ -54,7 +54,7 @@ pub(crate) struct PageReader {
 
 impl PageReader {
     /// A page has come that a reader asked for.
-    pub(crate) fn take_in_look(&mut self, page: Page) {
+    pub(crate) fn receive_page(&mut self, page: Page) {
         if let Some(look) =
             self.pending.as_mut().filter(|look| (look.id, look.from) == (page.queue, page.from))
         {
@@ -82,16 +82,16 @@ impl PageReader {
             }
             let (asked, tail) = (look.queue, look.tail);
             let queue = dispatcher.queues.get_mut(asked.key).filter(|queue| queue.serial() == asked.serial);
-            if let (Some(page), Some(gone)) = (page, queue.and_then(Queue::end_look)) {
+            if let (Some(page), Some(gone)) = (page, queue.and_then(Queue::end_read)) {
                 self.pending = None;
                 return Some(part_of(page, &gone, range.end.min(tail)));
             }
         }
-        self.ask_for_look(dispatcher, queue, range.start, probe, now);
+        self.request_page(dispatcher, queue, range.start, probe, now);
         None
     }
 
-    fn ask_for_look(
+    fn request_page(
         &mut self,
         dispatcher: &mut Dispatcher,
         queue: QueueRef,
@@ -100,10 +100,10 @@ impl PageReader {
         now: Now,
     ) {
         if let (Owner::Group(group), Some(probe)) = (dispatcher.queues[queue.key].owner(), &probe) {
-            dispatcher.note_asked(group, probe);
+            dispatcher.index_headers(group, probe);
         }
         let Some(id) = dispatcher.queues[queue.key].id() else { return };
-        dispatcher.queues[queue.key].begin_look();
+        dispatcher.queues[queue.key].begin_read();
         // The page is to hold what the batch holds.
         dispatcher.journal.end_hold();
         dispatcher.effects.push(Effect::Load(PageRequest {

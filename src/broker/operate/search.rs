@@ -103,32 +103,32 @@ impl Broker {
         &mut self,
         name: &str,
         condition: &Condition,
-        deed: SearchAction<'_>,
+        action: SearchAction<'_>,
         stretch: Stretch,
         now: Now,
     ) -> Result<Option<Found>, OperateError> {
         let selection = self.select_queues(name)?;
         let Some((number, key, range)) = self.next_to_search(&selection, stretch) else {
-            if deed != SearchAction::Show {
+            if action != SearchAction::Show {
                 self.end_work(&selection, now);
             }
             return Ok(Some(Found { end: stretch.end, ..Found::default() }));
         };
         self.check_readable(key)?;
-        if deed != SearchAction::Show {
-            self.rest_all(&selection, now);
+        if action != SearchAction::Show {
+            self.pause_all(&selection, now);
         }
-        if matches!(deed, SearchAction::Move(_)) && !self.dispatcher.may_move() {
+        if matches!(action, SearchAction::Move(_)) && !self.dispatcher.may_move() {
             return Ok(None);
         }
         let Some(part) = self.meant_part(&selection, key, range.clone(), condition, now) else {
             return Ok(None);
         };
-        if part.is_away && deed != SearchAction::Show {
+        if part.is_away && action != SearchAction::Show {
             self.end_work(&selection, now);
             return Err(OperateError::Away);
         }
-        let mut found = self.do_to_part((key, name), deed, part, stretch.count, now)?;
+        let mut found = self.do_to_part((key, name), action, part, stretch.count, now)?;
         found.end = (number << SEQ_BITS) + range.end;
         found.next = match found.next.filter(|next| *next < range.end) {
             Some(next) => Some((number << SEQ_BITS) + next),
@@ -137,7 +137,7 @@ impl Broker {
                 self.next_to_search(&selection, behind).map(|_| behind.from)
             }
         };
-        if found.next.is_none() && deed != SearchAction::Show {
+        if found.next.is_none() && action != SearchAction::Show {
             self.end_work(&selection, now);
         }
         Ok(Some(found))
@@ -147,11 +147,11 @@ impl Broker {
     pub(super) fn work_on_unmatched(
         &mut self,
         name: &str,
-        deed: SearchAction<'_>,
+        action: SearchAction<'_>,
         now: Now,
     ) -> Result<Progress, OperateError> {
         let all = Stretch { count: usize::MAX, ..Stretch::default() };
-        let found = self.search(name, &Condition::default(), deed, all, now)?;
+        let found = self.search(name, &Condition::default(), action, all, now)?;
         let left = self.messages_in(name)?;
         match found {
             Some(Found { done: 0, stay: Some((_, error)), .. }) => Err(error),
@@ -209,7 +209,7 @@ impl Broker {
     fn do_to_part(
         &mut self,
         (key, name): (QueueKey, &str),
-        deed: SearchAction<'_>,
+        action: SearchAction<'_>,
         part: Part,
         count: usize,
         now: Now,
@@ -219,7 +219,7 @@ impl Broker {
         for entry in part.entries {
             let seq = entry.seq;
             bytes += u64::from(entry.message.size());
-            if !self.do_to_one(key, name, deed, entry, &mut found, now)? {
+            if !self.do_to_one(key, name, action, entry, &mut found, now)? {
                 found.next = Some(seq);
                 break;
             }
@@ -238,12 +238,12 @@ impl Broker {
         &mut self,
         key: QueueKey,
         name: &str,
-        deed: SearchAction<'_>,
+        action: SearchAction<'_>,
         entry: Entry,
         found: &mut Found,
         now: Now,
     ) -> Result<bool, OperateError> {
-        if deed == SearchAction::Show {
+        if action == SearchAction::Show {
             found.messages.push((entry.seq, entry.message));
             return Ok(true);
         }
@@ -251,7 +251,7 @@ impl Broker {
             // It is in flight to a consumer.
             return Ok(true);
         }
-        let done = match deed {
+        let done = match action {
             SearchAction::Move(to) => self.move_one(key, name, to, &entry, now),
             SearchAction::Show | SearchAction::Purge => {
                 self.dispatcher.stats.purged += u64::from(self.take_out(key, &entry, Discard::Purged));

@@ -120,7 +120,7 @@ impl Broker {
             queued_bytes: self.dispatcher.queues.iter().map(|(_, queue)| queue.bytes()).sum(),
             queue_memory: self.dispatcher.budget.used(),
             waiting_for_store: self.dispatcher.journal.waiting(),
-            wills: self.wills.will_count(),
+            wills: self.wills.count(),
             store_full: self.is_full(),
         }
     }

@@ -81,12 +81,12 @@ impl Broker {
     #[inline]
     pub fn sys_is_asked(&self) -> bool {
         !self.operate.sys.asks.is_empty()
-            && self.operate.sys.asks.iter().any(|ask| sys_ask_is_due(&self.dispatcher, ask))
+            && self.operate.sys.asks.iter().any(|ask| request_is_due(&self.dispatcher, ask))
     }
 }
 
 impl SysTopics {
-    pub(crate) fn ask_for_sys(
+    pub(crate) fn request_values(
         &mut self,
         dispatcher: &Dispatcher,
         key: SessionKey,
@@ -112,7 +112,7 @@ impl SysTopics {
     ) {
         let mut asks = std::mem::take(&mut self.asks);
         let (due, later): (Vec<SysRequest>, Vec<SysRequest>) =
-            asks.drain(..).partition(|ask| sys_ask_is_due(dispatcher, ask));
+            asks.drain(..).partition(|ask| request_is_due(dispatcher, ask));
         for (topic, payload) in values {
             let head = MessageHead {
                 qos: Qos::AtMostOnce,
@@ -131,7 +131,7 @@ impl SysTopics {
     }
 }
 
-fn sys_ask_is_due(dispatcher: &Dispatcher, ask: &SysRequest) -> bool {
+fn request_is_due(dispatcher: &Dispatcher, ask: &SysRequest) -> bool {
     dispatcher.sessions.get(ask.session).is_none_or(|s| s.conn != Some(ask.conn) || s.waiting == 0)
 }
 

@@ -98,14 +98,14 @@ impl Queue {
         true
     }
 
-    /// From now on what is settled is remembered, until [`end_look`](Self::end_look): a page is read beside
+    /// From now on what is settled is remembered, until [`end_read`](Self::end_read): a page is read beside
     /// the queue's own.
-    pub fn begin_look(&mut self) {
+    pub fn begin_read(&mut self) {
         self.looking = Some(BTreeSet::new());
     }
 
     /// What was settled since the look began; `None`: too much to be remembered.
-    pub fn end_look(&mut self) -> Option<BTreeSet<Seq>> {
+    pub fn end_read(&mut self) -> Option<BTreeSet<Seq>> {
         self.looking.take()
     }
 

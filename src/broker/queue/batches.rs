@@ -93,9 +93,9 @@ mod tests {
         let mut queue = Queue::new(owner, 1, Some(QueueId(1)), QueueLimits::default());
         let mut journal = Journal::new(0);
         let settled = |queue: &mut Queue, journal: &mut Journal, count: usize| {
-            queue.begin_look();
+            queue.begin_read();
             (1..=count as Seq).for_each(|seq| queue.settle_stored_in(journal, seq, 1));
-            queue.end_look().map(|gone| gone.len())
+            queue.end_read().map(|gone| gone.len())
         };
         assert_eq!(settled(&mut queue, &mut journal, GONE_MAX), Some(GONE_MAX));
         assert_eq!(settled(&mut queue, &mut journal, GONE_MAX + 1), None);

@@ -35,7 +35,7 @@ pub(crate) struct Waits {
     pub(crate) awaited: usize,
     pub(crate) publishers: HashMap<SessionKey, Publisher>,
     /// What the command in hand waits for.
-    pub(crate) look_at: Option<Mono>,
+    pub(crate) check_at: Option<Mono>,
     pub(crate) moved: u64,
 }
 
@@ -81,7 +81,7 @@ pub enum ConsumerState {
 #[derive(Debug, Default)]
 pub struct FlowControl {
     /// How it keeps up.
-    pub footing: ConsumerState,
+    pub state: ConsumerState,
     /// Most queues never need them.
     clocks: Option<Box<Clocks>>,
 }
@@ -102,10 +102,10 @@ pub struct Clocks {
     waiting: Option<(Mono, u64)>,
     looked: Mono,
     /// How long others went without, less a tenth of the time.
-    debt: u64,
+    pending: u64,
     lapses: u32,
     /// Nobody waits for it before.
-    rests_until: Mono,
+    paused_until: Mono,
 }
 
 /// What a look finds.
@@ -118,7 +118,7 @@ pub struct FlowCheck {
     /// What is still to be read from the disk, in bytes.
     pub on_disk: u64,
     /// Another consumer that the same publishers feed has nothing to do.
-    pub others_starve: bool,
+    pub others_are_idle: bool,
 }
 
 impl FlowControl {
@@ -130,12 +130,12 @@ impl FlowControl {
     /// Publishers may wait for the consumer, as far as the past tells.
     #[must_use]
     pub fn is_rested(&self, now: Mono) -> bool {
-        self.clocks.as_ref().is_none_or(|clocks| now >= clocks.rests_until)
+        self.clocks.as_ref().is_none_or(|clocks| now >= clocks.paused_until)
     }
 
     /// What waits has room in memory again.
     pub fn caught_up(&mut self) {
-        self.footing = ConsumerState::KeepsUp;
+        self.state = ConsumerState::KeepsUp;
         if let Some(clocks) = &mut self.clocks {
             (clocks.waiting, clocks.hunger) = (None, None);
         }
@@ -145,7 +145,7 @@ impl FlowControl {
     pub fn look(&mut self, look: FlowCheck) -> bool {
         let goes_on = self.clocks().look(look);
         if !goes_on {
-            self.footing = ConsumerState::Lags;
+            self.state = ConsumerState::Lags;
         }
         goes_on
     }
@@ -155,7 +155,7 @@ impl Clocks {
     fn look(&mut self, look: FlowCheck) -> bool {
         let elapsed = look.now.0.saturating_sub(self.looked.0);
         self.looked = look.now;
-        self.debt = self.debt.saturating_sub(elapsed / 10);
+        self.pending = self.pending.saturating_sub(elapsed / 10);
         if !std::mem::take(&mut self.asked) {
             self.waiting = None;
             return true;
@@ -164,13 +164,13 @@ impl Clocks {
             self.waiting = Some((look.now, look.settled));
             return true;
         };
-        if look.others_starve {
-            self.debt += elapsed.min(LOOK_MICROS_MAX);
+        if look.others_are_idle {
+            self.pending += elapsed.min(LOOK_MICROS_MAX);
         }
         let is_over = look.now.0.saturating_sub(since.0) >= PATIENCE_MICROS;
         // What is on disk is worth waiting for if that is soon over.
         let gets_on = look.settled - mark >= PROGRESS_BYTES.max(look.on_disk / 2);
-        if self.debt > DEBT_MICROS || (is_over && !gets_on) {
+        if self.pending > DEBT_MICROS || (is_over && !gets_on) {
             self.rest(look.now);
             return false;
         }
@@ -180,23 +180,23 @@ impl Clocks {
         true
     }
 
-    /// The consumer has settled so much so far, and `is_hungry` if the disk gives it less than it takes. Says
-    /// how much more it has settled hungry than otherwise.
-    pub fn hunger(&mut self, settled: u64, is_hungry: bool) -> u64 {
+    /// The consumer has settled so much so far, and `is_waiting_for_disk` if the disk gives it less than it
+    /// takes. Says how much more it has settled hungry than otherwise.
+    pub fn hunger(&mut self, settled: u64, is_waiting_for_disk: bool) -> u64 {
         let (seen, hungry) = self.hunger.unwrap_or((settled, 0));
         let more = settled - seen;
-        let hungry = if is_hungry { hungry + more } else { hungry.saturating_sub(more) };
+        let hungry = if is_waiting_for_disk { hungry + more } else { hungry.saturating_sub(more) };
         self.hunger = Some((settled, hungry));
         hungry
     }
 
     fn rest(&mut self, now: Mono) {
-        if now.0.saturating_sub(self.rests_until.0) > FORGIVEN_MICROS {
+        if now.0.saturating_sub(self.paused_until.0) > FORGIVEN_MICROS {
             self.lapses = 0;
         }
-        self.rests_until = Mono(now.0 + (REST_MICROS << self.lapses));
+        self.paused_until = Mono(now.0 + (REST_MICROS << self.lapses));
         self.lapses = (self.lapses + 1).min(LAPSES_MAX);
-        (self.waiting, self.debt, self.hunger) = (None, 0, None);
+        (self.waiting, self.pending, self.hunger) = (None, 0, None);
     }
 }
 
@@ -207,7 +207,7 @@ mod tests {
     const MILLI: u64 = 1000;
 
     struct Consumer {
-        pace: FlowControl,
+        flow: FlowControl,
         now: u64,
         settled: u64,
         on_disk: u64,
@@ -215,17 +215,17 @@ mod tests {
 
     impl Consumer {
         fn new() -> Self {
-            let pace = FlowControl { footing: ConsumerState::Awaited, clocks: None };
-            Self { pace, now: 100_000_000, settled: 0, on_disk: 0 }
+            let flow = FlowControl { state: ConsumerState::Awaited, clocks: None };
+            Self { flow, now: 100_000_000, settled: 0, on_disk: 0 }
         }
 
         /// Publishers wait for so long while it settles `rate` bytes a second; says after how many
         /// milliseconds they wait no longer.
-        fn wait(&mut self, millis: u64, rate: u64, others_starve: bool) -> Option<u64> {
+        fn wait(&mut self, millis: u64, rate: u64, others_are_idle: bool) -> Option<u64> {
             for at in (0..=millis).step_by(10) {
-                self.pace.clocks().asked = true;
+                self.flow.clocks().asked = true;
                 let (now, settled) = (Mono(self.now), self.settled);
-                if !self.pace.look(FlowCheck { now, settled, on_disk: self.on_disk, others_starve }) {
+                if !self.flow.look(FlowCheck { now, settled, on_disk: self.on_disk, others_are_idle }) {
                     return Some(at);
                 }
                 self.now += 10 * MILLI;
@@ -240,15 +240,15 @@ mod tests {
         let mut consumer = Consumer::new();
         for rest in [200, 400, 800] {
             assert_eq!(consumer.wait(5000, 0, false), Some(1000));
-            assert_eq!(consumer.pace.footing, ConsumerState::Lags);
-            assert!(!consumer.pace.is_rested(Mono(consumer.now + (rest - 1) * MILLI)));
+            assert_eq!(consumer.flow.state, ConsumerState::Lags);
+            assert!(!consumer.flow.is_rested(Mono(consumer.now + (rest - 1) * MILLI)));
             consumer.now += rest * MILLI;
-            assert!(consumer.pace.is_rested(Mono(consumer.now)));
-            consumer.pace.footing = ConsumerState::Awaited;
+            assert!(consumer.flow.is_rested(Mono(consumer.now)));
+            consumer.flow.state = ConsumerState::Awaited;
         }
         consumer.now += 100_000 * MILLI;
         consumer.wait(1000, 0, false);
-        assert!(consumer.pace.is_rested(Mono(consumer.now + 200 * MILLI)), "long ago is forgotten");
+        assert!(consumer.flow.is_rested(Mono(consumer.now + 200 * MILLI)), "long ago is forgotten");
     }
 
     #[test]
@@ -289,8 +289,8 @@ mod tests {
     fn time_in_which_nobody_waits_does_not_count() {
         let mut consumer = Consumer::new();
         assert_eq!(consumer.wait(900, 0, false), None);
-        let look = FlowCheck { now: Mono(consumer.now), settled: 0, on_disk: 0, others_starve: true };
-        assert!(consumer.pace.look(look));
+        let look = FlowCheck { now: Mono(consumer.now), settled: 0, on_disk: 0, others_are_idle: true };
+        assert!(consumer.flow.look(look));
         consumer.now += 10 * MILLI;
         assert_eq!(consumer.wait(900, 0, false), None);
     }

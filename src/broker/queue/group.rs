@@ -50,7 +50,7 @@ pub struct Consumer {
     /// It was told that it consumes, so deliveries may follow.
     pub active: bool,
     /// Messages in flight to it.
-    pub under_way: u16,
+    pub in_flight: u16,
     /// Their bytes.
     pub in_flight_bytes: u64,
 }
@@ -79,8 +79,8 @@ impl Consumer {
     pub fn has_room(&self, size: u32) -> bool {
         let bytes = self.in_flight_bytes + u64::from(size);
         self.active
-            && (self.under_way == 0
-                || (self.under_way < self.messages_max && bytes <= u64::from(self.bytes_max)))
+            && (self.in_flight == 0
+                || (self.in_flight < self.messages_max && bytes <= u64::from(self.bytes_max)))
     }
 }
 
@@ -156,7 +156,7 @@ pub struct Group {
     /// Members differ in priority, or one is exclusive.
     is_ranked: bool,
     /// Members that go through the queue on their own.
-    walkers: usize,
+    scanners: usize,
     named: Option<Box<Named>>,
 }
 
@@ -173,7 +173,7 @@ impl Group {
             next: 0,
             qos_max: Qos::AtMostOnce,
             is_ranked: false,
-            walkers: 0,
+            scanners: 0,
             named: None,
         }
     }
@@ -271,7 +271,7 @@ impl Group {
     fn recount(&mut self) {
         self.qos_max = self.members.iter().map(|member| member.qos).max().unwrap_or_default();
         let walks = |member: &&Member| member.consumer.as_ref().is_some_and(|consumer| consumer.walks());
-        self.walkers = self.members.iter().filter(walks).count();
+        self.scanners = self.members.iter().filter(walks).count();
         let first = self.members.first().map(Member::priority);
         self.is_ranked =
             self.members.iter().any(|member| member.is_exclusive() || Some(member.priority()) != first);
@@ -307,12 +307,12 @@ impl Group {
     /// Some members go through the queue on their own.
     #[must_use]
     #[inline]
-    pub fn has_walkers(&self) -> bool {
-        self.walkers > 0
+    pub fn has_scanners(&self) -> bool {
+        self.scanners > 0
     }
 
     /// Those members, but for the ones that an exclusive one keeps out.
-    pub fn walkers(&self) -> impl Iterator<Item = Taker> + '_ {
+    pub fn scanners(&self) -> impl Iterator<Item = Taker> + '_ {
         let only = self.members.iter().position(Member::is_exclusive);
         let walks = move |at: usize, consumer: &Consumer| {
             consumer.browse.is_some() || (consumer.selector.is_some() && only.is_none_or(|only| only == at))
@@ -326,7 +326,7 @@ impl Group {
     /// The message `seq` waits again; beyond `loaded_to` it is in the store alone. Consumers with a selector
     /// look again.
     pub fn look_again(&mut self, seq: Seq, loaded_to: Seq) {
-        if self.walkers == 0 {
+        if self.scanners == 0 {
             return;
         }
         let consumers = self.members.iter_mut().filter_map(|member| member.consumer.as_deref_mut());
@@ -391,7 +391,7 @@ mod tests {
             probe: 0,
             is_asked_for: false,
             active: true,
-            under_way: 0,
+            in_flight: 0,
             in_flight_bytes: 0,
         };
         Member { consumer: Some(Box::new(consumer)), ..member(number) }

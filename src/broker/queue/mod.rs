@@ -120,7 +120,7 @@ pub struct Queue {
     unsettled: u32,
     settled_bytes: u64,
     /// How its consumer keeps up.
-    pub(crate) pace: FlowControl,
+    pub(crate) flow: FlowControl,
     /// Waiting messages below this place do not make room for those that find the disk full sooner.
     pub(crate) spares_below: Seq,
     load: Load,
@@ -158,7 +158,7 @@ impl Queue {
             bytes: 0,
             unsettled: 0,
             settled_bytes: 0,
-            pace: FlowControl::default(),
+            flow: FlowControl::default(),
             spares_below: 0,
             load: Load::Idle,
             ahead: None,

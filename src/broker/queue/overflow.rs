@@ -27,7 +27,7 @@ pub enum Verdict {
     /// It is accepted on a full disk, and as much of the oldest messages of the longest backlog there goes.
     Replace,
     /// The same, but only messages go for which the disk is full too.
-    ReplaceLike,
+    ReplaceCapped,
 }
 
 /// The bounds for the queue called `name` (a client identifier, or `$share/group/filter`): those of the first

@@ -52,7 +52,7 @@ impl Queue {
     }
 
     fn fits_in_memory(&self, budget: &Budget) -> bool {
-        self.pace.footing == ConsumerState::KeepsUp
+        self.flow.state == ConsumerState::KeepsUp
             && !self.is_spilled()
             && self.ahead.is_none()
             && self.window.memory() <= budget.free(true)

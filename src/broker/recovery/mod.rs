@@ -68,7 +68,7 @@ impl Broker {
         );
         self.dispatcher.queues.resume_ids(recovered.next_queue);
         let salvage = recovered.salvage.take();
-        salvage.iter().for_each(|salvage| self.mend(&mut recovered, salvage));
+        salvage.iter().for_each(|salvage| self.repair_recovered(&mut recovered, salvage));
         let mut state = Restoring {
             queues: recovered.queues.into_iter().map(|queue| (queue.queue, queue)).collect(),
             sessions: HashMap::new(),
@@ -199,16 +199,14 @@ impl Broker {
             Space::Retained => {
                 self.dispatcher.restore_retained(Message::decode(&Bytes::copy_from_slice(value))?);
             }
-            Space::Will => {
-                self.wills.restore_will(&mut self.dispatcher, text(space, key)?, value, state.now)?
-            }
+            Space::Will => self.wills.restore(&mut self.dispatcher, text(space, key)?, value, state.now)?,
             Space::Decided => self.transactions.restore_decision(key, value)?,
             Space::Broker => {
-                self.links.notes.restore_link_note(key, value);
-                self.links.sharding.restore_standing(key, value);
+                self.links.notes.restore(key, value);
+                self.links.sharding.restore(key, value);
                 self.dispatcher.retained_sync.restore(key, value);
                 if let Some(queue) = IndexedHeaders::queue_of(space, key) {
-                    self.dispatcher.restore_asked(queue, value);
+                    self.dispatcher.restore_indexed_headers(queue, value);
                 } else {
                     // Rows that a newer program has written are left alone.
                     let _ = self.restore_selector(key, value, |number| state.sessions.get(&number).copied());
@@ -266,9 +264,9 @@ impl Broker {
             stored_at: Moment::PAST,
             held: None,
         };
-        if stage == Stage::Parked && !waits || !session.inflight.restore(slot) {
+        if stage == Stage::AwaitResend && !waits || !session.inflight.restore(slot) {
             self.dispatcher.journal.delete_leftover(Space::OutboundQos2, row.into());
-        } else if stage == Stage::Parked {
+        } else if stage == Stage::AwaitResend {
             session.resend.insert(seq, id);
         }
         Ok(())
@@ -276,10 +274,10 @@ impl Broker {
 
     /// After damage, a queue without an owner may have lost its row: its messages become dead letters.
     fn delete_leftovers(&mut self, state: Restoring, is_damaged: bool) {
-        let is_lonely = |group: &Group| group.members().is_empty() && !group.is_named();
-        let lonely: Vec<_> =
-            self.dispatcher.groups.iter().filter(|(_, group)| is_lonely(group)).map(|(key, _)| key).collect();
-        for key in lonely {
+        let is_unused = |group: &Group| group.members().is_empty() && !group.is_named();
+        let unused: Vec<_> =
+            self.dispatcher.groups.iter().filter(|(_, group)| is_unused(group)).map(|(key, _)| key).collect();
+        for key in unused {
             self.dispatcher.delete_group(key);
             self.dispatcher.journal.split_point();
         }

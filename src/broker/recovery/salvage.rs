@@ -20,7 +20,7 @@ type Queues = BTreeMap<QueueId, RecoveredQueue>;
 
 impl Broker {
     /// Afterwards every row of `recovered` has its queue, and every prepared transaction is whole.
-    pub(super) fn mend(&mut self, recovered: &mut Recovered, salvage: &Salvage) {
+    pub(super) fn repair_recovered(&mut self, recovered: &mut Recovered, salvage: &Salvage) {
         let known: Queues = recovered.queues.iter().map(|queue| (queue.queue, queue.clone())).collect();
         let broken = broken_transactions(&recovered.rows, &known, salvage);
         let mut unpublished = Vec::new();
@@ -84,7 +84,7 @@ fn delivery_of((space, key, value): &Row) -> Option<(QueueId, Seq)> {
         Space::OutboundQos2 => {
             let (queue, rest) = split_key(key).ok()?;
             let (_, stage, seq) = decode_outbound(rest, value).ok()?;
-            (stage == Stage::Parked).then_some((queue, seq))
+            (stage == Stage::AwaitResend).then_some((queue, seq))
         }
         _ => None,
     }

@@ -29,7 +29,7 @@ pub enum Stage {
     AwaitCompleted,
     /// The connection is gone; the message waits in its queue, and its next delivery will use this identifier
     /// again.
-    Parked,
+    AwaitResend,
 }
 
 /// A message of a shared queue, kept by the member that has it in case it has to go back.
@@ -201,7 +201,7 @@ impl InFlight {
     }
 
     fn count_in(&mut self, slot: &Slot) {
-        if slot.stage != Stage::Parked {
+        if slot.stage != Stage::AwaitResend {
             self.count += 1;
         }
         if matches!(slot.stage, Stage::AwaitAck | Stage::AwaitReceived) {
@@ -210,7 +210,7 @@ impl InFlight {
     }
 
     fn count_out(&mut self, stage: Stage, size: u32) {
-        if stage != Stage::Parked {
+        if stage != Stage::AwaitResend {
             self.count -= 1;
         }
         if matches!(stage, Stage::AwaitAck | Stage::AwaitReceived) {
@@ -304,10 +304,10 @@ impl InFlight {
     /// # Panics
     /// When a counter is wrong.
     pub fn check(&self) {
-        let live = self.iter().filter(|slot| slot.stage != Stage::Parked).count();
+        let live = self.iter().filter(|slot| slot.stage != Stage::AwaitResend).count();
         assert_eq!((live, self.iter().count()), (usize::from(self.count), self.used), "I4: deliveries");
-        let under_way = |slot: &&Slot| matches!(slot.stage, Stage::AwaitAck | Stage::AwaitReceived);
-        let bytes: u64 = self.iter().filter(under_way).map(|slot| u64::from(slot.size)).sum();
+        let in_flight = |slot: &&Slot| matches!(slot.stage, Stage::AwaitAck | Stage::AwaitReceived);
+        let bytes: u64 = self.iter().filter(in_flight).map(|slot| u64::from(slot.size)).sum();
         assert_eq!(bytes, self.bytes, "I4: bytes under way");
         let places = self.slots.iter().enumerate().filter_map(|(at, slot)| Some((at, slot.as_ref()?.id)));
         let displaced = places.filter(|(at, id)| *at != self.home(*id)).count();
@@ -433,7 +433,7 @@ mod tests {
     fn parked_deliveries_keep_their_identifier_and_leave_the_window() {
         let mut table = InFlight::default();
         let id = NonZeroU16::new(take(&mut table)).unwrap();
-        table.set_stage(id, Stage::Parked, Moment::PAST);
+        table.set_stage(id, Stage::AwaitResend, Moment::PAST);
         table.check();
         assert_eq!((table.count(), table.bytes(), table.is_empty()), (0, 0, false));
         assert_ne!(take(&mut table), id.get());

@@ -119,7 +119,7 @@ pub struct Session {
     /// It belongs to a bridge that queues QoS 0 messages on these topics.
     pub keep_qos0: Option<Arc<tidegate_model::link::keep_qos0::KeepQos0>>,
     /// An operator works on its queue: until then nothing leaves it.
-    pub rests_until: Option<Mono>,
+    pub paused_until: Option<Mono>,
     /// When it ends, if nobody connects.
     pub end_at: Option<Mono>,
     /// When its connection ended.
@@ -171,7 +171,7 @@ impl Session {
             groups_first: false,
             share: None,
             keep_qos0: None,
-            rests_until: None,
+            paused_until: None,
             end_at: None,
             disconnected: Wall(0),
             retained_jobs: VecDeque::new(),
@@ -201,7 +201,7 @@ impl Session {
     #[must_use]
     #[inline]
     pub fn ready(&self) -> Option<ConnId> {
-        if self.open && !self.congested && self.rests_until.is_none() { self.conn } else { None }
+        if self.open && !self.congested && self.paused_until.is_none() { self.conn } else { None }
     }
 
     /// Messages of its queue from here on wait for older ones in other queues.

@@ -217,7 +217,7 @@ pub fn decode_outbound(rest: &[u8], mut value: &[u8]) -> Result<(DeliveryId, Sta
     let (&stage, tail) = value.split_first().ok_or(BadRow("delivery's stage"))?;
     value = tail;
     let stage = match stage {
-        1 => Stage::Parked,
+        1 => Stage::AwaitResend,
         2 => Stage::AwaitCompleted,
         _ => return Err(BadRow("delivery's stage")),
     };
@@ -385,7 +385,7 @@ mod tests {
         let (number, rest) = split_key(&key).unwrap();
         assert_eq!(number, QueueId(3));
         let sent = decode_outbound(rest, &encode_outbound(Stage::AwaitReceived, 9)).unwrap();
-        assert_eq!(sent, (DeliveryId::new(515).unwrap(), Stage::Parked, 9));
+        assert_eq!(sent, (DeliveryId::new(515).unwrap(), Stage::AwaitResend, 9));
         let received = decode_outbound(rest, &encode_outbound(Stage::AwaitCompleted, 9)).unwrap();
         assert_eq!(received.1, Stage::AwaitCompleted);
     }

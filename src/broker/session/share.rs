@@ -9,7 +9,7 @@ use tidegate_model::topic;
 #[derive(Clone, Debug)]
 pub struct Share {
     /// The session that publishes for all of them. What it publishes comes back to none.
-    pub speaker: SessionKey,
+    pub main_session: SessionKey,
     /// Messages on topics that one of these filters matches join another queue of the link.
     pub others: Vec<Box<str>>,
     /// It gets messages only while this is what [`leads`](Self::leads) says of the speaker's share. `None`:
@@ -28,9 +28,9 @@ pub struct Share {
 impl Share {
     /// The session of a link that leaves nothing to others.
     #[must_use]
-    pub fn of(speaker: SessionKey) -> Self {
+    pub fn of(main_session: SessionKey) -> Self {
         Self {
-            speaker,
+            main_session,
             others: Vec::new(),
             live: None,
             leads: false,

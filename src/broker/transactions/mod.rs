@@ -212,7 +212,7 @@ impl Transactions {
         may_wait: MayWait,
         now: Now,
     ) -> Handled {
-        if self.follows_a_move(dispatcher, key, may_wait) {
+        if self.must_wait_for_move(dispatcher, key, may_wait) {
             return Handled::retry(ClientCommand::Commit { tag, transaction: id });
         }
         let Some(transaction) = self.take_transaction(dispatcher, key, id) else {
@@ -248,7 +248,7 @@ impl Transactions {
 
     /// Compares the counted memory with a full scan.
     #[cfg(any(test, feature = "simulation"))]
-    pub(crate) fn check_transactions(&self, dispatcher: &Dispatcher) {
+    pub(crate) fn check(&self, dispatcher: &Dispatcher) {
         let open = dispatcher.sessions.iter().filter_map(|(_, session)| session.transactions.as_deref());
         let held: u64 = open.flat_map(|own| own.values()).map(|transaction| transaction.bytes).sum();
         let prepared: u64 = self.prepared.open.values().map(|prepared| prepared.bytes).sum();
@@ -409,7 +409,7 @@ fn plan_all(
 /// Carries out what was planned. Nothing is refused any more: a queue may exceed its bounds by one
 /// transaction.
 fn apply_all(dispatcher: &mut Dispatcher, key: Option<SessionKey>, actions: Vec<Action>, now: Now) {
-    dispatcher.as_one(|dispatcher| {
+    dispatcher.atomically(|dispatcher| {
         for action in actions {
             match action {
                 Action::Publish(message) => publish_committed(dispatcher, &message, key, now),
@@ -421,7 +421,7 @@ fn apply_all(dispatcher: &mut Dispatcher, key: Option<SessionKey>, actions: Vec<
             }
         }
     });
-    dispatcher.follow_commit(key);
+    dispatcher.note_commit(key);
 }
 
 fn publish_committed(dispatcher: &mut Dispatcher, message: &Message, key: Option<SessionKey>, now: Now) {

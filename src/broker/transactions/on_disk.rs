@@ -193,7 +193,12 @@ impl Transactions {
     /// A message of this client would overtake what it, or anybody before a restart, has committed before: it
     /// is to wait, if its client can. On a full disk, where nothing moves, only the client itself waits.
     #[inline]
-    pub(crate) fn follows_a_move(&self, dispatcher: &Dispatcher, key: SessionKey, may_wait: MayWait) -> bool {
+    pub(crate) fn must_wait_for_move(
+        &self,
+        dispatcher: &Dispatcher,
+        key: SessionKey,
+        may_wait: MayWait,
+    ) -> bool {
         !self.on_disk.is_idle()
             && may_wait != MayWait::No
             && (self.on_disk.of_session(key, dispatcher.sessions[key].conn)
@@ -208,7 +213,7 @@ impl Transactions {
     }
 
     /// Asks for the next page when what moved before is durable.
-    pub(crate) fn go_on_moving(&mut self, dispatcher: &mut Dispatcher) {
+    pub(crate) fn continue_move(&mut self, dispatcher: &mut Dispatcher) {
         if self.next_move_is_due(dispatcher).is_none() {
             return;
         }
@@ -275,7 +280,7 @@ impl Transactions {
             });
         });
 
-        dispatcher.follow_commit(key);
+        dispatcher.note_commit(key);
         for run in page.entries.chunk_by(|a, b| a.seq + 1 == b.seq) {
             let bytes = run.iter().map(|entry| u64::from(entry.message.size())).sum();
             dispatcher.journal.settle_run(queue, run[0].seq, run.len() as u64, bytes);
@@ -324,7 +329,7 @@ impl Transactions {
             dispatcher.journal.delete(Space::Moving, key.into());
             return Ok(());
         };
-        self.go_on_with(dispatcher, &found, value == [OWNERLESS]);
+        self.resume_move(dispatcher, &found, value == [OWNERLESS]);
         Ok(())
     }
 
@@ -332,10 +337,10 @@ impl Transactions {
     pub(crate) fn move_to_dead_letters(&mut self, dispatcher: &mut Dispatcher, found: &RecoveredQueue) {
         dispatcher.journal.put(Space::Moving, moving_key(found.queue), [OWNERLESS].into());
         dispatcher.journal.make_urgent();
-        self.go_on_with(dispatcher, found, true);
+        self.resume_move(dispatcher, found, true);
     }
 
-    fn go_on_with(&mut self, dispatcher: &mut Dispatcher, found: &RecoveredQueue, is_ownerless: bool) {
+    fn resume_move(&mut self, dispatcher: &mut Dispatcher, found: &RecoveredQueue, is_ownerless: bool) {
         self.on_disk.bytes += found.bytes;
         self.on_disk.moves.push_back(Move {
             queue: found.queue,

@@ -249,7 +249,7 @@ impl Transactions {
         may_wait: MayWait,
         now: Now,
     ) -> Handled {
-        if commit && self.follows_a_move(dispatcher, key, may_wait) {
+        if commit && self.must_wait_for_move(dispatcher, key, may_wait) {
             return Handled::retry(ClientCommand::Decide { tag, xid: xid.into(), commit });
         }
         let (outcome, spill) = self.decide_by(dispatcher, Some(key), xid, commit, now);
@@ -306,10 +306,10 @@ impl Transactions {
             dispatcher.journal.delete(Space::Prepared, part_key(prepared.number, part));
         }
         self.remember_decision(dispatcher, prepared.number, xid, commit);
-        dispatcher.as_one(|dispatcher| {
-            prepared.parts.into_iter().for_each(|part| carry_out(dispatcher, part, commit, now));
+        dispatcher.atomically(|dispatcher| {
+            prepared.parts.into_iter().for_each(|part| apply_part(dispatcher, part, commit, now));
         });
-        dispatcher.follow_commit(client);
+        dispatcher.note_commit(client);
         let count = if commit {
             &mut dispatcher.stats.transactions_committed
         } else {
@@ -456,7 +456,7 @@ fn plan_time_out(dispatcher: &mut Dispatcher, prepared: &mut Prepared, xid: &str
     dispatcher.timers.insert((deadline, Timer::Prepared(xid.into())));
 }
 
-fn carry_out(dispatcher: &mut Dispatcher, part: Part, commit: bool, now: Now) {
+fn apply_part(dispatcher: &mut Dispatcher, part: Part, commit: bool, now: Now) {
     match part {
         Part::Publish(message) if commit => publish_committed(dispatcher, &message, None, now),
         Part::Publish(_) => {}
@@ -464,7 +464,7 @@ fn carry_out(dispatcher: &mut Dispatcher, part: Part, commit: bool, now: Now) {
             dispatcher.settle_in_queue(&slot, Outflow::Acknowledged);
         }
         Part::Settle(slot, Settlement::Reject { requeue: false }) if commit => {
-            bury_prepared(dispatcher, slot, now)
+            reject_prepared(dispatcher, slot, now)
         }
         Part::Settle(slot, _) => {
             if let Some(group) = dispatcher.give_back(slot, now) {
@@ -474,7 +474,7 @@ fn carry_out(dispatcher: &mut Dispatcher, part: Part, commit: bool, now: Now) {
     }
 }
 
-fn bury_prepared(dispatcher: &mut Dispatcher, slot: Slot, now: Now) {
+fn reject_prepared(dispatcher: &mut Dispatcher, slot: Slot, now: Now) {
     let group = dispatcher.group_of_slot(&slot);
     if let (Some(group), Some(held)) = (group, &slot.held)
         && dispatcher.has_dead_letters(group)

@@ -68,7 +68,7 @@ impl Dispatcher {
 
     /// What the publisher of a message waits for, if the message is to be written.
     #[inline]
-    pub(super) fn patience(&self, decides: Decides, now: Now) -> AckPolicy {
+    pub(super) fn ack_policy(&self, decides: Decides, now: Now) -> AckPolicy {
         let until = |millis: u32| AckPolicy::Until(now.mono.plus_millis(millis.into()));
         match self.rule(decides).map(|rule| rule.durability) {
             None if self.limits.hold_millis > 0 => until(self.limits.hold_millis),

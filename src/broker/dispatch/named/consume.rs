@@ -46,9 +46,9 @@ impl Dispatcher {
         }
         let group = self.named_queue(&request.queue)?;
         if let Some(probe) = request.selector.as_ref().and_then(|selector| selector.probe()) {
-            self.note_asked(group, &probe);
+            self.index_headers(group, &probe);
         }
-        let (under_way, in_flight_bytes) = self.left_in_flight(key, group, request.consumer);
+        let (in_flight, in_flight_bytes) = self.left_in_flight(key, group, request.consumer);
         let consumer = Consumer {
             id: request.consumer,
             messages_max: request.messages_max.max(1),
@@ -62,7 +62,7 @@ impl Dispatcher {
             probe: 0,
             is_asked_for: false,
             active: false,
-            under_way,
+            in_flight,
             in_flight_bytes,
         };
         self.subscription_bytes += consumer.memory();
@@ -160,7 +160,7 @@ impl Dispatcher {
 
     /// The client did not take a delivery.
     pub(crate) fn reject(&mut self, key: SessionKey, id: DeliveryId, requeue: bool, now: Now) -> AckOutcome {
-        if requeue { self.return_delivery(key, id, now) } else { self.reject_for_good(key, id, now) }
+        if requeue { self.return_delivery(key, id, now) } else { self.reject_permanently(key, id, now) }
     }
 
     /// A delivery goes back to its queue.
@@ -188,7 +188,7 @@ impl Dispatcher {
         }
         let Owner::Group(group) = queue.owner() else { return };
         if let Some(consumer) = self.groups[group].consumer_mut(key, id) {
-            consumer.under_way -= 1;
+            consumer.in_flight -= 1;
             consumer.in_flight_bytes -= u64::from(slot.size);
         }
     }

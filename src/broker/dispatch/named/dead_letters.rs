@@ -58,7 +58,7 @@ pub(crate) fn is_dead_letter_property(name: &str) -> bool {
 impl Dispatcher {
     /// The client is done with a delivery that it did not take: it leaves its queue, as a dead letter if that
     /// is possible.
-    pub(crate) fn reject_for_good(&mut self, key: SessionKey, id: DeliveryId, now: Now) -> AckOutcome {
+    pub(crate) fn reject_permanently(&mut self, key: SessionKey, id: DeliveryId, now: Now) -> AckOutcome {
         let slot = self.sessions[key].inflight.get(id);
         let held = slot.filter(|slot| slot.stage == Stage::AwaitAck).and_then(|slot| slot.held.clone());
         let group = slot.and_then(|slot| self.group_of_slot(slot));
@@ -116,7 +116,14 @@ impl Dispatcher {
 
     /// A message that is in flight comes back once too often: it leaves its queue instead. `false`: it goes
     /// back to its place.
-    pub(crate) fn bury(&mut self, group: GroupKey, slot: &Slot, held: &Held, count: u32, now: Now) -> bool {
+    pub(crate) fn dead_letter_if_exhausted(
+        &mut self,
+        group: GroupKey,
+        slot: &Slot,
+        held: &Held,
+        count: u32,
+        now: Now,
+    ) -> bool {
         let max = self.groups[group].as_named().and_then(|named| named.def.redeliveries_max);
         if max.is_none_or(|max| count <= max) || !self.has_dead_letters(group) {
             return false;

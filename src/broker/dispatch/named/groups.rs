@@ -198,7 +198,7 @@ impl Dispatcher {
         }
         self.refill(queue_key);
         self.consumer_moved(queue_key, now);
-        self.walk(key, now);
+        self.scan_queue(key, now);
     }
 
     /// The member that gets the queue's front.
@@ -264,7 +264,7 @@ impl Dispatcher {
         if let Some(id) = consumer
             && let Some(consumer) = self.groups[key].consumer_mut(member.session, id)
         {
-            consumer.under_way += 1;
+            consumer.in_flight += 1;
             consumer.in_flight_bytes += u64::from(entry.message.size());
         }
         let joined = self.queues[queue.key].joined(entry.seq);

@@ -11,12 +11,12 @@ use crate::queue::Owner;
 
 impl Dispatcher {
     /// A named queue is made: from its first message on the store notes what selectors may ask it for.
-    pub(crate) fn begin_asking(&mut self, queue: QueueId) {
+    pub(crate) fn begin_indexing(&mut self, queue: QueueId) {
         self.journal.put(Space::Broker, IndexedHeaders::key(queue), IndexedHeaders::default().encode());
     }
 
     /// Somebody looks for messages of a named queue: from now on its segments say where such messages may be.
-    pub(crate) fn note_asked(&mut self, key: GroupKey, probe: &Probe) {
+    pub(crate) fn index_headers(&mut self, key: GroupKey, probe: &Probe) {
         let group = &mut self.groups[key];
         let queue = group.queue();
         if let Some(named) = group.as_named_mut()
@@ -28,7 +28,7 @@ impl Dispatcher {
     }
 
     /// Takes up what the store knows of a queue's selectors.
-    pub(crate) fn restore_asked(&mut self, queue: QueueId, value: &[u8]) {
+    pub(crate) fn restore_indexed_headers(&mut self, queue: QueueId, value: &[u8]) {
         let owner = self.queues.by_id().get(&queue).map(|key| self.queues[*key].owner());
         let named = match owner {
             Some(Owner::Group(group)) => self.groups[group].as_named_mut(),

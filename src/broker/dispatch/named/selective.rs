@@ -39,49 +39,49 @@ enum ScanStep {
 impl Dispatcher {
     /// Lets the walking consumers of a named queue look at what is in memory, then asks for a page for one
     /// that has seen it all.
-    pub(super) fn walk(&mut self, key: GroupKey, now: Now) {
-        let Some(group) = self.groups.get(key).filter(|group| group.has_walkers()) else { return };
-        let walkers: Vec<Taker> = group.walkers().collect();
-        for walker in &walkers {
-            while self.walk_one(key, walker, now) {}
+    pub(super) fn scan_queue(&mut self, key: GroupKey, now: Now) {
+        let Some(group) = self.groups.get(key).filter(|group| group.has_scanners()) else { return };
+        let scanners: Vec<Taker> = group.scanners().collect();
+        for scanner in &scanners {
+            while self.scan_one(key, scanner, now) {}
         }
-        for walker in &walkers {
-            self.end_walk(key, walker);
+        for scanner in &scanners {
+            self.end_scan(key, scanner);
         }
-        self.probe_for(key, &walkers);
+        self.probe_for(key, &scanners);
     }
 
     /// One step through the window; `false`: it is at its end, or stops.
-    fn walk_one(&mut self, key: GroupKey, walker: &Taker, now: Now) -> bool {
-        let Some(id) = walker.consumer else { return false };
+    fn scan_one(&mut self, key: GroupKey, scanner: &Taker, now: Now) -> bool {
+        let Some(id) = scanner.consumer else { return false };
         let queue_key = self.groups[key].queue();
-        let Some(from) = self.walker(key, walker.session, id).map(|consumer| consumer.scan) else {
+        let Some(from) = self.scanner(key, scanner.session, id).map(|consumer| consumer.scan) else {
             return false;
         };
         let Some(entry) = self.queues[queue_key].next_waiting(from).cloned() else { return false };
-        let look = self.look(key, walker, &entry, now);
+        let look = self.scan_step(key, scanner, &entry, now);
         if matches!(look, ScanStep::Stop) {
             return false;
         }
-        if let Some(consumer) = self.groups[key].consumer_mut(walker.session, id) {
+        if let Some(consumer) = self.groups[key].consumer_mut(scanner.session, id) {
             consumer.scan = entry.seq + 1;
         }
         match look {
             ScanStep::Take => {
                 let queue = &mut self.queues[queue_key];
                 if let Some(entry) = queue.hand_out_of_turn(entry.seq, &mut self.budget) {
-                    self.hand_out_entry(key, queue_key, walker, entry);
+                    self.hand_out_entry(key, queue_key, scanner, entry);
                 }
             }
-            ScanStep::Copy => self.send_copy(queue_key, walker.session, id, &entry),
+            ScanStep::Copy => self.send_copy(queue_key, scanner.session, id, &entry),
             ScanStep::Pass | ScanStep::Stop => {}
         }
         true
     }
 
-    fn look(&self, key: GroupKey, walker: &Taker, entry: &Entry, now: Now) -> ScanStep {
-        let Some(id) = walker.consumer else { return ScanStep::Stop };
-        let Some(consumer) = self.walker(key, walker.session, id) else { return ScanStep::Stop };
+    fn scan_step(&self, key: GroupKey, scanner: &Taker, entry: &Entry, now: Now) -> ScanStep {
+        let Some(id) = scanner.consumer else { return ScanStep::Stop };
+        let Some(consumer) = self.scanner(key, scanner.session, id) else { return ScanStep::Stop };
         if consumer.browse.is_some_and(|end| entry.seq >= end) {
             return ScanStep::Stop;
         }
@@ -96,7 +96,7 @@ impl Dispatcher {
         {
             return ScanStep::Pass;
         }
-        let session = &self.sessions[walker.session];
+        let session = &self.sessions[scanner.session];
         let size = entry.message.size();
         match consumer.browse {
             Some(_) if consumer.active && session.ready().is_some() => ScanStep::Copy,
@@ -107,7 +107,7 @@ impl Dispatcher {
         }
     }
 
-    fn walker(&self, key: GroupKey, session: SessionKey, id: ConsumerId) -> Option<&Consumer> {
+    fn scanner(&self, key: GroupKey, session: SessionKey, id: ConsumerId) -> Option<&Consumer> {
         self.groups.get(key)?.consumer(session, id)
     }
 
@@ -128,35 +128,35 @@ impl Dispatcher {
     }
 
     /// A browser that has seen everything hears so, once.
-    fn end_walk(&mut self, key: GroupKey, walker: &Taker) {
-        let Some(id) = walker.consumer else { return };
+    fn end_scan(&mut self, key: GroupKey, scanner: &Taker) {
+        let Some(id) = scanner.consumer else { return };
         let queue = &self.queues[self.groups[key].queue()];
         let (loaded, tail) = (queue.spilled_from(), queue.tail());
         let next = queue.next_waiting(0).map(|_| ());
-        let Some(consumer) = self.walker(key, walker.session, id) else { return };
+        let Some(consumer) = self.scanner(key, scanner.session, id) else { return };
         let Some(end) = consumer.browse.filter(|_| consumer.active && !consumer.browsed) else { return };
         let waits = next.is_some() && queue.next_waiting(consumer.scan).is_some_and(|entry| entry.seq < end);
         let more = loaded.max(consumer.scan) < end.min(tail);
         if waits || more {
             return;
         }
-        if let Some(consumer) = self.groups[key].consumer_mut(walker.session, id) {
+        if let Some(consumer) = self.groups[key].consumer_mut(scanner.session, id) {
             consumer.browsed = true;
         }
-        self.send_ordered(walker.session, Moment::PAST, ClientEvent::BrowseEnd { consumer: id });
+        self.send_ordered(scanner.session, Moment::PAST, ClientEvent::BrowseEnd { consumer: id });
     }
 
     /// Asks for a page beyond the window, for the first walker that could take something of it.
-    fn probe_for(&mut self, key: GroupKey, walkers: &[Taker]) {
+    fn probe_for(&mut self, key: GroupKey, scanners: &[Taker]) {
         let queue_key = self.groups[key].queue();
         let queue = &self.queues[queue_key];
         if !queue.is_spilled() || queue.load() != Load::Idle {
             return;
         }
         let (loaded, tail) = (queue.spilled_from(), queue.tail());
-        let wanted = walkers.iter().filter_map(|walker| {
-            let consumer = self.walker(key, walker.session, walker.consumer?)?;
-            let session = &self.sessions[walker.session];
+        let wanted = scanners.iter().filter_map(|scanner| {
+            let consumer = self.scanner(key, scanner.session, scanner.consumer?)?;
+            let session = &self.sessions[scanner.session];
             let has_seen = queue.next_waiting(consumer.scan).is_none();
             let may = match consumer.browse {
                 Some(_) => consumer.active && !consumer.browsed && session.ready().is_some(),
@@ -166,17 +166,17 @@ impl Dispatcher {
             (has_seen && may && from < consumer.browse.unwrap_or(tail).min(tail)).then_some(from)
         });
         if let Some(from) = wanted.min() {
-            let probe = self.probe_of(key, walkers);
+            let probe = self.probe_of(key, scanners);
             self.ask_probe(queue_key, from, probe);
         }
     }
 
     /// What any of the walkers may want; `None`: some may want everything. Notes who of them may look at the
     /// page.
-    fn probe_of(&mut self, key: GroupKey, walkers: &[Taker]) -> Option<Arc<Probe>> {
-        let mut probes = Vec::with_capacity(walkers.len());
-        for walker in walkers {
-            let consumer = walker.consumer.and_then(|id| self.groups[key].consumer_mut(walker.session, id));
+    fn probe_of(&mut self, key: GroupKey, scanners: &[Taker]) -> Option<Arc<Probe>> {
+        let mut probes = Vec::with_capacity(scanners.len());
+        for scanner in scanners {
+            let consumer = scanner.consumer.and_then(|id| self.groups[key].consumer_mut(scanner.session, id));
             let Some(consumer) = consumer else { continue };
             // A browser that has seen everything only waits for its end.
             consumer.is_asked_for = !consumer.browsed;
@@ -192,15 +192,15 @@ impl Dispatcher {
     /// A page that walkers want may be asked for again.
     pub(crate) fn probe_again(&mut self, queue: QueueKey) {
         if let Owner::Group(key) = self.queues[queue].owner()
-            && self.groups[key].has_walkers()
+            && self.groups[key].has_scanners()
         {
-            let walkers: Vec<Taker> = self.groups[key].walkers().collect();
-            self.probe_for(key, &walkers);
+            let scanners: Vec<Taker> = self.groups[key].scanners().collect();
+            self.probe_for(key, &scanners);
         }
     }
 
     /// A page that was read for looking only.
-    pub(crate) fn look_at_page(&mut self, key: GroupKey, page: Page, now: Now) {
+    pub(crate) fn scan_page(&mut self, key: GroupKey, page: Page, now: Now) {
         let queue_key = self.groups[key].queue();
         let (from, next) = (page.from, page.next);
         let is_filtered = self.queues[queue_key].is_filtered();
@@ -208,10 +208,10 @@ impl Dispatcher {
         self.loads.in_flight -= 1;
         let queue = &self.queues[queue_key];
         let loaded = queue.spilled_from();
-        let mut walkers: Vec<(Taker, bool)> = self.groups[key]
-            .walkers()
-            .filter(|walker| {
-                let consumer = walker.consumer.and_then(|id| self.walker(key, walker.session, id));
+        let mut scanners: Vec<(Taker, bool)> = self.groups[key]
+            .scanners()
+            .filter(|scanner| {
+                let consumer = scanner.consumer.and_then(|id| self.scanner(key, scanner.session, id));
                 consumer.is_some_and(|consumer| {
                     // A browser sees everything in order, so what is in memory comes first.
                     let is_ready = consumer.browse.is_none() || queue.next_waiting(consumer.scan).is_none();
@@ -219,40 +219,40 @@ impl Dispatcher {
                     may_look && (from..=next).contains(&consumer.beyond().max(loaded))
                 })
             })
-            .map(|walker| (walker, true))
+            .map(|scanner| (scanner, true))
             .collect();
         for entry in entries {
-            self.look_beyond(key, queue_key, &mut walkers, &entry, now);
+            self.scan_beyond(key, queue_key, &mut scanners, &entry, now);
         }
-        for (walker, _) in walkers.iter().filter(|(_, walks)| *walks) {
-            self.has_looked(key, walker, next);
+        for (scanner, _) in scanners.iter().filter(|(_, walks)| *walks) {
+            self.note_scanned(key, scanner, next);
         }
     }
 
-    fn look_beyond(
+    fn scan_beyond(
         &mut self,
         key: GroupKey,
         queue_key: QueueKey,
-        walkers: &mut [(Taker, bool)],
+        scanners: &mut [(Taker, bool)],
         entry: &Entry,
         now: Now,
     ) {
-        for (walker, walks) in walkers.iter_mut().filter(|(_, walks)| *walks) {
-            let Some(id) = walker.consumer else { continue };
-            let beyond = self.walker(key, walker.session, id).map_or(Seq::MAX, Consumer::beyond);
+        for (scanner, walks) in scanners.iter_mut().filter(|(_, walks)| *walks) {
+            let Some(id) = scanner.consumer else { continue };
+            let beyond = self.scanner(key, scanner.session, id).map_or(Seq::MAX, Consumer::beyond);
             if entry.seq < beyond {
                 continue;
             }
-            match self.look(key, walker, entry, now) {
+            match self.scan_step(key, scanner, entry, now) {
                 ScanStep::Pass => {}
                 ScanStep::Stop => {
                     *walks = false;
-                    self.has_looked(key, walker, entry.seq);
+                    self.note_scanned(key, scanner, entry.seq);
                 }
-                ScanStep::Copy => self.send_copy(queue_key, walker.session, id, entry),
+                ScanStep::Copy => self.send_copy(queue_key, scanner.session, id, entry),
                 ScanStep::Take => {
                     self.queues[queue_key].hold_out_of_turn(entry.seq);
-                    self.hand_out_entry(key, queue_key, walker, entry.clone());
+                    self.hand_out_entry(key, queue_key, scanner, entry.clone());
                     return;
                 }
             }
@@ -260,9 +260,9 @@ impl Dispatcher {
     }
 
     /// The walker has seen everything below `to` that is beyond the window.
-    fn has_looked(&mut self, key: GroupKey, walker: &Taker, to: Seq) {
-        let Some(id) = walker.consumer else { return };
-        if let Some(consumer) = self.groups[key].consumer_mut(walker.session, id) {
+    fn note_scanned(&mut self, key: GroupKey, scanner: &Taker, to: Seq) {
+        let Some(id) = scanner.consumer else { return };
+        if let Some(consumer) = self.groups[key].consumer_mut(scanner.session, id) {
             consumer.probe = consumer.probe.max(to);
             if consumer.browse.is_some() {
                 consumer.scan = consumer.scan.max(to);

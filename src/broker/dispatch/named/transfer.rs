@@ -22,7 +22,7 @@ impl Dispatcher {
 
     /// The same, whatever the disk says.
     pub(crate) fn makes_room_within_bounds(&mut self, target: QueueKey, message: &Message) -> bool {
-        let Ok(verdict) = self.fate_alone(target, message, true) else { return false };
+        let Ok(verdict) = self.verdict_alone(target, message, true) else { return false };
         verdict != Verdict::DropNew && self.admit(target, verdict, message)
     }
 
@@ -50,7 +50,7 @@ impl Dispatcher {
         }
         self.journal.enqueue(message.clone(), targets);
         // Otherwise it could leave, come again and have no mark, if the power failed in between.
-        self.as_one(|dispatcher| match owner {
+        self.atomically(|dispatcher| match owner {
             Owner::Group(group) => dispatcher.offer_group(group, seq, message, options, now),
             Owner::Session(session) => dispatcher.offer(session, seq, message, options),
         });

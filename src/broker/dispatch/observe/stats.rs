@@ -166,12 +166,12 @@ impl Dispatcher {
     /// When the oldest message of a queue was published, whether it waits or is in flight, as far as it is
     /// known.
     pub(crate) fn oldest_of(&self, queue: &Queue) -> Option<Wall> {
-        let under_way = |session: SessionKey, own: QueueKey| self.sessions[session].inflight.oldest_of(own);
+        let in_flight = |session: SessionKey, own: QueueKey| self.sessions[session].inflight.oldest_of(own);
         let sent = match queue.owner() {
-            Owner::Session(key) => under_way(key, self.sessions[key].queue),
+            Owner::Session(key) => in_flight(key, self.sessions[key].queue),
             Owner::Group(key) => {
                 let group = &self.groups[key];
-                group.members().iter().filter_map(|member| under_way(member.session, group.queue())).min()
+                group.members().iter().filter_map(|member| in_flight(member.session, group.queue())).min()
             }
         };
         // What waits for a removed rule is not late.

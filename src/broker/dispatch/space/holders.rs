@@ -19,7 +19,7 @@ use crate::queue::expiry::Pass;
 use crate::queue::{Load, Owner, Queue};
 
 /// Time between two looks at a disk that is watched.
-const LOOK_MILLIS: u64 = 1_000;
+const CHECK_MILLIS: u64 = 1_000;
 /// A consumer that acknowledges nothing for so long is stalled.
 const STALL_MILLIS: u64 = 30_000;
 /// It is sooner, if a quarter of the room has joined its queue meanwhile.
@@ -115,7 +115,7 @@ impl Holder {
         self.freed_from = is_full.then(|| self.freed_from.unwrap_or(now.settled_bytes));
     }
 
-    fn takes_next_to_nothing(&self, queue: &Queue) -> bool {
+    fn is_nearly_stalled(&self, queue: &Queue) -> bool {
         let taken = queue.settled_bytes() - self.first.settled_bytes;
         taken.saturating_mul(TRICKLE_TIMES) < queue.bytes().saturating_sub(self.first.bytes)
     }
@@ -144,7 +144,7 @@ impl Dispatcher {
     /// Steps 1 and 3 of the rule. Returns the queues to ask [`stalled_clients`](Self::stalled_clients) about,
     /// the largest first.
     #[inline(never)]
-    pub(crate) fn look_after_space(&mut self, now: Now) -> Vec<QueueKey> {
+    pub(crate) fn review_holders(&mut self, now: Now) -> Vec<QueueKey> {
         let largest = self.find_holders(now);
         let watched = self.disk.files.all().filter(|(_, file)| self.disk.is_watched(file));
         let watched: Vec<FileId> = watched.map(|(id, _)| id).collect();
@@ -153,11 +153,11 @@ impl Dispatcher {
         let was_watching = std::mem::replace(&mut self.disk.holders.is_watching, !watched.is_empty());
         if watched.is_empty() {
             self.disk.holders.all.values_mut().for_each(|holder| holder.is_to_give_way = false);
-            self.disk.debts.forgive_all();
-            self.disk.next_look = None;
+            self.disk.pending_drops.clear();
+            self.disk.next_review = None;
             return Vec::new();
         }
-        self.disk.next_look.get_or_insert(now.mono.plus_millis(LOOK_MILLIS));
+        self.disk.next_review.get_or_insert(now.mono.plus_millis(CHECK_MILLIS));
         if !was_watching {
             self.hasten_passes(now);
         }
@@ -220,8 +220,8 @@ impl Dispatcher {
         }
     }
 
-    /// Step 2 of the rule: the clients of this queue that are to be disconnected, and why. They have nothing but
-    /// a connection to lose, hold much, and take nothing.
+    /// Step 2 of the rule: the clients of this queue that are to be disconnected, and why. They have nothing
+    /// but a connection to lose, hold much, and take nothing.
     pub(crate) fn stalled_clients(&self, key: QueueKey) -> Option<(Vec<SessionKey>, String)> {
         let queue = self.queues.get(key)?;
         let holder = self.disk.holders.get(key, queue)?;
@@ -230,7 +230,7 @@ impl Dispatcher {
         let is_short = holds_half(queue, room) || percent >= FILLING_PERCENT.min(self.disk.lowest_part);
         let trickles = percent >= SCARCE_PERCENT
             && queue.bytes() >= room.total / MUCH_PART
-            && holder.takes_next_to_nothing(queue);
+            && holder.is_nearly_stalled(queue);
         if !(holder.is_stalled && is_short || trickles) || queue.pass == Pass::Reading {
             return None;
         }

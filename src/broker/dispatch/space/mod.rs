@@ -10,8 +10,9 @@
 //!    of `drop-head` ([`oldest`]).
 //! 5. The publisher is refused.
 //!
-//! [`Dispatcher::lack`] says whether a queue has room for a message, [`Dispatcher::verdict_without_room`] what
-//! follows if it has none. While there is plenty of room a message meets one comparison, [`Disk::is_tight`].
+//! [`Dispatcher::missing_space`] says whether a queue has room for a message,
+//! [`Dispatcher::verdict_without_room`] what follows if it has none. While there is plenty of room a message
+//! meets one comparison, [`Disk::is_tight`].
 
 mod files;
 mod holders;
@@ -59,13 +60,13 @@ pub(crate) struct Disk {
     store_is_full: bool,
     files: Files,
     holders: Holders,
-    debts: PendingDrops,
+    pending_drops: PendingDrops,
     /// The lowest `disk_part` of any topic rule.
     lowest_part: u8,
     /// So many bytes may be on their way to the store.
     queue_bytes_max: u64,
     is_tight: bool,
-    next_look: Option<Mono>,
+    next_review: Option<Mono>,
     /// An operator's move has had its step since the store last said that it has more room.
     has_moved: bool,
 }
@@ -106,11 +107,11 @@ impl Disk {
             store_is_full: false,
             files: Files::default(),
             holders: Holders::default(),
-            debts: PendingDrops::default(),
+            pending_drops: PendingDrops::default(),
             lowest_part: limits.topic_rules.iter().map(|rule| rule.disk_part).min().unwrap_or(WHOLE_DISK),
             queue_bytes_max: limits.store_queue_bytes_max,
             is_tight: false,
-            next_look: None,
+            next_review: None,
             has_moved: false,
         }
     }
@@ -129,14 +130,14 @@ impl Disk {
 
     /// When the disks are to be looked after.
     #[inline]
-    pub(crate) fn next_look(&self) -> Option<Mono> {
-        self.next_look
+    pub(crate) fn next_review(&self) -> Option<Mono> {
+        self.next_review
     }
 
     /// Whether the periodic review is due. If so, the caller does it now.
     #[inline]
     pub(crate) fn take_due_review(&mut self, now: Mono) -> bool {
-        let is_due = self.next_look.take_if(|at| *at <= now).is_some();
+        let is_due = self.next_review.take_if(|at| *at <= now).is_some();
         self.has_moved &= !is_due;
         is_due
     }
@@ -212,16 +213,17 @@ impl Dispatcher {
         let mut is_missed = false;
         for planned in plan.iter_mut().filter(|planned| planned.queued) {
             let claim = Claim { is_urgent, is_kept: planned.is_kept, ..Claim::of(message, treatment) };
-            let Some(lack) = self.lack(planned.queue, claim) else { continue };
+            let Some(lack) = self.missing_space(planned.queue, claim) else { continue };
             // At its own bound a queue does not grow.
-            if planned.fate == Verdict::DropNew || planned.fate == Verdict::DropOldest && lack.allows_trade()
+            if planned.verdict == Verdict::DropNew
+                || planned.verdict == Verdict::DropOldest && lack.allows_trade()
             {
                 continue;
             }
             is_missed |= lack == NoSpace::Stalled;
             let queue = &self.queues[planned.queue];
             let has_begun = |whole| queue.has_joined_since(self.moving_since.unwrap_or(whole));
-            planned.fate = match self.verdict_without_room(planned.queue, lack) {
+            planned.verdict = match self.verdict_without_room(planned.queue, lack) {
                 // Nothing of a commit is refused any more, and a queue gets all of it or nothing.
                 Verdict::Refuse if whole.is_some() => Verdict::Accept,
                 Verdict::DropNew if whole.is_some_and(has_begun) => Verdict::Accept,
@@ -240,7 +242,7 @@ impl Dispatcher {
     }
 
     /// Why the queue has no room on the disk for a message; `None`: it has.
-    pub(crate) fn lack(&self, key: QueueKey, claim: Claim) -> Option<NoSpace> {
+    pub(crate) fn missing_space(&self, key: QueueKey, claim: Claim) -> Option<NoSpace> {
         let queue = &self.queues[key];
         if queue.is_volatile() {
             return None;
@@ -281,7 +283,7 @@ impl Dispatcher {
             NoSpace::Exhausted if self.disk.store_is_full() => Verdict::Refuse,
             _ if queue.overflow() == Overflow::DropTail => Verdict::DropNew,
             _ => match (self.displacing(key, lack), lack) {
-                (Displacing::Now, NoSpace::Part) => Verdict::ReplaceLike,
+                (Displacing::Now, NoSpace::Part) => Verdict::ReplaceCapped,
                 (Displacing::Now, _) => Verdict::Replace,
                 (Displacing::Never, NoSpace::Part) if queue.overflow() == Overflow::DropHead => {
                     Verdict::DropNew
@@ -313,7 +315,7 @@ impl Dispatcher {
         let was_full = self.disk.files[id].is_full();
         self.disk.files.send(id, disk_bytes(message.size()), &self.journal);
         if self.disk.files[id].is_full() && !was_full {
-            self.disk.next_look = Some(Mono(0));
+            self.disk.next_review = Some(Mono(0));
         }
     }
 
@@ -327,7 +329,7 @@ impl Dispatcher {
     /// An operator's move within one file takes no more room than it frees, however full that is.
     pub(crate) fn has_room_to_move(&self, from: QueueKey, to: QueueKey) -> bool {
         self.file_of(&self.queues[from]) == self.file_of(&self.queues[to])
-            || self.lack(to, Claim::default()).is_none()
+            || self.missing_space(to, Claim::default()).is_none()
     }
 
     /// An operator's move may take its next step. It frees what it takes, but only with the next checkpoint,
@@ -405,14 +407,14 @@ impl Dispatcher {
     /// This copy of a message gets to somebody.
     fn takes(&self, planned: &Planned) -> bool {
         match planned.sink {
-            _ if planned.queued => planned.fate != Verdict::DropNew,
+            _ if planned.queued => planned.verdict != Verdict::DropNew,
             Sink::Session(session) => self.sessions[session].conn.is_some(),
             Sink::Group(group) => self.group_is_connected(group),
         }
     }
 
     /// The store says how much room a file has. `true`: its percentage has changed, and the disks are to be
-    /// [reviewed](Self::look_after_space).
+    /// [reviewed](Self::review_holders).
     pub(crate) fn set_room(&mut self, backlog: Option<u8>, room: Option<Room>) -> bool {
         self.change_file(FileId::of(backlog), |file| file.set_room(room))
     }

@@ -36,12 +36,12 @@ pub(super) enum Displacing {
 
 /// What queues have still to drop.
 #[derive(Debug, Default)]
-pub(super) struct PendingDrops(BTreeMap<QueueRef, Debt>);
+pub(super) struct PendingDrops(BTreeMap<QueueRef, PendingDrop>);
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Debt {
+struct PendingDrop {
     /// Bytes of messages whose `disk_part` is reached.
-    likes: u64,
+    capped: u64,
     /// Bytes of any messages.
     any: u64,
     /// How full the disk was.
@@ -49,12 +49,12 @@ struct Debt {
 }
 
 impl PendingDrops {
-    pub(super) fn forgive_all(&mut self) {
+    pub(super) fn clear(&mut self) {
         self.0.clear();
     }
 
     fn bytes(&self, queue: QueueRef) -> u64 {
-        self.0.get(&queue).map_or(0, |debt| debt.likes + debt.any)
+        self.0.get(&queue).map_or(0, |pending| pending.capped + pending.any)
     }
 }
 
@@ -65,8 +65,12 @@ impl Dispatcher {
         let Some(longest) = self.longest_backlog(id, Some(key), lack == NoSpace::Part) else {
             return Displacing::Never;
         };
-        let owes_little = self.disk.debts.bytes(self.queue_ref(longest)) < self.debt_bytes_max(id);
-        match lack != NoSpace::Exhausted && owes_little && self.disk.files[id].is_within(REPLACING_EIGHTHS) {
+        let has_few_pending =
+            self.disk.pending_drops.bytes(self.queue_ref(longest)) < self.pending_bytes_max(id);
+        match lack != NoSpace::Exhausted
+            && has_few_pending
+            && self.disk.files[id].is_within(REPLACING_EIGHTHS)
+        {
             true => Displacing::Now,
             false => Displacing::Soon,
         }
@@ -88,23 +92,24 @@ impl Dispatcher {
     #[inline(never)]
     pub(crate) fn displace_for(&mut self, plan: &mut [Planned], message: &Message) {
         for planned in plan {
-            if matches!(planned.fate, Verdict::Replace | Verdict::ReplaceLike) {
-                let has_room = self.displace(planned.queue, message, planned.fate == Verdict::ReplaceLike);
-                planned.fate = if has_room { Verdict::Accept } else { Verdict::DropNew };
+            if matches!(planned.verdict, Verdict::Replace | Verdict::ReplaceCapped) {
+                let has_room =
+                    self.displace(planned.queue, message, planned.verdict == Verdict::ReplaceCapped);
+                planned.verdict = if has_room { Verdict::Accept } else { Verdict::DropNew };
             }
         }
     }
 
-    /// Older messages make room for one that is to join the queue; with `likes_only` those whose `disk_part`
+    /// Older messages make room for one that is to join the queue; with `capped_only` those whose `disk_part`
     /// is reached. `false`: there are none, and the queue drops the new one.
-    fn displace(&mut self, key: QueueKey, message: &Message, likes_only: bool) -> bool {
+    fn displace(&mut self, key: QueueKey, message: &Message, capped_only: bool) -> bool {
         let id = self.file_of(&self.queues[key]);
-        while let Some(longest) = self.longest_backlog(id, Some(key), likes_only) {
-            if self.owe(longest, message.size().into(), likes_only) || !likes_only {
+        while let Some(longest) = self.longest_backlog(id, Some(key), capped_only) {
+            if self.schedule_drop(longest, message.size().into(), capped_only) || !capped_only {
                 return true;
             }
         }
-        !likes_only || self.queues[key].overflow() != Overflow::DropHead
+        !capped_only || self.queues[key].overflow() != Overflow::DropHead
     }
 
     /// New messages may take more of the disk than those that have gone for them. Where publishers have
@@ -115,17 +120,17 @@ impl Dispatcher {
             if file.set_awaited(false)
                 && !file.is_within(REPLACING_EIGHTHS)
                 && let Some(longest) = self.longest_backlog(id, None, false)
-                && self.disk.debts.bytes(self.queue_ref(longest)) == 0
+                && self.disk.pending_drops.bytes(self.queue_ref(longest)) == 0
             {
-                self.owe(longest, self.debt_bytes_max(id), false);
+                self.schedule_drop(longest, self.pending_bytes_max(id), false);
             }
         }
         // Memory for a page may have been lacking.
-        for queue in self.disk.debts.0.keys().copied().collect::<Vec<_>>() {
+        for queue in self.disk.pending_drops.0.keys().copied().collect::<Vec<_>>() {
             if self.queues.get(queue.key).is_some_and(|known| known.serial() == queue.serial) {
-                self.pay(queue.key);
+                self.drop_pending(queue.key);
             } else {
-                self.disk.debts.0.remove(&queue);
+                self.disk.pending_drops.0.remove(&queue);
             }
         }
     }
@@ -133,51 +138,51 @@ impl Dispatcher {
     /// Drops what the queue owes, as far as it is in memory, and asks for the rest. `false`: it has nothing
     /// to pay with, and owes nothing now.
     #[inline(never)]
-    pub(crate) fn pay(&mut self, key: QueueKey) -> bool {
+    pub(crate) fn drop_pending(&mut self, key: QueueKey) -> bool {
         let queue_ref = self.queue_ref(key);
-        let Some(mut debt) = self.disk.debts.0.remove(&queue_ref) else { return true };
-        let (has_likes, owed) = (self.disk.lowest_part < WHOLE_DISK, debt.likes + debt.any);
-        while debt.likes + debt.any > 0 {
-            let like = if has_likes { self.oldest_like(key, debt.percent) } else { None };
-            if like.is_none() && has_likes && self.may_have_likes_on_disk(key) {
+        let Some(mut pending) = self.disk.pending_drops.0.remove(&queue_ref) else { return true };
+        let (has_capped, owed) = (self.disk.lowest_part < WHOLE_DISK, pending.capped + pending.any);
+        while pending.capped + pending.any > 0 {
+            let capped_seq = if has_capped { self.oldest_capped(key, pending.percent) } else { None };
+            if capped_seq.is_none() && has_capped && self.may_have_capped_on_disk(key) {
                 self.request_load(key);
                 break;
             }
-            if like.is_none() {
-                debt.likes = 0;
+            if capped_seq.is_none() {
+                pending.capped = 0;
             }
             let before = self.queues[key].bytes();
-            if debt.likes + debt.any == 0 || !self.drop_waiting(key, like, DropCause::DiskFull) {
+            if pending.capped + pending.any == 0 || !self.drop_waiting(key, capped_seq, DropCause::DiskFull) {
                 break;
             }
             let freed = before - self.queues[key].bytes();
-            debt.any = debt.any.saturating_sub(freed.saturating_sub(debt.likes));
-            debt.likes = debt.likes.saturating_sub(freed);
+            pending.any = pending.any.saturating_sub(freed.saturating_sub(pending.capped));
+            pending.capped = pending.capped.saturating_sub(freed);
             // A few bytes more are not worth another message.
-            if debt.likes + debt.any <= freed / 8 {
+            if pending.capped + pending.any <= freed / 8 {
                 return true;
             }
         }
-        let goes_on = debt.likes + debt.any > 0 && self.queues[key].is_spilled();
+        let goes_on = pending.capped + pending.any > 0 && self.queues[key].is_spilled();
         if goes_on {
-            self.disk.debts.0.insert(queue_ref, debt);
+            self.disk.pending_drops.0.insert(queue_ref, pending);
         }
         goes_on || owed == 0
     }
 
     /// The queue is to drop so many bytes more. `false`: it has nothing of the kind.
-    fn owe(&mut self, key: QueueKey, bytes: u64, likes_only: bool) -> bool {
+    fn schedule_drop(&mut self, key: QueueKey, bytes: u64, capped_only: bool) -> bool {
         let percent = self.disk.files[self.file_of(&self.queues[key])].percent();
         let (queue_ref, before) = (self.queue_ref(key), self.queues[key].messages());
-        let debt = self.disk.debts.0.entry(queue_ref).or_default();
-        *(if likes_only { &mut debt.likes } else { &mut debt.any }) += bytes;
-        debt.percent = debt.percent.max(percent);
-        self.pay(key) || self.queues[key].messages() < before
+        let pending = self.disk.pending_drops.0.entry(queue_ref).or_default();
+        *(if capped_only { &mut pending.capped } else { &mut pending.any }) += bytes;
+        pending.percent = pending.percent.max(percent);
+        self.drop_pending(key) || self.queues[key].messages() < before
     }
 
     /// The longest queue in a file that has `drop-head` and something to drop: one that is not nearly empty,
     /// or `own`. A bridge's queue of high priority makes room for itself alone.
-    fn longest_backlog(&self, id: FileId, own: Option<QueueKey>, likes_only: bool) -> Option<QueueKey> {
+    fn longest_backlog(&self, id: FileId, own: Option<QueueKey>, capped_only: bool) -> Option<QueueKey> {
         let others = self.disk.holders.keys().filter(|key| self.queues.get(*key).is_some());
         let all = others.filter(|key| !self.is_high_priority(*key)).chain(own).filter(|key| {
             let queue = &self.queues[*key];
@@ -186,22 +191,23 @@ impl Dispatcher {
                 && has_waiting
                 && !queue.is_volatile()
                 && self.file_of(queue) == id
-                && (!likes_only || self.may_have_likes(*key))
+                && (!capped_only || self.may_have_capped(*key))
         });
-        let left = |key| self.queues[key].bytes().saturating_sub(self.disk.debts.bytes(self.queue_ref(key)));
+        let left =
+            |key| self.queues[key].bytes().saturating_sub(self.disk.pending_drops.bytes(self.queue_ref(key)));
         all.max_by_key(|key| left(*key))
     }
 
-    fn debt_bytes_max(&self, id: FileId) -> u64 {
+    fn pending_bytes_max(&self, id: FileId) -> u64 {
         self.disk.files[id].room().map_or(0, |room| room.reserve / 2).max(NEARLY_EMPTY_BYTES)
     }
 
-    fn may_have_likes(&self, key: QueueKey) -> bool {
+    fn may_have_capped(&self, key: QueueKey) -> bool {
         let queue = &self.queues[key];
-        queue.next_waiting(queue.spares_below).is_some() || self.may_have_likes_on_disk(key)
+        queue.next_waiting(queue.spares_below).is_some() || self.may_have_capped_on_disk(key)
     }
 
-    fn may_have_likes_on_disk(&self, key: QueueKey) -> bool {
+    fn may_have_capped_on_disk(&self, key: QueueKey) -> bool {
         let queue = &self.queues[key];
         // What lies below was looked at: to read it again would push out pages of others, without end.
         queue.is_spilled()
@@ -211,7 +217,7 @@ impl Dispatcher {
 
     /// The oldest message in memory whose topic finds a disk full at `percent`. Those before it were looked
     /// at once and are not asked again.
-    fn oldest_like(&mut self, key: QueueKey, percent: u8) -> Option<Seq> {
+    fn oldest_capped(&mut self, key: QueueKey, percent: u8) -> Option<Seq> {
         loop {
             let from = self.queues[key].spares_below;
             let entry = self.queues[key].next_waiting(from)?;

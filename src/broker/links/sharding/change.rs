@@ -7,7 +7,7 @@
 //! hour in which messages flow, the list changes all the same: brokers that cannot keep up are why one is
 //! added.
 //!
-//! A link that is away ([`away`](super::offline)) is waited for before the list changes, and not with
+//! A link that is away ([`offline`](super::offline)) is waited for before the list changes, and not with
 //! everything else held up. One that is away for long is not waited for at all: what it holds leaves when it
 //! is back, behind newer messages on topics that have moved.
 //!
@@ -22,7 +22,7 @@ use tidegate_model::link::sharding::CHANGE_MESSAGES_MAX;
 use tidegate_model::storage::Seq;
 use tidegate_model::time::{Mono, Now};
 
-use super::offline::find_away;
+use super::offline::find_offline;
 use super::row::{Note, Notes};
 use super::{Sharding, memory_queue, waiting_for};
 use crate::dispatch::Dispatcher;
@@ -36,7 +36,7 @@ const STILL_MILLIS: u64 = 10_000;
 /// the two.
 const CHANGES_MAX: usize = 16;
 /// Time between two looks while something is to change, in milliseconds.
-const LOOK_MILLIS: u64 = 1_000;
+const CHECK_MILLIS: u64 = 1_000;
 
 /// What is known of the flow while something is to change.
 #[derive(Clone, Copy, Debug, Default)]
@@ -62,57 +62,57 @@ impl Flow {
 impl Sharding {
     /// The session's link has settled a message: a change that waits for that may go on.
     #[inline]
-    pub(crate) fn settled_upstream(&mut self, dispatcher: &mut Dispatcher, key: SessionKey, now: Now) {
+    pub(crate) fn note_settled(&mut self, dispatcher: &mut Dispatcher, key: SessionKey, now: Now) {
         let Some(at) = dispatcher.sessions[key].share.as_ref().and_then(|share| share.upstreams) else {
             return;
         };
         if self.is_to_change(at) {
             self.running[at].flow.note(now.mono);
-            self.look_at_upstreams(dispatcher, at, now);
+            self.advance(dispatcher, at, now);
         }
     }
 
     fn is_to_change(&self, at: usize) -> bool {
-        let sharing = &self.running[at];
-        !sharing.standing.notes.is_empty()
-            || sharing.standing.mark != sharing.wanted.mark
-            || sharing.standing.list != sharing.wanted.list
+        let sharded = &self.running[at];
+        !sharded.state.notes.is_empty()
+            || sharded.state.mark != sharded.wanted.mark
+            || sharded.state.list != sharded.wanted.list
     }
 
     /// Once a second while something is to change: messages may have left in other ways than to their broker.
-    pub(crate) fn look_after_upstreams(&mut self, dispatcher: &mut Dispatcher, now: Now) {
-        if self.look_at.take_if(|at| *at <= now.mono).is_some() {
+    pub(crate) fn tick(&mut self, dispatcher: &mut Dispatcher, now: Now) {
+        if self.check_at.take_if(|at| *at <= now.mono).is_some() {
             for at in 0..self.running.len() {
-                self.running[at].away = find_away(dispatcher, &self.running[at], now);
-                self.look_at_upstreams(dispatcher, at, now);
+                self.running[at].offline = find_offline(dispatcher, &self.running[at], now);
+                self.advance(dispatcher, at, now);
             }
         }
     }
 
     /// When that is due.
-    pub(crate) fn upstreams_look(&self) -> Option<Mono> {
-        self.look_at
+    pub(crate) fn deadline(&self) -> Option<Mono> {
+        self.check_at
     }
 
-    pub(super) fn look_at_upstreams(&mut self, dispatcher: &mut Dispatcher, at: usize, now: Now) {
+    pub(super) fn advance(&mut self, dispatcher: &mut Dispatcher, at: usize, now: Now) {
         if !self.is_to_change(at) {
             return;
         }
         while self.pass_notes(dispatcher, at, now) {}
         if self.change_rules(dispatcher, at) | self.change_list(dispatcher, at, now) {
-            self.put_standing(dispatcher, at);
+            self.save_state(dispatcher, at);
             self.renew_holds(dispatcher, at);
             while self.pass_notes(dispatcher, at, now) {}
         }
-        let sharing = &mut self.running[at];
-        if sharing.standing.notes.is_empty() {
-            let since = sharing.flow.paused_since.take();
-            sharing.flow.paused_millis += since.map_or(0, |since| now.mono.millis_since(since));
+        let sharded = &mut self.running[at];
+        if sharded.state.notes.is_empty() {
+            let since = sharded.flow.paused_since.take();
+            sharded.flow.paused_millis += since.map_or(0, |since| now.mono.millis_since(since));
         } else {
-            sharing.flow.paused_since.get_or_insert(now.mono);
+            sharded.flow.paused_since.get_or_insert(now.mono);
         }
         if self.is_to_change(at) {
-            self.look_at.get_or_insert(now.mono.plus_millis(LOOK_MILLIS));
+            self.check_at.get_or_insert(now.mono.plus_millis(CHECK_MILLIS));
         }
     }
 
@@ -122,15 +122,15 @@ impl Sharding {
             .into_iter()
             .filter_map(|priority| Some((self.first_notes(dispatcher, at, priority)?, priority)))
             .collect();
-        let standing = &mut self.running[at].standing;
+        let state = &mut self.running[at].state;
         for (level, priority) in &passed {
-            standing.notes[*level].retain(|queue, _| priority_of(queue) != *priority);
+            state.notes[*level].retain(|queue, _| priority_of(queue) != *priority);
         }
         if passed.is_empty() {
             return false;
         }
-        standing.notes.retain(|notes| !notes.is_empty());
-        self.put_standing(dispatcher, at);
+        state.notes.retain(|notes| !notes.is_empty());
+        self.save_state(dispatcher, at);
         self.renew_holds(dispatcher, at);
         for key in self.running[at].members.clone() {
             dispatcher.pump_session(key, now);
@@ -140,8 +140,8 @@ impl Sharding {
 
     /// The oldest notes of queues with this priority, if nothing in front of them is unsettled.
     fn first_notes(&self, dispatcher: &Dispatcher, at: usize, priority: Priority) -> Option<usize> {
-        let sharing = &self.running[at];
-        let notes = &sharing.standing.notes;
+        let sharded = &self.running[at];
+        let notes = &sharded.state.notes;
         let is_of_priority = |notes: &Notes| notes.keys().any(|queue| priority_of(queue) == priority);
         let level = notes.iter().position(is_of_priority)?;
         let of_priority = notes[level].iter().filter(|(queue, _)| priority_of(queue) == priority);
@@ -151,19 +151,19 @@ impl Sharding {
             let memory = memory_queue(dispatcher, *key);
             let has_left = has_left(dispatcher, dispatcher.sessions[*key].queue, note.queue)
                 && memory.is_none_or(|queue| has_left(dispatcher, queue, note.memory));
-            has_left || sharing.away.given_up.contains(key)
+            has_left || sharded.offline.given_up.contains(key)
         };
         of_priority.map(|(queue, note)| (&**queue, note)).all(is_passed).then_some(level)
     }
 
     /// Other rules are in force: `true` when notes had to be made.
     fn change_rules(&mut self, dispatcher: &mut Dispatcher, at: usize) -> bool {
-        let sharing = &mut self.running[at];
-        if std::mem::replace(&mut sharing.standing.mark, sharing.wanted.mark) == sharing.wanted.mark {
+        let sharded = &mut self.running[at];
+        if std::mem::replace(&mut sharded.state.mark, sharded.wanted.mark) == sharded.wanted.mark {
             return false;
         }
         // With one broker no topic has moved.
-        if sharing.standing.list.len() > 1 {
+        if sharded.state.list.len() > 1 {
             self.note_tails(dispatcher, at);
         }
         true
@@ -171,24 +171,24 @@ impl Sharding {
 
     /// Puts the list of the configuration into force, if it is time; `false`: it is not.
     fn change_list(&mut self, dispatcher: &mut Dispatcher, at: usize, now: Now) -> bool {
-        let sharing = &self.running[at];
-        if sharing.standing.list == sharing.wanted.list || !sharing.standing.notes.is_empty() {
+        let sharded = &self.running[at];
+        if sharded.state.list == sharded.wanted.list || !sharded.state.notes.is_empty() {
             return false;
         }
-        let in_use = sharing.members.iter().filter(|key| !sharing.away.given_up.contains(key));
+        let in_use = sharded.members.iter().filter(|key| !sharded.offline.given_up.contains(key));
         let messages: u64 = in_use.map(|key| waiting_for(dispatcher, *key)).sum();
-        let is_long = messages > CHANGE_MESSAGES_MAX && sharing.flow.millis < FLOW_MILLIS_MAX;
-        if is_long || sharing.away.has_some {
+        let is_long = messages > CHANGE_MESSAGES_MAX && sharded.flow.millis < FLOW_MILLIS_MAX;
+        if is_long || sharded.offline.has_some {
             return false;
         }
         self.note_tails(dispatcher, at);
-        let sharing = &mut self.running[at];
-        sharing.standing.list.clone_from(&sharing.wanted.list);
-        sharing.standing.since = now.wall;
-        sharing.flow.millis = 0;
-        dispatcher.retained_sync.list_changed(&sharing.wanted.bridge, now.mono);
+        let sharded = &mut self.running[at];
+        sharded.state.list.clone_from(&sharded.wanted.list);
+        sharded.state.since = now.wall;
+        sharded.flow.millis = 0;
+        dispatcher.retained_sync.list_changed(&sharded.wanted.bridge, now.mono);
         dispatcher.placements[at] =
-            Placement::new(&sharing.wanted, &sharing.standing.list, &dispatcher.sessions);
+            Placement::new(&sharded.wanted, &sharded.state.list, &dispatcher.sessions);
         true
     }
 
@@ -212,7 +212,7 @@ impl Sharding {
                 )
             }));
         }
-        let all = &mut self.running[at].standing.notes;
+        let all = &mut self.running[at].state.notes;
         if notes.is_empty() {
             return;
         }
@@ -224,10 +224,10 @@ impl Sharding {
 
     /// Tells the sessions of a bridge from where on their messages wait.
     pub(super) fn renew_holds(&mut self, dispatcher: &mut Dispatcher, at: usize) {
-        let sharing = &self.running[at];
-        for key in &sharing.members {
+        let sharded = &self.running[at];
+        for key in &sharded.members {
             let session = &mut dispatcher.sessions[*key];
-            let note = sharing.standing.notes.iter().find_map(|notes| notes.get(&*session.client_id));
+            let note = sharded.state.notes.iter().find_map(|notes| notes.get(&*session.client_id));
             if let Some(share) = &mut session.share {
                 (share.held_from, share.memory_held_from) =
                     note.map_or((Seq::MAX, Seq::MAX), |note| (note.queue, note.memory));

@@ -29,7 +29,7 @@ use crate::Broker;
 use crate::dispatch::Dispatcher;
 use crate::dispatch::placement::{Placement, queue_of};
 use crate::session::share::Share;
-use offline::{Offline, find_away};
+use offline::{Offline, find_offline};
 use row::ShardingState;
 
 pub use tidegate_model::link::sharding::{BrokerList, CHANGE_MESSAGES_MAX};
@@ -38,12 +38,12 @@ pub use tidegate_model::link::sharding::{BrokerList, CHANGE_MESSAGES_MAX};
 #[derive(Debug)]
 struct ShardedBridge {
     wanted: ShardingConfig,
-    standing: ShardingState,
+    state: ShardingState,
     /// The sessions of all queues of the bridge, including those of brokers that are being removed.
     members: Vec<SessionKey>,
     flow: change::Flow,
     /// The links that reach no central broker.
-    away: Offline,
+    offline: Offline,
 }
 
 /// All bridges whose topics are shared, now or until lately.
@@ -53,7 +53,7 @@ pub(crate) struct Sharding {
     /// What the store says of bridges that do not run, by their names.
     stored: BTreeMap<Box<str>, ShardingState>,
     /// When to look whether a change may go on.
-    look_at: Option<Mono>,
+    check_at: Option<Mono>,
 }
 
 /// How the brokers of a bridge share its topics.
@@ -97,16 +97,16 @@ impl Broker {
 
     /// The bridges whose topics are shared by several central brokers.
     pub fn sharings(&self) -> impl Iterator<Item = ShardingStatus> {
-        self.links.sharding.running.iter().map(|sharing| {
-            let (standing, wanted) = (&sharing.standing, &sharing.wanted);
+        self.links.sharding.running.iter().map(|sharded| {
+            let (state, wanted) = (&sharded.state, &sharded.wanted);
             ShardingStatus {
                 bridge: wanted.bridge.clone(),
-                in_force: standing.list.clone(),
-                since: standing.since,
-                wanted: (standing.list != wanted.list).then(|| wanted.list.clone()),
-                messages: waiting_for_all(&self.dispatcher, sharing),
-                pauses: !standing.notes.is_empty(),
-                paused_millis: sharing.flow.paused_millis,
+                in_force: state.list.clone(),
+                since: state.since,
+                wanted: (state.list != wanted.list).then(|| wanted.list.clone()),
+                messages: waiting_for_all(&self.dispatcher, sharded),
+                pauses: !state.notes.is_empty(),
+                paused_millis: sharded.flow.paused_millis,
             }
         })
     }
@@ -115,8 +115,8 @@ impl Broker {
 impl Sharding {
     pub(crate) fn brokers_in_use(&self, dispatcher: &Dispatcher, bridge: &str) -> BTreeSet<Box<str>> {
         let running = self.sharding_of(bridge);
-        let standing = running.map(|sharing| &sharing.standing).or_else(|| self.stored.get(bridge));
-        let in_force = standing.into_iter().flat_map(|standing| &standing.list);
+        let state = running.map(|sharded| &sharded.state).or_else(|| self.stored.get(bridge));
+        let in_force = state.into_iter().flat_map(|state| &state.list);
         let waiting = sessions_of_bridge(dispatcher, bridge).filter(|(_, key)| dispatcher.has_backlog(*key));
         in_force.map(|(name, _)| name.clone()).chain(waiting.map(|(name, _)| name.into())).collect()
     }
@@ -127,23 +127,23 @@ impl Sharding {
         wanted: Vec<ShardingConfig>,
         now: Now,
     ) {
-        for sharing in std::mem::take(&mut self.running) {
-            self.stored.insert(sharing.wanted.bridge, sharing.standing);
+        for sharded in std::mem::take(&mut self.running) {
+            self.stored.insert(sharded.wanted.bridge, sharded.state);
         }
         for wanted in wanted {
-            if let Some(sharing) = self.take_up(dispatcher, wanted, now) {
-                self.running.push(sharing);
+            if let Some(sharded) = self.take_up(dispatcher, wanted, now) {
+                self.running.push(sharded);
             }
         }
         let placements = self.running.iter();
         dispatcher.placements = placements
-            .map(|bridge| Placement::new(&bridge.wanted, &bridge.standing.list, &dispatcher.sessions))
+            .map(|bridge| Placement::new(&bridge.wanted, &bridge.state.list, &dispatcher.sessions))
             .collect();
         for at in 0..self.running.len() {
             self.enter_members(dispatcher, at);
             self.renew_holds(dispatcher, at);
-            self.running[at].away = find_away(dispatcher, &self.running[at], now);
-            self.look_at_upstreams(dispatcher, at, now);
+            self.running[at].offline = find_offline(dispatcher, &self.running[at], now);
+            self.advance(dispatcher, at, now);
         }
         self.forget_bridges(dispatcher);
     }
@@ -161,26 +161,26 @@ impl Sharding {
         let before = stored.clone();
         let has_queue =
             |name: &str| dispatcher.sessions.by_client().contains_key(&*queue_of(&wanted.bridge, name));
-        let mut standing = stored.unwrap_or_else(|| {
+        let mut state = stored.unwrap_or_else(|| {
             // Until now it had one broker, for which messages wait.
             let waits = sessions.iter().any(|(name, key)| name.is_empty() && dispatcher.has_backlog(*key));
             let list = if waits { vec![("".into(), 1)] } else { wanted.list.clone() };
             ShardingState { list, mark: wanted.mark, since: now.wall, notes: Vec::new() }
         });
         // Somebody has deleted a queue while the bridge was not configured: its topics go to the others.
-        standing.list.retain(|(name, _)| has_queue(name));
-        if standing.list.iter().all(|(_, weight)| *weight == 0) || are_same(&standing.list, &wanted.list) {
-            standing.list.clone_from(&wanted.list);
+        state.list.retain(|(name, _)| has_queue(name));
+        if state.list.iter().all(|(_, weight)| *weight == 0) || are_same(&state.list, &wanted.list) {
+            state.list.clone_from(&wanted.list);
         }
         let is_alone = sessions.iter().all(|(name, _)| name.is_empty());
-        if wanted.is_plain() && is_alone && standing.list == wanted.list && standing.notes.is_empty() {
+        if wanted.is_plain() && is_alone && state.list == wanted.list && state.notes.is_empty() {
             if before.is_some() {
                 dispatcher.journal.delete(Space::Broker, ShardingState::key(&wanted.bridge));
             }
             return None;
         }
         // A queue that has ended and was made again counts from the start.
-        for (queue, note) in standing.notes.iter_mut().flatten() {
+        for (queue, note) in state.notes.iter_mut().flatten() {
             let tail = dispatcher
                 .sessions
                 .by_client()
@@ -188,62 +188,65 @@ impl Sharding {
                 .map(|key| dispatcher.queues[dispatcher.sessions[*key].queue].tail());
             note.queue = note.queue.min(tail.unwrap_or(1));
         }
-        if before.as_ref() != Some(&standing) {
-            dispatcher.journal.put(Space::Broker, ShardingState::key(&wanted.bridge), standing.encode());
+        if before.as_ref() != Some(&state) {
+            dispatcher.journal.put(Space::Broker, ShardingState::key(&wanted.bridge), state.encode());
         }
         Some(ShardedBridge {
             wanted,
-            standing,
+            state,
 
             members: Vec::new(),
 
             flow: change::Flow::default(),
-            away: Offline::default(),
+            offline: Offline::default(),
         })
     }
 
     /// Tells the sessions of a bridge that they share its topics.
     fn enter_members(&mut self, dispatcher: &mut Dispatcher, at: usize) {
         let bridge = self.running[at].wanted.bridge.clone();
-        let speaker_of = |key: SessionKey| {
+        let main_session_of = |key: SessionKey| {
             let (link, _) = Priority::split(&dispatcher.sessions[key].client_id)?;
-            dispatcher.sessions.of_client(link).filter(|speaker| dispatcher.sessions[*speaker].internal)
+            dispatcher
+                .sessions
+                .of_client(link)
+                .filter(|main_session| dispatcher.sessions[*main_session].internal)
         };
         // The queue of a priority that no rule uses any more is drained by its link, and keeps its place in
         // the order.
         let sessions =
-            sessions_of_bridge(dispatcher, &bridge).filter_map(|(_, key)| Some((key, speaker_of(key)?)));
-        let speakers: BTreeMap<SessionKey, SessionKey> = sessions.collect();
-        for (key, speaker) in &speakers {
+            sessions_of_bridge(dispatcher, &bridge).filter_map(|(_, key)| Some((key, main_session_of(key)?)));
+        let main_sessions: BTreeMap<SessionKey, SessionKey> = sessions.collect();
+        for (key, main_session) in &main_sessions {
             let session = &mut dispatcher.sessions[*key];
             session.internal = true;
-            session.share.get_or_insert_with(|| Box::new(Share::of(*speaker))).upstreams = Some(at);
+            session.share.get_or_insert_with(|| Box::new(Share::of(*main_session))).upstreams = Some(at);
         }
-        let members = speakers.into_keys().collect();
+        let members = main_sessions.into_keys().collect();
         self.running[at].members = members;
     }
 
-    fn put_standing(&mut self, dispatcher: &mut Dispatcher, at: usize) {
-        let sharing = &self.running[at];
-        let key = ShardingState::key(&sharing.wanted.bridge);
-        dispatcher.journal.put(Space::Broker, key, sharing.standing.encode());
+    fn save_state(&mut self, dispatcher: &mut Dispatcher, at: usize) {
+        let sharded = &self.running[at];
+        let key = ShardingState::key(&sharded.wanted.bridge);
+        dispatcher.journal.put(Space::Broker, key, sharded.state.encode());
     }
 
     /// Takes up such a row.
-    pub(crate) fn restore_standing(&mut self, key: &[u8], value: &[u8]) {
+    pub(crate) fn restore(&mut self, key: &[u8], value: &[u8]) {
         if let Some(bridge) = ShardingState::bridge_of(Space::Broker, key)
-            && let Some(standing) = ShardingState::decode(value)
+            && let Some(state) = ShardingState::decode(value)
         {
-            self.stored.insert(bridge.into(), standing);
+            self.stored.insert(bridge.into(), state);
         }
     }
 
     /// Of a bridge that is gone, queues and all, nothing needs to be known.
     fn forget_bridges(&mut self, dispatcher: &mut Dispatcher) {
         let stored = std::mem::take(&mut self.stored);
-        for (bridge, standing) in stored {
+        for (bridge, state) in stored {
             if sessions_of_bridge(dispatcher, &bridge).next().is_some() {
-                self.stored.insert(bridge, standing);
+                self.stored.insert(bridge, state);
             } else {
                 dispatcher.journal.delete(Space::Broker, ShardingState::key(&bridge));
             }
@@ -251,14 +254,14 @@ impl Sharding {
     }
 
     fn sharding_of(&self, bridge: &str) -> Option<&ShardedBridge> {
-        self.running.iter().find(|sharing| *sharing.wanted.bridge == *bridge)
+        self.running.iter().find(|sharded| *sharded.wanted.bridge == *bridge)
     }
 
     /// All sessions that share the topics of the bridge whose own queue is called `name`.
     pub(crate) fn sharded_sessions(&self, name: &str) -> &[SessionKey] {
         let is_it =
-            |sharing: &&ShardedBridge| name.strip_prefix(LINK_PREFIX) == Some(&*sharing.wanted.bridge);
-        self.running.iter().find(is_it).map_or(&[], |sharing| &sharing.members)
+            |sharded: &&ShardedBridge| name.strip_prefix(LINK_PREFIX) == Some(&*sharded.wanted.bridge);
+        self.running.iter().find(is_it).map_or(&[], |sharded| &sharded.members)
     }
 }
 
@@ -275,8 +278,8 @@ fn sessions_of_bridge<'a>(
     })
 }
 
-fn waiting_for_all(dispatcher: &Dispatcher, sharing: &ShardedBridge) -> u64 {
-    sharing.members.iter().map(|key| waiting_for(dispatcher, *key)).sum()
+fn waiting_for_all(dispatcher: &Dispatcher, sharded: &ShardedBridge) -> u64 {
+    sharded.members.iter().map(|key| waiting_for(dispatcher, *key)).sum()
 }
 
 fn waiting_for(dispatcher: &Dispatcher, key: SessionKey) -> u64 {

@@ -25,32 +25,37 @@ pub(super) struct Offline {
     /// For so long each link was away while another one was up, all times together: an uplink may break again
     /// and again.
     waited: BTreeMap<SessionKey, u64>,
-    looked_at: Option<Mono>,
+    checked_at: Option<Mono>,
 }
 
 /// Looks who is away now.
-pub(super) fn find_away(dispatcher: &Dispatcher, sharing: &ShardedBridge, now: Now) -> Offline {
-    let mut away = Offline { looked_at: Some(now.mono), ..Offline::default() };
-    let pause = sharing.away.looked_at.map_or(0, |at| now.mono.millis_since(at));
-    for key in sharing.members.iter().filter(|key| dispatcher.has_backlog(**key)) {
+pub(super) fn find_offline(dispatcher: &Dispatcher, sharded: &ShardedBridge, now: Now) -> Offline {
+    let mut offline = Offline { checked_at: Some(now.mono), ..Offline::default() };
+    let pause = sharded.offline.checked_at.map_or(0, |at| now.mono.millis_since(at));
+    for key in sharded.members.iter().filter(|key| dispatcher.has_backlog(**key)) {
         let Some((false, _)) = link_state(dispatcher, *key) else { continue };
-        let before = sharing.away.waited.get(key).copied().unwrap_or(0);
-        let millis = away_millis(dispatcher, sharing, *key, now).map(|millis| millis.max(before + pause));
-        away.waited.insert(*key, millis.unwrap_or(before));
+        let before = sharded.offline.waited.get(key).copied().unwrap_or(0);
+        let millis = offline_millis(dispatcher, sharded, *key, now).map(|millis| millis.max(before + pause));
+        offline.waited.insert(*key, millis.unwrap_or(before));
         match millis {
-            Some(millis) if millis < sharing.wanted.patience_millis => away.has_some = true,
-            Some(_) => away.given_up.push(*key),
+            Some(millis) if millis < sharded.wanted.patience_millis => offline.has_some = true,
+            Some(_) => offline.given_up.push(*key),
             None => {}
         }
     }
-    away
+    offline
 }
 
 /// For so long the session's link has been down while another one of the bridge was up. `None`: it is up,
 /// or no other one is.
-fn away_millis(dispatcher: &Dispatcher, sharing: &ShardedBridge, key: SessionKey, now: Now) -> Option<u64> {
+fn offline_millis(
+    dispatcher: &Dispatcher,
+    sharded: &ShardedBridge,
+    key: SessionKey,
+    now: Now,
+) -> Option<u64> {
     let (false, down_since) = link_state(dispatcher, key)? else { return None };
-    let states = sharing.members.iter().filter_map(|other| link_state(dispatcher, *other));
+    let states = sharded.members.iter().filter_map(|other| link_state(dispatcher, *other));
     let up_since = states.filter(|(is_up, _)| *is_up).map(|(_, since)| since).min()?;
     Some(now.wall.millis_since(down_since.max(up_since)))
 }

@@ -109,7 +109,7 @@ mod tests {
     #[test]
     fn a_row_says_again_what_was_written_and_a_damaged_or_newer_one_says_nothing() {
         let note = |queue| Note { queue, memory: 1 };
-        let standing = ShardingState {
+        let state = ShardingState {
             list: vec![("a".into(), 1), ("".into(), 100)],
             mark: u64::MAX,
             since: Wall(1_700_000_000_000),
@@ -118,8 +118,8 @@ mod tests {
                 [("$bridge/dc/a".into(), note(9))].into(),
             ],
         };
-        let value = standing.encode();
-        assert_eq!(ShardingState::decode(&value), Some(standing));
+        let value = state.encode();
+        assert_eq!(ShardingState::decode(&value), Some(state));
         for end in 0..value.len() {
             // Cut between two changes it is a whole row.
             assert!(ShardingState::decode(&value[..end]).is_none_or(|cut| cut.notes.len() < 2), "{end}");
