@@ -19,27 +19,15 @@ use super::template::check_property;
 use super::{LinkConfig, Protocol, Rule};
 use crate::upstream::publish_only::USER_PROPERTY;
 
-/// Headers that the bridge writes itself, or to which STOMP brokers give a meaning of their own.
-const RESERVED_HEADERS: [&str; 18] = [
-    "ack",
-    "content-length",
-    "content-type",
-    "correlation-id",
-    "correlation-id-encoding",
-    "destination",
-    "expiration",
-    "expires",
-    "message-id",
-    "persistent",
-    "priority",
-    "receipt",
-    "reply-to",
-    "response-topic",
-    "subscription",
-    "timestamp",
-    "topic",
-    "transaction",
-];
+/// Headers that the bridge writes itself, or that the STOMP specification defines.
+const RESERVED_HEADERS: &str = "ack content-length content-type correlation-id correlation-id-encoding destination \
+    expiration expires long-content-type long-correlation-id message-id persistent priority receipt reply-to \
+    response-topic subscription timestamp topic transaction";
+/// Headers of SEND that RabbitMQ (`rabbit_stomp_headers.hrl`), ActiveMQ or Artemis (`Stomp.java`) interpret.
+const STOMP_BROKER_HEADERS: &str = "amq-msg-type app-id auto-delete content-encoding destination-type durable \
+    exclusive redelivered transformation type user-id x-expires x-message-ttl";
+/// Prefixes of more such headers.
+const STOMP_BROKER_PREFIXES: &str = "_amq amq_ jms x-dead-letter- x-max- x-queue- x-stream-";
 /// NATS keeps headers with this prefix for itself.
 const NATS_PREFIX: &str = "nats-";
 /// Longest name of a header or a JSON field, in bytes.
@@ -65,6 +53,8 @@ pub struct Stamps {
     pub headers: Vec<(Box<str>, Box<str>)>,
     /// The rule asks for the time, and it was never learned.
     pub lacks_time: bool,
+    /// When it expires, in milliseconds since the Unix epoch. `None`: never, or the date is not set.
+    pub expires: Option<u64>,
 }
 
 /// The queue that a message waits in, and its delivery there.
@@ -110,7 +100,7 @@ impl LinkConfig {
             properties.user.append(&mut headers);
             *message = message.with_properties(properties);
         }
-        Stamps { id, headers, lacks_time: wants_time && time.is_none() }
+        Stamps { id, headers, lacks_time: wants_time && time.is_none(), expires: None }
     }
 
     fn sends_id(&self, rule: &Rule) -> bool {
@@ -152,7 +142,7 @@ pub(crate) fn check(rule: &Rule, config: &LinkConfig) -> Result<(), (&'static st
         }
         taken.push(name);
         if config.kind != Kind::Mqtt {
-            check_header(text, example).map_err(|error| (key, error))?;
+            check_header(text, config.kind, example).map_err(|error| (key, error))?;
         } else if config.protocol == Protocol::V4 {
             let remedy = match key {
                 "time_property" => "set `protocol = 5`, or use `time_field`",
@@ -166,14 +156,17 @@ pub(crate) fn check(rule: &Rule, config: &LinkConfig) -> Result<(), (&'static st
     Ok(())
 }
 
-fn check_header(name: &str, example: &'static str) -> Result<(), RuleError> {
+fn check_header(name: &str, kind: Kind, example: &'static str) -> Result<(), RuleError> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.chars().all(is_plain) {
         return Err(RuleError::InvalidHeader { example });
     }
     let lower = name.to_ascii_lowercase();
     let has_prefix = lower.starts_with(NATS_PREFIX) || lower.starts_with(USER_PROPERTY);
-    if has_prefix || RESERVED_HEADERS.contains(&&*lower) {
+    let is_in = |list: &str| list.split(' ').any(|reserved| reserved == lower);
+    let is_of_broker =
+        is_in(STOMP_BROKER_HEADERS) || STOMP_BROKER_PREFIXES.split(' ').any(|prefix| lower.starts_with(prefix));
+    if has_prefix || is_in(RESERVED_HEADERS) || (kind == Kind::Stomp && is_of_broker) {
         return Err(RuleError::ReservedHeader { name: name.into(), example });
     }
     Ok(())
@@ -325,6 +318,8 @@ mod tests {
             (config(Kind::Mqtt), rule(Some("x"), Some("x"), None), "id_property", "already"),
             (config(Kind::Mqtt), rule(None, Some("tidegate-via"), None), "id_property", "another name"),
             (config(Kind::Stomp), rule(Some("timestamp"), None, None), "time_property", "another meaning"),
+            (config(Kind::Stomp), rule(None, Some("user-id"), None), "id_property", "another meaning"),
+            (config(Kind::Stomp), rule(Some("AMQ_SCHEDULED_TIME"), None, None), "time_property", "another meaning"),
             (config(Kind::Nats), rule(None, Some("Nats-Msg-Id"), None), "id_property", "another meaning"),
             (config(Kind::Nats), rule(Some("a: b"), None, None), "time_property", "header name"),
         ] {
@@ -332,5 +327,6 @@ mod tests {
             assert!(at == key && what.to_string().contains(part), "{at}: {what}");
         }
         assert_eq!(check(&rule(None, None, Some("ts")), &old), Ok(()));
+        assert_eq!(check(&rule(Some("time"), Some("amqp-message-id"), None), &config(Kind::Stomp)), Ok(()));
     }
 }

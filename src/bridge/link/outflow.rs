@@ -251,6 +251,10 @@ impl Link {
             let received = self.calendar.true_date(message.published(), now.wall);
             out.stamps = self.config.stamp(rule, &mut out.message, place, received);
         }
+        if let Some(secs) = out.expiry_secs {
+            let date = self.calendar.true_date(now.wall, now.wall);
+            out.stamps.expires = date.map(|date| date.0 + u64::from(secs) * 1000);
+        }
         Ok((out, rule.qos))
     }
 

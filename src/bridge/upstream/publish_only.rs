@@ -24,6 +24,9 @@ const SHOWN_CHARS_MAX: usize = 200;
 /// able to set those.
 pub(crate) const USER_PROPERTY: &str = "user-property-";
 
+/// Time between two calls of [`Dialect::check_unacknowledged`].
+const CHECK_MILLIS: u64 = 1_000;
+
 /// The encoding of one protocol.
 pub trait Dialect: Debug + Send {
     /// A connection to the address with this index is open. Appends what the central broker hears first.
@@ -43,6 +46,19 @@ pub trait Dialect: Debug + Send {
 
     /// As [`Conversation::attached`].
     fn attached(&mut self) {}
+
+    /// Something that an operator should know, found since the last call.
+    fn take_remark(&mut self) -> Option<String> {
+        None
+    }
+
+    /// [`check_unacknowledged`](Self::check_unacknowledged) has something to do.
+    fn wants_check(&self) -> bool {
+        false
+    }
+
+    /// Called each second while wanted. May append a request that finds out why acknowledgements are missing.
+    fn check_unacknowledged(&mut self, _out: &mut BytesMut) {}
 
     /// Appends a heartbeat.
     fn heartbeat(&self, out: &mut BytesMut);
@@ -98,6 +114,7 @@ pub struct Session<D> {
     sent_at: Mono,
     received_at: Mono,
     heartbeat_at: Mono,
+    check_at: Option<Mono>,
 }
 
 impl<D: Dialect> Session<D> {
@@ -113,6 +130,7 @@ impl<D: Dialect> Session<D> {
             sent_at: Mono::default(),
             received_at: Mono::default(),
             heartbeat_at: Mono::default(),
+            check_at: None,
         }
     }
 
@@ -148,6 +166,12 @@ impl<D: Dialect> Session<D> {
         self.heartbeats.every.map(|millis| since.plus_millis(millis))
     }
 
+    fn schedule_check(&mut self, now: Mono) {
+        if self.check_at.is_none() && self.dialect.wants_check() {
+            self.check_at = Some(now.plus_millis(CHECK_MILLIS));
+        }
+    }
+
     fn silence_deadline(&self) -> Option<Mono> {
         self.heartbeats.silence_max.map(|millis| self.received_at.plus_millis(millis))
     }
@@ -167,6 +191,7 @@ impl<D: Dialect> Conversation for Session<D> {
         self.outcomes.clear();
         self.output.clear();
         self.heartbeats = Heartbeats::default();
+        self.check_at = None;
     }
 
     fn take_output(&mut self, out: &mut BytesMut) {
@@ -183,6 +208,7 @@ impl<D: Dialect> Conversation for Session<D> {
     fn send(&mut self, order: &Order, now: Mono, out: &mut BytesMut) -> Result<(), EncodeError> {
         self.dialect.encode(order, out)?;
         self.sent_at = now;
+        self.schedule_check(now);
         Ok(())
     }
 
@@ -194,7 +220,7 @@ impl<D: Dialect> Conversation for Session<D> {
         !input.is_empty()
     }
 
-    fn receive(&mut self, input: &mut BytesMut, _now: Mono) -> Option<Outcome> {
+    fn receive(&mut self, input: &mut BytesMut, now: Mono) -> Option<Outcome> {
         loop {
             if let Some(outcome) = self.outcomes.pop_front() {
                 return Some(outcome);
@@ -203,7 +229,10 @@ impl<D: Dialect> Conversation for Session<D> {
                 return None;
             }
             match self.dialect.receive(input, &mut self.output) {
-                Ok(Received::Incomplete) => return None,
+                Ok(Received::Incomplete) => {
+                    self.schedule_check(now);
+                    return self.dialect.take_remark().map(Outcome::Remark);
+                }
                 Ok(received) => self.on_received(received),
                 Err(error) => self.end(Cause::Nonsense, error.to_string()),
             }
@@ -222,6 +251,10 @@ impl<D: Dialect> Conversation for Session<D> {
         if self.silence_deadline().is_some_and(|at| at <= now) {
             let millis = now.millis_since(self.received_at);
             return self.end(Cause::Silent, format!("nothing was heard of the upstream for {millis} ms"));
+        }
+        if self.check_at.take_if(|at| *at <= now).is_some() {
+            self.dialect.check_unacknowledged(&mut self.output);
+            self.schedule_check(now);
         }
         if self.heartbeat_due().is_some_and(|at| at <= now) {
             self.dialect.heartbeat(&mut self.output);
@@ -242,7 +275,7 @@ impl<D: Dialect> Conversation for Session<D> {
     }
 
     fn next_deadline(&self) -> Option<Mono> {
-        self.heartbeat_due().into_iter().chain(self.silence_deadline()).min()
+        self.heartbeat_due().into_iter().chain(self.silence_deadline()).chain(self.check_at).min()
     }
 }
 

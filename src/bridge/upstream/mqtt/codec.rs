@@ -536,6 +536,7 @@ fn connack_accepted(ack: v5::v5::ConnAck) -> ConnAck {
         qos_max: theirs.max_qos,
         no_retain: theirs.retain_available == Some(0),
         keep_alive_secs: theirs.server_keep_alive,
+        session_expiry_secs: theirs.session_expiry_interval,
         gateway: theirs
             .user_properties
             .into_iter()

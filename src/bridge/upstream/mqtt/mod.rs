@@ -11,6 +11,7 @@
 //! | `subscriptions` | the session's subscriptions at home and at a standby |
 //! | `filters` | SUBSCRIBE in batches, and filters that end the connection |
 //! | `presence` | the gateway's state and health, published before messages flow |
+//! | `remarks` | what the status says about the central broker |
 //!
 //! A driver calls [`Session::open`] when a connection is open, then [`Session::receive`] with what was read
 //! until it says `None`, [`Session::handle_timeout`] at [`Session::next_deadline`], and [`Session::lost`]
@@ -25,6 +26,7 @@ mod filters;
 mod login_fallback;
 mod packets;
 mod presence;
+mod remarks;
 mod subscriptions;
 #[cfg(test)]
 mod tests;
@@ -96,6 +98,8 @@ pub struct Session {
     presence_reporter: PresenceReporter,
     /// The central broker takes only messages without an answer.
     is_qos0: bool,
+    /// A PUBACK on this connection has said that nobody subscribes.
+    has_unrouted: bool,
     address: usize,
     stage: Stage,
     outcomes: VecDeque<Outcome>,
@@ -165,6 +169,7 @@ impl Session {
             renewed_at: None,
             presence_reporter: PresenceReporter::new(config.presence.clone()),
             is_qos0: false,
+            has_unrouted: false,
             address: 0,
             stage: Stage::Closed,
             outcomes: VecDeque::new(),
@@ -343,34 +348,12 @@ impl Session {
         let terms = Terms { window: ack.receive_max, no_retain: ack.no_retain, memory };
         self.outcomes.push_back(Outcome::Welcome(terms));
         self.remark_on_login_mode();
+        self.remark_on_session_expiry(ack.session_expiry_secs);
+        self.has_unrouted = false;
         self.on_peer_gateway(ack.gateway.as_deref());
         self.begin_filters(memory == Memory::Kept, now);
         self.stage = Stage::Subscribing;
         self.subscribe(now);
-    }
-
-    /// A remark when the central broker did not take the login that the configuration wants.
-    fn remark_on_login_mode(&mut self) {
-        if self.login_mode.protocol != self.config.protocol {
-            let text =
-                "the upstream does not speak MQTT 5.0: MQTT 3.1.1 is used, without properties of messages";
-            self.outcomes.push_back(Outcome::Remark(text.to_owned()));
-        }
-        self.remark_on_presence();
-        if !self.login_mode.keeps_session && !self.config.inbound.is_empty() {
-            let text = "the upstream keeps no session for this client: what is sent there while the link is away does not arrive";
-            self.outcomes.push_back(Outcome::Remark(text.to_owned()));
-        }
-    }
-
-    fn on_peer_gateway(&mut self, gateway: Option<&str>) {
-        if let Some(name) = gateway.filter(|name| !self.codec.set_peer_gateway(name)) {
-            let text = format!(
-                "the upstream is a gateway that is called {name} too: give each gateway a gateway_id of its own, or messages that \
-                 cross several gateways may be taken for ones that came back"
-            );
-            self.outcomes.push_back(Outcome::Remark(text));
-        }
     }
 
     fn login_mode_text(&self) -> &'static str {
@@ -464,6 +447,9 @@ impl Session {
             Some(tag) => Outcome::Refused { tag, how: refusal(reason), why: reason_text(reason) },
         };
         self.outcomes.push_back(outcome);
+        if reason == packets::NO_MATCHING_SUBSCRIBERS {
+            self.remark_on_unrouted();
+        }
     }
 
     /// The tag whose packet identifier this is: the newest one that fits.

@@ -4,6 +4,8 @@ use crate::orders::{Cause, InMessage, Receipt, Refused};
 
 /// Reason code: success.
 pub const SUCCESS: u8 = 0x00;
+/// PUBACK reason code: the message is accepted, and nobody subscribes to it.
+pub const NO_MATCHING_SUBSCRIBERS: u8 = 0x10;
 /// SUBACK code of MQTT 3.1.1, and the first code that is an error in MQTT 5.0.
 pub const FAILURE: u8 = 0x80;
 
@@ -26,6 +28,8 @@ pub struct ConnAck {
     pub no_retain: bool,
     /// Server Keep Alive in seconds.
     pub keep_alive_secs: Option<u16>,
+    /// Session Expiry Interval in seconds, if it differs from the requested one.
+    pub session_expiry_secs: Option<u32>,
 }
 
 /// Why the central broker refused the login.

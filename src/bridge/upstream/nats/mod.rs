@@ -16,6 +16,7 @@
 //! Bounds: those of the codec; the messages in flight, and one that waits.
 
 pub(super) mod codec;
+mod streams;
 #[cfg(test)]
 mod tests;
 
@@ -29,6 +30,7 @@ use super::{DecodeError, EncodeError};
 use crate::config::LinkConfig;
 use crate::orders::{Cause, Credentials, Order, OutMessage, Outcome, Refused, Tag};
 use codec::{Connect, Info, ServerOp};
+use streams::{NAMES_REPLY, NAMES_SUBJECT, OrderCheck, StreamLookup, lists_no_stream};
 
 /// Longest subject, in bytes. A server takes lines of 4096 bytes, the place for the answer included.
 const SUBJECT_BYTES_MAX: usize = 3800;
@@ -66,6 +68,9 @@ pub struct Nats {
     waiting: Option<OutMessage>,
     /// The connection is one to the first address.
     is_home: bool,
+    lookup: StreamLookup,
+    order: OrderCheck,
+    remark: Option<String>,
 }
 
 /// What a stream answers.
@@ -105,6 +110,9 @@ impl Nats {
             in_flight: VecDeque::new(),
             waiting: None,
             is_home: true,
+            lookup: StreamLookup::default(),
+            order: OrderCheck::default(),
+            remark: None,
         }
     }
 
@@ -213,15 +221,13 @@ impl Nats {
         };
         let Some((tag, message)) = self.in_flight.remove(at) else { return Outcome::Stray };
         let outcome = match answer {
-            None => Outcome::over(
-                Cause::Unrelated,
-                format!(
-                    "no stream of the upstream takes the subject {}: make a stream with it there, or take the topic out of the bridge",
-                    message.topic
-                ),
-            ),
+            None => return self.wait_for_stream(message),
             Some(StreamAck { error: Some(error), stream, .. }) => refused(tag, &error, stream.as_deref()),
-            Some(_) => Outcome::Taken(tag),
+            Some(StreamAck { stream, seq, .. }) => {
+                let remark = self.order.acknowledged(tag, stream.unwrap_or_default(), seq.unwrap_or_default());
+                self.remark = remark.or(self.remark.take());
+                Outcome::Taken(tag)
+            }
         };
         if matches!(outcome, Outcome::Over { .. }) {
             self.waiting = Some(message);
@@ -229,10 +235,45 @@ impl Nats {
         outcome
     }
 
+    fn wait_for_stream(&mut self, message: OutMessage) -> Outcome {
+        let why = format!(
+            "no stream of the upstream takes the subject {}: make a stream with it there, or take the topic out of the bridge",
+            message.topic
+        );
+        self.waiting = Some(message);
+        Outcome::over(Cause::Unrelated, why)
+    }
+
+    /// The message that the stream lookup was about, if it is still unacknowledged.
+    fn finish_lookup(&mut self) -> Option<&OutMessage> {
+        let tag = self.lookup.finish()?;
+        self.in_flight.iter().find(|(sent, _)| *sent == tag).map(|(_, message)| message)
+    }
+
+    fn on_stream_names(&mut self, status: Option<u16>, reply: &[u8]) -> Received {
+        match self.finish_lookup().cloned() {
+            // Without JetStream nobody responds to the request.
+            Some(message) if status == Some(NO_RESPONDERS) || lists_no_stream(reply) => {
+                Received::Outcome(self.wait_for_stream(message))
+            }
+            _ => Received::Nothing,
+        }
+    }
+
+    fn on_lookup_forbidden(&mut self) -> Received {
+        self.lookup.is_forbidden = true;
+        self.remark = self.finish_lookup().map(|message| {
+            format!(
+                "no stream has acknowledged a message on the subject {}: check that one takes it. The bridge can \
+                 tell if its user may publish to {NAMES_SUBJECT}",
+                message.topic
+            )
+        });
+        Received::Nothing
+    }
+
     fn on_error(&mut self, why: &str) -> Outcome {
-        let forbidden =
-            why.strip_prefix("Permissions Violation for Publish to ").map(|text| text.trim_matches('"'));
-        if let Some(subject) = forbidden {
+        if let Some(subject) = forbidden_subject(why) {
             let at = self.in_flight.iter().position(|(_, sent)| sent.topic == subject);
             return match at.and_then(|at| self.in_flight.remove(at)) {
                 Some((tag, _)) => Outcome::Refused { tag, how: Refused::ForGood, why: one_line(why) },
@@ -269,6 +310,7 @@ impl Dialect for Nats {
         self.is_open = false;
         self.inbox.clear();
         self.in_flight.clear();
+        (self.lookup, self.order) = Default::default();
         Ok(())
     }
 
@@ -286,6 +328,20 @@ impl Dialect for Nats {
         Ok(())
     }
 
+    fn take_remark(&mut self) -> Option<String> {
+        self.remark.take()
+    }
+
+    fn wants_check(&self) -> bool {
+        !self.in_flight.is_empty() && !self.lookup.is_forbidden
+    }
+
+    fn check_unacknowledged(&mut self, out: &mut BytesMut) {
+        if let Some((tag, message)) = self.in_flight.front() {
+            self.lookup.check(*tag, &message.topic, &self.inbox, out);
+        }
+    }
+
     fn heartbeat(&self, out: &mut BytesMut) {
         codec::ping(out);
     }
@@ -300,6 +356,10 @@ impl Dialect for Nats {
             }
             ServerOp::Pong => self.on_pong(out),
             ServerOp::Ok => Received::Nothing,
+            ServerOp::Message { subject, status, payload } if subject.strip_prefix(&self.inbox) == Some(NAMES_REPLY) => {
+                self.on_stream_names(status, &payload)
+            }
+            ServerOp::Error(why) if forbidden_subject(&why) == Some(NAMES_SUBJECT) => self.on_lookup_forbidden(),
             ServerOp::Message { subject, status, payload } => {
                 let outcome = self.on_message(&subject, status, &payload);
                 self.report(outcome)
@@ -310,6 +370,10 @@ impl Dialect for Nats {
             }
         })
     }
+}
+
+fn forbidden_subject(error: &str) -> Option<&str> {
+    error.strip_prefix("Permissions Violation for Publish to ").map(|text| text.trim_matches('"'))
 }
 
 fn over(cause: Cause, why: &str) -> Received {

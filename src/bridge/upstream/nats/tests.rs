@@ -265,3 +265,48 @@ fn both_sides_ask_for_signs_of_life() {
     session.handle_timeout(Mono(65 * SECOND));
     assert!(matches!(receive(&mut session, "")[..], [Outcome::Over { cause: Cause::Silent, .. }]));
 }
+
+/// A session whose only message has been unacknowledged for two seconds.
+fn after_silence() -> Session<Nats> {
+    let mut session = open();
+    send(&mut session, 1);
+    session.handle_timeout(Mono(SECOND));
+    assert_eq!((written(&mut session), session.next_deadline()), (String::new(), Some(Mono(2 * SECOND))));
+    session.handle_timeout(Mono(2 * SECOND));
+    let request = written(&mut session);
+    assert!(request.starts_with("HPUB $JS.API.STREAM.NAMES _INBOX.S.7.streams "), "{request}");
+    assert!(request.ends_with("{\"subject\":\"plant.1\"}\r\n"), "{request}");
+    session
+}
+
+fn names(total: u64) -> String {
+    let text = format!("{{\"total\":{total},\"streams\":null}}");
+    format!("MSG _INBOX.S.7.streams 1 {}\r\n{text}\r\n", text.len())
+}
+
+#[test]
+fn a_subject_with_a_subscriber_and_no_stream_is_named() {
+    let found = receive(&mut after_silence(), &names(0));
+    let [Outcome::Over { cause: Cause::Unrelated, why }] = &found[..] else { panic!("{found:?}") };
+    assert!(why.contains("no stream of the upstream takes the subject plant.1"), "{why}");
+    let forbidden = "-ERR 'Permissions Violation for Publish to \"$JS.API.STREAM.NAMES\"'\r\n";
+    let found = receive(&mut after_silence(), forbidden);
+    assert!(matches!(&found[..], [Outcome::Remark(text)] if text.contains("plant.1")), "{found:?}");
+}
+
+#[test]
+fn a_slow_stream_or_uplink_is_not_taken_for_a_missing_stream() {
+    assert_eq!(receive(&mut after_silence(), &names(1)), []);
+    let late = answer(1, "{\"stream\":\"S\",\"seq\":1}") + &names(0);
+    assert_eq!(receive(&mut after_silence(), &late), [Outcome::Taken(Tag(1))]);
+}
+
+#[test]
+fn a_stream_that_has_stored_messages_out_of_order_is_named() {
+    let mut session = open();
+    (1..=3).for_each(|tag| send(&mut session, tag));
+    let stored = |tag, stream, seq| answer(tag, &format!("{{\"stream\":\"{stream}\",\"seq\":{seq}}}"));
+    assert_eq!(receive(&mut session, &(stored(1, "A", 9) + &stored(2, "B", 8))).len(), 2, "two streams");
+    let found = receive(&mut session, &stored(3, "B", 7));
+    assert!(matches!(&found[..], [Outcome::Taken(_), Outcome::Remark(text)] if text.contains("window = 1")));
+}

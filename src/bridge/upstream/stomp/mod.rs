@@ -5,6 +5,7 @@
 //!
 //! Bounds: [`LIMITS`] for what the central broker says.
 
+mod server;
 #[cfg(test)]
 mod tests;
 
@@ -16,6 +17,7 @@ use super::publish_only::{Dialect, Heartbeats, Received, Session, headers, one_l
 use super::{DecodeError, EncodeError};
 use crate::config::{LinkConfig, Rule};
 use crate::orders::{Cause, Credentials, Order, OutMessage, Outcome, Refused, Tag};
+use server::Server;
 
 /// A central broker sends receipts and short errors.
 const LIMITS: DecodeLimits = DecodeLimits {
@@ -29,8 +31,6 @@ const LIMITS: DecodeLimits = DecodeLimits {
 const VIRTUAL_HOST: &str = "/";
 /// The longest life of a message that RabbitMQ understands, in milliseconds.
 const EXPIRATION_MILLIS_MAX: u64 = u32::MAX as u64;
-/// Destinations whose receipt says nothing about a queue.
-const WITHOUT_QUEUE: [&str; 3] = ["/topic/", "/exchange/", "/amq/queue/"];
 
 /// The conversation of a bridge with this configuration.
 #[must_use]
@@ -45,7 +45,9 @@ pub struct Stomp {
     virtual_host: String,
     keep_alive_millis: u32,
     frame_bytes_max: u32,
-    remarks: Vec<String>,
+    rules: Vec<Rule>,
+    server: Server,
+    remark: Option<&'static str>,
 }
 
 impl Stomp {
@@ -55,11 +57,13 @@ impl Stomp {
             virtual_host: config.virtual_host.clone().unwrap_or_else(|| VIRTUAL_HOST.to_owned()),
             keep_alive_millis: u32::from(config.keep_alive_secs) * 1000,
             frame_bytes_max: config.packet_bytes_max,
-            remarks: receipt_remark(&config.out).into_iter().collect(),
+            rules: config.out.clone(),
+            server: Server::default(),
+            remark: None,
         }
     }
 
-    fn head(&self, message: &OutMessage, out: &mut Vec<u8>) -> Result<(), tidegate_stomp::EncodeError> {
+    fn head(&mut self, message: &OutMessage, out: &mut Vec<u8>) -> Result<(), tidegate_stomp::EncodeError> {
         let payload = message.message.payload().len();
         let mut frame = FrameWriter::new(out, self.client.version(), Command::Send)?;
         frame.content_length(payload)?.header("destination", &message.topic)?;
@@ -70,11 +74,19 @@ impl Stomp {
         if let Some(millis) = millis.filter(|millis| *millis <= EXPIRATION_MILLIS_MAX) {
             frame.display("expiration", format_args!("{millis}"))?;
         }
-        frame.headers(headers(message))?;
+        if let Some(date) = message.stamps.expires.filter(|_| self.server.reads_expires()) {
+            frame.display("expires", format_args!("{date}"))?;
+        }
+        if self.server.needs_anycast(&message.topic) {
+            frame.header("destination-type", "ANYCAST")?;
+        }
+        let mut headers = headers(message);
+        self.remark = self.server.fit(&mut headers).or(self.remark);
+        frame.headers(headers)?;
         frame.end_headers(payload)
     }
 
-    fn send(&self, message: &OutMessage, out: &mut BytesMut) -> Result<(), EncodeError> {
+    fn send(&mut self, message: &OutMessage, out: &mut BytesMut) -> Result<(), EncodeError> {
         let mut head = Vec::with_capacity(256);
         self.head(message, &mut head).map_err(EncodeError::StompFrame)?;
         let payload = message.message.payload();
@@ -89,12 +101,14 @@ impl Stomp {
         Ok(())
     }
 
-    fn on_frame(&self, frame: &Frame<'_>) -> Received {
+    fn on_frame(&mut self, frame: &Frame<'_>) -> Received {
         let receipt = frame.headers.get("receipt-id").and_then(|id| id.parse().ok()).map(Tag);
         Received::Outcome(match (frame.command, receipt) {
             (Command::Connected, _) => {
+                self.server = Server::named(frame.headers.get("server").as_deref());
+                let remarks = receipt_remark(&self.rules, self.server).into_iter().collect();
                 let theirs = frame.headers.get("heart-beat").and_then(|text| HeartBeat::parse(&text));
-                return Received::Welcome(self.heartbeats(theirs.unwrap_or_default()), self.remarks.clone());
+                return Received::Welcome(self.heartbeats(theirs.unwrap_or_default()), remarks);
             }
             (Command::Receipt, Some(tag)) => Outcome::Taken(tag),
             (Command::Error, Some(tag)) => {
@@ -155,6 +169,10 @@ impl Dialect for Stomp {
         Ok(())
     }
 
+    fn take_remark(&mut self) -> Option<String> {
+        self.remark.take().map(str::to_owned)
+    }
+
     fn heartbeat(&self, out: &mut BytesMut) {
         out.put_u8(b'\n');
     }
@@ -190,13 +208,13 @@ fn cause(why: &str) -> Cause {
 }
 
 /// A remark if a rule has a destination whose receipts do not prove that a queue has the message.
-fn receipt_remark(rules: &[Rule]) -> Option<String> {
+fn receipt_remark(rules: &[Rule], server: Server) -> Option<String> {
     let destination = |rule: &Rule| match &rule.remote_topic {
         Some(template) => template.fill("TOPIC"),
         None => rule.remote_prefix.clone(),
     };
     let all = rules.iter().map(destination);
-    let found = all.into_iter().find(|to| WITHOUT_QUEUE.iter().any(|start| to.starts_with(start)))?;
+    let found = all.into_iter().find(|to| server.may_discard(to))?;
     Some(format!(
         "the broker gives a receipt for messages to {found} even when no queue takes them there: make sure that a durable queue does, or write \
          \"/queue/NAME\""

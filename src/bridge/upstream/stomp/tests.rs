@@ -142,7 +142,7 @@ fn an_end_is_told_with_the_words_of_the_broker() {
 
 #[test]
 fn people_hear_when_a_receipt_does_not_mean_that_a_queue_has_the_message() {
-    let told = |topic: &str| receipt_remark(&config(topic).out);
+    let told = |topic: &str| receipt_remark(&config(topic).out, Server::RabbitMq);
     assert!(told("/topic/site17").unwrap().contains("no queue takes them"));
     assert!(told("/exchange/amq.topic/%t").is_some());
     assert!(told("/amq/queue/x").is_some(), "RabbitMQ does not say that this queue is missing");
@@ -161,4 +161,50 @@ fn both_sides_give_signs_of_life_and_a_silent_upstream_is_gone() {
     session.handle_timeout(Mono(151 * SECOND));
     let [Outcome::Over { cause, why }] = &receive(&mut session, "")[..] else { panic!("it lives") };
     assert_eq!((*cause, why.as_str()), (Cause::Silent, "nothing was heard of the upstream for 120000 ms"));
+}
+
+/// The frame of a message with these properties and an expiry date, and the remarks that follow it.
+fn sent_to(server: &str, properties: Properties) -> (String, Vec<Outcome>) {
+    let mut session = open(&config("/queue/sensors"), &format!("version:1.2\n{server}"));
+    let Order::Send(mut message) = message(Some(1), b"", properties) else { panic!("it is a message") };
+    message.stamps.expires = Some(1_800_000_007_000);
+    let mut out = BytesMut::new();
+    session.send(&Order::Send(message), Mono(0), &mut out).unwrap();
+    (String::from_utf8(out.to_vec()).unwrap(), receive(&mut session, ""))
+}
+
+#[test]
+fn each_broker_gets_the_headers_for_queues_and_expiry_that_it_reads() {
+    for (server, is_anycast, has_date) in [
+        ("server:ActiveMQ-Artemis/2.40.0 ActiveMQ Artemis Messaging Engine\n", true, true),
+        ("server:ActiveMQ/5.17.2\n", false, true),
+        ("server:RabbitMQ/3.10.8\n", false, false),
+    ] {
+        let (frame, _) = sent_to(server, Properties::default());
+        assert_eq!(frame.contains("\ndestination-type:ANYCAST\n"), is_anycast, "{server}");
+        assert_eq!(frame.contains("\nexpires:1800000007000\n"), has_date, "{server}");
+    }
+    assert!(receipt_remark(&config("orders").out, Server::Artemis).is_some());
+    assert_eq!(receipt_remark(&config("/queue/orders").out, Server::Artemis), None);
+}
+
+#[test]
+fn rabbitmq_gets_no_short_string_of_more_than_255_bytes() {
+    let with = |bytes: usize| Properties {
+        content_type: Some("t".repeat(bytes).into()),
+        correlation_data: Some(vec![b'c'; bytes].into()),
+        user: vec![("k".repeat(bytes - "user-property-".len()).into(), "v".into())],
+        ..Properties::default()
+    };
+    let is_unchanged = |(frame, remarks): (String, Vec<Outcome>)| {
+        ["\ncontent-type:t", "\ncorrelation-id:c", "k:v"].iter().all(|part| frame.contains(part)) && remarks.is_empty()
+    };
+    assert!(is_unchanged(sent_to("server:ActiveMQ/5.17.2\n", with(256))));
+    for server in ["server:RabbitMQ/3.10.8\n", ""] {
+        assert!(is_unchanged(sent_to(server, with(255))));
+        let (frame, remarks) = sent_to(server, with(256));
+        let moved = format!("\nlong-content-type:{}\nlong-correlation-id:{}\n\n", "t".repeat(256), "c".repeat(256));
+        assert!(frame.contains(&moved), "{frame}");
+        assert!(matches!(&remarks[..], [Outcome::Remark(text)] if text.contains("255 bytes")), "{remarks:?}");
+    }
 }

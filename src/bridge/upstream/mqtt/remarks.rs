@@ -1,0 +1,54 @@
+//! Remarks for the status: where the central broker grants less than the configuration asks for.
+
+use tidegate_model::text::span;
+
+use super::Session;
+use crate::orders::Outcome;
+
+impl Session {
+    /// A remark when the central broker did not take the login that the configuration wants.
+    pub(super) fn remark_on_login_mode(&mut self) {
+        if self.login_mode.protocol != self.config.protocol {
+            let text =
+                "the upstream does not speak MQTT 5.0: MQTT 3.1.1 is used, without properties of messages";
+            self.outcomes.push_back(Outcome::Remark(text.to_owned()));
+        }
+        self.remark_on_presence();
+        if !self.login_mode.keeps_session && !self.config.inbound.is_empty() {
+            let text = "the upstream keeps no session for this client: what is sent there while the link is away does not arrive";
+            self.outcomes.push_back(Outcome::Remark(text.to_owned()));
+        }
+    }
+
+    pub(super) fn on_peer_gateway(&mut self, gateway: Option<&str>) {
+        if let Some(name) = gateway.filter(|name| !self.codec.set_peer_gateway(name)) {
+            let text = format!(
+                "the upstream is a gateway that is called {name} too: give each gateway a gateway_id of its own, or messages that \
+                 cross several gateways may be taken for ones that came back"
+            );
+            self.outcomes.push_back(Outcome::Remark(text));
+        }
+    }
+
+    /// A short session matters only to inbound rules. What is outbound waits on the gateway.
+    pub(super) fn remark_on_session_expiry(&mut self, granted_secs: Option<u32>) {
+        let Some(granted) = granted_secs.filter(|_| self.login_mode.keeps_session) else { return };
+        let requested = self.config_here().session_expiry_secs;
+        if granted < requested && !self.config.inbound.is_empty() {
+            self.outcomes.push_back(Outcome::Remark(format!(
+                "the central broker keeps the session for {}, not {}: inbound messages of a longer outage are lost",
+                span(granted.into()),
+                span(requested.into())
+            )));
+        }
+    }
+
+    #[cold]
+    pub(super) fn remark_on_unrouted(&mut self) {
+        if !std::mem::replace(&mut self.has_unrouted, true) {
+            let text = "the central broker has acknowledged messages that no subscription or queue matched (PUBACK \
+                        0x10): it keeps only retained ones. Give their consumer a persistent session or a queue";
+            self.outcomes.push_back(Outcome::Remark(text.to_owned()));
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! What the bridge can find out about JetStream beside the acknowledgements themselves.
+//!
+//! A server answers "no responders" only if nobody subscribes to the subject. With a plain subscriber and no
+//! stream it is silent. So when the oldest message stays unacknowledged, the bridge asks which streams take its
+//! subject. The answer counts only if the message is still unacknowledged when it arrives: on a slow uplink
+//! the acknowledgement comes first.
+
+use bytes::BytesMut;
+use serde::Deserialize;
+
+use super::codec;
+use crate::orders::Tag;
+
+/// The JetStream API that lists stream names.
+pub const NAMES_SUBJECT: &str = "$JS.API.STREAM.NAMES";
+/// The last token of the inbox subject for its reply.
+pub const NAMES_REPLY: &str = "streams";
+/// Checks without another request after one was sent.
+const CHECKS_SKIPPED: u8 = 15;
+
+/// Decides when to ask for the streams of a subject, on one connection.
+#[derive(Debug, Default)]
+pub struct StreamLookup {
+    /// The oldest unacknowledged message at the previous check.
+    oldest: Option<Tag>,
+    /// The message that the open request is about.
+    requested: Option<Tag>,
+    skipped: u8,
+    /// This user may not ask.
+    pub is_forbidden: bool,
+}
+
+impl StreamLookup {
+    /// Appends a request if `tag` was the oldest unacknowledged message at the previous check too.
+    pub fn check(&mut self, tag: Tag, subject: &str, inbox: &str, out: &mut BytesMut) {
+        self.skipped = self.skipped.saturating_sub(1);
+        if self.oldest.replace(tag) != Some(tag) || self.skipped > 0 || self.requested.is_some() {
+            return;
+        }
+        (self.requested, self.skipped) = (Some(tag), CHECKS_SKIPPED);
+        let (reply, request) = (format!("{inbox}{NAMES_REPLY}"), serde_json::json!({ "subject": subject }));
+        codec::publish(NAMES_SUBJECT, Some(&reply), &codec::headers([]), request.to_string().as_bytes(), out);
+    }
+
+    /// The request is answered or refused. Returns the message that it was about.
+    pub fn finish(&mut self) -> Option<Tag> {
+        self.requested.take()
+    }
+}
+
+/// The reply says that no stream takes the subject.
+pub fn lists_no_stream(reply: &[u8]) -> bool {
+    #[derive(Deserialize)]
+    struct Names {
+        total: u64,
+        error: Option<serde::de::IgnoredAny>,
+    }
+
+    serde_json::from_slice::<Names>(reply).is_ok_and(|names| names.total == 0 && names.error.is_none())
+}
+
+/// Notices that a stream has stored messages in another order than they were sent in. That happens when it
+/// refuses one message and stores those behind it.
+#[derive(Debug, Default)]
+pub struct OrderCheck {
+    /// The previous acknowledgement: message, stream and sequence number.
+    previous: Option<(Tag, String, u64)>,
+}
+
+impl OrderCheck {
+    /// A stream has acknowledged a message. Returns a remark if an earlier message is stored behind it.
+    pub fn acknowledged(&mut self, tag: Tag, stream: String, sequence: u64) -> Option<String> {
+        let is_reordered = self.previous.as_ref().is_some_and(|(previous_tag, previous_stream, previous)| {
+            *previous_tag < tag && *previous > sequence && *previous_stream == stream
+        });
+        let remark = is_reordered.then(|| {
+            format!(
+                "the stream {} has stored messages out of order, after it refused an earlier one: raise its limits, \
+                 or set window = 1",
+                super::one_line(&stream)
+            )
+        });
+        self.previous = Some((tag, stream, sequence));
+        remark
+    }
+}

@@ -1,0 +1,79 @@
+//! How STOMP brokers differ. The `server` header of CONNECTED tells which one it is.
+
+use std::borrow::Cow;
+
+/// Longest short string of AMQP 0-9-1, in bytes.
+const SHORT_STRING_BYTES_MAX: usize = 255;
+/// Headers that RabbitMQ turns into short strings.
+const SHORT_HEADERS: [&str; 2] = ["correlation-id", "content-type"];
+
+/// A name and a value.
+pub type Header<'a> = (Cow<'a, str>, Cow<'a, str>);
+
+/// The product at the other end.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Server {
+    /// RabbitMQ, or a server without a name, which may be RabbitMQ.
+    #[default]
+    RabbitMq,
+    /// ActiveMQ Artemis.
+    Artemis,
+    /// ActiveMQ Classic, and any other.
+    Other,
+}
+
+impl Server {
+    pub fn named(header: Option<&str>) -> Self {
+        match header.unwrap_or_default().to_ascii_lowercase() {
+            name if name.is_empty() || name.contains("rabbitmq") => Self::RabbitMq,
+            name if name.contains("artemis") => Self::Artemis,
+            _ => Self::Other,
+        }
+    }
+
+    /// Artemis ignores `/queue/`. Without `destination-type:ANYCAST` it sends a receipt and stores nothing.
+    pub fn needs_anycast(self, destination: &str) -> bool {
+        self == Self::Artemis && destination.starts_with("/queue/")
+    }
+
+    /// RabbitMQ reads the relative `expiration`. The others read the date in `expires`.
+    pub fn reads_expires(self) -> bool {
+        self != Self::RabbitMq
+    }
+
+    /// A receipt for this destination does not prove that a queue has the message.
+    pub fn may_discard(self, destination: &str) -> bool {
+        match self {
+            Self::Artemis => !self.needs_anycast(destination),
+            _ => ["/topic/", "/exchange/", "/amq/queue/"].iter().any(|start| destination.starts_with(start)),
+        }
+    }
+
+    /// Makes headers safe for RabbitMQ: 3.10 stores an overlong short string and then disconnects every AMQP
+    /// consumer that reaches it. A long value moves to the header `long-NAME`, where it may have any length. A
+    /// header with a long name is dropped. Returns a remark if anything was changed.
+    pub fn fit(self, headers: &mut Vec<Header<'_>>) -> Option<&'static str> {
+        if self != Self::RabbitMq {
+            return None;
+        }
+        let mut remark = None;
+        for (name, value) in headers.iter_mut() {
+            if value.len() > SHORT_STRING_BYTES_MAX && SHORT_HEADERS.contains(&&**name) {
+                *name = format!("long-{name}").into();
+                remark = Some(
+                    "RabbitMQ takes 255 bytes of a correlation id or content type: longer ones are sent in the \
+                     headers long-correlation-id and long-content-type",
+                );
+            }
+        }
+        let count = headers.len();
+        headers.retain(|(name, _)| name.len() <= SHORT_STRING_BYTES_MAX);
+        if headers.len() < count {
+            remark = Some(
+                "RabbitMQ takes header names of 255 bytes: user properties whose names have more than 241 are \
+                 left out",
+            );
+        }
+        remark
+    }
+}
