@@ -18,11 +18,10 @@ use x509_parser::time::ASN1Time;
 
 use crate::rights::cannot_read;
 use crate::text;
+use crate::validity::Validity;
 
 /// Size of a file with certificates, in bytes.
 const FILE_BYTES_MAX: u64 = 16 << 20;
-/// A certificate that ends so soon is worth a word.
-const SOON_SECS: i64 = 14 * 86_400;
 /// Makes a certificate that everybody accepts, signed by an authority of one's own.
 const SIGN: &str = "openssl req -new -key KEYFILE -subj /CN=HOSTNAME -addext subjectAltName=DNS:HOSTNAME | openssl x509 -req -CA \
                     ca.crt -CAkey ca.key -CAcreateserial -days 825 -copy_extensions copy -out CERTFILE";
@@ -162,7 +161,7 @@ pub fn date_doubt(certificate: &X509Certificate<'_>) -> Option<String> {
     let subject = certificate.subject();
     if validity.not_after < now {
         return Some(format!(
-            "the certificate of {subject} has expired on {}; renew it, then run: tidegate reload",
+            "the certificate of {subject} has expired on {}; renew it",
             validity.not_after
         ));
     }
@@ -172,16 +171,25 @@ pub fn date_doubt(certificate: &X509Certificate<'_>) -> Option<String> {
             validity.not_before
         ));
     }
-    let soon = validity.not_after.timestamp() - now.timestamp() < SOON_SECS;
+    let soon = validity_of(certificate).urgency(millis(now)).is_some();
     soon.then(|| format!("the certificate of {subject} expires on {}; renew it", validity.not_after))
 }
 
-/// When the first certificate of a file ends, in milliseconds since 1970; `None`: there is none to read.
+/// The validity of the first certificate of a file; `None`: there is none to read.
 #[must_use]
-pub fn end(path: &Path) -> Option<u64> {
+pub fn validity(path: &Path) -> Option<Validity> {
     let chain = certificates("cert_file", path).ok()?;
-    let (_, first) = X509Certificate::from_der(&chain[0]).ok()?;
-    u64::try_from(first.validity().not_after.timestamp()).ok()?.checked_mul(1000)
+    Some(validity_of(&X509Certificate::from_der(&chain[0]).ok()?.1))
+}
+
+fn validity_of(certificate: &X509Certificate<'_>) -> Validity {
+    let validity = certificate.validity();
+    Validity { from: millis(validity.not_before), until: millis(validity.not_after) }
+}
+
+/// Since the Unix epoch; 0 before it.
+fn millis(time: ASN1Time) -> u64 {
+    u64::try_from(time.timestamp()).unwrap_or(0).saturating_mul(1000)
 }
 
 /// Loads the trusted CAs. `key` is the configuration key that names the file.

@@ -11,3 +11,4 @@ pub mod password_files;
 pub mod rights;
 pub mod system_clock;
 pub mod text;
+pub mod validity;

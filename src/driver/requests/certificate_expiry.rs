@@ -6,37 +6,20 @@ use std::rc::Rc;
 
 use tidegate_admin::report::overview::CertificateEnd;
 use tidegate_bridge::config::LinkConfig;
-use tidegate_files::certificates::end;
+use tidegate_files::certificates::validity;
 
 use crate::transport::tls::Certificates;
-
-/// Looks after which the files of links are read again: a link takes a new one with its next connection.
-const FILES_EVERY: u32 = 60;
 
 /// The links with certificates of their own, and the files of these. A reload may bring others, or new
 /// certificates in the same files.
 #[derive(Clone, Debug, Default)]
-pub struct LinkFiles(Rc<RefCell<Noted>>);
-
-#[derive(Debug, Default)]
-struct Noted {
-    files: Vec<(String, PathBuf)>,
-    /// They have not been read since.
-    is_new: bool,
-}
+pub struct LinkFiles(Rc<RefCell<Vec<(String, PathBuf)>>>);
 
 impl LinkFiles {
     /// These links are in force from now on.
     pub fn note(&self, links: &[LinkConfig]) {
         let file = |link: &LinkConfig| Some((link.name.clone(), link.tls.as_ref()?.cert_file.clone()?));
-        self.0.replace(Noted { files: links.iter().filter_map(file).collect(), is_new: true });
-    }
-
-    /// What is to be read now, if it is new or `is_due`.
-    fn take(&self, is_due: bool) -> Option<Vec<(String, PathBuf)>> {
-        let mut noted = self.0.borrow_mut();
-        let is_new = std::mem::take(&mut noted.is_new);
-        (is_new || is_due).then(|| noted.files.clone())
+        self.0.replace(links.iter().filter_map(file).collect());
     }
 }
 
@@ -45,26 +28,25 @@ impl LinkFiles {
 pub struct CertificateExpiries {
     listeners: Certificates,
     files: LinkFiles,
-    links: Vec<CertificateEnd>,
-    looks: u32,
 }
 
 impl CertificateExpiries {
     /// Of these listeners and links.
     pub fn new(listeners: Certificates, files: LinkFiles) -> Self {
-        Self { listeners, files, links: Vec::new(), looks: 0 }
+        Self { listeners, files }
     }
 
-    /// All ends, each file once. To be called once a minute.
+    /// Takes up renewed files, and returns all ends, each file once. To be called once a minute.
     pub async fn look(&mut self) -> Vec<CertificateEnd> {
-        if let Some(files) = self.files.take(self.looks.is_multiple_of(FILES_EVERY)) {
-            // A slow disk must not hold up clients.
-            let read = tokio::task::spawn_blocking(move || files.iter().filter_map(of_link).collect());
-            self.links = read.await.unwrap_or_default();
-        }
-        self.looks = self.looks.wrapping_add(1);
+        let (listeners, files) = (self.listeners.clone(), self.files.0.borrow().clone());
+        // A slow disk must not hold up clients.
+        let read = tokio::task::spawn_blocking(move || {
+            listeners.refresh();
+            files.iter().filter_map(of_link).collect()
+        });
+        let links: Vec<CertificateEnd> = read.await.unwrap_or_default();
         let mut found: Vec<CertificateEnd> = Vec::new();
-        for certificate in self.listeners.ends().into_iter().chain(self.links.iter().cloned()) {
+        for certificate in self.listeners.ends().into_iter().chain(links) {
             if !found.iter().any(|known| known.file == certificate.file) {
                 found.push(certificate);
             }
@@ -74,8 +56,8 @@ impl CertificateExpiries {
 }
 
 fn of_link((name, file): &(String, PathBuf)) -> Option<CertificateEnd> {
-    let ends = end(file)?;
-    Some(CertificateEnd { owner: format!("the link {name}"), file: file.display().to_string(), ends })
+    let validity = validity(file)?;
+    Some(CertificateEnd { owner: format!("the link {name}"), file: file.display().to_string(), validity })
 }
 
 #[cfg(test)]
@@ -108,7 +90,7 @@ mod tests {
             files.note(&[link(name)]);
             let found = ends.look().await;
             assert!(found.len() == 1 && found[0].file.ends_with(name), "{found:?}");
-            seen.push(found[0].ends);
+            seen.push(found[0].validity.until);
         }
         assert!(seen.is_sorted_by(|earlier, later| earlier < later), "{seen:?}");
         files.note(&[]);

@@ -1,7 +1,12 @@
-//! TLS of listeners: rustls with ring. Certificates can be replaced while the broker runs; connections keep
-//! what they began with.
+//! TLS of listeners: rustls with ring.
+//!
+//! Renewed certificate, key, CA and CRL files are taken up without a reload: their metadata is compared when a
+//! client connects, and once a minute. Files that cannot be used leave the previous ones in force. Open
+//! connections keep what they began with.
 
 use std::fmt::Write;
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
@@ -11,7 +16,8 @@ use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use tidegate_admin::http::listener::Certificate;
 use tidegate_admin::report::overview::CertificateEnd;
-use tidegate_files::certificates::end;
+use tidegate_files::certificates::validity;
+use tidegate_files::validity::Validity;
 use tidegate_settings::certificates::{TlsSetupError, listener_doubts, server_config};
 use tidegate_settings::{CertificateUser, Listener, ListenerTls};
 use tracing::{error, info, warn};
@@ -22,8 +28,8 @@ use x509_parser::x509::AttributeTypeAndValue;
 
 /// Longest user name that a certificate may give, in bytes.
 const USER_BYTES_MAX: usize = 1024;
-/// Files that were no good are looked at again with a new connection, but not more often.
-const LOOK_AGAIN: Duration = Duration::from_secs(5);
+/// Connections cause at most one check of the files in this time.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The files of the listener with this URL cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -51,25 +57,44 @@ pub struct ListenerCertificates {
 #[derive(Clone, Debug)]
 struct Current {
     config: Arc<ServerConfig>,
-    /// The files were no good at this time, and every handshake fails.
-    refused: Option<Instant>,
-    /// When the certificate ends, in milliseconds since 1970.
-    ends: Option<u64>,
+    /// `None`: there is no certificate, and every handshake fails.
+    validity: Option<Validity>,
+    /// Of the files, from before they were last read.
+    versions: FileVersions,
+    /// They could not be used then.
+    has_failed: bool,
+    checked_at: Instant,
+}
+
+/// Inode, size and time of the last change of each file, behind symbolic links.
+type FileVersions = [Option<(u64, u64, i64, i64)>; 4];
+
+fn versions(files: &ListenerTls) -> FileVersions {
+    let version = |path: Option<&PathBuf>| {
+        let metadata = path?.metadata().ok()?;
+        Some((metadata.ino(), metadata.len(), metadata.ctime(), metadata.ctime_nsec()))
+    };
+    [Some(&files.cert_file), Some(&files.key_file), files.client_ca_file.as_ref(), files.client_crl_file.as_ref()]
+        .map(version)
 }
 
 impl Current {
-    fn good(config: ServerConfig, files: &ListenerTls) -> Self {
-        Self { config: Arc::new(config), refused: None, ends: end(&files.cert_file) }
+    fn read(files: &ListenerTls) -> Result<Self, TlsSetupError> {
+        let versions = versions(files);
+        let config = Arc::new(server_config(files)?);
+        let validity = validity(&files.cert_file);
+        Ok(Self { config, validity, versions, has_failed: false, checked_at: Instant::now() })
     }
 
     /// Without a certificate no handshake succeeds.
-    fn none() -> Self {
+    fn none(files: &ListenerTls) -> Self {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let builder = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .expect("the provider has what the versions need");
         let config = builder.with_no_client_auth().with_cert_resolver(Arc::new(NoCertificate));
-        Self { config: Arc::new(config), refused: Some(Instant::now()), ends: None }
+        let (config, versions) = (Arc::new(config), versions(files));
+        Self { config, validity: None, versions, has_failed: true, checked_at: Instant::now() }
     }
 }
 
@@ -96,14 +121,14 @@ impl ListenerCertificates {
 
     /// As [`load`](Self::load), for what is served at a URL.
     pub fn of(url: String, files: &ListenerTls) -> Arc<Self> {
-        let current = match server_config(files) {
-            Ok(config) => {
+        let current = match Current::read(files) {
+            Ok(current) => {
                 listener_doubts(files).iter().for_each(|doubt| warn!("listener {url}: {doubt}"));
-                Current::good(config, files)
+                current
             }
             Err(what) => {
                 error!("listener {url} lets nobody in until this is put right: {what}");
-                Current::none()
+                Current::none(files)
             }
         };
         Arc::new(Self { url, files: files.clone(), current: RwLock::new(current) })
@@ -112,25 +137,38 @@ impl ListenerCertificates {
     /// What the next connection is served with.
     #[must_use]
     pub fn current(&self) -> Arc<ServerConfig> {
-        // The lock guards values that are whole whoever panicked.
-        let current = self.current.read().unwrap_or_else(PoisonError::into_inner).clone();
-        match current.refused {
-            Some(at) if at.elapsed() >= LOOK_AGAIN => self.look_again(),
-            _ => current.config,
+        if self.snapshot().checked_at.elapsed() >= CHECK_INTERVAL {
+            self.refresh();
         }
+        self.snapshot().config
     }
 
-    fn look_again(&self) -> Arc<ServerConfig> {
-        let current = match server_config(&self.files) {
-            Ok(config) => {
-                info!("listener {}: its certificates are in order now, and it lets clients in", self.url);
-                Current::good(config, &self.files)
+    /// Reads the files again if they have changed, or could not be used the last time.
+    fn refresh(&self) {
+        let (before, versions) = (self.snapshot(), versions(&self.files));
+        let is_changed = versions != before.versions;
+        let read = (is_changed || before.has_failed).then(|| Current::read(&self.files));
+        let url = &self.url;
+        match &read {
+            Some(Ok(_)) if before.validity.is_none() => {
+                info!("listener {url}: its certificates are in order now, and it lets clients in");
             }
-            Err(_) => Current::none(),
-        };
-        let config = Arc::clone(&current.config);
-        self.put(current);
-        config
+            Some(Ok(_)) => info!("listener {url}: new connections use the renewed certificate files"),
+            Some(Err(error)) if is_changed => warn!("listener {url} does not use its changed files: {error}"),
+            Some(Err(_)) | None => {}
+        }
+        let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
+        match read {
+            Some(Ok(renewed)) => *current = renewed,
+            Some(Err(_)) => (current.versions, current.has_failed) = (versions, true),
+            None => {}
+        }
+        current.checked_at = Instant::now();
+    }
+
+    fn snapshot(&self) -> Current {
+        // The lock guards values that are whole whoever panicked.
+        self.current.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     fn put(&self, current: Current) {
@@ -161,13 +199,18 @@ impl Certificates {
         self.0.push(Arc::clone(certificates));
     }
 
+    /// Takes up the files that have changed. Blocks on the disk.
+    pub fn refresh(&self) {
+        self.0.iter().for_each(|listener| listener.refresh());
+    }
+
     /// When those end that are in force.
     #[must_use]
     pub fn ends(&self) -> Vec<CertificateEnd> {
         let of = |listener: &Arc<ListenerCertificates>| {
-            let ends = listener.current.read().unwrap_or_else(PoisonError::into_inner).ends?;
+            let validity = listener.snapshot().validity?;
             let file = listener.files.cert_file.display().to_string();
-            Some(CertificateEnd { owner: format!("the listener {}", listener.url), file, ends })
+            Some(CertificateEnd { owner: format!("the listener {}", listener.url), file, validity })
         };
         self.0.iter().filter_map(of).collect()
     }
@@ -177,8 +220,8 @@ impl Certificates {
     /// # Errors
     /// A sentence that names the listener, the file and the remedy.
     pub fn read(&self) -> Result<Renewal, RenewalError> {
-        let read = |listener: &Arc<ListenerCertificates>| match server_config(&listener.files) {
-            Ok(config) => Ok((Arc::clone(listener), config)),
+        let read = |listener: &Arc<ListenerCertificates>| match Current::read(&listener.files) {
+            Ok(current) => Ok((Arc::clone(listener), current)),
             Err(error) => Err(RenewalError(listener.url.clone(), error)),
         };
         self.0.iter().map(read).collect::<Result<_, _>>().map(Renewal)
@@ -187,13 +230,12 @@ impl Certificates {
 
 /// Certificates that were read and found in order.
 #[derive(Debug)]
-pub struct Renewal(Vec<(Arc<ListenerCertificates>, ServerConfig)>);
+pub struct Renewal(Vec<(Arc<ListenerCertificates>, Current)>);
 
 impl Renewal {
     /// New connections get these from now on.
     pub fn put_into_force(self) {
-        for (listener, config) in self.0 {
-            let current = Current::good(config, &listener.files);
+        for (listener, current) in self.0 {
             listener.put(current);
             info!(listener = listener.url, "certificates read again");
         }
@@ -445,13 +487,29 @@ mod tests {
     }
 
     #[test]
+    fn renewed_files_are_taken_up_once_certificate_and_key_match() {
+        let (folder, next) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        write_pair(folder.path());
+        write_pair(next.path());
+        let listener = certificates(folder.path());
+        let before = listener.current();
+        listener.refresh();
+        for file in ["s.pem", "s.key"] {
+            assert!(Arc::ptr_eq(&before, &listener.current()), "before {file}");
+            std::fs::rename(next.path().join(file), folder.path().join(file)).unwrap();
+            listener.refresh();
+        }
+        assert!(!Arc::ptr_eq(&before, &listener.current()));
+    }
+
+    #[test]
     fn a_listener_without_good_files_opens_and_lets_clients_in_once_they_are_good() {
         let folder = tempfile::tempdir().unwrap();
         let listener = certificates(folder.path());
-        let refused = |listener: &ListenerCertificates| listener.current.read().unwrap().refused.is_some();
+        let refused = |listener: &ListenerCertificates| listener.snapshot().validity.is_none();
         assert!(refused(&listener));
         write_pair(folder.path());
-        listener.look_again();
+        listener.refresh();
         assert!(!refused(&listener));
     }
 }

@@ -111,3 +111,16 @@ fn a_bad_new_certificate_keeps_the_old_one_and_the_log_names_the_file() {
     let tunnel = Tunnel::to(Far::Tls(world.mqtts, world.client()));
     Login::fresh(Version::V5, "a").open(tunnel.address()).unwrap().ping().unwrap();
 }
+
+#[test]
+fn a_renewed_certificate_is_taken_up_without_a_reload() {
+    let world = World::with(GatewayOptions::new());
+    let successor = crate::harness::Authority::new("the next authority");
+    successor.sign("server", world.folder());
+    let tunnel = Tunnel::to(Far::Tls(world.mqtts, successor.client(None)));
+    eventually("a handshake with the new certificate", PATIENCE, || {
+        // The files are checked every 5 seconds, and each failed handshake is logged.
+        std::thread::sleep(std::time::Duration::from_millis(500));
+        Login::fresh(Version::V5, "after").open(tunnel.address()).map(drop).map_err(|error| error.to_string())
+    });
+}

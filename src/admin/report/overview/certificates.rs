@@ -1,67 +1,77 @@
-//! Certificates that end soon, as problems.
+//! Problems for certificates that expire soon.
 
+use tidegate_files::validity::{Urgency, Validity};
 use tidegate_model::text::span;
 
 use super::{Problem, Severity};
-
-/// What ends within that time is worth a word: enough for whoever has to ask somebody else.
-const SOON_MILLIS: u64 = 21 * 86_400_000;
-/// And within that time a warning.
-const NOW_MILLIS: u64 = 7 * 86_400_000;
 
 /// A certificate that this gateway shows to others.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CertificateEnd {
     /// Who shows it, such as `the listener mqtts://0.0.0.0:8883`.
     pub owner: String,
-    /// Where it stands.
+    /// Its file.
     pub file: String,
-    /// When it ends.
-    pub ends: u64,
+    /// Its validity period.
+    pub validity: Validity,
 }
 
-/// A problem for each that ends soon or has ended.
+/// A problem for each certificate that expires soon or has expired.
 pub(crate) fn problems(certificates: &[CertificateEnd], now: u64) -> Vec<Problem> {
-    let soon = certificates.iter().filter(|certificate| certificate.ends < now + SOON_MILLIS);
-    soon.map(|certificate| problem(certificate, now)).collect()
+    certificates.iter().filter_map(|certificate| of_certificate(certificate, now)).collect()
 }
 
-fn problem(certificate: &CertificateEnd, now: u64) -> Problem {
-    let CertificateEnd { owner, file, ends } = certificate;
-    let text = match ends.checked_sub(now) {
-        Some(left) => format!("The certificate of {owner} ends in {}.", span(left / 1000)),
-        None => {
-            let ago = span((now - ends) / 1000);
-            format!("The certificate of {owner} ended {ago} ago. Whoever checks it does not connect.")
-        }
-    };
-    Problem {
+fn of_certificate(CertificateEnd { owner, file, validity }: &CertificateEnd, now: u64) -> Option<Problem> {
+    Some(Problem {
         code: "certificate_ends".to_owned(),
-        severity: if *ends < now + NOW_MILLIS { Severity::Warn } else { Severity::Info },
         subject: owner.clone(),
-        text,
-        hint: format!("Put a new one into {file}, then run: tidegate reload"),
-        ..Problem::default()
-    }
+        hint: format!("Put a new one into {file}. New connections use it without a reload."),
+        ..expiring(&format!("The certificate of {owner}"), *validity, now)?
+    })
+}
+
+/// Severity and text; `None` while the expiry is far.
+fn expiring(what: &str, validity: Validity, now: u64) -> Option<Problem> {
+    let severity = match validity.urgency(now)? {
+        Urgency::Notice => Severity::Info,
+        Urgency::Warning => Severity::Warn,
+    };
+    let time = span(validity.until.abs_diff(now) / 1000);
+    let text = match validity.until >= now {
+        true => format!("{what} ends in {time}."),
+        false => format!("{what} ended {time} ago. Whoever checks it does not connect."),
+    };
+    Some(Problem { severity, text, ..Problem::default() })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    const DAY: u64 = 86_400_000;
+    const NOW: u64 = 1000 * DAY;
+
+    fn of_link(from: u64, until: u64) -> Vec<Problem> {
+        let validity = Validity { from, until };
+        problems(&[CertificateEnd { owner: "the link dc".into(), file: "/c.pem".into(), validity }], NOW)
+    }
+
     #[test]
     fn a_certificate_is_a_problem_three_weeks_before_its_end() {
-        const DAY: u64 = 86_400_000;
-        let now = 1000 * DAY;
-        let at = |ends| CertificateEnd { owner: "the link dc".into(), file: "/c.pem".into(), ends };
-        assert!(problems(&[at(now + 21 * DAY)], now).is_empty());
-        let said = |ends| {
-            let found = problems(&[at(ends)], now).remove(0);
+        assert!(of_link(0, NOW + 21 * DAY).is_empty());
+        let said = |until| {
+            let found = of_link(0, until).remove(0);
             (found.severity, found.text)
         };
         let expected = "The certificate of the link dc ends in 9 days.";
-        assert_eq!(said(now + 9 * DAY), (Severity::Info, expected.to_owned()));
-        let (severity, text) = said(now - 3 * DAY);
+        assert_eq!(said(NOW + 9 * DAY), (Severity::Info, expected.to_owned()));
+        let (severity, text) = said(NOW - 3 * DAY);
         assert!(severity == Severity::Warn && text.contains("ended 3 days ago"), "{text}");
+    }
+
+    #[test]
+    fn a_certificate_for_six_days_is_no_problem_while_it_is_renewed_on_time() {
+        assert!(of_link(NOW - 4 * DAY, NOW + 2 * DAY).is_empty());
+        assert_eq!(of_link(NOW - 6 * DAY, NOW + DAY / 4)[0].severity, Severity::Warn);
     }
 }
