@@ -24,5 +24,6 @@ pub mod status;
 pub mod targets;
 #[cfg(test)]
 mod tests;
+mod token;
 pub mod uplink;
 mod upstream;

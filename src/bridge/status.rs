@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use serde::Serialize;
+use tidegate_files::validity::Validity;
 use tidegate_model::time::{Mono, Now, Wall};
 use tokio::sync::Notify;
 
@@ -40,6 +41,8 @@ pub enum LinkState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LinkStage {
+    /// Gets the password: reads its file, runs its command or signs a token.
+    Credentials,
     /// Looks the upstream's name up.
     Lookup,
     /// Opens the TCP connection.
@@ -146,6 +149,9 @@ pub struct LinkSnapshot {
     pub refused_filters: Vec<String>,
     /// Sentences that an operator should read about this upstream.
     pub remarks: Vec<String>,
+    /// The validity of the password, if it is a token with a known expiry.
+    #[serde(skip)]
+    pub token: Option<Validity>,
     /// Outages, refusals, and the message that it waits for.
     #[serde(skip)]
     pub progress: Progress,

@@ -66,15 +66,12 @@ impl Uplink {
         report.into_iter().for_each(|report| self.session.report(report));
     }
 
-    /// A connection is open, TLS included; `login` is what to log in with, or why that is not known.
-    pub fn handle_connected(&mut self, login: Result<Credentials, String>, now: Now) {
+    /// A connection is open, TLS included; `login` is what to log in with.
+    pub fn handle_connected(&mut self, login: Credentials, now: Now) {
         self.link.handle_connected(now);
         self.session.stay(self.link.stay(), now.mono);
-        let opened = login.and_then(|login| {
-            self.session.open(self.link.address(), login, now.mono).map_err(|e| e.to_string())
-        });
-        if let Err(why) = opened {
-            self.link.handle_outcome(Outcome::over(Cause::LoginRefused, why), now);
+        if let Err(error) = self.session.open(self.link.address(), login, now.mono) {
+            self.link.handle_outcome(Outcome::over(Cause::LoginRefused, error.to_string()), now);
         }
     }
 

@@ -160,10 +160,7 @@ pub fn date_doubt(certificate: &X509Certificate<'_>) -> Option<String> {
     let validity = certificate.validity();
     let subject = certificate.subject();
     if validity.not_after < now {
-        return Some(format!(
-            "the certificate of {subject} has expired on {}; renew it",
-            validity.not_after
-        ));
+        return Some(format!("the certificate of {subject} has expired on {}; renew it", validity.not_after));
     }
     if validity.not_before > now {
         return Some(format!(

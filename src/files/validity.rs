@@ -49,7 +49,9 @@ mod tests {
     #[test]
     fn urgency_follows_the_share_of_the_lifetime_that_is_left() {
         const HOUR: u64 = DAY_MILLIS / 24;
-        for (days, notice_hours, warning_hours) in [(6, 36, 12), (90, 21 * 24, 7 * 24), (3650, 21 * 24, 7 * 24)] {
+        for (days, notice_hours, warning_hours) in
+            [(6, 36, 12), (90, 21 * 24, 7 * 24), (3650, 21 * 24, 7 * 24)]
+        {
             let validity = Validity { from: HOUR, until: HOUR + days * DAY_MILLIS };
             let at = |left| validity.urgency(validity.until - left);
             assert_eq!((at(notice_hours * HOUR), at(notice_hours * HOUR - 1)), (None, Some(Urgency::Notice)));

@@ -11,13 +11,14 @@ use crate::load::Environment;
 use crate::place::{KeySource, Origins, SettingsError};
 
 /// The keys whose values hold placeholders: identifiers, topics and files.
-pub(crate) const KEYS: [&str; 31] = [
+pub(crate) const KEYS: [&str; 32] = [
     "access.acl_file",
     "access.password_file",
     "admin.cert_file",
     "admin.key_file",
     "admin.socket",
     "backlog.file",
+    "bridge.azure_key_file",
     "bridge.ca_file",
     "bridge.cert_file",
     "bridge.client_id",

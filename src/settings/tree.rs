@@ -12,8 +12,9 @@ use crate::keys::{Section, section};
 use crate::listener::{Endpoint, ListenerUrl};
 use crate::raw::Raw;
 
-/// Keys of which a later one takes the place of the other, too.
-const ALTERNATIVES: [[&str; 2]; 2] = [["url", "urls"], ["password", "password_file"]];
+/// Keys of which a later one takes the place of the others, too.
+const ALTERNATIVES: [&[&str]; 2] =
+    [&["url", "urls"], &["password", "password_file", "password_command", "azure_key_file"]];
 
 /// For each list of a file, which elements of the tree its own elements become.
 pub type Places = BTreeMap<String, Vec<usize>>;
@@ -202,11 +203,9 @@ fn enter<'a>(
 }
 
 fn drop_alternative(known: &mut Map<String, Value>, key: &str, is_new: impl Fn(&str) -> bool) {
-    for [one, other] in ALTERNATIVES {
-        let old = if key == one { other } else { one };
-        if (key == one || key == other) && !is_new(old) {
-            known.remove(old);
-        }
+    let alternatives = ALTERNATIVES.into_iter().filter(|keys| keys.contains(&key)).flatten();
+    for old in alternatives.filter(|old| **old != key && !is_new(old)) {
+        known.remove(*old);
     }
 }
 

@@ -256,6 +256,7 @@ fn home(link: &LinkSnapshot, now: u64) -> String {
 #[must_use]
 pub fn step(stage: &str) -> &str {
     match stage {
+        "credentials" => "getting its password",
         "lookup" => "the look-up of its name",
         "connect" => "the connection",
         "tls" => "the TLS handshake",

@@ -71,6 +71,10 @@ pub struct LinkConfig {
     pub password: Option<Secret>,
     /// Holds the password; read anew for each connection, so that it can be changed while the bridge runs.
     pub password_file: Option<PathBuf>,
+    /// A program and its arguments that print the password, run for each login. Empty: none.
+    pub password_command: Vec<String>,
+    /// Holds the device key of Azure IoT Hub, which signs a SAS token for each login.
+    pub azure_key_file: Option<PathBuf>,
     /// Keep-alive interval in seconds, at least 1.
     pub keep_alive_secs: u16,
     /// Messages in flight to the central broker, 1 to [`WINDOW_MAX`]; also what is held in memory while the
@@ -150,6 +154,8 @@ impl Default for LinkConfig {
             username: None,
             password: None,
             password_file: None,
+            password_command: Vec::new(),
+            azure_key_file: None,
             keep_alive_secs: 60,
             window: 100,
             inflight_bytes_max: 1 << 20,
@@ -182,6 +188,18 @@ impl Default for LinkConfig {
 }
 
 impl LinkConfig {
+    /// Logins have a password, from any source.
+    #[must_use]
+    pub fn has_password(&self) -> bool {
+        self.password.is_some() || self.password_file.is_some() || self.generates_passwords()
+    }
+
+    /// Each login gets a new password.
+    #[must_use]
+    pub fn generates_passwords(&self) -> bool {
+        !self.password_command.is_empty() || self.azure_key_file.is_some()
+    }
+
     /// The client identifier of the bridge's session at the local broker.
     #[must_use]
     pub fn session_id(&self) -> String {

@@ -25,6 +25,7 @@ use tidegate_model::topic;
 
 use super::error::{FilterError, RuleError};
 use super::{ADDRESSES_MAX, LinkConfig, Protocol, RULES_MAX, Rule, WINDOW_MAX, kind, stamps, template};
+use crate::token::azure_resource;
 
 /// Longest topic name that MQTT can carry, in bytes.
 pub(crate) const TOPIC_BYTES_MAX: usize = 65_535;
@@ -227,13 +228,36 @@ fn check_identity(config: &LinkConfig) -> Result<(), Mistake> {
     if config.client_id.is_empty() || config.client_id.len() > TOPIC_BYTES_MAX {
         return Err(Mistake::at("client_id", "must not be empty: the upstream keeps messages under it"));
     }
-    let has_password = config.password.is_some() || config.password_file.is_some();
-    if has_password
+    check_password_source(config)?;
+    if config.has_password()
         && config.username.as_ref().is_none_or(String::is_empty)
         && config.protocol == Protocol::V4
     {
         let what = "MQTT 3.1.1 has no password without a user name: set `username`";
         return Err(Mistake::at("password", what));
+    }
+    Ok(())
+}
+
+fn check_password_source(config: &LinkConfig) -> Result<(), Mistake> {
+    let sources = [
+        ("password", config.password.is_some()),
+        ("password_file", config.password_file.is_some()),
+        ("password_command", !config.password_command.is_empty()),
+        ("azure_key_file", config.azure_key_file.is_some()),
+    ];
+    let set: Vec<&str> = sources.iter().filter(|(_, is_set)| *is_set).map(|(key, _)| *key).collect();
+    if let [first, .., last] = set[..]
+        && config.generates_passwords()
+    {
+        return Err(Mistake::at(last, format!("`{first}` gives the password too: remove one of them")));
+    }
+    if config.password_command.first().is_some_and(String::is_empty) {
+        return Err(Mistake::at("password_command", "its first word must name a program"));
+    }
+    if config.azure_key_file.is_some() && config.username.as_deref().and_then(azure_resource).is_none() {
+        let what = "needs username = \"HUB.azure-devices.net/DEVICE/?api-version=2021-04-12\"";
+        return Err(Mistake::at("azure_key_file", what));
     }
     Ok(())
 }
@@ -472,7 +496,12 @@ mod tests {
         let good = config(vec![rule("#", "", "")], vec![]);
         assert_eq!(check(&good), Ok(()));
         type Case = (Option<&'static str>, &'static str, fn(&mut LinkConfig));
-        let cases: [Case; 13] = [
+        let cases: [Case; 16] = [
+            (Some("password_command"), "name a program", |c| c.password_command = vec![String::new()]),
+            (Some("password_command"), "`password_file` gives", |c| {
+                (c.password_file, c.password_command) = (Some("p".into()), vec!["token".into()]);
+            }),
+            (Some("azure_key_file"), "needs username", |c| c.azure_key_file = Some("k".into())),
             (None, "no rules", |c| c.out.clear()),
             (Some("name"), "`a/b` must be", |c| c.name = "a/b".into()),
             (Some("client_id"), "must not be empty", |c| c.client_id.clear()),

@@ -164,8 +164,8 @@ fn check_header(name: &str, kind: Kind, example: &'static str) -> Result<(), Rul
     let lower = name.to_ascii_lowercase();
     let has_prefix = lower.starts_with(NATS_PREFIX) || lower.starts_with(USER_PROPERTY);
     let is_in = |list: &str| list.split(' ').any(|reserved| reserved == lower);
-    let is_of_broker =
-        is_in(STOMP_BROKER_HEADERS) || STOMP_BROKER_PREFIXES.split(' ').any(|prefix| lower.starts_with(prefix));
+    let is_of_broker = is_in(STOMP_BROKER_HEADERS)
+        || STOMP_BROKER_PREFIXES.split(' ').any(|prefix| lower.starts_with(prefix));
     if has_prefix || is_in(RESERVED_HEADERS) || (kind == Kind::Stomp && is_of_broker) {
         return Err(RuleError::ReservedHeader { name: name.into(), example });
     }
@@ -319,7 +319,12 @@ mod tests {
             (config(Kind::Mqtt), rule(None, Some("tidegate-via"), None), "id_property", "another name"),
             (config(Kind::Stomp), rule(Some("timestamp"), None, None), "time_property", "another meaning"),
             (config(Kind::Stomp), rule(None, Some("user-id"), None), "id_property", "another meaning"),
-            (config(Kind::Stomp), rule(Some("AMQ_SCHEDULED_TIME"), None, None), "time_property", "another meaning"),
+            (
+                config(Kind::Stomp),
+                rule(Some("AMQ_SCHEDULED_TIME"), None, None),
+                "time_property",
+                "another meaning",
+            ),
             (config(Kind::Nats), rule(None, Some("Nats-Msg-Id"), None), "id_property", "another meaning"),
             (config(Kind::Nats), rule(Some("a: b"), None, None), "time_property", "header name"),
         ] {

@@ -1,31 +1,67 @@
-//! User names and passwords. Their files are read anew for each connection, so that they can be changed while
-//! the bridge runs.
+//! Gets the user name and password for a login. Each login reads the file or runs the command again, so a
+//! password can change while the bridge runs.
 
 use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
 
 use tidegate_files::rights::cannot_read;
+use tidegate_files::system_clock::date;
 use tidegate_files::text;
+use tidegate_files::validity::Validity;
+use tidegate_model::time::DATE_MIN;
 
+use super::command::{self, CommandError};
 use crate::config::{LinkConfig, Secret};
 use crate::orders::Credentials;
+use crate::token;
+
+/// `password_command` may take so many times `connect_timeout`: it may have to connect somewhere itself.
+const COMMAND_TIMEOUT_FACTOR: u32 = 3;
 
 /// There is no password for a login.
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialsError {
     #[error("{key} {}: {why}", path.display())]
     Unreadable { key: &'static str, path: PathBuf, why: String },
+    #[error("password_command: {0} {1}")]
+    Command(String, CommandError),
+    #[error("azure_key_file {}: holds neither a device key in base64 nor a connection string", .0.display())]
+    NoAzureKey(PathBuf),
+    #[error("azure_key_file: a SAS token needs the date, and this gateway's clock is not set")]
+    DateNotSet,
 }
 
-/// What to log in with at the central broker.
+/// Credentials, and how long they are valid.
+#[derive(Debug)]
+pub struct Login {
+    pub credentials: Credentials,
+    /// `None`: the password is no token with a known expiry.
+    pub token: Option<Validity>,
+}
+
+/// Gets the credentials for one login.
 ///
 /// # Errors
-/// The file cannot be read.
-pub fn credentials(config: &LinkConfig) -> Result<Credentials, CredentialsError> {
-    let password = password("password_file", config.password.as_ref(), config.password_file.as_deref())?;
-    Ok(Credentials { username: config.username.clone().unwrap_or_default(), password })
+/// The configured source gives no password.
+pub async fn fetch(config: &LinkConfig) -> Result<Login, CredentialsError> {
+    let username = config.username.clone().unwrap_or_default();
+    let file = config.password_file.as_deref();
+    let (password, from) = if let [program, arguments @ ..] = &config.password_command[..] {
+        let limit = Duration::from_millis(config.connect_timeout_millis) * COMMAND_TIMEOUT_FACTOR;
+        let printed = command::password(program, arguments, limit).await;
+        (printed.map_err(|error| CredentialsError::Command(program.clone(), error))?, date().0)
+    } else if let Some(path) = &config.azure_key_file {
+        (sas_token(path, &username)?, date().0)
+    } else {
+        (password("password_file", config.password.as_ref(), file)?, file.and_then(modified).unwrap_or(0))
+    };
+    // A new token that has expired already means that the local clock is ahead. Its expiry is of no use then.
+    let until = token::expiry(&password).filter(|until| *until > from || !config.generates_passwords());
+    let token = until.map(|until| Validity { from, until });
+    Ok(Login { credentials: Credentials { username, password }, token })
 }
 
-/// The password in the file, if there is one; `key` names it in errors.
+/// The content of `file` if there is one, else `password`. `key` names the file in errors.
 ///
 /// # Errors
 /// The file cannot be read.
@@ -41,4 +77,18 @@ pub fn password(
     let bytes = std::fs::read(path).map_err(|e| at(cannot_read(path, &e)))?;
     let text = text::decode(&bytes).map_err(|fault| at(fault.to_string()))?;
     Ok(text.trim_end_matches(['\r', '\n']).to_owned())
+}
+
+fn sas_token(key_file: &Path, username: &str) -> Result<String, CredentialsError> {
+    let key = token::azure_key(&password("azure_key_file", None, Some(key_file))?);
+    let key = key.ok_or_else(|| CredentialsError::NoAzureKey(key_file.into()))?;
+    let now = Some(date()).filter(|now| *now >= DATE_MIN).ok_or(CredentialsError::DateNotSet)?;
+    // The configuration check has refused a user name of another form.
+    Ok(token::sas_token(&token::azure_resource(username).unwrap_or_default(), &key, now.0))
+}
+
+/// When the file was written, in milliseconds since the Unix epoch.
+fn modified(file: &Path) -> Option<u64> {
+    let since = file.metadata().ok()?.modified().ok()?.duration_since(UNIX_EPOCH).ok()?;
+    since.as_millis().try_into().ok()
 }

@@ -9,13 +9,17 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 
 use super::connect::{Lookup, Resolver, connect};
+use super::credentials::{Login, fetch};
 use super::error::DialError;
 use super::socket::Wire;
+use super::tls::TlsClient;
 use super::tunnel::{Step, Tunnel};
 use crate::config::LinkConfig;
 
 /// The result of one step of a connection attempt.
 pub enum DialStep {
+    /// The credentials for the address with this index are there.
+    Credentials(usize, Login),
     /// The central broker or the proxy has these addresses.
     Resolved(usize, Vec<SocketAddr>),
     /// TCP is connected, or a step of the tunnel is done.
@@ -32,12 +36,13 @@ pub type Dialing = Pin<Box<dyn Future<Output = DialStep> + Send>>;
 pub struct Dialer {
     config: Arc<LinkConfig>,
     resolver: Arc<Mutex<Resolver>>,
+    tls: Arc<TlsClient>,
 }
 
 impl Dialer {
     /// For the addresses of this bridge.
     pub fn new(config: Arc<LinkConfig>, lookup: Lookup) -> Self {
-        Self { config, resolver: Arc::new(Mutex::new(Resolver::new(lookup))) }
+        Self { config, resolver: Arc::new(Mutex::new(Resolver::new(lookup))), tls: Arc::default() }
     }
 
     /// The bridge has other addresses. An attempt in progress is not affected.
@@ -45,9 +50,25 @@ impl Dialer {
         self.config = config;
     }
 
+    /// The latest connection has served its purpose. See [`TlsClient::confirm`].
+    pub fn confirm(&self) {
+        self.tls.confirm();
+    }
+
+    /// Gets the credentials for an attempt.
+    pub fn credentials(&self, index: usize) -> Dialing {
+        let config = Arc::clone(&self.config);
+        Box::pin(async move {
+            match fetch(&config).await {
+                Ok(login) => DialStep::Credentials(index, login),
+                Err(error) => DialStep::Failed(error.into()),
+            }
+        })
+    }
+
     /// Looks up whom to connect to: the proxy, or the central broker.
     pub fn resolve(&self, index: usize) -> Dialing {
-        let Self { config, resolver } = self.clone();
+        let Self { config, resolver, .. } = self.clone();
         Box::pin(async move {
             let address = &config.addresses[index];
             let (host, port) = config
@@ -64,11 +85,11 @@ impl Dialer {
 
     /// Opens the TCP connection.
     pub fn connect(&self, index: usize, found: Vec<SocketAddr>) -> Dialing {
-        let Self { config, resolver } = self.clone();
+        let Self { config, resolver, tls } = self.clone();
         Box::pin(async move {
             match connect(found, &config).await {
                 Ok((stream, peer, rest)) => {
-                    let tunnel = Tunnel { config, index, resolver, peer, rest, done: Step::Tcp };
+                    let tunnel = Tunnel { config, index, resolver, tls, peer, rest, done: Step::Tcp };
                     DialStep::Reached(Box::new(tunnel), Box::new(stream))
                 }
                 Err(error) => DialStep::Failed(at_proxy(&config, error.into())),
@@ -81,6 +102,7 @@ impl Dialer {
         let mut dialing = self.resolve(index);
         loop {
             dialing = match dialing.await {
+                DialStep::Credentials(index, _) => self.resolve(index),
                 DialStep::Resolved(index, found) => self.connect(index, found),
                 DialStep::Reached(tunnel, stream) => match tunnel.next() {
                     Some(step) => advance(tunnel, step, stream),

@@ -5,10 +5,12 @@
 //! Bounds: `EVENTS_PER_TURN` broker events in one turn, `WRITE_BUFFER_BYTES_HIGH` plus one packet in the
 //! write buffer.
 
+mod command;
 pub(crate) mod connect;
 mod credentials;
 mod dial;
 mod error;
+mod logins;
 mod nats_tls;
 pub mod port;
 mod ports;
@@ -36,11 +38,13 @@ use tracing::{debug, error, info, warn};
 
 use crate::config::LinkConfig;
 use crate::link::{Detached, Notice, Transport};
-use crate::status::LinkStatus;
+use crate::orders::Outcome;
+use crate::status::{LinkStage, LinkState, LinkStatus};
 use crate::uplink::Uplink;
 use connect::{Lookup, system_lookup};
-use credentials::credentials;
+use credentials::CredentialsError;
 use dial::{DialStep, Dialer, Dialing, advance};
+use logins::Logins;
 use port::PortRequests;
 use ports::Ports;
 use probe::{ProbeError, Prober, Probing, part};
@@ -107,6 +111,7 @@ enum Wake {
     Room,
     Dialed(DialStep),
     Probed(Box<Prober>, Result<(), ProbeError>),
+    Renewed(Result<(), CredentialsError>),
     Parted,
     Socket(std::io::Result<Turn>),
     Timer,
@@ -120,6 +125,7 @@ pub(crate) struct LinkTask {
     uplink: Uplink,
     lookup: Lookup,
     dialer: Dialer,
+    logins: Logins,
     /// Looks at home; `None` while it does, and where there is no other address.
     prober: Option<Box<Prober>>,
     probing: Option<Probing>,
@@ -142,6 +148,7 @@ impl LinkTask {
         let config = Arc::new(config);
         Self {
             uplink,
+            logins: Logins::new(config.clone()),
             dialer: Dialer::new(config.clone(), lookup.clone()),
             prober: (config.addresses.len() > 1)
                 .then(|| Box::new(Prober::new(config.clone(), lookup.clone(), clock))),
@@ -215,6 +222,7 @@ impl LinkTask {
             (priority, count) = ports.events.receive(&mut self.events, EVENTS_PER_TURN) => Wake::Events(priority, count),
             step = done(&mut self.dialing) => Wake::Dialed(step),
             (prober, seen) = done(&mut self.probing) => Wake::Probed(prober, seen),
+            result = self.logins.renewed() => Wake::Renewed(result),
             () = done(&mut self.parting) => Wake::Parted,
             turn = socket_turn(&mut self.socket, wants_read) => Wake::Socket(turn),
             () = timer => Wake::Timer,
@@ -252,6 +260,11 @@ impl LinkTask {
                 (self.probing, self.prober) = (None, Some(prober));
                 self.uplink.link.handle_look(seen.err().map(|error| error.to_string()), now);
             }
+            Wake::Renewed(Ok(())) => self.uplink.link.begin_renewal(),
+            Wake::Renewed(Err(error)) => {
+                let remark = Outcome::Remark(format!("the token cannot be renewed: {error}"));
+                self.uplink.link.handle_outcome(remark, now);
+            }
             Wake::Parted => self.parting = None,
             Wake::Socket(Ok(Turn::Read)) => self.on_input(now),
             Wake::Socket(Ok(Turn::Written)) | Wake::Room | Wake::Shutdown => {}
@@ -285,6 +298,11 @@ impl LinkTask {
     fn on_dial_step(&mut self, step: DialStep, now: Now) {
         self.dialing = None;
         match step {
+            DialStep::Credentials(index, login) => {
+                self.logins.set(login);
+                self.uplink.link.handle_preparing(LinkStage::Lookup);
+                self.dialing = Some(self.dialer.resolve(index));
+            }
             DialStep::Resolved(index, found) => {
                 self.uplink.link.handle_connecting();
                 self.dialing = Some(self.dialer.connect(index, found));
@@ -298,7 +316,7 @@ impl LinkTask {
                 }
                 None => {
                     self.socket = Some(Box::new(Socket::new(stream)));
-                    self.uplink.handle_connected(credentials(&self.config).map_err(|e| e.to_string()), now);
+                    self.uplink.handle_connected(self.logins.take_credentials(), now);
                 }
             },
             DialStep::Failed(why) => self.uplink.link.handle_unreachable(why.to_string(), now),
@@ -319,6 +337,7 @@ impl LinkTask {
             self.uplink.link.set_calendar(system.calendar());
         }
         self.change_connection();
+        self.note_login();
         if let Some(socket) = &mut self.socket {
             self.uplink.fill(&mut socket.output, now);
         }
@@ -336,8 +355,16 @@ impl LinkTask {
         self.report(now);
     }
 
+    /// Starts to watch the token once the connection is up.
+    fn note_login(&mut self) {
+        if self.uplink.link.state() == LinkState::Up && self.logins.logged_in() {
+            self.dialer.confirm();
+        }
+    }
+
     fn change_connection(&mut self) {
         while let Some(wish) = self.uplink.poll_transport() {
+            self.logins.closed();
             let socket = self.socket.take();
             self.dialing = match wish {
                 Transport::Close => None,
@@ -345,8 +372,16 @@ impl LinkTask {
                     self.parting = socket.map(|socket| Box::pin(part(*socket)) as _);
                     None
                 }
-                Transport::Connect(index) => Some(self.dialer.resolve(index)),
+                Transport::Connect(index) => Some(self.begin_attempt(index)),
             };
+        }
+    }
+
+    fn begin_attempt(&mut self, index: usize) -> Dialing {
+        self.uplink.link.handle_preparing(LinkStage::Credentials);
+        match self.logins.take_renewed() {
+            Some(login) => Box::pin(std::future::ready(DialStep::Credentials(index, login))),
+            None => self.dialer.credentials(index),
         }
     }
 
@@ -370,7 +405,10 @@ impl LinkTask {
     }
 
     fn report(&self, now: Now) {
-        self.status.update(|snapshot| self.uplink.link.report(snapshot, now));
+        self.status.update(|snapshot| {
+            self.uplink.link.report(snapshot, now);
+            snapshot.token = self.logins.token();
+        });
     }
 
     fn log_detached(&self, why: Option<Detached>) {

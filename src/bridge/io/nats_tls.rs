@@ -1,34 +1,96 @@
-//! TLS with a NATS server: it introduces itself in plain text first, and not again later.
+//! TLS to a NATS server, in either order of INFO and handshake.
 //!
-//! Bounds: [`INTRODUCTION_BYTES_MAX`].
+//! By default a server sends INFO in plain text and then expects the handshake. With `handshake_first` it
+//! expects the handshake and sends INFO inside the session. So the bridge starts the handshake at once, and
+//! sets an INFO line aside if one arrives first. That needs neither a setting nor a timeout.
+//!
+//! Bounds: [`INFO_BYTES_MAX`].
 
-use tokio::io::AsyncReadExt;
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use memchr::memchr;
+use tokio::io::{AsyncRead, ReadBuf, join, split};
 
 use super::socket::{Wire, unread};
-use super::tls::{self, TlsError};
+use super::tls::{TlsClient, TlsError};
 use crate::config::TlsConfig;
 
-/// Longest introduction, in bytes.
-const INTRODUCTION_BYTES_MAX: usize = 64 << 10;
+/// Longest INFO line.
+const INFO_BYTES_MAX: usize = 64 << 10;
 
-/// Opens a TLS session. The introduction is the first thing that is read from the connection.
+/// Opens a TLS session. INFO is the first thing that is read from it.
 ///
 /// # Errors
-/// A sentence that says what is wrong.
+/// As [`TlsClient::handshake`].
 pub async fn handshake(
-    mut stream: Box<dyn Wire>,
+    client: &TlsClient,
+    stream: Box<dyn Wire>,
     host: &str,
     tls: Option<&TlsConfig>,
 ) -> Result<Box<dyn Wire>, TlsError> {
-    let mut introduction = Vec::new();
-    // The server waits for the handshake behind it, so nothing else can be read here.
-    while !introduction.ends_with(b"\n") {
-        let read = stream.read_buf(&mut introduction).await;
-        let read = read.map_err(|error| TlsError::Handshake { name: host.into(), error })?;
-        if read == 0 || introduction.len() > INTRODUCTION_BYTES_MAX {
-            return Err(TlsError::NotNats(host.into()));
+    let (below, writer) = split(stream);
+    let reader = SkipInfo { below, info: Vec::new(), is_done: false };
+    let mut stream = client.handshake(join(reader, writer), host, tls).await?;
+    let info = std::mem::take(&mut stream.get_mut().0.reader_mut().info);
+    Ok(unread(info, Box::new(stream)))
+}
+
+/// Takes a leading INFO line out of a stream. No TLS record starts with an `I`.
+struct SkipInfo<R> {
+    below: R,
+    info: Vec<u8>,
+    is_done: bool,
+}
+
+impl<R: AsyncRead + Unpin> AsyncRead for SkipInfo<R> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let start = buf.filled().len();
+        while buf.filled().len() == start {
+            ready!(Pin::new(&mut self.below).poll_read(cx, buf))?;
+            let new = &buf.filled()[start..];
+            if self.is_done || new.is_empty() || (self.info.is_empty() && new[0] != b'I') {
+                self.is_done = true;
+                break;
+            }
+            let end = memchr(b'\n', new).map(|at| at + 1);
+            let (line, rest) = new.split_at(end.unwrap_or(new.len()));
+            if self.info.len() + line.len() > INFO_BYTES_MAX {
+                return Poll::Ready(Err(io::Error::other("it is no NATS server: check `url`")));
+            }
+            self.info.extend_from_slice(line);
+            self.is_done = end.is_some();
+            let (line, rest) = (line.len(), rest.len());
+            buf.filled_mut().copy_within(start + line.., start);
+            buf.set_filled(start + rest);
         }
+        Poll::Ready(Ok(()))
     }
-    let stream = tls::handshake(stream, host, tls).await?;
-    Ok(unread(introduction, Box::new(stream)))
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncReadExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_leading_info_line_is_set_aside_wherever_the_reads_end() {
+        for (info, rest) in [(&b"INFO {}\r\n"[..], &b"\x16I\n"[..]), (b"", b"\x16I\n")] {
+            let all = [info, rest].concat();
+            for (first, second) in (0..=all.len()).map(|at| all.split_at(at)) {
+                let mut reader = SkipInfo { below: first.chain(second), info: Vec::new(), is_done: false };
+                let mut read = Vec::new();
+                reader.read_to_end(&mut read).await.unwrap();
+                assert_eq!((&reader.info[..], &read[..]), (info, rest));
+            }
+        }
+        let mut endless = SkipInfo { below: tokio::io::repeat(b'I'), info: Vec::new(), is_done: false };
+        assert!(endless.read_u8().await.is_err());
+    }
 }

@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use super::LinkClock;
 use super::connect::Lookup;
-use super::credentials::credentials;
+use super::credentials::fetch;
 use super::dial::Dialer;
 use super::error::DialError;
 use super::socket::{Socket, Turn, Wire};
@@ -65,6 +65,9 @@ impl Prober {
     pub fn start(mut self: Box<Self>, depth: ProbeDepth) -> Probing {
         Box::pin(async move {
             let result = self.run(depth).await;
+            if result.is_ok() {
+                self.dialer.confirm();
+            }
             (self, result)
         })
     }
@@ -76,7 +79,7 @@ impl Prober {
         }
         let millis = self.config.connect_timeout_millis;
         for _ in 0..LOGINS_MAX {
-            let login = credentials(&self.config).map_err(DialError::from)?;
+            let login = fetch(&self.config).await.map_err(DialError::from)?.credentials;
             let stream = self.dialer.reach(0).await?;
             let result = timeout(Duration::from_millis(millis), self.log_in(stream, login)).await;
             match result.map_err(|_| ProbeError::LoginTimeout(millis))? {

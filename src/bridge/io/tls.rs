@@ -1,18 +1,31 @@
-//! TLS of upstream connections: rustls with ring. Files are read anew for each connection, so that they can
-//! be renewed while the bridge runs.
+//! TLS to central brokers, with session resumption.
+//!
+//! Certificate files are read for each connection, so they can be renewed while the bridge runs. rustls
+//! resumes a session only under the [`ClientConfig`] that made it, so that is kept while the certificates are
+//! unchanged. Sessions live in memory only.
+//!
+//! Bounds: [`CONFIG_AGE_MAX`]; the session cache of rustls, 8 tickets for each of 32 servers.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
-use rustls::pki_types::ServerName;
-use rustls::sign::SingleCertAndKey;
-use rustls::{ClientConfig, RootCertStore};
+use ring::digest::{Context, SHA256};
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{ClientConfig, HandshakeKind, RootCertStore};
 use tidegate_files::certificates::{CertificateError, authorities, certificates, identity};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
+use tracing::debug;
 
 use super::socket::Wire;
 use super::verifier::verifier;
 use crate::config::TlsConfig;
+
+/// A resumed handshake verifies no certificate. After so long the next one is a full handshake.
+const CONFIG_AGE_MAX: Duration = Duration::from_secs(86_400);
+/// No session is resumed for so long after a resumed one with a client certificate led to no login.
+const RESUMPTION_PAUSE: Duration = Duration::from_secs(3600);
 
 /// No TLS session was opened.
 #[derive(Debug, thiserror::Error)]
@@ -29,53 +42,134 @@ pub enum TlsError {
     Verifier(#[from] rustls::client::VerifierBuilderError),
     #[error("TLS handshake with {name} failed: {error}{}", remedy(.error))]
     Handshake { name: String, error: std::io::Error },
-    #[error("{0} does not introduce itself as NATS servers do: check `url`")]
-    NotNats(String),
 }
 
-/// Opens a TLS session with `host` on `stream`.
-///
-/// # Errors
-/// A file cannot be used, or the handshake fails.
-pub async fn handshake(
-    stream: Box<dyn Wire>,
-    host: &str,
-    tls: Option<&TlsConfig>,
-) -> Result<TlsStream<Box<dyn Wire>>, TlsError> {
-    let name = tls.and_then(|t| t.server_name.as_deref()).unwrap_or(host).to_owned();
-    let server = ServerName::try_from(name.clone()).map_err(|_| TlsError::InvalidServerName(name.clone()))?;
-    let connector = TlsConnector::from(Arc::new(client_config(tls)?));
-    connector.connect(server, stream).await.map_err(|error| TlsError::Handshake { name, error })
+/// The TLS state of one bridge, over all its connections.
+#[derive(Default)]
+pub struct TlsClient(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    cached: Option<Cached>,
+    /// The latest handshake was resumed in place of showing a client certificate, and is not confirmed.
+    is_unconfirmed: bool,
+    paused_at: Option<Instant>,
 }
 
-fn client_config(tls: Option<&TlsConfig>) -> Result<ClientConfig, TlsError> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
-    let builder = match tls.and_then(|t| t.ca_file.as_deref()) {
-        None => builder.with_root_certificates(system_roots()?),
-        Some(file) => {
-            let verifier = verifier(authorities("ca_file", file)?, certificates("ca_file", file)?)?;
-            builder.dangerous().with_custom_certificate_verifier(verifier)
-        }
-    };
-    let mut config = match tls.and_then(|t| t.cert_file.as_deref().zip(t.key_file.as_deref())) {
-        None => builder.with_no_client_auth(),
-        Some((cert_file, key_file)) => {
-            let pair = SingleCertAndKey::from(identity(cert_file, key_file)?);
-            builder.with_client_cert_resolver(Arc::new(pair))
-        }
-    };
-    config.alpn_protocols = tls.and_then(|t| t.alpn.clone()).map(String::into_bytes).into_iter().collect();
-    Ok(config)
+struct Cached {
+    config: Arc<ClientConfig>,
+    /// Of the certificates that it was made from.
+    digest: Vec<u8>,
+    made_at: Instant,
 }
 
-fn system_roots() -> Result<RootCertStore, TlsError> {
-    let mut store = RootCertStore::empty();
-    store.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    if store.is_empty() {
-        return Err(TlsError::NoSystemRoots);
+impl TlsClient {
+    /// Opens a TLS session with `host` on `stream`.
+    ///
+    /// # Errors
+    /// A file cannot be used, or the handshake fails.
+    pub async fn handshake<S: Wire>(
+        &self,
+        stream: S,
+        host: &str,
+        tls: Option<&TlsConfig>,
+    ) -> Result<TlsStream<S>, TlsError> {
+        let name = tls.and_then(|t| t.server_name.as_deref()).unwrap_or(host).to_owned();
+        let server =
+            ServerName::try_from(name.clone()).map_err(|_| TlsError::InvalidServerName(name.clone()))?;
+        let config = self.config(tls)?;
+        let has_certificate = config.client_auth_cert_resolver.has_certs();
+        let stream = TlsConnector::from(config).connect(server, stream).await.map_err(|error| {
+            // Some servers fail on a session that they cannot resume, instead of ignoring it.
+            self.lock().cached = None;
+            TlsError::Handshake { name, error }
+        })?;
+        let is_resumed = stream.get_ref().1.handshake_kind() == Some(HandshakeKind::Resumed);
+        debug!(host, is_resumed, "TLS handshake done");
+        self.lock().is_unconfirmed = is_resumed && has_certificate;
+        Ok(stream)
     }
-    Ok(store)
+
+    /// The login over the latest session has succeeded. A server may resume a session without the client
+    /// certificate that belonged to it, and then refuse the login; only this call tells the two apart.
+    pub fn confirm(&self) {
+        self.lock().is_unconfirmed = false;
+    }
+
+    fn config(&self, tls: Option<&TlsConfig>) -> Result<Arc<ClientConfig>, TlsError> {
+        let files = Certificates::load(tls)?;
+        let digest = files.digest();
+        let mut state = self.lock();
+        if std::mem::take(&mut state.is_unconfirmed) {
+            state.paused_at = Some(Instant::now());
+        }
+        let is_paused = state.paused_at.is_some_and(|at| at.elapsed() < RESUMPTION_PAUSE);
+        let is_usable =
+            |cached: &&Cached| cached.digest == digest && cached.made_at.elapsed() < CONFIG_AGE_MAX;
+        if let Some(cached) = state.cached.as_ref().filter(|_| !is_paused).filter(is_usable) {
+            return Ok(Arc::clone(&cached.config));
+        }
+        let config = Arc::new(files.into_config(tls.and_then(|t| t.alpn.as_deref()))?);
+        state.cached = Some(Cached { config: Arc::clone(&config), digest, made_at: Instant::now() });
+        Ok(config)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// What the files hold now.
+struct Certificates {
+    /// The content of `ca_file`, or the system's CAs.
+    trusted: Vec<CertificateDer<'static>>,
+    /// `trusted` as trust anchors; `None` without `ca_file`.
+    ca_file: Option<RootCertStore>,
+    identity: Option<CertifiedKey>,
+}
+
+impl Certificates {
+    fn load(tls: Option<&TlsConfig>) -> Result<Self, CertificateError> {
+        let (trusted, ca_file) = match tls.and_then(|t| t.ca_file.as_deref()) {
+            Some(file) => (certificates("ca_file", file)?, Some(authorities("ca_file", file)?)),
+            None => (rustls_native_certs::load_native_certs().certs, None),
+        };
+        let files = tls.and_then(|t| t.cert_file.as_deref().zip(t.key_file.as_deref()));
+        let identity = files.map(|(cert_file, key_file)| identity(cert_file, key_file)).transpose()?;
+        Ok(Self { trusted, ca_file, identity })
+    }
+
+    /// The private key is left out: it has been checked against its certificate.
+    fn digest(&self) -> Vec<u8> {
+        let mut context = Context::new(&SHA256);
+        context.update(&self.trusted.len().to_le_bytes());
+        let own = self.identity.iter().flat_map(|identity| &identity.cert);
+        self.trusted.iter().chain(own).for_each(|certificate| context.update(certificate));
+        context.finish().as_ref().to_vec()
+    }
+
+    fn into_config(self, alpn: Option<&str>) -> Result<ClientConfig, TlsError> {
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
+        let builder = match self.ca_file {
+            Some(roots) => {
+                builder.dangerous().with_custom_certificate_verifier(verifier(roots, self.trusted)?)
+            }
+            None => builder.with_root_certificates(system_roots(self.trusted)?),
+        };
+        let mut config = match self.identity {
+            Some(identity) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity))),
+            None => builder.with_no_client_auth(),
+        };
+        config.alpn_protocols = alpn.map(Vec::from).into_iter().collect();
+        Ok(config)
+    }
+}
+
+fn system_roots(certificates: Vec<CertificateDer<'static>>) -> Result<RootCertStore, TlsError> {
+    let mut store = RootCertStore::empty();
+    store.add_parsable_certificates(certificates);
+    if store.is_empty() { Err(TlsError::NoSystemRoots) } else { Ok(store) }
 }
 
 /// What to do about a server certificate that no authority can make good.

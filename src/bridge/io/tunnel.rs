@@ -14,7 +14,7 @@ use super::credentials::{CredentialsError, password};
 use super::error::DialError;
 use super::nats_tls;
 use super::socket::{Wire, unread};
-use super::tls::handshake;
+use super::tls::TlsClient;
 use super::websocket::WebSocket;
 use crate::config::address::Address;
 use crate::config::kind::Kind;
@@ -42,6 +42,7 @@ pub struct Tunnel {
     pub index: usize,
     /// For a proxy that looks no names up.
     pub resolver: Arc<Mutex<Resolver>>,
+    pub tls: Arc<TlsClient>,
     /// Whom the TCP connection is to: the central broker or the proxy.
     pub peer: SocketAddr,
     /// Other addresses of the same name, which were not tried.
@@ -86,9 +87,9 @@ impl Tunnel {
                 WebSocket::open(stream, address, self.config.websocket(self.index).unwrap_or("/")).await?,
             ),
             _ if self.config.kind == Kind::Nats => {
-                nats_tls::handshake(stream, &address.host, self.config.tls.as_ref()).await?
+                nats_tls::handshake(&self.tls, stream, &address.host, self.config.tls.as_ref()).await?
             }
-            _ => Box::new(handshake(stream, &address.host, self.config.tls.as_ref()).await?),
+            _ => Box::new(self.tls.handshake(stream, &address.host, self.config.tls.as_ref()).await?),
         })
     }
 

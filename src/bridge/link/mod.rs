@@ -31,6 +31,7 @@ mod priority_queue;
 mod rate_limit;
 mod rate_probe;
 mod reconnect;
+mod renewal;
 mod report;
 mod retained;
 mod subscribe_first;
@@ -164,6 +165,8 @@ struct Connection {
     newest: Option<Tag>,
     /// Messages do not wait for the answers of others any more, but for the bounds of the window.
     is_relaxed: bool,
+    /// A newer token waits for the next login.
+    is_renewing: bool,
     doubt: Doubt,
     retained: Confirmations,
 }

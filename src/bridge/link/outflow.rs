@@ -69,6 +69,9 @@ impl Link {
         if self.home.is_returning() {
             return self.next_on_the_way_back(now);
         }
+        if self.connection.is_renewing {
+            return self.next_before_renewal(now);
+        }
         self.next_message(now).map(Order::Send)
     }
 

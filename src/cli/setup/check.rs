@@ -250,7 +250,7 @@ fn bridges(settings: &Settings, found: &mut Findings) {
         let tls = link.tls.clone().unwrap_or_default();
         // Of a missing file there is a warning already.
         let is_missing = |path: &Path| !path.exists();
-        let files = [&tls.ca_file, &tls.cert_file, &tls.key_file, &link.password_file];
+        let files = [&tls.ca_file, &tls.cert_file, &tls.key_file, &link.password_file, &link.azure_key_file];
         if files.into_iter().flatten().any(|path| is_missing(path)) {
             continue;
         }
@@ -261,14 +261,17 @@ fn bridges(settings: &Settings, found: &mut Findings) {
                 Err(fault) => found.faults.push(at(fault.to_string())),
             }
         }
-        if let Some(path) = &link.password_file
-            && let Err(error) = std::fs::File::open(path)
+        for (key, file) in [("password_file", &link.password_file), ("azure_key_file", &link.azure_key_file)]
         {
-            found.faults.push(at(format!(
-                "password_file {}: {}",
-                path.display(),
-                rights::cannot_read(path, &error)
-            )));
+            if let Some(path) = file
+                && let Err(error) = std::fs::File::open(path)
+            {
+                found.faults.push(at(format!(
+                    "{key} {}: {}",
+                    path.display(),
+                    rights::cannot_read(path, &error)
+                )));
+            }
         }
     }
 }

@@ -1,7 +1,7 @@
 //! TLS of listeners: rustls with ring.
 //!
-//! Renewed certificate, key, CA and CRL files are taken up without a reload: their metadata is compared when a
-//! client connects, and once a minute. Files that cannot be used leave the previous ones in force. Open
+//! Renewed certificate, key, CA and CRL files are taken up without a reload: their metadata is compared when
+//! a client connects, and once a minute. Files that cannot be used leave the previous ones in force. Open
 //! connections keep what they began with.
 
 use std::fmt::Write;
@@ -74,8 +74,13 @@ fn versions(files: &ListenerTls) -> FileVersions {
         let metadata = path?.metadata().ok()?;
         Some((metadata.ino(), metadata.len(), metadata.ctime(), metadata.ctime_nsec()))
     };
-    [Some(&files.cert_file), Some(&files.key_file), files.client_ca_file.as_ref(), files.client_crl_file.as_ref()]
-        .map(version)
+    [
+        Some(&files.cert_file),
+        Some(&files.key_file),
+        files.client_ca_file.as_ref(),
+        files.client_crl_file.as_ref(),
+    ]
+    .map(version)
 }
 
 impl Current {

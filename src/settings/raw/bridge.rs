@@ -42,6 +42,10 @@ pub struct RawBridge {
     pub password: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub password_file: Option<PathBuf>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub password_command: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub azure_key_file: Option<PathBuf>,
     pub keep_alive: Span,
     pub window: Count,
     pub inflight_bytes_max: Size,
@@ -152,6 +156,8 @@ impl Default for RawBridge {
             username: None,
             password: None,
             password_file: None,
+            password_command: Vec::new(),
+            azure_key_file: None,
             keep_alive: Span(u64::from(link.keep_alive_secs) * 1000),
             window: Count(link.window.into()),
             inflight_bytes_max: Size(link.inflight_bytes_max.into()),

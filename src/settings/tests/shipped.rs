@@ -93,6 +93,7 @@ fn the_reference_holds_every_key_and_its_explanation() {
         ["bridge.urls", "bridge.password", "bridge.proxy_password", "bridge.out.remote_topic"]
             .map(str::to_owned),
     );
+    found.extend(["bridge.password_command", "bridge.azure_key_file"].map(str::to_owned));
     // For several central brokers, and for those that speak STOMP.
     found.extend(["bridge.out.key", "bridge.out.masters", "bridge.virtual_host"].map(str::to_owned));
     let mut known = BTreeSet::new();

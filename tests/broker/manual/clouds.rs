@@ -30,7 +30,8 @@ struct Service {
     /// The only level of MQTT that it speaks; `None`: 4 and 5.
     level: Option<u8>,
     username: Option<&'static str>,
-    wants_password: bool,
+    /// The password, or a SAS token up to its signature.
+    password: Option<&'static str>,
     wants_certificate: bool,
     /// The properties of its CONNACK in MQTT 5.0.
     told: &'static [u8],
@@ -41,12 +42,12 @@ struct Service {
     takes_retain: bool,
 }
 
-const SERVICES: [Service; 5] = [
+const SERVICES: [Service; 6] = [
     Service {
         name: "AWS IoT Core",
         level: None,
         username: None,
-        wants_password: false,
+        password: None,
         wants_certificate: true,
         // Maximum QoS 1.
         told: &[0x24, 1],
@@ -59,7 +60,7 @@ const SERVICES: [Service; 5] = [
         name: "Azure Event Grid",
         level: None,
         username: Some("gateway-17"),
-        wants_password: false,
+        password: None,
         wants_certificate: true,
         // Maximum QoS 1, no RETAIN, packets of up to 512 KiB, 10 topic aliases, a keep alive of 1160 s.
         told: &[0x24, 1, 0x25, 0, 0x27, 0, 8, 0, 0, 0x22, 0, 10, 0x13, 4, 0x88],
@@ -72,7 +73,7 @@ const SERVICES: [Service; 5] = [
         name: "Azure IoT Hub",
         level: Some(4),
         username: Some("HUB.azure-devices.net/gateway-17/?api-version=2021-04-12"),
-        wants_password: true,
+        password: Some("SharedAccessSignature sr=HUB.azure-devices.net%2Fdevices%2Fgateway-17&sig="),
         wants_certificate: false,
         told: &[],
         topics: "devices/gateway-17/messages/events/",
@@ -84,7 +85,7 @@ const SERVICES: [Service; 5] = [
         name: "HiveMQ Cloud",
         level: None,
         username: Some("gateway-17"),
-        wants_password: true,
+        password: Some("secret"),
         wants_certificate: false,
         // Receive Maximum 10.
         told: &[0x21, 0, 10],
@@ -97,7 +98,7 @@ const SERVICES: [Service; 5] = [
         name: "EMQX Cloud",
         level: None,
         username: Some("gateway-17"),
-        wants_password: true,
+        password: Some("secret"),
         wants_certificate: false,
         // Packets of up to 1 MiB.
         told: &[0x27, 0, 0x10, 0, 0],
@@ -105,6 +106,18 @@ const SERVICES: [Service; 5] = [
         slashes_max: 9,
         payload_max: 1 << 20,
         takes_retain: true,
+    },
+    Service {
+        name: "Cumulocity",
+        level: Some(4),
+        username: Some("TENANT/USER"),
+        password: Some("secret"),
+        wants_certificate: false,
+        told: &[],
+        topics: "s/us",
+        slashes_max: 1,
+        payload_max: 16_184,
+        takes_retain: false,
     },
 ];
 
@@ -181,6 +194,11 @@ fn read_packet(stream: &mut Stream) -> io::Result<(u8, Vec<u8>)> {
 }
 
 impl Service {
+    /// Of a SAS token the signature and the expiry are not compared.
+    fn accepts(&self, password: Option<&str>) -> bool {
+        password.map(|text| text.find("&sig=").map_or(text, |at| &text[..at + 5])) == self.password
+    }
+
     /// Level of MQTT, or why the login is refused.
     fn login(&self, body: &[u8], has_certificate: bool) -> Result<u8, String> {
         let mut body = Body(body);
@@ -198,10 +216,7 @@ impl Service {
         let faults = [
             (client != "gateway-17", format!("client identifier {client}")),
             (username.as_deref() != self.username, format!("user {username:?}")),
-            (
-                password.as_deref() != self.wants_password.then_some("secret"),
-                format!("password {password:?}"),
-            ),
+            (!self.accepts(password.as_deref()), format!("password {password:?}")),
             (self.wants_certificate && !has_certificate, "no certificate".to_owned()),
             (!(30..=1160).contains(&keep_alive), format!("keep alive of {keep_alive} s")),
         ];
@@ -296,8 +311,8 @@ fn try_recipe(service: Service) {
     authority.write(&folder.join("authority.pem"));
     authority.sign("gateway", folder);
     authority.sign("cloud", folder);
-    for file in ["datacenter.password", "azure.password"] {
-        std::fs::write(folder.join(file), "secret\n").unwrap();
+    for (file, text) in [("datacenter.password", "secret\n"), ("azure.key", "c2VjcmV0\n")] {
+        std::fs::write(folder.join(file), text).unwrap();
     }
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let port = listener.local_addr().unwrap().port();

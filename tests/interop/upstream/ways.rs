@@ -5,12 +5,13 @@ use std::fs::File;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::{Arc, Mutex};
 
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 use crate::harness::{
-    Authority, Gateway, GatewayOptions, Login, Message, PATIENCE, Version, eventually, free_port,
+    Authority, Gateway, GatewayOptions, Login, Message, PATIENCE, Proxy, Version, eventually, free_port,
 };
 use crate::interop::tools::mosquitto;
 
@@ -176,5 +177,50 @@ fn messages_reach_mosquitto_over_a_websocket() {
     let Some([mosquitto, _]) = mosquitto() else { return };
     let central = Central::start(&mosquitto);
     let gateway = central.gateway(&format!("ws://127.0.0.1:{}/mqtt", central.websocket), "");
+    central.check(&gateway);
+}
+
+/// The ServerHello of TLS 1.3 at the start of `bytes` has the extension `pre_shared_key`. The server sends no
+/// certificate then (RFC 8446, 2.2).
+fn is_resumed(bytes: &[u8]) -> bool {
+    let number = |at: usize| usize::from(u16::from_be_bytes([bytes[at], bytes[at + 1]]));
+    // Behind the headers, version and random: session id, cipher suite, compression, length of the
+    // extensions.
+    let first = 44 + usize::from(bytes[43]) + 5;
+    let next = |at: &usize| Some(at + 4 + number(at + 2)).filter(|next| *next < 5 + number(3));
+    std::iter::successors(Some(first), next).any(|at| number(at) == 41)
+}
+
+#[test]
+fn later_tls_connections_to_mosquitto_are_resumed() {
+    let Some([mosquitto, _]) = mosquitto() else { return };
+    let central = Central::start(&mosquitto);
+    let downloads = Arc::new(Mutex::new(Vec::<Vec<u8>>::new()));
+    let all = Arc::clone(&downloads);
+    let uplink = Proxy::watched((Ipv4Addr::LOCALHOST, central.tls).into(), move || {
+        let (all, mut connections) = (Arc::clone(&all), all.lock().unwrap());
+        let index = connections.len();
+        connections.push(Vec::new());
+        [Box::new(|_| {}), Box::new(move |bytes| all.lock().unwrap()[index].extend(bytes))]
+    })
+    .unwrap();
+    let keys = format!("{}server_name = \"localhost\"\n", central.trust());
+    let gateway = central.gateway(&format!("mqtts://{}", uplink.address()), &keys);
+    for reconnects in 0..4 {
+        gateway.await_status("a connection", |status| {
+            let link = &status["links"][0];
+            (link["state"] == "up" && link["reconnects"] == reconnects).then_some(())
+        });
+        let bytes = downloads.lock().unwrap().last().unwrap().clone();
+        eprintln!(
+            "connection {}: {} bytes from Mosquitto, resumed: {}",
+            reconnects + 1,
+            bytes.len(),
+            is_resumed(&bytes)
+        );
+        assert_eq!(is_resumed(&bytes), reconnects > 0);
+        uplink.cut();
+        uplink.mend();
+    }
     central.check(&gateway);
 }

@@ -309,7 +309,7 @@ impl World {
                 self.connects += 1;
                 self.cloud.connected();
                 self.uplink.link.handle_connecting();
-                self.uplink.handle_connected(Ok(Credentials::default()), now);
+                self.uplink.handle_connected(Credentials::default(), now);
             }
             Event::Unreachable(id) if id == self.connection => {
                 self.uplink.link.handle_unreachable("refused".into(), now);

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use rustls::pki_types::PrivateKeyDer;
 use rustls::server::WebPkiClientVerifier;
-use rustls::{RootCertStore, ServerConfig};
+use rustls::{HandshakeKind, RootCertStore, ServerConfig};
 use tokio_rustls::TlsAcceptor;
 
 use super::upstream::{Peer, Upstream};
@@ -187,4 +187,77 @@ async fn plain_text_and_tls_that_meet_say_so() {
         "{error}"
     );
     link.stop().await;
+}
+
+/// Accepts a connection and answers its login with `code`. `true`: the session was resumed.
+async fn is_resumed(upstream: &Upstream, acceptor: &TlsAcceptor, code: u8) -> (bool, Peer) {
+    let (stream, _) = upstream.listener.accept().await.unwrap();
+    let stream = acceptor.accept(stream).await.unwrap();
+    let kind = stream.get_ref().1.handshake_kind();
+    let mut peer = Peer::new(stream, upstream.protocol);
+    peer.expect(1).await;
+    peer.connack(code, &[], false).await;
+    (kind == Some(HandshakeKind::Resumed), peer)
+}
+
+#[tokio::test]
+async fn sessions_are_resumed_until_a_certificate_changes_or_a_resumed_login_fails() {
+    let authority = Authority::new();
+    let renew = || {
+        let (certificate, key) = authority.sign("edge");
+        std::fs::write(authority.file("cert.pem"), certificate.pem()).unwrap();
+        std::fs::write(authority.file("key.pem"), key.serialize_pem()).unwrap();
+    };
+    let add_ca = || {
+        let both = authority.issuer.pem() + &Authority::new().issuer.pem();
+        std::fs::write(authority.file("ca.pem"), both).unwrap();
+    };
+    renew();
+    let (cert_file, key_file) = (Some(authority.file("cert.pem")), Some(authority.file("key.pem")));
+    let acceptor = authority.acceptor("127.0.0.1", true);
+    let upstream = Upstream::start(Protocol::V5).await;
+    let tls = TlsConfig { cert_file, key_file, ..authority.trust() };
+    let link = Running::start(tls_config(Protocol::V5, upstream.port(), tls));
+    let nothing = || {};
+    // Whether the handshake is resumed, the code of CONNACK, and what happens before the next connection.
+    let steps: [(bool, u8, &dyn Fn()); 8] = [
+        (false, 0, &nothing),
+        (true, 0, &nothing),
+        (true, 0, &renew),
+        (false, 0, &add_ca),
+        (false, 0, &nothing),
+        (true, 0x86, &nothing),
+        (false, 0, &nothing),
+        (false, 0, &nothing),
+    ];
+    for (step, (expected, code, then)) in (0..).zip(steps) {
+        let (resumed, _peer) = is_resumed(&upstream, &acceptor, code).await;
+        assert_eq!(resumed, expected, "connection {step}");
+        link.until("the login's result", |s| s.counters.failures > step || s.state == LinkState::Up).await;
+        then();
+    }
+    link.stop().await;
+}
+
+#[tokio::test]
+async fn a_nats_server_may_send_info_before_or_after_the_handshake() {
+    use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+
+    const INFO: &[u8] = b"INFO {\"server_id\":\"S\",\"headers\":true,\"tls_required\":true}\r\n";
+    for (before, after) in [(INFO, &b""[..]), (&b""[..], INFO)] {
+        let authority = Authority::new();
+        let upstream = Upstream::start(Protocol::V5).await;
+        let out = vec![Rule { is_dotted: true, ..Rule::default() }];
+        let config = tls_config(Protocol::V5, upstream.port(), authority.trust());
+        let link = Running::start(LinkConfig { kind: crate::config::kind::Kind::Nats, out, ..config });
+        let (mut stream, _) = upstream.listener.accept().await.unwrap();
+        stream.write_all(before).await.unwrap();
+        let mut stream = BufReader::new(authority.acceptor("127.0.0.1", false).accept(stream).await.unwrap());
+        stream.write_all(after).await.unwrap();
+        stream.flush().await.unwrap();
+        let mut line = String::new();
+        stream.read_line(&mut line).await.unwrap();
+        assert!(line.starts_with("CONNECT {"), "{line}");
+        link.stop().await;
+    }
 }

@@ -11,6 +11,7 @@ mod cases_outbound;
 mod cases_presence;
 mod cases_refused;
 mod cases_tls;
+mod cases_tokens;
 mod upstream;
 
 use std::sync::Arc;

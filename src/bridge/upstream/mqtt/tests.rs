@@ -246,8 +246,10 @@ fn a_shorter_session_than_requested_is_named_if_there_are_inbound_rules() {
     for (inbound, secs, is_named) in [(1, 3600_u32, true), (0, 3600, false), (1, 7 * 86_400, false)] {
         let mut session = Session::new(config(inbound));
         open(&mut session, 0);
-        let outcomes = receive(&mut session, &[&[0x20, 8, 0, 0, 5, 0x11][..], &secs.to_be_bytes()].concat(), 0);
-        let names_it = |outcome: &Outcome| matches!(outcome, Outcome::Remark(text) if text.contains("1 h, not 7 days"));
+        let outcomes =
+            receive(&mut session, &[&[0x20, 8, 0, 0, 5, 0x11][..], &secs.to_be_bytes()].concat(), 0);
+        let names_it =
+            |outcome: &Outcome| matches!(outcome, Outcome::Remark(text) if text.contains("1 h, not 7 days"));
         assert_eq!(outcomes.iter().any(names_it), is_named, "{outcomes:?}");
     }
 }
@@ -258,6 +260,8 @@ fn a_message_without_subscribers_is_acknowledged_and_named_once() {
     open(&mut session, 0);
     receive(&mut session, &[0x20, 3, 0, 0, 0], 0);
     let outcomes = receive(&mut session, &[0x40, 3, 0, 1, 0x10].repeat(2), 0);
-    let [Outcome::Taken(_), Outcome::Remark(text), Outcome::Taken(_)] = &outcomes[..] else { panic!("{outcomes:?}") };
+    let [Outcome::Taken(_), Outcome::Remark(text), Outcome::Taken(_)] = &outcomes[..] else {
+        panic!("{outcomes:?}")
+    };
     assert!(text.contains("0x10"), "{text}");
 }

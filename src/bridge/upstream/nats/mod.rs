@@ -224,7 +224,8 @@ impl Nats {
             None => return self.wait_for_stream(message),
             Some(StreamAck { error: Some(error), stream, .. }) => refused(tag, &error, stream.as_deref()),
             Some(StreamAck { stream, seq, .. }) => {
-                let remark = self.order.acknowledged(tag, stream.unwrap_or_default(), seq.unwrap_or_default());
+                let remark =
+                    self.order.acknowledged(tag, stream.unwrap_or_default(), seq.unwrap_or_default());
                 self.remark = remark.or(self.remark.take());
                 Outcome::Taken(tag)
             }
@@ -356,10 +357,14 @@ impl Dialect for Nats {
             }
             ServerOp::Pong => self.on_pong(out),
             ServerOp::Ok => Received::Nothing,
-            ServerOp::Message { subject, status, payload } if subject.strip_prefix(&self.inbox) == Some(NAMES_REPLY) => {
+            ServerOp::Message { subject, status, payload }
+                if subject.strip_prefix(&self.inbox) == Some(NAMES_REPLY) =>
+            {
                 self.on_stream_names(status, &payload)
             }
-            ServerOp::Error(why) if forbidden_subject(&why) == Some(NAMES_SUBJECT) => self.on_lookup_forbidden(),
+            ServerOp::Error(why) if forbidden_subject(&why) == Some(NAMES_SUBJECT) => {
+                self.on_lookup_forbidden()
+            }
             ServerOp::Message { subject, status, payload } => {
                 let outcome = self.on_message(&subject, status, &payload);
                 self.report(outcome)

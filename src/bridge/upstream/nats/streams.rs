@@ -1,9 +1,9 @@
 //! What the bridge can find out about JetStream beside the acknowledgements themselves.
 //!
 //! A server answers "no responders" only if nobody subscribes to the subject. With a plain subscriber and no
-//! stream it is silent. So when the oldest message stays unacknowledged, the bridge asks which streams take its
-//! subject. The answer counts only if the message is still unacknowledged when it arrives: on a slow uplink
-//! the acknowledgement comes first.
+//! stream it is silent. So when the oldest message stays unacknowledged, the bridge asks which streams take
+//! its subject. The answer counts only if the message is still unacknowledged when it arrives: on a slow
+//! uplink the acknowledgement comes first.
 
 use bytes::BytesMut;
 use serde::Deserialize;

@@ -197,13 +197,15 @@ fn rabbitmq_gets_no_short_string_of_more_than_255_bytes() {
         ..Properties::default()
     };
     let is_unchanged = |(frame, remarks): (String, Vec<Outcome>)| {
-        ["\ncontent-type:t", "\ncorrelation-id:c", "k:v"].iter().all(|part| frame.contains(part)) && remarks.is_empty()
+        ["\ncontent-type:t", "\ncorrelation-id:c", "k:v"].iter().all(|part| frame.contains(part))
+            && remarks.is_empty()
     };
     assert!(is_unchanged(sent_to("server:ActiveMQ/5.17.2\n", with(256))));
     for server in ["server:RabbitMQ/3.10.8\n", ""] {
         assert!(is_unchanged(sent_to(server, with(255))));
         let (frame, remarks) = sent_to(server, with(256));
-        let moved = format!("\nlong-content-type:{}\nlong-correlation-id:{}\n\n", "t".repeat(256), "c".repeat(256));
+        let moved =
+            format!("\nlong-content-type:{}\nlong-correlation-id:{}\n\n", "t".repeat(256), "c".repeat(256));
         assert!(frame.contains(&moved), "{frame}");
         assert!(matches!(&remarks[..], [Outcome::Remark(text)] if text.contains("255 bytes")), "{remarks:?}");
     }

@@ -393,7 +393,7 @@ impl World {
             Event::Opened(_) if is_there => {
                 link.is_open = true;
                 link.uplink.link.handle_connecting();
-                link.uplink.handle_connected(Ok(Credentials::default()), now);
+                link.uplink.handle_connected(Credentials::default(), now);
             }
             Event::ToLink(_, bytes) if link.is_open => {
                 link.uplink.handle_input(&mut BytesMut::from(&bytes[..]), now);

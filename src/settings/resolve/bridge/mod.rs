@@ -87,6 +87,7 @@ pub fn bridges(
 fn absolute_paths(raw: &mut RawBridge, at: &str, check: &Check<'_>) {
     let files = [
         ("password_file", &mut raw.password_file),
+        ("azure_key_file", &mut raw.azure_key_file),
         ("proxy_password_file", &mut raw.proxy_password_file),
         ("ca_file", &mut raw.ca_file),
         ("cert_file", &mut raw.cert_file),
@@ -96,6 +97,10 @@ fn absolute_paths(raw: &mut RawBridge, at: &str, check: &Check<'_>) {
         if let Some(path) = file {
             *path = check.path(&format!("{at}.{key}"), path);
         }
+    }
+    // A name without a slash is searched in PATH.
+    if let Some(program) = raw.password_command.first_mut().filter(|program| program.contains('/')) {
+        *program = check.path(&format!("{at}.password_command"), Path::new(program)).display().to_string();
     }
 }
 
@@ -126,6 +131,8 @@ fn link(raw: &RawBridge, at: &str, check: &Check<'_>) -> Result<LinkConfig, Sett
         username: raw.username.clone(),
         password: raw.password.clone().map(Secret),
         password_file: raw.password_file.clone(),
+        password_command: raw.password_command.clone(),
+        azure_key_file: raw.azure_key_file.clone(),
         keep_alive_secs: check.seconds(&key("keep_alive"), raw.keep_alive, 1..=65_535)?,
         window: check.count(&key("window"), raw.window, 1..=WINDOW_MAX.into())?,
         inflight_bytes_max: check.size(
@@ -355,20 +362,31 @@ fn doubts(link: &LinkConfig, at: &str, check: &Check<'_>, warnings: &mut Vec<Str
     }
     let tls = link.tls.clone().unwrap_or_default();
     let proxy_password = link.proxy.as_ref().and_then(|proxy| proxy.password_file.clone());
-    for file in [&link.password_file, &proxy_password, &tls.key_file].into_iter().flatten() {
+    for file in
+        [&link.password_file, &link.azure_key_file, &proxy_password, &tls.key_file].into_iter().flatten()
+    {
         if readable_by_all(file) {
             warnings
                 .push(format!("bridge \"{name}\": every user can read {}; chmod it to 640", file.display()));
         }
     }
-    let files = [&link.password_file, &proxy_password, &tls.ca_file, &tls.cert_file, &tls.key_file];
+    let program = link.password_command.first().filter(|program| program.contains('/')).map(PathBuf::from);
+    let files = [
+        &link.password_file,
+        &link.azure_key_file,
+        &program,
+        &proxy_password,
+        &tls.ca_file,
+        &tls.cert_file,
+        &tls.key_file,
+    ];
     for file in files.into_iter().flatten().filter(|file| !file.exists()) {
         let file = file.display();
         warnings.push(format!(
             "bridge \"{name}\": {file} cannot be found; the link stays down until it is there"
         ));
     }
-    let secret = link.password.is_some() || link.password_file.is_some();
+    let secret = link.has_password();
     if let Some(at) = link.addresses.iter().position(|a| !a.tls && !is_loopback(a)).filter(|_| secret) {
         let (address, scheme) = (link.url(at).unwrap_or_default(), link.kind.scheme(true));
         warnings

@@ -399,7 +399,7 @@ impl World {
             Event::Dialed(_) if works => {
                 link.is_open = true;
                 link.uplink.link.handle_connecting();
-                link.uplink.handle_connected(Ok(Credentials::default()), now);
+                link.uplink.handle_connected(Credentials::default(), now);
             }
             Event::Dialed(_) => link.uplink.link.handle_unreachable("refused".into(), now),
             Event::ToLink(_, bytes) if works => {
