@@ -77,6 +77,25 @@ binfmt_of() {
     esac
 }
 
+# Where the dynamic loader and the C library of a target lie.
+sysroot_of() {
+    case "$1" in
+    aarch64-*-gnu) echo /usr/aarch64-linux-gnu ;;
+    arm*-gnueabihf) echo /usr/arm-linux-gnueabihf ;;
+    esac
+}
+
+# Installs those libraries.
+need_sysroot() {
+    local packages=() sysroot
+    sysroot="$(sysroot_of "$1")"
+    case "$sysroot" in
+    *aarch64*) [ -e "$sysroot/lib/libc.so.6" ] || packages+=(libc6-arm64-cross libgcc-s1-arm64-cross) ;;
+    *arm*) [ -e "$sysroot/lib/libc.so.6" ] || packages+=(libc6-armhf-cross libgcc-s1-armhf-cross) ;;
+    esac
+    if [ "${#packages[@]}" -gt 0 ]; then install_packages "${packages[@]}"; fi
+}
+
 # Has the kernel hand programs of a target to their emulator.
 need_emulator() {
     local target="$1" name

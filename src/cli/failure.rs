@@ -12,7 +12,7 @@ use crate::setup::service;
 use crate::support::CONFIGURATION;
 
 /// All causes in one line.
-pub fn told(error: &anyhow::Error) -> String {
+pub fn message(error: &anyhow::Error) -> String {
     let mut said = String::new();
     for cause in error.chain() {
         let of_client = cause.downcast_ref::<ClientError>();
@@ -99,7 +99,7 @@ mod tests {
             (refused.into(), "it is full"),
             (wrapped, "the file cannot be read: no such disk"),
         ] {
-            assert_eq!(told(&error), said);
+            assert_eq!(message(&error), said);
         }
     }
 }

@@ -8,6 +8,7 @@
 mod demo;
 mod failure;
 mod import;
+mod manual;
 mod remote;
 mod run;
 mod setup;
@@ -167,6 +168,9 @@ pub fn command() -> clap::Command {
 /// Runs the command line of this process. Wrong usage ends the process here, with [`EXIT_USAGE`].
 #[must_use]
 pub fn main() -> ExitCode {
+    if let Some(folder) = manual::requested() {
+        return finish(manual::write(&folder).map(|()| ExitCode::SUCCESS).map_err(Into::into));
+    }
     let cli = Cli::try_parse().unwrap_or_else(|error| {
         // What help and the version print goes to the standard output, and is no mistake.
         let _nobody_reads = error.print();
@@ -200,8 +204,13 @@ pub fn main() -> ExitCode {
         Command::Txn(args) => remote::queue::txn(&args),
         Command::Store(args) => remote::store::store(&args),
     };
-    done.unwrap_or_else(|error| {
-        eprintln!("tidegate: {}", failure::told(&error));
+    finish(done)
+}
+
+/// Prints the error of a command that has failed.
+fn finish(result: anyhow::Result<ExitCode>) -> ExitCode {
+    result.unwrap_or_else(|error| {
+        eprintln!("tidegate: {}", failure::message(&error));
         if let Some(hint) = failure::hint(&error) {
             eprintln!("{hint}");
         }

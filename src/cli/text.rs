@@ -1,6 +1,7 @@
 //! Sentences for a terminal: lines of at most [`COLUMNS`], and times as people say them.
 
 use tidegate_admin::report::table::duration;
+use tidegate_model::text::table;
 use tidegate_model::time::{Wall, rfc3339};
 
 /// Width of what is printed.
@@ -13,7 +14,7 @@ pub fn wrapped(text: &str, indent: usize) -> String {
     let mut out = String::new();
     let mut column = 0;
     for word in text.split(' ') {
-        let width = word.chars().count();
+        let width = table::width(word);
         if column == 0 || column + 1 + width > COLUMNS {
             if column > 0 {
                 out.push('\n');

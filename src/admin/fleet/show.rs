@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use tidegate_model::refusals::text::{grouped, plain};
+use tidegate_model::text::table;
+use tidegate_model::text::table::Column::Left;
 
 use super::table::{Gateway, GatewayState, Table};
 
@@ -26,7 +28,7 @@ pub fn render(table: &Table, all: bool, now: u64) -> String {
     let shown = if all { gateways.len() } else { needs_look.min(LISTED_MAX) };
     let mut out = String::new();
     if shown > 0 {
-        let longest = gateways[..shown].iter().map(|(name, _)| name.chars().count()).max().unwrap_or(0);
+        let longest = gateways[..shown].iter().map(|(name, _)| table::width(name)).max().unwrap_or(0);
         let width = longest.clamp("GATEWAY".len(), NAME_CHARS_MAX);
         let heads = ["GATEWAY", "STATE", "SINCE", "WAITING", "FULL IN", "VERSION", "NEEDS A LOOK"];
         row(&mut out, width, &heads.map(str::to_owned));
@@ -63,7 +65,7 @@ fn cells(name: &str, gateway: &Gateway, now: u64) -> [String; 7] {
 /// Numbers stand to the right. What does not fit beside them gets a line of its own.
 fn row(out: &mut String, width: usize, cells: &[String; 7]) {
     let [name, state, since, waiting, full, version, problems] = cells;
-    let name = match name.chars().count() > width {
+    let name = match table::width(name) > width {
         true => {
             // It stays whole, because other commands ask for it.
             writeln!(out, "{name}").expect("a String takes every write");
@@ -71,9 +73,10 @@ fn row(out: &mut String, width: usize, cells: &[String; 7]) {
         }
         false => name,
     };
-    let line = format!("{name:<width$}  {state:<8} {since:<8} {waiting:>8}  {full:<8}  {version:<7}  ");
-    let room = COLUMNS.saturating_sub(line.chars().count());
-    let fits = problems.chars().count() <= room;
+    let (name, version) = (Left(width).pad(name), Left(7).pad(version));
+    let line = format!("{name}  {state:<8} {since:<8} {waiting:>8}  {full:<8}  {version}  ");
+    let room = COLUMNS.saturating_sub(table::width(&line));
+    let fits = table::width(problems) <= room;
     let line = if fits { line + problems } else { line };
     writeln!(out, "{}", line.trim_end()).expect("a String takes every write");
     if !fits {

@@ -171,32 +171,35 @@ struct Line {
     payload_base64: Option<String>,
 }
 
-/// What is wrong with a line of an import, counted from 1.
+/// What is wrong with a line of an import.
 #[derive(Debug, thiserror::Error)]
-enum ImportError {
-    #[error("line {0}: {1}")]
-    Json(usize, serde_json::Error),
-    #[error("line {0}: {1}")]
-    Base64(usize, base64::DecodeError),
-    #[error("line {0}: expected payload or payload_base64")]
-    NoPayload(usize),
+enum LineError {
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error(transparent)]
+    Base64(#[from] base64::DecodeError),
+    #[error("expected payload or payload_base64")]
+    NoPayload,
 }
+
+/// The first line of an import that is wrong, counted from 1.
+#[derive(Debug, thiserror::Error)]
+#[error("line {0}: {1}")]
+struct ImportError(usize, LineError);
 
 /// Parses the lines of an import.
 fn read(body: &str) -> Result<Vec<Imported>, ImportError> {
     let lines = (1..).zip(body.lines()).filter(|(_, line)| !line.trim().is_empty());
-    let message = |(number, line): (usize, &str)| {
-        let line: Line = serde_json::from_str(line).map_err(|error| ImportError::Json(number, error))?;
+    let message = |line: &str| {
+        let line: Line = serde_json::from_str(line)?;
         let payload = match (line.payload, line.payload_base64) {
             (Some(text), None) => text.into_bytes(),
-            (None, Some(text)) => {
-                STANDARD.decode(text).map_err(|error| ImportError::Base64(number, error))?
-            }
-            _ => return Err(ImportError::NoPayload(number)),
+            (None, Some(text)) => STANDARD.decode(text)?,
+            _ => return Err(LineError::NoPayload),
         };
         Ok(Imported { topic: line.topic, published: line.published, properties: line.properties, payload })
     };
-    lines.map(message).collect()
+    lines.map(|(number, line)| message(line).map_err(|error| ImportError(number, error))).collect()
 }
 
 async fn import(
@@ -207,7 +210,10 @@ async fn import(
 ) -> Response {
     let messages: Arc<[Imported]> = match read(&body) {
         Ok(messages) => messages.into(),
-        Err(error) => return refuse(StatusCode::BAD_REQUEST, "line", &error.to_string()),
+        Err(error) => {
+            let body = json!({ "error": error.to_string(), "code": "line", "line": error.0, "detail": error.1.to_string() });
+            return (StatusCode::BAD_REQUEST, Json(body)).into_response();
+        }
     };
     match call(&broker, QueueRequest::Import(queue, messages), &name(by)).await {
         Ok(QueueResponse::Progress(done, left)) => {

@@ -7,6 +7,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use anyhow::{Context, bail};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -42,22 +43,22 @@ pub struct PublishRate {
 }
 
 /// Counts how many messages are due.
-struct Metronome {
-    pace: Option<PublishRate>,
+struct Pacer {
+    rate: Option<PublishRate>,
     start: Instant,
     made: u64,
 }
 
-impl Metronome {
+impl Pacer {
     fn due(&mut self, now: Instant) -> u64 {
-        let Some(pace) = &self.pace else {
+        let Some(rate) = &self.rate else {
             return 0;
         };
-        if !*pace.publishing.borrow() {
+        if !*rate.publishing.borrow() {
             return 0;
         }
         let micros = u64::try_from(now.duration_since(self.start).as_micros()).unwrap_or(u64::MAX);
-        let target = micros.saturating_mul(u64::from(pace.per_second)) / 1_000_000;
+        let target = micros.saturating_mul(u64::from(rate.per_second)) / 1_000_000;
         let due = target.saturating_sub(self.made);
         self.made += due;
         due
@@ -65,22 +66,22 @@ impl Metronome {
 
     fn tick(&self) -> Duration {
         let millis =
-            self.pace.as_ref().map_or(IDLE_TICK_MILLIS, |pace| 1000 / u64::from(pace.per_second.max(1)));
+            self.rate.as_ref().map_or(IDLE_TICK_MILLIS, |rate| 1000 / u64::from(rate.per_second.max(1)));
         Duration::from_millis(millis.clamp(TICK_MILLIS_MIN, IDLE_TICK_MILLIS))
     }
 }
 
 /// Runs `client` against `address` until the task is aborted. `seed` spreads clients over time.
-pub async fn run(address: SocketAddr, mut client: impl Client, pace: Option<PublishRate>, seed: u64) {
+pub async fn run(address: SocketAddr, mut client: impl Client, rate: Option<PublishRate>, seed: u64) {
     let mut jitter = Jitter(seed);
     let first = Duration::from_millis(jitter.between(0..50));
-    let mut metronome = Metronome { pace, start: Instant::now() + first, made: 0 };
+    let mut pacer = Pacer { rate, start: Instant::now() + first, made: 0 };
     let mut out = Vec::new();
     sleep(first).await;
     loop {
         out.clear();
-        if let Err(error) = connection(address, &mut client, &mut metronome, &mut out).await {
-            tracing::debug!(%address, error, "a simulated client lost its connection");
+        if let Err(error) = connection(address, &mut client, &mut pacer, &mut out).await {
+            tracing::debug!(%address, %error, "a simulated client lost its connection");
         }
         // Not connected: what is due waits inside the client and writes nothing.
         sleep(Duration::from_millis(jitter.between(PAUSE_MILLIS))).await;
@@ -90,39 +91,38 @@ pub async fn run(address: SocketAddr, mut client: impl Client, pace: Option<Publ
 async fn connection(
     address: SocketAddr,
     client: &mut impl Client,
-    metronome: &mut Metronome,
+    pacer: &mut Pacer,
     out: &mut Vec<u8>,
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     let mut stream = timeout(Duration::from_millis(CONNECT_MILLIS_MAX), TcpStream::connect(address))
         .await
-        .map_err(|_| "the connection attempt took too long".to_owned())?
-        .and_then(|stream| stream.set_nodelay(true).map(|()| stream))
-        .map_err(|error| error.to_string())?;
+        .context("the connection attempt took too long")?
+        .and_then(|stream| stream.set_nodelay(true).map(|()| stream))?;
     let (mut reader, mut writer) = stream.split();
     client.open(out);
-    let mut ticker = interval(metronome.tick());
+    let mut ticker = interval(pacer.tick());
     ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut input = Vec::with_capacity(BUFFER_BYTES_MAX);
     let mut silence = Silence::new();
     loop {
         tokio::select! {
             read = reader.read_buf(&mut input), if out.len() < BUFFER_BYTES_MAX => {
-                if read.map_err(|error| error.to_string())? == 0 {
-                    return Err("the peer closed the connection".to_owned());
+                if read? == 0 {
+                    bail!("the peer closed the connection");
                 }
                 silence = Silence::new();
                 let taken = client.receive(&input, out)?;
                 input.drain(..taken);
                 if input.len() >= BUFFER_BYTES_MAX {
-                    return Err("the peer sent a packet that is too large".to_owned());
+                    bail!("the peer sent a packet that is too large");
                 }
             }
             written = writer.write(out), if !out.is_empty() => {
-                let written = written.map_err(|error| error.to_string())?;
+                let written = written?;
                 out.drain(..written);
             }
             _ = ticker.tick() => {
-                client.publish(metronome.due(Instant::now()), out);
+                client.publish(pacer.due(Instant::now()), out);
                 silence.check(out)?;
             }
         }
@@ -132,21 +132,21 @@ async fn connection(
 /// How long the peer has said nothing.
 struct Silence {
     since: Instant,
-    asked: bool,
+    pinged: bool,
 }
 
 impl Silence {
     fn new() -> Self {
-        Self { since: Instant::now(), asked: false }
+        Self { since: Instant::now(), pinged: false }
     }
 
-    fn check(&mut self, out: &mut Vec<u8>) -> Result<(), String> {
+    fn check(&mut self, out: &mut Vec<u8>) -> anyhow::Result<()> {
         let silent = self.since.elapsed();
         if silent > Duration::from_millis(SILENCE_MILLIS_MAX) {
-            return Err("the peer does not answer".to_owned());
+            bail!("the peer does not answer");
         }
-        if silent > Duration::from_millis(SILENCE_MILLIS_MAX / 2) && !self.asked {
-            self.asked = true;
+        if silent > Duration::from_millis(SILENCE_MILLIS_MAX / 2) && !self.pinged {
+            self.pinged = true;
             write_ping(out);
         }
         Ok(())

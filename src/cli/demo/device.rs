@@ -9,6 +9,7 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use anyhow::anyhow;
 use serde::{Deserialize, Serialize};
 use tidegate_mqtt::client::PacketIds;
 use tidegate_mqtt::packet::{Ack, Connect, Packet, Publish, Subscribe, SubscribeFilter, SubscribeOptions};
@@ -61,7 +62,7 @@ pub trait Client: Send {
     ///
     /// # Errors
     /// What the peer did wrong; the connection must be closed.
-    fn receive(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<usize, String>;
+    fn receive(&mut self, input: &[u8], out: &mut Vec<u8>) -> anyhow::Result<usize>;
 
     /// Makes `count` messages and sends what may be sent.
     fn publish(&mut self, count: u64, out: &mut Vec<u8>);
@@ -110,7 +111,7 @@ impl Device {
         }
     }
 
-    fn connected(&mut self, out: &mut Vec<u8>) -> Result<(), String> {
+    fn connected(&mut self, out: &mut Vec<u8>) -> anyhow::Result<()> {
         self.accepted = true;
         self.connections += 1;
         if self.connections > 1 {
@@ -132,7 +133,7 @@ impl Device {
         }
     }
 
-    fn send_waiting(&mut self, out: &mut Vec<u8>) -> Result<(), String> {
+    fn send_waiting(&mut self, out: &mut Vec<u8>) -> anyhow::Result<()> {
         while self.accepted && !self.waiting.is_empty() {
             let Some(id) = self.ids.allocate_message() else {
                 break;
@@ -145,15 +146,15 @@ impl Device {
         Ok(())
     }
 
-    fn write_reading(&self, id: PacketId, number: u32, dup: bool, out: &mut Vec<u8>) -> Result<(), String> {
+    fn write_reading(&self, id: PacketId, number: u32, dup: bool, out: &mut Vec<u8>) -> anyhow::Result<()> {
         let celsius = 20.0 + f32::from(u8::try_from(number % 100).unwrap_or(0)) / 10.0;
         let note = "a reading of the demo, about 100 bytes".to_owned();
         let reading = Reading { device: self.index, number, celsius, note };
-        let payload = serde_json::to_vec(&reading).map_err(|error| error.to_string())?;
+        let payload = serde_json::to_vec(&reading)?;
         let topic = self.topic.as_str();
         let qos = Qos::AtLeastOnce;
         let header = PublishHeader { dup, qos, retain: false, topic, packet_id: Some(id), properties: () };
-        encode_publish_header(out, VERSION, &header, payload.len()).map_err(|error| error.to_string())?;
+        encode_publish_header(out, VERSION, &header, payload.len())?;
         out.extend_from_slice(&payload);
         Ok(())
     }
@@ -165,16 +166,16 @@ impl Client for Device {
         write_login(&format!("demo-device-{}", self.index), out);
     }
 
-    fn receive(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<usize, String> {
+    fn receive(&mut self, input: &[u8], out: &mut Vec<u8>) -> anyhow::Result<usize> {
         let taken = each_packet(input, |packet| match packet {
             Packet::Connack(connack) if connack.reason == ReasonCode::Success => self.connected(out),
-            Packet::Connack(connack) => Err(format!("the login was refused: {:?}", connack.reason)),
+            Packet::Connack(connack) => Err(anyhow!("the login was refused: {:?}", connack.reason)),
             Packet::Puback(ack) => {
                 self.acknowledged(ack.packet_id);
                 Ok(())
             }
             Packet::Pingresp => Ok(()),
-            other => Err(format!("a device was sent {:?}", other.packet_type())),
+            other => Err(anyhow!("a device was sent {:?}", other.packet_type())),
         })?;
         self.send_waiting(out)?;
         Ok(taken)
@@ -205,7 +206,7 @@ impl Consumer {
         Self { checker, subscribed }
     }
 
-    fn take(&self, publish: &Publish<'_>, out: &mut Vec<u8>) -> Result<(), String> {
+    fn take(&self, publish: &Publish<'_>, out: &mut Vec<u8>) -> anyhow::Result<()> {
         match parse_reading(publish.topic, publish.payload) {
             Some((device, number)) => self.checker.lock().arrive(device, number),
             None => self.checker.lock().arrive_foreign(),
@@ -213,7 +214,7 @@ impl Consumer {
         match publish.packet_id {
             Some(packet_id) => Ack { packet_id, reason: ReasonCode::Success, properties: () }
                 .encode_as(PacketType::Puback, VERSION, out)
-                .map_err(|error| error.to_string()),
+                .map_err(Into::into),
             None => Ok(()),
         }
     }
@@ -224,20 +225,20 @@ impl Client for Consumer {
         write_login("demo-consumer", out);
     }
 
-    fn receive(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<usize, String> {
+    fn receive(&mut self, input: &[u8], out: &mut Vec<u8>) -> anyhow::Result<usize> {
         each_packet(input, |packet| match packet {
             Packet::Connack(connack) if connack.reason == ReasonCode::Success => write_subscribe(out),
-            Packet::Connack(connack) => Err(format!("the login was refused: {:?}", connack.reason)),
+            Packet::Connack(connack) => Err(anyhow!("the login was refused: {:?}", connack.reason)),
             Packet::Suback(suback) => match suback.reasons.iter().next() {
                 Some(ReasonCode::GrantedQos1) => {
                     self.subscribed.send_replace(true);
                     Ok(())
                 }
-                other => Err(format!("the subscription was not granted: {other:?}")),
+                other => Err(anyhow!("the subscription was not granted: {other:?}")),
             },
             Packet::Publish(publish) => self.take(&publish, out),
             Packet::Pingresp => Ok(()),
-            other => Err(format!("the consumer was sent {:?}", other.packet_type())),
+            other => Err(anyhow!("the consumer was sent {:?}", other.packet_type())),
         })
     }
 
@@ -259,18 +260,16 @@ fn write_login(client_id: &str, out: &mut Vec<u8>) {
     connect.encode(VERSION, out).expect("the demo's client identifiers are short");
 }
 
-fn write_subscribe(out: &mut Vec<u8>) -> Result<(), String> {
+fn write_subscribe(out: &mut Vec<u8>) -> anyhow::Result<()> {
     let options = SubscribeOptions::with_qos(Qos::AtLeastOnce);
     let filters = [SubscribeFilter { filter: TOPIC_FILTER, options }];
-    Subscribe { packet_id: PacketId::MIN, properties: (), filters }
-        .encode(VERSION, out)
-        .map_err(|error| error.to_string())
+    Subscribe { packet_id: PacketId::MIN, properties: (), filters }.encode(VERSION, out).map_err(Into::into)
 }
 
 fn each_packet(
     input: &[u8],
-    mut take: impl FnMut(Packet<'_>) -> Result<(), String>,
-) -> Result<usize, String> {
+    mut take: impl FnMut(Packet<'_>) -> anyhow::Result<()>,
+) -> anyhow::Result<usize> {
     let mut taken = 0;
     loop {
         match decode_next(VERSION, &input[taken..], &DecodeLimits::default()) {
@@ -279,7 +278,7 @@ fn each_packet(
                 taken += consumed;
             }
             Ok(Decoded::Incomplete { .. }) => return Ok(taken),
-            Err(error) => return Err(error.to_string()),
+            Err(error) => return Err(error.into()),
         }
     }
 }
@@ -320,7 +319,7 @@ mod tests {
         let mut device = Device::new(0, checker.clone());
         let mut out = Vec::new();
         device.open(&mut out);
-        assert_eq!(device.receive(&CONNACK, &mut out), Ok(4));
+        assert_eq!(device.receive(&CONNACK, &mut out).unwrap(), 4);
         (device, checker)
     }
 
@@ -377,7 +376,7 @@ mod tests {
     fn a_partial_packet_is_left_and_a_refused_login_is_an_error() {
         let checker = SharedChecker::new(Checker::new(1));
         let mut device = Device::new(0, checker);
-        assert_eq!(device.receive(&CONNACK[..3], &mut Vec::new()), Ok(0));
+        assert_eq!(device.receive(&CONNACK[..3], &mut Vec::new()).unwrap(), 0);
         assert!(device.receive(&[0x20, 2, 0, 5], &mut Vec::new()).is_err());
     }
 

@@ -6,6 +6,7 @@
 
 use tidegate_model::text::units::Size;
 
+use super::listener::ListenerError;
 use super::report::{Report, Verdict};
 use super::source::{Line, Section, Source};
 use super::toml::Table;
@@ -53,10 +54,10 @@ impl Policy {
         is_remote: bool,
         by_certificate: bool,
         table: &mut Table,
-    ) -> Result<(), String> {
+    ) -> Result<(), ListenerError> {
         let policy = self.listeners.get(index).cloned().unwrap_or_default();
         if let Some(why) = policy.conflict {
-            return Err(why);
+            return Err(why.into());
         }
         let asks_certificate = table.value("client_cert").is_some_and(|asks| asks.contains("required"));
         if by_certificate {

@@ -10,6 +10,7 @@ use std::fmt::Write;
 use tidegate_model::limits::Limits;
 use tidegate_model::topic::Filter;
 
+use super::error::ValueError;
 use super::report::{LineId, Report, SourceLine, Verdict};
 use super::value;
 
@@ -66,7 +67,7 @@ impl Reader<'_> {
         self.report.line(SourceLine { file: self.file.to_owned(), line }, &value::shown(option))
     }
 
-    fn dropped(&mut self, line: u32, option: &str, what: impl Into<String>) {
+    fn dropped(&mut self, line: u32, option: &str, what: impl ToString) {
         let id = self.finding(line, option);
         self.report.dropped(id, what);
     }
@@ -143,12 +144,11 @@ impl Reader<'_> {
     }
 }
 
-fn check_topic(topic: &str) -> Result<(), String> {
+fn check_topic(topic: &str) -> Result<(), ValueError> {
     let limits = Limits { topic_bytes_max: u16::MAX, topic_levels_max: u16::MAX, ..Limits::default() };
-    let filter = Filter::parse(topic, &limits)
-        .map_err(|error| format!("the topic \"{}\" {error}", value::shown(topic)))?;
+    let filter = Filter::parse(topic, &limits).map_err(|error| ValueError::Filter(topic.into(), error))?;
     if filter.is_shared() {
-        return Err("a rule about $share/… has no effect: rules are about topics".into());
+        return Err(ValueError::SharedFilter);
     }
     Ok(())
 }

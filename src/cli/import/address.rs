@@ -1,12 +1,12 @@
 //! The addresses of a bridge's upstream, which stand behind each other on one line.
 
-use super::value;
+use super::error::ValueError;
 
 /// One of them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
     /// Host and port, or what is wrong.
-    pub address: Result<(String, u16), String>,
+    pub address: Result<(String, u16), ValueError>,
     /// What was read in another way than Mosquitto reads it.
     pub doubt: Option<String>,
 }
@@ -40,18 +40,18 @@ fn is_port(word: &str) -> bool {
 }
 
 /// `host` or `host:port`; an IPv6 address needs its port.
-fn address(text: &str) -> Result<(String, u16), String> {
+fn address(text: &str) -> Result<(String, u16), ValueError> {
     let (host, port) = match text.rsplit_once(':') {
         Some((host, port)) => {
             let port = port.parse().ok().filter(|port| *port != 0);
-            (host, port.ok_or_else(|| format!("\"{}\" has no good port", value::shown(text)))?)
+            (host, port.ok_or_else(|| ValueError::Port(text.into()))?)
         }
         None => (text, 1883),
     };
     let host = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(host);
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_.:%".contains(c);
     if host.is_empty() || !host.chars().all(plain) {
-        return Err(format!("\"{}\" is no address", value::shown(text)));
+        return Err(ValueError::Host(text.into()));
     }
     Ok((if host.contains(':') { format!("[{host}]") } else { host.to_owned() }, port))
 }

@@ -5,6 +5,7 @@ use core::net::SocketAddr;
 use tidegate_bridge::config::{ADDRESSES_MAX, WINDOW_MAX};
 
 use super::address::{Found, addresses};
+use super::error::{BridgeError, ValueError};
 use super::options::PSK_OPTIONS;
 use super::qos0::Qos0;
 use super::report::{Report, Verdict};
@@ -41,9 +42,9 @@ pub fn bridges(
     let qos0 = Qos0::read(source, report);
     for section in &source.bridges {
         let Some(head) = &section.head else { continue };
-        let mut link =
-            Link { section, head, report, paths, qos0, table: Table::element("bridge"), protocol: 4 };
-        let written = link.write(source, files, &mut others, draft);
+        let mut bridge =
+            Bridge { section, head, report, paths, qos0, table: Table::element("bridge"), protocol: 4 };
+        let written = bridge.write(source, files, &mut others, draft);
         if let Err(why) = written {
             let place = report.place(head.id).to_string();
             report.withdrawn(head.id, format!("the bridge is left out: {why}"));
@@ -65,7 +66,7 @@ struct Others {
     logins: Vec<(String, String)>,
 }
 
-struct Link<'a, 'r> {
+struct Bridge<'a, 'r> {
     section: &'a Section,
     head: &'a Line,
     report: &'r mut Report,
@@ -76,7 +77,7 @@ struct Link<'a, 'r> {
     protocol: u8,
 }
 
-impl<'a> Link<'a, '_> {
+impl<'a> Bridge<'a, '_> {
     /// Writes everything, or says why the bridge cannot be written.
     fn write(
         &mut self,
@@ -84,13 +85,13 @@ impl<'a> Link<'a, '_> {
         files: &dyn Files,
         others: &mut Others,
         draft: &mut Draft,
-    ) -> Result<(), String> {
+    ) -> Result<(), BridgeError> {
         if others.names.len() >= BRIDGES_MAX {
-            return Err(format!("there are more than {BRIDGES_MAX}"));
+            return Err(BridgeError::TooMany(BRIDGES_MAX));
         }
         for psk in ["bridge_psk", "bridge_identity"] {
             if self.section.get(psk).is_some() {
-                return Err("it uses TLS with a pre-shared key, and nothing else may take its place".into());
+                return Err(BridgeError::PreSharedKey);
             }
         }
         let name = self.name(&others.names)?;
@@ -99,13 +100,13 @@ impl<'a> Link<'a, '_> {
         let rules = rules(self.section, self.qos0, self.report)?;
         self.loops(&rules);
         self.client_id(&name, files)?;
-        self.login(&name, draft)?;
+        self.login(&name, draft);
         self.certificates();
         self.session(&rules);
         self.timing();
         self.sizes(source);
-        self.manners();
-        self.beside(others)?;
+        self.other_options();
+        self.check_conflicts(others)?;
         others.names.push(name);
         draft.bridges.push(std::mem::take(&mut self.table));
         draft.bridges.extend(rules.tables());
@@ -128,7 +129,11 @@ impl<'a> Link<'a, '_> {
     }
 
     /// A value, if the option is given and good; a bad one is reported.
-    fn parsed<T>(&mut self, name: &str, parse: impl Fn(&str) -> Result<T, String>) -> Option<(&'a Line, T)> {
+    fn parsed<T>(
+        &mut self,
+        name: &str,
+        parse: impl Fn(&str) -> Result<T, ValueError>,
+    ) -> Option<(&'a Line, T)> {
         let line = self.get(name)?;
         match parse(&line.value) {
             Ok(value) => Some((line, value)),
@@ -139,8 +144,8 @@ impl<'a> Link<'a, '_> {
         }
     }
 
-    fn name(&mut self, names: &[String]) -> Result<String, String> {
-        let given = value::string(&self.head.value).map_err(|_| "it has no name")?;
+    fn name(&mut self, names: &[String]) -> Result<String, BridgeError> {
+        let given = value::string(&self.head.value).map_err(|_| BridgeError::NoName)?;
         let given = given.split_whitespace().next().unwrap_or(given);
         let plain = |c: char| if c.is_ascii_alphanumeric() || "-_.".contains(c) { c } else { '-' };
         let mut name: String = given.chars().map(plain).take(NAME_BYTES_MAX).collect();
@@ -167,8 +172,8 @@ impl<'a> Link<'a, '_> {
             .any(|name| self.get(name).is_some())
     }
 
-    fn addresses(&mut self) -> Result<(), String> {
-        let line = self.get("address").ok_or("it has no address")?;
+    fn addresses(&mut self) -> Result<(), BridgeError> {
+        let line = self.get("address").ok_or(BridgeError::NoAddress)?;
         let scheme = if self.uses_tls() { "mqtts" } else { "mqtt" };
         let mut urls = Vec::new();
         for found in addresses(&line.value) {
@@ -184,7 +189,7 @@ impl<'a> Link<'a, '_> {
             urls.truncate(ADDRESSES_MAX);
         }
         match urls.as_slice() {
-            [] => Err("it has no good address".into()),
+            [] => Err(BridgeError::NoValidAddress),
             [url] => {
                 self.set(line, "url", url.as_str());
                 Ok(())
@@ -199,17 +204,17 @@ impl<'a> Link<'a, '_> {
     }
 
     /// Each address with the client identifier is this bridge's alone, and no listener of this broker.
-    fn beside(&self, others: &mut Others) -> Result<(), String> {
+    fn check_conflicts(&self, others: &mut Others) -> Result<(), BridgeError> {
         let id = self.table.value("client_id").unwrap_or_default().to_owned();
         let urls = self.table.value("url").or(self.table.value("urls")).unwrap_or_default();
         let urls: Vec<_> =
             urls.trim_matches(['[', ']']).split(',').map(|url| url.trim().to_owned()).collect();
         for url in &urls {
             if socket_of(url).is_some_and(|socket| others.ours.iter().any(|ours| is_same(*ours, socket))) {
-                return Err(format!("{url} is a listener of this broker itself"));
+                return Err(BridgeError::OwnListener(url.clone()));
             }
             if others.logins.iter().any(|(known, client)| known == url && *client == id) {
-                return Err(format!("another bridge uses the same client identifier at {url}"));
+                return Err(BridgeError::DuplicateClientId(url.clone()));
             }
         }
         others.logins.extend(urls.into_iter().map(|url| (url, id.clone())));
@@ -260,16 +265,14 @@ impl<'a> Link<'a, '_> {
         }
     }
 
-    fn client_id(&mut self, name: &str, files: &dyn Files) -> Result<(), String> {
+    fn client_id(&mut self, name: &str, files: &dyn Files) -> Result<(), BridgeError> {
         if let Some((line, id)) =
             self.parsed("remote_clientid", |text| value::string(text).map(str::to_owned))
         {
             self.set(line, "client_id", id);
             return Ok(());
         }
-        let host = files.hostname().ok_or(
-            "its client identifier is made of this machine's name, which is not known: set remote_clientid",
-        )?;
+        let host = files.hostname().ok_or(BridgeError::NoHostName)?;
         let id = format!("{host}.{name}");
         self.report.differs(
             self.head.id,
@@ -279,16 +282,15 @@ impl<'a> Link<'a, '_> {
         Ok(())
     }
 
-    fn login(&mut self, name: &str, draft: &mut Draft) -> Result<(), String> {
+    fn login(&mut self, name: &str, draft: &mut Draft) {
         let user = self.parsed("remote_username", |text| value::string(text).map(str::to_owned));
         let password = self.parsed("remote_password", |text| value::string(text).map(str::to_owned));
         if let Some((line, user)) = &user {
             self.set(line, "username", user.as_str());
         }
-        let Some((line, password)) = password else { return Ok(()) };
+        let Some((line, password)) = password else { return };
         if user.is_none() {
-            self.report.dropped(line.id, "without remote_username Mosquitto sends no password");
-            return Ok(());
+            return self.report.dropped(line.id, "without remote_username Mosquitto sends no password");
         }
         let origin = self.origin(line);
         match draft.secret(&format!("{name}.password"), &password) {
@@ -304,7 +306,6 @@ impl<'a> Link<'a, '_> {
                 self.table.set("password", password, origin);
             }
         }
-        Ok(())
     }
 
     fn certificates(&mut self) {
@@ -327,7 +328,7 @@ impl<'a> Link<'a, '_> {
                     let path = self.paths.resolve(text, line, self.report);
                     self.set(line, key, path.display().to_string());
                     if key != "key_file" {
-                        self.paths.look_at(&path, false, line, self.report);
+                        self.paths.check_certificate(&path, false, line, self.report);
                     }
                 }
                 Err(what) => self.report.dropped(line.id, what),
@@ -419,8 +420,8 @@ impl<'a> Link<'a, '_> {
             }
         }
         let Some(line) = self.get("restart_timeout") else { return };
-        match pauses(&line.value) {
-            Ok(Pauses { least, most, stable }) => {
+        match backoff(&line.value) {
+            Ok(Backoff { least, most, stable }) => {
                 self.set(line, "backoff_min", format!("{}s", least.clamp(1, BACKOFF_MIN_SECS_MOST)));
                 self.set(line, "backoff_max", format!("{}s", most.clamp(1, BACKOFF_MAX_SECS_MOST)));
                 if let Some(secs) = stable.filter(|secs| *secs > 0) {
@@ -464,7 +465,7 @@ impl<'a> Link<'a, '_> {
         }
     }
 
-    fn manners(&mut self) {
+    fn other_options(&mut self) {
         self.notifications();
         match self.parsed("try_private", value::boolean) {
             Some((line, false)) => {
@@ -533,11 +534,10 @@ impl<'a> Link<'a, '_> {
 }
 
 /// A topic that a link may write its state to.
-fn notification_topic(text: &str) -> Result<String, String> {
+fn notification_topic(text: &str) -> Result<String, ValueError> {
     let topic = value::string(text)?;
-    tidegate_bridge::presence::check_state_topic(topic)
-        .map(|()| topic.to_owned())
-        .map_err(|error| error.to_string())
+    tidegate_bridge::presence::check_state_topic(topic)?;
+    Ok(topic.to_owned())
 }
 
 /// The address in a URL, which may be quoted, if it is one of IP.
@@ -553,7 +553,7 @@ fn is_same(listener: SocketAddr, other: SocketAddr) -> bool {
 
 /// Pauses between attempts, in seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Pauses {
+struct Backoff {
     least: i64,
     most: i64,
     /// A connection that lives so long counts as stable.
@@ -561,19 +561,19 @@ struct Pauses {
 }
 
 /// `constant`, `base cap`, or since Mosquitto 2.1 `base cap stable`.
-fn pauses(text: &str) -> Result<Pauses, String> {
+fn backoff(text: &str) -> Result<Backoff, ValueError> {
     let words: Vec<_> = text.split_whitespace().take_while(|word| !word.starts_with('#')).collect();
     let secs = |word: &str| value::integer_in(word, 0..=i64::from(i32::MAX));
-    let pauses = match words.as_slice() {
-        [constant] => Pauses { least: secs(constant)?, most: secs(constant)?, stable: None },
-        [base, cap] => Pauses { least: secs(base)?, most: secs(cap)?, stable: None },
-        [base, cap, stable] => Pauses { least: secs(base)?, most: secs(cap)?, stable: Some(secs(stable)?) },
-        _ => return Err("expected one to three numbers of seconds".into()),
+    let backoff = match words.as_slice() {
+        [constant] => Backoff { least: secs(constant)?, most: secs(constant)?, stable: None },
+        [base, cap] => Backoff { least: secs(base)?, most: secs(cap)?, stable: None },
+        [base, cap, stable] => Backoff { least: secs(base)?, most: secs(cap)?, stable: Some(secs(stable)?) },
+        _ => return Err(ValueError::BackoffCount),
     };
-    if pauses.most < pauses.least {
-        return Err(format!("the second number ({}) is less than the first ({})", pauses.most, pauses.least));
+    if backoff.most < backoff.least {
+        return Err(ValueError::BackoffOrder { least: backoff.least, most: backoff.most });
     }
-    Ok(pauses)
+    Ok(backoff)
 }
 
 #[cfg(test)]
@@ -582,11 +582,11 @@ mod tests {
 
     #[test]
     fn pauses_are_one_number_or_two_that_grow() {
-        let numbers = |text| pauses(text).map(|p| (p.least, p.most, p.stable));
+        let numbers = |text| backoff(text).map(|p| (p.least, p.most, p.stable));
         assert_eq!((numbers("20"), numbers("10 30")), (Ok((20, 20, None)), Ok((10, 30, None))));
         assert_eq!(numbers("10 30 60 # as recommended"), Ok((10, 30, Some(60))));
         for bad in ["", "x", "30 10", "-1", "1 2 3 4"] {
-            assert!(pauses(bad).is_err(), "{bad}");
+            assert!(backoff(bad).is_err(), "{bad}");
         }
     }
 }

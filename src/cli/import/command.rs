@@ -10,6 +10,7 @@ use anyhow::{Context, bail};
 use clap::Args;
 use tidegate_files::text;
 
+use super::error::ReadError;
 use super::{CONFIG_NAME, Files, Import, OutFile, Target};
 use crate::setup::service;
 use crate::{EXIT_INCOMPLETE, import, say};
@@ -133,34 +134,32 @@ pub(crate) fn write_one(path: &Path, content: &str) -> std::io::Result<()> {
 pub(crate) struct Disk;
 
 impl Files for Disk {
-    fn read(&self, path: &Path) -> Result<String, String> {
+    fn read(&self, path: &Path) -> Result<String, ReadError> {
         let explain = |error: std::io::Error| match error.kind() {
-            std::io::ErrorKind::NotFound => "there is no such file".to_owned(),
-            std::io::ErrorKind::PermissionDenied => "it may not be read; run this command as root".to_owned(),
-            std::io::ErrorKind::IsADirectory => "is a folder; name the file in it".to_owned(),
-            _ => format!("cannot be read: {error}"),
+            std::io::ErrorKind::NotFound => ReadError::NoFile,
+            std::io::ErrorKind::PermissionDenied => ReadError::Denied,
+            std::io::ErrorKind::IsADirectory => ReadError::IsFolder,
+            _ => ReadError::Io(error),
         };
         let file = fs::File::open(path).map_err(explain)?;
         let mut bytes = Vec::new();
         file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(explain)?;
         if bytes.len() as u64 > FILE_BYTES_MAX {
-            return Err(format!("is larger than {FILE_BYTES_MAX} bytes; this cannot be a configuration"));
+            return Err(ReadError::TooLarge(FILE_BYTES_MAX));
         }
-        text::decode(&bytes).map_err(|fault| fault.to_string())
+        Ok(text::decode(&bytes)?)
     }
 
-    fn list(&self, folder: &Path) -> Result<Vec<PathBuf>, String> {
+    fn list(&self, folder: &Path) -> Result<Vec<PathBuf>, ReadError> {
         let explain = |error: std::io::Error| match error.kind() {
-            std::io::ErrorKind::NotFound => {
-                "there is no such folder; create it or remove the line".to_owned()
-            }
-            _ => format!("cannot be read: {error}"),
+            std::io::ErrorKind::NotFound => ReadError::NoFolder,
+            _ => ReadError::Io(error),
         };
         let mut found = Vec::new();
         for entry in fs::read_dir(folder).map_err(explain)? {
             found.push(entry.map_err(explain)?.path());
             if found.len() > FOLDER_FILES_MAX {
-                return Err(format!("holds more than {FOLDER_FILES_MAX} files"));
+                return Err(ReadError::TooManyFiles(FOLDER_FILES_MAX));
             }
         }
         Ok(found)

@@ -7,6 +7,7 @@ use std::path::Path;
 use tidegate_settings::excludes;
 
 use super::access::Policy;
+use super::error::ValueError;
 use super::general::connections_of_listeners;
 use super::options::{NO_PSK, PSK_OPTIONS};
 use super::report::{Report, Verdict};
@@ -87,7 +88,7 @@ fn nothing_given(policy: &Policy, paths: &Paths<'_>, draft: &mut Draft, report: 
     policy.write_for_loopback(false, paths, draft, report);
 }
 
-fn left_out(section: &Section, obstacle: &Obstacle, paths: &Paths<'_>, report: &mut Report) {
+fn left_out(section: &Section, obstacle: &ListenerError, paths: &Paths<'_>, report: &mut Report) {
     let of = match &section.head {
         Some(head) => {
             report.withdrawn(head.id, format!("the listener is left out: {obstacle}"));
@@ -154,31 +155,37 @@ fn aliases(source: &Source, draft: &mut Draft, report: &mut Report) {
 
 /// Why a listener is left out.
 #[derive(Debug)]
-struct Obstacle {
+pub(super) struct ListenerError {
     /// The option that is to blame, if it is a single one.
     option: Option<&'static str>,
     what: String,
 }
 
-impl Obstacle {
-    fn of(option: &'static str, what: impl Into<String>) -> Self {
-        Self { option: Some(option), what: what.into() }
+impl ListenerError {
+    fn of(option: &'static str, what: impl ToString) -> Self {
+        Self { option: Some(option), what: what.to_string() }
     }
 }
 
-impl From<String> for Obstacle {
+impl From<String> for ListenerError {
     fn from(what: String) -> Self {
         Self { option: None, what }
     }
 }
 
-impl From<&str> for Obstacle {
+impl From<ValueError> for ListenerError {
+    fn from(error: ValueError) -> Self {
+        error.to_string().into()
+    }
+}
+
+impl From<&str> for ListenerError {
     fn from(what: &str) -> Self {
         what.to_owned().into()
     }
 }
 
-impl fmt::Display for Obstacle {
+impl fmt::Display for ListenerError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.option {
             Some(option) => write!(f, "{option}: {}", self.what),
@@ -199,7 +206,7 @@ struct Listener<'a> {
 
 impl<'a> Listener<'a> {
     /// Writes everything and says how many connections it allows, or why the listener cannot be written.
-    fn write(&mut self) -> Result<u64, Obstacle> {
+    fn write(&mut self) -> Result<u64, ListenerError> {
         self.protections()?;
         let tls = self.tls()?;
         let websocket = self.protocol()?;
@@ -219,9 +226,9 @@ impl<'a> Listener<'a> {
         self.section.get(name)
     }
 
-    fn flag(&self, name: &'static str) -> Result<Option<(&'a Line, bool)>, Obstacle> {
+    fn flag(&self, name: &'static str) -> Result<Option<(&'a Line, bool)>, ListenerError> {
         let Some(line) = self.get(name) else { return Ok(None) };
-        let flag = value::boolean(&line.value).map_err(|what| Obstacle::of(name, what))?;
+        let flag = value::boolean(&line.value).map_err(|what| ListenerError::of(name, what))?;
         Ok(Some((line, flag)))
     }
 
@@ -233,18 +240,18 @@ impl<'a> Listener<'a> {
     }
 
     /// Sets a key to the path of a file.
-    fn set_file(&mut self, line: &Line, key: &'static str) -> Result<(), Obstacle> {
-        let text = value::string(&line.value).map_err(|what| Obstacle::of(line.name, what))?;
+    fn set_file(&mut self, line: &Line, key: &'static str) -> Result<(), ListenerError> {
+        let text = value::string(&line.value).map_err(|what| ListenerError::of(line.name, what))?;
         let path = self.paths.resolve(text, line, self.report);
         self.set(line, key, path.display().to_string());
         if key != "key_file" {
-            self.paths.look_at(&path, key == "cert_file", line, self.report);
+            self.paths.check_certificate(&path, key == "cert_file", line, self.report);
         }
         Ok(())
     }
 
     /// What protects a listener and has no counterpart.
-    fn protections(&mut self) -> Result<(), Obstacle> {
+    fn protections(&mut self) -> Result<(), ListenerError> {
         let reasons = [
             (
                 "mount_point",
@@ -257,12 +264,12 @@ impl<'a> Listener<'a> {
             ),
         ];
         match reasons.into_iter().find(|(name, _)| self.get(name).is_some()) {
-            Some((name, why)) => Err(Obstacle::of(name, why)),
+            Some((name, why)) => Err(ListenerError::of(name, why)),
             None => Ok(()),
         }
     }
 
-    fn tls(&mut self) -> Result<bool, Obstacle> {
+    fn tls(&mut self) -> Result<bool, ListenerError> {
         match (self.get("certfile"), self.get("keyfile")) {
             (Some(certificate), Some(key)) => {
                 if let Some(form) = self.get("tls_keyform") {
@@ -287,9 +294,9 @@ impl<'a> Listener<'a> {
         }
     }
 
-    fn protocol(&mut self) -> Result<bool, Obstacle> {
+    fn protocol(&mut self) -> Result<bool, ListenerError> {
         let Some(line) = self.get("protocol") else { return Ok(false) };
-        match value::string(&line.value).map_err(|what| Obstacle::of("protocol", what))? {
+        match value::string(&line.value).map_err(|what| ListenerError::of("protocol", what))? {
             "mqtt" => {
                 self.report.same(line.id, "MQTT is what the URL says");
                 Ok(false)
@@ -298,7 +305,7 @@ impl<'a> Listener<'a> {
                 self.report.carried(line.id, "a WebSocket, as the URL says");
                 Ok(true)
             }
-            other => Err(Obstacle::of(
+            other => Err(ListenerError::of(
                 "protocol",
                 format!("there is no protocol \"{}\" here", value::shown(other)),
             )),
@@ -306,7 +313,7 @@ impl<'a> Listener<'a> {
     }
 
     /// Sets the URL and says whether other machines reach it.
-    fn url(&mut self, tls: bool, websocket: bool) -> Result<bool, Obstacle> {
+    fn url(&mut self, tls: bool, websocket: bool) -> Result<bool, ListenerError> {
         let (port, host, line) = self.port_and_host()?;
         if port == 0 {
             return self.unix_socket(host, line, tls || websocket);
@@ -333,7 +340,7 @@ impl<'a> Listener<'a> {
     }
 
     /// From `listener PORT [HOST]`, or from `port` and `bind_address`.
-    fn port_and_host(&mut self) -> Result<(i64, Option<String>, Option<&'a Line>), Obstacle> {
+    fn port_and_host(&mut self) -> Result<(i64, Option<String>, Option<&'a Line>), ListenerError> {
         if let Some(head) = &self.section.head {
             let mut words = head.value.split_whitespace();
             let port = value::integer_in(words.next().unwrap_or_default(), 0..=65_535)?;
@@ -361,14 +368,14 @@ impl<'a> Listener<'a> {
         Ok((port, host, self.get("port").or(bind)))
     }
 
-    fn address(&mut self, host: Option<&str>, line: Option<&Line>) -> Result<IpAddr, Obstacle> {
+    fn address(&mut self, host: Option<&str>, line: Option<&Line>) -> Result<IpAddr, ListenerError> {
         let domain = self.get("socket_domain");
         let family = match domain.map(|line| line.value.split_whitespace().next().unwrap_or_default()) {
             None => None,
             Some(name @ ("ipv4" | "ipv6")) => Some(name),
             Some(other) => {
                 let what = format!("expected ipv4 or ipv6, found \"{}\"", value::shown(other));
-                return Err(Obstacle::of("socket_domain", what));
+                return Err(ListenerError::of("socket_domain", what));
             }
         };
         let address: IpAddr = match host {
@@ -413,7 +420,7 @@ impl<'a> Listener<'a> {
         path: Option<String>,
         line: Option<&Line>,
         is_more: bool,
-    ) -> Result<bool, Obstacle> {
+    ) -> Result<bool, ListenerError> {
         let (Some(path), Some(line)) = (path, line) else {
             return Err("port 0 stands for a Unix socket, and its path is missing".into());
         };
@@ -426,7 +433,7 @@ impl<'a> Listener<'a> {
     }
 
     /// Sets whose certificates are valid; says whether each client shows one.
-    fn client_certificates(&mut self) -> Result<bool, Obstacle> {
+    fn client_certificates(&mut self) -> Result<bool, ListenerError> {
         self.tls_version();
         let required = self.flag("require_certificate")?;
         let Some((line, true)) = required else {
@@ -469,7 +476,7 @@ impl<'a> Listener<'a> {
         Ok(is_user)
     }
 
-    fn no_client_certificates(&mut self) -> Result<bool, Obstacle> {
+    fn no_client_certificates(&mut self) -> Result<bool, ListenerError> {
         if let Some((line, required)) = self.flag("require_certificate")?
             && !self.report.is_settled(line.id)
         {
@@ -502,9 +509,10 @@ impl<'a> Listener<'a> {
         }
     }
 
-    fn proxy(&mut self) -> Result<(), Obstacle> {
+    fn proxy(&mut self) -> Result<(), ListenerError> {
         let Some(line) = self.get("enable_proxy_protocol") else { return Ok(()) };
-        let version = value::integer_in(&line.value, 1..=2).map_err(|what| Obstacle::of(line.name, what))?;
+        let version =
+            value::integer_in(&line.value, 1..=2).map_err(|what| ListenerError::of(line.name, what))?;
         self.set(line, "proxy_protocol", true);
         if version == 2 && self.flag("use_identity_as_username")?.is_some_and(|(_, given)| given) {
             return Err("the proxy's word about certificates is not taken".into());

@@ -12,6 +12,7 @@
 //! | `source`, `value` | files, lines, sections, values, as Mosquitto reads them |
 //! | `general`, `listener`, `access`, `acl`, `passwords`, `bridge`, `address`, `topic`, `qos0` | what is written for each group of options |
 //! | `toml` | the text of the configuration |
+//! | `error` | why a file, line or section is not imported |
 //! | `report` | what is said about each line |
 
 mod access;
@@ -19,6 +20,7 @@ mod acl;
 mod address;
 mod bridge;
 pub(crate) mod command;
+mod error;
 mod general;
 mod listener;
 mod options;
@@ -35,10 +37,10 @@ mod value;
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
-pub use report::{Report, Verdict};
-
 use tidegate_files::certificates::text_doubts;
 
+use error::ReadError;
+use report::{Report, Verdict};
 use source::Line;
 use toml::{Table, document};
 
@@ -51,13 +53,13 @@ pub trait Files {
     ///
     /// # Errors
     /// Why it cannot be read, and what to do.
-    fn read(&self, path: &Path) -> Result<String, String>;
+    fn read(&self, path: &Path) -> Result<String, ReadError>;
 
     /// The files in a folder.
     ///
     /// # Errors
     /// Why it cannot be read, and what to do.
-    fn list(&self, folder: &Path) -> Result<Vec<PathBuf>, String>;
+    fn list(&self, folder: &Path) -> Result<Vec<PathBuf>, ReadError>;
 
     /// The path from the root of the file system.
     fn absolute(&self, path: &Path) -> PathBuf;
@@ -150,7 +152,7 @@ impl Paths<'_> {
     }
 
     /// Says what is wrong with a certificate that is carried over, if it can be read.
-    fn look_at(&self, path: &Path, is_servers: bool, line: &Line, report: &mut Report) {
+    fn check_certificate(&self, path: &Path, is_servers: bool, line: &Line, report: &mut Report) {
         let text = self.files.read(path).unwrap_or_default();
         if text.contains("-----BEGIN CERTIFICATE") {
             let doubts = text_doubts(&text, is_servers);

@@ -6,6 +6,7 @@ use std::fmt::Write;
 use tidegate_access::password::Stored;
 use tidegate_access::users::check_name;
 
+use super::error::PasswordLineError;
 use super::report::{Report, SourceLine, Verdict};
 
 /// What came of a file.
@@ -59,11 +60,11 @@ pub fn convert(file: &str, text: &str, report: &mut Report) -> Passwords {
 }
 
 /// User and hash of a line.
-fn entry(line: &str) -> Result<(String, String), String> {
-    let (user, hash) = line.split_once(':').ok_or("expected USER:HASH, as mosquitto_passwd writes it")?;
+fn entry(line: &str) -> Result<(String, String), PasswordLineError> {
+    let (user, hash) = line.split_once(':').ok_or(PasswordLineError::NoColon)?;
     let (user, hash) = (user.trim(), hash.trim());
-    check_name(user).map_err(|error| error.to_string())?;
-    Stored::parse(hash).map_err(|error| error.to_string())?;
+    check_name(user)?;
+    Stored::parse(hash)?;
     Ok((user.to_owned(), hash.to_owned()))
 }
 

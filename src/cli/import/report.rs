@@ -88,17 +88,17 @@ impl Report {
     }
 
     /// Something about a file as a whole.
-    pub fn whole(&mut self, file: &str, option: &str, verdict: Verdict, text: impl Into<String>) {
+    pub fn whole(&mut self, file: &str, option: &str, verdict: Verdict, text: impl ToString) {
         let place = SourceLine { file: file.to_owned(), line: 0 };
         let id = self.line(place, option);
         self.say(id, verdict, text);
     }
 
     /// Adds to what is known about a line: the worst verdict stands, and all texts.
-    pub fn say(&mut self, line: LineId, verdict: Verdict, text: impl Into<String>) {
+    pub fn say(&mut self, line: LineId, verdict: Verdict, text: impl ToString) {
         let finding = &mut self.findings[line.0];
         finding.verdict = finding.verdict.max(Some(verdict));
-        let text = text.into();
+        let text = text.to_string();
         if text.is_empty() || finding.text.contains(&text) {
             return;
         }
@@ -109,27 +109,27 @@ impl Report {
     }
 
     /// The same was written.
-    pub fn carried(&mut self, line: LineId, text: impl Into<String>) {
+    pub fn carried(&mut self, line: LineId, text: impl ToString) {
         self.say(line, Verdict::Carried, text);
     }
 
     /// Nothing had to be written.
-    pub fn same(&mut self, line: LineId, text: impl Into<String>) {
+    pub fn same(&mut self, line: LineId, text: impl ToString) {
         self.say(line, Verdict::Same, text);
     }
 
     /// Written, with a difference.
-    pub fn differs(&mut self, line: LineId, text: impl Into<String>) {
+    pub fn differs(&mut self, line: LineId, text: impl ToString) {
         self.say(line, Verdict::Differs, text);
     }
 
     /// Nothing was written.
-    pub fn dropped(&mut self, line: LineId, text: impl Into<String>) {
+    pub fn dropped(&mut self, line: LineId, text: impl ToString) {
         self.say(line, Verdict::Dropped, text);
     }
 
     /// Nothing was written after all: what was said before does not hold, unless it says why.
-    pub fn withdrawn(&mut self, line: LineId, text: impl Into<String>) {
+    pub fn withdrawn(&mut self, line: LineId, text: impl ToString) {
         let finding = &mut self.findings[line.0];
         if finding.verdict != Some(Verdict::Dropped) {
             finding.text.clear();

@@ -156,7 +156,10 @@ impl Reader<'_> {
     fn file(&mut self, path: &Path, source: &mut Source, is_main: bool) -> Result<(), ImportError> {
         let name = path.display().to_string();
         self.read.insert(path.to_owned());
-        let text = self.files.read(path).map_err(|what| ImportError { place: name.clone(), what })?;
+        let text = self
+            .files
+            .read(path)
+            .map_err(|error| ImportError { place: name.clone(), what: error.to_string() })?;
         let text = text.strip_prefix('\u{feff}').unwrap_or(&text);
         if text.trim().is_empty() {
             let what = "the file is empty, so the defaults hold: was it lost in a copy?";

@@ -1,10 +1,12 @@
 //! The `topic` lines of a bridge.
 
 use tidegate_bridge::config::address::Address;
+use tidegate_bridge::config::rules::Mistake;
 use tidegate_bridge::config::{self, LinkConfig, RULES_MAX, Rule};
 use tidegate_model::message::Qos;
 use tidegate_model::topic;
 
+use super::error::{BridgeError, ValueError};
 use super::qos0::Qos0;
 use super::report::{LineId, Report};
 use super::source::{Line, Section};
@@ -92,7 +94,7 @@ fn overlap(out: &Written, inbound: &Written) -> bool {
 ///
 /// # Errors
 /// When there is none that can be carried over.
-pub fn rules(section: &Section, qos0: Qos0<'_>, report: &mut Report) -> Result<Rules, String> {
+pub fn rules(section: &Section, qos0: Qos0<'_>, report: &mut Report) -> Result<Rules, BridgeError> {
     let keeps_retain =
         section.get("bridge_outgoing_retain").is_none_or(|line| value::boolean(&line.value) != Ok(false));
     let mut rules = Rules::default();
@@ -109,7 +111,7 @@ pub fn rules(section: &Section, qos0: Qos0<'_>, report: &mut Report) -> Result<R
         }
     }
     if rules.out.is_empty() && rules.inbound.is_empty() {
-        return Err("it has no topic line that can be carried over".into());
+        return Err(BridgeError::NoTopic);
     }
     Ok(rules)
 }
@@ -125,7 +127,7 @@ fn add(rules: &mut Rules, line: &Line, out: Option<Rule>, inbound: Option<Rule>,
     let place = report.place(line.id).to_string();
     for (rule, is_out, key) in [(out, true, "bridge.out"), (inbound, false, "bridge.in")] {
         let Some(rule) = rule else { continue };
-        if let Err(what) = check(&rule, is_out) {
+        if let Err(Mistake { what, .. }) = check(&rule, is_out) {
             report.dropped(line.id, format!("{key}: {what}"));
             continue;
         }
@@ -146,7 +148,7 @@ fn add(rules: &mut Rules, line: &Line, out: Option<Rule>, inbound: Option<Rule>,
 }
 
 /// Whether a link takes the rule; it is asked as if it were its only one.
-fn check(rule: &Rule, is_out: bool) -> Result<(), String> {
+fn check(rule: &Rule, is_out: bool) -> Result<(), Mistake> {
     let mut link = LinkConfig {
         name: "x".into(),
         client_id: "x".into(),
@@ -155,21 +157,19 @@ fn check(rule: &Rule, is_out: bool) -> Result<(), String> {
     };
     let list = if is_out { &mut link.out } else { &mut link.inbound };
     list.push(rule.clone());
-    config::rules::check(&link).map_err(|mistake| mistake.what)
+    config::rules::check(&link)
 }
 
 /// `PATTERN [DIRECTION [QOS [LOCAL [REMOTE]]]]`
-fn read(line: &Line) -> Result<(Rule, Direction), String> {
+fn read(line: &Line) -> Result<(Rule, Direction), ValueError> {
     let (pattern, rest) = pattern(&line.value)?;
     let mut words = rest.split_whitespace();
     let direction = match words.next() {
-        None | Some("out") => Direction { out: true, inbound: false },
-        Some("in") => Direction { out: false, inbound: true },
-        Some("both") => Direction { out: true, inbound: true },
+        None => Direction { out: true, inbound: false },
         Some(word) if word.eq_ignore_ascii_case("out") => Direction { out: true, inbound: false },
         Some(word) if word.eq_ignore_ascii_case("in") => Direction { out: false, inbound: true },
         Some(word) if word.eq_ignore_ascii_case("both") => Direction { out: true, inbound: true },
-        Some(other) => return Err(format!("expected out, in or both, found \"{}\"", value::shown(other))),
+        Some(other) => return Err(ValueError::Unexpected("out, in or both", other.into())),
     };
     // From here on a comment may follow.
     let mut words = words.take_while(|word| !word.starts_with('#'));
@@ -177,36 +177,30 @@ fn read(line: &Line) -> Result<(Rule, Direction), String> {
         None | Some("0") => Qos::AtMostOnce,
         Some("1") => Qos::AtLeastOnce,
         Some("2") => Qos::ExactlyOnce,
-        Some(other) => {
-            return Err(format!(
-                "expected a QoS of 0, 1 or 2 behind the direction, found \"{}\", which Mosquitto reads as QoS 0 without any prefix; \
-                 prefixes follow the QoS: topic PATTERN out 0 LOCAL REMOTE",
-                value::shown(other)
-            ));
-        }
+        Some(other) => return Err(ValueError::Qos(other.into())),
     };
     let prefix = |word: Option<&str>| word.filter(|word| *word != "\"\"").unwrap_or_default().to_owned();
     let (local_prefix, remote_prefix) = (prefix(words.next()), prefix(words.next()));
     if let Some(word) = words.next() {
-        return Err(format!("expected nothing behind the remote prefix, found \"{}\"", value::shown(word)));
+        return Err(ValueError::Unexpected("nothing behind the remote prefix", word.into()));
     }
     if pattern.is_empty() && (local_prefix.is_empty() || remote_prefix.is_empty()) {
-        return Err("an empty pattern needs a local and a remote topic behind it".into());
+        return Err(ValueError::EmptyPattern);
     }
     Ok((Rule { filter: pattern, local_prefix, remote_prefix, qos, ..Rule::default() }, direction))
 }
 
 /// The pattern, which stands between quotes if it has spaces, and what follows. `""` is an empty one.
-fn pattern(text: &str) -> Result<(String, &str), String> {
+fn pattern(text: &str) -> Result<(String, &str), ValueError> {
     if let Some(inside) = text.strip_prefix('"') {
-        let (pattern, rest) = inside.split_once('"').ok_or("has an opening quote without a closing one")?;
+        let (pattern, rest) = inside.split_once('"').ok_or(ValueError::OpenQuote)?;
         if !rest.is_empty() && !rest.starts_with(char::is_whitespace) {
-            return Err("has no space behind the closing quote".into());
+            return Err(ValueError::TextAfterQuote);
         }
         return Ok((pattern.to_owned(), rest));
     }
     let (pattern, rest) = text.split_once(char::is_whitespace).unwrap_or((text, ""));
-    if pattern.is_empty() { Err("has no pattern".into()) } else { Ok((pattern.to_owned(), rest)) }
+    if pattern.is_empty() { Err(ValueError::NoPattern) } else { Ok((pattern.to_owned(), rest)) }
 }
 
 #[cfg(test)]
@@ -220,7 +214,7 @@ mod tests {
     }
 
     /// Filter, local prefix, remote prefix, level, ways.
-    fn parts(value: &str) -> Result<(String, String, String, u8, &'static str), String> {
+    fn parts(value: &str) -> Result<(String, String, String, u8, &'static str), ValueError> {
         let (rule, direction) = read(&line(value))?;
         let ways = match (direction.out, direction.inbound) {
             (true, true) => "both",
@@ -266,7 +260,7 @@ mod tests {
             ("\"a out", "closing"),
             ("\"a\"b out", "closing quote"),
         ] {
-            let said = parts(text).unwrap_err();
+            let said = parts(text).unwrap_err().to_string();
             assert!(said.contains(word), "{text}: {said}");
         }
     }
@@ -279,9 +273,9 @@ mod tests {
             ..Rule::default()
         };
         assert_eq!(check(&rule("a/#", "l/"), true), Ok(()));
-        assert!(check(&rule("a/#/b", ""), true).unwrap_err().starts_with("the local filter"));
-        assert!(check(&rule("#", "l"), true).unwrap_err().contains("lack"));
-        assert!(check(&rule("$SYS/#", ""), false).unwrap_err().contains("below $SYS"));
+        assert!(check(&rule("a/#/b", ""), true).unwrap_err().what.starts_with("the local filter"));
+        assert!(check(&rule("#", "l"), true).unwrap_err().what.contains("lack"));
+        assert!(check(&rule("$SYS/#", ""), false).unwrap_err().what.contains("below $SYS"));
         assert!(check(&rule("$SYS/#", ""), true).is_ok());
     }
 }

@@ -1,14 +1,16 @@
 //! Values of options, as Mosquitto reads them.
 
+use super::error::ValueError;
+
 /// Longest value that a complaint shows.
 const SHOWN_CHARS_MAX: usize = 60;
 
 /// The first word; behind it nothing but a comment may follow.
-fn word(text: &str) -> Result<&str, String> {
+fn word(text: &str) -> Result<&str, ValueError> {
     let mut words = text.split_whitespace();
-    let first = words.next().ok_or("has no value")?;
+    let first = words.next().ok_or(ValueError::Missing)?;
     match words.next() {
-        Some(next) if !next.starts_with('#') => Err(format!("expected one word, found \"{}\"", shown(text))),
+        Some(next) if !next.starts_with('#') => Err(ValueError::Unexpected("one word", text.into())),
         _ => Ok(first),
     }
 }
@@ -24,22 +26,18 @@ pub fn shown(text: &str) -> String {
 }
 
 /// `true` or `false`, `1` or `0`.
-///
-/// # Errors
-/// What is wrong.
-pub fn boolean(text: &str) -> Result<bool, String> {
+
+pub fn boolean(text: &str) -> Result<bool, ValueError> {
     match word(text)? {
         "true" | "1" => Ok(true),
         "false" | "0" => Ok(false),
-        other => Err(format!("expected true or false, found \"{}\"", shown(other))),
+        other => Err(ValueError::Unexpected("true or false", other.into())),
     }
 }
 
 /// A whole number; as in C, `0x` begins a hexadecimal and `0` an octal one.
-///
-/// # Errors
-/// What is wrong.
-pub fn integer(text: &str) -> Result<i64, String> {
+
+pub fn integer(text: &str) -> Result<i64, ValueError> {
     let word = word(text)?;
     let (negative, digits) = match word.strip_prefix('-') {
         Some(rest) => (true, rest),
@@ -54,41 +52,34 @@ pub fn integer(text: &str) -> Result<i64, String> {
         (None, Some(rest)) if !rest.is_empty() => i64::from_str_radix(rest, 8).ok(),
         _ => digits.parse().ok(),
     };
-    let number = parsed.ok_or_else(|| format!("expected a whole number, found \"{}\"", shown(word)))?;
+    let number = parsed.ok_or_else(|| ValueError::Unexpected("a whole number", word.into()))?;
     Ok(if negative { -number } else { number })
 }
 
 /// A whole number in a range.
-///
-/// # Errors
-/// What is wrong.
-pub fn integer_in(text: &str, range: std::ops::RangeInclusive<i64>) -> Result<i64, String> {
+
+pub fn integer_in(text: &str, range: std::ops::RangeInclusive<i64>) -> Result<i64, ValueError> {
     let number = integer(text)?;
     if range.contains(&number) {
         return Ok(number);
     }
-    Err(format!("expected {} to {}, found {number}", range.start(), range.end()))
+    Err(ValueError::OutOfRange { range, found: number })
 }
 
 /// The rest of the line.
-///
-/// # Errors
-/// When there is none.
-pub fn string(text: &str) -> Result<&str, String> {
+
+pub fn string(text: &str) -> Result<&str, ValueError> {
     let text = text.trim();
-    if text.is_empty() { Err("has no value".into()) } else { Ok(text) }
+    if text.is_empty() { Err(ValueError::Missing) } else { Ok(text) }
 }
 
 /// A duration such as `14d`, in seconds.
-///
-/// # Errors
-/// What is wrong.
-pub fn duration_secs(text: &str) -> Result<u64, String> {
+
+pub fn duration_secs(text: &str) -> Result<u64, ValueError> {
     const UNITS: [(char, u64); 6] =
         [('s', 1), ('h', 3600), ('d', 86_400), ('w', 7 * 86_400), ('m', 30 * 86_400), ('y', 365 * 86_400)];
     let word = word(text)?;
-    let expected =
-        || format!("expected a number and one of s h d w m y, such as 14d, found \"{}\"", shown(word));
+    let expected = || ValueError::Unexpected("a number and one of s h d w m y, such as 14d", word.into());
     let unit = word.chars().last().ok_or_else(expected)?;
     let (_, factor) = UNITS.into_iter().find(|(known, _)| *known == unit).ok_or_else(expected)?;
     let number: u64 = word[..word.len() - unit.len_utf8()].parse().map_err(|_| expected())?;
@@ -110,7 +101,7 @@ mod tests {
         {
             assert!(integer(bad).is_err(), "{bad}");
         }
-        assert_eq!(integer_in("7", 0..=5), Err("expected 0 to 5, found 7".into()));
+        assert_eq!(integer_in("7", 0..=5).unwrap_err().to_string(), "expected 0 to 5, found 7");
     }
 
     #[test]

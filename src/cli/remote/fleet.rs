@@ -24,15 +24,15 @@ use tokio::time::{Instant, timeout};
 use crate::{EXIT_USAGE, say};
 
 /// The broker has so long to take the login.
-const LOGIN: Duration = Duration::from_secs(15);
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(15);
 /// Failures after which another try is not waited for.
 const FAILURES_MAX: u64 = 4;
 /// The broker has sent all that it keeps when nothing comes for so long.
-const QUIET: Duration = Duration::from_millis(700);
+const IDLE_TIMEOUT: Duration = Duration::from_millis(700);
 /// Somebody may write all the time.
-const GATHER: Duration = Duration::from_secs(60);
+const GATHER_TIME_MAX: Duration = Duration::from_secs(60);
 /// Time between two looks at the connection.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Which broker to ask, and how to show what the gateways say there.
 #[derive(Clone, Debug, Args)]
@@ -136,7 +136,7 @@ pub(crate) struct Login<'a> {
 }
 
 /// A word that nobody else has.
-pub(crate) fn word() -> String {
+pub(crate) fn random_id() -> String {
     format!("{:016x}", RandomState::new().hash_one(std::process::id()))
 }
 
@@ -154,7 +154,7 @@ impl Login<'_> {
             server_name: None,
             ..TlsConfig::default()
         };
-        let client_id = self.client_id.cloned().unwrap_or_else(|| format!("tidegate-fleet-{}", word()));
+        let client_id = self.client_id.cloned().unwrap_or_else(|| format!("tidegate-fleet-{}", random_id()));
         let config = LinkConfig {
             name: "fleet".into(),
             addresses: self.addresses()?,
@@ -179,9 +179,9 @@ impl Login<'_> {
 }
 
 async fn once(config: LinkConfig, args: &FleetArgs) -> anyhow::Result<ExitCode> {
-    let mut ear = listen(config, &args.topic);
-    let gathered = gather(&mut ear, args.url.len() as u32).await;
-    ear.close().await;
+    let mut subscriber = listen(config, &args.topic);
+    let gathered = gather(&mut subscriber, args.url.len() as u32).await;
+    subscriber.close().await;
     let table = gathered?;
     let now = now();
     if !args.alert.is_empty() {
@@ -194,19 +194,19 @@ async fn once(config: LinkConfig, args: &FleetArgs) -> anyhow::Result<ExitCode> 
 }
 
 /// What the first of so many brokers that answers keeps of all gateways.
-async fn gather(ear: &mut Subscriber, brokers: u32) -> anyhow::Result<Table> {
+async fn gather(subscriber: &mut Subscriber, brokers: u32) -> anyhow::Result<Table> {
     let (mut table, began) = (Table::default(), Instant::now());
     let mut quiet_since = began;
     loop {
-        if let Ok(Some(message)) = timeout(LOOK, ear.hear()).await {
+        if let Ok(Some(message)) = timeout(POLL_INTERVAL, subscriber.hear()).await {
             hear(&mut table, &message);
             quiet_since = Instant::now();
         }
-        let link = ear.status.snapshot();
+        let link = subscriber.status.snapshot();
         if link.connected_since_millis.is_none() {
             quiet_since = Instant::now();
             // Before another broker is believed, the first one is asked again.
-            if began.elapsed() > LOGIN * brokers
+            if began.elapsed() > LOGIN_TIMEOUT * brokers
                 || link.counters.failures >= FAILURES_MAX * u64::from(brokers)
             {
                 let why = link.last_error.unwrap_or_else(|| "it did not answer in time".into());
@@ -218,7 +218,7 @@ async fn gather(ear: &mut Subscriber, brokers: u32) -> anyhow::Result<Table> {
                 "the broker does not let this user read {filter}: allow it there, or log in as another user"
             );
         }
-        if quiet_since.elapsed() > QUIET || began.elapsed() > GATHER {
+        if quiet_since.elapsed() > IDLE_TIMEOUT || began.elapsed() > GATHER_TIME_MAX {
             return Ok(table);
         }
     }
@@ -248,12 +248,12 @@ async fn serve(config: LinkConfig, args: &FleetArgs, address: SocketAddr) -> any
     let listener = exporter::bind(address).await?;
     eprintln!("serving http://{address}/metrics; end with Ctrl-C");
     let seen: Shared = Arc::new(Mutex::new(FleetSnapshot::default()));
-    let mut ear = listen(config, &args.topic);
+    let mut subscriber = listen(config, &args.topic);
     let listens = async {
         let mut told = None;
         loop {
-            let message = timeout(Duration::from_secs(1), ear.hear()).await;
-            let link = ear.status.snapshot();
+            let message = timeout(Duration::from_secs(1), subscriber.hear()).await;
+            let link = subscriber.status.snapshot();
             if link.last_error != told {
                 if let Some(why) = &link.last_error {
                     eprintln!("the connection to the broker: {why}");
@@ -272,6 +272,6 @@ async fn serve(config: LinkConfig, args: &FleetArgs, address: SocketAddr) -> any
         () = listens => {}
         stopped = tokio::signal::ctrl_c() => stopped?,
     }
-    ear.close().await;
+    subscriber.close().await;
     Ok(ExitCode::SUCCESS)
 }

@@ -3,17 +3,17 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::Context;
 use clap::Args;
 use tidegate_admin::routes::log::{Line, Lines};
 use tidegate_model::refusals::text::plain;
 
+use super::decode;
 use super::local::Here;
 use super::via_upstream::FarArgs;
 use crate::say;
 
 /// Between two questions of `--follow`.
-const EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Which broker to ask, and for what.
 #[derive(Clone, Debug, Args)]
@@ -25,24 +25,24 @@ pub struct LogArgs {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    here: Here,
+    local: Here,
     #[command(flatten)]
-    far: FarArgs,
+    remote: FarArgs,
 }
 
 /// Prints the lines that the broker keeps: the last 500 from `info` up.
 pub fn log(args: &LogArgs) -> anyhow::Result<ExitCode> {
-    let reach = args.far.reach(&args.here.settings())?;
+    let admin = args.remote.reach(&args.local.settings())?;
     let mut after = 0;
     loop {
-        let body = reach.get(&format!("/api/v1/log?after={after}"))?;
-        let found: Lines = serde_json::from_str(&body).context("the answer does not fit this version")?;
+        let body = admin.get(&format!("/api/v1/log?after={after}"))?;
+        let found: Lines = decode(&body)?;
         say(&shown(&found, args.json)?)?;
         if !args.follow {
             return Ok(ExitCode::SUCCESS);
         }
         after = found.next;
-        std::thread::sleep(EVERY);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 

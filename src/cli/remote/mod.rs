@@ -14,3 +14,11 @@ pub(crate) mod store;
 pub(crate) mod via_upstream;
 pub(crate) mod watch;
 pub(crate) mod why;
+
+use anyhow::Context;
+use serde::de::DeserializeOwned;
+
+/// Parses a JSON response of the admin interface.
+pub(crate) fn decode<T: DeserializeOwned>(body: &str) -> anyhow::Result<T> {
+    serde_json::from_str(body).context("the answer does not fit this version")
+}

@@ -2,12 +2,12 @@
 
 use std::process::ExitCode;
 
-use anyhow::Context;
 use clap::Args;
 use serde_json::{Value, json};
 use tidegate_admin::client;
 use tidegate_model::refusals::text::plain;
 
+use super::decode;
 use super::local::Here;
 use crate::say;
 
@@ -31,16 +31,16 @@ pub struct PublishArgs {
     #[arg(long)]
     retain: bool,
     #[command(flatten)]
-    here: Here,
+    local: Here,
 }
 
 /// Publishes, and says whether anybody has subscribed.
 pub fn publish(args: &PublishArgs) -> anyhow::Result<ExitCode> {
-    let socket = args.here.socket()?;
+    let socket = args.local.socket()?;
     let draft = json!({ "topic": args.topic, "text": args.text, "retain": args.retain });
     let answer = client::post_text(&socket, "/api/v1/publish", &draft.to_string());
     let answer = answer.map_err(|error| anyhow::anyhow!(error.sentence()))?;
-    let answer: Value = serde_json::from_str(&answer).context("the answer does not fit this version")?;
+    let answer: Value = decode(&answer)?;
     let topic = plain(&args.topic, TOPIC_BYTES_MAX);
     say(&match answer["subscribed"].as_bool() {
         Some(true) => format!("Published to {topic}.\n"),

@@ -3,15 +3,16 @@
 use std::fmt::Write as _;
 use std::process::ExitCode;
 
-use anyhow::{Context, anyhow};
+use anyhow::anyhow;
 use clap::{Args, Subcommand};
 use tidegate_admin::client;
 use tidegate_admin::request::messages::{Kept, KeptPart};
 use tidegate_model::refusals::text::plain;
-use tidegate_model::text::percent;
+use tidegate_model::text::url::encode_segment;
 
+use super::decode;
 use super::local::Here;
-use super::watch::safe;
+use super::watch::{payload, safe};
 use crate::say;
 use crate::text::utc;
 
@@ -26,7 +27,7 @@ pub struct RetainedArgs {
     #[command(subcommand)]
     what: RetainedJob,
     #[command(flatten)]
-    here: Here,
+    local: Here,
 }
 
 #[derive(Clone, Debug, Subcommand)]
@@ -49,24 +50,25 @@ enum RetainedJob {
 
 /// `tidegate retained`.
 pub fn retained(args: &RetainedArgs) -> anyhow::Result<ExitCode> {
-    let socket = args.here.socket()?;
+    let socket = args.local.socket()?;
     match &args.what {
         RetainedJob::Delete { topic } => {
-            let path = format!("/api/v1/retained?topic={}", percent(topic));
+            let path = format!("/api/v1/retained?topic={}", encode_segment(topic));
             client::delete(&socket, &path).map_err(|error| anyhow!(error.sentence()))?;
             say("It is deleted.\n")?;
         }
         RetainedJob::List { filter, json } => {
             let mut after = String::new();
             loop {
-                let path =
-                    format!("/api/v1/retained?filter={}&limit={PART_MESSAGES}{after}", percent(filter));
+                let path = format!(
+                    "/api/v1/retained?filter={}&limit={PART_MESSAGES}{after}",
+                    encode_segment(filter)
+                );
                 let body = client::get(&socket, &path).map_err(|error| anyhow!(error.sentence()))?;
-                let found: KeptPart =
-                    serde_json::from_str(&body).context("the answer does not fit this version")?;
+                let found: KeptPart = decode(&body)?;
                 say(&shown(&found.retained, *json)?)?;
                 let Some(next) = found.next else { break };
-                after = format!("&after={}", percent(&next));
+                after = format!("&after={}", encode_segment(&next));
             }
         }
     }
@@ -81,11 +83,7 @@ fn shown(messages: &[Kept], json: bool) -> anyhow::Result<String> {
             out.push('\n');
             continue;
         }
-        let text = match (&message.text, &message.hex) {
-            (Some(text), _) => text.replace(['\n', '\r', '\t'], " "),
-            (None, Some(hex)) => format!("0x{hex}"),
-            (None, None) => String::new(),
-        };
+        let text = payload(message.text.as_deref(), message.hex.as_deref());
         let (topic, text) = (plain(&message.topic, 400), plain(&text, TEXT_BYTES_MAX));
         let _ = writeln!(out, "{}  {topic}  {} B  {text}", utc(message.at), message.bytes);
     }

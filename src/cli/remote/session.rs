@@ -5,20 +5,25 @@ use std::io::{BufRead, IsTerminal, stdin};
 use std::path::Path;
 use std::process::ExitCode;
 
-use anyhow::{Context, bail};
+use anyhow::bail;
 use clap::{Args, Subcommand};
 use tidegate_admin::client;
 use tidegate_admin::report::table::{bytes, duration};
 use tidegate_admin::request::clients::{CLIENTS_LISTED_MAX, Client, ClientEnvelope, ClientResponse};
 use tidegate_model::refusals::text::plain;
-use tidegate_model::text::percent;
+use tidegate_model::text::table::Column::{Left, Right};
+use tidegate_model::text::table::{Table, width};
+use tidegate_model::text::url::encode_segment;
 
+use super::decode;
 use super::local::Here;
 use crate::say;
 use crate::text::counted;
 
 /// Longest client identifier that has the rest of its line beside it.
 const NAME_CHARS_MAX: usize = 30;
+const SESSIONS: Table<'_> =
+    Table { columns: &[Left(NAME_CHARS_MAX), Left(15), Right(9), Right(10), Right(12)], gap: 1 };
 /// Bytes of a client identifier that are shown.
 const LINE_BYTES_MAX: usize = 400;
 
@@ -31,7 +36,7 @@ pub struct SessionArgs {
     #[arg(long, global = true)]
     json: bool,
     #[command(flatten)]
-    here: Here,
+    local: Here,
 }
 
 #[derive(Clone, Debug, Subcommand)]
@@ -55,11 +60,11 @@ enum SessionJob {
 
 /// `tidegate session`.
 pub fn session(args: &SessionArgs) -> anyhow::Result<ExitCode> {
-    let socket = args.here.socket()?;
+    let socket = args.local.socket()?;
     let body = match &args.what {
         SessionJob::List => client::get(&socket, "/api/v1/clients")?,
         SessionJob::Disconnect { client } => {
-            let path = format!("/api/v1/clients/{}/disconnect", percent(client));
+            let path = format!("/api/v1/clients/{}/disconnect", encode_segment(client));
             client::post(&socket, &path).map_err(|error| told("nothing was done", error))?
         }
         SessionJob::End { client, yes } => match end(&socket, client, *yes)? {
@@ -84,14 +89,13 @@ pub fn session(args: &SessionArgs) -> anyhow::Result<ExitCode> {
 }
 
 fn read(body: &str) -> anyhow::Result<ClientResponse> {
-    let framed: ClientEnvelope =
-        serde_json::from_str(body).context("the answer does not fit this version")?;
-    Ok(framed.answer)
+    let envelope: ClientEnvelope = decode(body)?;
+    Ok(envelope.answer)
 }
 
 /// `None`: the person at the terminal does not want it.
 fn end(socket: &Path, name: &str, yes: bool) -> anyhow::Result<Option<String>> {
-    let path = format!("/api/v1/clients/{}", percent(name));
+    let path = format!("/api/v1/clients/{}", encode_segment(name));
     let ClientResponse::Client(known) = read(&client::get(socket, &path)?)? else {
         bail!("an unexpected answer")
     };
@@ -128,8 +132,7 @@ fn told(what: &str, error: client::ClientError) -> anyhow::Error {
 }
 
 fn table(clients: &[Client]) -> String {
-    let mut out =
-        format!("{:<30} {:<15} {:>9} {:>10} {:>12}\n", "CLIENT", "STATE", "WAITING", "SIZE", "OLDEST");
+    let mut out = SESSIONS.row(&[&"CLIENT", &"STATE", &"WAITING", &"SIZE", &"OLDEST"]) + "\n";
     for client in clients {
         let state = match (client.connected, client.link) {
             (true, true) => "link",
@@ -138,7 +141,7 @@ fn table(clients: &[Client]) -> String {
         };
         let oldest = client.oldest_ms.map_or_else(|| "-".to_owned(), duration);
         let name = plain(&client.client, LINE_BYTES_MAX);
-        let name = match name.chars().count() > NAME_CHARS_MAX {
+        let name = match width(&name) > NAME_CHARS_MAX {
             true => {
                 // It stays whole, because `session end` asks for it.
                 let _ = writeln!(out, "{name}");
@@ -147,7 +150,7 @@ fn table(clients: &[Client]) -> String {
             false => &*name,
         };
         let (waiting, size) = (client.waiting, bytes(client.waiting_bytes));
-        let _ = writeln!(out, "{name:<30} {state:<15} {waiting:>9} {size:>10} {oldest:>12}");
+        let _ = writeln!(out, "{}", SESSIONS.row(&[&name, &state, &waiting, &size, &oldest]));
     }
     if clients.len() == CLIENTS_LISTED_MAX {
         out += "There are more. These are the ones for which the most waits.\n";

@@ -13,6 +13,7 @@ use tidegate_admin::client::{self, ClientError};
 use tidegate_admin::routes::store::{
     Job, acknowledge_in, backup_in, compact_in, folder_of, stats_of, verification,
 };
+use tidegate_model::text::url::encode;
 use tidegate_settings::Settings;
 use tidegate_store::restore;
 use tidegate_store::{Store, StoreError, StoreOptions, StoreTools, verify_file};
@@ -20,17 +21,17 @@ use tidegate_store::{Store, StoreError, StoreOptions, StoreTools, verify_file};
 use crate::{EXIT_FAILURE, SettingsArgs, say};
 
 /// How often a running broker is asked whether its job has ended.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What to do with the store of which broker.
 #[derive(Clone, Debug, Args)]
 pub struct StoreArgs {
     #[command(subcommand)]
-    what: What,
+    what: StoreCommand,
 }
 
 #[derive(Clone, Debug, Subcommand)]
-enum What {
+enum StoreCommand {
     /// Prints all counters of the store; without a running broker those of a fresh opening.
     Stats(SettingsArgs),
     /// Reads everything and compares it with what is counted; fails when something does not fit. Changes
@@ -79,7 +80,7 @@ pub fn store(args: &StoreArgs) -> anyhow::Result<ExitCode> {
     Ok(if bad { ExitCode::from(EXIT_FAILURE) } else { ExitCode::SUCCESS })
 }
 
-impl What {
+impl StoreCommand {
     fn settings(&self) -> &SettingsArgs {
         match self {
             Self::Stats(settings) | Self::Verify(settings) | Self::Compact(settings) => settings,
@@ -89,23 +90,23 @@ impl What {
     }
 }
 
-fn online(socket: &Path, what: &What) -> anyhow::Result<Value> {
+fn online(socket: &Path, what: &StoreCommand) -> anyhow::Result<Value> {
     let path = match what {
-        What::Stats(_) => return Ok(serde_json::from_str(&client::get(socket, "/store/stats")?)?),
-        What::Verify(_) => "/store/verify".to_owned(),
-        What::Compact(_) => "/store/compact".to_owned(),
-        What::Acknowledge(_) => "/store/acknowledge".to_owned(),
-        What::Restore { .. } => {
+        StoreCommand::Stats(_) => return Ok(serde_json::from_str(&client::get(socket, "/store/stats")?)?),
+        StoreCommand::Verify(_) => "/store/verify".to_owned(),
+        StoreCommand::Compact(_) => "/store/compact".to_owned(),
+        StoreCommand::Acknowledge(_) => "/store/acknowledge".to_owned(),
+        StoreCommand::Restore { .. } => {
             client::get(socket, "/store/stats")?;
             bail!("the gateway runs: stop it first (sudo systemctl stop tidegate). Nothing was replaced");
         }
         // A broker has another current folder.
-        What::Backup { to, .. } => {
+        StoreCommand::Backup { to, .. } => {
             let to = std::path::absolute(to)?;
             let folder = folder_of(&to).map(|id| format!("&folder={id}")).unwrap_or_default();
-            format!("/store/backup?to={}{folder}", percent(&to))
+            format!("/store/backup?to={}{folder}", encode(to.as_os_str().as_encoded_bytes()))
         }
-        What::Forget { name, .. } => {
+        StoreCommand::Forget { name, .. } => {
             client::get(socket, "/store/stats")?;
             bail!(
                 "the gateway runs, and its queues count these messages: stop it first (sudo systemctl stop tidegate), then `tidegate store forget {name}`, \
@@ -121,41 +122,29 @@ fn online(socket: &Path, what: &What) -> anyhow::Result<Value> {
         })?;
         let job: Job = serde_json::from_str(&answer)?;
         match (job.running, job.result, job.error) {
-            (true, ..) => std::thread::sleep(LOOK_EVERY),
+            (true, ..) => std::thread::sleep(POLL_INTERVAL),
             (false, Some(result), _) => return Ok(result),
             (false, None, error) => bail!("{}: {}", job.name, error.unwrap_or_default()),
         }
     }
 }
 
-/// Everything but letters and digits as %XX.
-fn percent(path: &Path) -> String {
-    use std::os::unix::ffi::OsStrExt;
-    let mut out = String::new();
-    for byte in path.as_os_str().as_bytes() {
-        if byte.is_ascii_alphanumeric() || b"/._-".contains(byte) {
-            out.push(char::from(*byte));
-        } else {
-            out.push_str(&format!("%{byte:02X}"));
-        }
-    }
-    out
-}
-
-fn offline(settings: &Settings, what: &What) -> anyhow::Result<Value> {
+fn offline(settings: &Settings, what: &StoreCommand) -> anyhow::Result<Value> {
     let options = StoreOptions::new(settings.store_path.clone(), &settings.limits);
     let passwords = &settings.access.page_file;
     match what {
-        What::Verify(_) => Ok(verification(&verify_file(&options).with_context(|| cannot_open(&options))?)),
-        What::Restore { from, .. } => restore_from(from, &options, passwords),
-        What::Stats(_) => with_store(options, |tools| Ok(stats_of(tools))),
-        What::Acknowledge(_) => with_store(options, acknowledge_in),
-        What::Compact(_) => with_store(options, compact_in),
-        What::Backup { to, .. } => {
+        StoreCommand::Verify(_) => {
+            Ok(verification(&verify_file(&options).with_context(|| cannot_open(&options))?))
+        }
+        StoreCommand::Restore { from, .. } => restore_from(from, &options, passwords),
+        StoreCommand::Stats(_) => with_store(options, |tools| Ok(stats_of(tools))),
+        StoreCommand::Acknowledge(_) => with_store(options, acknowledge_in),
+        StoreCommand::Compact(_) => with_store(options, compact_in),
+        StoreCommand::Backup { to, .. } => {
             let to = std::path::absolute(to)?;
             with_store(options, |tools| backup_in(tools, &to, passwords))
         }
-        What::Forget { name, .. } => with_store(options, |tools| {
+        StoreCommand::Forget { name, .. } => with_store(options, |tools| {
             tools.forget(name).map(|messages| json!({ "backlog": name, "messages_given_up": messages }))
         }),
     }

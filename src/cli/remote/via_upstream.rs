@@ -8,7 +8,7 @@ use clap::Args;
 use tidegate_admin::client::{self, ClientError};
 use tidegate_admin::fleet::requester::Gateway;
 
-use super::fleet::{Login, check_topic, word};
+use super::fleet::{Login, check_topic, random_id};
 use crate::SettingsArgs;
 
 /// HTTP status of an answer.
@@ -55,9 +55,9 @@ pub enum Reach {
 
 impl FarArgs {
     /// The gateway far away, if one is named, or the one whose settings these are.
-    pub fn reach(&self, here: &SettingsArgs) -> anyhow::Result<Reach> {
+    pub fn reach(&self, local: &SettingsArgs) -> anyhow::Result<Reach> {
         let (Some(name), Some(url)) = (&self.gateway, &self.via) else {
-            return Ok(Reach::Here(here.load()?.settings.admin.socket));
+            return Ok(Reach::Here(local.load()?.settings.admin.socket));
         };
         check_topic(&self.topic)?;
         if name.is_empty() || name.contains(['/', '+', '#']) {
@@ -87,7 +87,7 @@ impl Reach {
             Self::Far(gateway) => gateway,
         };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let answer = runtime.block_on(gateway.get(path, &word()));
+        let answer = runtime.block_on(gateway.get(path, &random_id()));
         // A name lookup that hangs is not waited for.
         runtime.shutdown_background();
         match answer {

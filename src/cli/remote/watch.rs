@@ -2,14 +2,14 @@
 
 use std::process::ExitCode;
 
-use anyhow::Context;
 use clap::Args;
 use serde_json::Value;
 use tidegate_admin::client::follow::follow;
 use tidegate_admin::request::messages::Passed;
 use tidegate_model::refusals::text::plain;
-use tidegate_model::text::percent;
+use tidegate_model::text::url::encode_segment;
 
+use super::decode;
 use super::local::Here;
 use crate::{say, text};
 
@@ -33,13 +33,13 @@ pub struct WatchArgs {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    here: Here,
+    local: Here,
 }
 
 /// Prints what the running broker sees.
 pub fn watch(args: &WatchArgs) -> anyhow::Result<ExitCode> {
-    let socket = args.here.socket()?;
-    let path = format!("/api/v1/watch?filter={}", percent(&args.filter));
+    let socket = args.local.socket()?;
+    let path = format!("/api/v1/watch?filter={}", encode_segment(&args.filter));
     let mut answer = follow(&socket, &path).map_err(|error| anyhow::anyhow!(error.sentence()))?;
     eprintln!("tidegate: watching {}", plain(&args.filter, 200));
     let mut event = String::new();
@@ -66,19 +66,24 @@ pub(crate) fn safe(json: &str) -> String {
     json.chars().map(safe).collect()
 }
 
+/// The start of a payload on one line.
+pub(crate) fn payload(text: Option<&str>, hex: Option<&str>) -> String {
+    match (text, hex) {
+        (Some(text), _) => text.replace(['\n', '\r', '\t'], " "),
+        (None, Some(hex)) => format!("0x{hex}"),
+        (None, None) => String::new(),
+    }
+}
+
 fn shown(event: &str, data: &str) -> anyhow::Result<String> {
     if event == "skipped" {
         let skipped: Value = serde_json::from_str(data)?;
         return Ok(format!("skipped: {}\n", skipped["skipped"]));
     }
-    let message: Passed = serde_json::from_str(data).context("the answer does not fit this version")?;
+    let message: Passed = decode(data)?;
     let time = text::utc(message.at);
     let client = message.client.as_deref().unwrap_or("(a will)");
-    let text = match (&message.text, &message.hex) {
-        (Some(text), _) => text.replace(['\n', '\r', '\t'], " "),
-        (None, Some(hex)) => format!("0x{hex}"),
-        (None, None) => String::new(),
-    };
+    let text = payload(message.text.as_deref(), message.hex.as_deref());
     let (topic, text) = (plain(&message.topic, 400), plain(&text, TEXT_BYTES_MAX));
     let (client, bytes) = (plain(client, 60), message.bytes);
     Ok(format!("{}  {client}  {topic}  {bytes} B  {text}\n", time.split(' ').nth(1).unwrap_or(&time)))

@@ -2,14 +2,15 @@
 
 use std::process::ExitCode;
 
-use anyhow::{Context, bail};
+use anyhow::bail;
 use clap::Args;
 use tidegate_admin::report::refused::Refused;
 use tidegate_admin::report::table::{bytes, duration};
 use tidegate_admin::request::clients::{Client, ClientDetails, ClientEnvelope, ClientResponse};
 use tidegate_model::refusals::text::plain;
-use tidegate_model::text::percent;
+use tidegate_model::text::url::encode_segment;
 
+use super::decode;
 use super::local::Here;
 use super::via_upstream::FarArgs;
 use crate::say;
@@ -26,30 +27,29 @@ pub struct WhyArgs {
     /// A client identifier or a user name; without it, whoever was turned away lately.
     name: Option<String>,
     #[command(flatten)]
-    here: Here,
+    local: Here,
     /// Prints the answer as it comes, for programs.
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    far: FarArgs,
+    remote: FarArgs,
 }
 
 /// Asks the running broker and says what it knows.
 pub fn why(args: &WhyArgs) -> anyhow::Result<ExitCode> {
     let path = match &args.name {
-        Some(name) => format!("/api/v1/clients/{}", percent(name)),
+        Some(name) => format!("/api/v1/clients/{}", encode_segment(name)),
         None => "/api/v1/refused".to_owned(),
     };
-    let body = args.far.reach(&args.here.settings())?.get(&path)?;
+    let body = args.remote.reach(&args.local.settings())?.get(&path)?;
     if args.json {
         say(&format!("{body}\n"))?;
         return Ok(ExitCode::SUCCESS);
     }
-    let framed: ClientEnvelope =
-        serde_json::from_str(&body).context("the answer does not fit this version")?;
-    let text = match (&framed.answer, &args.name) {
-        (ClientResponse::Refused(refused), _) => lately(refused, framed.now),
-        (ClientResponse::Client(known), Some(name)) => about(name, known, framed.now),
+    let envelope: ClientEnvelope = decode(&body)?;
+    let text = match (&envelope.answer, &args.name) {
+        (ClientResponse::Refused(refused), _) => lately(refused, envelope.now),
+        (ClientResponse::Client(known), Some(name)) => about(name, known, envelope.now),
         _ => bail!("an unexpected answer"),
     };
     say(&text)?;
@@ -64,7 +64,7 @@ fn lately(refused: &[Refused], now: u64) -> String {
     entries.join("\n")
 }
 
-fn entry(refused: &Refused, now: u64) -> String {
+pub(crate) fn entry(refused: &Refused, now: u64) -> String {
     let times = times(refused.count, refused.first, refused.last, now);
     [wrapped(&refused.text, 0), wrapped(&times, 2), wrapped(&refused.hint, 2)].concat()
 }

@@ -16,11 +16,11 @@ use crate::{EXIT_FAILURE, SettingsArgs, say};
 #[derive(Clone, Debug, Args)]
 pub struct AclArgs {
     #[command(subcommand)]
-    what: What,
+    what: AclCommand,
 }
 
 #[derive(Clone, Debug, Subcommand)]
-enum What {
+enum AclCommand {
     /// Says whether a client may do something, which rule decides, and why. Fails when it may not.
     Explain(ExplainArgs),
 }
@@ -57,7 +57,7 @@ enum ActionArg {
 
 /// Answers a question about the rules of a configuration, as a broker that runs with them would.
 pub fn acl(args: &AclArgs) -> anyhow::Result<ExitCode> {
-    let What::Explain(args) = &args.what;
+    let AclCommand::Explain(args) = &args.what;
     let settings = args.settings.load()?.settings;
     let (explanation, notes) = answer(args, &settings)?;
     let code = if explanation.allowed { 0 } else { EXIT_FAILURE };
@@ -78,7 +78,7 @@ pub fn acl(args: &AclArgs) -> anyhow::Result<ExitCode> {
 
 fn answer(args: &ExplainArgs, settings: &Settings) -> anyhow::Result<(Explanation, Vec<String>)> {
     let user = (args.user != "-").then_some(args.user.as_str());
-    let question = AclQuery {
+    let query = AclQuery {
         user,
         client: &args.client,
         action: match args.action {
@@ -88,10 +88,10 @@ fn answer(args: &ExplainArgs, settings: &Settings) -> anyhow::Result<(Explanatio
         },
         topic: &args.topic,
     };
-    if question.action != Action::Subscribe && question.topic.contains(['+', '#']) {
+    if query.action != Action::Subscribe && query.topic.contains(['+', '#']) {
         bail!(
             "denied whatever the rules say: \"{}\" contains a wildcard; ask for one topic, or with \"subscribe\"",
-            question.topic
+            query.topic
         );
     }
     let file = settings.access.rules()?;
@@ -104,7 +104,7 @@ fn answer(args: &ExplainArgs, settings: &Settings) -> anyhow::Result<(Explanatio
     let rules = file.unwrap_or_else(|| Arc::new(RuleSet::empty("", true)));
     notes.extend(passed_over(&rules, user, &args.client));
     let rights = Rights::new(&rules, user, &args.client, None);
-    let explanation = explain(&rights, &question, &settings.limits)
+    let explanation = explain(&rights, &query, &settings.limits)
         .with_context(|| format!("denied whatever the rules say: \"{}\"", args.topic))?;
     Ok((explanation, notes))
 }

@@ -19,11 +19,11 @@ const TOPIC_BYTES_MAX: usize = 256;
 #[derive(Clone, Debug, Args)]
 pub struct BridgeArgs {
     #[command(subcommand)]
-    question: Question,
+    command: BridgeCommand,
 }
 
 #[derive(Clone, Debug, Subcommand)]
-enum Question {
+enum BridgeCommand {
     /// Says which central broker gets a topic, and which ones stand in for it, in their order.
     Where {
         /// The topic here, such as sensors/a.
@@ -35,7 +35,7 @@ enum Question {
 
 /// Answers.
 pub fn bridge(args: &BridgeArgs) -> anyhow::Result<ExitCode> {
-    let Question::Where { topic, settings } = &args.question;
+    let BridgeCommand::Where { topic, settings } = &args.command;
     let settings = settings.load()?.settings;
     let shown = plain(topic, TOPIC_BYTES_MAX);
     if let Err(error) = topic::check_name(topic, &settings.limits) {

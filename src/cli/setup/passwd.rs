@@ -122,7 +122,7 @@ pub fn passwd(args: &PasswdArgs) -> anyhow::Result<ExitCode> {
     let target = followed(&args.file);
     let _until_written = lock(&target)?;
     let mut lines = Lines::read(&args.file)?;
-    let wish = wish(args);
+    let hash_options = hash_options(args);
     let told = match (&args.user, new) {
         (Some(user), None) => {
             if !lines.remove(user) {
@@ -132,11 +132,11 @@ pub fn passwd(args: &PasswdArgs) -> anyhow::Result<ExitCode> {
         }
         (Some(user), Some(new)) => {
             let verb = if lines.place(user).is_some() { "changed" } else { "set" };
-            let tally = lines.set_all(&new, wish)?;
+            let tally = lines.set_all(&new, hash_options)?;
             format!("password of user \"{user}\" {verb}{}\n", tally.about_scram(true))
         }
         (None, new) => {
-            let tally = lines.set_all(&new.unwrap_or_default(), wish)?;
+            let tally = lines.set_all(&new.unwrap_or_default(), hash_options)?;
             format!("passwords of {} users set{}\n", tally.set, tally.about_scram(false))
         }
     };
@@ -166,7 +166,7 @@ fn overruled(file: &Path, users: &[String]) -> Option<String> {
     })
 }
 
-fn wish(args: &PasswdArgs) -> HashOptions {
+fn hash_options(args: &PasswdArgs) -> HashOptions {
     match NonZeroU32::new(args.iterations) {
         Some(iterations) if args.scram => HashOptions::Always(Kind::Scram(iterations)),
         _ if args.no_scram => HashOptions::Always(Kind::Argon2),
@@ -180,7 +180,7 @@ fn new_passwords(args: &PasswdArgs) -> anyhow::Result<Option<Vec<(String, String
         Some(_) if args.delete => Ok(None),
         Some(user) => {
             check_name(user)?;
-            let password = ask()?;
+            let password = read_password()?;
             check_password(&password)?;
             Ok(Some(vec![(user.clone(), password)]))
         }
@@ -254,7 +254,7 @@ pub(crate) fn new_file(user: &str, password: &str) -> anyhow::Result<String> {
 }
 
 /// Asks on the terminal, without showing what is typed, or reads a line.
-fn ask() -> anyhow::Result<String> {
+fn read_password() -> anyhow::Result<String> {
     let stdin = io::stdin();
     if !stdin.is_terminal() {
         return line();
@@ -345,18 +345,20 @@ impl Lines {
     }
 
     /// Sets passwords, each as its user's was stored before unless the wish is another.
-    fn set_all(&mut self, new: &[(String, String)], wish: HashOptions) -> anyhow::Result<Tally> {
+    fn set_all(&mut self, new: &[(String, String)], hash_options: HashOptions) -> anyhow::Result<Tally> {
         let mut tally = Tally { set: new.len(), ..Tally::default() };
         for (user, password) in new {
             let before = self.scram(user);
-            let kind = match (wish, before) {
+            let kind = match (hash_options, before) {
                 (HashOptions::Always(kind), _) => kind,
                 (HashOptions::AsBefore, Some(iterations)) => Kind::Scram(iterations),
                 (HashOptions::AsBefore, None) => Kind::Argon2,
             };
             match (kind, before) {
                 (Kind::Argon2, Some(_)) => tally.lost_scram += 1,
-                (Kind::Scram(_), Some(_)) if matches!(wish, HashOptions::AsBefore) => tally.kept_scram += 1,
+                (Kind::Scram(_), Some(_)) if matches!(hash_options, HashOptions::AsBefore) => {
+                    tally.kept_scram += 1
+                }
                 _ => {}
             }
             if kind != Kind::Argon2 {
@@ -444,8 +446,8 @@ mod tests {
 
     use super::*;
 
-    fn set(lines: &mut Lines, text: &str, wish: HashOptions) -> Tally {
-        lines.set_all(&batch(text.as_bytes()).unwrap(), wish).unwrap()
+    fn set(lines: &mut Lines, text: &str, hash_options: HashOptions) -> Tally {
+        lines.set_all(&batch(text.as_bytes()).unwrap(), hash_options).unwrap()
     }
 
     fn scram() -> HashOptions {

@@ -3,12 +3,13 @@
 use tidegate_admin::report::status::HealthState;
 use tidegate_admin::report::table::bytes;
 use tidegate_model::refusals::text::{grouped, plain};
+use tidegate_model::text::table::cut;
 use tidegate_model::text::{counted, span};
 
 use super::screen::{List, Snapshot, SnapshotQuery};
-use super::table::{Row, cut, fit, line, rate, sort};
+use super::table::{Row, fit, line, rate, sort};
 use super::terminal::{Key, Line, Style};
-use super::views::{View, closer, deed, rows};
+use super::views::{View, action, details, rows};
 
 /// Characters of what is looked for.
 const FIND_CHARS_MAX: usize = 60;
@@ -45,13 +46,13 @@ pub enum Subject {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Nothing but another drawing.
-    On,
+    Redraw,
     /// Another look at once.
-    Look,
+    Refresh,
     /// The end.
-    Leave,
+    Quit,
     /// This is to be read.
-    Closer(Subject),
+    Details(Subject),
     /// This is to be done.
     Do(TopAction),
 }
@@ -63,7 +64,7 @@ enum Mode {
     /// Somebody types what to look for.
     Finding,
     /// A question waits for its answer.
-    Asking(TopAction, String),
+    Confirming(TopAction, String),
     /// A text is shown.
     Reading(Vec<String>),
 }
@@ -81,7 +82,7 @@ pub struct App {
     is_paused: bool,
     mode: Mode,
     note: String,
-    look: Snapshot,
+    snapshot: Snapshot,
 }
 
 impl App {
@@ -96,7 +97,7 @@ impl App {
     }
 
     /// What the next look has to bring, for so many lines.
-    pub fn wish(&self, lines: usize) -> SnapshotQuery {
+    pub fn query(&self, lines: usize) -> SnapshotQuery {
         let sort = match self.view.columns()[self.column()].name {
             "WAITS" => "waiting",
             "LAST" => "last",
@@ -111,8 +112,8 @@ impl App {
     }
 
     /// The gateway has answered.
-    pub fn take(&mut self, look: Snapshot) {
-        self.look = look;
+    pub fn take(&mut self, snapshot: Snapshot) {
+        self.snapshot = snapshot;
     }
 
     /// Says something below the list, until the next key.
@@ -129,16 +130,16 @@ impl App {
     /// A key was pressed.
     pub fn press(&mut self, key: Key) -> Step {
         if key == Key::Stop {
-            return Step::Leave;
+            return Step::Quit;
         }
         self.note.clear();
         match std::mem::take(&mut self.mode) {
             Mode::List => self.press_in_list(key),
-            Mode::Reading(_) => Step::On,
-            Mode::Asking(deed, _) if matches!(key, Key::Char('y' | 'Y')) => Step::Do(deed),
-            Mode::Asking(..) => {
+            Mode::Reading(_) => Step::Redraw,
+            Mode::Confirming(action, _) if matches!(key, Key::Char('y' | 'Y')) => Step::Do(action),
+            Mode::Confirming(..) => {
                 self.note = "Nothing was done.".to_owned();
-                Step::On
+                Step::Redraw
             }
             Mode::Finding => self.press_in_find(key),
         }
@@ -151,45 +152,45 @@ impl App {
             Key::Back => drop(self.find.pop()),
             Key::Enter => self.mode = Mode::List,
             Key::Escape => (self.mode, self.find) = (Mode::List, String::new()),
-            _ => return Step::On,
+            _ => return Step::Redraw,
         }
         self.chosen = None;
-        Step::Look
+        Step::Refresh
     }
 
     fn press_in_list(&mut self, key: Key) -> Step {
         match key {
-            Key::Char('q') => return Step::Leave,
+            Key::Char('q') => return Step::Quit,
             Key::Char('p') => self.is_paused = !self.is_paused,
             Key::Char('/') => (self.mode, self.find) = (Mode::Finding, String::new()),
             Key::Char('s') => {
                 self.sort = (self.sort + 1) % self.view.sorts().len();
                 self.note = format!("Sorted by {}.", self.view.columns()[self.column()].name);
-                return Step::Look;
+                return Step::Refresh;
             }
             Key::Char(digit @ '1'..='5') => {
                 self.view = View::ALL[digit as usize - '1' as usize];
                 (self.sort, self.chosen, self.find) = (0, None, String::new());
-                self.look.list = List::Links;
-                return Step::Look;
+                self.snapshot.list = List::Links;
+                return Step::Refresh;
             }
             Key::Up | Key::Char('k') => self.choose(|place| place.saturating_sub(1)),
             Key::Down | Key::Char('j') => self.choose(|place| place + 1),
             Key::Escape => self.find.clear(),
             Key::Enter => {
-                let subject = self.subject().map(|subject| closer(&self.look, &subject));
-                return subject.map_or(Step::On, Step::Closer);
+                let subject = self.subject().map(|subject| details(&self.snapshot, &subject));
+                return subject.map_or(Step::Redraw, Step::Details);
             }
-            Key::Char(key @ ('d' | 'r')) => self.ask(key),
+            Key::Char(key @ ('d' | 'r')) => self.confirm(key),
             _ => {}
         }
-        Step::On
+        Step::Redraw
     }
 
-    fn ask(&mut self, key: char) {
-        let found = self.subject().and_then(|subject| deed(&self.look, &subject, key));
+    fn confirm(&mut self, key: char) {
+        let found = self.subject().and_then(|subject| action(&self.snapshot, &subject, key));
         match found {
-            Some((deed, question)) => self.mode = Mode::Asking(deed, question),
+            Some((action, question)) => self.mode = Mode::Confirming(action, question),
             None if key == 'd' => self.note = "Choose a device first: 1, then the arrows.".to_owned(),
             None => {}
         }
@@ -215,7 +216,7 @@ impl App {
     /// The list has come that the view shows.
     fn has_list(&self) -> bool {
         matches!(
-            (self.view, &self.look.list),
+            (self.view, &self.snapshot.list),
             (View::Devices, List::Devices(_))
                 | (View::Queues, List::Queues(_))
                 | (View::Topics, List::Topics(Some(_)))
@@ -229,7 +230,7 @@ impl App {
             return Vec::new();
         }
         let find = self.find.to_lowercase();
-        let mut rows = rows(&self.look);
+        let mut rows = rows(&self.snapshot);
         // Devices are found by their users too, which are not shown.
         if self.view != View::Devices {
             rows.retain(|row| row.subject.to_lowercase().contains(&find));
@@ -270,7 +271,7 @@ impl App {
     fn bottom(&self) -> String {
         let keys = if self.view == View::Links { LINK_KEYS } else { KEYS };
         match &self.mode {
-            Mode::Asking(_, question) => format!("{question} y/n"),
+            Mode::Confirming(_, question) => format!("{question} y/n"),
             Mode::Finding => format!("Find: {}_  Enter keeps it, Escape ends it", self.find),
             _ if !self.note.is_empty() => plain(&self.note, 400).into(),
             _ if self.is_paused => format!("PAUSED  {keys}"),
@@ -309,7 +310,7 @@ impl App {
 
     /// How the gateway is, in two lines.
     fn figures(&self) -> Vec<String> {
-        let (overview, pace) = (&self.look.overview, self.look.pace);
+        let (overview, rates) = (&self.snapshot.overview, self.snapshot.rates);
         let (flow, process) = (&overview.flow, &overview.process);
         let away = overview.links.iter().filter(|link| link.state == "away").map(|link| link.since).min();
         let state = match (away, overview.health.state) {
@@ -317,7 +318,7 @@ impl App {
             (None, HealthState::Ready) => "well".to_owned(),
             (None, state) => state.as_str().replace('_', " "),
         };
-        let growth = pace.waiting.filter(|growth| growth.abs() >= 0.05);
+        let growth = rates.waiting.filter(|growth| growth.abs() >= 0.05);
         let growth = growth.map_or_else(String::new, |growth| {
             format!(" ({}{}/s)", if growth > 0.0 { "+" } else { "-" }, rate(growth.abs()))
         });
@@ -338,9 +339,9 @@ impl App {
             Some(format!("out {}/s", per_s(flow.out_per_s))),
             Some(format!("dropped {}", grouped(flow.dropped))),
             Some(counted(flow.devices, "device", "devices")),
-            pace.cpu_percent.map(|percent| format!("cpu {percent:.1} %")),
+            rates.cpu_percent.map(|percent| format!("cpu {percent:.1} %")),
             Some(bytes(process.memory_bytes)),
-            pace.written.map(|written| format!("disk {}/s", bytes(written.max(0.0) as u64))),
+            rates.written.map(|written| format!("disk {}/s", bytes(written.max(0.0) as u64))),
         ];
         [&first[..], &second[..]]
             .map(|parts| parts.iter().flatten().cloned().collect::<Vec<String>>().join("  "))

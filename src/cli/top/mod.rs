@@ -2,7 +2,7 @@
 //!
 //! | file | owns |
 //! |---|---|
-//! | `look` | what the gateway was asked, and rates from two looks |
+//! | `snapshot` | what the gateway was asked, and rates from two looks |
 //! | `table` | PURE: rows and columns, fitted into the width there is |
 //! | `views` | PURE: what each view shows |
 //! | `app` | PURE: what keys do, and the lines of the screen |
@@ -33,13 +33,13 @@ use views::View;
 use worker::{TopRequest, TopResponse, Worker};
 
 /// Between two looks.
-const EVERY: Duration = Duration::from_secs(1);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 /// The same for a gateway far away: each question and each answer cross its uplink.
-const FAR_EVERY: Duration = Duration::from_secs(5);
+const REMOTE_REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 /// While an answer is to come, it is looked for so often.
-const ANSWER_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Between the two looks of `--once`: the broker makes rates of what lies so far apart.
-const ONCE_EVERY: Duration = Duration::from_millis(2100);
+const ONCE_INTERVAL: Duration = Duration::from_millis(2100);
 /// Lines of a list that is not drawn on a terminal.
 const ONCE_ROWS: usize = 20;
 
@@ -58,22 +58,22 @@ pub struct TopArgs {
     #[arg(long, value_enum, default_value_t)]
     view: View,
     #[command(flatten)]
-    here: Here,
+    local: Here,
     #[command(flatten)]
-    far: FarArgs,
+    remote: FarArgs,
 }
 
 /// Shows the running broker until somebody leaves.
 pub fn top(args: &TopArgs) -> anyhow::Result<ExitCode> {
-    let reach = args.far.reach(&args.here.settings())?;
-    let every = if matches!(reach, Reach::Here(_)) { EVERY } else { FAR_EVERY };
-    let mut source = Source::new(reach);
+    let admin = args.remote.reach(&args.local.settings())?;
+    let every = if matches!(admin, Reach::Here(_)) { REFRESH_INTERVAL } else { REMOTE_REFRESH_INTERVAL };
+    let mut source = Source::new(admin);
     let mut app = App::new(args.view);
     // A gateway that does not run is said before the terminal changes.
-    app.take(source.look(&app.wish(ONCE_ROWS))?);
-    if args.once || !terminal::is_there() {
-        std::thread::sleep(ONCE_EVERY);
-        app.take(source.look(&app.wish(ONCE_ROWS))?);
+    app.take(source.snapshot(&app.query(ONCE_ROWS))?);
+    if args.once || !terminal::is_interactive() {
+        std::thread::sleep(ONCE_INTERVAL);
+        app.take(source.snapshot(&app.query(ONCE_ROWS))?);
         say(&app.once(ONCE_ROWS))?;
         return Ok(ExitCode::SUCCESS);
     }
@@ -85,11 +85,11 @@ pub fn top(args: &TopArgs) -> anyhow::Result<ExitCode> {
 fn run(terminal: &mut Terminal, mut worker: Worker, app: &mut App, every: Duration) -> anyhow::Result<()> {
     let mut next = Instant::now() + every;
     loop {
-        while let Some(answer) = worker.answer() {
-            match answer {
-                TopResponse::Look(Ok(look)) => app.take(*look),
-                TopResponse::Look(Err(error)) => app.note(format!("No answer from the gateway: {error}")),
-                TopResponse::Closer(text) => app.read(&text),
+        while let Some(response) = worker.response() {
+            match response {
+                TopResponse::Refresh(Ok(snapshot)) => app.take(*snapshot),
+                TopResponse::Refresh(Err(error)) => app.note(format!("No answer from the gateway: {error}")),
+                TopResponse::Details(text) => app.read(&text),
                 TopResponse::Done(said) => {
                     app.note(said);
                     next = Instant::now();
@@ -98,25 +98,25 @@ fn run(terminal: &mut Terminal, mut worker: Worker, app: &mut App, every: Durati
         }
         let size = terminal.size();
         if !app.is_paused() && !worker.is_busy() && Instant::now() >= next {
-            worker.ask(TopRequest::Look(app.wish(size.1)));
+            worker.send(TopRequest::Refresh(app.query(size.1)));
             next = Instant::now() + every;
         }
         terminal.draw(&app.screen(size))?;
-        let longest = if worker.is_busy() { ANSWER_EVERY } else { EVERY };
-        let wait = next.saturating_duration_since(Instant::now()).clamp(ANSWER_EVERY, longest);
+        let longest = if worker.is_busy() { POLL_INTERVAL } else { REFRESH_INTERVAL };
+        let wait = next.saturating_duration_since(Instant::now()).clamp(POLL_INTERVAL, longest);
         for key in terminal.keys(wait)? {
             let request = match app.press(key) {
-                Step::On => continue,
-                Step::Look => {
+                Step::Redraw => continue,
+                Step::Refresh => {
                     next = Instant::now();
                     continue;
                 }
-                Step::Leave => return Ok(()),
-                Step::Closer(subject) => TopRequest::Closer(subject),
-                Step::Do(deed) => TopRequest::Do(deed),
+                Step::Quit => return Ok(()),
+                Step::Details(subject) => TopRequest::Details(subject),
+                Step::Do(action) => TopRequest::Do(action),
             };
             app.note("Asking the gateway...".to_owned());
-            if !worker.ask(request) {
+            if !worker.send(request) {
                 app.note("The gateway has not answered yet: try again in a moment.".to_owned());
             }
         }

@@ -1,10 +1,10 @@
 //! What the gateway was asked. Rates that it does not keep are the difference of two looks.
 //!
-//! Bound: [`PASTS_MAX`] earlier figures, and the counters of one earlier list of queues.
+//! Bound: [`SAMPLES_MAX`] earlier figures, and the counters of one earlier list of queues.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::HashMap;
 
-use anyhow::Context;
+use heapless::Deque;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tidegate_admin::client::{self, ClientError};
@@ -14,16 +14,17 @@ use tidegate_admin::request::clients::{Client, ClientEnvelope, ClientResponse};
 use tidegate_admin::request::messages::{Topic, Topics};
 use tidegate_admin::{Overview, Status};
 use tidegate_model::refusals::text::plain;
-use tidegate_model::text::percent;
+use tidegate_model::text::url::encode_segment;
 
 use super::app::{Subject, TopAction};
 use super::views::View;
+use crate::remote::decode;
 use crate::remote::via_upstream::Reach;
 use crate::remote::why;
 use crate::text::counted;
 
 /// Earlier looks that a rate reaches back.
-const PASTS_MAX: usize = 10;
+const SAMPLES_MAX: usize = 10;
 /// Queues that are shown at most.
 const QUEUES_MAX: usize = 200;
 
@@ -46,7 +47,7 @@ pub struct Snapshot {
     /// The gateway.
     pub overview: Overview,
     /// What the machine does for it, since some looks ago.
-    pub pace: Rates,
+    pub rates: Rates,
     /// The list that was asked for.
     pub list: List,
 }
@@ -79,7 +80,7 @@ pub struct Rates {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Past {
+struct Sample {
     at: u64,
     waiting: u64,
     cpu_ms: u64,
@@ -88,12 +89,12 @@ struct Past {
 
 /// The figures of several looks.
 #[derive(Debug, Default)]
-pub struct Histories(VecDeque<Past>);
+pub struct RateWindow(Deque<Sample, SAMPLES_MAX>);
 
-impl Histories {
+impl RateWindow {
     /// Adds a look; gives what has changed since the oldest one that is kept.
-    pub fn pace(&mut self, overview: &Overview) -> Rates {
-        let now = Past {
+    pub fn rates(&mut self, overview: &Overview) -> Rates {
+        let now = Sample {
             at: overview.now,
             waiting: overview.flow.waiting,
             cpu_ms: overview.process.cpu_ms,
@@ -104,10 +105,10 @@ impl Histories {
             self.0.clear();
         }
         let oldest = self.0.front().copied().filter(|oldest| oldest.at < now.at);
-        self.0.push_back(now);
-        if self.0.len() > PASTS_MAX {
+        if self.0.is_full() {
             self.0.pop_front();
         }
+        self.0.push_back(now).expect("there is room");
         let Some(oldest) = oldest else { return Rates::default() };
         let seconds = (now.at - oldest.at) as f64 / 1000.0;
         let per_s = |now: u64, then: u64| Some((now as f64 - then as f64) / seconds);
@@ -121,12 +122,12 @@ impl Histories {
 
 /// What had joined and left each queue at a moment.
 #[derive(Debug, Default)]
-pub struct Counted {
+pub struct QueueCounters {
     at: u64,
     queues: HashMap<String, (u64, u64)>,
 }
 
-impl Counted {
+impl QueueCounters {
     /// The queues with what has joined and left them since the last call.
     pub fn rates(&mut self, status: &Status) -> Vec<QueueView> {
         let at = status.started_wall + status.uptime_ms;
@@ -151,32 +152,32 @@ impl Counted {
 /// The gateway.
 #[derive(Debug)]
 pub struct Source {
-    reach: Reach,
-    pasts: Histories,
-    counted: Counted,
+    admin: Reach,
+    history: RateWindow,
+    counted: QueueCounters,
 }
 
 impl Source {
     /// That one.
-    pub fn new(reach: Reach) -> Self {
-        Self { reach, pasts: Histories::default(), counted: Counted::default() }
+    pub fn new(admin: Reach) -> Self {
+        Self { admin, history: RateWindow::default(), counted: QueueCounters::default() }
     }
 
     fn get<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
-        let body = self.reach.get(path)?;
-        serde_json::from_str(&body).context("the answer does not fit this version")
+        let body = self.admin.get(path)?;
+        decode(&body)
     }
 
     /// Looks once.
     ///
     /// # Errors
     /// When the gateway does not answer.
-    pub fn look(&mut self, wish: &SnapshotQuery) -> anyhow::Result<Snapshot> {
+    pub fn snapshot(&mut self, query: &SnapshotQuery) -> anyhow::Result<Snapshot> {
         let overview: Overview = self.get("/api/v1/overview?history=0")?;
-        let list = match wish.view {
+        let list = match query.view {
             View::Links => List::Links,
             View::Devices => {
-                let (sort, find, limit) = (wish.sort, percent(&wish.find), wish.rows);
+                let (sort, find, limit) = (query.sort, encode_segment(&query.find), query.rows);
                 let path = format!("/api/v1/clients?sort={sort}&find={find}&limit={limit}");
                 let ClientResponse::Clients(clients) = self.get::<ClientEnvelope>(&path)?.answer else {
                     anyhow::bail!("an unexpected answer")
@@ -184,7 +185,7 @@ impl Source {
                 List::Devices(clients)
             }
             // Where an answer may not be long there are the largest ones.
-            View::Queues if matches!(self.reach, Reach::Far(_)) => List::Queues(overview.queues.clone()),
+            View::Queues if matches!(self.admin, Reach::Far(_)) => List::Queues(overview.queues.clone()),
             View::Queues => {
                 let status = self.get::<Status>("/status")?;
                 List::Queues(self.counted.rates(&status))
@@ -198,11 +199,11 @@ impl Source {
                 List::Refused(refused)
             }
         };
-        Ok(Snapshot { pace: self.pasts.pace(&overview), overview, list })
+        Ok(Snapshot { rates: self.history.rates(&overview), overview, list })
     }
 
     /// All that is known of one of them, as text.
-    pub fn closer(&self, subject: &Subject) -> String {
+    pub fn details(&self, subject: &Subject) -> String {
         let found = match subject {
             Subject::Known(text) => Ok(text.clone()),
             Subject::Client(name) => self.client(name),
@@ -212,14 +213,14 @@ impl Source {
     }
 
     fn client(&self, name: &str) -> anyhow::Result<String> {
-        let framed: ClientEnvelope = self.get(&format!("/api/v1/clients/{}", percent(name)))?;
-        let ClientResponse::Client(known) = framed.answer else { anyhow::bail!("an unexpected answer") };
-        Ok(why::about(name, &known, framed.now))
+        let envelope: ClientEnvelope = self.get(&format!("/api/v1/clients/{}", encode_segment(name)))?;
+        let ClientResponse::Client(known) = envelope.answer else { anyhow::bail!("an unexpected answer") };
+        Ok(why::about(name, &known, envelope.now))
     }
 
     fn messages(&self, name: &str) -> anyhow::Result<String> {
         let found: Value = self
-            .get(&format!("/api/v1/queues/{}/messages?limit=50", percent(name)))
+            .get(&format!("/api/v1/queues/{}/messages?limit=50", encode_segment(name)))
             .map_err(|error| told(&error))?;
         let messages = found["messages"].as_array().map_or(&[][..], Vec::as_slice);
         let mut out = format!("{} in {}. The first ones:\n\n", waiting(&found), plain(name, 60));
@@ -231,9 +232,9 @@ impl Source {
     }
 
     /// Does what was asked for; says what came of it.
-    pub fn carry_out(&self, deed: &TopAction) -> String {
-        let Reach::Here(socket) = &self.reach else {
-            let command = match deed {
+    pub fn execute(&self, action: &TopAction) -> String {
+        let Reach::Here(socket) = &self.admin else {
+            let command = match action {
                 TopAction::Disconnect(_) => "session disconnect",
                 TopAction::End(..) => "session end",
                 TopAction::Retry(_) => "queue retry",
@@ -242,17 +243,17 @@ impl Source {
                 "From here a gateway can only be looked at. On the gateway: sudo tidegate {command}"
             );
         };
-        let (done, said) = match deed {
+        let (done, said) = match action {
             TopAction::Disconnect(name) => (
-                client::post(socket, &format!("/api/v1/clients/{}/disconnect", percent(name))),
+                client::post(socket, &format!("/api/v1/clients/{}/disconnect", encode_segment(name))),
                 format!("{} is disconnected. It may come back at once.", plain(name, 60)),
             ),
             TopAction::End(name, seen) => (
-                client::delete(socket, &format!("/api/v1/clients/{}?seen={seen}", percent(name))),
+                client::delete(socket, &format!("/api/v1/clients/{}?seen={seen}", encode_segment(name))),
                 format!("The session of {} has ended.", plain(name, 60)),
             ),
             TopAction::Retry(link) => (
-                client::post(socket, &format!("/api/v1/links/{}/retry", percent(link))),
+                client::post(socket, &format!("/api/v1/links/{}/retry", encode_segment(link))),
                 format!("{} tries its broker now.", plain(link, 60)),
             ),
         };

@@ -3,6 +3,8 @@
 use std::cmp::Ordering;
 
 use tidegate_model::refusals::text::grouped;
+use tidegate_model::text::table::Column::{Left, Right};
+use tidegate_model::text::table::{cut, cut_middle};
 
 /// Blanks between two columns.
 const GAP: usize = 2;
@@ -112,38 +114,9 @@ pub fn fit(columns: &[Column], width: usize) -> Vec<(usize, usize)> {
 /// A line with one text for each column that fits.
 pub fn line<'a>(columns: &[Column], fitting: &[(usize, usize)], text: impl Fn(usize) -> &'a str) -> String {
     let cells = fitting.iter().map(|(at, width)| match at {
-        0 => format!("{:<width$}", short(text(*at), *width), width = *width),
-        _ => padded(text(*at), *width, columns[*at].is_text),
+        0 => Left(*width).pad(&cut_middle(text(0), *width)),
+        _ if columns[*at].is_text => Left(*width).pad(&cut(text(*at), *width)),
+        _ => Right(*width).pad(&cut(text(*at), *width)),
     });
     cells.collect::<Vec<_>>().join(&" ".repeat(GAP)).trim_end().to_owned()
-}
-
-/// The text in exactly so many characters.
-fn padded(text: &str, width: usize, is_text: bool) -> String {
-    let text = cut(text, width);
-    if is_text { format!("{text:<width$}") } else { format!("{text:>width$}") }
-}
-
-/// A name in at most so many characters. Names of devices often differ only at their ends, so the middle
-/// goes.
-pub fn short(name: &str, width: usize) -> String {
-    let count = name.chars().count();
-    if count <= width || width < 3 {
-        return cut(name, width);
-    }
-    let tail = (width - 1) / 2;
-    let (front, back) = (name.chars().take(width - 1 - tail), name.chars().skip(count - tail));
-    front.chain(['…']).chain(back).collect()
-}
-
-/// At most so many characters.
-pub fn cut(text: &str, width: usize) -> String {
-    if text.chars().count() <= width {
-        return text.to_owned();
-    }
-    let mut shown: String = text.chars().take(width.saturating_sub(1)).collect();
-    if width > 0 {
-        shown.push('…');
-    }
-    shown
 }

@@ -63,7 +63,7 @@ pub struct Line {
 }
 
 /// Somebody sits at both ends.
-pub fn is_there() -> bool {
+pub fn is_interactive() -> bool {
     stdin().is_terminal() && stdout().is_terminal()
 }
 

@@ -1,10 +1,11 @@
 use tidegate_admin::report::overview::{Flow, GatewayView, LinkView, Overview, Problem, ProcessView};
 use tidegate_admin::report::status::{QueueStatus, Status};
 use tidegate_admin::request::clients::Client;
+use tidegate_model::text::table::{cut, cut_middle};
 
 use super::app::{App, Step, Subject, TopAction};
-use super::screen::{Counted, Histories, List, Rates, Snapshot};
-use super::table::{Column, cut, fit, short};
+use super::screen::{List, QueueCounters, RateWindow, Rates, Snapshot};
+use super::table::{Column, fit};
 use super::terminal::{Key, Line, Style, keys, screen};
 use super::views::View;
 
@@ -12,7 +13,7 @@ fn device(name: &str, per_s: f64) -> Client {
     Client { client: name.into(), connected: true, per_s, last_ms: Some(300), ..Client::default() }
 }
 
-fn look() -> Snapshot {
+fn snapshot() -> Snapshot {
     let link = LinkView { name: "dc".into(), state: "away".into(), since: 0, ..LinkView::default() };
     let away = Client { client: "old-pump".into(), waiting: 3, away_since: Some(1), ..Client::default() };
     Snapshot {
@@ -23,14 +24,14 @@ fn look() -> Snapshot {
             links: vec![link],
             ..Overview::default()
         },
-        pace: Rates { waiting: Some(4.1), ..Rates::default() },
+        rates: Rates { waiting: Some(4.1), ..Rates::default() },
         list: List::Devices(vec![device("plc", 1.2), away, device("\u{1b}[31mzigbee", 1.9)]),
     }
 }
 
 fn app() -> App {
     let mut app = App::new(View::Devices);
-    app.take(look());
+    app.take(snapshot());
     app
 }
 
@@ -52,7 +53,7 @@ fn the_first_lines_say_how_the_gateway_is_and_the_busiest_device_comes_first() {
 fn a_link_is_told_apart_from_the_devices() {
     let mut app = app();
     let link = Client { link: true, ..device("$bridge/datacenter", 0.0) };
-    app.take(Snapshot { list: List::Devices(vec![device("plc", 1.2), link]), ..look() });
+    app.take(Snapshot { list: List::Devices(vec![device("plc", 1.2), link]), ..snapshot() });
     let shown = app.once(20);
     assert!(shown.contains("\ndatacenter (link) ") && shown.contains(" this gateway "), "{shown}");
     assert!(shown.contains("\nplc ") && shown.contains(" this machine "), "{shown}");
@@ -64,7 +65,7 @@ fn every_size_of_a_terminal_gets_lines_that_fit_and_the_device_stays() {
     for (columns, lines) in [(1, 1), (2, 3), (20, 8), (40, 10), (80, 24), (200, 60)] {
         for view in ['1', '2', '3', '4', '5', '1'] {
             app.press(Key::Char(view));
-            app.take(look());
+            app.take(snapshot());
             let screen = app.screen((columns, lines));
             assert!(screen.len() <= lines, "{columns} x {lines}: {}", screen.len());
             assert!(screen.iter().all(|line| line.text.chars().count() <= columns), "{}", text(&screen));
@@ -77,10 +78,10 @@ fn every_size_of_a_terminal_gets_lines_that_fit_and_the_device_stays() {
 #[test]
 fn a_device_is_disconnected_only_after_a_yes() {
     let mut app = app();
-    assert_eq!(app.press(Key::Down), Step::On);
-    assert_eq!(app.press(Key::Char('d')), Step::On);
+    assert_eq!(app.press(Key::Down), Step::Redraw);
+    assert_eq!(app.press(Key::Char('d')), Step::Redraw);
     assert!(text(&app.screen((80, 24))).ends_with("Disconnect plc? Its session stays. y/n\n"));
-    assert_eq!(app.press(Key::Enter), Step::On);
+    assert_eq!(app.press(Key::Enter), Step::Redraw);
     assert!(text(&app.screen((80, 24))).contains("Nothing was done."));
     app.press(Key::Char('d'));
     assert_eq!(app.press(Key::Char('y')), Step::Do(TopAction::Disconnect("plc".into())));
@@ -94,24 +95,24 @@ fn a_device_is_disconnected_only_after_a_yes() {
 #[test]
 fn keys_sort_find_pause_look_closer_and_leave() {
     let mut app = app();
-    assert_eq!(app.press(Key::Enter), Step::Closer(Subject::Client("\u{1b}[31mzigbee".into())));
-    assert_eq!(app.press(Key::Char('s')), Step::Look);
-    assert_eq!(app.wish(10).sort, "waiting");
+    assert_eq!(app.press(Key::Enter), Step::Details(Subject::Client("\u{1b}[31mzigbee".into())));
+    assert_eq!(app.press(Key::Char('s')), Step::Refresh);
+    assert_eq!(app.query(10).sort, "waiting");
     app.press(Key::Char('/'));
     for c in "plq".chars() {
         app.press(Key::Char(c));
     }
     app.press(Key::Back);
     app.press(Key::Enter);
-    assert_eq!(app.wish(10).find, "pl");
+    assert_eq!(app.query(10).find, "pl");
     app.press(Key::Char('p'));
     assert!(app.is_paused());
     app.read("one\ntwo");
     assert_eq!(text(&app.screen((80, 24))), "one\ntwo\n\nAny key goes back.\n");
-    assert_eq!(app.press(Key::Char('q')), Step::On, "it goes back first");
-    assert_eq!(app.press(Key::Char('q')), Step::Leave);
+    assert_eq!(app.press(Key::Char('q')), Step::Redraw, "it goes back first");
+    assert_eq!(app.press(Key::Char('q')), Step::Quit);
     app.press(Key::Char('/'));
-    assert_eq!(app.press(Key::Stop), Step::Leave);
+    assert_eq!(app.press(Key::Stop), Step::Quit);
 }
 
 #[test]
@@ -132,10 +133,10 @@ fn columns_go_by_their_rank_when_there_is_no_room() {
 
 #[test]
 fn names_that_differ_at_their_ends_stay_apart() {
-    let names = ["window-contact-upstairs-1", "window-contact-upstairs-2"].map(|name| short(name, 10));
+    let names = ["window-contact-upstairs-1", "window-contact-upstairs-2"].map(|name| cut_middle(name, 10));
     assert_eq!(names, ["windo…rs-1", "windo…rs-2"]);
     for width in 0..30 {
-        assert!(short("window-contact-upstairs-1", width).chars().count() <= width);
+        assert!(cut_middle("window-contact-upstairs-1", width).chars().count() <= width);
     }
 }
 
@@ -174,19 +175,19 @@ fn a_line_as_wide_as_the_terminal_keeps_its_last_character() {
 
 #[test]
 fn a_link_that_fails_is_described_with_the_step_in_words() {
-    let mut away = look();
+    let mut away = snapshot();
     let link = &mut away.overview.links[0];
     (link.stage, link.error) = (Some("connect".into()), Some("no route to host".into()));
     let mut app = app();
     app.press(Key::Char('5'));
     app.take(Snapshot { list: List::Links, ..away });
-    let Step::Closer(Subject::Known(text)) = app.press(Key::Enter) else { panic!("nothing is known of it") };
+    let Step::Details(Subject::Known(text)) = app.press(Key::Enter) else { panic!("nothing is known of it") };
     assert!(text.contains("It fails at the connection: no route to host."), "{text}");
 }
 
 #[test]
 fn a_full_disk_stands_in_the_first_line() {
-    let mut full = look();
+    let mut full = snapshot();
     full.overview.health.problems = vec![Problem { code: "disk_full".into(), ..Problem::default() }];
     let mut app = app();
     app.take(full);
@@ -201,18 +202,18 @@ fn rates_are_the_difference_of_two_looks() {
         process: ProcessView { cpu_ms, written_bytes, ..ProcessView::default() },
         ..Overview::default()
     };
-    let mut pasts = Histories::default();
-    assert_eq!(pasts.pace(&at(1000, 10, 100, 0)), Rates::default());
-    let pace = Rates { waiting: Some(-2.0), cpu_percent: Some(1.0), written: Some(500.0) };
-    assert_eq!(pasts.pace(&at(3000, 6, 120, 1000)), pace);
-    assert_eq!(pasts.pace(&at(4000, 6, 5, 0)), Rates::default(), "it was started anew");
+    let mut history = RateWindow::default();
+    assert_eq!(history.rates(&at(1000, 10, 100, 0)), Rates::default());
+    let rates = Rates { waiting: Some(-2.0), cpu_percent: Some(1.0), written: Some(500.0) };
+    assert_eq!(history.rates(&at(3000, 6, 120, 1000)), rates);
+    assert_eq!(history.rates(&at(4000, 6, 5, 0)), Rates::default(), "it was started anew");
 
     let status = |uptime_ms, enqueued| Status {
         uptime_ms,
         queues: vec![QueueStatus { name: "$queue/orders".into(), enqueued, ..QueueStatus::default() }],
         ..Status::default()
     };
-    let mut counted = Counted::default();
+    let mut counted = QueueCounters::default();
     assert_eq!(counted.rates(&status(1000, 4))[0].in_per_s, None);
     let found = counted.rates(&status(3000, 10));
     assert_eq!((found[0].name.as_str(), found[0].in_per_s), ("orders", Some(3.0)));

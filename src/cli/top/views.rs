@@ -13,7 +13,8 @@ use tidegate_model::text::span;
 use super::app::{Subject, TopAction};
 use super::screen::{List, Snapshot};
 use super::table::{Cell, Column, Row};
-use crate::text::{counted, times, wrapped};
+use crate::remote::why::entry;
+use crate::text::{counted, wrapped};
 
 /// A list of the screen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -115,10 +116,10 @@ impl View {
 }
 
 /// The lines of a list.
-pub fn rows(look: &Snapshot) -> Vec<Row> {
-    let now = look.overview.now;
-    match &look.list {
-        List::Links => look.overview.links.iter().map(|link| self::link(link, now)).collect(),
+pub fn rows(snapshot: &Snapshot) -> Vec<Row> {
+    let now = snapshot.overview.now;
+    match &snapshot.list {
+        List::Links => snapshot.overview.links.iter().map(|link| self::link(link, now)).collect(),
         List::Devices(clients) => clients.iter().map(|client| device(client, now)).collect(),
         List::Queues(queues) => queues.iter().map(queue).collect(),
         List::Topics(topics) => topics.iter().flatten().map(topic).collect(),
@@ -225,8 +226,8 @@ fn link(link: &LinkView, now: u64) -> Row {
 }
 
 /// What there is to read about a line.
-pub fn closer(look: &Snapshot, subject: &str) -> Subject {
-    match &look.list {
+pub fn details(snapshot: &Snapshot, subject: &str) -> Subject {
+    match &snapshot.list {
         List::Devices(_) => Subject::Client(subject.to_owned()),
         List::Queues(_) => match subject.strip_prefix("$client/") {
             Some(client) => Subject::Client(client.to_owned()),
@@ -239,19 +240,14 @@ pub fn closer(look: &Snapshot, subject: &str) -> Subject {
         }
         List::Refused(all) => {
             let about = all.iter().filter(|refused| key(refused) == subject);
-            let texts: Vec<String> = about.map(|refused| entry(refused, look.overview.now)).collect();
+            let texts: Vec<String> = about.map(|refused| entry(refused, snapshot.overview.now)).collect();
             Subject::Known(texts.join("\n"))
         }
         List::Links => {
-            let found = look.overview.links.iter().find(|link| link.name == subject);
-            Subject::Known(found.map_or_else(String::new, |link| about_link(link, look.overview.now)))
+            let found = snapshot.overview.links.iter().find(|link| link.name == subject);
+            Subject::Known(found.map_or_else(String::new, |link| about_link(link, snapshot.overview.now)))
         }
     }
-}
-
-fn entry(refused: &Refused, now: u64) -> String {
-    let times = times(refused.count, refused.first, refused.last, now);
-    [wrapped(&refused.text, 0), wrapped(&times, 2), wrapped(&refused.hint, 2)].concat()
 }
 
 fn about_link(link: &LinkView, now: u64) -> String {
@@ -272,9 +268,9 @@ fn about_link(link: &LinkView, now: u64) -> String {
 }
 
 /// What the key d, or r, does to a line, and the question before it.
-pub fn deed(look: &Snapshot, subject: &str, key: char) -> Option<(TopAction, String)> {
+pub fn action(snapshot: &Snapshot, subject: &str, key: char) -> Option<(TopAction, String)> {
     let shown = plain(subject, 40);
-    match (&look.list, key) {
+    match (&snapshot.list, key) {
         (List::Devices(clients), 'd') => {
             let client = clients.iter().find(|client| client.client == subject && !client.link)?;
             if client.connected {

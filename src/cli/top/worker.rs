@@ -14,9 +14,9 @@ const REQUESTS_MAX: usize = 8;
 #[derive(Clone, Debug)]
 pub enum TopRequest {
     /// Another look.
-    Look(SnapshotQuery),
+    Refresh(SnapshotQuery),
     /// All that is known of one of them.
-    Closer(Subject),
+    Details(Subject),
     /// Something is to be done.
     Do(TopAction),
 }
@@ -25,9 +25,9 @@ pub enum TopRequest {
 #[derive(Debug)]
 pub enum TopResponse {
     /// What was seen, or why nothing was.
-    Look(anyhow::Result<Box<Snapshot>>),
+    Refresh(anyhow::Result<Box<Snapshot>>),
     /// To be read.
-    Closer(String),
+    Details(String),
     /// A sentence.
     Done(String),
 }
@@ -36,46 +36,46 @@ pub enum TopResponse {
 #[derive(Debug)]
 pub struct Worker {
     requests: SyncSender<TopRequest>,
-    answers: Receiver<TopResponse>,
-    under_way: usize,
+    responses: Receiver<TopResponse>,
+    in_flight: usize,
 }
 
 impl Worker {
     /// Starts it. It ends with the process, or when its gateway has answered for the last time.
     pub fn start(mut source: Source) -> Self {
         let (requests, all) = sync_channel(REQUESTS_MAX);
-        let (tell, answers) = sync_channel(REQUESTS_MAX);
+        let (sender, responses) = sync_channel(REQUESTS_MAX);
         std::thread::spawn(move || {
             for request in all {
-                let answer = match request {
-                    TopRequest::Look(wish) => TopResponse::Look(source.look(&wish).map(Box::new)),
-                    TopRequest::Closer(subject) => TopResponse::Closer(source.closer(&subject)),
-                    TopRequest::Do(deed) => TopResponse::Done(source.carry_out(&deed)),
+                let response = match request {
+                    TopRequest::Refresh(query) => TopResponse::Refresh(source.snapshot(&query).map(Box::new)),
+                    TopRequest::Details(subject) => TopResponse::Details(source.details(&subject)),
+                    TopRequest::Do(action) => TopResponse::Done(source.execute(&action)),
                 };
-                if tell.send(answer).is_err() {
+                if sender.send(response).is_err() {
                     return;
                 }
             }
         });
-        Self { requests, answers, under_way: 0 }
+        Self { requests, responses, in_flight: 0 }
     }
 
     /// Hands over a request; `false`: too many wait.
-    pub fn ask(&mut self, request: TopRequest) -> bool {
+    pub fn send(&mut self, request: TopRequest) -> bool {
         let is_taken = self.requests.try_send(request).is_ok();
-        self.under_way += usize::from(is_taken);
+        self.in_flight += usize::from(is_taken);
         is_taken
     }
 
     /// An answer is to come.
     pub fn is_busy(&self) -> bool {
-        self.under_way > 0
+        self.in_flight > 0
     }
 
     /// The next answer, if it is there.
-    pub fn answer(&mut self) -> Option<TopResponse> {
-        let answer = self.answers.try_recv().ok()?;
-        self.under_way -= 1;
-        Some(answer)
+    pub fn response(&mut self) -> Option<TopResponse> {
+        let response = self.responses.try_recv().ok()?;
+        self.in_flight -= 1;
+        Some(response)
     }
 }

@@ -6,8 +6,6 @@ pub mod url;
 
 use std::net::SocketAddr;
 
-pub use url::encode_segment as percent;
-
 /// Far more than any real reason has: the end of it is often the part that matters.
 pub const CAUSE_BYTES_MAX: usize = 2000;
 

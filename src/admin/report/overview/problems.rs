@@ -245,7 +245,7 @@ fn dead_letters(status: &Status, facts: &Facts) -> Vec<Problem> {
         );
         let action = Action {
             label: "Look".to_owned(),
-            href: format!("#queue/{}", tidegate_model::text::percent(dead)),
+            href: format!("#queue/{}", tidegate_model::text::url::encode_segment(dead)),
         };
         let (subject, count, action) = (shown.into(), *waiting, Some(action));
         found.push(Problem { subject, count, action, ..problem(code, Severity::Info, text, hint) });

@@ -95,7 +95,7 @@ pub(crate) fn problem(away: &RejectedClient) -> Option<Problem> {
     let device = [&refused.client, &refused.user].into_iter().find(|text| !text.is_empty());
     let action = |label: &str, page: &str, name: &str| Action {
         label: label.to_owned(),
-        href: format!("#{page}/{}", tidegate_model::text::percent(name)),
+        href: format!("#{page}/{}", tidegate_model::text::url::encode_segment(name)),
     };
     let is_password = ["wrong_password", "unknown_user"].contains(&refused.cause.as_str());
     let action = match &refused.user {

@@ -4,7 +4,8 @@
 //! and shows [`Silence::silent`]. Times are seconds of one clock that never goes back. Bound: [`KNOWN_MAX`].
 
 use hashbrown::HashMap;
-use tidegate_model::text::{counted, name, percent, span};
+use tidegate_model::text::url::encode_segment;
+use tidegate_model::text::{counted, name, span};
 
 use super::{Action, Problem, Severity};
 
@@ -134,8 +135,10 @@ pub(crate) fn problems(silent: &[Silent], now: u64) -> Vec<Problem> {
             pause(one.every_s)
         );
         let hint = "Look at the power and the network of the device. This note ends after a week.";
-        let action =
-            Some(Action { label: "Look".to_owned(), href: format!("#device/{}", percent(&one.client)) });
+        let action = Some(Action {
+            label: "Look".to_owned(),
+            href: format!("#device/{}", encode_segment(&one.client)),
+        });
         Problem { since: since(one), action, ..problem(shown.into(), text, hint) }
     };
     silent.iter().map(single).collect()

@@ -36,11 +36,11 @@ impl Memory {
 }
 
 impl Files for Memory {
-    fn read(&self, path: &Path) -> Result<String, String> {
-        self.0.get(path).cloned().ok_or_else(|| "there is no such file".to_owned())
+    fn read(&self, path: &Path) -> Result<String, ReadError> {
+        self.0.get(path).cloned().ok_or(ReadError::NoFile)
     }
 
-    fn list(&self, folder: &Path) -> Result<Vec<PathBuf>, String> {
+    fn list(&self, folder: &Path) -> Result<Vec<PathBuf>, ReadError> {
         Ok(self.0.keys().filter(|path| path.parent() == Some(folder)).cloned().collect())
     }
 

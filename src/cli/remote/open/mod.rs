@@ -12,20 +12,21 @@ use tidegate_admin::client;
 use tidegate_admin::http::login::Opened;
 
 use super::local::Here;
+use crate::remote::decode;
 use crate::{EXIT_FAILURE, say, text};
 
 /// The broker whose page is to be opened.
 #[derive(Clone, Debug, Args)]
 pub struct OpenArgs {
     #[command(flatten)]
-    here: Here,
+    local: Here,
 }
 
 /// Gets a key from the running broker and says where it fits.
 pub fn open(args: &OpenArgs) -> anyhow::Result<ExitCode> {
-    let socket = args.here.socket()?;
+    let socket = args.local.socket()?;
     let answer = client::post(&socket, "/api/v1/open")?;
-    let opened: Opened = serde_json::from_str(&answer).context("the answer does not fit this version")?;
+    let opened: Opened = decode(&answer)?;
     let Some(url) = &opened.url else {
         say(
             "The page is switched off, or another program has its port. Write this into the configuration, and start the gateway again:\n\n  \

@@ -9,13 +9,15 @@ use anyhow::{Context, anyhow, bail};
 use serde_json::Value;
 use tidegate_admin::client::{self, ClientError};
 use tidegate_admin::request::queues::QueueResponse;
+use tidegate_model::text::url::encode_segment;
 
-use super::{Common, percent, queue_table};
+use super::{CommonArgs, queue_table};
+use crate::remote::decode;
 
 /// Bytes of one request, unless a single line is longer.
 const REQUEST_BYTES: usize = 256 << 10;
 
-impl Common {
+impl CommonArgs {
     /// Reads lines of JSON until their end.
     pub(super) fn import(&self, queue: &str, file: Option<&Path>) -> anyhow::Result<ExitCode> {
         let lines: Box<dyn BufRead> = match file {
@@ -37,17 +39,17 @@ impl Common {
         if !text.trim().is_empty() {
             done += self.put(queue, &text, first).map_err(|error| so_far(done, &error))?;
         }
-        self.tell(&QueueResponse::Progress(done, 0), queue_table)
+        self.print(&QueueResponse::Progress(done, 0), queue_table)
     }
 
     /// Puts some lines in, the first of which has this number; says how many messages they were.
     fn put(&self, queue: &str, text: &str, first: u64) -> anyhow::Result<u64> {
-        let path = format!("/api/v1/queues/{}/import", percent(queue));
+        let path = format!("/api/v1/queues/{}/import", encode_segment(queue));
         let body = client::post_text(&self.socket()?, &path, text).map_err(|error| match error {
-            ClientError::Refused { .. } => anyhow!(in_file(&error.sentence(), first)),
+            ClientError::Refused { body, .. } => anyhow!(in_file(&body, first)),
             error => error.into(),
         })?;
-        let answer: Value = serde_json::from_str(&body).context("the answer does not fit this version")?;
+        let answer: Value = decode(&body)?;
         match (answer["imported"].as_u64(), answer["left"].as_u64()) {
             (Some(done), Some(0)) => Ok(done),
             (Some(done), _) => {
@@ -58,12 +60,12 @@ impl Common {
     }
 }
 
-/// The gateway counts the lines of one request, the first of which has this number in the file.
-fn in_file(said: &str, first: u64) -> String {
-    let line = said.strip_prefix("line ").and_then(|rest| rest.split_once(": "));
-    match line.and_then(|(number, what)| Some((number.parse::<u64>().ok()?, what))) {
-        Some((number, what)) => format!("line {}: {what}", first + number.saturating_sub(1)),
-        None => format!("from line {first} on: {said}"),
+/// The gateway numbers the lines of one request. This turns its error into one about the file.
+fn in_file(body: &str, first: u64) -> String {
+    let error: Value = serde_json::from_str(body).unwrap_or_default();
+    match (error["line"].as_u64(), error["detail"].as_str()) {
+        (Some(line), Some(detail)) => format!("line {}: {detail}", first + line.saturating_sub(1)),
+        _ => format!("from line {first} on: {}", error["error"].as_str().unwrap_or(body)),
     }
 }
 
@@ -77,8 +79,11 @@ mod tests {
 
     #[test]
     fn a_mistake_is_told_with_its_line_in_the_file() {
-        assert_eq!(in_file("line 3: expected payload", 401), "line 403: expected payload");
-        assert_eq!(in_file("line 1: expected payload", 1), "line 1: expected payload");
-        assert_eq!(in_file("the queue is in use", 401), "from line 401 on: the queue is in use");
+        assert_eq!(in_file(r#"{"line":3,"detail":"expected payload"}"#, 401), "line 403: expected payload");
+        assert_eq!(in_file(r#"{"line":1,"detail":"expected payload"}"#, 1), "line 1: expected payload");
+        assert_eq!(
+            in_file(r#"{"error":"the queue is in use"}"#, 401),
+            "from line 401 on: the queue is in use"
+        );
     }
 }

@@ -9,23 +9,25 @@ use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{anyhow, bail};
 use clap::{Args, Subcommand};
 use tidegate_admin::client;
 use tidegate_admin::request::queues::{
     FoundPart, PEEK_COUNT, Peeked, QueueLine, QueueResponse, TransactionLine,
 };
 use tidegate_model::link::queue_names::{UNMATCHED_SUFFIX, queues_named};
+use tidegate_model::text::url::encode_segment;
 
 use super::local::Here;
 use super::via_upstream::{FarArgs, Reach};
+use crate::remote::decode;
 use crate::{failure, say};
-use search::Only;
+use search::FilterArgs;
 
 /// How long a long job may make no progress.
 const STUCK_AFTER: Duration = Duration::from_secs(30);
 /// Pause when a page is on its way.
-const LOOK_EVERY: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// What to do with the queues of which broker.
 #[derive(Clone, Debug, Args)]
@@ -33,7 +35,7 @@ pub struct QueueArgs {
     #[command(subcommand)]
     what: QueueJob,
     #[command(flatten)]
-    common: Common,
+    common: CommonArgs,
 }
 
 /// What to do with the prepared transactions of which broker.
@@ -42,18 +44,18 @@ pub struct TxnArgs {
     #[command(subcommand)]
     what: TxnJob,
     #[command(flatten)]
-    common: Common,
+    common: CommonArgs,
 }
 
 #[derive(Clone, Debug, Args)]
-struct Common {
+struct CommonArgs {
     /// Prints the answer as JSON, for programs.
     #[arg(long, global = true)]
     json: bool,
     #[command(flatten)]
-    here: Here,
+    local: Here,
     #[command(flatten)]
-    far: FarArgs,
+    remote: FarArgs,
 }
 
 #[derive(Clone, Debug, Subcommand)]
@@ -75,7 +77,7 @@ enum QueueJob {
         #[arg(long, default_value_t = PEEK_COUNT)]
         count: usize,
         #[command(flatten)]
-        only: Only,
+        filter: FilterArgs,
     },
     /// Writes messages that wait to the standard output, each as a line of JSON, and takes none.
     Export {
@@ -83,7 +85,7 @@ enum QueueJob {
         /// for a removed rule.
         queue: String,
         #[command(flatten)]
-        only: Only,
+        filter: FilterArgs,
     },
     /// Puts messages into a queue that an export has written, from a file or from the standard input.
     Import {
@@ -102,7 +104,7 @@ enum QueueJob {
         #[arg(long, value_name = "QUEUE")]
         to: Option<String>,
         #[command(flatten)]
-        only: Only,
+        filter: FilterArgs,
     },
     /// Removes everything that waits. What is under way to consumers stays, but a bridge's queue is emptied
     /// as a whole. On a terminal it asks first.
@@ -114,7 +116,7 @@ enum QueueJob {
         #[arg(long, short)]
         yes: bool,
         #[command(flatten)]
-        only: Only,
+        filter: FilterArgs,
     },
     /// Has a bridge try its upstream now instead of at the end of its pause.
     Retry {
@@ -147,66 +149,69 @@ enum TxnJob {
 /// `tidegate queue`.
 pub fn queue(args: &QueueArgs) -> anyhow::Result<ExitCode> {
     let common = &args.common;
-    if args.what.only().is_some_and(|only| !only.is_understood()) {
+    if args.what.filter().is_some_and(|filter| !filter.validate()) {
         return Ok(search::usage());
     }
     match &args.what {
-        QueueJob::List => common.tell(&common.get("/queues")?, queue_table),
+        QueueJob::List => common.print(&common.get("/queues")?, queue_table),
         // These messages are a part of several queues, so only their number is known.
-        QueueJob::Show { queue } if queue.ends_with(UNMATCHED_SUFFIX) => {
-            common.tell(&common.get(&format!("/queues/peek?queue={}&count=0", percent(queue)))?, queue_table)
-        }
+        QueueJob::Show { queue } if queue.ends_with(UNMATCHED_SUFFIX) => common.print(
+            &common.get(&format!("/queues/peek?queue={}&count=0", encode_segment(queue)))?,
+            queue_table,
+        ),
         QueueJob::Show { queue } => {
             let found = common.queues_named(queue)?;
             if found.is_empty() {
                 bail!("there is no queue \"{queue}\"");
             }
-            common.tell(&QueueResponse::Queues(found), queue_table)
+            common.print(&QueueResponse::Queues(found), queue_table)
         }
-        QueueJob::Export { queue, only } => common.export(queue, only),
+        QueueJob::Export { queue, filter } => common.export(queue, filter),
         QueueJob::Import { queue, file } => common.import(queue, file.as_deref()),
-        QueueJob::Peek { queue, count, only } if !only.is_all() => common.peek_only(queue, *count, only),
+        QueueJob::Peek { queue, count, filter } if !filter.is_all() => {
+            common.peek_filtered(queue, *count, filter)
+        }
         QueueJob::Peek { queue, count, .. } => {
-            let path = format!("/queues/peek?queue={}&count={count}", percent(queue));
+            let path = format!("/queues/peek?queue={}&count={count}", encode_segment(queue));
             let has_come = |answer: &QueueResponse| !matches!(answer, QueueResponse::Messages(seen, left) if seen.is_empty() && *left > 0);
             let until = Instant::now() + STUCK_AFTER;
             loop {
                 let answer = common.get(&path)?;
                 if has_come(&answer) || Instant::now() > until {
-                    return common.tell(&answer, queue_table);
+                    return common.print(&answer, queue_table);
                 }
-                std::thread::sleep(LOOK_EVERY);
+                std::thread::sleep(POLL_INTERVAL);
             }
         }
-        QueueJob::Move { queue, to, only } => {
-            let to = to.as_ref().map_or(String::new(), |to| format!("&to={}", percent(to)));
-            let path = format!("/queues/move?queue={}{to}", percent(queue));
-            common.work_through(queue, &path, only)
+        QueueJob::Move { queue, to, filter } => {
+            let to = to.as_ref().map_or(String::new(), |to| format!("&to={}", encode_segment(to)));
+            let path = format!("/queues/move?queue={}{to}", encode_segment(queue));
+            common.work_through(queue, &path, filter)
         }
-        QueueJob::Purge { queue, yes, only }
-            if !yes && !common.json && !common.is_purge_meant(queue, only)? =>
+        QueueJob::Purge { queue, yes, filter }
+            if !yes && !common.json && !common.confirm_purge(queue, filter)? =>
         {
             say("nothing was removed\n")?;
             Ok(ExitCode::SUCCESS)
         }
-        QueueJob::Purge { queue, only, .. } => {
-            common.work_through(queue, &format!("/queues/purge?queue={}", percent(queue)), only)
+        QueueJob::Purge { queue, filter, .. } => {
+            common.work_through(queue, &format!("/queues/purge?queue={}", encode_segment(queue)), filter)
         }
         QueueJob::Retry { queue } => {
-            let answer = common.post(&format!("/queues/retry?queue={}", percent(queue)))?;
-            common.tell(&answer, queue_table)
+            let answer = common.post(&format!("/queues/retry?queue={}", encode_segment(queue)))?;
+            common.print(&answer, queue_table)
         }
-        QueueJob::Delete { queue } => common.work(&format!("/queues/delete?queue={}", percent(queue))),
+        QueueJob::Delete { queue } => common.work(&format!("/queues/delete?queue={}", encode_segment(queue))),
     }
 }
 
 impl QueueJob {
-    fn only(&self) -> Option<&Only> {
+    fn filter(&self) -> Option<&FilterArgs> {
         match self {
-            Self::Peek { only, .. }
-            | Self::Export { only, .. }
-            | Self::Move { only, .. }
-            | Self::Purge { only, .. } => Some(only),
+            Self::Peek { filter, .. }
+            | Self::Export { filter, .. }
+            | Self::Move { filter, .. }
+            | Self::Purge { filter, .. } => Some(filter),
             _ => None,
         }
     }
@@ -217,32 +222,37 @@ pub fn txn(args: &TxnArgs) -> anyhow::Result<ExitCode> {
     let common = &args.common;
     let answer = match &args.what {
         TxnJob::List => common.get("/transactions")?,
-        TxnJob::Commit { xid } => common.post(&format!("/transactions/commit?xid={}", percent(xid)))?,
-        TxnJob::Rollback { xid } => common.post(&format!("/transactions/rollback?xid={}", percent(xid)))?,
+        TxnJob::Commit { xid } => {
+            common.post(&format!("/transactions/commit?xid={}", encode_segment(xid)))?
+        }
+        TxnJob::Rollback { xid } => {
+            common.post(&format!("/transactions/rollback?xid={}", encode_segment(xid)))?
+        }
     };
-    common.tell(&answer, queue_table)
+    common.print(&answer, queue_table)
 }
 
-impl Common {
+impl CommonArgs {
     fn reach(&self) -> anyhow::Result<Reach> {
-        self.far.reach(&self.here.settings())
+        self.remote.reach(&self.local.settings())
     }
 
     /// For what changes something.
     fn socket(&self) -> anyhow::Result<std::path::PathBuf> {
         match self.reach()? {
             Reach::Here(socket) => Ok(socket),
-            Reach::Far(_) => bail!("from here a gateway can only be looked at: run this command there"),
+            Reach::Far(_) => {
+                bail!("from here a gateway can only be looked at: run this command there")
+            }
         }
     }
 
     fn get(&self, path: &str) -> anyhow::Result<QueueResponse> {
-        serde_json::from_str(&self.reach()?.get(path)?).context("the answer does not fit this version")
+        decode(&self.reach()?.get(path)?)
     }
 
     fn post(&self, path: &str) -> anyhow::Result<QueueResponse> {
-        serde_json::from_str(&client::post(&self.socket()?, path)?)
-            .context("the answer does not fit this version")
+        decode(&client::post(&self.socket()?, path)?)
     }
 
     /// The queues that the name stands for.
@@ -253,21 +263,21 @@ impl Common {
 
     /// Moves or purges. Several queues are searched, each up to its end: what arrives in one must not keep
     /// the next one from its turn.
-    fn work_through(&self, queue: &str, path: &str, only: &Only) -> anyhow::Result<ExitCode> {
+    fn work_through(&self, queue: &str, path: &str, filter: &FilterArgs) -> anyhow::Result<ExitCode> {
         self.socket()?;
         let filled = self.queues_named(queue)?.iter().filter(|line| line.messages > 0).count();
-        let is_whole_queue = only.is_all() && filled <= 1 && !queue.ends_with(UNMATCHED_SUFFIX);
-        if is_whole_queue { self.work(path) } else { self.work_on(path, only) }
+        let is_whole_queue = filter.is_all() && filled <= 1 && !queue.ends_with(UNMATCHED_SUFFIX);
+        if is_whole_queue { self.work(path) } else { self.work_on(path, filter) }
     }
 
     /// Asks whoever sits at the terminal. Without one, nobody can answer and nobody is asked.
-    fn is_purge_meant(&self, queue: &str, only: &Only) -> anyhow::Result<bool> {
+    fn confirm_purge(&self, queue: &str, filter: &FilterArgs) -> anyhow::Result<bool> {
         if !(io::stdin().is_terminal() && io::stderr().is_terminal()) {
             return Ok(true);
         }
         let lines = self.queues_named(queue)?;
         let waiting: u64 = lines.iter().map(|line| line.messages).sum();
-        let meant = match (only.is_all(), queue.ends_with(UNMATCHED_SUFFIX)) {
+        let meant = match (filter.is_all(), queue.ends_with(UNMATCHED_SUFFIX)) {
             (true, false) => "",
             (true, true) => "those without a rule of ",
             (false, _) => "those that fit of ",
@@ -292,19 +302,19 @@ impl Common {
             let QueueResponse::Progress(done, left) = answer else { bail!("an unexpected answer") };
             sum += done;
             if left == 0 || sum >= *total.get_or_insert(sum + left) {
-                return self.tell(&QueueResponse::Progress(sum, 0), queue_table);
+                return self.print(&QueueResponse::Progress(sum, 0), queue_table);
             }
             if done > 0 {
                 since = Instant::now();
             } else if since.elapsed() > STUCK_AFTER {
                 bail!("{sum} messages are done with, and {left} cannot be reached");
             } else {
-                std::thread::sleep(LOOK_EVERY);
+                std::thread::sleep(POLL_INTERVAL);
             }
         }
     }
 
-    fn tell(&self, answer: &QueueResponse, table: fn(&QueueResponse) -> String) -> anyhow::Result<ExitCode> {
+    fn print(&self, answer: &QueueResponse, table: fn(&QueueResponse) -> String) -> anyhow::Result<ExitCode> {
         let text = if self.json { format!("{}\n", serde_json::to_string(answer)?) } else { table(answer) };
         say(&text)?;
         Ok(ExitCode::SUCCESS)
@@ -315,7 +325,7 @@ impl Common {
 fn after(done: u64, error: anyhow::Error) -> anyhow::Error {
     match done {
         0 => error,
-        _ => anyhow!("{done} messages are done with, and the others stay: {}", failure::told(&error)),
+        _ => anyhow!("{done} messages are done with, and the others stay: {}", failure::message(&error)),
     }
 }
 
@@ -358,19 +368,6 @@ fn transactions(lines: &[TransactionLine]) -> String {
     for line in lines {
         let TransactionLine { publishes, settles, since, xid } = line;
         let _ = writeln!(out, "{publishes:>9} {settles:>8} {since:>14}  {}", xid.escape_debug());
-    }
-    out
-}
-
-/// Everything but letters, digits and a few signs as %XX.
-fn percent(text: &str) -> String {
-    let mut out = String::new();
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || b"._-".contains(&byte) {
-            out.push(char::from(byte));
-        } else {
-            let _ = write!(out, "%{byte:02X}");
-        }
     }
     out
 }

@@ -7,8 +7,9 @@ use clap::Args;
 use tidegate_admin::request::conditions::{ConditionError, Conditions};
 use tidegate_admin::request::queues::{FoundPart, Peeked, QueueResponse};
 use tidegate_admin::routes::transfer;
+use tidegate_model::text::url::encode_segment;
 
-use super::{Common, STUCK_AFTER, after, percent, queue_table};
+use super::{CommonArgs, STUCK_AFTER, after, queue_table};
 use crate::{EXIT_FAILURE, EXIT_USAGE, say};
 
 /// Pause when a part has not been read in time.
@@ -18,7 +19,7 @@ const EXPORT_COUNT: usize = 256;
 
 /// Which messages are meant.
 #[derive(Clone, Debug, Default, Args)]
-pub struct Only {
+pub struct FilterArgs {
     /// Only those whose headers fit, in the words of a STOMP selector: "machine = 'press-7' AND size > 10".
     #[arg(long = "where", value_name = "SELECTOR")]
     selector: Option<String>,
@@ -30,13 +31,13 @@ pub struct Only {
     until: Option<String>,
 }
 
-impl Only {
+impl FilterArgs {
     pub(super) fn is_all(&self) -> bool {
         self.selector.is_none() && self.since.is_none() && self.until.is_none()
     }
 
     /// What cannot be understood is said before anything is asked of the broker; `false`: it was.
-    pub(super) fn is_understood(&self) -> bool {
+    pub(super) fn validate(&self) -> bool {
         let typed = Conditions {
             selector: self.selector.clone(),
             since: self.since.clone(),
@@ -53,7 +54,7 @@ impl Only {
     fn query(&self) -> String {
         let parts = [("where", &self.selector), ("since", &self.since), ("until", &self.until)];
         let parts = parts.into_iter().filter_map(|(name, value)| value.as_ref().map(|value| (name, value)));
-        parts.map(|(name, value)| format!("&{name}={}", percent(value))).collect()
+        parts.map(|(name, value)| format!("&{name}={}", encode_segment(value))).collect()
     }
 }
 
@@ -74,16 +75,16 @@ fn incomplete(missing: &str) -> std::process::ExitCode {
     std::process::ExitCode::from(EXIT_FAILURE)
 }
 
-impl Common {
+impl CommonArgs {
     /// Shows the first messages that are meant.
-    pub(super) fn peek_only(
+    pub(super) fn peek_filtered(
         &self,
         queue: &str,
         count: usize,
-        only: &Only,
+        filter: &FilterArgs,
     ) -> anyhow::Result<std::process::ExitCode> {
         let (mut seen, mut missing): (Vec<Peeked>, _) = (Vec::new(), None);
-        let path = format!("/queues/search?queue={}{}&count={count}", percent(queue), only.query());
+        let path = format!("/queues/search?queue={}{}&count={count}", encode_segment(queue), filter.query());
         self.each_part(&path, false, |part| {
             seen.extend(part.messages);
             missing = missing.take().or(part.missing);
@@ -91,21 +92,21 @@ impl Common {
         })?;
         seen.truncate(count);
         let count = seen.len() as u64;
-        let told = self.tell(&QueueResponse::Messages(seen, count), queue_table)?;
+        let told = self.print(&QueueResponse::Messages(seen, count), queue_table)?;
         Ok(missing.map_or(told, |missing| incomplete(&missing)))
     }
 
     /// Moves or removes the messages that are meant.
-    pub(super) fn work_on(&self, path: &str, only: &Only) -> anyhow::Result<std::process::ExitCode> {
+    pub(super) fn work_on(&self, path: &str, filter: &FilterArgs) -> anyhow::Result<std::process::ExitCode> {
         let (mut done, mut stay, mut why) = (0, 0, None);
-        let path = format!("{path}{}", only.query());
+        let path = format!("{path}{}", filter.query());
         let result = self.each_part(&path, true, |part| {
             (done, stay) = (done + part.done, stay + part.stay);
             why = why.take().or(part.why);
             Ok(true)
         });
         result.map_err(|error| after(done, error))?;
-        self.tell(&QueueResponse::Progress(done, stay), queue_table)?;
+        self.print(&QueueResponse::Progress(done, stay), queue_table)?;
         match why {
             Some(why) => bail!("{stay} messages stay: {why}"),
             None => Ok(std::process::ExitCode::SUCCESS),
@@ -113,12 +114,12 @@ impl Common {
     }
 
     /// Writes the messages that are meant as lines of JSON.
-    pub(super) fn export(&self, queue: &str, only: &Only) -> anyhow::Result<std::process::ExitCode> {
+    pub(super) fn export(&self, queue: &str, filter: &FilterArgs) -> anyhow::Result<std::process::ExitCode> {
         let (mut too_large, mut missing) = (0, None);
         let path = format!(
             "/queues/search?queue={}{}&count={EXPORT_COUNT}&whole=true",
-            percent(queue),
-            only.query()
+            encode_segment(queue),
+            filter.query()
         );
         self.each_part(&path, false, |part| {
             let mut lines = String::new();

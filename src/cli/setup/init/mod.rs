@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::{fs, io};
 
-use anyhow::{Context, bail};
+use anyhow::{Context, anyhow, bail};
 use clap::Args;
 use tidegate_access::users::check_name;
 use tidegate_bridge::config::address::Address;
@@ -38,7 +38,7 @@ const START_SERVICE: &str =
 /// It has the ports that the service is to have.
 const STOP_MOSQUITTO: &str = "  sudo systemctl disable --now mosquitto\n";
 /// The keys of the page for operators, for browsers on this machine.
-const PAGE: &str = "http = \"127.0.0.1:9883\"\n";
+const WEB_UI: &str = "http = \"127.0.0.1:9883\"\n";
 /// Schemes of listeners that need a certificate.
 const WITH_TLS: [&str; 3] = ["mqtts://", "wss://", "stomps://"];
 
@@ -87,7 +87,7 @@ struct Answers {
     /// Listener, user, password.
     devices: Option<(String, String, String)>,
     /// URL, user, password.
-    center: Option<(String, Option<(String, String)>)>,
+    bridge: Option<(String, Option<(String, String)>)>,
     /// The devices' password was made here, so it must be told.
     made: bool,
 }
@@ -105,17 +105,21 @@ pub fn init(args: &InitArgs) -> anyhow::Result<ExitCode> {
         imported.as_ref().map_or_else(Default::default, |i| (i.config.clone(), i.files.clone()));
     let known: DocumentMut = config.parse().context("the imported configuration")?;
     // Asked before the questions, so that nobody answers them in vain.
-    free(&folder, files.iter().map(|file| &*file.name).chain([CONFIG_NAME, PASSWORDS, SECRET]), args.force)?;
+    refuse_existing(
+        &folder,
+        files.iter().map(|file| &*file.name).chain([CONFIG_NAME, PASSWORDS, SECRET]),
+        args.force,
+    )?;
     let answers = ask_all(args, known.get("listener").is_none(), known.get("bridge").is_none())?;
     let config = match imported {
-        Some(_) => with_page(&config),
+        Some(_) => with_web_ui(&config),
         None => config,
     };
     files.push(OutFile { name: CONFIG_NAME.into(), content: config + &text(&answers, imported.is_none()) });
     if let Some((_, user, password)) = &answers.devices {
         files.push(OutFile { name: PASSWORDS.into(), content: passwd::new_file(user, password)? });
     }
-    if let Some((_, Some((_, password)))) = &answers.center {
+    if let Some((_, Some((_, password)))) = &answers.bridge {
         files.push(OutFile { name: SECRET.into(), content: format!("{password}\n") });
     }
     let warnings = write(&folder, &files)?;
@@ -135,7 +139,11 @@ pub fn init(args: &InitArgs) -> anyhow::Result<ExitCode> {
 }
 
 /// A file that says something is only replaced when that is wanted. The one of the package is nobody's.
-fn free<'a>(folder: &Path, names: impl Iterator<Item = &'a str>, force: bool) -> anyhow::Result<()> {
+fn refuse_existing<'a>(
+    folder: &Path,
+    names: impl Iterator<Item = &'a str>,
+    force: bool,
+) -> anyhow::Result<()> {
     let says = |path: &Path| match fs::read_to_string(path) {
         Ok(text) if text == OF_PACKAGE => false,
         Ok(text) => text.lines().any(|line| !line.trim().is_empty() && !line.trim_start().starts_with('#')),
@@ -152,36 +160,32 @@ fn free<'a>(folder: &Path, names: impl Iterator<Item = &'a str>, force: bool) ->
     }
 }
 
-fn ask_all(args: &InitArgs, devices: bool, center: bool) -> anyhow::Result<Answers> {
+fn ask_all(args: &InitArgs, devices: bool, bridge: bool) -> anyhow::Result<Answers> {
     let ask = Prompt { yes: args.yes };
     let mut answers = Answers::default();
-    if center {
+    if bridge {
         let host = Environment::of_this_process().host_name.unwrap_or_default();
         // A name that other machines have too is none.
-        let own = if names_gateway("%h").is_ok() { host.as_str() } else { "" };
+        let own = if check_gateway_name("%h").is_ok() { host.as_str() } else { "" };
         let given =
-            ask.text("1. Name of this gateway", "--name", args.name.as_deref(), own, &names_gateway)?;
+            ask.text("1. Name of this gateway", "--name", args.name.as_deref(), own, &check_gateway_name)?;
         answers.name = if given == host { "%h".to_owned() } else { given };
     }
     if devices {
         let (given, usual) = (args.listen.as_deref(), "mqtt://0.0.0.0:1883");
-        let url = ask.text("2. Devices connect to", "--listen", given, usual, &takes_devices)?;
+        let url = ask.text("2. Devices connect to", "--listen", given, usual, &check_listener_url)?;
         let user = ask.text("3. Their user name", "--user", args.user.as_deref(), "device", &|name| {
-            check_name(name).map_err(|error| error.to_string())
+            Ok(check_name(name)?)
         })?;
         let password = ask.password("   Their password (empty: make one)", true)?;
         answers.made = password.is_empty();
         let password = if answers.made { passwd::new_password()? } else { password };
         answers.devices = Some((url, user, password));
     }
-    if center {
+    if bridge {
         let is_none = |text: &str| text.eq_ignore_ascii_case("none");
         let url = |text: &str| {
-            if is_none(text) {
-                Ok(())
-            } else {
-                Address::parse(text).map(drop).map_err(|error| error.to_string())
-            }
+            if is_none(text) { Ok(()) } else { Ok(Address::parse(text).map(drop)?) }
         };
         let url = ask.text(
             "4. Central broker, as mqtts://HOST",
@@ -203,18 +207,16 @@ fn ask_all(args: &InitArgs, devices: bool, center: bool) -> anyhow::Result<Answe
                 true => None,
                 false => Some((user, ask.password("   Password there", false)?)),
             };
-            answers.center = Some((url, login));
+            answers.bridge = Some((url, login));
         }
     }
     Ok(answers)
 }
 
 /// The name is good for the login at the central broker, for topics there and for the page.
-fn names_gateway(text: &str) -> Result<(), String> {
+fn check_gateway_name(text: &str) -> anyhow::Result<()> {
     if text.contains(['+', '#']) || text.starts_with('$') {
-        return Err(
-            "the name becomes a part of topics: write it without + and #, and without $ in front".into()
-        );
+        bail!("the name becomes a part of topics: write it without + and #, and without $ in front");
     }
     let keys = ["gateway_id", "client_id"].map(|key| format!("bridge.x.{key}={text}"));
     let page = format!("admin.name={text}");
@@ -222,28 +224,29 @@ fn names_gateway(text: &str) -> Result<(), String> {
 }
 
 /// Devices can connect there, with a password.
-fn takes_devices(text: &str) -> Result<(), String> {
+fn check_listener_url(text: &str) -> anyhow::Result<()> {
     if WITH_TLS.iter().any(|scheme| text.to_ascii_lowercase().starts_with(scheme)) {
-        return Err("with TLS it needs a certificate, and nobody asks for one here: take mqtt:// now, and add the other one to the \
+        bail!(
+            "with TLS it needs a certificate, and nobody asks for one here: take mqtt:// now, and add the other one to the \
                     configuration afterwards"
-            .into());
+        );
     }
     loads(&["access.password_file=p"], Some(text))
 }
 
 /// The broker takes these values.
-fn loads(set: &[&str], listen: Option<&str>) -> Result<(), String> {
+fn loads(set: &[&str], listen: Option<&str>) -> anyhow::Result<()> {
     loaded(set, listen).map(drop)
 }
 
-fn loaded(set: &[&str], listen: Option<&str>) -> Result<Loaded, String> {
+fn loaded(set: &[&str], listen: Option<&str>) -> anyhow::Result<Loaded> {
     let overrides = Overrides {
         set: set.iter().map(|&one| one.to_owned()).collect(),
         listen: listen.into_iter().map(str::to_owned).collect(),
         ..Overrides::default()
     };
     let names = Environment { variables: Default::default(), ..Environment::of_this_process() };
-    load(None, &names, &overrides).map_err(|error| error.what)
+    load(None, &names, &overrides).map_err(|error| anyhow!(error.what))
 }
 
 /// The configuration with its comments.
@@ -267,12 +270,12 @@ fn text(answers: &Answers, is_new: bool) -> String {
     }
     let own = (answers.name != "%h").then(|| value(&answers.name));
     if is_new {
-        text += &with_page("");
-        if let (Some(name), None) = (&own, &answers.center) {
+        text += &with_web_ui("");
+        if let (Some(name), None) = (&own, &answers.bridge) {
             text += &format!("name = {name}\n");
         }
     }
-    let Some((url, login)) = &answers.center else {
+    let Some((url, login)) = &answers.bridge else {
         if is_new {
             let own = own.map_or_else(String::new, |name| format!("#gateway_id = {name}\n"));
             text += "\n# There is no central broker yet. Take the # away from these lines and write its address.\n\
@@ -296,11 +299,11 @@ fn text(answers: &Answers, is_new: bool) -> String {
 }
 
 /// The configuration with the page for operators.
-fn with_page(config: &str) -> String {
+fn with_web_ui(config: &str) -> String {
     match config.contains("\n[admin]\n") {
-        true => config.replacen("\n[admin]\n", &format!("\n[admin]\n{PAGE}"), 1),
+        true => config.replacen("\n[admin]\n", &format!("\n[admin]\n{WEB_UI}"), 1),
         false => format!(
-            "{config}\n# The page for operators, for browsers on this machine: sudo tidegate open\n[admin]\n{PAGE}"
+            "{config}\n# The page for operators, for browsers on this machine: sudo tidegate open\n[admin]\n{WEB_UI}"
         ),
     }
 }

@@ -26,7 +26,7 @@ impl Prompt {
         flag: &str,
         given: Option<&str>,
         default: &str,
-        check: &dyn Fn(&str) -> Result<(), String>,
+        check: &dyn Fn(&str) -> anyhow::Result<()>,
     ) -> anyhow::Result<String> {
         let is_asked = given.is_none() && !self.yes;
         for _ in 0..TRIES_MAX {
@@ -46,7 +46,7 @@ impl Prompt {
                 "" => "an answer is needed".to_owned(),
                 _ => match check(answer) {
                     Ok(()) => return Ok(answer.to_owned()),
-                    Err(wrong) => wrong,
+                    Err(error) => error.to_string(),
                 },
             };
             if !is_asked || !io::stdin().is_terminal() {
