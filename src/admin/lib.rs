@@ -64,13 +64,13 @@ pub struct AdminOptions {
     pub certificate: Option<Arc<dyn Certificate>>,
     /// Other machines may reach the address without TLS.
     pub plain_remote: bool,
-    /// Names under which the address may be asked for, beside those that no site of the internet has.
+    /// Further names that are accepted in `Host`.
     pub names: Arc<[Box<str>]>,
     /// With these arguments this program writes a support bundle to its standard output; empty: it cannot.
     pub support: Arc<[OsString]>,
 }
 
-/// What the owner of the process may ask for, on the socket.
+/// What the routes beyond health, metrics and status need.
 #[derive(Clone, Debug)]
 pub struct Owner {
     /// The store's figures and jobs.
@@ -113,10 +113,10 @@ pub async fn serve(
     let authorizer =
         Authorizer::new(url.filter(|_| remote.is_some()), owner.as_ref().map(|_| broker.clone()));
     let bundles = routes::support::Source::new(options.support.clone(), options.socket.clone());
-    let (owners, router) = routers(broker, owner, bundles, &authorizer);
-    // Whoever may open the socket may put messages into queues.
+    let (socket_routes, router) = routers(broker, owner, bundles, &authorizer);
+    // Imports on the socket may be larger than other requests.
     let local = http::guard::Capped::new(local).for_requests_of(routes::transfer::IMPORT_BYTES_MAX);
-    let on_socket = axum::serve(local, owners);
+    let on_socket = axum::serve(local, socket_routes);
     let on_socket = on_socket.with_graceful_shutdown(stopped(shutdown.clone())).into_future();
     let on_address = async {
         let Some(listener) = remote else { return Ok(()) };
@@ -131,8 +131,7 @@ pub async fn serve(
             .await
     };
     let served = tokio::try_join!(until_stopped(on_socket, &shutdown), until_stopped(on_address, &shutdown));
-    // The process may have been asked to stop by way of its folder's removal; then the socket is gone
-    // already.
+    // The socket may have been removed with its folder.
     let _gone_already = std::fs::remove_file(&options.socket);
     served.map(|_| ())
 }
@@ -144,28 +143,28 @@ fn routers(
     bundles: routes::support::Source,
     authorizer: &Authorizer,
 ) -> (Router, Router) {
-    let mut owners = routes::router(broker.clone());
-    let near = from_fn_with_state(authorizer.clone(), http::authorize::neighbours);
-    let figures = owners.clone().route_layer(near);
-    let mut everybody = figures.merge(routes::page::router()).merge(http::login::router(authorizer.clone()));
+    let mut socket_routes = routes::router(broker.clone());
+    let near = from_fn_with_state(authorizer.clone(), http::authorize::local_or_viewers);
+    let figures = socket_routes.clone().route_layer(near);
+    let mut tcp_routes = figures.merge(routes::page::router()).merge(http::login::router(authorizer.clone()));
     let viewer_routes = routes::live::router(broker.clone());
     if let Some(owner) = owner {
         let operator_routes = operator_routes(&broker, &owner, bundles);
         let viewer_routes = viewer_routes.merge(self::viewer_routes(&broker, &owner));
-        owners = owners
+        socket_routes = socket_routes
             .merge(routes::store::router(owner.tools, owner.page_file.clone()))
             .merge(routes::queues::router(broker.clone()))
             .merge(routes::reload::router(broker))
-            .merge(http::login::owners(authorizer.clone()))
+            .merge(http::login::socket_routes(authorizer.clone()))
             .merge(viewer_routes.clone().merge(operator_routes.clone()));
         let admit = from_fn_with_state(authorizer.clone(), http::authorize::operators);
-        everybody = everybody.merge(operator_routes.route_layer(admit));
+        tcp_routes = tcp_routes.merge(operator_routes.route_layer(admit));
         let admit = from_fn_with_state(authorizer.clone(), http::authorize::viewers);
-        everybody = everybody.merge(viewer_routes.route_layer(admit));
+        tcp_routes = tcp_routes.merge(viewer_routes.route_layer(admit));
     }
-    let everybody = everybody.method_not_allowed_fallback(routes::other_method);
-    let everybody = everybody.layer(from_fn(http::authorize::own_pages_only));
-    (owners.method_not_allowed_fallback(routes::other_method), everybody)
+    let tcp_routes = tcp_routes.method_not_allowed_fallback(routes::other_method);
+    let tcp_routes = tcp_routes.layer(from_fn(http::authorize::same_origin_only));
+    (socket_routes.method_not_allowed_fallback(routes::other_method), tcp_routes)
 }
 
 /// For operators alone.
@@ -203,12 +202,12 @@ async fn bind_address(address: SocketAddr, options: &AdminOptions) -> io::Result
         .map_err(|error| io::Error::new(error.kind(), format!("admin address {address}: {error}")))
 }
 
-/// The process is to stop, or nobody can say so any more.
+/// Waits for the stop signal, or for its sender to be dropped.
 async fn stopped(mut shutdown: watch::Receiver<bool>) {
     let _sender_is_gone = shutdown.wait_for(|stop| *stop).await;
 }
 
-/// Serves until a while after the process was asked to stop.
+/// Serves until [`SHUTDOWN_MILLIS_MAX`] after the stop signal.
 async fn until_stopped(
     served: impl Future<Output = io::Result<()>>,
     shutdown: &watch::Receiver<bool>,

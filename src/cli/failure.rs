@@ -1,5 +1,4 @@
-//! What a command says that has failed: each cause once, in the gateway's own words if it gave any, and what
-//! to do.
+//! The message of a failed command: each cause once, in the gateway's words if it gave any, and a hint.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -33,15 +32,14 @@ fn of_gateway(error: &ClientError) -> String {
         ClientError::Io(cause) if cause.kind() == ErrorKind::PermissionDenied => {
             "this user may not ask the gateway: run the command with sudo".to_owned()
         }
-        // What a gateway far away is asked through says all itself.
+        // The error of a remote gateway is complete in itself.
         ClientError::Io(cause) if cause.get_ref().is_some() => cause.to_string(),
         _ => error.sentence(),
     }
 }
 
-/// What helps whoever has asked where no gateway is. The service of this machine belongs to a user of its
-/// own, so other users look for a gateway of theirs; and its data may lie in another folder than the usual
-/// one.
+/// A hint for a command that found no gateway. The system service runs as its own user and may have another
+/// data folder, so the defaults of this user do not find it.
 pub fn hint(error: &anyhow::Error) -> Option<String> {
     let Some(ClientError::NotRunning(asked)) = error.downcast_ref() else { return None };
     if !geteuid().is_root() && has_service(&service::root()) {
@@ -50,7 +48,7 @@ pub fn hint(error: &anyhow::Error) -> Option<String> {
     elsewhere(asked, Path::new(CONFIGURATION))
 }
 
-/// The service with this configuration answers in another place than was `asked`.
+/// A hint, if the service with this configuration listens on another socket than `asked`.
 fn elsewhere(asked: &str, config: &Path) -> Option<String> {
     let service = SettingsArgs { config: Some(config.to_owned()), ..SettingsArgs::default() };
     let settings = service.load().ok()?.settings;

@@ -1,8 +1,18 @@
-//! The command line: what a person types, and what is said in return.
+//! The command line.
 //!
-//! Exit codes: [`EXIT_FAILURE`] when something failed, [`EXIT_USAGE`] when the command line or the
-//! configuration is wrong and nothing was attempted, [`EXIT_INCOMPLETE`] when a configuration was taken over
-//! in part. Answers go to standard output, complaints and logs to standard error.
+//! | module | owns |
+//! |---|---|
+//! | `run` | starts the gateway |
+//! | `setup` | commands that write or check a configuration |
+//! | `remote`, `top`, `support` | commands that query a running gateway through its admin interface |
+//! | `import` | the conversion of a Mosquitto configuration |
+//! | `demo` | the demo, with child processes of this program |
+//! | `manual` | manual pages and completions for packages |
+//!
+//! Results go to standard output, errors and logs to standard error. Exit codes: [`EXIT_FAILURE`] when
+//! something failed, [`EXIT_USAGE`] when the command line or the configuration is wrong and nothing was
+//! attempted, [`EXIT_INCOMPLETE`] when a configuration was imported or reloaded only in part. This is the
+//! only crate that uses `anyhow`.
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod demo;
@@ -218,7 +228,7 @@ fn finish(result: anyhow::Result<ExitCode>) -> ExitCode {
     })
 }
 
-/// A wrong configuration is told apart from a failure.
+/// A wrong configuration has its own exit code.
 fn exit_code(error: &anyhow::Error) -> ExitCode {
     let is_usage = error.is::<SettingsError>()
         || error.is::<tidegate_driver::logging::LogError>()
@@ -226,7 +236,7 @@ fn exit_code(error: &anyhow::Error) -> ExitCode {
     ExitCode::from(if is_usage { EXIT_USAGE } else { EXIT_FAILURE })
 }
 
-/// Writes an answer. A reader that has gone away (`tidegate check | head`) is no failure.
+/// Writes to standard output. A closed pipe (`tidegate check | head`) is not an error.
 fn say(text: &str) -> anyhow::Result<()> {
     let mut out = io::stdout().lock();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {

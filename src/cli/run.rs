@@ -11,7 +11,7 @@ use tidegate_settings::{Loaded, Settings, SettingsError, memory_parts, memory_su
 
 use crate::{EXIT_FAILURE, SettingsArgs};
 
-/// Lines of the password file that are told one by one.
+/// Invalid lines of the password file that are logged one by one.
 const WRONG_LINES_SHOWN: usize = 5;
 
 /// How to run.
@@ -24,7 +24,7 @@ pub struct RunArgs {
     standby: bool,
 }
 
-/// Loads the settings, starts the log, serves. Failures after the log's start are told there, in its format.
+/// Loads the settings, starts the log and serves. Later failures go to the log, in its format.
 pub fn run(args: &RunArgs) -> anyhow::Result<ExitCode> {
     let (args, standby) = (&args.settings, args.standby);
     let loaded = args.load()?;
@@ -61,8 +61,7 @@ pub fn run(args: &RunArgs) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// A listener whose certificates are no good does not keep the others from serving. Where all are like that,
-/// nobody would be served.
+/// A listener with unusable certificates does not stop the others. Fails if there are no others.
 fn some_listener_works(settings: &Settings) -> Result<(), SettingsError> {
     let mut first = None;
     for listener in &settings.listeners {

@@ -1,12 +1,11 @@
-//! What the parser's complaint does not say: how a configuration is named, and which commands work on the
-//! gateway alone.
+//! Hints that clap's errors lack: how to name a configuration file, and which commands work only locally.
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
-/// Flags that name a gateway far away.
+/// Flags that select a remote gateway.
 const FLAGS: [&str; 2] = ["--gateway", "--via"];
 
-/// What to add to the parser's complaint; `None`: it says enough.
+/// The hint to print after clap's error, if any.
 pub fn hint(error: &clap::Error) -> Option<String> {
     let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidArg) else { return None };
     if error.kind() != ErrorKind::UnknownArgument {

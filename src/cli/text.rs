@@ -1,4 +1,4 @@
-//! Sentences for a terminal: lines of at most [`COLUMNS`], and times as people say them.
+//! Text for a terminal: wrapping at [`COLUMNS`], counts and times.
 
 use tidegate_admin::report::table::duration;
 use tidegate_model::text::table;
@@ -42,7 +42,6 @@ pub fn times(count: u64, first: u64, last: u64, now: u64) -> String {
     }
 }
 
-/// One or many.
 #[must_use]
 pub fn counted(count: u64, one: &str, many: &str) -> String {
     match count {

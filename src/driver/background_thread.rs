@@ -1,5 +1,5 @@
-//! The background thread: links and the admin interface, so that what hangs there (a name lookup, a TLS
-//! handshake, a slow scraper) costs local clients nothing.
+//! The background thread: bridges and the admin interface. A slow name lookup, TLS handshake or scraper there
+//! never delays local clients.
 
 use std::io;
 use std::path::PathBuf;
@@ -21,7 +21,7 @@ use tracing::{error, warn};
 
 use crate::links::tasks::{self, Order};
 
-/// Threads for name look-ups.
+/// Threads for name lookups.
 const BLOCKING_THREADS_MAX: usize = 8;
 
 /// The running thread.

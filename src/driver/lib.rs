@@ -1,10 +1,24 @@
-//! The IO shell: threads, sockets and clocks around the [`Hub`]. It moves bytes and decides nothing.
+//! Threads, sockets and clocks around the [`Hub`]. This crate moves bytes and decides nothing.
 //!
 //! One tokio `current_thread` runtime carries all client sockets and the broker. The store writes on its own
-//! thread, links and the admin interface live on the background thread. Order of a round: sockets are read
-//! (each read is a turn of the hub), then the flusher submits the round's operations to the store and only
-//! then writes every dirty outbox once. A lone batch on a quick disk is the exception: the flusher commits it
-//! itself, after it has written the outboxes.
+//! thread. Bridges and the admin interface run on the background thread, handshakes and password hashes on
+//! further ones. Every channel between them is bounded.
+//!
+//! In each round the ready sockets are read, each read being one turn of the hub. Then the flusher submits
+//! the round's operations to the store, and only then writes every dirty outbox once. See `reactor::flush`
+//! for the exception.
+//!
+//! | module | owns |
+//! |---|---|
+//! | [`logging`] | log output |
+//! | `transport` | sockets, TLS and WebSocket framing of one connection |
+//! | `reactor` | the state of the broker thread, reading, flushing and timers |
+//! | `listen` | listening sockets, accepting and handshakes |
+//! | `links` | starting, changing and stopping bridges |
+//! | `requests` | requests of the admin interface, and ports of bridges |
+//! | `reload` | reloading the configuration |
+//!
+//! Each module uses only those above it in this table.
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod background_thread;
@@ -54,14 +68,14 @@ pub use error::RunError;
 pub use reload::{Load, Reload};
 
 /// How long clients get to take their last bytes at shutdown.
-const GOODBYE_MAX: Duration = Duration::from_secs(3);
+const SHUTDOWN_TIME_MAX: Duration = Duration::from_secs(3);
 /// Descriptors that are no clients': files, listeners, links, the admin interface, handshakes.
 const OWN_DESCRIPTORS: u64 = 128;
 /// Links that may ask for a port at a time.
 const PORT_REQUESTS_MAX: usize = 16;
 
-/// Runs the broker until a signal ends it. `standby`: as long as another one has the store, it waits and
-/// serves nobody.
+/// Runs the broker until a signal ends it. With `standby` it first waits for another gateway to release the
+/// store.
 ///
 /// # Errors
 /// When it cannot start (a port in use, a store in use or of a newer version) or the store fails while it
@@ -116,7 +130,7 @@ async fn serve(plan: Plan, reload: Reload, descriptors: Option<u64>) -> Result<(
     }
     ring_fit::fit_to_ring(&mut settings, store.ring_bytes()).iter().for_each(|warning| warn!("{warning}"));
     let reload = Reload { load: ring_fit::fitted(reload.load, store.ring_bytes()), ..reload };
-    // Nobody is answered before there is something to serve.
+    // Listeners are bound only once the store is open.
     let listeners = opening::bind(&settings.listeners, standby).await?;
     let queues = recovered.queues.len();
     let waiting: u64 = recovered.queues.iter().map(|q| q.messages).sum();
@@ -209,9 +223,9 @@ async fn serve(plan: Plan, reload: Reload, descriptors: Option<u64>) -> Result<(
     signals::notify_stopping();
     accepting.iter().for_each(JoinHandle::abort);
     let _ = stop_tx.send(true);
-    background.join(GOODBYE_MAX).await;
+    background.join(SHUTDOWN_TIME_MAX).await;
     if ended.is_ok() {
-        goodbye(&reactor).await;
+        disconnect_all(&reactor).await;
         reactor.close_store().map_err(RunError::CloseStore)?;
         info!("stopped");
     } else {
@@ -266,17 +280,17 @@ fn start_accepting(
     Ok(accepting)
 }
 
-/// What nobody can guess.
+/// 32 bytes from the system's secure generator.
 fn random_seed() -> Result<[u8; 32], RunError> {
     let mut seed = [0; 32];
     let filled = SystemRandom::new().fill(&mut seed);
     filled.map_err(|_| RunError::NoRandom).map(|()| seed)
 }
 
-/// Tells every client that the broker stops and gives it a moment to hear it.
-async fn goodbye(reactor: &Rc<Reactor>) {
+/// Disconnects every client and waits briefly for the last bytes to be written.
+async fn disconnect_all(reactor: &Rc<Reactor>) {
     reactor.shutdown();
-    let until = tokio::time::Instant::now() + GOODBYE_MAX;
+    let until = tokio::time::Instant::now() + SHUTDOWN_TIME_MAX;
     while !reactor.is_quiet() {
         if tokio::time::timeout_at(until, reactor.drained.notified()).await.is_err() {
             return;

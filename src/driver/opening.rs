@@ -1,5 +1,5 @@
-//! Opens the store, beside a runtime that goes on: the service manager hears that it may take long, and a
-//! gateway that stands by waits until the one that has the store is gone.
+//! Opens the store without blocking the runtime. Meanwhile the service manager's timeout is extended. A
+//! standby gateway first waits until the active one has released the store.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -18,11 +18,10 @@ use crate::listen::accept::{self, Listeners};
 use crate::reload::Reload;
 use crate::signals;
 
-/// How often a gateway that stands by looks whether the store is free: a part of the time in which it is to
-/// take over.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// How often a standby checks whether the store is free. This adds to the takeover time.
+const STANDBY_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How often the service manager is asked for more time.
-const ASK_EVERY: Duration = Duration::from_secs(5);
+const EXTEND_TIMEOUT_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a gateway that takes over waits for the ports of the other one, which lets go of the store first.
 const PORTS_WAIT_MAX: Duration = Duration::from_secs(5);
 /// How often it tries them.
@@ -32,7 +31,7 @@ const PORTS_TRY_EVERY: Duration = Duration::from_millis(50);
 pub struct Plan {
     /// The configuration.
     pub settings: Settings,
-    /// What its files say.
+    /// Users and ACL.
     pub access: Access,
     /// It may wait for another gateway to end.
     pub standby: bool,
@@ -42,18 +41,17 @@ pub struct Plan {
 pub struct Opened {
     /// The configuration, as it was when the store was free.
     pub settings: Settings,
-    /// What its files said then.
+    /// Users and ACL at that time.
     pub access: Access,
-    /// The store.
     pub store: Store,
-    /// What it held.
+    /// What recovery found in it.
     pub recovered: Recovered,
     /// When opening began.
     pub since: Instant,
 }
 
-/// Opens the store. A gateway that stands by opens it once nobody else has it, and reads its configuration
-/// again then: it may have waited for months.
+/// Opens the store. A standby waits until it is free and then reloads its configuration, since it may have
+/// waited for months.
 ///
 /// # Errors
 /// Names the file, the cause and the remedy.
@@ -67,12 +65,12 @@ pub async fn open(mut plan: Plan, reload: &Reload, wake: &Arc<Notify>) -> Result
         let wake = Arc::clone(wake);
         let opening =
             tokio::task::spawn_blocking(move || Store::open(options, Arc::new(move || wake.notify_one())));
-        let asking = tokio::task::spawn_local(ask_for_time());
+        let extending = tokio::task::spawn_local(extend_start_timeout());
         let opened = opening.await.map_err(RunError::OpenThread)?;
-        asking.abort();
+        extending.abort();
         match opened {
             // Another one that stands by was faster, and may not have given the file its name yet.
-            Err(StoreError::InUse { .. }) if plan.standby => tokio::time::sleep(LOOK_EVERY).await,
+            Err(StoreError::InUse { .. }) if plan.standby => tokio::time::sleep(STANDBY_POLL_INTERVAL).await,
             other => {
                 let path = plan.settings.store_path.clone();
                 let (store, recovered) = other.map_err(|error| RunError::OpenStore(path, error))?;
@@ -97,7 +95,7 @@ pub async fn bind(listeners: &[Listener], standby: bool) -> Result<Listeners, Li
     }
 }
 
-/// Waits as long as another process has the store. `false`: nobody had it.
+/// Waits while another process holds the store. `false`: it was free already.
 async fn wait_until_free(path: &Path) -> bool {
     let since = Instant::now();
     if !is_in_use(path) {
@@ -106,7 +104,7 @@ async fn wait_until_free(path: &Path) -> bool {
     info!(store = %path.display(), "standing by: another gateway has the store, and this one serves nobody until it is gone");
     signals::notify_standing_by();
     while is_in_use(path) {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(STANDBY_POLL_INTERVAL).await;
     }
     warn!(waited_seconds = since.elapsed().as_secs(), "the store is free: this gateway takes over");
     true
@@ -135,11 +133,11 @@ async fn read_again(plan: &mut Plan, reload: &Reload) {
 }
 
 /// Reading a damaged store, or one that was left in the middle of a change, takes as long as the disk needs.
-async fn ask_for_time() {
+async fn extend_start_timeout() {
     let since = Instant::now();
     loop {
-        tokio::time::sleep(ASK_EVERY).await;
-        signals::notify_opening(4 * ASK_EVERY);
+        tokio::time::sleep(EXTEND_TIMEOUT_INTERVAL).await;
+        signals::notify_opening(4 * EXTEND_TIMEOUT_INTERVAL);
         info!(seconds = since.elapsed().as_secs(), "the store is still being opened");
     }
 }

@@ -1,8 +1,8 @@
-//! What clients and links may bring has to fit into the ring of the store's file.
+//! Lowers the size limits to what fits into the ring of the store's file.
 //!
-//! The configuration is checked against the ring that it asks for, but a file keeps the one that it was made
-//! with. A message that does not fit would end the process, and whoever has sent it would send it again after
-//! each start.
+//! The configuration is checked against the configured ring, but a file keeps the ring that it was created
+//! with. A message that does not fit would end the process, and its sender would resend it after each
+//! restart.
 
 use std::sync::Arc;
 

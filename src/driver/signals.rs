@@ -1,4 +1,8 @@
-//! What the operating system and the service manager say and hear.
+//! Signals, panics, resource limits and notifications to systemd.
+//!
+//! A panic aborts the process. It is a bug in a thread that others wait for, and recovery after an abort is
+//! the path that every kill test covers; a half-working process is not tested. Only redb's panics over a
+//! damaged page are caught, by the store.
 
 use std::time::Duration;
 
@@ -7,7 +11,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::Notify;
 use tracing::{error, info, warn};
 
-/// Signs of life within the service manager's patience.
+/// Watchdog notifications per timeout.
 const WATCHDOG_BEATS: u32 = 3;
 /// Shortest time between two of them.
 const WATCHDOG_BEAT_MIN: Duration = Duration::from_millis(10);
@@ -18,7 +22,7 @@ const WATCHDOG_BEAT_MIN: Duration = Duration::from_millis(10);
 pub struct Signals(Option<[Signal; 3]>);
 
 impl Signals {
-    /// From now on they are heard.
+    /// Installs the handlers.
     pub fn watch() -> Self {
         let watched = [SignalKind::terminate(), SignalKind::interrupt(), SignalKind::hangup()].map(signal);
         match watched {
@@ -32,7 +36,7 @@ impl Signals {
         }
     }
 
-    /// Waits for SIGTERM or SIGINT; says which it was. SIGHUP is passed on to `hangups`.
+    /// Waits for SIGTERM or SIGINT and returns its name. SIGHUP is passed on to `hangups`.
     pub async fn wait_for_stop(&mut self, hangups: &Notify) -> &'static str {
         let Some([term, int, hup]) = &mut self.0 else { return std::future::pending().await };
         loop {
@@ -60,8 +64,8 @@ pub fn abort_on_panic() {
     }));
 }
 
-/// Raises the limit of open descriptors as far as the system allows, since each client takes one; says how
-/// far that is. `None`: no limit.
+/// Raises the limit of open descriptors to the hard limit, since each client takes one. Returns it; `None` is
+/// unlimited.
 pub fn raise_descriptor_limit() -> Option<u64> {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);
@@ -97,11 +101,10 @@ pub fn notify_stopping() {
     let _ = sd_notify::notify(&[NotifyState::Stopping]);
 }
 
-/// Tells the service manager, if it wants to hear it, that this thread still takes its turns. A thread that
-/// hangs goes silent, and the service manager ends the process and starts it again.
+/// Notifies the systemd watchdog, if enabled. If the broker thread hangs, systemd restarts the process.
 pub async fn feed_watchdog() {
-    let Some(patience) = sd_notify::watchdog_enabled() else { return };
-    let mut beat = tokio::time::interval((patience / WATCHDOG_BEATS).max(WATCHDOG_BEAT_MIN));
+    let Some(timeout) = sd_notify::watchdog_enabled() else { return };
+    let mut beat = tokio::time::interval((timeout / WATCHDOG_BEATS).max(WATCHDOG_BEAT_MIN));
     beat.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         beat.tick().await;

@@ -1,4 +1,4 @@
-//! Who may do what, as configured, and the files that say it: passwords, rules and the key of tokens.
+//! Authentication and authorization as configured, and their files: passwords, ACL and the key for tokens.
 //!
 //! Bound: [`ACCESS_FILE_BYTES_MAX`] for each file.
 
@@ -29,7 +29,7 @@ pub struct JwtSettings {
     pub algorithm: String,
     /// The secret or the public key.
     pub key_file: PathBuf,
-    /// What a token must say.
+    /// The claims that a token must have.
     pub terms: TokenTerms,
 }
 
@@ -38,7 +38,7 @@ pub struct JwtSettings {
 pub struct AccessSettings {
     /// Users and their passwords.
     pub password_file: Option<PathBuf>,
-    /// Rules.
+    /// The ACL.
     pub acl_file: Option<PathBuf>,
     /// What no rule mentions is allowed.
     pub default_allow: bool,
@@ -48,9 +48,9 @@ pub struct AccessSettings {
     pub failures_per_minute: u32,
     /// Memory that checking passwords may take, in bytes.
     pub hash_memory_bytes_max: u64,
-    /// What a client is told that asks where it may have its answers sent.
+    /// The Response Information of MQTT 5.0.
     pub response_information: Option<String>,
-    /// Tokens.
+    /// `None`: tokens are not accepted.
     pub jwt: Option<JwtSettings>,
     /// Who of the users may open the web UI.
     pub roles: Arc<Roles>,
@@ -61,7 +61,7 @@ pub struct AccessSettings {
 impl AccessSettings {
     /// Clients can prove who they are.
     #[must_use]
-    pub fn authenticates(&self) -> bool {
+    pub(crate) fn authenticates(&self) -> bool {
         self.password_file.is_some() || self.jwt.is_some()
     }
 
@@ -80,7 +80,7 @@ impl AccessSettings {
         set.map(|set| Some(Arc::new(set))).map_err(|error| at_line(path, &text, error))
     }
 
-    /// With `wrong` lines that are no good are left out and told there, as long as there are good ones.
+    /// With `wrong`, invalid lines are skipped and collected there, as long as some are valid.
     fn users(
         &self,
         wrong: Option<&mut Vec<SettingsError>>,
@@ -128,15 +128,14 @@ impl AccessSettings {
         Ok(Some(Arc::new(keys)))
     }
 
-    /// Where passwords stand; `None`: nobody has one.
+    /// The password files; `None`: there are none.
     #[must_use]
     pub fn files(&self) -> Option<PasswordFiles> {
         let configured = self.password_file.clone()?;
         Some(PasswordFiles { configured, own: self.page_file.clone() })
     }
 
-    /// Files that shut everybody out because nothing is in them, and names that stand for nobody: a sentence
-    /// for each.
+    /// Warnings about empty files that lock all clients out, and about roles of unknown users.
     #[must_use]
     pub fn empty_files(&self, access: &Access) -> Vec<String> {
         let has_users = access.policy.users.as_ref().is_none_or(|users| !users.is_empty());
@@ -158,7 +157,7 @@ impl AccessSettings {
         empty.chain(operators.unknown()).collect()
     }
 
-    /// Files with secrets that everybody on this machine can read: a sentence for each.
+    /// Warnings about secret files that all users of this machine can read.
     #[must_use]
     pub fn exposed_files(&self) -> Vec<String> {
         let secret = self.jwt.as_ref().filter(|jwt| jwt.algorithm == "HS256").map(|jwt| &jwt.key_file);
@@ -184,8 +183,8 @@ impl Settings {
         self.read_access_but(None, &Operators::default())
     }
 
-    /// The same for a gateway that runs and has `old` in force: where there were users or rules, an empty
-    /// file was lost, or somebody is writing it at this moment. It must not cut everybody off.
+    /// The same for a reload with `old` in force. A file that had entries and is empty now is an error: it
+    /// was lost or is being written, and must not disconnect all clients.
     ///
     /// # Errors
     /// As [`read_access`](Self::read_access).
@@ -193,8 +192,8 @@ impl Settings {
         self.read_access_but(None, old)
     }
 
-    /// The same for the start, where one line that is wrong must not shut everybody out: users whose lines
-    /// are no good cannot log in, and `wrong` says so.
+    /// The same at start-up, where one invalid line must not lock all users out. Such lines are skipped and
+    /// collected in `wrong`.
     ///
     /// # Errors
     /// As [`read_access`](Self::read_access), for everything else.

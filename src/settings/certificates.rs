@@ -1,8 +1,7 @@
-//! What the certificates of listeners and links are used for, and what speaks against that.
+//! Builds and checks the TLS configuration of listeners and links.
 //!
-//! A listener shows whatever certificate it was given, one of version 1 too: whether it is good is for its
-//! clients to say. What a listener or a link has to *verify* must be of version 3, because that is all that
-//! rustls verifies.
+//! A listener presents any certificate, also one of X.509 version 1: its clients decide. A certificate that
+//! must be *verified* here has to be of version 3, because rustls verifies no other.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -51,7 +50,7 @@ pub fn server_config(files: &ListenerTls) -> Result<ServerConfig, TlsSetupError>
     Ok(builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(pair))))
 }
 
-/// What is doubtful about a listener's own certificate: a sentence for each.
+/// Warnings about a listener's certificates.
 #[must_use]
 pub fn listener_doubts(files: &ListenerTls) -> Vec<String> {
     let Ok(chain) = certificates("cert_file", &files.cert_file) else { return Vec::new() };

@@ -9,7 +9,7 @@ use crate::raw::{
     RawListener, RawLog, RawOut, RawQueue, RawQueueDef, RawQueueRule, RawStore, RawTopicRule, RawUpstream,
 };
 
-/// A place in the file that holds keys.
+/// A table, or a list of tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Section {
     /// `[name]`
@@ -66,7 +66,7 @@ const SLIPS_MAX: usize = 2;
 /// Least similarity, from 0 to 1, of a key that is suggested in place of an unknown one.
 const SIMILAR_ENOUGH: f64 = 0.75;
 
-/// The one of `known` that `unknown` was probably meant to be. Capitals make no difference.
+/// The closest of `known` to `unknown`, ignoring case, if it is close enough.
 pub fn nearest<T: AsRef<str>>(unknown: &str, known: impl IntoIterator<Item = T>) -> Option<T> {
     let unknown = unknown.to_lowercase();
     let score = |key: &T| {
@@ -79,7 +79,7 @@ pub fn nearest<T: AsRef<str>>(unknown: &str, known: impl IntoIterator<Item = T>)
     (score(&best) >= SIMILAR_ENOUGH).then_some(best)
 }
 
-/// The field names that a struct's derived `Deserialize` asks for, under their serde names.
+/// The serde names of a struct's fields.
 fn fields_of<T: DeserializeOwned>() -> &'static [&'static str] {
     let mut fields: &'static [&'static str] = &[];
     let stopped = T::deserialize(FieldSpy(&mut fields));
@@ -87,7 +87,7 @@ fn fields_of<T: DeserializeOwned>() -> &'static [&'static str] {
     fields
 }
 
-/// Notes which fields are asked for, then stops.
+/// A deserializer that records the field names and stops.
 struct FieldSpy<'a>(&'a mut &'static [&'static str]);
 
 impl<'de> Deserializer<'de> for FieldSpy<'_> {

@@ -1,4 +1,4 @@
-//! Puts the layers on top of each other; every value keeps the place that set it.
+//! Merges the layers, and records the source of every value.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -16,16 +16,15 @@ use crate::target::{Target, in_order};
 use crate::tree::{Step, Tree, name_key, takes_texts};
 use crate::typed::{self, VARIABLE_PREFIX};
 
-/// What the layers say so far.
 #[derive(Default)]
 pub struct Layers {
     tree: Tree,
     origins: Origins,
     /// The files that were read, in order.
     pub files: Vec<PathBuf>,
-    /// Lines with characters that look like others, and what is to be said about them.
+    /// Warnings about lines with look-alike or invisible characters.
     pub deceptive: Vec<(KeySource, String)>,
-    /// Variables that look as if they set something, and what is to be said about them.
+    /// Warnings about variables whose names are nearly ours.
     pub overlooked: Vec<String>,
     /// Bridges that came after the first file, and where from.
     made: Vec<(usize, KeySource)>,
@@ -33,16 +32,14 @@ pub struct Layers {
 
 /// All layers in one, with the names of this gateway.
 pub struct Merged {
-    /// The values.
     pub raw: Raw,
-    /// Their places.
+    /// The source of each value.
     pub origins: Origins,
-    /// What is to be said about the names.
+    /// A warning about the host name.
     pub doubt: Option<String>,
 }
 
 impl Layers {
-    /// Reads one file.
     pub fn file(&mut self, file: &Path) -> Result<(), SettingsError> {
         let text = read(file)?;
         let mut origins = Origins::default();
@@ -138,7 +135,7 @@ impl Layers {
         Ok(Merged { raw, origins, doubt })
     }
 
-    /// A name with a slip, or none, would otherwise make a bridge that goes nowhere.
+    /// A misspelt or missing name would otherwise create a bridge without a URL.
     fn made_whole(&self) -> Result<(), SettingsError> {
         let goes_nowhere =
             |index: usize| !["url", "urls", "upstream"].iter().any(|key| self.tree.has("bridge", index, key));
@@ -158,7 +155,7 @@ impl Layers {
     }
 }
 
-/// Whether a value is a password, or was probably meant to be one: a slip in the key makes it no less secret.
+/// Whether a value is probably a password, also under a misspelt key.
 fn is_secret(key: &str, value: &str) -> bool {
     let name = key.rsplit('.').next().unwrap_or(key);
     let known = ["bridge", "listener"].into_iter().filter_map(keys::section).flat_map(Section::keys);

@@ -1,10 +1,18 @@
-//! Configuration: from files, environment and flags to checked values.
+//! The configuration: from files, environment and flags to checked values.
 //!
-//! Layers, the later one wins: built-in defaults, the file, `conf.d/*.toml` beside it in the order of their
-//! names, environment variables `TIDEGATE__SECTION__KEY`, `--set section.key=value`, and the flags
-//! `--data-dir` and `--listen`. An element of a list is added, or changes the one of the same name. Then
-//! placeholders in identifiers, topics and files become names of this gateway. A key that does not exist, or
-//! that this build cannot honour, is an error with its place; nothing is ignored.
+//! Layers, of which the later one wins: built-in defaults, the file, `conf.d/*.toml` beside it in name order,
+//! variables `TIDEGATE__SECTION__KEY`, `--set section.key=value`, and the flags `--data-dir` and `--listen`.
+//! An element of a list is added, or changes the one of the same name.
+//!
+//! | step | modules |
+//! |---|---|
+//! | read and merge the layers | `load`, `layers`, `tree`, `target`, `typed`, `positions` |
+//! | expand `%h`, `%g` and `%m` | [`placeholders`] |
+//! | deserialize; the structs there define which keys exist | `raw`, `keys`, `choice` |
+//! | check ranges, derive defaults, build [`Settings`] | `resolve` |
+//!
+//! Nothing is ignored: an unknown key is an error, and every [`SettingsError`] names the file and line,
+//! variable or flag that set the key. Bounds: 1 MiB for a file, 256 files in `conf.d`.
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod access;
@@ -59,16 +67,16 @@ pub struct AdminSettings {
     pub tls: Option<ListenerTls>,
     /// Passwords may cross the network in plain text.
     pub plain_remote: bool,
-    /// Names of this gateway that browsers may ask for.
+    /// Further host names that the web UI accepts.
     pub names: Vec<Box<str>>,
-    /// How people call this gateway; empty: by its name among gateways.
+    /// The display name; empty: the gateway's identifier.
     pub name: String,
     /// Time between publications below `$SYS/`; `None`: there are none.
     pub sys_interval: Option<Duration>,
-    /// How long a device that sends regularly may be silent before somebody is told; `None`: for ever.
+    /// Silence after which a regular device is reported; `None`: never.
     pub silent_after: Option<Duration>,
-    /// With these arguments the program writes a support bundle to its standard output. Whoever reads the
-    /// command line knows them; empty: nobody does.
+    /// The arguments with which this program writes a support bundle to standard output. Set by the command
+    /// line; empty: unknown.
     pub support: Vec<OsString>,
 }
 
@@ -83,13 +91,13 @@ impl AdminSettings {
 /// A checked configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// At least one.
+    /// Never empty.
     pub listeners: Vec<Listener>,
     /// Folder of everything that is written. May not exist yet.
     pub data_dir: PathBuf,
     /// The store's file, inside `data_dir`.
     pub store_path: PathBuf,
-    /// Every bound.
+    /// All limits of the broker and the store.
     pub limits: Limits,
     /// Links to upstream brokers.
     pub bridges: Vec<LinkConfig>,
@@ -97,12 +105,12 @@ pub struct Settings {
     pub access: AccessSettings,
     /// The admin interface.
     pub admin: AdminSettings,
-    /// Logs.
+    /// Level and format of the log.
     pub log: LogSettings,
 }
 
 impl Default for Settings {
-    /// The built-in defaults of a process whose environment says nothing about folders.
+    /// The built-in defaults, with an empty environment.
     fn default() -> Self {
         let nothing = Environment::default();
         load(None, &nothing, &Overrides::default()).expect("the built-in defaults are valid").settings

@@ -24,7 +24,7 @@ pub enum Transport {
 impl Transport {
     /// Its bytes are encrypted by TLS.
     #[must_use]
-    pub fn is_tls(self) -> bool {
+    pub(crate) fn is_tls(self) -> bool {
         matches!(self, Self::Tls | Self::Wss)
     }
 
@@ -47,10 +47,10 @@ pub enum Endpoint {
 /// Whether a client shows a certificate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ClientCertificate {
-    /// It is not asked for one.
+    /// Not requested.
     #[default]
     None,
-    /// It is asked; one that it shows must be valid.
+    /// Requested; if one is presented it must be valid.
     Optional,
     /// Without a valid one there is no connection.
     Required,
@@ -74,8 +74,7 @@ pub struct ListenerTls {
     pub cert_file: PathBuf,
     /// The certificate's private key (PEM).
     pub key_file: PathBuf,
-    /// The authorities of clients' certificates (PEM); there is one exactly where clients are asked for
-    /// theirs.
+    /// The CA certificates for clients (PEM). Set exactly when client certificates are requested.
     pub client_ca_file: Option<PathBuf>,
     /// Lists of the clients' certificates that are revoked (PEM): one from each authority that signs such
     /// certificates.
@@ -89,7 +88,7 @@ pub struct ListenerTls {
 /// A socket that clients connect to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listener {
-    /// As it was written, for messages to people.
+    /// As configured, for messages.
     pub url: String,
     /// What carries the protocol's bytes.
     pub transport: Transport,
@@ -99,9 +98,9 @@ pub struct Listener {
     pub both_loopbacks: bool,
     /// The address is `[::]`, and another listener has `0.0.0.0` with the same port.
     pub ipv6_only: bool,
-    /// What is spoken; `None`: a WebSocket's sub-protocol says it.
+    /// `None`: the WebSocket sub-protocol decides.
     pub protocol: Option<Protocol>,
-    /// The path that a WebSocket client must ask for; `None`: any.
+    /// The path that a WebSocket client must request; `None`: any.
     pub path: Option<String>,
     /// There exactly where the transport is TLS.
     pub tls: Option<ListenerTls>,
@@ -156,7 +155,7 @@ pub fn excludes(a: SocketAddr, b: SocketAddr) -> bool {
     a.port() == b.port() && a.port() != 0 && (a == b || holds(a, b) || holds(b, a))
 }
 
-/// What a listener's URL says.
+/// A parsed listener URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ListenerUrl {
     pub transport: Transport,

@@ -1,4 +1,4 @@
-//! Finds the layers, has them merged and checked.
+//! Finds the layers, merges and checks them.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -19,7 +19,7 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 /// Files in `conf.d`.
 const CONF_FILES_MAX: usize = 256;
 
-/// What the process's surroundings say.
+/// The environment of the process and its machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Environment {
     /// Environment variables.
@@ -30,7 +30,7 @@ pub struct Environment {
     pub memory_bytes: Option<u64>,
     /// The machine's name, whatever it is.
     pub host_name: Option<String>,
-    /// What `/etc/machine-id` says.
+    /// The content of `/etc/machine-id`.
     pub machine_id: Option<String>,
 }
 
@@ -51,7 +51,7 @@ impl Environment {
     }
 }
 
-/// What the command line says.
+/// The flags that override the files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Overrides {
     /// `--data-dir`
@@ -67,7 +67,7 @@ pub struct Overrides {
 pub struct Loaded {
     /// The checked values.
     pub settings: Settings,
-    /// What is allowed but doubtful.
+    /// Settings that are valid but probably unintended.
     pub warnings: Vec<String>,
     /// The files that were read, in order.
     pub files: Vec<PathBuf>,
@@ -122,15 +122,13 @@ pub fn load(
     })
 }
 
-/// What the names of files end in that somebody meant to be read: editors of Windows add `.txt`, other
-/// programs have other endings.
+/// Extensions of files that were probably intended to be read. Windows editors add `.txt`.
 const MEANT: [&str; 5] = [".toml", ".toml.txt", ".conf", ".cfg", ".ini"];
-/// What the names of files begin with that programs put beside those of people: macOS when it copies, Emacs
-/// while a file is open.
+/// Prefixes of files that programs create: macOS when it copies, Emacs while a file is open.
 const BESIDE: [&str; 2] = ["._", ".#"];
 
-/// `conf.d/*.toml` beside `file`, in the order of their names. Of files that were probably meant there is a
-/// word in `left_out`.
+/// `conf.d/*.toml` beside `file`, in name order. Adds a warning to `left_out` for each file with a similar
+/// extension.
 fn conf_files(file: &Path, left_out: &mut Vec<String>) -> Result<Vec<PathBuf>, SettingsError> {
     let folder = file.parent().unwrap_or(Path::new("")).join("conf.d");
     let unreadable = |error: std::io::Error| {
@@ -194,7 +192,7 @@ pub(crate) fn without_comment(line: &str) -> &str {
     line
 }
 
-/// Adds what may be the cause, and what nobody sees, to a complaint about the same line.
+/// Adds a note about look-alike characters to an error on the same line.
 pub(crate) fn about_line(mut error: SettingsError, deceptive: &[(KeySource, String)]) -> SettingsError {
     if let Some((_, said)) = deceptive.iter().find(|(place, _)| *place == error.place) {
         error.what = format!("{}; {said}", error.what.trim_end());
@@ -202,7 +200,7 @@ pub(crate) fn about_line(mut error: SettingsError, deceptive: &[(KeySource, Stri
     error
 }
 
-/// Turns what `config` found into a place and a sentence.
+/// Gives an error of the `config` crate its source.
 pub(crate) fn explain(error: ConfigError, origins: &Origins) -> SettingsError {
     match error {
         ConfigError::At { error, key: Some(key), .. } => origins.error(&dotted(&key), error.to_string()),

@@ -10,7 +10,7 @@ pub enum LogFormat {
     /// `Journald` when standard error is connected to the journal, else `Human`.
     #[default]
     Auto,
-    /// For eyes; coloured on a terminal.
+    /// For reading; coloured on a terminal.
     Human,
     /// One JSON object a line.
     Json,
@@ -18,7 +18,7 @@ pub enum LogFormat {
     Journald,
 }
 
-/// How log targets begin where people read and write them: `tidegate::store`.
+/// The prefix of log targets in directives and output: `tidegate::store`.
 pub const TARGET_PREFIX: &str = "tidegate::";
 /// How they begin in the program, where each part is a crate: `tidegate_store`.
 pub const CRATE_PREFIX: &str = "tidegate_";

@@ -14,7 +14,7 @@ pub fn host_name() -> Option<String> {
     Some(rustix::system::uname().nodename().to_str().ok()?.to_owned())
 }
 
-/// What the file of the machine id says; before the first start of an image that is no id.
+/// The content of the machine id's file. Before an image's first boot it is not a valid id.
 #[must_use]
 pub fn machine_id() -> Option<String> {
     MACHINE_IDS.iter().find_map(|file| std::fs::read_to_string(file).ok())

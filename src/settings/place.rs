@@ -1,4 +1,4 @@
-//! Where a setting comes from, so that a complaint about it can point there.
+//! The source of each setting, so that an error can point to it.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use tidegate_files::text::Unreadable;
 
-/// The place that set a key last.
+/// Where a key was last set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeySource {
     /// A line of a file, counted from 1.
@@ -17,7 +17,7 @@ pub enum KeySource {
     Variable(String),
     /// A command line flag, as it was written.
     Flag(String),
-    /// Nobody set it.
+    /// It was not set.
     BuiltIn,
 }
 
@@ -50,7 +50,7 @@ impl SettingsError {
         Self { place, key: key.into(), what: what.to_string() }
     }
 
-    /// Something that no place is to blame for.
+    /// An error without a source.
     pub fn whole(what: impl ToString) -> Self {
         Self::new(KeySource::BuiltIn, "", what)
     }
@@ -67,7 +67,7 @@ impl SettingsError {
 
 impl fmt::Display for SettingsError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // What was said about no place has none.
+        // An error without source and key has no prefix.
         if self.place != KeySource::BuiltIn || !self.key.is_empty() {
             write!(f, "{}: ", self.place)?;
         }
@@ -80,7 +80,7 @@ impl fmt::Display for SettingsError {
 
 impl std::error::Error for SettingsError {}
 
-/// Which place set which key last.
+/// The source of each key.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Origins(BTreeMap<String, KeySource>);
 
@@ -103,7 +103,7 @@ impl Origins {
         }
     }
 
-    /// The place that set this very key.
+    /// The source of exactly this key.
     pub fn exactly(&self, key: &str) -> Option<&KeySource> {
         self.0.get(key)
     }
@@ -113,12 +113,12 @@ impl Origins {
         self.0.retain(|key, _| !key.starts_with(section));
     }
 
-    /// Somebody set this very key.
+    /// Exactly this key was set.
     pub fn is_set(&self, key: &str) -> bool {
         self.0.contains_key(key)
     }
 
-    /// The place of `key`, or else of the section that holds it.
+    /// The source of `key`, or else of its section.
     pub fn of(&self, key: &str) -> KeySource {
         let mut key = key;
         loop {
@@ -132,7 +132,7 @@ impl Origins {
         }
     }
 
-    /// An error about `key` at its place.
+    /// An error about `key`, with its source.
     pub fn error(&self, key: &str, what: impl ToString) -> SettingsError {
         SettingsError::new(self.of(key), key, what)
     }

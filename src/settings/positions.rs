@@ -67,7 +67,7 @@ fn order_of_sections(text: &str, line: &str) -> Option<String> {
     Some(format!("[[{section}]] stands above its parts, whose lines begin with [[{section}."))
 }
 
-/// What people of other formats write into a line that is no TOML, and how it is written here.
+/// A hint for a line in the syntax of another format.
 fn remedy(line: &str) -> Option<&'static str> {
     let line = line.trim();
     let key = line.find(|c: char| !(c.is_ascii_alphanumeric() || "_-.".contains(c))).unwrap_or(line.len());

@@ -1,4 +1,4 @@
-//! The configuration as people read it: the effective file and the memory sum.
+//! The configuration for display: the effective file and the memory sum.
 
 use std::fmt::Write;
 
@@ -116,7 +116,7 @@ pub fn memory_table(parts: &[(String, u64)]) -> String {
     table
 }
 
-/// A size with one digit after the point, for eyes only.
+/// A size rounded to one decimal.
 fn about(bytes: u64) -> String {
     const UNITS: [(u64, &str); 3] = [(1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB")];
     match UNITS.into_iter().find(|(unit, _)| bytes >= *unit) {

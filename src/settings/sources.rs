@@ -1,4 +1,4 @@
-//! The effective configuration with the place behind each value that somebody has set.
+//! The effective configuration, with the source of each configured value.
 
 use toml_edit::ser::Error;
 use toml_edit::{DocumentMut, Item};
@@ -40,7 +40,7 @@ fn note(item: &mut Item, path: &str, origins: &Origins) {
     }
 }
 
-/// A place on one line, without the value, which stands in front of it.
+/// A source on one line, without the value.
 fn short(place: &KeySource) -> Option<String> {
     let place = match place {
         KeySource::Flag(flag) => format!("flag {}", flag.split(' ').next().unwrap_or_default()),

@@ -38,7 +38,7 @@ pub struct Target {
 }
 
 impl Target {
-    /// Finds the place of `key` in what the layers before have made of `tree`.
+    /// Resolves `key` against the tree of the earlier layers.
     ///
     /// # Errors
     /// When the key does not exist, or does not say which element of a list it means.
@@ -105,7 +105,7 @@ impl Target {
         Some((list, (*index)?))
     }
 
-    /// As complaints write it: `bridge[0].url`.
+    /// As errors show it: `bridge[0].url`.
     pub fn path(&self) -> String {
         let step = |(name, index): &(&str, Option<usize>)| match index {
             Some(index) => format!("{name}[{index}]"),
@@ -168,7 +168,7 @@ fn as_variable(name: &str) -> String {
     name.to_ascii_lowercase().replace(['-', '.'], "_")
 }
 
-/// The element that is meant, by its name or number, and the name that it gets if it is new.
+/// The index of an element given by name or number, and its name if it is new.
 fn select(list: &'static str, element: &str, tree: &Tree) -> Result<(usize, Option<String>), KeyError> {
     if let Some(index) = tree.find(list, element) {
         return Ok((index, None));

@@ -4,7 +4,7 @@ use crate::keys::{Section, plain_keys, section};
 
 /// Begins the names of variables that set keys.
 pub const VARIABLE_PREFIX: &str = "TIDEGATE__";
-/// What it becomes when somebody misses an underscore.
+/// The prefix with an underscore missing.
 const SHORT_PREFIX: &str = "TIDEGATE_";
 
 /// The key and the value of a flag. Blanks around the equals sign belong to neither.
@@ -28,7 +28,7 @@ pub fn value<'a>(key: &str, text: &'a str) -> &'a str {
     within('"').or_else(|| within('\'')).unwrap_or(text)
 }
 
-/// The variable that was probably meant by one that sets nothing, because an underscore is missing somewhere.
+/// The intended name of a variable that sets nothing because an underscore is missing.
 pub fn meant(variable: &str) -> Option<String> {
     let rest = variable.strip_prefix(SHORT_PREFIX).filter(|_| !variable.starts_with(VARIABLE_PREFIX))?;
     let key = rest.to_ascii_lowercase().replace("__", "_");

@@ -1,7 +1,7 @@
-//! Reads an answer that goes on, line by line, from the Unix socket.
+//! Reads a streamed response line by line from the Unix socket.
 //!
-//! Bounds: [`LINE_BYTES_MAX`], and `SILENCE_MAX` between two lines: the server gives signs of life more
-//! often.
+//! Bounds: [`LINE_BYTES_MAX`], and `SILENCE_MAX` between two lines. The server sends keep-alives more often
+//! than that.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;
@@ -19,7 +19,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub struct StreamedResponse(BufReader<UnixStream>);
 
-/// Asks for `path`.
+/// Sends `GET path` and reads the response's head.
 ///
 /// # Errors
 /// See [`ClientError`].

@@ -1,7 +1,6 @@
-//! The smallest HTTP client that reads the admin interface: one request, one answer, then the connection is
-//! closed.
+//! A minimal HTTP client for the admin interface: one request per connection.
 //!
-//! Bounds: [`ANSWER_BYTES_MAX`] and [`ANSWER_MILLIS_MAX`] for a whole answer.
+//! Bounds: [`ANSWER_BYTES_MAX`] and [`ANSWER_MILLIS_MAX`] for a whole response.
 
 pub mod follow;
 
@@ -23,10 +22,10 @@ const HEADERS_MAX: usize = 32;
 /// Why a request has failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// Nobody serves there: the gateway does not run, or runs with another store.
+    /// Nothing listens there: the gateway is not running, or uses another store.
     #[error("nobody answers on {0}: is the gateway running?")]
     NotRunning(String),
-    /// The system's complaint.
+    /// An error of the socket.
     #[error("the admin interface could not be read: {0}")]
     Io(#[from] io::Error),
     /// An answer other than 200.
@@ -37,7 +36,7 @@ pub enum ClientError {
         /// The answer's body.
         body: String,
     },
-    /// Not what an admin interface says.
+    /// The response is malformed.
     #[error("the answer is not one of an admin interface: {0}")]
     BadAnswer(&'static str),
 }

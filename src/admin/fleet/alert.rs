@@ -64,8 +64,8 @@ mod tests {
         let mut table = Table::default();
         for n in 0..6 {
             let report = Report { at: 1000, waiting: n * 10, full_in_d: Some(n), ..Report::default() };
-            table.hear(&format!("g{n}/health"), &report.to_json(), 0);
-            table.hear(&format!("g{n}/online"), if n < 4 { b"1" } else { b"0" }, 0);
+            table.receive(&format!("g{n}/health"), &report.to_json(), 0);
+            table.receive(&format!("g{n}/online"), if n < 4 { b"1" } else { b"0" }, 0);
         }
         assert_eq!(line(&[Alert::Away(5000)], &table, 2000), None);
         assert_eq!(

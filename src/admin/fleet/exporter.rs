@@ -33,10 +33,10 @@ pub async fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     TcpListener::bind(address).await.map_err(named)
 }
 
-/// Answers until the process ends.
+/// Serves until the process ends.
 ///
 /// # Errors
-/// The system's complaint.
+/// When the listener fails.
 pub async fn serve(listener: TcpListener, seen: Shared) -> io::Result<()> {
     let router = Router::new().route("/metrics", get(metrics)).with_state(seen);
     axum::serve(Capped::new(listener), router).await

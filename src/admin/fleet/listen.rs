@@ -1,7 +1,8 @@
-//! Hears what gateways say at a broker: an ordinary link that only brings messages in, with this process in
-//! the place of the local broker. So it logs in, falls back, and comes back as the links of gateways do.
+//! Subscribes to the reports of all gateways at a central broker.
 //!
-//! Bound: `HEARD_MAX` values that wait to be taken; then the broker is not read.
+//! It is an ordinary inbound link with this process as the local broker, so it logs in, falls back and
+//! reconnects as a gateway's link does. Bound: `RECEIVED_MAX` buffered messages; beyond that the broker is
+//! not read.
 
 use std::sync::Arc;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
@@ -17,14 +18,14 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
 /// Values that may wait to be taken.
-const HEARD_MAX: usize = 256;
+const RECEIVED_MAX: usize = 256;
 
 /// A connection to the broker, over all interruptions.
 #[derive(Debug)]
 pub struct Subscriber {
     /// How the connection is.
     pub status: Arc<LinkStatus>,
-    heard: mpsc::Receiver<Message>,
+    received: mpsc::Receiver<Message>,
     stop: watch::Sender<bool>,
     link: JoinHandle<()>,
 }
@@ -53,40 +54,40 @@ pub fn listen(config: LinkConfig, topic: &str) -> Subscriber {
         timeline: Timeline::anchored(Wall(now().saturating_mul(1000)), Wall(0)),
     };
     let (ports, attaching) = mpsc::channel(1);
-    let (tell, heard) = mpsc::channel(HEARD_MAX);
+    let (sender, received) = mpsc::channel(RECEIVED_MAX);
     let (stop, stopped) = watch::channel(false);
-    tokio::spawn(take_in(attaching, tell));
+    tokio::spawn(receive_from_link(attaching, sender));
     let link = tokio::spawn(run_link(config, ports, Arc::clone(&status), clock, stopped));
-    Subscriber { status, heard, stop, link }
+    Subscriber { status, received, stop, link }
 }
 
 impl Subscriber {
     /// The next value: the topic begins with the gateway's name. May be dropped at any point.
-    pub async fn hear(&mut self) -> Option<Message> {
-        self.heard.recv().await
+    pub async fn receive(&mut self) -> Option<Message> {
+        self.received.recv().await
     }
 
-    /// Says goodbye to the broker.
+    /// Disconnects.
     pub async fn close(self) {
-        drop(self.heard);
+        drop(self.received);
         let _link_is_gone = self.stop.send(true);
         let _stopped = self.link.await;
     }
 }
 
-/// In the place of the local broker: opens the link's session and takes what it publishes.
-async fn take_in(mut attaching: mpsc::Receiver<PortPeer>, tell: mpsc::Sender<Message>) {
+/// Acts as the local broker: accepts the link's session and receives what it publishes.
+async fn receive_from_link(mut attaching: mpsc::Receiver<PortPeer>, sender: mpsc::Sender<Message>) {
     while let Some(mut peer) = attaching.recv().await {
         while let Some(command) = peer.commands.recv().await {
             match command {
                 ClientCommand::Connect(_) => {
                     let connected = Connected { session_present: true, ..Connected::default() };
-                    // A link that is gone needs no answer.
+                    // Fails only if the link has ended.
                     let _gone = peer.events.send(ClientEvent::Connected(Box::new(connected))).await;
                 }
                 // Below `$SYS/` the link speaks of itself.
                 ClientCommand::Publish(request) if !request.message.topic().starts_with('$') => {
-                    let _nobody_listens = tell.send(request.message).await;
+                    let _nobody_listens = sender.send(request.message).await;
                 }
                 // The link subscribes only when its filters are stored.
                 ClientCommand::Sync { tag } => {

@@ -15,10 +15,10 @@ use super::report::Report;
 use super::table::{Gateway, GatewayState, Table};
 use crate::report::metrics::PREFIX;
 
-/// What all gateways and their broker say now.
+/// The current state of all gateways and of the connection to their broker.
 #[derive(Clone, Debug, Default)]
 pub struct FleetSnapshot {
-    /// The gateways.
+    /// The last report of each gateway.
     pub table: Table,
     /// The broker in the datacenter is connected. While it is not, nothing else here is new.
     pub is_connected: bool,
@@ -34,9 +34,9 @@ const MEGABYTE: f64 = 1e6;
 
 #[rustfmt::skip]
 const FAMILIES: &[Family] = &[
-    ("gateway_up", None, "1 when the gateway's link is up, 0 when it is gone", |g| match g.standing() {
+    ("gateway_up", None, "1 when the gateway's link is up, 0 when it is gone", |g| match g.state() {
         GatewayState::Unknown => None,
-        standing => Some(flag(standing != GatewayState::Away)),
+        state => Some(flag(state != GatewayState::Away)),
     }),
     ("gateway_degraded", None, "1 when the gateway said last that something needs attention", |g| {
         said(g, |r| flag(r.state == super::report::DEGRADED))
@@ -162,9 +162,9 @@ mod tests {
             version: "0.2.0".into(),
             ..Report::default()
         };
-        table.hear("g\"} 1\nforged 2/online", b"0", 0);
-        table.hear("g1/online", b"1", 0);
-        table.hear("g1/health", &report.to_json(), 0);
+        table.receive("g\"} 1\nforged 2/online", b"0", 0);
+        table.receive("g1/online", b"1", 0);
+        table.receive("g1/health", &report.to_json(), 0);
         let text = render(FleetSnapshot { table, is_connected: true });
         for line in [
             "tidegate_fleet_connected 1.0",

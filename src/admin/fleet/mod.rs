@@ -1,20 +1,20 @@
-//! Many gateways at a glance. Each link tells its upstream how its gateway is; whoever listens there sees
-//! them all.
+//! Fleet monitoring. Each gateway publishes its health to the central broker, where one subscriber sees them
+//! all.
 //!
 //! | file | owns |
 //! |---|---|
-//! | `report` | PURE: what a gateway says about itself, as JSON of about 250 bytes |
-//! | `reporter` | PURE: makes the reports of this gateway, and knows when one is due |
-//! | `tell` | gives the reports to the link |
-//! | `table` | PURE: what is known of all gateways |
-//! | `show` | PURE: the same as a table for a terminal |
-//! | `alert` | PURE: conditions for cron jobs and monitors |
-//! | `metrics` | PURE: the same for Prometheus, with the gateway as a label |
-//! | `exporter` | serves the metrics over HTTP |
-//! | `question` | PURE: what one gateway is asked from the datacenter, and its answer |
-//! | `ask` | asks it there, over a link of its own |
-//! | `broker` | answers here |
-//! | `listen` | hears what they say, over a link of its own |
+//! | `report` | the health report, about 250 bytes of JSON |
+//! | `reporter` | builds this gateway's reports and decides when one is due; pure |
+//! | `notify` | passes them to the link |
+//! | `listen` | subscribes to all reports, over its own link |
+//! | `table` | the state of all gateways; pure |
+//! | `show`, `alert`, `metrics` | that state for a terminal, for monitors and for Prometheus; pure |
+//! | `exporter` | serves those metrics over HTTP |
+//! | `request` | the wire format of a remote request and its response; pure |
+//! | `requester`, `responder` | send and answer remote requests |
+//!
+//! Remote requests are read-only and never return payloads. Reports are untrusted input: their sizes are
+//! bounded and their texts escaped.
 
 pub mod alert;
 pub mod exporter;

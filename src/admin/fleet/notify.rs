@@ -1,4 +1,4 @@
-//! Looks at this gateway every few seconds and gives the link a report when one is due.
+//! Samples this gateway every few seconds and passes a report to the link when one is due.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,12 +9,11 @@ use tokio::sync::{oneshot, watch};
 use super::Reporter;
 use crate::request::Requester;
 
-/// Time between two looks.
-const LOOK: Duration = Duration::from_secs(10);
+/// Time between two samples.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Reports until `stop` holds `true`. `first` is told when the link has its first report, or when there was
-/// none to be had.
-pub async fn tell(
+/// Reports until `stop` holds `true`. `first` fires after the first attempt, whether or not it gave a report.
+pub async fn publish_reports(
     broker: Requester,
     link: Arc<LinkStatus>,
     mut reporter: Reporter,
@@ -23,16 +22,16 @@ pub async fn tell(
 ) {
     let mut first = Some(first);
     loop {
-        // A broker that does not answer now is asked again.
+        // After a timeout the next round tries again.
         if let Ok(overview) = broker.overview().await
-            && let Some(report) = reporter.look(&overview)
+            && let Some(report) = reporter.sample(&overview)
         {
             link.report(report.to_json().into());
         }
-        // Nobody may wait for it any more.
+        // The link may have stopped waiting.
         let _nobody_waits = first.take().map(|first| first.send(()));
         tokio::select! {
-            () = tokio::time::sleep(LOOK) => {}
+            () = tokio::time::sleep(SAMPLE_INTERVAL) => {}
             _ = stop.wait_for(|stop| *stop) => return,
         }
     }

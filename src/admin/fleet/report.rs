@@ -1,4 +1,4 @@
-//! What a gateway says about itself at its upstream. Fields are only ever added; what is not known is `null`.
+//! The health report that a gateway publishes. Fields are only ever added; unknown values are `null`.
 
 use std::collections::BTreeMap;
 
@@ -7,27 +7,27 @@ use serde::{Deserialize, Serialize};
 /// Version of the format.
 pub const VERSION: u32 = 1;
 /// Problems of one report.
-pub const PROBLEMS_MAX: usize = 8;
+pub(crate) const PROBLEMS_MAX: usize = 8;
 /// Bytes of one problem.
-pub const PROBLEM_BYTES_MAX: usize = 64;
+pub(crate) const PROBLEM_BYTES_MAX: usize = 64;
 /// Ledgers of one report. Those of further bridges are added up under [`OTHER_BRIDGES`].
-pub const LEDGERS_MAX: usize = 4;
+pub(crate) const LEDGERS_MAX: usize = 4;
 /// No bridge has this name.
 pub const OTHER_BRIDGES: &str = "*";
-/// What `state` says of a gateway that needs a look.
+/// The `state` of a gateway that needs attention.
 pub const DEGRADED: &str = "degraded";
 
 /// The payload of `TOPIC/GATEWAY/health`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Report {
-    /// [`VERSION`].
+    /// The format's [`VERSION`].
     pub v: u32,
     /// When it was made, in seconds since 1970.
     pub at: u64,
     /// The next one comes within so many seconds.
     pub every_s: u64,
-    /// Of the program.
+    /// The program's version.
     pub version: String,
     /// Seconds since the gateway started.
     pub up_s: u64,
@@ -57,14 +57,14 @@ pub struct Report {
     pub written_mb_d: u64,
     /// Devices that are connected.
     pub devices: u64,
-    /// Seconds of the last 24 hours in which the link was away.
+    /// Seconds that the link was offline in the last 24 hours.
     pub away_s_d: u64,
 }
 
 impl Report {
-    /// The payload.
+    /// Serializes the report.
     #[must_use]
-    pub fn to_json(&self) -> Vec<u8> {
+    pub(crate) fn to_json(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("plain fields are always written")
     }
 }

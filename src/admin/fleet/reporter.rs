@@ -1,10 +1,10 @@
-//! Makes the reports of this gateway from its overview, and knows when the upstream should get one.
+//! Builds this gateway's reports from its overview, and decides when one is due.
 //!
-//! A report is due after a change of state or problems, when much more or much less waits than was told, and
-//! after a fixed time. While nobody hears it, it is renewed at each look, so that the first one after an
-//! outage is fresh.
+//! A report is due when the state or the problems change, when the backlog doubles or halves, and after a
+//! fixed time. While the link is offline it is renewed at each sample, so the first one after an outage is
+//! fresh.
 //!
-//! Bound: one number an hour for a day.
+//! Bound: one number per hour for a day.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,20 +23,20 @@ const DAY_SECS: u64 = 86_400;
 /// Fewer messages than that are no news.
 const WAITING_MIN: u64 = 1_000;
 
-/// See the module's text. Times are milliseconds since 1970.
+/// Builds the reports for one link. Times are milliseconds since 1970.
 #[derive(Clone, Debug)]
 pub struct Reporter {
     link: String,
     every_millis: u64,
-    /// When each hour began, and for how long the link was away in it.
+    /// When each hour began, and how long the link was offline in it.
     hours: Deque<(u64, u64), HOURS_MAX>,
     /// The date of the start, which jumps with the system's.
     started: Option<u64>,
-    looked: Option<u64>,
+    sampled: Option<u64>,
     /// The state, and since when it is so.
     since: Option<(bool, u64)>,
-    /// The last report that was given away, and when.
-    told: Option<(Report, u64)>,
+    /// The last report that was passed on, and when.
+    last_sent: Option<(Report, u64)>,
 }
 
 impl Reporter {
@@ -44,11 +44,19 @@ impl Reporter {
     #[must_use]
     pub fn new(link: String, every: Duration) -> Self {
         let every_millis = u64::try_from(every.as_millis()).unwrap_or(u64::MAX);
-        Self { link, every_millis, hours: Deque::new(), started: None, looked: None, since: None, told: None }
+        Self {
+            link,
+            every_millis,
+            hours: Deque::new(),
+            started: None,
+            sampled: None,
+            since: None,
+            last_sent: None,
+        }
     }
 
-    /// Takes a look. `Some`: the upstream should get this report.
-    pub fn look(&mut self, overview: &Overview) -> Option<Report> {
+    /// Samples the overview. Returns a report if one is due.
+    pub fn sample(&mut self, overview: &Overview) -> Option<Report> {
         let is_up = overview.links.iter().any(|link| link.name == self.link && link.state == "connected");
         self.follow_date(overview.gateway.started);
         self.remember(is_up, overview.now);
@@ -56,7 +64,7 @@ impl Reporter {
         if is_up && !self.is_due(&report, overview.now) {
             return None;
         }
-        self.told = Some((report.clone(), overview.now));
+        self.last_sent = Some((report.clone(), overview.now));
         Some(report)
     }
 
@@ -64,18 +72,19 @@ impl Reporter {
     fn follow_date(&mut self, started: u64) {
         let before = self.started.replace(started).unwrap_or(started);
         let hours = self.hours.iter_mut().map(|(began, _)| began);
-        let (since, told) = (self.since.as_mut().map(|(_, at)| at), self.told.as_mut().map(|(_, at)| at));
-        for at in hours.chain(self.looked.as_mut()).chain(since).chain(told) {
+        let (since, last_sent) =
+            (self.since.as_mut().map(|(_, at)| at), self.last_sent.as_mut().map(|(_, at)| at));
+        for at in hours.chain(self.sampled.as_mut()).chain(since).chain(last_sent) {
             *at = at.saturating_add(started).saturating_sub(before);
         }
     }
 
     fn is_due(&self, report: &Report, now: u64) -> bool {
-        let Some((told, at)) = &self.told else { return true };
+        let Some((last_sent, at)) = &self.last_sent else { return true };
         let passed = now.saturating_sub(*at);
-        let (less, more) = (told.waiting.min(report.waiting), told.waiting.max(report.waiting));
-        told.state != report.state
-            || told.problems != report.problems
+        let (less, more) = (last_sent.waiting.min(report.waiting), last_sent.waiting.max(report.waiting));
+        last_sent.state != report.state
+            || last_sent.problems != report.problems
             || passed >= self.every_millis
             || (passed >= MINUTE_MILLIS && more >= WAITING_MIN && more / 2 >= less)
     }
@@ -87,14 +96,14 @@ impl Reporter {
             }
             self.hours.push_back((now, 0)).expect("there is room");
         }
-        let passed = now.saturating_sub(self.looked.replace(now).unwrap_or(now));
+        let passed = now.saturating_sub(self.sampled.replace(now).unwrap_or(now));
         if let Some((_, away)) = self.hours.back_mut().filter(|_| !is_up) {
             *away += passed;
         }
     }
 
     fn report(&mut self, overview: &Overview) -> Report {
-        // This link carries the report, so it is there when somebody reads it.
+        // This link carries the report, so it is connected whenever the report arrives.
         let is_own = |problem: &Problem| {
             ["link_away", "link_login"].contains(&problem.code.as_str()) && problem.subject == self.link
         };
@@ -168,38 +177,38 @@ mod tests {
     #[test]
     fn a_jump_of_the_date_moves_what_is_remembered() {
         let mut reporter = Reporter::new("up".into(), Duration::from_secs(900));
-        let mut look = |started: u64, uptime: u64| {
+        let mut sample = |started: u64, uptime: u64| {
             let mut overview = Overview { now: started + uptime, ..Overview::default() };
             overview.gateway.started = started;
-            reporter.look(&overview).unwrap()
+            reporter.sample(&overview).unwrap()
         };
-        look(5_000, 0);
-        assert_eq!(look(1_800_000_000_000, 10_000).since, 1_800_000_000);
+        sample(5_000, 0);
+        assert_eq!(sample(1_800_000_000_000, 10_000).since, 1_800_000_000);
         assert_eq!(Vec::from_iter(reporter.hours.clone()), [(1_800_000_000_000, 10_000)]);
     }
 
     #[test]
     fn a_report_is_due_at_once_after_a_change_and_otherwise_after_its_time() {
         let mut reporter = reporter();
-        let first = reporter.look(&overview(0, "connected", &[])).unwrap();
+        let first = reporter.sample(&overview(0, "connected", &[])).unwrap();
         assert_eq!((&*first.state, first.since), ("ready", 1000));
-        assert_eq!(reporter.look(&overview(10, "connected", &[])), None);
-        let second = reporter.look(&overview(20, "connected", &["disk_full"])).unwrap();
+        assert_eq!(reporter.sample(&overview(10, "connected", &[])), None);
+        let second = reporter.sample(&overview(20, "connected", &["disk_full"])).unwrap();
         assert_eq!((&*second.state, second.since), (DEGRADED, 1020));
-        assert_eq!(reporter.look(&overview(900, "connected", &["disk_full"])), None);
-        assert_eq!(reporter.look(&overview(920, "connected", &["disk_full"])).unwrap().since, 1020);
+        assert_eq!(reporter.sample(&overview(900, "connected", &["disk_full"])), None);
+        assert_eq!(reporter.sample(&overview(920, "connected", &["disk_full"])).unwrap().since, 1020);
     }
 
     #[test]
     fn a_backlog_that_drains_is_news_once_a_minute() {
         let mut reporter = reporter();
-        let mut look = |second, waiting| {
+        let mut sample = |second, waiting| {
             let mut overview = overview(second, "connected", &[]);
             overview.flow.waiting = waiting;
-            reporter.look(&overview).is_some()
+            reporter.sample(&overview).is_some()
         };
         assert_eq!(
-            [look(0, 100_000), look(10, 40_000), look(60, 40_000), look(120, 39_000)],
+            [sample(0, 100_000), sample(10, 40_000), sample(60, 40_000), sample(120, 39_000)],
             [true, false, true, false]
         );
     }
@@ -208,7 +217,7 @@ mod tests {
     fn while_the_link_is_away_each_look_renews_the_report_and_the_link_itself_is_no_problem() {
         let mut reporter = reporter();
         let reports: Vec<_> =
-            (0..4).map(|n| reporter.look(&overview(n * 10, "away", &["link_away"])).unwrap()).collect();
+            (0..4).map(|n| reporter.sample(&overview(n * 10, "away", &["link_away"])).unwrap()).collect();
         let last = reports.last().unwrap();
         assert_eq!((last.away_s_d, &*last.state, last.problems.len()), (30, "ready", 0));
     }
@@ -223,14 +232,15 @@ mod tests {
         let bridge =
             |n| BridgeView { name: format!("{n:064}"), ledger: ledger.clone(), ..BridgeView::default() };
         overview.bridges = (0..16).map(bridge).collect();
-        let report = reporter().look(&overview).unwrap();
+        let report = reporter().sample(&overview).unwrap();
         assert!(report.to_json().len() < tidegate_bridge::presence::REPORT_BYTES_MAX);
         assert_eq!(report.bridges.values().map(|terms| terms["dropped_queue_full"]).sum::<u64>(), 16 << 32);
     }
 
     #[test]
     fn a_report_of_a_gateway_in_trouble_is_small() {
-        let report = reporter().look(&overview(0, "connected", &["login_refused", "dead_letters"])).unwrap();
+        let report =
+            reporter().sample(&overview(0, "connected", &["login_refused", "dead_letters"])).unwrap();
         let json = report.to_json();
         assert!(json.len() < 400, "{} bytes", json.len());
         assert_eq!(serde_json::from_slice::<Report>(&json).unwrap(), report);

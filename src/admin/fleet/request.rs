@@ -10,11 +10,11 @@
 
 /// The line that names the topic of the answer.
 const ANSWER_TO: &str = "Answer-To: ";
-/// Longest answer.
+/// Longest response in bytes.
 pub const ANSWER_BYTES_MAX: usize = 64 << 10;
 
-/// What may be asked with `fleet.remote = "see"`: whole paths, and beginnings of paths that end with `/`.
-const SEEN: [&str; 9] = [
+/// What `fleet.remote = "see"` allows: whole paths, and prefixes that end with `/`.
+const READ_ONLY_PATHS: [&str; 9] = [
     "/status",
     "/queues",
     "/queues/peek",
@@ -26,7 +26,7 @@ const SEEN: [&str; 9] = [
     "/api/v1/topics",
 ];
 
-/// A question.
+/// A remote request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FleetRequest {
     /// Path and query.
@@ -36,7 +36,7 @@ pub struct FleetRequest {
 }
 
 impl FleetRequest {
-    /// As it travels.
+    /// Encodes the request.
     #[must_use]
     pub fn write(&self) -> String {
         let answer_to =
@@ -55,18 +55,18 @@ impl FleetRequest {
         Some(Self { path, answer_to: answer_to.map(str::to_owned) })
     }
 
-    /// Whoever may only see gets an answer.
+    /// The path is one of the read-only ones.
     #[must_use]
-    pub fn is_look(&self) -> bool {
+    pub(crate) fn is_read_only(&self) -> bool {
         let path = self.path.split('?').next().unwrap_or_default();
         let is_seen = |seen: &&str| path == *seen || (seen.ends_with('/') && path.starts_with(*seen));
-        SEEN.iter().any(is_seen) && self.path.bytes().all(|byte| byte.is_ascii_graphic())
+        READ_ONLY_PATHS.iter().any(is_seen) && self.path.bytes().all(|byte| byte.is_ascii_graphic())
     }
 }
 
-/// An answer as it travels. What is too long is refused, so that nobody takes a part for the whole.
+/// Encodes a response. One that is too long is replaced by an error, never truncated.
 #[must_use]
-pub fn write_answer(code: u16, body: &str) -> String {
+pub(crate) fn write_answer(code: u16, body: &str) -> String {
     if body.len() > ANSWER_BYTES_MAX - 8 {
         let error = r#"{"error":"the answer is longer than 64 KiB: ask at the gateway itself"}"#;
         return format!("413\n\n{error}");
@@ -76,7 +76,7 @@ pub fn write_answer(code: u16, body: &str) -> String {
 
 /// Code and body of an answer; `None`: it is none.
 #[must_use]
-pub fn read_answer(payload: &[u8]) -> Option<(u16, &str)> {
+pub(crate) fn read_answer(payload: &[u8]) -> Option<(u16, &str)> {
     let (code, body) = std::str::from_utf8(payload).ok()?.split_once("\n\n")?;
     Some((code.parse().ok()?, body))
 }
@@ -87,12 +87,12 @@ mod tests {
 
     #[test]
     fn a_question_is_read_as_it_was_written_and_only_looks_are_answered() {
-        let question =
+        let request =
             |path: &str| FleetRequest { path: path.into(), answer_to: Some("tidegate/answers/7".into()) };
-        let written = question("/api/v1/clients/pump%2D3").write();
+        let written = request("/api/v1/clients/pump%2D3").write();
         let read = FleetRequest::read(written.as_bytes()).unwrap();
-        assert_eq!(read, question("/api/v1/clients/pump%2D3"));
-        assert!(read.is_look() && question("/queues/peek?queue=a").is_look());
+        assert_eq!(read, request("/api/v1/clients/pump%2D3"));
+        assert!(read.is_read_only() && request("/queues/peek?queue=a").is_read_only());
         for other in [
             "/",
             "/store/stats",
@@ -101,7 +101,7 @@ mod tests {
             "/api/v1/watch",
             "/status x",
         ] {
-            assert!(!question(other).is_look(), "{other}");
+            assert!(!request(other).is_read_only(), "{other}");
         }
         let old = FleetRequest::read(b"GET /status HTTP/1.1\n\nbody").unwrap();
         assert_eq!((old.path.as_str(), old.answer_to), ("/status", None));

@@ -1,5 +1,5 @@
-//! Asks one gateway through the broker in the datacenter: an ordinary link whose local broker is this
-//! process. It has a question to send up as soon as it is there, and brings the answer down.
+//! Sends one request to a gateway through the central broker. It uses an ordinary link with this process as
+//! the local broker.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,18 +18,18 @@ use super::listen::now;
 use super::request::{FleetRequest, read_answer};
 
 /// The broker has so long to take the login.
-const LOGIN: Duration = Duration::from_secs(15);
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(15);
 /// The gateway has so long for its answer, over any uplink.
-const ANSWER: Duration = Duration::from_secs(15);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Whom to ask.
+/// A gateway behind a central broker.
 #[derive(Clone, Debug)]
 pub struct Gateway {
     /// The broker, and the login there.
     pub broker: LinkConfig,
     /// `fleet.topic` of the gateways.
     pub topic: String,
-    /// The gateway.
+    /// Its name in the fleet.
     pub name: String,
 }
 
@@ -39,7 +39,7 @@ pub enum NoAnswer {
     /// The broker is not there, or refuses.
     #[error("no connection to the broker: {0}")]
     Broker(String),
-    /// The gateway says nothing.
+    /// The gateway does not respond.
     #[error(
         "{0} does not answer. Is it online (tidegate fleet), has it fleet.remote = \"see\", and does the broker let this user write to its topic \
          ask and read below answers?"
@@ -48,7 +48,7 @@ pub enum NoAnswer {
 }
 
 impl Gateway {
-    /// Code and body of the answer to `GET path`. `word` is one that nobody else has.
+    /// Sends `GET path`; returns status code and body. `word` must be unique to this request.
     ///
     /// # Errors
     /// See [`NoAnswer`].
@@ -66,7 +66,7 @@ impl Gateway {
             inbound: vec![rule(format!("answers/{word}"))],
             ..self.broker.clone()
         };
-        let question = question(&format!("{}/ask", self.name), path, answer_to, word);
+        let request = request(&format!("{}/ask", self.name), path, answer_to, word);
         let status = Arc::new(LinkStatus::new(&config.name));
         let clock = LinkClock {
             system: None,
@@ -74,13 +74,13 @@ impl Gateway {
             timeline: Timeline::anchored(Wall(now().saturating_mul(1000)), Wall(0)),
         };
         let (ports, attaching) = mpsc::channel(1);
-        let (asked, was_asked) = oneshot::channel();
-        let (tell, heard) = oneshot::channel();
+        let (sent, was_sent) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let (stop, stopped) = watch::channel(false);
-        tokio::spawn(stand_in(attaching, question, asked, tell));
+        tokio::spawn(serve_link(attaching, request, sent, reply));
         let link = tokio::spawn(run_link(config, ports, Arc::clone(&status), clock, stopped));
-        let answer = match timeout(LOGIN, was_asked).await {
-            Ok(Ok(())) => match timeout(ANSWER, heard).await {
+        let answer = match timeout(LOGIN_TIMEOUT, was_sent).await {
+            Ok(Ok(())) => match timeout(RESPONSE_TIMEOUT, response).await {
                 Ok(Ok(message)) => Ok(message),
                 _ => Err(NoAnswer::Gateway(self.name.clone())),
             },
@@ -97,7 +97,7 @@ impl Gateway {
     }
 }
 
-fn question(topic: &str, path: &str, answer_to: String, word: &str) -> Message {
+fn request(topic: &str, path: &str, answer_to: String, word: &str) -> Message {
     let properties = Properties {
         response_topic: Some(answer_to.as_str().into()),
         correlation_data: Some(word.as_bytes().into()),
@@ -112,15 +112,15 @@ fn question(topic: &str, path: &str, answer_to: String, word: &str) -> Message {
     Message::new(topic, text.as_bytes(), head)
 }
 
-/// In the place of the local broker: opens the link's session, asks once the upstream listens, and takes what
-/// comes back.
-async fn stand_in(
+/// Acts as the local broker: accepts the link's session, sends the request once the link is up, and receives
+/// the response.
+async fn serve_link(
     mut attaching: mpsc::Receiver<PortPeer>,
-    question: Message,
-    asked: oneshot::Sender<()>,
-    tell: oneshot::Sender<Message>,
+    outgoing: Message,
+    sent: oneshot::Sender<()>,
+    reply: oneshot::Sender<Message>,
 ) {
-    let (mut asked, mut tell) = (Some(asked), Some(tell));
+    let (mut sent, mut reply) = (Some(sent), Some(reply));
     while let Some(mut peer) = attaching.recv().await {
         while let Some(command) = peer.commands.recv().await {
             let event = match command {
@@ -128,17 +128,17 @@ async fn stand_in(
                     let connected = Connected { session_present: true, ..Connected::default() };
                     ClientEvent::Connected(Box::new(connected))
                 }
-                // The link says that it is up once its subscriptions are there.
+                // The link reports that it is up once it has subscribed.
                 ClientCommand::Publish(request) if request.message.topic().starts_with("$SYS/") => {
                     if request.message.payload() != b"1" {
                         continue;
                     }
-                    let Some(asked) = asked.take() else { continue };
-                    let _nobody_waits = asked.send(());
-                    ClientEvent::Deliver(whisper(question.clone()))
+                    let Some(sent) = sent.take() else { continue };
+                    let _nobody_waits = sent.send(());
+                    ClientEvent::Deliver(qos0_delivery(outgoing.clone()))
                 }
                 ClientCommand::Publish(request) => {
-                    let _nobody_waits = tell.take().map(|tell| tell.send(request.message));
+                    let _nobody_waits = reply.take().map(|reply| reply.send(request.message));
                     continue;
                 }
                 // The link subscribes only when its filters are stored.
@@ -146,13 +146,13 @@ async fn stand_in(
                 ClientCommand::Disconnect { .. } => break,
                 _ => continue,
             };
-            // A link that is gone needs no event.
+            // Fails only if the link has ended.
             let _gone = peer.events.send(event).await;
         }
     }
 }
 
-fn whisper(message: Message) -> Delivery {
+fn qos0_delivery(message: Message) -> Delivery {
     Delivery {
         id: None,
         message,

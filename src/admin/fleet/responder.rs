@@ -1,8 +1,7 @@
-//! Answers what the datacenter asks this gateway through a link.
+//! Answers remote requests that arrive through a link.
 //!
-//! Questions go to the admin interface of this process like those of a terminal, but only looks are let
-//! through, and nothing that a message says is in an answer. Bound:
-//! [`ANSWER_BYTES_MAX`](super::request::ANSWER_BYTES_MAX).
+//! They are forwarded to this process's admin interface. Only read-only paths are allowed, and payloads are
+//! removed from the response. Bound: [`ANSWER_BYTES_MAX`](super::request::ANSWER_BYTES_MAX).
 
 use std::path::Path;
 
@@ -16,50 +15,50 @@ use crate::client::{self, ClientError};
 /// What the topics of answers have in common at the broker of the datacenter.
 const BELOW: &str = "/answers/";
 
-/// The answer to a question, as a message for the link that brought it. `None`: it is no question, or does
-/// not say where its answer is wanted. Blocks until the admin interface on `socket` has answered.
+/// The response, as a message for the link that brought the request. `None`: the request is malformed or has
+/// no response topic. Blocks until the admin interface on `socket` has responded.
 #[must_use]
-pub fn answer(ask: &Message, socket: &Path) -> Option<Message> {
-    let (topic, question) = read(ask)?;
-    Some(message(&topic, &found(socket, &question), ask))
+pub fn answer(incoming: &Message, socket: &Path) -> Option<Message> {
+    let (topic, request) = read(incoming)?;
+    Some(message(&topic, &found(socket, &request), incoming))
 }
 
-/// The topic here that becomes the one where the answer is wanted, and the question. The link's rule takes
-/// answers to one place alone, below the topic of the fleet: nobody is to have this gateway write anywhere.
-fn read(ask: &Message) -> Option<(String, FleetRequest)> {
-    let question = FleetRequest::read(ask.payload())?;
-    let named = ask.properties().and_then(|properties| properties.response_topic.as_deref());
-    let (_, rest) = named.or(question.answer_to.as_deref())?.rsplit_once(BELOW)?;
+/// The local topic for the response, and the request. The link's rule maps that topic below the fleet's topic
+/// only, so a requester cannot make this gateway publish elsewhere.
+fn read(incoming: &Message) -> Option<(String, FleetRequest)> {
+    let request = FleetRequest::read(incoming.payload())?;
+    let named = incoming.properties().and_then(|properties| properties.response_topic.as_deref());
+    let (_, rest) = named.or(request.answer_to.as_deref())?.rsplit_once(BELOW)?;
     let is_name = !rest.is_empty() && !rest.contains(['+', '#', '\0']);
     let topic = is_name.then(|| format!("{ANSWERS}{rest}"))?;
-    Some((topic, question))
+    Some((topic, request))
 }
 
-fn message(topic: &str, text: &str, ask: &Message) -> Message {
-    let correlation_data = ask.properties().and_then(|properties| properties.correlation_data.clone());
+fn message(topic: &str, text: &str, incoming: &Message) -> Message {
+    let correlation_data = incoming.properties().and_then(|properties| properties.correlation_data.clone());
     let properties = Properties { correlation_data, ..Properties::default() };
     let head = MessageHead {
-        published: ask.published(),
+        published: incoming.published(),
         properties: Some(Box::new(properties)),
         ..MessageHead::default()
     };
     Message::new(topic, text.as_bytes(), head)
 }
 
-fn found(socket: &Path, question: &FleetRequest) -> String {
-    if !question.is_look() {
+fn found(socket: &Path, request: &FleetRequest) -> String {
+    if !request.is_read_only() {
         let error = "from the datacenter this gateway can only be looked at, and not at what messages say";
         return write_answer(403, &json!({ "error": error }).to_string());
     }
-    match client::get(socket, &question.path) {
-        Ok(body) if question.path.starts_with("/queues/peek") => write_answer(200, &without_payloads(&body)),
+    match client::get(socket, &request.path) {
+        Ok(body) if request.path.starts_with("/queues/peek") => write_answer(200, &without_payloads(&body)),
         Ok(body) => write_answer(200, &body),
         Err(ClientError::Refused { code, body }) => write_answer(code, &body),
         Err(error) => write_answer(503, &json!({ "error": error.to_string() }).to_string()),
     }
 }
 
-/// Messages without what they say: topics, sizes and properties stay.
+/// Removes the payloads; topics, sizes and properties stay.
 fn without_payloads(body: &str) -> String {
     let Ok(mut found) = serde_json::from_str::<Value>(body) else { return String::new() };
     let messages = found["messages"][0].as_array_mut().into_iter().flatten();
@@ -74,7 +73,7 @@ fn without_payloads(body: &str) -> String {
 mod tests {
     use super::*;
 
-    fn ask(payload: &str, response_topic: Option<&str>) -> Message {
+    fn incoming(payload: &str, response_topic: Option<&str>) -> Message {
         let properties =
             Properties { response_topic: response_topic.map(Into::into), ..Properties::default() };
         let head = MessageHead { properties: Some(Box::new(properties)), ..MessageHead::default() };
@@ -83,12 +82,13 @@ mod tests {
 
     #[test]
     fn an_answer_goes_below_the_answers_of_the_fleet_and_nowhere_else() {
-        let topic = |payload: &str, named: Option<&str>| read(&ask(payload, named)).map(|(topic, _)| topic);
-        let question = "GET /status\nAnswer-To: site/fleet/answers/old\n\n";
-        assert_eq!(topic(question, None).as_deref(), Some("$fleet/answers/old"));
-        assert_eq!(topic(question, Some("site/fleet/answers/new")).as_deref(), Some("$fleet/answers/new"));
+        let topic =
+            |payload: &str, named: Option<&str>| read(&incoming(payload, named)).map(|(topic, _)| topic);
+        let request = "GET /status\nAnswer-To: site/fleet/answers/old\n\n";
+        assert_eq!(topic(request, None).as_deref(), Some("$fleet/answers/old"));
+        assert_eq!(topic(request, Some("site/fleet/answers/new")).as_deref(), Some("$fleet/answers/new"));
         for other in ["site/fleet/gw/ask", "valves/open", "site/fleet/answers/", "site/fleet/answers/#"] {
-            assert_eq!(topic(question, Some(other)), None, "{other}");
+            assert_eq!(topic(request, Some(other)), None, "{other}");
         }
         assert_eq!(topic("GET /status\n\n", None), None);
     }

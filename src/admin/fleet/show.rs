@@ -16,16 +16,17 @@ const LISTED_MAX: usize = 50;
 /// Longest name that has the rest of its line beside it.
 const NAME_CHARS_MAX: usize = 19;
 
-/// One line for each gateway that needs a look, the worst first, and the rest in a sentence. `all`: a line
-/// for each.
+/// One line for each gateway that needs attention, the worst first, and a summary of the rest. `all`: one
+/// line for each gateway.
 #[must_use]
 pub fn render(table: &Table, all: bool, now: u64) -> String {
     if table.is_empty() {
         return "No gateway has said anything here yet.\n".to_owned();
     }
     let gateways = table.worst_first();
-    let needs_look = gateways.iter().filter(|(_, gateway)| gateway.standing() != GatewayState::Ready).count();
-    let shown = if all { gateways.len() } else { needs_look.min(LISTED_MAX) };
+    let needs_attention =
+        gateways.iter().filter(|(_, gateway)| gateway.state() != GatewayState::Ready).count();
+    let shown = if all { gateways.len() } else { needs_attention.min(LISTED_MAX) };
     let mut out = String::new();
     if shown > 0 {
         let longest = gateways[..shown].iter().map(|(name, _)| table::width(name)).max().unwrap_or(0);
@@ -36,7 +37,7 @@ pub fn render(table: &Table, all: bool, now: u64) -> String {
             row(&mut out, width, &cells(name, gateway, now));
         }
     }
-    rest(&mut out, &gateways, shown, needs_look);
+    rest(&mut out, &gateways, shown, needs_attention);
     if table.left_out() > 0 {
         out += "There are more gateways than this command remembers.\n";
     }
@@ -44,8 +45,8 @@ pub fn render(table: &Table, all: bool, now: u64) -> String {
 }
 
 fn cells(name: &str, gateway: &Gateway, now: u64) -> [String; 7] {
-    let standing = gateway.standing();
-    let is_old = standing == GatewayState::Away;
+    let state = gateway.state();
+    let is_old = state == GatewayState::Away;
     let since = gateway.since().map_or_else(|| "?".to_owned(), |at| span(now.saturating_sub(at)));
     let report = gateway.report.as_ref();
     let waiting = report.filter(|_| !is_old).map_or_else(|| "?".to_owned(), |r| grouped(r.waiting));
@@ -59,7 +60,7 @@ fn cells(name: &str, gateway: &Gateway, now: u64) -> [String; 7] {
     );
     let version = report.map_or_else(|| "?".to_owned(), |report| report.version.clone());
     let problems = report.map(|report| report.problems.join(" ")).unwrap_or_default();
-    [name.to_owned(), standing.as_str().to_owned(), since, waiting, full, version, problems]
+    [name.to_owned(), state.as_str().to_owned(), since, waiting, full, version, problems]
 }
 
 /// Numbers stand to the right. What does not fit beside them gets a line of its own.
@@ -67,7 +68,7 @@ fn row(out: &mut String, width: usize, cells: &[String; 7]) {
     let [name, state, since, waiting, full, version, problems] = cells;
     let name = match table::width(name) > width {
         true => {
-            // It stays whole, because other commands ask for it.
+            // Not shortened, because other commands need the whole name.
             writeln!(out, "{name}").expect("a String takes every write");
             ""
         }
@@ -85,14 +86,14 @@ fn row(out: &mut String, width: usize, cells: &[String; 7]) {
 }
 
 /// Who is well, and who runs another version than most.
-fn rest(out: &mut String, gateways: &[(&str, &Gateway)], shown: usize, needs_look: usize) {
+fn rest(out: &mut String, gateways: &[(&str, &Gateway)], shown: usize, needs_attention: usize) {
     let mut parts = Vec::new();
-    let hidden = needs_look.saturating_sub(shown);
+    let hidden = needs_attention.saturating_sub(shown);
     if hidden > 0 {
         parts.push(format!("{} more need a look: --all lists them.", grouped(hidden as u64)));
     }
-    let well = gateways.len() - needs_look;
-    parts.push(match (well, needs_look) {
+    let well = gateways.len() - needs_attention;
+    parts.push(match (well, needs_attention) {
         (0, _) => "None is well.".to_owned(),
         (1, 0) => "The only gateway is well.".to_owned(),
         (_, 0) => format!("All {} gateways are well.", grouped(well as u64)),
@@ -147,8 +148,8 @@ mod tests {
         let mut table = Table::default();
         let report = Report { at: NOW, since: NOW - 840, version: "0.2.0".into(), ..Report::default() };
         for n in 0..well {
-            table.hear(&format!("gateway-{n}/online"), b"1", NOW);
-            table.hear(&format!("gateway-{n}/health"), &report.to_json(), NOW);
+            table.receive(&format!("gateway-{n}/online"), b"1", NOW);
+            table.receive(&format!("gateway-{n}/health"), &report.to_json(), NOW);
         }
         let ill = Report {
             state: "degraded".into(),
@@ -157,12 +158,12 @@ mod tests {
             full_in_d: Some(160),
             ..report.clone()
         };
-        table.hear("gateway-17x/online", b"1", NOW);
-        table.hear("gateway-17x/health", &ill.to_json(), NOW);
+        table.receive("gateway-17x/online", b"1", NOW);
+        table.receive("gateway-17x/health", &ill.to_json(), NOW);
         let gone =
             Report { at: NOW - 187_200, full_in_d: Some(3), problems: vec!["disk_soon".into()], ..report };
-        table.hear("gateway-231/online", b"0", NOW);
-        table.hear("gateway-231/health", &gone.to_json(), NOW);
+        table.receive("gateway-231/online", b"0", NOW);
+        table.receive("gateway-231/health", &gone.to_json(), NOW);
         table
     }
 
@@ -191,8 +192,8 @@ mod tests {
             state: "degraded".into(),
             ..Report::default()
         };
-        table.hear(&format!("{}/online", "n".repeat(18)), b"1", NOW);
-        table.hear(&format!("{}/health", "n".repeat(18)), &report.to_json(), NOW);
+        table.receive(&format!("{}/online", "n".repeat(18)), b"1", NOW);
+        table.receive(&format!("{}/health", "n".repeat(18)), &report.to_json(), NOW);
         let text = render(&table, true, NOW);
         assert!(text.lines().count() > 60);
         let widest = text.lines().map(|line| line.chars().count()).max();
@@ -206,8 +207,8 @@ mod tests {
         let problems = vec!["disk_full".into()];
         let report =
             Report { at: NOW, since: NOW - 9, problems, state: "degraded".into(), ..Report::default() };
-        table.hear(&format!("{long}/online"), b"1", NOW);
-        table.hear(&format!("{long}/health"), &report.to_json(), NOW);
+        table.receive(&format!("{long}/online"), b"1", NOW);
+        table.receive(&format!("{long}/health"), &report.to_json(), NOW);
         let text = render(&table, false, NOW);
         let lines: Vec<&str> = text.lines().collect();
         assert!(lines[0].ends_with("VERSION  NEEDS A LOOK"), "{text}");
@@ -230,7 +231,7 @@ mod tests {
     fn a_fleet_that_is_well_is_one_sentence_and_none_at_all_too() {
         let mut table = Table::default();
         assert!(render(&table, false, NOW).starts_with("No gateway"));
-        table.hear("a/online", b"1", NOW);
+        table.receive("a/online", b"1", NOW);
         assert_eq!(render(&table, false, NOW), "The only gateway is well.\n");
     }
 }

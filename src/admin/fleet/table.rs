@@ -1,9 +1,8 @@
-//! What is known of all gateways, from the retained topics that their links write. Pure.
+//! The state of all gateways, from the retained topics that their links publish. Pure.
 //!
-//! Whoever may write to these topics may write anything. So texts are cut and shown as texts, and numbers are
-//! only shown.
+//! These topics are untrusted, so texts are truncated and escaped, and numbers are only displayed.
 //!
-//! Bounds: [`GATEWAYS_MAX`] gateways, each with what fits into one report.
+//! Bounds: [`GATEWAYS_MAX`] gateways, each with one report.
 
 use std::collections::BTreeMap;
 
@@ -26,9 +25,9 @@ const TERMS_MAX: usize = 32;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum GatewayState {
-    /// Its link is gone.
+    /// Its link is offline.
     Away,
-    /// It is there and needs a look.
+    /// It is online and needs attention.
     Degraded,
     /// The broker does not know whether it is there.
     Unknown,
@@ -37,7 +36,7 @@ pub enum GatewayState {
 }
 
 impl GatewayState {
-    /// The word.
+    /// The name used in JSON and tables.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -49,21 +48,21 @@ impl GatewayState {
     }
 }
 
-/// One gateway.
+/// The state of one gateway.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Gateway {
-    /// Whether it is there; `None`: nobody says.
+    /// `None`: unknown.
     online: Option<bool>,
-    /// When that was heard to change, in seconds since 1970.
+    /// When `online` was seen to change, in seconds since 1970.
     changed: Option<u64>,
-    /// The last that it said of itself.
+    /// Its last report.
     pub report: Option<Report>,
 }
 
 impl Gateway {
-    /// How it is.
+    /// Combines `online` and the report.
     #[must_use]
-    pub fn standing(&self) -> GatewayState {
+    pub fn state(&self) -> GatewayState {
         match (self.online, &self.report) {
             (Some(false), _) => GatewayState::Away,
             (None, _) => GatewayState::Unknown,
@@ -72,22 +71,21 @@ impl Gateway {
         }
     }
 
-    /// Since when it is so, in seconds since 1970. Of one that is away: when it was heard of last, unless its
-    /// end was heard.
+    /// Since when it is in this state, in seconds since 1970. If it went offline unobserved: the time of its
+    /// last report.
     #[must_use]
     pub fn since(&self) -> Option<u64> {
-        match self.standing() {
+        match self.state() {
             GatewayState::Away => self.changed.or_else(|| Some(self.report.as_ref()?.at)),
             _ => self.report.as_ref().map(|report| report.since),
         }
         .filter(|at| *at > 0)
     }
 
-    /// For how many seconds it has been away in any case. It may have gone just before its next report was
-    /// due.
+    /// A lower bound of its time offline in seconds: it may have left just before its next report was due.
     #[must_use]
     pub fn away_at_least(&self, now: u64) -> Option<u64> {
-        if self.standing() != GatewayState::Away {
+        if self.state() != GatewayState::Away {
             return None;
         }
         let due = || self.report.as_ref().map(|report| report.at.saturating_add(report.every_s));
@@ -95,7 +93,7 @@ impl Gateway {
     }
 }
 
-/// All gateways.
+/// All gateways by name.
 #[derive(Clone, Debug, Default)]
 pub struct Table {
     gateways: BTreeMap<Box<str>, Gateway>,
@@ -105,7 +103,7 @@ pub struct Table {
 impl Table {
     /// A topic, without what is in front of the gateway's name, has this value. `now` is in seconds
     /// since 1970.
-    pub fn hear(&mut self, topic: &str, payload: &[u8], now: u64) {
+    pub fn receive(&mut self, topic: &str, payload: &[u8], now: u64) {
         let Some((name, about)) = topic.rsplit_once('/') else { return };
         let name = plain(name, NAME_BYTES_MAX);
         if !self.gateways.contains_key(&name) && self.gateways.len() >= GATEWAYS_MAX {
@@ -114,7 +112,7 @@ impl Table {
         }
         let gateway = self.gateways.entry(name.clone()).or_default();
         match about {
-            "online" => gateway.hear_online(payload, now),
+            "online" => gateway.receive_online(payload, now),
             "health" => gateway.report = read(payload),
             _ => {}
         }
@@ -127,7 +125,7 @@ impl Table {
     #[must_use]
     pub fn worst_first(&self) -> Vec<(&str, &Gateway)> {
         let mut all: Vec<_> = self.gateways.iter().map(|(name, gateway)| (&**name, gateway)).collect();
-        all.sort_by_key(|(name, gateway)| (gateway.standing(), gateway.since().unwrap_or(u64::MAX), *name));
+        all.sort_by_key(|(name, gateway)| (gateway.state(), gateway.since().unwrap_or(u64::MAX), *name));
         all
     }
 
@@ -137,13 +135,13 @@ impl Table {
         self.gateways.len()
     }
 
-    /// There are none.
+    /// No gateway is known.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.gateways.is_empty()
     }
 
-    /// Values of gateways that found no place.
+    /// Messages ignored because the table was full.
     #[must_use]
     pub fn left_out(&self) -> u64 {
         self.left_out
@@ -151,7 +149,7 @@ impl Table {
 }
 
 impl Gateway {
-    fn hear_online(&mut self, payload: &[u8], now: u64) {
+    fn receive_online(&mut self, payload: &[u8], now: u64) {
         let online = match payload {
             b"1" => Some(true),
             b"0" => Some(false),
@@ -204,11 +202,11 @@ mod tests {
         for (name, online, at, state) in
             [("a", "1", 5, "ready"), ("b", "1", 9, DEGRADED), ("c", "0", 8, "ready"), ("d", "0", 7, DEGRADED)]
         {
-            table.hear(&format!("{name}/online"), online.as_bytes(), 10);
-            table.hear(&format!("{name}/health"), &report(at, state), 10);
+            table.receive(&format!("{name}/online"), online.as_bytes(), 10);
+            table.receive(&format!("{name}/health"), &report(at, state), 10);
         }
         let order: Vec<_> =
-            table.worst_first().iter().map(|(name, gateway)| (*name, gateway.standing())).collect();
+            table.worst_first().iter().map(|(name, gateway)| (*name, gateway.state())).collect();
         use GatewayState::{Away, Degraded, Ready};
         assert_eq!(order, [("d", Away), ("c", Away), ("b", Degraded), ("a", Ready)]);
     }
@@ -216,13 +214,13 @@ mod tests {
     #[test]
     fn a_gateway_is_away_in_any_case_since_its_next_report_was_due_or_since_its_end_was_heard() {
         let mut table = Table::default();
-        table.hear("g/health", &report(1000, "ready"), 1000);
-        table.hear("g/online", b"0", 5000);
+        table.receive("g/health", &report(1000, "ready"), 1000);
+        table.receive("g/online", b"0", 5000);
         let away = |table: &Table, now| table.worst_first()[0].1.away_at_least(now);
         assert_eq!((away(&table, 1100), away(&table, 2000)), (Some(0), Some(100)));
-        table.hear("g/online", b"1", 6000);
+        table.receive("g/online", b"1", 6000);
         assert_eq!(away(&table, 6000), None);
-        table.hear("g/online", b"0", 7000);
+        table.receive("g/online", b"0", 7000);
         assert_eq!(away(&table, 7010), Some(10));
         assert_eq!(table.worst_first()[0].1.since(), Some(7000));
     }
@@ -230,11 +228,11 @@ mod tests {
     #[test]
     fn a_gateway_whose_topics_are_emptied_is_forgotten() {
         let mut table = Table::default();
-        table.hear("g/online", b"1", 0);
-        table.hear("g/health", &report(1, "ready"), 0);
-        table.hear("g/online", b"", 0);
-        assert_eq!(table.worst_first()[0].1.standing(), GatewayState::Unknown);
-        table.hear("g/health", b"", 0);
+        table.receive("g/online", b"1", 0);
+        table.receive("g/health", &report(1, "ready"), 0);
+        table.receive("g/online", b"", 0);
+        assert_eq!(table.worst_first()[0].1.state(), GatewayState::Unknown);
+        table.receive("g/health", b"", 0);
         assert!(table.is_empty());
     }
 
@@ -245,18 +243,18 @@ mod tests {
             "version": "\u{1b}[2J".repeat(40), "state": "<b>", "problems": vec!["x\n".repeat(40); 20],
             "at": u64::MAX, "every_s": u64::MAX, "in": -1e300, "unknown": {"a": [1]},
         });
-        table.hear("\u{1b}[31mevil/health", evil.to_string().as_bytes(), 0);
+        table.receive("\u{1b}[31mevil/health", evil.to_string().as_bytes(), 0);
         let all = table.worst_first();
         let (name, report) = (all[0].0, all[0].1.report.as_ref().unwrap());
         assert_eq!(name, "?[31mevil");
         assert!(!report.version.contains('\u{1b}') && report.version.len() <= VERSION_BYTES_MAX);
         assert_eq!((report.problems.len(), &*report.state), (PROBLEMS_MAX, "ready"));
         for bad in [&b"\xff"[..], b"{", b"[]", &[b' '; REPORT_BYTES_MAX + 1]] {
-            table.hear("\u{1b}[31mevil/health", bad, 0);
+            table.receive("\u{1b}[31mevil/health", bad, 0);
             assert!(table.is_empty());
         }
         for n in 0..GATEWAYS_MAX + 5 {
-            table.hear(&format!("{n}/online"), b"1", 0);
+            table.receive(&format!("{n}/online"), b"1", 0);
         }
         assert_eq!((table.len(), table.left_out()), (GATEWAYS_MAX, 5));
     }

@@ -33,8 +33,8 @@ fn existing() -> BTreeSet<String> {
     let report =
         Report { problems, r#in: Some(1.0), oldest_s: Some(1), full_in_d: Some(1), ..Report::default() };
     let mut table = Table::default();
-    table.hear("g/online", b"1", 0);
-    table.hear("g/health", &report.to_json(), 0);
+    table.receive("g/online", b"1", 0);
+    table.receive("g/health", &report.to_json(), 0);
     let text = render(status) + &metrics::render(FleetSnapshot { table, is_connected: true });
     let names = text.lines().filter(|line| !line.starts_with('#'));
     names.map(|line| line.split(['{', ' ']).next().unwrap_or_default().to_owned()).collect()

@@ -1,8 +1,9 @@
-//! Who may see and do what over HTTP, and what a request must carry so that no foreign page has sent it.
+//! Authorization over HTTP, and protection against cross-site requests.
 //!
-//! Whoever asks from this machine may read health, metrics, status and the overview; all else needs a session
-//! (see [`login`](super::login)). A request that changes something needs the header `X-Tidegate`, which a
-//! foreign page cannot set, and an `Origin`, if it has one, that is this server's own.
+//! The local machine may read health, metrics, status and the overview. Everything else needs a session (see
+//! [`login`](super::login)). Each request checks the user's role with the broker again, so a session ends
+//! with the password that opened it. A request that changes something needs the header `X-Tidegate`, which a
+//! foreign page cannot set, and its `Origin`, if any, must be this server.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
@@ -23,7 +24,7 @@ use crate::request::Requester;
 /// The name of the cookie.
 pub(crate) const COOKIE: &str = "tidegate";
 
-/// Everybody who has logged in. Cheap to clone.
+/// The sessions of the web UI. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Authorizer(Arc<Inner>);
 
@@ -33,11 +34,11 @@ struct Inner {
     started: Instant,
     /// Where the page is served, as a URL; `None`: nowhere.
     url: Option<String>,
-    /// Asks the broker about users; `None`: nobody has a password.
+    /// Checks users and passwords; `None`: there are no password logins.
     broker: Option<Requester>,
 }
 
-/// Who acts, for the log. Without a session it is whoever holds the Unix socket.
+/// The actor, for the log. Absent on the Unix socket.
 #[derive(Clone, Debug)]
 pub struct By(pub String);
 
@@ -46,7 +47,7 @@ pub struct By(pub String);
 pub struct User(pub Arc<str>);
 
 impl Authorizer {
-    /// Nobody has logged in; the page is served at `url`. Without `broker` nobody has a password.
+    /// For a web UI at `url`. Without `broker` there are no password logins.
     #[must_use]
     pub fn new(url: Option<String>, broker: Option<Requester>) -> Self {
         Self(Arc::new(Inner { sessions: Mutex::default(), started: Instant::now(), url, broker }))
@@ -69,8 +70,7 @@ impl Authorizer {
         self.0.broker.as_ref()
     }
 
-    /// Whose request it is, with the role that this somebody has now. A session ends with the password that
-    /// opened it.
+    /// The user of a request, with its current role. A session ends when its password changes.
     pub(crate) async fn who(&self, headers: &HeaderMap) -> Option<Who> {
         let secret = cookie(headers)?;
         let who = self.sessions().who(&secret, self.now()).cloned()?;
@@ -84,7 +84,7 @@ impl Authorizer {
     }
 }
 
-/// An answer that refuses: a sentence for people, a word for programs.
+/// An error response with a message and a machine-readable code.
 pub fn refuse(status: StatusCode, code: &str, error: &str) -> Response {
     (status, Json(json!({ "error": error, "code": code }))).into_response()
 }
@@ -96,19 +96,19 @@ pub(crate) fn cookie(headers: &HeaderMap) -> Option<Secret> {
 }
 
 /// Refuses what a foreign page may have sent. Reading is bounded by `Host` alone.
-pub(crate) async fn own_pages_only(request: Request, next: Next) -> Response {
-    match foreign(request.headers()).filter(|_| !is_look(&request)) {
+pub(crate) async fn same_origin_only(request: Request, next: Next) -> Response {
+    match foreign(request.headers()).filter(|_| !is_read_only(&request)) {
         Some((code, error)) => refuse(StatusCode::FORBIDDEN, code, error),
         None => next.run(request).await,
     }
 }
 
 /// It changes nothing.
-fn is_look(request: &Request) -> bool {
+fn is_read_only(request: &Request) -> bool {
     matches!(*request.method(), Method::GET | Method::HEAD)
 }
 
-/// What tells a foreign page's request from one of ours.
+/// The code and message, if the request may come from a foreign page.
 fn foreign(headers: &HeaderMap) -> Option<(&'static str, &'static str)> {
     let text = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
     if text("x-tidegate") != Some("1") {
@@ -121,17 +121,17 @@ fn foreign(headers: &HeaderMap) -> Option<(&'static str, &'static str)> {
         .then_some(("origin", "another page has sent this request"))
 }
 
-/// Lets in whoever asks from this machine, and others who may look.
-pub(crate) async fn neighbours(state: State<Authorizer>, request: Request, next: Next) -> Response {
+/// Admits the local machine, and viewers from elsewhere.
+pub(crate) async fn local_or_viewers(state: State<Authorizer>, request: Request, next: Next) -> Response {
     if Peer::of(&request).is_none_or(Peer::is_local) {
         return next.run(request).await;
     }
     viewers(state, request, next).await
 }
 
-/// Lets in who may look; whatever is no look needs an operator.
+/// Admits viewers to GET and HEAD, and operators to everything.
 pub(crate) async fn viewers(state: State<Authorizer>, request: Request, next: Next) -> Response {
-    let needed = if is_look(&request) { Role::Viewer } else { Role::Operator };
+    let needed = if is_read_only(&request) { Role::Viewer } else { Role::Operator };
     admit(state, needed, request, next).await
 }
 
@@ -170,7 +170,7 @@ async fn admit(
     next.run(request).await
 }
 
-/// Somebody, and from which other machine.
+/// A user name, with the address if it is another machine's.
 pub(crate) fn with_address(name: &str, peer: Option<&Peer>) -> String {
     match peer.filter(|peer| !peer.is_local()) {
         Some(peer) => format!("{name} from {}", peer.address.ip().to_canonical()),
@@ -178,7 +178,7 @@ pub(crate) fn with_address(name: &str, peer: Option<&Peer>) -> String {
     }
 }
 
-/// Who acts.
+/// The actor's name for the log.
 pub(crate) fn name(by: Option<Extension<By>>) -> String {
     by.map_or_else(|| "the terminal".to_owned(), |Extension(By(name))| name)
 }

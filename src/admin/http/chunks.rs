@@ -1,4 +1,4 @@
-//! The body of an answer that goes on until it has said all, or until its reader leaves.
+//! The body of a streamed response.
 
 use std::convert::Infallible;
 use std::pin::Pin;

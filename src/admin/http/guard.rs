@@ -30,7 +30,7 @@ pub const EXCHANGE_MILLIS_MAX: u64 = 30_000;
 #[derive(Debug)]
 pub struct Capped<L> {
     listener: L,
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     exchange: Duration,
     request_bytes_max: usize,
 }
@@ -42,13 +42,13 @@ impl<L> Capped<L> {
     }
 
     fn with(listener: L, connections_max: usize, exchange: Duration) -> Self {
-        let places = Arc::new(Semaphore::new(connections_max));
-        Self { listener, places, exchange, request_bytes_max: REQUEST_BYTES_MAX }
+        let permits = Arc::new(Semaphore::new(connections_max));
+        Self { listener, permits, exchange, request_bytes_max: REQUEST_BYTES_MAX }
     }
 
     /// Takes requests of this size, in bytes.
     #[must_use]
-    pub fn for_requests_of(self, request_bytes_max: usize) -> Self {
+    pub(crate) fn for_requests_of(self, request_bytes_max: usize) -> Self {
         Self { request_bytes_max, ..self }
     }
 }
@@ -58,9 +58,9 @@ impl<L: Listener> Listener for Capped<L> {
     type Addr = L::Addr;
 
     async fn accept(&mut self) -> (Self::Io, Self::Addr) {
-        let place = Arc::clone(&self.places).acquire_owned().await.expect("the semaphore is never closed");
+        let permit = Arc::clone(&self.permits).acquire_owned().await.expect("the semaphore is never closed");
         let (io, address) = self.listener.accept().await;
-        (Guarded::new(io, self.exchange, self.request_bytes_max, place), address)
+        (Guarded::new(io, self.exchange, self.request_bytes_max, permit), address)
     }
 
     fn local_addr(&self) -> io::Result<Self::Addr> {
@@ -76,13 +76,13 @@ pub struct Guarded<S> {
     deadline: Pin<Box<Sleep>>,
     unanswered_bytes: usize,
     request_bytes_max: usize,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl<S> Guarded<S> {
-    fn new(io: S, exchange: Duration, request_bytes_max: usize, place: OwnedSemaphorePermit) -> Self {
+    fn new(io: S, exchange: Duration, request_bytes_max: usize, permit: OwnedSemaphorePermit) -> Self {
         let deadline = Box::pin(tokio::time::sleep(exchange));
-        Self { io, exchange, deadline, unanswered_bytes: 0, request_bytes_max, _place: place }
+        Self { io, exchange, deadline, unanswered_bytes: 0, request_bytes_max, _permit: permit }
     }
 
     fn check_deadline(&mut self, context: &mut Context<'_>) -> io::Result<()> {

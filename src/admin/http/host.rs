@@ -1,9 +1,8 @@
-//! Which names the HTTP port answers to.
+//! Protection against DNS rebinding: the host names that the HTTP port accepts.
 //!
-//! A page of the internet may give its own name the address 127.0.0.1 and then read what is served there
-//! ("DNS rebinding"): the browser takes both for one site. Its requests name that site in `Host`. So a name
-//! that a site of the internet can have is refused. Health and metrics go to whoever asks: monitoring comes
-//! through proxies that keep the name.
+//! A web site can point its own name at 127.0.0.1 and then read what is served there. Its requests carry that
+//! name in `Host`, so any name that a public site could own is rejected. Health and metrics are exempt,
+//! because monitoring comes through proxies that keep the name.
 
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
@@ -15,7 +14,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use serde_json::json;
 
-/// Names end so that nobody on the internet can own.
+/// Suffixes that no public site can own.
 const LOCAL_ENDS: [&str; 6] = ["localhost", "local", "lan", "home", "internal", "home.arpa"];
 
 /// Refuses requests that a page of the internet may have sent. `names` are the gateway's own.

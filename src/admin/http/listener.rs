@@ -1,8 +1,7 @@
-//! The address of the page: plain on this machine, in TLS where others reach it.
+//! The TCP listener of the web UI, with or without TLS.
 //!
-//! The handshake is a part of the first read, so one slow peer holds up nobody else, and the bounds of
-//! [`guard`](super::guard) hold for it. A browser that speaks without TLS to an address with TLS is sent to
-//! `https://`.
+//! The handshake is part of the first read, so a slow peer delays no other and the bounds of `guard` apply to
+//! it. A plain request to a TLS port is redirected to `https://`.
 
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -28,9 +27,9 @@ use super::guard::Capped;
 /// What a connection with TLS begins with.
 const HANDSHAKE: u8 = 0x16;
 
-/// What connections are served with. It is asked for each one, because certificates are renewed.
+/// The source of the TLS configuration. It is read for each connection, because certificates are renewed.
 pub trait Certificate: fmt::Debug + Send + Sync {
-    /// As it is now.
+    /// The configuration in force.
     fn current(&self) -> Arc<ServerConfig>;
 }
 
@@ -44,7 +43,7 @@ pub(crate) struct HttpListener {
 /// Where a request comes from.
 #[derive(Clone, Debug)]
 pub struct Peer {
-    /// The other end.
+    /// The peer's address.
     pub address: SocketAddr,
     /// The address is served with TLS.
     pub is_secure: bool,
@@ -53,7 +52,7 @@ pub struct Peer {
 }
 
 impl Peer {
-    /// Who has sent a request; `None`: somebody at the Unix socket.
+    /// The peer of a request; `None` on the Unix socket.
     #[must_use]
     pub fn of(request: &Request) -> Option<&Self> {
         request.extensions().get::<ConnectInfo<Self>>().map(|ConnectInfo(peer)| peer)
@@ -66,7 +65,7 @@ impl Peer {
 
     /// It is on this machine.
     #[must_use]
-    pub fn is_local(&self) -> bool {
+    pub(crate) fn is_local(&self) -> bool {
         self.address.ip().to_canonical().is_loopback()
     }
 }
@@ -86,7 +85,7 @@ impl Listener for HttpListener {
         let is_plain = Arc::<AtomicBool>::default();
         let peer = Peer { address, is_secure: self.certificate.is_some(), is_plain: Arc::clone(&is_plain) };
         let stream = match &self.certificate {
-            Some(certificate) => Stream::Silent(stream, certificate.current(), is_plain),
+            Some(certificate) => Stream::Undetected(stream, certificate.current(), is_plain),
             None => Stream::Plain(stream),
         };
         (stream, peer)
@@ -98,30 +97,27 @@ impl Listener for HttpListener {
     }
 }
 
-/// A connection.
 pub(crate) enum Stream {
-    /// Without TLS.
     Plain(TcpStream),
-    /// Its first byte will tell.
-    Silent(TcpStream, Arc<ServerConfig>, Arc<AtomicBool>),
+    /// Waits for the first byte, which shows whether the peer uses TLS.
+    Undetected(TcpStream, Arc<ServerConfig>, Arc<AtomicBool>),
     /// Keys are being agreed on.
-    Greeting(Box<Accept<TcpStream>>),
-    /// With TLS.
+    Handshaking(Box<Accept<TcpStream>>),
     Secure(Box<TlsStream<TcpStream>>),
-    /// It has failed.
-    Over,
+    /// The handshake has failed.
+    Failed,
 }
 
 impl Stream {
     /// Goes on until it is known how the connection speaks.
     fn settle(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
-            *self = match std::mem::replace(self, Self::Over) {
-                Self::Silent(stream, config, is_plain) => {
+            *self = match std::mem::replace(self, Self::Failed) {
+                Self::Undetected(stream, config, is_plain) => {
                     let mut first = [0];
                     match stream.poll_peek(context, &mut ReadBuf::new(&mut first)) {
                         Poll::Ready(Ok(1)) if first == [HANDSHAKE] => {
-                            Self::Greeting(Box::new(TlsAcceptor::from(config).accept(stream)))
+                            Self::Handshaking(Box::new(TlsAcceptor::from(config).accept(stream)))
                         }
                         Poll::Ready(Ok(_)) => {
                             is_plain.store(true, Ordering::Relaxed);
@@ -129,20 +125,20 @@ impl Stream {
                         }
                         Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
                         Poll::Pending => {
-                            *self = Self::Silent(stream, config, is_plain);
+                            *self = Self::Undetected(stream, config, is_plain);
                             return Poll::Pending;
                         }
                     }
                 }
-                Self::Greeting(mut accept) => match Pin::new(&mut *accept).poll(context) {
+                Self::Handshaking(mut accept) => match Pin::new(&mut *accept).poll(context) {
                     Poll::Ready(Ok(stream)) => Self::Secure(Box::new(stream)),
                     Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
                     Poll::Pending => {
-                        *self = Self::Greeting(accept);
+                        *self = Self::Handshaking(accept);
                         return Poll::Pending;
                     }
                 },
-                Self::Over => return Poll::Ready(Err(io::ErrorKind::NotConnected.into())),
+                Self::Failed => return Poll::Ready(Err(io::ErrorKind::NotConnected.into())),
                 settled @ (Self::Plain(_) | Self::Secure(_)) => {
                     *self = settled;
                     return Poll::Ready(Ok(()));
@@ -192,14 +188,14 @@ impl AsyncWrite for Stream {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut *self {
-            Self::Plain(stream) | Self::Silent(stream, ..) => Pin::new(stream).poll_shutdown(context),
+            Self::Plain(stream) | Self::Undetected(stream, ..) => Pin::new(stream).poll_shutdown(context),
             Self::Secure(stream) => Pin::new(&mut **stream).poll_shutdown(context),
-            Self::Greeting(_) | Self::Over => Poll::Ready(Ok(())),
+            Self::Handshaking(_) | Self::Failed => Poll::Ready(Ok(())),
         }
     }
 }
 
-/// Sends whoever speaks without TLS to where it is spoken. Nothing else is answered there.
+/// Redirects plain requests on a TLS port to `https://`.
 pub(crate) async fn in_tls_only(request: Request, next: Next) -> Response {
     if !Peer::of(&request).is_some_and(|peer| peer.is_plain.load(Ordering::Relaxed)) {
         return next.run(request).await;

@@ -1,8 +1,9 @@
-//! The way in: a key of `tidegate open`, or the name and password of a user who is named in `admin.operators`
+//! Logins to the web UI: with a key from `tidegate open`, or with the password of a user in `admin.operators`
 //! or `admin.viewers`.
 //!
-//! Whoever may open the Unix socket gets a key there (`owners`). There is no password by default. Both become
-//! a session in a cookie (`router`).
+//! Keys are issued on the Unix socket. Passwords are checked by the broker like those of clients, with the
+//! same limit of attempts. There is no default password. Either kind of login opens a session, held in a
+//! cookie.
 
 use axum::extract::{ConnectInfo, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
@@ -31,7 +32,7 @@ const NAME_BYTES_MAX: usize = 64;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Opened {
-    /// The key.
+    /// 64 hexadecimal digits.
     pub key: String,
     /// Seconds that it waits for its use.
     pub good_for_s: u64,
@@ -40,14 +41,14 @@ pub struct Opened {
 }
 
 /// Where a request comes from; `None`: the Unix socket.
-type Asker = Option<Extension<ConnectInfo<Peer>>>;
+type RemotePeer = Option<Extension<ConnectInfo<Peer>>>;
 
 /// For the Unix socket: `POST /api/v1/open` gives a key.
-pub(crate) fn owners(authorizer: Authorizer) -> Router {
+pub(crate) fn socket_routes(authorizer: Authorizer) -> Router {
     Router::new().route("/api/v1/open", post(open)).with_state(authorizer)
 }
 
-/// For everybody: `GET`, `POST /api/v1/login` and `POST /api/v1/logout`.
+/// `GET` and `POST /api/v1/login`, and `POST /api/v1/logout`. They need no session.
 pub(crate) fn router(authorizer: Authorizer) -> Router {
     Router::new()
         .route("/api/v1/login", get(whoami).post(login))
@@ -91,7 +92,7 @@ struct Presented {
 
 async fn login(
     State(authorizer): State<Authorizer>,
-    from: Asker,
+    from: RemotePeer,
     Json(presented): Json<Presented>,
 ) -> Response {
     let peer = from.map(|Extension(ConnectInfo(peer))| peer);
@@ -164,8 +165,7 @@ async fn by_password(
     }
 }
 
-/// Who a program is that sends a name and a password with each request, as Prometheus can; `None`: it sends
-/// none, or they are no good.
+/// Basic authentication, as Prometheus uses it. `None`: absent or invalid.
 pub(crate) async fn by_header(
     authorizer: &Authorizer,
     headers: &HeaderMap,
@@ -191,7 +191,7 @@ fn key_of(peer: &Peer) -> AddressKey {
     }
 }
 
-async fn logout(State(authorizer): State<Authorizer>, from: Asker, headers: HeaderMap) -> Response {
+async fn logout(State(authorizer): State<Authorizer>, from: RemotePeer, headers: HeaderMap) -> Response {
     let peer = from.map(|Extension(ConnectInfo(peer))| peer);
     if let Some(who) = authorizer.who(&headers).await {
         info!("{} has logged out of the page", with_address(&who.name, peer.as_ref()));

@@ -1,4 +1,8 @@
 //! The HTTP server below the routes: listeners, TLS, logins, sessions and authorization.
+//!
+//! Every connection passes `guard`, which bounds their number, the size of a request and the time of an
+//! exchange. On the TCP address a request then passes `host` and `authorize`. The Unix socket is protected by
+//! its file mode alone.
 
 pub(crate) mod authorize;
 pub(crate) mod chunks;

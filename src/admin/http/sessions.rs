@@ -1,7 +1,7 @@
-//! Who looks at the page: keys of `tidegate open`, and the sessions that they become. In memory only.
+//! One-time keys of `tidegate open`, and sessions of the web UI. In memory only.
 //!
-//! Bounds: `KEYS_MAX` keys, `SESSIONS_MAX` sessions; the oldest makes room. Times are milliseconds of one
-//! clock that never goes back.
+//! Bounds: `KEYS_MAX` keys and `SESSIONS_MAX` sessions; the oldest is evicted. Times are milliseconds of a
+//! monotonic clock.
 
 use std::fmt::Write;
 use std::sync::Arc;
@@ -17,17 +17,17 @@ pub const KEY_MILLIS: u64 = 600_000;
 /// Sessions at a time.
 const SESSIONS_MAX: usize = 32;
 /// How long one lasts.
-pub const SESSION_MILLIS: u64 = 12 * 3_600_000;
+pub(crate) const SESSION_MILLIS: u64 = 12 * 3_600_000;
 
 /// 32 random bytes.
 pub type Secret = [u8; 32];
 
-/// Somebody who is known.
+/// An authenticated user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Who {
     /// A user, or who holds the key of `tidegate open`.
     pub name: Arc<str>,
-    /// What it may do.
+    /// Viewer or operator.
     pub role: Role,
     /// The password that opened its session, as it is stored; `None`: it came with a key.
     pub password: Option<Stored>,
@@ -40,7 +40,6 @@ struct Entry {
     until: u64,
 }
 
-/// See the module's text.
 #[derive(Debug, Default)]
 pub struct Sessions {
     keys: Vec<Entry>,
@@ -49,12 +48,12 @@ pub struct Sessions {
 
 impl Sessions {
     /// A key is good once, for [`KEY_MILLIS`].
-    pub fn add_key(&mut self, secret: Secret, who: Who, now: u64) {
+    pub(crate) fn add_key(&mut self, secret: Secret, who: Who, now: u64) {
         add(&mut self.keys, KEYS_MAX, Entry { secret, who, until: now + KEY_MILLIS }, now);
     }
 
-    /// Uses a key up, and says whose it was.
-    pub fn redeem(&mut self, key: &Secret, now: u64) -> Option<Who> {
+    /// Consumes a key and returns its user.
+    pub(crate) fn redeem(&mut self, key: &Secret, now: u64) -> Option<Who> {
         let at = find(&self.keys, key, now)?;
         Some(self.keys.remove(at).who)
     }
@@ -88,7 +87,7 @@ fn find(entries: &[Entry], secret: &Secret, now: u64) -> Option<usize> {
     entries.iter().position(|entry| bool::from(entry.secret.ct_eq(secret)) && entry.until > now)
 }
 
-/// As it travels.
+/// A secret in hexadecimal digits.
 #[must_use]
 pub fn written(secret: &Secret) -> String {
     secret.iter().fold(String::with_capacity(64), |mut text, byte| {

@@ -1,4 +1,4 @@
-//! The Unix socket: who may open it, and what happens to one that an earlier process left behind.
+//! The Unix socket: its file mode, and replacing a stale one.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -8,16 +8,16 @@ use std::time::Duration;
 
 use tokio::net::{UnixListener, UnixStream};
 
-/// Milliseconds that somebody behind an existing socket has to accept a connection.
+/// Milliseconds that the process behind an existing socket has to accept.
 const ANSWER_MILLIS_MAX: u64 = 1000;
 
 /// Owner only.
 const MODE: u32 = 0o600;
 
-/// Listens on `path`, open to the owner of the process only. Replaces a socket on which nobody answers.
+/// Listens on `path`, for the owner of the process only. Replaces a stale socket.
 ///
 /// # Errors
-/// When another process answers there, when the path is no socket, and when the file system refuses.
+/// When another process listens there, the path is not a socket, or the file system refuses.
 pub(crate) async fn bind(path: &Path) -> io::Result<UnixListener> {
     bind_at(path)
         .await

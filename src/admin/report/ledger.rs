@@ -32,7 +32,7 @@ pub struct BridgeStatus {
     pub no_rule: Option<NoRule>,
     /// Age of the oldest of the other waiting messages.
     pub oldest_ms: Option<u64>,
-    /// Deletions of retained values that the central broker may never hear of.
+    /// Deletions of retained messages that may never reach the central broker.
     pub retained_deletions_missed: u64,
 }
 

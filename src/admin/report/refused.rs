@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Somebody who was rejected, limited or cut off.
+/// A client that was rejected, limited or disconnected.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Refused {
@@ -14,13 +14,13 @@ pub struct Refused {
     pub user: String,
     /// Where it comes from; `None`: not known, several places, or this machine.
     pub address: Option<String>,
-    /// What was refused; empty where the cause says all.
+    /// What was refused; empty if the cause is enough.
     pub detail: String,
     /// The first time, in milliseconds since 1970.
     pub first: u64,
-    /// The last time.
+    /// When it last happened, in milliseconds since 1970.
     pub last: u64,
-    /// How often.
+    /// How many times it happened.
     pub count: u64,
     /// What happened: a sentence.
     pub text: String,

@@ -30,7 +30,7 @@ pub struct Status {
     pub uptime_ms: u64,
     /// When the process started, in milliseconds since the Unix epoch on the stable timeline.
     pub started_wall: u64,
-    /// How it is.
+    /// State and reasons, as `/health` returns them.
     pub health: Health,
     /// What went through since the start.
     pub traffic: Traffic,
@@ -38,7 +38,7 @@ pub struct Status {
     pub queues: Vec<QueueStatus>,
     /// Sums over all queues, listed or not.
     pub queues_total: QueueTotals,
-    /// Sessions.
+    /// Counts of sessions.
     pub sessions: Sessions,
     /// Subscriptions of all sessions.
     pub subscriptions: u64,
@@ -48,7 +48,7 @@ pub struct Status {
     pub work: Work,
     /// Retained messages.
     pub retained: Retained,
-    /// The store.
+    /// Commits, writes and space of the store.
     pub store: StoreStatus,
     /// The ledger of each bridge.
     pub bridges: Vec<BridgeStatus>,
@@ -56,7 +56,7 @@ pub struct Status {
     pub links: Vec<LinkSnapshot>,
     /// Bridges whose topics are shared by several central brokers.
     pub upstreams: Vec<UpstreamsStatus>,
-    /// Memory.
+    /// Memory in use, and its worst case.
     pub memory: Memory,
 }
 
@@ -64,7 +64,7 @@ pub struct Status {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Health {
-    /// In one word.
+    /// The overall state.
     pub state: HealthState,
     /// Why it is not simply ready; sentences for a person.
     pub reasons: Vec<String>,
@@ -74,7 +74,7 @@ pub struct Health {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum HealthState {
-    /// The broker does not answer. Only the admin interface says so, never the broker itself.
+    /// The broker does not respond. Only the admin interface reports this state.
     NotLive,
     /// It answers, and does not serve clients yet or any more.
     #[default]
@@ -86,7 +86,7 @@ pub enum HealthState {
 }
 
 impl HealthState {
-    /// The word.
+    /// The name used in JSON and tables.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -99,7 +99,7 @@ impl HealthState {
 
     /// The broker answers.
     #[must_use]
-    pub fn is_live(self) -> bool {
+    pub(crate) fn is_live(self) -> bool {
         self != Self::NotLive
     }
 
@@ -144,7 +144,7 @@ pub struct Traffic {
     pub connections: u64,
     /// Logins refused for a wrong name, password or certificate.
     pub auth_failures: u64,
-    /// What access rules and logins refused, by what was asked for.
+    /// Denials by logins and the ACL, by operation.
     #[serde(default)]
     pub denied: ByCause,
     /// Packets that were no valid packets.
@@ -159,7 +159,7 @@ pub struct Traffic {
     pub events: ByCause,
 }
 
-/// One queue.
+/// Backlog and counters of one queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct QueueStatus {
@@ -192,7 +192,7 @@ pub struct QueueStatus {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct QueueTotals {
-    /// Queues.
+    /// Number of queues.
     pub count: u64,
     /// Unsettled messages.
     pub messages: u64,
@@ -206,7 +206,7 @@ pub struct QueueTotals {
     pub spilled: u64,
 }
 
-/// Sessions.
+/// Counts of sessions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Sessions {
@@ -216,7 +216,7 @@ pub struct Sessions {
     pub disconnected: u64,
     /// Most of them with a connection at a time.
     pub connected_max: u64,
-    /// Ended because nobody came back in time.
+    /// Sessions that expired while offline.
     pub expired: u64,
 }
 
@@ -245,7 +245,7 @@ pub struct Work {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Retained {
-    /// How many.
+    /// Number of retained messages.
     pub messages: u64,
     /// Their sizes' sum in bytes.
     pub bytes: u64,
@@ -413,7 +413,7 @@ pub struct LinkSnapshot {
     pub stage: Option<String>,
     /// When the next attempt starts, in milliseconds since the Unix epoch; `None` when no pause is on.
     pub next_attempt: Option<u64>,
-    /// Filters of `in` rules that the upstream does not let in.
+    /// Filters of `in` rules that the central broker rejects.
     pub refused_filters: Vec<String>,
     /// What an operator should know about the upstream; sentences for a person.
     pub remarks: Vec<String>,
@@ -442,13 +442,13 @@ pub struct LinkSnapshot {
     pub progress: LinkProgress,
 }
 
-/// Memory.
+/// Memory in use, and its worst case.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Memory {
     /// What the broker counts itself, in bytes, by part.
     pub tracked: BTreeMap<String, u64>,
-    /// Resident set of the process in bytes; 0 when the system does not tell.
+    /// Resident set of the process in bytes; 0 if unknown.
     pub rss_bytes: u64,
     /// The most that the limits allow, in bytes.
     pub worst_case_bytes: u64,
@@ -458,7 +458,7 @@ pub struct Memory {
 #[derive(Debug)]
 pub struct LargestQueues {
     most: usize,
-    /// Bytes and place in `kept`, smallest first.
+    /// Bytes and index in `kept`, smallest first.
     smallest: BinaryHeap<Reverse<(u64, usize)>>,
     kept: Vec<QueueStatus>,
 }

@@ -27,7 +27,7 @@ pub struct Client {
     pub away_since: Option<u64>,
     /// The session is stored and outlives its connection.
     pub kept: bool,
-    /// Seconds that it is kept for after the connection; `None`: until somebody ends it.
+    /// Its expiry interval in seconds; `None`: it never expires.
     pub kept_s: Option<u64>,
     /// Messages that wait for it, with those in flight.
     pub waiting: u64,
@@ -38,7 +38,7 @@ pub struct Client {
     pub oldest_ms: Option<u64>,
     /// Of the messages that wait, those that were sent and are not acknowledged.
     pub under_way: u64,
-    /// Subscriptions.
+    /// Number of subscriptions.
     pub subscriptions: u64,
     /// Messages a second that it sends.
     pub per_s: f64,
@@ -50,7 +50,7 @@ pub struct Client {
     pub last_ms: Option<u64>,
 }
 
-/// A subscription.
+/// A subscription of a session.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Subscription {
@@ -64,7 +64,7 @@ pub struct Subscription {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SentTo {
-    /// The topic.
+    /// The topic name.
     pub topic: String,
     /// Its messages since the start. Of more than 4 of this client in a second some are counted.
     pub count: u64,
@@ -82,7 +82,7 @@ pub struct ClientDetails {
     pub subscriptions: Vec<Subscription>,
     /// What it has published to lately, the latest first.
     pub topics: Vec<SentTo>,
-    /// The rules that apply to it, with their places, in their order; `None`: everybody may do everything.
+    /// The ACL rules that apply to it, in order, with file and line; `None`: there is no ACL.
     pub rules: Option<Vec<String>>,
     /// What holds where no rule decides.
     pub allowed_by_default: bool,
@@ -97,11 +97,11 @@ pub enum Sort {
     /// For whom the most bytes wait.
     #[default]
     Waiting,
-    /// Who sends most.
+    /// Highest publish rate first.
     PerS,
-    /// Who was heard of last.
+    /// Most recently active first.
     Last,
-    /// By name.
+    /// By client identifier.
     Name,
 }
 
@@ -109,7 +109,7 @@ pub enum Sort {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ClientListQuery {
-    /// In which order.
+    /// The sort order.
     pub sort: Sort,
     /// Only those whose identifier, user name or address has this in it, in capital letters or small ones.
     pub find: String,
@@ -126,7 +126,7 @@ impl ClientListQuery {
     }
 }
 
-/// What is asked.
+/// A request about clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClientRequest {
     /// Who was refused what.
@@ -141,7 +141,7 @@ pub enum ClientRequest {
     End(String, Option<u64>),
 }
 
-/// The answer.
+/// The response to a [`ClientRequest`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ClientResponse {
@@ -149,7 +149,7 @@ pub enum ClientResponse {
     Refused(Vec<Refused>),
     /// Most bytes first.
     Clients(Vec<Client>),
-    /// What is known.
+    /// The details of one client.
     Client(Box<ClientDetails>),
     /// So many messages went with the session.
     Ended(u64),
@@ -164,7 +164,7 @@ pub struct ClientEnvelope {
     pub api: u32,
     /// Milliseconds since 1970.
     pub now: u64,
-    /// The rest.
+    /// Flattened into the same JSON object.
     #[serde(flatten)]
     pub answer: ClientResponse,
 }

@@ -1,5 +1,4 @@
-//! Which messages of a queue an operator means, as they are typed: a selector, and the time in which they
-//! were published.
+//! Filters for the messages of a queue: a selector and a range of publish times.
 
 use std::sync::Arc;
 
@@ -8,7 +7,7 @@ use tidegate_model::selector::{Selector, SelectorError};
 use tidegate_model::text::units::Span;
 use tidegate_model::time::{Wall, parse_utc};
 
-/// What is typed.
+/// A filter as the user wrote it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 pub struct Conditions {
     /// A condition on headers, in the words of a STOMP selector.
@@ -23,7 +22,7 @@ pub struct Conditions {
 /// The same, understood.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct MessageFilter {
-    /// On headers.
+    /// A selector on headers.
     pub selector: Option<Arc<Selector>>,
     /// Published then or later.
     pub since: Option<When>,
@@ -31,12 +30,12 @@ pub struct MessageFilter {
     pub until: Option<When>,
 }
 
-/// A moment.
+/// An absolute or relative time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum When {
     /// So many milliseconds ago.
     Ago(u64),
-    /// Then.
+    /// An absolute time.
     At(Wall),
 }
 
@@ -57,7 +56,7 @@ pub enum ConditionError {
     /// The selector, and where.
     #[error("the condition is wrong {0}")]
     Selector(#[from] SelectorError),
-    /// A time.
+    /// `since` or `until` is neither a duration nor a date.
     #[error(
         "{0:?} is no time: write how long ago, such as 90m, 2h or 3d, or when in UTC, such as 2026-03-01 or 2026-03-01T06:30"
     )]
@@ -65,17 +64,17 @@ pub enum ConditionError {
 }
 
 impl Conditions {
-    /// Nothing is typed: all messages are meant.
+    /// No condition is given, so all messages match.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// What is meant by it.
+    /// Parses the conditions.
     ///
     /// # Errors
     /// [`ConditionError`] names the part that cannot be understood.
-    pub fn meant(&self) -> Result<MessageFilter, ConditionError> {
+    pub fn parse(&self) -> Result<MessageFilter, ConditionError> {
         let when = |text: &Option<String>| text.as_deref().map(when).transpose();
         Ok(MessageFilter {
             selector: self.selector.as_deref().map(Selector::parse).transpose()?.map(Arc::new),
@@ -115,7 +114,7 @@ mod tests {
     #[test]
     fn a_wrong_selector_says_where() {
         let typed = Conditions { selector: Some("machine = ".to_owned()), ..Conditions::default() };
-        let error = typed.meant().unwrap_err().to_string();
+        let error = typed.parse().unwrap_err().to_string();
         assert!(error.starts_with("the condition is wrong at character 11: "), "{error}");
     }
 }

@@ -14,7 +14,7 @@ pub enum MessageRequest {
     /// Lists the busiest topics; `None` while counting has only just begun.
     Topics(oneshot::Sender<Option<Vec<Topic>>>),
     /// Lists a page of retained messages.
-    Retained(RetainedQuery, Reply<KeptPart>),
+    Retained(RetainedQuery, Reply<RetainedPage>),
     /// Publishes a message. The caller has checked the ACL. `None`: the outcome is unknown.
     Publish(PublishBody, oneshot::Sender<Option<PublishOutcome>>),
 }
@@ -22,12 +22,12 @@ pub enum MessageRequest {
 /// A retained message.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Kept {
-    /// Its topic.
+pub struct RetainedMessage {
+    /// The topic name.
     pub topic: String,
     /// When it was published, in milliseconds since 1970.
     pub at: u64,
-    /// When it will be forgotten; `None`: when somebody deletes it.
+    /// When it expires; `None`: never.
     pub expires: Option<u64>,
     /// Its quality of service.
     pub qos: u8,
@@ -44,12 +44,12 @@ pub struct Kept {
 /// Some retained messages, in the order of their topics.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct KeptPart {
+pub struct RetainedPage {
     /// Version of the interface.
     pub api: u32,
-    /// The messages.
-    pub retained: Vec<Kept>,
-    /// For the next question: `?after=`. `None`: that was all.
+    /// One page of messages.
+    pub retained: Vec<RetainedMessage>,
+    /// The `?after=` of the next page; `None`: this is the last.
     pub next: Option<String>,
 }
 
@@ -68,9 +68,9 @@ pub struct RetainedQuery {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct PublishBody {
-    /// Its topic.
+    /// The topic name.
     pub topic: String,
-    /// What it says.
+    /// The payload.
     pub text: String,
     /// The broker keeps it for those who subscribe later.
     pub retain: bool,
@@ -79,10 +79,10 @@ pub struct PublishBody {
 /// A message that has passed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Passed {
+pub struct WatchedMessage {
     /// When, in milliseconds since 1970.
     pub at: u64,
-    /// Its topic.
+    /// The topic name.
     pub topic: String,
     /// Who has sent it; `None`: it is a will.
     pub client: Option<String>,
@@ -104,7 +104,7 @@ pub struct Passed {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WatchUpdate {
     /// The messages that are shown.
-    pub messages: Vec<Passed>,
+    pub messages: Vec<WatchedMessage>,
     /// How many are not.
     pub skipped: u64,
 }
@@ -117,7 +117,7 @@ pub struct Topic {
     pub topic: String,
     /// Messages a second.
     pub per_s: f64,
-    /// Their sizes.
+    /// Bytes per second.
     pub bytes_per_s: f64,
 }
 
@@ -127,6 +127,6 @@ pub struct Topic {
 pub struct Topics {
     /// Version of the interface.
     pub api: u32,
-    /// The most frequent ones first; `None`: counting has just begun, ask again in two seconds.
+    /// The busiest first; `None`: counting has just begun, retry in two seconds.
     pub topics: Option<Vec<Topic>>,
 }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::conditions::MessageFilter;
 
-/// Messages shown by a peek unless it says otherwise.
+/// The default count of a peek.
 pub const PEEK_COUNT: usize = 10;
 
 /// A named queue, or a link's.
@@ -42,7 +42,7 @@ pub struct QueueLine {
 /// A message as a peek shows it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Peeked {
-    /// Its topic.
+    /// The topic name.
     pub topic: String,
     /// When it was published, in milliseconds since 1970.
     pub published: u64,
@@ -52,10 +52,10 @@ pub struct Peeked {
     pub payload_bytes: u64,
     /// The payload's beginning, if it is text.
     pub text: Option<String>,
-    /// Its place in the queue, of a search.
+    /// Its sequence number in the queue; set by a search.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub number: Option<u64>,
-    /// All of the payload in Base64, if it was asked for and has at most [`PAYLOAD_BYTES_MAX`].
+    /// The whole payload in Base64, if requested and at most [`PAYLOAD_BYTES_MAX`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub payload: Option<String>,
 }
@@ -66,10 +66,10 @@ pub const PAYLOAD_BYTES_MAX: usize = 4 << 20;
 /// A part of a queue that is searched.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Search {
-    /// The queue.
+    /// The queue's name.
     pub queue: String,
-    /// Which messages are meant.
-    pub meant: MessageFilter,
+    /// Selects the messages.
+    pub filter: MessageFilter,
     /// What is to be done with them.
     pub action: QueueAction,
     /// Messages for one answer.
@@ -80,10 +80,10 @@ pub struct Search {
     pub end: u64,
 }
 
-/// What is to be done with messages that are meant.
+/// What a search does with matching messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QueueAction {
-    /// They are shown.
+    /// Returns them.
     Show {
         /// With their payloads.
         whole: bool,
@@ -109,11 +109,11 @@ pub struct FoundPart {
     pub messages: Vec<Peeked>,
     /// Messages moved or removed.
     pub done: u64,
-    /// Messages that are meant and stay.
+    /// Matching messages that could not be moved or removed.
     pub stay: u64,
     /// Why the first of them does.
     pub why: Option<String>,
-    /// A sentence, if messages that may be meant could not be looked at.
+    /// A warning, if some messages could not be read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missing: Option<String>,
     /// Where to go on; absent: everything was searched.
@@ -125,20 +125,20 @@ pub struct FoundPart {
 /// A message that is to join a queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Imported {
-    /// Its topic.
+    /// The topic name.
     pub topic: String,
     /// When it was published, in milliseconds since 1970; `None`: now.
     pub published: Option<u64>,
     /// User properties, in order.
     pub properties: Vec<(String, String)>,
-    /// What it says.
+    /// The payload.
     pub payload: Vec<u8>,
 }
 
 /// A prepared transaction.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct TransactionLine {
-    /// Its name.
+    /// The transaction's identifier.
     pub xid: String,
     /// When it was prepared, in milliseconds since 1970.
     pub since: u64,
@@ -148,18 +148,18 @@ pub struct TransactionLine {
     pub settles: u64,
 }
 
-/// What is asked.
+/// A request about queues or prepared transactions.
 #[derive(Clone, Debug, PartialEq)]
 pub enum QueueRequest {
-    /// All queues.
+    /// Lists all queues.
     Queues,
     /// The first messages of one.
     Peek(String, usize),
-    /// Deals with the messages of a queue that are meant.
+    /// Shows, moves or removes matching messages.
     Search(Box<Search>),
     /// Removes messages that wait.
     Purge(String),
-    /// Ends a queue.
+    /// Deletes a queue.
     Delete(String),
     /// Moves messages to a queue, or to where they come from.
     Move(String, Option<String>),
@@ -185,11 +185,11 @@ impl QueueRequest {
     }
 }
 
-/// The answer.
+/// The response to a [`QueueRequest`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum QueueResponse {
-    /// All queues.
+    /// All queues, by name.
     Queues(Vec<QueueLine>),
     /// Messages, and how many wait.
     Messages(Vec<Peeked>, u64),
@@ -199,6 +199,6 @@ pub enum QueueResponse {
     Found(FoundPart),
     /// Prepared transactions.
     Transactions(Vec<TransactionLine>),
-    /// It is as was asked.
+    /// Success without data.
     Done,
 }

@@ -9,19 +9,19 @@ pub struct ReloadReport {
     pub users: Option<u64>,
     /// Rules of the ACL file; `None`: there is none.
     pub rules: Option<u64>,
-    /// What is logged.
+    /// The log directives in force.
     pub log_level: String,
     /// Sections that have changed and are read at start alone.
     pub needs_restart: Vec<String>,
-    /// What is allowed but doubtful.
+    /// Warnings about the new configuration.
     pub warnings: Vec<String>,
-    /// Bridges that are new, changed or gone.
+    /// Bridges that were added, changed or removed.
     #[serde(default)]
     pub bridges: Vec<BridgeChange>,
-    /// What waits for bridges that are gone, until somebody decides.
+    /// Backlogs of removed bridges. They stay until an operator moves or deletes them.
     #[serde(default)]
     pub waiting: Vec<Waiting>,
-    /// What waits for `out` rules that were removed, until they are back or somebody decides.
+    /// Messages of removed `out` rules. They stay until the rule is back or an operator moves them.
     #[serde(default)]
     pub unmatched: Vec<UnmatchedMessages>,
 }
@@ -33,7 +33,7 @@ pub struct UnmatchedMessages {
     pub queue: String,
     /// The local filters of the removed rules.
     pub filters: Vec<String>,
-    /// How many.
+    /// Number of messages.
     pub messages: u64,
     /// The queue is still being read: there may be more.
     pub counting: bool,
@@ -55,17 +55,17 @@ impl std::fmt::Display for UnmatchedMessages {
 /// What a reload has made of a bridge.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BridgeChange {
-    /// Its name.
+    /// The bridge's name.
     pub name: String,
     /// `added`, `changed` or `removed`.
     pub change: String,
 }
 
-/// A queue that nobody empties.
+/// The queue of a removed bridge.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Waiting {
-    /// Its name.
+    /// The queue's name.
     pub queue: String,
-    /// Messages in it.
+    /// Number of messages.
     pub messages: u64,
 }

@@ -1,8 +1,8 @@
-//! What is known of single clients, on the Unix socket only: `GET /api/v1/refused`, `GET /api/v1/clients`,
-//! `GET /api/v1/clients/NAME` and `DELETE /api/v1/clients/NAME?seen=N`, which ends the session of a client
-//! that is away.
+//! Clients: `GET /api/v1/refused`, `GET /api/v1/clients`, `GET /api/v1/clients/NAME`,
+//! `POST /api/v1/clients/NAME/disconnect` and `DELETE /api/v1/clients/NAME?seen=N`, which ends the session of
+//! an offline client.
 //!
-//! Every answer has `api`, which is 1, and `now` in milliseconds since 1970. Bound: `CLIENTS_LISTED_MAX`.
+//! Every response has `api`, which is 1, and `now` in milliseconds since 1970. Bound: `CLIENTS_LISTED_MAX`.
 
 use axum::extract::{Path, Query, State};
 use axum::response::{IntoResponse, Response};
@@ -24,7 +24,6 @@ struct ClientQuery {
     seen: Option<u64>,
 }
 
-/// The routes.
 pub(crate) fn router(broker: Requester) -> Router {
     Router::new()
         .route(
@@ -60,7 +59,7 @@ async fn end(
     change(&broker, ClientRequest::End(name, seen), by).await
 }
 
-/// Does something, and leaves a line in the log that says who has done what.
+/// Sends a request that changes something, and logs who did it.
 async fn change(broker: &Requester, request: ClientRequest, by: Option<Extension<By>>) -> Response {
     let answer = match call(broker, request.clone()).await {
         Ok(answer) => answer,

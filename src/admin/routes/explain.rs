@@ -40,9 +40,9 @@ struct ExplainQuery {
     topic: String,
 }
 
-async fn answer(State(rules): State<Rules>, Query(asked): Query<ExplainQuery>) -> Response {
-    let is_filter = asked.topic.contains(['+', '#']) || asked.topic.starts_with("$share/");
-    let actions: &[(&str, Action)] = match asked.action.as_deref() {
+async fn answer(State(rules): State<Rules>, Query(query): Query<ExplainQuery>) -> Response {
+    let is_filter = query.topic.contains(['+', '#']) || query.topic.starts_with("$share/");
+    let actions: &[(&str, Action)] = match query.action.as_deref() {
         None if is_filter => &[("subscribe", Action::Subscribe)],
         None => &[("write", Action::Write), ("read", Action::Read)],
         Some("subscribe") => &[("subscribe", Action::Subscribe)],
@@ -55,13 +55,13 @@ async fn answer(State(rules): State<Rules>, Query(asked): Query<ExplainQuery>) -
     let file = rules.broker.operators().await.rules;
     let has_rules = file.is_some();
     let file = file.unwrap_or_else(|| Arc::new(RuleSet::empty("", true)));
-    let (user, client) = (asked.user.as_deref().filter(|user| !user.is_empty()), asked.client.as_deref());
+    let (user, client) = (query.user.as_deref().filter(|user| !user.is_empty()), query.client.as_deref());
     let client = client.unwrap_or_default();
     let rights = Rights::new(&file, user, client, None);
     let mut answers: Vec<Value> = Vec::new();
     for (word, action) in actions {
-        let question = AclQuery { user, client, action: *action, topic: &asked.topic };
-        match explain(&rights, &question, &rules.limits) {
+        let acl_query = AclQuery { user, client, action: *action, topic: &query.topic };
+        match explain(&rights, &acl_query, &rules.limits) {
             Ok(found) => answers.push(
                 json!({ "action": word, "allowed": found.allowed, "rule": found.place, "text": found.text }),
             ),

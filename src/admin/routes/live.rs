@@ -1,9 +1,9 @@
-//! `GET /api/v1/live`: the overview as server-sent events, every [`EVERY`] while somebody looks, from one
-//! computation for all.
+//! `GET /api/v1/live`: the overview as server-sent events, computed once for all viewers every
+//! [`REFRESH_INTERVAL`].
 //!
 //! Events are `overview` (without the history), `sample` (with it, once a minute) and `problem` (when the
-//! list of problems has changed). Bounds: [`VIEWERS_MAX`], and [`LOOK_MAX`] for each: then it has to ask
-//! again, and shows once more who it is.
+//! problems have changed). Bounds: [`VIEWERS_MAX`] viewers, each for [`STREAM_TIME_MAX`]; then it must
+//! reconnect and is authorized again.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -26,11 +26,11 @@ use crate::request::Requester;
 
 /// Viewers at a time.
 pub const VIEWERS_MAX: usize = 8;
-/// How long one may look without asking again. Browsers do so by themselves.
-const LOOK_MAX: Duration = Duration::from_secs(600);
-/// Between two looks.
-const EVERY: Duration = Duration::from_secs(2);
-/// Looks after which the history comes too.
+/// Longest stream. Browsers reconnect by themselves.
+const STREAM_TIME_MAX: Duration = Duration::from_secs(600);
+/// Time between two events.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
+/// Every so many events include the history.
 const HISTORY_EVERY: u32 = 30;
 /// Events that a viewer may be behind.
 const BEHIND_MAX: usize = 4;
@@ -38,40 +38,39 @@ const BEHIND_MAX: usize = 4;
 #[derive(Clone)]
 struct Live {
     broker: Requester,
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     events: broadcast::Sender<Bytes>,
-    is_looking: Arc<AtomicBool>,
+    is_running: Arc<AtomicBool>,
 }
 
-/// The route.
 pub(crate) fn router(broker: Requester) -> Router {
     let (events, _) = broadcast::channel(BEHIND_MAX);
     let live =
-        Live { broker, places: Arc::new(Semaphore::new(VIEWERS_MAX)), events, is_looking: Arc::default() };
+        Live { broker, permits: Arc::new(Semaphore::new(VIEWERS_MAX)), events, is_running: Arc::default() };
     Router::new().route("/api/v1/live", get(watch)).with_state(live)
 }
 
 async fn watch(State(live): State<Live>) -> Response {
-    let Ok(place) = Arc::clone(&live.places).try_acquire_owned() else {
+    let Ok(permit) = Arc::clone(&live.permits).try_acquire_owned() else {
         let error = format!("{VIEWERS_MAX} others look already: close a page that nobody needs");
         return refuse(StatusCode::TOO_MANY_REQUESTS, "full", &error);
     };
     let (sender, chunks) = mpsc::channel(1);
     let events = live.events.subscribe();
     tokio::spawn(async move {
-        pass_on(events, sender, LOOK_MAX).await;
-        drop(place);
+        pass_on(events, sender, STREAM_TIME_MAX).await;
+        drop(permit);
     });
-    if !live.is_looking.swap(true, Ordering::AcqRel) {
-        tokio::spawn(look(live));
+    if !live.is_running.swap(true, Ordering::AcqRel) {
+        tokio::spawn(broadcast_overview(live));
     }
-    let about = [(header::CONTENT_TYPE, "text/event-stream"), (header::CACHE_CONTROL, "no-store")];
-    (about, chunks::body(chunks)).into_response()
+    let headers = [(header::CONTENT_TYPE, "text/event-stream"), (header::CACHE_CONTROL, "no-store")];
+    (headers, chunks::body(chunks)).into_response()
 }
 
-/// A viewer that is behind misses what was meant for it: the next overview says all.
-async fn pass_on(mut events: broadcast::Receiver<Bytes>, chunks: mpsc::Sender<Bytes>, look_max: Duration) {
-    let end = Instant::now() + look_max;
+/// A slow viewer skips events: the next overview is complete in itself.
+async fn pass_on(mut events: broadcast::Receiver<Bytes>, chunks: mpsc::Sender<Bytes>, time_max: Duration) {
+    let end = Instant::now() + time_max;
     loop {
         let event = tokio::select! {
             event = events.recv() => event,
@@ -90,40 +89,40 @@ async fn pass_on(mut events: broadcast::Receiver<Bytes>, chunks: mpsc::Sender<By
     }
 }
 
-/// Looks until nobody does any more.
-async fn look(live: Live) {
+/// Broadcasts the overview while there are viewers.
+async fn broadcast_overview(live: Live) {
     let mut known = Vec::new();
-    let mut looks = 0u32;
+    let mut ticks = 0u32;
     while live.events.receiver_count() > 0 {
         if let Ok(overview) = live.broker.overview().await {
             let problems: Vec<String> =
                 overview.health.problems.iter().map(crate::report::overview::Problem::short).collect();
-            if std::mem::replace(&mut known, problems) != known && looks > 0 {
+            if std::mem::replace(&mut known, problems) != known && ticks > 0 {
                 send(&live, "problem", &overview.health);
             }
-            match looks % HISTORY_EVERY {
+            match ticks % HISTORY_EVERY {
                 0 => send(&live, "sample", &*overview),
                 _ => send(&live, "overview", &Overview { history: None, ..Arc::unwrap_or_clone(overview) }),
             }
-            looks = looks.wrapping_add(1);
+            ticks = ticks.wrapping_add(1);
         }
-        tokio::time::sleep(EVERY).await;
+        tokio::time::sleep(REFRESH_INTERVAL).await;
     }
-    live.is_looking.store(false, Ordering::Release);
-    // Somebody may have come between the last look and this line.
-    if live.events.receiver_count() > 0 && !live.is_looking.swap(true, Ordering::AcqRel) {
+    live.is_running.store(false, Ordering::Release);
+    // A viewer may have arrived since the loop ended.
+    if live.events.receiver_count() > 0 && !live.is_running.swap(true, Ordering::AcqRel) {
         tokio::spawn(again(live));
     }
 }
 
-/// As [`look`], which cannot name itself.
+/// Boxes [`broadcast_overview`], because an async function cannot spawn itself.
 fn again(live: Live) -> Pin<Box<dyn Future<Output = ()> + Send>> {
-    Box::pin(look(live))
+    Box::pin(broadcast_overview(live))
 }
 
 fn send(live: &Live, name: &str, value: &impl serde::Serialize) {
     if let Ok(json) = serde_json::to_string(value) {
-        // Without a receiver nobody misses it.
+        // Fails only when there is no viewer.
         let _ = live.events.send(format!("event: {name}\ndata: {json}\n\n").into());
     }
 }

@@ -1,7 +1,7 @@
-//! The last lines of the log, for those who have no shell: `GET /api/v1/log?after=`.
+//! `GET /api/v1/log?after=`: the last lines of the log.
 //!
-//! A process has one log, so its last lines have one place, which `logging` fills. Bounds: [`LINES_MAX`]
-//! lines and [`BYTES_MAX`] in all.
+//! A process has one log, so the lines are kept in one static buffer, which the driver's logging fills.
+//! Bounds: [`LINES_MAX`] lines and [`BYTES_MAX`] in all.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -23,7 +23,7 @@ const TEXT_BYTES_MAX: usize = 2000;
 /// Memory of a line beside its texts.
 const LINE_BYTES: usize = size_of::<Line>();
 
-/// A line.
+/// A log line.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Line {
@@ -35,7 +35,7 @@ pub struct Line {
     pub level: String,
     /// The part of the program that speaks.
     pub part: String,
-    /// What it says, without control characters.
+    /// Message and fields, without control characters.
     pub text: String,
 }
 
@@ -57,11 +57,10 @@ pub struct Lines {
     pub lines: Vec<Line>,
     /// Lines that were to be among them and are not kept any more.
     pub missed: u64,
-    /// For the next question: `?after=`.
+    /// The `?after=` of the next request.
     pub next: u64,
 }
 
-/// See the module's text.
 #[derive(Debug)]
 struct Tail {
     lines: VecDeque<Line>,
@@ -72,7 +71,7 @@ struct Tail {
 static TAIL: Mutex<Tail> = Mutex::new(Tail::new());
 
 fn tail() -> MutexGuard<'static, Tail> {
-    // Nobody panics while a line is half written.
+    // No code panics while a line is half written.
     TAIL.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

@@ -1,9 +1,8 @@
-//! What operators do with single messages, below `/api/v1/`: `POST publish`,
-//! `GET retained?filter=&after=&limit=` and `DELETE retained?topic=`.
+//! Single messages, below `/api/v1/`: `POST publish`, `GET retained?filter=&after=&limit=` and
+//! `DELETE retained?topic=`.
 //!
-//! Whoever has logged in with a password publishes with the rights of this user. A retained message is
-//! deleted as clients do it: with an empty one, which those who subscribe hear of. Bounds: `LIST_DEFAULT`,
-//! `LIST_MAX`, `PAGES_MAX`.
+//! A user who has logged in with a password publishes under its ACL. A retained message is deleted by
+//! publishing an empty one, which subscribers receive. Bounds: `LIST_DEFAULT`, `LIST_MAX`, `PAGES_MAX`.
 
 use std::sync::Arc;
 
@@ -24,15 +23,14 @@ use tracing::info;
 
 use super::watch::unavailable;
 use crate::http::authorize::{By, User, name, refuse};
-use crate::request::messages::{KeptPart, MessageRequest, PublishBody, RetainedQuery};
+use crate::request::messages::{MessageRequest, PublishBody, RetainedPage, RetainedQuery};
 use crate::request::{Request, Requester};
 
-/// Retained messages of an answer, if the request does not say.
+/// The default of `limit`.
 const LIST_DEFAULT: usize = 100;
 /// The most of them.
 const LIST_MAX: usize = 1000;
-/// Questions to the broker for one answer. Each looks at a bounded number of topics, whether they match or
-/// not.
+/// Requests to the broker for one response. Each scans a bounded number of topics, matching or not.
 const PAGES_MAX: usize = 100;
 /// Topics that the broker keeps for itself.
 const OWN_TOPICS: [&str; 2] = ["$SYS/", "$fleet/"];
@@ -123,9 +121,9 @@ async fn delete_retained(
 }
 
 impl MessageRoutes {
-    /// Looks until there is enough, everything was seen, or too much.
-    async fn list_retained(&self, mut query: RetainedQuery) -> Result<KeptPart, Response> {
-        let mut all = KeptPart { api: 1, ..KeptPart::default() };
+    /// Reads pages until the count is reached, all topics are scanned, or [`PAGES_MAX`].
+    async fn list_retained(&self, mut query: RetainedQuery) -> Result<RetainedPage, Response> {
+        let mut all = RetainedPage { api: 1, ..RetainedPage::default() };
         for _ in 0..PAGES_MAX {
             let page = query.clone();
             let answer =

@@ -1,5 +1,8 @@
-//! What there is to ask: `/health`, `/health/live`, `/health/ready`, `/metrics`, `/status`,
-//! `/api/v1/overview` and `/api`. Everything else gets a JSON answer that lists these.
+//! The HTTP handlers. This file has `/health`, `/health/live`, `/health/ready`, `/metrics`, `/status`,
+//! `/api/v1/overview` and `/api`; an unknown path gets a JSON list of these.
+//!
+//! Handlers reach the broker only through a [`Requester`], and the crate's root decides which role may call
+//! which. Every list is paged or capped, and every change is logged with its actor.
 
 pub(crate) mod clients;
 pub(crate) mod explain;
@@ -35,7 +38,7 @@ use crate::request::{RequestError, Requester};
 pub(crate) const PATHS: [&str; 6] =
     ["/health", "/health/live", "/health/ready", "/metrics", "/status", "/api"];
 
-/// What `GET /api` says of the routes below `/api/v1/`.
+/// The routes below `/api/v1/`, as `GET /api` lists them.
 const ROUTES: [&str; 32] = [
     "GET overview: how the gateway is, in sentences and figures; ?history=0 leaves the last 24 hours out, ?history=30 has 30 days in their place",
     "GET live: the overview every 2 s, as server-sent events",
@@ -165,7 +168,7 @@ async fn unknown_path(uri: Uri) -> Response {
     (StatusCode::NOT_FOUND, Json(json!({ "error": error, "paths": PATHS }))).into_response()
 }
 
-/// For paths that are there and are asked in another way.
+/// For a known path with another method.
 pub(crate) async fn other_method(method: Method, uri: Uri) -> Response {
     let error = format!(
         "{} does not take {method}: the header Allow of this answer says what it takes, and GET /api what it does",

@@ -1,12 +1,12 @@
-//! What operators ask about named queues, the queues of links and prepared transactions, on the Unix socket
-//! only:
+//! Named queues, bridge queues and prepared transactions, on the Unix socket only:
 //!
 //! `GET /queues`, `GET /queues/peek?queue=&count=`, `GET /queues/search?queue=&where=&since=&until=`,
 //! `POST /queues/{purge,delete,retry}?queue=`, `POST /queues/move?queue=&to=`, `GET /transactions` and
-//! `POST /transactions/{commit,rollback}?xid=`. Purging and moving do a part of the work and say how much is
-//! left: ask again until nothing is. With `where`, `since` or `until` they deal with the messages that are
-//! meant, and like a search they say where to go on: ask again with `from` and `end` as they were answered,
-//! until there is no `next`. What was ordered is durable when the answer comes.
+//! `POST /transactions/{commit,rollback}?xid=`.
+//!
+//! Purge and move do part of the work and return how much is left: repeat them until nothing is. With
+//! `where`, `since` or `until` they handle matching messages only and, like a search, return a cursor: repeat
+//! them with `from` and `end` until there is no `next`. A change is durable before its response.
 
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
@@ -115,7 +115,6 @@ struct Xid {
     xid: String,
 }
 
-/// The routes.
 pub(crate) fn router(broker: Requester) -> Router {
     Router::new()
         .route(
@@ -146,10 +145,10 @@ async fn search(State(broker): State<Requester>, Query(query): Query<QueueQuery>
     filtered(&broker, query, QueueAction::Show { whole }).await
 }
 
-/// Deals with a part of the messages that are meant.
+/// Handles one part of the matching messages.
 async fn filtered(broker: &Requester, query: QueueQuery, action: QueueAction) -> Response {
-    let meant = match query.conditions().meant() {
-        Ok(meant) => meant,
+    let filter = match query.conditions().parse() {
+        Ok(filter) => filter,
         Err(error) => {
             let character = match &error {
                 ConditionError::Selector(error) => Some(error.position),
@@ -163,7 +162,7 @@ async fn filtered(broker: &Requester, query: QueueQuery, action: QueueAction) ->
     let (from, end) = (query.from.unwrap_or(0), query.end.unwrap_or(0));
     respond(
         broker,
-        QueueRequest::Search(Box::new(Search { queue: query.queue, meant, action, count, from, end })),
+        QueueRequest::Search(Box::new(Search { queue: query.queue, filter, action, count, from, end })),
     )
     .await
 }

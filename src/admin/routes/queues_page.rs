@@ -1,8 +1,8 @@
-//! Queues and links for the page, below `/api/v1/`: `queues`, `queues/NAME`, `queues/NAME/messages`,
+//! Queues and links for the web UI, below `/api/v1/`: `queues`, `queues/NAME`, `queues/NAME/messages`,
 //! `POST queues/NAME/move`, `POST queues/NAME/purge` and `POST links/NAME/retry`.
 //!
-//! Moving and deleting do a part of the work and say how much is left: ask again until nothing is. Both want
-//! to hear how many messages were seen, and do nothing if more wait by now. Bounds: [`LIST_DEFAULT`],
+//! Move and purge do part of the work and return how much is left: repeat them until nothing is. Both take
+//! the count that the user saw, and do nothing if the queue has grown. Bounds: [`LIST_DEFAULT`],
 //! [`LIST_MAX`], [`MESSAGES_MAX`].
 
 use axum::extract::{Path, Query, State};
@@ -22,13 +22,13 @@ use crate::report::overview::QueueView;
 use crate::request::queues::{Peeked, QueueRequest, QueueResponse};
 use crate::request::{NoReply, RequestError, Requester};
 
-/// Entries of a list, if the request does not say.
+/// The default of `limit`.
 const LIST_DEFAULT: usize = 100;
 /// The most entries of a list.
 const LIST_MAX: usize = 1000;
 /// Messages that are shown at a time.
 const MESSAGES_MAX: usize = 100;
-/// Looks until a page of the store has come, and the pause between them.
+/// Polls while a page is read from the disk, and the pause between them.
 const POLLS_MAX: usize = 40;
 const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(50);
 /// Bytes of a name in the log.

@@ -30,7 +30,7 @@ pub struct Job {
     pub running: bool,
     /// What it found, once it has ended well.
     pub result: Option<Value>,
-    /// Why it failed.
+    /// The error, if it failed.
     pub error: Option<String>,
 }
 
@@ -110,7 +110,7 @@ async fn acknowledge(State(routes): State<StoreRoutes>) -> Response {
 #[derive(Deserialize)]
 struct Target {
     to: PathBuf,
-    /// What whoever asks sees as its folder: [`folder_of`].
+    /// The caller's [`folder_of`] the target.
     folder: Option<String>,
 }
 
@@ -123,7 +123,7 @@ async fn backup(State(routes): State<StoreRoutes>, Query(target): Query<Target>)
 }
 
 impl Target {
-    /// A backup in a folder that only this process sees would not be found, and goes away with the service.
+    /// Rejects a target in a folder that the caller sees differently, such as the private /tmp of a service.
     fn is_seen(&self) -> Result<(), StoreError> {
         if self.folder.is_none() || self.folder == folder_of(&self.to) {
             return Ok(());
@@ -136,9 +136,8 @@ impl Target {
     }
 }
 
-/// Tells the folder of a file from all others, those with the same path in another place included: services
-/// and containers have some of their own. If it is missing, the one in which it would be made stands for it.
-/// `None`: this process may not see it.
+/// Identifies the folder of a file by device and inode, because services and containers may see another
+/// folder at the same path. A missing folder is represented by its nearest ancestor. `None`: not accessible.
 #[must_use]
 pub fn folder_of(file: &Path) -> Option<String> {
     let is_missing = |error: &std::io::Error| error.kind() == std::io::ErrorKind::NotFound;
@@ -170,29 +169,29 @@ pub fn verification(found: &Verification) -> Value {
     })
 }
 
-/// Ends the report of a loss.
+/// Acknowledges a reported loss.
 ///
 /// # Errors
-/// As the store says.
+/// When the store fails.
 pub fn acknowledge_in(tools: &StoreTools) -> Result<Value, StoreError> {
     let loss = tools.acknowledge_loss()?;
     loss.iter().for_each(|loss| info!("an operator has acknowledged: {loss}"));
     Ok(json!({ "acknowledged": loss.as_ref().map(LossStatus::from) }))
 }
 
-/// Gives a store's free space back.
+/// Returns a store's free space to the file system.
 ///
 /// # Errors
-/// As the store says.
+/// When the store fails.
 pub fn compact_in(tools: &StoreTools) -> Result<Value, StoreError> {
     let (before, after) = tools.compact()?;
     Ok(json!({ "file_bytes_before": before, "file_bytes_after": after }))
 }
 
-/// Copies a store, with the file in which the web UI sets `passwords`.
+/// Copies a store and the web UI's password file.
 ///
 /// # Errors
-/// As the store says.
+/// When `to` is relative, `passwords` is unreadable, or the store fails.
 pub fn backup_in(tools: &StoreTools, to: &Path, passwords: &Path) -> Result<Value, StoreError> {
     if !to.is_absolute() {
         return Err(StoreError::Options(format!("{} is not an absolute path", to.display())));

@@ -1,9 +1,8 @@
-//! For those who have no shell: `GET /api/v1/support`, the bundle for whoever is to help, and
-//! `GET /api/v1/config`, the configuration.
+//! `GET /api/v1/support`, the support bundle, and `GET /api/v1/config`, the configuration.
 //!
-//! Both are what `tidegate support` writes: this program runs itself with that command, so what it reads and
-//! packs is no work of the gateway's. One at a time. It has
-//! [`EXCHANGE_MILLIS_MAX`](crate::http::guard::EXCHANGE_MILLIS_MAX) until its first byte.
+//! Both run `tidegate support` as a child process, so the gateway does none of the reading and packing. One
+//! runs at a time, and must produce its first byte within
+//! [`EXCHANGE_MILLIS_MAX`](crate::http::guard::EXCHANGE_MILLIS_MAX).
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -36,14 +35,14 @@ const CHUNK_BYTES: usize = 16 << 10;
 pub(crate) struct Source {
     arguments: Arc<[OsString]>,
     socket: PathBuf,
-    place: Arc<Semaphore>,
+    permit: Arc<Semaphore>,
 }
 
 impl Source {
     /// With `arguments` this program writes a bundle about the gateway behind `socket` to its standard
     /// output.
     pub fn new(arguments: Arc<[OsString]>, socket: PathBuf) -> Self {
-        Self { arguments, socket, place: Arc::new(Semaphore::new(1)) }
+        Self { arguments, socket, permit: Arc::new(Semaphore::new(1)) }
     }
 }
 
@@ -56,14 +55,14 @@ pub(crate) fn router(source: Source) -> Router {
 }
 
 async fn support(State(source): State<Source>, by: Option<Extension<By>>) -> Response {
-    let about = [
+    let headers = [
         (header::CONTENT_TYPE, "application/gzip"),
         (header::CONTENT_DISPOSITION, "attachment; filename=\"tidegate-support.tar.gz\""),
     ];
     match written(&source, None).await {
         Ok(body) => {
             info!("{} has taken a support file", name(by));
-            (about, body).into_response()
+            (headers, body).into_response()
         }
         Err(refused) => refused,
     }
@@ -78,7 +77,7 @@ async fn configuration(State(source): State<Source>) -> Response {
 
 /// What the command writes, with one more argument or without.
 async fn written(source: &Source, more: Option<&str>) -> Result<Body, Response> {
-    let Ok(place) = Arc::clone(&source.place).try_acquire_owned() else {
+    let Ok(permit) = Arc::clone(&source.permit).try_acquire_owned() else {
         let error = "a support file is being written for somebody else: try again in a moment";
         return Err(refuse(StatusCode::TOO_MANY_REQUESTS, "busy", error));
     };
@@ -105,7 +104,7 @@ async fn written(source: &Source, more: Option<&str>) -> Result<Body, Response> 
         None => return Err(failed("the command has failed")),
     };
     let (sender, body) = mpsc::channel(1);
-    tokio::spawn(pass_on(first, output, sender, (child, place)));
+    tokio::spawn(pass_on(first, output, sender, (child, permit)));
     Ok(chunks::body(body))
 }
 
@@ -116,7 +115,8 @@ async fn read(output: &mut ChildStdout) -> Option<Bytes> {
     Some(chunk.into())
 }
 
-/// Passes on what comes until that was all, or nobody takes it. Then the command ends and its place is free.
+/// Streams the output until it ends or the client disconnects. Then the child is killed and the permit
+/// released.
 async fn pass_on(
     first: Bytes,
     mut output: ChildStdout,

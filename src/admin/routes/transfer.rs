@@ -31,7 +31,7 @@ use crate::request::{NoReply, RequestError, Requester};
 
 /// Messages that an export reads at a time.
 const PART_MESSAGES: usize = 256;
-/// A part that does not come from the disk is asked for again so often.
+/// Retries, and the pause between them, while a part is read from the disk.
 const TRIES_MAX: u32 = 100;
 const TRY_EVERY: Duration = Duration::from_millis(100);
 /// Bytes of an import on the Unix socket: the largest message that an export writes is among them.
@@ -67,10 +67,10 @@ pub fn line(message: &Peeked) -> String {
 /// The next part of an export.
 struct ExportCursor {
     queue: String,
-    meant: MessageFilter,
+    filter: MessageFilter,
     from: u64,
     end: u64,
-    /// What is to be said of messages that could not be read.
+    /// The warning about messages that could not be read.
     missing: Option<String>,
 }
 
@@ -79,7 +79,7 @@ impl ExportCursor {
         for _ in 0..TRIES_MAX {
             let search = Search {
                 queue: self.queue.clone(),
-                meant: self.meant.clone(),
+                filter: self.filter.clone(),
                 action: QueueAction::Show { whole: true },
                 count: PART_MESSAGES,
                 from: self.from,
@@ -106,12 +106,12 @@ async fn export(
     Path(queue): Path<String>,
     Query(conditions): Query<Conditions>,
 ) -> Response {
-    let meant = match conditions.meant() {
-        Ok(meant) => meant,
+    let filter = match conditions.parse() {
+        Ok(filter) => filter,
         Err(error) => return refuse(StatusCode::BAD_REQUEST, "condition", &error.to_string()),
     };
     let file: String = queue.chars().filter(|c| c.is_ascii_alphanumeric() || "-_.".contains(*c)).collect();
-    let mut cursor = ExportCursor { queue, meant, from: 0, end: 0, missing: None };
+    let mut cursor = ExportCursor { queue, filter, from: 0, end: 0, missing: None };
     let first = match cursor.read(&broker).await {
         Ok(part) => part,
         Err(error) => return error.into_response(),
@@ -125,8 +125,8 @@ async fn export(
     (about, chunks::body(lines)).into_response()
 }
 
-/// Writes one part after the other, until all is written or nobody reads. An export that lacks something or
-/// cannot go on says so in its last lines.
+/// Writes part after part until the end, or until the client disconnects. An incomplete export ends with
+/// error lines.
 async fn write(broker: Requester, mut cursor: ExportCursor, first: FoundPart, lines: mpsc::Sender<Bytes>) {
     let (mut part, mut too_large) = (first, 0);
     loop {
@@ -147,7 +147,7 @@ async fn write(broker: Requester, mut cursor: ExportCursor, first: FoundPart, li
             Err(_) => {
                 let error =
                     json!({ "error": "the broker does not get on with the search: the rest is missing" });
-                // Whoever has left needs no word.
+                // Fails only if the client has disconnected.
                 let _ = lines.send(format!("{error}\n").into()).await;
                 return;
             }
@@ -155,7 +155,7 @@ async fn write(broker: Requester, mut cursor: ExportCursor, first: FoundPart, li
     }
 }
 
-/// What is said of an export of messages that are too large for it.
+/// The warning about messages that are too large to export.
 #[must_use]
 pub fn without_payload(count: usize) -> String {
     format!("lines without a payload, because their messages are too large: {count}")
@@ -233,7 +233,7 @@ mod tests {
         let (broker, _nobody) = crate::request::channel();
         let cursor = ExportCursor {
             queue: "films".into(),
-            meant: MessageFilter::default(),
+            filter: MessageFilter::default(),
             from: 0,
             end: 0,
             missing: None,

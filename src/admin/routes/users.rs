@@ -1,9 +1,9 @@
-//! Users and their passwords, below `/api/v1/`: `GET users?find=&after=&limit=`,
-//! `PUT users/NAME {"password":…}` and `DELETE users/NAME`.
+//! Users and passwords, below `/api/v1/`: `GET users?find=&after=&limit=`, `PUT users/NAME {"password":…}`
+//! and `DELETE users/NAME`.
 //!
-//! What is changed is written into the page's own file in the data folder (see [`PasswordFiles`]), and then
-//! the configuration is read again, as `tidegate reload` does. Without a password in the request a new one is
-//! made and told, once. Bounds: `LIST_DEFAULT`, `LIST_MAX`, `FILE_BYTES_MAX`.
+//! The service may not write to `/etc`, so changes go to a separate file in the data folder, which overrides
+//! the configured one (see [`PasswordFiles`]). Then the configuration is reloaded. Without a password in the
+//! request one is generated and returned once. Bounds: `LIST_DEFAULT`, `LIST_MAX`, `FILE_BYTES_MAX`.
 
 use std::path::PathBuf;
 
@@ -28,7 +28,7 @@ use tracing::info;
 use crate::http::authorize::{By, name, refuse};
 use crate::request::Requester;
 
-/// Users of an answer, if the request does not say.
+/// The default of `limit`.
 const LIST_DEFAULT: usize = 100;
 /// The most users of an answer.
 const LIST_MAX: usize = 1000;
@@ -46,7 +46,7 @@ pub(crate) struct UserRoutes {
 }
 
 impl UserRoutes {
-    /// Where passwords stand now: a reload may bring another file. `None`: nobody has one.
+    /// The password files in force; a reload may change them. `None`: there are none.
     fn files(&self, operators: &Operators) -> Option<PasswordFiles> {
         let configured = PathBuf::from(&**operators.password_file.as_ref()?);
         Some(PasswordFiles { configured, own: self.file.clone() })

@@ -1,9 +1,8 @@
-//! Messages as they pass, and which topics occur most.
+//! Live messages and topic rates.
 //!
-//! `GET /api/v1/watch?filter=` gives server-sent events: `message`, `skipped` (how many were not shown), and
-//! `end` after [`WATCH_MAX`]. `GET /api/v1/topics` gives the first levels of topics with what is published
-//! there; it counts while somebody asks. Nobody who publishes waits for either. How much is shown is bounded
-//! where the messages pass, in the broker.
+//! `GET /api/v1/watch?filter=` streams the events `message`, `skipped` (a count) and, after [`WATCH_MAX`],
+//! `end`. `GET /api/v1/topics` returns rates by the first topic levels; they are counted only while
+//! requested. Publishers never wait for either: the broker bounds what it samples.
 
 use std::time::Duration;
 
@@ -23,7 +22,7 @@ use crate::http::chunks;
 use crate::request::messages::{MessageRequest, Topics, WatchUpdate};
 use crate::request::{NoReply, Request, Requester};
 
-/// How long somebody may watch.
+/// Longest watch.
 pub const WATCH_MAX: Duration = Duration::from_secs(600);
 /// When nothing passes, the connection is kept open so often.
 const ALIVE_EVERY: Duration = Duration::from_secs(10);
@@ -66,7 +65,7 @@ async fn watch(State(broker): State<Requester>, Query(query): Query<WatchQuery>)
     }
 }
 
-/// Makes events of what is seen, until nobody reads them any more or the time is over.
+/// Turns updates into events until the client disconnects or [`WATCH_MAX`] is over.
 async fn stream_events(mut updates: mpsc::Receiver<WatchUpdate>, events: mpsc::Sender<Bytes>) {
     let end = Instant::now() + WATCH_MAX;
     loop {
@@ -102,11 +101,12 @@ fn event(name: &str, data: &Value) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::request::messages::Passed;
+    use crate::request::messages::WatchedMessage;
 
     #[test]
     fn what_is_seen_becomes_events_and_silence_a_sign_of_life() {
-        let message = Passed { topic: "a\nb".into(), text: Some("x".into()), ..Passed::default() };
+        let message =
+            WatchedMessage { topic: "a\nb".into(), text: Some("x".into()), ..WatchedMessage::default() };
         let text = written(&WatchUpdate { messages: vec![message], skipped: 3 });
         assert_eq!(text.lines().count(), 6, "a line break in a topic ends no line: {text}");
         assert!(text.contains("\"topic\":\"a\\nb\"") && text.ends_with("{\"skipped\":3}\n\n"), "{text}");

@@ -1,10 +1,8 @@
-//! The demo's bookkeeping: which message of which device was published, acknowledged and seen at the
-//! datacenter. Pure.
+//! The demo's bookkeeping: which messages were published, acknowledged and received at the central broker.
 //!
-//! Messages of a device are numbered from 1 without gaps. A message that arrives again is a duplicate,
-//! whatever its place: at least once allows that. A message that arrives for the first time behind a later
-//! one is out of order. A message is lost when it was acknowledged and never arrived. Memory: one byte for
-//! each message, at most [`MESSAGES_MAX`] for each device.
+//! Each device numbers its messages from 1. A message that arrives again is a duplicate, which at-least-once
+//! allows. One that first arrives after a later one is out of order. One that was acknowledged and never
+//! arrived is lost. Memory: one byte per message, at most [`MESSAGES_MAX`] per device.
 
 /// Messages of one device.
 pub const MESSAGES_MAX: u32 = 1_000_000;
@@ -128,7 +126,6 @@ impl Checker {
         self.resent += messages as u64;
     }
 
-    /// The counts.
     #[must_use]
     pub fn tally(&self) -> Tally {
         Tally {

@@ -21,16 +21,16 @@ pub const BUFFER_BYTES_MAX: usize = 64 << 10;
 /// Milliseconds for a connection attempt.
 pub const CONNECT_MILLIS_MAX: u64 = 2000;
 
-/// Milliseconds without a sign of the peer; half of it, and the peer is asked for one.
+/// Idle timeout in milliseconds. A ping is sent after half of it.
 pub const SILENCE_MILLIS_MAX: u64 = 10_000;
 
 /// Shortest and longest pause between two attempts, in milliseconds.
 const PAUSE_MILLIS: std::ops::Range<u64> = 50..500;
 
-/// Milliseconds between two looks at the clock for a client that does not publish.
+/// Timer interval of a client that does not publish, in milliseconds.
 const IDLE_TICK_MILLIS: u64 = 100;
 
-/// Shortest time between two looks at the clock.
+/// Shortest timer interval in milliseconds.
 const TICK_MILLIS_MIN: u64 = 5;
 
 /// When a client makes messages.
@@ -129,7 +129,7 @@ async fn connection(
     }
 }
 
-/// How long the peer has said nothing.
+/// Time since the last packet from the peer.
 struct Silence {
     since: Instant,
     pinged: bool,

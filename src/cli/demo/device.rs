@@ -51,9 +51,8 @@ impl SharedChecker {
     }
 }
 
-/// One end of a connection that somebody else moves the bytes of: [`open`](Self::open), then
-/// [`receive`](Self::receive) for what arrives and [`publish`](Self::publish) whenever there is something to
-/// say.
+/// A sans-IO client. Call [`open`](Self::open) first, then [`receive`](Self::receive) for incoming bytes and
+/// [`publish`](Self::publish) when messages are due.
 pub trait Client: Send {
     /// A connection was opened. Writes the login.
     fn open(&mut self, out: &mut Vec<u8>);
@@ -68,7 +67,7 @@ pub trait Client: Send {
     fn publish(&mut self, count: u64, out: &mut Vec<u8>);
 }
 
-/// Writes the packet that asks the peer for a sign of life.
+/// Writes a PINGREQ.
 pub fn write_ping(out: &mut Vec<u8>) {
     out.extend_from_slice(&[PacketType::Pingreq.first_byte(), 0]);
 }
@@ -124,7 +123,7 @@ impl Device {
     }
 
     fn acknowledged(&mut self, id: PacketId) {
-        // An acknowledgement that nothing waits for harms nobody.
+        // A stray acknowledgement is ignored.
         if let Some(place) = self.inflight.iter().position(|(inflight, _)| *inflight == id) {
             if let Some((_, number)) = self.inflight.remove(place) {
                 self.checker.lock().acknowledge(self.index, number);
@@ -310,7 +309,7 @@ mod tests {
             }
             Ok(())
         });
-        assert_eq!(taken, Ok(bytes.len()), "only whole packets are written");
+        assert_eq!(taken.unwrap(), bytes.len(), "only whole packets are written");
         found
     }
 

@@ -105,14 +105,13 @@ impl Screen {
     }
 }
 
-/// A reader that went away must not end the demo: its children would stay.
+/// A closed standard output must not end the demo: its child processes would stay.
 fn write(text: &str) {
     let mut out = std::io::stdout().lock();
     let _reader_is_gone = out.write_all(text.as_bytes()).and_then(|()| out.flush());
 }
 
-/// Columns and rows of the terminal behind standard output; those of the smallest one that holds the picture
-/// if it does not tell.
+/// Columns and rows of the terminal; if unknown, the smallest size that holds the picture.
 fn size() -> (usize, usize) {
     match rustix::termios::tcgetwinsize(std::io::stdout()) {
         Ok(size) if size.ws_col > 0 && size.ws_row > 0 => (size.ws_col.into(), size.ws_row.into()),
@@ -133,9 +132,7 @@ fn line(elapsed: Duration, tally: &Tally, waiting: Option<u64>, messages: u64) -
 /// What the store of the gateway did, summed over its lives.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Written {
-    /// Bytes written.
     pub bytes: u64,
-    /// Syncs.
     pub syncs: u64,
     /// Messages enqueued.
     pub messages: u64,
@@ -144,7 +141,6 @@ pub struct Written {
 /// How the demo ended.
 #[derive(Clone, Debug, Default)]
 pub struct Outcome {
-    /// Devices.
     pub devices: usize,
     /// The counts at the end.
     pub tally: Tally,

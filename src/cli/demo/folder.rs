@@ -11,7 +11,7 @@ const NAMES_MAX: u32 = 100;
 /// Times that the removal is tried.
 const REMOVALS_MAX: u32 = 10;
 
-/// A folder that goes away with its owner.
+/// A folder that is removed on drop.
 #[derive(Debug)]
 pub struct Folder {
     path: PathBuf,
@@ -19,7 +19,7 @@ pub struct Folder {
 }
 
 impl Folder {
-    /// Makes a new folder in the system's place for temporary files.
+    /// Creates a folder in the system's temporary directory.
     ///
     /// # Errors
     /// What the file system says.
@@ -41,7 +41,6 @@ impl Folder {
         Err(io::Error::new(io::ErrorKind::AlreadyExists, "every name for the demo's folder is taken"))
     }
 
-    /// Where it is.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path

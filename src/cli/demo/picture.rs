@@ -31,7 +31,7 @@ pub enum Event {
     Cut,
     /// The gateway is killed.
     Killed,
-    /// It runs again.
+    /// The gateway runs again.
     Restarted,
     /// The uplink is repaired.
     Repaired,
@@ -67,7 +67,6 @@ impl Event {
 /// What the terminal can show.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Style {
-    /// Colours.
     pub colour: bool,
     /// Lines and blocks beside plain characters.
     pub blocks: bool,

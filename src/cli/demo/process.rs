@@ -1,7 +1,6 @@
-//! The demo's brokers: child processes of this program, each with a folder, a generated configuration and a
-//! log of its own.
+//! The demo's brokers: child processes of this program, each with its own folder, configuration and log.
 //!
-//! A child is killed when its [`Broker`] goes away, on every path out of the demo.
+//! A child is killed when its [`Broker`] is dropped, on every path out of the demo.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom};
@@ -21,8 +20,8 @@ pub const READY_MILLIS_MAX: u64 = 15_000;
 /// The end of a log that an error shows, in bytes.
 const LOG_TAIL_BYTES: u64 = 2000;
 
-/// Free ports are looked for from here on: below the range that the system takes outgoing connections' ports
-/// from, so that no client takes a broker's port while the broker is down.
+/// The search for free ports starts here, below the ephemeral range, so that no client takes a broker's port
+/// while the broker is down.
 const PORT_FIRST: u16 = 20_000;
 
 /// Ports that are tried.
@@ -129,7 +128,7 @@ impl Broker {
         Ok(())
     }
 
-    /// What the admin interface says now.
+    /// Fetches the status from the admin interface.
     ///
     /// # Errors
     /// When it does not answer.
@@ -139,7 +138,7 @@ impl Broker {
         serde_json::from_str(&text).with_context(|| format!("the status of the {}", self.name))
     }
 
-    /// The largest resident set over all lives so far, in bytes; 0 when the system does not tell.
+    /// Peak resident set over all restarts, in bytes; 0 if unknown.
     pub fn peak_rss_bytes(&mut self) -> u64 {
         self.note_rss();
         self.peak_rss_bytes
@@ -210,7 +209,7 @@ fn read_tail(path: &Path) -> io::Result<Vec<u8>> {
 pub fn free_addresses<const N: usize>() -> anyhow::Result<[SocketAddr; N]> {
     let mut addresses = [SocketAddr::from((Ipv4Addr::LOCALHOST, 0)); N];
     let mut found = 0;
-    // Demos that run at the same time start at different places.
+    // Concurrent demos start at different ports.
     let start = u16::try_from(std::process::id().wrapping_mul(7) % u32::from(PORTS_MAX)).unwrap_or(0);
     for step in 0..PORTS_MAX {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, PORT_FIRST + (start + step) % PORTS_MAX));

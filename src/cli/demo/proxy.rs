@@ -20,7 +20,7 @@ pub const CONNECTIONS_MAX: usize = 16;
 /// Milliseconds that a cut connection swallows bytes before it breaks.
 pub const DEAD_MILLIS: u64 = 1500;
 
-/// A running proxy; it stops when this goes away.
+/// A running proxy. It stops on drop.
 #[derive(Debug)]
 pub struct Proxy {
     address: SocketAddr,

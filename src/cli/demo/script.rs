@@ -24,8 +24,8 @@ pub const DRAIN_MILLIS_MAX: u64 = 30_000;
 /// Milliseconds that the consumer gets to subscribe, and the link to connect for the first time.
 const SETUP_MILLIS_MAX: u64 = 10_000;
 
-/// Time between two looks at everything.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// Interval of progress updates.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
 /// How long the gateway stays down after its kill.
 const DOWN: Duration = Duration::from_secs(1);
@@ -68,7 +68,7 @@ pub async fn play(args: &DemoArgs, folder: &Path, program: &Path) -> anyhow::Res
     stage.finish(args, drained).await
 }
 
-/// Everything that runs; all of it stops when this goes away.
+/// Everything that runs. It all stops on drop.
 struct Stage {
     program: PathBuf,
     gateway: Broker,
@@ -151,7 +151,7 @@ impl Stage {
         }
     }
 
-    /// Shows progress until `time` has passed or `done` says so; returns whether it did.
+    /// Shows progress until `time` has passed or `done` holds; returns whether it held.
     async fn watch(&mut self, time: Duration, done: impl Fn(&Tally) -> bool) -> anyhow::Result<bool> {
         let end = Instant::now() + time;
         loop {
@@ -164,7 +164,7 @@ impl Stage {
             if left.is_zero() {
                 return Ok(false);
             }
-            tokio::time::sleep(left.min(LOOK_EVERY)).await;
+            tokio::time::sleep(left.min(PROGRESS_INTERVAL)).await;
         }
     }
 
@@ -172,7 +172,7 @@ impl Stage {
     async fn wait_until_empty(&mut self) -> anyhow::Result<()> {
         let end = Instant::now() + DOWN;
         while self.queued() != Some(0) && Instant::now() < end {
-            tokio::time::sleep(LOOK_EVERY / 4).await;
+            tokio::time::sleep(PROGRESS_INTERVAL / 4).await;
             self.look().await?;
         }
         self.show();
@@ -206,7 +206,7 @@ impl Stage {
         let end = Instant::now() + DOWN;
         while Instant::now() < end {
             self.show();
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(PROGRESS_INTERVAL).await;
         }
         self.gateway.start(&self.program)?;
         self.restart = self.gateway.wait_until_ready().await?;

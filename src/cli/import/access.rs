@@ -19,7 +19,7 @@ const RULES_NAME: &str = "acl";
 /// The words that open an unauthenticated listener to the network.
 const ANYONE_MAY_CONNECT: &str = "yes, anyone who reaches this address may connect";
 
-/// What `access.hash_memory_max` is where nobody sets it.
+/// The default of `access.hash_memory_max`.
 const HASH_MEMORY_BYTES_DEFAULT: u64 = 48 << 20;
 
 const NO_USERS: &str = "# There are no users yet: tidegate passwd FILE USER\n";
@@ -78,9 +78,9 @@ impl Policy {
         Ok(())
     }
 
-    /// Where no listener is given, or none is left; in the second case, `is_left_over`, it takes no anonymous
-    /// clients. Without any users it gets an empty password file, so that nobody comes in until there are
-    /// some.
+    /// Writes the loopback listener, used when no listener is given or none is left. In the second case
+    /// (`is_left_over`) it rejects anonymous clients. Without users it gets an empty password file, so no
+    /// client can log in until some are added.
     pub fn write_for_loopback(
         &self,
         is_left_over: bool,
@@ -96,8 +96,7 @@ impl Policy {
         if anonymous || self.has_passwords {
             return;
         }
-        // Without an output folder the file is not there, and the broker does not start before somebody makes
-        // it.
+        // Without an output folder the file is not written, and the broker does not start until it exists.
         let _unwritten = draft.secret(PASSWORDS_NAME, NO_USERS);
         draft.access.set("password_file", PASSWORDS_NAME, "");
         let text = format!(
@@ -268,7 +267,7 @@ impl<'a> Access<'a> {
         found
     }
 
-    /// The line whose file holds for everybody.
+    /// The line whose file applies to all listeners.
     fn chosen(&self, name: &str) -> Option<&'a Line> {
         if self.source.listeners.is_empty() {
             return self.source.security.get(name);
@@ -320,7 +319,7 @@ impl<'a> Access<'a> {
         None
     }
 
-    /// Tells a difference that concerns a whole listener.
+    /// Reports a difference that concerns a whole listener.
     fn of_listener(&mut self, section: &Section, what: String) {
         match &section.head {
             Some(head) => self.report.differs(head.id, what),
@@ -398,7 +397,7 @@ impl<'a> Access<'a> {
         self.report.dropped(line.id, said);
     }
 
-    /// A name that a client merely claims opens what rules say about it in Mosquitto, but not here.
+    /// Mosquitto applies a user's ACL to a client that only claims the name. This broker does not.
     fn unproven_names(&mut self, rules: Option<&Line>, has_passwords: bool) {
         let Some(line) = rules.filter(|_| !has_passwords && !self.names_by_certificate()) else { return };
         let what = "there is no password file, so rules for users hold for nobody: a name that a client does not prove does not count";

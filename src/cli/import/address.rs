@@ -1,8 +1,7 @@
-//! The addresses of a bridge's upstream, which stand behind each other on one line.
+//! The `address` line of a bridge: one or more `host:port`.
 
 use super::error::ValueError;
 
-/// One of them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
     /// Host and port, or what is wrong.
@@ -11,7 +10,7 @@ pub struct Found {
     pub doubt: Option<String>,
 }
 
-/// Takes a line apart. A number behind a blank is the port of the host before it, which people mean.
+/// Splits a line. A lone number is taken as the port of the host before it.
 pub fn addresses(text: &str) -> Vec<Found> {
     let mut found: Vec<Found> = Vec::new();
     let mut before = None;

@@ -1,4 +1,4 @@
-//! `connection` sections: links to upstream brokers.
+//! `connection` sections: bridges to central brokers.
 
 use core::net::SocketAddr;
 
@@ -78,7 +78,7 @@ struct Bridge<'a, 'r> {
 }
 
 impl<'a> Bridge<'a, '_> {
-    /// Writes everything, or says why the bridge cannot be written.
+    /// Writes the whole section, or nothing.
     fn write(
         &mut self,
         source: &Source,
@@ -245,7 +245,7 @@ impl<'a> Bridge<'a, '_> {
         }
     }
 
-    /// Messages that come back are told by No Local, which MQTT 3.1.1 does not have.
+    /// Loops are prevented by No Local, which MQTT 3.1.1 does not have.
     fn loops(&mut self, rules: &Rules) {
         if self.protocol == 4 && rules.come_back() {
             self.protocol = 5;
@@ -500,7 +500,7 @@ impl<'a> Bridge<'a, '_> {
         }
     }
 
-    /// Mosquitto tells both brokers by default, and takes a topic with the client identifier.
+    /// By default Mosquitto notifies both brokers, on a topic that contains the client identifier.
     fn notifications(&mut self) {
         let wants = self.parsed("notifications", value::boolean);
         let local = self.parsed("notifications_local_only", value::boolean);

@@ -1,4 +1,4 @@
-//! `tidegate import-mosquitto`: reads the files, writes what came out, tells what became of each line.
+//! `tidegate import-mosquitto`: reads the files, writes the result and prints the report.
 
 use std::fs::{self, OpenOptions};
 use std::io::{Read, Write};
@@ -42,7 +42,6 @@ pub struct ImportArgs {
     force: bool,
 }
 
-/// Does it.
 pub fn import(args: &ImportArgs) -> anyhow::Result<ExitCode> {
     let target = if args.output.is_some() { Target::Folder } else { Target::Text };
     let import = import::import(&args.file, &Disk, target)?;
@@ -58,8 +57,8 @@ pub fn import(args: &ImportArgs) -> anyhow::Result<ExitCode> {
     Ok(if import.report.is_complete() { ExitCode::SUCCESS } else { ExitCode::from(EXIT_INCOMPLETE) })
 }
 
-/// All or nothing as far as existing files are concerned: they are looked for before anything is written.
-/// They are kept, because users may have been added to them since they were written.
+/// Checks for existing files before writing any. Replaced files are kept, because users may have been added
+/// to them.
 fn write(folder: &Path, import: &Import, force: bool) -> anyhow::Result<()> {
     let is_new = !folder.exists();
     fs::create_dir_all(folder)
@@ -103,8 +102,7 @@ fn put(folder: &Path, draft: &Path, files: &[&OutFile]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Moves a file out of the way of another one with `content`, and says where to. One that is the same needs
-/// no copy.
+/// Renames an existing file and returns its new path. A file that already has `content` needs no copy.
 pub(crate) fn set_aside(path: &Path, content: &str) -> anyhow::Result<Option<PathBuf>> {
     if !path.exists() {
         return Ok(None);

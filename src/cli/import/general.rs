@@ -10,11 +10,10 @@ use super::source::{Line, Section, Source};
 use super::toml::Table;
 use super::{Draft, Paths, value};
 
-/// Messages in flight to one client, where Mosquitto is not told otherwise.
+/// Mosquitto's default for messages in flight to one client.
 const INFLIGHT_DEFAULT: u64 = 20;
 const INFLIGHT_MAX: u64 = 65_535;
-/// Largest packet of a Mosquitto 2.1 that is not told otherwise, in bytes. Before 2.1 there was no such
-/// bound.
+/// Mosquitto 2.1's default for the largest packet, in bytes. Earlier versions had no limit.
 const PACKET_BYTES_DEFAULT: u64 = 2_000_000;
 /// Bounds of `limits.packet_max` here: the ring holds eight of the largest packets.
 const PACKET_BYTES_LEAST: u64 = 1 << 10;
@@ -82,7 +81,7 @@ impl<'a> General<'a> {
         format!("{} {}", self.report.place(line.id), line.name)
     }
 
-    /// Sets a key of a section and says so.
+    /// Sets a key and reports it.
     fn limit(&mut self, line: &Line, name: &'static str, value: impl Into<toml_edit::Value>) {
         let value = value.into();
         let origin = self.origin(line);

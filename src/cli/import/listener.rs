@@ -1,4 +1,4 @@
-//! Sockets that clients connect to. A listener that cannot be written as it was meant is left out.
+//! Listeners. One that cannot be reproduced exactly is left out.
 
 use core::fmt;
 use core::net::{IpAddr, SocketAddr};
@@ -19,7 +19,7 @@ use super::{Draft, Paths, value};
 const LISTENERS_MAX: usize = 16;
 const PORT_DEFAULT: i64 = 1883;
 const CONNECTIONS_MOST: i64 = 1_000_000;
-/// Topic aliases that a client of Mosquitto may use where nothing is said.
+/// Mosquitto's default for topic aliases per client.
 const ALIASES_DEFAULT: i64 = 10;
 
 /// Writes one section for each listener.
@@ -205,7 +205,7 @@ struct Listener<'a> {
 }
 
 impl<'a> Listener<'a> {
-    /// Writes everything and says how many connections it allows, or why the listener cannot be written.
+    /// Writes the section and returns its connection limit.
     fn write(&mut self) -> Result<u64, ListenerError> {
         self.protections()?;
         let tls = self.tls()?;
@@ -312,7 +312,7 @@ impl<'a> Listener<'a> {
         }
     }
 
-    /// Sets the URL and says whether other machines reach it.
+    /// Sets the URL; returns whether other machines can reach it.
     fn url(&mut self, tls: bool, websocket: bool) -> Result<bool, ListenerError> {
         let (port, host, line) = self.port_and_host()?;
         if port == 0 {
@@ -432,7 +432,7 @@ impl<'a> Listener<'a> {
         Ok(false)
     }
 
-    /// Sets whose certificates are valid; says whether each client shows one.
+    /// Sets the client CA; returns whether a client certificate is required.
     fn client_certificates(&mut self) -> Result<bool, ListenerError> {
         self.tls_version();
         let required = self.flag("require_certificate")?;

@@ -82,11 +82,9 @@ pub enum Target {
 pub struct OutFile {
     /// Its name in the folder.
     pub name: String,
-    /// Its content.
     pub content: String,
 }
 
-/// What came out.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Import {
     /// The configuration.
@@ -124,7 +122,7 @@ pub fn import(main: &Path, files: &dyn Files, target: Target) -> Result<Import, 
     Ok(draft.finish(main, report))
 }
 
-/// How paths in the configuration are meant.
+/// Resolves the paths of the configuration.
 struct Paths<'a> {
     main: &'a Path,
     /// Absolute.
@@ -137,8 +135,8 @@ impl Paths<'_> {
         self.main.display().to_string()
     }
 
-    /// The absolute path; one that was relative is told, because Mosquitto starts from wherever it was
-    /// started.
+    /// The absolute path. A relative one is reported, because Mosquitto resolves it from its working
+    /// directory.
     fn resolve(&self, text: &str, line: &Line, report: &mut Report) -> PathBuf {
         let path = Path::new(text);
         if path.is_relative() {
@@ -151,7 +149,7 @@ impl Paths<'_> {
         self.folder.join(path)
     }
 
-    /// Says what is wrong with a certificate that is carried over, if it can be read.
+    /// Reports problems of an imported certificate, if it can be read.
     fn check_certificate(&self, path: &Path, is_servers: bool, line: &Line, report: &mut Report) {
         let text = self.files.read(path).unwrap_or_default();
         if text.contains("-----BEGIN CERTIFICATE") {

@@ -5,7 +5,7 @@ use super::report::Verdict;
 /// What an option is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
-    /// The broker.
+    /// Applies to the whole broker.
     General,
     /// Who may do what: the broker, or with `per_listener_settings` the listener that was named last.
     Security,
@@ -28,7 +28,6 @@ pub enum OptionSupport {
     Bool(bool, Verdict, &'static str),
 }
 
-/// An option.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MosquittoOption {
     /// As it is written; with a `*` at its end: any name that begins so.

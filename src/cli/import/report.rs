@@ -19,7 +19,7 @@ pub enum Verdict {
 }
 
 impl Verdict {
-    /// The words that begin what is said about a line.
+    /// The prefix of a report line.
     #[must_use]
     pub fn words(self) -> &'static str {
         match self {
@@ -128,7 +128,7 @@ impl Report {
         self.say(line, Verdict::Dropped, text);
     }
 
-    /// Nothing was written after all: what was said before does not hold, unless it says why.
+    /// The line was not imported after all. Replaces its earlier findings, except those that give a reason.
     pub fn withdrawn(&mut self, line: LineId, text: impl ToString) {
         let finding = &mut self.findings[line.0];
         if finding.verdict != Some(Verdict::Dropped) {
@@ -149,7 +149,6 @@ impl Report {
         &self.findings[line.0].place
     }
 
-    /// All of them.
     #[must_use]
     pub fn findings(&self) -> &[Finding] {
         &self.findings

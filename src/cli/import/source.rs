@@ -57,7 +57,6 @@ impl Section {
         self.head.is_some() || self.lines.iter().any(opens)
     }
 
-    /// All lines.
     #[must_use]
     pub fn lines(&self) -> &[Line] {
         &self.lines

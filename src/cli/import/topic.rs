@@ -147,7 +147,7 @@ fn add(rules: &mut Rules, line: &Line, out: Option<Rule>, inbound: Option<Rule>,
     }
 }
 
-/// Whether a link takes the rule; it is asked as if it were its only one.
+/// Validates the rule as the only one of a bridge.
 fn check(rule: &Rule, is_out: bool) -> Result<(), Mistake> {
     let mut link = LinkConfig {
         name: "x".into(),

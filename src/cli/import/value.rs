@@ -2,7 +2,7 @@
 
 use super::error::ValueError;
 
-/// Longest value that a complaint shows.
+/// Longest value shown in an error.
 const SHOWN_CHARS_MAX: usize = 60;
 
 /// The first word; behind it nothing but a comment may follow.
@@ -15,7 +15,7 @@ fn word(text: &str) -> Result<&str, ValueError> {
     }
 }
 
-/// A value as complaints show it.
+/// A value as errors show it: shortened and printable.
 pub fn shown(text: &str) -> String {
     let mut short: String =
         text.chars().take(SHOWN_CHARS_MAX).map(|c| if c.is_control() { '?' } else { c }).collect();

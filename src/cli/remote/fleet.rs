@@ -1,4 +1,4 @@
-//! `tidegate fleet`: all gateways at a glance, from the datacenter.
+//! `tidegate fleet`: the state of all gateways, read from the central broker.
 
 use std::hash::{BuildHasher, RandomState};
 use std::net::SocketAddr;
@@ -29,9 +29,9 @@ const LOGIN_TIMEOUT: Duration = Duration::from_secs(15);
 const FAILURES_MAX: u64 = 4;
 /// The broker has sent all that it keeps when nothing comes for so long.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(700);
-/// Somebody may write all the time.
+/// Limit on collecting, in case reports never pause.
 const GATHER_TIME_MAX: Duration = Duration::from_secs(60);
-/// Time between two looks at the connection.
+/// How often the connection state is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Which broker to ask, and how to show what the gateways say there.
@@ -86,7 +86,6 @@ pub struct FleetArgs {
     metrics: Option<SocketAddr>,
 }
 
-/// Asks the broker.
 pub fn fleet(args: &FleetArgs) -> anyhow::Result<ExitCode> {
     let config = config(args)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -122,7 +121,7 @@ pub(crate) fn check_topic(topic: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A broker in the datacenter, and who asks there.
+/// A central broker and the credentials for it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Login<'a> {
     /// Where it is, and others that know the same.
@@ -130,12 +129,12 @@ pub(crate) struct Login<'a> {
     pub username: Option<&'a String>,
     pub password_file: Option<&'a PathBuf>,
     pub ca_file: Option<&'a PathBuf>,
-    /// With its key.
+    /// Certificate file and key file.
     pub certificate: Option<(&'a PathBuf, &'a PathBuf)>,
     pub client_id: Option<&'a String>,
 }
 
-/// A word that nobody else has.
+/// 16 random hexadecimal digits.
 pub(crate) fn random_id() -> String {
     format!("{:016x}", RandomState::new().hash_one(std::process::id()))
 }
@@ -158,8 +157,7 @@ impl Login<'_> {
         let config = LinkConfig {
             name: "fleet".into(),
             addresses: self.addresses()?,
-            // Each broker tells all that it knows to whoever comes, so nothing is lost by going to another
-            // one.
+            // Every broker sends its retained reports to each new subscriber, so failing over loses nothing.
             standbys: Standbys::Cluster,
             down_after_millis: 0,
             gateway_id: client_id.clone(),
@@ -198,14 +196,14 @@ async fn gather(subscriber: &mut Subscriber, brokers: u32) -> anyhow::Result<Tab
     let (mut table, began) = (Table::default(), Instant::now());
     let mut quiet_since = began;
     loop {
-        if let Ok(Some(message)) = timeout(POLL_INTERVAL, subscriber.hear()).await {
-            hear(&mut table, &message);
+        if let Ok(Some(message)) = timeout(POLL_INTERVAL, subscriber.receive()).await {
+            receive(&mut table, &message);
             quiet_since = Instant::now();
         }
         let link = subscriber.status.snapshot();
         if link.connected_since_millis.is_none() {
             quiet_since = Instant::now();
-            // Before another broker is believed, the first one is asked again.
+            // The first broker is retried before each failover, so the limits grow with their number.
             if began.elapsed() > LOGIN_TIMEOUT * brokers
                 || link.counters.failures >= FAILURES_MAX * u64::from(brokers)
             {
@@ -224,15 +222,15 @@ async fn gather(subscriber: &mut Subscriber, brokers: u32) -> anyhow::Result<Tab
     }
 }
 
-fn hear(table: &mut Table, message: &Message) {
-    table.hear(message.topic(), message.payload(), now());
+fn receive(table: &mut Table, message: &Message) {
+    table.receive(message.topic(), message.payload(), now());
 }
 
 fn json(table: &Table, now: u64) -> anyhow::Result<String> {
     let gateways = table.worst_first().into_iter().map(|(name, gateway)| {
         json!({
             "gateway": name,
-            "state": gateway.standing(),
+            "state": gateway.state(),
             "since": gateway.since(),
             "away_at_least_s": gateway.away_at_least(now),
             "report": gateway.report,
@@ -252,7 +250,7 @@ async fn serve(config: LinkConfig, args: &FleetArgs, address: SocketAddr) -> any
     let listens = async {
         let mut told = None;
         loop {
-            let message = timeout(Duration::from_secs(1), subscriber.hear()).await;
+            let message = timeout(Duration::from_secs(1), subscriber.receive()).await;
             let link = subscriber.status.snapshot();
             if link.last_error != told {
                 if let Some(why) = &link.last_error {
@@ -263,7 +261,7 @@ async fn serve(config: LinkConfig, args: &FleetArgs, address: SocketAddr) -> any
             let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
             seen.is_connected = link.connected_since_millis.is_some();
             if let Ok(Some(message)) = message {
-                hear(&mut seen.table, &message);
+                receive(&mut seen.table, &message);
             }
         }
     };

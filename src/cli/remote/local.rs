@@ -1,4 +1,4 @@
-//! Which broker of this machine a command is for.
+//! The flags that select the local gateway.
 
 use std::path::PathBuf;
 

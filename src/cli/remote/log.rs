@@ -12,7 +12,7 @@ use super::local::Here;
 use super::via_upstream::FarArgs;
 use crate::say;
 
-/// Between two questions of `--follow`.
+/// Polling interval of `--follow`.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Which broker to ask, and for what.

@@ -1,4 +1,8 @@
-//! Commands that talk to a running gateway.
+//! Commands that query or change a running gateway.
+//!
+//! They use only the admin interface: its Unix socket, or for read-only requests the central broker
+//! (`via_upstream`). `store` alone falls back to the store's file when no gateway runs. Text that comes from
+//! peers is escaped before it reaches the terminal.
 
 pub(crate) mod fleet;
 pub(crate) mod local;

@@ -34,7 +34,7 @@ pub struct PublishArgs {
     local: Here,
 }
 
-/// Publishes, and says whether anybody has subscribed.
+/// Publishes, and prints whether there was a subscriber.
 pub fn publish(args: &PublishArgs) -> anyhow::Result<ExitCode> {
     let socket = args.local.socket()?;
     let draft = json!({ "topic": args.topic, "text": args.text, "retain": args.retain });

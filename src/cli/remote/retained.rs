@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use anyhow::anyhow;
 use clap::{Args, Subcommand};
 use tidegate_admin::client;
-use tidegate_admin::request::messages::{Kept, KeptPart};
+use tidegate_admin::request::messages::{RetainedMessage, RetainedPage};
 use tidegate_model::refusals::text::plain;
 use tidegate_model::text::url::encode_segment;
 
@@ -16,7 +16,7 @@ use super::watch::{payload, safe};
 use crate::say;
 use crate::text::utc;
 
-/// Messages of one question.
+/// Messages per request.
 const PART_MESSAGES: usize = 500;
 /// Bytes of a payload that are printed.
 const TEXT_BYTES_MAX: usize = 200;
@@ -65,7 +65,7 @@ pub fn retained(args: &RetainedArgs) -> anyhow::Result<ExitCode> {
                     encode_segment(filter)
                 );
                 let body = client::get(&socket, &path).map_err(|error| anyhow!(error.sentence()))?;
-                let found: KeptPart = decode(&body)?;
+                let found: RetainedPage = decode(&body)?;
                 say(&shown(&found.retained, *json)?)?;
                 let Some(next) = found.next else { break };
                 after = format!("&after={}", encode_segment(&next));
@@ -75,7 +75,7 @@ pub fn retained(args: &RetainedArgs) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn shown(messages: &[Kept], json: bool) -> anyhow::Result<String> {
+fn shown(messages: &[RetainedMessage], json: bool) -> anyhow::Result<String> {
     let mut out = String::new();
     for message in messages {
         if json {
@@ -96,16 +96,16 @@ mod tests {
 
     #[test]
     fn a_retained_message_is_one_line_whatever_it_holds() {
-        let message = Kept {
+        let message = RetainedMessage {
             topic: "plant/\u{9b}mode".into(),
             at: 1_798_104_902_000,
             bytes: 6,
             text: Some("a\nb\u{1b}[2".into()),
-            ..Kept::default()
+            ..RetainedMessage::default()
         };
         let line = shown(std::slice::from_ref(&message), false).unwrap();
         assert_eq!(line, "2026-12-24 09:35:02Z  plant/?mode  6 B  a b?[2\n");
         let json = shown(std::slice::from_ref(&message), true).unwrap();
-        assert_eq!(serde_json::from_str::<Kept>(&json).unwrap(), message);
+        assert_eq!(serde_json::from_str::<RetainedMessage>(&json).unwrap(), message);
     }
 }

@@ -1,4 +1,4 @@
-//! `tidegate session`: what devices left behind, and how to get rid of it.
+//! `tidegate session`: lists, disconnects and ends client sessions.
 
 use std::fmt::Write as _;
 use std::io::{BufRead, IsTerminal, stdin};
@@ -143,7 +143,7 @@ fn table(clients: &[Client]) -> String {
         let name = plain(&client.client, LINE_BYTES_MAX);
         let name = match width(&name) > NAME_CHARS_MAX {
             true => {
-                // It stays whole, because `session end` asks for it.
+                // Not shortened, because `session end` needs the whole name.
                 let _ = writeln!(out, "{name}");
                 ""
             }

@@ -20,7 +20,7 @@ use tidegate_store::{Store, StoreError, StoreOptions, StoreTools, verify_file};
 
 use crate::{EXIT_FAILURE, SettingsArgs, say};
 
-/// How often a running broker is asked whether its job has ended.
+/// How often a running job is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What to do with the store of which broker.

@@ -1,5 +1,4 @@
-//! Where a command asks: at the gateway that runs here, or, through the broker in the datacenter, at one far
-//! away.
+//! Selects the gateway that a command queries: the local one, or a remote one through the central broker.
 
 use std::path::PathBuf;
 
@@ -44,17 +43,17 @@ pub struct FarArgs {
     topic: String,
 }
 
-/// Whom a command asks.
+/// Sends requests to a gateway.
 #[derive(Clone, Debug)]
 pub enum Reach {
     /// The gateway behind this socket.
     Here(PathBuf),
-    /// One far away.
+    /// A gateway behind the central broker.
     Far(Box<Gateway>),
 }
 
 impl FarArgs {
-    /// The gateway far away, if one is named, or the one whose settings these are.
+    /// The remote gateway, if one is named, or else the one with these settings.
     pub fn reach(&self, local: &SettingsArgs) -> anyhow::Result<Reach> {
         let (Some(name), Some(url)) = (&self.gateway, &self.via) else {
             return Ok(Reach::Here(local.load()?.settings.admin.socket));
@@ -77,10 +76,10 @@ impl FarArgs {
 }
 
 impl Reach {
-    /// The body at `path`.
+    /// Sends `GET path`.
     ///
     /// # Errors
-    /// As [`client::get`]; `Io` if a gateway far away says nothing.
+    /// As [`client::get`]; `Io` if a remote gateway does not respond.
     pub fn get(&self, path: &str) -> Result<String, ClientError> {
         let gateway = match self {
             Self::Here(socket) => return client::get(socket, path),

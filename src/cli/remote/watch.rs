@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use clap::Args;
 use serde_json::Value;
 use tidegate_admin::client::follow::follow;
-use tidegate_admin::request::messages::Passed;
+use tidegate_admin::request::messages::WatchedMessage;
 use tidegate_model::refusals::text::plain;
 use tidegate_model::text::url::encode_segment;
 
@@ -80,7 +80,7 @@ fn shown(event: &str, data: &str) -> anyhow::Result<String> {
         let skipped: Value = serde_json::from_str(data)?;
         return Ok(format!("skipped: {}\n", skipped["skipped"]));
     }
-    let message: Passed = decode(data)?;
+    let message: WatchedMessage = decode(data)?;
     let time = text::utc(message.at);
     let client = message.client.as_deref().unwrap_or("(a will)");
     let text = payload(message.text.as_deref(), message.hex.as_deref());
@@ -95,19 +95,19 @@ mod tests {
 
     #[test]
     fn a_message_is_one_line_whatever_it_holds() {
-        let message = Passed {
+        let message = WatchedMessage {
             at: 1_798_104_902_000,
             topic: "a/\u{9b}b".into(),
             client: Some("pump-3".into()),
             bytes: 9000,
             text: Some("{\n \"t\": 21.5\u{1b}[2J}".into()),
-            ..Passed::default()
+            ..WatchedMessage::default()
         };
         let json = serde_json::to_string(&message).unwrap();
         let line = shown("message", &json).unwrap();
         assert_eq!(line, "09:35:02Z  pump-3  a/?b  9000 B  {  \"t\": 21.5?[2J}\n");
         assert!(json.contains('\u{9b}') && !safe(&json).contains('\u{9b}'));
-        assert_eq!(serde_json::from_str::<Passed>(&safe(&json)).unwrap(), message);
+        assert_eq!(serde_json::from_str::<WatchedMessage>(&safe(&json)).unwrap(), message);
         assert_eq!(shown("skipped", "{\"skipped\":7}").unwrap(), "skipped: 7\n");
     }
 }

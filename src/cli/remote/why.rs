@@ -1,4 +1,4 @@
-//! `tidegate why`: who was turned away lately, or all that is known of one device, in sentences.
+//! `tidegate why`: recently rejected clients, or everything known about one client.
 
 use std::process::ExitCode;
 
@@ -35,7 +35,7 @@ pub struct WhyArgs {
     remote: FarArgs,
 }
 
-/// Asks the running broker and says what it knows.
+/// Queries the gateway and prints the explanation.
 pub fn why(args: &WhyArgs) -> anyhow::Result<ExitCode> {
     let path = match &args.name {
         Some(name) => format!("/api/v1/clients/{}", encode_segment(name)),

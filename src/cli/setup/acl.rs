@@ -55,7 +55,7 @@ enum ActionArg {
     Subscribe,
 }
 
-/// Answers a question about the rules of a configuration, as a broker that runs with them would.
+/// Evaluates the ACL of a configuration as a running broker would.
 pub fn acl(args: &AclArgs) -> anyhow::Result<ExitCode> {
     let AclCommand::Explain(args) = &args.what;
     let settings = args.settings.load()?.settings;

@@ -33,7 +33,6 @@ enum BridgeCommand {
     },
 }
 
-/// Answers.
 pub fn bridge(args: &BridgeArgs) -> anyhow::Result<ExitCode> {
     let BridgeCommand::Where { topic, settings } = &args.command;
     let settings = settings.load()?.settings;

@@ -1,12 +1,11 @@
 //! `tidegate passwd`: sets and deletes passwords in a password file.
 //!
-//! With `--scram` the line serves MQTT's extended authentication too. It takes the place of the other one:
-//! whoever steals the file tries passwords against the weaker of two, so that the stronger one beside it
-//! would be of no use. A user who has SCRAM keeps it with each new password, until `--no-scram` says
-//! otherwise.
+//! With `--scram` the entry also serves MQTT's extended authentication. It replaces the argon2 hash, because
+//! an attacker with the file would attack the weaker of the two. A user keeps SCRAM across password changes
+//! until `--no-scram`.
 //!
-//! The file is replaced as a whole, after the new one is on the disk; its other lines stay as they are.
-//! Whoever changes it at the same time waits: the folder is locked meanwhile.
+//! The file is replaced atomically and its other lines are kept. The folder is locked against concurrent
+//! changes.
 
 use std::collections::HashMap;
 use std::fs::{self, File, OpenOptions};
@@ -93,13 +92,13 @@ enum HashOptions {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Tally {
     set: usize,
-    /// Of these, serving SCRAM as before, though nothing was said about it.
+    /// Users that kept SCRAM without `--scram`.
     kept_scram: usize,
     lost_scram: usize,
 }
 
 impl Tally {
-    /// The end of the line that says what was done.
+    /// The end of the result line.
     fn about_scram(self, of_one: bool) -> String {
         let of = |count: usize| if of_one { String::new() } else { format!(" for {count} of them") };
         match self {
@@ -148,8 +147,8 @@ pub fn passwd(args: &PasswdArgs) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The page for operators has its own word about some of the users, which counts more than this file; `None`:
-/// it has not, as far as the configuration beside the file tells.
+/// A warning if the web UI's password file overrides some of these users, going by the configuration beside
+/// `file`.
 fn overruled(file: &Path, users: &[String]) -> Option<String> {
     let config = file.parent()?.join(CONFIG_NAME);
     let settings = SettingsArgs { config: config.exists().then_some(config), ..SettingsArgs::default() };
@@ -174,7 +173,7 @@ fn hash_options(args: &PasswdArgs) -> HashOptions {
     }
 }
 
-/// Users and their new passwords, asked for before the file is touched; `None`: a user is to go.
+/// Reads the new passwords before the file is touched; `None` for `--delete`.
 fn new_passwords(args: &PasswdArgs) -> anyhow::Result<Option<Vec<(String, String)>>> {
     match &args.user {
         Some(_) if args.delete => Ok(None),
@@ -188,7 +187,7 @@ fn new_passwords(args: &PasswdArgs) -> anyhow::Result<Option<Vec<(String, String
     }
 }
 
-/// Reads lines `USER:PASSWORD`. What is wrong with one of them is said before anything is changed.
+/// Reads lines `USER:PASSWORD`. All are validated before anything is changed.
 fn batch(input: impl Read) -> anyhow::Result<Vec<(String, String)>> {
     let mut bytes = Vec::new();
     input.take(ACCESS_FILE_BYTES_MAX + 1).read_to_end(&mut bytes).context("standard input cannot be read")?;
@@ -239,7 +238,7 @@ fn random<const BYTES: usize>() -> anyhow::Result<[u8; BYTES]> {
 /// Letters and digits that look like no others: 32 of them.
 const LEGIBLE: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
 
-/// A password that nobody can guess (80 bits) and anybody can type.
+/// A random password of 80 bits that is easy to type.
 pub(crate) fn new_password() -> anyhow::Result<String> {
     let letters = random::<16>()?.map(|byte| char::from(LEGIBLE[usize::from(byte) % LEGIBLE.len()]));
     Ok(letters.chunks(4).map(|part| part.iter().collect::<String>()).collect::<Vec<_>>().join("-"))
@@ -253,7 +252,7 @@ pub(crate) fn new_file(user: &str, password: &str) -> anyhow::Result<String> {
     Ok(lines.lines.concat() + "\n")
 }
 
-/// Asks on the terminal, without showing what is typed, or reads a line.
+/// Prompts on the terminal without echo, or reads a line.
 fn read_password() -> anyhow::Result<String> {
     let stdin = io::stdin();
     if !stdin.is_terminal() {
@@ -295,8 +294,8 @@ fn folder_of(target: &Path) -> &Path {
     target.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-/// Waits until nobody else changes a password file there: of two that read the same file the second would
-/// undo what the first has written. The file itself is no place for a lock, since it is replaced.
+/// Locks the folder, so that concurrent edits do not undo each other. The file itself cannot carry the lock,
+/// because it is replaced.
 fn lock(target: &Path) -> anyhow::Result<File> {
     let name = || folder_of(target).display().to_string();
     let folder = File::open(folder_of(target)).with_context(name)?;
@@ -311,7 +310,7 @@ struct Lines {
 }
 
 impl Lines {
-    /// Reads a file, which must be a good one: a slip of the pen in its name must not cost another file.
+    /// Reads and validates a file, so that a mistyped name does not overwrite some other file.
     fn read(path: &Path) -> anyhow::Result<Self> {
         let name = || path.display().to_string();
         let file = match File::open(path) {
@@ -344,7 +343,7 @@ impl Lines {
         Stored::parse(hash.trim_end()).ok()?.scram().map(Verifier::iterations)
     }
 
-    /// Sets passwords, each as its user's was stored before unless the wish is another.
+    /// Sets passwords. By default each user keeps the kind of hash that it had.
     fn set_all(&mut self, new: &[(String, String)], hash_options: HashOptions) -> anyhow::Result<Tally> {
         let mut tally = Tally { set: new.len(), ..Tally::default() };
         for (user, password) in new {

@@ -1,7 +1,6 @@
-//! The systemd service of this machine, as its files describe it: the user that the broker runs as, what it
-//! may write, and its memory.
+//! The systemd service as its unit files describe it: its user, writable paths and memory limit.
 //!
-//! The files are read, not systemd asked: that works in an image that is not running yet, too.
+//! The files are read directly, which also works in an image that is not running.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -21,7 +20,7 @@ const FOLDERS: [&str; 5] = [
     "lib/systemd/system",
 ];
 const UNIT: &str = "tidegate.service";
-/// Tells a command that runs again as another user who that is.
+/// Passes the user name to a command that runs again as that user.
 pub const JUDGE: &str = "TIDEGATE_JUDGE";
 /// The user that the package makes.
 const USER: &str = "tidegate";
@@ -33,13 +32,11 @@ pub struct Unit(BTreeMap<String, Vec<String>>);
 /// Whom the broker runs as.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Account {
-    /// Its name.
     pub name: String,
-    /// Its number.
     pub uid: Uid,
-    /// Its own group.
+    /// Primary group.
     pub gid: Gid,
-    /// All its groups.
+    /// Supplementary groups, and the primary one.
     pub groups: Vec<Gid>,
 }
 
@@ -191,9 +188,8 @@ impl Account {
         Some(Self { name: name.to_owned(), uid: Uid::from_raw(uid), gid: Gid::from_raw(gid), groups })
     }
 
-    /// Runs this very command line again as this user, with its groups, and says how that ended. Takes root.
-    /// `setpriv` of util-linux changes the user, since a process of several threads cannot do that safely by
-    /// itself.
+    /// Runs this command line again as this user, with its groups. Needs root. `setpriv` of util-linux
+    /// changes the user, because a multi-threaded process cannot do that safely itself.
     ///
     /// # Errors
     /// When `setpriv` is missing.
@@ -210,8 +206,8 @@ impl Account {
     }
 }
 
-/// Lets the group of the service read what root has just made for it, file or folder, and nobody else.
-/// Without root or without a service it stays its owner's.
+/// Gives the service's group read access to a file or folder that root has just created. Does nothing without
+/// root or without a service.
 pub fn open_to_group(made: &File) -> io::Result<()> {
     if !rustix::process::geteuid().is_root() {
         return Ok(());

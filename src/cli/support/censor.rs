@@ -1,8 +1,8 @@
-//! Takes secrets out of texts before they leave the machine.
+//! Removes secrets from texts before they leave the machine.
 //!
-//! Nothing that is gathered should hold one. But a log line or a complaint about the configuration may quote
-//! what somebody has written in a wrong place. So whatever the configuration and the files that it names call
-//! a password, a token or a key is looked for everywhere.
+//! The collected texts should hold none, but a log line or an error may quote a secret that was written in
+//! the wrong place. So every password, token and key of the configuration and its files is searched for
+//! everywhere.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -18,7 +18,7 @@ const SECRET_NAMES: [&str; 4] = ["password", "secret", "token", "passphrase"];
 /// Ends of names of keys whose values are files with secrets.
 const SECRET_FILES: [&str; 2] = ["password_file", "key_file"];
 
-/// Knows what nobody else may read.
+/// The secrets to remove.
 #[derive(Clone, Debug, Default)]
 pub struct Censor {
     /// The longest first, so that no part of one is left.

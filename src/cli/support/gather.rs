@@ -1,4 +1,5 @@
-//! What is asked of the gateway and of the machine. Whatever cannot be had says why in its place.
+//! Collects the parts of the bundle from the gateway and the machine. A part that cannot be read holds the
+//! error instead.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -16,15 +17,12 @@ const LOG_LINES: &str = "2000";
 /// A file of the bundle.
 #[derive(Clone, Debug)]
 pub struct Part {
-    /// Its name.
     pub name: &'static str,
-    /// What it is, for whoever looks through it before it is sent.
+    /// A description for the user who reviews the bundle.
     pub about: &'static str,
-    /// What it says.
     pub text: String,
 }
 
-/// Everything.
 pub fn all(settings: &SettingsArgs) -> Vec<Part> {
     let socket =
         settings.load().map(|loaded| loaded.settings.admin.socket).map_err(|error| error.to_string());
@@ -54,7 +52,7 @@ pub fn all(settings: &SettingsArgs) -> Vec<Part> {
     ]
 }
 
-/// The lines as people read them; an answer that is none stays as it is.
+/// Formats the log. A response that is not a log is kept as it is.
 fn log(answer: &str) -> String {
     match serde_json::from_str::<Lines>(answer) {
         Ok(found) => found.lines.iter().map(|line| written(line) + "\n").collect(),
@@ -89,7 +87,7 @@ fn run(program: &str, arguments: &[&str]) -> String {
     said(Command::new(program).args(arguments))
 }
 
-/// All that a command says.
+/// Standard output and standard error of a command.
 fn said(command: &mut Command) -> String {
     match command.stdin(Stdio::null()).output() {
         Ok(output) => {

@@ -1,10 +1,10 @@
-//! `tidegate support`: what somebody needs who is to help, in one file.
+//! `tidegate support`: diagnostics in one file, without payloads or secrets.
 //!
 //! | file | owns |
 //! |---|---|
-//! | `gather` | what is asked of the gateway and of the machine |
-//! | `censor` | PURE but for the files it is given: finds secrets, and takes them out |
-//! | `archive` | PURE: a `.tar.gz` of texts |
+//! | `gather` | collects the parts from the gateway and the machine |
+//! | `censor` | finds secrets and removes them |
+//! | `archive` | writes the `.tar.gz` |
 
 mod archive;
 mod censor;
@@ -94,7 +94,7 @@ impl SupportArgs {
     }
 }
 
-/// Gathers everything and says what it took. A gateway that does not run is no reason to take nothing.
+/// Writes the bundle and lists its parts. It also works when no gateway runs.
 pub fn support(args: &SupportArgs) -> anyhow::Result<ExitCode> {
     let settings = args.settings();
     let censor = censor(&settings);

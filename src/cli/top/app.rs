@@ -11,7 +11,7 @@ use super::table::{Row, fit, line, rate, sort};
 use super::terminal::{Key, Line, Style};
 use super::views::{View, action, details, rows};
 
-/// Characters of what is looked for.
+/// Longest search text in characters.
 const FIND_CHARS_MAX: usize = 60;
 /// Columns of a list that is printed.
 const ONCE_COLUMNS: usize = 80;
@@ -25,20 +25,18 @@ const LINK_KEYS: &str = "s sort  / find  Enter look closer  r try now  p pause  
 pub enum TopAction {
     /// Ends a client's connection.
     Disconnect(String),
-    /// Ends the session of a client that is away, for which so many messages wait.
+    /// Ends the session of an offline client, for which this many messages were seen waiting.
     End(String, u64),
     /// Has a link try its broker now.
     Retry(String),
 }
 
-/// Something to look closer at.
+/// What the details view shows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Subject {
     /// All is known already.
     Known(String),
-    /// A client.
     Client(String),
-    /// A queue.
     Queue(String),
 }
 
@@ -47,9 +45,8 @@ pub enum Subject {
 pub enum Step {
     /// Nothing but another drawing.
     Redraw,
-    /// Another look at once.
+    /// Fetch a new snapshot now.
     Refresh,
-    /// The end.
     Quit,
     /// This is to be read.
     Details(Subject),
@@ -61,19 +58,18 @@ pub enum Step {
 enum Mode {
     #[default]
     List,
-    /// Somebody types what to look for.
+    /// The user types a search text.
     Finding,
-    /// A question waits for its answer.
+    /// An action waits for confirmation.
     Confirming(TopAction, String),
     /// A text is shown.
     Reading(Vec<String>),
 }
 
-/// The screen.
 #[derive(Debug, Default)]
 pub struct App {
     view: View,
-    /// Place in [`View::sorts`].
+    /// Index into [`View::sorts`].
     sort: usize,
     find: String,
     /// What the chosen row is about: it stays chosen when the list is in another order. `None`: the first one
@@ -91,12 +87,12 @@ impl App {
         Self { view, ..Self::default() }
     }
 
-    /// Nothing is asked of the gateway.
+    /// No snapshots are fetched.
     pub fn is_paused(&self) -> bool {
         self.is_paused
     }
 
-    /// What the next look has to bring, for so many lines.
+    /// The query for the next snapshot, for a screen of `lines`.
     pub fn query(&self, lines: usize) -> SnapshotQuery {
         let sort = match self.view.columns()[self.column()].name {
             "WAITS" => "waiting",
@@ -116,7 +112,7 @@ impl App {
         self.snapshot = snapshot;
     }
 
-    /// Says something below the list, until the next key.
+    /// Shows a note below the list until the next key.
     pub fn note(&mut self, text: String) {
         self.note = text;
     }

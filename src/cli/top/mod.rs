@@ -1,13 +1,13 @@
-//! `tidegate top`: every second, in place, who sends, what waits, who is turned away.
+//! `tidegate top`: a live view of clients, queues, topics, rejections and bridges.
 //!
 //! | file | owns |
 //! |---|---|
-//! | `snapshot` | what the gateway was asked, and rates from two looks |
-//! | `table` | PURE: rows and columns, fitted into the width there is |
-//! | `views` | PURE: what each view shows |
-//! | `app` | PURE: what keys do, and the lines of the screen |
-//! | `worker` | asks, while keys are heard |
-//! | `terminal` | the terminal: keys, size, drawing, and leaving it as it was |
+//! | `screen` | fetches snapshots and computes rates between them |
+//! | `table` | fits rows and columns into the terminal's width; pure |
+//! | `views` | the columns and rows of each view; pure |
+//! | `app` | key handling and the lines of the screen; pure |
+//! | `worker` | the thread that sends requests, so that keys never wait for one |
+//! | `terminal` | raw mode, keys, size and drawing |
 
 mod app;
 mod screen;
@@ -32,13 +32,13 @@ use terminal::Terminal;
 use views::View;
 use worker::{TopRequest, TopResponse, Worker};
 
-/// Between two looks.
+/// Time between two snapshots.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
-/// The same for a gateway far away: each question and each answer cross its uplink.
+/// The same for a remote gateway, where each request crosses its uplink.
 const REMOTE_REFRESH_INTERVAL: Duration = Duration::from_secs(5);
-/// While an answer is to come, it is looked for so often.
+/// How often a pending response is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Between the two looks of `--once`: the broker makes rates of what lies so far apart.
+/// Time between the two snapshots of `--once`: the broker needs this long to compute rates.
 const ONCE_INTERVAL: Duration = Duration::from_millis(2100);
 /// Lines of a list that is not drawn on a terminal.
 const ONCE_ROWS: usize = 20;
@@ -63,13 +63,13 @@ pub struct TopArgs {
     remote: FarArgs,
 }
 
-/// Shows the running broker until somebody leaves.
+/// Shows the running gateway until the user quits.
 pub fn top(args: &TopArgs) -> anyhow::Result<ExitCode> {
     let admin = args.remote.reach(&args.local.settings())?;
     let every = if matches!(admin, Reach::Here(_)) { REFRESH_INTERVAL } else { REMOTE_REFRESH_INTERVAL };
     let mut source = Source::new(admin);
     let mut app = App::new(args.view);
-    // A gateway that does not run is said before the terminal changes.
+    // Fails before the terminal is changed if no gateway runs.
     app.take(source.snapshot(&app.query(ONCE_ROWS))?);
     if args.once || !terminal::is_interactive() {
         std::thread::sleep(ONCE_INTERVAL);

@@ -1,6 +1,6 @@
-//! What the gateway was asked. Rates that it does not keep are the difference of two looks.
+//! Snapshots of the gateway. Rates that it does not keep are computed from successive snapshots.
 //!
-//! Bound: [`SAMPLES_MAX`] earlier figures, and the counters of one earlier list of queues.
+//! Bound: [`SAMPLES_MAX`] samples, and the counters of one earlier list of queues.
 
 use std::collections::HashMap;
 
@@ -23,15 +23,14 @@ use crate::remote::via_upstream::Reach;
 use crate::remote::why;
 use crate::text::counted;
 
-/// Earlier looks that a rate reaches back.
+/// Samples that a rate spans.
 const SAMPLES_MAX: usize = 10;
 /// Queues that are shown at most.
 const QUEUES_MAX: usize = 200;
 
-/// What to ask for.
+/// What a snapshot must contain.
 #[derive(Clone, Debug)]
 pub struct SnapshotQuery {
-    /// The list.
     pub view: View,
     /// As the interface calls the order of devices.
     pub sort: &'static str,
@@ -41,26 +40,20 @@ pub struct SnapshotQuery {
     pub rows: usize,
 }
 
-/// What was found.
 #[derive(Clone, Debug, Default)]
 pub struct Snapshot {
-    /// The gateway.
     pub overview: Overview,
-    /// What the machine does for it, since some looks ago.
+    /// Rates of the process over the last samples.
     pub rates: Rates,
-    /// The list that was asked for.
     pub list: List,
 }
 
-/// A list.
 #[derive(Clone, Debug, Default)]
 pub enum List {
     /// It is in the overview.
     #[default]
     Links,
-    /// Devices.
     Devices(Vec<Client>),
-    /// Queues.
     Queues(Vec<QueueView>),
     /// Topics; `None`: counting has just begun.
     Topics(Option<Vec<Topic>>),
@@ -68,12 +61,12 @@ pub enum List {
     Refused(Vec<Refused>),
 }
 
-/// Differences a second; `None`: there was one look alone.
+/// Changes per second; `None` until there are two samples.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Rates {
     /// Messages that wait.
     pub waiting: Option<f64>,
-    /// Of one core.
+    /// Percent of one core.
     pub cpu_percent: Option<f64>,
     /// Bytes written to the disk.
     pub written: Option<f64>,
@@ -87,12 +80,12 @@ struct Sample {
     written: u64,
 }
 
-/// The figures of several looks.
+/// The last samples.
 #[derive(Debug, Default)]
 pub struct RateWindow(Deque<Sample, SAMPLES_MAX>);
 
 impl RateWindow {
-    /// Adds a look; gives what has changed since the oldest one that is kept.
+    /// Adds a sample and returns the rates since the oldest one.
     pub fn rates(&mut self, overview: &Overview) -> Rates {
         let now = Sample {
             at: overview.now,
@@ -100,7 +93,7 @@ impl RateWindow {
             cpu_ms: overview.process.cpu_ms,
             written: overview.process.written_bytes,
         };
-        // The gateway was started anew: what it has counted before is gone.
+        // The gateway has restarted, so its counters were reset.
         if self.0.back().is_some_and(|last| last.cpu_ms > now.cpu_ms || last.at > now.at) {
             self.0.clear();
         }
@@ -149,7 +142,6 @@ impl QueueCounters {
     }
 }
 
-/// The gateway.
 #[derive(Debug)]
 pub struct Source {
     admin: Reach,
@@ -158,7 +150,6 @@ pub struct Source {
 }
 
 impl Source {
-    /// That one.
     pub fn new(admin: Reach) -> Self {
         Self { admin, history: RateWindow::default(), counted: QueueCounters::default() }
     }
@@ -168,7 +159,7 @@ impl Source {
         decode(&body)
     }
 
-    /// Looks once.
+    /// Fetches a snapshot.
     ///
     /// # Errors
     /// When the gateway does not answer.
@@ -231,7 +222,7 @@ impl Source {
         Ok(out)
     }
 
-    /// Does what was asked for; says what came of it.
+    /// Executes an action and returns the message to show.
     pub fn execute(&self, action: &TopAction) -> String {
         let Reach::Here(socket) = &self.admin else {
             let command = match action {

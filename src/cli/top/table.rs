@@ -14,9 +14,9 @@ const FIRST_MIN: usize = 12;
 /// A column. The first one of a table takes the width that is left.
 #[derive(Clone, Copy, Debug)]
 pub struct Column {
-    /// Its head.
+    /// Heading.
     pub name: &'static str,
-    /// Characters.
+    /// In terminal columns.
     pub width: usize,
     /// Text begins at the left, numbers end at the right.
     pub is_text: bool,
@@ -36,7 +36,6 @@ impl Column {
     }
 }
 
-/// One value.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Cell {
     /// As it is shown; nothing in it can lead a terminal astray.
@@ -56,7 +55,6 @@ impl Cell {
         Self { text, weight: Some(weight) }
     }
 
-    /// A count.
     pub fn count(count: u64) -> Self {
         Self::number(count as f64, grouped(count))
     }

@@ -19,50 +19,41 @@ const ENTER: &str = "\x1b[?1049h\x1b[?7l\x1b[?25l";
 const LEAVE: &str = "\x1b[?25h\x1b[?7h\x1b[?1049l";
 /// Tenths of a second that a read waits for a key.
 const READ_TENTHS: u8 = 1;
-/// Columns and lines of a terminal that does not say how large it is.
+/// Columns and lines of a terminal that does not report its size.
 const SIZE: (usize, usize) = (80, 24);
 
 /// Something was pressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Key {
-    /// A character.
     Char(char),
-    /// Enter.
     Enter,
     /// Backspace.
     Back,
-    /// Escape.
     Escape,
-    /// Arrow up.
     Up,
-    /// Arrow down.
     Down,
     /// Ctrl-C.
     Stop,
 }
 
-/// How a line looks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Style {
-    /// As ever.
     #[default]
     Plain,
-    /// A head.
+    /// For headings.
     Bold,
-    /// The chosen one.
+    /// For the selected row.
     Reverse,
 }
 
 /// A line of the screen. Its text holds no control characters.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Line {
-    /// What it says.
     pub text: String,
-    /// How it looks.
     pub style: Style,
 }
 
-/// Somebody sits at both ends.
+/// Standard input and output are both terminals.
 pub fn is_interactive() -> bool {
     stdin().is_terminal() && stdout().is_terminal()
 }
@@ -117,7 +108,7 @@ impl Terminal {
             let began = Instant::now();
             match stdin().lock().read(&mut bytes) {
                 Ok(0) if began.elapsed() < Duration::from_millis(20) => {
-                    // It does not wait: nobody is there any more, and the next drawing says so.
+                    // The read did not block: the terminal has hung up, and the next draw fails.
                     std::thread::sleep(Duration::from_millis(100));
                 }
                 Ok(0) => {}
@@ -129,7 +120,7 @@ impl Terminal {
         Ok(Vec::new())
     }
 
-    /// Somebody has asked this process to end.
+    /// A signal has asked this process to end.
     pub fn is_stopped(&self) -> bool {
         self.is_stopped.load(Ordering::Relaxed)
     }
@@ -137,7 +128,7 @@ impl Terminal {
 
 impl Drop for Terminal {
     fn drop(&mut self) {
-        // A terminal that is gone needs nothing.
+        // Errors mean that the terminal has hung up.
         let _gone = write(LEAVE);
         let _gone = tcsetattr(stdin(), OptionalActions::Drain, &self.before);
     }
@@ -188,7 +179,7 @@ fn await_signals() -> Arc<AtomicBool> {
     is_stopped
 }
 
-/// What these bytes of a terminal mean. Sequences that nobody needs here mean nothing.
+/// Decodes keys. Unused escape sequences are ignored.
 pub fn keys(bytes: &[u8]) -> Vec<Key> {
     let text = String::from_utf8_lossy(bytes);
     let mut rest = text.chars().peekable();

@@ -81,7 +81,6 @@ impl View {
         }
     }
 
-    /// Its columns.
     pub fn columns(self) -> &'static [Column] {
         match self {
             Self::Devices => &DEVICES,
@@ -103,7 +102,7 @@ impl View {
         }
     }
 
-    /// What is said in place of an empty list.
+    /// The text for an empty list.
     pub fn nothing(self) -> &'static str {
         match self {
             Self::Devices => "No device is connected or has a session.",
@@ -267,7 +266,7 @@ fn about_link(link: &LinkView, now: u64) -> String {
     out + &wrapped(&format!("{} for it.", counted(link.waiting, "message waits", "messages wait")), 0)
 }
 
-/// What the key d, or r, does to a line, and the question before it.
+/// The action of the key `d` or `r` on a row, and its confirmation prompt.
 pub fn action(snapshot: &Snapshot, subject: &str, key: char) -> Option<(TopAction, String)> {
     let shown = plain(subject, 40);
     match (&snapshot.list, key) {

@@ -1,4 +1,4 @@
-//! Asks the gateway on a thread of its own, so that keys are heard while it is slow or far away.
+//! Sends requests on its own thread, so that keys are handled while the gateway is slow or remote.
 //!
 //! Bound: [`REQUESTS_MAX`].
 
@@ -7,13 +7,11 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use super::app::{Subject, TopAction};
 use super::screen::{Snapshot, SnapshotQuery, Source};
 
-/// Errands that wait.
+/// Requests that may wait.
 const REQUESTS_MAX: usize = 8;
 
-/// What is asked.
 #[derive(Clone, Debug)]
 pub enum TopRequest {
-    /// Another look.
     Refresh(SnapshotQuery),
     /// All that is known of one of them.
     Details(Subject),
@@ -26,13 +24,12 @@ pub enum TopRequest {
 pub enum TopResponse {
     /// What was seen, or why nothing was.
     Refresh(anyhow::Result<Box<Snapshot>>),
-    /// To be read.
+    /// Text for the details view.
     Details(String),
-    /// A sentence.
+    /// The result of an action.
     Done(String),
 }
 
-/// The thread.
 #[derive(Debug)]
 pub struct Worker {
     requests: SyncSender<TopRequest>,

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tidegate_admin::fleet::Reporter;
-use tidegate_admin::fleet::notify::tell;
+use tidegate_admin::fleet::notify::publish_reports;
 use tidegate_admin::request::Requester;
 use tidegate_bridge::config::LinkConfig;
 use tidegate_bridge::io::port::PortRequests;
@@ -17,7 +17,7 @@ use tokio::task::JoinHandle;
 
 /// Orders that may wait for the background thread.
 const ORDERS_MAX: usize = 4;
-/// A link that tells its upstream how the gateway is waits so long for the first report.
+/// How long a link that sends fleet reports waits for the first one before it connects.
 const FIRST_REPORT_MAX: Duration = Duration::from_secs(2);
 /// A central broker from which nothing comes for so long has sent all that waited there.
 const SILENCE_MIN: Duration = Duration::from_secs(9);
@@ -52,7 +52,7 @@ impl Links {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Arc<LinkStatus>>> {
-        // Nobody panics while the list is half changed.
+        // No code panics while the list is half changed.
         self.statuses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -101,8 +101,8 @@ impl Links {
         self.is_at_home(name) && own.is_some_and(|link| link.silence() >= SILENCE_MIN)
     }
 
-    /// Ends links, and waits until they have said goodbye. `for_good`: the central brokers of these are to
-    /// forget them.
+    /// Ends links and waits until they have disconnected. Those in `for_good` also end their session at the
+    /// central broker.
     pub async fn end(&self, names: Vec<String>, for_good: &[String]) {
         for status in self.all().iter().filter(|status| for_good.contains(&status.snapshot().name)) {
             status.end_for_good();
@@ -139,11 +139,11 @@ impl Running {
             let Some(reporter) = reporter else { return link.await };
             let (first, reported) = oneshot::channel();
             let link = async {
-                // The upstream hears how the gateway is before it gets the backlog.
+                // The central broker gets the health report before the backlog.
                 let _first_report = tokio::time::timeout(FIRST_REPORT_MAX, reported).await;
                 link.await;
             };
-            tokio::join!(tell(broker, status, reporter, first, stopped), link);
+            tokio::join!(publish_reports(broker, status, reporter, first, stopped), link);
         });
         Self { name, stop, task }
     }
@@ -185,7 +185,6 @@ pub async fn serve(
                 let (over, others) = running.into_iter().partition(|link| names.contains(&link.name));
                 running = others;
                 end(over).await;
-                // The asker may have given up.
                 let _ = ended.send(());
             }
             None => return end(running).await,

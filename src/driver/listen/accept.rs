@@ -24,7 +24,6 @@ use crate::transport::tls::{Certificates, ListenerCertificates};
 pub struct Listeners {
     /// Those that need no handshake.
     pub plain: Vec<PlainListener>,
-    /// Those that do.
     pub with_handshake: Vec<HandshakeListener>,
     /// What they show to clients.
     pub certificates: Certificates,

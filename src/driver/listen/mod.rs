@@ -1,4 +1,8 @@
 //! Listening sockets, and accepting from them.
+//!
+//! An address that the machine does not have yet is bound at once with `IP_FREEBIND`, so nothing has to poll
+//! for it. That option is used only after the ordinary bind has reported the address missing. Accepting is
+//! bounded by `accept_rate` and by the connection limits of [`Gate`].
 
 pub(crate) mod accept;
 mod accept_rate;
@@ -28,7 +32,7 @@ use accept_rate::AcceptRate;
 const BACKLOG: i32 = 1024;
 /// Pause after `accept` failed for want of descriptors or memory.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// Between two looks for the folder of a Unix socket.
+/// How often the folder of a Unix socket is polled until it exists.
 const FOLDER_PAUSE: Duration = Duration::from_secs(1);
 /// Silence after which the kernel starts to probe a peer, for clients without an MQTT keep-alive.
 const TCP_KEEPALIVE_IDLE: Duration = Duration::from_secs(120);
@@ -69,11 +73,9 @@ pub enum UnixSocketError {
 /// A bound socket that no event loop knows yet.
 #[derive(Debug)]
 pub enum Bound {
-    /// TCP.
     Tcp(std::net::TcpListener),
     /// TCP on both addresses of `localhost`.
     Pair(std::net::TcpListener, std::net::TcpListener),
-    /// A Unix socket.
     Unix(std::os::unix::net::UnixListener),
     /// A Unix socket whose folder does not exist yet.
     Awaited(Box<Listener>),
@@ -92,8 +94,7 @@ pub fn bind(listener: &Listener) -> Result<Option<Bound>, ListenError> {
             error,
         }),
         Endpoint::Path(path) if path.parent().is_some_and(|folder| !folder.exists()) => {
-            // Folders below /run are gone after each boot, until the program that they belong to makes them
-            // again.
+            // Folders below /run vanish at each boot until their owner creates them again.
             warn!(
                 url = listener.url,
                 "{}: the listener serves as soon as it comes, the others serve now",
@@ -183,7 +184,7 @@ fn open(addr: SocketAddr, ipv6_only: bool, is_awaited: bool) -> io::Result<std::
     Ok(socket.into())
 }
 
-/// Replaces a socket on which nobody answers.
+/// Replaces a stale socket.
 fn bind_unix(path: &Path, listener: &Listener) -> Result<std::os::unix::net::UnixListener, UnixSocketError> {
     if let Some(what) = rights::not_a_socket(path) {
         return Err(UnixSocketError::NotASocket(what));
@@ -207,7 +208,7 @@ fn bind_unix(path: &Path, listener: &Listener) -> Result<std::os::unix::net::Uni
         }
     })?;
     if let Some(mode) = listener.mode {
-        // Before anybody can connect: nobody can until the socket listens.
+        // No client can connect before the socket listens.
         fs::set_permissions(path, fs::Permissions::from_mode(mode)).map_err(UnixSocketError::Permissions)?;
     }
     socket.listen(BACKLOG)?;
@@ -234,7 +235,7 @@ async fn bind_later(path: &Path, listener: &Listener) -> UnixListener {
 }
 
 #[derive(Debug)]
-enum Socketed {
+enum ListenSocket {
     Tcp(TcpListener),
     Pair(TcpListener, TcpListener),
     Unix(UnixListener),
@@ -244,11 +245,11 @@ enum Socketed {
 /// A listening socket of this thread's event loop.
 #[derive(Debug)]
 pub struct Listening {
-    socket: Socketed,
-    pace: AcceptRate,
+    socket: ListenSocket,
+    rate: AcceptRate,
     started: Instant,
     gate: Arc<Gate>,
-    /// `accept` failed the last time: it was told already.
+    /// The last `accept` failed, which was logged.
     failing: bool,
 }
 
@@ -259,28 +260,28 @@ impl Listening {
     /// When the system refuses.
     pub fn new(bound: Bound, rate_max: Option<u32>, gate: Arc<Gate>) -> io::Result<Self> {
         let socket = match bound {
-            Bound::Tcp(listener) => Socketed::Tcp(TcpListener::from_std(listener)?),
+            Bound::Tcp(listener) => ListenSocket::Tcp(TcpListener::from_std(listener)?),
             Bound::Pair(first, second) => {
-                Socketed::Pair(TcpListener::from_std(first)?, TcpListener::from_std(second)?)
+                ListenSocket::Pair(TcpListener::from_std(first)?, TcpListener::from_std(second)?)
             }
-            Bound::Unix(listener) => Socketed::Unix(UnixListener::from_std(listener)?),
-            Bound::Awaited(listener) => Socketed::Awaited(listener),
+            Bound::Unix(listener) => ListenSocket::Unix(UnixListener::from_std(listener)?),
+            Bound::Awaited(listener) => ListenSocket::Awaited(listener),
         };
-        Ok(Self { socket, pace: AcceptRate::new(rate_max), started: Instant::now(), gate, failing: false })
+        Ok(Self { socket, rate: AcceptRate::new(rate_max), started: Instant::now(), gate, failing: false })
     }
 
     /// The next connection, at the listener's pace.
     pub async fn next(&mut self) -> (Stream, PeerAddress) {
-        if let Socketed::Awaited(listener) = &self.socket
+        if let ListenSocket::Awaited(listener) = &self.socket
             && let Endpoint::Path(path) = &listener.endpoint
         {
-            self.socket = Socketed::Unix(bind_later(path, listener).await);
+            self.socket = ListenSocket::Unix(bind_later(path, listener).await);
         }
         loop {
             match self.accept().await {
                 Ok((stream, from)) => {
                     self.failing = false;
-                    self.keep_pace().await;
+                    self.limit_rate().await;
                     return (stream, from);
                 }
                 Err(error) if concerns_one_connection(&error) => {
@@ -299,23 +300,23 @@ impl Listening {
 
     async fn accept(&self) -> io::Result<(Stream, PeerAddress)> {
         let (stream, from) = match &self.socket {
-            Socketed::Tcp(listener) => listener.accept().await?,
-            Socketed::Pair(first, second) => tokio::select! {
+            ListenSocket::Tcp(listener) => listener.accept().await?,
+            ListenSocket::Pair(first, second) => tokio::select! {
                 accepted = first.accept() => accepted?,
                 accepted = second.accept() => accepted?,
             },
-            Socketed::Unix(listener) => {
+            ListenSocket::Unix(listener) => {
                 return Ok((Stream::Unix(listener.accept().await?.0), PeerAddress::Local));
             }
             // `next` has bound it.
-            Socketed::Awaited(_) => return Err(io::ErrorKind::NotConnected.into()),
+            ListenSocket::Awaited(_) => return Err(io::ErrorKind::NotConnected.into()),
         };
         Ok((Stream::Tcp(stream), PeerAddress::Ip(from)))
     }
 
-    async fn keep_pace(&mut self) {
+    async fn limit_rate(&mut self) {
         let now = Mono(self.started.elapsed().as_micros() as u64);
-        if let Some(at) = self.pace.next(now) {
+        if let Some(at) = self.rate.next(now) {
             count(&self.gate.refusals.accept_delayed);
             tokio::time::sleep(Duration::from_micros(at.0 - now.0)).await;
         }

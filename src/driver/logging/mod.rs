@@ -1,8 +1,7 @@
 //! Log output: structured lines on standard error, for a terminal, the journal or a collector.
 //!
-//! Lines are handed to a thread of their own through a queue of [`LINES_WAITING_MAX`]; when whoever reads
-//! standard error stalls, the broker does not: lines are dropped, counted, and the next line that finds room
-//! is preceded by their number.
+//! Lines go to their own thread through a queue of [`LINES_WAITING_MAX`]. A stalled reader of standard error
+//! never stalls the broker: lines are dropped and counted, and the count is logged when there is room again.
 
 mod last_lines;
 
@@ -38,7 +37,7 @@ pub enum LogError {
         place: &'static str,
         /// As they were written.
         directives: String,
-        /// What is wrong.
+        /// Why they do not parse.
         reason: DirectiveError,
     },
     /// A process has one log.
@@ -219,7 +218,7 @@ fn lines(target: impl Write + Send + 'static, format: LogFormat) -> (Lines, LogG
     (Lines { queue, dropped, reported: Arc::default(), format }, guard)
 }
 
-/// Writes one line, with its target as people know it: `tidegate::store`, not `tidegate_store`.
+/// Writes one line, with the documented target: `tidegate::store`, not `tidegate_store`.
 struct LineWriter {
     queue: NonBlocking,
     /// Ends with the [`CRATE_PREFIX`] of the target. `None`: the target is not ours.

@@ -1,8 +1,7 @@
-//! Who is let in: bounds on connections before anything is known about their client, and counts of those
-//! rejected.
+//! Admission: connection limits that apply before the client is known, and counts of rejections.
 //!
-//! Shared by the broker's thread and the one for handshakes. A connection that a bound counts holds a
-//! [`Pass`] for as long as it lives.
+//! Shared by the broker thread and the handshake thread. A connection that counts towards a limit holds a
+//! [`Pass`] for its lifetime.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -48,7 +47,6 @@ impl Refusals {
     }
 }
 
-/// One more.
 pub fn count(counter: &AtomicU64) {
     counter.fetch_add(1, Ordering::Relaxed);
 }
@@ -73,17 +71,15 @@ pub struct Gate {
 /// The bound that is reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Full {
-    /// Of a listener.
     #[error("there are {0} connections to this listener, as many as its connections_max allows")]
     Listener(u32),
-    /// Of an address.
     #[error(
         "there are {0} connections from its address, as many as limits.connections_per_address_max allows"
     )]
     Address(u32),
 }
 
-/// A place that a connection holds.
+/// Counts one connection towards the limits until it is dropped.
 #[derive(Debug)]
 pub struct Pass {
     gate: Arc<Gate>,
@@ -104,8 +100,8 @@ impl Gate {
         }
     }
 
-    /// A place for a connection of `listener` from `address`, which is not known while a proxy has yet to
-    /// tell it. `Ok(None)`: nothing is bounded.
+    /// Admits a connection to `listener`. `address` is `None` until a proxy has reported it. `Ok(None)`: no
+    /// limit applies.
     ///
     /// # Errors
     /// A bound is reached; counted.
@@ -137,7 +133,7 @@ impl Gate {
     }
 
     fn counts(&self) -> MutexGuard<'_, Counts> {
-        // Counts are whole at every moment, whoever panicked.
+        // The counts are consistent even after a panic.
         self.counts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

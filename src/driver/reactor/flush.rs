@@ -25,8 +25,8 @@ const ROUNDS_MAX: usize = 4;
 /// Longest sleep of the timers, in milliseconds: so often they see whether the store is behind.
 const TICK_MILLIS_MAX: u64 = 1_000;
 
-/// Flushes whenever somebody asks for it. Since the request is queued behind every socket that is ready, one
-/// flush serves them all.
+/// Flushes whenever it is woken. The wake-up is queued behind every ready socket, so one flush serves them
+/// all.
 pub async fn run(reactor: Rc<Reactor>) {
     loop {
         reactor.flush.wait().await;
@@ -37,7 +37,7 @@ pub async fn run(reactor: Rc<Reactor>) {
         reactor.drained.notify_waiters();
         if goes_on {
             reactor.flush.wake();
-            // To wait for a request that is there already lets nobody else run.
+            // Awaiting a wake-up that is already pending would not yield.
             tokio::task::yield_now().await;
         }
     }
@@ -119,8 +119,8 @@ fn write(reactor: &Rc<Reactor>, hub: &mut Hub, id: ConnId, now: Now) {
     }
 }
 
-/// The window bounds everything but QoS 0 messages: those have a part of the port's places and are lost
-/// beyond it, counted; anything else that finds no place is a fault of the link.
+/// The window bounds everything but QoS 0 messages. Those get a share of the port's capacity and are dropped
+/// and counted beyond it. Any other overflow is a bug of the link.
 fn send_to_port(hub: &mut Hub, id: ConnId, events: &mpsc::Sender<ClientEvent>, event: ClientEvent, now: Now) {
     if let ClientEvent::Deliver(Delivery { id: None, message, .. }) = &event
         && events.capacity() <= events.max_capacity().saturating_sub(PORT_UNQUEUED_MAX)
@@ -152,7 +152,7 @@ fn write_socket(hub: &mut Hub, id: ConnId, half: &WriteHalf, now: Now) -> bool {
     }
 }
 
-/// The same through layers. The last thing that they write is their goodbye.
+/// The same through TLS or WebSocket. Their close frames are written last.
 fn write_layered(hub: &mut Hub, id: ConnId, half: &WriteHalf, layers: &mut Layers, now: Now) -> bool {
     loop {
         match layers.flush(half) {

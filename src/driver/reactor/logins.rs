@@ -67,7 +67,7 @@ pub async fn serve(reactor: Rc<Reactor>) {
     }
 }
 
-/// Has the password of somebody checked who is no client, as long as the answer is awaited.
+/// Checks the password of a web UI user, as long as the caller waits.
 pub async fn check_person(reactor: Rc<Reactor>, login: Login, mut reply: oneshot::Sender<Verdict>) {
     let now = reactor.now();
     let number = reactor.hub.borrow_mut().check_person(login, now.mono);
@@ -76,7 +76,6 @@ pub async fn check_person(reactor: Rc<Reactor>, login: Login, mut reply: oneshot
         let flushed = reactor.drained.notified();
         let verdict = reactor.hub.borrow_mut().take_verdict(number);
         if let Some(verdict) = verdict {
-            // The asker may have given up.
             let _ = reply.send(verdict);
             return;
         }

@@ -1,4 +1,5 @@
-//! Wakes one task of the same thread. Each read wakes the flusher, and tokio's `Notify` takes three locks for that.
+//! Wakes one task of the same thread. Each read wakes the flusher, and tokio's `Notify` takes three locks for
+//! that.
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -20,7 +21,7 @@ impl TaskWaker {
         }
     }
 
-    /// Says whether it was woken, and resets that.
+    /// Returns whether it was woken, and resets that.
     pub fn take(&self) -> bool {
         self.is_woken.take()
     }

@@ -1,4 +1,4 @@
-//! Says what is known of single clients, and ends the sessions of those that will not come back.
+//! Requests about clients: lists, details, disconnecting, and ending sessions.
 
 use std::rc::Rc;
 
@@ -17,7 +17,7 @@ use tidegate_net::origin::{Origin, PeerAddress};
 
 use crate::reactor::Reactor;
 
-/// Answers one question; the answer to an act comes when that is durable.
+/// Handles one request. The end of a session is confirmed only when it is durable.
 pub fn handle(reactor: &Rc<Reactor>, request: ClientRequest, reply: Reply<ClientEnvelope>) {
     let now = reactor.now();
     reactor.hub.borrow().look_at_senders(now.mono);
@@ -36,7 +36,6 @@ pub fn handle(reactor: &Rc<Reactor>, request: ClientRequest, reply: Reply<Client
             return drop(tokio::task::spawn_local(end(Rc::clone(reactor), name, seen, reply)));
         }
     };
-    // The asker may have given up.
     let _ = reply.send(result.map(|answer| envelope(reactor, answer, now)));
 }
 
@@ -176,7 +175,7 @@ async fn end(reactor: Rc<Reactor>, name: String, seen: Option<u64>, reply: Reply
     let _ = reply.send(ended.map(|messages| envelope(&reactor, ClientResponse::Ended(messages), now)));
 }
 
-/// Ends the session of a client that is away; says how many messages go with it.
+/// Ends the session of an offline client; returns how many messages are deleted with it.
 fn end_session(broker: &mut Broker, name: &str, seen: Option<u64>, now: Now) -> Result<u64, RequestError> {
     let unknown = || RequestError::NoSession(name.to_owned());
     let session = broker.session(name).ok_or_else(unknown)?;

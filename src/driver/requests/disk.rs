@@ -1,4 +1,4 @@
-//! Tells the log how full the disk is and who fills it. Who gives way is the broker's to decide.
+//! Logs how full the disk is and which queues fill it. The broker decides what is dropped.
 
 use std::cmp::Reverse;
 use std::rc::Rc;
@@ -20,13 +20,12 @@ const SLACK_PERCENT: u8 = 3;
 const NAMED_MAX: usize = 3;
 /// Bytes of a name in a warning.
 const NAME_BYTES_MAX: usize = 48;
-/// Time between two looks.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// How often the disk level is checked.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How full it is, as last told.
+/// How full the disk is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
-    /// There is room.
     #[default]
     Well,
     /// Above [`FILLING_PERCENT`].
@@ -52,23 +51,23 @@ impl Level {
     }
 }
 
-/// Looks for ever.
+/// Logs every change of level.
 pub async fn watch(reactor: Rc<Reactor>) {
-    let (mut level, mut told, mut stalled) = (Level::Well, Level::Well, Vec::new());
+    let (mut level, mut logged, mut stalled) = (Level::Well, Level::Well, Vec::new());
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
         let hub = reactor.hub.borrow();
         let broker = hub.broker();
         let Some(room) = broker.room() else { continue };
         level = if broker.is_full() { Level::Full } else { level.next(room.percent()) };
-        if is_news(told, level) {
-            // A small disk passes several marks between two looks.
+        if is_news(logged, level) {
+            // A small disk can pass several marks between two checks.
             let passed =
-                [Level::Filling, Level::Scarce].into_iter().filter(|mark| told < *mark && *mark < level);
-            passed.chain([level]).for_each(|now| tell(broker, &room, told, now));
-            told = level;
+                [Level::Filling, Level::Scarce].into_iter().filter(|mark| logged < *mark && *mark < level);
+            passed.chain([level]).for_each(|now| log_level(broker, &room, logged, now));
+            logged = level;
         }
-        stalled = tell_stalled(&stalled, stalled_sessions(broker));
+        stalled = log_stalled(&stalled, stalled_sessions(broker));
     }
 }
 
@@ -86,7 +85,7 @@ pub fn stalled_sessions(broker: &Broker) -> Vec<StalledSession> {
     largest_of(broker.stalled_sessions()).into_iter().map(of_one).collect()
 }
 
-fn tell_stalled(before: &[StalledSession], now: Vec<StalledSession>) -> Vec<StalledSession> {
+fn log_stalled(before: &[StalledSession], now: Vec<StalledSession>) -> Vec<StalledSession> {
     let is_in =
         |list: &[StalledSession], one: &StalledSession| list.iter().any(|other| other.name == one.name);
     for problem in now.iter().filter(|one| !is_in(before, one)).map(StalledSession::problem) {
@@ -101,11 +100,11 @@ fn tell_stalled(before: &[StalledSession], now: Vec<StalledSession>) -> Vec<Stal
 }
 
 /// A full store tries again and again whether there is room, and is not full meanwhile: that is no news.
-fn is_news(told: Level, now: Level) -> bool {
-    now > told || now < told.min(Level::Scarce)
+fn is_news(logged: Level, now: Level) -> bool {
+    now > logged || now < logged.min(Level::Scarce)
 }
 
-fn tell(broker: &Broker, room: &Room, before: Level, now: Level) {
+fn log_level(broker: &Broker, room: &Room, before: Level, now: Level) {
     let (percent, used, total) = (room.percent(), bytes(room.used), bytes(room.total));
     if now < before {
         return info!(
@@ -169,7 +168,7 @@ fn as_word(client: &str) -> String {
     name
 }
 
-/// What to do about it: the largest queue whose client is away is most likely forgotten.
+/// The remedy to log. The largest queue of an offline client is most likely forgotten.
 fn remedy(broker: &Broker) -> String {
     let queues = largest_queues(broker);
     let forgotten = queues.iter().find(|queue| !queue.connected && !queue.name.starts_with('$'));
@@ -205,9 +204,9 @@ mod tests {
     #[test]
     fn a_disk_that_stays_full_is_told_once() {
         use Level::{Filling, Full, Scarce, Well};
-        let mut told = Well;
+        let mut logged = Well;
         let levels = [Filling, Full, Scarce, Full, Scarce, Full, Filling, Scarce, Well];
-        let news = levels.map(|now| is_news(told, now).then(|| told = now).is_some());
+        let news = levels.map(|now| is_news(logged, now).then(|| logged = now).is_some());
         assert_eq!(news, [true, true, false, false, false, false, true, true, true]);
     }
 }

@@ -1,5 +1,4 @@
-//! Publishes what an operator has written. It goes the way of any client's message, as that of a client which
-//! is there for it alone.
+//! Publishes an operator's message through a temporary internal client, so that it takes the ordinary path.
 
 use std::rc::Rc;
 
@@ -14,8 +13,7 @@ use tokio::sync::oneshot;
 
 use crate::reactor::Reactor;
 
-/// Publishes the message and says what became of it, when it is as safe as the gateway makes it. Ends when
-/// nobody waits for the answer.
+/// Publishes and replies with the outcome once it is acknowledged. Ends early if the caller has timed out.
 pub(super) async fn publish(
     reactor: Rc<Reactor>,
     body: PublishBody,
@@ -25,7 +23,6 @@ pub(super) async fn publish(
         outcome = published(&reactor, &body) => outcome,
         () = reply.closed() => return,
     };
-    // The asker may have given up just now.
     let _ = reply.send(outcome);
 }
 

@@ -1,4 +1,4 @@
-//! Answers what the datacenter asks through a link, at most twice a second.
+//! Answers requests that arrive from a central broker, at most two a second.
 
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -12,7 +12,7 @@ use crate::reactor::Reactor;
 /// Between two answers.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// Answers for ever. `socket`: that of the admin interface, which knows all that may be asked.
+/// Forwards each request to the admin interface on `socket`.
 pub async fn serve(reactor: Rc<Reactor>, socket: PathBuf) {
     loop {
         reactor.asked.notified().await;

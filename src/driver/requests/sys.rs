@@ -1,5 +1,5 @@
-//! Publishes the status below `$SYS/`: at an interval while somebody has subscribed to it, and at once to new
-//! subscriptions.
+//! Publishes the status below `$SYS/`: periodically while there are subscribers, and at once for a new
+//! subscription.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use super::status::Reporter;
 use crate::reactor::Reactor;
 
-/// Publishes for ever, at most every `interval` to everybody.
+/// Publishes to all subscribers at most every `interval`.
 pub async fn run(reactor: Rc<Reactor>, reporter: Rc<Reporter>, interval: Duration) {
     reactor.hub.borrow_mut().enable_sys();
     let mut topics = SysTopics::default();

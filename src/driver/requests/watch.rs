@@ -1,4 +1,4 @@
-//! Shows messages that pass to whoever watches, which topics occur most, and what is retained.
+//! Requests about messages: live traffic, topic rates and retained messages.
 
 use std::fmt::Write as _;
 use std::rc::Rc;
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tidegate_admin::request::RequestError;
 use tidegate_admin::request::messages::{
-    Kept, KeptPart, MessageRequest, Passed, RetainedQuery, Topic, WatchUpdate,
+    MessageRequest, RetainedMessage, RetainedPage, RetainedQuery, Topic, WatchUpdate, WatchedMessage,
 };
 use tidegate_broker::Broker;
 use tidegate_broker::operate::tap::{SEEN_BYTES_MAX, TappedMessage, TopicRate};
@@ -17,12 +17,12 @@ use tokio::sync::mpsc;
 use super::publish::publish;
 use crate::reactor::Reactor;
 
-/// Time between two looks at what a watcher has seen.
+/// How often a watcher's messages are collected.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Bytes of retained messages that one answer shows; one message is always shown.
 const RETAINED_BYTES_MAX: usize = 256 << 10;
 
-/// Answers one question.
+/// Handles one request.
 pub fn handle(reactor: &Rc<Reactor>, request: MessageRequest) {
     let now = reactor.now();
     let mut hub = reactor.hub.borrow_mut();
@@ -30,13 +30,12 @@ pub fn handle(reactor: &Rc<Reactor>, request: MessageRequest) {
     match request {
         MessageRequest::Topics(reply) => {
             let topics = broker.top_topics(now).map(|topics| topics.iter().map(topic).collect());
-            // The asker may have given up.
             let _ = reply.send(topics);
         }
         MessageRequest::Watch(filter, reply) => match broker.watch_messages(&filter) {
             Ok(watcher) => {
                 let (updates, receiver) = mpsc::channel(1);
-                // Whoever has given up has closed the channel.
+                // If the caller has timed out, the receiver is dropped and the task ends.
                 let _ = reply.send(Ok(receiver));
                 tokio::task::spawn_local(show(Rc::clone(reactor), watcher, updates));
             }
@@ -49,10 +48,10 @@ pub fn handle(reactor: &Rc<Reactor>, request: MessageRequest) {
     }
 }
 
-fn retained(broker: &Broker, query: &RetainedQuery, now: Now) -> Result<KeptPart, RequestError> {
+fn retained(broker: &Broker, query: &RetainedQuery, now: Now) -> Result<RetainedPage, RequestError> {
     let found = broker.look_at_retained(&query.filter, query.after.as_deref(), query.count, now);
     let found = found.map_err(RequestError::rejected)?;
-    let (mut part, mut bytes) = (KeptPart::default(), 0);
+    let (mut part, mut bytes) = (RetainedPage::default(), 0);
     let mut messages = found.messages.iter().peekable();
     while let Some(message) = messages.next() {
         part.retained.push(kept(message, broker.calendar()));
@@ -66,10 +65,10 @@ fn retained(broker: &Broker, query: &RetainedQuery, now: Now) -> Result<KeptPart
     Ok(part)
 }
 
-fn kept(message: &Message, calendar: &Calendar) -> Kept {
+fn kept(message: &Message, calendar: &Calendar) -> RetainedMessage {
     let payload = message.payload();
     let (text, hex) = shown(&payload[..payload.len().min(SEEN_BYTES_MAX)], payload.len());
-    Kept {
+    RetainedMessage {
         topic: message.topic().to_owned(),
         at: calendar.date(message.published()).0,
         expires: message.expiry_date(calendar).map(|wall| wall.0),
@@ -84,8 +83,8 @@ fn topic(rate: &TopicRate) -> Topic {
     Topic { topic: rate.topic.to_string(), per_s: rate.per_s, bytes_per_s: rate.bytes_per_s }
 }
 
-/// Hands over what the watcher has seen, until nobody takes it any more. The broker bounds what waits
-/// meanwhile.
+/// Forwards a watcher's messages until the receiver is dropped. The broker bounds what accumulates in
+/// between.
 async fn show(reactor: Rc<Reactor>, watcher: u64, updates: mpsc::Sender<WatchUpdate>) {
     loop {
         tokio::select! {
@@ -115,9 +114,9 @@ fn shown(start: &[u8], bytes: usize) -> (Option<String>, Option<String>) {
     (text, hex)
 }
 
-fn passed(seen: TappedMessage, calendar: &Calendar) -> Passed {
+fn passed(seen: TappedMessage, calendar: &Calendar) -> WatchedMessage {
     let (text, hex) = shown(&seen.start, seen.bytes);
-    Passed {
+    WatchedMessage {
         at: calendar.date(seen.at).0,
         topic: seen.topic.into(),
         client: seen.client.map(|client| client.to_string()),

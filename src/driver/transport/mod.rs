@@ -54,7 +54,7 @@ pub struct Layers {
 pub struct Decoded<'a> {
     /// Its bytes; may be empty.
     pub bytes: &'a [u8],
-    /// Nothing follows: the peer said goodbye, or broke the rules of a layer.
+    /// The peer has closed, or violated the protocol of a layer.
     pub over: bool,
 }
 
@@ -79,8 +79,8 @@ impl Layers {
         let (bytes, over) = match &mut self.tls {
             Some(tls) => {
                 plain.clear();
-                let heard = tls.receive(wire, plain, &mut self.out);
-                (&mut plain[..], !matches!(heard, Ok(TlsEvent::Open)))
+                let event = tls.receive(wire, plain, &mut self.out);
+                (&mut plain[..], !matches!(event, Ok(TlsEvent::Open)))
             }
             None => (wire, false),
         };
@@ -105,7 +105,7 @@ impl Layers {
         Decoded { bytes: &bytes[..taken.payload], over: self.over }
     }
 
-    /// The peer has said goodbye, or broken the rules of a layer: nothing more is to be read.
+    /// The peer has closed, or violated the protocol of a layer: nothing more is to be read.
     #[must_use]
     pub fn is_over(&self) -> bool {
         self.over
@@ -117,8 +117,8 @@ impl Layers {
         self.written < self.out.len()
     }
 
-    /// Takes bytes of the protocol, not more than [`ENCODE_BYTES_MAX`]; says how many. To be called only
-    /// while nothing waits.
+    /// Encodes at most [`ENCODE_BYTES_MAX`] bytes and returns their count. Call it only while no output is
+    /// pending.
     pub fn encode(&mut self, output: &Output<'_>) -> usize {
         let single;
         let slices: &[IoSlice<'_>] = match output {
@@ -146,7 +146,7 @@ impl Layers {
         total
     }
 
-    /// Says goodbye in each layer's own way, once.
+    /// Queues the close frame of each layer, once.
     pub fn close(&mut self) {
         if std::mem::replace(&mut self.closed, true) {
             return;

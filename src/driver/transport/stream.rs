@@ -12,39 +12,30 @@ use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, Interest, ReadBuf};
 use tokio::net::{TcpStream, UnixStream, tcp, unix};
 
-/// A whole socket.
 #[derive(Debug)]
 pub enum Stream {
-    /// TCP.
     Tcp(TcpStream),
-    /// A Unix socket.
     Unix(UnixStream),
 }
 
 /// What is read from.
 #[derive(Debug)]
 pub enum ReadHalf {
-    /// TCP.
     Tcp(tcp::OwnedReadHalf),
-    /// A Unix socket.
     Unix(unix::OwnedReadHalf),
 }
 
 /// What is written to.
 #[derive(Debug)]
 pub enum WriteHalf {
-    /// TCP.
     Tcp(tcp::OwnedWriteHalf),
-    /// A Unix socket.
     Unix(unix::OwnedWriteHalf),
 }
 
 /// A socket between two event loops.
 #[derive(Debug)]
 pub enum Detached {
-    /// TCP.
     Tcp(std::net::TcpStream),
-    /// A Unix socket.
     Unix(std::os::unix::net::UnixStream),
 }
 
@@ -128,7 +119,7 @@ impl ReadHalf {
         }
     }
 
-    /// Reads what is there behind what `buffer` holds already, at most `bytes_max`; says how much that was.
+    /// Appends at most `bytes_max` to `buffer` and returns the count.
     pub fn poll_read_behind(
         &mut self,
         cx: &mut Context<'_>,
@@ -166,7 +157,7 @@ impl WriteHalf {
         }
     }
 
-    /// The same from several places.
+    /// The same from several buffers.
     ///
     /// # Errors
     /// `WouldBlock` when it takes nothing now.
@@ -191,7 +182,7 @@ impl WriteHalf {
 
     /// Ends one direction or both.
     pub fn shutdown(&self, how: Shutdown) {
-        // A peer that is gone needs no telling.
+        // An error means that the peer has disconnected.
         let _ = SockRef::from(self).shutdown(how);
     }
 }

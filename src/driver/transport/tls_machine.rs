@@ -25,24 +25,24 @@ pub struct TlsMachine {
     connection: UnbufferedServerConnection,
     /// The start of a message whose end has not come.
     incoming: Vec<u8>,
-    /// Goodbye was said, or the peer broke the rules: nothing more is heard or said.
+    /// Closed, or failed: nothing more is read or written.
     over: bool,
 }
 
-/// What a peer that broke no rule has said.
+/// The state after valid input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TlsEvent {
     /// There may be more to come.
     Open,
-    /// Goodbye.
+    /// The peer has sent close_notify.
     Closed,
 }
 
 impl TlsMachine {
-    /// Waits for a client's first message.
+    /// Waits for a ClientHello.
     ///
     /// # Errors
-    /// When the configuration serves nobody.
+    /// When rustls rejects the configuration.
     pub fn new(config: Arc<ServerConfig>) -> Result<Self, Error> {
         Ok(Self { connection: UnbufferedServerConnection::new(config)?, incoming: Vec::new(), over: false })
     }
@@ -59,11 +59,10 @@ impl TlsMachine {
         self.connection.peer_certificates()
     }
 
-    /// Takes what was read. What it says goes to the end of `plain`, what must be answered to the end of
-    /// `out`.
+    /// Decrypts `wire` to the end of `plain`, and appends handshake output to `out`.
     ///
     /// # Errors
-    /// The peer broke the rules; what it said before counts, and the alert for it is in `out`.
+    /// On a protocol violation. Plaintext before it is valid, and the alert is in `out`.
     pub fn receive(
         &mut self,
         wire: &mut [u8],
@@ -75,23 +74,23 @@ impl TlsMachine {
         }
         let waiting = std::mem::take(&mut self.incoming);
         if waiting.is_empty() {
-            let (used, heard) = self.run(wire, plain, out, |_, _| {});
-            return self.keep(&wire[used..], heard);
+            let (used, event) = self.run(wire, plain, out, |_, _| {});
+            return self.keep(&wire[used..], event);
         }
         let mut all = waiting;
         all.extend_from_slice(wire);
-        let (used, heard) = self.run(&mut all, plain, out, |_, _| {});
-        self.keep(&all[used..], heard)
+        let (used, event) = self.run(&mut all, plain, out, |_, _| {});
+        self.keep(&all[used..], event)
     }
 
-    /// Encrypts to the end of `out`; nothing more is said once it is over.
+    /// Encrypts to the end of `out`. Does nothing once closed.
     pub fn send(&mut self, bytes: &[u8], out: &mut Vec<u8>) {
         self.write(out, |traffic, out| {
             append(out, bytes.len() + RECORD_EXTRA_BYTES, |room| traffic.encrypt(bytes, room));
         });
     }
 
-    /// Says goodbye, once.
+    /// Queues close_notify, once.
     pub fn close(&mut self, out: &mut Vec<u8>) {
         self.write(out, |traffic, out| {
             append(out, RECORD_EXTRA_BYTES, |room| traffic.queue_close_notify(room));
@@ -109,26 +108,26 @@ impl TlsMachine {
         }
         // Whatever was whole in there has been taken, so this reads nothing.
         let mut incoming = std::mem::take(&mut self.incoming);
-        let (used, heard) = self.run(&mut incoming, &mut Vec::new(), out, say);
+        let (used, event) = self.run(&mut incoming, &mut Vec::new(), out, say);
         incoming.drain(..used);
         self.incoming = incoming;
-        self.over = heard.is_err();
+        self.over = event.is_err();
     }
 
-    fn keep(&mut self, rest: &[u8], heard: Result<TlsEvent, Error>) -> Result<TlsEvent, Error> {
-        let heard = match rest.len() {
-            0..=INCOMING_BYTES_MAX => heard,
+    fn keep(&mut self, rest: &[u8], event: Result<TlsEvent, Error>) -> Result<TlsEvent, Error> {
+        let event = match rest.len() {
+            0..=INCOMING_BYTES_MAX => event,
             _ => Err(Error::General(format!("a message of more than {INCOMING_BYTES_MAX} bytes"))),
         };
-        self.over = heard.is_err();
+        self.over = event.is_err();
         if !self.over {
             self.incoming = rest.to_vec();
         }
-        heard
+        event
     }
 
-    /// Takes whole messages from the front of `wire`, says how many bytes they have, and lets `say` speak
-    /// where that is allowed.
+    /// Processes the whole records at the start of `wire` and returns their length. Calls `write` if
+    /// application data may be sent.
     fn run(
         &mut self,
         wire: &mut [u8],
@@ -137,7 +136,7 @@ impl TlsMachine {
         say: impl FnOnce(&mut WriteTraffic<'_, ServerConnectionData>, &mut Vec<u8>),
     ) -> (usize, Result<TlsEvent, Error>) {
         let mut used = 0;
-        let mut heard = TlsEvent::Open;
+        let mut event = TlsEvent::Open;
         let error = loop {
             let UnbufferedStatus { mut discard, state } =
                 self.connection.process_tls_records(&mut wire[used..]);
@@ -153,10 +152,10 @@ impl TlsMachine {
                 Ok(ConnectionState::TransmitTlsData(data)) => data.done(),
                 Ok(ConnectionState::WriteTraffic(mut traffic)) => {
                     say(&mut traffic, out);
-                    return (used + discard, Ok(heard));
+                    return (used + discard, Ok(event));
                 }
-                Ok(ConnectionState::PeerClosed) => heard = TlsEvent::Closed,
-                Ok(ConnectionState::BlockedHandshake) => return (used + discard, Ok(heard)),
+                Ok(ConnectionState::PeerClosed) => event = TlsEvent::Closed,
+                Ok(ConnectionState::BlockedHandshake) => return (used + discard, Ok(event)),
                 Ok(ConnectionState::Closed) => return (used + discard, Ok(TlsEvent::Closed)),
                 // Data before the handshake is not offered.
                 Ok(_) => break Error::General("early data".to_owned()),
@@ -168,7 +167,7 @@ impl TlsMachine {
         (used, Err(error))
     }
 
-    /// What tells the peer of its fault. What it sent is not looked at again.
+    /// Encodes the pending alert without processing more input.
     fn alert(&mut self, out: &mut Vec<u8>) {
         while self.connection.wants_write() {
             match self.connection.process_tls_records(&mut []).state {
@@ -189,12 +188,12 @@ fn encode(data: &mut EncodeTlsData<'_, ServerConnectionData>, out: &mut Vec<u8>)
     append(out, 0, |room| match data.encode(room) {
         Ok(n) => Ok(n),
         Err(EncodeError::InsufficientSize(size)) => Err(size.into()),
-        // Nobody else encodes it, and here it is done once.
+        // Cannot happen: each record is encoded once, here.
         Err(EncodeError::AlreadyEncoded) => Ok(0),
     });
 }
 
-/// Adds to `out` what `write` makes in the room that it gets, or asks for.
+/// Appends what `write` produces, growing the room if it needs more.
 fn append(out: &mut Vec<u8>, room: usize, mut write: impl FnMut(&mut [u8]) -> Result<usize, EncryptError>) {
     let start = out.len();
     out.resize(start + room, 0);
@@ -203,8 +202,7 @@ fn append(out: &mut Vec<u8>, room: usize, mut write: impl FnMut(&mut [u8]) -> Re
         out.resize(start + required_size, 0);
         result = write(&mut out[start..]);
     }
-    // Keys that may not be used any longer end the connection: rustls says goodbye, and the peer misses what
-    // was not sent.
+    // Exhausted keys end the connection: rustls sends close_notify, and this data is not sent.
     out.truncate(start + result.unwrap_or(0));
 }
 
@@ -274,7 +272,7 @@ mod tests {
         }
     }
 
-    fn heard(client: &mut ClientConnection) -> Vec<u8> {
+    fn event(client: &mut ClientConnection) -> Vec<u8> {
         let mut all = Vec::new();
         // An error says that there is no more now.
         let _ = client.reader().read_to_end(&mut all);
@@ -299,7 +297,7 @@ mod tests {
                     let mut got = 0;
                     for part in out.chunks(4096) {
                         tell(&mut client, part);
-                        got += heard(&mut client).len();
+                        got += event(&mut client).len();
                     }
                     assert_eq!(got, length);
                 }
@@ -321,7 +319,7 @@ mod tests {
                 machine.send(b"meanwhile", &mut out);
                 said_back += b"meanwhile".len();
                 tell(&mut client, &out);
-                got += heard(&mut client).len();
+                got += event(&mut client).len();
             }
             assert_eq!((plain, got), (text, said_back));
         }
@@ -338,7 +336,7 @@ mod tests {
             let mut out = Vec::new();
             machine.send(b"answer", &mut out);
             tell(&mut client, &out);
-            assert_eq!(heard(&mut client), b"answer");
+            assert_eq!(event(&mut client), b"answer");
         }
     }
 
@@ -355,7 +353,7 @@ mod tests {
         machine.close(&mut out);
         client.read_tls(&mut &out[..]).unwrap();
         assert!(client.process_new_packets().unwrap().peer_has_closed());
-        assert_eq!(heard(&mut client), b"mine");
+        assert_eq!(event(&mut client), b"mine");
     }
 
     #[test]
@@ -420,10 +418,10 @@ mod tests {
             let (mut plain, mut out) = (Vec::new(), Vec::new());
             let piece = 1 + random(wire.len());
             for piece in wire.chunks_mut(piece) {
-                let heard = machine.receive(piece, &mut plain, &mut out);
+                let event = machine.receive(piece, &mut plain, &mut out);
                 machine.send(b"whatever", &mut out);
                 machine.close(&mut out);
-                if heard.is_err() {
+                if event.is_err() {
                     break;
                 }
             }

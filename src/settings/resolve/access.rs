@@ -13,7 +13,7 @@ use crate::raw::{RawAccess, RawDefault, RawJwt, RawSessions};
 
 /// Wrong passwords that one address may send in a minute, at most.
 const FAILURES_PER_MINUTE_MAX: u64 = 1_000_000;
-/// What a client is told of where it may have its answers sent, in bytes, before names are filled in.
+/// Longest Response Information in bytes, before names are filled in.
 const RESPONSE_INFORMATION_BYTES_MAX: usize = 1024;
 /// Memory that checking a password with our own parameters takes, in bytes.
 const HASH_MEMORY_BYTES_MIN: u64 = 8 << 20;

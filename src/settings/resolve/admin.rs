@@ -18,11 +18,11 @@ use crate::{AccessSettings, AdminSettings};
 const PLAIN_REMOTE: &str = "yes, passwords cross this network in plain text";
 /// Longest time between publications below `$SYS/`: a day.
 const SYS_INTERVAL_MILLIS_MAX: u64 = 86_400_000;
-/// Shortest and longest silence that is told: five minutes, six days.
+/// Range of `silent_after`: five minutes to six days.
 const SILENT_AFTER_SECS: RangeInclusive<u64> = 300..=6 * 86_400;
 /// Users that the page has changed, in the data folder.
 const PAGE_FILE: &str = "passwords";
-/// Longest name of a gateway for people, in bytes.
+/// Longest display name in bytes.
 const NAME_BYTES_MAX: usize = 200;
 
 /// What the section is checked against.
@@ -41,15 +41,15 @@ pub fn admin(
     let check = around.check;
     access.page_file = around.data_dir.join(PAGE_FILE);
     access.roles = Arc::new(roles(raw, access.password_file.is_some(), check)?);
-    let page = page(raw, around)?;
+    let web_ui = web_ui(raw, around)?;
     let interval: u64 = check.millis("admin.sys_interval", raw.sys_interval, 0..=SYS_INTERVAL_MILLIS_MAX)?;
     if let Some(name) = raw.name.as_deref().filter(|name| name.len() > NAME_BYTES_MAX) {
         return check.fail("admin.name", format!("has {} bytes, {NAME_BYTES_MAX} are the most", name.len()));
     }
     Ok(AdminSettings {
         socket: socket(raw, around)?,
-        http: page.as_ref().map(|page| page.address),
-        tls: page.and_then(|page| page.tls),
+        http: web_ui.as_ref().map(|web_ui| web_ui.address),
+        tls: web_ui.and_then(|web_ui| web_ui.tls),
         plain_remote: raw.plain_remote.is_some(),
         names: names(&raw.names, check)?,
         name: raw.name.clone().unwrap_or_default(),
@@ -115,12 +115,12 @@ fn names(raw: &[String], check: &Check<'_>) -> Result<Vec<Box<str>>, SettingsErr
 }
 
 /// Where the page is served.
-struct Page {
+struct WebUi {
     address: SocketAddr,
     tls: Option<ListenerTls>,
 }
 
-fn page(raw: &mut RawAdmin, around: &AdminContext<'_>) -> Result<Option<Page>, SettingsError> {
+fn web_ui(raw: &mut RawAdmin, around: &AdminContext<'_>) -> Result<Option<WebUi>, SettingsError> {
     let check = around.check;
     for (key, file) in [("admin.cert_file", &mut raw.cert_file), ("admin.key_file", &mut raw.key_file)] {
         if let Some(path) = file {
@@ -139,10 +139,10 @@ fn page(raw: &mut RawAdmin, around: &AdminContext<'_>) -> Result<Option<Page>, S
     }
     let (address, is_secure) = address(&raw.http, check)?;
     if is_secure {
-        return Ok(Some(Page { address, tls: Some(certificate(raw, around)?) }));
+        return Ok(Some(WebUi { address, tls: Some(certificate(raw, around)?) }));
     }
     if address.ip().is_loopback() || raw.plain_remote.is_some() {
-        return Ok(Some(Page { address, tls: None }));
+        return Ok(Some(WebUi { address, tls: None }));
     }
     check.fail(
         "admin.http",
@@ -156,7 +156,7 @@ fn page(raw: &mut RawAdmin, around: &AdminContext<'_>) -> Result<Option<Page>, S
 
 /// The address, and whether it is served with TLS.
 fn address(text: &str, check: &Check<'_>) -> Result<(SocketAddr, bool), SettingsError> {
-    // As browsers and people write it.
+    // Accepts a URL as it is copied from a browser.
     let trimmed = text.trim().trim_end_matches('/');
     let (is_secure, rest) = match trimmed.split_once("://") {
         Some(("https", rest)) => (true, rest),

@@ -52,7 +52,7 @@ pub fn backlogs(raw: &mut [RawBacklog], check: &Check<'_>) -> Result<Vec<Backlog
     Ok(files)
 }
 
-/// The place in `files` of the one that a queue names.
+/// The index in `files` of the one that a queue names.
 pub fn named(
     key: &str,
     name: Option<&str>,

@@ -1,4 +1,4 @@
-//! Whom links tell how they and the gateway are.
+//! `[fleet]`: the topics on which links report their state and the gateway's health.
 
 use std::time::Duration;
 
@@ -41,8 +41,8 @@ pub fn state(
     Ok((Some(topic.clone()).filter(|_| here), presence))
 }
 
-/// Gives the links of the bridge that tells how the gateway is their topics. Each of several central brokers
-/// hears all of it, so that one of them is enough for a look at all gateways.
+/// Sets the fleet topics on the links of the reporting bridge. Every central broker gets all reports, so any
+/// one of them shows the whole fleet.
 pub fn fleet(raw: &RawFleet, links: &mut [LinkConfig], check: &Check<'_>) -> Result<(), SettingsError> {
     let every: u64 = check.millis("fleet.every", raw.every, EVERY_MILLIS)?;
     check_topic(&raw.topic, check)?;
@@ -101,7 +101,7 @@ pub fn fleet(raw: &RawFleet, links: &mut [LinkConfig], check: &Check<'_>) -> Res
     Ok(())
 }
 
-/// What brings questions down, and what takes answers up.
+/// The rules for remote requests and their responses.
 fn asking(topic: &str, gateway: &str) -> (Rule, Rule) {
     let rule = |filter: &str, remote_prefix: String| Rule {
         filter: filter.to_owned(),

@@ -44,7 +44,7 @@ pub fn listeners(
         at.beside_others(&listener, &listeners)?;
         listeners.push(listener);
     }
-    // Whoever names ::1 has a listener of its own there.
+    // A listener configured for ::1 keeps that address for itself.
     let own: Vec<_> = listeners.iter().filter_map(Listener::addr).filter(|addr| addr.is_ipv6()).collect();
     for listener in &mut listeners {
         let port = listener.addr().map(|addr| addr.port());
@@ -167,7 +167,7 @@ fn tls(
     }))
 }
 
-/// Complaints about one listener.
+/// Builds errors about one listener.
 struct At<'a> {
     at: String,
     check: &'a Check<'a>,
@@ -237,7 +237,7 @@ impl At<'_> {
         }
     }
 
-    /// Whether clients may come in that present nothing: where nobody else could, or where it is said.
+    /// Whether anonymous clients are allowed: where no other client could log in, or where it is configured.
     fn takes_anonymous(
         &self,
         raw: &mut RawListener,

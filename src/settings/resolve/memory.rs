@@ -1,8 +1,8 @@
-//! Memory of the machine: defaults that shrink on a small one, the budget, and a warning where there is none.
+//! Fits the limits to the machine's memory, and checks the budget.
 //!
-//! The built-in defaults are made for machines with more than 1 GiB. On a smaller one those of them that need
-//! not be that large are halved, all alike, until everything together, with listeners and bridges, takes at
-//! most half of the memory; what somebody has set stays as it is.
+//! The built-in defaults are for machines with more than 1 GiB. On a smaller one the scalable defaults are
+//! halved together until everything, with listeners and bridges, takes at most half of the memory. Configured
+//! values are never changed.
 
 use tidegate_bridge::config::{LinkConfig, WRITE_BUFFER_BYTES_HIGH};
 use tidegate_model::limits::Limits;

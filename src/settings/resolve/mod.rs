@@ -1,4 +1,5 @@
-//! From the merged file to checked values. Every complaint names the key and the place that set it.
+//! From the merged file to checked values, one file for each section. Every error names the key and its
+//! source.
 
 mod access;
 mod admin;
@@ -27,7 +28,6 @@ const STATE_FOLDER_OF_ROOT: &str = "/var/lib/tidegate";
 #[cfg(test)]
 pub(crate) use listener::ANYONE_MAY_CONNECT;
 
-/// The outcome.
 pub struct Resolved {
     pub settings: Settings,
     pub warnings: Vec<String>,
@@ -67,7 +67,7 @@ pub fn resolve(
     Ok(Resolved { settings, warnings, effective: raw })
 }
 
-/// Range checks that end in an error at the key's place.
+/// Range checks whose errors name the key's source.
 struct Check<'a> {
     origins: &'a Origins,
 }

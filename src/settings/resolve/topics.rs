@@ -8,7 +8,7 @@ use super::Check;
 use crate::place::{KeySource, SettingsError};
 use crate::raw::{RawSafety, RawTopicRule};
 
-/// What `within` is when nobody says it, and between which times it lies, in milliseconds.
+/// The default and the range of `within`, in milliseconds.
 const WITHIN_MILLIS: u64 = 1_000;
 const WITHIN_MILLIS_RANGE: std::ops::RangeInclusive<u64> = 10..=60_000;
 

@@ -1,4 +1,4 @@
-//! Conditions under which a script wants to be told: `away=15m`, `full=7d`, `waiting=100000`.
+//! Alert conditions for scripts: `away=15m`, `full=7d`, `waiting=100000`.
 
 use std::str::FromStr;
 
@@ -10,10 +10,10 @@ use super::Overview;
 /// What is wrong with the text of a condition.
 const EXPECTED: &str = "expected away=15m, full=7d or waiting=100000";
 
-/// A condition.
+/// A condition of `--alert`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Alert {
-    /// A link is away for so many seconds.
+    /// A link has been offline for this many seconds.
     Away(u64),
     /// The disk is full within so many seconds, or now.
     Full(u64),

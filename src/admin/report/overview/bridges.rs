@@ -15,7 +15,7 @@ use crate::report::status::{LinkSnapshot, Status};
 pub(crate) const LATE_MILLIS: u64 = 10_000;
 /// A refusal is news for so long, though other messages are acknowledged.
 const REFUSAL_MILLIS: u64 = 600_000;
-/// Rules that have matched before are in doubt after so long without a match.
+/// Rules that have matched before are reported after this long without a match.
 const NO_MATCH_MILLIS: u64 = 3_600_000;
 /// Filters that a sentence names.
 const FILTERS_NAMED_MAX: usize = 4;
@@ -199,7 +199,8 @@ fn growing(bridge: &BridgeStatus, watch: &Watch) -> Option<Problem> {
     Some(warning("backlog_growing", &bridge.name, bridge.backlog(), text, hint))
 }
 
-/// Clients publish, and no `out` rule matches. That may be intended, unless nobody else takes the messages.
+/// Clients publish, and no `out` rule matches. That is a problem only if the messages have no other
+/// subscriber.
 fn nothing_matches(bridge: &BridgeStatus, status: &Status, facts: &Facts, watch: &Watch) -> Option<Problem> {
     let trend = watch.trends.of(bridge).filter(|_| !bridge.filters.is_empty())?;
     let (before, now) = (trend.last_match, Published::of(status));

@@ -19,11 +19,11 @@ pub(crate) const CONNECTING_MILLIS: u64 = 10_000;
 const RESTART_MILLIS: u64 = 180_000;
 /// After so long offline, a lack of progress before is forgotten.
 const STALL_KEPT_MILLIS: u64 = 120_000;
-/// What a connection counts for that began and ended between two looks.
+/// The duration assumed for a connection that began and ended between two samples.
 const ATTEMPT_MILLIS: u64 = 1000;
 /// Two readings of one moment may differ by so much.
 const ROUNDING_MILLIS: u64 = 5;
-/// Shorter times say nothing about a rate.
+/// Shortest interval for a rate.
 const RATE_MILLIS_MIN: u64 = 2000;
 /// So many messages must wait before a connection shows how fast it can be.
 const BACKLOG_MIN: u64 = 100;
@@ -32,7 +32,7 @@ const BACKLOG_MIN: u64 = 100;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Connections {
     known: BTreeMap<String, Connection>,
-    /// Uptime at the last look.
+    /// Uptime at the last sample.
     looked: Option<u64>,
     /// What the store has.
     stored: Outages,
@@ -58,7 +58,7 @@ pub(crate) struct Connection {
     pub best_per_s: f64,
     position: Position,
     reconnects: u64,
-    /// Uptime, acknowledged and waiting messages at the last look that counted for `best_per_s`.
+    /// Uptime, acknowledged and waiting messages at the last sample that counted for `best_per_s`.
     measured: (u64, u64, u64),
 }
 
@@ -82,7 +82,7 @@ impl Connections {
         }
     }
 
-    /// Takes notice of a status. Returns for how long a connection was offline since the last look.
+    /// Samples a status. Returns how long a connection was offline since the last sample.
     pub fn look(&mut self, status: &Status) -> u64 {
         let millis = status.uptime_ms.saturating_sub(self.looked.unwrap_or(0));
         self.known.retain(|name, _| status.links.iter().any(|link| link.name == *name));
@@ -115,8 +115,8 @@ impl Connections {
         }
     }
 
-    /// All were connected at the last look.
-    pub fn are_up(&self) -> bool {
+    /// All were connected at the last sample.
+    pub(crate) fn are_up(&self) -> bool {
         self.known.values().all(|known| known.offline_ms.is_none())
     }
 
@@ -126,7 +126,7 @@ impl Connections {
     }
 
     /// The row, if an outage has begun or ended. With `renew` also if one goes on.
-    pub fn take_row(&mut self, now: u64, renew: bool) -> Option<super::Row> {
+    pub(crate) fn take_row(&mut self, now: u64, renew: bool) -> Option<super::Row> {
         let offline = self.known.iter().filter(|(_, known)| !known.is_lower_bound);
         let since =
             offline.filter_map(|(name, known)| Some((name.clone(), now.saturating_sub(known.offline_ms?))));
@@ -142,7 +142,7 @@ impl Connections {
 }
 
 impl Connection {
-    /// `millis` have passed since the last look. Returns the part of them in which it was offline.
+    /// `millis` have passed since the last sample. Returns how many of them it was offline.
     fn look(&mut self, link: &LinkSnapshot, status: &Status, millis: u64) -> u64 {
         let connected_ms = link.connected_since.map(|since| now_of(status).saturating_sub(since));
         let has_reconnected = std::mem::replace(&mut self.reconnects, link.reconnects) != link.reconnects;
@@ -163,7 +163,7 @@ impl Connection {
         offline.min(millis)
     }
 
-    /// It was connected for `millis` since the last look.
+    /// It was connected for `millis` since the last sample.
     fn note_position(&mut self, link: &LinkSnapshot, uptime: u64, millis: u64) {
         let awaited = link.progress.unacknowledged.as_ref().map(|message| message.age_ms);
         let position = match awaited {

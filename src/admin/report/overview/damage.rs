@@ -21,7 +21,7 @@ pub(crate) fn problem(status: &Status) -> Option<Problem> {
     })
 }
 
-/// Messages that damage has cost; `None`: some may be lost, and nobody knows how many.
+/// Messages lost to damage; `None`: an unknown number.
 pub(crate) fn lost(status: &Status) -> Option<u64> {
     match &status.store.loss {
         Some(loss) => (loss.messages > 0 || !loss.at_least).then_some(loss.messages),

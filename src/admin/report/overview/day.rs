@@ -1,8 +1,8 @@
 //! The last 24 hours, minute by minute, for the chart.
 //!
-//! Each look adds what happened since the look before, so a short outage or peak counts with its true length.
-//! The minutes of an hour are one row of the store, which is worth no write of its own. A minute without a
-//! record stays empty: the gateway did not run, or wrote nothing afterwards.
+//! Each sample adds what happened since the previous one, so a short outage or peak counts with its true
+//! length. The minutes of an hour are one row of the store, which causes no write of its own. A minute
+//! without a record stays empty: the gateway did not run, or wrote nothing afterwards.
 //!
 //! Bound: [`MINUTES_MAX`] samples, in [`ROWS`] rows.
 
@@ -39,7 +39,7 @@ pub(crate) struct Sample {
     pub sent: u32,
 }
 
-/// See the module's text.
+/// The samples of the last 24 hours.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Day {
     /// By minutes since 1970.
@@ -121,7 +121,7 @@ impl Day {
     }
 
     /// The date was set: this process has started at `new`, not at `old`. Its minutes move along.
-    pub fn redate(&mut self, old: u64, new: u64) {
+    pub(crate) fn redate(&mut self, old: u64, new: u64) {
         let (old, new) = (old / MINUTE_MILLIS, new / MINUTE_MILLIS);
         for (minute, sample) in self.minutes.split_off(&old) {
             self.minutes.entry(minute - old + new).or_default().add(sample);

@@ -97,7 +97,8 @@ impl Evidence<'_> {
         problems.find(|problem| codes.contains(&problem.code.as_str()) && *problem.subject == *name(subject))
     }
 
-    /// The connection that has been offline for longest. One that is stuck is told as that between attempts.
+    /// The connection that has been offline longest. One that is stuck is reported as stuck, also between
+    /// attempts.
     fn offline(&self) -> Option<Finding> {
         let links = self.overview.links.iter().zip(&self.status.links);
         let is_offline = |link: &LinkView| {

@@ -1,8 +1,7 @@
-//! Thirty days in samples of an hour, each of them a row of the store: so a restart keeps the history.
+//! Thirty days of hourly samples. Each is a row of the store, so the history survives a restart.
 //!
-//! A row is worth no write of its own; whoever stores it lets it go with the next commit. The place of an
-//! hour is taken by the one thirty days later, so nothing has to be deleted. Bound: [`HOURS_MAX`] samples of
-//! 32 bytes.
+//! A row causes no write of its own; it goes with the next commit. An hour overwrites the one thirty days
+//! earlier, so nothing is deleted. Bound: [`HOURS_MAX`] samples of 32 bytes.
 
 use std::collections::VecDeque;
 
@@ -25,9 +24,9 @@ const ROW_MINUTES: u32 = 10;
 pub struct Hour {
     /// Hours since 1970.
     pub number: u32,
-    /// Minutes that were looked at.
+    /// Minutes that were sampled.
     pub minutes: u32,
-    /// Of these, those in which a link was away.
+    /// Of these, the minutes in which a link was offline.
     pub away: u32,
     /// The gateway has links.
     pub has_links: bool,
@@ -62,9 +61,9 @@ impl Hour {
         ([KEY, &place.to_be_bytes()].concat().into(), value.into())
     }
 
-    /// What a row says; `None`: it is another one, or one of a newer program.
+    /// Decodes a row; `None` if it is of another kind or of a newer version.
     #[must_use]
-    pub fn of_row(key: &[u8], value: &[u8]) -> Option<Self> {
+    pub(crate) fn of_row(key: &[u8], value: &[u8]) -> Option<Self> {
         key.strip_prefix(KEY)?;
         let (&VERSION, mut rest) = value.split_first()? else { return None };
         let mut next = || take_varint(&mut rest).and_then(|part| u32::try_from(part).ok());
@@ -96,7 +95,7 @@ impl Hour {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Hours {
     known: VecDeque<Hour>,
-    /// Worth a row.
+    /// A complete hour that is not stored yet.
     ripe: Option<Hour>,
 }
 
@@ -149,11 +148,11 @@ impl Hours {
     }
 
     /// An hour that is worth a row by now.
-    pub fn take_ripe(&mut self) -> Option<Hour> {
+    pub(crate) fn take_ripe(&mut self) -> Option<Hour> {
         self.ripe.take()
     }
 
-    /// All of them.
+    /// All hours.
     pub fn history(&self) -> History {
         let known = || self.known.iter();
         History {

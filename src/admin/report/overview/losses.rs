@@ -12,7 +12,7 @@ use crate::report::status::Status;
 /// Causes that `traffic.dropped` counts as a full queue too.
 const NO_ROOM: [DropCause; 4] =
     [DropCause::QueueFull, DropCause::DiskFull, DropCause::MemoryFull, DropCause::Qos0DiskFull];
-/// Problems that tell of a loss which no ledger has.
+/// Problems that report a loss which no ledger counts.
 const LOSSES: [&str; 4] =
     ["store_set_aside", "store_damaged", "session_stalled", "retained_deletions_missed"];
 
@@ -95,7 +95,7 @@ pub(crate) fn dropped(status: &Status) -> u64 {
     local_drops(status) + sum_of(status, |ledger| ledger.dropped.values().sum())
 }
 
-/// Since the start every message has reached whoever was to get it, or still waits.
+/// Since the start every message was delivered or still waits.
 pub(crate) fn is_flawless(overview: &Overview, status: &Status) -> bool {
     let mut dropped = status.traffic.dropped.iter().filter(|(cause, _)| *cause != "came_back");
     let mut not_taken_in =
@@ -107,7 +107,7 @@ pub(crate) fn is_flawless(overview: &Overview, status: &Status) -> bool {
         && not_taken_in.all(|count| *count == 0)
 }
 
-/// Whether anything is lost. Empty if a problem says more about it than the ledgers can.
+/// Whether anything is lost. Empty if a problem reports more than the ledgers can.
 pub(crate) fn sentence(overview: &Overview, status: &Status) -> String {
     let undelivered = undelivered(overview, status);
     if !undelivered.is_empty() {

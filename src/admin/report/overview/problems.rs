@@ -10,7 +10,7 @@ use crate::report::status::{BacklogSnapshot, Health, HealthState, LinkSnapshot, 
 
 /// Problems that are listed.
 const PROBLEMS_MAX: usize = 20;
-/// Whoever is rejected fills at most so many of them.
+/// Most problems about rejected clients.
 const REFUSED_MAX: usize = 8;
 /// A disk that is full within that time is worth a word.
 const FULL_SOON_S: u64 = 7 * 86_400;
@@ -19,7 +19,7 @@ const FULL_NOW_S: u64 = 86_400;
 /// A transaction that waits longer for its decision has been forgotten.
 const DECISION_MILLIS: u64 = 600_000;
 
-/// The worst first, at most `PROBLEMS_MAX`. `watch` has looked at the status.
+/// The worst first, at most `PROBLEMS_MAX`. `watch` must have sampled the status.
 pub fn problems(status: &Status, facts: &Facts, watch: &mut Watch) -> Vec<Problem> {
     let now = now_of(status);
     let mut found = Vec::new();
@@ -42,7 +42,7 @@ pub fn problems(status: &Status, facts: &Facts, watch: &mut Watch) -> Vec<Proble
     found.extend(silence::problems(&facts.silent, now));
     found.extend(status.links.iter().filter_map(time_unknown));
     match clock(status, facts) {
-        // Without the time nobody knows which certificates have ended.
+        // Without the date, expiry of certificates cannot be judged.
         Some(unset) => found.push(unset),
         None => found.extend(certificates::problems(&facts.certificates, now)),
     }
@@ -56,7 +56,7 @@ pub fn problems(status: &Status, facts: &Facts, watch: &mut Watch) -> Vec<Proble
     found
 }
 
-/// What `/health` says.
+/// The result of `/health`.
 #[must_use]
 pub fn health(problems: &[Problem]) -> Health {
     let grave = problems.iter().filter(|problem| problem.severity > Severity::Info);
@@ -103,7 +103,7 @@ fn disk(status: &Status, facts: &Facts, watch: &Watch) -> Option<Problem> {
     Some(problem("disk_soon", severity, text, room.to_owned()))
 }
 
-/// What waits is to be looked at.
+/// Adds a link to the queues.
 fn with_queues(problem: Problem) -> Problem {
     let action = Action { label: "See what waits".to_owned(), href: "#queues".to_owned() };
     Problem { action: Some(action), ..problem }

@@ -11,8 +11,8 @@ pub const RECENT_MILLIS: u64 = 3_600_000;
 /// A client that has not tried again for so long has given up or was a person, and makes no headline.
 const HEADLINE_MILLIS: u64 = 600_000;
 
-/// The causes by the name of their problem. What is not named here is no problem of its own: a monitor that
-/// looks whether a port is open, a full disk that has a problem already.
+/// The causes by the code of their problem. Other causes are no problem of their own, such as a port probe,
+/// or a full disk that is reported already.
 const CODES: [(&str, &[&str]); 9] = [
     (
         "login_refused",
@@ -48,7 +48,7 @@ const CODES: [(&str, &[&str]); 9] = [
 /// Problems that are over when the client is there.
 const OVER_ONCE_HERE: [&str; 3] = ["login_refused", "not_tls", "tls_failed"];
 
-/// The problem with this code tells of a client that was rejected.
+/// The problem with this code is about a rejected client.
 pub(crate) fn is_rejection(code: &str) -> bool {
     CODES.iter().any(|(known, _)| *known == code)
 }

@@ -1,7 +1,7 @@
-//! Devices that were heard regularly, and are silent now.
+//! Devices that used to send regularly and are silent now.
 //!
-//! A driver calls [`Silence::heard`] with whoever came or sent something since the last time, once a minute,
-//! and shows [`Silence::silent`]. Times are seconds of one clock that never goes back. Bound: [`KNOWN_MAX`].
+//! Once a minute the driver calls [`Silence::heard`] with the clients that connected or sent since the last
+//! call. Times are seconds of a monotonic clock. Bound: [`KNOWN_MAX`].
 
 use hashbrown::HashMap;
 use tidegate_model::text::url::encode_segment;
@@ -11,15 +11,15 @@ use super::{Action, Problem, Severity};
 
 /// Devices that are watched.
 pub const KNOWN_MAX: usize = 1000;
-/// A device must have been heard so often at about the same distance before its silence means anything.
+/// A device counts as regular after this many similar intervals.
 const REGULAR: u8 = 20;
 /// What comes sooner belongs to the same sign of life.
 const SAME_S: u32 = 30;
-/// Slack for the minute between two looks.
+/// Tolerance for the minute between two samples.
 const SLACK_S: u32 = 60;
 /// A silence lasts at least so many times as long as the usual pause.
 const PAUSES: u32 = 3;
-/// Who is silent for longer has been taken away.
+/// After this long a device counts as removed.
 const GONE_S: u32 = 7 * 86_400;
 /// More silent devices than that are one problem.
 const SINGLE_MAX: usize = 3;
@@ -29,11 +29,11 @@ struct SendPattern {
     last_s: u32,
     /// The usual pause.
     pause_s: u32,
-    /// How often in a row it was heard after about that pause.
+    /// Consecutive intervals of about that length.
     times: u8,
 }
 
-/// Who was heard when.
+/// The send pattern of each client.
 #[derive(Debug, Default)]
 pub struct Silence(HashMap<Box<str>, SendPattern>);
 
@@ -42,18 +42,18 @@ pub struct Silence(HashMap<Box<str>, SendPattern>);
 pub struct Silent {
     /// Client identifier.
     pub client: String,
-    /// For how long.
+    /// Seconds of silence.
     pub for_s: u32,
-    /// After which pause it was heard before.
+    /// Its usual interval in seconds.
     pub every_s: u32,
 }
 
 impl Silence {
-    /// These clients were heard at these times.
+    /// Records when these clients last sent.
     pub fn heard(&mut self, clients: Vec<(Box<str>, u32)>, now_s: u32) {
         self.0.retain(|_, habit| now_s.saturating_sub(habit.last_s) < GONE_S);
         if self.0.len() + clients.len() > KNOWN_MAX {
-            // Whoever was never regular makes room.
+            // Clients that were never regular are evicted.
             self.0.retain(|_, habit| habit.times >= REGULAR || now_s - habit.last_s.min(now_s) < SLACK_S);
         }
         for (client, at_s) in clients {
@@ -144,7 +144,7 @@ pub(crate) fn problems(silent: &[Silent], now: u64) -> Vec<Problem> {
     silent.iter().map(single).collect()
 }
 
-/// A usual pause, as exact as people want it.
+/// An interval, rounded for display.
 fn pause(seconds: u32) -> String {
     match seconds {
         0..90 => "minute".to_owned(),

@@ -4,7 +4,7 @@ use tidegate_model::text::messages;
 
 use super::{Problem, Severity};
 
-/// One of them.
+/// A session that fills a disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StalledSession {
     /// Its name, safe to show.

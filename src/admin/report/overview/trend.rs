@@ -15,7 +15,7 @@ use crate::report::status::Status;
 const SAMPLES_MAX: usize = 64;
 /// Time between two samples, at least.
 const SAMPLE_MILLIS_MIN: u64 = 900;
-/// Older samples say nothing about now.
+/// Older samples are discarded.
 const SAMPLE_MILLIS_MAX: u64 = 70_000;
 /// A shorter time shows no trend.
 const TREND_MILLIS_MIN: u64 = 2000;
@@ -28,7 +28,7 @@ pub(crate) const DROPS_MILLIS: u64 = 3_600_000;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Trends(BTreeMap<String, Trend>);
 
-/// One bridge.
+/// The trend of one bridge.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Trend {
     /// Uptime and backlog while the bridge has been connected.
@@ -87,7 +87,7 @@ impl Change {
     }
 
     /// When nothing waits any more if it goes on like this.
-    pub fn drain_s(self) -> Option<u64> {
+    pub(crate) fn drain_s(self) -> Option<u64> {
         (self.now < self.before).then(|| (self.now as f64 / -self.per_s()).ceil() as u64)
     }
 }
@@ -105,7 +105,7 @@ impl Trends {
         }
     }
 
-    /// `None`: the bridge was not looked at.
+    /// `None`: the bridge has no samples.
     pub fn of(&self, bridge: &BridgeStatus) -> Option<&Trend> {
         self.0.get(&bridge.name)
     }
@@ -154,8 +154,8 @@ impl Trend {
         self.drops.get(cause).copied()
     }
 
-    /// The change since the backlog last turned. One that turns again and again, as under periodic bursts, is
-    /// judged by all samples. `None`: it is too early to say.
+    /// The change since the backlog last turned. One that turns often, as under periodic bursts, is judged by
+    /// all samples. `None`: too few samples.
     pub fn change(&self) -> Option<Change> {
         let (mut turns, mut direction, mut turned_at, mut steady_from) = (0, Ordering::Equal, 0, 0);
         for (at, (before, after)) in self.samples.iter().zip(self.samples.iter().skip(1)).enumerate() {

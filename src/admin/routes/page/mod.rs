@@ -1,6 +1,6 @@
-//! The web UI: five files, and what browsers are told about them.
+//! The web UI: five files, and their security headers.
 //!
-//! Everything that is served over HTTP says that it may neither be framed nor load anything from elsewhere.
+//! Every response over TCP forbids framing and loading from other origins.
 
 use axum::Router;
 use axum::extract::Request;
@@ -23,7 +23,6 @@ const FILES: [File; 5] = [
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; \
                       form-action 'self'; frame-ancestors 'none'";
 
-/// The files.
 pub(crate) fn router() -> Router {
     FILES.into_iter().fold(Router::new(), |router, file| {
         router.route(file.0, get(async move |headers: HeaderMap| serve(file, &headers)))
@@ -39,7 +38,7 @@ fn serve((_, kind, content): File, headers: &HeaderMap) -> Response {
     (about, [(header::CONTENT_TYPE, kind)], content).into_response()
 }
 
-/// Tells browsers what the answer may do.
+/// Adds the security headers.
 pub(crate) async fn confine(request: Request, next: Next) -> Response {
     let mut response = next.run(request).await;
     let headers = response.headers_mut();

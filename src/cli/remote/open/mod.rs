@@ -1,4 +1,4 @@
-//! `tidegate open`: the way to the page for operators, without a password.
+//! `tidegate open`: prints a one-time login link for the web UI.
 
 mod lan;
 
@@ -22,7 +22,7 @@ pub struct OpenArgs {
     local: Here,
 }
 
-/// Gets a key from the running broker and says where it fits.
+/// Gets a key from the running gateway and prints the links.
 pub fn open(args: &OpenArgs) -> anyhow::Result<ExitCode> {
     let socket = args.local.socket()?;
     let answer = client::post(&socket, "/api/v1/open")?;

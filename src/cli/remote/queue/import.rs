@@ -42,7 +42,7 @@ impl CommonArgs {
         self.print(&QueueResponse::Progress(done, 0), queue_table)
     }
 
-    /// Puts some lines in, the first of which has this number; says how many messages they were.
+    /// Imports lines, the first of which has the number `first`; returns the count of messages.
     fn put(&self, queue: &str, text: &str, first: u64) -> anyhow::Result<u64> {
         let path = format!("/api/v1/queues/{}/import", encode_segment(queue));
         let body = client::post_text(&self.socket()?, &path, text).map_err(|error| match error {

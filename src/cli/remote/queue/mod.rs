@@ -217,7 +217,6 @@ impl QueueJob {
     }
 }
 
-/// `tidegate txn`.
 pub fn txn(args: &TxnArgs) -> anyhow::Result<ExitCode> {
     let common = &args.common;
     let answer = match &args.what {
@@ -270,14 +269,14 @@ impl CommonArgs {
         if is_whole_queue { self.work(path) } else { self.work_on(path, filter) }
     }
 
-    /// Asks whoever sits at the terminal. Without one, nobody can answer and nobody is asked.
+    /// Asks for confirmation on a terminal. Without a terminal the purge goes ahead.
     fn confirm_purge(&self, queue: &str, filter: &FilterArgs) -> anyhow::Result<bool> {
         if !(io::stdin().is_terminal() && io::stderr().is_terminal()) {
             return Ok(true);
         }
         let lines = self.queues_named(queue)?;
         let waiting: u64 = lines.iter().map(|line| line.messages).sum();
-        let meant = match (filter.is_all(), queue.ends_with(UNMATCHED_SUFFIX)) {
+        let scope = match (filter.is_all(), queue.ends_with(UNMATCHED_SUFFIX)) {
             (true, false) => "",
             (true, true) => "those without a rule of ",
             (false, _) => "those that fit of ",
@@ -285,15 +284,14 @@ impl CommonArgs {
         if lines.len() > 1 {
             eprint!("{}", queues(&lines));
         }
-        eprint!("Remove {meant}{waiting} messages of \"{}\" for good? [y/N] ", queue.escape_debug());
+        eprint!("Remove {scope}{waiting} messages of \"{}\" for good? [y/N] ", queue.escape_debug());
         let mut answer = String::new();
         io::stdin().read_line(&mut answer)?;
         Ok(matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes"))
     }
 
-    /// Asks again and again until everything is done that was there at the start, or no progress is made.
-    /// What comes meanwhile may come for ever: a dead letter that goes back to its bridge may be refused once
-    /// more.
+    /// Repeats the request until everything that was queued at the start is done, or progress stops. It
+    /// cannot wait for an empty queue: a dead letter moved back to its bridge may be rejected again.
     fn work(&self, path: &str) -> anyhow::Result<ExitCode> {
         let (mut sum, mut total) = (0, None);
         let mut since = Instant::now();

@@ -1,4 +1,4 @@
-//! Commands that deal with some messages of a queue: those that a condition means.
+//! Queue commands with a filter: `--where`, `--since`, `--until`.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ use crate::{EXIT_FAILURE, EXIT_USAGE, say};
 
 /// Pause when a part has not been read in time.
 const PAUSE: Duration = Duration::from_millis(50);
-/// Messages that an export asks for at a time.
+/// Messages per request of an export.
 const EXPORT_COUNT: usize = 256;
 
 /// Which messages are meant.
@@ -36,14 +36,14 @@ impl FilterArgs {
         self.selector.is_none() && self.since.is_none() && self.until.is_none()
     }
 
-    /// What cannot be understood is said before anything is asked of the broker; `false`: it was.
+    /// Checks the filter before any request is sent. Prints the error and returns `false` if it is invalid.
     pub(super) fn validate(&self) -> bool {
         let typed = Conditions {
             selector: self.selector.clone(),
             since: self.since.clone(),
             until: self.until.clone(),
         };
-        let Err(error) = typed.meant() else { return true };
+        let Err(error) = typed.parse() else { return true };
         eprintln!("tidegate: {error}");
         if let (ConditionError::Selector(error), Some(text)) = (&error, &self.selector) {
             eprintln!("{}", pointed_at(text, error.position));
@@ -58,7 +58,7 @@ impl FilterArgs {
     }
 }
 
-/// The text with a mark below the character that is meant, counted from 1.
+/// The text with a caret below the character at `position`, counted from 1.
 fn pointed_at(text: &str, position: usize) -> String {
     let shown: String = text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
     format!("  {shown}\n  {}^", " ".repeat(position.saturating_sub(1)))
@@ -76,7 +76,7 @@ fn incomplete(missing: &str) -> std::process::ExitCode {
 }
 
 impl CommonArgs {
-    /// Shows the first messages that are meant.
+    /// Shows the first matching messages.
     pub(super) fn peek_filtered(
         &self,
         queue: &str,
@@ -96,7 +96,7 @@ impl CommonArgs {
         Ok(missing.map_or(told, |missing| incomplete(&missing)))
     }
 
-    /// Moves or removes the messages that are meant.
+    /// Moves or removes the matching messages.
     pub(super) fn work_on(&self, path: &str, filter: &FilterArgs) -> anyhow::Result<std::process::ExitCode> {
         let (mut done, mut stay, mut why) = (0, 0, None);
         let path = format!("{path}{}", filter.query());
@@ -113,7 +113,7 @@ impl CommonArgs {
         }
     }
 
-    /// Writes the messages that are meant as lines of JSON.
+    /// Writes the matching messages as JSON lines.
     pub(super) fn export(&self, queue: &str, filter: &FilterArgs) -> anyhow::Result<std::process::ExitCode> {
         let (mut too_large, mut missing) = (0, None);
         let path = format!(
@@ -139,7 +139,7 @@ impl CommonArgs {
         Ok(missing.map_or(std::process::ExitCode::SUCCESS, |missing| incomplete(&missing)))
     }
 
-    /// Asks for one part after the other until everything is searched or `each` has enough.
+    /// Requests part after part until the queue is searched or `each` returns `false`.
     fn each_part(
         &self,
         path: &str,

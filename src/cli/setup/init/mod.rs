@@ -1,8 +1,7 @@
 //! `tidegate init`: five questions, and a configuration that works.
 //!
-//! Everything is written into a folder of its own first and read there as the broker would read it. Only what
-//! is good takes its place, so a question without an answer, a mistake or a full disk leaves everything as it
-//! was.
+//! All files are written to a temporary folder and loaded there as the broker would load them. Only then are
+//! they moved into place, so a missing answer, a mistake or a full disk changes nothing.
 
 mod prompt;
 
@@ -80,7 +79,6 @@ pub struct InitArgs {
     force: bool,
 }
 
-/// What the questions are about.
 #[derive(Debug, Default)]
 struct Answers {
     name: String,
@@ -88,11 +86,11 @@ struct Answers {
     devices: Option<(String, String, String)>,
     /// URL, user, password.
     bridge: Option<(String, Option<(String, String)>)>,
-    /// The devices' password was made here, so it must be told.
+    /// The devices' password was generated, so it must be printed.
     made: bool,
 }
 
-/// Asks, writes, checks, and says what comes next.
+/// Prompts, writes, checks, and prints the next steps.
 pub fn init(args: &InitArgs) -> anyhow::Result<ExitCode> {
     let folder = args.output.clone().unwrap_or_else(|| {
         if rustix::process::geteuid().is_root() { SYSTEM_FOLDER.into() } else { PathBuf::from(".") }
@@ -104,7 +102,7 @@ pub fn init(args: &InitArgs) -> anyhow::Result<ExitCode> {
     let (config, mut files) =
         imported.as_ref().map_or_else(Default::default, |i| (i.config.clone(), i.files.clone()));
     let known: DocumentMut = config.parse().context("the imported configuration")?;
-    // Asked before the questions, so that nobody answers them in vain.
+    // Checked before the prompts, so that they are not answered in vain.
     refuse_existing(
         &folder,
         files.iter().map(|file| &*file.name).chain([CONFIG_NAME, PASSWORDS, SECRET]),
@@ -138,7 +136,7 @@ pub fn init(args: &InitArgs) -> anyhow::Result<ExitCode> {
     Ok(if is_complete { ExitCode::SUCCESS } else { ExitCode::from(EXIT_INCOMPLETE) })
 }
 
-/// A file that says something is only replaced when that is wanted. The one of the package is nobody's.
+/// Without `force`, fails on an existing file that has settings. The package's own file does not count.
 fn refuse_existing<'a>(
     folder: &Path,
     names: impl Iterator<Item = &'a str>,
@@ -308,7 +306,7 @@ fn with_web_ui(config: &str) -> String {
     }
 }
 
-/// Writes all files or none. Returns what is doubtful about the configuration.
+/// Writes all files or none. Returns the warnings about the configuration.
 fn write(folder: &Path, files: &[OutFile]) -> anyhow::Result<Vec<String>> {
     let is_new = !folder.exists();
     fs::create_dir_all(folder).with_context(|| format!("the folder {} cannot be made", folder.display()))?;

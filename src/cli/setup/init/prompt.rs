@@ -1,5 +1,5 @@
-//! The questions of `tidegate init`. Somebody at a terminal is asked until the answer is good; a flag or a
-//! line of a script has one try.
+//! The prompts of `tidegate init`. On a terminal an invalid answer is asked for again; a flag or a script
+//! gets one try.
 
 use std::io::{self, BufRead, IsTerminal, Read};
 

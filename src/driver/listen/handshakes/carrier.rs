@@ -1,4 +1,4 @@
-//! What carries the bytes of a handshake: a socket, or TLS on it.
+//! The byte stream of a handshake: a socket, with or without TLS.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::transport::tls_machine::{TlsEvent, TlsMachine};
 
 /// Bytes that are read at a time. More would only wait here for what is inside.
 const READ_BYTES: usize = 2 << 10;
-/// So many of the first bytes tell what a peer speaks.
+/// Bytes that suffice to detect a peer's protocol.
 const FIRST_BYTES: usize = 16;
 
 /// A connection before its protocol begins.
@@ -20,15 +20,14 @@ pub struct Carrier {
     stream: Stream,
     tls: Option<Box<TlsMachine>>,
     /// What has arrived, inside of TLS, and was not taken.
-    heard: Vec<u8>,
-    /// What came first, before TLS is taken away.
+    received: Vec<u8>,
+    /// The first bytes on the wire, before decryption.
     first: Vec<u8>,
 }
 
 impl Carrier {
-    /// Without TLS.
     pub const fn plain(stream: Stream) -> Self {
-        Self { stream, tls: None, heard: Vec::new(), first: Vec::new() }
+        Self { stream, tls: None, received: Vec::new(), first: Vec::new() }
     }
 
     /// With TLS, once its handshake is done.
@@ -37,7 +36,7 @@ impl Carrier {
     /// Why the connection is closed.
     pub async fn secure(stream: Stream, config: Arc<ServerConfig>) -> Result<Self, Fault> {
         let tls = TlsMachine::new(config).map_err(Fault::Tls)?;
-        let mut carrier = Self { stream, tls: Some(Box::new(tls)), heard: Vec::new(), first: Vec::new() };
+        let mut carrier = Self { stream, tls: Some(Box::new(tls)), received: Vec::new(), first: Vec::new() };
         while carrier.tls.as_ref().is_some_and(|tls| tls.is_handshaking()) {
             if let Err(fault) = carrier.listen().await {
                 return Err(fault.of_tls(&carrier.first));
@@ -51,20 +50,20 @@ impl Carrier {
         self.tls.as_ref()?.peer_certificates()
     }
 
-    /// Nobody else reads along.
+    /// The stream is encrypted.
     pub const fn is_secure(&self) -> bool {
         self.tls.is_some()
     }
 
     /// What has arrived.
-    pub fn heard(&self) -> &[u8] {
-        &self.heard
+    pub fn received(&self) -> &[u8] {
+        &self.received
     }
 
-    /// Takes the first `n` bytes of it away.
+    /// Consumes the first `n` received bytes.
     pub fn take(&mut self, n: usize) {
-        self.heard.drain(..n);
-        self.heard.shrink_to_fit();
+        self.received.drain(..n);
+        self.received.shrink_to_fit();
     }
 
     /// Waits for more from the peer, and answers what belongs to TLS.
@@ -78,39 +77,39 @@ impl Carrier {
         let missing = FIRST_BYTES.saturating_sub(self.first.len()).min(read);
         self.first.extend_from_slice(&wire[..missing]);
         let Some(tls) = &mut self.tls else {
-            self.heard.extend_from_slice(wire);
+            self.received.extend_from_slice(wire);
             return if read == 0 { Err(Fault::left()) } else { Ok(()) };
         };
         let mut out = Vec::new();
-        let result = tls.receive(wire, &mut self.heard, &mut out);
+        let result = tls.receive(wire, &mut self.received, &mut out);
         let written = self.stream.write_all(&out).await;
         match result {
             Err(error) => Err(Fault::Tls(error)),
             Ok(_) if written.is_err() => Err(Fault::left()),
-            // One who says goodbye may have said something before; the end of the stream follows.
+            // Data may precede a close_notify; the end of the stream follows.
             Ok(TlsEvent::Open | TlsEvent::Closed) if read > 0 => Ok(()),
             Ok(_) => Err(Fault::left()),
         }
     }
 
-    /// Says something to the peer.
+    /// Writes to the peer.
     ///
     /// # Errors
     /// When the socket is broken.
-    pub async fn say(&mut self, bytes: &[u8]) -> Result<(), Fault> {
+    pub async fn write(&mut self, bytes: &[u8]) -> Result<(), Fault> {
         let Some(tls) = &mut self.tls else { return Ok(self.stream.write_all(bytes).await?) };
         let mut out = Vec::new();
         tls.send(bytes, &mut out);
         Ok(self.stream.write_all(&out).await?)
     }
 
-    /// Says a last word, then waits until the peer has closed too: closing a socket with unread input could
-    /// destroy the answer.
+    /// Writes a last response, then waits for the peer to close: closing a socket with unread input could
+    /// discard the response.
     ///
     /// # Errors
     /// When the socket is broken.
     pub async fn refuse(&mut self, answer: &[u8]) -> Result<(), Fault> {
-        self.say(answer).await?;
+        self.write(answer).await?;
         let mut out = Vec::new();
         if let Some(tls) = &mut self.tls {
             tls.close(&mut out);
@@ -124,6 +123,6 @@ impl Carrier {
 
     /// The socket, what is between it and the protocol, and what has arrived for the protocol.
     pub fn into_parts(self) -> (Stream, Option<Box<TlsMachine>>, Vec<u8>) {
-        (self.stream, self.tls, self.heard)
+        (self.stream, self.tls, self.received)
     }
 }

@@ -6,11 +6,11 @@ use rustls::{AlertDescription, CertificateError, Error, PeerIncompatible};
 use tidegate_model::refusals::Cause;
 use tidegate_net::detect::DetectedProtocol;
 
-/// Why a connection is not let in.
+/// Why a handshake has failed.
 #[derive(Debug)]
 pub enum Fault {
     /// The socket is broken, or the peer has left.
-    Left(String),
+    Disconnected(String),
     /// The peer broke the rules of TLS, or its certificate is not accepted.
     Tls(Error),
     /// All that is known.
@@ -19,21 +19,21 @@ pub enum Fault {
 
 impl From<io::Error> for Fault {
     fn from(error: io::Error) -> Self {
-        Self::Left(error.to_string())
+        Self::Disconnected(error.to_string())
     }
 }
 
 impl Fault {
     /// The peer has closed its side.
     pub fn left() -> Self {
-        Self::Left("the peer left in the middle of the handshake".to_owned())
+        Self::Disconnected("the peer left in the middle of the handshake".to_owned())
     }
 
-    /// `said_nothing`: there was TLS, and nothing inside. Whoever leaves then has often not liked the
+    /// `said_nothing`: the peer closed right after the TLS handshake, which often means that it rejected the
     /// certificate.
     pub fn early(self, said_nothing: bool) -> Self {
         match self {
-            Self::Left(_) if said_nothing => {
+            Self::Disconnected(_) if said_nothing => {
                 Self::Known(Cause::TlsLeft, "right behind the TLS handshake".to_owned())
             }
             fault => fault,
@@ -51,9 +51,9 @@ impl Fault {
                 let (cause, detail) = about(error);
                 Self::Known(cause, detail)
             }
-            // Whoever says nothing at all only looks whether the port is open.
-            (Self::Left(_), None) => self,
-            (Self::Left(_), Some(_)) => {
+            // A peer that sends nothing is only probing the port.
+            (Self::Disconnected(_), None) => self,
+            (Self::Disconnected(_), Some(_)) => {
                 Self::Known(Cause::TlsLeft, "in the middle of the TLS handshake".to_owned())
             }
         }

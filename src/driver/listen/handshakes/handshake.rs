@@ -24,8 +24,8 @@ use crate::transport::{Layers, WebSocket};
 
 /// How long a peer that is refused may take to read why.
 const REFUSAL_MAX: Duration = Duration::from_secs(2);
-/// Frames longer than so many of the largest packets are refused. They would cost nothing, but nobody honest
-/// sends them; and a packet that is too large should be answered by its own protocol.
+/// Longest frame, in multiples of the largest packet. It is generous so that an oversized packet is rejected
+/// by its own protocol.
 const FRAME_PACKETS_MAX: u64 = 4;
 
 /// Longest WebSocket frame.
@@ -35,9 +35,8 @@ pub fn frame_bytes_max(limits: &Limits) -> u64 {
 
 /// A listener and its certificates.
 pub struct Parts {
-    /// Its place in the configuration.
+    /// Index in the configuration.
     pub index: u16,
-    /// Its settings.
     pub listener: Listener,
     /// There exactly where it has TLS.
     pub certificates: Option<Arc<ListenerCertificates>>,
@@ -77,12 +76,15 @@ impl Parts {
         let framed = match self.listener.transport.is_websocket() {
             true => {
                 let opened = open_websocket(&mut carrier, self.listener.path.as_deref()).await;
-                Some(opened.map_err(|fault| fault.early(carrier.is_secure() && carrier.heard().is_empty()))?)
+                Some(
+                    opened
+                        .map_err(|fault| fault.early(carrier.is_secure() && carrier.received().is_empty()))?,
+                )
             }
             false => None,
         };
         let Some(protocol) = framed.or(self.listener.protocol) else {
-            return Err(Fault::Left("no protocol was agreed on".to_owned()));
+            return Err(Fault::Disconnected("no protocol was agreed on".to_owned()));
         };
         let origin = Origin {
             peer: from,
@@ -126,10 +128,10 @@ async fn proxy_header(stream: &mut Stream) -> Result<Option<std::net::SocketAddr
 /// The WebSocket handshake; what follows it stays in the carrier.
 async fn open_websocket(carrier: &mut Carrier, path: Option<&str>) -> Result<Protocol, Fault> {
     loop {
-        match upgrade(carrier.heard(), path) {
+        match upgrade(carrier.received(), path) {
             Ok(Some(upgrade)) => {
                 carrier.take(upgrade.used);
-                carrier.say(&upgrade.response).await?;
+                carrier.write(&upgrade.response).await?;
                 return match upgrade.protocol {
                     Some(protocol) => Ok(protocol),
                     None => protocol_of_first_message(carrier).await,
@@ -147,7 +149,7 @@ async fn open_websocket(carrier: &mut Carrier, path: Option<&str>) -> Result<Pro
 
 async fn protocol_of_first_message(carrier: &mut Carrier) -> Result<Protocol, Fault> {
     loop {
-        match protocol_inside(carrier.heard()) {
+        match protocol_inside(carrier.received()) {
             Some(protocol) => return Ok(protocol),
             None => carrier.listen().await?,
         }

@@ -1,11 +1,12 @@
-//! What comes before the protocol, on a thread of its own: PROXY protocol headers, TLS handshakes, WebSocket
-//! handshakes.
+//! PROXY protocol headers, TLS handshakes and WebSocket upgrades, on their own thread.
 //!
-//! A handshake costs more than a thousand messages, and a hostile peer can make it last. So neither holds up
-//! the broker's thread: it gets a connection when the first byte of the protocol may come. The thread runs
-//! only where a listener needs it. Bounds: each handshake as a whole has the time of a login; at most
-//! `handshakes_max` are in flight, beyond which the oldest one makes room, for an honest one is short; each
-//! holds a socket, a TLS machine and a request of at most 8 KiB.
+//! A handshake costs more than a thousand messages, and a hostile peer can stall it. So the broker thread
+//! gets a connection only when the protocol's first byte may arrive. The thread runs only if a listener needs
+//! it.
+//!
+//! Bounds: a handshake must finish within the login timeout. At most `handshakes_max` are in flight; beyond
+//! that the oldest is dropped, since an honest one is short. Each holds a socket, a TLS state and a request
+//! of at most 8 KiB.
 
 mod carrier;
 mod fault;
@@ -42,11 +43,9 @@ pub const ADMITTED_MAX: usize = 64;
 /// One listener whose connections need a handshake.
 #[derive(Debug)]
 pub struct HandshakeListener {
-    /// Its place in the configuration.
+    /// Index in the configuration.
     pub index: u16,
-    /// Its settings.
     pub listener: Listener,
-    /// Its socket.
     pub bound: Bound,
     /// There exactly where it has TLS.
     pub certificates: Option<Arc<ListenerCertificates>>,
@@ -55,33 +54,29 @@ pub struct HandshakeListener {
 /// A connection that is ready for its protocol.
 #[derive(Debug)]
 pub struct Admitted {
-    /// Its socket.
     pub socket: Detached,
     /// What is between socket and protocol; `None`: nothing.
     pub layers: Option<Box<Layers>>,
     /// Bytes, inside of TLS, that came with the handshake.
     pub early: Vec<u8>,
-    /// What it speaks.
     pub protocol: Protocol,
     /// Where it comes from.
     pub origin: Origin,
-    /// Its places.
+    /// Its share of the connection limits.
     pub pass: Option<Box<Pass>>,
 }
 
-/// What the thread for handshakes tells the broker's thread.
+/// What the handshake thread sends to the broker thread.
 #[derive(Debug)]
 pub enum Arrival {
-    /// A connection.
     Admitted(Admitted),
-    /// Somebody was rejected.
     Rejected(Rejection),
 }
 
 /// Whom it has rejected, and why.
 #[derive(Debug)]
 pub struct Rejection {
-    /// In one word.
+    /// The category.
     pub cause: Cause,
     /// What fits into the cause's sentence.
     pub detail: String,
@@ -147,7 +142,7 @@ async fn accept(shared: Rc<Handshakes>, listener: HandshakeListener) {
     };
     loop {
         let (stream, from) = listening.next().await;
-        // What a proxy will tell is not known yet.
+        // Behind a proxy the address is not known yet.
         let address = match from {
             PeerAddress::Ip(address) if !parts.listener.proxy_protocol => Some(address.ip()),
             _ => None,
@@ -194,14 +189,14 @@ async fn handshake(
     let refusals = &shared.gate.refusals;
     let url = &parts.listener.url;
     match timeout(shared.handshake, parts.admit(stream, from, pass, shared.frame_bytes_max)).await {
-        // The broker's thread is gone: so is this one soon.
+        // Fails only when the process is stopping.
         Ok(Ok(admitted)) => drop(shared.arrivals.send(Arrival::Admitted(admitted)).await),
         Ok(Err(fault)) => {
             count(&refusals.handshake_failed);
             match fault {
                 Fault::Known(cause, detail) => shared.reject(cause, detail, from),
                 Fault::Tls(error) => shared.reject(Cause::Tls, error.to_string(), from),
-                Fault::Left(reason) => debug!(%from, url, reason, "handshake failed"),
+                Fault::Disconnected(reason) => debug!(%from, url, reason, "handshake failed"),
             }
         }
         Err(_) => {

@@ -1,4 +1,4 @@
-//! Carries out what operators ask of named queues, of those of links, and of prepared transactions.
+//! Requests about named queues, bridge queues and prepared transactions.
 
 mod search;
 
@@ -96,15 +96,15 @@ fn decided(outcome: TransactOutcome, xid: String) -> Result<QueueResponse, Reque
 /// Has a link try its upstream now, or all links of a bridge with several central brokers.
 fn retry(links: &[Arc<LinkStatus>], name: &str) -> Result<QueueResponse, RequestError> {
     let name = BridgeQueues::parse(name).map_or(name, |bridge| bridge.link);
-    let is_meant = |link: &&Arc<LinkStatus>| {
+    let is_named = |link: &&Arc<LinkStatus>| {
         let link = link.snapshot().name;
         link.strip_prefix(name).is_some_and(|broker| broker.is_empty() || broker.starts_with('/'))
     };
-    let meant: Vec<_> = links.iter().filter(is_meant).collect();
-    if meant.is_empty() {
+    let named: Vec<_> = links.iter().filter(is_named).collect();
+    if named.is_empty() {
         return Err(RequestError::NoBridge(name.to_owned()));
     }
-    meant.into_iter().for_each(|link| link.ask_retry());
+    named.into_iter().for_each(|link| link.ask_retry());
     Ok(QueueResponse::Done)
 }
 

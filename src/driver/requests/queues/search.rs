@@ -1,4 +1,4 @@
-//! Searches of queues: the broker reads a page at a time, and the answer waits for it.
+//! Queue searches. The broker reads one page at a time, and the reply waits for it.
 
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -20,9 +20,9 @@ use crate::reactor::Reactor;
 
 /// How often it is seen whether the page has come.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
-/// What a search says that could not look everywhere.
+/// The warning of a search that could not read every page.
 const MISSING: &str = "messages are missing here: they are in the file of a backlog that is not in use; tidegate status says why, and what to do";
-/// Looks for one answer; then the asker hears that it has to ask again.
+/// Polls for one reply. After that the caller is told to continue from the same position.
 const POLLS_MAX: u32 = 2000;
 /// After this time a peek answers with the messages that it has.
 const PEEK_TIME_MAX: Duration = Duration::from_secs(3);
@@ -31,8 +31,9 @@ const PEEK_TIME_MAX: Duration = Duration::from_secs(3);
 /// writes.
 pub(super) async fn peek(reactor: Rc<Reactor>, queue: String, count: usize, reply: Reply<QueueResponse>) {
     reactor.hub.borrow_mut().broker_mut().read_ahead(&queue);
-    let (meant, action) = (MessageFilter::default(), QueueAction::Show { whole: false });
-    let mut search = Search { queue, meant, action, count: count.min(OPERATE_MESSAGES_MAX), from: 0, end: 0 };
+    let (filter, action) = (MessageFilter::default(), QueueAction::Show { whole: false });
+    let mut search =
+        Search { queue, filter, action, count: count.min(OPERATE_MESSAGES_MAX), from: 0, end: 0 };
     let (mut seen, began) = (Vec::new(), Instant::now());
     let ended = loop {
         if search.count == 0 || began.elapsed() > PEEK_TIME_MAX {
@@ -51,13 +52,12 @@ pub(super) async fn peek(reactor: Rc<Reactor>, queue: String, count: usize, repl
                 }
                 search.count = search.count.saturating_sub(found.messages.len());
             }
-            // What was read before a file that is away is still the beginning.
+            // What was read before an unavailable file is still the head of the queue.
             Err(error) => break if seen.is_empty() { Err(error) } else { Ok(()) },
         }
     };
     let waiting =
         reactor.hub.borrow().broker().messages_in(&search.queue).unwrap_or(0).max(seen.len() as u64);
-    // The asker may have given up.
     let _ = reply.send(ended.map(|()| QueueResponse::Messages(seen, waiting)));
 }
 
@@ -74,7 +74,6 @@ pub(super) async fn search(reactor: Rc<Reactor>, search: Search, reply: Reply<Qu
             result => {
                 let found = result
                     .map(|found| QueueResponse::Found(part(&reactor, &search, found.unwrap_or_default())));
-                // The asker may have given up.
                 let _ = reply.send(found);
                 return;
             }
@@ -89,9 +88,9 @@ fn step(reactor: &Reactor, search: &Search, begun: Wall) -> Result<Option<Found>
     let calendar = reactor.calendar();
     let begun = calendar.date(begun);
     let condition = Condition {
-        selector: search.meant.selector.clone().map(|selector| selector as _),
-        since: search.meant.since.map(|since| calendar.instant(since.at(begun))),
-        until: search.meant.until.map(|until| calendar.instant(until.at(begun))),
+        selector: search.filter.selector.clone().map(|selector| selector as _),
+        since: search.filter.since.map(|since| calendar.instant(since.at(begun))),
+        until: search.filter.until.map(|until| calendar.instant(until.at(begun))),
     };
     let action = match &search.action {
         QueueAction::Show { .. } => SearchAction::Show,

@@ -1,4 +1,4 @@
-//! The parts of a status that tell of bridges, and the task that samples them between requests.
+//! The bridge figures of a status, and the task that samples them between requests.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -62,8 +62,8 @@ pub(super) fn progress(link: &LinkSnapshot, now: Now) -> LinkProgress {
     }
 }
 
-/// Shows the observer the bridges every few seconds, for ever. So the first request finds trends, and times
-/// that are exact, whoever has asked before.
+/// Samples the bridges every few seconds, so that trends and times do not depend on when a status is
+/// requested.
 pub(super) async fn sample(reactor: Rc<Reactor>, reporter: Rc<Reporter>) {
     loop {
         let status: Status =

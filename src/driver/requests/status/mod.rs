@@ -1,4 +1,6 @@
-//! Answers the admin interface's requests for a snapshot.
+//! Builds status snapshots and the overview on the broker thread.
+//!
+//! Snapshots take a bounded share of that thread's time; see [`serve`].
 
 mod bridges;
 mod events;
@@ -51,7 +53,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Between two samples of the history.
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// What the snapshot says beside what the hub and the store know.
+/// What a snapshot needs beside the hub and the store's counters.
 #[derive(Debug)]
 pub struct Reporter {
     worst_case_bytes: u64,
@@ -78,7 +80,7 @@ impl Reporter {
         self.observer.remember(&stored, date.0);
     }
 
-    /// Everything.
+    /// The full status.
     pub(crate) fn status(&self, hub: &Hub, counters: Option<&Counters>, now: Now) -> Status {
         let mut status = self.figures(hub, counters, QUEUES_LISTED_MAX, now);
         status.health = self.observer.health(&status, hub, &self.links.all());
@@ -118,7 +120,7 @@ impl Reporter {
         }
     }
 
-    /// The part of a status that takes no look at every queue and session.
+    /// The part of a status that needs no pass over all queues and sessions.
     fn of_bridges(&self, hub: &Hub, now: Now) -> Status {
         let broker = hub.broker();
         let bridges = bridges::ledgers(broker, now);
@@ -392,7 +394,7 @@ fn consumers(broker: &Broker, queue: &tidegate_broker::QueueStatus<'_>) -> u64 {
     named.map_or(queue.connected.into(), |count| count as u64)
 }
 
-/// The process's resident set; 0 where the system does not tell.
+/// The resident set of the process; 0 if unknown.
 fn rss_bytes() -> u64 {
     let pages = std::fs::read_to_string("/proc/self/statm")
         .ok()
@@ -406,9 +408,8 @@ pub fn stored_history(recovered: &Recovered) -> Vec<Row> {
     rows.map(|(_, key, value)| (key.clone(), value.clone())).collect()
 }
 
-/// Answers for ever. Snapshots take at most one part in [`PAUSE_FACTOR`] of the broker thread's time, however
-/// many ask: who asks in the pause after a snapshot shares the next one. So nobody gets a snapshot from
-/// before the question.
+/// Serves snapshots in at most one part in [`PAUSE_FACTOR`] of the broker thread's time. Requests that arrive
+/// during the pause share the next snapshot, so none gets one that is older than itself.
 pub async fn serve(
     reactor: Rc<Reactor>,
     reporter: Rc<Reporter>,
@@ -419,7 +420,6 @@ pub async fn serve(
         let (mut status, mut overview) = (None, None);
         let rest = std::iter::from_fn(|| requests.try_recv().ok());
         for (request, _slot) in std::iter::once(first).chain(rest) {
-            // The asker may have given up.
             match request {
                 StatusRequest::Status(reply) => {
                     let status = status

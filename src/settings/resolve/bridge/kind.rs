@@ -1,4 +1,4 @@
-//! What an upstream speaks, and the keys that belong to that.
+//! The protocol of a central broker, and the keys that belong to it.
 
 use tidegate_bridge::config::Rule;
 use tidegate_bridge::config::kind::Kind;
@@ -23,7 +23,7 @@ pub fn of(raw: &RawBridge, at: &str, check: &Check<'_>) -> Result<Kind, Settings
     }
 }
 
-/// The part of the broker that is meant.
+/// The virtual host of a STOMP broker.
 pub fn virtual_host(
     raw: &RawBridge,
     kind: Kind,

@@ -43,7 +43,7 @@ pub fn doubts(raw: &RawBridge, at: &str, check: &Check<'_>, warnings: &mut Vec<S
         let read: Vec<Url> = urls.iter().filter_map(|url| parse(url).ok()).collect();
         for (place, url) in read.iter().enumerate() {
             if read[..place].iter().filter(|known| is_same(known, url)).count() == 1 {
-                // A query may hold a signature that nobody else is to see.
+                // A query may hold a secret signature.
                 let shown = urls[place].split('?').next().unwrap_or_default();
                 let what = format!(
                     "{shown} is there twice and counts once: write another address in its place, or take it out"

@@ -1,4 +1,4 @@
-//! How a link leaves the plant: the proxy, the address and the interface of this machine.
+//! The route of a link: its proxy, and the local address and interface.
 
 use std::net::IpAddr;
 
@@ -13,7 +13,7 @@ use crate::resolve::Check;
 /// Longest name of a network interface in Linux, in bytes.
 const INTERFACE_BYTES_MAX: usize = 15;
 
-/// The proxy with its login. `at` is the bridge's place.
+/// The proxy with its login. `at` is the bridge's key path.
 pub fn proxy(raw: &RawBridge, at: &str, check: &Check<'_>) -> Result<Option<Proxy>, SettingsError> {
     let key = |name: &str| format!("{at}.{name}");
     let logins = [
@@ -73,7 +73,7 @@ pub fn interface(raw: &RawBridge, at: &str, check: &Check<'_>) -> Result<Option<
     Ok(Some(name.clone()))
 }
 
-/// What the TLS handshake asks for.
+/// The ALPN protocols to offer.
 pub fn alpn(raw: &RawBridge, at: &str, check: &Check<'_>) -> Result<(), SettingsError> {
     let key = format!("{at}.alpn");
     let urls = raw.url.iter().chain(&raw.urls);

@@ -61,7 +61,7 @@ pub fn links(raw: &RawBridge, at: &str, check: &Check<'_>) -> Result<Vec<LinkCon
     Ok(links)
 }
 
-/// An address that both have. Behind one web server the path tells brokers apart.
+/// An address that both links have. Behind one web server, brokers differ by their path.
 fn shared(link: &LinkConfig, other: &LinkConfig) -> Option<String> {
     let urls = |link: &LinkConfig| -> Vec<String> {
         (0..link.addresses.len()).filter_map(|at| link.url(at)).collect()
@@ -70,8 +70,7 @@ fn shared(link: &LinkConfig, other: &LinkConfig) -> Option<String> {
     urls(link).into_iter().find(|url| known.contains(url))
 }
 
-/// While a broker is away, the others take what waits for it. One with several addresses of its own needs
-/// nobody.
+/// While a broker is offline the others take its messages, unless it has several addresses of its own.
 fn stand_in(links: &mut [LinkConfig]) {
     type Place = (String, u8, Address, Option<String>);
     let place = |link: &LinkConfig| -> Place {
@@ -99,7 +98,7 @@ fn stand_in(links: &mut [LinkConfig]) {
     }
 }
 
-/// One link. `at` are the places of the bridge and of its central broker.
+/// One link. `at` are the key paths of the bridge and of its central broker.
 fn one(
     raw: &RawBridge,
     upstream: &RawUpstream,
@@ -163,7 +162,7 @@ pub fn placed_by(raw: &RawOut, at: &str, check: &Check<'_>) -> Result<(KeyLevels
     Ok((levels, masters))
 }
 
-/// The bridge as if it had one link with all addresses, for what is said of it once.
+/// The bridge as one link with all addresses, so that each warning appears once.
 pub fn as_one(links: &[LinkConfig]) -> LinkConfig {
     let mut addresses: Vec<Address> = Vec::new();
     for address in links.iter().flat_map(|link| &link.addresses) {
@@ -174,7 +173,7 @@ pub fn as_one(links: &[LinkConfig]) -> LinkConfig {
     LinkConfig { name: links[0].bridge().to_owned(), addresses, upstream: None, ..links[0].clone() }
 }
 
-/// What works and is probably not meant.
+/// Warnings about settings that work but are probably unintended.
 pub fn doubts(links: &[LinkConfig], warnings: &mut Vec<String>) {
     let Some(first) = links.first().filter(|link| link.upstream.is_some()) else { return };
     let mut doubt = |what: String| warnings.push(format!("bridge \"{}\": {what}", first.bridge()));
