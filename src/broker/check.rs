@@ -21,6 +21,11 @@ impl Broker {
         self.dispatcher.journal.trust_disk();
     }
 
+    /// See [`Journal::spend_free_commits`](crate::journal::Journal::spend_free_commits).
+    pub fn spend_free_commits(&mut self, now: tidegate_model::time::Now) {
+        self.dispatcher.journal.spend_free_commits(now.mono);
+    }
+
     /// See [`Journal::split_everywhere`](crate::journal::Journal::split_everywhere).
     pub fn split_everywhere(&mut self) {
         self.dispatcher.journal.split_everywhere();

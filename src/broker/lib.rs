@@ -20,11 +20,11 @@
 //! [`queue`] and `session`.
 //!
 //! Invariants (asserted where they could break, and checked as a whole by `check`): I1 an acknowledgement
-//! leaves only after the receipt for its batch; I2 queue cursors are in order and sequence numbers are never
-//! reused; I3 order in = order out per publisher, topic and quality of service; I4 counters equal a full
-//! scan; I5 the memory of queued messages stays within its budget, but for one message per page in flight; I7
-//! after a store error nothing leaves; I8 a QoS 2 message is durable under its identifier before it is sent,
-//! and settled before it is released.
+//! leaves only after the receipt for its batch, or after every stored queue has settled its message; I2 queue
+//! cursors are in order and sequence numbers are never reused; I3 order in = order out per publisher, topic
+//! and quality of service; I4 counters equal a full scan; I5 the memory of queued messages stays within its
+//! budget, but for one message per page in flight; I7 after a store error nothing leaves; I8 a QoS 2 message
+//! is durable under its identifier before it is sent, and settled before it is released.
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 #[cfg(any(test, feature = "simulation"))]
@@ -192,6 +192,7 @@ impl Broker {
             C::Account(account) => self.acknowledge(key, now, |d| d.account(key, &account, now)),
 
             C::Release { tag } => dispatcher.release_inbound(key, tag),
+            C::NoAutoHold => dispatcher.end_auto_hold(key),
             C::Sync { tag } => dispatcher.sync(key, tag),
             C::Consume(request) => return dispatcher.consume(key, *request, now),
             C::Cancel { tag, consumer, requeue } => dispatcher.cancel(key, tag, consumer, requeue, now),
@@ -251,11 +252,11 @@ impl Broker {
             Phase::Stopping => self.dispatcher.journal.end_hold(),
             Phase::Failed => return None,
         }
-        if self.dispatcher.journal.take_news() {
+        if self.dispatcher.journal.take_answers_due(now.mono) {
             self.resume_waiters(now);
         }
         // What is released may cause something new.
-        while self.dispatcher.journal.is_void_as_a_whole(now.mono) {
+        while self.dispatcher.journal.is_batch_cancelled() {
             self.dispatcher.discard_batch();
             self.resume_waiters(now);
         }
@@ -268,29 +269,10 @@ impl Broker {
         self.dispatcher.journal.take_hurry()
     }
 
-    /// Somebody waits for the batch being built, and it is not held.
+    /// The topic filters that cause most of the writes to the disk, each with its share in percent.
     #[must_use]
-    pub fn is_awaited(&self) -> bool {
-        self.dispatcher.journal.is_urgent()
-    }
-
-    /// A flood of `relaxed` messages gives way to publishers that wait for the disk.
-    #[must_use]
-    pub fn is_flooded(&self, now: Now) -> bool {
-        self.dispatcher.journal.is_flooded(now.mono)
-    }
-
-    /// The connection to which a flood gives way. It is the last one that has waited for the disk.
-    #[must_use]
-    #[inline]
-    pub fn right_of_way(&self, now: Now) -> Option<ConnId> {
-        self.dispatcher.sessions.get(self.dispatcher.journal.right_of_way(now.mono)?)?.conn
-    }
-
-    /// The connection that waits for the batch being built, if it is the only one that waits for the store.
-    #[must_use]
-    pub fn lone_waiter(&self) -> Option<ConnId> {
-        self.dispatcher.journal.lone_waiter()
+    pub fn write_shares(&self) -> Vec<(String, u8)> {
+        self.dispatcher.journal.write_shares()
     }
 
     /// Operations wait to be taken, and are not held.

@@ -14,7 +14,7 @@ use tidegate_broker::router::{Router, Sink};
 use tidegate_model::api::protocol::Protocol;
 use tidegate_model::api::table::{Key, SessionKey};
 use tidegate_model::api::{ConnId, SubscribeOptions};
-use tidegate_model::limits::{Durability, Limits, TOPIC_RULES_MAX, TopicRule, WHOLE_DISK};
+use tidegate_model::limits::{Durability, Hold, Limits, TOPIC_RULES_MAX, TopicRule, WHOLE_DISK};
 use tidegate_model::message::{DeliveryOptions, Message, MessageHead, Qos};
 use tidegate_model::storage::{Batch, BatchId, Op, QueueId, StoreEvent, Target};
 use tidegate_model::time::{Mono, Now, Wall};
@@ -297,7 +297,8 @@ fn commit_in_memory(bencher: Bencher<'_, '_>, messages: u64) {
 /// commit in memory.
 #[divan::bench]
 fn hub_turn_with_store(bencher: Bencher<'_, '_>) {
-    let mut hub = Hub::new(Broker::new(Limits::default(), 1), Limits::default());
+    let limits = Limits { hold: Hold::OFF, ..Limits::default() };
+    let mut hub = Hub::new(Broker::new(limits.clone(), 1), limits);
     let (publisher, subscriber) =
         (connect(&mut hub, "publisher", true), connect(&mut hub, "subscriber", false));
     subscribe(&mut hub, subscriber);

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use tidegate_broker::Broker;
 use tidegate_model::api::ConnId;
 use tidegate_model::api::protocol::Protocol;
-use tidegate_model::limits::Limits;
+use tidegate_model::limits::{Hold, Limits};
 use tidegate_model::storage::StoreEvent;
 use tidegate_model::time::{Mono, Now, Timeline, Wall};
 use tidegate_net::hub::{Hub, Output};
@@ -166,7 +166,7 @@ struct Gateway {
 
 impl Gateway {
     fn start() -> Self {
-        let limits = Limits::default();
+        let limits = Limits { hold: Hold::OFF, ..Limits::default() };
         let options = StoreOptions::new("simulated".into(), &limits);
         let media = Arc::new(SimMedia::default());
         InlineStore::create(&media, &options).unwrap();

@@ -53,8 +53,13 @@ const DOCUMENTS: [&str; 14] = [
 ];
 
 /// Defaults that a later release has changed, and why nobody who relied on the old one is worse off.
-const CHANGED_DEFAULTS: &[(&str, &str)] =
-    &[("access.hash_memory_max", "a larger bound refuses nobody who was let in before")];
+const CHANGED_DEFAULTS: &[(&str, &str)] = &[
+    ("access.hash_memory_max", "a larger bound refuses nobody who was let in before"),
+    (
+        "durability.hold",
+        "what is acknowledged is as safe as before, and a publisher keeps three quarters of its rate",
+    ),
+];
 
 /// All of it.
 pub struct Surface(BTreeSet<String>);

@@ -6,6 +6,7 @@ use crate::cast::{self, CLIENTS, GROUP_FILTER, LINK, TAKEN, TAKER};
 use crate::deeds::{self, Deed, Desk};
 use crate::random::Random;
 use crate::worker::WORKERS;
+use tidegate_model::limits::Hold;
 
 /// Days in a year, in milliseconds.
 const YEAR_MILLIS: i64 = 365 * 24 * 3_600_000;
@@ -110,7 +111,7 @@ pub enum Action {
     Restart,
     /// The same, with another `durability.hold`.
     Configure {
-        hold_millis: u32,
+        hold: Hold,
     },
     /// The same, with rules for some topics from now on.
     SetRules,
@@ -293,8 +294,8 @@ pub fn steps(seed: u64, count: usize) -> Vec<Step> {
     let theme = *random.pick(&[Theme::Devices, Theme::Queues, Theme::Queues, Theme::Both]);
     let mut list = vec![];
     if theme != Theme::Devices && random.chance(3) {
-        let hold_millis = 10 + random.below(60) as u32;
-        list.push(step(&mut random, Action::Configure { hold_millis }));
+        let hold = Hold::Millis(10 + random.below(60) as u32);
+        list.push(step(&mut random, Action::Configure { hold }));
     }
     let large = random.chance(8);
     go_on(theme, random, &mut list, count);
@@ -312,6 +313,15 @@ pub fn with_rules(mut list: Vec<Step>) -> Vec<Step> {
     let stalled = list.chunks_mut(STRETCH).skip(3).step_by(4);
     stalled.flatten().for_each(|step| step.pace = Pace::Stuck);
     list.insert(0, Step { action: Action::SetRules, pace: Pace::Swift, rounds: 1, seed: 1 });
+    list
+}
+
+/// The same steps with `durability.hold = "auto"`, unless they set another hold.
+pub fn with_auto_hold(mut list: Vec<Step>) -> Vec<Step> {
+    list.insert(
+        0,
+        Step { action: Action::Configure { hold: Hold::Auto }, pace: Pace::Swift, rounds: 1, seed: 1 },
+    );
     list
 }
 

@@ -10,7 +10,7 @@ use tidegate_model::api::{
     ClientCommand, ClientEvent, ConnId, ConnectRequest, DeliveryId, PublishOutcome, PublishRequest, ReplyTag,
     SessionExpiry, SubscribeFilter, SubscribeOptions,
 };
-use tidegate_model::limits::Limits;
+use tidegate_model::limits::{Hold, Limits};
 use tidegate_model::message::{Message, MessageHead, Qos};
 use tidegate_model::time::{Mono, Now, Wall};
 use tidegate_store::StoreOptions;
@@ -47,6 +47,7 @@ impl Rig {
             store_queue_bytes_max: 64 << 10,
             store_cache_bytes: 1 << 20,
             disk_reserve_bytes: 0,
+            hold: Hold::OFF,
             ..Limits::default()
         };
         let media = Arc::new(SimMedia::default());

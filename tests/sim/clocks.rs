@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use tidegate_broker::Broker;
 use tidegate_model::api::{ClientCommand, PublishRequest, ReplyTag, SessionExpiry};
-use tidegate_model::limits::Limits;
+use tidegate_model::limits::{Hold, Limits};
 use tidegate_model::message::{Message, MessageHead, Qos};
 use tidegate_model::time::{DATE_MIN, Mono, Start, SystemDate, Timeline, Wall};
 use tidegate_store::simulation::{CutStyle, InlineStore, Sabotage, SimMedia};
@@ -79,7 +79,7 @@ struct Site {
 fn open(media: &Arc<SimMedia>, start: Start) -> (Rig, Timeline) {
     let (store, recovered) =
         InlineStore::open(media.clone(), &options(Scale::Small), Sabotage::default()).unwrap();
-    let mut broker = Broker::new(Limits::default(), start.uptime_millis);
+    let mut broker = Broker::new(Limits { hold: Hold::OFF, ..Limits::default() }, start.uptime_millis);
     let timeline = broker.resume_time(&recovered, start);
     let now = timeline.at(start.mono);
     broker.restore(recovered, now).unwrap();

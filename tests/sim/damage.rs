@@ -10,7 +10,7 @@ use tidegate_model::api::{
     ClientCommand, ClientEvent, ConnId, ConnectRequest, Delivery, PublishRequest, ReplyTag, SessionExpiry,
     SubscribeFilter, SubscribeOptions, TransactOutcome, TransactionAction, TransactionId,
 };
-use tidegate_model::limits::Limits;
+use tidegate_model::limits::{Hold, Limits};
 use tidegate_model::message::{Message, MessageHead, Qos};
 use tidegate_model::time::{Mono, Now, Wall};
 use tidegate_store::simulation::{InlineStore, Sabotage, SimMedia};
@@ -33,6 +33,7 @@ fn limits() -> Limits {
         store_queue_bytes_max: 256 << 10,
         disk_reserve_bytes: 0,
         transaction_bytes_max: 4096,
+        hold: Hold::OFF,
         ..Limits::default()
     }
 }

@@ -8,7 +8,7 @@ use tidegate_model::api::{
     ClientCommand, ClientEvent, ConnId, ConnectRequest, Delivery, PublishRequest, ReplyTag, SessionExpiry,
     SubscribeFilter, SubscribeOptions,
 };
-use tidegate_model::limits::Limits;
+use tidegate_model::limits::{Hold, Limits};
 use tidegate_model::message::{Message, MessageHead, Qos};
 use tidegate_model::storage::StoreEvent;
 use tidegate_model::time::{Mono, Now, Wall};
@@ -131,7 +131,7 @@ impl Rig {
 
 #[test]
 fn a_pass_over_a_hundred_thousand_expired_messages_reads_hardly_more_than_it_settles() {
-    let mut rig = Rig::with(Limits::default());
+    let mut rig = Rig::with(Limits { hold: Hold::OFF, ..Limits::default() });
     rig.leave_subscribed(1, "absent", "plant/#");
     rig.connect(2, "device", SessionExpiry::WithConnection);
     rig.publish(ROWS, LIFE_SECS);

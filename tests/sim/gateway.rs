@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use tidegate_broker::Broker;
-use tidegate_model::limits::{Limits, Overflow, QueueLimits, QueueRule};
+use tidegate_model::limits::{Hold, Limits, Overflow, QueueLimits, QueueRule};
 use tidegate_model::message::Message;
 use tidegate_model::storage::{PageRequest, QueueId, Recovered, RecoveredQueue, Space, StoreEvent};
 use tidegate_model::time::{Mono, Now, Start, SystemDate, Timeline};
@@ -98,8 +98,8 @@ pub fn options(scale: Scale) -> StoreOptions {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Setting {
     pub scale: Scale,
-    /// `durability.hold`.
-    pub hold_millis: u32,
+    /// `durability.hold`. `None`: `"0ms"`.
+    pub hold: Option<Hold>,
     /// Transactions are bounded as if nobody had said anything.
     pub long_transactions: bool,
     /// Some topics have rules.
@@ -191,7 +191,7 @@ impl Gateway {
         };
         let retained = retained(&recovered)?;
         let moving = moving(&recovered);
-        let mut limits = Limits { hold_millis: setting.hold_millis, ..limits(setting.scale) };
+        let mut limits = Limits { hold: setting.hold.unwrap_or(Hold::OFF), ..limits(setting.scale) };
         if setting.long_transactions {
             let usual = Limits::default();
             limits.transaction_actions_max = usual.transaction_actions_max;
@@ -214,6 +214,9 @@ impl Gateway {
         let timeline = broker.resume_time(&recovered, clocks);
         let restored = broker.restore(recovered, timeline.at(Mono(0)));
         restored.map_err(|error| NotStarted::Bad(format!("the store's rows: {error}")))?;
+        if !seed.is_multiple_of(8) {
+            broker.spend_free_commits(timeline.at(Mono(0)));
+        }
         broker.check();
         let content = content(&broker, scanned, retained, &moving);
         if setting.rules {
@@ -248,7 +251,7 @@ impl Gateway {
     }
 
     /// The store is so far behind that nothing may be read.
-    pub fn store_is_behind(&self) -> bool {
+    pub fn store_queue_is_full(&self) -> bool {
         self.store.pending_memory() > self.limits.store_queue_bytes_max
     }
 
@@ -258,6 +261,7 @@ impl Gateway {
         if let Some(batch) = self.hub.take_batch(now) {
             self.store.submit(batch);
         }
+        self.hub.set_store_backlog(self.store.pending_memory());
         if self.hub.take_hurry() {
             self.store.hurry();
         }

@@ -56,6 +56,8 @@ const FIXED: std::ops::Range<u64> = 1..201;
 const RULED: std::ops::Range<u64> = 1..31;
 /// Seeds that every run of the tests repeats with a second disk.
 const CARDED: std::ops::Range<u64> = 1..31;
+/// Seeds that every run of the tests repeats with `durability.hold = "auto"`.
+const HELD: std::ops::Range<u64> = 1..41;
 /// The first seed of a campaign that is bounded by time, unless `TIDEGATE_SIM_SEEDS` names one.
 const CAMPAIGN_FROM: u64 = 1_000_000;
 /// Seeds that a planted fault may survive.
@@ -91,11 +93,12 @@ fn all(seeds: impl Iterator<Item = (u64, Vec<Step>)> + Send, goes_on: impl Fn() 
 }
 
 /// A number, and `devices` if the seed is about those alone, `rules` if some topics have rules, `card` if
-/// there is a second disk.
+/// there is a second disk. `auto` follows if a campaign has drawn that hold.
 fn failed_once() -> impl Iterator<Item = (u64, Vec<Step>)> {
     FAILED_ONCE.lines().filter_map(|line| {
         let (number, theme) = line.split('#').next()?.trim().split_once(' ')?;
         let n = number.parse().expect("a line of seeds.txt begins with a number");
+        let (theme, is_auto) = theme.strip_suffix(" auto").map_or((theme, false), |theme| (theme, true));
         let list = if theme == "devices" {
             action::steps_about(Theme::Devices, n, STEPS)
         } else if theme == "rules" {
@@ -105,7 +108,7 @@ fn failed_once() -> impl Iterator<Item = (u64, Vec<Step>)> {
         } else {
             action::steps(n, STEPS)
         };
-        Some((n, list))
+        Some((n, if is_auto { action::with_auto_hold(list) } else { list }))
     })
 }
 
@@ -171,6 +174,19 @@ fn each_topic_keeps_what_its_rule_promises() {
     }
 }
 
+#[test]
+fn what_was_promised_is_kept_while_acknowledgements_are_held_automatically() {
+    let steps = |n| match n % 4 {
+        0 => ruled(n),
+        1 => action::steps(n, STEPS),
+        _ => action::steps_about(Theme::Devices, n, STEPS),
+    };
+    let tally = all(HELD.map(|n| (n, action::with_auto_hold(steps(n)))), || true);
+    for name in ["never written", "power cuts", "restarts", "redelivered"] {
+        assert!(tally.of(name) > 0, "the seeds bring no \"{name}\" about");
+    }
+}
+
 /// Seeds with rules: half of them about devices alone.
 fn ruled(n: u64) -> Vec<Step> {
     let about_devices = n.is_multiple_of(2);
@@ -206,7 +222,8 @@ fn carded(n: u64) -> Vec<Step> {
 }
 
 /// Only on request: see the head of the file. `TIDEGATE_SIM_RULES=1`: some topics have rules.
-/// `TIDEGATE_SIM_CARD=1`: there is a second disk.
+/// `TIDEGATE_SIM_CARD=1`: there is a second disk. Seeds that are no multiple of 5 begin with the default
+/// `durability.hold`, the others with `"0ms"`.
 #[test]
 fn campaign() {
     let range = std::env::var("TIDEGATE_SIM_SEEDS").ok().map(|text| {
@@ -227,6 +244,7 @@ fn campaign() {
         (false, true) => carded(n),
         (true, true) => card::with_card(ruled(n), n),
     };
+    let list = |n: u64| if n.is_multiple_of(5) { list(n) } else { action::with_auto_hold(list(n)) };
     all(seeds.map(|n| (n, list(n))), || until.is_none_or(|until| Instant::now() < until));
 }
 
@@ -282,6 +300,14 @@ fn the_simulation_notices_a_second_disk_that_is_not_durable_before_the_store_ref
 fn the_simulation_notices_acknowledgements_before_the_commit() {
     let sabotage = Sabotage { acknowledge_early: true, ..Sabotage::default() };
     is_noticed(Theme::Devices, Control { sabotage, ..Control::default() });
+}
+
+#[test]
+fn the_simulation_notices_broken_promises_while_acknowledgements_are_held_automatically() {
+    let devices = |n| action::with_auto_hold(action::steps_about(Theme::Devices, n, STEPS));
+    let sabotage = Sabotage { acknowledge_early: true, ..Sabotage::default() };
+    is_noticed_in(devices, Control { sabotage, ..Control::default() });
+    is_noticed_in(devices, Control { lie_every: Some(3), ..Control::default() });
 }
 
 #[test]

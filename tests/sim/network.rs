@@ -63,15 +63,8 @@ impl World {
         }
         self.gateway().tick();
         self.count_refusals();
-        // A driver that commits a lone batch itself writes first what does not wait for it.
-        let now = self.gateway().now();
-        if self.gateway().hub.is_calm(now) {
-            self.write_all()?;
-            self.gateway().submit();
-        } else {
-            self.gateway().submit();
-            self.write_all()?;
-        }
+        self.gateway().submit();
+        self.write_all()?;
         self.gateway().work(pace);
         self.watch_card();
         self.gateway().hear_store();
@@ -120,7 +113,7 @@ impl World {
         let factor = u64::from(self.setting.scale.factor());
         let most = 1 + self.random.below(READ_BYTES_MAX * factor) as usize;
         let Some(gateway) = &self.gateway else { return };
-        if gateway.store_is_behind() {
+        if gateway.store_queue_is_full() {
             return;
         }
         if peer == LINK {

@@ -15,7 +15,7 @@ use tidegate_model::api::{
     ClientCommand, ClientEvent, ConnId, ConnectRequest, ConsumeRequest, ConsumerId, Delivery, PublishOutcome,
     PublishRequest, ReplyTag, SessionExpiry,
 };
-use tidegate_model::limits::Limits;
+use tidegate_model::limits::{Hold, Limits};
 use tidegate_model::message::{Message, MessageHead, Properties, Qos};
 use tidegate_model::selector::Selector;
 use tidegate_model::storage::{PageRequest, QueueId, Recovered};
@@ -155,6 +155,7 @@ fn limits() -> Limits {
         store_queue_bytes_max: 64 << 10,
         store_cache_bytes: 1 << 20,
         disk_reserve_bytes: 0,
+        hold: Hold::OFF,
         ..Limits::default()
     }
 }

@@ -16,7 +16,9 @@ use tidegate_model::api::{
     ClientCommand, ClientEvent, ConnId, ConnectRequest, DeliveryId, PublishOutcome, PublishRequest, ReplyTag,
     SessionExpiry, SubscribeFilter, SubscribeOptions,
 };
-use tidegate_model::limits::{BacklogFile, Durability, Limits, Overflow, QueueLimits, QueueRule, TopicRule};
+use tidegate_model::limits::{
+    BacklogFile, Durability, Hold, Limits, Overflow, QueueLimits, QueueRule, TopicRule,
+};
 use tidegate_model::message::{Message, MessageHead, Qos};
 use tidegate_model::storage::StoreEvent;
 use tidegate_model::time::{Mono, Now, Wall};
@@ -141,6 +143,7 @@ fn draw_limits(random: &mut Random) -> Limits {
         store_cache_bytes: 1 << 20,
         queue_memory_bytes_max: 2 << 20,
         inflight_bytes_max: 64 << 10,
+        hold: Hold::OFF,
         ..Limits::default()
     }
 }

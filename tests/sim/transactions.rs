@@ -28,7 +28,7 @@ const ROUNDS_MAX: u32 = 2_000;
 const INPUTS_MAX: u64 = 6;
 const SETTING: Setting = Setting {
     scale: Scale::Small,
-    hold_millis: 0,
+    hold: None,
     long_transactions: true,
     rules: false,
     has_card: false,

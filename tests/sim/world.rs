@@ -404,8 +404,8 @@ impl World {
                 self.ledger.set_rules();
                 return self.restart();
             }
-            Action::Configure { hold_millis } => {
-                self.setting.hold_millis = *hold_millis;
+            Action::Configure { hold } => {
+                self.setting.hold = Some(*hold);
                 return self.restart();
             }
             _ => {}

@@ -2,7 +2,7 @@
 //! it can.
 //!
 //! Stretches with and without the flow take turns. `TIDEGATE_SOAK_BESIDE_MESSAGES` makes them long; then 99
-//! of 100 acknowledgements take at most twice as long beside the flow.
+//! of 100 acknowledgements take at most 100 ms beside the flow.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,8 +20,8 @@ const STRETCHES_LONG: usize = 10;
 const WINDOW: usize = 100;
 /// Between two messages of the other publisher.
 const PAUSE: Duration = Duration::from_millis(5);
-/// A flow as fast as it can must not make others wait longer than this many times.
-const SLOWER_MAX: f64 = 2.0;
+/// The 99th percentile of the wait beside the flow.
+const WAIT_MAX: Duration = Duration::from_millis(100);
 
 /// Publishes until it is told to end; returns how many messages were acknowledged.
 fn flow(address: SocketAddr, ends: &AtomicBool) -> usize {
@@ -59,10 +59,10 @@ fn p99(delays: &mut [Duration]) -> Duration {
 }
 
 #[test]
-fn who_wants_a_message_on_the_disk_hardly_waits_longer_beside_a_relaxed_flow() {
+fn who_wants_a_message_on_the_disk_does_not_wait_long_beside_a_relaxed_flow() {
     let long: Option<usize> = parameter("TIDEGATE_SOAK_BESIDE_MESSAGES");
     let (count, stretches) = long.map_or((MESSAGES, STRETCHES), |count| (count, STRETCHES_LONG));
-    let mut worst = 0.0_f64;
+    let mut worst = Duration::ZERO;
     for is_there in [true, false] {
         let gateway = GatewayOptions::new().config(CONFIG).start();
         let mut absent = Login::persistent(Version::V5, "absent").open(gateway.address()).unwrap();
@@ -102,7 +102,7 @@ fn who_wants_a_message_on_the_disk_hardly_waits_longer_beside_a_relaxed_flow() {
             "consumer of the flow {who}: {flowed} messages flowed; p99 alone {alone:?}, beside {beside:?}: {times:.2} times"
         );
         assert!(flowed > stretches * count, "the flow goes on while others wait for the disk");
-        worst = worst.max(times);
+        worst = worst.max(beside);
     }
-    assert!(long.is_none() || worst <= SLOWER_MAX, "{worst:.2} times as long");
+    assert!(long.is_none() || worst <= WAIT_MAX, "{worst:?}");
 }

@@ -179,10 +179,12 @@ fn a_commit_writes_hardly_more_than_what_it_holds() {
     for group in GROUPS {
         let raw = raw_cost(folder.path(), group, commits);
         raw.print("preallocated append", group);
-        let (steady, _) = gateway_cost(&[], true, Content::Noise, group, commits);
+        let (steady, _) = gateway_cost(&["durability.hold=0ms"], true, Content::Noise, group, commits);
         steady.print("tidegate, passing through", group);
         let contents = [Content::Noise, Content::Mixed, Content::Readings];
-        let outages = contents.map(|content| (content, gateway_cost(&[], false, content, group, commits).0));
+        let outages = contents.map(|content| {
+            (content, gateway_cost(&["durability.hold=0ms"], false, content, group, commits).0)
+        });
         for (content, outage) in outages {
             outage.print(&format!("tidegate, outage, {content:?}").to_lowercase(), group);
         }

@@ -257,7 +257,7 @@ pub struct Retained {
 pub struct StoreStatus {
     /// Group commits.
     pub commits: u64,
-    /// Those of a lone message that the broker's own thread has made, because the disk is quick.
+    /// Always 0: the store's thread makes every commit. Kept for programs that read it.
     pub commits_here: u64,
     /// Syncs to the device, by cause.
     pub syncs: ByCause,

@@ -10,7 +10,7 @@ use tidegate_model::time::Now;
 
 use super::Dispatcher;
 use super::effects::Effect;
-use crate::journal::{AckPolicy, Moment};
+use crate::journal::{AckPolicy, HoldCredit, Moment, Place};
 use crate::queue::QueueRef;
 use crate::queue::window::entry_memory;
 use crate::session::inflight::{Slot, Stage};
@@ -42,28 +42,29 @@ impl Dispatcher {
         false
     }
 
-    /// Sends the acknowledgement of a message when the batch being built is durable, or when everybody has
-    /// settled the message, which is all that it waits for: it stands at `place` of the batch. With
-    /// [`AckPolicy::Early`] it leaves at once if the store keeps up.
+    /// Sends the acknowledgement of a message when the open batch is durable, or when all its queues have
+    /// settled it, if the operation at `place` is all that it waits for.
     pub(super) fn answer_held(
         &mut self,
         key: SessionKey,
-        place: Option<usize>,
+        place: Option<Place>,
         ack_policy: AckPolicy,
         event: ClientEvent,
     ) {
         let session = &mut self.sessions[key];
         let Some(conn) = session.conn else { return };
-        if let AckPolicy::Early(within_millis, since) = ack_policy
-            && self.journal.owe(within_millis, since)
-            && session.waiting == 0
-        {
-            self.effects.push(Effect::Client(conn, event));
-            return;
-        }
         let is_first = session.waiting == 0 && session.held == 0;
         session.waiting += 1;
         self.journal.wait_for_message((key, conn, is_first), place, ack_policy, event);
+    }
+
+    /// The session's acknowledgements are not held by `durability.hold = "auto"` from now on.
+    pub(crate) fn end_auto_hold(&mut self, key: SessionKey) {
+        let session = &mut self.sessions[key];
+        let had_credit = session.hold_credit.replace(Box::new(HoldCredit::never())).is_some();
+        if let Some(conn) = session.conn.filter(|_| had_credit) {
+            self.journal.end_hold_of(conn);
+        }
     }
 
     /// Sends the delivery `event` at the moment `after`, and never before an earlier delivery of the session.
@@ -81,7 +82,7 @@ impl Dispatcher {
 
     /// Sends the events whose moment has come.
     pub(crate) fn release_waiters(&mut self, now: Now) {
-        while let Some(waiter) = self.journal.next_event(now) {
+        while let Some(waiter) = self.journal.next_answer(now.mono) {
             let Some(session) = self.sessions.get_mut(waiter.session) else { continue };
             if session.conn != Some(waiter.conn) {
                 continue;
@@ -96,6 +97,9 @@ impl Dispatcher {
                 | ClientEvent::DeliverRelease { .. }
                 | ClientEvent::BrowseEnd { .. } => session.held -= 1,
                 _ => session.waiting -= 1,
+            }
+            if let (Some(credit), ClientEvent::Published { .. }) = (&mut session.hold_credit, &waiter.event) {
+                credit.on_ack(now.mono);
             }
             let answered = session.waiting == 0;
             self.effects.push(Effect::Client(waiter.conn, waiter.event));
@@ -256,7 +260,7 @@ impl Dispatcher {
         let mut after = Moment::PAST;
         if let Some(received) = received.filter(|received| received.is_written)
             && let Some(number) = session.number
-            && !received.row.is_some_and(|row| self.journal.take_back(row))
+            && !received.row.is_some_and(|row| self.journal.cancel_row(row))
         {
             self.journal.delete(Space::InboundQos2, qos2_key(number, tag.0));
             after = self.journal.moment();

@@ -8,7 +8,7 @@
 use tidegate_model::api::table::QueueKey;
 use tidegate_model::api::{ClientCommand, ClientEvent};
 use tidegate_model::limits::Overflow;
-use tidegate_model::message::Message;
+use tidegate_model::message::{Message, Qos};
 use tidegate_model::topic;
 
 use super::Dispatcher;
@@ -17,7 +17,7 @@ use super::space::Claim;
 use crate::Broker;
 use crate::queue::flow_control::Wait;
 use crate::queue::overflow::Verdict;
-use crate::router::Sink;
+use crate::router::{Route, Sink};
 
 /// What became of a command.
 #[derive(Debug)]
@@ -80,6 +80,15 @@ impl Broker {
     pub fn room_made(&self) -> u64 {
         self.dispatcher.budget.room_made()
     }
+
+    /// The command would add messages to what the store has to write.
+    pub fn feeds_store(&mut self, command: &ClientCommand) -> bool {
+        match command {
+            ClientCommand::Publish(request) => self.dispatcher.would_store(&request.message),
+            ClientCommand::Commit { .. } => true,
+            _ => false,
+        }
+    }
 }
 
 impl Dispatcher {
@@ -115,6 +124,25 @@ impl Dispatcher {
             waits |= is_full;
         }
         waits
+    }
+
+    /// The message would be retained in the store, or join a queue that has a copy there.
+    fn would_store(&mut self, message: &Message) -> bool {
+        let (topic, has_qos) = (message.topic(), message.qos() != Qos::AtMostOnce);
+        let (routes, decides) = self.router.route_and_rule(topic);
+        let treatment = self.treatment(decides);
+        let is_stored = |route: &Route| {
+            let joins = match route.sink {
+                Sink::Session(key) => {
+                    !treatment.in_memory
+                        && route.grant.qos != Qos::AtMostOnce
+                        && (has_qos || self.keeps_qos0(key, topic))
+                }
+                Sink::Group(key) => has_qos || self.groups[key].is_named(),
+            };
+            joins && !self.queues[self.queue_of_sink(route.sink, treatment)].is_volatile()
+        };
+        message.retain() && !treatment.in_memory || routes.iter().any(is_stored)
     }
 
     fn queue_of_sink(&self, sink: Sink, treatment: Treatment) -> QueueKey {

@@ -11,7 +11,7 @@ use tidegate_model::time::Now;
 
 use super::Dispatcher;
 use super::publish::is_sys;
-use crate::journal::AckPolicy;
+use crate::journal::{AckPolicy, Place};
 use crate::router::Decides;
 
 impl Dispatcher {
@@ -29,15 +29,15 @@ impl Dispatcher {
             Some(Durability::Relaxed(millis) | Durability::Memory(millis)) => millis,
             None | Some(Durability::Sync | Durability::Group(_)) => KEEP_QOS0_WITHIN_MILLIS,
         };
-        AckPolicy::Early(millis, now.mono)
+        AckPolicy::Relaxed(millis, now.mono)
     }
 
-    /// Such a message is in the batch being built, which is now due within the time of `ack_policy`.
+    /// Such a message stands at `place` of the open batch, and is due within the time of `ack_policy`.
     #[inline(never)]
-    pub(super) fn schedule_kept_write(&mut self, ack_policy: AckPolicy) {
-        if let AckPolicy::Early(within_millis, since) = ack_policy {
+    pub(super) fn schedule_kept_write(&mut self, place: Place, ack_policy: AckPolicy) {
+        if let AckPolicy::Relaxed(within_millis, since) = ack_policy {
             // If the disk is behind, the batch is written at once. There is no acknowledgement to hold back.
-            self.journal.owe(within_millis, since);
+            self.journal.write_within(Some(place), within_millis, since);
         }
     }
 }

@@ -136,7 +136,7 @@ impl Dispatcher {
             placements: Vec::new(),
             budget: Budget::new(limits.queue_memory_bytes_max),
             disk: Disk::new(&limits),
-            journal: Journal::new(limits.hold_millis),
+            journal: Journal::new(limits.store_linger_millis),
             calendar: Arc::default(),
             timers: BTreeSet::new(),
             effects: Vec::new(),

@@ -17,7 +17,7 @@ use tidegate_model::topic;
 
 use super::Dispatcher;
 use super::classes::{Treatment, is_memory};
-use crate::journal::{AckPolicy, Moment};
+use crate::journal::{AckPolicy, Moment, Place};
 use crate::queue::overflow::{DROP_OVERSHOOT_MESSAGES_MAX, Verdict};
 use crate::router::{Decides, Grant, Route, Sink};
 use crate::session::rows::{encode_inbound, qos2_key};
@@ -56,10 +56,10 @@ impl Planned {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Distributed {
     outcome: PublishOutcome,
-    /// Something of it is in the batch being built.
+    /// Something of it is in the open batch.
     stored: bool,
     /// That is one operation, at this place: its joining the queues.
-    place: Option<usize>,
+    place: Option<Place>,
     /// What its publisher waits for, if anything is stored.
     ack_policy: AckPolicy,
     /// Its publisher's part is not written either, unless something else of it is.
@@ -69,7 +69,7 @@ pub(crate) struct Distributed {
 impl Distributed {
     /// Nobody gets it, or nothing was done.
     pub(crate) fn not_stored(outcome: PublishOutcome) -> Self {
-        Self { outcome, stored: false, place: None, ack_policy: AckPolicy::No, in_memory: false }
+        Self { outcome, stored: false, place: None, ack_policy: AckPolicy::Sync, in_memory: false }
     }
 }
 
@@ -138,14 +138,14 @@ impl Dispatcher {
         let Routed { message, topic, to_queue, publisher, routes, decides, treatment } = routed;
         self.plan_routes(routes, treatment, message, publisher, plan)?;
         let retained =
-            message.retain() && !to_queue && self.retain(message, treatment, publisher.is_none(), now)?;
+            message.retain() && !to_queue && self.retain(message, decides, publisher.is_none(), now)?;
 
         let is_kept = message.qos() == Qos::AtMostOnce && plan.iter().any(|planned| planned.is_kept);
         let ack_policy =
             if is_kept { self.ack_policy_of_kept(decides, now) } else { self.ack_policy(decides, now) };
         let place = self.enqueue_planned(message, plan, ack_policy);
-        if is_kept && place.is_some() {
-            self.schedule_kept_write(ack_policy);
+        if is_kept && let Some(place) = place {
+            self.schedule_kept_write(place, ack_policy);
         }
         if message.retain() && !to_queue && !self.retained_sync.is_unused() {
             self.note_retained(message, publisher, plan, now);
@@ -209,16 +209,19 @@ impl Dispatcher {
         if qos == Qos::AtMostOnce {
             return;
         }
-        if done.stored
-            && let Some(until) = self.journal.gives_way(done.ack_policy, key, message.memory(), now.mono)
-        {
-            (done.ack_policy, done.place) = (AckPolicy::Until(until), None);
+        if done.stored {
+            let publisher = (key, &mut self.sessions[key].hold_credit);
+            done.ack_policy = self.journal.policy_for(done.ack_policy, publisher, message.memory(), now.mono);
+        }
+        let mut is_early = false;
+        if let AckPolicy::Relaxed(within_millis, since) = done.ack_policy {
+            is_early = !done.stored || self.journal.write_within(done.place, within_millis, since);
         }
         if qos == Qos::ExactlyOnce {
-            self.note_received(key, tag, &mut done);
+            is_early &= self.note_received(key, tag, &mut done);
         }
         let event = ClientEvent::Published { tag, qos, outcome: done.outcome };
-        if done.stored {
+        if done.stored && !(is_early && self.sessions[key].waiting == 0) {
             self.answer_held(key, done.place, done.ack_policy, event);
         } else {
             self.answer(key, Moment::PAST, event);
@@ -242,20 +245,22 @@ impl Dispatcher {
     }
 
     /// A QoS 2 message was accepted: its identifier is known until it is released, over a restart too if the
-    /// session is.
-    fn note_received(&mut self, key: SessionKey, tag: ReplyTag, done: &mut Distributed) {
+    /// session is. Returns whether that allows an early acknowledgement.
+    fn note_received(&mut self, key: SessionKey, tag: ReplyTag, done: &mut Distributed) -> bool {
         let session = &mut self.sessions[key];
-        let mut row = None;
         let is_written = done.stored || !done.in_memory;
-        if let Some(number) = session.number.filter(|_| is_written) {
-            row = self.journal.put_for_now(Space::InboundQos2, qos2_key(number, tag.0), encode_inbound());
+        let row = session.number.filter(|_| is_written).map(|number| {
+            let place = self.journal.next_place();
+            self.journal.put(Space::InboundQos2, qos2_key(number, tag.0), encode_inbound());
             (done.stored, done.place) = (true, None);
+            place
+        });
+        if let AckPolicy::Relaxed(within_millis, since) = done.ack_policy {
+            session.inbound.insert_early(tag, row, is_written);
+            return row.is_none() || self.journal.write_within(row, within_millis, since);
         }
-        match done.ack_policy {
-            AckPolicy::Early(..) => session.inbound.insert_early(tag, row, is_written),
-            _ if done.stored => session.inbound.insert(tag, self.journal.moment()),
-            _ => session.inbound.insert(tag, Moment::PAST),
-        }
+        session.inbound.insert(tag, if done.stored { self.journal.moment() } else { Moment::PAST });
+        false
     }
 
     /// What the publisher hears of a message that was not refused. Counts those that nobody wants.
@@ -408,7 +413,7 @@ impl Dispatcher {
         message: &Message,
         plan: &mut [Planned],
         ack_policy: AckPolicy,
-    ) -> Option<usize> {
+    ) -> Option<Place> {
         let is_tight = self.disk.is_tight();
         if is_tight {
             self.displace_for(plan, message);
@@ -428,12 +433,12 @@ impl Dispatcher {
             self.count_joined(plan, message);
         }
         let place = self.journal.enqueue(message.clone(), targets);
-        if ack_policy != AckPolicy::No {
-            self.journal.note_place(place);
+        if ack_policy != AckPolicy::Sync {
+            self.journal.make_cancellable(place);
         }
         // What is stored for want of memory alone need not be durable before it is acknowledged.
         let lasts = |planned: &Planned| planned.joined() && self.queues[planned.queue].is_lasting();
-        let waits = plan.iter().any(lasts) || !self.journal.need_not_wait(message.size());
+        let waits = plan.iter().any(lasts) || !self.journal.admit_spilled(message.size());
         waits.then_some(place)
     }
 

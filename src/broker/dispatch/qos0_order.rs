@@ -132,6 +132,6 @@ impl Dispatcher {
     /// Discards the batch being built, of which nothing is left to write.
     pub(crate) fn discard_batch(&mut self) {
         self.qos0_order.bring_forward(&self.journal);
-        self.journal.give_up();
+        self.journal.discard_batch();
     }
 }

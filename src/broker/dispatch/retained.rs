@@ -9,6 +9,7 @@ use std::collections::VecDeque;
 use tidegate_model::api::PublishOutcome;
 use tidegate_model::api::table::SessionKey;
 use tidegate_model::limits::Limits;
+use tidegate_model::limits::{Hold, RETAINED_DEFER_MILLIS};
 use tidegate_model::link::ledger::Inflow;
 use tidegate_model::message::{DeliveryOptions, Message, Qos};
 use tidegate_model::storage::{Space, Targets};
@@ -21,7 +22,7 @@ use super::observe::tap::WatchError;
 use super::publish::is_sys;
 use crate::Broker;
 use crate::journal::Moment;
-use crate::router::{Retained, RetainedSlice, SetOutcome, Sink};
+use crate::router::{Decides, Retained, RetainedSlice, SetOutcome, Sink};
 use crate::session::RetainedJob;
 
 /// Messages of one slice.
@@ -234,11 +235,11 @@ impl Dispatcher {
     pub(crate) fn retain(
         &mut self,
         message: &Message,
-        treatment: Treatment,
+        decides: Decides,
         is_will: bool,
         now: Now,
     ) -> Result<bool, PublishOutcome> {
-        let stored = !is_sys(message.topic()) && !treatment.in_memory;
+        let stored = !is_sys(message.topic()) && !self.treatment(decides).in_memory;
         let key: Box<[u8]> = message.topic_bytes().into();
         if message.payload().is_empty() {
             let existed = self.retained.values.remove(message.topic()).is_some();
@@ -257,6 +258,7 @@ impl Dispatcher {
         // full. And a will takes the place of its own row.
         let finds_full = self.disk.store_is_full() && stored && !is_will;
         let room = !(finds_full || stored && self.is_too_large_to_keep(message));
+        let is_deferred = !is_will && self.may_defer(message, decides);
         if !room || matches!(self.retained.values.set(message.clone()), SetOutcome::Refused(_)) {
             self.stats.retained_refused += 1;
             let can_refuse = !is_will && self.journal.whole().is_none();
@@ -269,10 +271,26 @@ impl Dispatcher {
             let mut value = Vec::with_capacity(message.size() as usize);
             message.encode(&mut value);
             self.retained.changed_at = self.journal.moment();
-            self.journal.put(Space::Retained, key, value.into());
+            if is_deferred {
+                self.journal.defer_rows(now.mono);
+                self.journal.put_latest(Space::Retained, key, Some(value.into()));
+            } else {
+                self.journal.put(Space::Retained, key, value.into());
+            }
             self.stats.retained_stored += 1;
         }
         Ok(stored)
+    }
+
+    /// Nobody waits for this value, and its topic changes often.
+    fn may_defer(&self, message: &Message, decides: Decides) -> bool {
+        let is_recent =
+            |last: &Message| message.published().millis_since(last.published()) < RETAINED_DEFER_MILLIS;
+        message.qos() == Qos::AtMostOnce
+            && self.limits.hold == Hold::Auto
+            && self.rule(decides).is_none()
+            && self.journal.whole().is_none()
+            && self.retained.values.get(message.topic()).is_some_and(is_recent)
     }
 
     /// The message can take its place among the retained ones, if it is to be one of them.

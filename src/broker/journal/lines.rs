@@ -1,95 +1,163 @@
-//! Two lines of answers that wait: one for the store, and one for held acknowledgements, so that these hold
-//! up nobody else.
+//! The order of the answers that wait.
 //!
-//! Whoever has a held acknowledgement gets its later answers behind it, in the same line. What it was to get
-//! before may still stand in the plain line: the acknowledgement comes after that. Bound: that of the
-//! answers.
+//! Answers that wait for a commit stand in one *common* line: batches become durable in order, so it is
+//! served from its front. A held acknowledgement may leave at any time, so its connection gets a line of its
+//! own and holds up nobody else. Later answers of that connection stand behind it. Earlier ones may still
+//! stand in the common line, and leave first.
+//!
+//! Invariant: a connection whose first answer may leave is in `ready`. Bound: that of the answers.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use hashbrown::HashMap;
-use tidegate_model::api::table::SessionKey;
+use tidegate_model::api::ConnId;
+use tidegate_model::time::Mono;
 
-use super::Waiter;
+use super::answers::Condition;
+use super::{Place, Waiter};
 
-/// The lines.
-#[derive(Debug, Default)]
-pub(super) struct Lines {
-    plain: VecDeque<Waiter>,
-    held: VecDeque<Waiter>,
-    /// Answers of each session in the held line.
-    holders: HashMap<SessionKey, u32>,
-    /// Answers that have ever joined the plain line.
-    joined: u64,
+/// An answer in the line of its connection.
+#[derive(Debug)]
+struct Held {
+    waiter: Waiter,
+    /// It leaves after so many answers of the common line.
+    behind: u64,
+    /// The end of its probe.
+    not_before: Mono,
 }
 
-/// One of them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Line {
-    Plain,
-    Held,
+/// See the module's text.
+#[derive(Debug, Default)]
+pub(super) struct Lines {
+    common: VecDeque<Waiter>,
+    /// Answers that have ever joined the common line.
+    joined: u64,
+    /// None of them is empty.
+    held: BTreeMap<ConnId, VecDeque<Held>>,
+    /// Whose line waits for a message of the open batch.
+    publishers: HashMap<Place, ConnId>,
+    /// Connections whose lines are to be looked at.
+    ready: VecDeque<ConnId>,
+    /// When probes end, in ascending order.
+    probes: VecDeque<(Mono, ConnId)>,
+    /// A message was cancelled, or a probe cut short, since the last [`take_changed`](Self::take_changed).
+    has_changed: bool,
 }
 
 impl Lines {
-    /// The session stands in the held line.
-    pub(super) fn is_held(&self, session: SessionKey) -> bool {
-        !self.held.is_empty() && self.holders.contains_key(&session)
-    }
-
-    /// Puts an answer behind all others of its session. `is_held`: it is a held acknowledgement. `is_first`:
-    /// nothing else waits for the session.
+    /// Puts an answer behind all others of its connection.
     #[inline]
-    pub(super) fn push(&mut self, mut waiter: Waiter, is_held: bool, is_first: bool) {
-        let stands_there = self.is_held(waiter.session);
-        if !is_held && !stands_there {
-            self.joined += 1;
-            return self.plain.push_back(waiter);
+    pub(super) fn push(&mut self, waiter: Waiter) {
+        if !self.held.is_empty() && self.held.contains_key(&waiter.conn) {
+            return self.push_held(waiter, true, None);
         }
-        if !is_first && !stands_there {
-            waiter.behind = self.joined;
-        }
-        self.push_held(waiter);
+        self.joined += 1;
+        self.common.push_back(waiter);
     }
 
+    /// The same for a held acknowledgement. `is_first`: the common line has nothing for the connection.
     #[inline(never)]
-    fn push_held(&mut self, waiter: Waiter) {
-        *self.holders.entry(waiter.session).or_default() += 1;
-        self.held.push_back(waiter);
+    pub(super) fn push_held(&mut self, waiter: Waiter, is_first: bool, probe_end: Option<Mono>) {
+        let conn = waiter.conn;
+        self.publishers.extend(waiter.condition.place.map(|place| (place, conn)));
+        self.probes.extend(probe_end.map(|end| (end, conn)));
+        let line = self.held.entry(conn).or_insert_with(|| VecDeque::with_capacity(1));
+        let behind = if is_first || !line.is_empty() { 0 } else { self.joined };
+        line.push_back(Held { waiter, behind, not_before: probe_end.unwrap_or_default() });
     }
 
-    /// The first one of the line, unless it comes after something in the other one.
-    pub(super) fn front(&self, line: Line) -> Option<&Waiter> {
-        if line == Line::Plain {
-            return self.plain.front();
+    /// The message at `place` is cancelled.
+    pub(super) fn on_cancel(&mut self, place: Place) {
+        self.ready.extend(self.publishers.remove(&place));
+        self.has_changed = true;
+    }
+
+    /// The connection's answers are not delayed for a probe any longer. `false`: it has no line of its own.
+    pub(super) fn end_probe(&mut self, conn: ConnId) -> bool {
+        let Some(line) = self.held.get_mut(&conn) else { return false };
+        if self.probes.iter().any(|(_, probed)| *probed == conn) {
+            self.probes.retain(|(_, probed)| *probed != conn);
+            line.iter_mut().for_each(|held| held.not_before = Mono(0));
+            self.ready.push_back(conn);
+            self.has_changed = true;
         }
-        let left = self.joined - self.plain.len() as u64;
-        self.held.front().filter(|waiter| waiter.behind <= left)
+        true
+    }
+
+    /// Any line may have something that can leave.
+    pub(super) fn wake_all(&mut self) {
+        self.ready.clear();
+        self.ready.extend(self.held.keys());
+    }
+
+    /// An answer may be able to leave, although the store has said nothing.
+    #[inline]
+    pub(super) fn take_changed(&mut self, now: Mono) -> bool {
+        std::mem::take(&mut self.has_changed) || self.next_probe_end().is_some_and(|end| end <= now)
     }
 
     #[inline]
-    pub(super) fn pop(&mut self, line: Line) -> Option<Waiter> {
-        if line == Line::Plain {
-            return self.plain.pop_front();
+    pub(super) fn next_probe_end(&self) -> Option<Mono> {
+        self.probes.front().map(|(end, _)| *end)
+    }
+
+    /// The open batch is gone.
+    #[inline]
+    pub(super) fn forget_places(&mut self) {
+        self.publishers.clear();
+    }
+
+    #[inline]
+    pub(super) fn first_common(&self) -> Option<Condition> {
+        self.common.front().map(|waiter| waiter.condition)
+    }
+
+    #[inline]
+    pub(super) fn pop_common(&mut self) -> Option<Waiter> {
+        self.common.pop_front()
+    }
+
+    /// The first answer of the first ready line that waits for nothing but its condition. Either
+    /// [`pop_ready`](Self::pop_ready) or [`skip_ready`](Self::skip_ready) follows.
+    #[inline]
+    pub(super) fn first_ready(&mut self, now: Mono) -> Option<Condition> {
+        while self.next_probe_end().is_some_and(|end| end <= now) {
+            self.ready.extend(self.probes.pop_front().map(|(_, conn)| conn));
         }
-        let waiter = self.held.pop_front()?;
-        if let Some(count) = self.holders.get_mut(&waiter.session) {
-            *count -= 1;
-            if *count == 0 {
-                self.holders.remove(&waiter.session);
+        let left = self.joined - self.common.len() as u64;
+        loop {
+            let first = self.held.get(self.ready.front()?).and_then(VecDeque::front);
+            match first.filter(|held| held.behind <= left && held.not_before <= now) {
+                Some(held) => return Some(held.waiter.condition),
+                None => self.skip_ready(),
             }
         }
-        Some(waiter)
+    }
+
+    pub(super) fn skip_ready(&mut self) {
+        self.ready.pop_front();
+    }
+
+    pub(super) fn pop_ready(&mut self) -> Option<Waiter> {
+        let conn = self.ready.front()?;
+        let line = self.held.get_mut(conn)?;
+        let held = line.pop_front()?;
+        if line.is_empty() {
+            self.held.remove(conn);
+        }
+        Some(held.waiter)
     }
 
     pub(super) fn len(&self) -> usize {
-        self.plain.len() + self.held.len()
+        self.common.len() + self.held.values().map(VecDeque::len).sum::<usize>()
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &Waiter> {
-        self.plain.iter().chain(&self.held)
+        self.common.iter().chain(self.held.values().flatten().map(|held| &held.waiter))
     }
 
-    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Waiter> {
-        self.plain.iter_mut().chain(&mut self.held)
+    pub(super) fn conditions_mut(&mut self) -> impl Iterator<Item = &mut Condition> {
+        let held = self.held.values_mut().flatten().map(|held| &mut held.waiter);
+        self.common.iter_mut().chain(held).map(|waiter| &mut waiter.condition)
     }
 }

@@ -1,20 +1,21 @@
-//! What a queue remembers of the batches that its messages are in.
+//! What a queue remembers of the batches that its messages are in, and how its messages are settled.
 //!
 //! Bound: three marks, whatever the queue holds.
 
 use tidegate_model::storage::{BatchId, Op, QueueId, Seq};
 
-use super::{Journal, Moment};
+use super::{Journal, Moment, Place};
 
 /// A queue's marks.
 #[derive(Debug, Default)]
 pub struct Marks {
-    /// The last settling operation of the queue in the batch being built, so that runs can grow.
-    settled: (BatchId, u32),
-    /// The first message of the queue that the batch being built enqueues.
+    /// The queue's last settlement, whose run may grow.
+    settled: Option<Place>,
+    /// The last batch that has enqueued messages of the queue, and the first of them.
     enqueued: (BatchId, Seq),
-    /// Nothing up to this message leaves before the batch in which it joined the queue, as a part of
-    /// something larger.
+    /// How many of these are not settled.
+    unsettled: u32,
+    /// Nothing up to this message leaves before the batch of the atomic step in which it joined the queue.
     joined: (BatchId, Seq),
 }
 
@@ -23,31 +24,31 @@ impl Marks {
     #[inline]
     pub fn enqueue(&mut self, seq: Seq, at: Moment) {
         if self.enqueued.0 != at.0 {
-            self.enqueued = (at.0, seq);
+            (self.enqueued, self.unsettled) = ((at.0, seq), 0);
         }
+        self.unsettled = self.unsettled.wrapping_add(1);
     }
 
-    /// The message joins the queue together with something else that is durable `at` the same time.
+    /// The message joins the queue in an atomic step that is durable `at` that moment.
     pub fn join(&mut self, seq: Seq, at: Moment) {
         self.joined = (at.0, seq);
     }
 
-    /// When the message may leave, if it joined the queue together with something else; a later moment is
-    /// possible.
+    /// When the message may leave, if it joined the queue in an atomic step. A later moment is possible.
     #[must_use]
     pub fn joined(&self, seq: Seq) -> Moment {
         if seq <= self.joined.1 { Moment(self.joined.0) } else { Moment::PAST }
     }
 
-    /// A message has joined the queue together with something else, at that moment or later.
+    /// A message has joined the queue in an atomic step, at that moment or later.
     #[must_use]
     pub fn has_joined_since(&self, moment: Moment) -> bool {
         self.joined.0 >= moment.0
     }
 
-    /// The queue has a new identifier, or none: no operation of the batch being built is about it.
+    /// The queue has a new identifier, or none: no operation of the open batch is about it.
     pub fn forget_batch(&mut self) {
-        (self.settled, self.enqueued) = Default::default();
+        (self.settled, self.enqueued, self.unsettled) = Default::default();
     }
 
     fn is_older(&self, seq: Seq, batch: BatchId) -> bool {
@@ -56,26 +57,51 @@ impl Marks {
 }
 
 impl Journal {
-    /// The message was enqueued before the batch being built.
+    /// The message was enqueued before the open batch.
     #[must_use]
     pub fn is_in_an_earlier_batch(&self, marks: &Marks, seq: Seq) -> bool {
-        marks.is_older(seq, self.building)
+        marks.is_older(seq, self.open)
     }
 
-    /// A message of the queue is done with. Runs grow where they stand.
+    /// Unsettled messages of the queue in the open batch.
+    #[must_use]
+    pub fn unsubmitted(&self, marks: &Marks) -> u64 {
+        if marks.enqueued.0 == self.open { marks.unsettled.into() } else { 0 }
+    }
+
+    /// Settles a message by taking it out of the open batch for this queue. `false`: that is not possible.
+    #[inline]
+    pub fn cancel(&mut self, marks: &mut Marks, queue: QueueId, seq: Seq) -> bool {
+        if self.cancellable.is_empty() {
+            return false;
+        }
+        let Some(place) = self.cancellable.remove(&(queue, seq)) else { return false };
+        marks.unsettled = marks.unsettled.saturating_sub(1);
+        if self.batch.cancel_target(place, queue) {
+            self.lines.on_cancel(place);
+        }
+        true
+    }
+
+    /// Settles a message in the store. The queue's last run grows where it stands, if it can.
     pub fn settle(&mut self, marks: &mut Marks, queue: QueueId, seq: Seq, size: u32) {
-        let (batch, at) = marks.settled;
-        if batch == self.building
-            && marks.is_older(seq, batch)
-            && at as usize >= self.last_split_point.ops
-            && let Some(Op::Settle { first, count, bytes, .. }) = self.ops.get_mut(at as usize)
+        if !marks.is_older(seq, self.open) {
+            marks.unsettled = marks.unsettled.saturating_sub(1);
+        } else if let Some(place) = marks.settled.filter(|place| self.split_points.is_before(*place))
+            && let Some(Op::Settle { first, count, bytes, .. }) = self.batch.op_mut(place)
             && *first + *count == seq
         {
             *count += 1;
             *bytes += u64::from(size);
             return;
         }
-        marks.settled = (self.building, u32::try_from(self.ops.len()).unwrap_or(u32::MAX));
+        marks.settled = Some(self.batch.end());
         self.settle_run(queue, seq, 1, size.into());
+    }
+
+    /// Settles `count` messages from `first` on, of together `bytes`.
+    pub fn settle_run(&mut self, queue: QueueId, first: Seq, count: u64, bytes: u64) {
+        self.holds.count_settlement();
+        self.batch.push(Op::Settle { queue, first, count, bytes }, 0);
     }
 }

@@ -1,79 +1,86 @@
-//! The journal: the batch that is being built, who waits for it, and what is durable.
+//! The journal: the open batch, the answers that wait for it, and what is durable.
 //!
-//! Nobody else compares batches. Whoever has to know when something is durable keeps a [`Moment`] and asks
+//! Nobody else compares batches. Code that must know when something is durable keeps a [`Moment`] and asks
 //! [`is_durable`](Journal::is_durable). An answer that must not leave earlier is handed over with its moment.
 //!
-//! The batch may be *held*: publishers' acknowledgements alone wait for it, and the time they may be held is
-//! not over. A message that is settled while its batch is held leaves the batch again, queue by queue; the
-//! store never hears of it.
+//! Invariant I1: a publisher is acknowledged after its message is durable, or after every queue that would
+//! store it has settled it. Only a `relaxed` rule acknowledges sooner.
 //!
-//! How long a batch may be held depends on the topics of its messages; what has least time decides for all. A
-//! message may also be acknowledged before it is durable, see `early` and `fairness`.
+//! A commit costs a block of flash and a sync, however little it holds. So the open batch is *held* while
+//! everything in it can wait, and a message that is settled meanwhile is *cancelled*: the store never hears
+//! of it, and takes its sequence numbers as settled. There is one batch and one order for all topics, so what
+//! must be written takes everything along that is still there.
 //!
-//! Bounds: the store's queue bounds the size of a batch; the connections' receive maxima and windows bound
-//! the answers that wait.
+//! | module | question |
+//! |---|---|
+//! | `batch` | What is in the open batch? |
+//! | `holds` | When must it be written? |
+//! | `auto_hold` | How long may this publisher be held? |
+//! | `relaxed`, `spilled`, `fairness` | Who is acknowledged before the commit? |
+//! | `answers`, `lines` | Which answer may leave? |
+//!
+//! Every commit is made on the store's thread, so a disk that stalls never stops the broker's thread.
+//!
+//! Bounds: [`HELD_BYTES_MAX`] for a held batch, the store's queue for any other; the connections' receive
+//! maxima and windows for the answers that wait.
 
-mod early;
+mod answers;
+mod auto_hold;
+mod batch;
 mod fairness;
+mod holds;
 mod lines;
 mod marks;
 mod moment;
 mod piggyback;
+mod relaxed;
 mod rows;
+mod spilled;
 mod split_points;
-mod unwaited;
-mod waiting;
+mod wear;
 
 use hashbrown::HashMap;
 use tidegate_model::message::Message;
 use tidegate_model::storage::{Batch, BatchId, Op, QueueId, Seq, Space, Target, Targets};
 use tidegate_model::time::{Mono, Now};
 
+pub use answers::{AckPolicy, Waiter};
+pub use auto_hold::HoldCredit;
+pub use batch::Place;
 pub use marks::Marks;
 pub use moment::Moment;
-pub use rows::RowPlace;
-pub use waiting::{AckPolicy, Waiter};
 
 /// A batch is held only up to this size, in bytes of memory.
 const HELD_BYTES_MAX: usize = 1 << 20;
 
-/// Operations for which room is made in the next batch, judging from the last one.
-const OPS_KEPT_MAX: usize = 4096;
-
 /// The journal. See the module's text.
 #[derive(Debug)]
 pub struct Journal {
-    /// The identifier that the batch being built will have if anything joins it.
-    building: BatchId,
+    /// The identifier that the open batch gets if anything is left of it.
+    open: BatchId,
     /// Everything up to here is durable.
     durable: BatchId,
-    /// Set while something is done that becomes durable as a whole.
-    whole: Option<Moment>,
-    /// A message that all queues have settled keeps its place, without targets.
-    ops: Vec<Op>,
-    memory: usize,
-    last_split_point: split_points::SplitPoint,
-    part_bytes_min: usize,
+    /// Set during an atomic step.
+    atomic: Option<Moment>,
+    batch: batch::OpenBatch,
+    split_points: split_points::SplitPoints,
+    /// Somebody waits for the open batch and cannot be held.
     urgent: bool,
-    /// Acknowledgements wait that may be held.
-    waited_for: bool,
-    /// Nothing is held beyond this point.
-    deadline: Option<Mono>,
-    hold_millis: u32,
-    /// Operations that nobody needs any more.
-    void: usize,
-    /// A message has left the batch since the last [`take_news`](Self::take_news).
-    has_news: bool,
-    /// Where each message of the batch is, while it may leave again.
-    places: HashMap<(QueueId, Seq), u32>,
-    /// The last batch before this one that somebody waits for.
+    holds: holds::Holds,
+    /// The messages of the open batch that may be cancelled.
+    cancellable: HashMap<(QueueId, Seq), Place>,
+    /// The deferred rows of the open batch.
+    deferred: HashMap<(Space, Box<[u8]>), Place>,
+    /// The last submitted batch that somebody waits for.
     needed: BatchId,
     /// Up to here the store knows that somebody waits.
     urgent_through: BatchId,
-    waiters: lines::Lines,
-    unwaited: unwaited::Unwaited,
-    early: early::Early,
+    lines: lines::Lines,
+    free_commits: auto_hold::FreeCommits,
+    spilled: spilled::Spilled,
+    relaxed: relaxed::Relaxed,
     fairness: fairness::Fairness,
+    wear: wear::Wear,
     /// Worth no batch of their own.
     piggyback_rows: Vec<Op>,
     /// The same, and they go in front of any batch.
@@ -81,46 +88,43 @@ pub struct Journal {
 }
 
 impl Journal {
-    /// Nothing is written. A batch for which publishers alone wait is held for `hold_millis`.
+    /// Nothing is written yet. `linger_millis` is `store.linger`.
     #[must_use]
-    pub fn new(hold_millis: u32) -> Self {
+    pub fn new(linger_millis: u32) -> Self {
         Self {
-            building: BatchId(1),
+            open: BatchId(1),
             durable: BatchId(0),
-            whole: None,
-            ops: Vec::new(),
-            memory: 0,
-            last_split_point: split_points::SplitPoint::default(),
-            part_bytes_min: split_points::PART_BYTES_MIN,
+            atomic: None,
+            batch: batch::OpenBatch::default(),
+            split_points: split_points::SplitPoints::default(),
             urgent: false,
-            waited_for: false,
-            deadline: None,
-            hold_millis,
-            void: 0,
-            has_news: false,
-            places: HashMap::new(),
+            holds: holds::Holds::new(linger_millis),
+            cancellable: HashMap::new(),
+            deferred: HashMap::new(),
             needed: BatchId(0),
             urgent_through: BatchId(0),
-            waiters: lines::Lines::default(),
-            unwaited: unwaited::Unwaited::default(),
-            early: early::Early::default(),
+            lines: lines::Lines::default(),
+            free_commits: auto_hold::FreeCommits::default(),
+            spilled: spilled::Spilled::default(),
+            relaxed: relaxed::Relaxed::default(),
             fairness: fairness::Fairness::default(),
+            wear: wear::Wear::default(),
             piggyback_rows: Vec::new(),
             preamble: Vec::new(),
         }
     }
 
-    /// When that is durable which is put into the batch now.
+    /// When the operations are durable that join the batch now.
     #[must_use]
     #[inline]
     pub fn moment(&self) -> Moment {
-        Moment(self.building)
+        Moment(self.open)
     }
 
     /// When everything done so far is durable.
     #[must_use]
     pub fn all(&self) -> Moment {
-        Moment(if self.memory > 0 { self.building } else { self.before() })
+        Moment(if self.batch.memory() > 0 { self.open } else { self.submitted() })
     }
 
     /// That moment has come.
@@ -130,95 +134,53 @@ impl Journal {
         moment.0 <= self.durable
     }
 
-    /// Something is being done that becomes durable as a whole, at this moment: nothing that it causes leaves
-    /// earlier.
+    /// An atomic step is in progress, and is durable at this moment. Nothing that it causes leaves earlier.
     #[must_use]
     #[inline]
     pub fn whole(&self) -> Option<Moment> {
-        self.whole
+        self.atomic
     }
 
-    /// Begins such a whole; gives the one around it, for [`end_whole`](Self::end_whole).
+    /// Begins an atomic step. Returns the one around it, for [`end_whole`](Self::end_whole).
     pub fn begin_whole(&mut self) -> Option<Moment> {
-        self.whole.replace(Moment(self.building))
+        self.atomic.replace(Moment(self.open))
     }
 
-    /// Ends a whole.
+    /// Ends an atomic step.
     pub fn end_whole(&mut self, outer: Option<Moment>) {
-        self.whole = outer;
+        self.atomic = outer;
     }
 
-    fn before(&self) -> BatchId {
-        BatchId(self.building.0 - 1)
+    /// The last batch that the store has got.
+    fn submitted(&self) -> BatchId {
+        BatchId(self.open.0 - 1)
     }
 
-    /// Memory that the operations of the batch keep alive, in bytes.
+    /// Memory that the open batch keeps alive, in bytes. It falls when a message is cancelled.
     #[must_use]
     #[inline]
     pub fn memory(&self) -> usize {
-        self.memory
+        self.batch.memory()
     }
 
-    /// Whatever is in the batch must get to the store in this turn.
-    pub fn end_hold(&mut self) {
-        self.deadline = Some(Mono(0));
-    }
-
-    /// When the batch must go, if it is held.
+    /// The place of the next operation. It has changed if anything has joined the batch.
     #[must_use]
-    pub fn held_until(&self) -> Option<Mono> {
-        let until = self.deadline.into_iter().chain(self.early.write_by()).min();
-        until.filter(|_| !self.ops.is_empty() && !self.urgent)
+    pub fn next_place(&self) -> Place {
+        self.batch.end()
     }
 
-    /// When [`take_batch`](Self::take_batch) has to be called next: a held batch must go, or the store has no
-    /// more time for an earlier one.
-    #[must_use]
-    pub fn deadline(&self) -> Option<Mono> {
-        Mono::earliest([self.held_until(), self.early.lingers_until()])
+    /// A message joins its queues.
+    #[inline]
+    pub fn enqueue(&mut self, message: Message, targets: Targets) -> Place {
+        let memory = message.memory() + (targets.len() - 1) * size_of::<Target>();
+        self.add(Op::Enqueue { message, targets }, memory)
     }
 
-    /// A message joins its queues; returns the operation's place.
-    pub fn enqueue(&mut self, message: Message, targets: Targets) -> usize {
-        self.memory += message.memory() + size_of::<Op>() + (targets.len() - 1) * size_of::<Target>();
-        self.ops.push(Op::Enqueue { message, targets });
-        let place = self.ops.len() - 1;
-        if self.hold_millis > 0 {
-            self.note_place(place);
+    /// The message at this place is cancelled if all its queues settle it before the batch is submitted.
+    pub fn make_cancellable(&mut self, place: Place) {
+        if let Some(Op::Enqueue { targets, .. }) = self.batch.op(place) {
+            self.cancellable.extend(targets.iter().map(|target| ((target.queue, target.seq), place)));
         }
-        place
-    }
-
-    /// The message at this place may leave the batch again.
-    pub fn note_place(&mut self, place: usize) {
-        if let Some(Op::Enqueue { targets, .. }) = self.ops.get(place)
-            && let Ok(place) = u32::try_from(place)
-        {
-            self.places.extend(targets.iter().map(|target| ((target.queue, target.seq), place)));
-        }
-    }
-
-    /// Takes a queue's message out of the batch; `false`: it is not there.
-    pub fn take_out(&mut self, queue: QueueId, seq: Seq) -> bool {
-        if self.places.is_empty() {
-            return false;
-        }
-        let Some(place) = self.places.remove(&(queue, seq)) else { return false };
-        let Some(Op::Enqueue { targets, .. }) = self.ops.get_mut(place as usize) else { return false };
-        targets.retain(|target| target.queue != queue);
-        self.void += usize::from(targets.is_empty());
-        self.has_news |= targets.is_empty();
-        true
-    }
-
-    /// A message has left the batch since the last call, so its publisher may be told.
-    pub fn take_news(&mut self) -> bool {
-        std::mem::take(&mut self.has_news)
-    }
-
-    /// Messages of a queue are done with: `count` from `first` on, of together `bytes`.
-    pub fn settle_run(&mut self, queue: QueueId, first: Seq, count: u64, bytes: u64) {
-        self.add(Op::Settle { queue, first, count, bytes }, 0);
     }
 
     /// A queue begins.
@@ -241,89 +203,78 @@ impl Journal {
         self.add(Op::DeleteQueue { queue }, 0);
     }
 
-    /// A row is written.
-    pub fn put(&mut self, space: Space, key: Box<[u8]>, value: Box<[u8]>) {
-        let memory = key.len() + value.len();
-        self.add(Op::Put { space, key, value }, memory);
+    /// An operation without a deadline of its own joins the batch.
+    #[inline]
+    fn add(&mut self, op: Op, memory: usize) -> Place {
+        self.holds.count_unheld();
+        self.batch.push(op, memory)
     }
 
-    /// A row is deleted.
-    pub fn delete(&mut self, space: Space, key: Box<[u8]>) {
-        let memory = key.len();
-        self.add(Op::Delete { space, key }, memory);
+    /// The open batch must go to the store in this turn.
+    pub fn end_hold(&mut self) {
+        self.holds.end();
     }
 
-    fn add(&mut self, op: Op, memory: usize) {
-        self.memory += size_of::<Op>() + memory;
-        self.ops.push(op);
+    /// When the open batch must go to the store, if it is held.
+    #[must_use]
+    #[inline]
+    pub fn held_until(&self) -> Option<Mono> {
+        if self.urgent { None } else { self.holds.until() }
     }
 
-    /// The batch that is to be submitted now. `None`: nothing is there, or it is held.
+    /// When [`take_batch`](Self::take_batch) or [`next_answer`](Self::next_answer) has work next.
+    #[must_use]
+    #[inline]
+    pub fn deadline(&self) -> Option<Mono> {
+        Mono::earliest([self.held_until(), self.lines.next_probe_end()])
+    }
+
+    /// The batch to submit now. `None`: it is empty or held.
     pub fn take_batch(&mut self, now: Now) -> Option<Batch> {
-        if self.early.lingers_until().is_some_and(|until| until <= now.mono) {
-            self.need(self.before());
-        }
-        self.early.renew(&self.ops, now.mono);
-        if self.holds_flood(now.mono) {
-            return None;
-        }
-        if self.ops.len() == self.void {
-            assert!(!self.urgent && !self.waited_for, "I1: nobody waits for a batch that will never be");
+        if !self.batch.has_work() {
+            assert!(!self.urgent, "I1: nobody waits for a batch that will never be submitted");
             self.reset();
             return None;
         }
-        if self.is_held(now.mono) {
+        self.holds.refresh(&self.batch, now.mono);
+        if self.batch.memory() < HELD_BYTES_MAX && self.held_until().is_some_and(|until| now.mono < until) {
+            self.batch.compact();
             return None;
         }
-        let room = self.ops.len().min(OPS_KEPT_MAX);
-        let mut ops = std::mem::replace(&mut self.ops, Vec::with_capacity(room));
-        if self.void > 0 {
-            ops.retain(|op| !is_void(op));
-        }
-        let is_owed = self.early.write_by().is_some_and(|by| by <= now.mono);
-        let urgent = self.urgent || self.waited_for || is_owed;
+        Some(self.close_batch(now))
+    }
+
+    fn close_batch(&mut self, now: Now) -> Batch {
+        // The store knows no deadlines, so it writes at once what had one.
+        let urgent = self.urgent || self.holds.has_deadlines();
         if urgent {
-            self.take_piggyback_rows(&mut ops);
+            self.urgent_through = self.open;
+            self.add_piggyback_rows();
         }
+        if self.batch.has_cancelled() {
+            self.free_cancelled_answers();
+        }
+        self.relaxed.submit(self.open, self.holds.durable_by(&self.batch));
+        self.fairness.submit();
+        let memory = self.batch.memory();
+        let mut ops = self.batch.take();
         if !self.preamble.is_empty() {
             self.take_preamble(&mut ops);
         }
-        let batch = Batch { id: self.building, ops, urgent, wall: now.wall, memory: self.memory };
-        self.early.submit(self.building, urgent);
-        self.fairness.submit();
-        if urgent {
-            self.urgent_through = self.building;
-        }
-        self.building = BatchId(self.building.0 + 1);
+        let batch = Batch { id: self.open, ops, urgent, wall: now.wall, memory };
+        self.wear.sample(&batch, now.mono);
+        self.open = BatchId(self.open.0 + 1);
         self.reset();
-        Some(batch)
-    }
-
-    /// Nobody waits, or only those who can, and the time is not over.
-    fn is_held(&mut self, now: Mono) -> bool {
-        if self.waited_for && !self.urgent {
-            self.deadline.get_or_insert(now.plus_millis(self.hold_millis.into()));
-        }
-        self.memory < HELD_BYTES_MAX && self.held_until().is_some_and(|until| now < until)
+        batch
     }
 
     fn reset(&mut self) {
-        self.ops.clear();
-        self.places.clear();
-        (self.memory, self.void) = (0, 0);
-        self.last_split_point = split_points::SplitPoint::default();
-        (self.urgent, self.waited_for, self.deadline) = (false, false, None);
-        self.early.forget_building();
-        self.fairness.forget_building();
-    }
-}
-
-/// Nothing of the operation is left to be written.
-fn is_void(op: &Op) -> bool {
-    match op {
-        Op::Enqueue { targets, .. } => targets.is_empty(),
-        // No row has an empty key.
-        Op::Put { key, .. } => key.is_empty(),
-        _ => false,
+        self.urgent = false;
+        self.batch.clear();
+        self.holds.clear();
+        self.cancellable.clear();
+        self.deferred.clear();
+        self.lines.forget_places();
+        self.split_points.restart(&self.batch);
     }
 }

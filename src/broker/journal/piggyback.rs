@@ -32,13 +32,11 @@ impl Journal {
         ops.splice(..0, std::mem::take(&mut self.preamble));
     }
 
-    /// A batch goes: the riders go with it.
-    pub(super) fn take_piggyback_rows(&mut self, ops: &mut Vec<Op>) {
+    /// The rows that wait join the open batch.
+    pub(super) fn add_piggyback_rows(&mut self) {
         for op in self.piggyback_rows.drain(..) {
-            if let Op::Put { key, value, .. } = &op {
-                self.memory += size_of::<Op>() + key.len() + value.len();
-            }
-            ops.push(op);
+            let memory = if let Op::Put { key, value, .. } = &op { key.len() + value.len() } else { 0 };
+            self.batch.push(op, memory);
         }
     }
 }

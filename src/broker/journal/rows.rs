@@ -1,29 +1,54 @@
-//! Rows that nobody needs any more before they are written.
+//! Rows, and those that are outdated before they are written.
+//!
+//! A retained QoS 0 value that changes every second would cost a commit each `store.linger`, though nobody
+//! waits for it. Such a row is *deferred*: it holds the open batch for up to [`RETAINED_DEFER_MILLIS`], and
+//! only its latest value is written. It stays in the one batch, so it is durable together with what belongs
+//! to it, and any other commit takes it along.
 
-use tidegate_model::storage::{BatchId, Op, Space};
+use tidegate_model::limits::RETAINED_DEFER_MILLIS;
+use tidegate_model::storage::{Op, Space};
+use tidegate_model::time::Mono;
 
-use super::Journal;
-
-/// Where a row stands in the batch that it was put into.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RowPlace(BatchId, u32);
+use super::{Journal, Place};
 
 impl Journal {
-    /// As [`put`](Self::put), for a row that may be [taken back](Self::take_back).
-    pub fn put_for_now(&mut self, space: Space, key: Box<[u8]>, value: Box<[u8]>) -> Option<RowPlace> {
-        let place = u32::try_from(self.ops.len()).ok()?;
-        self.put(space, key, value);
-        Some(RowPlace(self.building, place))
+    /// A row is written.
+    pub fn put(&mut self, space: Space, key: Box<[u8]>, value: Box<[u8]>) {
+        let memory = key.len() + value.len();
+        self.add(Op::Put { space, key, value }, memory);
     }
 
-    /// Takes the row out of the batch being built. `false`: it has left already or stands before a split
+    /// A row is deleted.
+    pub fn delete(&mut self, space: Space, key: Box<[u8]>) {
+        let memory = key.len();
+        self.add(Op::Delete { space, key }, memory);
+    }
+
+    /// Takes the row at `place` out of the open batch. `false`: it was submitted or stands before a split
     /// point, and has to be deleted.
-    pub fn take_back(&mut self, RowPlace(batch, place): RowPlace) -> bool {
-        let is_behind_split_point = place as usize >= self.last_split_point.ops;
-        let op = self.ops.get_mut(place as usize).filter(|_| batch == self.building && is_behind_split_point);
-        let Some(Op::Put { key, value, .. }) = op else { return false };
-        (*key, *value) = Default::default();
-        self.void += 1;
-        true
+    pub fn cancel_row(&mut self, place: Place) -> bool {
+        self.split_points.is_before(place) && self.batch.cancel_row(place)
+    }
+
+    /// Rows of [`put_latest`](Self::put_latest) are deferred until the open batch is submitted.
+    pub fn defer_rows(&mut self, now: Mono) {
+        self.holds.defer(now.plus_millis(RETAINED_DEFER_MILLIS));
+    }
+
+    /// Writes a row, or deletes it without a `value`. While rows are deferred, so is this one.
+    pub fn put_latest(&mut self, space: Space, key: Box<[u8]>, value: Option<Box<[u8]>>) {
+        let name = self.holds.is_deferring().then(|| (space, key.clone()));
+        let memory = key.len() + value.as_ref().map_or(0, |value| value.len());
+        let op = match value {
+            Some(value) => Op::Put { space, key, value },
+            None => Op::Delete { space, key },
+        };
+        let Some(name) = name else {
+            self.add(op, memory);
+            return;
+        };
+        if let Some(outdated) = self.deferred.insert(name, self.batch.push(op, memory)) {
+            self.cancel_row(outdated);
+        }
     }
 }

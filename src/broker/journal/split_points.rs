@@ -1,26 +1,52 @@
-//! Places where the store may part a batch that is too large for one record.
+//! Places where the store may split a batch that is too large for one record.
 //!
-//! Invariant: no operation before a split point grows by what happens behind it.
+//! A start, a stop, the end of a session or many wills at once can write more than the ring takes in one
+//! record. Such work marks the places at which a restart could begin. An atomic step has none.
+//!
+//! Invariant: no row or settlement before a split point changes by what happens behind it.
 
-use tidegate_model::storage::{Op, Space};
+use tidegate_model::storage::Space;
 
-use super::Journal;
+use super::batch::OpenBatch;
+use super::{Journal, Place};
 
-/// Seams of a batch are at least so far apart, in bytes of memory. A small batch needs none.
-pub(super) const PART_BYTES_MIN: usize = 64 << 10;
+/// Split points are at least so far apart, in bytes of memory. A small batch needs none.
+const PART_BYTES_MIN: u64 = 64 << 10;
 
-/// How large the batch was at a split point.
-#[derive(Debug, Default)]
-pub(super) struct SplitPoint {
-    pub(super) ops: usize,
-    memory: usize,
+/// The last split point of the open batch, or its start.
+#[derive(Debug)]
+pub(super) struct SplitPoints {
+    /// The first operation behind it.
+    next: Place,
+    /// [`OpenBatch::added`] there.
+    added: u64,
+    part_bytes_min: u64,
+}
+
+impl Default for SplitPoints {
+    fn default() -> Self {
+        Self { next: Place::default(), added: 0, part_bytes_min: PART_BYTES_MIN }
+    }
+}
+
+impl SplitPoints {
+    /// A new part begins at the end of the batch.
+    pub(super) fn restart(&mut self, batch: &OpenBatch) {
+        (self.next, self.added) = (batch.end(), batch.added());
+    }
+
+    /// All split points stand before this place.
+    #[inline]
+    pub(super) fn is_before(&self, place: Place) -> bool {
+        self.next <= place
+    }
 }
 
 impl Journal {
     /// For simulations, whose batches are small: there is a split point wherever one may be.
     #[cfg(any(test, feature = "simulation"))]
     pub fn split_everywhere(&mut self) {
-        self.part_bytes_min = 1;
+        self.split_points.part_bytes_min = 1;
     }
 
     /// Deletes a row that nothing refers to. A crash may leave it, and the next start deletes it.
@@ -32,18 +58,17 @@ impl Journal {
     /// Says that a restart could begin with what the batch holds so far. Work without a small bound calls
     /// this between its steps, because a record of the store has a bound.
     pub fn split_point(&mut self) {
-        if self.whole.is_none() && self.memory >= self.last_split_point.memory + self.part_bytes_min {
-            self.add(Op::SplitPoint, 0);
-            // A batch of split points alone is not written.
-            self.void += 1;
-            self.last_split_point = SplitPoint { ops: self.ops.len(), memory: self.memory };
+        let part_bytes = self.batch.added() - self.split_points.added;
+        if self.atomic.is_none() && part_bytes >= self.split_points.part_bytes_min {
+            self.batch.push_split_point();
+            self.split_points.restart(&self.batch);
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use tidegate_model::storage::QueueId;
+    use tidegate_model::storage::{Op, QueueId};
     use tidegate_model::time::Now;
 
     use super::*;
@@ -51,7 +76,7 @@ mod tests {
 
     fn large() -> Journal {
         let mut journal = Journal::new(0);
-        journal.put(Space::Will, [1].into(), vec![0; PART_BYTES_MIN].into());
+        journal.put(Space::Will, [1].into(), vec![0; PART_BYTES_MIN as usize].into());
         journal
     }
 

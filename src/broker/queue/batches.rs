@@ -36,21 +36,22 @@ impl Queue {
         self.marks.has_joined_since(moment)
     }
 
-    /// The message was enqueued before the batch that is being built.
+    /// The message was enqueued before the open batch.
     #[must_use]
     pub fn is_in_an_earlier_batch(&self, seq: Seq, journal: &Journal) -> bool {
         journal.is_in_an_earlier_batch(&self.marks, seq)
     }
 
     /// The journal hears that the message `seq` is done with; 0: it was handed out before the queue had a
-    /// copy in the store. Returns whether the message has left the batch that is being built, so that it is
+    /// copy in the store. Returns whether the message has left the open batch, so that it is
     /// never written.
     pub fn settle_in(&mut self, journal: &mut Journal, seq: Seq, size: u32) -> bool {
         let Some(id) = self.id.filter(|_| seq > 0) else { return false };
         self.note_gone(seq);
         let may_leave_out = self.is_lasting() && seq < self.stored_to + LEFT_OUT_MAX;
-        if may_leave_out && journal.take_out(id, seq) {
-            if self.messages == 0 {
+        if may_leave_out && journal.cancel(&mut self.marks, id, seq) {
+            // The store has no unsettled message that numbers could be left out behind.
+            if self.messages == journal.unsubmitted(&self.marks) {
                 self.stored_to = self.tail;
             }
             return true;

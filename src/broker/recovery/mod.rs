@@ -136,8 +136,9 @@ impl Broker {
         let owner = row.owner.clone();
         let mut session = Session::new(client_id, queue, Some(row.queue));
         session.expiry = row.expiry;
-        // What was sent to a client that was there at the end is not known: anything may have been.
-        session.sent_below = if row.connected { tail } else { row.sent_below };
+        // What was sent to a client that was there at the end is not known: anything may have been. The
+        // numbers of messages that were never written are used again.
+        session.sent_below = if row.connected { tail } else { row.sent_below.min(tail) };
         session.repeated_below = session.sent_below;
         // Nothing tells until when the client was there: an idle gateway stores no time. Its interval must
         // not end early.

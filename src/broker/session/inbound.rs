@@ -5,7 +5,7 @@
 use hashbrown::HashMap;
 use tidegate_model::api::ReplyTag;
 
-use crate::journal::{Journal, Moment, RowPlace};
+use crate::journal::{Journal, Moment, Place};
 
 /// A message that was received and not released.
 #[derive(Clone, Copy, Debug)]
@@ -13,7 +13,7 @@ pub struct Received {
     /// Its repetition may be answered from then on.
     at: Moment,
     /// Its row, if it was acknowledged before that is durable.
-    pub row: Option<RowPlace>,
+    pub row: Option<Place>,
     /// It has a row.
     pub is_written: bool,
 }
@@ -39,7 +39,7 @@ impl Inbound {
 
     /// The message `tag` was received and is acknowledged at once, though its `row` is not durable. Without
     /// `is_written` it has none.
-    pub fn insert_early(&mut self, tag: ReplyTag, row: Option<RowPlace>, is_written: bool) {
+    pub fn insert_early(&mut self, tag: ReplyTag, row: Option<Place>, is_written: bool) {
         self.tags.get_or_insert_default().insert(tag, Received { at: Moment::PAST, row, is_written });
     }
 

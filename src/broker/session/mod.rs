@@ -27,7 +27,7 @@ use tidegate_model::selector::Selector;
 use tidegate_model::storage::{QueueId, Seq};
 use tidegate_model::time::{Mono, Wall};
 
-use crate::journal::Moment;
+use crate::journal::{HoldCredit, Moment};
 use access::SessionAccess;
 use inbound::Inbound;
 use inflight::InFlight;
@@ -136,6 +136,8 @@ pub struct Session {
     pub dropped_qos0: u64,
     /// Messages of the last second whose topics were counted for operators, as the broker notes it.
     pub counted: u32,
+    /// How long its acknowledgements may be held. `None`: `durability.hold = "auto"` has not applied yet.
+    pub hold_credit: Option<Box<HoldCredit>>,
 }
 
 impl Session {
@@ -180,6 +182,7 @@ impl Session {
             filtered: false,
             dropped_qos0: 0,
             counted: 0,
+            hold_credit: None,
         }
     }
 

@@ -273,7 +273,7 @@ impl Chaos {
 fn run(seed: u64) {
     let mut random = Random(seed);
     let limits = Limits {
-        hold_millis: if random.chance(2) { 50 } else { 0 },
+        hold: [Hold::OFF, Hold::Auto, Hold::Millis(50)][random.below(3) as usize],
         queue_window_bytes_max: if random.chance(2) { 2 << 10 } else { 256 << 10 },
         queue_defs: queue_defs(),
         prepared_timeout_secs: random.chance(2).then_some(20),
@@ -283,6 +283,7 @@ fn run(seed: u64) {
     };
     let conns = vec![None; CLIENTS as usize];
     let mut chaos = Chaos { rig: Rig::with(limits), random, conns, seen: vec![] };
+    chaos.rig.broker.spend_free_commits(chaos.rig.now());
     for _ in 0..STEPS {
         chaos.step();
     }

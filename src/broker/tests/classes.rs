@@ -1,7 +1,7 @@
 //! Topics with rules of their own: when publishers are told, and when their messages are written.
 
 use tidegate_model::api::*;
-use tidegate_model::limits::{Durability, Limits, Overflow, QueueLimits, TopicRule, WHOLE_DISK};
+use tidegate_model::limits::{Durability, Hold, Limits, Overflow, QueueLimits, TopicRule, WHOLE_DISK};
 use tidegate_model::message::Qos;
 use tidegate_model::storage::{Batch, Committed, Op, StoreEvent};
 
@@ -22,7 +22,7 @@ pub(super) fn limits() -> Limits {
         rule("relaxed/#", Durability::Relaxed(WITHIN)),
         rule("sync/#", Durability::Sync),
     ];
-    Limits { topic_rules, ..Limits::default() }
+    Limits { topic_rules, hold: Hold::OFF, ..Limits::default() }
 }
 
 impl World {
@@ -119,7 +119,7 @@ fn a_synchronous_message_takes_everything_before_it_along_and_acknowledgements_k
 
 #[test]
 fn a_group_waits_for_the_disk_and_no_longer_than_its_time() {
-    let mut world = World::with(Limits { hold_millis: 5000, ..limits() }, 1);
+    let mut world = World::with(Limits { hold: Hold::Millis(5000), ..limits() }, 1);
     world.say("other", 1);
     world.say("group/a", 2);
     assert!(world.round().is_none());

@@ -108,7 +108,7 @@ fn the_original_and_the_dead_letter_change_places_in_one_batch() {
 
 #[test]
 fn a_message_under_a_held_acknowledgement_is_durable_before_its_publisher_hears_of_it() {
-    let mut rig = Rig::with(Limits { hold_millis: 1000, ..Limits::default() });
+    let mut rig = Rig::with(Limits { hold: Hold::Millis(1000), ..Limits::default() });
     let worker = rig.worker("w");
     let publisher = rig.transient("p");
     rig.put_within_turn(publisher, "1");

@@ -41,20 +41,9 @@ fn a_flood_is_acknowledged_in_order_with_the_next_commit() {
         let mut world = World::after_an_alarm();
         let early = world.flood(qos);
         assert!((50..FLOOD / 2).contains(&early), "{early}");
-        assert!(world.broker.is_flooded(world.now));
         world.alarm();
         assert_eq!(world.published(), Vec::from_iter(early + 1..=FLOOD));
     }
-}
-
-#[test]
-fn whoever_has_the_right_of_way_is_named_only_while_a_flood_gives_way() {
-    let mut world = World::after_an_alarm();
-    assert_eq!(world.broker.right_of_way(world.now), None);
-    world.flood(Qos::AtLeastOnce);
-    assert_eq!(world.broker.right_of_way(world.now), Some(CAREFUL));
-    world.wait(SYNC_PRECEDENCE_MILLIS);
-    assert_eq!(world.broker.right_of_way(world.now), None);
 }
 
 #[test]
@@ -62,13 +51,14 @@ fn a_flood_is_held_only_for_a_moment_and_not_written_if_its_consumer_has_it() {
     for is_consumed in [false, true] {
         let mut world = World::after_an_alarm();
         let (early, batches) = (world.flood(Qos::AtLeastOnce), world.batches);
-        if is_consumed {
-            world.deliveries(CONSUMER).into_iter().for_each(|delivery| world.settle(CONSUMER, delivery));
-        }
         world.commit();
         assert!(world.published().is_empty() && !world.broker.has_batch());
         assert_eq!(world.broker.next_deadline(), Some(world.now.mono.plus_millis(FLOOD_MILLIS)));
-        world.wait(FLOOD_MILLIS);
+        if is_consumed {
+            world.deliveries(CONSUMER).into_iter().for_each(|delivery| world.settle(CONSUMER, delivery));
+        } else {
+            world.wait(FLOOD_MILLIS);
+        }
         world.commit();
         assert_eq!(world.published(), Vec::from_iter(early + 1..=FLOOD));
         assert_eq!(world.batches - batches, u64::from(!is_consumed));
@@ -76,7 +66,7 @@ fn a_flood_is_held_only_for_a_moment_and_not_written_if_its_consumer_has_it() {
 }
 
 #[test]
-fn a_flood_gives_way_neither_to_its_own_session_nor_long_after_the_last_alarm() {
+fn a_flood_is_slowed_neither_for_its_own_session_nor_long_after_the_last_alarm() {
     let mut world = World::after_an_alarm();
     world.wait(SYNC_PRECEDENCE_MILLIS);
     assert_eq!(world.flood(Qos::AtLeastOnce), FLOOD);

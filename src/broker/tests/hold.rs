@@ -1,7 +1,7 @@
 //! Acknowledgements that are held: what every consumer settles in time is never handed to the store.
 
 use tidegate_model::api::*;
-use tidegate_model::limits::Limits;
+use tidegate_model::limits::{Hold, Limits};
 use tidegate_model::message::{Message, MessageHead, Qos};
 use tidegate_model::storage::{Batch, Committed, Op, StoreEvent};
 use tidegate_model::time::{Mono, Now, Wall};
@@ -22,7 +22,7 @@ pub(super) struct World {
 impl World {
     /// A publisher and durable consumers of everything, numbered from 2 on.
     fn new(hold_millis: u32, consumers: u64) -> Self {
-        Self::with(Limits { hold_millis, ..Limits::default() }, consumers)
+        Self::with(Limits { hold: Hold::Millis(hold_millis), ..Limits::default() }, consumers)
     }
 
     pub(super) fn with(limits: Limits, consumers: u64) -> Self {
@@ -142,6 +142,81 @@ fn what_every_consumer_settles_in_time_is_never_written_and_acknowledged_at_once
     assert_eq!(world.batches, before);
     assert_eq!(world.broker.stats().never_written, 40_000);
     assert!(world.broker.dispatcher.journal.deadline().is_none());
+}
+
+#[test]
+fn a_flow_that_is_settled_in_time_is_never_written_though_some_of_it_is_always_in_flight() {
+    let mut world = World::new(HOLD_MILLIS, 1);
+    let (before, mut in_flight) = (world.batches, std::collections::VecDeque::new());
+    for tag in 1..=40_000 {
+        world.publish(tag);
+        world.commit();
+        in_flight.extend(world.deliveries(ConnId(2)));
+        if in_flight.len() > 10 {
+            world.settle(ConnId(2), in_flight.pop_front().unwrap());
+            world.commit();
+            assert_eq!(world.published(), [tag - 10]);
+        }
+        world.wait(20);
+    }
+    assert_eq!(world.batches, before);
+    assert!(world.broker.batch_memory() < 64 << 10, "{}", world.broker.batch_memory());
+    // The uplink fails. The oldest of the ten is 200 ms old, and takes the others along.
+    assert_eq!(world.broker.next_deadline(), Some(world.now.mono.plus_millis(50)));
+    world.wait(50);
+    world.commit();
+    assert_eq!((world.batches - before, world.published().len()), (1, 10));
+}
+
+#[test]
+fn settlements_wait_in_a_held_batch_for_a_minute_and_rows_for_the_linger_time() {
+    for (has_row, expected_millis) in [(false, 60_000), (true, 500)] {
+        let mut world = World::new(HOLD_MILLIS, 2);
+        world.publish(1);
+        world.wait(HOLD_MILLIS.into());
+        world.commit();
+        let (before, start) = (world.batches, world.now.mono);
+        let mut in_flight = [2, 3].map(|conn| world.deliveries(ConnId(conn))[0]);
+        if has_row {
+            let message = Message::new("r", b"1", MessageHead { retain: true, ..MessageHead::default() });
+            world.command(PUBLISHER, ClientCommand::Publish(PublishRequest { tag: ReplyTag(0), message }));
+        }
+        for tag in 2.. {
+            world.publish(tag);
+            world.round().inspect(|_| world.batches += 1);
+            for (conn, delivery) in [2, 3].map(ConnId).into_iter().zip(&mut in_flight) {
+                let Some(&next) = world.deliveries(conn).first() else { continue };
+                world.settle(conn, std::mem::replace(delivery, next));
+            }
+            world.commit();
+            if world.batches > before {
+                break;
+            }
+            world.wait(100);
+        }
+        assert_eq!(world.now.mono.millis_since(start), expected_millis);
+    }
+}
+
+#[test]
+fn a_message_that_waits_for_an_offline_consumer_holds_up_no_acknowledgement_of_another_publisher() {
+    let mut world = World::new(HOLD_MILLIS, 1);
+    let other = ConnId(9);
+    world.connect(other, SessionExpiry::WithConnection);
+    let message = Message::new("a/b", b"", MessageHead { qos: Qos::AtLeastOnce, ..MessageHead::default() });
+    world.command(other, ClientCommand::Publish(PublishRequest { tag: ReplyTag(8), message }));
+    world.publish(1);
+    assert!(world.round().is_none());
+    let second = world.deliveries(ConnId(2))[1];
+    world.settle(ConnId(2), second);
+    assert!(world.round().is_none());
+    assert_eq!(world.published(), [1]);
+    assert!(
+        world
+            .effects
+            .iter()
+            .all(|effect| !matches!(effect, Effect::Client(_, ClientEvent::Published { .. })))
+    );
 }
 
 #[test]

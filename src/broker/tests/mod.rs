@@ -1,6 +1,7 @@
 //! Scenario tests against a store in memory, and a seeded random model test.
 
 mod access;
+mod auto_hold;
 mod backlogs;
 mod backpressure;
 mod chaos;
@@ -34,7 +35,7 @@ mod wills;
 use std::collections::BTreeMap;
 
 use tidegate_model::api::*;
-use tidegate_model::limits::Limits;
+use tidegate_model::limits::{Hold, Limits};
 use tidegate_model::message::{Message, MessageHead, Qos};
 use tidegate_model::storage::fake::FakeStore;
 use tidegate_model::storage::{PageRequest, StoreEvent};

@@ -40,7 +40,7 @@ fn retained_messages_survive_a_restart_those_of_qos_0_too() {
 
 #[test]
 fn a_retained_publication_is_acknowledged_after_it_is_durable() {
-    let mut rig = Rig::new();
+    let mut rig = Rig::with(Limits { hold: Hold::OFF, ..Limits::default() });
     let publisher = rig.transient("p");
     rig.auto = false;
     rig.retain(publisher, "t", "x", Qos::AtLeastOnce);

@@ -362,7 +362,7 @@ fn a_transaction_of_which_something_was_refused_is_never_carried_out() {
 
 #[test]
 fn a_message_settled_by_a_transaction_is_durable_before_its_publisher_hears_of_it() {
-    let mut rig = Rig::with(Limits { hold_millis: 1000, ..Limits::default() });
+    let mut rig = Rig::with(Limits { hold: Hold::Millis(1000), ..Limits::default() });
     let (worker, publisher) = (rig.worker("w"), rig.transient("p"));
     rig.begin(worker, T);
     rig.put_within_turn(publisher, "in");
@@ -380,8 +380,8 @@ fn a_message_settled_by_a_transaction_is_durable_before_its_publisher_hears_of_i
 
 #[test]
 fn a_transaction_that_only_passing_sessions_want_needs_no_batch() {
-    for hold_millis in [0, 1000] {
-        let mut rig = Rig::with(Limits { hold_millis, ..Limits::default() });
+    for hold in [Hold::OFF, Hold::Auto, Hold::Millis(1000)] {
+        let mut rig = Rig::with(Limits { hold, ..Limits::default() });
         let (listener, publisher) = (rig.transient("l"), rig.transient("p"));
         rig.subscribe(listener, "a/#", Qos::ExactlyOnce);
         for (number, qos) in [Qos::AtMostOnce, Qos::AtLeastOnce, Qos::ExactlyOnce].into_iter().enumerate() {

@@ -234,14 +234,14 @@ impl Transactions {
             return answer_transacted(dispatcher, key, Moment::PAST, tag, refused);
         }
         let (settles, before) =
-            (settles_stored(dispatcher, &transaction.actions), dispatcher.journal.memory());
+            (settles_stored(dispatcher, &transaction.actions), dispatcher.journal.next_place());
         apply_all(dispatcher, Some(key), transaction.actions, now);
         dispatcher.stats.transactions_committed += 1;
         if let Some(spill) = transaction.spill {
             self.commit_spill(dispatcher, key, tag, &spill);
             return Handled::Done;
         }
-        let is_written = settles || dispatcher.journal.memory() > before;
+        let is_written = settles || dispatcher.journal.next_place() > before;
         let after = if is_written { dispatcher.journal.moment() } else { Moment::PAST };
         answer_transacted(dispatcher, key, after, tag, TransactOutcome::Done)
     }

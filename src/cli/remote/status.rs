@@ -116,6 +116,9 @@ fn tell(overview: &Overview) -> String {
         out += &text::wrapped(&problem.text, 2);
         out += &text::wrapped(&problem.hint, 4);
     }
+    if let Some(bytes) = overview.disk.written_per_day_bytes {
+        out += &format!("\nDISK  {} written a day\n", table::bytes(bytes));
+    }
     out + &tide(overview)
 }
 
@@ -132,7 +135,7 @@ fn tide(overview: &Overview) -> String {
 
 #[cfg(test)]
 mod tests {
-    use tidegate_admin::report::overview::{GatewayView, HealthView, History, Problem};
+    use tidegate_admin::report::overview::{Disk, GatewayView, HealthView, History, Problem};
 
     use super::*;
 
@@ -151,6 +154,7 @@ mod tests {
                 problems: vec![problem],
                 ..HealthView::default()
             },
+            disk: Disk { written_per_day_bytes: Some(80 << 20), ..Disk::default() },
             history: Some(History { step_s: 600, up: [[1; 72], [0; 72]].concat(), ..History::default() }),
             ..Overview::default()
         };
@@ -158,6 +162,7 @@ mod tests {
         for part in [
             "Pier 7 (gateway-17), tidegate , up 1 h\n\nNo connection to datacenter for 3 h 12 min.\n",
             "NEEDS A LOOK\n  pump-3 is turned away: wrong password.\n    28 times",
+            "DISK  80.0 MiB written a day",
             &format!("LINKS  {}{}  # away, in the last 24 h", "_".repeat(24), "#".repeat(24)),
         ] {
             assert!(text.contains(part), "{part} is missing in\n{text}");

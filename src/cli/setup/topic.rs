@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use tidegate_model::limits::{Durability, Limits, TopicRule, WHOLE_DISK};
+use tidegate_model::limits::{AUTO_HOLD_MILLIS_MAX, Durability, Hold, Limits, TopicRule, WHOLE_DISK};
 use tidegate_model::refusals::text::plain;
 use tidegate_model::topic;
 use tidegate_settings::SettingsError;
@@ -29,10 +29,13 @@ fn decision(limits: &Limits, topic: &str) -> String {
         Some(rule) => {
             format!("{}{}, by the rule for \"{}\"", words(rule.durability), part(rule), rule.filter)
         }
-        None if limits.hold_millis > 0 => {
-            format!("group within {} ms, by durability.hold: no rule matches", limits.hold_millis)
-        }
-        None => "sync: no rule matches".to_owned(),
+        None => match limits.hold {
+            Hold::OFF => "sync: no rule matches".to_owned(),
+            Hold::Auto => format!(
+                "sync, held for up to {AUTO_HOLD_MILLIS_MAX} ms by durability.hold = \"auto\": no rule matches"
+            ),
+            Hold::Millis(millis) => format!("group within {millis} ms, by durability.hold: no rule matches"),
+        },
     }
 }
 
@@ -68,8 +71,13 @@ mod tests {
             "sync, while less than 70 % of the disk are in use, by the rule for \"a/b/#\""
         );
         assert_eq!(decision(&limits, "a/c"), "relaxed within 1000 ms, by the rule for \"a/#\"");
+        assert_eq!(
+            decision(&limits, "b"),
+            "sync, held for up to 250 ms by durability.hold = \"auto\": no rule matches"
+        );
+        limits.hold = Hold::OFF;
         assert_eq!(decision(&limits, "b"), "sync: no rule matches");
-        limits.hold_millis = 50;
+        limits.hold = Hold::Millis(50);
         assert_eq!(decision(&limits, "b"), "group within 50 ms, by durability.hold: no rule matches");
     }
 }

@@ -49,7 +49,7 @@ pub async fn serve(reactor: Rc<Reactor>, id: ConnId, mut read: ReadHalf, layers:
     // Bytes since others had their turn.
     let mut taken = 0;
     loop {
-        while reactor.store_is_behind() {
+        while reactor.store_queue_is_full() {
             Box::pin(reactor.room.notified()).await;
         }
         match poll_fn(|cx| poll_turn(&reactor, id, &mut read, layers.as_ref(), cx)).await {

@@ -5,11 +5,9 @@ use std::io::ErrorKind;
 use std::net::Shutdown;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
 use tidegate_bridge::io::port::PORT_UNQUEUED_MAX;
 use tidegate_model::api::{ClientEvent, ConnId, Delivery};
-use tidegate_model::limits::{HEAD_START_EVERY_MILLIS, HEAD_START_MICROS};
 use tidegate_model::storage::StoreEvent;
 use tidegate_model::time::Now;
 use tidegate_net::hub::{Hub, Output};
@@ -22,7 +20,7 @@ use crate::transport::stream::WriteHalf;
 
 /// Rounds without a pause before other tasks get their turn.
 const ROUNDS_MAX: usize = 4;
-/// Longest sleep of the timers, in milliseconds: so often they see whether the store is behind.
+/// Longest sleep of the timers, in milliseconds: so often they see whether the store's queue is full.
 const TICK_MILLIS_MAX: u64 = 1_000;
 
 /// Flushes whenever it is woken. The wake-up is queued behind every ready socket, so one flush serves them
@@ -45,29 +43,15 @@ pub async fn run(reactor: Rc<Reactor>) {
 
 /// One round, without waiting for the other sockets that are ready.
 pub fn flush_now(reactor: &Rc<Reactor>) {
-    if round(reactor) {
-        // Who has waited for the commit is answered before anybody else is read.
-        receive_from_store(reactor);
-    }
-}
-
-/// Says whether it has made a commit itself.
-fn round(reactor: &Rc<Reactor>) -> bool {
     let mut hub = reactor.hub.borrow_mut();
     let now = reactor.now();
-    let here = reactor.commits_here(&mut hub, now);
-    if !here {
-        reactor.submit(&mut hub, now);
-    }
+    reactor.submit(&mut hub, now);
     let mut left = hub.dirty_len();
     while left > 0
         && let Some(id) = hub.next_dirty()
     {
         left -= 1;
         write(reactor, &mut hub, id, now);
-    }
-    if here {
-        reactor.commit_here(&mut hub, now);
     }
     hub.finish_turn(now);
     for id in hub.take_unblocked() {
@@ -87,7 +71,6 @@ fn round(reactor: &Rc<Reactor>) -> bool {
         reactor.logins.notify_one();
     }
     reactor.watch_deadlines(&hub);
-    here
 }
 
 fn write(reactor: &Rc<Reactor>, hub: &mut Hub, id: ConnId, now: Now) {
@@ -209,7 +192,7 @@ pub async fn timers(reactor: Rc<Reactor>) {
 fn serve_deadlines(reactor: &Reactor) {
     let now = reactor.now();
     let mut hub = reactor.hub.borrow_mut();
-    if reactor.store_is_behind() {
+    if reactor.store_queue_is_full() {
         hub.reading_is_paused(now);
     }
     if hub.next_deadline().is_some_and(|at| at <= now.mono) {
@@ -257,23 +240,7 @@ fn receive_from_store(reactor: &Rc<Reactor>) {
         hub.store_event(event, now);
     }
     hub.finish_turn(now);
-    if let Some(id) = hub.broker().right_of_way(now) {
-        give_head_start(reactor, &mut hub, id, now);
-    }
     drop(hub);
     reactor.room.notify_waiters();
     reactor.flush.wake();
-}
-
-/// Answers the client that has waited for the disk, and sleeps a moment before the flood is answered. Both
-/// may run on this machine. If they wake together, the flood can take the core for milliseconds. The timers
-/// of tokio are too coarse for this, and a yield does not help.
-#[inline(never)]
-fn give_head_start(reactor: &Rc<Reactor>, hub: &mut Hub, id: ConnId, now: Now) {
-    if now.mono < reactor.next_head_start.get() || hub.dirty_len() < 2 || hub.output(id).is_none() {
-        return;
-    }
-    reactor.next_head_start.set(now.mono.plus_millis(HEAD_START_EVERY_MILLIS));
-    write(reactor, hub, id, now);
-    std::thread::sleep(Duration::from_micros(HEAD_START_MICROS));
 }

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use tidegate_bridge::io::LinkClock;
 use tidegate_files::system_clock::{READ_EVERY_MILLIS, SystemClock};
 use tidegate_model::api::{ClientEvent, ConnId};
-use tidegate_model::storage::{Batch, StoreEvent};
+use tidegate_model::storage::StoreEvent;
 use tidegate_model::time::{Calendar, Mono, Now, Timeline};
 use tidegate_net::hub::{COARSE_READ_BYTES_MAX, Hub};
 use tidegate_store::{Store, StoreError};
@@ -112,8 +112,6 @@ pub struct Reactor {
     pub tick: Notify,
     /// When the timers wake up by themselves.
     pub asleep_until: Cell<Mono>,
-    /// Before this time nobody gets another head start on a flood.
-    pub next_head_start: Cell<Mono>,
     /// Logins wait to be checked.
     pub logins: Notify,
     /// By the slot number in the identifier; an entry counts only if the whole identifier fits.
@@ -143,7 +141,6 @@ impl Reactor {
             asked: Notify::new(),
             tick: Notify::new(),
             asleep_until: Cell::default(),
-            next_head_start: Cell::default(),
             logins: Notify::new(),
             peers: RefCell::new(Vec::new()),
             store: RefCell::new(Some(store)),
@@ -203,27 +200,11 @@ impl Reactor {
 
     /// Hands the round's operations to the store, then the page requests, which must see them.
     pub fn submit(&self, hub: &mut Hub, now: Now) {
-        self.submit_by(hub, now, Store::submit);
-    }
-
-    /// A lone batch is to be committed on this thread, after what can be written before it.
-    pub fn commits_here(&self, hub: &mut Hub, now: Now) -> bool {
-        hub.is_calm(now) && self.with_store(Store::is_quick) == Some(true)
-    }
-
-    /// As [`submit`](Self::submit), and the batch is durable afterwards, if all goes well. The caller must
-    /// fetch the store's events next: nobody is woken for them.
-    pub fn commit_here(&self, hub: &mut Hub, now: Now) {
-        self.with_store(Store::promise_poll);
-        self.submit_by(hub, now, Store::commit_here);
-    }
-
-    fn submit_by(&self, hub: &mut Hub, now: Now, submit: impl FnOnce(&Store, Batch)) {
         self.with_store(|store| {
             if let Some(batch) = hub.take_batch(now) {
-                store.set_flooded(hub.broker().is_flooded(now));
-                submit(store, batch);
+                store.submit(batch);
             }
+            hub.set_store_backlog(store.pending_memory());
             if hub.take_hurry() {
                 store.hurry();
             }
@@ -238,9 +219,15 @@ impl Reactor {
         }
     }
 
-    /// The store is so far behind that nothing more may be read.
+    /// Those who feed the store wait. The hub sees to that for sockets, and a bridge's task for itself.
     #[must_use]
     pub fn store_is_behind(&self) -> bool {
+        self.with_store(|store| self.hub.borrow().is_store_behind_at(store.pending_memory())) == Some(true)
+    }
+
+    /// The store is so far behind that nothing more may be read.
+    #[must_use]
+    pub fn store_queue_is_full(&self) -> bool {
         self.store.borrow().as_ref().is_some_and(|store| store.pending_memory() > self.store_queue_bytes_max)
     }
 

@@ -212,7 +212,7 @@ impl Reloader {
         let sections = [
             ("listener", open(old) != open(new)),
             ("store", place(old) != place(new) || of_store(before) != of_store(now)),
-            ("durability", before.hold_millis != now.hold_millis),
+            ("durability", before.hold != now.hold),
             ("topic_rule", before.topic_rules != now.topic_rules),
             ("backlog", before.backlogs != now.backlogs),
             ("queue", before.queue != now.queue),
@@ -248,7 +248,7 @@ fn without_sections(limits: &Limits) -> Limits {
         disk_reserve_bytes: plain.disk_reserve_bytes,
         stalled_sessions_give_way: plain.stalled_sessions_give_way,
         store_linger_millis: plain.store_linger_millis,
-        hold_millis: plain.hold_millis,
+        hold: plain.hold,
         hash_memory_bytes_max: plain.hash_memory_bytes_max,
         ..limits.clone()
     }

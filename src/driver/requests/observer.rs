@@ -12,6 +12,7 @@ use tidegate_admin::report::status::{Health, Status};
 use tidegate_bridge::status::LinkStatus;
 use tidegate_broker::Broker;
 use tidegate_model::limits::DEAD_LETTERS;
+use tidegate_model::limits::Hold;
 use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::refusals::ENTRIES_MAX;
 use tidegate_model::time::Mono;
@@ -103,6 +104,8 @@ impl Observer {
             refused_more: refused.len() >= ENTRIES_MAX,
             refused,
             busiest_unforwarded: broker.busiest_topic_outside(&filters),
+            write_shares: broker.write_shares(),
+            hold_is_off: broker.limits().hold == Hold::OFF,
             gateway: self.gateway.clone(),
             title: self.title.clone(),
             clock: clock(broker),

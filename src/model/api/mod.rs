@@ -341,6 +341,9 @@ pub enum ClientCommand {
         /// The delivery.
         delivery: DeliveryId,
     },
+    /// The client waits for receipts: [`Hold::Auto`](crate::limits::Hold::Auto) holds none of its
+    /// acknowledgements from now on.
+    NoAutoHold,
     /// Answered with `Synced` when everything that the connection has asked for before is durable.
     Sync {
         /// For the answer.

@@ -7,7 +7,8 @@ mod topics;
 use std::path::PathBuf;
 
 pub use topics::{
-    Durability, KEEP_QOS0_DISK_PERCENT, KEEP_QOS0_WITHIN_MILLIS, TOPIC_RULES_MAX, TopicRule, WHOLE_DISK,
+    AUTO_HOLD_MILLIS_MAX, Durability, Hold, KEEP_QOS0_DISK_PERCENT, KEEP_QOS0_WITHIN_MILLIS,
+    RETAINED_DEFER_MILLIS, TOPIC_RULES_MAX, TopicRule, WHOLE_DISK,
 };
 
 /// What happens to a message that finds its queue full. Each drop and each refusal is counted.
@@ -84,15 +85,10 @@ pub const SMALL_PACKETS_PART: u64 = 4;
 /// `relaxed` messages are a flood once they take so much memory within [`FLOOD_MILLIS`]: about a hundred
 /// small ones.
 pub const FLOOD_BYTES_MIN: usize = 24 << 10;
-/// See [`FLOOD_BYTES_MIN`]. A batch that holds a flood back goes to the store after this time.
+/// See [`FLOOD_BYTES_MIN`]. The rest of a flood is held for this time at most.
 pub const FLOOD_MILLIS: u64 = 10;
-/// A flood gives way for so long after a `sync` message of another session.
+/// A flood is slowed for so long after a `sync` message of another session.
 pub const SYNC_PRECEDENCE_MILLIS: u64 = 10_000;
-/// After a commit, a flood gets its acknowledgements so much later than the client that has waited for the
-/// disk. Linux adds up to 50 more.
-pub const HEAD_START_MICROS: u64 = 50;
-/// The broker's thread sleeps for [`HEAD_START_MICROS`] at most once in this time.
-pub const HEAD_START_EVERY_MILLIS: u64 = 2;
 
 /// What is to be known of a named queue, or of all whose name matches a pattern.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -223,7 +219,8 @@ pub struct Limits {
     pub outboxes_bytes_max: u64,
     /// Bytes of partly received packets over all connections.
     pub read_buffers_bytes_max: u64,
-    /// Bytes waiting for the store's writer; beyond it publishers' sockets are not read.
+    /// Bytes waiting for the store's writer; beyond it no socket is read. Beyond half of it, publishers of
+    /// messages that are to be stored wait.
     pub store_queue_bytes_max: u64,
     /// The write-ahead ring in bytes; what it holds is in memory too.
     pub ring_bytes: u64,
@@ -243,9 +240,8 @@ pub struct Limits {
     pub hash_memory_bytes_max: u64,
     /// Milliseconds that a batch nobody waits for may linger in memory.
     pub store_linger_millis: u32,
-    /// Milliseconds that a publisher's acknowledgement may be held, so that a message which all its consumers
-    /// settle meanwhile is never written; 0: not at all.
-    pub hold_millis: u32,
+    /// How long a publisher's acknowledgement may be held.
+    pub hold: Hold,
 }
 
 const MIB: u64 = 1 << 20;
@@ -319,7 +315,7 @@ impl Default for Limits {
             topic_aliases_max: 32,
             hash_memory_bytes_max: 0,
             store_linger_millis: 500,
-            hold_millis: 0,
+            hold: Hold::Auto,
         }
     }
 }

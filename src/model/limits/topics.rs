@@ -14,6 +14,27 @@ pub const KEEP_QOS0_WITHIN_MILLIS: u16 = 1_000;
 /// Bridges drop new QoS 0 messages once so many percent of the disk are in use.
 pub const KEEP_QOS0_DISK_PERCENT: u8 = 80;
 
+/// The longest hold of [`Hold::Auto`], in milliseconds.
+pub const AUTO_HOLD_MILLIS_MAX: u32 = 250;
+/// With [`Hold::Auto`], a retained QoS 0 value that follows another one within this time is written within
+/// this time, in milliseconds.
+pub const RETAINED_DEFER_MILLIS: u64 = 10_000;
+
+/// How long the acknowledgement of a message without a rule may be held. A message that all its consumers
+/// acknowledge meanwhile is never written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Hold {
+    /// As long as it costs the publisher little, and at most for [`AUTO_HOLD_MILLIS_MAX`].
+    Auto,
+    /// So many milliseconds.
+    Millis(u32),
+}
+
+impl Hold {
+    /// Every message is written at once.
+    pub const OFF: Self = Self::Millis(0);
+}
+
 /// When the publisher of a message is told that it is accepted, and what a power cut may take of what was
 /// accepted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -18,6 +18,10 @@ pub struct Size(pub u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Span(pub u64);
 
+/// A duration, or `auto`, which is `None`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SpanOrAuto(pub Option<Span>);
+
 /// A plain number, without the leniency of reading `yes` or `1.5` as one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Count(pub u64);
@@ -308,6 +312,29 @@ impl<'de, T: Unit> Deserialize<'de> for Bound<T> {
             from_number: |number| T::from_number(number).map(|value| Self(Some(value))),
             meant: |text| meant_or_none::<T>(text),
         })
+    }
+}
+
+impl<'de> Deserialize<'de> for SpanOrAuto {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(Reader {
+            expected: "a duration with its unit, such as \"250ms\" or \"0ms\", or \"auto\"",
+            from_text: |text| match text.trim() {
+                "auto" => Some(Self(None)),
+                text => text.parse().ok().map(|span| Self(Some(span))),
+            },
+            from_number: |_| None,
+            meant: |text| Span::meant(text).map(|meant| meant.to_string()),
+        })
+    }
+}
+
+impl Serialize for SpanOrAuto {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match &self.0 {
+            Some(span) => span.serialize(serializer),
+            None => serializer.serialize_str("auto"),
+        }
     }
 }
 

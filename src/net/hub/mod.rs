@@ -1,7 +1,7 @@
 //! Every connection and the broker, without a socket: bytes in, bytes out.
 //!
 //! The driver reads sockets into [`Hub::received`], submits [`Hub::take_batch`] to the store *before* it
-//! writes (afterwards if it commits a lone batch itself, see [`Hub::is_calm`]), and then writes what
+//! writes, and then writes what
 //! [`Hub::next_dirty`] and [`Hub::output`] name. One read is one turn: all packets of a read are handled
 //! before any answer is encoded into an outbox, and an outbox is written once per round.
 //!
@@ -11,7 +11,6 @@
 
 mod authentication;
 mod close;
-mod commit_inline;
 mod deadlines;
 mod flow_control;
 mod in_place;
@@ -25,6 +24,7 @@ mod read_order;
 mod rejections;
 mod senders;
 mod slot;
+mod stalled_store;
 mod stomp;
 #[cfg(any(test, feature = "fuzzing"))]
 #[cfg_attr(not(test), allow(dead_code, reason = "tests make choices in another way than fuzzers"))]
@@ -59,7 +59,6 @@ use crate::origin::Origin;
 use crate::outbox::{BufferPool, Outbox};
 use crate::stomp as net_stomp;
 use crate::traffic::Traffic;
-use commit_inline::Calm;
 use in_place::PacketSizes;
 use large::LargeSlots;
 use last_seen::LastSeen;
@@ -151,7 +150,8 @@ pub struct Hub {
     packets: u64,
     traffic: Traffic,
     refusals: Refusals,
-    calm: Calm,
+    /// See [`Hub::set_store_backlog`].
+    store_is_behind: bool,
     /// When somebody last looked who sends what.
     looked: Cell<Mono>,
     heard: LastSeen,
@@ -189,7 +189,7 @@ impl Hub {
             packets: 0,
             traffic: Traffic::default(),
             refusals: Refusals::default(),
-            calm: Calm::default(),
+            store_is_behind: false,
             looked: Cell::new(Mono(0)),
             heard: LastSeen::default(),
         }
@@ -311,7 +311,6 @@ impl Hub {
         if slot.attached && slot.entry == Entry::New {
             slot.entry = Entry::Known;
         }
-        self.calm.note_read();
         self.waiting.held_back.note_read(id, bytes, now.mono);
         self.slots[key].peer.heard(now);
         let (packets, received) = (self.packets, self.traffic.received());
@@ -482,6 +481,9 @@ impl Hub {
         may_wait: bool,
         now: Now,
     ) -> Result<Obeyed, NotNow> {
+        if self.store_is_behind && may_wait && self.waits_for_store(&command) {
+            return Err(NotNow { command: Box::new(command), consumer: None });
+        }
         let slot = &self.slots[key];
         let (id, is_patient) = (slot.id, slot.peer.is_patient());
         let hangs_up = slot.peer.hangs_up_to_refuse(&command);

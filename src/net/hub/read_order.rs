@@ -62,7 +62,7 @@ impl ReadOrder {
 
 impl Hub {
     /// What waits of small packets takes more than so many quarters of the memory that it may have.
-    fn is_crowded(&self, quarters: u64) -> bool {
+    pub(super) fn is_crowded(&self, quarters: u64) -> bool {
         let to_come = self.waiting.read_order.let_in * READ_BYTES_MAX;
         let kept = self.read_bytes.saturating_sub(self.places.bytes());
         let small = kept + self.waiting.held_back.bytes() + to_come;

@@ -1,5 +1,5 @@
-//! Commands that wait for room in a queue or on the disk, and the connections that are not read until they
-//! have found it.
+//! Commands that wait for room in a queue, on the disk or in the store's queue, and the connections that are
+//! not read until they have found it.
 //!
 //! Invariants: a connection has at most one command here, and is `held` exactly as long; the list is in the
 //! order of its ends. Bounds: `publisher_wait_millis_max` for each, and [`Hub::may_hold`] for their memory:
@@ -59,6 +59,11 @@ impl Waiting {
     pub(super) fn next_end(&self) -> Option<Mono> {
         let first = self.list.front().map(|held| held.until);
         Mono::earliest([first, self.read_order.next_end()])
+    }
+
+    /// Everything is tried again.
+    pub(super) fn retry_all(&mut self) {
+        self.untried = self.list.len();
     }
 
     fn remove(&mut self, at: usize) -> Option<Held> {
@@ -121,7 +126,7 @@ impl Hub {
         slot.held = true;
         self.waiting.bytes += bytes;
         self.waiting.list.push_back(Held { id: slot.id, command, bytes, until });
-        self.traffic.waited_for_room += 1;
+        self.traffic.waited_for_room += u64::from(!self.store_is_behind);
         Obeyed::Waits
     }
 

@@ -175,6 +175,9 @@ impl Adapter {
             }
             ReplyTag(0)
         } else {
+            if send.receipt.is_some() && !std::mem::replace(&mut self.wants_receipts, true) {
+                self.command(ClientCommand::NoAutoHold);
+            }
             self.ask(0, send.receipt, Asked::Publish)
         };
         self.command(ClientCommand::Publish(PublishRequest { tag, message }));

@@ -73,6 +73,8 @@ pub(crate) struct Adapter {
     /// Messages among what the broker has not answered yet.
     publishing: u32,
     publishing_max: u32,
+    /// It has asked for the receipt of a message, and the broker knows.
+    wants_receipts: bool,
     /// Subscriptions among them.
     subscribing: u16,
     last_tag: u16,
@@ -158,6 +160,7 @@ impl Adapter {
             client: Box::default(),
             work: Work::default(),
             publishing: 0,
+            wants_receipts: false,
             publishing_max: limits.receive_max.into(),
             subscribing: 0,
             last_tag: 0,

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 use tidegate_model::limits::Limits;
-use tidegate_model::text::units::{Bound, Size, Span};
+use tidegate_model::text::units::{Bound, Size, Span, SpanOrAuto};
 
 /// `[store]`
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,7 +25,7 @@ pub struct RawStore {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RawDurability {
-    pub hold: Span,
+    pub hold: SpanOrAuto,
 }
 
 impl Default for RawStore {
@@ -46,6 +46,6 @@ impl Default for RawStore {
 
 impl Default for RawDurability {
     fn default() -> Self {
-        Self { hold: Span(Limits::default().hold_millis.into()) }
+        Self { hold: SpanOrAuto(None) }
     }
 }

@@ -1,6 +1,6 @@
 //! The numeric bounds, and the checks that involve more than one of them.
 
-use tidegate_model::limits::{Limits, Overflow, QueueLimits, QueueRule};
+use tidegate_model::limits::{Hold, Limits, Overflow, QueueLimits, QueueRule};
 use tidegate_model::text::units::{Bound, Count, Size};
 
 use super::Check;
@@ -176,7 +176,10 @@ fn each_alone(l: &RawLimits, s: &RawStore, raw: &Raw, check: &Check<'_>) -> Resu
         will_grace_secs: c.seconds("limits.will_grace", l.will_grace, 0..=DAY_SECS)?,
         topic_aliases_max: c.count("limits.topic_aliases_max", l.topic_aliases_max, 0..=65_535)?,
         store_linger_millis: c.millis("store.linger", s.linger, 0..=60_000)?,
-        hold_millis: c.millis("durability.hold", raw.durability.hold, 0..=10_000)?,
+        hold: match raw.durability.hold.0 {
+            Some(span) => Hold::Millis(c.millis("durability.hold", span, 0..=10_000)?),
+            None => Hold::Auto,
+        },
     })
 }
 

@@ -1,8 +1,6 @@
 //! One checkpoint's transaction: moves messages to segments, writes changed queues and rows, removes settled
 //! segments.
 
-use std::sync::atomic::Ordering;
-
 use hashbrown::HashMap;
 use redb::{Durability, ReadableTable, Table, WriteTransaction};
 use tidegate_model::message::Message;
@@ -80,7 +78,6 @@ pub fn write_checkpoint(
     {
         let mut tables = Tables::open(&tx)?;
         tables.packing = snapshot.packing;
-        tables.gives_way = cold.region().gives_way.load(Ordering::Relaxed);
         tables.shares = Shares::plan(&snapshot.queues, written.meta.next_pack);
         tables.write_packs(&mut written)?;
         for fold in &snapshot.queues {
@@ -130,8 +127,6 @@ pub(crate) struct Tables<'tx> {
     pub(crate) made: Vec<FoundFilter>,
     buffer: Vec<u8>,
     sweeps_left: usize,
-    /// Threads that wait for this core get it after each segment.
-    gives_way: bool,
     /// What is left to do of packing segments anew.
     pub(crate) packing: Option<Packing>,
 }
@@ -154,7 +149,6 @@ impl<'tx> Tables<'tx> {
             made: Vec::new(),
             buffer: Vec::new(),
             sweeps_left: SWEEP_SEGMENTS_MAX,
-            gives_way: false,
             packing: None,
         })
     }
@@ -215,9 +209,6 @@ impl<'tx> Tables<'tx> {
             index.packs.iter().for_each(|pack| *self.references.entry(*pack).or_default() += 1);
             entries = rest;
             segments += 1;
-            if self.gives_way {
-                std::thread::yield_now();
-            }
         }
         self.packer = packer;
         Ok(segments)

@@ -53,8 +53,6 @@ struct Inbox {
     wanted: bool,
     ending: Ending,
     failed: bool,
-    /// The worker was lent, and is not as the thread has left it.
-    changed: bool,
     waiting: Waiting,
 }
 
@@ -74,7 +72,6 @@ impl Default for Gate {
             wanted: false,
             ending: Ending::Open,
             failed: false,
-            changed: false,
             waiting: Waiting::No,
         };
         Self { inbox: Mutex::new(inbox), wakeup: Condvar::new() }
@@ -135,19 +132,6 @@ impl Gate {
         self.wakeup.notify_all();
     }
 
-    /// Hands over a batch that the caller, who holds the worker, is about to take out again.
-    pub fn pass(&self, batch: Batch, items: &mut VecDeque<Item>) {
-        let mut inbox = self.inbox();
-        inbox.items.push_back(Item::Batch(batch));
-        Self::move_items(&mut inbox, items);
-    }
-
-    /// What the writer's thread sleeps for is no longer right: it must look again.
-    pub fn change(&self) {
-        self.inbox().changed = true;
-        self.wakeup.notify_all();
-    }
-
     fn ring(&self, inbox: MutexGuard<'_, Inbox>) {
         let wake = match inbox.waiting {
             Waiting::No => false,
@@ -177,7 +161,6 @@ impl Gate {
                 || (inbox.wanted && wish.may_end)
                 || ended
                 || inbox.failed
-                || inbox.changed
                 || now >= wish.until
             {
                 return;
@@ -189,20 +172,13 @@ impl Gate {
         }
     }
 
-    /// Moves what was handed over to `items`. To be called by who holds the worker: what is taken first is
-    /// staged first.
+    /// Moves what was handed over to `items`.
     pub fn take(&self, items: &mut VecDeque<Item>) -> Taken {
         let mut inbox = self.inbox();
-        Self::move_items(&mut inbox, items);
-        inbox.changed = false;
+        items.append(&mut inbox.items);
+        (inbox.urgent, inbox.bytes) = (false, 0);
         let wanted = std::mem::take(&mut inbox.wanted);
         Taken { outcome: inbox.outcome.take(), ending: inbox.ending, wanted }
-    }
-
-    fn move_items(inbox: &mut Inbox, items: &mut VecDeque<Item>) {
-        items.append(&mut inbox.items);
-        inbox.urgent = false;
-        inbox.bytes = 0;
     }
 }
 

@@ -11,7 +11,6 @@ pub(crate) mod oversize;
 pub(crate) mod read_only;
 pub(crate) mod recover;
 pub mod restore;
-mod sync_latency;
 pub(crate) mod threads;
 pub(crate) mod tools;
 mod worker;
@@ -239,46 +238,9 @@ impl Store {
         self.gate.submit(batch);
     }
 
-    /// The disk is quick and has nothing else to do: a lone batch takes less time with
-    /// [`commit_here`](Self::commit_here).
-    #[must_use]
-    #[inline]
-    pub fn is_quick(&self) -> bool {
-        self.shared.may_lend.load(Ordering::Relaxed)
-    }
-
-    /// As [`submit`](Self::submit), but if the disk [is quick](Self::is_quick), the batch and all before it
-    /// are committed on the caller's thread: one write and one sync, and no switch to the store's thread and
-    /// back. If its disk stalls just then, the caller stalls with it, once: then the disk is no longer quick.
-    pub fn commit_here(&self, batch: Batch) {
-        if self.shared.has_failed() {
-            return;
-        }
-        add(&self.shared.counters.pending_bytes, batch.memory as u64);
-        let mut lent = self.worker.try_lock().ok();
-        let Some(worker) = lent.as_mut().and_then(|lent| lent.as_mut()).filter(|w| w.may_be_lent()) else {
-            return self.gate.submit(batch);
-        };
-        self.gate.pass(batch, &mut worker.queue);
-        match worker.lent_turn() {
-            Ok(true) => self.gate.change(),
-            Ok(false) => {}
-            Err(error) => {
-                self.shared.fail(&error.to_string());
-                self.gate.wake();
-            }
-        }
-    }
-
     /// Somebody waits for what was submitted before, urgent or not; never blocks.
     pub fn hurry(&self) {
         self.gate.hurry();
-    }
-
-    /// Whether a flood gives way to publishers that wait for the disk. Then its checkpoints do so too.
-    #[inline]
-    pub fn set_flooded(&self, is_flooded: bool) {
-        self.shared.cold.region().gives_way.store(is_flooded, Ordering::Relaxed);
     }
 
     /// Asks for a page; never blocks. It is answered by a [`StoreEvent::Page`] that reflects every batch
@@ -291,12 +253,6 @@ impl Store {
     #[inline]
     pub fn poll_events(&self, out: &mut Vec<StoreEvent>) {
         self.shared.outbox.take(out);
-    }
-
-    /// The caller is about to call [`poll_events`](Self::poll_events). Until then the store wakes nobody.
-    #[inline]
-    pub fn promise_poll(&self) {
-        self.shared.outbox.promise_take();
     }
 
     /// Sum of [`Batch::memory`] of what was submitted and is not applied yet. Above its bound the driver

@@ -39,7 +39,7 @@ const CLOSE_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The writer's thread.
 pub struct WriterThread {
-    /// What it works with, unless the driver has borrowed it; `None` once the thread has ended.
+    /// What it works with. A compaction locks it for a moment. `None` once the thread has ended.
     pub worker: Arc<Mutex<Option<Worker>>>,
     /// For all threads.
     pub shared: Arc<Shared>,
@@ -82,7 +82,6 @@ impl WriterThread {
                 None if worker.is_blocked() && timed_out => worker.writer.retry_after_full(),
                 None => {}
             }
-            worker.catch_up();
             worker.turn(taken.ending == Ending::Close)?;
             if taken.wanted {
                 worker.checkpoint(Cause::Close);

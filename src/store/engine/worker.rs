@@ -1,7 +1,5 @@
-//! What the writer's thread works with, and lends to the driver for a lone commit.
-//!
-//! Whoever holds the worker takes what waits in the inbox, so that everything is staged in its order. A
-//! checkpoint is started by the writer's thread alone: to take a snapshot can take long.
+//! What the writer's thread works with: it stages batches in their order, commits them, and starts
+//! checkpoints.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -9,14 +7,12 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::SyncSender;
 use std::time::{Duration, Instant};
 
-use tidegate_model::storage::{Batch, Capacity, StoreEvent};
+use tidegate_model::storage::{Batch, StoreEvent};
 
 use super::inbox::{Item, LINGER_BYTES_MAX, SleepPolicy, Waiting};
 use super::load_queue::LoadSender;
 use super::oversize::take_ahead;
-use super::sync_latency::SyncLatency;
 use super::writer::{Cause, Staged, Writer};
-use crate::counters::add;
 use crate::error::StoreError;
 use crate::hot::Snapshot;
 use crate::state::Shared;
@@ -58,10 +54,6 @@ pub struct Worker {
     worked_at: Instant,
     /// When the scratch file was last tried on a full disk.
     scratch_tried: Instant,
-    pace: SyncLatency,
-    /// The driver has it: checkpoints are put off.
-    lent: bool,
-    put_off: Option<Cause>,
 }
 
 impl Worker {
@@ -85,9 +77,6 @@ impl Worker {
             flush_by: None,
             worked_at: Instant::now(),
             scratch_tried: Instant::now(),
-            pace: SyncLatency::default(),
-            lent: false,
-            put_off: None,
         }
     }
 
@@ -118,32 +107,6 @@ impl Worker {
     #[must_use]
     pub fn is_idle(&self) -> bool {
         !self.blocked && self.flush_by.is_none() && self.worked_at.elapsed() >= IDLE_AFTER
-    }
-
-    /// A lone batch may be committed by whoever brings it: the disk is quick, no checkpoint keeps it busy,
-    /// and nobody has to wait for space.
-    #[must_use]
-    pub fn may_be_lent(&self) -> bool {
-        let has_space = self.shared.capacity() == Capacity::Free;
-        self.pace.is_quick() && has_space && !self.blocked && !self.writer.checkpoint_running()
-    }
-
-    /// As [`turn`](Self::turn) for a driver. `true`: the writer's thread has to look at what is left.
-    ///
-    /// # Errors
-    /// The store must stop.
-    pub fn lent_turn(&mut self) -> Result<bool, StoreError> {
-        self.lent = true;
-        let result = self.turn(false);
-        self.lent = false;
-        result.map(|()| self.put_off.is_some() || self.blocked || self.flush_by.is_some())
-    }
-
-    /// Starts the checkpoint that was put off.
-    pub fn catch_up(&mut self) {
-        if let Some(cause) = self.put_off.take() {
-            self.checkpoint(cause);
-        }
     }
 
     /// Stages everything and commits it if somebody waits, it has waited long enough, or there is much of it.
@@ -221,19 +184,11 @@ impl Worker {
     }
 
     fn commit(&mut self) -> Result<(), StoreError> {
-        let before = Instant::now();
-        let writes = self.writer.staged_bytes() > 0;
         if let Some(committed) = self.writer.flush()? {
             if self.shared.has_failed() {
                 return Ok(());
             }
             self.worked_at = Instant::now();
-            if self.lent {
-                add(&self.shared.counters.commits_here, 1);
-            }
-            if writes {
-                self.pace.note((self.worked_at - before).as_micros());
-            }
             self.shared.outbox.push(StoreEvent::Committed(committed));
         }
         self.checkpoint(Cause::Threshold);
@@ -242,15 +197,10 @@ impl Worker {
 
     /// Starts a checkpoint, if `cause` calls for one.
     pub fn checkpoint(&mut self, cause: Cause) {
-        if self.lent {
-            if self.writer.wants_checkpoint(cause) {
-                self.put_off = Some(cause);
-            }
-        } else if let Some(snapshot) = self.writer.start_checkpoint(cause) {
+        if let Some(snapshot) = self.writer.start_checkpoint(cause) {
             let hurry = matches!(cause, Cause::Close | Cause::Room(_));
             // The thread is gone only after a failure that it has reported.
             let _ = self.jobs.send(Job { snapshot, hurry });
         }
-        self.shared.may_lend.store(self.may_be_lent(), Ordering::Relaxed);
     }
 }

@@ -363,12 +363,6 @@ impl Writer {
         Some(Snapshot { is_last: cause == Cause::Close, ..hot.snapshot(point, packing) })
     }
 
-    /// Whether [`start_checkpoint`](Self::start_checkpoint) would take a snapshot.
-    #[must_use]
-    pub fn wants_checkpoint(&self, cause: Cause) -> bool {
-        self.checkpoint_point(&self.shared.hot(), cause).is_some()
-    }
-
     fn checkpoint_point(&self, hot: &Hot, cause: Cause) -> Option<(Point, Option<Packing>)> {
         if self.under_way || self.staged.is_some() {
             return None;

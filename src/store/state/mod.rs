@@ -50,8 +50,6 @@ pub struct Shared {
     pub found: FoundFilters,
     /// Where the ring's next record begins: everything acknowledged is before.
     pub head: AtomicU64,
-    /// The driver may try to borrow the worker: a hint.
-    pub may_lend: AtomicBool,
     /// What was done.
     pub counters: Arc<Counters>,
     /// For the driver.
@@ -86,7 +84,6 @@ impl Shared {
             loss: LossRecord::default(),
             found: FoundFilters::default(),
             head: AtomicU64::new(0),
-            may_lend: AtomicBool::new(false),
             counters,
             outbox: Outbox::new(notify),
             gauge: Gauge::default(),
@@ -208,12 +205,6 @@ impl Outbox {
         if !self.notified.swap(true, Ordering::AcqRel) {
             (self.notify)();
         }
-    }
-
-    /// The driver is awake: it needs no call until it has taken the events.
-    #[inline]
-    pub fn promise_take(&self) {
-        self.notified.store(true, Ordering::Release);
     }
 
     /// Moves all events to `out`.

@@ -8,7 +8,6 @@ mod filter_costs;
 mod filters;
 mod format;
 mod hangs;
-mod here;
 mod histories;
 mod holes;
 mod latency;

@@ -175,12 +175,6 @@ impl Driver {
         id
     }
 
-    pub fn commit_here(&mut self, ops: Vec<Op>, urgent: bool) -> BatchId {
-        let (id, batch) = self.batch(ops, urgent);
-        self.store.commit_here(batch);
-        id
-    }
-
     fn batch(&mut self, ops: Vec<Op>, urgent: bool) -> (BatchId, Batch) {
         self.next_batch += 1;
         let id = BatchId(self.next_batch);
@@ -203,15 +197,6 @@ impl Driver {
             }
         }
         true
-    }
-
-    /// The newest receipt that is there already.
-    pub fn receipt(&mut self) -> Option<BatchId> {
-        self.poll();
-        self.events.iter().rev().find_map(|event| match event {
-            StoreEvent::Committed(receipt) => Some(receipt.through()),
-            _ => None,
-        })
     }
 
     pub fn commit(&mut self, ops: Vec<Op>) {

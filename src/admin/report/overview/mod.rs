@@ -25,6 +25,7 @@ mod stalled;
 mod tests;
 mod trend;
 mod watch;
+mod wear;
 
 use serde::{Deserialize, Serialize};
 
@@ -73,6 +74,10 @@ pub struct Facts {
     pub refused_more: bool,
     /// The busiest topic that no `out` rule matches.
     pub busiest_unforwarded: Option<Box<str>>,
+    /// The topic filters that cause most of the writes, each with its share in percent, the largest first.
+    pub write_shares: Vec<(String, u8)>,
+    /// `durability.hold` is `"0ms"`.
+    pub hold_is_off: bool,
     /// Since when the oldest prepared transaction waits for a decision.
     pub prepared_since: Option<u64>,
     /// Named queues that take dead letters, and how many wait there.
@@ -279,6 +284,8 @@ pub struct Disk {
     pub full_in_s: Option<u64>,
     /// Bytes written in the last 24 hours, or since the start: what wears a card.
     pub written_day_bytes: u64,
+    /// Bytes that are written in a day at the rate of that time. `None`: not known yet.
+    pub written_per_day_bytes: Option<u64>,
 }
 
 /// A link to a central broker.
@@ -389,6 +396,7 @@ impl Overview {
                 room_bytes: status.store.room_bytes,
                 full_in_s: watch.full_in_s(status.store.room_bytes),
                 written_day_bytes: watch.written_of_day(status.store.bytes_written_total()),
+                written_per_day_bytes: watch.written_per_day(),
             },
             bridges: status.bridges.iter().map(|bridge| BridgeView::new(bridge, watch)).collect(),
             links: links.collect(),

@@ -25,6 +25,7 @@ pub fn problems(status: &Status, facts: &Facts, watch: &mut Watch) -> Vec<Proble
     let mut found = Vec::new();
     found.extend(super::damage::problem(status));
     found.extend(disk(status, facts, watch).map(with_queues));
+    found.extend(watch.written_per_day().and_then(|bytes| super::wear::problem(bytes, facts)));
     found.extend(facts.stalled.iter().map(|session| with_queues(session.problem())));
     found.extend(status.store.backlogs.iter().filter_map(backlog));
     // A session that gives way is not at a bound of its own, and has its problem already.

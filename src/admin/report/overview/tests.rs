@@ -56,6 +56,32 @@ fn outage(minutes: u64) -> (Status, Watch) {
 }
 
 #[test]
+fn more_than_two_gigabytes_a_day_are_told_with_their_topics_and_the_key_that_helps() {
+    let overview = |kib_per_minute: u64, minutes: u64, hold_is_off| {
+        let (mut watch, mut status) = (Watch::default(), at(0));
+        for minute in 0..=minutes {
+            status = at(minute);
+            status.store.bytes_written.insert("ring".into(), (9000 + minute * kib_per_minute) << 10);
+            watch.note_minute(&status);
+        }
+        let write_shares = vec![("plant/#".to_owned(), 80), ("door".to_owned(), 15)];
+        Overview::new(&status, &Facts { write_shares, hold_is_off, ..facts() }, &mut watch)
+    };
+    assert_eq!(overview(9000, 1, false).disk.written_per_day_bytes, None);
+    let light = overview(1024, 10, false);
+    assert_eq!((light.disk.written_per_day_bytes, light.health.problems.len()), (Some(1440 << 20), 0));
+    for (hold_is_off, key) in
+        [(true, "durability.hold = \"auto\""), (false, "[[topic_rule]] with filter = \"plant/#\"")]
+    {
+        let health = overview(2048, 10, hold_is_off).health;
+        let [problem] = &health.problems[..] else { panic!("{:?}", health.problems) };
+        let text = "3.0 GB a day are written to the disk, which wears an SD card. Most of it is for plant/# (80 %), door (15 %).";
+        assert_eq!((problem.text.as_str(), health.state), (text, HealthState::Ready));
+        assert!(problem.hint.contains(key), "{}", problem.hint);
+    }
+}
+
+#[test]
 fn an_outage_is_told_with_what_waits_and_how_long_there_is_room() {
     let (status, mut watch) = outage(20);
     let overview = Overview::new(&status, &facts(), &mut watch);

@@ -33,6 +33,8 @@ const KNOWN_MAX: usize = 64;
 const KNOWN_MILLIS: u64 = 150_000;
 /// Minutes that a forecast needs, and looks back at most.
 const FORECAST_MINUTES: (usize, usize) = (5, 60);
+/// Minutes that are needed to say what is written in a day.
+const WEAR_MINUTES_MIN: usize = 2;
 /// Time between two renewals of the rows while messages wait, and otherwise.
 const ROWS_MILLIS: (u64, u64) = (5000, 55_000);
 /// A smaller change of the start time is rounding, not a new date.
@@ -275,6 +277,13 @@ impl Watch {
     pub(crate) fn written_of_day(&self, written: u64) -> u64 {
         let day_ago = self.minutes.front().filter(|_| self.minutes.len() == MINUTES_MAX);
         written.saturating_sub(day_ago.map_or(0, |minute| u64::from(minute.written_kib) << 10))
+    }
+
+    /// Bytes that are written in a day at the rate of the last day, or of the time since the start.
+    pub(crate) fn written_per_day(&self) -> Option<u64> {
+        let span = self.minutes.len().checked_sub(1).filter(|span| *span >= WEAR_MINUTES_MIN)?;
+        let kib = self.minutes.back()?.written_kib.saturating_sub(self.minutes.front()?.written_kib);
+        Some((u64::from(kib) << 10) * MINUTES_MAX as u64 / span as u64)
     }
 
     /// Messages that local queues have dropped in the last hour, and when that began.

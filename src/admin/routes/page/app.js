@@ -365,7 +365,8 @@ function draw() {
   const show = !VIEWS[view] ? now : !known.rights ? signIn : known.view && known.fits === purpose() ? VIEWS[view] : () => known.error || known.trouble ? wide() : [WAITING()];
   fill(main, [lost, alarm(!VIEWS[view] && known.error), ...show(o)]);
   fill(document.getElementById('foot'), [document.createTextNode(
-    `tidegate ${g.version}, up ${span((o.now - g.started) / 1000)}. ${size(o.disk.written_day_bytes)} written to the disk in 24 hours.`)]);
+    `tidegate ${g.version}, up ${span((o.now - g.started) / 1000)}. `
+    + (o.disk.written_per_day_bytes == null ? `${size(o.disk.written_day_bytes)} written to the disk so far.` : `${size(o.disk.written_per_day_bytes)} a day written to the disk.`))]);
 }
 
 // Looks every 2 s while somebody sees the page, and for the history once a minute.

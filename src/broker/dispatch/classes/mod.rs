@@ -13,7 +13,7 @@ pub(crate) use changed::stored_mark;
 
 use tidegate_model::api::SubscribeOptions;
 use tidegate_model::api::table::{GroupKey, QueueKey, SessionKey};
-use tidegate_model::limits::{Durability, Overflow, QueueLimits, TopicRule, WHOLE_DISK};
+use tidegate_model::limits::{Durability, Hold, Overflow, QueueLimits, TopicRule, WHOLE_DISK};
 use tidegate_model::link::ledger::DropCause;
 use tidegate_model::message::{DeliveryOptions, Message, Qos};
 use tidegate_model::storage::{Seq, Space};
@@ -69,13 +69,17 @@ impl Dispatcher {
     /// What the publisher of a message waits for, if the message is to be written.
     #[inline]
     pub(super) fn ack_policy(&self, decides: Decides, now: Now) -> AckPolicy {
-        let until = |millis: u32| AckPolicy::Until(now.mono.plus_millis(millis.into()));
+        let until = |millis: u32| AckPolicy::Held(now.mono.plus_millis(millis.into()));
         match self.rule(decides).map(|rule| rule.durability) {
-            None if self.limits.hold_millis > 0 => until(self.limits.hold_millis),
-            None | Some(Durability::Sync) => AckPolicy::No,
+            None => match self.limits.hold {
+                Hold::Auto => AckPolicy::Auto,
+                Hold::OFF => AckPolicy::Sync,
+                Hold::Millis(millis) => until(millis),
+            },
+            Some(Durability::Sync) => AckPolicy::Sync,
             Some(Durability::Group(millis)) => until(millis.into()),
             Some(Durability::Relaxed(millis) | Durability::Memory(millis)) => {
-                AckPolicy::Early(millis, now.mono)
+                AckPolicy::Relaxed(millis, now.mono)
             }
         }
     }

@@ -10,6 +10,10 @@ use tidegate_model::storage::{Capacity, Room};
 
 use crate::journal::{Journal, Moment};
 
+/// Messages count until their batch is durable, even if they are cancelled. So while space is short, a batch
+/// is held for so many bytes at most.
+const HELD_BYTES_MAX: u64 = 64 << 10;
+
 /// A file counts as less full only when this part of its reserve has become free. So it does not take and
 /// refuse messages by turns.
 const SLACK_PART: u64 = 8;
@@ -63,8 +67,8 @@ impl Files {
         (0..).map(FileId).zip(&self.files).filter(|(_, file)| file.is_in_use())
     }
 
-    /// So many bytes for a file have joined the batch that is being built.
-    pub(super) fn send(&mut self, id: FileId, bytes: u64, journal: &Journal) {
+    /// So many bytes for a file have joined the open batch.
+    pub(super) fn send(&mut self, id: FileId, bytes: u64, journal: &mut Journal) {
         let moment = journal.moment();
         let same_batch = self.on_way.iter_mut().rev().take_while(|(at, ..)| at.is_same(moment));
         match same_batch.into_iter().find(|(_, file, _)| *file == id) {
@@ -72,6 +76,10 @@ impl Files {
             None => self.on_way.push_back((moment, id, bytes)),
         }
         self[id].on_way_bytes += bytes;
+        let open = self.on_way.iter().rev().take_while(|(at, ..)| at.is_same(moment));
+        if open.map(|(.., sum)| sum).sum::<u64>() >= HELD_BYTES_MAX {
+            journal.end_hold();
+        }
         self[id].follow();
     }
 

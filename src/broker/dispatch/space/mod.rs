@@ -313,7 +313,7 @@ impl Dispatcher {
     pub(super) fn count_on_way(&mut self, key: QueueKey, message: &Message) {
         let id = self.file_of(&self.queues[key]);
         let was_full = self.disk.files[id].is_full();
-        self.disk.files.send(id, disk_bytes(message.size()), &self.journal);
+        self.disk.files.send(id, disk_bytes(message.size()), &mut self.journal);
         if self.disk.files[id].is_full() && !was_full {
             self.disk.next_review = Some(Mono(0));
         }

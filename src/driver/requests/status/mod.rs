@@ -150,7 +150,7 @@ impl Reporter {
         let loss = self.store.loss();
         StoreStatus {
             commits: get(&c.commits),
-            commits_here: get(&c.commits_here),
+            commits_here: 0,
             syncs: causes([
                 ("ring", get(&c.ring_syncs)),
                 ("checkpoint", get(&c.cold_syncs)),

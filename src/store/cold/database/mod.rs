@@ -81,9 +81,6 @@ pub struct Region {
     failed_sync: Mutex<Option<io::ErrorKind>>,
     /// Sync and pause now and then while writing.
     pub trickle: AtomicBool,
-    /// The checkpoint writes a flood that gives way to other commits: its steps are the smallest, however
-    /// fast the disk is.
-    pub gives_way: AtomicBool,
     /// Length of the pause.
     pub pause: Duration,
 }
@@ -142,7 +139,6 @@ impl Region {
             is_stopped: AtomicBool::new(false),
             failed_sync: Mutex::default(),
             trickle: AtomicBool::new(false),
-            gives_way: AtomicBool::new(false),
             pause,
         })
     }
@@ -356,8 +352,7 @@ impl Region {
 
     /// Syncs and pauses once a step was written, and chooses the next one's size by how long that took.
     fn trickle(&self, unsynced: u64) -> io::Result<()> {
-        let gives_way = self.gives_way.load(Ordering::Relaxed);
-        let step = if gives_way { TRICKLE_BYTES } else { self.step.load(Ordering::Relaxed) };
+        let step = self.step.load(Ordering::Relaxed);
         if unsynced < step || !self.trickle.load(Ordering::Relaxed) {
             return Ok(());
         }

@@ -1,6 +1,6 @@
 //! Publishers that are not read until there is room, or until a consumer has caught up.
 
-use tidegate_model::limits::{Overflow, QueueLimits};
+use tidegate_model::limits::{Hold, Overflow, QueueLimits};
 
 use super::*;
 
@@ -16,7 +16,7 @@ const fn puback(id: u8) -> [u8; 4] {
 
 #[test]
 fn whoever_finds_room_goes_on_though_a_large_batch_is_held_for_its_consumers() {
-    let mut rig = Rig::new(Limits { queue: blocking(1), hold_millis: 10_000, ..Limits::default() });
+    let mut rig = Rig::new(Limits { queue: blocking(1), hold: Hold::Millis(10_000), ..Limits::default() });
     let away = rig.open();
     rig.receive(away, &connect("away", false, 0));
     rig.commit();
@@ -35,6 +35,32 @@ fn whoever_finds_room_goes_on_though_a_large_batch_is_held_for_its_consumers() {
     rig.receive(consumer, &puback(1));
     assert!(rig.take(consumer).ends_with(&publish("t", b"second", 1, 2)));
     assert!(!rig.hub.is_blocked(publisher));
+}
+
+#[test]
+fn a_store_that_is_behind_holds_up_only_those_who_feed_it() {
+    let mut rig = Rig::new(Limits { hold: Hold::OFF, ..Limits::default() });
+    let archive = rig.open();
+    rig.receive(archive, &connect("archive", false, 0));
+    rig.commit();
+    rig.receive(archive, &subscribe("stored", 1));
+    rig.commit();
+    let [camera, display, sensor] = ["camera", "display", "sensor"].map(|name| rig.connect(name));
+    rig.receive(display, &subscribe("live", 1));
+    rig.take(display);
+    rig.hub.set_store_backlog(Limits::default().store_queue_bytes_max / 2 + 1);
+    let images = [publish("stored", b"first", 1, 1), publish("stored", b"second", 1, 2)].concat();
+    assert_eq!(rig.receive(camera, &images), Turn::Blocked);
+    assert_eq!(rig.hub.broker().stats().enqueued, 0);
+    let unstored = [publish("stored", b"0", 0, 0), publish("live", b"1", 1, 1), vec![0xc0, 0]].concat();
+    assert_eq!(rig.receive(sensor, &unstored), Turn::Continue);
+    assert_eq!(rig.take(display), publish("live", b"1", 1, 1));
+    assert_eq!(rig.take(sensor).len(), puback(1).len() + 2, "PUBACK and PINGRESP");
+    rig.hub.set_store_backlog(0);
+    rig.write();
+    rig.commit();
+    assert_eq!(rig.take(camera), [puback(1), puback(2)].concat());
+    assert!(!rig.hub.is_blocked(camera));
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //! recovery would throw them away.
 //!
 //! So whoever publishes to a consumer that keeps up and to one that lags does not wait for the disk. Bound:
-//! what is on its way to the disk in this way, [`UNWAITED_BYTES_MAX`]; beyond that publishers wait for the
+//! what is on its way to the disk in this way, [`SPILLED_BYTES_MAX`]; beyond that publishers wait for the
 //! commit after all, and go at the pace of the disk.
 
 use std::collections::VecDeque;
@@ -12,20 +12,20 @@ use tidegate_model::storage::BatchId;
 use super::Journal;
 
 /// Messages that were acknowledged before they were written, in bytes.
-const UNWAITED_BYTES_MAX: u64 = 1 << 20;
+const SPILLED_BYTES_MAX: u64 = 1 << 20;
 
 /// What is on its way to the disk though nobody waits for it.
 #[derive(Debug, Default)]
-pub(super) struct Unwaited {
+pub(super) struct Spilled {
     /// For each batch that is not durable.
     batches: VecDeque<(BatchId, u64)>,
     bytes: u64,
 }
 
-impl Unwaited {
+impl Spilled {
     /// Takes up to `bytes` in the batch; `false`: there is no room.
     fn take(&mut self, batch: BatchId, bytes: u64) -> bool {
-        if self.bytes + bytes > UNWAITED_BYTES_MAX {
+        if self.bytes + bytes > SPILLED_BYTES_MAX {
             return false;
         }
         self.bytes += bytes;
@@ -48,10 +48,10 @@ impl Unwaited {
 }
 
 impl Journal {
-    /// So many `bytes` of the batch being built may be acknowledged before it is durable; `false`: there is
+    /// So many `bytes` of the open batch may be acknowledged before it is durable; `false`: there is
     /// no room for them.
-    pub fn need_not_wait(&mut self, bytes: u32) -> bool {
-        self.unwaited.take(self.building, bytes.into())
+    pub fn admit_spilled(&mut self, bytes: u32) -> bool {
+        self.spilled.take(self.open, bytes.into())
     }
 }
 
@@ -61,13 +61,13 @@ mod tests {
 
     #[test]
     fn as_much_is_taken_as_is_on_its_way() {
-        let mut unwaited = Unwaited::default();
-        let part = UNWAITED_BYTES_MAX / 4;
-        assert!((1..=4).all(|batch| unwaited.take(BatchId(batch / 2), part)));
-        assert!(!unwaited.take(BatchId(3), 1));
-        unwaited.release(BatchId(0));
-        assert!(unwaited.take(BatchId(3), part) && !unwaited.take(BatchId(3), 1));
-        unwaited.release(BatchId(3));
-        assert!(unwaited.take(BatchId(4), UNWAITED_BYTES_MAX) && unwaited.batches.len() == 1);
+        let mut spilled = Spilled::default();
+        let part = SPILLED_BYTES_MAX / 4;
+        assert!((1..=4).all(|batch| spilled.take(BatchId(batch / 2), part)));
+        assert!(!spilled.take(BatchId(3), 1));
+        spilled.release(BatchId(0));
+        assert!(spilled.take(BatchId(3), part) && !spilled.take(BatchId(3), 1));
+        spilled.release(BatchId(3));
+        assert!(spilled.take(BatchId(4), SPILLED_BYTES_MAX) && spilled.batches.len() == 1);
     }
 }

@@ -1,0 +1,262 @@
+//! Answers that wait for the store, and how soon the store must write for their sake.
+//!
+//! Invariant I1: an answer leaves after the receipt that covers its batch. The acknowledgement of a message
+//! may also leave when the message is cancelled, if that is all it waits for. A retained value or the state
+//! of QoS 2 is never cancelled by a consumer. The answers of a connection leave in the order in which they
+//! were given, see [`lines`](super::lines).
+
+use tidegate_model::api::table::SessionKey;
+use tidegate_model::api::{ClientEvent, ConnId};
+use tidegate_model::storage::{BatchId, Committed};
+use tidegate_model::time::Mono;
+
+use super::holds::Deadline;
+use super::lines::Lines;
+use super::{HoldCredit, Journal, Moment, Place};
+
+/// An event that leaves when something is durable.
+#[derive(Debug)]
+pub struct Waiter {
+    /// The session that it belongs to.
+    pub session: SessionKey,
+    /// The connection that it was meant for.
+    pub conn: ConnId,
+    /// The event.
+    pub event: ClientEvent,
+    pub(super) condition: Condition,
+}
+
+/// When an answer may leave. Any one of the three is enough.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Condition {
+    /// This batch is durable.
+    batch: BatchId,
+    /// This message of the batch is cancelled.
+    pub(super) place: Option<Place>,
+    /// It belongs to a `relaxed` message, and the disk keeps up.
+    is_relaxed: bool,
+}
+
+/// What the acknowledgement of a message waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AckPolicy {
+    /// The message is written at once.
+    Sync,
+    /// [`Journal::policy_for`] decides by the publisher's credit.
+    Auto,
+    /// The message is written then, unless it is cancelled.
+    Held(Mono),
+    /// The same, and the acknowledgement does not leave sooner.
+    Probe(Mono),
+    /// It leaves at once. The message must be durable so many milliseconds after this time.
+    Relaxed(u16, Mono),
+}
+
+impl Journal {
+    /// The policy for a message of `session` that is to be stored and takes `bytes` of memory. Its topic asks
+    /// for `of_topic`. `credit` is the session's.
+    #[inline]
+    pub fn policy_for(
+        &mut self,
+        of_topic: AckPolicy,
+        (session, credit): (SessionKey, &mut Option<Box<HoldCredit>>),
+        bytes: usize,
+        now: Mono,
+    ) -> AckPolicy {
+        match of_topic {
+            AckPolicy::Relaxed(..) => {
+                self.fairness.throttle(session, bytes, now).map_or(of_topic, AckPolicy::Held)
+            }
+            AckPolicy::Held(_) | AckPolicy::Probe(_) => of_topic,
+            AckPolicy::Sync => {
+                self.fairness.protect(session, now);
+                of_topic
+            }
+            AckPolicy::Auto => {
+                self.fairness.protect(session, now);
+                let credit = credit.get_or_insert_with(|| Box::new(HoldCredit::new(now)));
+                credit.on_publish(now, || self.free_commits.take(now))
+            }
+        }
+    }
+
+    /// The event leaves at the moment `after`, behind the answers that wait for its connection. That batch is
+    /// written at once.
+    pub fn wait(&mut self, session: SessionKey, conn: ConnId, after: Moment, event: ClientEvent) {
+        if !self.is_durable(after) {
+            self.need(after.0);
+        }
+        if !matches!(event, ClientEvent::Published { .. } | ClientEvent::Released { .. }) {
+            self.end_hold_of(conn);
+        }
+        let condition = Condition { batch: after.0, ..Condition::default() };
+        self.lines.push(Waiter { session, conn, event, condition });
+    }
+
+    /// The connection's held acknowledgements leave as soon as the disk allows.
+    pub fn end_hold_of(&mut self, conn: ConnId) {
+        if self.lines.end_probe(conn) {
+            self.make_urgent();
+        }
+    }
+
+    /// As [`wait`](Self::wait), for the acknowledgement of a message in the open batch. `place` is given if
+    /// the message is the only operation that it waits for. `is_first`: nothing else waits for the session.
+    #[inline]
+    pub fn wait_for_message(
+        &mut self,
+        (session, conn, is_first): (SessionKey, ConnId, bool),
+        place: Option<Place>,
+        policy: AckPolicy,
+        event: ClientEvent,
+    ) {
+        let is_relaxed = matches!(policy, AckPolicy::Relaxed(..));
+        let waiter =
+            Waiter { session, conn, event, condition: Condition { batch: self.open, place, is_relaxed } };
+        match policy {
+            AckPolicy::Sync | AckPolicy::Auto | AckPolicy::Relaxed(..) => {
+                self.urgent |= !is_relaxed;
+                self.lines.push(waiter);
+            }
+            AckPolicy::Held(write_by) | AckPolicy::Probe(write_by) => {
+                self.holds.add(Deadline { write_by, place, durable_by: None });
+                self.lines.push_held(
+                    waiter,
+                    is_first,
+                    matches!(policy, AckPolicy::Probe(_)).then_some(write_by),
+                );
+                // A consumer that acknowledges nothing has settled it already.
+                if let Some(place) = place.filter(|place| self.batch.is_cancelled(*place)) {
+                    self.lines.on_cancel(place);
+                }
+            }
+        }
+    }
+
+    /// The store has written.
+    pub fn receipt(&mut self, receipt: Committed) {
+        self.durable = self.durable.max(receipt.through());
+        self.spilled.release(self.durable);
+        self.relaxed.release(self.durable);
+        self.lines.wake_all();
+    }
+
+    /// [`next_answer`](Self::next_answer) may have something, although no receipt has come. Said once.
+    #[inline]
+    pub fn take_answers_due(&mut self, now: Mono) -> bool {
+        self.lines.take_changed(now)
+    }
+
+    /// The next answer that may leave.
+    #[inline]
+    pub fn next_answer(&mut self, now: Mono) -> Option<Waiter> {
+        if self.lines.first_common().is_some_and(|condition| self.is_met(condition, now)) {
+            return self.lines.pop_common();
+        }
+        while let Some(condition) = self.lines.first_ready(now) {
+            if self.is_met(condition, now) {
+                return self.lines.pop_ready();
+            }
+            self.lines.skip_ready();
+        }
+        None
+    }
+
+    #[inline]
+    fn is_met(&mut self, Condition { batch, place, is_relaxed }: Condition, now: Mono) -> bool {
+        batch <= self.durable
+            || batch == self.open && place.is_some_and(|place| self.batch.is_cancelled(place))
+            || is_relaxed && self.may_ack_early(batch, now)
+    }
+
+    /// Before the open batch goes: acknowledgements of its cancelled messages wait for their turn alone.
+    pub(super) fn free_cancelled_answers(&mut self) {
+        for condition in self.lines.conditions_mut().filter(|condition| condition.batch == self.open) {
+            if condition.place.is_some_and(|place| self.batch.is_cancelled(place)) {
+                *condition = Condition::default();
+            }
+        }
+    }
+
+    /// When everything that waits for the session is durable, on an earlier connection too.
+    #[must_use]
+    pub fn all_of(&self, session: SessionKey) -> Moment {
+        let of_session = self.lines.iter().filter(|waiter| waiter.session == session);
+        Moment(of_session.map(|waiter| waiter.condition.batch).max().unwrap_or_default())
+    }
+
+    /// Answers that wait.
+    #[must_use]
+    pub fn waiting(&self) -> usize {
+        self.lines.len()
+    }
+
+    /// The store has failed: nothing leaves any more.
+    pub fn forget_waiters(&mut self) {
+        self.lines = Lines::default();
+    }
+
+    /// The open batch is written at once.
+    pub fn make_urgent(&mut self) {
+        self.urgent = true;
+    }
+
+    /// Somebody waits for `batch`, which may have been submitted when nobody did.
+    pub(super) fn need(&mut self, batch: BatchId) {
+        if batch == self.open { self.urgent = true } else { self.needed = self.needed.max(batch) }
+    }
+
+    /// Somebody waits for a batch that the store lets linger. Said once.
+    pub fn take_hurry(&mut self) -> bool {
+        let hurry = self.needed > self.urgent_through.max(self.durable);
+        if hurry {
+            self.urgent_through = self.submitted();
+        }
+        hurry
+    }
+
+    /// Everything done so far is written at once. Returns when that is durable.
+    pub fn write_at_once(&mut self) -> Moment {
+        let all = self.all();
+        self.need(all.0);
+        all
+    }
+
+    /// What [`write_at_once`](Self::write_at_once) was asked for is durable or cancelled.
+    pub fn is_written(&mut self, asked: Moment) -> bool {
+        if asked.0 == self.open {
+            // The batch may have been discarded since, and others may have joined it anew.
+            return self.write_at_once().0 < asked.0 && self.submitted() <= self.durable;
+        }
+        self.is_durable(asked)
+    }
+
+    /// Nothing is left of the open batch, though it had operations or somebody waits for it. It will not be
+    /// submitted, and [`discard_batch`](Self::discard_batch) must be called.
+    #[must_use]
+    #[inline]
+    pub fn is_batch_cancelled(&self) -> bool {
+        !self.batch.has_work() && (self.batch.has_cancelled() || self.urgent)
+    }
+
+    /// The open batch begins anew. Whoever waited for it waits for the batch before it.
+    pub fn discard_batch(&mut self) {
+        assert!(!self.batch.has_work(), "I1: what was to be written is written");
+        self.free_cancelled_answers();
+        let (submitted, mut is_needed) = (self.submitted(), self.urgent);
+        for condition in self.lines.conditions_mut().filter(|condition| condition.batch > submitted) {
+            (condition.batch, condition.place, is_needed) = (submitted, None, true);
+        }
+        if is_needed {
+            self.need(submitted);
+            self.lines.wake_all();
+        }
+        self.reset();
+    }
+
+    /// To be called before [`discard_batch`](Self::discard_batch) for each moment that is kept elsewhere:
+    /// what waits for the open batch waits for the batch before it.
+    pub fn bring_forward(&self, moment: &mut Moment) {
+        moment.0 = moment.0.min(self.submitted());
+    }
+}

@@ -1,0 +1,214 @@
+//! `durability.hold = "auto"`: how long a publisher's acknowledgement is held.
+//!
+//! A hold spares the card, and costs only a publisher that is blocked by it. So each publisher has a credit
+//! of time. It earns [`CREDIT_PERCENT`] of the pause before each of its messages, and pays for the time that
+//! it was silent while held. A message is held for the credit, at most for [`AUTO_HOLD_MILLIS_MAX`]. A
+//! publisher therefore keeps more than three quarters of its rate, whatever its window is.
+//!
+//! - A device that sends once a second earns a full hold for each message.
+//! - A publisher that waits for each acknowledgement and sends on at once earns almost nothing.
+//! - A publisher that sends on regardless is not blocked. Silence that is no longer than its own intervals
+//!   during the hold is free.
+//!
+//! The last kind looks like the second if each acknowledgement comes before its next message. A *probe* tells
+//! them apart: the acknowledgement of one message is delayed for a full hold, even if it could leave sooner.
+//! A publisher that keeps sending gets full credit, without a write. Any other one pays for the probe, and is
+//! probed ever more rarely.
+//!
+//! A few commits wear no card, so [`FreeCommits`] are made without a hold. A first try by hand is quick.
+
+use tidegate_model::limits::AUTO_HOLD_MILLIS_MAX;
+use tidegate_model::time::Mono;
+
+use super::AckPolicy;
+
+const HOLD_MICROS_MAX: i64 = AUTO_HOLD_MILLIS_MAX as i64 * 1000;
+/// A shorter hold would gather little, and timers are too coarse for it.
+const HOLD_MICROS_MIN: i64 = 5_000;
+/// A timer fires so much later at most, which the publisher pays for too.
+const TIMER_SLACK_MICROS: u64 = 2_000;
+/// The part of a pause that a publisher earns.
+const CREDIT_PERCENT: i64 = 30;
+/// A little more than one hold, so that a full hold does not shorten the next one.
+const CREDIT_MICROS_MAX: i64 = HOLD_MICROS_MAX + 50_000;
+/// A publisher that a probe blocks for no longer than this sends on regardless.
+const PROBE_BLOCKED_MICROS_MAX: i64 = HOLD_MICROS_MAX / 5;
+/// Time until a publisher's first probe. Each probe that blocks it multiplies the time, up to the maximum.
+const PROBE_BACKOFF_MILLIS_MIN: u32 = 1_000;
+const PROBE_BACKOFF_MILLIS_MAX: u32 = 60_000;
+const PROBE_BACKOFF_FACTOR: u32 = 4;
+/// Free commits that may be made at once, and the time in which one more is earned.
+const FREE_COMMITS_MAX: u64 = 20;
+const FREE_COMMIT_MILLIS: u64 = 60_000;
+
+/// What one publisher can be held for. Call [`on_publish`](Self::on_publish) for each of its messages that is
+/// to be stored, and [`on_ack`](Self::on_ack) for each acknowledgement that had to wait.
+#[derive(Debug)]
+pub struct HoldCredit {
+    /// Negative after a probe that blocked the publisher.
+    micros: i64,
+    /// Its last message or acknowledgement.
+    last_event: Mono,
+    /// The longest interval between its messages since the last acknowledgement, in microseconds. `None`: it
+    /// has sent none since.
+    interval_micros: Option<u64>,
+    /// When the hold of its last message ends. The time after that is the disk's.
+    held_until: Mono,
+    probe: Probe,
+    probe_backoff_millis: u32,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Probe {
+    NotBefore(Mono),
+    RunsUntil(Mono),
+    /// The publisher is never held.
+    Never,
+}
+
+impl HoldCredit {
+    /// For a publisher whose first message comes now.
+    #[must_use]
+    pub fn new(now: Mono) -> Self {
+        Self {
+            micros: 0,
+            last_event: now,
+            interval_micros: None,
+            held_until: Mono(0),
+            probe: Probe::NotBefore(now.plus_millis(PROBE_BACKOFF_MILLIS_MIN.into())),
+            probe_backoff_millis: PROBE_BACKOFF_MILLIS_MIN,
+        }
+    }
+
+    /// For a publisher that is never held.
+    #[must_use]
+    pub fn never() -> Self {
+        Self { probe: Probe::Never, ..Self::new(Mono(0)) }
+    }
+
+    /// Decides about a message. `is_free` is asked only if the message would be held.
+    #[inline]
+    pub(super) fn on_publish(&mut self, now: Mono, is_free: impl FnOnce() -> bool) -> AckPolicy {
+        let pause = now.0.saturating_sub(std::mem::replace(&mut self.last_event, now).0);
+        self.interval_micros = Some(self.interval_micros.map_or(0, |longest| longest.max(pause)));
+        self.micros = (self.micros + signed(pause) * CREDIT_PERCENT / 100).min(CREDIT_MICROS_MAX);
+        let after = |micros: i64| Mono(now.0 + micros.unsigned_abs());
+        let policy =
+            match self.probe {
+                Probe::RunsUntil(end) if now < end => AckPolicy::Held(after(HOLD_MICROS_MAX)),
+                Probe::Never => AckPolicy::Sync,
+                Probe::NotBefore(at) if at <= now && (0..HOLD_MICROS_MAX).contains(&self.micros) => {
+                    if is_free() { AckPolicy::Sync } else { AckPolicy::Probe(after(HOLD_MICROS_MAX)) }
+                }
+                _ if self.micros < HOLD_MICROS_MIN || is_free() => AckPolicy::Sync,
+                _ => AckPolicy::Held(after(self.micros.min(HOLD_MICROS_MAX))),
+            };
+        self.held_until = match policy {
+            AckPolicy::Held(until) | AckPolicy::Probe(until) => Mono(until.0 + TIMER_SLACK_MICROS),
+            _ => Mono(0),
+        };
+        if let AckPolicy::Probe(end) = policy {
+            self.probe = Probe::RunsUntil(end);
+        }
+        policy
+    }
+
+    /// An acknowledgement leaves. The publisher pays for the time that it may have waited for it.
+    #[inline]
+    pub fn on_ack(&mut self, now: Mono) {
+        let silence = now.min(self.held_until).0.saturating_sub(self.last_event.0);
+        let blocked = signed(silence.saturating_sub(self.interval_micros.take().unwrap_or(0)));
+        self.micros = (self.micros - blocked).max(-CREDIT_MICROS_MAX);
+        self.last_event = now;
+        if matches!(self.probe, Probe::RunsUntil(end) if end <= now) {
+            self.end_probe(blocked, now);
+        }
+    }
+
+    fn end_probe(&mut self, blocked_micros: i64, now: Mono) {
+        if blocked_micros <= PROBE_BLOCKED_MICROS_MAX {
+            (self.micros, self.probe_backoff_millis) = (CREDIT_MICROS_MAX, PROBE_BACKOFF_MILLIS_MIN);
+            self.probe = Probe::NotBefore(now);
+        } else {
+            let backoff = (self.probe_backoff_millis * PROBE_BACKOFF_FACTOR).min(PROBE_BACKOFF_MILLIS_MAX);
+            (self.probe, self.probe_backoff_millis) =
+                (Probe::NotBefore(now.plus_millis(backoff.into())), backoff);
+        }
+    }
+}
+
+/// A time in microseconds, cut to an hour so that sums of it cannot overflow.
+#[inline]
+fn signed(micros: u64) -> i64 {
+    micros.min(3_600_000_000).cast_signed()
+}
+
+/// A token bucket of commits that are made without a hold, for all publishers together.
+#[derive(Debug, Default)]
+pub(super) struct FreeCommits {
+    /// When the bucket is full again.
+    full_at: Mono,
+}
+
+impl FreeCommits {
+    pub(super) fn take(&mut self, now: Mono) -> bool {
+        let has_one = self.full_at <= now.plus_millis((FREE_COMMITS_MAX - 1) * FREE_COMMIT_MILLIS);
+        if has_one {
+            self.full_at = self.full_at.max(now).plus_millis(FREE_COMMIT_MILLIS);
+        }
+        has_one
+    }
+}
+
+#[cfg(any(test, feature = "simulation"))]
+impl super::Journal {
+    /// For short tests, in which the free commits would leave nothing to hold.
+    pub fn spend_free_commits(&mut self, now: Mono) {
+        while self.free_commits.take(now) {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(millis: u64) -> Mono {
+        Mono(millis * 1000)
+    }
+
+    #[test]
+    fn twenty_commits_are_free_at_once_and_then_one_a_minute() {
+        let mut free = FreeCommits::default();
+        let mut taken = |millis| (0..100).filter(|_| free.take(at(millis))).count();
+        assert_eq!([0, 59_000, 60_000, 240_000, 86_400_000].map(&mut taken), [20, 0, 1, 3, 20]);
+    }
+
+    #[test]
+    fn a_publisher_is_held_for_a_part_of_its_pause_and_pays_only_until_its_acknowledgement() {
+        let mut credit = HoldCredit::new(at(0));
+        assert_eq!(credit.on_publish(at(0), || false), AckPolicy::Sync);
+        credit.on_ack(at(5));
+        assert_eq!(credit.on_publish(at(105), || false), AckPolicy::Held(at(135)));
+        credit.on_ack(at(115));
+        assert_eq!(credit.on_publish(at(115), || false), AckPolicy::Held(at(135)));
+        credit.on_ack(at(140));
+        assert_eq!(credit.on_publish(at(140), || false), AckPolicy::Sync);
+        credit.on_ack(at(145));
+        assert_eq!(credit.on_publish(at(5000), || false), AckPolicy::Held(at(5250)));
+    }
+
+    #[test]
+    fn a_publisher_that_probes_block_is_probed_ever_more_rarely() {
+        let (mut credit, mut now, mut probes) = (HoldCredit::new(at(0)), at(0), vec![]);
+        while now < at(200_000) {
+            match credit.on_publish(now, || false) {
+                AckPolicy::Probe(end) => probes.push(std::mem::replace(&mut now, end).as_millis() / 1000),
+                AckPolicy::Held(until) => now = until,
+                _ => {}
+            }
+            credit.on_ack(now);
+            now = now.plus_millis(10);
+        }
+        assert_eq!(probes, [1, 5, 21, 81, 142]);
+    }
+}

@@ -1,0 +1,200 @@
+//! The operations of the open batch.
+//!
+//! An operation keeps its [`Place`] until the batch is submitted. A cancelled one frees its memory at once
+//! and leaves a placeholder. A steady flow that is settled in time keeps one batch open for hours, so
+//! [`compact`](OpenBatch::compact) removes the placeholders at the front.
+
+use tidegate_model::storage::{Op, QueueId, Space, Target};
+
+/// Operations for which room is made in the next batch, judging from the last one.
+const OPS_KEPT_MAX: usize = 4096;
+/// Operations that join a held batch between two compactions, at least.
+const COMPACT_OPS_MIN: usize = 256;
+
+/// Identifies an operation. Places ascend and are never reused.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Place(u64);
+
+/// See the module's text.
+#[derive(Debug, Default)]
+pub(super) struct OpenBatch {
+    ops: Vec<Op>,
+    /// An operation's index is its place less this.
+    offset: u64,
+    /// Operations before this place were submitted, or removed or moved by a compaction.
+    first: Place,
+    /// Placeholders and split points among `ops`.
+    fillers: usize,
+    memory: usize,
+    /// Memory of all operations that have ever joined.
+    added: u64,
+    /// Length of `ops` after the last compaction.
+    compacted: usize,
+}
+
+impl OpenBatch {
+    /// `memory` is what the operation keeps alive beside itself, in bytes.
+    #[inline]
+    pub(super) fn push(&mut self, op: Op, memory: usize) -> Place {
+        let (place, memory) = (self.end(), memory + size_of::<Op>());
+        self.memory += memory;
+        self.added += memory as u64;
+        self.ops.push(op);
+        place
+    }
+
+    pub(super) fn push_split_point(&mut self) {
+        self.push(Op::SplitPoint, 0);
+        self.fillers += 1;
+    }
+
+    #[inline]
+    pub(super) fn end(&self) -> Place {
+        Place(self.offset + self.ops.len() as u64)
+    }
+
+    #[inline]
+    pub(super) fn memory(&self) -> usize {
+        self.memory
+    }
+
+    pub(super) fn added(&self) -> u64 {
+        self.added
+    }
+
+    /// Something is left to write.
+    #[inline]
+    pub(super) fn has_work(&self) -> bool {
+        self.ops.len() > self.fillers
+    }
+
+    /// An operation may have been cancelled.
+    #[inline]
+    pub(super) fn has_cancelled(&self) -> bool {
+        self.fillers > 0 || self.compacted > 0
+    }
+
+    #[inline]
+    fn index(&self, place: Place) -> Option<usize> {
+        (place >= self.first).then(|| (place.0 - self.offset) as usize)
+    }
+
+    #[inline]
+    pub(super) fn op(&self, place: Place) -> Option<&Op> {
+        self.ops.get(self.index(place)?)
+    }
+
+    #[inline]
+    pub(super) fn op_mut(&mut self, place: Place) -> Option<&mut Op> {
+        self.index(place).and_then(|at| self.ops.get_mut(at))
+    }
+
+    /// The message or row at `place`, which has joined this batch, will not be written.
+    #[inline]
+    pub(super) fn is_cancelled(&self, place: Place) -> bool {
+        self.op(place).is_none_or(is_placeholder)
+    }
+
+    /// `queue` no longer needs the message at `place`. Returns whether that has cancelled the message.
+    pub(super) fn cancel_target(&mut self, place: Place, queue: QueueId) -> bool {
+        let Some(Op::Enqueue { message, targets }) = self.op_mut(place) else { return false };
+        targets.retain(|target| target.queue != queue);
+        if !targets.is_empty() {
+            self.memory -= size_of::<Target>();
+            return false;
+        }
+        let memory = message.memory();
+        self.cancel(place, memory);
+        true
+    }
+
+    /// Cancels the row at `place`. `false`: it is not in this batch.
+    pub(super) fn cancel_row(&mut self, place: Place) -> bool {
+        let memory = match self.op(place) {
+            Some(Op::Put { key, value, .. }) if !key.is_empty() => key.len() + value.len(),
+            Some(Op::Delete { key, .. }) => key.len(),
+            _ => return false,
+        };
+        self.cancel(place, memory);
+        true
+    }
+
+    fn cancel(&mut self, place: Place, memory: usize) {
+        if let Some(op) = self.op_mut(place) {
+            *op = Op::Put { space: Space::Broker, key: Box::default(), value: Box::default() };
+            self.memory -= memory;
+            self.fillers += 1;
+        }
+    }
+
+    /// Removes the fillers in front of the first message or row, now and then.
+    #[inline]
+    pub(super) fn compact(&mut self) {
+        if self.ops.len() >= 2 * self.compacted + COMPACT_OPS_MIN {
+            self.remove_leading_fillers();
+        }
+    }
+
+    #[inline(never)]
+    fn remove_leading_fillers(&mut self) {
+        let is_filler = |op: &Op| is_placeholder(op) || matches!(op, Op::SplitPoint);
+        let front = self.ops.iter().take_while(|op| is_filler(op) || matches!(op, Op::Settle { .. })).count();
+        self.first = self.first.max(Place(self.offset + front as u64));
+        let removed = self.ops.extract_if(..front, |op| is_filler(op)).count();
+        self.offset += removed as u64;
+        self.fillers -= removed;
+        self.memory -= removed * size_of::<Op>();
+        self.compacted = self.ops.len();
+    }
+
+    /// The operations for the store. [`clear`](Self::clear) must follow.
+    pub(super) fn take(&mut self) -> Vec<Op> {
+        self.offset = self.end().0;
+        let room = self.ops.len().min(OPS_KEPT_MAX);
+        let mut ops = std::mem::replace(&mut self.ops, Vec::with_capacity(room));
+        if self.fillers > 0 {
+            ops.retain(|op| !is_placeholder(op));
+        }
+        ops
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.first = self.end();
+        self.offset = self.first.0;
+        self.ops.clear();
+        (self.fillers, self.memory, self.compacted) = (0, 0, 0);
+    }
+}
+
+/// No row has an empty key.
+#[inline]
+fn is_placeholder(op: &Op) -> bool {
+    matches!(op, Op::Put { key, .. } if key.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn put(batch: &mut OpenBatch, key: u8) -> Place {
+        batch.push(Op::Put { space: Space::Will, key: [key].into(), value: [0; 9].into() }, 10)
+    }
+
+    #[test]
+    fn places_stay_valid_while_cancelled_operations_leave_the_front() {
+        let mut batch = OpenBatch::default();
+        let settle = batch.push(Op::Settle { queue: QueueId(1), first: 1, count: 1, bytes: 1 }, 0);
+        let mut last = put(&mut batch, 0);
+        for key in (0..=u8::MAX).cycle().take(10_000) {
+            let older = std::mem::replace(&mut last, put(&mut batch, key));
+            assert!(!batch.is_cancelled(older) && batch.cancel_row(older) && !batch.cancel_row(older));
+            batch.compact();
+            assert!(batch.is_cancelled(older) && !batch.is_cancelled(last));
+            assert!(batch.memory() < 2 * COMPACT_OPS_MIN * size_of::<Op>());
+        }
+        assert!(batch.op(settle).is_none(), "it has moved");
+        assert!(matches!(batch.take()[..], [Op::Settle { .. }, Op::Put { .. }]));
+        batch.clear();
+        assert!(put(&mut batch, 0) > last && !batch.cancel_row(last));
+    }
+}

@@ -1,0 +1,145 @@
+//! When the open batch must be written.
+//!
+//! Each held message has its own deadline, counted from its arrival, and the deadline ends with the message
+//! when that is cancelled. The batch is due at the first deadline that is left. So a flow that its consumers
+//! acknowledge in time is never written, although some of it is always in flight.
+//!
+//! Other operations do not hold a batch, but they may wait in one that is held:
+//!
+//! - A row or a message that nobody waits for goes with the next deadline, or after `store.linger` if that is
+//!   later.
+//! - A settlement waits for up to [`SETTLEMENT_MILLIS_MAX`]; its loss only repeats a message. To write it
+//!   sooner would write the messages in flight too, whose settlements follow, and so on without end.
+//!
+//! Bound: one deadline for each operation of the batch.
+
+use std::collections::VecDeque;
+
+use tidegate_model::time::Mono;
+
+use super::batch::{OpenBatch, Place};
+
+/// How long a settlement waits in a held batch at most, in milliseconds.
+const SETTLEMENT_MILLIS_MAX: u64 = 60_000;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Deadline {
+    /// The batch must go to the store by then.
+    pub(super) write_by: Mono,
+    /// The deadline ends if this operation is cancelled.
+    pub(super) place: Option<Place>,
+    /// Of a message that was acknowledged early: it is promised to be durable by then.
+    pub(super) durable_by: Option<Mono>,
+}
+
+impl Deadline {
+    fn has_ended(&self, batch: &OpenBatch) -> bool {
+        self.place.is_some_and(|place| batch.is_cancelled(place))
+    }
+}
+
+/// The deadlines of the open batch.
+#[derive(Debug, Default)]
+pub(super) struct Holds {
+    /// The first one first. Those that have ended leave when they reach the front.
+    deadlines: VecDeque<Deadline>,
+    /// When the deferred rows are due.
+    deferred_until: Option<Mono>,
+    /// Messages and rows without a deadline of their own.
+    unheld: usize,
+    has_settlements: bool,
+    /// When these or the settlements are due.
+    limit: Option<Mono>,
+    linger_millis: u32,
+}
+
+impl Holds {
+    pub(super) fn new(linger_millis: u32) -> Self {
+        Self { linger_millis, ..Self::default() }
+    }
+
+    #[inline]
+    pub(super) fn count_unheld(&mut self) {
+        self.unheld += 1;
+    }
+
+    #[inline]
+    pub(super) fn count_settlement(&mut self) {
+        self.has_settlements = true;
+    }
+
+    /// An operation that was counted as unheld gets a deadline.
+    #[inline]
+    pub(super) fn add(&mut self, deadline: Deadline) {
+        self.unheld = self.unheld.saturating_sub(1);
+        if self.deadlines.back().is_none_or(|last| last.write_by <= deadline.write_by) {
+            return self.deadlines.push_back(deadline);
+        }
+        let at = self.deadlines.partition_point(|other| other.write_by <= deadline.write_by);
+        self.deadlines.insert(at, deadline);
+    }
+
+    /// Holds the batch for deferred rows, unless it is held for them already.
+    pub(super) fn defer(&mut self, until: Mono) {
+        self.deferred_until.get_or_insert(until);
+    }
+
+    pub(super) fn is_deferring(&self) -> bool {
+        self.deferred_until.is_some()
+    }
+
+    /// The batch is due now.
+    pub(super) fn end(&mut self) {
+        self.limit = Some(Mono(0));
+    }
+
+    /// A message has a deadline. Exact after [`refresh`](Self::refresh).
+    pub(super) fn has_deadlines(&self) -> bool {
+        !self.deadlines.is_empty()
+    }
+
+    fn first(&self) -> Option<Mono> {
+        self.deadlines.front().map(|deadline| deadline.write_by)
+    }
+
+    /// When the batch is due. `None`: nothing holds it.
+    #[inline]
+    pub(super) fn until(&self) -> Option<Mono> {
+        let until = Mono::earliest([self.first(), self.deferred_until])?;
+        Some(self.limit.map_or(until, |limit| limit.min(until)))
+    }
+
+    /// Drops the first deadlines if they have ended, and starts the time of the operations that have none.
+    #[inline]
+    pub(super) fn refresh(&mut self, batch: &OpenBatch, now: Mono) {
+        while self.deadlines.front().is_some_and(|first| first.has_ended(batch)) {
+            self.deadlines.pop_front();
+        }
+        if self.until().is_some() {
+            let lingered = now.plus_millis(self.linger_millis.into());
+            let unheld =
+                (self.unheld > 0).then(|| self.first().map_or(lingered, |first| first.max(lingered)));
+            let settlements = self.has_settlements.then(|| now.plus_millis(SETTLEMENT_MILLIS_MAX));
+            self.limit = Mono::earliest([self.limit, unheld, settlements]);
+        }
+    }
+
+    /// The first time by which a message of the batch is promised to be durable.
+    pub(super) fn durable_by(&self, batch: &OpenBatch) -> Option<Mono> {
+        let left = self.deadlines.iter().filter(|deadline| !deadline.has_ended(batch));
+        left.filter_map(|deadline| deadline.durable_by).min()
+    }
+
+    /// That time is over, and the batch has not even been submitted.
+    #[inline]
+    pub(super) fn is_overdue(&self, batch: &OpenBatch, now: Mono) -> bool {
+        let due = self.deadlines.iter().take_while(|deadline| deadline.write_by < now);
+        due.filter(|deadline| !deadline.has_ended(batch)).any(|one| one.durable_by.is_some_and(|by| by < now))
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.deadlines.clear();
+        (self.deferred_until, self.limit) = (None, None);
+        (self.unheld, self.has_settlements) = (0, false);
+    }
+}

@@ -1,0 +1,99 @@
+//! Messages that are acknowledged before they are durable, for a bounded time: those of `relaxed` topics. A
+//! QoS 0 message that a bridge keeps is treated in the same way, without the acknowledgement.
+//!
+//! The bound is kept from two sides. Such a message goes to the store after three quarters of its time,
+//! unless it is cancelled. If the disk takes longer than the last quarter, nobody else is acknowledged early
+//! until it has caught up. So a power cut or a kill takes at most what was acknowledged within that time.
+//!
+//! Bound: one entry for each batch that is on its way to the disk.
+
+use std::collections::VecDeque;
+
+use tidegate_model::storage::BatchId;
+use tidegate_model::time::Mono;
+
+use super::holds::Deadline;
+use super::{Journal, Place};
+
+/// When the submitted batches are promised to be durable.
+#[derive(Debug, Default)]
+pub(super) struct Relaxed {
+    /// Both numbers ascend: a batch needs no entry if a later one is due sooner.
+    submitted: VecDeque<(BatchId, Mono)>,
+    /// Planted fault: nothing is ever overdue.
+    #[cfg(any(test, feature = "simulation"))]
+    trusts_disk: bool,
+}
+
+impl Relaxed {
+    /// A batch goes to the store.
+    pub(super) fn submit(&mut self, batch: BatchId, durable_by: Option<Mono>) {
+        let Some(by) = durable_by else { return };
+        while self.submitted.back().is_some_and(|(_, other)| *other >= by) {
+            self.submitted.pop_back();
+        }
+        self.submitted.push_back((batch, by));
+    }
+
+    /// Everything up to `through` is durable.
+    pub(super) fn release(&mut self, through: BatchId) {
+        while self.submitted.front().is_some_and(|(batch, _)| *batch <= through) {
+            self.submitted.pop_front();
+        }
+    }
+
+    fn is_overdue(&self, now: Mono) -> bool {
+        self.submitted.front().is_some_and(|(_, by)| *by < now)
+    }
+}
+
+impl Journal {
+    /// Plants a fault for a test that must notice it: early acknowledgements go on while the disk stalls.
+    #[cfg(any(test, feature = "simulation"))]
+    pub fn trust_disk(&mut self) {
+        self.relaxed.trusts_disk = true;
+    }
+
+    /// The open batch must be durable within this time, unless the operation at `place` is cancelled. Returns
+    /// whether the publisher may be acknowledged now. If not, the batch is written at once.
+    pub fn write_within(&mut self, place: Option<Place>, within_millis: u16, now: Mono) -> bool {
+        let millis = u64::from(within_millis);
+        let (write_by, durable_by) = (now.plus_millis(millis - millis / 4), Some(now.plus_millis(millis)));
+        self.holds.add(Deadline { write_by, place, durable_by });
+        self.may_ack_early(self.open, now)
+    }
+
+    /// Whether a `relaxed` message of `batch` may be acknowledged now. If not, that batch is written at once.
+    pub(super) fn may_ack_early(&mut self, batch: BatchId, now: Mono) -> bool {
+        #[cfg(any(test, feature = "simulation"))]
+        if self.relaxed.trusts_disk {
+            return true;
+        }
+        let is_overdue = self.relaxed.is_overdue(now) || self.holds.is_overdue(&self.batch, now);
+        if is_overdue {
+            self.need(batch);
+        }
+        !is_overdue
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_promise_that_is_not_kept_yet_counts() {
+        let mut relaxed = Relaxed::default();
+        let at = |millis| Mono(0).plus_millis(millis);
+        relaxed.submit(BatchId(1), Some(at(1000)));
+        relaxed.submit(BatchId(2), Some(at(5100)));
+        assert!(!relaxed.is_overdue(at(1000)) && relaxed.is_overdue(at(1001)));
+        relaxed.release(BatchId(1));
+        assert!(!relaxed.is_overdue(at(5100)) && relaxed.is_overdue(at(5101)));
+        // One with less time comes behind it.
+        relaxed.submit(BatchId(3), Some(at(1200)));
+        assert!(relaxed.is_overdue(at(1201)) && relaxed.submitted.len() == 1);
+        relaxed.release(BatchId(3));
+        assert!(!relaxed.is_overdue(Mono(u64::MAX)));
+    }
+}

@@ -1,0 +1,123 @@
+//! Which topics cause the writes to the disk, for the operator.
+//!
+//! One message of each batch is sampled, and stands for the batch's bytes and the block that its commit
+//! costs. Topics are grouped by their first level, and a group is named by what its topics have in common.
+//! The counts are halved every hour.
+//!
+//! Bound: [`GROUPS_MAX`] groups. A new one takes over the count of the smallest (the Space-Saving algorithm),
+//! so a share is overstated by at most one part in so many.
+
+use tidegate_model::storage::{Batch, Op, Space};
+use tidegate_model::time::Mono;
+
+use super::Journal;
+
+const GROUPS_MAX: usize = 32;
+/// A group with a smaller share is not named.
+const SHARE_PERCENT_MIN: u64 = 10;
+/// What a commit writes at least.
+const BLOCK_BYTES: u64 = 4096;
+const HALF_LIFE_MILLIS: u64 = 3_600_000;
+
+#[derive(Debug)]
+struct Group {
+    /// The levels that all its topics begin with.
+    levels: String,
+    /// Some have more levels.
+    has_more: bool,
+    bytes: u64,
+}
+
+impl Group {
+    fn include(&mut self, topic: &str) {
+        let pairs = self.levels.split('/').zip(topic.split('/'));
+        let common: usize =
+            pairs.take_while(|(ours, its)| ours == its).map(|(level, _)| level.len() + 1).sum();
+        self.has_more |= self.levels != topic;
+        self.levels.truncate(common.saturating_sub(1));
+    }
+}
+
+/// See the module's text.
+#[derive(Debug, Default)]
+pub(super) struct Wear {
+    groups: Vec<Group>,
+    halved: Mono,
+}
+
+impl Wear {
+    /// The batch goes to the store.
+    pub(super) fn sample(&mut self, batch: &Batch, now: Mono) {
+        // A multiplicative hash, so that the sample does not follow a publisher's rhythm.
+        let start = (batch.id.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 40) as usize % batch.ops.len().max(1);
+        let (before, from) = batch.ops.split_at(start);
+        let Some((topic, size)) = from.iter().chain(before).find_map(topic_and_size) else { return };
+        if now.millis_since(self.halved) >= HALF_LIFE_MILLIS {
+            self.groups.iter_mut().for_each(|group| group.bytes /= 2);
+            self.halved = now;
+        }
+        self.count(topic, size * batch.ops.len() as u64 + if batch.urgent { BLOCK_BYTES } else { 0 });
+    }
+
+    fn count(&mut self, topic: &str, bytes: u64) {
+        let first = topic.split('/').next();
+        if let Some(group) = self.groups.iter_mut().find(|group| group.levels.split('/').next() == first) {
+            group.bytes += bytes;
+            if group.levels != topic {
+                group.include(topic);
+            }
+            return;
+        }
+        let smallest = (0..self.groups.len()).min_by_key(|at| self.groups[*at].bytes);
+        let replaced =
+            smallest.filter(|_| self.groups.len() == GROUPS_MAX).map(|at| self.groups.swap_remove(at));
+        let bytes = bytes + replaced.map_or(0, |group| group.bytes);
+        self.groups.push(Group { levels: topic.to_owned(), has_more: false, bytes });
+    }
+
+    fn shares(&self) -> Vec<(String, u8)> {
+        let total = self.groups.iter().map(|group| group.bytes).sum::<u64>().max(1);
+        let share = |group: &Group| {
+            let percent = Some(group.bytes * 100 / total).filter(|percent| *percent >= SHARE_PERCENT_MIN)?;
+            Some((format!("{}{}", group.levels, if group.has_more { "/#" } else { "" }), percent as u8))
+        };
+        let mut shares: Vec<_> = self.groups.iter().filter_map(share).collect();
+        shares.sort_by_key(|(_, percent)| std::cmp::Reverse(*percent));
+        shares
+    }
+}
+
+fn topic_and_size(op: &Op) -> Option<(&str, u64)> {
+    match op {
+        Op::Enqueue { message, .. } => Some((message.topic(), message.size().into())),
+        Op::Put { space: Space::Retained, key, value } => {
+            Some((str::from_utf8(key).ok()?, value.len() as u64))
+        }
+        _ => None,
+    }
+}
+
+impl Journal {
+    /// The topic filters that cause most of the writes, each with its share in percent, the largest first.
+    #[must_use]
+    pub fn write_shares(&self) -> Vec<(String, u8)> {
+        self.wear.shares()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn heavy_topics_are_named_by_their_common_levels_among_any_number_of_light_ones() {
+        let mut wear = Wear::default();
+        for number in 0..1000 {
+            wear.count(&format!("plant/hall/{number}/power"), 60);
+            wear.count("camera/door", 30);
+            wear.count(&format!("device-{number}"), 10);
+        }
+        assert_eq!(wear.shares(), [("plant/hall/#".to_owned(), 60), ("camera/door".to_owned(), 30)]);
+        assert_eq!(wear.groups.len(), GROUPS_MAX);
+    }
+}

@@ -1,0 +1,310 @@
+//! `durability.hold = "auto"` with whole publishers, an uplink and a card, in virtual time.
+
+use std::collections::VecDeque;
+
+use tidegate_model::storage::{BatchId, Committed, Op, Space};
+
+use super::hold::{PUBLISHER, World};
+use super::*;
+
+const CONSUMER: ConnId = ConnId(2);
+const COMMIT_MILLIS: u64 = 5;
+/// The start does not count.
+const WARM_MILLIS: u64 = 10_000;
+const RUN_MILLIS: u64 = 30_000;
+
+/// How a publisher behaves.
+#[derive(Clone, Copy, Debug)]
+enum Habit {
+    /// It sends so many messages every so many milliseconds, whatever is acknowledged.
+    Every(u64, usize),
+    /// It keeps up to `window` messages in flight, and pauses after an acknowledgement.
+    Waits { window: usize, pause_millis: u64 },
+}
+
+#[derive(Debug, Default)]
+struct Outcome {
+    acknowledged: u64,
+    commits: u64,
+    slowest_millis: u64,
+}
+
+#[derive(Default)]
+struct Publisher {
+    tag: u16,
+    /// Tag and time of what is not acknowledged.
+    in_flight: VecDeque<(u16, u64)>,
+    next_at: u64,
+}
+
+struct Site {
+    world: World,
+    habit: Habit,
+    /// `None`: the consumer acknowledges nothing.
+    round_trip_millis: Option<u64>,
+    publishers: Vec<Publisher>,
+    uplink: VecDeque<(u64, DeliveryId)>,
+    card: VecDeque<(u64, BatchId)>,
+    millis: u64,
+    outcome: Outcome,
+}
+
+impl Site {
+    fn new(hold: Hold, publishers: u64, habit: Habit, round_trip_millis: Option<u64>) -> Self {
+        let mut world = World::with(Limits { hold, ..Limits::default() }, 1);
+        if round_trip_millis.is_none() {
+            world.command(CONSUMER, ClientCommand::Lost);
+        }
+        (0..publishers).for_each(|n| world.connect(ConnId(10 + n), SessionExpiry::WithConnection));
+        let publishers =
+            (0..publishers).map(|n| Publisher { next_at: n * 1000 / publishers, ..Publisher::default() });
+        let (uplink, card, outcome) = Default::default();
+        Self {
+            world,
+            habit,
+            round_trip_millis,
+            publishers: publishers.collect(),
+            uplink,
+            card,
+            millis: 0,
+            outcome,
+        }
+    }
+
+    fn run(&mut self, millis: u64) -> Outcome {
+        for _ in 0..millis {
+            self.send();
+            while let Some((_, delivery)) = self.uplink.pop_front_if(|(at, _)| *at <= self.millis) {
+                self.world.settle(CONSUMER, delivery);
+            }
+            if let Some((_, batch)) = self.card.pop_front_if(|(at, _)| *at <= self.millis) {
+                self.world
+                    .broker
+                    .store_event(StoreEvent::Committed(Committed::for_test(batch)), self.world.now);
+            }
+            if let Some(batch) = self.world.round() {
+                self.outcome.commits += u64::from(batch.urgent);
+                self.card.push_back((self.millis + COMMIT_MILLIS, batch.id));
+            }
+            std::mem::take(&mut self.world.effects).into_iter().for_each(|effect| self.receive(effect));
+            self.world.wait(1);
+            self.millis += 1;
+        }
+        std::mem::take(&mut self.outcome)
+    }
+
+    fn send(&mut self) {
+        for (n, publisher) in (10..).zip(&mut self.publishers).filter(|(_, one)| one.next_at <= self.millis) {
+            let count = match self.habit {
+                Habit::Every(millis, count) => {
+                    publisher.next_at += millis;
+                    count
+                }
+                Habit::Waits { window, .. } => window - publisher.in_flight.len(),
+            };
+            for _ in 0..count {
+                publisher.tag = publisher.tag.wrapping_add(1);
+                publisher.in_flight.push_back((publisher.tag, self.millis));
+                let message = Message::new(
+                    "a/b",
+                    b"1",
+                    MessageHead { qos: Qos::AtLeastOnce, ..MessageHead::default() },
+                );
+                self.world.command(
+                    ConnId(n),
+                    ClientCommand::Publish(PublishRequest { tag: ReplyTag(publisher.tag), message }),
+                );
+            }
+        }
+    }
+
+    fn receive(&mut self, effect: Effect) {
+        match effect {
+            Effect::Client(_, ClientEvent::Deliver(Delivery { id: Some(id), .. })) => {
+                self.uplink.extend(self.round_trip_millis.map(|millis| (self.millis + millis, id)));
+            }
+            Effect::Client(conn, ClientEvent::Published { tag, .. }) => {
+                let publisher = &mut self.publishers[conn.0 as usize - 10];
+                let (oldest, sent) = publisher.in_flight.pop_front().unwrap();
+                assert_eq!(tag.0, oldest, "acknowledgements keep their order");
+                self.outcome.acknowledged += 1;
+                self.outcome.slowest_millis = self.outcome.slowest_millis.max(self.millis - sent);
+                if let Habit::Waits { pause_millis, .. } = self.habit {
+                    publisher.next_at = self.millis + pause_millis;
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+fn steady(publishers: u64, habit: Habit, round_trip_millis: Option<u64>) -> Outcome {
+    let mut site = Site::new(Hold::Auto, publishers, habit, round_trip_millis);
+    site.run(WARM_MILLIS);
+    let outcome = site.run(RUN_MILLIS);
+    assert!(outcome.slowest_millis <= 250 + COMMIT_MILLIS, "{habit:?}: {outcome:?}");
+    outcome
+}
+
+/// Publishers that lose nothing by a hold: many devices, one gateway of sensors, a poller, and fast streams.
+const UNHURRIED: [(u64, Habit); 6] = [
+    (50, Habit::Every(1000, 1)),
+    (1, Habit::Every(20, 1)),
+    (1, Habit::Every(1000, 50)),
+    (1, Habit::Every(100, 1)),
+    (5, Habit::Every(100, 1)),
+    (1, Habit::Every(1, 1)),
+];
+
+#[test]
+fn with_a_healthy_uplink_nothing_is_written_whatever_its_round_trip() {
+    for (publishers, habit) in UNHURRIED {
+        for millis in [1, 15, 60, 70, 200] {
+            let outcome = steady(publishers, habit, Some(millis));
+            assert!(
+                outcome.commits <= 1 && outcome.acknowledged >= 290,
+                "{habit:?}, {millis} ms: {outcome:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn without_an_uplink_there_are_about_four_commits_a_second() {
+    for (publishers, habit) in UNHURRIED {
+        for millis in [None, Some(600)] {
+            let outcome = steady(publishers, habit, millis);
+            assert!(outcome.commits <= RUN_MILLIS / 230, "{habit:?}, {millis:?} ms: {outcome:?}");
+        }
+    }
+}
+
+#[test]
+fn a_publisher_that_waits_keeps_three_quarters_of_its_rate() {
+    for (window, pause_millis) in [(1, 0), (1, 10), (1, 50), (1, 500), (2, 100), (20, 0), (20, 20), (200, 5)]
+    {
+        for millis in [None, Some(60)] {
+            let habit = Habit::Waits { window, pause_millis };
+            let [off, auto] =
+                [Hold::OFF, Hold::Auto].map(|hold| Site::new(hold, 1, habit, millis).run(4_000));
+            assert!(
+                auto.acknowledged * 4 >= off.acknowledged * 3,
+                "{habit:?}, {millis:?}: {auto:?}, {off:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_stream_that_begins_to_wait_is_quick_again_within_a_second() {
+    let mut site = Site::new(Hold::Auto, 1, Habit::Every(20, 1), None);
+    site.run(WARM_MILLIS);
+    site.habit = Habit::Waits { window: 20, pause_millis: 0 };
+    site.run(1000);
+    assert!(site.run(1000).acknowledged > 20 * 1000 / (COMMIT_MILLIS + 1) * 3 / 4);
+}
+
+#[test]
+fn the_first_twenty_commits_are_made_without_a_hold() {
+    let mut site = Site::new(Hold::Auto, 1, Habit::Every(1000, 1), None);
+    assert_eq!(site.run(21_000).slowest_millis, COMMIT_MILLIS);
+    assert_eq!(site.run(1000).slowest_millis, 250 + COMMIT_MILLIS);
+}
+
+/// The publisher's last message, with the tag 2, is held for a probe. Its consumer has settled it.
+fn probed() -> World {
+    let mut world = World::with(Limits::default(), 1);
+    world.broker.spend_free_commits(world.now);
+    world.publish_to("a", Qos::AtLeastOnce, 1);
+    let batch = world.round().unwrap();
+    world.wait(1000);
+    world.broker.store_event(StoreEvent::Committed(Committed::for_test(batch.id)), world.now);
+    world.publish_to("a", Qos::AtLeastOnce, 2);
+    world.round();
+    world.deliveries(CONSUMER).into_iter().for_each(|delivery| world.settle(CONSUMER, delivery));
+    assert!(world.round().is_some_and(|batch| !batch.urgent), "the settlement of the first one");
+    assert_eq!(world.published(), [1]);
+    world
+}
+
+#[test]
+fn a_probe_ends_on_time_without_a_commit() {
+    let mut world = probed();
+    assert_eq!(world.broker.next_deadline(), Some(world.now.mono.plus_millis(250)));
+    world.wait(250);
+    assert!(world.round().is_none() && !world.broker.take_hurry());
+    assert_eq!(world.published(), [2]);
+}
+
+#[test]
+fn a_client_that_asks_for_something_else_or_for_receipts_ends_its_probe() {
+    for command in [
+        ClientCommand::Unsubscribe { tag: ReplyTag(9), filters: vec!["x".into()] },
+        ClientCommand::NoAutoHold,
+    ] {
+        let mut world = probed();
+        world.command(PUBLISHER, command);
+        world.round();
+        assert_eq!(world.published(), [2]);
+    }
+}
+
+#[test]
+fn a_client_that_asks_for_receipts_is_never_held() {
+    let mut site = Site::new(Hold::Auto, 1, Habit::Every(100, 1), None);
+    site.world.command(ConnId(10), ClientCommand::NoAutoHold);
+    assert_eq!(site.run(WARM_MILLIS).slowest_millis, COMMIT_MILLIS);
+}
+
+#[test]
+fn a_retained_value_that_changes_often_is_written_every_ten_seconds_unless_somebody_waits() {
+    for (hold, qos, expected) in [
+        (Hold::Auto, Qos::AtMostOnce, 3),
+        (Hold::OFF, Qos::AtMostOnce, 25),
+        (Hold::Auto, Qos::AtLeastOnce, 25),
+    ] {
+        let mut world = World::with(Limits { hold, ..Limits::default() }, 0);
+        let mut written = 0;
+        for second in 0..25u8 {
+            let head = MessageHead { qos, retain: true, published: world.now.wall, ..MessageHead::default() };
+            let message = Message::new("state", &[second], head);
+            world.command(PUBLISHER, ClientCommand::Publish(PublishRequest { tag: ReplyTag(1), message }));
+            world.wait(1000);
+            let Some(batch) = world.round() else { continue };
+            assert!(
+                matches!(&batch.ops[..], [Op::Put { space: Space::Retained, value, .. }] if value.ends_with(&[second]))
+            );
+            written += 1;
+        }
+        assert_eq!(written, expected, "{hold:?}, {qos:?}");
+    }
+}
+
+#[test]
+fn messages_after_a_restart_are_no_duplicates_of_those_that_were_never_written() {
+    let mut rig = Rig::with(Limits { hold: Hold::Millis(250), ..Limits::default() });
+    let (consumer, _) = rig.durable("consumer");
+    rig.subscribe(consumer, "t", Qos::AtLeastOnce);
+    let device = rig.transient("device");
+    rig.publish(device, "t", "never written", Qos::AtLeastOnce, 1);
+    rig.drain(consumer);
+    rig.goodbye(consumer);
+    rig.kill_and_restart(1);
+    let (consumer, device) = (rig.durable("consumer").0, rig.transient("device"));
+    rig.publish(device, "t", "new", Qos::AtLeastOnce, 1);
+    assert!(matches!(rig.deliveries(consumer)[..], [Delivery { duplicate: false, .. }]));
+}
+
+#[test]
+fn cancelled_messages_do_not_fill_a_disk_that_is_nearly_full() {
+    let mut rig = Rig::with(Limits { hold: Hold::Millis(250), ..Limits::default() });
+    let (consumer, _) = rig.durable("consumer");
+    rig.subscribe(consumer, "t", Qos::AtLeastOnce);
+    let (device, reading) = (rig.transient("device"), "x".repeat(2000));
+    rig.fill_disk(99);
+    for _ in 0..4000 {
+        rig.publish(device, "t", &reading, Qos::AtLeastOnce, 1);
+        assert_eq!(rig.drain(consumer).len(), 1);
+    }
+    assert!(rig.broker.stats().never_written > 3800);
+}
