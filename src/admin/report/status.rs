@@ -408,8 +408,8 @@ pub struct LinkSnapshot {
     pub home_error: Option<String>,
     /// Changes of the address by cause: the first one is `away`, or is `back`.
     pub handovers: ByCause,
-    /// The step at which an attempt is or has failed: `lookup`, `connect`, `tls`, `login` or `subscribe`.
-    /// `None`: messages flow, or a connection ended that had worked.
+    /// The step at which an attempt is or has failed: `credentials`, `lookup`, `connect`, `tls`, `login` or
+    /// `subscribe`. `None`: messages flow, or a connection ended that had worked.
     pub stage: Option<String>,
     /// When the next attempt starts, in milliseconds since the Unix epoch; `None` when no pause is on.
     pub next_attempt: Option<u64>,
@@ -417,6 +417,11 @@ pub struct LinkSnapshot {
     pub refused_filters: Vec<String>,
     /// What an operator should know about the upstream; sentences for a person.
     pub remarks: Vec<String>,
+    /// If the password is a SAS token or a JWT: when it was made or written to its file, in milliseconds
+    /// since the Unix epoch.
+    pub token_since: Option<u64>,
+    /// When that token expires, in milliseconds since the Unix epoch.
+    pub token_expires: Option<u64>,
     /// Connections after the first one.
     pub reconnects: u64,
     /// Messages sent upstream, repetitions included.

@@ -37,7 +37,7 @@ impl CertificateExpiries {
     }
 
     /// Takes up renewed files, and returns all ends, each file once. To be called once a minute.
-    pub async fn look(&mut self) -> Vec<CertificateEnd> {
+    pub async fn look(&self) -> Vec<CertificateEnd> {
         let (listeners, files) = (self.listeners.clone(), self.files.0.borrow().clone());
         // A slow disk must not hold up clients.
         let read = tokio::task::spawn_blocking(move || {
@@ -83,7 +83,7 @@ mod tests {
         write("old.pem", 2100);
         write("new.pem", 2110);
         let files = LinkFiles::default();
-        let mut ends = CertificateExpiries::new(Certificates::default(), files.clone());
+        let ends = CertificateExpiries::new(Certificates::default(), files.clone());
         let mut seen = Vec::new();
         for (name, changed) in [("old.pem", None), ("new.pem", None), ("new.pem", Some(2120))] {
             changed.into_iter().for_each(|year| write(name, year));

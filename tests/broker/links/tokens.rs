@@ -119,3 +119,26 @@ fn tokens_with_a_known_expiry_are_renewed_under_load_and_after_an_outage() {
 fn opaque_tokens_are_replaced_when_the_central_broker_disconnects() {
     run("opaque tokens", "opaque");
 }
+
+#[test]
+fn a_failing_command_and_an_expiring_token_are_named_in_the_status() {
+    let expiry =
+        (SystemTime::now() + Duration::from_secs(3600)).duration_since(UNIX_EPOCH).unwrap().as_secs();
+    let bridge = |name: &str, password: &str| {
+        let url = format!("url = 'mqtt://127.0.0.1:{}'", crate::harness::free_port());
+        format!(
+            "[[bridge]]\nname = '{name}'\n{url}\nclient_id = 'gw'\n{password}\nout = [{{ filter = 'a' }}]\n"
+        )
+    };
+    let config = bridge("command", "password_command = ['sh', '-c', 'echo not signed in >&2; exit 7']")
+        + &bridge("token", &format!("password = 'SharedAccessSignature sr=hub&sig=x&se={expiry}'"));
+    let gateway = GatewayOptions::new().config(&config).start();
+    gateway.await_status("the step and the expiry", |status| {
+        let [command, token] = [&status["links"][0], &status["links"][1]];
+        let has_failed = command["stage"] == "credentials" && command["last_error"].is_string();
+        (has_failed && token["token_expires"] == expiry * 1000).then_some(())
+    });
+    let said = gateway.run(&["status"]).output;
+    assert!(said.contains("password_command: sh failed (exit status: 7): not signed in"), "{said}");
+    gateway.assert_serves();
+}

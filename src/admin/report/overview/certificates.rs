@@ -1,9 +1,10 @@
-//! Problems for certificates that expire soon.
+//! Problems for certificates and tokens that expire soon.
 
 use tidegate_files::validity::{Urgency, Validity};
-use tidegate_model::text::span;
+use tidegate_model::text::{name, span};
 
 use super::{Problem, Severity};
+use crate::report::status::LinkSnapshot;
 
 /// A certificate that this gateway shows to others.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -16,9 +17,10 @@ pub struct CertificateEnd {
     pub validity: Validity,
 }
 
-/// A problem for each certificate that expires soon or has expired.
-pub(crate) fn problems(certificates: &[CertificateEnd], now: u64) -> Vec<Problem> {
-    certificates.iter().filter_map(|certificate| of_certificate(certificate, now)).collect()
+/// A problem for each certificate and each token of a bridge that expires soon or has expired.
+pub(crate) fn problems(certificates: &[CertificateEnd], links: &[LinkSnapshot], now: u64) -> Vec<Problem> {
+    let certificates = certificates.iter().filter_map(|certificate| of_certificate(certificate, now));
+    certificates.chain(links.iter().filter_map(|link| of_token(link, now))).collect()
 }
 
 fn of_certificate(CertificateEnd { owner, file, validity }: &CertificateEnd, now: u64) -> Option<Problem> {
@@ -27,6 +29,18 @@ fn of_certificate(CertificateEnd { owner, file, validity }: &CertificateEnd, now
         subject: owner.clone(),
         hint: format!("Put a new one into {file}. New connections use it without a reload."),
         ..expiring(&format!("The certificate of {owner}"), *validity, now)?
+    })
+}
+
+fn of_token(link: &LinkSnapshot, now: u64) -> Option<Problem> {
+    let validity = Validity { from: link.token_since.unwrap_or(0), until: link.token_expires? };
+    let hint = "Put a new one into password_file, or let password_command or azure_key_file renew it. If one of \
+                these is set, the bridge's remarks say why it fails.";
+    Some(Problem {
+        code: "token_ends".to_owned(),
+        subject: name(&link.name).into(),
+        hint: hint.to_owned(),
+        ..expiring(&format!("The token of the bridge {}", name(&link.name)), validity, now)?
     })
 }
 
@@ -53,7 +67,7 @@ mod tests {
 
     fn of_link(from: u64, until: u64) -> Vec<Problem> {
         let validity = Validity { from, until };
-        problems(&[CertificateEnd { owner: "the link dc".into(), file: "/c.pem".into(), validity }], NOW)
+        problems(&[CertificateEnd { owner: "the link dc".into(), file: "/c.pem".into(), validity }], &[], NOW)
     }
 
     #[test]
@@ -73,5 +87,22 @@ mod tests {
     fn a_certificate_for_six_days_is_no_problem_while_it_is_renewed_on_time() {
         assert!(of_link(NOW - 4 * DAY, NOW + 2 * DAY).is_empty());
         assert_eq!(of_link(NOW - 6 * DAY, NOW + DAY / 4)[0].severity, Severity::Warn);
+    }
+
+    #[test]
+    fn a_token_is_a_problem_by_the_same_shares() {
+        let found = |days_left: u64| {
+            let until = NOW + days_left * DAY;
+            let (token_since, token_expires) = (Some(until - 30 * DAY), Some(until));
+            problems(
+                &[],
+                &[LinkSnapshot { name: "dc".into(), token_since, token_expires, ..Default::default() }],
+                NOW,
+            )
+        };
+        assert!(found(8).is_empty());
+        let problem = found(2).remove(0);
+        assert_eq!((&*problem.code, problem.severity), ("token_ends", Severity::Warn));
+        assert_eq!(problem.text, "The token of the bridge dc ends in 2 days.");
     }
 }

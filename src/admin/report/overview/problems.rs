@@ -45,7 +45,7 @@ pub fn problems(status: &Status, facts: &Facts, watch: &mut Watch) -> Vec<Proble
     match clock(status, facts) {
         // Without the date, expiry of certificates cannot be judged.
         Some(unset) => found.push(unset),
-        None => found.extend(certificates::problems(&facts.certificates, now)),
+        None => found.extend(certificates::problems(&facts.certificates, &status.links, now)),
     }
     for problem in &mut found {
         if problem.since == 0 {
@@ -171,14 +171,17 @@ fn away(link: &LinkSnapshot, status: &Status, watch: &Watch) -> Option<Problem> 
     }
     let since = now_of(status).saturating_sub(offline_ms);
     let why = link.last_error.as_ref().map_or_else(String::new, |error| format!(": {}", cause(error)));
-    // The line works, and the broker at its end does not want this gateway.
-    let is_login = link.stage.as_deref() == Some("login");
-    let (code, what) = match is_login {
-        true => ("link_login", format!("{} has not let this gateway in", name(&link.name))),
-        false => ("link_away", format!("No connection to {}", name(&link.name))),
+    let (code, what) = match link.stage.as_deref() {
+        Some("credentials") => ("link_login", format!("No password for {}", name(&link.name))),
+        // The uplink works, and the central broker refuses this gateway.
+        Some("login") => ("link_login", format!("{} has not let this gateway in", name(&link.name))),
+        _ => ("link_away", format!("No connection to {}", name(&link.name))),
     };
     let text = format!("{what} for {}{}", offline_for(link, watch), ended(&why));
     let hint = match link.stage.as_deref() {
+        Some("credentials") => {
+            "Check password_file, azure_key_file or password_command as the user of the service. Each attempt tries again."
+        }
         Some("lookup") => {
             "Its name is not found. Look at the name in the configuration, and at the DNS of this gateway."
         }

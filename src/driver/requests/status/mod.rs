@@ -243,6 +243,8 @@ fn link_snapshot(link: &LinkStatus, broker: &Broker, now: Now) -> LinkSnapshot {
         next_attempt: date(snapshot.backoff_until_millis),
         refused_filters: snapshot.refused_filters,
         remarks: snapshot.remarks,
+        token_since: snapshot.token.map(|token| token.from).filter(|from| *from > 0),
+        token_expires: snapshot.token.map(|token| token.until),
         reconnects: counters.connects.saturating_sub(1),
         sent: counters.sent,
         acked: counters.acked,
@@ -438,7 +440,7 @@ pub async fn serve(
 }
 
 /// Notes once a minute how things stand, for ever.
-pub async fn remember(reactor: Rc<Reactor>, reporter: Rc<Reporter>, mut ends: CertificateExpiries) {
+pub async fn remember(reactor: Rc<Reactor>, reporter: Rc<Reporter>, ends: CertificateExpiries) {
     tokio::task::spawn_local(bridges::sample(Rc::clone(&reactor), Rc::clone(&reporter)));
     let mut minutes = tokio::time::interval(MINUTE);
     minutes.set_missed_tick_behavior(MissedTickBehavior::Delay);
