@@ -3,11 +3,22 @@
 //! The page has a file of its own, whose lines win over those of the configured one
 //! ([`Users::overrule`](crate::Users::overrule)). A user who stands in the configured file is taken out by a
 //! line `USER:!`.
+//!
+//! The later change wins. Each line comes with a comment `# replaces FINGERPRINT USER`, which identifies the
+//! user's line in the configured file at that time. When that line changes or goes, the web UI's line no
+//! longer counts ([`reconciled`]). Older programs ignore the comment.
 
+use hashbrown::HashMap;
+use ring::digest;
+
+use crate::lines::lines;
 use crate::users::NO_PASSWORD;
 
+/// Begins the comment that says which line of the configured file a line replaces.
+const REPLACES: &str = "# replaces ";
+
 /// What a new file begins with.
-const HEAD: &str = "# Written by the page for operators. These lines win over access.password_file.\n";
+const HEAD: &str = "# Written by the web UI. A line counts until its user changes in access.password_file.\n";
 
 /// What is to become of a user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,7 +31,7 @@ pub enum Change<'a> {
     Bar,
 }
 
-/// The text of a file with another line for `user`.
+/// The text of a file with another line for `user`. Pass it to [`reconciled`] before it is written.
 #[must_use]
 pub fn changed(text: &str, user: &str, change: Change<'_>) -> String {
     let line = match change {
@@ -30,13 +41,61 @@ pub fn changed(text: &str, user: &str, change: Change<'_>) -> String {
     };
     let mut line = line.as_deref();
     let mut out = if text.is_empty() { HEAD.to_owned() } else { String::with_capacity(text.len() + 128) };
-    for old in text.lines() {
+    for old in text.lines().filter(|old| replaced(old).is_none_or(|(name, _)| name != user)) {
         let kept = if has(old, user) { line.take() } else { Some(old) };
         kept.into_iter().for_each(|kept| out.extend([kept, "\n"]));
     }
     line.into_iter().for_each(|line| out.extend([line, "\n"]));
     // An empty file counts as one that was lost.
     if out.is_empty() { HEAD.to_owned() } else { out }
+}
+
+/// The web UI's file `own`, with an empty line for each user whose line in `configured` has changed since.
+/// All lines keep their numbers.
+#[must_use]
+pub fn in_force(own: &str, configured: &str) -> String {
+    let (noted, hashes): (HashMap<_, _>, _) =
+        (own.lines().filter_map(replaced).collect(), hashes(configured));
+    let is_outdated =
+        |user: &str| noted.get(user).is_some_and(|then| *then != fingerprint(hashes.get(user).copied()));
+    own.lines()
+        .flat_map(|line| [if user_of(line).is_some_and(is_outdated) { "" } else { line }, "\n"])
+        .collect()
+}
+
+/// What is [`in_force`] of `own`, each user with the comment that says what it replaces.
+#[must_use]
+pub fn reconciled(own: &str, configured: &str) -> String {
+    let hashes = hashes(configured);
+    let mut out = String::with_capacity(own.len());
+    for line in in_force(own, configured).lines().filter(|line| !line.is_empty() && replaced(line).is_none())
+    {
+        if let Some(user) = user_of(line) {
+            out.extend([REPLACES, &fingerprint(hashes.get(user).copied()), " ", user, "\n"]);
+        }
+        out.extend([line, "\n"]);
+    }
+    if out.is_empty() { HEAD.to_owned() } else { out }
+}
+
+fn user_of(line: &str) -> Option<&str> {
+    line.split_once(':').map(|(user, _)| user).filter(|user| !user.trim_start().starts_with('#'))
+}
+
+fn hashes(text: &str) -> HashMap<&str, &str> {
+    lines(text).filter_map(|(_, line)| line.split_once(':')).collect()
+}
+
+/// The user and the fingerprint of a [`REPLACES`] comment.
+fn replaced(line: &str) -> Option<(&str, &str)> {
+    let (fingerprint, user) = line.strip_prefix(REPLACES)?.split_once(' ')?;
+    Some((user, fingerprint))
+}
+
+fn fingerprint(hash: Option<&str>) -> String {
+    let Some(hash) = hash else { return "nothing".to_owned() };
+    let sum = digest::digest(&digest::SHA256, hash.trim_end().as_bytes());
+    format!("{:016x}", sum.as_ref()[..8].iter().fold(0, |all, byte| all << 8 | u64::from(*byte)))
 }
 
 /// Some line of the text is about the user.
@@ -89,5 +148,19 @@ mod tests {
     fn a_spoken_password_has_all_of_its_bits() {
         // The example of the scheme: 127.0.0.1 and 63.84.220.193.
         assert_eq!(spoken([127, 0, 0, 1, 63, 84, 220, 193]), "lusab-babad-gutih-tugad");
+    }
+
+    #[test]
+    fn a_line_counts_until_its_user_changes_in_the_configured_file() {
+        let configured = "ann:$1\nbob:$2\ncarl:$3\n";
+        let own = reconciled("# by: hand\nann:$a\nbob:$b\ncarl:!\ndora d:$d\n", configured);
+        let left = |own: &str, configured: &str| -> Vec<String> {
+            lines(&reconciled(own, configured)).map(|(_, line)| line.to_owned()).collect()
+        };
+        assert_eq!(reconciled(&own, "\u{feff}ann:$1\r\neve:$5\r\ncarl:$3\r\nbob:$2\r\n"), own);
+        assert_eq!(left(&own, "bob:$new\ncarl:$3\n"), ["carl:!", "dora d:$d"]);
+        assert_eq!(left(&own, "ann:$1\ncarl:$new\ndora d:!\n"), ["ann:$a"]);
+        let again = changed(&own, "bob", Change::Set("$again"));
+        assert_eq!(left(&again, "bob:$new\n"), ["bob:$again", "dora d:$d"]);
     }
 }

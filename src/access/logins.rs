@@ -9,9 +9,10 @@
 //! for. [`Gate::forget`] when a waiting client goes away.
 //!
 //! A password that was found right is remembered by a keyed hash, so that a thousand devices that come back
-//! at a time do not wait for a thousand slow hashes. Wrong passwords are bounded for each address; the bound
-//! never holds up a remembered one. Bounds: [`WAITING_MAX`], [`WAITING_BYTES_MAX`], [`LOGIN_BYTES_MAX`],
-//! [`VERIFIED_MAX`].
+//! at a time do not wait for a thousand slow hashes. Wrong passwords are bounded for each address. Only a
+//! client whose address has used the remembered password is exempt. From any other address it waits in line
+//! like a wrong one, so the time of the answer reveals nothing before the attempt is counted. Bounds:
+//! [`WAITING_MAX`], [`WAITING_BYTES_MAX`], [`LOGIN_BYTES_MAX`], [`VERIFIED_MAX`].
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -35,6 +36,8 @@ pub const WAITING_BYTES_MAX: usize = 4 << 20;
 pub const LOGIN_BYTES_MAX: usize = 16 << 10;
 /// Passwords that are remembered as right.
 pub const VERIFIED_MAX: usize = 16_384;
+/// Addresses that are remembered with each password.
+const ADDRESSES_PER_PASSWORD: usize = 4;
 
 /// What logins are checked against.
 #[derive(Clone, Debug, Default)]
@@ -90,6 +93,33 @@ enum Found {
 /// A keyed hash of a user and a password.
 type Mark = [u8; 32];
 
+/// A password that was found right.
+#[derive(Debug)]
+struct Verified {
+    user: Arc<str>,
+    /// The addresses that have used it, newest first; see [`folded`].
+    addresses: [u64; ADDRESSES_PER_PASSWORD],
+}
+
+impl Verified {
+    fn was_used_from(&self, address: AddressKey) -> bool {
+        address.0.is_none() || self.addresses.contains(&folded(address))
+    }
+
+    fn use_from(&mut self, address: AddressKey) -> Identity {
+        if !self.was_used_from(address) {
+            self.addresses.rotate_right(1);
+            self.addresses[0] = folded(address);
+        }
+        by_password(&self.user)
+    }
+}
+
+/// An [`address_key`] uses only one of its halves.
+fn folded(address: AddressKey) -> u64 {
+    address.0.map_or(0, |key| (key >> 64) as u64 | key as u64)
+}
+
 /// A login that waits for its turn.
 #[derive(Debug)]
 struct Waiting {
@@ -105,7 +135,7 @@ pub struct Gate {
     /// Counts changes of the policy.
     round: u32,
     pub(crate) key: hmac::Key,
-    verified: HashMap<Mark, Arc<str>>,
+    verified: HashMap<Mark, Verified>,
     /// Oldest first.
     order: VecDeque<Mark>,
     pub(crate) limiter: Limiter,
@@ -143,7 +173,7 @@ impl Gate {
         let of =
             |policy: &Policy, user: &str| policy.users.as_ref().and_then(|users| users.find(user).cloned());
         let old = &self.policy;
-        self.verified.retain(|_, user| of(old, user) == of(&policy, user));
+        self.verified.retain(|_, Verified { user, .. }| of(old, user) == of(&policy, user));
         let verified = &self.verified;
         self.order.retain(|mark| verified.contains_key(mark));
         self.limiter.set_per_minute(policy.failures_per_minute);
@@ -189,8 +219,8 @@ impl Gate {
             return Begin::Done(Err(Denied::Credentials));
         }
         let mark = self.mark(&login);
-        if let Some(user) = self.verified.get(&mark) {
-            return Begin::Done(Ok(by_password(user)));
+        if let Some(verified) = self.verified.get(&mark).filter(|known| known.was_used_from(login.address)) {
+            return Begin::Done(Ok(by_password(&verified.user)));
         }
         let bytes = size + kept_bytes;
         if !self.limiter.allows(login.address, now) {
@@ -202,6 +232,14 @@ impl Gate {
         self.waiting_bytes += bytes;
         self.waiting.push_back(Waiting { id, login, bytes });
         Begin::Wait
+    }
+
+    /// As [`begin`](Self::begin), for the web UI. No password is exempt from the bound there.
+    pub fn begin_operator(&mut self, id: u64, login: Login, now: Mono) -> Begin {
+        if !self.limiter.allows(login.address, now) {
+            return Begin::Done(Err(Denied::TooManyFailures));
+        }
+        self.begin(id, login, 0, now)
     }
 
     /// Another login of this size may wait.
@@ -237,10 +275,10 @@ impl Gate {
         {
             self.waiting_bytes -= bytes;
             let mark = self.mark(&login);
-            if let Some(user) = self.verified.get(&mark) {
-                ready.push((id, Ok(by_password(user))));
-            } else if !self.limiter.allows(login.address, now) {
+            if !self.limiter.allows(login.address, now) {
                 ready.push((id, Err(Denied::TooManyFailures)));
+            } else if let Some(verified) = self.verified.get_mut(&mark) {
+                ready.push((id, Ok(verified.use_from(login.address))));
             } else {
                 self.under_way += 1;
                 return Some(Job { id, login, mark, policy: self.policy.clone(), round: self.round });
@@ -258,11 +296,7 @@ impl Gate {
             return None;
         }
         let verdict = match found {
-            Found::Password => {
-                let user: Arc<str> = job.login.user.as_deref().unwrap_or_default().into();
-                self.remember(job.mark, &user);
-                Ok(by_password(&user))
-            }
+            Found::Password => Ok(self.remember(job.mark, &job.login)),
             Found::Token(identity) => Ok(identity),
             Found::Nothing(denied) => {
                 self.limiter.failed(job.login.address, now);
@@ -272,15 +306,18 @@ impl Gate {
         Some((job.id, verdict))
     }
 
-    fn remember(&mut self, mark: Mark, user: &Arc<str>) {
+    fn remember(&mut self, mark: Mark, login: &Login) -> Identity {
         if self.order.len() >= VERIFIED_MAX
             && let Some(oldest) = self.order.pop_front()
         {
             self.verified.remove(&oldest);
         }
-        if self.verified.insert(mark, Arc::clone(user)).is_none() {
+        let verified = self.verified.entry(mark).or_insert_with(|| {
             self.order.push_back(mark);
-        }
+            let user = login.user.as_deref().unwrap_or_default().into();
+            Verified { user, addresses: [folded(login.address); ADDRESSES_PER_PASSWORD] }
+        });
+        verified.use_from(login.address)
     }
 
     fn mark(&self, login: &Login) -> Mark {
@@ -483,5 +520,32 @@ mod tests {
         assert_ne!(v6(1, 7), v6(1, 8));
         assert_ne!(address_key(&[10, 0, 0, 1]), address_key(&[10, 0, 0, 2]));
         assert_eq!(address_key(&[]), AddressKey(None));
+    }
+
+    #[test]
+    fn a_remembered_password_is_exempt_only_from_an_address_that_has_used_it_and_never_in_the_web_ui() {
+        let (mut gate, now) = (Gate::new(policy(), &[0; 32]), Mono(0));
+        let from =
+            |last, password| Login { address: address_key(&[10, 0, 0, last]), ..login("ann", password) };
+        for last in [1, 2] {
+            assert_eq!(gate.begin(1, from(last, "right"), 0, now), Begin::Wait, "it waits like a wrong one");
+            assert_eq!(run(&mut gate, now), Some((1, ann())));
+        }
+        assert_eq!(gate.begin_operator(2, from(1, "right"), now), Begin::Done(ann()));
+        assert_eq!(gate.begin(3, from(3, "right"), 0, now), Begin::Wait);
+        for last in [1, 1, 2, 2, 3, 3] {
+            gate.limiter.failed(from(last, "").address, now);
+        }
+        let locked = Err(Denied::TooManyFailures);
+        assert_eq!(
+            run(&mut gate, now),
+            Some((3, locked.clone())),
+            "it was in line when the bound was reached"
+        );
+        assert_eq!(gate.begin(4, from(3, "right"), 0, now), Begin::Done(locked.clone()));
+        for last in [1, 2] {
+            assert_eq!(gate.begin(5, from(last, "right"), 0, now), Begin::Done(ann()));
+            assert_eq!(gate.begin_operator(6, from(last, "right"), now), Begin::Done(locked.clone()));
+        }
     }
 }

@@ -3,7 +3,7 @@
 use crate::Policy;
 use crate::roles::Roles;
 
-use crate::RuleSet;
+use crate::{RuleSet, Users};
 use std::sync::Arc;
 
 /// The rules in force.
@@ -11,6 +11,8 @@ use std::sync::Arc;
 pub struct AccessRules {
     /// `None`: everybody may do everything.
     pub rules: Option<Arc<RuleSet>>,
+    /// The users of the password file. A user who is deleted there loses its pending wills.
+    pub users: Option<Arc<Users>>,
     /// A session belongs to the user that made it.
     pub owned_sessions: bool,
     /// What a client is told that asks where it may have its answers sent; `%c` and `%u` stand for its names.

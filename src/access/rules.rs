@@ -18,6 +18,7 @@ use tidegate_model::topic::Filter;
 
 use crate::error::{LineError, LineFault};
 use crate::lines::{Word, lines, words};
+use crate::pattern::{covers, has_names, intersection};
 
 /// Rules of one file.
 pub const RULES_MAX: usize = 100_000;
@@ -200,6 +201,21 @@ impl RuleSet {
     #[must_use]
     pub fn is_member(&self, group: &str, user: &str) -> bool {
         self.groups.get(group).is_some_and(|members| members.contains(user))
+    }
+
+    /// Some client may publish to some topic of the filter. `true` may also mean that it was not found out.
+    #[must_use]
+    pub fn lets_somebody_write(&self, filter: &str) -> bool {
+        for rule in self.rules.iter().filter(|rule| rule.actions.has(Actions::WRITE)) {
+            let levels = rule.topic.split('/').map(|level| if has_names(level) { "+" } else { level });
+            if rule.allow && intersection(&levels.collect::<Vec<_>>().join("/"), filter).is_some() {
+                return true;
+            }
+            if !rule.allow && rule.who == Who::default() && covers(&rule.topic, filter) {
+                return false;
+            }
+        }
+        self.default_allow
     }
 
     /// The file that holds it.

@@ -126,7 +126,7 @@ pub async fn serve(
             .layer(from_fn(routes::page::confine))
             .layer(from_fn(http::listener::in_tls_only));
         let service = router.into_make_service_with_connect_info::<Peer>();
-        axum::serve(http::guard::Capped::new(listener), service)
+        axum::serve(http::guard::Capped::new(listener).evicting(Peer::host), service)
             .with_graceful_shutdown(stopped(shutdown.clone()))
             .await
     };

@@ -20,6 +20,7 @@ pub mod orders;
 pub mod presence;
 mod progress;
 pub mod proxy;
+mod redact;
 pub mod status;
 pub mod targets;
 #[cfg(test)]

@@ -11,6 +11,7 @@ use tidegate_model::time::{Mono, Now};
 use crate::config::{LinkConfig, WRITE_BUFFER_BYTES_HIGH};
 use crate::link::{Detached, Link, Transport};
 use crate::orders::{Cause, Credentials, Order, Outcome};
+use crate::redact::Redactor;
 use crate::status::LinkState;
 use crate::upstream::{self, Conversation};
 
@@ -20,6 +21,7 @@ pub struct Uplink {
     /// The link machine. Its `handle_outcome` and `poll_send` belong to this type.
     pub link: Link,
     session: Box<dyn Conversation>,
+    redactor: Redactor,
 }
 
 impl Uplink {
@@ -27,7 +29,7 @@ impl Uplink {
     #[must_use]
     pub fn new(config: LinkConfig, seed: u64) -> Self {
         let session = upstream::begin(&config);
-        Self { session, link: Link::new(config, seed) }
+        Self { session, redactor: Redactor::default(), link: Link::new(config, seed) }
     }
 
     /// An event of the local broker for one of the link's sessions.
@@ -69,6 +71,9 @@ impl Uplink {
     /// A connection is open, TLS included; `login` is what to log in with.
     pub fn handle_connected(&mut self, login: Credentials, now: Now) {
         self.link.handle_connected(now);
+        if let Ok(login) = &login {
+            self.redactor = Redactor::new(&[&login.password]);
+        }
         self.session.stay(self.link.stay(), now.mono);
         if let Err(error) = self.session.open(self.link.address(), login, now.mono) {
             self.link.handle_outcome(Outcome::over(Cause::LoginRefused, error.to_string()), now);
@@ -81,7 +86,8 @@ impl Uplink {
         if has_come {
             self.session.heard(now.mono);
         }
-        while let Some(outcome) = self.session.receive(input, now.mono) {
+        while let Some(mut outcome) = self.session.receive(input, now.mono) {
+            self.redactor.outcome(&mut outcome);
             let is_welcome = matches!(outcome, Outcome::Welcome(_));
             self.link.handle_outcome(outcome, now);
             if is_welcome && self.link.state() != LinkState::Subscribing {

@@ -69,6 +69,7 @@ pub use dispatch::observe::stats::{QueueStatus, Stats};
 pub use dispatch::space::{FILLING_PERCENT, SCARCE_PERCENT};
 pub use operate::status::{Gauges, SessionStatus};
 pub use recovery::RestoreError;
+pub use transactions::owners::ClientDecision;
 pub use transactions::prepared::PreparedStatus;
 
 /// The broker. See the module's text for the order of calls.

@@ -2,6 +2,7 @@
 //! not. Those for topics that are in memory alone have no row, so they end with the process.
 //!
 //! A will is published once: its row goes in the batch that enqueues the message.
+//! Its owner needs the right to publish it at that time, after a restart too.
 
 use std::sync::Arc;
 
@@ -11,9 +12,10 @@ use tidegate_model::api::table::SessionKey;
 use tidegate_model::storage::Space;
 use tidegate_model::time::{Mono, Now};
 
-use crate::dispatch::access::WillOwner;
 use crate::dispatch::{Dispatcher, Timer};
 use crate::recovery::RestoreError;
+use crate::session::access::WillOwner;
+use crate::session::owner_rows;
 use crate::session::rows::{decode_will, encode_will, will_message};
 
 /// Milliseconds after which a will that found the store full is tried again.
@@ -23,7 +25,7 @@ const WILL_RETRY_MILLIS: u64 = 5_000;
 #[derive(Debug)]
 struct PendingWill {
     will: Will,
-    /// Whose it is; `None`: not known, or one that may do everything.
+    /// Whose it is; `None`: a bridge's, or an older program has stored it.
     owner: Option<WillOwner>,
     /// The store has it.
     has_row: bool,
@@ -48,6 +50,9 @@ impl Wills {
         }
         if pending.has_row {
             dispatcher.journal.delete(Space::Will, client_id.as_bytes().into());
+            if pending.owner.is_some_and(|owner| owner.user.is_some()) {
+                dispatcher.journal.delete(Space::Broker, owner_rows::will_key(client_id));
+            }
             // A will that a power cut brings back would tell of a death that was none.
             dispatcher.journal.make_urgent();
         }
@@ -101,7 +106,14 @@ impl Wills {
         let owner = dispatcher.will_owner(key);
         let has_row = !dispatcher.treatment_of(&will.topic).in_memory;
         if has_row {
-            dispatcher.journal.put(Space::Will, client_id.as_bytes().into(), encode_will(&will));
+            dispatcher.journal.put(
+                Space::Will,
+                client_id.as_bytes().into(),
+                encode_will(&will, owner.is_some()),
+            );
+            if let Some(row) = owner.as_ref().and_then(owner_rows::will_row) {
+                dispatcher.journal.put(Space::Broker, owner_rows::will_key(&client_id), row);
+            }
         }
         self.pending.insert(client_id, PendingWill { will, owner, has_row, due: None, grace_until: None });
         has_row
@@ -114,14 +126,25 @@ impl Wills {
         value: &[u8],
         now: Now,
     ) -> Result<(), RestoreError> {
-        let will = decode_will(value)?;
+        let (will, knows_owner) = decode_will(value)?;
+        let owner = knows_owner.then(WillOwner::default);
         let client_id: Arc<str> = client_id.into();
         let grace = now.mono.plus_millis(u64::from(dispatcher.limits.will_grace_secs) * 1000);
         let delay = now.mono.plus_millis(u64::from(will.delay_secs) * 1000);
-        let pending = PendingWill { will, owner: None, has_row: true, due: None, grace_until: Some(grace) };
+        let pending = PendingWill { will, owner, has_row: true, due: None, grace_until: Some(grace) };
         self.pending.insert(client_id.clone(), pending);
         self.schedule(dispatcher, &client_id, grace.max(delay));
         Ok(())
+    }
+
+    /// Takes up a row of the space `Broker` if it names the owner of a will. Wills are restored before.
+    pub(crate) fn restore_owner(&mut self, dispatcher: &mut Dispatcher, key: &[u8], value: &[u8]) {
+        let Some((client_id, stored)) = owner_rows::read_will(key, value) else { return };
+        match self.pending.get_mut(client_id).and_then(|pending| pending.owner.as_mut()) {
+            Some(owner) => *owner = stored,
+            // An older program has published or replaced the will.
+            None => dispatcher.journal.delete_leftover(Space::Broker, key.into()),
+        }
     }
 
     /// The will's timer has run out.

@@ -75,6 +75,7 @@ pub async fn open(mut plan: Plan, reload: &Reload, wake: &Arc<Notify>) -> Result
                 let path = plan.settings.store_path.clone();
                 let (store, recovered) = other.map_err(|error| RunError::OpenStore(path, error))?;
                 let Plan { settings, access, .. } = plan;
+                crate::reload::reconcile_passwords(&settings);
                 return Ok(Opened { settings, access, store, recovered, since });
             }
         }

@@ -7,6 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use tidegate_access::edit::{in_force, reconciled};
 use tidegate_access::error::LineError;
 use tidegate_access::policy::{Access, AccessRules};
 use tidegate_access::roles::{Operators, Roles};
@@ -14,7 +15,7 @@ use tidegate_access::token::TokenTerms;
 use tidegate_access::{Policy, RuleSet, TokenKeys, Users};
 use tidegate_files::password_files::PasswordFiles;
 use tidegate_files::rights::cannot_read;
-use tidegate_files::text;
+use tidegate_files::{edit, text};
 
 use crate::place::{KeySource, SettingsError};
 use crate::{Listener, Settings};
@@ -54,7 +55,7 @@ pub struct AccessSettings {
     pub jwt: Option<JwtSettings>,
     /// Who of the users may open the web UI.
     pub roles: Arc<Roles>,
-    /// What that page writes: its users win over those of `password_file`.
+    /// What the web UI writes: its users win until they change in `password_file`.
     pub page_file: PathBuf,
 }
 
@@ -93,8 +94,12 @@ impl AccessSettings {
         if let Some(path) = self.files().and_then(PasswordFiles::second) {
             match text(&path) {
                 Ok(text) => {
-                    faults
-                        .extend(users.overrule(&text).into_iter().map(|error| at_line(&path, &text, error)));
+                    faults.extend(
+                        users
+                            .overrule(&in_force(&text, &written))
+                            .into_iter()
+                            .map(|error| at_line(&path, &text, error)),
+                    );
                 }
                 Err(error) => faults.push(error),
             }
@@ -133,6 +138,25 @@ impl AccessSettings {
     pub fn files(&self) -> Option<PasswordFiles> {
         let configured = self.password_file.clone()?;
         Some(PasswordFiles { configured, own: self.page_file.clone() })
+    }
+
+    /// Removes the users from the web UI's password file that have changed in the configured one, so that
+    /// they do not come back with a later change there. Call it after the files were read without an error.
+    ///
+    /// # Errors
+    /// When a file cannot be read or written.
+    pub fn reconcile_passwords(&self) -> std::io::Result<()> {
+        let (Some(path), Some(own)) = (&self.password_file, self.files().and_then(PasswordFiles::second))
+        else {
+            return Ok(());
+        };
+        let configured = edit::read(path, ACCESS_FILE_BYTES_MAX)?;
+        let text = edit::read(&own, ACCESS_FILE_BYTES_MAX)?;
+        // An empty file was lost, or is being written.
+        if configured.trim().is_empty() || reconciled(&text, &configured) == text {
+            return Ok(());
+        }
+        edit::edit(&own, ACCESS_FILE_BYTES_MAX, |text| reconciled(text, &configured))
     }
 
     /// Warnings about empty files that lock all clients out, and about roles of unknown users.
@@ -217,6 +241,7 @@ impl Settings {
         };
         let rules = AccessRules {
             rules: access.rules_after(had_rules)?,
+            users: policy.users.clone(),
             owned_sessions: access.owned_sessions,
             response_information: access.response_information.as_deref().map(Arc::from),
         };

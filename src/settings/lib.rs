@@ -18,6 +18,7 @@
 mod access;
 pub mod certificates;
 mod choice;
+mod fleet_topics;
 mod keys;
 mod layers;
 mod listener;

@@ -29,6 +29,7 @@ mod refusals;
 mod reloads;
 mod repair;
 mod retained;
+mod rights;
 mod sessions;
 mod shared;
 mod staff;

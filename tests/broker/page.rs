@@ -23,7 +23,7 @@ pub(crate) struct Site {
 pub(crate) type Answer = (u16, String, String);
 
 /// A connection, with TLS or without.
-trait Stream: Read + Write {}
+pub(crate) trait Stream: Read + Write {}
 impl<S: Read + Write> Stream for S {}
 
 impl Site {
@@ -46,7 +46,7 @@ impl Site {
         });
     }
 
-    fn connect(&self) -> Box<dyn Stream> {
+    pub(crate) fn connect(&self) -> Box<dyn Stream> {
         let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, self.port)).unwrap();
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
         let Some(config) = &self.tls else { return Box::new(stream) };

@@ -106,10 +106,6 @@ fn a_password_that_is_set_on_the_page_counts_at_once_and_after_a_restart() {
         );
     };
     check(&site);
-    let said = passwd(site.gateway.folder(), &["passwords", "pump"], "again\n");
-    assert!(said.contains("this does not count") && said.contains("data/passwords"), "{said}");
-    let said = passwd(site.gateway.folder(), &["passwords", "--batch"], "ann:ann\npump:again\nbob:again\n");
-    assert!(said.contains("has set pump, bob in "), "{said}");
     let listed = act(&site, "GET /api/v1/users", json!({})).1;
     let names: Vec<&str> =
         listed["users"].as_array().unwrap().iter().map(|user| user["name"].as_str().unwrap()).collect();
@@ -118,6 +114,53 @@ fn a_password_that_is_set_on_the_page_counts_at_once_and_after_a_restart() {
     site.gateway.restart();
     site.await_page();
     check(&site);
+}
+
+#[test]
+fn a_later_change_with_passwd_wins_over_the_web_ui() {
+    let mut site = site();
+    let ann = site.log_in_with(&json!({ "user": "ann", "password": "ann" }));
+    for user in ["pump", "bob", "valve", "fan", "mixer"] {
+        assert_eq!(
+            site.ask(&format!("PUT /api/v1/users/{user}"), &[&ann, OURS], r#"{"password":"web"}"#).0,
+            200
+        );
+    }
+    let folder = site.gateway.folder().to_owned();
+    passwd(&folder, &["passwords", "--batch"], "pump:shell\nfan:shell\n");
+    passwd(&folder, &["-D", "passwords", "bob"], "");
+    passwd(&folder, &["-D", "passwords", "valve"], "");
+    reload(&site.gateway);
+    // By hand. The password of the web UI must not come back.
+    let text = std::fs::read_to_string(folder.join("passwords")).unwrap();
+    let rest: Vec<&str> = text.lines().filter(|line| !line.starts_with("fan:")).collect();
+    std::fs::write(folder.join("passwords"), rest.join("\n")).unwrap();
+    reload(&site.gateway);
+    let check = |site: &Site| {
+        assert!(gets_in(site, "pump", "shell") && gets_in(site, "mixer", "web"));
+        for user in ["pump", "bob", "valve", "fan"] {
+            assert!(!gets_in(site, user, "web"), "{user}");
+        }
+    };
+    check(&site);
+    site.gateway.stop();
+    site.gateway.restart();
+    check(&site);
+}
+
+#[test]
+fn passwd_warns_while_a_line_of_an_older_release_still_wins() {
+    let mut site = site();
+    site.gateway.stop();
+    let folder = site.gateway.folder().to_owned();
+    passwd(&folder, &["data/passwords", "--batch"], "pump:web\n");
+    let said = passwd(&folder, &["passwords", "pump"], "again\n");
+    assert!(said.contains("this does not count") && said.contains("data/passwords"), "{said}");
+    site.gateway.restart();
+    assert!(gets_in(&site, "pump", "web"));
+    assert!(!passwd(&folder, &["passwords", "pump"], "again\n").contains("warning"));
+    reload(&site.gateway);
+    assert!(gets_in(&site, "pump", "again"));
 }
 
 #[test]

@@ -43,6 +43,7 @@ fn messages_are_seen_as_they_pass_sent_and_deleted_and_nobody_watches_when_the_p
     let passing = [
         Message::new(HOSTILE, HOSTILE, 1),
         Message::new("plant/pump/3", r#"{"level":42.5,"unit":"cm","valve":"open"}"#, 1),
+        Message::new("plant/\u{202e}evlav", "open", 1),
         Message::new("plant/camera", [0xff, 0xd8, 0xff, 0xe0], 1),
     ];
     let seen = "document.getElementById('main').innerText.includes('4 B that are no text: ffd8ffe0')";
@@ -56,6 +57,7 @@ fn messages_are_seen_as_they_pass_sent_and_deleted_and_nobody_watches_when_the_p
         }
         if browser.value(seen) == true { Ok(()) } else { Err("the picture is not there".to_owned()) }
     });
+    shows(&mut browser, r"plant/\u{202e}evlav");
     press(&mut browser, "Send one");
     browser.until("document.querySelector('.send form') !== null");
     browser.value("document.querySelector('.send form').elements.topic.value = 'plant/mode'");

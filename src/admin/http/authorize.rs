@@ -4,10 +4,12 @@
 //! [`login`](super::login)). Each request checks the user's role with the broker again, so a session ends
 //! with the password that opened it. A request that changes something needs the header `X-Tidegate`, which a
 //! foreign page cannot set, and its `Origin`, if any, must be this server.
+//! A streamed response ends when its login does, or loses the role that it needs.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
+use axum::body::HttpBody;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, Method, StatusCode, header};
 use axum::middleware::Next;
@@ -16,6 +18,7 @@ use axum::{Extension, Json};
 use serde_json::json;
 use tidegate_access::roles::Role;
 
+use super::chunks;
 use super::listener::Peer;
 use super::login::by_header;
 use super::sessions::{Secret, Sessions, Who, read};
@@ -82,6 +85,16 @@ impl Authorizer {
         }
         Some(Who { role: role?, ..who })
     }
+
+    /// Somebody who was admitted, with this session or else by a header, still has the role.
+    async fn still_admits(&self, who: &Who, session: Option<Secret>, needed: Role) -> bool {
+        if session.is_some_and(|secret| self.sessions().who(&secret, self.now()).is_none()) {
+            return false;
+        }
+        let Some((password, broker)) = who.password.as_ref().zip(self.broker()) else { return true };
+        let operators = broker.operators().await;
+        operators.stored(&who.name) == Some(password) && operators.role_of(&who.name) >= Some(needed)
+    }
 }
 
 /// An error response with a message and a machine-readable code.
@@ -147,27 +160,33 @@ async fn admit(
     next: Next,
 ) -> Response {
     let peer = Peer::of(&request).cloned();
-    let who = match authorizer.who(request.headers()).await {
-        Some(who) => Some(who),
-        None => by_header(&authorizer, request.headers(), peer.as_ref()).await,
+    let (who, session) = match authorizer.who(request.headers()).await {
+        Some(who) => (Some(who), cookie(request.headers())),
+        None => (by_header(&authorizer, request.headers(), peer.as_ref()).await, None),
     };
     let Some(who) = who else {
         let error = "log in first: tidegate open, on the gateway, gives a key";
         return refuse(StatusCode::UNAUTHORIZED, "login", error);
     };
     if who.role < needed {
-        return refuse(
-            StatusCode::FORBIDDEN,
-            "rights",
-            "this needs the rights of an operator: admin.operators",
-        );
+        let error = "this needs the rights of an operator: admin.operators";
+        return refuse(StatusCode::FORBIDDEN, "rights", error);
     }
     let by = By(with_address(&who.name, peer.as_ref()));
     request.extensions_mut().insert(by);
+    request.extensions_mut().insert(who.role);
     if who.password.is_some() {
-        request.extensions_mut().insert(User(who.name));
+        request.extensions_mut().insert(User(Arc::clone(&who.name)));
     }
-    next.run(request).await
+    let response = next.run(request).await;
+    if response.body().size_hint().exact().is_some() {
+        return response;
+    }
+    let is_allowed = move || {
+        let (authorizer, who) = (authorizer.clone(), who.clone());
+        async move { authorizer.still_admits(&who, session, needed).await }
+    };
+    response.map(|body| chunks::while_allowed(body, is_allowed))
 }
 
 /// A user name, with the address if it is another machine's.

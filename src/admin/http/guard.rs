@@ -5,11 +5,16 @@
 //! byte stream: what a peer sends between two answers is a request and must be short; from one answer to the
 //! next no more than a fixed time may pass. Trickled headers, idle connections and peers that do not read end
 //! that way too.
+//!
+//! When all permits of a TCP listener are taken, a new connection evicts an idle one, so that silent peers
+//! cannot keep operators or a health check out.
 
+use std::cmp::Reverse;
 use std::io;
+use std::net::IpAddr;
 use std::pin::Pin;
-use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use axum::serve::Listener;
@@ -17,7 +22,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, Sleep};
 
-/// Connections of one listener; more wait in the listener's backlog.
+/// Connections of one listener; more wait until one ends or is evicted.
 pub const CONNECTIONS_MAX: usize = 32;
 
 /// Head and body of a request, in bytes.
@@ -26,16 +31,26 @@ pub const REQUEST_BYTES_MAX: usize = 16 << 10;
 /// Milliseconds from one progress of an answer to the next, or from the start to the first.
 pub const EXCHANGE_MILLIS_MAX: u64 = 30_000;
 
+/// How long a connection that has sent nothing is safe from eviction.
+const SILENT_GRACE: Duration = Duration::from_millis(200);
+
+/// How long any other connection is safe after it was accepted or written to.
+const IDLE_GRACE: Duration = Duration::from_secs(2);
+
 /// A listener that admits [`CONNECTIONS_MAX`] connections at a time.
 #[derive(Debug)]
-pub struct Capped<L> {
+pub struct Capped<L: Listener> {
     listener: L,
+    /// Gives the host of a peer. `None`: no connection is evicted.
+    host_of: Option<fn(&L::Addr) -> IpAddr>,
+    /// The connections that may be evicted, with their hosts.
+    open: Vec<(IpAddr, Weak<Mutex<Activity>>)>,
     permits: Arc<Semaphore>,
     exchange: Duration,
     request_bytes_max: usize,
 }
 
-impl<L> Capped<L> {
+impl<L: Listener> Capped<L> {
     /// Admits connections of `listener`.
     pub fn new(listener: L) -> Self {
         Self::with(listener, CONNECTIONS_MAX, Duration::from_millis(EXCHANGE_MILLIS_MAX))
@@ -43,7 +58,14 @@ impl<L> Capped<L> {
 
     fn with(listener: L, connections_max: usize, exchange: Duration) -> Self {
         let permits = Arc::new(Semaphore::new(connections_max));
-        Self { listener, permits, exchange, request_bytes_max: REQUEST_BYTES_MAX }
+        Self {
+            listener,
+            host_of: None,
+            open: Vec::new(),
+            permits,
+            exchange,
+            request_bytes_max: REQUEST_BYTES_MAX,
+        }
     }
 
     /// Takes requests of this size, in bytes.
@@ -51,6 +73,62 @@ impl<L> Capped<L> {
     pub(crate) fn for_requests_of(self, request_bytes_max: usize) -> Self {
         Self { request_bytes_max, ..self }
     }
+
+    /// Evicts idle connections for new ones.
+    #[must_use]
+    pub fn evicting(self, host_of: fn(&L::Addr) -> IpAddr) -> Self {
+        Self { host_of: Some(host_of), ..self }
+    }
+
+    async fn permit(&mut self) -> OwnedSemaphorePermit {
+        loop {
+            self.open.retain(|(_, activity)| activity.strong_count() > 0);
+            let next = if self.permits.available_permits() == 0 { self.evict() } else { None };
+            let freed = Arc::clone(&self.permits).acquire_owned();
+            let until = next.unwrap_or_else(|| Instant::now() + IDLE_GRACE);
+            if let Ok(permit) = tokio::time::timeout_at(until, freed).await {
+                return permit.expect("the semaphore is never closed");
+            }
+        }
+    }
+
+    /// Ends a connection of the host that has the most: a silent one, or else the one that is idle longest.
+    /// If that one is still safe, returns until when.
+    fn evict(&mut self) -> Option<Instant> {
+        let count = |host: IpAddr| self.open.iter().filter(|(other, _)| *other == host).count();
+        let open = self.open.iter().enumerate();
+        let open = open.filter_map(|(at, (host, activity))| Some((at, *host, activity.upgrade()?)));
+        let (at, _, activity) = open.min_by_key(|(_, host, activity)| {
+            let activity = lock(activity);
+            (Reverse(count(*host)), !activity.is_silent, activity.since)
+        })?;
+        let mut activity = lock(&activity);
+        let safe_until = activity.since + if activity.is_silent { SILENT_GRACE } else { IDLE_GRACE };
+        if safe_until > Instant::now() {
+            return Some(safe_until);
+        }
+        activity.is_evicted = true;
+        activity.waker.wake_by_ref();
+        self.open.swap_remove(at);
+        None
+    }
+}
+
+/// What a listener knows of one of its connections.
+#[derive(Debug)]
+struct Activity {
+    /// When it was accepted, or last written to.
+    since: Instant,
+    /// It has sent no byte of a request.
+    is_silent: bool,
+    is_evicted: bool,
+    /// Wakes the connection's task.
+    waker: Waker,
+}
+
+fn lock(activity: &Mutex<Activity>) -> MutexGuard<'_, Activity> {
+    // Each field is valid on its own.
+    activity.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl<L: Listener> Listener for Capped<L> {
@@ -58,9 +136,11 @@ impl<L: Listener> Listener for Capped<L> {
     type Addr = L::Addr;
 
     async fn accept(&mut self) -> (Self::Io, Self::Addr) {
-        let permit = Arc::clone(&self.permits).acquire_owned().await.expect("the semaphore is never closed");
         let (io, address) = self.listener.accept().await;
-        (Guarded::new(io, self.exchange, self.request_bytes_max, permit), address)
+        let permit = self.permit().await;
+        let guarded = Guarded::new(io, self.exchange, self.request_bytes_max, permit);
+        self.open.extend(self.host_of.map(|host_of| (host_of(&address), Arc::downgrade(&guarded.activity))));
+        (guarded, address)
     }
 
     fn local_addr(&self) -> io::Result<Self::Addr> {
@@ -76,16 +156,25 @@ pub struct Guarded<S> {
     deadline: Pin<Box<Sleep>>,
     unanswered_bytes: usize,
     request_bytes_max: usize,
+    activity: Arc<Mutex<Activity>>,
     _permit: OwnedSemaphorePermit,
 }
 
 impl<S> Guarded<S> {
     fn new(io: S, exchange: Duration, request_bytes_max: usize, permit: OwnedSemaphorePermit) -> Self {
         let deadline = Box::pin(tokio::time::sleep(exchange));
-        Self { io, exchange, deadline, unanswered_bytes: 0, request_bytes_max, _permit: permit }
+        let waker = Waker::noop().clone();
+        let activity = Activity { since: Instant::now(), is_silent: true, is_evicted: false, waker };
+        let activity = Arc::new(Mutex::new(activity));
+        Self { io, exchange, deadline, unanswered_bytes: 0, request_bytes_max, activity, _permit: permit }
     }
 
     fn check_deadline(&mut self, context: &mut Context<'_>) -> io::Result<()> {
+        let mut activity = lock(&self.activity);
+        if activity.is_evicted {
+            return Err(io::Error::new(io::ErrorKind::TimedOut, "a new connection needs its permit"));
+        }
+        activity.waker.clone_from(context.waker());
         match self.deadline.as_mut().poll(context) {
             Poll::Ready(()) => Err(io::Error::new(io::ErrorKind::TimedOut, "the exchange took too long")),
             Poll::Pending => Ok(()),
@@ -95,6 +184,7 @@ impl<S> Guarded<S> {
     fn answered(&mut self, written: usize) {
         if written > 0 {
             self.unanswered_bytes = 0;
+            lock(&self.activity).since = Instant::now();
             self.deadline.as_mut().reset(Instant::now() + self.exchange);
         }
     }
@@ -110,6 +200,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Guarded<S> {
         let before = buffer.filled().len();
         std::task::ready!(Pin::new(&mut self.io).poll_read(context, buffer))?;
         self.unanswered_bytes += buffer.filled().len() - before;
+        lock(&self.activity).is_silent &= self.unanswered_bytes == 0;
         if self.unanswered_bytes > self.request_bytes_max {
             // A read that fails must not have read anything.
             buffer.set_filled(before);
@@ -201,6 +292,25 @@ mod tests {
             let (mut served, _) = listener.accept().await;
             let error = served.read_u8().await.unwrap_err();
             assert_eq!(error.kind(), io::ErrorKind::TimedOut);
+        });
+    }
+
+    #[test]
+    fn a_new_connection_evicts_a_silent_one_and_not_an_older_one_that_has_sent_a_request() {
+        run(async {
+            let (listener, address) = capped(2, 60_000).await;
+            let mut listener = listener.evicting(std::net::SocketAddr::ip);
+            let mut asking = TcpStream::connect(address).await.unwrap();
+            let (mut served, _) = listener.accept().await;
+            asking.write_u8(1).await.unwrap();
+            served.read_u8().await.unwrap();
+            let _silent = TcpStream::connect(address).await.unwrap();
+            let (mut silent, _) = listener.accept().await;
+            let evicted = tokio::spawn(async move { silent.read_u8().await.unwrap_err().kind() });
+            let _new = TcpStream::connect(address).await.unwrap();
+            listener.accept().await;
+            assert_eq!(evicted.await.unwrap(), io::ErrorKind::TimedOut);
+            served.write_u8(2).await.unwrap();
         });
     }
 }

@@ -63,6 +63,12 @@ impl Peer {
         Self { address, is_secure: false, is_plain: Arc::default() }
     }
 
+    /// Its IP address.
+    #[must_use]
+    pub fn host(&self) -> std::net::IpAddr {
+        self.address.ip().to_canonical()
+    }
+
     /// It is on this machine.
     #[must_use]
     pub(crate) fn is_local(&self) -> bool {

@@ -1,8 +1,9 @@
 //! One-time keys of `tidegate open`, and sessions of the web UI. In memory only.
 //!
-//! Bounds: `KEYS_MAX` keys and `SESSIONS_MAX` sessions; the oldest is evicted. Times are milliseconds of a
-//! monotonic clock.
+//! Bounds: `KEYS_MAX` keys, of which the oldest is evicted, and `SESSIONS_MAX` sessions, of which the user
+//! with the most loses its oldest. Times are milliseconds of a monotonic clock.
 
+use std::cmp::Reverse;
 use std::fmt::Write;
 use std::sync::Arc;
 
@@ -49,7 +50,11 @@ pub struct Sessions {
 impl Sessions {
     /// A key is good once, for [`KEY_MILLIS`].
     pub(crate) fn add_key(&mut self, secret: Secret, who: Who, now: u64) {
-        add(&mut self.keys, KEYS_MAX, Entry { secret, who, until: now + KEY_MILLIS }, now);
+        self.keys.retain(|entry| entry.until > now);
+        if self.keys.len() >= KEYS_MAX {
+            self.keys.remove(0);
+        }
+        self.keys.push(Entry { secret, who, until: now + KEY_MILLIS });
     }
 
     /// Consumes a key and returns its user.
@@ -60,7 +65,19 @@ impl Sessions {
 
     /// Opens a session.
     pub fn open(&mut self, secret: Secret, who: Who, now: u64) {
-        add(&mut self.open, SESSIONS_MAX, Entry { secret, who, until: now + SESSION_MILLIS }, now);
+        self.open.retain(|entry| entry.until > now);
+        if self.open.len() >= SESSIONS_MAX {
+            self.open.remove(self.to_evict(who.role));
+        }
+        self.open.push(Entry { secret, who, until: now + SESSION_MILLIS });
+    }
+
+    /// The session that ends for a new one with this role. A viewer ends an operator's session only if no
+    /// viewer has one.
+    fn to_evict(&self, role: Role) -> usize {
+        let count = |who: &Who| self.open.iter().filter(|entry| entry.who.name == who.name).count();
+        let rank = |who: &Who| (who.role > role, Reverse(count(who)), who.role);
+        (0..self.open.len()).min_by_key(|at| rank(&self.open[*at].who)).unwrap_or(0)
     }
 
     /// Whose session it is.
@@ -73,14 +90,6 @@ impl Sessions {
     pub fn close(&mut self, secret: &Secret) {
         self.open.retain(|entry| !bool::from(entry.secret.ct_eq(secret)));
     }
-}
-
-fn add(entries: &mut Vec<Entry>, most: usize, entry: Entry, now: u64) {
-    entries.retain(|entry| entry.until > now);
-    if entries.len() >= most {
-        entries.remove(0);
-    }
-    entries.push(entry);
 }
 
 fn find(entries: &[Entry], secret: &Secret, now: u64) -> Option<usize> {
@@ -150,5 +159,16 @@ mod tests {
         for wrong in ["", "ab", &"g".repeat(64), &"é".repeat(32)] {
             assert_eq!(read(wrong), None);
         }
+    }
+
+    #[test]
+    fn the_logins_of_one_viewer_end_only_its_own_sessions() {
+        let viewer = |name: &str| Who { name: name.into(), role: Role::Viewer, password: None };
+        let mut sessions = Sessions::default();
+        (0..20).for_each(|n| sessions.open([n; 32], ann(), 0));
+        sessions.open([20; 32], viewer("carl"), 0);
+        (21..200).for_each(|n| sessions.open([n; 32], viewer("bob"), 0));
+        assert!((0..=20).chain([199]).all(|n| sessions.who(&[n; 32], 1).is_some()));
+        assert_eq!(sessions.open.len(), SESSIONS_MAX);
     }
 }

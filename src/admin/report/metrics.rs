@@ -160,7 +160,7 @@ fn clean_label(value: &str) -> String {
     while !value.is_char_boundary(end) {
         end -= 1;
     }
-    value[..end].replace(|c: char| c.is_control(), "?")
+    tidegate_model::refusals::text::plain(&value[..end], usize::MAX).into()
 }
 
 const COUNTER: MetricType = MetricType::Counter;

@@ -338,8 +338,8 @@ fn queue_row(out: &mut String, name: &str, [messages, size, inflight, oldest, dr
 
 /// Names come from peers: control characters would reach the terminal.
 fn printable(text: &str, chars_max: usize) -> String {
-    let mut shown: String =
-        text.chars().take(chars_max).map(|c| if c.is_control() { '?' } else { c }).collect();
+    let text = tidegate_model::refusals::text::plain(text, usize::MAX);
+    let mut shown: String = text.chars().take(chars_max).collect();
     if text.chars().nth(chars_max).is_some() {
         shown.pop();
         shown.push('…');

@@ -10,12 +10,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use axum::Router;
 use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use axum::{Extension, Router};
+use tidegate_access::roles::Role;
 use tokio::sync::{Semaphore, broadcast, mpsc};
 use tokio::time::Instant;
 
@@ -26,6 +27,8 @@ use crate::request::Requester;
 
 /// Viewers at a time.
 pub const VIEWERS_MAX: usize = 8;
+/// The last of them are reserved for operators.
+const OPERATOR_PERMITS: usize = 2;
 /// Longest stream. Browsers reconnect by themselves.
 const STREAM_TIME_MAX: Duration = Duration::from_secs(600);
 /// Time between two events.
@@ -50,9 +53,12 @@ pub(crate) fn router(broker: Requester) -> Router {
     Router::new().route("/api/v1/live", get(watch)).with_state(live)
 }
 
-async fn watch(State(live): State<Live>) -> Response {
-    let Ok(permit) = Arc::clone(&live.permits).try_acquire_owned() else {
-        let error = format!("{VIEWERS_MAX} others look already: close a page that nobody needs");
+async fn watch(State(live): State<Live>, role: Option<Extension<Role>>) -> Response {
+    let free = live.permits.available_permits();
+    let is_reserved = free <= OPERATOR_PERMITS && matches!(role, Some(Extension(Role::Viewer)));
+    let Some(permit) = Arc::clone(&live.permits).try_acquire_owned().ok().filter(|_| !is_reserved) else {
+        let others = VIEWERS_MAX - free;
+        let error = format!("{others} others look already: close a page that nobody needs");
         return refuse(StatusCode::TOO_MANY_REQUESTS, "full", &error);
     };
     let (sender, chunks) = mpsc::channel(1);

@@ -13,15 +13,16 @@ use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use serde::Deserialize;
 use serde_json::json;
-use tidegate_access::Rights;
-use tidegate_access::explain::in_short;
 use tidegate_model::api::PublishOutcome;
 use tidegate_model::limits::Limits;
+use tidegate_model::link::{FLEET_PREFIX, state_of, state_topic};
 use tidegate_model::refusals::text::plain;
 use tidegate_model::topic::{check_name, has_wildcard};
 use tracing::info;
 
+use super::acl;
 use super::watch::unavailable;
+use crate::Status;
 use crate::http::authorize::{By, User, name, refuse};
 use crate::request::messages::{MessageRequest, PublishBody, RetainedPage, RetainedQuery};
 use crate::request::{Request, Requester};
@@ -33,7 +34,7 @@ const LIST_MAX: usize = 1000;
 /// Requests to the broker for one response. Each scans a bounded number of topics, matching or not.
 const PAGES_MAX: usize = 100;
 /// Topics that the broker keeps for itself.
-const OWN_TOPICS: [&str; 2] = ["$SYS/", "$fleet/"];
+const OWN_TOPICS: [&str; 2] = ["$SYS/", FLEET_PREFIX];
 /// Bytes of a topic in the log.
 const NAME_BYTES_MAX: usize = 200;
 
@@ -151,7 +152,9 @@ impl MessageRoutes {
         if let Err(error) = check_name(&body.topic, &self.limits) {
             return Err(refuse(StatusCode::BAD_REQUEST, "topic", &format!("the topic \"{topic}\" {error}")));
         }
-        if OWN_TOPICS.iter().any(|own| body.topic.starts_with(own)) {
+        // No ACL rule can allow this, and nothing else removes the state of a client that is gone for good.
+        let deletes_state = body.retain && body.text.is_empty() && self.is_client_state(&body.topic).await;
+        if !deletes_state && OWN_TOPICS.iter().any(|own| body.topic.starts_with(own)) {
             let error = format!("only the gateway itself publishes to {topic}");
             return Err(refuse(StatusCode::FORBIDDEN, "not_allowed", &error));
         }
@@ -159,16 +162,11 @@ impl MessageRoutes {
             let error = "the message is larger than limits.packet_max allows";
             return Err(refuse(StatusCode::PAYLOAD_TOO_LARGE, "too_large", error));
         }
-        if let Some(Extension(User(user))) = user {
-            self.check(&user, &body.topic).await?;
+        if let Some(Extension(user)) = user.filter(|_| !deletes_state) {
+            acl::check_topics(&self.broker, &user, &[body.topic.as_str()]).await?;
         }
-        match self
-            .broker
-            .call(|reply| Request::Message(MessageRequest::Publish(body, reply)))
-            .await
-            .ok()
-            .flatten()
-        {
+        let outcome = self.broker.call(|reply| Request::Message(MessageRequest::Publish(body, reply))).await;
+        match outcome.ok().flatten() {
             Some(outcome @ (PublishOutcome::Accepted | PublishOutcome::NoSubscribers)) => Ok(outcome),
             Some(PublishOutcome::QuotaExceeded) => {
                 let error = "a queue that wants the message is full, or the disk is: see what waits";
@@ -182,16 +180,12 @@ impl MessageRoutes {
         }
     }
 
-    /// The rules let the user publish there.
-    async fn check(&self, user: &str, topic: &str) -> Result<(), Response> {
-        let Some(rules) = self.broker.operators().await.rules else { return Ok(()) };
-        let rights = Rights::new(&rules, Some(user), "", None);
-        let decision = rights.write(topic);
-        if decision.allowed {
-            return Ok(());
+    /// The topic holds the state of a client's connection, not that of a bridge of this gateway.
+    async fn is_client_state(&self, topic: &str) -> bool {
+        if state_of(topic).is_none() {
+            return false;
         }
-        let (user, topic) = (plain(user, NAME_BYTES_MAX), plain(topic, NAME_BYTES_MAX));
-        let error = format!("{user} may not publish to {topic}{}", in_short(&rights, &decision));
-        Err(refuse(StatusCode::FORBIDDEN, "not_allowed", &error))
+        let is_bridge = |status: &Status| status.links.iter().any(|link| state_topic(&link.name) == topic);
+        self.broker.status().await.is_ok_and(|status| !is_bridge(&status))
     }
 }

@@ -4,6 +4,7 @@
 //! Handlers reach the broker only through a [`Requester`], and the crate's root decides which role may call
 //! which. Every list is paged or capped, and every change is logged with its actor.
 
+mod acl;
 pub(crate) mod clients;
 pub(crate) mod explain;
 pub(crate) mod live;

@@ -16,8 +16,9 @@ use tidegate_model::link::queue_names::{UNMATCHED_SUFFIX, queues_named};
 use tidegate_model::refusals::text::plain;
 use tidegate_model::text;
 
+use super::acl;
 use super::queues::call;
-use crate::http::authorize::{By, name, refuse};
+use crate::http::authorize::{By, User, name, refuse};
 use crate::report::overview::QueueView;
 use crate::request::queues::{Peeked, QueueRequest, QueueResponse};
 use crate::request::{NoReply, RequestError, Requester};
@@ -185,8 +186,15 @@ async fn move_messages(
     State(broker): State<Requester>,
     Path(queue): Path<String>,
     by: Option<Extension<By>>,
+    user: Option<Extension<User>>,
     Json(body): Json<ChangeBody>,
 ) -> Response {
+    // The topics of the messages are not known here, so a bridge's queue needs a rule for its own name.
+    if let (Some(Extension(user)), Some(to)) = (&user, &body.to)
+        && let Err(response) = acl::check_queue(&broker, user, to, &[to.as_str()]).await
+    {
+        return response;
+    }
     if let Some(response) = is_outdated(&broker, &queue, body.seen).await {
         return response;
     }

@@ -7,6 +7,7 @@
 //! `PART_MESSAGES` for a part, [`IMPORT_BYTES_MAX`] for a request on the Unix socket, and
 //! [`REQUEST_BYTES_MAX`](crate::http::guard::REQUEST_BYTES_MAX) for one over HTTP.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,10 +21,12 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
 use serde_json::json;
+use tidegate_model::message::dead_letter::ORIGIN;
 use tokio::sync::mpsc;
 
+use super::acl;
 use super::queues::call;
-use crate::http::authorize::{By, name, refuse};
+use crate::http::authorize::{By, User, name, refuse};
 use crate::http::chunks;
 use crate::request::conditions::{Conditions, MessageFilter};
 use crate::request::queues::{FoundPart, Imported, Peeked, QueueAction, QueueRequest, QueueResponse, Search};
@@ -202,10 +205,31 @@ fn read(body: &str) -> Result<Vec<Imported>, ImportError> {
     lines.map(|(number, line)| message(line).map_err(|error| ImportError(number, error))).collect()
 }
 
+/// The user may publish to the queue, and to the queues that dead letters would be moved back to.
+async fn authorize(
+    broker: &Requester,
+    user: &User,
+    queue: &str,
+    messages: &[Imported],
+) -> Result<(), Response> {
+    let topics: Vec<&str> = messages.iter().map(|message| &*message.topic).collect();
+    let mut queues = BTreeSet::from([queue]);
+    for message in messages {
+        queues.extend(
+            message.properties.iter().filter(|(name, _)| name == ORIGIN).map(|(_, origin)| &**origin),
+        );
+    }
+    for queue in queues {
+        acl::check_queue(broker, user, queue, &topics).await?;
+    }
+    Ok(())
+}
+
 async fn import(
     State(broker): State<Requester>,
     Path(queue): Path<String>,
     by: Option<Extension<By>>,
+    user: Option<Extension<User>>,
     body: String,
 ) -> Response {
     let messages: Arc<[Imported]> = match read(&body) {
@@ -215,6 +239,11 @@ async fn import(
             return (StatusCode::BAD_REQUEST, Json(body)).into_response();
         }
     };
+    if let Some(Extension(user)) = user
+        && let Err(response) = authorize(&broker, &user, &queue, &messages).await
+    {
+        return response;
+    }
     match call(&broker, QueueRequest::Import(queue, messages), &name(by)).await {
         Ok(QueueResponse::Progress(done, left)) => {
             Json(json!({ "api": 1, "imported": done, "left": left })).into_response()

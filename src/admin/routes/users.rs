@@ -15,7 +15,7 @@ use axum::{Extension, Json, Router};
 use ring::rand::{SecureRandom, SystemRandom};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tidegate_access::edit::{Change, changed, names, spoken};
+use tidegate_access::edit::{Change, changed, names, reconciled, spoken};
 use tidegate_access::password::{PASSWORD_BYTES_MAX, SALT_BYTES, Stored};
 use tidegate_access::roles::Operators;
 use tidegate_access::scram::Verifier;
@@ -120,7 +120,7 @@ async fn set(
             Some(iterations) => Verifier::create(password.as_bytes(), &salt, iterations).to_string(),
             None => Stored::create(password.as_bytes(), &salt),
         };
-        edit::edit(&files.own, FILE_BYTES_MAX, |text| changed(text, &user, Change::Set(&hash)))
+        change_user(&files, &user, Change::Set(&hash))
     };
     if let Err(response) = written(write).await {
         return response;
@@ -151,7 +151,15 @@ async fn remove(
 fn remove_user(files: &PasswordFiles, user: &str) -> std::io::Result<()> {
     let is_configured = !files.are_one() && names(&edit::read(&files.configured, FILE_BYTES_MAX)?, user);
     let change = if is_configured { Change::Bar } else { Change::Remove };
-    edit::edit(&files.own, FILE_BYTES_MAX, |text| changed(text, user, change))
+    change_user(files, user, change)
+}
+
+fn change_user(files: &PasswordFiles, user: &str, change: Change<'_>) -> std::io::Result<()> {
+    if files.are_one() {
+        return edit::edit(&files.own, FILE_BYTES_MAX, |text| changed(text, user, change));
+    }
+    let configured = edit::read(&files.configured, FILE_BYTES_MAX)?;
+    edit::edit(&files.own, FILE_BYTES_MAX, |text| reconciled(&changed(text, user, change), &configured))
 }
 
 fn no_password_file() -> Response {
@@ -217,7 +225,7 @@ mod tests {
                 remove_user(&files, user).unwrap();
             }
             let own = std::fs::read_to_string(&files.own).unwrap();
-            assert!(own.ends_with("\nann:!\nbob:!\n"), "{own}");
+            assert!(own.lines().filter(|line| !line.starts_with('#')).eq(["ann:!", "bob:!"]), "{own}");
             std::fs::remove_file(&files.own).unwrap();
         }
     }

@@ -5,6 +5,8 @@
 //! gains the other. The first rule that matches decides; the others do not see the message. A topic that
 //! matches only as the parent of `#` lacks the prefix and stays. A rule with `remote_topic` gives all that it
 //! matches the name that the template makes.
+//! An inbound message gets a topic that begins with `$` only from a rule that names it, never through a
+//! wildcard.
 //!
 //! Loops are prevented in three ways:
 //! * No Local at both brokers keeps a bridge from receiving its own messages.
@@ -135,7 +137,10 @@ impl RuleSet {
                 None => format!("{to}{rest}"),
             };
             let is_short = mapped.len() <= TOPIC_BYTES_MAX || self.direction == Direction::Out;
-            (!mapped.is_empty() && is_short).then_some((mapped, rule))
+            let is_reserved = self.direction == Direction::In
+                && mapped.starts_with('$')
+                && !source_filter(Direction::Out, rule).starts_with('$');
+            (!mapped.is_empty() && is_short && !is_reserved).then_some((mapped, rule))
         })
     }
 }
@@ -542,5 +547,16 @@ mod tests {
             prop_assert_eq!(&there, &format!("{remote}{topic}"));
             prop_assert_eq!(inbound.map(&there).map(|m| m.0), Some(here));
         }
+    }
+
+    #[test]
+    fn a_wildcard_lets_no_topic_in_that_begins_with_a_dollar() {
+        let rules = [rule("#", "", "site/"), rule("+/x", "", "other/"), rule("$queue/orders", "", "site/")];
+        let inbound = RuleSet::new(Direction::In, &rules);
+        for topic in ["site/$queue/jobs", "site/$fleet/ask", "site/$SYS/broker/uptime", "other/$queue/x"] {
+            assert!(inbound.map(topic).is_none(), "{topic}");
+        }
+        assert_eq!(inbound.map("site/a/$b").unwrap().0, "a/$b");
+        assert_eq!(inbound.map("site/$queue/orders").unwrap().0, "$queue/orders", "a rule names it");
     }
 }

@@ -15,6 +15,7 @@ use super::error::DialError;
 use super::socket::{Socket, Turn, Wire};
 use crate::config::LinkConfig;
 use crate::orders::Credentials;
+use crate::redact::Redactor;
 use crate::targets::ProbeDepth;
 use crate::upstream::probe::{LoginProbe, ProbeResult};
 
@@ -81,11 +82,12 @@ impl Prober {
         for _ in 0..LOGINS_MAX {
             let login = fetch(&self.config).await.map_err(DialError::from)?.credentials;
             let stream = self.dialer.reach(0).await?;
+            let redactor = Redactor::new(&[&login.password]);
             let result = timeout(Duration::from_millis(millis), self.log_in(stream, login)).await;
             match result.map_err(|_| ProbeError::LoginTimeout(millis))? {
                 ProbeResult::Accepted => return Ok(()),
                 ProbeResult::TryAgain => {}
-                ProbeResult::Refused(why) => return Err(ProbeError::LoginRefused(why)),
+                ProbeResult::Refused(why) => return Err(ProbeError::LoginRefused(redactor.text(&why))),
             }
         }
         Err(ProbeError::NoLoginMode)

@@ -7,6 +7,7 @@ use tidegate_model::text::url::authority;
 
 use super::{ProxyError, ProxyReply};
 use crate::config::proxy::ProxyLogin;
+use crate::redact::Redactor;
 
 /// Header fields of a response.
 const HEADERS_MAX: usize = 128;
@@ -18,6 +19,7 @@ const REASON_CHARS_MAX: usize = 80;
 pub struct Http {
     target: String,
     with_login: bool,
+    redactor: Redactor,
 }
 
 impl Http {
@@ -25,12 +27,14 @@ impl Http {
     pub fn new(login: Option<&ProxyLogin>, host: &str, port: u16, out: &mut Vec<u8>) -> Self {
         let target = authority(host, port);
         out.extend_from_slice(format!("CONNECT {target} HTTP/1.1\r\nHost: {target}\r\n").as_bytes());
+        let mut redactor = Redactor::default();
         if let Some(login) = login {
             let pair = STANDARD.encode(format!("{}:{}", login.username, login.password.0));
+            redactor = Redactor::new(&[&login.password.0, &pair]);
             out.extend_from_slice(format!("Proxy-Authorization: Basic {pair}\r\n").as_bytes());
         }
         out.extend_from_slice(b"\r\n");
-        Self { target, with_login: login.is_some() }
+        Self { target, with_login: login.is_some(), redactor }
     }
 
     /// Parses the response at the start of `input`.
@@ -55,7 +59,8 @@ impl Http {
 
     fn refusal(&self, code: u16, response: &Response<'_, '_>) -> ProxyError {
         // The parser lets no control character through but the tab.
-        let reason: String = response.reason.unwrap_or_default().chars().take(REASON_CHARS_MAX).collect();
+        let reason = self.redactor.text(response.reason.unwrap_or_default());
+        let reason: String = reason.chars().take(REASON_CHARS_MAX).collect();
         let status = format!("{code} {}", reason.replace('\t', " ").trim()).trim_end().to_owned();
         let target = self.target.clone();
         match code {

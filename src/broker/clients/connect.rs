@@ -7,10 +7,9 @@ use tidegate_model::api::table::SessionKey;
 use tidegate_model::api::{
     ClientEvent, CloseReason, ConnId, ConnectRequest, Connected, Refusal, SessionExpiry, Will,
 };
-use tidegate_model::link::is_own_state;
+use tidegate_model::link::{is_own_state, is_state};
 use tidegate_model::storage::Space;
 use tidegate_model::time::{Now, Wall};
-use tidegate_model::topic;
 
 use crate::dispatch::backpressure::Handled;
 use crate::dispatch::effects::Effect;
@@ -135,7 +134,7 @@ impl Broker {
             return Err(Refusal::ClientIdInvalid);
         }
         if let Some(will) = &request.will
-            && !self.will_is_valid(will, request.internal || is_own_state(client_id, &will.topic))
+            && !self.will_is_valid(will, client_id, request.internal)
         {
             return Err(Refusal::WillInvalid);
         }
@@ -153,9 +152,10 @@ impl Broker {
         Ok(())
     }
 
-    fn will_is_valid(&self, will: &Will, internal: bool) -> bool {
-        topic::check_name(&will.topic, &self.dispatcher.limits).is_ok()
-            && (internal || !will.topic.starts_with(crate::dispatch::publish::SYS_PREFIX))
+    fn will_is_valid(&self, will: &Will, client_id: &str, internal: bool) -> bool {
+        let is_own =
+            is_own_state(client_id, &will.topic) && is_state(&will.payload, will.properties.as_deref());
+        self.dispatcher.topic_is_valid(&will.topic, internal || is_own)
     }
 
     /// Another connection with the same client identifier ends. Its will is published at once when there is

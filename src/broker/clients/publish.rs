@@ -3,6 +3,7 @@
 
 use tidegate_model::api::table::SessionKey;
 use tidegate_model::api::{ClientCommand, ClientEvent, PublishOutcome, PublishRequest};
+use tidegate_model::link::is_state;
 use tidegate_model::message::{Message, Qos};
 use tidegate_model::time::Now;
 
@@ -48,8 +49,10 @@ impl Broker {
     /// Whether the client may publish the message now.
     #[inline(always)]
     fn authorize(&self, key: SessionKey, message: &Message, topic: &str) -> Result<(), PublishOutcome> {
-        let may_be_sys =
-            self.dispatcher.sessions[key].internal || is_sys(topic) && self.is_own_state_topic(key, topic);
+        let may_be_sys = self.dispatcher.sessions[key].internal
+            || is_sys(topic)
+                && self.is_own_state_topic(key, topic)
+                && is_state(message.payload(), message.properties());
         if !self.dispatcher.topic_is_valid(topic, may_be_sys) {
             Err(PublishOutcome::TopicInvalid)
         } else if !self.dispatcher.may_publish_to(key, topic) {

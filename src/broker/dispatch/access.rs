@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 use tidegate_access::policy::AccessRules;
-use tidegate_access::{Identity, Method, Rights, RuleSet};
+use tidegate_access::{Identity, Method, Reason, Rights, RuleSet};
 use tidegate_model::api::table::SessionKey;
 use tidegate_model::api::{CloseReason, ConnId, ConnectRequest, Refusal, SubscribeOutcome, Will};
 use tidegate_model::link::{LINK_PREFIX, is_own_state};
@@ -29,20 +29,23 @@ use super::classes::is_memory;
 use super::publish::is_sys;
 use crate::Broker;
 use crate::queue::Discard;
-use crate::session::access::SessionAccess;
+use crate::session::access::{Proof, SessionAccess, WillOwner};
 use crate::session::rows::{Owner, qos2_key};
-
-/// Whose will it is, for the check when it is published.
-#[derive(Clone, Debug)]
-pub(crate) struct WillOwner {
-    user: Option<Arc<str>>,
-    rules: Option<Arc<RuleSet>>,
-}
 
 impl Broker {
     /// Other rules are in force from now on.
     pub fn set_access(&mut self, access: AccessRules, now: Now) {
-        self.dispatcher.set_access(access, now);
+        self.set_access_and_end(access, &[], now);
+    }
+
+    /// The same, and the logins of these connections end. Their wills, and what they give back, are handled
+    /// under the new rules.
+    pub fn set_access_and_end(&mut self, access: AccessRules, ended: &[ConnId], now: Now) {
+        self.dispatcher.set_access(access);
+        for conn in ended {
+            self.end_login(*conn, now);
+        }
+        self.dispatcher.pump_all_groups(now);
     }
 
     /// Ends a connection whose login no longer counts; `false` when it is over already.
@@ -97,12 +100,17 @@ impl Broker {
 }
 
 impl Dispatcher {
-    pub(crate) fn set_access(&mut self, access: AccessRules, now: Now) {
+    pub(crate) fn set_access(&mut self, access: AccessRules) {
         self.access = access;
+        let keys: Vec<SessionKey> = self.sessions.by_client().values().copied().collect();
+        keys.into_iter().for_each(|key| self.refresh_rights(key));
+    }
+
+    /// Members that were suspended may get messages again.
+    fn pump_all_groups(&mut self, now: Now) {
         let mut keys: Vec<SessionKey> = self.sessions.by_client().values().copied().collect();
         keys.sort_unstable();
         for key in keys {
-            self.refresh_rights(key);
             for group in self.sessions[key].groups.clone() {
                 if is_memory(&self.groups[group]) {
                     self.pump_memory(group, now);
@@ -230,6 +238,11 @@ impl Dispatcher {
         }
         let session = &mut self.sessions[key];
         session.filtered = filtered;
+        if let (Some(rights), Some(open)) = (&rights, &mut session.transactions)
+            && session.access.as_ref().and_then(|old| old.rights.as_ref()) != Some(rights)
+        {
+            open.values_mut().for_each(|transaction| transaction.check_rights(rights));
+        }
         session.access = Some(Box::new(SessionAccess { identity, rights, suspended }));
     }
 
@@ -302,17 +315,31 @@ impl Dispatcher {
         queue.settle_in(&mut self.journal, entry.seq, entry.message.size());
     }
 
-    /// Whose will it is that the session's client leaves.
-    pub(crate) fn will_owner(&self, key: SessionKey) -> Option<WillOwner> {
-        let identity = &self.sessions[key].access.as_ref()?.identity;
-        Some(WillOwner { user: identity.user.clone(), rules: identity.rules.clone() })
+    /// The user of the session's client; `None`: anonymous.
+    pub(crate) fn user_of(&self, key: SessionKey) -> Option<&Arc<str>> {
+        self.sessions[key].access.as_ref()?.identity.user.as_ref()
     }
 
-    /// Whether a will may still be published. One that was found in the store was checked when its client
-    /// connected.
+    /// Whose will it is that the session's client leaves; `None`: a bridge's.
+    pub(crate) fn will_owner(&self, key: SessionKey) -> Option<WillOwner> {
+        let session = &self.sessions[key];
+        let owner = session.access.as_ref().map(|access| WillOwner::of(&access.identity));
+        (!session.internal).then(|| owner.unwrap_or_default())
+    }
+
+    /// Whether a will may still be published. One without an owner was checked when its client connected.
     pub(crate) fn may_publish_will(&self, client_id: &str, owner: Option<&WillOwner>, topic: &str) -> bool {
-        let Some(owner) = owner else { return true };
-        let rights = self.rights_of(owner.user.as_deref(), client_id, owner.rules.as_ref());
-        rights.is_none_or(|rights| rights.write(topic).allowed) || is_own_state(client_id, topic)
+        let Some(WillOwner { user, proof }) = owner else { return true };
+        let is_deleted = |user| self.access.users.as_ref().is_some_and(|users| users.find(user).is_none());
+        let token = match proof {
+            Proof::Password if user.as_deref().is_some_and(is_deleted) => return false,
+            Proof::TokenRules(rules) => rules.as_ref(),
+            Proof::Password | Proof::Other => None,
+        };
+        let Some(rights) = self.rights_of(user.as_deref(), client_id, token) else { return true };
+        let decision = rights.write(topic);
+        // Where the ACL has no rule, the token's rules allowed it when its client connected.
+        let is_up_to_token = matches!(proof, Proof::TokenRules(None)) && decision.reason == Reason::Default;
+        decision.allowed || is_up_to_token || is_own_state(client_id, topic)
     }
 }

@@ -30,6 +30,12 @@ pub(crate) fn is_sys(topic: &str) -> bool {
     topic.as_bytes().starts_with(SYS_PREFIX.as_bytes())
 }
 
+/// Only this process publishes to the topic.
+#[inline]
+pub(crate) fn is_reserved(topic: &str) -> bool {
+    topic.starts_with('$') && (is_sys(topic) || topic.starts_with(tidegate_model::link::FLEET_PREFIX))
+}
+
 /// One copy of a message on its way into a queue, or straight to a client.
 #[derive(Debug)]
 pub(crate) struct Planned {
@@ -241,7 +247,7 @@ impl Dispatcher {
     }
 
     pub(crate) fn topic_is_valid(&self, topic: &str, internal: bool) -> bool {
-        topic::check_name(topic, &self.limits).is_ok() && (internal || !is_sys(topic))
+        topic::check_name(topic, &self.limits).is_ok() && (internal || !is_reserved(topic))
     }
 
     /// A QoS 2 message was accepted: its identifier is known until it is released, over a restart too if the

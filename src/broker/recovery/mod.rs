@@ -99,6 +99,7 @@ impl Broker {
                 _ => self.restore_row(&state, space, &key, &value)?,
             }
         }
+        self.transactions.delete_leftover_owners(&mut self.dispatcher);
         self.delete_leftovers(state, salvage.is_some());
         self.dispatcher.compare_rules(rules);
         self.dispatcher.define_queues();
@@ -204,6 +205,8 @@ impl Broker {
             Space::Decided => self.transactions.restore_decision(key, value)?,
             Space::Broker => {
                 self.links.notes.restore(key, value);
+                self.wills.restore_owner(&mut self.dispatcher, key, value);
+                self.transactions.restore_owner(key, value);
                 self.links.sharding.restore(key, value);
                 self.dispatcher.retained_sync.restore(key, value);
                 if let Some(queue) = IndexedHeaders::queue_of(space, key) {

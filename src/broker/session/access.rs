@@ -1,7 +1,9 @@
 //! What a session knows about its client and what that may do.
 
+use std::sync::Arc;
+
 use smallvec::SmallVec;
-use tidegate_access::{Identity, Rights};
+use tidegate_access::{Identity, Method, Rights, RuleSet};
 use tidegate_model::api::table::GroupKey;
 
 /// What a session knows about its client.
@@ -20,5 +22,39 @@ impl SessionAccess {
     #[must_use]
     pub fn is_suspended(&self, group: GroupKey) -> bool {
         self.suspended.contains(&group)
+    }
+}
+
+/// Whose a will is, for the check when it is published.
+#[derive(Clone, Debug, Default)]
+pub struct WillOwner {
+    /// `None`: anonymous.
+    pub user: Option<Arc<str>>,
+    /// What its rights depend on beside the ACL.
+    pub proof: Proof,
+}
+
+/// How the owner of a will had logged in.
+#[derive(Clone, Debug, Default)]
+pub enum Proof {
+    /// Anonymously, by a certificate, or by a token without rules.
+    #[default]
+    Other,
+    /// As a user of the password file.
+    Password,
+    /// By a token with rules of its own. `None` after a restart: they are not stored.
+    TokenRules(Option<Arc<RuleSet>>),
+}
+
+impl WillOwner {
+    /// The owner of the will of a client with this identity.
+    #[must_use]
+    pub fn of(identity: &Identity) -> Self {
+        let proof = match (&identity.rules, identity.method) {
+            (Some(rules), _) => Proof::TokenRules(Some(Arc::clone(rules))),
+            (None, Method::Password | Method::Scram) => Proof::Password,
+            (None, _) => Proof::Other,
+        };
+        Self { user: identity.user.clone(), proof }
     }
 }

@@ -10,6 +10,7 @@
 pub(crate) mod access;
 mod inbound;
 pub(crate) mod inflight;
+pub(crate) mod owner_rows;
 pub(crate) mod prepared_rows;
 pub(crate) mod rows;
 pub(crate) mod share;

@@ -9,6 +9,8 @@
 //! Subscription  number u32 BE | filter       -> options u8 (bits 0-1 QoS, 2 No Local, 3 retain as published, 4-5 retain handling)
 //!                                               | identifier varint (0: none)
 //! Will          client identifier            -> 1 | delay varint (s) | expiry varint (0 never, n: n - 1 seconds) | message record
+//!                                               (the record's time, which older programs ignore and write as 0, is 1 if
+//!                                               the owner is known: see `owner_rows`)
 //! InboundQos2   number u32 BE | tag u16 BE   -> 1
 //! OutboundQos2  number u32 BE | id u16 BE    -> stage u8 (1 sent, 2 received) | place in the session's queue varint
 //! Group         $share/<group>/<filter>      -> queue varint
@@ -261,11 +263,11 @@ pub fn decode_named(mut value: &[u8]) -> Result<(QueueId, Seq), BadRow> {
 
 /// A will as it is stored.
 #[must_use]
-pub fn encode_will(will: &Will) -> Box<[u8]> {
+pub fn encode_will(will: &Will, knows_owner: bool) -> Box<[u8]> {
     let mut out = vec![VERSION];
     put_varint(&mut out, u64::from(will.delay_secs));
     put_varint(&mut out, will.expiry_secs.map_or(0, |seconds| u64::from(seconds) + 1));
-    will_message(will, Wall(0)).encode(&mut out);
+    will_message(will, Wall(knows_owner.into())).encode(&mut out);
     out.into()
 }
 
@@ -285,16 +287,16 @@ pub fn will_message(will: &Will, wall: Wall) -> Message {
     Message::new(&will.topic, &will.payload, head)
 }
 
-/// Reads what [`encode_will`] wrote.
+/// Reads what [`encode_will`] wrote: the will, and whether its owner is known.
 ///
 /// # Errors
 /// [`BadRow`] when it is no will.
-pub fn decode_will(mut value: &[u8]) -> Result<Will, BadRow> {
+pub fn decode_will(mut value: &[u8]) -> Result<(Will, bool), BadRow> {
     take_version(&mut value)?;
     let delay_secs = take_u32(&mut value, "will's delay")?;
     let expiry = take(&mut value, "will's expiry")?;
     let message = Message::decode(&Bytes::copy_from_slice(value)).map_err(|bad| BadRow(bad.0))?;
-    Ok(Will {
+    let will = Will {
         topic: message.topic().into(),
         payload: message.payload().into(),
         qos: message.qos(),
@@ -305,7 +307,8 @@ pub fn decode_will(mut value: &[u8]) -> Result<Will, BadRow> {
             n => Some(u32::try_from(n - 1).map_err(|_| BadRow("will's expiry"))?),
         },
         delay_secs,
-    })
+    };
+    Ok((will, message.published() > Wall(0)))
 }
 
 fn take_version(input: &mut &[u8]) -> Result<(), BadRow> {
@@ -376,7 +379,9 @@ mod tests {
             expiry_secs: Some(60),
             delay_secs: 5,
         };
-        assert_eq!(decode_will(&encode_will(&will)), Ok(will));
+        for knows_owner in [false, true] {
+            assert_eq!(decode_will(&encode_will(&will, knows_owner)), Ok((will.clone(), knows_owner)));
+        }
     }
 
     #[test]
@@ -392,15 +397,18 @@ mod tests {
 
     #[test]
     fn damaged_rows_are_refused_without_a_panic() {
-        let will = encode_will(&Will {
-            topic: "t".into(),
-            payload: Box::default(),
-            qos: Qos::AtMostOnce,
-            retain: false,
-            properties: None,
-            expiry_secs: None,
-            delay_secs: 0,
-        });
+        let will = encode_will(
+            &Will {
+                topic: "t".into(),
+                payload: Box::default(),
+                qos: Qos::AtMostOnce,
+                retain: false,
+                properties: None,
+                expiry_secs: None,
+                delay_secs: 0,
+            },
+            true,
+        );
         for n in 0..will.len() {
             let _ = decode_will(&will[..n]);
         }

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use tidegate_model::api::{ConnId, DeliveryId, TransactOutcome, TransactionId};
+use tidegate_access::Rights;
+use tidegate_model::api::{ConnId, DeliveryId, PublishOutcome, TransactOutcome, TransactionId};
 use tidegate_model::message::Message;
 use tidegate_model::storage::{QueueId, Seq};
 
@@ -50,6 +51,9 @@ impl Settlement {
 /// Memory of an action beside its message, in bytes.
 pub(crate) const ACTION_OVERHEAD_BYTES: u64 = 96;
 
+/// Topics of a spill that are asked for room at the commit.
+pub(crate) const PLANNED_TOPICS_MAX: usize = 8;
+
 /// An open transaction.
 #[derive(Debug, Default)]
 pub struct Transaction {
@@ -61,6 +65,22 @@ pub struct Transaction {
     /// Something that it was to do was refused: it will never be carried out, since that would be a part of
     /// it.
     pub(crate) refused: Option<TransactOutcome>,
+}
+
+impl Transaction {
+    /// The client's rights have changed. If it may no longer publish a message, the transaction is refused.
+    /// So is one whose topics are not all known.
+    pub(crate) fn check_rights(&mut self, rights: &Rights) {
+        let messages = self.actions.iter().filter_map(|action| match action {
+            Action::Publish(message) => Some(message),
+            Action::Settle { .. } => None,
+        });
+        let mut messages = messages.chain(self.spill.iter().flat_map(|spill| &spill.topics));
+        let is_denied = messages.any(|message| !rights.write(message.topic()).allowed);
+        if is_denied || self.spill.as_ref().is_some_and(|spill| spill.topics.len() >= PLANNED_TOPICS_MAX) {
+            self.refused.get_or_insert(TransactOutcome::Refused(PublishOutcome::NotAuthorized));
+        }
+    }
 }
 
 /// The part of an open transaction that is in the store.

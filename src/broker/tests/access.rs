@@ -297,3 +297,69 @@ fn rights_hold_after_a_restart_for_sessions_that_are_away() {
     let conn = rig.login(Some("ann"), "a", true);
     assert_eq!(rig.drain(conn), ["2"]);
 }
+
+#[test]
+fn the_will_of_a_client_that_came_before_the_rules_is_checked_too() {
+    for restarts in [false, true] {
+        let mut rig = Rig::new();
+        let conn = rig.login_with(None, "a", false, |request| request.will = Some(will("$queue/w", 0)));
+        if restarts {
+            rig.kill_and_restart(1);
+        }
+        rig.set_rules("allow all other");
+        if !restarts {
+            rig.lose(conn);
+        }
+        rig.advance_secs(3600);
+        assert_eq!((rig.broker.stats().wills, rig.broker.stats().denied_publishes), (0, 1), "{restarts}");
+    }
+}
+
+#[test]
+fn the_rows_of_owners_go_with_their_wills_and_transactions() {
+    let owners = |rig: &Rig| {
+        let is_owner = |key: &[u8]| key.starts_with(b"will-owner/") || key.starts_with(b"txn-owner/");
+        rig.store.durable.rows.keys().filter(|(_, key)| is_owner(key)).count()
+    };
+    for by_an_older_program in [false, true] {
+        let mut rig = Rig::new();
+        let conn = rig.login_with(Some("ann"), "a", false, |request| request.will = Some(will("w", 0)));
+        rig.prepare_one(conn);
+        assert_eq!(owners(&rig), 2);
+        if by_an_older_program {
+            use tidegate_model::storage::Space;
+            rig.store.durable.rows.retain(|(space, _), _| !matches!(space, Space::Will | Space::Prepared));
+            rig.kill_and_restart(1);
+        } else {
+            rig.goodbye(conn);
+            assert_eq!(rig.broker.decide("x", true, rig.now()), TransactOutcome::Done);
+        }
+        rig.advance_secs(3600);
+        assert_eq!(owners(&rig), 0);
+    }
+}
+
+#[test]
+fn a_transaction_without_an_owner_is_decided_by_a_client_that_could_have_prepared_it() {
+    let mut rig = Rig::new();
+    let anonymous = rig.login(None, "a", false);
+    rig.prepare_one(anonymous);
+    rig.set_rules("allow write $queue/orders user erp");
+    let refused = TransactOutcome::Refused(PublishOutcome::NotAuthorized);
+    for (user, outcome) in [("guest", refused), ("erp", TransactOutcome::Done)] {
+        let conn = rig.login(Some(user), user, false);
+        let abort = ClientCommand::Decide { tag: ReplyTag(1), xid: "x".into(), commit: false };
+        assert_eq!(rig.transact(conn, abort), outcome);
+    }
+}
+
+impl Rig {
+    /// Prepares the transaction `x`, which publishes to `$queue/orders`.
+    fn prepare_one(&mut self, conn: ConnId) {
+        let transaction = TransactionId(1);
+        self.begin(conn, transaction);
+        self.act_publish(conn, transaction, "$queue/orders", "1");
+        let prepare = ClientCommand::Prepare { tag: ReplyTag(1), transaction, xid: "x".into() };
+        assert_eq!(self.transact(conn, prepare), TransactOutcome::Done);
+    }
+}

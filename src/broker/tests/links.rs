@@ -237,7 +237,7 @@ fn a_client_may_tell_whether_its_own_connection_is_up_and_no_other() {
     rig.subscribe(watcher, "$SYS/broker/connection/#", Qos::AtLeastOnce);
     let state = |name: &str| format!("$SYS/broker/connection/{name}/state");
     let bridge = |own: &str, named: &str| {
-        let will = Will { retain: true, ..will(&state(named), 0) };
+        let will = Will { retain: true, payload: b"0"[..].into(), ..will(&state(named), 0) };
         (own.to_owned(), move |request: &mut ConnectRequest| request.will = Some(will))
     };
     let (id, with_will) = bridge("host.edge", "host.edge");
@@ -246,8 +246,15 @@ fn a_client_may_tell_whether_its_own_connection_is_up_and_no_other() {
     for name in ["host.edge", "other", "up"] {
         rig.retain(conn, &state(name), "1", Qos::AtLeastOnce);
     }
+    for other in ["2", "10", "any text"] {
+        rig.retain(conn, &state("host.edge"), other, Qos::AtLeastOnce);
+    }
     rig.lose(conn);
-    assert_eq!(rig.payloads(watcher), ["1", "gone"], "its own state alone");
+    assert_eq!(rig.payloads(watcher), ["1", "0"], "its own state alone, and nothing but a state");
+    for topic in [state("host.edge"), "$fleet/answers/x".to_owned()] {
+        let conn = rig.connect_with("host.edge", |request| request.will = Some(will(&topic, 0)));
+        assert!(matches!(rig.heard(conn)[..], [ClientEvent::Refused(Refusal::WillInvalid)]));
+    }
     let (id, with_will) = bridge("host.edge", "other");
     let conn = rig.connect_with(&id, with_will);
     assert!(matches!(rig.heard(conn)[..], [ClientEvent::Refused(Refusal::WillInvalid)]));

@@ -10,6 +10,7 @@
 //! [`MESSAGES_SHARE`] quarters at most, so that acknowledgements always find room.
 
 mod on_disk;
+pub(crate) mod owners;
 pub(crate) mod prepared;
 
 use tidegate_model::api::table::SessionKey;
@@ -28,6 +29,7 @@ use crate::queue::QueueRef;
 use crate::session::inflight::Stage;
 use crate::session::transaction::{ACTION_OVERHEAD_BYTES, Action, Settlement, Transaction};
 use on_disk::OnDisk;
+use owners::Owners;
 use prepared::PreparedTable;
 
 /// Quarters of `transactions_bytes_max` that messages may take.
@@ -41,6 +43,7 @@ pub(crate) struct Transactions {
     memory_bytes: u64,
     on_disk: OnDisk,
     prepared: PreparedTable,
+    owners: Owners,
     /// When the newest decision is durable.
     decided_at: Moment,
 }
@@ -51,6 +54,7 @@ impl Transactions {
             memory_bytes: 0,
             on_disk: OnDisk::default(),
             prepared: PreparedTable::default(),
+            owners: Owners::default(),
             decided_at: Moment::PAST,
         }
     }

@@ -29,14 +29,12 @@ use crate::dispatch::backpressure::MayWait;
 use crate::dispatch::effects::Effect;
 use crate::journal::Moment;
 use crate::session::rows::BadRow;
-use crate::session::transaction::Spill;
+use crate::session::transaction::{PLANNED_TOPICS_MAX, Spill};
 
 /// Bytes of a page, but for its last message.
 const PAGE_BYTES_MAX: u32 = 128 << 10;
 /// Messages of a page.
 const PAGE_MESSAGES_MAX: u32 = 512;
-/// Topics of a spill that are asked for room at the commit.
-const PLANNED_TOPICS_MAX: usize = 8;
 /// The value of a row of [`Space::Moving`].
 const VERSION: u8 = 1;
 /// Its value for a queue that has lost its owner to damage, and moves to the dead letters.

@@ -168,6 +168,7 @@ impl Transactions {
         let number = self.prepared.next_number;
         self.prepared.next_number += 1;
         let parts = store_parts(dispatcher, key, number, &xid, transaction.actions, now);
+        self.owners.add(dispatcher, number, key);
         self.memory_bytes += bytes;
         let mut last = u32::try_from(parts.len()).expect("actions are bounded");
         let spill = transaction.spill;
@@ -249,6 +250,11 @@ impl Transactions {
         may_wait: MayWait,
         now: Now,
     ) -> Handled {
+        if !self.may_decide(dispatcher, key, xid, commit) {
+            self.owners.record(dispatcher, key, xid, commit, false);
+            let outcome = TransactOutcome::Refused(PublishOutcome::NotAuthorized);
+            return answer_transacted(dispatcher, key, Moment::PAST, tag, outcome);
+        }
         if commit && self.must_wait_for_move(dispatcher, key, may_wait) {
             return Handled::retry(ClientCommand::Decide { tag, xid: xid.into(), commit });
         }
@@ -304,6 +310,10 @@ impl Transactions {
         }
         for part in 0..=prepared.last {
             dispatcher.journal.delete(Space::Prepared, part_key(prepared.number, part));
+        }
+        self.owners.remove(dispatcher, prepared.number);
+        if let Some(key) = client {
+            self.owners.record(dispatcher, key, xid, commit, true);
         }
         self.remember_decision(dispatcher, prepared.number, xid, commit);
         dispatcher.atomically(|dispatcher| {

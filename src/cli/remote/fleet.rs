@@ -238,7 +238,7 @@ fn json(table: &Table, now: u64) -> anyhow::Result<String> {
     });
     let gateways: Vec<_> = gateways.collect();
     let answer = json!({ "api": 1, "now": now.saturating_mul(1000), "gateways": gateways });
-    Ok(serde_json::to_string(&answer).context("the answer cannot be written")? + "\n")
+    Ok(super::watch::safe(&serde_json::to_string(&answer).context("the answer cannot be written")?) + "\n")
 }
 
 /// Listens for ever, for Prometheus.

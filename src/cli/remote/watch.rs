@@ -57,9 +57,9 @@ pub fn watch(args: &WatchArgs) -> anyhow::Result<ExitCode> {
     anyhow::bail!("the gateway has stopped")
 }
 
-/// JSON in which control characters are written out that JSON itself allows.
+/// JSON with escapes for the control characters, direction marks and line separators that JSON itself allows.
 pub(crate) fn safe(json: &str) -> String {
-    let safe = |c: char| match c.is_control() {
+    let safe = |c: char| match tidegate_model::refusals::text::is_misleading(c) {
         true => format!("\\u{:04x}", c as u32),
         false => c.to_string(),
     };

@@ -137,7 +137,10 @@ fn look(
         Findings { text: shown(&loaded)?, warnings: loaded.warnings.clone(), ..Findings::default() };
     found.warnings.extend(settings.access.exposed_files());
     match settings.read_access() {
-        Ok(access) => found.warnings.extend(settings.access.empty_files(&access)),
+        Ok(access) => {
+            found.warnings.extend(settings.access.empty_files(&access));
+            found.warnings.extend(settings.open_fleet_topics(&access));
+        }
         Err(error) => found.faults.push(error.to_string()),
     }
     listeners(settings, unit, &mut found);

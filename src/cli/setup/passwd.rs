@@ -23,10 +23,10 @@ use ring::rand::{SecureRandom, SystemRandom};
 use rustix::fs::{FlockOperation, Gid, Uid, flock};
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use tidegate_access::Users;
-use tidegate_access::edit::names;
+use tidegate_access::edit::{in_force, names};
 use tidegate_access::password::{PASSWORD_BYTES_MAX, SALT_BYTES, Stored};
 use tidegate_access::scram::{self, Verifier};
-use tidegate_access::users::{DECOY_BYTES, DECOY_PREFIX, check_name};
+use tidegate_access::users::{DECOY_BYTES, DECOY_PREFIX, NO_PASSWORD, check_name};
 use tidegate_files::text;
 use tidegate_settings::ACCESS_FILE_BYTES_MAX;
 
@@ -122,9 +122,10 @@ pub fn passwd(args: &PasswdArgs) -> anyhow::Result<ExitCode> {
     let _until_written = lock(&target)?;
     let mut lines = Lines::read(&args.file)?;
     let hash_options = hash_options(args);
+    let (web_ui_path, web_ui) = web_ui_file(&args.file).unwrap_or_default();
     let told = match (&args.user, new) {
         (Some(user), None) => {
-            if !lines.remove(user) {
+            if !lines.delete(user, &web_ui) {
                 bail!("{}: there is no user \"{user}\"", args.file.display());
             }
             format!("user \"{user}\" deleted\n")
@@ -141,15 +142,14 @@ pub fn passwd(args: &PasswdArgs) -> anyhow::Result<ExitCode> {
     };
     lines.write(&target)?;
     say(&told)?;
-    if let Some(warning) = overruled(&args.file, &users) {
+    if let Some(warning) = overruled(&web_ui_path, &lines.left_of(&web_ui), &users) {
         eprintln!("{warning}");
     }
     Ok(ExitCode::SUCCESS)
 }
 
-/// A warning if the web UI's password file overrides some of these users, going by the configuration beside
-/// `file`.
-fn overruled(file: &Path, users: &[String]) -> Option<String> {
+/// The path and the text of the web UI's password file, as far as the configuration beside `file` tells.
+fn web_ui_file(file: &Path) -> Option<(PathBuf, String)> {
     let config = file.parent()?.join(CONFIG_NAME);
     let settings = SettingsArgs { config: config.exists().then_some(config), ..SettingsArgs::default() };
     let files = settings.load().ok()?.settings.access.files()?;
@@ -158,7 +158,13 @@ fn overruled(file: &Path, users: &[String]) -> Option<String> {
     }
     let own = files.second()?;
     let text = fs::read_to_string(&own).ok()?;
-    let named: Vec<&str> = users.iter().map(String::as_str).filter(|user| names(&text, user)).collect();
+    Some((own, text))
+}
+
+/// A warning if lines of the web UI still win. That happens with lines of an older release, until the gateway
+/// has read them.
+fn overruled(own: &Path, text: &str, users: &[String]) -> Option<String> {
+    let named: Vec<&str> = users.iter().map(String::as_str).filter(|user| names(text, user)).collect();
     (!named.is_empty()).then(|| {
         let (named, own) = (named.join(", "), own.display());
         format!("warning: this does not count, because the page for operators has set {named} in {own}: change it there, or delete that line")
@@ -335,6 +341,20 @@ impl Lines {
 
     fn place(&self, user: &str) -> Option<usize> {
         self.lines.iter().position(|line| line.split_once(':').is_some_and(|(name, _)| name == user))
+    }
+
+    /// What still counts of the web UI's file beside these lines.
+    fn left_of(&self, web_ui: &str) -> String {
+        in_force(web_ui, &self.lines.join("\n"))
+    }
+
+    /// Deletes a user. One that only the web UI knows gets a line without a password. `false`: there is none.
+    fn delete(&mut self, user: &str, web_ui: &str) -> bool {
+        let (was_there, is_in_web_ui) = (self.remove(user), names(&self.left_of(web_ui), user));
+        if is_in_web_ui {
+            self.lines.push(format!("{user}:{NO_PASSWORD}"));
+        }
+        was_there || is_in_web_ui
     }
 
     /// The iterations of the user's line, if it serves SCRAM.

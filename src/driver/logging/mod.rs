@@ -2,6 +2,8 @@
 //!
 //! Lines go to their own thread through a queue of [`LINES_WAITING_MAX`]. A stalled reader of standard error
 //! never stalls the broker: lines are dropped and counted, and the count is logged when there is room again.
+//!
+//! An event is one line, whatever a peer has put into its text: see `one_line`.
 
 mod last_lines;
 
@@ -11,6 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use memchr::memmem;
+use tidegate_model::refusals::text::is_misleading;
 use tidegate_settings::{CRATE_PREFIX, DirectiveError, LogFormat, LogSettings, TARGET_PREFIX};
 use tracing::{Event, Level, Metadata, Subscriber};
 use tracing_appender::non_blocking::{ErrorCounter, NonBlocking, NonBlockingBuilder, WorkerGuard};
@@ -223,15 +226,20 @@ struct LineWriter {
     queue: NonBlocking,
     /// Ends with the [`CRATE_PREFIX`] of the target. `None`: the target is not ours.
     before_part: Option<&'static str>,
+    format: LogFormat,
 }
 
 impl Write for LineWriter {
-    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+    fn write(&mut self, event: &[u8]) -> io::Result<usize> {
+        let line = one_line(&String::from_utf8_lossy(event), self.format).into_bytes();
+        let line = &line[..];
         let end = |text: &str| Some(memmem::find(line, text.as_bytes())? + text.len());
-        let Some(part) = self.before_part.and_then(end) else { return self.queue.write(line) };
+        let Some(part) = self.before_part.and_then(end) else {
+            return self.queue.write_all(line).map(|()| event.len());
+        };
         let before = &line[..part - CRATE_PREFIX.len()];
         self.queue.write_all(&[before, TARGET_PREFIX.as_bytes(), &line[part..]].concat())?;
-        Ok(line.len())
+        Ok(event.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -259,8 +267,28 @@ impl<'a> MakeWriter<'a> for Lines {
             // next.
             let _never_fails = queue.write_all(report(self.format, dropped - reported).as_bytes());
         }
-        LineWriter { queue, before_part: None }
+        LineWriter { queue, before_part: None, format: self.format }
     }
+}
+
+/// Escapes line breaks but the last, control characters and direction marks. The colours of a terminal stay.
+fn one_line(event: &str, format: LogFormat) -> String {
+    let text = event.strip_suffix('\n').unwrap_or(event);
+    let is_colour = |at: usize| {
+        let code = text[at..].strip_prefix("\x1b[").filter(|_| format == LogFormat::Human);
+        code.is_some_and(|code| {
+            code.trim_start_matches(|c: char| c.is_ascii_digit() || c == ';').starts_with('m')
+        })
+    };
+    let mut line = String::with_capacity(event.len());
+    for (at, c) in text.char_indices() {
+        match format {
+            _ if !is_misleading(c) || is_colour(at) => line.push(c),
+            LogFormat::Json => line.push_str(&format!("\\u{:04x}", u32::from(c))),
+            _ => line.extend(c.escape_default()),
+        }
+    }
+    line + "\n"
 }
 
 fn report(format: LogFormat, lines: usize) -> String {
@@ -386,5 +414,21 @@ mod tests {
         assert!(!is_the_journal(None));
         assert!(!is_the_journal(Some("0:0")));
         assert!(!is_the_journal(Some("nonsense")));
+    }
+
+    #[test]
+    fn a_text_of_a_peer_cannot_start_a_line_or_turn_its_direction() {
+        let said = "no\n<3>ERROR forged\r\u{2028}\u{202e}\x1b[2J";
+        for format in [LogFormat::Human, LogFormat::Json, LogFormat::Journald] {
+            let text = logged(format, None, || tracing::warn!(why = %said, "refused: {said}"));
+            assert!(!text.strip_suffix('\n').unwrap().contains(is_misleading), "{text}");
+            match format {
+                LogFormat::Json => {
+                    assert_eq!(serde_json::from_str::<serde_json::Value>(&text).unwrap()["why"], said)
+                }
+                _ => assert!(text.contains(r"no\n<3>ERROR forged\r\u{2028}\u{202e}"), "{text}"),
+            }
+        }
+        assert_eq!(one_line("\x1b[33mWARN\x1b[0m\n", LogFormat::Human), "\x1b[33mWARN\x1b[0m\n");
     }
 }

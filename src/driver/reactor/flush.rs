@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use tidegate_bridge::io::port::PORT_UNQUEUED_MAX;
+use tidegate_broker::ClientDecision;
 use tidegate_model::api::{ClientEvent, ConnId, Delivery};
 use tidegate_model::storage::StoreEvent;
 use tidegate_model::time::Now;
@@ -67,10 +68,26 @@ pub fn flush_now(reactor: &Rc<Reactor>) {
     if hub.broker().is_asked() {
         reactor.asked.notify_one();
     }
+    if hub.broker().has_decisions() {
+        log_decisions(&mut hub);
+    }
     if hub.has_login_jobs() {
         reactor.logins.notify_one();
     }
     reactor.watch_deadlines(&hub);
+}
+
+#[cold]
+fn log_decisions(hub: &mut Hub) {
+    for ClientDecision { xid, client, user, commit, is_allowed } in hub.broker_mut().take_decisions() {
+        let what = match (is_allowed, commit) {
+            (true, true) => "has committed",
+            (true, false) => "has rolled back",
+            (false, true) => "may not commit",
+            (false, false) => "may not roll back",
+        };
+        tracing::info!(?xid, ?client, user = user.as_deref(), "a client {what} a prepared transaction");
+    }
 }
 
 fn write(reactor: &Rc<Reactor>, hub: &mut Hub, id: ConnId, now: Now) {

@@ -138,7 +138,9 @@ impl Reloader {
         let read = move || -> Result<(Loaded, Access, Renewal), RequestError> {
             let loaded = load().map_err(RequestError::rejected)?;
             let access = loaded.settings.read_access_again(&old).map_err(RequestError::rejected)?;
-            Ok((loaded, access, certificates.read().map_err(RequestError::rejected)?))
+            let renewal = certificates.read().map_err(RequestError::rejected)?;
+            reconcile_passwords(&loaded.settings);
+            Ok((loaded, access, renewal))
         };
         let read = tokio::task::spawn_blocking(read).await.map_err(RequestError::rejected)?;
         let (loaded, mut access, renewal) = read?;
@@ -223,6 +225,13 @@ impl Reloader {
             ("log.format", old.log.format != new.log.format),
         ];
         sections.into_iter().filter(|(_, changed)| *changed).map(|(name, _)| name.to_owned()).collect()
+    }
+}
+
+/// A failure changes nothing of what is in force.
+pub(crate) fn reconcile_passwords(settings: &Settings) {
+    if let Err(error) = settings.access.reconcile_passwords() {
+        warn!(%error, file = %settings.access.page_file.display(), "the password file of the web UI cannot be updated");
     }
 }
 

@@ -14,6 +14,9 @@ use crate::message::Properties;
 
 use crate::message::{Message, Qos};
 
+/// Begins the topics of the fleet's requests and responses. No client publishes there.
+pub const FLEET_PREFIX: &str = "$fleet/";
+
 /// Where a link puts a question.
 pub const ASK: &str = "$fleet/ask";
 
@@ -41,8 +44,19 @@ pub fn state_topic(link: &str) -> String {
 /// The topic tells whether the connection of the client called `client_id` is up. A bridge of Mosquitto keeps
 /// it by its will.
 pub fn is_own_state(client_id: &str, topic: &str) -> bool {
-    let name = topic.strip_prefix(STATE_PREFIX).and_then(|rest| rest.strip_suffix("/state"));
-    name == Some(client_id)
+    state_of(topic) == Some(client_id)
+}
+
+/// The link or client whose state the topic holds.
+#[must_use]
+pub fn state_of(topic: &str) -> Option<&str> {
+    topic.strip_prefix(STATE_PREFIX)?.strip_suffix("/state")
+}
+
+/// The message is all that Mosquitto sends as a state: `1` or `0`, without properties.
+#[must_use]
+pub fn is_state(payload: &[u8], properties: Option<&Properties>) -> bool {
+    matches!(payload, b"0" | b"1") && properties.is_none_or(|properties| *properties == Properties::default())
 }
 
 /// The user property that lists the gateways a message has crossed, one property for each.

@@ -3,26 +3,34 @@
 
 use std::fmt::Write;
 
-/// The text with at most `bytes_max` bytes. What cannot be seen, or turns the direction of writing, becomes a
-/// question mark.
+/// The text with at most `bytes_max` bytes. A control character becomes a question mark. A direction mark, a
+/// line separator or an invisible character is written out, as in `\u{202e}`.
 #[must_use]
 pub fn plain(text: &str, bytes_max: usize) -> Box<str> {
     let mut out = String::with_capacity(text.len().min(bytes_max));
+    // Where the text ends if it has to be cut.
+    let mut cut = 0;
     for c in text.chars() {
-        let c = if is_misleading(c) { '?' } else { c };
-        if out.len() + c.len_utf8() > bytes_max {
-            while out.len() + '…'.len_utf8() > bytes_max {
-                out.pop();
-            }
+        match c {
+            _ if c.is_control() => out.push('?'),
+            _ if is_misleading(c) => out.extend(c.escape_unicode()),
+            _ => out.push(c),
+        }
+        if out.len() > bytes_max {
+            out.truncate(cut);
             out.push('…');
             break;
         }
-        out.push(c);
+        if out.len() + '…'.len_utf8() <= bytes_max {
+            cut = out.len();
+        }
     }
     out.into()
 }
 
-fn is_misleading(c: char) -> bool {
+/// The character is invisible, ends a line, controls a terminal or turns the direction of writing.
+#[must_use]
+pub fn is_misleading(c: char) -> bool {
     let unseen = ['\u{ad}', '\u{61c}', '\u{180e}', '\u{feff}'].contains(&c);
     let ranges = ['\u{200b}'..='\u{200f}', '\u{2028}'..='\u{202e}', '\u{2060}'..='\u{206f}'];
     c.is_control() || unseen || ranges.iter().any(|range| range.contains(&c))
@@ -42,7 +50,7 @@ pub(super) fn name(text: &str, out: &mut String) {
 /// whole.
 pub fn word(text: &str, unknown: &str, out: &mut String) {
     let is_safe = |c: char| c.is_ascii_alphanumeric() || "._-:/@+%=".contains(c);
-    if text.is_empty() || text.contains(['…', '?']) {
+    if text.is_empty() || text.contains(['…', '?']) || text.contains("\\u{") {
         out.push_str(unknown);
     } else if text.chars().all(is_safe) && !text.starts_with('-') {
         out.push_str(text);
@@ -82,7 +90,8 @@ mod tests {
     #[test]
     fn texts_are_bounded_and_hold_nothing_that_cannot_be_seen() {
         assert_eq!(&*plain("pump-3", 64), "pump-3");
-        assert_eq!(&*plain("a\u{1b}[31m\nb\u{202e}c\u{200b}", 64), "a?[31m?b?c?");
+        assert_eq!(&*plain("a\u{1b}[31m\nb\u{202e}c\u{200b}", 64), r"a?[31m?b\u{202e}c\u{200b}");
+        assert_eq!(&*plain("abc\u{2028}", 10), "abc…");
         assert_eq!(&*plain("ääää", 8), "ääää");
         assert_eq!(&*plain("äääää", 8), "ää…");
         assert_eq!(plain(&"x".repeat(9000), 64).len(), 64);

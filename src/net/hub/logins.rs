@@ -117,10 +117,7 @@ impl Hub {
             .collect();
         over.sort_unstable();
         self.logins.gate.set_policy(policy);
-        for conn in over {
-            self.broker.end_login(conn, now);
-        }
-        self.broker.set_access(rules, now);
+        self.broker.set_access_and_end(rules, &over, now);
         self.finish_turn(now);
     }
 

@@ -48,7 +48,7 @@ impl Hub {
         let number = u64::from(operator_logins.asked) << 32 | NO_PLACE;
         let verdict = match operator_logins.verdicts.len() {
             OPERATOR_LOGINS_MAX.. => Some(Err(Denied::Busy)),
-            _ => match self.logins.gate.begin(number, login, 0, now) {
+            _ => match self.logins.gate.begin_operator(number, login, now) {
                 Begin::Done(verdict) => Some(verdict),
                 Begin::Wait => None,
             },

@@ -277,6 +277,9 @@ fn transact_fault(outcome: TransactOutcome) -> Option<&'static str> {
         TransactOutcome::Unknown => Some("there is no such transaction"),
         TransactOutcome::DeliveryUnknown => Some("there is no such unacknowledged message"),
         TransactOutcome::LimitExceeded => Some("there are too many transactions, or this one is too large"),
+        TransactOutcome::Refused(PublishOutcome::NotAuthorized) => {
+            Some("the transaction is refused: not authorized")
+        }
         TransactOutcome::Refused(outcome) => publish_fault(outcome).or(Some("the transaction is refused")),
     }
 }

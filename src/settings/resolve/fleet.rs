@@ -105,7 +105,7 @@ pub fn fleet(raw: &RawFleet, links: &mut [LinkConfig], check: &Check<'_>) -> Res
 fn asking(topic: &str, gateway: &str) -> (Rule, Rule) {
     let rule = |filter: &str, remote_prefix: String| Rule {
         filter: filter.to_owned(),
-        local_prefix: "$fleet/".to_owned(),
+        local_prefix: tidegate_model::link::FLEET_PREFIX.to_owned(),
         remote_prefix,
         qos: Qos::AtMostOnce,
         retain: false,

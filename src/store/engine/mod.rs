@@ -476,7 +476,7 @@ fn open_readable(
 /// An empty, locked file with the other name.
 pub(crate) fn create_media(path: &Path) -> Result<Arc<RealFile>, StoreError> {
     if let Some(folder) = path.parent() {
-        std::fs::create_dir_all(folder).map_err(StoreError::io("create its folder"))?;
+        crate::media::permissions::create_folder(folder).map_err(StoreError::io("create its folder"))?;
     }
     Ok(Arc::new(RealFile::create(&with_suffix(path, UNFINISHED_SUFFIX))?))
 }

@@ -203,7 +203,7 @@ impl NewFiles {
         self.0.push((path.to_owned(), file.clone()));
         let (unfinished, failed) = (with_suffix(path, UNFINISHED_SUFFIX), "give a new file to its user");
         let old = path.metadata().ok();
-        let mode = old.as_ref().map_or(0o600, |old| old.mode() & 0o777);
+        let mode = old.as_ref().map_or(0o600, |old| old.mode() & 0o770);
         // FAT knows neither modes nor owners.
         let _ = fs::set_permissions(&unfinished, Permissions::from_mode(mode));
         let like = old.or_else(|| path.parent()?.metadata().ok());

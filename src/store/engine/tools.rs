@@ -1,8 +1,6 @@
 //! What an operator may ask of an open store: figures, a full check, a backup, space back. Everything here
 //! blocks and belongs on a thread where that costs nobody anything; the store goes on meanwhile.
 
-use std::fs::Permissions;
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -155,12 +153,6 @@ impl StoreTools {
         source: &Source<'_>,
         passwords: &Passwords,
     ) -> Result<u64, StoreError> {
-        if matches!(passwords, Passwords::File(_)) {
-            // Not for everybody's eyes. FAT knows no modes.
-            let unfinished = with_suffix(to, UNFINISHED_SUFFIX);
-            let mode = unfinished.metadata().map_or(0o600, |file| file.permissions().mode() & 0o770);
-            let _ = std::fs::set_permissions(unfinished, Permissions::from_mode(mode));
-        }
         let media: Arc<dyn Media> = file.clone();
         source.write(&media, &self.settings, passwords)?;
         file.rename(to, false).map_err(StoreError::io("give the backup its name"))?;

@@ -6,6 +6,7 @@ mod faults;
 pub(crate) mod file_systems;
 pub(crate) mod layout;
 pub(crate) mod lenient;
+pub(crate) mod permissions;
 pub(crate) mod set_aside;
 #[cfg(any(test, feature = "simulation"))]
 pub(crate) mod simulated;
@@ -284,6 +285,7 @@ impl RealFile {
                     // killed.
                     let _ = std::fs::remove_file(with_suffix(path, SUCCESSOR_SUFFIX));
                     file.drop_second_name(path);
+                    permissions::close_to_others(&file.now().file);
                     return Ok(file);
                 }
                 other => return other,
@@ -327,9 +329,10 @@ impl RealFile {
     /// # Errors
     /// As [`open`](Self::open).
     pub fn create(path: &Path) -> Result<Self, StoreError> {
-        let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path);
+        let file = creating().truncate(false).open(path);
         let file = Self::lock(file.map_err(StoreError::io("create its file"))?, path)?;
         file.set_len(0).map_err(StoreError::io("create its file"))?;
+        permissions::close_to_others(&file.now().file);
         file_systems::write_in_place(&file.now().file);
         Ok(file)
     }
@@ -401,6 +404,12 @@ impl RealFile {
             Err(TryLockError::Error(source)) => Err(StoreError::Io { what: "lock its file", source }),
         }
     }
+}
+
+fn creating() -> OpenOptions {
+    let mut options = OpenOptions::new();
+    options.read(true).write(true).create(true).mode(permissions::FILE_MODE);
+    options
 }
 
 /// A link never takes a name from somebody else, as a rename does: another gateway may have made its store a
@@ -499,6 +508,7 @@ impl Media for RealFile {
 
     fn successor(&self) -> io::Result<Option<Arc<dyn Media>>> {
         let file = Self::create(&self.beside(SUCCESSOR_SUFFIX)).map_err(io::Error::other)?;
+        permissions::copy(&self.now().file, &file.now().file);
         let file = Arc::new(file);
         *self.successor.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::clone(&file));
         Ok(Some(file))
@@ -522,7 +532,7 @@ impl Media for RealFile {
     fn nameless(&self) -> io::Result<Arc<dyn Media>> {
         let path = self.beside(SCRATCH_SUFFIX);
         // A process that was killed just here has left an empty one.
-        let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).open(&path)?;
+        let file = creating().truncate(true).open(&path)?;
         std::fs::remove_file(&path)?;
         Ok(Arc::new(Self::plain(file, path)))
     }

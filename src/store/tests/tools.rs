@@ -106,3 +106,27 @@ fn compaction_on_request_gives_space_back_while_the_store_is_in_use() {
     assert_eq!(run.read_all(3, 1).len(), 10_000);
     assert_eq!(run.store.tools().verify().unwrap().problems, Vec::<String>::new());
 }
+
+#[test]
+fn others_cannot_read_store_backup_or_folder_and_compaction_keeps_the_mode() {
+    use std::os::unix::fs::{MetadataExt, PermissionsExt};
+    let folder = tempfile::tempdir().unwrap();
+    let (path, backup) = (folder.path().join("data/tidegate.db"), folder.path().join("copy/backup.db"));
+    let mode = |path: &std::path::Path| path.metadata().unwrap().mode() & 0o777;
+    let mut run = Driver::open(options(&path)).unwrap();
+    fill(&mut run, 100);
+    run.store.tools().backup(&backup).unwrap();
+    for made in [&path, &backup].into_iter().flat_map(|file| [&**file, file.parent().unwrap()]) {
+        assert_eq!(mode(made) & 0o007, 0, "{}", made.display());
+    }
+    run.store.close().unwrap();
+    for (before, after) in [(0o600, 0o600), (0o664, 0o660)] {
+        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(before)).unwrap();
+        let (run, inode) = (Driver::open(options(&path)).unwrap(), path.metadata().unwrap().ino());
+        assert_eq!(mode(&path), after);
+        run.store.tools().compact().unwrap();
+        assert_ne!(path.metadata().unwrap().ino(), inode, "it was written anew");
+        assert_eq!(mode(&path), after);
+        run.store.close().unwrap();
+    }
+}

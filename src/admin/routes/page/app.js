@@ -1,6 +1,9 @@
 'use strict';
 // Names and texts come from devices. They reach the page as text nodes alone, and styles through `element.style`.
 const SVG = 'http://www.w3.org/2000/svg', DRAWN = /^(svg|path|rect|text|defs|linearGradient|stop|title)$/;
+// Direction marks and line separators in a name would rearrange the text around it, so they are written out.
+const MARKS = /[\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069]/g;
+const marked = (kid) => typeof kid === 'string' ? kid.replace(MARKS, (mark) => `\\u{${mark.charCodeAt(0).toString(16)}}`) : kid;
 function h(tag, props, ...kids) {
   const node = DRAWN.test(tag) ? document.createElementNS(SVG, tag) : document.createElement(tag);
   for (const [name, value] of Object.entries(props || {})) {
@@ -9,7 +12,7 @@ function h(tag, props, ...kids) {
     else if (name.startsWith('on')) node[name] = value;
     else node.setAttribute(name, value === true ? '' : value);
   }
-  node.append(...kids.flat(3).filter((kid) => kid != null && kid !== false));
+  node.append(...kids.flat(3).filter((kid) => kid != null && kid !== false).map(marked));
   return node;
 }
 

@@ -32,7 +32,7 @@ fn qos_0_and_wills_wait_in_order_with_the_others_and_leave_with_qos_1() {
     rig.publish(device, "b", "not kept", Qos::AtMostOnce, 0);
     rig.publish(device, "a/x", "1", Qos::AtLeastOnce, 1);
     rig.lose(dying);
-    rig.retain(device, "$SYS/broker/connection/device/state", "never stored", Qos::AtMostOnce);
+    rig.retain(device, "$SYS/broker/connection/device/state", "1", Qos::AtMostOnce);
     rig.retain(device, "a/birth", "2", Qos::AtMostOnce);
     rig.advance_millis(750);
     rig.kill_and_restart(1);

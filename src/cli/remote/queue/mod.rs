@@ -313,7 +313,11 @@ impl CommonArgs {
     }
 
     fn print(&self, answer: &QueueResponse, table: fn(&QueueResponse) -> String) -> anyhow::Result<ExitCode> {
-        let text = if self.json { format!("{}\n", serde_json::to_string(answer)?) } else { table(answer) };
+        let text = if self.json {
+            super::watch::safe(&serde_json::to_string(answer)?) + "\n"
+        } else {
+            table(answer)
+        };
         say(&text)?;
         Ok(ExitCode::SUCCESS)
     }

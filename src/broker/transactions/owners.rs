@@ -1,0 +1,126 @@
+//! Who may decide a prepared transaction, and the record of who did.
+//!
+//! A transaction belongs to the user who prepared it. Only that user decides it, or an operator through
+//! [`Broker::decide`]. To commit, a client needs the right to publish its messages. One that an anonymous
+//! client or an older program has prepared has no owner: any client decides it that could have prepared it.
+//!
+//! Bound: [`DECISIONS_MAX`] decisions wait for the log.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use tidegate_model::api::table::SessionKey;
+use tidegate_model::storage::Space;
+
+use super::Transactions;
+use super::prepared::{DECISIONS_MAX, Part};
+use crate::Broker;
+use crate::dispatch::Dispatcher;
+use crate::session::owner_rows::{read_transaction, transaction_key, transaction_row};
+
+/// A client has decided a prepared transaction, or tried to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClientDecision {
+    /// The name of the transaction.
+    pub xid: Box<str>,
+    /// The client's identifier.
+    pub client: Arc<str>,
+    /// Its user; `None`: anonymous.
+    pub user: Option<Arc<str>>,
+    /// To commit, or else to roll back.
+    pub commit: bool,
+    /// `false`: it had no right to, and the transaction stays prepared.
+    pub is_allowed: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Owners {
+    /// By the number of the transaction.
+    users: BTreeMap<u32, Arc<str>>,
+    decisions: Vec<ClientDecision>,
+}
+
+impl Owners {
+    pub(super) fn add(&mut self, dispatcher: &mut Dispatcher, number: u32, key: SessionKey) {
+        let Some(user) = dispatcher.user_of(key).cloned() else { return };
+        dispatcher.journal.put(Space::Broker, transaction_key(number), transaction_row(&user));
+        self.users.insert(number, user);
+    }
+
+    pub(super) fn remove(&mut self, dispatcher: &mut Dispatcher, number: u32) {
+        if self.users.remove(&number).is_some() {
+            dispatcher.journal.delete(Space::Broker, transaction_key(number));
+        }
+    }
+
+    pub(super) fn record(
+        &mut self,
+        dispatcher: &Dispatcher,
+        key: SessionKey,
+        xid: &str,
+        commit: bool,
+        is_allowed: bool,
+    ) {
+        if self.decisions.len() < DECISIONS_MAX {
+            let (client, user) =
+                (dispatcher.sessions[key].client_id.clone(), dispatcher.user_of(key).cloned());
+            self.decisions.push(ClientDecision { xid: xid.into(), client, user, commit, is_allowed });
+        }
+    }
+}
+
+impl Broker {
+    /// [`take_decisions`](Self::take_decisions) has something.
+    #[must_use]
+    #[inline]
+    pub fn has_decisions(&self) -> bool {
+        !self.transactions.owners.decisions.is_empty()
+    }
+
+    /// The decisions of clients since the last call, for the log.
+    pub fn take_decisions(&mut self) -> Vec<ClientDecision> {
+        std::mem::take(&mut self.transactions.owners.decisions)
+    }
+}
+
+impl Transactions {
+    /// Whether the session's client may decide. Anybody may ask about one that is not prepared.
+    pub(super) fn may_decide(
+        &self,
+        dispatcher: &Dispatcher,
+        key: SessionKey,
+        xid: &str,
+        commit: bool,
+    ) -> bool {
+        let Some(prepared) = self.prepared.open.get(xid) else { return true };
+        let owner = self.owners.users.get(&prepared.number);
+        if owner.is_some() && owner != dispatcher.user_of(key) {
+            return false;
+        }
+        let rights = dispatcher.sessions[key].access.as_ref().and_then(|access| access.rights.as_ref());
+        let Some(rights) = rights.filter(|_| commit || owner.is_none()) else { return true };
+        let is_allowed = |part: &Part| match part {
+            Part::Publish(message) => rights.write(message.topic()).allowed,
+            Part::Settle(slot, _) => {
+                let group = dispatcher.group_of_slot(slot).filter(|_| owner.is_none());
+                group.is_none_or(|group| rights.reads_all(dispatcher.groups[group].filter()))
+            }
+        };
+        let mut spilled = prepared.spill.iter().flat_map(|spill| &spill.topics);
+        prepared.parts.iter().all(is_allowed) && spilled.all(|sample| rights.write(sample.topic()).allowed)
+    }
+
+    /// Takes up a row of the space `Broker` if it names the owner of a transaction.
+    pub(crate) fn restore_owner(&mut self, key: &[u8], value: &[u8]) {
+        self.owners.users.extend(read_transaction(key, value));
+    }
+
+    /// An older program leaves the owner's row when it decides a transaction.
+    pub(crate) fn delete_leftover_owners(&mut self, dispatcher: &mut Dispatcher) {
+        let open: BTreeSet<u32> = self.prepared.open.values().map(|prepared| prepared.number).collect();
+        for (number, _) in self.owners.users.iter().filter(|(number, _)| !open.contains(*number)) {
+            dispatcher.journal.delete_leftover(Space::Broker, transaction_key(*number));
+        }
+        self.owners.users.retain(|number, _| open.contains(number));
+    }
+}

@@ -1,0 +1,51 @@
+//! Finds `out` rules through which devices could publish to the fleet's topics at the central broker.
+
+use tidegate_access::policy::Access;
+use tidegate_bridge::config::{LinkConfig, Rule};
+use tidegate_model::link::FLEET_PREFIX;
+use tidegate_model::topic::overlap;
+
+use crate::Settings;
+
+impl Settings {
+    /// A warning for each such rule, unless the ACL denies it.
+    #[must_use]
+    pub fn open_fleet_topics(&self, access: &Access) -> Vec<String> {
+        let is_open =
+            |filter: &String| access.rules.rules.as_ref().is_none_or(|acl| acl.lets_somebody_write(filter));
+        // All links of a bridge have the same rules.
+        let Some((link, fleet)) = self.bridges.iter().find_map(|link| Some((link, fleet_topic(link)?)))
+        else {
+            return Vec::new();
+        };
+        let filters = link.out.iter().filter_map(|rule| local_filter(rule, fleet)).filter(is_open);
+        let warning = |filter| {
+            format!(
+                "bridge \"{}\": what devices publish to {filter} reaches the fleet's topics {fleet}/# at the central broker, so they can \
+                 fake this gateway's state and query other gateways; give the out rule another remote_prefix, or begin access.acl_file \
+                 with: deny write {filter}",
+                link.bridge()
+            )
+        };
+        filters.map(warning).collect()
+    }
+}
+
+/// `fleet.topic`, if the link reports there.
+fn fleet_topic(link: &LinkConfig) -> Option<&str> {
+    link.presence.as_ref()?.health.as_ref()?.rsplitn(3, '/').nth(2)
+}
+
+/// A filter for the local topics that the rule publishes below `fleet`; `None`: there are none.
+fn local_filter(rule: &Rule, fleet: &str) -> Option<String> {
+    let all = format!("{fleet}/#");
+    let remote = rule
+        .remote_topic
+        .as_ref()
+        .map_or_else(|| format!("{}{}", rule.remote_prefix, rule.filter), |name| name.filter());
+    if rule.local_prefix == FLEET_PREFIX || !overlap(&remote, &all) {
+        return None;
+    }
+    let narrowed = all.strip_prefix(&rule.remote_prefix).filter(|_| rule.remote_topic.is_none());
+    Some(format!("{}{}", rule.local_prefix, narrowed.unwrap_or(&rule.filter)))
+}
