@@ -1,9 +1,8 @@
-//! Exchanges of extended authentication at the login: a challenge for each client that asks for one, and the
-//! check of its answer.
+//! Extended authentication at the login: the challenge, and the check of the response.
 //!
-//! A user that is not there, or has no SCRAM, gets a challenge as everybody does: from a salt that depends on
-//! its name and a secret. The same hashes are computed whoever asks, so neither answers nor times tell who
-//! exists. Bounds: those of the [`Gate`], whose waiting logins and exchanges are counted together.
+//! An unknown user, or one without SCRAM, gets a challenge too, with a salt derived from its name and a
+//! secret. The same hashes are computed for everybody, so neither answers nor timing reveal who exists.
+//! Bounds: those of the [`Gate`], which counts waiting logins and exchanges together.
 
 use std::sync::Arc;
 
@@ -13,14 +12,14 @@ use tidegate_model::time::Mono;
 
 use crate::logins::Gate;
 use crate::scram::{self, BadExchange, ClientFirst, Exchange, NONCE_BYTES, Verifier};
-use crate::{AddressKey, Denied, Identity, Method, Opening};
+use crate::{AddressKey, AuthStart, Denied, Identity, Method};
 
 /// What an entry takes beside its texts, in bytes.
-const ENTRY_BYTES: usize = size_of::<Open>() + size_of::<u64>();
+const ENTRY_BYTES: usize = size_of::<OpenExchange>() + size_of::<u64>();
 
 /// A client that has been challenged.
 #[derive(Debug)]
-pub(crate) struct Open {
+pub(crate) struct OpenExchange {
     user: Arc<str>,
     exchange: Exchange,
     address: AddressKey,
@@ -31,7 +30,7 @@ pub(crate) struct Open {
 /// All clients that have been challenged and have not answered.
 #[derive(Debug, Default)]
 pub(crate) struct Exchanges {
-    open: HashMap<u64, Open>,
+    open: HashMap<u64, OpenExchange>,
     bytes: usize,
     /// Challenges so far: no nonce is used twice.
     count: u64,
@@ -46,13 +45,13 @@ impl Exchanges {
         self.bytes
     }
 
-    pub(crate) fn take(&mut self, id: u64) -> Option<Open> {
+    pub(crate) fn take(&mut self, id: u64) -> Option<OpenExchange> {
         let open = self.open.remove(&id)?;
         self.bytes -= open.bytes;
         Some(open)
     }
 
-    fn put(&mut self, id: u64, open: Open) {
+    fn put(&mut self, id: u64, open: OpenExchange) {
         self.bytes += open.bytes;
         let before = self.open.insert(id, open);
         assert!(before.is_none(), "a client has one exchange at a time");
@@ -60,15 +59,15 @@ impl Exchanges {
 }
 
 impl Gate {
-    /// The client with the number `id`, which has no exchange in progress, asks for extended authentication:
-    /// the challenge that it is sent. While it thinks, its connection keeps `kept_bytes` for it.
+    /// Starts extended authentication for the client `id`, which has no exchange in progress, and returns the
+    /// challenge. Its connection holds `kept_bytes` meanwhile.
     ///
     /// # Errors
-    /// Why it is refused at once.
+    /// If it is denied at once.
     pub fn open_exchange(
         &mut self,
         id: u64,
-        opening: &Opening,
+        opening: &AuthStart,
         kept_bytes: usize,
         now: Mono,
     ) -> Result<Vec<u8>, Denied> {
@@ -96,20 +95,20 @@ impl Gate {
         if !self.has_room(bytes) {
             return Err(Denied::Busy);
         }
-        let open = Open { user: user.into(), exchange, address: opening.address, bytes, since: now };
+        let open = OpenExchange { user: user.into(), exchange, address: opening.address, bytes, since: now };
         self.exchanges.put(id, open);
         Ok(challenge)
     }
 
-    /// The client has answered: who it is, and what proves to it that the server knows its password too.
-    /// `None`: it was not asked.
+    /// Checks the client's response. Returns its identity and the server's final message; `None` if it was
+    /// not challenged.
     pub fn close_exchange(
         &mut self,
         id: u64,
         message: &[u8],
         now: Mono,
     ) -> Option<Result<(Identity, Vec<u8>), Denied>> {
-        let Open { user, exchange, address, .. } = self.exchanges.take(id)?;
+        let OpenExchange { user, exchange, address, .. } = self.exchanges.take(id)?;
         let verifier = exchange.verifier().clone();
         let closed = exchange.close(message);
         // The password may have changed since the challenge.
@@ -129,7 +128,7 @@ impl Gate {
         })
     }
 
-    /// Since when the client has been thinking about its challenge; `None`: it has none.
+    /// When the client was challenged; `None` if it has no open challenge.
     #[must_use]
     pub fn challenged_since(&self, id: u64) -> Option<Mono> {
         self.exchanges.open.get(&id).map(|open| open.since)
@@ -180,8 +179,8 @@ mod tests {
         Gate::new(policy(&lines), &[0; 32])
     }
 
-    fn opening(user: &str) -> Opening {
-        Opening {
+    fn opening(user: &str) -> AuthStart {
+        AuthStart {
             method: scram::METHOD.into(),
             message: format!("n,,n={user},r=abc").into_bytes().into(),
             user: None,
@@ -236,7 +235,7 @@ mod tests {
     #[test]
     fn other_methods_and_files_without_scram_are_not_offered() {
         let mut gate = gate();
-        let other = Opening { method: "SCRAM-SHA-1".into(), ..opening("ann") };
+        let other = AuthStart { method: "SCRAM-SHA-1".into(), ..opening("ann") };
         assert_eq!(gate.open_exchange(1, &other, 0, Mono(0)), Err(Denied::Method));
         let hash = Stored::create(b"right", &[3; SALT_BYTES]);
         for policy in [policy(&format!("ann:{hash}\n")), Policy::default()] {
@@ -248,7 +247,7 @@ mod tests {
     #[test]
     fn somebody_else_than_the_user_of_the_certificate_or_connection_is_refused() {
         let mut gate = gate();
-        let opening = |user: &str| Opening { user: Some(user.into()), ..opening("ann") };
+        let opening = |user: &str| AuthStart { user: Some(user.into()), ..opening("ann") };
         assert_eq!(gate.open_exchange(1, &opening("bob"), 0, Mono(0)), Err(Denied::OtherUser));
         assert!(gate.open_exchange(1, &opening("ann"), 0, Mono(0)).is_ok());
     }

@@ -1,15 +1,12 @@
-//! Who a client is and what it may do: users and their passwords, tokens, rules about topics, and the
-//! decisions on them.
+//! Authentication and authorization: users, passwords, tokens and ACLs.
 //!
-//! Everything here is pure: files come as text, the time as an argument. [`Gate`] decides logins, [`RuleSet`]
-//! holds the rules of a file, and [`Rights`] are those of them that apply to one client; the broker and
-//! `tidegate acl explain` ask the same [`Rights`], so they cannot differ.
+//! Nothing here does IO: files come as text, and the time as an argument. [`Gate`] decides logins.
+//! [`RuleSet`] holds an ACL file, and [`Rights`] the rules that apply to one client. The broker and
+//! `tidegate acl explain` use the same [`Rights`], so they cannot disagree.
 //!
-//! Invariants: a decision depends on the rules, the client and the question alone; no name that a client
-//! chooses widens what a rule allows; an unknown user costs as much time as a wrong password. Bounds:
-//! [`rules::RULES_MAX`], [`users::USERS_MAX`], [`logins::WAITING_MAX`], [`logins::VERIFIED_MAX`],
-//! [`scram::MESSAGE_BYTES_MAX`], [`limiter::ADDRESSES_MAX`], [`password::HASH_MEMORY_BYTES_MAX`] for the
-//! hashes that are computed at a time.
+//! Invariants: a decision depends only on the rules, the client and the query; no name that a client chooses
+//! widens a rule; an unknown user takes as long as a wrong password. Each module names its bounds;
+//! [`password::HASH_MEMORY_BYTES_MAX`] bounds the memory of a hash.
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod edit;
@@ -48,7 +45,7 @@ pub fn fill_in_names(topic: &str, user: Option<&str>, client: &str) -> Option<St
     pattern::fill_in(topic, &pattern::Names { user, client }).ok().map(Into::into)
 }
 
-/// What a client presents when it connects, in words that belong to no protocol.
+/// The credentials of a connecting client, for any protocol.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Login {
     /// The user name it claims.
@@ -57,34 +54,34 @@ pub struct Login {
     pub password: Option<Box<[u8]>>,
     /// The name in the certificate that the transport has verified.
     pub certificate_user: Option<Arc<str>>,
-    /// Where it comes from: peers with the same key share the bound on wrong passwords.
+    /// Peers with the same key share the limit on failed logins.
     pub address: AddressKey,
-    /// Its listener lets clients in that present nothing.
+    /// Its listener allows anonymous clients.
     pub anonymous_allowed: bool,
 }
 
-/// What a client presents that asks for an extended authentication.
+/// The first message of an extended authentication.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Opening {
+pub struct AuthStart {
     /// The method's name.
     pub method: Box<str>,
     /// Its first message.
     pub message: Box<[u8]>,
     /// Who it must prove to be: the name of its certificate, or the user of the connection if it proves it
-    /// anew.
+    /// again.
     pub user: Option<Arc<str>>,
-    /// Where it comes from.
+    /// Peers with the same key share the limit on failed logins.
     pub address: AddressKey,
 }
 
-/// An address as far as counting goes. `None`: the peer is on this machine and not counted.
+/// An address for rate limiting. `None`: a local peer, which is not limited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct AddressKey(pub Option<u128>);
 
-/// How a client proved who it is.
+/// How a client authenticated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Method {
-    /// Not at all.
+    /// Without credentials.
     #[default]
     Anonymous,
     /// By a password of the password file.
@@ -93,33 +90,33 @@ pub enum Method {
     Certificate,
     /// By a token.
     Token,
-    /// By a proof that it knows a password, without sending it.
+    /// By SCRAM.
     Scram,
 }
 
-/// Who a client is, once it has proved it.
+/// An authenticated client.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Identity {
     /// Its name; `None`: anonymous.
     pub user: Option<Arc<str>>,
-    /// How it was proved.
+    /// How it authenticated.
     pub method: Method,
-    /// Rules of its own, from a token.
+    /// ACL rules from its token.
     pub rules: Option<Arc<RuleSet>>,
-    /// Seconds from now on for which it lasts.
+    /// Seconds until the login expires.
     pub lasts_secs: Option<u64>,
 }
 
-/// Why a login is refused. What the client is told of it is less.
+/// Why a login is denied. The client is told less.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Denied {
-    /// It presented nothing, and its listener asks for something.
+    /// No credentials, and the listener requires some.
     #[error("no user name or token, and its listener does not take anonymous clients")]
     Anonymous,
     /// The user is unknown or the password is wrong.
     #[error("unknown user or wrong password")]
     Credentials,
-    /// The token is not good.
+    /// The token is invalid.
     #[error("token: {0}")]
     Token(token::BadToken),
     /// The extended authentication that it asks for is not offered.

@@ -1,6 +1,6 @@
-//! How many wrong passwords an address may send.
+//! Limits the rate of failed logins for each address.
 //!
-//! Bound: [`ADDRESSES_MAX`]; beyond it the address that has failed least lately is forgotten.
+//! Bound: [`ADDRESSES_MAX`]; beyond it the address with the oldest failure is evicted.
 
 use hashbrown::HashMap;
 use tidegate_model::time::Mono;
@@ -12,7 +12,7 @@ pub const ADDRESSES_MAX: usize = 4096;
 
 const MINUTE_MILLIS: u64 = 60_000;
 
-/// Failures of one address: so many were not yet made up for by time at that moment.
+/// The leaky bucket of one address.
 #[derive(Clone, Copy, Debug)]
 struct Failures {
     /// In thousandths of a failure.
@@ -64,7 +64,7 @@ impl Limiter {
         failures.weight.saturating_sub(regained)
     }
 
-    /// Forgets all whose failures are made up for, or else the one that failed longest ago.
+    /// Evicts all empty buckets, or else the one with the oldest failure.
     fn forget(&mut self, now: Mono) {
         let mut failures = std::mem::take(&mut self.failures);
         failures.retain(|_, entry| self.weight(entry, now) > 0);

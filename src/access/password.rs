@@ -1,7 +1,7 @@
 //! Passwords as they are stored: argon2id, and what Mosquitto writes.
 //!
 //! ```text
-//! $argon2id$v=19$m=7168,t=5,p=1$<salt>$<hash>   PHC string, unpadded base64; argon2i and argon2d are read too
+//! $argon2id$v=19$m=7168,t=5,p=1$<salt>$<hash>   PHC string, unpadded base64; also argon2i, argon2d
 //! $scram-sha-256$i=10000$<salt>$<key>$<key>    see [`scram`](crate::scram)
 //! $7$<iterations>$<salt>$<hash>                 Mosquitto 2: PBKDF2 with HMAC-SHA512, base64
 //! $6$<salt>$<hash>                              Mosquitto 1: SHA-512 of password and salt, base64
@@ -38,7 +38,7 @@ const HASH_BYTES: usize = 32;
 /// Bytes of what Mosquitto's hashes make.
 const SHA512_BYTES: usize = 64;
 
-/// A stored password.
+/// A password hash.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Stored(Kind);
 
@@ -50,13 +50,13 @@ enum Kind {
     Scram(Box<Verifier>),
 }
 
-/// What hashes are computed in. One that is kept from one hash to the next grows to the largest and no
-/// further: large blocks that come and go would leave holes.
+/// Working memory for argon2. It is reused between hashes, because allocating large blocks again and again
+/// fragments the heap.
 #[derive(Default)]
 pub struct HashMemory(Vec<Block>);
 
 impl HashMemory {
-    /// Gives it back if it is more than so many bytes.
+    /// Frees the memory if it exceeds `bytes_max`.
     pub fn keep(&mut self, bytes_max: usize) {
         if size_of_val(&*self.0) > bytes_max {
             self.0 = Vec::new();
@@ -73,7 +73,7 @@ impl HashMemory {
     }
 }
 
-/// Neither hash nor salt.
+/// Shows neither hash nor salt.
 impl fmt::Debug for Stored {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self.0 {
@@ -118,7 +118,7 @@ impl Stored {
         Ok(stored)
     }
 
-    /// What proofs of this password are checked against, if it was stored for that.
+    /// The SCRAM verifier, if this is one.
     #[must_use]
     pub fn scram(&self) -> Option<&Verifier> {
         match &self.0 {
@@ -208,7 +208,6 @@ fn argon2_of<'a>(algorithm: Algorithm, mut parts: impl Iterator<Item = &'a str>)
     whole.then(|| Kind::Argon2 { algorithm, version, cost, salt: salt.into(), hash: hash.into() })
 }
 
-/// Decoded.
 type SaltAndHash = (Box<[u8]>, Box<[u8]>);
 
 fn pbkdf2_of<'a>(mut parts: impl Iterator<Item = &'a str>) -> Option<Kind> {
@@ -280,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_is_damaged_or_too_dear_is_refused_with_a_remedy() {
+    fn a_damaged_or_too_costly_hash_is_refused_with_a_remedy() {
         for (line, said) in [
             ("secret", "is not hashed"),
             ("", "damaged"),

@@ -1,7 +1,7 @@
-//! Who of the users may open the web UI, and what each may do there.
+//! The roles of users in the web UI.
 //!
-//! The configuration names users, and groups of the access rules. Passwords are those of the password file.
-//! All of it may change with a reload, so a [`Operators`] is asked anew for each request.
+//! The configuration names users and ACL groups; passwords are those of the password file. A reload may
+//! change all of them, so [`Operators`] is consulted for each request.
 
 use std::sync::Arc;
 
@@ -11,16 +11,16 @@ use crate::error::EmptyMember;
 use crate::password::Stored;
 use crate::{RuleSet, Users};
 
-/// What the name of a group stands behind.
+/// The prefix of a group's name.
 const GROUP: &str = "group ";
 
-/// What somebody may do there.
+/// A role in the web UI.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
-    /// See everything but what messages say.
+    /// May see everything but the content of messages.
     Viewer,
-    /// Look into messages, and act.
+    /// May also read messages, and act.
     Operator,
 }
 
@@ -48,12 +48,12 @@ impl Member {
     }
 }
 
-/// Who may open the page.
+/// The users of the web UI.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Roles {
     /// They may look into messages and act.
     pub operators: Vec<Member>,
-    /// They may see everything but what messages say.
+    /// They may see everything but the content of messages.
     pub viewers: Vec<Member>,
 }
 
@@ -73,7 +73,7 @@ pub struct Operators {
     pub users: Option<Arc<Users>>,
     /// Where groups are defined.
     pub rules: Option<Arc<RuleSet>>,
-    /// Where passwords stand; `None`: nobody has one.
+    /// The path of the password file, if there is one.
     pub password_file: Option<Arc<str>>,
 }
 
@@ -101,13 +101,13 @@ impl Operators {
         self.users.as_ref()?.find(user)
     }
 
-    /// Somebody may log in with a password.
+    /// Whether any user can log in with a password.
     #[must_use]
     pub fn takes_passwords(&self) -> bool {
         self.users.is_some() && self.roles.all().next().is_some()
     }
 
-    /// Names of the configuration that stand for nobody: a sentence for each.
+    /// Warnings about configured users and groups that do not exist.
     #[must_use]
     pub fn unknown(&self) -> Vec<String> {
         let sentence = |(key, member): (&str, &Member)| match member {

@@ -2,7 +2,7 @@
 //! it.
 //!
 //! ```text
-//! $scram-sha-256$i=10000$<salt>$<stored key>$<server key>   base64; the names are those of RFC 5802, section 3
+//! $scram-sha-256$i=10000$<salt>$<stored key>$<server key>   base64; names as in RFC 5802, section 3
 //! ```
 //!
 //! Call order: [`ClientFirst::parse`], [`Exchange::open`] with the [`Verifier`] of the user, or one of
@@ -34,7 +34,7 @@ pub const SALT_BYTES: usize = 16;
 /// Bytes of the salt that a stored line may have.
 const SALT_BYTES_MAX: usize = 64;
 /// Bytes of the nonce's part that is the server's, before they are written as text.
-pub const NONCE_BYTES: usize = 18;
+pub(crate) const NONCE_BYTES: usize = 18;
 
 const HASH_BYTES: usize = digest::SHA256_OUTPUT_LEN;
 
@@ -72,7 +72,7 @@ pub struct Verifier {
     server_key: Hash,
 }
 
-/// None of the keys.
+/// Shows no key.
 impl fmt::Debug for Verifier {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Verifier(i={})", self.iterations)
@@ -129,7 +129,7 @@ impl Verifier {
         hash(&client_key).ct_eq(&self.stored_key).into()
     }
 
-    /// Of the hash.
+    /// The iterations of PBKDF2.
     #[must_use]
     pub fn iterations(&self) -> NonZeroU32 {
         self.iterations

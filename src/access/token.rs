@@ -24,10 +24,10 @@ pub const TOKEN_RULES_MAX: usize = 256;
 pub const SECRET_BYTES_MIN: usize = 32;
 /// Seconds by which the issuer's clock may be ahead of ours.
 const SKEW_SECS: u64 = 60;
-/// Before this time (January 2025) no gateway runs this: its clock was not set since it was switched on.
+/// January 2025. An earlier time means that the clock is not set.
 const CLOCK_SECS_MIN: u64 = 1_735_689_600;
 
-/// Why a token is not good.
+/// Why a token is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadToken {
     /// Not three parts of base64 with JSON inside.
@@ -78,11 +78,11 @@ pub struct TokenKeys {
     validation: Validation,
     user_claim: Box<str>,
     acl_claim: Option<Box<str>>,
-    /// Of everything that it was made from.
+    /// A hash of its configuration.
     fingerprint: Box<[u8]>,
 }
 
-/// Made from the same.
+/// Equal if made from the same configuration.
 impl PartialEq for TokenKeys {
     fn eq(&self, other: &Self) -> bool {
         self.fingerprint == other.fingerprint
@@ -151,10 +151,10 @@ impl TokenKeys {
         })
     }
 
-    /// Who holds the token at `now_secs`, in seconds since 1970 of the system's clock.
+    /// Verifies a token at `now_secs` since 1970, and returns its identity.
     ///
     /// # Errors
-    /// Why it is not good.
+    /// If the token is invalid.
     pub fn check(&self, token: &[u8], now_secs: u64) -> Result<Identity, BadToken> {
         if now_secs < CLOCK_SECS_MIN {
             return Err(BadToken::ClockNotSet);
@@ -190,7 +190,7 @@ impl TokenKeys {
 
 /// Whether a password has the shape of a token.
 #[must_use]
-pub fn looks_like_one(password: &[u8]) -> bool {
+pub(crate) fn looks_like_one(password: &[u8]) -> bool {
     // A JSON object's beginning in base64.
     password.starts_with(b"ey") && password.iter().filter(|byte| **byte == b'.').count() == 2
 }
@@ -258,7 +258,7 @@ fn rules(user: &str, claim: &Value) -> Option<RuleSet> {
     RuleSet::parse(&format!("token of {user}"), &lines.join("\n"), false).ok()
 }
 
-/// The same library as for TLS does the arithmetic.
+/// Cryptography by ring, as for TLS.
 static PROVIDER: CryptoProvider = CryptoProvider {
     signer_factory: |_, _| Err(ErrorKind::InvalidAlgorithm.into()),
     verifier_factory: |algorithm, key| {
@@ -443,7 +443,7 @@ Md2om3joO+P3FvyRpd3Fp4mhSsCefsDzNRWX0hvoVXUDI9iv7m9u7Nc9Eg==
     }
 
     #[test]
-    fn a_key_that_is_none_is_refused_in_words() {
+    fn an_invalid_key_is_refused_with_a_reason() {
         let said = |algorithm, key: &str| {
             TokenKeys::new(algorithm, key.as_bytes(), &terms()).unwrap_err().to_string()
         };

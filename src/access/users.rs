@@ -1,12 +1,9 @@
-//! The password file: one `USER:HASH` a line, empty lines and lines that begin with `#` aside.
+//! The password file: one `USER:HASH` for each line. Empty lines and lines that begin with `#` are ignored.
 //!
-//! A line `$decoy$SECRET` may stand among them. From it the salts are made that a client gets which asks for
-//! SCRAM in the name of somebody who is not there: they must stay the same from one day to the next, as those
-//! of users do.
+//! An optional line `$decoy$SECRET` seeds the SCRAM salts of unknown users, which must be as stable as real
+//! ones. A user with [`NO_PASSWORD`] in place of a hash cannot log in.
 //!
-//! A user with [`NO_PASSWORD`] in place of a hash cannot log in, as if the line were not there.
-//!
-//! Bounds: [`USERS_MAX`].
+//! Bound: [`USERS_MAX`].
 
 use std::num::NonZeroU32;
 
@@ -27,7 +24,7 @@ pub const USER_BYTES_MAX: usize = 1024;
 pub const DECOY_PREFIX: &str = "$decoy$";
 /// Stands in place of the hash of somebody who has none.
 pub const NO_PASSWORD: &str = "!";
-/// Bytes of that secret.
+/// Bytes of the decoy secret.
 pub const DECOY_BYTES: usize = 32;
 
 /// All users of a file.
@@ -68,8 +65,8 @@ impl Users {
         (users, wrong)
     }
 
-    /// Takes up what the web UI has written: what its lines say of a user wins, and a line that is no good
-    /// shuts its user out. Says what is wrong.
+    /// Applies the web UI's file: its lines take precedence, and an invalid line disables its user. Returns
+    /// the invalid lines.
     pub fn overrule(&mut self, text: &str) -> Vec<LineError> {
         let mut wrong = Vec::new();
         for (line, text) in lines(text) {
@@ -128,7 +125,7 @@ impl Users {
     /// The iterations that most users with SCRAM have: what somebody who is not there seems to have. `None`:
     /// nobody has SCRAM.
     #[must_use]
-    pub fn scram_iterations(&self) -> Option<NonZeroU32> {
+    pub(crate) fn scram_iterations(&self) -> Option<NonZeroU32> {
         self.scram.iter().max_by_key(|(iterations, users)| (**users, **iterations)).map(|(most, _)| *most)
     }
 
@@ -152,8 +149,8 @@ impl Users {
         self.stored.get(user)
     }
 
-    /// What the password of an unknown user is checked against, in vain, so that it takes as long as a known
-    /// one.
+    /// The hash that an unknown user's password is checked against, so that it takes as long as for a known
+    /// user.
     #[must_use]
     pub fn decoy(&self) -> Option<&Stored> {
         self.decoy.as_ref()
@@ -183,19 +180,19 @@ impl Users {
         (gone, scram)
     }
 
-    /// How many there are.
+    /// The number of users.
     #[must_use]
     pub fn len(&self) -> usize {
         self.stored.len()
     }
 
-    /// Some stood in the file itself. Those that [`overrule`](Self::overrule) has brought do not count.
+    /// Whether the configured file has users, apart from those of [`overrule`](Self::overrule).
     #[must_use]
     pub fn has_own(&self) -> bool {
         self.has_own
     }
 
-    /// There are none.
+    /// Whether there is no user.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.stored.is_empty()
@@ -276,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_page_has_written_wins_over_the_file() {
+    fn the_file_of_the_web_ui_takes_precedence() {
         let hash = |password: &[u8]| Stored::create(password, &[1; SALT_BYTES]);
         let scram = Verifier::create(b"x", &[1; SALT_BYTES], NonZeroU32::new(4096).unwrap());
         let old = hash(b"old");

@@ -1,5 +1,5 @@
-//! Certificates and keys in files: read as people save them, and what is wrong with them in words, with the
-//! command that makes good ones.
+//! Loads certificates, keys and revocation lists from PEM files. Errors and warnings include the command that
+//! fixes them.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -22,7 +22,7 @@ use crate::validity::Validity;
 
 /// Size of a file with certificates, in bytes.
 const FILE_BYTES_MAX: u64 = 16 << 20;
-/// Makes a certificate that everybody accepts, signed by an authority of one's own.
+/// The command that makes a version 3 certificate, signed by one's own CA.
 const SIGN: &str = "openssl req -new -key KEYFILE -subj /CN=HOSTNAME -addext subjectAltName=DNS:HOSTNAME | openssl x509 -req -CA \
                     ca.crt -CAkey ca.key -CAcreateserial -days 825 -copy_extensions copy -out CERTFILE";
 
@@ -124,17 +124,16 @@ pub fn identity(cert_file: &Path, key_file: &Path) -> Result<CertifiedKey, Certi
     Ok(CertifiedKey::new(chain, signing))
 }
 
-/// What is wrong with the text of a certificate that a server shows, as far as it can be seen without
-/// anything else.
+/// As [`doubts`], for a certificate in PEM form.
 #[must_use]
-pub fn text_doubts(text: &str, is_servers: bool) -> Vec<String> {
+pub fn pem_warnings(text: &str, is_servers: bool) -> Vec<String> {
     match CertificateDer::from_pem_slice(text.as_bytes()) {
         Ok(der) => doubts(&der, is_servers),
         Err(error) => vec![diagnose(error, "certificate", text).to_string()],
     }
 }
 
-/// What is doubtful about a certificate: a sentence for each. `is_servers`: a server shows it.
+/// Warnings about a certificate. `is_servers`: a server presents it.
 #[must_use]
 pub fn doubts(der: &CertificateDer<'_>, is_servers: bool) -> Vec<String> {
     let Ok((_, certificate)) = X509Certificate::from_der(der) else { return vec!["is damaged".into()] };
@@ -149,13 +148,13 @@ pub fn doubts(der: &CertificateDer<'_>, is_servers: bool) -> Vec<String> {
             "the certificate has a common name only, and new clients look for a subjectAltName; make one that has it: {SIGN}"
         ));
     }
-    found.extend(date_doubt(&certificate));
+    found.extend(validity_warning(&certificate));
     found
 }
 
-/// Whether a certificate is out of date, or not valid yet, or will soon be out of date.
+/// A warning if the certificate has expired, expires soon, or is not valid yet.
 #[must_use]
-pub fn date_doubt(certificate: &X509Certificate<'_>) -> Option<String> {
+pub fn validity_warning(certificate: &X509Certificate<'_>) -> Option<String> {
     let now = ASN1Time::now();
     let validity = certificate.validity();
     let subject = certificate.subject();
@@ -345,17 +344,17 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_of_version_1_is_shown_to_clients_and_doubted_with_the_command_that_makes_a_better_one() {
+    fn a_certificate_of_version_1_is_used_with_a_warning_and_a_remedy() {
         Files::new(OLD.as_bytes(), OLD_KEY.as_bytes()).load().unwrap();
-        let doubts = text_doubts(OLD, true);
+        let doubts = pem_warnings(OLD, true);
         assert!(doubts[0].contains("X.509 version 1") && doubts[0].contains("openssl req"), "{doubts:?}");
         let (other, _) = pair(|_| {});
         assert!(Files::new(other.as_bytes(), OLD_KEY.as_bytes()).complaint().contains("another certificate"));
     }
 
     #[test]
-    fn names_and_dates_are_looked_at() {
-        let doubts = |change: fn(&mut CertificateParams)| text_doubts(&pair(change).0, true).join(" ");
+    fn names_and_dates_are_checked() {
+        let doubts = |change: fn(&mut CertificateParams)| pem_warnings(&pair(change).0, true).join(" ");
         assert_eq!(doubts(|_| {}), "");
         assert!(doubts(|params| params.subject_alt_names.clear()).contains("common name only"));
         assert!(doubts(|params| params.not_after = date_time_ymd(2020, 1, 1)).contains("has expired"));

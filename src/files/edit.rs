@@ -1,5 +1,4 @@
-//! Changes a small text file as a whole: whoever reads it sees the old text or the new one, after a power cut
-//! too.
+//! Replaces a small text file atomically and durably.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -13,11 +12,11 @@ use crate::text;
 /// For the process's own user alone.
 const MODE: u32 = 0o600;
 
-/// Puts what `change` makes of the text into its place; a file that is not there counts as empty. Others who
-/// change a file in this folder in the same way wait meanwhile.
+/// Replaces the file's text by what `change` returns; a missing file counts as empty. The folder is locked
+/// meanwhile.
 ///
 /// # Errors
-/// When the file is longer than `bytes_max`, is no text, or cannot be written. Then it is as it was.
+/// If the file is longer than `bytes_max`, is no text, or cannot be written. It is then unchanged.
 pub fn edit(path: &Path, bytes_max: u64, change: impl FnOnce(&str) -> String) -> io::Result<()> {
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let folder = File::open(folder)?;
@@ -32,7 +31,7 @@ pub fn edit(path: &Path, bytes_max: u64, change: impl FnOnce(&str) -> String) ->
     written.and_then(|()| folder.sync_all())
 }
 
-/// The text of a file, as people save it; the empty one if there is none.
+/// The decoded text of a file; empty if the file is missing.
 ///
 /// # Errors
 /// As [`edit`].

@@ -1,7 +1,6 @@
-//! Files as people save them: texts in any encoding, certificates and keys, and what keeps the gateway from
-//! reading or writing them.
+//! What the gateway reads from the machine: text files, certificates, permissions, mounts and the date.
 //!
-//! Every fault is a sentence that names the file and the remedy.
+//! Every error names the problem and the remedy. All calls block.
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod certificates;

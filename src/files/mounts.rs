@@ -1,7 +1,7 @@
-//! Disks that are to be mounted, and are not there yet: a USB disk that comes late, or not at all.
+//! Detects disks that are in `/etc/fstab` but not mounted, such as a USB disk that comes late.
 //!
-//! Where a store would be made in the folder that such a disk will hide, what is acknowledged until then
-//! would be hidden with it.
+//! A store created below the mount point would be hidden by the disk later, with all that it has
+//! acknowledged.
 
 use std::ffi::OsString;
 use std::fs;
@@ -11,14 +11,14 @@ use std::path::{Path, PathBuf};
 /// A disk that is to be mounted, and is not.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MissingDisk {
-    /// Where.
+    /// The mount point.
     pub point: PathBuf,
     /// Something is stored there meanwhile, which the disk will hide.
     pub is_used: bool,
 }
 
 impl MissingDisk {
-    /// The one that is to hold this folder, which need not exist yet.
+    /// The missing disk for this folder, which need not exist yet.
     #[must_use]
     pub fn of(folder: &Path) -> Option<Self> {
         let folder = std::path::absolute(folder).ok()?;
@@ -30,7 +30,7 @@ impl MissingDisk {
     }
 }
 
-/// There is more in the mount point than the way to the folder. One that waits for its disk is empty.
+/// Whether the mount point holds more than the path to the folder.
 fn is_used(point: &Path, folder: &Path) -> bool {
     let way = folder.strip_prefix(point).unwrap_or(Path::new(""));
     let mut place = point.to_owned();
@@ -59,12 +59,11 @@ fn missing_in(wanted: &str, mounted: &str, folder: &Path) -> Option<PathBuf> {
 #[derive(Debug)]
 struct Mount<'a> {
     id: &'a str,
-    /// The one that it lies on.
+    /// The id of the parent mount.
     parent: &'a str,
     device: &'a str,
-    /// What of the device is seen.
+    /// The mounted folder of the device.
     root: PathBuf,
-    /// Where.
     point: PathBuf,
 }
 
@@ -75,7 +74,7 @@ impl<'a> Mount<'a> {
         Some(Self { id, parent, device, root: unescaped(words.next()?), point: unescaped(words.next()?) })
     }
 
-    /// It shows what would be there without it: systemd mounts the folders of a service on themselves.
+    /// Whether this is a bind mount of a folder on itself, as systemd makes for a service.
     fn is_itself(&self, all: &[Self]) -> bool {
         let below = all.iter().find(|mount| mount.id == self.parent && mount.device == self.device);
         below.is_some_and(|below| {

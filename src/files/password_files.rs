@@ -2,17 +2,18 @@
 
 use std::path::{Path, PathBuf};
 
-/// Where passwords stand.
+/// The paths of the password files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PasswordFiles {
     /// `access.password_file`.
     pub configured: PathBuf,
-    /// What the page writes, because the other folder may be closed to the gateway. It wins.
+    /// The file that the web UI writes. It is in the data folder, because the service may not write to
+    /// `/etc`. Its lines take precedence.
     pub own: PathBuf,
 }
 
 impl PasswordFiles {
-    /// The page's own file, if it is there and is another one than the configured.
+    /// The web UI's file, if it exists and is not the configured one.
     #[must_use]
     pub fn second(self) -> Option<PathBuf> {
         (self.own.exists() && !self.are_one()).then_some(self.own)

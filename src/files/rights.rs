@@ -31,7 +31,7 @@ pub fn user_name(id: u32) -> String {
 
 /// The name of a group, or the number of one without a name.
 #[must_use]
-pub fn group_name(id: u32) -> String {
+pub(crate) fn group_name(id: u32) -> String {
     name_in("/etc/group", id)
 }
 
@@ -56,7 +56,7 @@ fn missing_folder(path: &Path) -> Option<PathBuf> {
     (!folder.exists()).then(|| folder.to_owned())
 }
 
-/// Whose the file or folder is that keeps this user out, and the command that lets it in.
+/// Describes the owner and mode that deny access, and the command that grants it.
 #[must_use]
 pub fn remedy(path: &Path, to_write: bool) -> String {
     let (user, group) = (user_name(geteuid().as_raw()), group_name(getegid().as_raw()));
@@ -105,13 +105,13 @@ pub fn cannot_listen(error: &Error, addr: SocketAddr) -> String {
     }
 }
 
-/// What is told of a Unix socket without a folder.
+/// The message for a Unix socket whose folder is missing.
 #[must_use]
 pub fn no_folder(path: &Path) -> String {
     format!("there is no folder {} yet", path.parent().unwrap_or(path).display())
 }
 
-/// What else than a socket has the path of one.
+/// A message if the path exists and is not a socket.
 #[must_use]
 pub fn not_a_socket(path: &Path) -> Option<&'static str> {
     let meta = fs::symlink_metadata(path).ok()?;

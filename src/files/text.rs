@@ -1,8 +1,7 @@
-//! Text files as people save them: with a byte-order mark, in UTF-16, with the line ends of another system.
+//! Decodes text files: UTF-8 and UTF-16, with or without a byte-order mark, and any line ending.
 //!
-//! What the bytes say without doubt is decoded. Old code pages cannot be told apart, so they are refused with
-//! the command that converts them. Characters that look like others, such as a non-breaking blank, are named,
-//! because nobody sees them.
+//! Legacy code pages cannot be detected reliably, so they are refused with the command that converts them.
+//! Confusable and invisible characters, such as a non-breaking space, are named in error messages.
 
 use std::fmt;
 
@@ -46,7 +45,9 @@ pub fn decode(bytes: &[u8]) -> Result<String, Unreadable> {
         };
         let text = String::from_utf16(&units.chunks(2).map(unit).collect::<Vec<_>>());
         return match text {
-            Ok(text) if units.len().is_multiple_of(2) && !text.contains('\0') => Ok(lines_of_today(text)),
+            Ok(text) if units.len().is_multiple_of(2) && !text.contains('\0') => {
+                Ok(normalize_line_ends(text))
+            }
             _ => Err(whole(format!("looks like UTF-16 and is damaged, or it is UTF-32; {REMEDY}"))),
         };
     }
@@ -57,7 +58,7 @@ pub fn decode(bytes: &[u8]) -> Result<String, Unreadable> {
                 line: line_of(&bytes[..at]),
                 what: "holds a zero byte, so this is no text, or a damaged one".into(),
             }),
-            None => Ok(lines_of_today(text.to_owned())),
+            None => Ok(normalize_line_ends(text.to_owned())),
         },
         Err(error) => Err(code_page(bytes, error.valid_up_to())),
     }
@@ -82,7 +83,7 @@ fn utf16(bytes: &[u8]) -> Option<(&[u8], bool)> {
 }
 
 /// Old systems end lines with a carriage return alone.
-fn lines_of_today(text: String) -> String {
+fn normalize_line_ends(text: String) -> String {
     if text.contains('\r') && !text.contains('\n') { text.replace('\r', "\n") } else { text }
 }
 

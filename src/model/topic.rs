@@ -22,7 +22,7 @@ pub fn is_queue(topic: &str) -> bool {
     topic.as_bytes().first() == Some(&b'$') && topic.as_bytes().starts_with(QUEUE_PREFIX.as_bytes())
 }
 
-/// Prefix of temporary topics: `$temp/<client identifier>/<name>` is heard by that client alone.
+/// Prefix of temporary topics: only its client may subscribe to `$temp/<client identifier>/<name>`.
 pub const TEMP_PREFIX: &str = "$temp/";
 
 /// Whether a client may subscribe to a filter (without `$share/<group>/`): one of temporary topics must be
@@ -67,6 +67,7 @@ pub enum TopicError {
 ///
 /// # Errors
 /// [`TopicError`] says which rule it breaks.
+#[inline]
 pub fn check_name(topic: &str, limits: &Limits) -> Result<(), TopicError> {
     check_length(topic, limits)?;
     // The three forbidden bytes sort before letters, digits and `/`. So the smallest byte clears most topics.
@@ -80,7 +81,7 @@ pub fn check_name(topic: &str, limits: &Limits) -> Result<(), TopicError> {
     check_levels(topic, limits)
 }
 
-/// A topic filter that was checked.
+/// A validated topic filter.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Filter {
     /// The group of a shared subscription.
@@ -107,6 +108,7 @@ impl Filter {
     }
 
     /// The subscription is shared.
+    #[inline]
     #[must_use]
     pub fn is_shared(&self) -> bool {
         self.share.is_some()
@@ -214,6 +216,7 @@ fn is_wild(filter: &str) -> bool {
     filter.starts_with(['+', '#'])
 }
 
+#[inline]
 fn check_length(text: &str, limits: &Limits) -> Result<(), TopicError> {
     if text.is_empty() {
         return Err(TopicError::Empty);
@@ -224,6 +227,7 @@ fn check_length(text: &str, limits: &Limits) -> Result<(), TopicError> {
     Ok(())
 }
 
+#[inline]
 fn check_levels(text: &str, limits: &Limits) -> Result<(), TopicError> {
     let levels_max = usize::from(limits.topic_levels_max);
     // Most topics have fewer bytes than they may have levels.
@@ -277,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn temporary_topics_are_heard_by_their_client_alone() {
+    fn only_their_client_may_subscribe_to_temporary_topics() {
         for (filter, may) in [
             ("a/b", true),
             ("#", true),

@@ -36,12 +36,14 @@ pub fn take_varint(input: &mut &[u8]) -> Option<u64> {
 }
 
 /// Appends the length of `bytes` and `bytes`.
+#[inline]
 pub fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     put_varint(out, bytes.len() as u64);
     out.extend_from_slice(bytes);
 }
 
 /// Takes a length and as many bytes off the front of `input`; `None` when they run past its end.
+#[inline]
 pub fn take_bytes<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
     let n = usize::try_from(take_varint(input)?).ok()?;
     let (bytes, rest) = input.split_at_checked(n)?;

@@ -1,10 +1,8 @@
-//! The frames of WebSocket (RFC 6455) in both directions, of a server and of a client, without a socket.
-//! Pure.
+//! WebSocket framing (RFC 6455) for servers and clients, without IO.
 //!
-//! Payload is handed on as it arrives: frames are never gathered, whatever their length, so a connection
-//! holds no more than the header or the control frame that has begun. Frames and messages mean nothing to the
-//! protocol inside, which is a stream of bytes [MQTT-6.0.0-2]. Extensions, and with them compression, are
-//! never agreed to.
+//! Payload is passed on as it arrives, so a connection buffers only a partial header or control frame,
+//! whatever a frame's length. The protocol inside is a byte stream and ignores frame boundaries
+//! [MQTT-6.0.0-2]. Extensions, such as compression, are never negotiated.
 
 use std::io::Cursor;
 
@@ -16,7 +14,7 @@ const FRAME_HEAD_BYTES_MAX: usize = 14;
 /// Longest payload of a control frame.
 const CONTROL_BYTES_MAX: u64 = 125;
 
-/// All is well: what is closed has said all it wanted.
+/// The close code for a normal closure.
 pub const CLOSE_NORMAL: u16 = 1000;
 const CLOSE_PROTOCOL_ERROR: u16 = 1002;
 const CLOSE_UNSUPPORTED_DATA: u16 = 1003;
@@ -31,17 +29,17 @@ enum Kind {
     Close,
 }
 
-/// What was found in received bytes.
+/// The result of unframing received bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Taken {
     /// Bytes of payload, at the front of the buffer now.
     pub payload: usize,
-    /// The connection is over, because the peer says so or broke the rules: the code to close it with.
+    /// The close code, if the peer has closed the connection or violated the protocol.
     pub end: Option<u16>,
 }
 
-/// The keys that a client masks its frames with (RFC 6455, 5.3). Nobody who writes payload may know them
-/// before; a seed that is a secret is enough for that.
+/// A client's masking keys (RFC 6455, 5.3). They must be unpredictable to the payload's author, for which a
+/// secret seed is enough.
 #[derive(Debug)]
 struct Masks(u64);
 

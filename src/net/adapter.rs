@@ -1,4 +1,4 @@
-//! What every protocol adapter tells the hub.
+//! The interface between the protocol adapters and the hub.
 
 use tidegate_model::api::{ClientCommand, ConnectRequest};
 use tidegate_model::refusals::Cause;
@@ -7,80 +7,60 @@ use tidegate_model::time::{Calendar, Now};
 use crate::outbox::{BufferPool, Outbox};
 use crate::traffic::Traffic;
 
-/// What the front of the input was.
+/// The result of decoding the packet at the front of the input. `used` is the packet's length.
 #[derive(Debug)]
 pub enum Step {
-    /// A packet that the broker must hear of.
-    Command {
-        /// Its length.
-        used: usize,
-        /// What it says.
-        command: ClientCommand,
-    },
-    /// A packet, or a part of what it says, for a branch of the connection; 0 is none.
+    /// A command for the broker.
+    Command { used: usize, command: ClientCommand },
+    /// A command for a branch of the connection.
     Branch {
-        /// Its length.
         used: usize,
-        /// Which one.
+        /// The branch; 0 is the connection itself.
         branch: u32,
-        /// What it says.
         command: ClientCommand,
     },
-    /// The client wants to log in: whoever it is, the request goes on to the broker once that is known.
-    Login {
-        /// The packet's length.
-        used: usize,
-        /// What it presents.
-        credentials: Credentials,
-        /// What it asks for.
-        request: Box<ConnectRequest>,
-    },
-    /// The next message of an extended authentication, or the first one of a new one on an open connection.
+    /// A login. The hub authenticates the client and then passes the request to the broker.
+    Login { used: usize, credentials: Credentials, request: Box<ConnectRequest> },
+    /// A message of an extended authentication.
     Authenticate {
-        /// The packet's length.
         used: usize,
-        /// It begins anew.
+        /// It starts a re-authentication.
         begins: bool,
-        /// What it says.
         message: Box<[u8]>,
     },
-    /// A packet that was answered here.
-    Answered {
-        /// Its length.
-        used: usize,
-    },
-    /// The packet's end has not arrived.
+    /// A packet that the adapter has answered itself.
+    Answered { used: usize },
+    /// The packet is not complete yet.
     Incomplete {
-        /// Bytes that are needed.
+        /// The length that the input must reach.
         need: usize,
     },
-    /// It has to wait until the broker has answered something earlier.
+    /// The packet must wait for the broker's reply to an earlier one.
     Blocked,
-    /// The conversation is over: the peer misbehaved or was refused.
+    /// The connection must end: the peer has violated the protocol or was refused.
     End,
 }
 
-/// What a client presents to prove who it is.
+/// A client's credentials.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Credentials {
     /// The user name.
     pub user: Option<Box<str>>,
     /// The password, or a token.
     pub password: Option<Box<[u8]>>,
-    /// It asks for an extended authentication: the method and its first message.
+    /// The method and the first message of an extended authentication.
     pub extended: Option<(Box<str>, Box<[u8]>)>,
 }
 
-/// What is wrong with what a client does, for people.
+/// A client's mistake, for the log of rejections.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Misbehavior {
-    /// In one word.
     pub cause: Cause,
-    /// What fits into the cause's sentence.
+    /// The `{detail}` of the cause's message.
     pub detail: String,
 }
 
-/// What an event is written with.
+/// The context for encoding an event.
 pub(crate) struct Writer<'a> {
     pub(crate) now: Now,
     pub(crate) calendar: &'a Calendar,
@@ -89,14 +69,13 @@ pub(crate) struct Writer<'a> {
     pub(crate) traffic: &'a mut Traffic,
 }
 
-/// How an event was put into the outbox.
+/// The result of encoding an event.
 #[derive(Debug)]
 pub enum Encoded {
-    /// As it should be.
+    /// It is in the outbox.
     Done,
-    /// Not at all: the client does not take packets of this size. The delivery counts as done
-    /// [MQTT-3.1.2-25].
+    /// It exceeds the client's Maximum Packet Size, and the delivery counts as done [MQTT-3.1.2-25].
     TooLarge(Option<ClientCommand>),
-    /// The version has no word for it: the connection must end.
+    /// The connection must end, for example because the protocol version cannot express the event.
     Unspeakable,
 }

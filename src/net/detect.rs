@@ -1,4 +1,4 @@
-//! What a peer speaks, by its first bytes: most who break the rules in their first packet have the wrong
+//! Detects a peer's protocol from its first bytes. Most peers whose first packet is invalid have the wrong
 //! port.
 
 use tidegate_model::api::protocol::Protocol;
@@ -24,7 +24,7 @@ pub enum DetectedProtocol {
 }
 
 impl DetectedProtocol {
-    /// `None`: nothing that is known.
+    /// `None` if the bytes begin no known protocol.
     #[must_use]
     pub fn of(bytes: &[u8]) -> Option<Self> {
         let begins = |start: &[u8]| bytes.starts_with(start);
@@ -41,7 +41,7 @@ impl DetectedProtocol {
         }
     }
 
-    /// For a sentence.
+    /// Its name in messages.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -54,10 +54,9 @@ impl DetectedProtocol {
     }
 }
 
-/// Why somebody that sends these bytes first has the wrong port, if that is so, on a port for `wanted`
-/// without TLS.
+/// The rejection for a peer whose first bytes show another protocol than `wanted`, on a port without TLS.
 #[must_use]
-pub fn wrong_port(bytes: &[u8], wanted: Protocol) -> Option<(Cause, String)> {
+pub(crate) fn wrong_port(bytes: &[u8], wanted: Protocol) -> Option<(Cause, String)> {
     let spoken = DetectedProtocol::of(bytes)?;
     match (spoken, wanted) {
         (DetectedProtocol::Tls, _) => Some((Cause::TlsOnPlain, String::new())),

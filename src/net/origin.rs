@@ -14,6 +14,15 @@ pub enum PeerAddress {
     Local,
 }
 
+impl PeerAddress {
+    pub(crate) fn ip(self) -> Option<core::net::IpAddr> {
+        match self {
+            Self::Ip(address) => Some(address.ip()),
+            Self::Local => None,
+        }
+    }
+}
+
 impl fmt::Display for PeerAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -30,7 +39,7 @@ pub struct Origin {
     pub peer: PeerAddress,
     /// Which of the configured listeners accepted it, counted from 0.
     pub listener: u16,
-    /// Nobody between here and there can listen: TLS, or a Unix socket.
+    /// The transport is confidential: TLS, or a Unix socket.
     pub secure: bool,
     /// The listener wants a line feed after each STOMP frame.
     pub trailing_lf: bool,

@@ -1,8 +1,8 @@
-//! Bytes on their way to one peer.
+//! The output buffer of one connection.
 //!
-//! Small output is copied into one buffer, so that a turn's answers leave in one write; large payloads are
-//! shared, know their place in that buffer, and leave with it in one vectored write. An idle outbox owns no
-//! memory: buffers come from a [`BufferPool`] at the first byte and go back after the flush.
+//! Small output is copied into one buffer, so a turn's replies leave in one write. Large payloads are shared,
+//! with their offsets in that buffer, and leave in the same vectored write. An idle outbox owns no memory:
+//! buffers come from a [`BufferPool`] and go back after the flush.
 
 use std::collections::VecDeque;
 use std::io::IoSlice;

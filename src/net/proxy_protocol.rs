@@ -2,14 +2,14 @@
 //!
 //! Read in exact pieces, so that nothing that follows the header is touched: [`PREFIX_BYTES`] first, and then
 //! as many bytes as [`parse`] asks for. A header that is not exactly as specified ends the connection:
-//! guessing would let strangers through.
+//! guessing would let a peer forge its address.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 /// The shortest header; no header ends earlier.
 pub const PREFIX_BYTES: usize = 15;
 /// The longest header that is taken; what proxies add (TLS details, names) is far shorter.
-pub const HEADER_BYTES_MAX: usize = 4 << 10;
+pub(crate) const HEADER_BYTES_MAX: usize = 4 << 10;
 
 const SIGNATURE: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
 const V2_FIXED_BYTES: usize = 16;

@@ -12,7 +12,7 @@ use rustls::sign::SingleCertAndKey;
 use rustls::{CertRevocationListError, ServerConfig};
 use tidegate_bridge::config::TlsConfig;
 use tidegate_files::certificates::{
-    CertificateError, authorities, certificates, date_doubt, doubts, identity, revoked,
+    CertificateError, authorities, certificates, doubts, identity, revoked, validity_warning,
 };
 use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer;
@@ -58,7 +58,7 @@ pub fn listener_doubts(files: &ListenerTls) -> Vec<String> {
     let mut doubts = doubts(&chain[0], true);
     if let Some(file) = &files.client_ca_file {
         let found = certificates("client_ca_file", file).unwrap_or_default();
-        let dated = found.iter().filter_map(|der| date_doubt(&X509Certificate::from_der(der).ok()?.1));
+        let dated = found.iter().filter_map(|der| validity_warning(&X509Certificate::from_der(der).ok()?.1));
         doubts.extend(dated.map(|doubt| format!("client_ca_file {}: {doubt}", file.display())));
     }
     doubts.into_iter().map(|doubt| format!("cert_file {name}: {doubt}")).collect()
@@ -74,7 +74,7 @@ pub fn link_findings(tls: &TlsConfig) -> Vec<Result<String, CertificateError>> {
             Ok(_) => {
                 let chain = certificates("ca_file", file).unwrap_or_default();
                 let dated =
-                    chain.iter().filter_map(|der| date_doubt(&X509Certificate::from_der(der).ok()?.1));
+                    chain.iter().filter_map(|der| validity_warning(&X509Certificate::from_der(der).ok()?.1));
                 found.extend(dated.map(|doubt| Ok(format!("ca_file {}: {doubt}", file.display()))));
             }
         }

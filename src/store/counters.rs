@@ -1,4 +1,4 @@
-//! What the store has done, for metrics: plain atomics, each written by one thread and read by any.
+//! The store's metrics: atomics that one thread writes and any thread reads.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -57,7 +57,7 @@ counters! {
     packs_written,
     /// Segments removed from the cold tier.
     segments_removed,
-    /// Segments packed anew, because consumers had left holes in them.
+    /// Segments repacked, because consumers had left holes in them.
     segments_packed,
     /// Segments read for pages, whole or in part.
     segments_read,

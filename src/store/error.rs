@@ -1,10 +1,10 @@
-//! Why the store cannot be opened or has stopped.
+//! The store's errors.
 
 use std::path::PathBuf;
 
 use rustix::io::Errno;
 
-/// A failure of the store, in words for a person.
+/// Why the store cannot be opened, has stopped, or refuses a request.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// Another process holds the file's lock.
@@ -21,15 +21,15 @@ pub enum StoreError {
     NewerFormat {
         /// Version in the file.
         found: u32,
-        /// The newest version that this program reads.
+        /// The newest version that this release reads.
         known: u32,
     },
-    /// The system refused an operation on the file.
+    /// A system call on the file failed.
     #[error("the store cannot {what}: {source}")]
     Io {
         /// The operation, as an infinitive.
         what: &'static str,
-        /// The system's answer.
+        /// The system's error.
         source: std::io::Error,
     },
     /// The cold tier refused an operation.
@@ -37,10 +37,10 @@ pub enum StoreError {
     Database {
         /// The operation, as an infinitive.
         what: &'static str,
-        /// Its answer.
+        /// redb's message.
         detail: String,
     },
-    /// The cold tier refuses everything until it is opened again: somebody has met an error there before.
+    /// The cold tier refuses everything after an earlier error, until it is reopened.
     #[error("the store's database cannot {what}: it has met an error before")]
     Interrupted {
         /// The operation, as an infinitive.
@@ -57,7 +57,7 @@ pub enum StoreError {
         /// The bound.
         max: u64,
     },
-    /// An option has a value that the store cannot work with.
+    /// An option or a request is not valid; the message says why.
     #[error("{0}")]
     Options(String),
 }

@@ -1,16 +1,30 @@
-//! The store: one file, two tiers.
+//! The store: one file with two tiers. See [`Store`] for how to drive it, and `DURABILITY.md` for the
+//! contract.
 //!
-//! A write-ahead ring takes every batch with one write and one sync; what the ring holds is also in memory. A
-//! checkpoint moves what has not been settled meanwhile to redb, in the same file, and frees the ring. Queues
-//! may name another file for that, see `backlogs`. What nobody needs after this process waits in a file
-//! without a name, see `scratch`. See [`Store`] for how to drive it, `layout` for the file, `record` for the
-//! ring's format, `segment` for the cold tier's.
+//! A write-ahead ring commits each group of batches with one write and one sync; its content is also in
+//! memory. A checkpoint moves the messages that are still unsettled to redb, in the same file, and frees the
+//! ring. So a message that is consumed quickly is written once.
+//!
+//! | module | owns |
+//! |---|---|
+//! | `media` | the file, its layout and its space |
+//! | `ring` | the write-ahead ring and its records |
+//! | `hot` | the in-memory index of the ring |
+//! | `cold` | the redb tables: segments, packs, filters, rows |
+//! | `state` | what the threads share; the scratch file |
+//! | `repair` | verification, salvage, the record of losses |
+//! | `backlogs` | cold messages on other disks |
+//! | `engine` | threads, recovery, backup and restore |
+//!
+//! Invariants: a receipt follows a successful sync; a batch is atomic between its split points; ring space is
+//! reused only after a durable checkpoint; after a failed write or sync, other than on a full disk, nothing
+//! is acknowledged. Memory is bounded by [`StoreOptions`] and the rows, whatever the backlog.
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod backlogs;
 mod cold;
 mod counters;
-pub mod engine;
+mod engine;
 mod error;
 mod hot;
 mod media;
@@ -32,6 +46,6 @@ pub use engine::tools::StoreTools;
 pub use engine::{Store, StoreOptions};
 pub use error::StoreError;
 pub use media::file_systems::volatile;
-pub use media::{Media, RealFile, is_in_use};
+pub use media::{Media, is_in_use};
 pub use repair::loss::{Damage, Loss};
 pub use repair::verify::Verification;

@@ -1,9 +1,8 @@
-//! The store without threads, on a simulated medium: for simulations, which decide what happens when.
+//! The store on a simulated medium, driven step by step by a simulation.
 //!
-//! The writer, the checkpoint, the loader and recovery are those of the real store; this module takes the
-//! place of `threads`, `gate` and `worker` alone, which live by the system's clock, and puts its faults
-//! between their steps. A checkpoint can be stopped between any two of its writes, and goes on when it is
-//! told to: it runs on a thread of its own, but one of the two threads always waits for the other.
+//! Writer, checkpoint, loader and recovery are the real ones. This module replaces only `threads`, `inbox`
+//! and `worker`, which use the system clock, and injects faults between their steps. A checkpoint can be
+//! paused between any two writes: it has its own thread, but only one of the two threads runs at a time.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::Ordering;
@@ -36,7 +35,7 @@ pub use crate::media::simulated::{CutStyle, SimMedia};
 /// The same salt in every run, so that a seed repeats everything.
 const SALT: u64 = 0x5eed_5eed;
 
-/// Faults on request: what a simulation must notice.
+/// Injected bugs that a simulation must detect.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Sabotage {
     /// The receipt comes before the commit.
@@ -66,12 +65,12 @@ struct Fold {
     paused: Receiver<()>,
 }
 
-/// An open store that works when it is told to.
+/// An open store that works only when it is called.
 pub struct InlineStore {
     media: Arc<SimMedia>,
-    /// A file for backlogs, in which checkpoints can be stopped too.
+    /// A backlog file, in which checkpoints can be stopped too.
     beside: Option<Arc<SimMedia>>,
-    /// One was taken up, and nobody has asked yet.
+    /// A backlog file was opened since the last query.
     took_up: bool,
     shared: Arc<Shared>,
     writer: Writer,
@@ -93,9 +92,6 @@ fn settings(options: &StoreOptions) -> Settings {
 
 impl InlineStore {
     /// Makes an empty store.
-    ///
-    /// # Errors
-    /// Of the medium.
     pub fn create(media: &Arc<SimMedia>, options: &StoreOptions) -> Result<(), StoreError> {
         let media: Arc<dyn Media> = media.clone();
         crate::cold::create::create(&media, &settings(options))
@@ -104,7 +100,7 @@ impl InlineStore {
     /// Brings the store on the medium back.
     ///
     /// # Errors
-    /// Of the medium, or when its content is damaged.
+    /// If the medium fails or its content is damaged.
     pub fn open(
         media: Arc<SimMedia>,
         options: &StoreOptions,
@@ -134,26 +130,26 @@ impl InlineStore {
         Ok((store, recovered))
     }
 
-    fn look_for_backlogs(&mut self) {
+    fn poll_backlogs(&mut self) {
         let before = self.shared.backlogs.files().len();
         self.shared.backlogs.forget_pauses();
         self.shared.backlogs.look(&self.shared);
         self.took_up |= self.shared.backlogs.files().len() > before;
     }
 
-    /// What damage has cost.
+    /// The loss that no operator has acknowledged.
     #[must_use]
     pub fn loss(&self) -> Option<crate::Loss> {
         self.shared.loss.current()
     }
 
-    /// How the files for backlogs are.
+    /// The status of the backlog files.
     #[must_use]
     pub fn backlogs(&self) -> Vec<BacklogStatus> {
         self.shared.backlogs.status(&self.shared)
     }
 
-    /// A file for backlogs was taken up since this was last asked.
+    /// Whether a backlog file was opened since the last call.
     pub fn took_up_backlog(&mut self) -> bool {
         std::mem::take(&mut self.took_up)
     }
@@ -192,7 +188,7 @@ impl InlineStore {
         self.queue.push_back(Item::Load(request));
     }
 
-    /// Somebody waits for what was handed over before.
+    /// Makes the batches submitted so far urgent.
     pub fn hurry(&mut self) {
         self.queue.push_back(Item::Hurry);
     }
@@ -203,7 +199,7 @@ impl InlineStore {
         self.shared.counters.pending_bytes.load(Ordering::Relaxed)
     }
 
-    /// What the store has done.
+    /// The store's metrics.
     #[must_use]
     pub fn counters(&self) -> &Counters {
         &self.shared.counters
@@ -376,7 +372,7 @@ impl InlineStore {
         let (go, may_go) = sync_channel::<()>(1);
         let (pause, paused) = sync_channel(1);
         let shared = self.shared.clone();
-        // Of the store's own file only what follows the ring: the ring is written while the checkpoint waits.
+        // Of the main file only what follows the ring: the ring is written while the checkpoint waits.
         let base = shared.cold.region().base();
         let own = std::iter::once((self.media.clone(), base));
         let files: Vec<_> = own.chain(self.beside.clone().map(|beside| (beside, 0))).collect();
@@ -409,10 +405,10 @@ impl InlineStore {
         self.note(result);
     }
 
-    /// Looks at the disk, as the store does every few seconds.
+    /// The periodic check of the disk.
     pub fn look_at_disk(&mut self) {
         if self.fold.is_none() {
-            self.look_for_backlogs();
+            self.poll_backlogs();
             self.shared.scratch.tidy();
             self.shared.make_room(0);
             if self.shared.scratch.is_stuck() {
@@ -426,7 +422,7 @@ impl InlineStore {
         }
     }
 
-    /// There is nothing else to do: settled segments may go.
+    /// Runs an idle checkpoint, which removes settled segments.
     pub fn idle(&mut self) {
         self.checkpoint(Cause::Idle);
     }

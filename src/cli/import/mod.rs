@@ -37,7 +37,7 @@ mod value;
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
-use tidegate_files::certificates::text_doubts;
+use tidegate_files::certificates::pem_warnings;
 
 use error::ReadError;
 use report::{Report, Verdict};
@@ -153,7 +153,7 @@ impl Paths<'_> {
     fn check_certificate(&self, path: &Path, is_servers: bool, line: &Line, report: &mut Report) {
         let text = self.files.read(path).unwrap_or_default();
         if text.contains("-----BEGIN CERTIFICATE") {
-            let doubts = text_doubts(&text, is_servers);
+            let doubts = pem_warnings(&text, is_servers);
             doubts.into_iter().for_each(|doubt| report.differs(line.id, doubt));
         }
     }

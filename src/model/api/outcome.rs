@@ -2,10 +2,10 @@
 
 use crate::message::Qos;
 
-/// What became of a published message.
+/// The outcome of a publish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PublishOutcome {
-    /// Safe in every queue that wants it.
+    /// Stored in every queue that wants it.
     Accepted,
     /// Accepted; nobody has subscribed to it.
     NoSubscribers,
@@ -13,11 +13,11 @@ pub enum PublishOutcome {
     QuotaExceeded,
     /// Refused: the topic may not be published to.
     TopicInvalid,
-    /// Refused by access rules.
+    /// Refused by the ACL.
     NotAuthorized,
 }
 
-/// What became of one filter.
+/// The outcome of subscribing to one filter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SubscribeOutcome {
     /// Granted with this quality of service.
@@ -26,13 +26,13 @@ pub enum SubscribeOutcome {
     FilterInvalid,
     /// A limit is reached.
     QuotaExceeded,
-    /// Refused by access rules.
+    /// Refused by the ACL.
     NotAuthorized,
     /// A shared subscription with No Local (MQTT-3.8.3-4).
     SharedNoLocal,
 }
 
-/// What became of a [`ClientCommand::Consume`].
+/// The outcome of a [`ClientCommand::Consume`](super::ClientCommand::Consume).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConsumeOutcome {
     /// Messages may follow.
@@ -43,16 +43,16 @@ pub enum ConsumeOutcome {
     AlreadyThere,
     /// A limit is reached, or the store is full and the queue does not exist.
     QuotaExceeded,
-    /// Refused by access rules.
+    /// Refused by the ACL.
     NotAuthorized,
 }
 
-/// What became of a command about a transaction.
+/// The outcome of a transaction command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TransactOutcome {
-    /// As asked; after a commit it is durable.
+    /// Success; a commit is durable.
     Done,
-    /// There is one of this name, or was.
+    /// A transaction of this name exists or existed.
     AlreadyOpen,
     /// The opposite was decided before.
     DecidedOtherwise,
@@ -74,13 +74,13 @@ pub enum Refusal {
     ClientIdInvalid,
     /// A limit is reached, or the store is full.
     QuotaExceeded,
-    /// The will's topic is no topic name.
+    /// The will's topic is invalid.
     WillInvalid,
-    /// Refused by access rules.
+    /// Refused by the ACL.
     NotAuthorized,
     /// The user is unknown, or its password or token is wrong.
     BadCredentials,
-    /// The way in which it wants to prove who it is is not offered.
+    /// The authentication method is not supported.
     BadMethod,
     /// Too many logins wait, or too many failed from its address: try later.
     Busy,
@@ -99,6 +99,6 @@ pub enum CloseReason {
     ProtocolViolation,
     /// A limit is reached.
     QuotaExceeded,
-    /// Its login no longer counts: the token has expired, or the user is gone.
+    /// Its login is no longer valid: the token has expired, or the user was removed.
     NotAuthorized,
 }

@@ -1,8 +1,8 @@
-//! Rules for topics: when a message counts as safe.
+//! Topic rules: the durability class and disk share of messages.
 //!
-//! The most specific rule whose filter matches decides. Filters are compared level by level from the left: a
-//! word comes before `+`, and `+` before `#`. So among the rules that match a topic there is always exactly
-//! one first.
+//! The class belongs to the topic, not to a queue, because it is a promise to the publisher. The most
+//! specific matching rule decides. Filters are compared level by level from the left: a word comes before
+//! `+`, and `+` before `#`. So exactly one matching rule is first.
 
 use std::cmp::Ordering;
 
@@ -35,8 +35,7 @@ impl Hold {
     pub const OFF: Self = Self::Millis(0);
 }
 
-/// When the publisher of a message is told that it is accepted, and what a power cut may take of what was
-/// accepted.
+/// When a publish is acknowledged, and which acknowledged messages a power cut may lose.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Durability {
     /// Once the message is on the disk. Nothing is lost.
@@ -55,9 +54,9 @@ pub enum Durability {
 /// How the messages of some topics are treated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicRule {
-    /// Which topics.
+    /// The topic filter.
     pub filter: Box<str>,
-    /// How safe they are.
+    /// Their durability class.
     pub durability: Durability,
     /// They find the disk full once so many percent of it are in use.
     pub disk_part: u8,
@@ -67,7 +66,7 @@ pub struct TopicRule {
 pub const WHOLE_DISK: u8 = 100;
 
 impl TopicRule {
-    /// The order of precision; the first one that matches a topic decides.
+    /// Orders rules from the most specific to the least.
     #[must_use]
     pub fn by_precision(one: &Self, other: &Self) -> Ordering {
         levels(&one.filter).cmp(levels(&other.filter))

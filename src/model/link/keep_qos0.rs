@@ -16,7 +16,8 @@ impl KeepQos0 {
         Some(Self(rules))
     }
 
-    /// QoS 0 messages on this topic are queued.
+    /// Whether QoS 0 messages on this topic are queued.
+    #[inline]
     #[must_use]
     pub fn keeps(&self, topic: &str) -> bool {
         self.0.iter().find(|(filter, _)| topic::matches(filter, topic)).is_some_and(|(_, keeps)| *keeps)

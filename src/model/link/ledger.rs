@@ -72,7 +72,7 @@ pub enum DropCause {
     Denied,
 }
 
-/// See the module's text.
+/// The counters of one queue or bridge.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ledger {
     inflows: [u64; Inflow::ALL.len()],
@@ -156,6 +156,7 @@ impl Ledger {
     }
 
     /// Counts messages that leave.
+    #[inline]
     pub fn leave(&mut self, outflow: Outflow, messages: u64) {
         self.outflows[outflow.index()] += messages;
     }
@@ -199,7 +200,7 @@ impl Ledger {
         Some(self.last_dropped[cause as usize].as_str()).filter(|topic| !topic.is_empty())
     }
 
-    /// The equation holds with so many messages waiting.
+    /// Whether the equation holds with this many messages waiting.
     #[must_use]
     pub fn balances(&self, waiting: u64) -> bool {
         self.inflows.iter().sum::<u64>() == self.outflows.iter().sum::<u64>() + waiting
@@ -215,7 +216,7 @@ pub struct BridgeLedger {
     pub ledger: Ledger,
     /// Messages that are queued or in flight.
     pub waiting: u64,
-    /// Of these, those that no disk has.
+    /// Of these, those that are only in memory.
     pub in_memory: u64,
     /// Of these, those that the central broker refused and the dead-letter queue has no room for.
     pub set_aside: u64,

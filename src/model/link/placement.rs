@@ -8,7 +8,8 @@
 //! ```text
 //! fnv(bytes)       FNV-1a, 64 bits
 //! mix(z)           the finalizer of SplitMix64
-//! score(broker)  = the largest of  mix( mix(fnv(name) + i * 0x9e3779b97f4a7c15) ^ fnv(key) )  for i = 1 ..= weight
+//! score(broker)  = the largest of  mix( mix(fnv(name) + i * 0x9e3779b97f4a7c15) ^ fnv(key) )
+//!                  for i = 1 ..= weight
 //! rank           = brokers with a weight above 0 by falling score, equal ones by name;  master = the first
 //! masters = n    = of the first n the one at  mix(fnv(gateway) ^ fnv(key)) mod n
 //! backups of a   = the same rank over the other brokers for the key  <gateway>/a
@@ -22,18 +23,18 @@ pub const WEIGHT_MAX: u8 = 100;
 /// Levels of a topic that can make its key.
 pub const KEY_LEVELS_MAX: u8 = 16;
 
-/// FNV-1a of no bytes.
-const NOTHING: u64 = 0xcbf2_9ce4_8422_2325;
+/// The offset basis of FNV-1a.
+const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
 const GOLDEN: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// FNV-1a over 64 bits.
 #[must_use]
 pub fn fnv(bytes: &[u8]) -> u64 {
-    more(NOTHING, bytes)
+    extend_hash(FNV_OFFSET, bytes)
 }
 
-/// Goes on with a hash.
-fn more(hash: u64, bytes: &[u8]) -> u64 {
+/// Continues a hash.
+fn extend_hash(hash: u64, bytes: &[u8]) -> u64 {
     bytes.iter().fold(hash, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3))
 }
 
@@ -43,7 +44,7 @@ fn mix(mut z: u64) -> u64 {
     z ^ (z >> 31)
 }
 
-/// What a topic is placed by: all that have the same key go to the same broker.
+/// The levels of a topic that form its shard key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum KeyLevels {
     /// The whole topic.
@@ -67,9 +68,9 @@ impl KeyLevels {
             }
             Self::These(levels) => {
                 let found = levels.iter().filter_map(|level| topic.split('/').nth(usize::from(*level) - 1));
-                found.enumerate().fold(NOTHING, |hash, (at, level)| {
-                    let hash = if at == 0 { hash } else { more(hash, b"/") };
-                    more(hash, level.as_bytes())
+                found.enumerate().fold(FNV_OFFSET, |hash, (at, level)| {
+                    let hash = if at == 0 { hash } else { extend_hash(hash, b"/") };
+                    extend_hash(hash, level.as_bytes())
                 })
             }
         }
@@ -85,13 +86,13 @@ pub struct Brokers {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Broker {
     name: Box<str>,
-    /// One for each unit of its weight.
-    tries: Vec<u64>,
+    /// One seed for each unit of its weight.
+    seeds: Vec<u64>,
 }
 
 impl Broker {
     fn score(&self, key: u64) -> u64 {
-        self.tries.iter().map(|own| mix(own ^ key)).max().unwrap_or(0)
+        self.seeds.iter().map(|own| mix(own ^ key)).max().unwrap_or(0)
     }
 }
 
@@ -101,21 +102,21 @@ impl Brokers {
     pub fn new<'a>(list: impl IntoIterator<Item = (&'a str, u8)>) -> Self {
         let broker = |(name, weight): (&str, u8)| {
             let own = fnv(name.as_bytes());
-            let tries = (1..=u64::from(weight)).map(|i| mix(own.wrapping_add(i.wrapping_mul(GOLDEN))));
-            Broker { name: name.into(), tries: tries.collect() }
+            let seeds = (1..=u64::from(weight)).map(|i| mix(own.wrapping_add(i.wrapping_mul(GOLDEN))));
+            Broker { name: name.into(), seeds: seeds.collect() }
         };
         Self { list: list.into_iter().map(broker).collect() }
     }
 
-    fn weighty(&self) -> impl Iterator<Item = (usize, &Broker)> {
-        self.list.iter().enumerate().filter(|(_, broker)| !broker.tries.is_empty())
+    fn weighted(&self) -> impl Iterator<Item = (usize, &Broker)> {
+        self.list.iter().enumerate().filter(|(_, broker)| !broker.seeds.is_empty())
     }
 
-    /// The places in the list of the brokers for a key, of which this is the [`fnv`]: the master first, then
-    /// the others in the order in which they would follow it. Brokers without a weight are not among them.
+    /// The indexes of the brokers for the [`fnv`] of a key: the master first, then its successors. Brokers
+    /// with weight 0 are left out.
     #[must_use]
     pub fn rank(&self, key: u64) -> Vec<usize> {
-        let scored = self.weighty().map(|(at, broker)| (Reverse(broker.score(key)), &broker.name, at));
+        let scored = self.weighted().map(|(at, broker)| (Reverse(broker.score(key)), &broker.name, at));
         let mut scored: Vec<_> = scored.collect();
         scored.sort_unstable();
         scored.into_iter().map(|(_, _, at)| at).collect()
@@ -130,13 +131,13 @@ impl Brokers {
             let among = rank.len().min(usize::from(masters)) as u64;
             return (among > 0).then(|| rank[(mix(gateway ^ key) % among) as usize]);
         }
-        let first = self.weighty().min_by_key(|(_, broker)| (Reverse(broker.score(key)), &broker.name));
+        let first = self.weighted().min_by_key(|(_, broker)| (Reverse(broker.score(key)), &broker.name));
         first.map(|(at, _)| at)
     }
 }
 
-/// The brokers that may take the place of `own`, in the order in which this gateway tries them. Each gateway
-/// has another order, so that what one dead broker leaves behind is shared by all that are left.
+/// The brokers that may replace `own`, in the order in which this gateway tries them. Each gateway has its
+/// own order, so the load of a failed broker spreads over the others.
 #[must_use]
 pub fn backups<'a>(list: &[(&'a str, u8)], own: &str, gateway: &str) -> Vec<&'a str> {
     let others: Vec<(&str, u8)> = list.iter().copied().filter(|(name, _)| *name != own).collect();
@@ -144,7 +145,7 @@ pub fn backups<'a>(list: &[(&'a str, u8)], own: &str, gateway: &str) -> Vec<&'a 
     rank.into_iter().map(|at| others[at].0).collect()
 }
 
-/// The places of a cluster's hosts in the order in which this gateway tries them, so that gateways spread
+/// The indexes of a cluster's hosts in the order in which this gateway tries them, so that gateways spread
 /// over the hosts.
 #[must_use]
 pub fn spread(hosts: &[&str], gateway: &str) -> Vec<usize> {

@@ -2,17 +2,17 @@
 
 use super::LINK_PREFIX;
 
-/// One of a link's queues, by the order in which they leave.
+/// The priority queues of a link, in the order in which they are sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Priority {
-    /// What does not wait behind the rest.
+    /// Sent before all others.
     High,
     /// What is published while the link catches up after an outage.
     Live,
-    /// The link's own queue.
+    /// The default; its queue has the link's name, as in older releases.
     #[default]
     Normal,
-    /// What can wait.
+    /// Sent after all others.
     Low,
 }
 

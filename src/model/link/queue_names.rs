@@ -31,7 +31,7 @@ impl<'a> BridgeQueues<'a> {
         Some(Self { link, priority, only_unmatched: suffix == UNMATCHED_SUFFIX })
     }
 
-    /// The queue called `queue` is among them.
+    /// Whether the queue called `queue` is among them.
     #[must_use]
     pub fn contains(&self, queue: &str) -> bool {
         let Some((link, priority)) = Priority::split(queue) else { return false };

@@ -3,7 +3,7 @@
 /// A bridge that forwards retained values.
 #[derive(Clone, Debug)]
 pub struct RetainedBridge {
-    /// Its name.
+    /// The bridge's name.
     pub name: Box<str>,
     /// All its `out` rules. The first one that matches decides.
     pub rules: Vec<RetainedRule>,

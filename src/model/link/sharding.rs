@@ -6,7 +6,7 @@ use std::sync::Arc;
 /// Messages that may wait in all queues of a bridge when its list changes.
 pub const CHANGE_MESSAGES_MAX: u64 = 1000;
 
-/// Says what a topic is placed by.
+/// Computes the shard key of a topic.
 pub trait TopicKeys: Debug + Send + Sync {
     /// The hash of the topic's key, and how many masters it has.
     fn key(&self, topic: &str) -> (u64, u8);
@@ -21,12 +21,12 @@ pub struct ShardingConfig {
     pub list: BrokerList,
     /// The hash of this gateway's name, for topics with several masters.
     pub gateway: u64,
-    /// What topics are placed by.
+    /// The shard keys of topics.
     pub keys: Arc<dyn TopicKeys>,
-    /// Another number whenever a topic may get another broker though the list is the same.
+    /// Changes whenever topics may map to other brokers of the same list.
     pub mark: u64,
-    /// A link that is away for so long, while others are up, holds up what they could send no longer, in
-    /// milliseconds.
+    /// Milliseconds after which a disconnected link no longer holds up messages that the other links could
+    /// send.
     pub patience_millis: u64,
 }
 

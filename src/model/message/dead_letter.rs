@@ -3,17 +3,17 @@
 /// User property: the queue that the message comes from.
 pub const ORIGIN: &str = "dead-letter-origin";
 
-/// User property: why it left, see [`Reason::text`].
+/// User property: why it became a dead letter.
 pub const REASON: &str = "dead-letter-reason";
 
-/// User property: how often it had come back.
+/// User property: how often it was redelivered.
 pub const COUNT: &str = "dead-letter-count";
 
 /// User property: when, in milliseconds since 1970.
 pub const TIME: &str = "dead-letter-time";
 
-/// User property of what a link could not pass on: the address of the upstream.
+/// User property of a message that a bridge could not forward: the address of the central broker.
 pub const UPSTREAM: &str = "dead-letter-upstream";
 
-/// User property of what a link could not pass on: what the upstream said or did, as a sentence.
+/// User property of a message that a bridge could not forward: what the central broker answered or did.
 pub const DETAIL: &str = "dead-letter-detail";

@@ -3,7 +3,7 @@
 use super::{Message, Qos};
 use crate::time::Calendar;
 
-/// What a selector asks headers of: a message.
+/// A source of header values for selectors.
 pub trait Fields {
     /// The value of the first header of this name.
     fn field(&self, name: &str) -> Option<Field<'_>>;

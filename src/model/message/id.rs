@@ -1,4 +1,8 @@
-//! The id that a bridge gives to the central broker with a message.
+//! The id that a bridge sends to the central broker with a message.
+//!
+//! It is a part of the message: a queue position would change with a dead letter or a retained copy, and is
+//! reused after a kill or a restore. Only messages for a bridge that sends ids get one. It is stored as a
+//! reserved user property, so older releases can read the record.
 
 use std::fmt;
 

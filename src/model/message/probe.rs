@@ -1,26 +1,25 @@
-//! What a run of messages must hold for a selector to be true of one of them.
+//! Probes: conditions by which the store skips messages that a selector cannot match.
 //!
-//! A probe is the selector's program with everything left out that a summary of many messages cannot tell.
-//! Each step has two answers for a run of messages: whether it may be true of some message, and whether it
-//! may be false of one. What is not understood may be both, so it reads everything, and NOT can never hide a
-//! message.
+//! A probe is the selector's program without what a summary of many messages cannot decide. Each step yields
+//! two answers: whether it may be true of some message, and whether it may be false of one. An unknown step
+//! may be both, so NOT can never hide a message.
 
 use smallvec::SmallVec;
 
 use crate::time::Wall;
 
-/// Steps of a probe; what is longer would take longer to ask than it saves.
+/// Steps of a probe; a longer one would cost more than it saves.
 pub(crate) const STEPS_MAX: usize = 128;
-/// What a queue knows of a message beside the message itself: no summary of messages can tell it.
-pub const KNOWN_TO_QUEUES: [&str; 4] =
+/// Headers that the queue supplies, not the message, so no summary has them.
+pub(crate) const QUEUE_HEADERS: [&str; 4] =
     ["redelivery-count", "redelivered", "JMSRedelivered", "JMSXDeliveryCount"];
 
 /// A summary of some messages.
 pub trait Summary {
     /// One of them may have a header of this name, by its hash, with this [`item`](super::values::item).
     fn may_have(&self, name: u32, item: u64) -> bool;
-    /// One of them may have a number there that has a whole one of at least `low` above it, or is one, and
-    /// one of at most `high` below it.
+    /// Whether one of them may have a number in this header whose ceiling is at least `low` and whose floor
+    /// is at most `high`.
     fn may_have_number(&self, name: u32, low: i64, high: i64) -> bool;
     /// One of them may have been published at `from` or later, and before `until`.
     fn may_be_from(&self, from: Wall, until: Wall) -> bool;
@@ -52,7 +51,7 @@ pub(crate) enum Step {
     Not,
 }
 
-/// See the module.
+/// A selector, reduced to what a [`Summary`] can decide.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Probe {
     pub(crate) steps: Vec<Step>,
@@ -60,13 +59,14 @@ pub struct Probe {
 }
 
 impl Probe {
-    /// What was published at `from` or later, and before `until`.
+    /// Matches messages published at `from` or later, and before `until`.
     #[must_use]
     pub fn published(from: Wall, until: Wall) -> Self {
         Self { steps: vec![Step::Published { from, until }], names: Vec::new() }
     }
 
-    /// Summaries hold instants of the timeline, so they answer for dates only where both are the same.
+    /// Whether the probe is valid: summaries hold timeline instants, so date conditions need the timeline to
+    /// equal the date.
     #[must_use]
     pub fn holds_with(&self, calendar: &crate::time::Calendar) -> bool {
         !self.names.iter().any(|name| super::fields::is_date(name)) || calendar.is_timeline()
@@ -101,18 +101,18 @@ impl Probe {
         stack.pop().is_none_or(|(is_true, _)| is_true)
     }
 
-    /// The headers that it asks for.
+    /// The headers that it uses.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.names.iter().map(|name| &**name)
     }
 
-    /// What any of them may want; `None`: that would take too long to ask, or there are none.
+    /// The disjunction of the probes; `None` if there are none, or it would be too long.
     #[must_use]
     pub fn any_of(probes: impl IntoIterator<Item = Self>) -> Option<Self> {
         probes.into_iter().map(Some).reduce(|all, next| all?.join(next?, Step::Or)).flatten()
     }
 
-    /// What both may want.
+    /// The conjunction of both probes.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         // Either alone hides nothing that both want.
@@ -133,18 +133,18 @@ impl Probe {
         (self.steps.len() <= STEPS_MAX).then_some(self)
     }
 
-    /// Whether the message may be wanted: the sharpest filter there can be, for tests.
+    /// Whether this one message may match: the most selective filter possible, for tests.
     #[cfg(any(test, feature = "simulation"))]
     #[must_use]
-    pub fn may_match_message(&self, message: &super::Message) -> bool {
+    pub(crate) fn may_match_message(&self, message: &super::Message) -> bool {
         self.may_match(&Alone { message, names: &self.names })
     }
 }
 
-/// Nothing at all.
-pub(crate) struct Nothing;
+/// The summary of no messages.
+pub(crate) struct NoMessages;
 
-impl Summary for Nothing {
+impl Summary for NoMessages {
     fn may_have(&self, _: u32, _: u64) -> bool {
         false
     }

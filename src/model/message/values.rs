@@ -1,16 +1,15 @@
-//! The one form that all equal values have, and its hash: what is not among the hashes of a run of messages
-//! equals none of their headers.
+//! The canonical form of header values, and its hash, for segment filters.
 //!
-//! `10`, `+10`, `10.0` and `1e1` are one number, `true` and `TRUE` one truth value, any other text is itself.
-//! A text that equals another has the same form, so one hash serves comparisons with texts, numbers and truth
-//! values alike. Stores keep these hashes: they never change, see the test.
+//! `10`, `+10`, `10.0` and `1e1` are one number, `true` and `TRUE` one boolean, and any other text is itself.
+//! Equal values have equal forms, so one hash serves comparisons with texts, numbers and booleans. Stores
+//! keep these hashes, so they never change.
 
 use std::cmp::Ordering;
 
 use super::fields::Field;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Canon<'a> {
+pub(crate) enum Canonical<'a> {
     Text(&'a str),
     Int(i64),
     /// The bits of a number that is not a whole one, or too large for one.
@@ -18,14 +17,14 @@ pub(crate) enum Canon<'a> {
     Bool(bool),
 }
 
-impl<'a> Canon<'a> {
+impl<'a> Canonical<'a> {
     pub(crate) fn of_text(text: &'a str) -> Self {
-        number_named(text).map_or_else(|| Self::of_words(text), Self::of_number)
+        parse_number(text).map_or_else(|| Self::of_words(text), Self::of_number)
     }
 
     /// Of a text that is no number.
     fn of_words(text: &'a str) -> Self {
-        truth_named(text).map_or(Self::Text(text), Self::Bool)
+        parse_bool(text).map_or(Self::Text(text), Self::Bool)
     }
 
     pub(crate) fn of_number(number: Number) -> Self {
@@ -56,27 +55,26 @@ impl Header {
         Self(Hasher::default().bytes(name.as_bytes()))
     }
 
-    fn item(self, value: Canon<'_>) -> u64 {
+    fn item(self, value: Canonical<'_>) -> u64 {
         let hash = match value {
-            Canon::Text(text) => self.0.bytes(text.as_bytes()),
-            Canon::Int(number) => self.0.word(1).word(number.cast_unsigned()),
-            Canon::Float(bits) => self.0.word(2).word(bits),
-            Canon::Bool(value) => self.0.word(3).word(u64::from(value)),
+            Canonical::Text(text) => self.0.bytes(text.as_bytes()),
+            Canonical::Int(number) => self.0.word(1).word(number.cast_unsigned()),
+            Canonical::Float(bits) => self.0.word(2).word(bits),
+            Canonical::Bool(value) => self.0.word(3).word(u64::from(value)),
         };
         hash.finish()
     }
 
-    /// The [`item`] of this header with this value. If the value is a number, also the whole numbers below
-    /// and above it: itself twice for a whole one.
+    /// The [`item`] of this header with this value and, for a number, its floor and ceiling.
     #[must_use]
     pub fn describe(self, value: Field<'_>) -> (u64, Option<(i64, i64)>) {
         let (form, number) = match value {
-            Field::Text(text) => match number_named(text) {
-                Some(number) => (Canon::of_number(number), Some(number)),
-                None => (Canon::of_words(text), None),
+            Field::Text(text) => match parse_number(text) {
+                Some(number) => (Canonical::of_number(number), Some(number)),
+                None => (Canonical::of_words(text), None),
             },
-            Field::Number(number) => (Canon::Int(number), Some(Number::Int(number))),
-            Field::Bool(value) => (Canon::Bool(value), None),
+            Field::Number(number) => (Canonical::Int(number), Some(Number::Int(number))),
+            Field::Bool(value) => (Canonical::Bool(value), None),
         };
         (self.item(form), number.map(bounds))
     }
@@ -88,17 +86,17 @@ pub fn item(name: &str, value: Field<'_>) -> u64 {
     Header::named(name).describe(value).0
 }
 
-/// What a header's name is told apart by.
+/// The hash of a header's name.
 #[must_use]
 pub fn name_hash(name: &str) -> u32 {
     Hasher::default().bytes(name.as_bytes()).finish() as u32
 }
 
-/// The whole numbers below and above a number.
+/// The floor and the ceiling of a number.
 pub(crate) fn bounds(number: Number) -> (i64, i64) {
     match number {
         Number::Int(number) => (number, number),
-        // What is beyond all whole numbers becomes the outermost one.
+        // The casts saturate.
         Number::Float(number) => (number.floor() as i64, number.ceil() as i64),
     }
 }
@@ -142,7 +140,7 @@ pub(crate) enum Number {
 }
 
 /// The truth value that a text names.
-pub(crate) fn truth_named(text: &str) -> Option<bool> {
+pub(crate) fn parse_bool(text: &str) -> Option<bool> {
     if text.eq_ignore_ascii_case("true") {
         Some(true)
     } else if text.eq_ignore_ascii_case("false") {
@@ -153,7 +151,7 @@ pub(crate) fn truth_named(text: &str) -> Option<bool> {
 }
 
 /// The number that a text looks like: digits, perhaps with a sign, a fraction and an exponent.
-pub(crate) fn number_named(text: &str) -> Option<Number> {
+pub(crate) fn parse_number(text: &str) -> Option<Number> {
     let plain = |byte: u8| byte.is_ascii_digit() || matches!(byte, b'+' | b'-' | b'.' | b'e' | b'E');
     if text.is_empty() || !text.bytes().all(plain) {
         return None;
@@ -164,7 +162,7 @@ pub(crate) fn number_named(text: &str) -> Option<Number> {
     }
 }
 
-/// A whole number beside a fraction: large ones do not fit into a fraction as they are.
+/// Compares an integer with a float exactly; a large integer would lose precision as a float.
 #[expect(clippy::cast_possible_truncation, reason = "what does not fit was answered before")]
 pub(crate) fn compare_exactly(whole: i64, other: f64) -> Option<Ordering> {
     const BEYOND: f64 = 9_223_372_036_854_775_808.0;

@@ -1,29 +1,28 @@
-//! Every cause with its name for programs, its sentence and what to do about it.
+//! Every cause with its code, its message and its remedy. Log, terminal and HTTP all use this table.
 //!
-//! In a text `{who}` is the client with its address, `{client}`, `{user}`, `{address}` and `{detail}` are
-//! what is known. An exclamation mark, as in `{user!}`, makes a name one word of a command that can be
-//! copied.
+//! In a text `{who}` is the client with its address; `{client}`, `{user}`, `{address}` and `{detail}` are
+//! filled in. An exclamation mark, as in `{user!}`, quotes the name for a shell command.
 
 macro_rules! causes {
     ($($(#[$doc:meta])* $cause:ident $code:literal $text:literal $hint:literal;)*) => {
-        /// Why somebody was rejected, limited, cut off or thrown out.
+        /// Why a client was rejected, limited or disconnected.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
         pub enum Cause {
             $($(#[$doc])* $cause,)*
         }
 
         impl Cause {
-            /// All of them.
+            /// Every variant.
             pub const ALL: &[Cause] = &[$(Cause::$cause),*];
 
-            /// Its name for programs, which never changes.
+            /// Its name in JSON and metrics, which never changes.
             #[must_use]
             pub fn code(self) -> &'static str {
                 match self { $(Cause::$cause => $code,)* }
             }
 
-            /// The sentence and the remedy, with places to be filled in.
-            pub(super) fn words(self) -> (&'static str, &'static str) {
+            /// The templates of the message and the remedy.
+            pub(super) fn templates(self) -> (&'static str, &'static str) {
                 match self { $(Cause::$cause => ($text, $hint),)* }
             }
         }
@@ -50,7 +49,7 @@ impl Cause {
 }
 
 causes! {
-    /// The user is known, its password is another one.
+    /// The password is wrong.
     WrongPassword "wrong_password"
         "{who} is turned away: wrong password for the user {user}."
         "Correct the password in the device, or set a new one here: tidegate passwd {passwords!} {user!} && tidegate reload";
@@ -58,11 +57,11 @@ causes! {
     UnknownUser "unknown_user"
         "{who} is turned away: there is no user {user}."
         "Correct the name in the device, or add the user here: tidegate passwd {passwords!} {user!} && tidegate reload";
-    /// It presents nothing, and its listener asks for something.
+    /// No credentials, and the listener requires some.
     Nobody "nobody"
         "{who} is turned away: it sends no user name and no token."
         "Enter a user name and a password in the device. Or let everybody in at this listener: allow_anonymous = true";
-    /// Its token is not good.
+    /// The token is invalid.
     Token "token"
         "{who} is turned away: its token is not accepted, {detail}."
         "Give the device a new token, and compare it with the section [jwt] of the configuration.";
@@ -83,7 +82,7 @@ causes! {
     Busy "logins_busy"
         "{who} is told to come back later: too many logins wait for their passwords to be checked."
         "Nothing is to be done if many devices come back at a time. Otherwise raise access.hash_memory_max.";
-    /// The login of an open connection no longer counts.
+    /// The login of an open connection is no longer valid.
     LoginEnded "login_ended"
         "{who} is cut off: its login does not count any more."
         "Its token has ended, or its user was changed or removed. Give the device what is valid now.";
@@ -95,11 +94,11 @@ causes! {
     SameClientId "same_client_id"
         "The client identifier {client} is used twice, {detail}: each new connection ends the other one."
         "Give each device a client identifier of its own. If it is one device alone, its connection breaks often: look at its network.";
-    /// It speaks without TLS where TLS is spoken.
+    /// Plain text on a TLS port.
     PlainOnTls "plain_on_tls"
         "{who} is turned away: it speaks {detail} without TLS, and this port wants TLS."
         "Switch TLS on in the device, or let it use the port of a listener without TLS, such as mqtt://";
-    /// It speaks TLS where none is spoken.
+    /// TLS on a plain port.
     TlsOnPlain "tls_on_plain"
         "{who} is turned away: it speaks TLS, and this port is one without TLS."
         "Let the device use the port of a listener with TLS (mqtts://, usually 8883), or switch TLS off in the device.";
@@ -113,16 +112,16 @@ causes! {
         "{who} hangs up: it does not trust the certificate of this gateway ({detail})."
         "Install the authority that has signed the certificate of this listener (cert_file) in the device, and let the device use \
          a name that stands in the certificate.";
-    /// It left during the handshake of TLS or right behind it, without a reason.
+    /// It disconnected during or right after the TLS handshake, without an alert.
     TlsLeft "tls_left"
         "{who} hangs up {detail}, without a word."
         "Many clients do so if they do not trust the certificate of this gateway: install its authority in the device. Monitors that \
          look whether the port is open do so too.";
-    /// Its certificate comes from an authority that is not known.
+    /// Its certificate is from an unknown CA.
     TlsAuthority "tls_authority"
         "{who} is turned away: its certificate comes from an authority that is not known here."
         "Give the device a certificate of the authority in client_ca_file, or add its authority to that file: tidegate reload";
-    /// Its certificate is past its end, or not valid yet.
+    /// Its certificate has expired or is not valid yet.
     TlsExpired "tls_expired"
         "{who} is turned away: its certificate {detail}."
         "Give the device a new certificate. If it is valid, look at the clock of this gateway: date";
@@ -182,7 +181,7 @@ causes! {
     WillDenied "will_denied"
         "{who} is turned away: it may not publish its will to {detail}."
         "See why: tidegate acl explain {user!} {client!} write TOPIC. Change the rule in access.acl_file, or the will in the device.";
-    /// Its will's topic is none.
+    /// The topic of its will is invalid.
     WillRefused "will_refused"
         "{who} is turned away: the topic of its will is not valid, {detail}."
         "Correct the topic of the will in the device.";
@@ -190,7 +189,7 @@ causes! {
     TopicRefused "topic_refused"
         "{who} publishes in vain: {detail}."
         "Correct the topic in the device.";
-    /// A filter that is none.
+    /// An invalid topic filter.
     FilterRefused "filter_refused"
         "{who} subscribes in vain: {detail}."
         "Correct the filter in the device. If a limit is named, raise it and start the gateway again.";
@@ -218,7 +217,7 @@ causes! {
     Stalled "stalled"
         "{who} is disconnected: it does not acknowledge its messages. {detail}."
         "Restart that client, or let it subscribe with QoS 0 if it may miss messages.";
-    /// It was silent for too long.
+    /// Its keep-alive has expired.
     Silent "silent"
         "{who} is cut off: nothing came from it for {detail}."
         "Look at the power and the network of the device. If both are well, set a longer keep-alive in it.";
@@ -243,7 +242,7 @@ mod tests {
         codes.dedup();
         assert_eq!(codes.len(), Cause::ALL.len());
         for cause in Cause::ALL {
-            let (text, hint) = cause.words();
+            let (text, hint) = cause.templates();
             assert!(text.ends_with('.') && hint.len() > 20, "{cause:?}");
             assert!(text.contains("{who}") || text.contains("{client}"), "{cause:?} names nobody");
         }

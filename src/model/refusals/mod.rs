@@ -1,11 +1,12 @@
-//! Refusals: who was rejected, limited, cut off or thrown out, why, and what to do about it.
+//! The log of rejected clients: who was rejected, limited or disconnected, why, and the remedy.
 //!
-//! A client that tries again and again has one entry for each cause, with a count. The driver writes a line
-//! to the log when [`Refusals::note`] says so: the first time, when something new is refused for the same
-//! cause, and then once an hour.
+//! The hub knows addresses, the broker names and rules, and the handshake thread certificates. Each reports
+//! on its cold path, and the hub joins the reports here. A client has one entry for each cause, with a count.
+//! [`Refusals::note`] returns a log line the first time, for a new detail, and then once an hour. Text from
+//! peers is truncated and sanitized.
 //!
-//! Bounds: [`ENTRIES_MAX`] entries of at most 400 bytes, of which the one that was not seen for longest makes
-//! room; [`LINES_PER_MINUTE_MAX`] lines of the log, so that a crowd of refused clients does not fill it.
+//! Bounds: [`ENTRIES_MAX`] entries of at most 400 bytes, of which the least recent is evicted, and
+//! [`LINES_PER_MINUTE_MAX`] log lines.
 
 mod causes;
 mod takeovers;
@@ -38,7 +39,7 @@ const DETAILS_MAX: usize = 3;
 const MINUTE_MILLIS: u64 = 60_000;
 const HOUR_MILLIS: u64 = 3_600_000;
 
-/// Whom it befell, as far as is known. Names are as the peer has sent them.
+/// The rejected client, as far as it is known. Names are as the peer sent them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Who<'a> {
     /// Client identifier.
@@ -52,13 +53,13 @@ pub struct Who<'a> {
 /// What is known of one client and one cause.
 #[derive(Clone, Debug)]
 pub struct Entry {
-    /// Why.
+    /// Why it was rejected.
     pub cause: Cause,
     /// Client identifier; empty: not known.
     pub client: Box<str>,
     /// User name; empty: not known.
     pub user: Box<str>,
-    /// Where it comes from.
+    /// Its IP address.
     pub address: Option<IpAddr>,
     /// What was refused lately, the latest one last.
     details: Vec<Box<str>>,
@@ -69,8 +70,8 @@ pub struct Entry {
     /// How often.
     pub count: u64,
     seen: Mono,
-    told: Option<Mono>,
-    /// Lines of the log since one was due in any case.
+    logged: Option<Mono>,
+    /// Log lines since the last hourly one.
     lines: usize,
     passwords: Option<Arc<str>>,
 }
@@ -78,13 +79,13 @@ pub struct Entry {
 /// A line for the log.
 #[derive(Clone, Copy, Debug)]
 pub struct Line<'a> {
-    /// What to tell.
+    /// The entry to log.
     pub entry: &'a Entry,
     /// Lines that were left out since the last one.
     pub left_out: u64,
 }
 
-/// See the module's text.
+/// The recent rejections.
 #[derive(Debug, Default)]
 pub struct Refusals {
     entries: Vec<Entry>,
@@ -101,7 +102,7 @@ impl Refusals {
         self.passwords = path;
     }
 
-    /// It happened `count` times. Returns what the log is to be told.
+    /// Records `count` rejections. Returns a line for the log if one is due.
     pub fn note(
         &mut self,
         cause: Cause,
@@ -126,7 +127,7 @@ impl Refusals {
                 last: now.wall,
                 count: 0,
                 seen: now.mono,
-                told: None,
+                logged: None,
                 lines: 0,
                 passwords: None,
             }),
@@ -137,15 +138,15 @@ impl Refusals {
         entry.user = plain(who.user.unwrap_or_default(), USER_BYTES_MAX);
         entry.passwords.clone_from(&self.passwords);
         let is_new = entry.add_detail(plain(detail, DETAIL_BYTES_MAX));
-        if entry.told.is_none_or(|told| now.mono.millis_since(told) >= HOUR_MILLIS) {
+        if entry.logged.is_none_or(|logged| now.mono.millis_since(logged) >= HOUR_MILLIS) {
             entry.lines = 0;
         } else if !is_new || entry.lines >= DETAILS_MAX {
             return None;
         }
-        self.tell(at, now.mono)
+        self.log_line(at, now.mono)
     }
 
-    /// A connection has taken over another one of the same client. `true`: that happens again and again.
+    /// Records a session takeover. Returns whether the client is taken over repeatedly.
     pub fn note_takeover(&mut self, client: &str, now: Now) -> bool {
         self.takeovers.note(client, now.mono)
     }
@@ -169,7 +170,7 @@ impl Refusals {
         at
     }
 
-    fn tell(&mut self, at: usize, now: Mono) -> Option<Line<'_>> {
+    fn log_line(&mut self, at: usize, now: Mono) -> Option<Line<'_>> {
         let minute = now.as_millis() / MINUTE_MILLIS;
         if self.minute.0 != minute {
             self.minute = (minute, 0);
@@ -179,20 +180,20 @@ impl Refusals {
             return None;
         }
         self.minute.1 += 1;
-        self.entries[at].told = Some(now);
+        self.entries[at].logged = Some(now);
         self.entries[at].lines += 1;
         Some(Line { entry: &self.entries[at], left_out: std::mem::take(&mut self.left_out) })
     }
 }
 
 impl Entry {
-    /// A client identifier as entries have it.
+    /// A client identifier, truncated and sanitized as in entries.
     #[must_use]
     pub fn shown_client(client: &str) -> Box<str> {
         plain(client, CLIENT_BYTES_MAX)
     }
 
-    /// `true`: the entry did not name it.
+    /// Returns whether the detail is new.
     fn add_detail(&mut self, detail: Box<str>) -> bool {
         if detail.is_empty() {
             return false;
@@ -229,16 +230,16 @@ impl Entry {
         }
     }
 
-    /// What happened: a sentence.
+    /// The message for the operator.
     #[must_use]
     pub fn text(&self) -> String {
-        self.fill_in(self.cause.words().0)
+        self.fill_in(self.cause.templates().0)
     }
 
-    /// What to do about it.
+    /// The remedy for the operator.
     #[must_use]
     pub fn hint(&self) -> String {
-        self.fill_in(self.cause.words().1)
+        self.fill_in(self.cause.templates().1)
     }
 
     fn fill_in(&self, template: &str) -> String {

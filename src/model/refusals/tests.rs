@@ -8,7 +8,7 @@ fn pump() -> Who<'static> {
     Who { client: Some("pump-3"), user: Some("ann"), address: Some([192, 168, 1, 63].into()) }
 }
 
-fn told(line: Option<Line<'_>>) -> Option<u64> {
+fn logged(line: Option<Line<'_>>) -> Option<u64> {
     line.map(|line| line.entry.count)
 }
 
@@ -17,7 +17,7 @@ fn a_client_that_tries_again_and_again_has_one_entry_and_a_line_an_hour() {
     let mut refusals = Refusals::default();
     let mut lines = vec![];
     for second in 0..7300 {
-        lines.extend(told(refusals.note(Cause::WrongPassword, pump(), "", 1, at(second))));
+        lines.extend(logged(refusals.note(Cause::WrongPassword, pump(), "", 1, at(second))));
     }
     assert_eq!(lines, [1, 3601, 7201]);
     let entries = refusals.entries();

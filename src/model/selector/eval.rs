@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use smallvec::SmallVec;
 
 use super::{Arithmetic, Comparison, Field, Fields, Literal, Op, Truth};
-use crate::message::values::{Number, compare_exactly, number_named, truth_named};
+use crate::message::values::{Number, compare_exactly, parse_bool, parse_number};
 
 /// Operands that need no allocation.
 const STACK_INLINE: usize = 8;
@@ -91,7 +91,7 @@ fn from_truth<'a>(truth: Truth) -> Value<'a> {
 fn condition(value: Value<'_>) -> Truth {
     match value {
         Value::Bool(value) => Some(value),
-        Value::Header(text) => truth_named(text),
+        Value::Header(text) => parse_bool(text),
         _ => None,
     }
 }
@@ -132,7 +132,7 @@ fn number(value: Value<'_>) -> Option<Number> {
     match value {
         Value::Int(number) => Some(Number::Int(number)),
         Value::Float(number) => Some(Number::Float(number)),
-        Value::Header(text) => number_named(text),
+        Value::Header(text) => parse_number(text),
         _ => None,
     }
 }
@@ -177,7 +177,7 @@ enum Relation {
     /// Truth values are equal or not.
     Equal(bool),
     /// They are of different kinds.
-    Alien,
+    Incomparable,
 }
 
 fn compare(comparison: Comparison, left: Value<'_>, right: Value<'_>) -> Truth {
@@ -187,7 +187,7 @@ fn compare(comparison: Comparison, left: Value<'_>, right: Value<'_>) -> Truth {
     Some(match (relate(left, right), comparison) {
         (Relation::Equal(equal), Comparison::Equal) => equal,
         (Relation::Equal(equal), Comparison::Unequal) => !equal,
-        (Relation::Equal(_) | Relation::Alien, _) => false,
+        (Relation::Equal(_) | Relation::Incomparable, _) => false,
         (Relation::Ordered(order), Comparison::Equal) => order.is_eq(),
         (Relation::Ordered(order), Comparison::Unequal) => order.is_ne(),
         (Relation::Ordered(order), Comparison::Less) => order.is_lt(),
@@ -205,7 +205,7 @@ fn relate(left: Value<'_>, right: Value<'_>) -> Relation {
             (Number::Float(a), Number::Int(b)) => compare_exactly(b, a).map(Ordering::reverse),
             (Number::Float(a), Number::Float(b)) => a.partial_cmp(&b),
         };
-        return order.map_or(Relation::Alien, Relation::Ordered);
+        return order.map_or(Relation::Incomparable, Relation::Ordered);
     }
     if let (Some(a), Some(b)) = (text(left), text(right)) {
         return Relation::Ordered(a.cmp(b));
@@ -213,9 +213,9 @@ fn relate(left: Value<'_>, right: Value<'_>) -> Relation {
     match (left, right) {
         (Value::Bool(a), Value::Bool(b)) => Relation::Equal(a == b),
         (Value::Bool(a), Value::Header(b)) | (Value::Header(b), Value::Bool(a)) => {
-            truth_named(b).map_or(Relation::Alien, |b| Relation::Equal(a == b))
+            parse_bool(b).map_or(Relation::Incomparable, |b| Relation::Equal(a == b))
         }
-        _ => Relation::Alien,
+        _ => Relation::Incomparable,
     }
 }
 

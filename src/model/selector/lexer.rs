@@ -1,4 +1,4 @@
-//! Words, numbers and signs of a selector.
+//! The tokens of a selector.
 
 use super::parser::Fault;
 
@@ -15,14 +15,14 @@ pub(super) enum Kind {
     Text(Box<str>),
     Int(i64),
     Float(f64),
-    Word(Word),
+    Keyword(Keyword),
     Sign(Sign),
     End,
 }
 
-/// Words of the language.
+/// Keywords.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Word {
+pub(super) enum Keyword {
     And,
     Or,
     Not,
@@ -53,21 +53,21 @@ pub(super) enum Sign {
     Comma,
 }
 
-const WORDS: [(&str, Word); 11] = [
-    ("AND", Word::And),
-    ("OR", Word::Or),
-    ("NOT", Word::Not),
-    ("BETWEEN", Word::Between),
-    ("IN", Word::In),
-    ("LIKE", Word::Like),
-    ("ESCAPE", Word::Escape),
-    ("IS", Word::Is),
-    ("NULL", Word::Null),
-    ("TRUE", Word::True),
-    ("FALSE", Word::False),
+const KEYWORDS: [(&str, Keyword); 11] = [
+    ("AND", Keyword::And),
+    ("OR", Keyword::Or),
+    ("NOT", Keyword::Not),
+    ("BETWEEN", Keyword::Between),
+    ("IN", Keyword::In),
+    ("LIKE", Keyword::Like),
+    ("ESCAPE", Keyword::Escape),
+    ("IS", Keyword::Is),
+    ("NULL", Keyword::Null),
+    ("TRUE", Keyword::True),
+    ("FALSE", Keyword::False),
 ];
 
-/// Longer signs stand before their beginnings.
+/// Longer operators come before their prefixes.
 const SIGNS: [(&str, Sign); 13] = [
     ("<>", Sign::Unequal),
     ("<=", Sign::LessOrEqual),
@@ -121,10 +121,10 @@ impl<'a> Lexer<'a> {
     }
 
     /// Takes the next token if it is this word; says where it was.
-    pub(super) fn take_word(&mut self, word: Word) -> Result<Option<usize>, Fault> {
+    pub(super) fn take_keyword(&mut self, word: Keyword) -> Result<Option<usize>, Fault> {
         let before = self.at;
         let token = self.next()?;
-        if token.kind == Kind::Word(word) {
+        if token.kind == Kind::Keyword(word) {
             return Ok(Some(token.at));
         }
         self.at = before;
@@ -154,8 +154,8 @@ impl<'a> Lexer<'a> {
         let len = rest.find(|c| !continues_name(c)).unwrap_or(rest.len());
         let name = &rest[..len];
         self.at += len;
-        let word = WORDS.iter().find(|(word, _)| word.eq_ignore_ascii_case(name));
-        word.map_or_else(|| Kind::Name(name.into()), |(_, word)| Kind::Word(*word))
+        let word = KEYWORDS.iter().find(|(word, _)| word.eq_ignore_ascii_case(name));
+        word.map_or_else(|| Kind::Name(name.into()), |(_, word)| Kind::Keyword(*word))
     }
 
     fn number(&mut self) -> Result<Kind, Fault> {

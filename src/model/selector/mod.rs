@@ -4,7 +4,8 @@
 //! ```text
 //! condition  = condition OR condition | condition AND condition | NOT condition | predicate
 //! predicate  = value (= | <> | < | <= | > | >=) value | value [NOT] BETWEEN value AND value
-//!            | value [NOT] IN (literal, ...) | value [NOT] LIKE 'pattern' [ESCAPE 'c'] | value IS [NOT] NULL | value
+//!            | value [NOT] IN (literal, ...) | value [NOT] LIKE 'pattern' [ESCAPE 'c']
+//!            | value IS [NOT] NULL | value
 //! value      = value (+ | - | * | /) value | (+ | -) value | literal | name | "any name" | (condition)
 //! literal    = 'text' | 12 | 12.5 | 1e3 | 0x1F | TRUE | FALSE
 //! ```
@@ -48,7 +49,7 @@ pub const SELECTOR_BYTES_MAX: usize = 4096;
 /// header.
 pub const PATTERN_CHARS_MAX: usize = 256;
 
-/// A selector that was checked, ready to be asked.
+/// A parsed selector.
 #[derive(Clone, PartialEq)]
 pub struct Selector {
     text: Box<str>,

@@ -1,7 +1,6 @@
-//! From a text to a program: operators wait on a stack until one that binds less strongly comes (no
-//! recursion).
+//! Compiles a selector to a postfix program by the shunting-yard algorithm, without recursion.
 
-use super::lexer::{Kind, Lexer, Sign, Token, Word};
+use super::lexer::{Keyword, Kind, Lexer, Sign, Token};
 use super::like::Pattern;
 use super::{Arithmetic, Comparison, Literal, Op};
 
@@ -52,8 +51,8 @@ enum Pending {
 }
 
 impl Pending {
-    /// How strongly it binds.
-    fn strength(self) -> u8 {
+    /// Its precedence.
+    fn precedence(self) -> u8 {
         match self {
             Pending::Open => 0,
             Pending::Or => 1,
@@ -89,7 +88,7 @@ pub(super) fn parse(text: &str) -> Result<Box<[Op]>, Fault> {
 struct Parser<'a> {
     lexer: Lexer<'a>,
     program: Vec<Op>,
-    /// What the program leaves on its stack so far.
+    /// What the release leaves on its stack so far.
     operands: Vec<Operand>,
     /// Operators that wait, and where they stand.
     pending: Vec<(Pending, usize)>,
@@ -107,7 +106,7 @@ impl Parser<'_> {
         loop {
             let Token { at, kind } = self.lexer.next()?;
             let (op, sort) = match kind {
-                Kind::Word(Word::Not) => {
+                Kind::Keyword(Keyword::Not) => {
                     self.pending.push((Pending::Not, at));
                     continue;
                 }
@@ -127,14 +126,16 @@ impl Parser<'_> {
                 Kind::Text(text) => (Op::Text(text), Sort::Text),
                 Kind::Int(number) => (Op::Int(number), Sort::Number),
                 Kind::Float(number) => (Op::Float(number), Sort::Number),
-                Kind::Word(Word::True) => (Op::Bool(true), Sort::Bool),
-                Kind::Word(Word::False) => (Op::Bool(false), Sort::Bool),
-                Kind::Word(Word::Null) => return Err(Fault { at, what: "NULL is asked for with IS NULL" }),
+                Kind::Keyword(Keyword::True) => (Op::Bool(true), Sort::Bool),
+                Kind::Keyword(Keyword::False) => (Op::Bool(false), Sort::Bool),
+                Kind::Keyword(Keyword::Null) => {
+                    return Err(Fault { at, what: "NULL is asked for with IS NULL" });
+                }
                 Kind::End if self.program.is_empty() && self.pending.is_empty() => {
                     return Err(Fault { at, what: "the selector is empty" });
                 }
                 Kind::End => return Err(Fault { at, what: "the selector ends where a value is expected" }),
-                Kind::Word(_) | Kind::Sign(_) => {
+                Kind::Keyword(_) | Kind::Sign(_) => {
                     return Err(Fault { at, what: "a value is expected here" });
                 }
             };
@@ -159,26 +160,26 @@ impl Parser<'_> {
                     self.push(operator, at)?;
                     return Ok(true);
                 }
-                Kind::Word(Word::Or) => {
+                Kind::Keyword(Keyword::Or) => {
                     self.push(Pending::Or, at)?;
                     return Ok(true);
                 }
-                Kind::Word(Word::And) => {
+                Kind::Keyword(Keyword::And) => {
                     self.and(at)?;
                     return Ok(true);
                 }
-                Kind::Word(Word::Between) => {
+                Kind::Keyword(Keyword::Between) => {
                     self.push(Pending::BetweenLow { negated: false }, at)?;
                     return Ok(true);
                 }
-                Kind::Word(Word::Not) => {
+                Kind::Keyword(Keyword::Not) => {
                     if self.negated_predicate()? {
                         return Ok(true);
                     }
                 }
-                Kind::Word(Word::In) => self.in_list(false, at)?,
-                Kind::Word(Word::Like) => self.like(false, at)?,
-                Kind::Word(Word::Is) => self.is_null(at)?,
+                Kind::Keyword(Keyword::In) => self.in_list(false, at)?,
+                Kind::Keyword(Keyword::Like) => self.like(false, at)?,
+                Kind::Keyword(Keyword::Is) => self.is_null(at)?,
                 _ => return Err(Fault { at, what: "an operator is expected here" }),
             }
         }
@@ -188,26 +189,27 @@ impl Parser<'_> {
     fn negated_predicate(&mut self) -> Result<bool, Fault> {
         let Token { at, kind } = self.lexer.next()?;
         match kind {
-            Kind::Word(Word::Between) => {
+            Kind::Keyword(Keyword::Between) => {
                 self.push(Pending::BetweenLow { negated: true }, at)?;
                 Ok(true)
             }
-            Kind::Word(Word::In) => self.in_list(true, at).map(|()| false),
-            Kind::Word(Word::Like) => self.like(true, at).map(|()| false),
+            Kind::Keyword(Keyword::In) => self.in_list(true, at).map(|()| false),
+            Kind::Keyword(Keyword::Like) => self.like(true, at).map(|()| false),
             _ => Err(Fault { at, what: "BETWEEN, IN or LIKE is expected after NOT" }),
         }
     }
 
-    /// Carries out the operators that bind at least as strongly as `strength`.
-    fn reduce(&mut self, strength: u8) -> Result<(), Fault> {
-        while let Some((pending, at)) = self.pending.pop_if(|(top, _)| top.strength() >= strength.max(1)) {
+    /// Carries out the operators that bind at least as strongly as `precedence`.
+    fn reduce(&mut self, precedence: u8) -> Result<(), Fault> {
+        while let Some((pending, at)) = self.pending.pop_if(|(top, _)| top.precedence() >= precedence.max(1))
+        {
             self.apply(pending, at)?;
         }
         Ok(())
     }
 
     fn push(&mut self, operator: Pending, at: usize) -> Result<(), Fault> {
-        self.reduce(operator.strength())?;
+        self.reduce(operator.precedence())?;
         self.pending.push((operator, at));
         Ok(())
     }
@@ -306,11 +308,11 @@ impl Parser<'_> {
     fn is_null(&mut self, at: usize) -> Result<(), Fault> {
         self.predicate_of()?;
         let mut token = self.lexer.next()?;
-        let negated = token.kind == Kind::Word(Word::Not);
+        let negated = token.kind == Kind::Keyword(Keyword::Not);
         if negated {
             token = self.lexer.next()?;
         }
-        if token.kind != Kind::Word(Word::Null) {
+        if token.kind != Kind::Keyword(Keyword::Null) {
             return Err(Fault { at: token.at, what: "NULL is expected after IS" });
         }
         self.predicate(Op::IsNull { negated }, at);
@@ -325,7 +327,7 @@ impl Parser<'_> {
         let Token { at: pattern_at, kind: Kind::Text(text) } = self.lexer.next()? else {
             return Err(Fault { at, what: "LIKE needs a pattern in '...'" });
         };
-        let escape = match self.lexer.take_word(Word::Escape)? {
+        let escape = match self.lexer.take_keyword(Keyword::Escape)? {
             Some(at) => Some(self.escape(at)?),
             None => None,
         };
@@ -379,8 +381,8 @@ impl Parser<'_> {
             Kind::Text(text) => Ok(Literal::Text(text)),
             Kind::Int(number) => Ok(Literal::Int(number)),
             Kind::Float(number) => Ok(Literal::Float(number)),
-            Kind::Word(Word::True) => Ok(Literal::Bool(true)),
-            Kind::Word(Word::False) => Ok(Literal::Bool(false)),
+            Kind::Keyword(Keyword::True) => Ok(Literal::Bool(true)),
+            Kind::Keyword(Keyword::False) => Ok(Literal::Bool(false)),
             _ => Err(Fault { at: token.at, what: "a list holds texts, numbers, TRUE and FALSE" }),
         }
     }

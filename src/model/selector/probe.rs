@@ -1,8 +1,8 @@
-//! What of a selector a summary of many messages can tell: its [`Probe`].
+//! Derives a selector's [`Probe`].
 
 use super::{Comparison, Literal, Op, Selector};
-use crate::message::probe::{KNOWN_TO_QUEUES, Nothing, Probe, STEPS_MAX, Step};
-use crate::message::values::{Canon, Number, bounds, name_hash};
+use crate::message::probe::{NoMessages, Probe, QUEUE_HEADERS, STEPS_MAX, Step};
+use crate::message::values::{Canonical, Number, bounds, name_hash};
 
 /// Longer names are not asked for.
 const NAME_BYTES_MAX: usize = 128;
@@ -30,19 +30,18 @@ impl<'a> Operand<'a> {
         }
     }
 
-    fn canon(self) -> Option<Canon<'a>> {
+    fn canonical(self) -> Option<Canonical<'a>> {
         match self {
-            Self::Text(text) => Some(Canon::of_text(text)),
-            Self::Number(number) => Some(Canon::of_number(number)),
-            Self::Bool(value) => Some(Canon::Bool(value)),
+            Self::Text(text) => Some(Canonical::of_text(text)),
+            Self::Number(number) => Some(Canonical::of_number(number)),
+            Self::Bool(value) => Some(Canonical::Bool(value)),
             Self::Name(_) | Self::Opaque | Self::Condition => None,
         }
     }
 }
 
 impl Selector {
-    /// What a run of messages must hold for the selector to be true of one of them; `None`: nothing can be
-    /// said.
+    /// The condition by which the store can skip segments; `None` if there is none.
     #[must_use]
     pub fn probe(&self) -> Option<Probe> {
         let mut builder = Builder::default();
@@ -50,7 +49,7 @@ impl Selector {
         let whole = builder.pop();
         builder.condition(whole);
         let probe = Probe { steps: builder.steps, names: builder.names };
-        (probe.steps.len() <= STEPS_MAX && !probe.may_match(&Nothing)).then_some(probe)
+        (probe.steps.len() <= STEPS_MAX && !probe.may_match(&NoMessages)).then_some(probe)
     }
 }
 
@@ -73,7 +72,7 @@ impl<'a> Builder<'a> {
             Op::Int(number) => Operand::Number(Number::Int(*number)),
             Op::Float(number) => Operand::Number(Number::Float(*number)),
             Op::Bool(value) => Operand::Bool(*value),
-            Op::Field(name) if KNOWN_TO_QUEUES.contains(&&**name) || name.len() > NAME_BYTES_MAX => {
+            Op::Field(name) if QUEUE_HEADERS.contains(&&**name) || name.len() > NAME_BYTES_MAX => {
                 Operand::Opaque
             }
             Op::Field(name) => Operand::Name(name),
@@ -133,7 +132,7 @@ impl<'a> Builder<'a> {
     fn condition(&mut self, operand: Operand<'a>) {
         match operand {
             Operand::Condition => {}
-            Operand::Name(name) => drop(self.equal(name, Canon::Bool(true))),
+            Operand::Name(name) => drop(self.equal(name, Canonical::Bool(true))),
             _ => drop(self.step(Step::Any)),
         }
     }
@@ -145,7 +144,7 @@ impl<'a> Builder<'a> {
         name_hash(name)
     }
 
-    fn equal(&mut self, name: &str, value: Canon<'_>) -> Operand<'a> {
+    fn equal(&mut self, name: &str, value: Canonical<'_>) -> Operand<'a> {
         let hash = self.name(name);
         self.step(Step::Item { name: hash, item: value.item(name) })
     }
@@ -157,9 +156,9 @@ impl<'a> Builder<'a> {
             _ => return self.step(Step::Any),
         };
         match (comparison, value) {
-            (Comparison::Equal, _) => match value.canon() {
-                Some(canon) => {
-                    self.equal(name, canon);
+            (Comparison::Equal, _) => match value.canonical() {
+                Some(canonical) => {
+                    self.equal(name, canonical);
                     if let Operand::Number(number) = value {
                         self.range(name, Some(number), Some(number));
                         self.step(Step::And);
@@ -207,8 +206,8 @@ impl<'a> Builder<'a> {
             return self.step(Step::Any);
         }
         for (at, literal) in list.iter().enumerate() {
-            match Operand::of(literal).canon() {
-                Some(canon) => self.equal(name, canon),
+            match Operand::of(literal).canonical() {
+                Some(canonical) => self.equal(name, canonical),
                 None => self.step(Step::Any),
             };
             if at > 0 {

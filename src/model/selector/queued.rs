@@ -1,4 +1,4 @@
-//! Selectors of consumers, as the broker asks them.
+//! Selectors on queued messages, which have redelivery headers too.
 
 use crate::api;
 use crate::message::fields::Dated;
@@ -38,7 +38,7 @@ impl api::Selector for Selector {
 
 #[cfg(test)]
 mod tests {
-    use crate::message::probe::KNOWN_TO_QUEUES;
+    use crate::message::probe::QUEUE_HEADERS;
     use crate::message::{Message, MessageHead};
     use crate::time::Calendar;
 
@@ -49,7 +49,7 @@ mod tests {
         let message = Message::new("t", b"", MessageHead::default());
         let calendar = Calendar::default();
         let queued = Queued { message: Dated(&message, &calendar), redeliveries: 1 };
-        for name in KNOWN_TO_QUEUES {
+        for name in QUEUE_HEADERS {
             assert!(queued.field(name).is_some() && message.field(name).is_none(), "{name}");
             let selector = Selector::parse(&format!("{name} = 1")).unwrap();
             assert_eq!(selector.probe(), None, "{name}");

@@ -123,7 +123,7 @@ impl FakeStore {
         let (mut entries, mut bytes, mut next) = (Vec::new(), 0, request.from + 1);
         if let Some(queue) = self.applied.queues.get(&request.queue) {
             next = queue.tail.max(request.from);
-            // The sharpest filter there can be: whoever needs more must not have asked with this probe.
+            // The most selective filter possible, so that a caller who relies on filtered messages is caught.
             let wanted =
                 |message: &Message| request.probe.as_ref().is_none_or(|p| p.may_match_message(message));
             for (seq, (message, options)) in queue.entries.range(request.from..) {

@@ -1,8 +1,7 @@
-//! Which headers consumers ask a queue for: checkpoints make filters for these.
+//! The headers that selectors use on a queue; checkpoints index them in segment filters.
 //!
-//! The broker says so in a row of [`Space::Broker`], which the store reads as well. Programs that know
-//! nothing of it leave such rows as they are. Bound: [`NAMES_MAX`] names for each queue, the last ones that
-//! were asked for, and the topic always.
+//! The broker writes them to a row of [`Space::Broker`], which the store reads too and older releases ignore.
+//! Bound: the topic and the [`NAMES_MAX`] most recently used names for each queue.
 
 use super::{QueueId, Space};
 use crate::varint::{put_bytes, take_bytes};
@@ -19,22 +18,22 @@ const KEY: &[u8] = b"asked/";
 /// The version of a row's value.
 const VERSION: u8 = 1;
 
-/// Headers that a queue is asked for, the latest last.
+/// The indexed headers of a queue, the most recently used last.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct IndexedHeaders(Vec<Box<str>>);
 
 impl IndexedHeaders {
-    /// Notes that these are asked for; `true` when that is news.
+    /// Notes the use of these headers; returns whether one is new.
     pub fn note<'a>(&mut self, names: impl Iterator<Item = &'a str>) -> bool {
-        let mut is_news = false;
+        let mut is_new = false;
         for name in names.filter(|name| *name != TOPIC) {
             let known = self.0.iter().position(|known| **known == *name);
-            is_news |= known.is_none();
+            is_new |= known.is_none();
             let name = known.map_or_else(|| name.into(), |at| self.0.remove(at));
             self.0.push(name);
         }
         self.0.drain(..self.0.len().saturating_sub(NAMES_MAX));
-        is_news
+        is_new
     }
 
     /// All of them, with the topic.
@@ -63,7 +62,7 @@ impl IndexedHeaders {
         Some(QueueId(u32::from_be_bytes(key.try_into().ok()?)))
     }
 
-    /// What a value says; nothing, if a newer program has written it.
+    /// What a value says; nothing, if a newer release has written it.
     #[must_use]
     pub fn decode(value: &[u8]) -> Self {
         let Some((&VERSION, mut rest)) = value.split_first() else { return Self::default() };

@@ -1,10 +1,9 @@
-//! What the broker asks of the store and what it hears back. Pure: no file, no thread.
+//! The contract between broker and store.
 //!
-//! The store knows two things: **queues** of messages with per-queue sequence numbers, and **rows**, small
-//! keyed values in a few spaces (sessions, subscriptions, retained messages, wills, QoS 2 state). Everything
-//! that must survive together is in one [`Batch`]; a batch is durable as a whole or not at all, and batches
-//! become durable in the order of their identifiers. Of a very large batch new queues may be there sooner
-//! than what refers to them, and so may all that stands before an [`Op::SplitPoint`].
+//! The store knows **queues** of messages with sequence numbers, and **rows**: small keyed values in a few
+//! spaces (sessions, subscriptions, retained messages, wills, QoS 2 state). What must survive together is in
+//! one [`Batch`]. A batch is durable as a whole or not at all, and batches become durable in order. In a very
+//! large batch, new queues and all that precedes an [`Op::SplitPoint`] may be durable earlier.
 
 #[cfg(any(test, feature = "simulation"))]
 pub mod fake;
@@ -23,7 +22,7 @@ use crate::time::Wall;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct QueueId(pub u32);
 
-/// A message's place in its queue; the first one is 1. Numbers are never reused (invariant I2).
+/// A message's sequence number in its queue, from 1. Numbers are never reused.
 pub type Seq = u64;
 
 /// A batch's number, counting from 1 in each run of the process.
@@ -133,12 +132,11 @@ pub enum Op {
         /// The queue.
         queue: QueueId,
     },
-    /// What of the queue waits long goes to the file for backlogs at this place of the configuration. Holds
-    /// until the process ends; it is never written.
+    /// Assigns the queue to a backlog file until the process ends. This is never written.
     Place {
         /// The queue.
         queue: QueueId,
-        /// The file.
+        /// The file's index in the configuration.
         backlog: u8,
     },
     /// What stands before it may be durable without the rest of the batch. The store parts a batch here only
@@ -174,8 +172,8 @@ pub struct Batch {
     pub id: BatchId,
     /// In order.
     pub ops: Vec<Op>,
-    /// Somebody waits for the receipt: write and sync at once. A batch that is not urgent (consumers'
-    /// acknowledgements, say) rides with the next urgent one or waits for the store's linger time.
+    /// Write and sync at once, because somebody waits for the receipt. Other batches, such as consumers'
+    /// acknowledgements, wait for the next urgent one or the store's linger time.
     pub urgent: bool,
     /// The newest reading of the stable timeline; recovered as [`Recovered::newest_wall`].
     pub wall: Wall,
@@ -191,6 +189,7 @@ pub struct Committed {
 
 impl Committed {
     /// For the store's writer alone, after a successful sync.
+    #[inline]
     pub fn through_batch(through: BatchId) -> Self {
         Self { through }
     }
@@ -203,6 +202,7 @@ impl Committed {
     }
 
     /// Every batch up to and including this one is durable.
+    #[inline]
     #[must_use]
     pub fn through(self) -> BatchId {
         self.through
@@ -221,9 +221,9 @@ pub struct PageRequest {
     pub bytes_max: u32,
     /// Never more messages than this.
     pub messages_max: u32,
-    /// Only messages of which this may be true are of interest; others may be left out. `None`: all.
+    /// Messages that cannot match this may be left out.
     pub probe: Option<Arc<Probe>>,
-    /// Somebody looks into the queue, and the queue itself has not asked.
+    /// The request is for browsing, not for delivery.
     pub is_look: bool,
 }
 
@@ -243,9 +243,9 @@ pub struct PageEntry {
 pub struct Page {
     /// The queue.
     pub queue: QueueId,
-    /// What was asked for.
+    /// The `from` of the request.
     pub from: Seq,
-    /// Of the request.
+    /// The request was for browsing.
     pub is_look: bool,
     /// Unsettled messages in ascending order. Of a request with a probe there may be none though more follow.
     pub entries: Vec<PageEntry>,
@@ -253,8 +253,8 @@ pub struct Page {
     /// Equals the queue's tail (its last sequence number plus one, when the request was served) if nothing is
     /// left.
     pub next: Seq,
-    /// Nothing is known: the next messages are in a file that is away. To be asked again after
-    /// [`StoreEvent::Back`]. Whoever only looks gets the others, and hears in this way that some are missing.
+    /// The next messages are in an unavailable backlog file; ask again after [`StoreEvent::Back`]. A page for
+    /// browsing holds the other messages.
     pub is_away: bool,
 }
 
@@ -268,19 +268,20 @@ pub enum Capacity {
     Full,
 }
 
-/// What one file has for messages, in bytes of the disk.
+/// The space of one file for messages, in bytes on the disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Room {
-    /// In use, by messages that have been committed too.
+    /// In use, including committed messages that are still in the ring.
     pub used: u64,
-    /// With so much in use the file is full.
+    /// The file is full when this much is in use.
     pub total: u64,
-    /// So much more fits into a full file.
+    /// What still fits into a full file.
     pub reserve: u64,
 }
 
 impl Room {
     /// Whether anything fits.
+    #[inline]
     #[must_use]
     pub fn capacity(&self) -> Capacity {
         if self.used < self.total + self.reserve { Capacity::Free } else { Capacity::Full }
@@ -300,7 +301,7 @@ impl Room {
 #[inline]
 pub fn disk_bytes(size: u32) -> u64 {
     const PAGE: u32 = 64 << 10;
-    // What fits into a page and into half of one; see `segment`.
+    // The largest values in a page and in half a page; see the store's `cold::segment`.
     const VALUE: u32 = 65_000;
     const HALF_VALUE: u32 = 32_600;
     match size {
@@ -319,16 +320,15 @@ pub enum StoreEvent {
     Page(Page),
     /// Capacity changed.
     Capacity(Capacity),
-    /// The capacity of a file for backlogs has changed: that at this place of the configuration. One that is
-    /// away is not full, since its queues go on in the store's own file.
+    /// The capacity of the backlog file with this configuration index has changed. An unavailable file is not
+    /// full, because its queues continue in the main file.
     Backlog(u8, Capacity),
-    /// The room has changed, of the file for backlogs at this place of the configuration or else of the
-    /// store's own. One that is away has none. It comes before the receipt for the messages that it counts.
+    /// The room of a backlog file, or with `None` of the main file, has changed. An unavailable file has
+    /// none. This precedes the receipt for the messages that it counts.
     Room(Option<u8>, Option<Room>),
-    /// A file for backlogs is there that was away.
+    /// A backlog file is available again.
     Back,
-    /// A write or a sync failed. Nothing is acknowledged any more (invariant I7); the process stops with this
-    /// message.
+    /// A write or a sync failed. Nothing is acknowledged any more, and the process stops with this message.
     Failed(String),
 }
 
@@ -363,7 +363,7 @@ pub struct Recovered {
     pub newest_wall: Wall,
     /// A damaged file was moved here at this start.
     pub set_aside: Option<std::path::PathBuf>,
-    /// Damage has cost rows or records, and no broker has made sense of the rest yet.
+    /// Set if damage has lost rows or records, and no broker has repaired the rest yet.
     pub salvage: Option<Salvage>,
 }
 

@@ -1,4 +1,5 @@
-//! Text for and from people: counts, durations, sizes, URLs and tables.
+//! Text for and from people: counts, durations, sizes, URLs and tables. Text from peers is bounded and
+//! sanitized.
 
 pub mod table;
 pub mod units;
@@ -37,14 +38,14 @@ pub fn waiting(count: u64) -> String {
     counted(count, "message waits", "messages wait")
 }
 
-/// One or many.
+/// A count with the singular or the plural.
 #[must_use]
 pub fn counted(count: u64, one: &str, many: &str) -> String {
     let number = crate::refusals::text::grouped(count);
     format!("{number} {}", if count == 1 { one } else { many })
 }
 
-/// A reason without the system's number for it, and without a full stop.
+/// An error message without its errno and its full stop.
 #[must_use]
 pub fn reason(text: &str) -> &str {
     let text = text.trim_end_matches('.');
@@ -60,13 +61,13 @@ pub fn cause(text: &str) -> Box<str> {
     crate::refusals::text::plain(reason(text), CAUSE_BYTES_MAX)
 }
 
-/// A topic or a filter, bounded and without what cannot be seen.
+/// A topic or a filter, bounded and sanitized.
 #[must_use]
 pub fn topic(text: &str) -> Box<str> {
     crate::refusals::text::plain(text, crate::link::ledger::TOPIC_BYTES_MAX)
 }
 
-/// A name that peers or people have chosen, bounded and without what cannot be seen.
+/// A name from a peer or a user, bounded and sanitized.
 #[must_use]
 pub fn name(text: &str) -> Box<str> {
     crate::refusals::text::plain(text, 60)
@@ -83,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reason_is_for_people() {
+    fn a_reason_has_no_errno_and_no_full_stop() {
         assert_eq!(reason("Connection refused (os error 111)"), "Connection refused");
         assert_eq!(reason("no route."), "no route");
         assert_eq!(reason("refused (os error 1), again"), "refused (os error 1), again");

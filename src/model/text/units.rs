@@ -30,7 +30,7 @@ pub struct Count(pub u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bound<T>(pub Option<T>);
 
-/// What every unit can do; the derive-like glue below turns it into serde.
+/// A value with a unit, which serde reads from a text or a number.
 pub trait Unit: Copy + fmt::Display + FromStr<Err = UnitError> {
     /// Ends the sentence "expected ...".
     const EXPECTED: &'static str;
@@ -42,8 +42,8 @@ pub trait Unit: Copy + fmt::Display + FromStr<Err = UnitError> {
     /// From a TOML integer; `None` where a bare number would be ambiguous.
     fn from_number(number: u64) -> Option<Self>;
 
-    /// What was probably meant by a text that is no value of this unit.
-    fn meant(text: &str) -> Option<Self> {
+    /// A suggestion for a text that is not valid.
+    fn suggestion(text: &str) -> Option<Self> {
         let _ = text;
         None
     }
@@ -82,7 +82,7 @@ impl Unit for Size {
         Some(Self(number))
     }
 
-    fn meant(text: &str) -> Option<Self> {
+    fn suggestion(text: &str) -> Option<Self> {
         sum_of_parts(text, &FOREIGN_SIZE_UNITS).map(Self)
     }
 }
@@ -98,7 +98,7 @@ impl Unit for Span {
         None
     }
 
-    fn meant(text: &str) -> Option<Self> {
+    fn suggestion(text: &str) -> Option<Self> {
         sum_of_parts(text, &FOREIGN_SPAN_UNITS).map(Self)
     }
 }
@@ -246,14 +246,14 @@ struct Reader<T> {
     expected: &'static str,
     from_text: fn(&str) -> Option<T>,
     from_number: fn(u64) -> Option<T>,
-    meant: fn(&str) -> Option<String>,
+    suggestion: fn(&str) -> Option<String>,
 }
 
 impl<T> Reader<T> {
-    fn complaint<E: de::Error>(&self, found: impl fmt::Display, text: &str) -> E {
-        let meant =
-            (self.meant)(text).map_or_else(String::new, |meant| format!("; did you mean \"{meant}\"?"));
-        E::custom(format!("expected {}, found {found}{meant}", self.expected))
+    fn error<E: de::Error>(&self, found: impl fmt::Display, text: &str) -> E {
+        let suggestion = (self.suggestion)(text)
+            .map_or_else(String::new, |suggestion| format!("; did you mean \"{suggestion}\"?"));
+        E::custom(format!("expected {}, found {found}{suggestion}", self.expected))
     }
 }
 
@@ -265,11 +265,11 @@ impl<T> Visitor<'_> for Reader<T> {
     }
 
     fn visit_str<E: de::Error>(self, text: &str) -> Result<T, E> {
-        (self.from_text)(text).ok_or_else(|| self.complaint(format_args!("\"{text}\""), text))
+        (self.from_text)(text).ok_or_else(|| self.error(format_args!("\"{text}\""), text))
     }
 
     fn visit_u64<E: de::Error>(self, number: u64) -> Result<T, E> {
-        (self.from_number)(number).ok_or_else(|| self.complaint(number, &number.to_string()))
+        (self.from_number)(number).ok_or_else(|| self.error(number, &number.to_string()))
     }
 
     fn visit_i64<E: de::Error>(self, number: i64) -> Result<T, E> {
@@ -284,7 +284,7 @@ impl<T> Visitor<'_> for Reader<T> {
     }
 
     fn visit_f64<E: de::Error>(self, value: f64) -> Result<T, E> {
-        Err(self.complaint(value, &value.to_string()))
+        Err(self.error(value, &value.to_string()))
     }
 }
 
@@ -296,7 +296,7 @@ macro_rules! serde_for {
                     expected: Self::EXPECTED,
                     from_text: |text| text.parse().ok(),
                     from_number: Self::from_number,
-                    meant: |text| Self::meant(text).map(|meant| meant.to_string()),
+                    suggestion: |text| Self::suggestion(text).map(|suggestion| suggestion.to_string()),
                 })
             }
         }
@@ -310,7 +310,7 @@ impl<'de, T: Unit> Deserialize<'de> for Bound<T> {
             expected: T::EXPECTED_OR_NONE,
             from_text: |text| text.parse().ok(),
             from_number: |number| T::from_number(number).map(|value| Self(Some(value))),
-            meant: |text| meant_or_none::<T>(text),
+            suggestion: |text| suggestion_or_none::<T>(text),
         })
     }
 }
@@ -324,7 +324,7 @@ impl<'de> Deserialize<'de> for SpanOrAuto {
                 text => text.parse().ok().map(|span| Self(Some(span))),
             },
             from_number: |_| None,
-            meant: |text| Span::meant(text).map(|meant| meant.to_string()),
+            suggestion: |text| Span::suggestion(text).map(|suggestion| suggestion.to_string()),
         })
     }
 }
@@ -338,11 +338,15 @@ impl Serialize for SpanOrAuto {
     }
 }
 
-/// As [`Unit::meant`], where the absence of a bound has a word of its own too.
-fn meant_or_none<T: Unit>(text: &str) -> Option<String> {
+/// As [`Unit::suggestion`], where the absence of a bound has a word of its own too.
+fn suggestion_or_none<T: Unit>(text: &str) -> Option<String> {
     const NO_BOUND: [&str; 7] = ["none", "never", "unlimited", "infinite", "off", "0", "-1"];
     let is_no_bound = NO_BOUND.contains(&&*text.trim().to_ascii_lowercase());
-    if is_no_bound { Some(T::NONE.to_owned()) } else { T::meant(text).map(|meant| meant.to_string()) }
+    if is_no_bound {
+        Some(T::NONE.to_owned())
+    } else {
+        T::suggestion(text).map(|suggestion| suggestion.to_string())
+    }
 }
 
 impl Serialize for Size {
@@ -406,18 +410,18 @@ mod tests {
 
     #[test]
     fn units_of_other_programs_are_understood_well_enough_to_say_what_to_write() {
-        let size = |text| Size::meant(text).map(|size| size.to_string());
-        for (text, meant) in [
+        let size = |text| Size::suggestion(text).map(|size| size.to_string());
+        for (text, suggestion) in [
             ("8MB", "8MiB"),
             ("64k", "64KiB"),
             ("1.5 GB", "1536MiB"),
             ("2 gib", "2GiB"),
             ("100 Bytes", "100B"),
         ] {
-            assert_eq!(size(text).as_deref(), Some(meant), "{text}");
+            assert_eq!(size(text).as_deref(), Some(suggestion), "{text}");
         }
-        let span = |text| Span::meant(text).map(|span| span.to_string());
-        for (text, meant) in [
+        let span = |text| Span::suggestion(text).map(|span| span.to_string());
+        for (text, suggestion) in [
             ("10", "10s"),
             ("5min", "5m"),
             ("1h30m", "90m"),
@@ -425,13 +429,13 @@ mod tests {
             ("0.5s", "500ms"),
             ("1 H", "1h"),
         ] {
-            assert_eq!(span(text).as_deref(), Some(meant), "{text}");
+            assert_eq!(span(text).as_deref(), Some(suggestion), "{text}");
         }
         for text in ["", "much", "1.2.3MB", "8MB!", "0.0001s", "-5", "99999999999999999999s", "1.", "."] {
             assert_eq!((size(text), span(text)), (None, None), "{text}");
         }
-        assert_eq!(meant_or_none::<Count>("none").as_deref(), Some("unlimited"));
-        assert_eq!(meant_or_none::<Span>("0").as_deref(), Some("never"));
+        assert_eq!(suggestion_or_none::<Count>("none").as_deref(), Some("unlimited"));
+        assert_eq!(suggestion_or_none::<Span>("0").as_deref(), Some("never"));
     }
 
     #[test]

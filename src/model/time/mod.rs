@@ -1,9 +1,10 @@
-//! Time as the pure modules see it: an argument, never a clock.
+//! Time as an argument: no logic reads a clock.
 //!
-//! Two readings travel together. [`Mono`] never goes backwards and serves keep-alive, back-off and every
-//! other interval inside one run. [`Wall`] is what survives a restart: milliseconds on a *timeline* that
-//! resumes behind the newest time in the store and then follows the monotonic clock. It is not the date, and
-//! a jump of the date does not move it. The [`Calendar`] turns its instants into dates and ages.
+//! [`Mono`] never goes backwards, and serves keep-alive, backoff and all other intervals within a run.
+//! [`Wall`] is what is stored: milliseconds on a *timeline* that resumes after the store's newest time and
+//! then follows the monotonic clock. It is not the date, so a jump of the date rewrites one row of the
+//! [`Calendar`] and no message. Whatever leaves as a date goes through [`Calendar::date`]. The difference of
+//! two instants never overstates an age; the calendar adds downtime that was learned late.
 
 mod calendar;
 
@@ -15,18 +16,21 @@ pub struct Mono(pub u64);
 
 impl Mono {
     /// The instant `millis` milliseconds later; saturates at the end of time.
+    #[inline]
     #[must_use]
     pub fn plus_millis(self, millis: u64) -> Self {
         Self(self.0.saturating_add(millis.saturating_mul(1000)))
     }
 
     /// Milliseconds from `earlier` to `self`; 0 when `earlier` is later.
+    #[inline]
     #[must_use]
     pub fn millis_since(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0) / 1000
     }
 
     /// Whole milliseconds since the process started.
+    #[inline]
     #[must_use]
     pub fn as_millis(self) -> u64 {
         self.0 / 1000
@@ -48,12 +52,14 @@ pub struct Wall(pub u64);
 
 impl Wall {
     /// The instant `seconds` later; saturates at the end of time.
+    #[inline]
     #[must_use]
     pub fn plus_secs(self, seconds: u64) -> Self {
         Self(self.0.saturating_add(seconds.saturating_mul(1000)))
     }
 
     /// Milliseconds from `earlier` to `self`; 0 when `earlier` is later.
+    #[inline]
     #[must_use]
     pub fn millis_since(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0)
@@ -85,6 +91,7 @@ impl Timeline {
     }
 
     /// The reading at `mono`.
+    #[inline]
     #[must_use]
     pub fn at(&self, mono: Mono) -> Now {
         Now { mono, wall: Wall(self.anchor.0.saturating_add(mono.as_millis())) }

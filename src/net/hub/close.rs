@@ -1,4 +1,4 @@
-//! The ends of connections.
+//! Closing connections.
 
 use tidegate_model::api::{ClientCommand, ClientEvent, CloseReason, ConnId};
 use tidegate_model::time::Now;
@@ -17,10 +17,10 @@ impl Hub {
         }
     }
 
-    /// Nothing more is read from the connection, and the broker is told that it is lost.
+    /// Stops reading the connection, and tells the broker that it is lost.
     pub(super) fn end_unasked(&mut self, key: usize, now: Now) {
         self.forget_input(key);
-        self.leave_place(key, now);
+        self.release_reservation(key, now);
         self.end_branches(key, now);
         self.forget_waiting(key);
         self.forget_login(self.slots[key].id);
@@ -34,7 +34,7 @@ impl Hub {
         }
     }
 
-    pub(super) fn end_by_us(&mut self, key: usize, reason: CloseReason, now: Now) {
+    pub(super) fn close_with(&mut self, key: usize, reason: CloseReason, now: Now) {
         let id = self.slots[key].id;
         self.deliver(id, ClientEvent::Close(reason), now);
         if let Some(key) = self.key(id) {
@@ -49,7 +49,7 @@ impl Hub {
         self.end_branches(key, now);
         self.forget_waiting(key);
         self.forget_login(id);
-        self.leave_place(key, now);
+        self.release_reservation(key, now);
         self.was_read(id);
         let mut slot = self.slots.remove(key);
         self.traffic.closed += 1;

@@ -1,4 +1,4 @@
-//! Time: logins, keep-alives, ends that take too long.
+//! Deadlines: login timeouts, keep-alive, and closing connections.
 
 use std::cmp::Reverse;
 
@@ -7,15 +7,16 @@ use tidegate_model::time::{Mono, Now};
 
 use super::{BLOCKED_RECHECK_MILLIS, Hub, index};
 
-/// How long silence does not count after nothing was read, in milliseconds: the readers get their turn first.
-pub(super) const EXCUSE_MILLIS: u64 = 2_000;
-/// Listings of a connection, on average, beyond which those that no longer count are removed.
+/// After reading was paused, silence does not count for this many milliseconds, so that sockets are read
+/// first.
+pub(super) const GRACE_MILLIS: u64 = 2_000;
+/// Stale deadlines are pruned above this many entries for each connection.
 const LISTINGS_PER_CONNECTION_MAX: usize = 4;
-/// The same for a hub without connections.
+/// The minimum of that bound.
 const LISTINGS_MIN: usize = 64;
 
 impl Hub {
-    /// Lists the connection's deadline; an earlier listing no longer counts.
+    /// Sets the connection's deadline; its earlier entry becomes stale.
     pub(super) fn list_deadline(&mut self, key: usize, at: Mono) {
         let slot = &mut self.slots[key];
         slot.listed = at;
@@ -30,9 +31,9 @@ impl Hub {
         }
     }
 
-    /// The driver reads no sockets just now: it cannot know who is silent.
+    /// Suspends keep-alive timeouts, because the driver is not reading sockets.
     pub fn reading_is_paused(&mut self, now: Now) {
-        self.excused = self.excused.max(now.mono.plus_millis(EXCUSE_MILLIS));
+        self.excused = self.excused.max(now.mono.plus_millis(GRACE_MILLIS));
     }
 
     /// When [`tick`](Self::tick) is next due.
@@ -41,7 +42,7 @@ impl Hub {
         Mono::earliest([
             self.deadlines.peek().map(|Reverse((at, _))| *at),
             self.logins.next_end(),
-            self.logins.next_renewal_end(),
+            self.logins.next_reauthentication_end(),
             self.places.next_end(),
             self.waiting.next_end(),
             self.broker.next_pace_look(),
@@ -49,7 +50,7 @@ impl Hub {
         ])
     }
 
-    /// Time has passed.
+    /// Handles all deadlines that have passed.
     pub fn tick(&mut self, now: Now) {
         while let Some(&Reverse((at, id))) = self.deadlines.peek()
             && at <= now.mono
@@ -60,8 +61,8 @@ impl Hub {
             }
         }
         self.end_expired_logins(now);
-        self.end_stale_renewals(now);
-        self.end_overdue_places(now);
+        self.end_stale_reauthentications(now);
+        self.end_overdue_reservations(now);
         self.end_waiting(now);
         self.broker.look_at_paces(now);
         self.broker.tick(now);
@@ -111,7 +112,7 @@ impl Hub {
         }
     }
 
-    /// Connections whose sockets must be closed now: their time to take the last bytes is over.
+    /// Connections that must be closed now, because their last bytes were not written in time.
     pub fn take_finished(&mut self) -> Vec<ConnId> {
         std::mem::take(&mut self.finished)
     }

@@ -1,10 +1,9 @@
-//! Publishers that are held back: a consumer of what they send has more waiting than fits into its part of
-//! the memory, see `broker::waiting::pace`.
+//! Flow control: holds back publishers while a consumer's queue exceeds its share of memory.
 //!
-//! Their last command waits here and their connections are not read, until the broker says otherwise.
-//! Invariants: a connection has at most one command here, and is `held` exactly as long; whoever waits for
-//! the same queue goes on in the order of arrival. Bounds: the memory of whole messages that wait,
-//! [`Hub::may_hold_back`]; what has no room goes on at once, and the queue to disk if it must.
+//! A publisher's last command waits here, and its connection is not read until the broker releases it.
+//! Invariants: a connection has at most one command here, and is `held` exactly that long; publishers that
+//! wait for the same queue resume in order. Bound: [`Hub::may_hold_back`] for the memory of the commands.
+//! Beyond it a command passes at once, and the queue spills to disk if it must.
 
 use std::collections::VecDeque;
 
@@ -18,14 +17,14 @@ use super::{Hub, Obeyed};
 
 /// Commands that are carried out in one turn.
 const RELEASED_PER_TURN_MAX: usize = 64;
-/// The part of the bound on partly received packets that messages which are held back may take.
+/// Held messages may take this fraction of the read buffers.
 const HELD_SHARE: u64 = 2;
 /// A read that brings less has emptied the socket.
 const FULL_READ_BYTES_MIN: usize = 8 << 10;
-/// When the socket of a publisher was never empty for so long, a PINGREQ may stand in it: its messages pass
+/// If a publisher's socket was never empty for this long, a PINGREQ may be stuck in it, so its messages pass
 /// for a moment.
 const LATE_MICROS: u64 = 10_000_000;
-/// Who was held back so lately is expected to be held back again.
+/// A publisher that was held back within this time is expected to be held back again.
 const BUSY_MICROS: u64 = 1_000_000;
 /// That moment, and the time until the next one.
 const PASSING_MICROS: u64 = 100_000;
@@ -39,7 +38,7 @@ struct Held {
     wait: Wait,
 }
 
-/// Everybody who is held back.
+/// The publishers that are held back.
 #[derive(Debug, Default)]
 pub(super) struct HeldBack {
     list: VecDeque<Held>,
@@ -66,12 +65,11 @@ impl HeldBack {
         self.list.is_empty()
     }
 
-    /// Memory of the commands.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// The connection was held back lately.
+    /// Whether the connection was held back recently.
     pub(super) fn is_busy(&self, id: ConnId, now: Mono) -> bool {
         self.busy.get(&id).is_some_and(|busy| now.0 - busy.held.0 < BUSY_MICROS)
     }
@@ -80,7 +78,7 @@ impl HeldBack {
         self.has_more
     }
 
-    /// A read of the connection has brought so much.
+    /// Notes a read of `bytes`.
     #[inline]
     pub(super) fn note_read(&mut self, id: ConnId, bytes: usize, now: Mono) {
         if bytes < FULL_READ_BYTES_MIN
@@ -119,7 +117,7 @@ impl Hub {
         held <= max / HELD_SHARE && self.read_bytes + self.waiting_bytes() + held <= max
     }
 
-    /// The command is for a queue whose consumer has to catch up.
+    /// Holds back a command whose consumer has to catch up.
     pub(super) fn hold_back(
         &mut self,
         key: usize,
@@ -129,9 +127,9 @@ impl Hub {
     ) -> Obeyed {
         let slot = &mut self.slots[key];
         let id = slot.id;
-        // What it has to acknowledge for its branches stands behind this command too.
+        // Its branches' acknowledgements wait behind this command too.
         wait.owes = slot.peer.stomp().is_some_and(|adapter| !adapter.branches().is_empty());
-        // A large packet keeps the place that it was received in.
+        // A large packet is accounted by its reservation.
         let bytes = if slot.placed { 0 } else { super::waiting::memory(&command) };
         if self.is_late(key, now) {
             self.broker.let_through(id, PASSING_MICROS, now);
@@ -170,8 +168,8 @@ impl Hub {
         is_late
     }
 
-    /// Goes on with those whose consumers have caught up, or are waited for no longer. `true`: there were
-    /// some.
+    /// Resumes publishers whose consumers have caught up or are no longer waited for. Returns whether there
+    /// were any.
     pub(super) fn release_held_back(&mut self, now: Now) -> bool {
         let moved = self.broker.paces_moved();
         if moved == self.waiting.held_back.seen && !self.waiting.held_back.has_more {
@@ -201,7 +199,7 @@ impl Hub {
         self.slots[key].held = false;
         match self.carry_out(key, *held.command, true, now) {
             Ok(obeyed) => {
-                self.go_on(held.id, obeyed, now);
+                self.resume_reading(held.id, obeyed, now);
                 true
             }
             Err(later) => match later.consumer {
@@ -215,7 +213,7 @@ impl Hub {
                 None => {
                     let obeyed = self.hold(key, later, now);
                     if obeyed != Obeyed::Waits {
-                        self.go_on(held.id, obeyed, now);
+                        self.resume_reading(held.id, obeyed, now);
                     }
                     true
                 }

@@ -1,10 +1,9 @@
-//! Large packets are read where they are to lie: the driver reads into the packet's own buffer, which becomes
-//! the message.
+//! Reads large packets without a copy: the driver reads into the packet's own buffer, which becomes the
+//! message.
 //!
-//! Only a packet that has a place, see [`large`](super::large), is read so: the memory for all of it is
-//! accounted for. Whoever has sent two large packets of one length is expected to go on so: the next one is
-//! read as a whole into a buffer of that length. Bounds: one such buffer is kept for the next reader, of
-//! [`EXPECTED_BYTES_MAX`].
+//! Only a packet with a reservation is read this way, see [`large`](super::large). After two large packets of
+//! the same length the next one is expected to match, and is read at once into a buffer of that length.
+//! Bound: one spare buffer of at most [`EXPECTED_BYTES_MAX`].
 
 use tidegate_model::api::ConnId;
 use tidegate_model::time::Now;
@@ -16,14 +15,14 @@ const EXPECTED_BYTES_MIN: usize = 16 << 10;
 /// Longer packets come in several reads anyway.
 const EXPECTED_BYTES_MAX: usize = 256 << 10;
 
-/// A turn of such packets brings as much as so many usual reads.
+/// A turn of such packets may read this many times the usual amount.
 const IN_PLACE_READS: usize = 4;
 
 /// Packets of this length on average are worth larger reads. Of smaller ones a usual read brings enough, and
 /// more would fill the outboxes of their readers beyond what the processor's cache holds.
 const COARSE_BYTES_MIN: u64 = 1 << 10;
 
-/// What is known of the packets that a connection sends.
+/// The sizes of a connection's recent packets.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct PacketSizes {
     /// The last read brought few packets for its length.
@@ -35,7 +34,7 @@ pub(super) struct PacketSizes {
 }
 
 impl PacketSizes {
-    /// A read has brought so much.
+    /// Notes a read of `bytes` with this many packets.
     #[inline]
     pub(super) fn note_read(&mut self, bytes: usize, packets: u64) {
         self.is_coarse = bytes as u64 >= packets * COARSE_BYTES_MIN;
@@ -49,15 +48,14 @@ impl PacketSizes {
         self.length = length;
     }
 
-    /// Length of the next packet.
     fn expected(self) -> Option<usize> {
         self.is_steady.then_some(self.length as usize)
     }
 }
 
 impl Hub {
-    /// How much the connection may bring before others have their turn. Packets that are read in place cost
-    /// little for their bytes.
+    /// How many bytes the connection may deliver in one turn. Packets that are read in place cost little for
+    /// their size.
     #[must_use]
     #[inline]
     pub fn turn_bytes_max(&self, id: ConnId) -> usize {
@@ -65,9 +63,9 @@ impl Hub {
         self.read_bytes_max(id) * if is_in_place { IN_PLACE_READS } else { 1 }
     }
 
-    /// The buffer of the large packet that the connection is sending, with room for the rest of it, and how
-    /// many bytes are missing. It is to come back through [`received_in_place`](Self::received_in_place) or
-    /// [`return_buffer`](Self::return_buffer) before anything else happens.
+    /// Lends the buffer of the connection's large packet, with the number of missing bytes. It must come back
+    /// through [`received_in_place`](Self::received_in_place) or [`return_buffer`](Self::return_buffer)
+    /// before any other call.
     #[inline]
     pub fn lend_buffer(&mut self, id: ConnId) -> Option<(Vec<u8>, usize)> {
         let key = self.key(id)?;
@@ -78,7 +76,7 @@ impl Hub {
         self.lend_begun_buffer(key)
     }
 
-    /// For the rest of a packet, if it has a place.
+    /// For the rest of a packet that has a reservation.
     #[inline(never)]
     fn lend_begun_buffer(&mut self, key: usize) -> Option<(Vec<u8>, usize)> {
         let slot = &mut self.slots[key];
@@ -119,7 +117,7 @@ impl Hub {
         }
     }
 
-    /// The buffer is not needed any more, and may be of use to the next one.
+    /// Keeps a buffer for the next large packet.
     pub(super) fn put_aside(&mut self, mut buffer: Vec<u8>) {
         if self.spare.capacity() == 0
             && (EXPECTED_BYTES_MIN..=EXPECTED_BYTES_MAX).contains(&buffer.capacity())

@@ -1,10 +1,12 @@
-//! Who may receive a large packet now.
+//! Reservations of read buffers for large packets.
 //!
-//! A packet that is received in many reads takes as much memory as it has arrived, until it is whole. So a
-//! large one needs a *place*: all places together fit into the bound on read buffers, and a connection that
-//! finds no room waits unread, in the order of arrival, until others are done. Whoever has a place can
-//! therefore always complete its packet. A peer that does not send, or hardly, while others wait for its
-//! place is ended. Bounds: places by the bytes that are kept for them, those who wait by the connections.
+//! The buffer of a large packet becomes the message, so its body is in memory once. All reservations fit into
+//! the bound on read buffers. A connection that gets none is not read until it does, in order of arrival, so
+//! a packet with a reservation can always complete. A peer that sends too slowly while others wait is
+//! disconnected. Streaming bodies to the disk would save this memory, but a slow publisher would hold up
+//! every commit.
+//!
+//! Bounds: reservations by `read_buffers_bytes_max`, waiters by the number of connections.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,17 +17,17 @@ use tidegate_model::time::{Mono, Now};
 
 use super::Hub;
 
-/// Packets from this size on need a place.
+/// Packets from this size on need a reservation.
 const LARGE_BYTES_MIN: usize = 64 << 10;
 /// How long a peer may send nothing of its packet while others wait, in milliseconds.
 const SILENCE_MILLIS_MAX: u64 = 10_000;
-/// How long a packet may take while others wait, in milliseconds: so long, and a millisecond for each of
-/// these bytes.
+/// How long a packet may take while others wait: this many milliseconds, plus one for each
+/// `PACKET_BYTES_PER_MILLI`.
 const PACKET_MILLIS: u64 = 30_000;
 const PACKET_BYTES_PER_MILLI: u64 = 32;
 
 #[derive(Debug)]
-struct LargeSlot {
+struct Reservation {
     /// Length of the packet.
     bytes: u64,
     /// What has arrived of it.
@@ -34,27 +36,27 @@ struct LargeSlot {
     heard: Mono,
 }
 
-impl LargeSlot {
-    /// When it has to make room for those who wait.
+impl Reservation {
+    /// When it times out if others wait.
     fn end(&self) -> Mono {
         let whole = self.granted.plus_millis(PACKET_MILLIS + self.bytes / PACKET_BYTES_PER_MILLI);
         whole.min(self.heard.plus_millis(SILENCE_MILLIS_MAX))
     }
 }
 
-/// Large packets that are being received, and those that wait for it.
+/// The reservations, and the connections that wait for one.
 #[derive(Debug, Default)]
 pub struct LargeSlots {
-    held: BTreeMap<ConnId, LargeSlot>,
+    held: BTreeMap<ConnId, Reservation>,
     waiting: VecDeque<(ConnId, u64)>,
     /// Sum of the packets' lengths.
     bytes: u64,
 }
 
 impl LargeSlots {
-    /// When somebody has to make room; `None`: nobody waits.
+    /// The earliest timeout; `None` while nobody waits.
     pub fn next_end(&self) -> Option<Mono> {
-        if self.waiting.is_empty() { None } else { self.held.values().map(LargeSlot::end).min() }
+        if self.waiting.is_empty() { None } else { self.held.values().map(Reservation::end).min() }
     }
 
     /// Sum of the packets' lengths.
@@ -68,10 +70,10 @@ impl LargeSlots {
 
     fn hold(&mut self, id: ConnId, bytes: u64, arrived: usize, now: Mono) {
         self.bytes += bytes;
-        self.held.insert(id, LargeSlot { bytes, arrived, granted: now, heard: now });
+        self.held.insert(id, Reservation { bytes, arrived, granted: now, heard: now });
     }
 
-    /// The connection's place, or its wish for one, is gone.
+    /// Removes the connection's reservation, or its request for one.
     fn leave(&mut self, id: ConnId) {
         match self.held.remove(&id) {
             Some(place) => self.bytes -= place.bytes,
@@ -81,7 +83,7 @@ impl LargeSlots {
 }
 
 impl Hub {
-    /// A packet of so many bytes may come now, and has a place if it needs one.
+    /// Whether a packet of `bytes` may be read now.
     pub(super) fn has_room_for(&self, bytes: usize) -> bool {
         let places = &self.places;
         let fits =
@@ -89,7 +91,7 @@ impl Hub {
         if bytes < LARGE_BYTES_MIN { !self.is_queue_needed() } else { fits() }
     }
 
-    /// A large packet of so many bytes begins: one that finds a place at once need not be copied there later.
+    /// Reserves room at the start of a large packet if possible, which saves a copy later.
     pub(super) fn take_place(&mut self, key: usize, bytes: usize, now: Now) {
         let slot = &self.slots[key];
         let (id, is_settled) = (slot.id, slot.placed || slot.waits_for_buffer || slot.ending);
@@ -100,11 +102,11 @@ impl Hub {
         }
     }
 
-    /// After a read: the connection needs a place, has one, or is done with it.
+    /// Requests, updates or releases the connection's reservation after a read.
     pub(super) fn update_place(&mut self, key: usize, now: Now) {
         let slot = &self.slots[key];
         if slot.placed && slot.held {
-            // The packet is whole and waits for a consumer in its place.
+            // The packet is complete and held back; it keeps its reservation.
             return;
         }
         let arrived = slot.partial.len();
@@ -123,10 +125,10 @@ impl Hub {
                 (place.arrived, place.heard) = (arrived, now.mono);
                 return;
             }
-            self.leave_place(key, now);
+            self.release_reservation(key, now);
         }
         if !large {
-            return self.leave_place(key, now);
+            return self.release_reservation(key, now);
         }
         let slot = &mut self.slots[key];
         if slot.waits_for_buffer {
@@ -142,8 +144,8 @@ impl Hub {
         }
     }
 
-    /// The connection needs no place any more: those who wait get theirs.
-    pub(super) fn leave_place(&mut self, key: usize, now: Now) {
+    /// Releases the connection's reservation, and grants waiting ones.
+    pub(super) fn release_reservation(&mut self, key: usize, now: Now) {
         let slot = &mut self.slots[key];
         if !slot.placed && !slot.waits_for_buffer {
             return;
@@ -162,13 +164,13 @@ impl Hub {
         }
     }
 
-    /// Time has passed: peers that keep others waiting pay.
-    pub(super) fn end_overdue_places(&mut self, now: Now) {
+    /// Disconnects peers whose reservations have timed out while others wait.
+    pub(super) fn end_overdue_reservations(&mut self, now: Now) {
         if self.places.next_end().is_none_or(|end| end > now.mono) {
             return;
         }
         if now.mono < self.excused {
-            // Nobody was read: that is not their fault.
+            // Reading was paused, which is not the peers' fault.
             return self.places.held.values_mut().for_each(|place| {
                 (place.granted, place.heard) = (now.mono, now.mono);
             });
@@ -178,19 +180,19 @@ impl Hub {
         for id in overdue {
             let Some(key) = self.key(id) else { continue };
             if self.slots[key].held {
-                // It waits for us.
+                // It is held back by flow control.
                 let place = self.places.held.get_mut(&id);
                 place.into_iter().for_each(|place| (place.granted, place.heard) = (now.mono, now.mono));
                 continue;
             }
             self.traffic.read_buffer_limit += 1;
             self.note_peer(key, Cause::Slow, "", now);
-            self.end_by_us(key, CloseReason::QuotaExceeded, now);
+            self.close_with(key, CloseReason::QuotaExceeded, now);
         }
     }
 
-    /// Partly received packets take too much memory: the connections with the largest ones that have no place
-    /// pay.
+    /// Enforces the bound on read buffers: disconnects the connections with the largest partial packets that
+    /// have no reservation.
     pub(super) fn bound_read_buffers(&mut self, now: Now) {
         let max = self.limits.read_buffers_bytes_max;
         while self.read_bytes > max {
@@ -199,11 +201,11 @@ impl Hub {
             if kept > 0 && self.read_bytes - kept <= max / SMALL_PACKETS_PART {
                 return;
             }
-            let unplaced = self.slots.iter().filter(|(_, slot)| !slot.placed);
-            let Some((key, _)) = unplaced.max_by_key(|(_, slot)| slot.partial.capacity()) else { return };
+            let unreserved = self.slots.iter().filter(|(_, slot)| !slot.placed);
+            let Some((key, _)) = unreserved.max_by_key(|(_, slot)| slot.partial.capacity()) else { return };
             self.traffic.read_buffer_limit += 1;
             self.note_peer(key, Cause::Slow, "", now);
-            self.end_by_us(key, CloseReason::QuotaExceeded, now);
+            self.close_with(key, CloseReason::QuotaExceeded, now);
         }
     }
 }

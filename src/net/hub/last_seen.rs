@@ -1,16 +1,15 @@
-//! Who was heard lately, for telling who has fallen silent: clients that came, and those that are there and
-//! have sent something.
+//! When clients last connected or published, for detecting silent ones.
 //!
-//! Bound: [`ARRIVALS_MAX`] between two calls of [`Hub::take_last_seen`].
+//! Bound: [`ARRIVALS_MAX`] connects between two calls of [`Hub::take_last_seen`].
 
 use tidegate_model::time::Now;
 
 use super::Hub;
 
-/// Clients that are remembered for having come.
+/// Connects that are remembered.
 pub const ARRIVALS_MAX: usize = 1024;
 
-/// Since the last call.
+/// Activity since the last call.
 #[derive(Debug, Default)]
 pub(super) struct LastSeen {
     /// Client identifiers, and when they came, in seconds since the start.
@@ -19,7 +18,7 @@ pub(super) struct LastSeen {
 }
 
 impl Hub {
-    /// A client is let in under a name of its own.
+    /// Notes the login of a client with its own client identifier.
     pub(super) fn note_arrival(&mut self, client: &str, now: Now) {
         let arrivals = &mut self.heard.arrivals;
         if arrivals.len() < ARRIVALS_MAX && !client.is_empty() {
@@ -33,7 +32,7 @@ impl Hub {
         let mut found = std::mem::take(&mut self.heard.arrivals);
         let since = std::mem::replace(&mut self.heard.asked_s, seconds(now));
         for (_, slot) in &self.slots {
-            let spoke = slot.sent.get().spoke_s();
+            let spoke = slot.sent.get().published_s();
             if spoke > 0
                 && spoke >= since
                 && slot.origin.is_some()

@@ -1,12 +1,13 @@
-//! Who is read next when many publishers come at once.
+//! Admission to reading, when many publishers send at once.
 //!
-//! A read brings up to 16 KiB, or 64 KiB of large packets while there is much room. They wait in memory if
-//! they end within a packet, or if a consumer has to catch up. When small packets take more than their part
-//! of the memory in this way, whoever has not sent anything before, and whoever was held back lately, queues
-//! up unread. Others are read as always, until they take three times as much: those who log in and publishers
-//! whose consumers keep up. Those who owe acknowledgements never queue up. Invariants: whoever is
-//! [`Entry::Queued`] is in the list once; `ReadOrder::let_in` counts those who are [`Entry::LetIn`]. Bounds:
-//! the list by the connections, and [`QUEUED_MILLIS_MAX`] for each time.
+//! A read brings up to 16 KiB, or 64 KiB of large packets while there is room. Its bytes stay in memory if
+//! they end within a packet or a consumer has to catch up. When small packets exceed their share of memory,
+//! new publishers and recently held ones are queued unread. Logins and other publishers are read as usual up
+//! to three times that share. A client that owes acknowledgements is never queued.
+//!
+//! Invariants: a connection that is [`Entry::Queued`] is in the list once; `ReadOrder::let_in` counts those
+//! that are [`Entry::LetIn`]. Bounds: the list by the number of connections, and each wait by
+//! [`QUEUED_MILLIS_MAX`].
 
 use std::collections::VecDeque;
 
@@ -16,10 +17,9 @@ use tidegate_model::time::{Mono, Now};
 
 use super::Hub;
 
-/// How long a connection queues up at most, in milliseconds: longer would try the patience of a client that
-/// waits for its PINGRESP.
+/// The longest wait in the queue, in milliseconds; a client may be waiting for its PINGRESP.
 const QUEUED_MILLIS_MAX: u64 = 2_000;
-/// Connections that are let in at a time.
+/// Connections that are admitted at a time.
 const LET_IN_MAX: usize = 64;
 /// What a read brings at most: larger ones fill outboxes faster than peers drain them, smaller ones cost
 /// system calls.
@@ -27,15 +27,15 @@ const READ_BYTES_MAX: u64 = 16 << 10;
 /// The same for packets that are so large that few would share an acknowledgement's packet and a write.
 pub const COARSE_READ_BYTES_MAX: usize = 64 << 10;
 
-/// How a connection gets to be read.
+/// A connection's admission to reading.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Entry {
     /// It has sent nothing since its login.
     #[default]
     New,
-    /// It queues up.
+    /// It waits in the queue.
     Queued,
-    /// Its next read is not asked about.
+    /// Its next read is admitted.
     LetIn,
     /// It has sent something.
     Known,
@@ -61,8 +61,8 @@ impl ReadOrder {
 }
 
 impl Hub {
-    /// What waits of small packets takes more than so many quarters of the memory that it may have.
-    pub(super) fn is_crowded(&self, quarters: u64) -> bool {
+    /// Whether buffered small packets take more than `quarters` of their share of memory.
+    pub(super) fn exceeds_share(&self, quarters: u64) -> bool {
         let to_come = self.waiting.read_order.let_in * READ_BYTES_MAX;
         let kept = self.read_bytes.saturating_sub(self.places.bytes());
         let small = kept + self.waiting.held_back.bytes() + to_come;
@@ -74,26 +74,26 @@ impl Hub {
     #[must_use]
     pub fn read_bytes_max(&self, id: ConnId) -> usize {
         let is_coarse = self.key(id).is_some_and(|key| self.slots[key].habit.is_coarse);
-        if is_coarse && !self.is_crowded(1) { COARSE_READ_BYTES_MAX } else { READ_BYTES_MAX as usize }
+        if is_coarse && !self.exceeds_share(1) { COARSE_READ_BYTES_MAX } else { READ_BYTES_MAX as usize }
     }
 
-    /// The connection is not to be read now: it is named by [`take_unblocked`](Self::take_unblocked) when its
-    /// turn has come.
+    /// Whether the connection must wait in the queue. [`take_unblocked`](Self::take_unblocked) names it when
+    /// its turn comes.
     #[inline]
     pub fn queues_up(&mut self, id: ConnId, now: impl FnOnce() -> Now) -> bool {
         self.is_queue_needed() && self.must_queue_up(id, now())
     }
 
-    /// Small packets take too much, or others queue up already, whom nobody must pass.
+    /// Whether small packets take too much memory, or others are queued already.
     pub(super) fn is_queue_needed(&self) -> bool {
-        !self.waiting.read_order.is_empty() || self.is_crowded(4)
+        !self.waiting.read_order.is_empty() || self.exceeds_share(4)
     }
 
     fn must_queue_up(&mut self, id: ConnId, now: Now) -> bool {
         let Some(key) = self.key(id) else { return false };
-        let (owes, is_full) = (self.broker.owes_acknowledgements(id), self.is_crowded(12));
+        let (owes, is_full) = (self.broker.owes_acknowledgements(id), self.exceeds_share(12));
         let slot = &mut self.slots[key];
-        // Who has begun a packet may end it, unless others wait with whole ones.
+        // A partial packet may be completed, unless whole ones are held back.
         let has_begun = !slot.partial.is_empty() && self.waiting.held_back.is_empty();
         let is_busy = is_full || self.waiting.held_back.is_busy(id, now.mono);
         let is_known = slot.entry == Entry::Known && !is_busy;
@@ -105,7 +105,7 @@ impl Hub {
         true
     }
 
-    /// The connection has been read, whatever that has brought, or is over.
+    /// Notes that the connection was read or has ended.
     #[inline]
     pub fn was_read(&mut self, id: ConnId) {
         if self.waiting.read_order.let_in > 0
@@ -117,8 +117,7 @@ impl Hub {
         }
     }
 
-    /// Lets those in for whom there is room. Who has queued up for too long gets in whether there is room or
-    /// not, one in each turn.
+    /// Admits connections while there is room, and one in each turn that has waited too long.
     pub(super) fn let_in(&mut self, now: Now) {
         for _ in 0..LET_IN_MAX {
             let Some(at) = self.next_to_let_in() else { break };
@@ -140,7 +139,7 @@ impl Hub {
     }
 
     fn next_to_let_in(&self) -> Option<usize> {
-        if !self.is_crowded(2) {
+        if !self.exceeds_share(2) {
             return (!self.waiting.read_order.is_empty()).then_some(0);
         }
         let has_begun = |id: ConnId| self.key(id).is_none_or(|key| !self.slots[key].partial.is_empty());

@@ -1,4 +1,4 @@
-//! Notes who is rejected, limited or cut off, with what is known of them here, and tells the log.
+//! Records and logs rejected clients, with what the hub knows of them.
 
 use tidegate_broker::Broker;
 use tidegate_model::api::ConnId;
@@ -12,28 +12,28 @@ use crate::detect::wrong_port;
 use crate::origin::{Origin, PeerAddress};
 
 impl Hub {
-    /// Who was refused what.
+    /// The recent rejections.
     #[must_use]
     pub fn refusals(&self) -> &Refusals {
         &self.refusals
     }
 
-    /// What is spoken on a connection; `None`: a link, or a connection that is over.
+    /// A connection's protocol; `None` for a link or a closed connection.
     #[must_use]
     pub fn protocol(&self, id: ConnId) -> Option<Protocol> {
         self.slots[self.key(id)?].peer.protocol()
     }
 
-    /// Somebody was rejected, here or before its connection came here.
+    /// Records a rejection, which may have happened before the connection reached the hub.
     pub fn note_refusal(&mut self, cause: Cause, who: Who<'_>, detail: &str, now: Now) {
         self.note_refusals(cause, who, detail, 1, now);
     }
 
     pub(super) fn note_refusals(&mut self, cause: Cause, who: Who<'_>, detail: &str, count: u64, now: Now) {
-        // A name that the broker has made up is another one each time.
+        // An assigned client identifier differs each time.
         let who = Who { client: who.client.filter(|client| !Broker::is_assigned(client)), ..who };
         if let Some(line) = self.refusals.note(cause, who, detail, count, now) {
-            tell(&line);
+            log_line(&line);
         }
     }
 
@@ -47,25 +47,19 @@ impl Hub {
     }
 
     pub(super) fn address_of(&self, key: usize) -> Option<core::net::IpAddr> {
-        match self.slots[key].origin.as_ref()?.peer {
-            PeerAddress::Ip(address) => Some(address.ip()),
-            PeerAddress::Local => None,
-        }
+        self.slots[key].origin.as_ref()?.peer.ip()
     }
 
-    /// There are as many connections as there may be.
+    /// Records a connection that `connections_max` refuses.
     pub(super) fn note_read_order(&mut self, origin: &Origin, now: Now) {
         let max = self.limits.connections_max;
         let detail = format!("there are {max} connections, as many as limits.connections_max allows");
-        let address = match origin.peer {
-            PeerAddress::Ip(address) => Some(address.ip()),
-            PeerAddress::Local => None,
-        };
+        let address = origin.peer.ip();
         self.note_refusal(Cause::Full, Who { address, ..Who::default() }, &detail, now);
     }
 
-    /// The peer has left. One that does so behind the handshake of TLS and says nothing has often not liked
-    /// the certificate.
+    /// Records a peer that left silently right after the TLS handshake; it has often rejected the
+    /// certificate.
     pub(super) fn note_early_end(&mut self, key: usize, now: Now) {
         let slot = &self.slots[key];
         let is_tls =
@@ -77,7 +71,7 @@ impl Hub {
         }
     }
 
-    /// What the adapter complains of, if anything.
+    /// Records the client's mistake, if the adapter has found one.
     #[inline]
     pub(super) fn note_complaint(&mut self, key: usize, now: Now) {
         if let Some(complaint) = self.slots[key].peer.take_complaint() {
@@ -85,7 +79,7 @@ impl Hub {
         }
     }
 
-    /// What the broker has refused in this turn.
+    /// Records what the broker has refused in this turn.
     #[cold]
     pub(super) fn note_notices(&mut self, now: Now) {
         for notice in self.broker.take_notices() {
@@ -115,8 +109,7 @@ impl Hub {
         }
     }
 
-    /// A client wants the session of a connection that is still there. Two devices with one client identifier
-    /// do so again and again.
+    /// Records repeated takeovers of a session, which suggest two devices with one client identifier.
     pub(super) fn note_takeover(&mut self, key: usize, client: &str, now: Now) {
         let Some(old) = self.broker.connection_of(client).and_then(|old| self.key(old)) else { return };
         if !self.refusals.note_takeover(client, now) {
@@ -144,8 +137,8 @@ fn seconds(millis: u32) -> String {
     }
 }
 
-/// One line. Fields repeat the names, for programs that read the log.
-fn tell(line: &Line<'_>) {
+/// Logs one line. The fields repeat the names for programs that read the log.
+fn log_line(line: &Line<'_>) {
     let entry = line.entry;
     let (client, user) = (Some(&*entry.client), Some(&*entry.user));
     let left_out = line.left_out;

@@ -1,38 +1,37 @@
-//! Who sends how much: counted for each connection since the last look, so that nothing is computed while
-//! nobody looks.
+//! Message rates of connections. Only counters are kept; rates are computed on request.
 
 use tidegate_model::api::ConnId;
 use tidegate_model::time::{Mono, Now};
 
 use super::Hub;
 
-/// Looks that lie closer together share their result.
-const LOOK_MILLIS_MIN: u64 = 2000;
+/// Requests within this time share their result.
+const SAMPLE_MILLIS_MIN: u64 = 2000;
 
-/// What a connection has sent.
+/// The message rates of a connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Sent {
-    /// Messages and their bytes since the last look.
+    /// Messages and bytes from it since the last sample.
     messages: u32,
     bytes: u32,
-    /// Messages sent to it since the last look.
+    /// Messages to it since the last sample.
     given: u32,
-    /// Messages a second before the last look.
+    /// Messages from it per second.
     pub per_s: f32,
-    /// Their bytes.
+    /// Their bytes per second.
     pub bytes_per_s: f32,
-    /// Messages a second that it was sent.
+    /// Messages to it per second.
     pub given_per_s: f32,
     /// When anything came from it, in seconds since the start.
     heard_s: u32,
-    /// The same of its last message.
-    spoke_s: u32,
+    /// When its last message came, in seconds since the start.
+    published_s: u32,
 }
 
 impl Sent {
     /// A message goes to the connection.
     #[inline]
-    pub(super) fn note_given(&mut self) {
+    pub(super) fn note_delivered(&mut self) {
         self.given = self.given.saturating_add(1);
     }
 
@@ -43,13 +42,13 @@ impl Sent {
     }
 
     /// When its last message came, in seconds since the start; 0: none did.
-    pub(super) fn spoke_s(&self) -> u32 {
-        self.spoke_s
+    pub(super) fn published_s(&self) -> u32 {
+        self.published_s
     }
 }
 
 impl Hub {
-    /// The connection was read; `before`: what had been received until then.
+    /// Updates the counters after a read; `before` is the hub's total until then.
     #[inline]
     pub(super) fn note_sent(&mut self, key: usize, before: (u64, u64), now: Now) {
         let (messages, bytes) = self.traffic.received();
@@ -58,15 +57,14 @@ impl Hub {
         sent.bytes = sent.bytes.saturating_add((bytes - before.1) as u32);
         sent.heard_s = (now.mono.as_millis() / 1000) as u32;
         if messages != before.0 {
-            sent.spoke_s = sent.heard_s;
+            sent.published_s = sent.heard_s;
         }
     }
 
-    /// Somebody looks who sends what: the rates are those since the last look. The first one is an average
-    /// since the start.
+    /// Samples the rates since the previous sample, or since the start.
     pub fn look_at_senders(&self, now: Mono) {
         let millis = now.millis_since(self.looked.get());
-        if millis < LOOK_MILLIS_MIN {
+        if millis < SAMPLE_MILLIS_MIN {
             return;
         }
         self.looked.set(now);
@@ -86,7 +84,7 @@ impl Hub {
         self.key(id).map(|key| self.slots[key].sent.get())
     }
 
-    /// Connections that send most, the first `most` of them.
+    /// The `most` connections with the highest message rates.
     #[must_use]
     pub fn top_senders(&self, most: usize) -> Vec<(ConnId, Sent)> {
         let mut top: Vec<(ConnId, Sent)> = Vec::with_capacity(most + 1);

@@ -27,15 +27,15 @@ pub(super) struct Slot {
     pub(super) habit: PacketSizes,
     /// The packet at the front of `partial` waits for an answer to an earlier one.
     pub(super) blocked: bool,
-    /// Its last command waits for room, see [`waiting`].
+    /// Its last command waits for room or for a consumer.
     pub(super) held: bool,
-    /// It does not read what it is answered: it is not read either until it does.
+    /// Its outbox is full of replies, so it is not read until that drains.
     pub(super) output_full: bool,
-    /// It has a place for the large packet that it sends, see [`large`].
+    /// It has a reservation for its large packet.
     pub(super) placed: bool,
-    /// It waits for such a place: it is not read until it gets one.
+    /// It is not read until it gets a reservation.
     pub(super) waits_for_buffer: bool,
-    /// How it gets to be read, see [`read_order`].
+    /// Its admission to reading.
     pub(super) entry: Entry,
     /// The deadline that counts in `Hub::deadlines`.
     pub(super) listed: Mono,
@@ -43,7 +43,7 @@ pub(super) struct Slot {
     pub(super) dirty: bool,
     /// The broker knows it and has not been told of its end.
     pub(super) attached: bool,
-    /// Nothing more is heard from it; it closes when its outbox is empty.
+    /// Its input is ignored; it closes when its outbox is empty.
     pub(super) ending: bool,
     /// Its outbox is above the high mark.
     pub(super) high: bool,
@@ -56,12 +56,12 @@ pub(super) struct Slot {
 }
 
 impl Slot {
-    /// What the connection has sent, or would send, has to wait: it is not read.
+    /// Whether the connection must not be read now.
     pub(super) fn must_wait(&self) -> bool {
         self.blocked || self.is_unread()
     }
 
-    /// What it has sent may wait in its socket, for our sake or because it does not read.
+    /// Whether its packets may be waiting unread in its socket.
     pub(super) fn is_unread(&self) -> bool {
         self.held || self.output_full || self.waits_for_buffer || self.entry == Entry::Queued
     }

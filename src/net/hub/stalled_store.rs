@@ -31,7 +31,7 @@ impl Hub {
     /// The store is behind. Whether this command waits for it.
     #[inline(never)]
     pub(super) fn waits_for_store(&mut self, command: &ClientCommand) -> bool {
-        let waits = !self.is_crowded(4) && self.broker.feeds_store(command);
+        let waits = !self.exceeds_share(4) && self.broker.feeds_store(command);
         if waits {
             // What the store has must not linger.
             self.broker.write_at_once();

@@ -1,5 +1,7 @@
-//! What the hub does for STOMP alone: branches, heart-beats, and deliveries that are settled when they are
-//! written.
+//! The STOMP parts of the hub: branches, heart-beats, and deliveries that are settled when they are written.
+//!
+//! A durable subscription is a session of its own, `dsub/<name>`, attached as a *branch*: a second [`ConnId`]
+//! whose events go to the same adapter. So it is stored, resumed and bounded like any other session.
 
 use tidegate_broker::Handled;
 use tidegate_model::api::{ClientCommand, ClientEvent, ConnId};
@@ -74,7 +76,7 @@ impl Hub {
         }
     }
 
-    /// A command that an event has led to.
+    /// Executes a command that an event has caused.
     pub(super) fn follow_up(&mut self, id: ConnId, command: ClientCommand, now: Now) {
         match self.key(id).and_then(|key| self.slots[key].peer.parent()) {
             Some(_) => self.branch_handle(id, command, now),
@@ -82,7 +84,7 @@ impl Hub {
         };
     }
 
-    /// Commands that the last event or write has led to are carried out when all events have been heard.
+    /// Collects the commands that the last event or write has caused; they run after all events.
     #[inline]
     pub(super) fn gather_commands(&mut self, key: usize) {
         if self.slots[key].peer.stomp().is_some() {
@@ -102,10 +104,9 @@ impl Hub {
         }
     }
 
-    /// What the client has just asked for is refused: nothing that it has sent behind it is heard, since
-    /// ERROR ends the conversation.
+    /// Sends an ERROR for the client's last command. It ends the connection, so later input is ignored.
     pub(super) fn refuse(&mut self, key: usize, refusal: &ClientEvent, now: Now) {
-        // Most refusals are told by the broker, which knows more.
+        // Most refusals are recorded from the broker's notices, which say more.
         if !self.broker.has_notices()
             && let Some(fault) = Adapter::fault(refusal)
         {
@@ -141,7 +142,7 @@ impl Hub {
         }
     }
 
-    /// The client has closed its side. `true`: it gets its receipts first.
+    /// Handles a client that has closed its side. Returns whether receipts are still to be sent.
     pub(super) fn half_closed(&mut self, key: usize, now: Now) -> bool {
         let slot = &mut self.slots[key];
         let Some(adapter) = slot.peer.stomp() else { return false };

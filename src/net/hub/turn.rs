@@ -24,7 +24,7 @@ impl Hub {
         }
     }
 
-    /// The store has something to tell.
+    /// Passes an event of the store to the broker.
     pub fn store_event(&mut self, event: StoreEvent, now: Now) {
         self.broker.store_event(event, now);
     }
@@ -85,7 +85,7 @@ impl Hub {
         }
     }
 
-    /// Something was answered: what waited for it is handled now.
+    /// Handles the packets that waited for a reply.
     pub(super) fn resume(&mut self, id: ConnId, now: Now) {
         let Some(key) = self.key(id) else { return };
         let slot = &mut self.slots[key];
@@ -107,15 +107,13 @@ impl Hub {
         self.unblocked.drain(..)
     }
 
-    /// What the connection sent has to wait for an answer or for a place, or it does not read its answers;
-    /// read no more.
+    /// Whether the connection must not be read until [`take_unblocked`](Self::take_unblocked) names it.
     #[must_use]
     pub fn is_blocked(&self, id: ConnId) -> bool {
         self.key(id).map(|key| &self.slots[key]).is_some_and(|slot| slot.must_wait() && !slot.ending)
     }
 
-    /// The broker stops sending to a full outbox. What makes it grow further are answers to what the client
-    /// itself asks.
+    /// Stops reading a client whose own requests grow its full outbox further.
     pub(super) fn check_answers(&mut self, key: usize) {
         let (high, full) = self.marks();
         let slot = &mut self.slots[key];
@@ -134,7 +132,7 @@ impl Hub {
             return;
         }
         if matches!(event, ClientEvent::Deliver(_)) {
-            slot.sent.get_mut().note_given();
+            slot.sent.get_mut().note_delivered();
         }
         let id = slot.id;
         let last = branch == 0 && matches!(event, ClientEvent::Close(_) | ClientEvent::Refused(_));
@@ -158,7 +156,7 @@ impl Hub {
             Encoded::TooLarge(settle) => self.followups.extend(settle.map(|command| (id, command))),
             Encoded::Unspeakable => {
                 if opens {
-                    // Whoever was not let in leaves no will.
+                    // A client that was never accepted leaves no will.
                     slot.attached = false;
                     let goodbye = ClientCommand::Disconnect { with_will: false, expiry: None };
                     self.broker.handle(id, goodbye, now);
@@ -176,7 +174,7 @@ impl Hub {
             slot.attached = false;
             slot.ending = true;
             self.forget_input(key);
-            self.leave_place(key, now);
+            self.release_reservation(key, now);
             self.forget_waiting(key);
             self.list_deadline(key, now.mono.plus_millis(ENDING_MILLIS_MAX));
         }
@@ -236,7 +234,7 @@ impl Hub {
         }
     }
 
-    /// The publishers have waited long enough: peers that are still above the mark no longer hold anybody up.
+    /// Marks all peers above the high mark as slow, so that publishers no longer wait for them.
     pub fn give_up_waiting(&mut self) {
         self.slots.iter_mut().filter(|(_, slot)| slot.high).for_each(|(_, slot)| slot.slow = true);
         self.holding_up = 0;
@@ -253,7 +251,7 @@ impl Hub {
         self.broker.take_batch(now)
     }
 
-    /// What was submitted before must not linger: somebody waits for it now.
+    /// Whether the batches submitted so far have become urgent.
     #[inline]
     pub fn take_hurry(&mut self) -> bool {
         self.broker.take_hurry()

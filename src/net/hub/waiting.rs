@@ -11,15 +11,14 @@ use tidegate_broker::NotNow;
 use tidegate_model::api::{ClientCommand, ConnId};
 use tidegate_model::time::{Mono, Now};
 
-use super::deadlines::EXCUSE_MILLIS;
+use super::deadlines::GRACE_MILLIS;
 use super::flow_control::HeldBack;
 use super::read_order::ReadOrder;
 use super::{BATCH_BYTES_HIGH, Hub, Obeyed};
 
 /// Commands that are tried again in one turn.
 const TRIES_PER_TURN_MAX: usize = 64;
-/// The part of the bound on partly received packets that whole messages which wait may take: others must get
-/// through.
+/// Waiting messages may take this fraction of the read buffers.
 const HELD_SHARE: u64 = 2;
 
 #[derive(Debug)]
@@ -40,9 +39,9 @@ pub(super) struct Waiting {
     /// Of the last round, so many from `next` on are still to be tried.
     untried: usize,
     next: usize,
-    /// Who waits for consumers.
+    /// Publishers that wait for consumers.
     pub(super) held_back: HeldBack,
-    /// Who waits to be read.
+    /// Connections that wait to be read.
     pub(super) read_order: ReadOrder,
 }
 
@@ -130,7 +129,7 @@ impl Hub {
         Obeyed::Waits
     }
 
-    /// Goes on with those who need not wait any longer. `true`: there were some.
+    /// Resumes the connections that need not wait any longer. Returns whether there were any.
     pub(super) fn try_waiting(&mut self, now: Now) -> bool {
         self.let_in(now);
         let released = self.release_held_back(now);
@@ -138,8 +137,8 @@ impl Hub {
         released || found_room
     }
 
-    /// Tries what waits for room again if there may be some now: not all at once, since what follows each is
-    /// heard as well.
+    /// Retries waiting commands if there may be room now, a few in each turn, because each connection's later
+    /// input is handled too.
     fn try_room(&mut self, now: Now) -> bool {
         let room = self.broker.room_made();
         if room != self.waiting.seen {
@@ -182,7 +181,7 @@ impl Hub {
                 self.waiting.remove(at);
                 let obeyed = self.hold_back(key, command, wait, now);
                 if obeyed != Obeyed::Waits {
-                    self.go_on(id, obeyed, now);
+                    self.resume_reading(id, obeyed, now);
                 }
                 obeyed != Obeyed::Waits
             }
@@ -194,28 +193,28 @@ impl Hub {
             }
             Ok(obeyed) => {
                 self.waiting.remove(at);
-                self.go_on(id, obeyed, now);
+                self.resume_reading(id, obeyed, now);
                 true
             }
         }
     }
 
-    /// The command waits no longer: what the connection has sent after it is heard.
-    pub(super) fn go_on(&mut self, id: ConnId, obeyed: Obeyed, now: Now) {
+    /// Resumes a connection whose command no longer waits.
+    pub(super) fn resume_reading(&mut self, id: ConnId, obeyed: Obeyed, now: Now) {
         let Some(key) = self.key(id) else { return };
         // What it has sent meanwhile is still to be read: its silence begins now.
         let slot = &mut self.slots[key];
         let (goes_on, times_out) = (!slot.ending, slot.peer.deadline().is_some());
         slot.peer.heard(now);
         if goes_on && times_out && !slot.peer.keeps_time() {
-            self.list_deadline(key, now.mono.plus_millis(EXCUSE_MILLIS));
+            self.list_deadline(key, now.mono.plus_millis(GRACE_MILLIS));
         }
         if obeyed == Obeyed::On && goes_on && !self.slots[key].blocked {
             self.feed_partial(key, now);
             self.note_complaint(key, now);
         }
         let Some(key) = self.key(id) else { return };
-        // A large packet that waited as a whole has kept its place.
+        // A large packet has kept its reservation while it waited.
         self.update_place(key, now);
         if !self.slots[key].must_wait() {
             self.unblocked.push(id);
@@ -231,11 +230,11 @@ impl Hub {
             let Some(key) = self.key(held.id) else { continue };
             self.slots[key].held = false;
             let obeyed = self.carry_out(key, *held.command, false, now).unwrap_or(Obeyed::On);
-            self.go_on(held.id, obeyed, now);
+            self.resume_reading(held.id, obeyed, now);
         }
     }
 
-    /// The connection ends: what waited is not heard.
+    /// Discards the waiting command of a connection that ends.
     pub(super) fn forget_waiting(&mut self, key: usize) {
         let slot = &mut self.slots[key];
         let id = slot.id;

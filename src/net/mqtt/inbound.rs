@@ -69,7 +69,7 @@ impl Adapter {
                 let request = Box::new(self.connect(&connect));
                 return Step::Login { used, credentials: credentials(&connect), request };
             }
-            Event::Disconnect(disconnect) => goodbye(&disconnect),
+            Event::Disconnect(disconnect) => disconnect_command(&disconnect),
             Event::Auth(auth) => {
                 let message = auth.properties.authentication_data().unwrap_or_default().into();
                 return Step::Authenticate {
@@ -176,9 +176,8 @@ fn settle(ack: &Ack<Wire<'_>>) -> ClientCommand {
     ClientCommand::Settle { delivery: delivery(ack.packet_id), accepted: !ack.reason.is_error() }
 }
 
-/// A bridge gets live messages with their RETAIN flag and never its own, as if it had asked for that in the
-/// words of MQTT 5.0: so do brokers whose bridges set bit 7 of the protocol level. A shared subscription
-/// cannot leave out a member's own messages.
+/// A bridge that sets bit 7 of the protocol level gets No Local and Retain As Published, as in other brokers.
+/// A shared subscription cannot have No Local.
 #[inline(never)]
 fn subscription(subscribe: &Subscribe<Wire<'_>, SubscribeFilters<'_>>, is_bridge: bool) -> ClientCommand {
     let filters = subscribe.filters.iter().map(|f| SubscribeFilter {
@@ -202,7 +201,7 @@ fn subscription(subscribe: &Subscribe<Wire<'_>, SubscribeFilters<'_>>, is_bridge
 }
 
 /// Any reason but a normal one publishes the will [MQTT-3.14.4-3].
-fn goodbye(disconnect: &Disconnect<Wire<'_>>) -> ClientCommand {
+fn disconnect_command(disconnect: &Disconnect<Wire<'_>>) -> ClientCommand {
     ClientCommand::Disconnect {
         with_will: disconnect.reason != ReasonCode::NORMAL_DISCONNECTION,
         expiry: disconnect.properties.session_expiry_interval().map(session_expiry),

@@ -1,12 +1,11 @@
-//! What answers say: a reason code each, and beside most of what is refused a text for people. The connection
-//! leaves texts out where the client does not want them, or has no room.
+//! Reason codes and Reason Strings. The connection leaves a string out if the client does not want it or has
+//! no room.
 
 use tidegate_model::api::{CloseReason, Refusal, SubscribeOutcome};
 use tidegate_mqtt::{Property, ReasonCode};
 
 use super::qos_out;
 
-/// A text as a property.
 pub(super) fn text(text: &'static str) -> Property<'static> {
     Property::ReasonString(text)
 }
@@ -27,7 +26,6 @@ pub(super) fn about_filters(outcomes: &[SubscribeOutcome]) -> Option<&'static st
     })
 }
 
-/// The code of a subscription.
 pub(super) fn suback_code(outcome: &SubscribeOutcome) -> ReasonCode {
     match outcome {
         SubscribeOutcome::Granted(qos) => ReasonCode::granted(qos_out(*qos)),
@@ -47,7 +45,7 @@ pub(super) fn unsuback_code(existed: &Option<bool>) -> ReasonCode {
     }
 }
 
-/// Why a client is not let in. Whoever guesses learns nothing from it.
+/// The reason for a refused login, which reveals nothing to somebody who guesses.
 pub(super) fn refusal(refusal: Refusal) -> (ReasonCode, &'static str) {
     match refusal {
         Refusal::ClientIdInvalid => {

@@ -1,4 +1,4 @@
-//! In words for an operator: what a client did that ends its connection.
+//! Describes MQTT protocol violations for the operator.
 
 use tidegate_model::api::protocol::Protocol;
 use tidegate_model::refusals::Cause;
@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_speaks_something_else_has_the_wrong_port_until_it_has_logged_in() {
+    fn another_protocol_before_the_login_is_reported_as_the_wrong_port() {
         let violation = Violation::SecondConnect;
         assert_eq!(complaint(&violation, b"\x16\x03\x01", false).cause, Cause::TlsOnPlain);
         assert_eq!(complaint(&violation, b"\x16\x03\x01", true).cause, Cause::Protocol);

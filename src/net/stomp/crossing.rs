@@ -1,9 +1,9 @@
-//! STOMP headers and what a message carries: the only place where one becomes the other.
+//! The mapping between STOMP headers and message properties.
 //!
 //! | STOMP | message |
 //! |---|---|
 //! | `content-type` | content type |
-//! | `correlation-id` | correlation data; base64, with `correlation-id-encoding:base64`, when it is no text |
+//! | `correlation-id` | correlation data; if binary, base64 with `correlation-id-encoding:base64` |
 //! | `reply-to` | response topic, as a destination |
 //! | `expires` (milliseconds of the epoch), `ttl` (milliseconds) | expiry; `ttl` wins, 0 is never |
 //! | `persistent`, `qos` | quality of service: at least 1 unless `persistent:false` or `qos:0` |

@@ -61,7 +61,6 @@ pub(super) enum DestinationError {
 }
 
 impl<'a> Destination<'a> {
-    /// Takes a destination apart.
     pub(super) fn parse(text: &'a str) -> Result<Self, DestinationError> {
         if text.len() > DESTINATION_BYTES_MAX {
             return Err(DestinationError::TooLong);

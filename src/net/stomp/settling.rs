@@ -1,4 +1,4 @@
-//! Which deliveries wait for what before they are settled: the client's word, or the socket.
+//! Tracks when deliveries are settled: by the client's ACK, or by the write to the socket.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -20,8 +20,7 @@ impl Settling {
         Self { written: 0, unwritten: VecDeque::new(), shared: BTreeMap::new() }
     }
 
-    /// A delivery went to `waiting` subscriptions that acknowledge it, and `outbox` bytes wait for the socket
-    /// now. `true`: it is not to be settled now.
+    /// Notes a delivery that `waiting` subscriptions must acknowledge; `outbox` bytes are unwritten now.
     pub(super) fn sent(&mut self, handle: Handle, waiting: u16, outbox: usize) {
         match waiting {
             0 => self.unwritten.push_back((self.written + outbox as u64, handle)),

@@ -1,5 +1,4 @@
-//! What an adapter keeps of a client that does something. An idle connection has none of it, and takes no
-//! memory for it.
+//! The tables of a STOMP adapter. They are allocated on first use, so an idle connection has none.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Deref, DerefMut};
@@ -11,7 +10,6 @@ use super::subscriptions::Subscriptions;
 use super::transactions::Transactions;
 use super::{Routed, Waiting};
 
-/// Tables of one connection.
 #[derive(Debug)]
 pub(super) struct Tables {
     pub(super) subscriptions: Subscriptions,
@@ -21,7 +19,7 @@ pub(super) struct Tables {
     pub(super) waiting: VecDeque<Waiting>,
     /// Commands that are to be taken before the next frame is looked at.
     pub(super) commands: VecDeque<Routed>,
-    /// The hub's names of the branches.
+    /// The connection ids of the branches.
     pub(super) branches: BTreeMap<u32, ConnId>,
 }
 

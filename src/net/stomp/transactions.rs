@@ -1,9 +1,7 @@
-//! Transactions: what a client does in one is gathered by the broker and carried out, or forgotten, at its
-//! end.
+//! STOMP transactions. The broker collects their actions and executes or discards them at the end.
 //!
-//! Acknowledgements of a durable subscription belong to another session of the broker than the rest of the
-//! transaction, and are part of it all the same. Only what is prepared cannot hold them: their session would
-//! have to outlive its own connection.
+//! Acknowledgements of a durable subscription belong to another session, and are part of the transaction all
+//! the same. A prepared transaction cannot hold them, because it outlives the connection.
 
 use std::collections::BTreeMap;
 
@@ -29,10 +27,10 @@ struct Open {
     /// The name under which it may be prepared.
     xid: Option<Box<str>>,
     /// Messages of durable subscriptions are acknowledged in it.
-    is_wide: bool,
-    /// What it acknowledges for one of several subscriptions that have got it, and how if not well: that
-    /// counts at the commit, since the message is done with when the last of them has acknowledged it for
-    /// good. They are among the connection's deliveries, and each is in one transaction.
+    has_branch_acks: bool,
+    /// Acknowledgements of deliveries that several subscriptions share, with the requeue flag of a NACK. They
+    /// count at the commit, because a delivery is settled only by its last acknowledgement. Bounded by the
+    /// connection's deliveries.
     shared: Vec<(Handle, Option<bool>)>,
 }
 
@@ -44,7 +42,7 @@ impl Transactions {
     fn begin(&mut self, tag: TransactionTag, xid: Option<Box<str>>) -> TransactionId {
         self.last = self.last.wrapping_add(1);
         let id = TransactionId(self.last);
-        self.open.insert(tag, Open { id, xid, is_wide: false, shared: Vec::new() });
+        self.open.insert(tag, Open { id, xid, has_branch_acks: false, shared: Vec::new() });
         id
     }
 }
@@ -86,7 +84,7 @@ impl Adapter {
         end: TransactionEnd,
         receipt: Option<ReceiptTag>,
     ) -> Result<(), Refused> {
-        let Open { id: transaction, xid, is_wide, shared } =
+        let Open { id: transaction, xid, has_branch_acks, shared } =
             self.work.transactions.open.remove(&transaction).ok_or(UNKNOWN)?;
         if end == TransactionEnd::Commit {
             self.acknowledge_shared(transaction, &shared);
@@ -95,7 +93,7 @@ impl Adapter {
         match end {
             TransactionEnd::Commit => self.command(ClientCommand::Commit { tag, transaction }),
             TransactionEnd::Abort => self.command(ClientCommand::Abort { tag, transaction }),
-            TransactionEnd::Prepare if is_wide => {
+            TransactionEnd::Prepare if has_branch_acks => {
                 return Err(Refused::because(
                     "messages of a durable subscription cannot be part of a prepared transaction",
                 ));
@@ -112,7 +110,7 @@ impl Adapter {
         Ok(())
     }
 
-    /// What was the last acknowledgement of its message becomes part of the transaction after all.
+    /// Adds those acknowledgements to the transaction that are the last for their delivery.
     fn acknowledge_shared(&mut self, transaction: TransactionId, shared: &[(Handle, Option<bool>)]) {
         for (handle, rejected) in shared {
             if let Some(delivery) = handle.id.filter(|_| self.work.settling.acknowledged(*handle)) {
@@ -161,7 +159,7 @@ impl Adapter {
                 0 => own_action(delivery, rejected),
                 branch => {
                     let conn = branches.get(&branch).copied().ok_or(ENDED)?;
-                    open.is_wide = true;
+                    open.has_branch_acks = true;
                     TransactionAction::Elsewhere { conn, delivery, rejected }
                 }
             };
@@ -172,7 +170,7 @@ impl Adapter {
     }
 }
 
-/// A delivery of the connection's own session is settled, or rejected: back to its place, or not.
+/// The action for an ACK, or for a NACK with its requeue flag.
 fn own_action(delivery: DeliveryId, rejected: Option<bool>) -> TransactionAction {
     match rejected {
         Some(requeue) => TransactionAction::Reject { delivery, requeue },

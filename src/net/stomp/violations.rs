@@ -1,4 +1,4 @@
-//! In words for an operator: what a client did in vain, or what ends its connection.
+//! Describes the mistakes of STOMP clients for the operator.
 
 use tidegate_model::api::protocol::Protocol;
 use tidegate_model::refusals::Cause;
@@ -15,20 +15,20 @@ use crate::detect::wrong_port;
 /// Bytes of a destination that a sentence names.
 const DESTINATION_BYTES_MAX: usize = 80;
 /// Bytes of several complaints of one read.
-const COMPLAINT_BYTES_MAX: usize = 160;
+const DETAIL_BYTES_MAX: usize = 160;
 
 impl Adapter {
-    /// What is wrong with what the client did, once.
+    /// Takes the client's mistake, for the log of rejections.
     #[inline]
     pub(crate) fn take_complaint(&mut self) -> Option<Box<Misbehavior>> {
         self.complaint.take()
     }
 
     #[cold]
-    fn complain(&mut self, cause: Cause, detail: String) {
+    fn report(&mut self, cause: Cause, detail: String) {
         match &mut self.complaint {
             Some(earlier) if earlier.cause == cause => {
-                if earlier.detail.len() + detail.len() < COMPLAINT_BYTES_MAX {
+                if earlier.detail.len() + detail.len() < DETAIL_BYTES_MAX {
                     earlier.detail = [&earlier.detail, "; ", &*detail].concat();
                 }
             }
@@ -41,23 +41,21 @@ impl Adapter {
     pub(super) fn complain_of_violation(&mut self, violation: &Violation, input: &[u8]) {
         let is_open = self.connection.is_open();
         if !is_open && let Some((cause, detail)) = wrong_port(input, Protocol::Stomp) {
-            return self.complain(cause, detail);
+            return self.report(cause, detail);
         }
         match violation {
             Violation::Decode(DecodeError::LimitExceeded(LimitExceeded::BodyBytes { max })) => {
                 let max = grouped((*max).into());
-                self.complain(
+                self.report(
                     Cause::TooLarge,
                     format!("a frame whose body is larger than limits.packet_max, {max} bytes"),
                 );
             }
             Violation::Timeout if is_open => {
-                self.complain(Cause::Silent, "longer than its heart-beat allows".to_owned());
+                self.report(Cause::Silent, "longer than its heart-beat allows".to_owned());
             }
-            Violation::Timeout => {
-                self.complain(Cause::NoLogin, "the time of limits.login_timeout".to_owned())
-            }
-            other => self.complain(Cause::Protocol, other.to_string()),
+            Violation::Timeout => self.report(Cause::NoLogin, "the time of limits.login_timeout".to_owned()),
+            other => self.report(Cause::Protocol, other.to_string()),
         }
     }
 
@@ -69,13 +67,13 @@ impl Adapter {
             Some(destination) => format!("{}: {what}", plain(destination, DESTINATION_BYTES_MAX)),
             None => what.to_owned(),
         };
-        self.complain(Cause::StompError, about);
+        self.report(Cause::StompError, about);
     }
 
     /// The subscription may not be what the client means: here its destination is a plain name.
     pub(super) fn check_pattern(&mut self, destination: &str) {
         if is_foreign_pattern(destination) {
-            self.complain(Cause::ForeignWildcard, plain(destination, DESTINATION_BYTES_MAX).into());
+            self.report(Cause::ForeignWildcard, plain(destination, DESTINATION_BYTES_MAX).into());
         }
     }
 }

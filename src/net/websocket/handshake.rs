@@ -40,9 +40,9 @@ pub struct Upgrade {
 pub struct Refused {
     /// What to answer before closing.
     pub answer: Vec<u8>,
-    /// Why, in one word.
+    /// The cause, for the log of rejections.
     pub cause: Cause,
-    /// What fits into the cause's sentence.
+    /// The `{detail}` of the cause's message.
     pub detail: String,
 }
 

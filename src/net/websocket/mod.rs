@@ -5,6 +5,4 @@ mod handshake;
 #[cfg(test)]
 mod tests;
 
-pub use tidegate_model::websocket::{CLOSE_NORMAL, Framing, close_frame, message_head};
-
 pub use handshake::{HEAD_BYTES_MAX, Refused, Upgrade, protocol_inside, upgrade};

@@ -4,6 +4,7 @@ use tidegate_model::api::protocol::Protocol;
 use tidegate_model::refusals::Cause;
 
 use super::*;
+use tidegate_model::websocket::Framing;
 
 fn client_frame(first: u8, payload: &[u8]) -> Vec<u8> {
     let mask = [0x12, 0x00, 0xfe, 0x37];

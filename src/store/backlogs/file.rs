@@ -1,7 +1,7 @@
-//! One file for backlogs: how it is opened, filled and recognised.
+//! One backlog file: creation, opening and identity.
 //!
-//! It is laid out like the store's own file, with the smallest ring, which stays empty, and without queues'
-//! rows. It is never made where a file with messages is missing: its disk may come later.
+//! It has the layout of the main file, with a minimal ring that stays empty and without queue rows. A missing
+//! file that held messages is never created again: its disk may be mounted later.
 
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,7 +12,7 @@ use crate::cold::backlog_ids::{OWNER_KEY, Owner};
 use crate::cold::create::{FIRST_EPOCH, Settings};
 use crate::cold::database::catch_panic::guarded;
 use crate::cold::database::pages::Pages;
-use crate::cold::filter::pending::FoundFilters;
+use crate::cold::filter::pending::PendingFilters;
 use crate::cold::{Cold, META, META_KEY, Meta, damaged, redb_error};
 use crate::counters::Counters;
 use crate::error::StoreError;
@@ -23,26 +23,23 @@ use crate::media::layout::{
 use crate::media::lenient::Lenient;
 use crate::repair::salvage::read_rows;
 
-/// A file that is in use.
+/// An open backlog file.
 #[derive(Debug)]
 pub struct BacklogFile {
-    /// By this number queues' rows refer to it.
+    /// The number by which queue rows refer to it.
     pub number: u8,
-    /// The file.
     pub media: Arc<dyn Media>,
-    /// Its tables.
     pub cold: Cold,
-    /// Its salt, which no other file has.
+    /// Random; identifies the file.
     pub salt: u64,
-    /// Filters that are not in the file yet.
-    pub found: FoundFilters,
-    /// What was done here.
+    /// Filters that are not written yet.
+    pub found: PendingFilters,
     pub counters: Arc<Counters>,
-    /// It may hold what the store does not refer to.
+    /// It may hold segments that the main file does not refer to.
     pub is_untidy: AtomicBool,
-    /// The last checkpoint here has left some of what is to be removed.
+    /// The last checkpoint left segments to remove.
     pub has_rest: AtomicBool,
-    /// What must never be: that stays. For the test that must notice.
+    /// Fault injection: orphaned segments are not removed.
     #[cfg(test)]
     pub keeps_leftovers: AtomicBool,
     meta: Mutex<Meta>,
@@ -52,16 +49,16 @@ impl BacklogFile {
     /// Opens the file on a medium.
     ///
     /// # Errors
-    /// Of the medium, or when its content is damaged.
+    /// If the medium fails or its content is damaged.
     pub fn open(media: Arc<dyn Media>, settings: &Settings, number: u8) -> Result<Self, StoreError> {
-        survive(|| Self::open_tables(media, settings, number))
+        catch_damage(|| Self::open_tables(media, settings, number))
     }
 
     fn open_tables(media: Arc<dyn Media>, settings: &Settings, number: u8) -> Result<Self, StoreError> {
         let counters = Arc::new(Counters::default());
         let (superblock, cold) = crate::cold::create::open_beside(&media, settings, &counters)?;
         let meta = Mutex::new(cold.meta()?);
-        let found = FoundFilters::default();
+        let found = PendingFilters::default();
         let is_untidy = AtomicBool::new(true);
         Ok(Self {
             number,
@@ -78,9 +75,9 @@ impl BacklogFile {
         })
     }
 
-    /// What the store does not refer to is removed before anything joins it.
+    /// Whether orphaned segments are removed before new ones are added. Always true outside of tests.
     #[must_use]
-    pub fn removes_leftovers(&self) -> bool {
+    pub fn removes_orphans(&self) -> bool {
         #[cfg(test)]
         if self.keeps_leftovers.load(std::sync::atomic::Ordering::Relaxed) {
             return false;
@@ -93,11 +90,7 @@ impl BacklogFile {
         self.meta.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Opens it again after an error, in whichever state that has left it: the last checkpoint may be durable
-    /// all the same.
-    ///
-    /// # Errors
-    /// Of the medium or of redb.
+    /// Reopens the database after an error. The failed checkpoint may be durable all the same.
     pub fn reopen(&self) -> Result<(), StoreError> {
         self.cold.reopen(|| false)?;
         *self.meta() = self.cold.meta()?;
@@ -105,9 +98,6 @@ impl BacklogFile {
     }
 
     /// Closes it cleanly.
-    ///
-    /// # Errors
-    /// Of the medium or of redb.
     pub fn close(&self) -> Result<(), StoreError> {
         self.cold.close()?;
         self.media.sync_database().map_err(StoreError::io("sync a file for backlogs"))
@@ -121,29 +111,26 @@ impl Drop for BacklogFile {
     }
 }
 
-/// Does something in a file for backlogs. What redb makes of a damaged page is an error like others: it costs
-/// the file, never the process.
-///
-/// # Errors
-/// Those of `work`, and damage.
-pub fn survive<T>(work: impl FnOnce() -> Result<T, StoreError>) -> Result<T, StoreError> {
+/// Runs `work` on a backlog file. A panic of redb over a damaged page becomes an error, so that it takes only
+/// this file out of use.
+pub fn catch_damage<T>(work: impl FnOnce() -> Result<T, StoreError>) -> Result<T, StoreError> {
     guarded(work).unwrap_or_else(|| Err(damaged("a page")))
 }
 
-/// What tells a file from others, and from other states of itself.
+/// Identifies a backlog file and its state.
 #[derive(Clone, Copy, Debug)]
 pub struct Identity {
-    /// No other file has this salt.
+    /// Random; identifies the file.
     pub salt: u64,
     /// Its newest checkpoint.
     pub serial: u64,
-    /// Whose it is; `None`: it is a store by itself.
+    /// `None`: the file is a store, not a backlog file.
     pub owner: Option<Owner>,
 }
 
 impl Identity {
-    /// The store refers to its checkpoint `serial`, and it is in that state: nothing came after it, or what
-    /// the store never heard of.
+    /// Whether the file is at checkpoint `serial`, or is ahead of it only by checkpoints that the main file
+    /// never recorded.
     #[must_use]
     pub fn continues(&self, serial: u64) -> bool {
         match self.owner.and_then(|owner| owner.referred) {
@@ -152,11 +139,7 @@ impl Identity {
         }
     }
 
-    /// Reads it, and changes nothing of the file. Damage is an answer and no end of the process: the gateway
-    /// goes on without the file.
-    ///
-    /// # Errors
-    /// Of the medium, or when its content is damaged.
+    /// Reads the identity without writing to the file. Damage is an error, never a panic.
     pub fn of(media: &Arc<dyn Media>) -> Result<Self, StoreError> {
         let superblock = crate::cold::create::read_afresh(&Lenient(media.clone()))?;
         let (rows, _) = read_rows(&Pages::open(media, superblock.cold_at())?, META.name())?;
@@ -168,12 +151,9 @@ impl Identity {
     }
 }
 
-/// Makes an empty file for the store with this salt on an empty medium.
-///
-/// # Errors
-/// Of the medium or of redb.
+/// Creates an empty backlog file on an empty medium. `store` is the salt of the main file.
 pub fn fill_empty(media: &Arc<dyn Media>, settings: &Settings, store: u64) -> Result<(), StoreError> {
-    // What one checkpoint brings fits in between the looks at the file's size.
+    // The ballast covers what one checkpoint adds between two checks of the size.
     let ballast = settings.ring_bytes.min(BALLAST_BYTES_MAX).next_multiple_of(BLOCK_BYTES);
     let superblock = Superblock {
         version: FORMAT_WITH_BACKLOGS,

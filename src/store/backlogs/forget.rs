@@ -1,4 +1,4 @@
-//! Gives up what a file for backlogs holds that does not come back. Only an order does that.
+//! `tidegate store forget`: abandons the messages of a backlog file that will not come back.
 
 use redb::ReadableDatabase;
 use tidegate_model::storage::{QueueId, Seq};
@@ -11,12 +11,11 @@ use crate::repair::salvage::{Part, count};
 use crate::state::Shared;
 
 impl Backlogs {
-    /// From now on the store refers to nothing in the file called `name`. Returns how many messages were
-    /// given up. Nobody may have the queues' counters: the broker is not there.
+    /// Removes all references to the backlog file `name`; returns the number of abandoned messages. No broker
+    /// may be running, because it would hold the old counts.
     ///
     /// # Errors
-    /// When there is no such file, when it is in use, or when another one is away that has messages of the
-    /// same queues.
+    /// If the file is unknown or in use, or another unavailable file has messages of the same queues.
     pub fn forget(&self, shared: &Shared, name: &str) -> Result<u64, StoreError> {
         let Some(backlog) = self.all().iter().find(|backlog| *backlog.name == *name) else {
             let names: Vec<&str> = self.all().iter().map(|backlog| &*backlog.name).collect();
@@ -43,17 +42,17 @@ impl Backlogs {
         }
         shared.hot().count();
         backlog.state().forget();
-        self.is_news.store(true, std::sync::atomic::Ordering::Release);
+        self.has_new_records.store(true, std::sync::atomic::Ordering::Release);
         Ok(lost)
     }
 
-    /// Compares what the queue counts with what its files hold, without the one that is `given_up`. What is
-    /// missing is settled from now on; returns how many messages that are.
+    /// Compares the queue's counts with its files, except `abandoned`. Settles the missing messages and
+    /// returns their number.
     pub(super) fn recount(
         &self,
         shared: &Shared,
         id: QueueId,
-        given_up: Option<u8>,
+        abandoned: Option<u8>,
     ) -> Result<u64, StoreError> {
         let files = self.files();
         let mut accesses = vec![(0, shared.cold.access()?)];
@@ -66,7 +65,7 @@ impl Backlogs {
         queue
             .parts
             .iter()
-            .filter(|part| Some(part.file) != given_up)
+            .filter(|part| Some(part.file) != abandoned)
             .for_each(|part| ends.push((part.file, part.end)));
         let mut parts = Vec::new();
         for (file, end) in ends {
@@ -79,7 +78,7 @@ impl Backlogs {
         }
         let there = count(&parts, id, queue)?;
         let lost = queue.cold_messages.saturating_sub(there.messages);
-        queue.parts.retain(|part| Some(part.file) != given_up);
+        queue.parts.retain(|part| Some(part.file) != abandoned);
         queue.lose(&there.holes, there.messages, there.bytes);
         hot.touch(id);
         Ok(lost)

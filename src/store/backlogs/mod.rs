@@ -1,10 +1,11 @@
-//! Files for backlogs: what waits long for some queues lies on another medium than the store.
+//! Backlog files: queues can keep their cold messages on another disk than the store.
 //!
-//! Everything is committed to the one ring. A checkpoint moves what still waits to the file that its queue
-//! names, makes that durable, and only then commits to the store's own file, which refers to it (invariant
-//! I10). So whatever was committed together is there together, whichever files it ends up in. A file that is
-//! full or away takes nothing, and the store's own file takes its place. A queue may have messages in several
-//! files; each segment is older or newer than all of the others.
+//! Every commit goes to the one ring, so it is one write and atomic whichever files its messages end up in. A
+//! second store with its own ring would need a two-phase commit. A checkpoint writes unsettled messages to
+//! the queue's backlog file, syncs that, and only then commits the reference to them in the main file.
+//!
+//! If a backlog file is full or unavailable, the main file takes its messages. So a queue can have segments
+//! in several files; their ranges never overlap.
 //!
 //! Bound: [`BACKLOGS_MAX`](tidegate_model::limits::BACKLOGS_MAX) files.
 
@@ -35,9 +36,9 @@ use crate::media::Media;
 use crate::media::layout::{FORMAT_WITH_BACKLOGS, Superblock};
 use crate::state::Shared;
 use salvage::note_damage;
-use write::{Portion, write_portion};
+use write::{FilePlan, write_file_plan};
 
-pub use file::{BacklogFile, fill_empty, survive};
+pub use file::{BacklogFile, catch_damage, fill_empty};
 pub use place::{BacklogLocation, FilePlace, Fill};
 pub use read::{ColdReader, QueryResult};
 #[cfg(test)]
@@ -46,32 +47,32 @@ pub use timed::TimedDisk;
 pub use timed_file::TimedFile;
 pub use unavailable::Unavailable;
 
-/// redb's page cache for each of them, in bytes.
+/// redb's page cache for each backlog file, in bytes.
 pub const CACHE_BYTES: u64 = 1 << 20;
 
-/// How to find a file for backlogs.
+/// The configuration of a backlog file.
 #[derive(Clone, Debug)]
 pub struct BacklogOptions {
     /// Its name in the configuration.
     pub name: Box<str>,
-    /// Where it is.
+    /// How to find or create the file.
     pub place: Arc<dyn BacklogLocation>,
     /// Its largest size; `None`: what the disk has.
     pub disk_bytes_max: Option<u64>,
 }
 
-/// How a file for backlogs is, for people.
+/// The status of a backlog file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BacklogStatus {
     /// Its name in the configuration.
     pub name: Box<str>,
-    /// Where it is.
+    /// The path of the file.
     pub path: std::path::PathBuf,
-    /// Why it is not in use; `None`: it is.
+    /// Why it is unavailable; `None` if it is in use.
     pub away: Option<Unavailable>,
-    /// It takes no more.
+    /// It accepts no more messages.
     pub is_full: bool,
-    /// Messages in it, as they are stored, in bytes.
+    /// Stored size of its messages, in bytes.
     pub stored_bytes: u64,
     /// Space that the file takes, in bytes.
     pub file_bytes: u64,
@@ -81,28 +82,28 @@ pub struct BacklogStatus {
     pub queues: u64,
 }
 
-/// All of them.
+/// The backlog files of a store.
 #[derive(Debug, Default)]
 pub struct Backlogs {
-    /// The salt of the store's own file.
+    /// The salt of the main file.
     store: u64,
-    /// What that file knew when it was opened.
+    /// The records that the main file had at opening.
     known: Vec<BacklogRecord>,
     list: OnceLock<Box<[Backlog]>>,
-    /// The store's row of them is out of date.
-    is_news: AtomicBool,
-    /// The store's own file has the format that older programs refuse.
+    /// The records in the main file are out of date.
+    has_new_records: AtomicBool,
+    /// The main file has the format that older releases refuse.
     is_marked: AtomicBool,
-    /// How often one of them was taken up.
+    /// Counts how often a backlog file was opened.
     returns: AtomicU64,
 }
 
-/// One of them, in use or not.
+/// One backlog file, available or not.
 #[derive(Debug)]
 pub struct Backlog {
     name: Box<str>,
     number: u8,
-    /// Its place in the configuration; `None`: it has left it, and is only emptied.
+    /// Its index in the configuration; `None`: it was removed from there and is only drained.
     index: Option<u8>,
     place: Arc<dyn BacklogLocation>,
     settings: Settings,
@@ -112,66 +113,65 @@ pub struct Backlog {
 
 #[derive(Debug)]
 struct State {
-    /// To this state of the file the store's own file refers.
+    /// The state of the file that the main file refers to.
     known: Option<BacklogRecord>,
-    /// To this one it will, once the checkpoint in progress is durable there.
+    /// Replaces `known` once the running checkpoint is durable in the main file.
     written: Option<BacklogRecord>,
     away: Option<Unavailable>,
     capacity: Capacity,
-    next_look: Instant,
-    /// Between two looks at a file that fails again and again.
+    next_poll: Instant,
+    /// Backoff between attempts to open a failing file.
     pause: Duration,
 }
 
 impl State {
-    /// The store refers to nothing in the file.
+    /// Drops all references of the main file.
     fn forget(&mut self) {
         (self.known, self.written) = (None, None);
     }
 }
 
-/// What a checkpoint has done in all of them.
+/// The result of a checkpoint in all backlog files.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Moved {
-    /// The lowest number that no pack has.
+    /// The lowest unused pack number.
     pub next_pack: u64,
     /// Settled segments are left.
     pub again: bool,
 }
 
 impl Backlogs {
-    /// For a store whose own file has this salt, and knows these files.
+    /// `store` is the salt of the main file, and `known` are its records.
     #[must_use]
     pub fn new(store: u64, known: Vec<BacklogRecord>) -> Self {
         Self { store, known, ..Self::default() }
     }
 
-    /// All of them, once [`set_up`](Self::set_up) was called.
     #[must_use]
     pub fn all(&self) -> &[Backlog] {
         self.list.get().map(|list| &**list).unwrap_or_default()
     }
 
-    /// Those in use.
     #[must_use]
     pub fn files(&self) -> Vec<Arc<BacklogFile>> {
         self.all().iter().filter_map(Backlog::file).collect()
     }
 
-    /// The one to which queues refer by this number, if it is in use.
+    /// The open file that queues refer to by this number.
     #[must_use]
     pub fn file(&self, number: u8) -> Option<Arc<BacklogFile>> {
         self.all().iter().find(|backlog| backlog.number == number)?.file()
     }
 
-    /// How often a file was taken up: whoever finds one away can tell whether it has come back since.
+    /// Counts how often a file was opened. A reader that found one unavailable can tell by this whether it
+    /// has come back.
     #[must_use]
     pub fn returns(&self) -> u64 {
         self.returns.load(Ordering::Acquire)
     }
 
-    /// Moves what belongs to other files there, durably. What one of them does not take stays in the
-    /// snapshot, for the store's own file.
+    /// Writes each backlog file's part of the snapshot durably. What a file refuses stays in the snapshot for
+    /// the main file.
     pub fn write(&self, shared: &Shared, snapshot: &mut Snapshot) -> Moved {
         let mut moved = Moved { next_pack: shared.meta().next_pack, again: false };
         for file in self.files() {
@@ -180,10 +180,10 @@ impl Backlogs {
         let owner = Owner { salt: self.store, serial: shared.meta().serial + 1, referred: None };
         for backlog in self.all() {
             if backlog.write(shared, snapshot, owner, &mut moved) {
-                self.is_news.store(true, Ordering::Release);
+                self.has_new_records.store(true, Ordering::Release);
             }
         }
-        if self.is_news.swap(false, Ordering::AcqRel) {
+        if self.has_new_records.swap(false, Ordering::AcqRel) {
             let newest = |backlog: &Backlog| {
                 let state = backlog.state();
                 state.written.clone().or_else(|| state.known.clone())
@@ -194,8 +194,7 @@ impl Backlogs {
         moved
     }
 
-    /// The checkpoint that wrote to them has ended in the store's own file. `is_durable`: that refers to what
-    /// was written.
+    /// Ends the checkpoint. `is_durable`: the main file has committed its references.
     pub fn end_checkpoint(&self, is_durable: bool) {
         for backlog in self.all() {
             let mut state = backlog.state();
@@ -205,20 +204,17 @@ impl Backlogs {
         }
     }
 
-    /// The store's own file does not refer to what the last checkpoint has written.
-    pub fn leave_untidy(&self, shared: &Shared) {
-        self.is_news.store(true, Ordering::Release);
+    /// Notes that the main file has not committed references to what the last checkpoint wrote.
+    pub fn mark_orphans(&self, shared: &Shared) {
+        self.has_new_records.store(true, Ordering::Release);
         for file in self.files() {
             file.is_untidy.store(true, Ordering::Release);
             shared.hot().wants_standing = true;
         }
     }
 
-    /// From now on older programs refuse the store's own file: they would miss what is in the others. To be
-    /// called before it refers to them.
-    ///
-    /// # Errors
-    /// Of the medium.
+    /// Raises the main file's format, so that older releases refuse it instead of missing messages. Must
+    /// precede the first reference to a backlog file.
     pub fn mark_format(&self, media: &dyn Media) -> Result<(), StoreError> {
         if self.is_marked.load(Ordering::Acquire) {
             return Ok(());
@@ -228,18 +224,18 @@ impl Backlogs {
             let failed = "write its superblock";
             let next = Superblock { version: FORMAT_WITH_BACKLOGS, sequence: found.sequence + 1, ..found };
             next.write(media).map_err(StoreError::io(failed))?;
-            // The ring's handle is in use beside this.
+            // The ring's handle is in use concurrently.
             media.sync_database().map_err(StoreError::io(failed))?;
         }
         self.is_marked.store(true, Ordering::Release);
         Ok(())
     }
 
-    /// Closes all of them cleanly. One that fails has what was made durable there.
+    /// Closes all files. A failure loses nothing durable.
     pub fn close(&self) {
         for backlog in self.all() {
             let Some(file) = backlog.take_file() else { continue };
-            if let Err(error) = survive(|| file.close()) {
+            if let Err(error) = catch_damage(|| file.close()) {
                 tracing::warn!(backlog = &*backlog.name, %error, "the file could not be closed cleanly; what it holds is safe");
             }
         }
@@ -257,13 +253,13 @@ impl Backlog {
         self.file.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Its place in the configuration; `None`: it has left it.
+    /// Its index in the configuration; `None`: it was removed from there.
     #[must_use]
     pub fn index(&self) -> Option<u8> {
         self.index
     }
 
-    /// It takes no more: what the ring holds for it goes to the store's own file.
+    /// While it is full, checkpoints write its messages to the main file.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.state().capacity == Capacity::Full
@@ -273,7 +269,7 @@ impl Backlog {
         self.file.write().unwrap_or_else(PoisonError::into_inner).take()
     }
 
-    /// Writes what belongs here. `true`: the store has to note that.
+    /// Writes this file's part of the snapshot. Returns whether the main file must record that.
     fn write(&self, shared: &Shared, snapshot: &mut Snapshot, owner: Owner, moved: &mut Moved) -> bool {
         let Some(file) = self.file() else { return false };
         if !file.media.is_in_place() {
@@ -281,39 +277,38 @@ impl Backlog {
             return false;
         }
         let takes = self.index.filter(|_| !self.is_full());
-        let portion = Portion::take(snapshot, self.number, takes);
+        let file_plan = FilePlan::take(snapshot, self.number, takes);
         let is_untidy = file.is_untidy.load(Ordering::Acquire);
         let standing = snapshot.standing.as_ref().filter(|_| is_untidy);
         let has_filters = snapshot.is_last && !file.found.is_empty();
-        // A long backlog of a deleted queue goes in many steps, and nothing of the store refers to it any
-        // more.
+        // The segments of a deleted queue are removed over many checkpoints.
         let has_rest = file.has_rest.load(Ordering::Acquire);
         let is_uncounted = shared.gauge.is_tight() && file.cold.region().space().is_stale();
-        if portion.is_empty() && standing.is_none() && !has_filters && !has_rest && !is_uncounted {
+        if file_plan.is_empty() && standing.is_none() && !has_filters && !has_rest && !is_uncounted {
             return false;
         }
-        let is_tidied = standing.is_some();
+        let clears_orphans = standing.is_some();
         let referred = self.state().known.as_ref().map_or(0, |known| known.serial);
         let owner = Owner { referred: Some(referred), ..owner };
-        let gently = shared.cold.region().trickle.load(Ordering::Relaxed);
-        file.cold.region().trickle.store(gently, Ordering::Relaxed);
-        file.cold.region().make_room(0, shared.need_of(portion.queues()));
-        match survive(|| write_portion(&file, &portion, standing, owner, moved.next_pack)) {
+        let gently = shared.cold.region().throttle.load(Ordering::Relaxed);
+        file.cold.region().throttle.store(gently, Ordering::Relaxed);
+        file.cold.region().make_room(0, shared.need_of(file_plan.queues()));
+        match catch_damage(|| write_file_plan(&file, &file_plan, standing, owner, moved.next_pack)) {
             Ok((written, packed)) => {
-                file.is_untidy.fetch_and(!is_tidied, Ordering::AcqRel);
+                file.is_untidy.fetch_and(!clears_orphans, Ordering::AcqRel);
                 self.note(shared, &file, &written, moved);
-                portion.note(snapshot, self.number, &written, packed);
+                file_plan.note(snapshot, self.number, &written, packed);
                 true
             }
             Err(error) => {
-                portion.give_back(snapshot);
+                file_plan.give_back(snapshot);
                 self.refuse(shared, &file, &error);
                 false
             }
         }
     }
 
-    /// A checkpoint is durable in the file.
+    /// Records a checkpoint that is durable in this file.
     fn note(&self, shared: &Shared, file: &BacklogFile, written: &Written, moved: &mut Moved) {
         if written.removed > 0 || written.packed_segments > 0 {
             file.cold.note_thinned();
@@ -329,7 +324,7 @@ impl Backlog {
         add(&shared.counters.filter_bytes, written.filter_bytes);
         self.note_serial(file);
         file.cold.region().count_pages();
-        self.look_at_space(shared, file);
+        self.check_space(shared, file);
     }
 
     fn note_serial(&self, file: &BacklogFile) {
@@ -344,22 +339,22 @@ impl Backlog {
         self.state().written = Some(known);
     }
 
-    /// The file did not take what a checkpoint has for it.
+    /// Handles a checkpoint that failed in this file.
     fn refuse(&self, shared: &Shared, file: &BacklogFile, error: &StoreError) {
         file.is_untidy.store(true, Ordering::Release);
         shared.hot().wants_standing = true;
         note_damage(&*file.media, error);
-        if error.is_no_space() && survive(|| file.reopen()).is_ok() && self.file().is_some() {
+        if error.is_no_space() && catch_damage(|| file.reopen()).is_ok() && self.file().is_some() {
             self.set_capacity(shared, Capacity::Full);
         } else {
             self.lose(shared, Unavailable::Failed(error.to_string()));
         }
     }
 
-    fn look_at_space(&self, shared: &Shared, file: &BacklogFile) {
+    fn check_space(&self, shared: &Shared, file: &BacklogFile) {
         file.cold.region().make_room(0, 0);
         let capacity = file.cold.region().space().room(0).capacity();
-        // Whoever asks for the status reads this, and never waits for the disk.
+        // Cached, so that status requests never wait for the disk.
         set(&file.counters.file_bytes, file.media.occupied().unwrap_or(0));
         if !file.media.has_hung() {
             self.set_capacity(shared, capacity);

@@ -1,4 +1,4 @@
-//! Finds files for backlogs at the start and while the store is in use, and notices when one goes.
+//! Opens backlog files at the start and when they come back, and notices when one disappears.
 
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -18,14 +18,14 @@ use crate::error::StoreError;
 use crate::hot::queue::HotQueue;
 use crate::state::Shared;
 
-/// The longest pause between two looks at a file that fails again and again.
+/// Backoff for a failing file: the longest pause.
 const PAUSE_MAX: Duration = Duration::from_secs(300);
 
-/// The shortest one, for a file that has failed.
+/// The first pause.
 const PAUSE_MIN: Duration = Duration::from_secs(5);
 
 impl BacklogOptions {
-    /// For a file that is made on the store's own file system.
+    /// The warning for a backlog file on the main file's file system.
     #[must_use]
     pub fn same_disk_warning(&self) -> String {
         same_disk_warning(&self.name, &self.place.path())
@@ -47,12 +47,11 @@ impl Backlogs {
         &self.known
     }
 
-    /// Which files there are, in the order of the configuration. To be called once, before the store is in
-    /// use.
+    /// Registers the configured files. Must be called once, before the store is used.
     pub fn set_up(&self, shared: &Shared, options: &[BacklogOptions], settings: &Settings) {
         let mut numbers: Vec<u8> = self.known.iter().map(|known| known.number).collect();
         let mut list: Vec<Backlog> = Vec::with_capacity(options.len());
-        for ((index, option), known) in (0u8..).zip(options).zip(self.meant_by(shared, options)) {
+        for ((index, option), known) in (0u8..).zip(options).zip(self.match_records(shared, options)) {
             let free = || (1..=u8::MAX).find(|number| !numbers.contains(number)).expect("files are few");
             let number = known.as_ref().map_or_else(free, |known| known.number);
             numbers.push(number);
@@ -61,7 +60,7 @@ impl Backlogs {
         let taken: Vec<u8> = list.iter().map(|backlog| backlog.number).collect();
         for known in self.known.iter().filter(|known| !taken.contains(&known.number)) {
             if queues_in(shared, known.number) == 0 {
-                self.is_news.store(true, Ordering::Release);
+                self.has_new_records.store(true, Ordering::Release);
                 continue;
             }
             let place = FilePlace::new(&known.path, &known.path);
@@ -73,9 +72,9 @@ impl Backlogs {
         let _ = self.list.set(list.into());
     }
 
-    /// What the store knows of the file that each section of the configuration means. The place of a file
-    /// tells more than its name, which may have changed; and one that was moved has kept its name.
-    fn meant_by(&self, shared: &Shared, options: &[BacklogOptions]) -> Vec<Option<BacklogRecord>> {
+    /// Finds the record of each configured file: by path, which survives a new name, and then by name, which
+    /// survives a move.
+    fn match_records(&self, shared: &Shared, options: &[BacklogOptions]) -> Vec<Option<BacklogRecord>> {
         let mut left: Vec<&BacklogRecord> = self.known.iter().collect();
         left.sort_by_key(|known| queues_in(shared, known.number) == 0);
         let mut take = |is_it: &dyn Fn(&BacklogRecord) -> bool| {
@@ -87,14 +86,13 @@ impl Backlogs {
         let or_moved = |(option, known): (&BacklogOptions, Option<BacklogRecord>)| {
             let known = known.or_else(|| take(&|known| known.name == option.name))?;
             if known.name != option.name {
-                self.is_news.store(true, Ordering::Release);
+                self.has_new_records.store(true, Ordering::Release);
             }
             Some(BacklogRecord { name: option.name.clone(), ..known })
         };
         options.iter().zip(in_place).map(or_moved).collect()
     }
 
-    /// The name of another backlog to whose file this salt belongs, and which has messages in it.
     fn other_with(&self, shared: &Shared, number: u8, salt: u64) -> Option<Box<str>> {
         let has_salt =
             |backlog: &&Backlog| backlog.state().known.as_ref().is_some_and(|known| known.salt == salt);
@@ -102,8 +100,7 @@ impl Backlogs {
         others.find(|other| queues_in(shared, other.number) > 0).map(|other| other.name.clone())
     }
 
-    /// Takes up files that are there again, and lets go of those that are not. Nobody may run a checkpoint
-    /// meanwhile.
+    /// Opens files that have come back and drops those that are gone. The caller holds the checkpoint lock.
     pub fn look(&self, shared: &Shared) {
         for backlog in self.all() {
             backlog.look(shared, self);
@@ -113,14 +110,13 @@ impl Backlogs {
         }
     }
 
-    /// The next look is at all files, also at those that have failed a moment ago: a simulation has a clock
-    /// of its own.
+    /// Ends the backoff of all files: a simulation has its own clock.
     #[cfg(any(test, feature = "simulation"))]
     pub fn forget_pauses(&self) {
-        self.all().iter().for_each(|backlog| backlog.state().next_look = Instant::now());
+        self.all().iter().for_each(|backlog| backlog.state().next_poll = Instant::now());
     }
 
-    /// The file could not be read.
+    /// Takes a file out of use after a read error.
     pub fn fail(&self, shared: &Shared, number: u8, error: &StoreError) {
         if let Some(backlog) = self.all().iter().find(|backlog| backlog.number == number) {
             backlog.file().iter().for_each(|file| note_damage(&*file.media, error));
@@ -128,7 +124,6 @@ impl Backlogs {
         }
     }
 
-    /// How they are.
     #[must_use]
     pub fn status(&self, shared: &Shared) -> Vec<BacklogStatus> {
         self.all().iter().map(|backlog| backlog.status(shared)).collect()
@@ -157,7 +152,7 @@ impl Backlog {
             written: None,
             away: None,
             capacity: Capacity::Free,
-            next_look: Instant::now(),
+            next_poll: Instant::now(),
             pause: PAUSE_MIN,
         };
         Self {
@@ -181,25 +176,25 @@ impl Backlog {
                 return self.lose(shared, Unavailable::Missing);
             }
             let mut state = self.state();
-            if state.next_look.elapsed() > PAUSE_MAX {
+            if state.next_poll.elapsed() > PAUSE_MAX {
                 state.pause = PAUSE_MIN;
             }
             drop(state);
-            return self.look_at_space(shared, &file);
+            return self.check_space(shared, &file);
         }
         let is_waited_for = self.state().away == Some(Unavailable::Hangs) && self.place.hangs();
-        if is_waited_for || Instant::now() < self.state().next_look {
+        if is_waited_for || Instant::now() < self.state().next_poll {
             return;
         }
-        match self.take_up(shared, all) {
+        match self.try_open(shared, all) {
             Ok(file) => self.begin(shared, file),
             Err(_) if self.place.hangs() => self.note_absence(Unavailable::Hangs),
             Err(why) => self.note_absence(why),
         }
     }
 
-    /// Opens the file, if it is the right one.
-    fn take_up(&self, shared: &Shared, all: &Backlogs) -> Result<BacklogFile, Unavailable> {
+    /// Opens the file if it is the one that the store refers to.
+    fn try_open(&self, shared: &Shared, all: &Backlogs) -> Result<BacklogFile, Unavailable> {
         let store = all.store;
         let is_empty = queues_in(shared, self.number) == 0;
         let Some(media) = self.place.find()? else {
@@ -227,7 +222,7 @@ impl Backlog {
         }
     }
 
-    /// Why this is not the file, or not the state of it, to which the store refers.
+    /// How `found` differs from the file and state that the store refers to.
     pub(super) fn fault_of(&self, found: &Identity) -> Option<Unavailable> {
         match &self.state().known {
             None if found.continues(0) => None,
@@ -239,8 +234,8 @@ impl Backlog {
         }
     }
 
-    /// Where the last file was on a disk of its own, no new one is made on the store's disk: the other one
-    /// may not be mounted yet.
+    /// A file that was on another disk is not created again on the store's disk: that disk may not be mounted
+    /// yet.
     fn may_make(&self) -> bool {
         let was_elsewhere = self.state().known.as_ref().is_some_and(|known| known.is_elsewhere);
         self.index.is_some() && (!was_elsewhere || self.place.is_elsewhere())
@@ -256,7 +251,7 @@ impl Backlog {
         Ok(BacklogFile::open(media, &self.settings, self.number)?)
     }
 
-    /// The file is in use from now on.
+    /// Puts an opened file to use.
     fn begin(&self, shared: &Shared, file: BacklogFile) {
         let file = Arc::new(file);
         *self.file.write().unwrap_or_else(PoisonError::into_inner) = Some(file.clone());
@@ -275,16 +270,16 @@ impl Backlog {
         if self.state().away.take().is_some() {
             tracing::info!(backlog = &*self.name, path = %self.place.path().display(), "the file for backlogs is in use again");
         }
-        self.look_at_space(shared, &file);
+        self.check_space(shared, &file);
         shared.backlogs.returns.fetch_add(1, Ordering::AcqRel);
         shared.outbox.push(StoreEvent::Back);
     }
 
-    /// The file is not in use any more. Its queues go on in the store's own file.
+    /// Takes the file out of use. Its queues continue in the main file.
     pub(super) fn lose(&self, shared: &Shared, why: Unavailable) {
         let Some(file) = self.take_file() else { return };
         self.set_capacity(shared, Capacity::Free);
-        // After a hang everything fails, each in its own words.
+        // After a hang all calls fail, with various errors.
         self.note_absence(if file.media.has_hung() { Unavailable::Hangs } else { why });
     }
 
@@ -299,7 +294,7 @@ impl Backlog {
             );
         }
         if let Unavailable::Failed(_) | Unavailable::Hangs = &why {
-            state.next_look = Instant::now() + state.pause;
+            state.next_poll = Instant::now() + state.pause;
             state.pause = (state.pause * 2).min(PAUSE_MAX);
         }
         state.away = Some(why);

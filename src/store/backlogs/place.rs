@@ -1,6 +1,4 @@
-//! Where a file for backlogs is: how it is found and made.
-//!
-//! Whatever touches its disk is a call with a time limit, see [`timed`](super::timed).
+//! Finds and creates backlog files. Every access to their disk has a timeout, see [`timed`](super::timed).
 
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -20,44 +18,38 @@ use crate::media::{Media, RealFile, UNFINISHED_SUFFIX, with_suffix};
 /// Fills an empty medium.
 pub type Fill<'a> = &'a dyn Fn(&Arc<dyn Media>) -> Result<(), StoreError>;
 
-/// Where a file for backlogs is, or would be.
+/// The location of a backlog file.
 pub trait BacklogLocation: std::fmt::Debug + Send + Sync {
-    /// Its path, for people.
+    /// The path of the file.
     fn path(&self) -> PathBuf;
 
-    /// The file, if one is there.
+    /// Opens the file if it exists.
     ///
     /// # Errors
-    /// When it cannot be opened, or somebody else has it.
+    /// If it cannot be opened or is locked.
     fn find(&self) -> Result<Option<Arc<dyn Media>>, StoreError>;
 
-    /// Makes a file with what `fill` writes. It has its name only once it is complete, and takes that from
-    /// one that is there.
-    ///
-    /// # Errors
-    /// As the system says.
+    /// Creates a file with what `fill` writes. It gets its name only when complete, and replaces an existing
+    /// file.
     fn make(&self, fill: Fill<'_>) -> Result<Arc<dyn Media>, StoreError>;
 
-    /// As [`make`](Self::make), but the file that is there stays, with another name, which is returned.
-    ///
-    /// # Errors
-    /// As the system says.
+    /// As [`make`](Self::make), but keeps the existing file under another name, which is returned.
     fn replace(&self, fill: Fill<'_>) -> Result<PathBuf, StoreError>;
 
     /// It is on another disk than the store.
     fn is_elsewhere(&self) -> bool;
 
-    /// Its disk has still not answered a call that was given up.
+    /// A call to its disk has timed out and still not returned.
     fn hangs(&self) -> bool {
         false
     }
 }
 
-/// A path of the operating system.
+/// A backlog file in the file system.
 #[derive(Clone, Debug)]
 pub struct FilePlace {
     path: PathBuf,
-    /// The store's own file.
+    /// The main file.
     store: PathBuf,
     disk: Arc<TimedDisk>,
 }
@@ -107,7 +99,6 @@ impl FilePlace {
         self.disk.calls().map_err(StoreError::io(REACH))
     }
 
-    /// Does something with the file's path.
     fn call<T: Send + 'static>(
         &self,
         calls: &Calls,
@@ -117,10 +108,10 @@ impl FilePlace {
         calls.run(move || work(&path)).map_err(StoreError::io(REACH))?
     }
 
-    /// Writes a whole file, and gives it its name after `make_way`.
+    /// Writes a whole file, calls `make_way`, and renames the file into place.
     ///
-    /// All of it is one series of calls. So a copy gets no name if the disk has hung meanwhile: it would lack
-    /// what could not be read then.
+    /// All calls are one series, so a copy that was interrupted by a hang never gets the name: it would be
+    /// incomplete.
     fn write<T: Send + 'static>(
         &self,
         fill: Fill<'_>,
@@ -146,7 +137,7 @@ impl FilePlace {
 /// Completes "the store cannot".
 const REACH: &str = "reach a file for backlogs";
 
-/// Makes the file under another name. Its folder is not made: it may be where a disk is to be mounted.
+/// Creates the file under a temporary name. Its folder is not created: it may be a mount point.
 fn create_unfinished(path: &Path) -> Result<RealFile, StoreError> {
     let folder = path.parent().unwrap_or(Path::new("/"));
     if !folder.exists() {

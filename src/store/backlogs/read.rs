@@ -1,8 +1,7 @@
-//! Reads the messages of a queue in order, whichever files they are in.
+//! Reads the cold messages of a queue in order, across all files.
 //!
-//! Segments of several files never lie within each other, so the file with the lowest number goes on until
-//! another one's turn comes. Where a file is away, nobody knows what comes next: the queue waits, and keeps
-//! its order.
+//! Segment ranges never overlap, so the file with the lowest sequence number is read until the next file's
+//! segment begins. If a needed file is unavailable, the queue waits, which keeps its order.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -10,55 +9,51 @@ use std::time::Duration;
 use hashbrown::HashMap;
 use tidegate_model::storage::{PageEntry, Seq};
 
-use super::{BacklogFile, survive};
+use super::{BacklogFile, catch_damage};
 use crate::cold::read::{ColdQuery, FileReader, Source};
 use crate::error::StoreError;
 use crate::state::Shared;
 
-/// How often a file is tried that refuses everything: after a checkpoint that found no space it is opened
-/// again at once.
-const REOPEN_LOOKS_MAX: u32 = 200;
+/// Retries of a file that refuses access. It is reopened right after a checkpoint that found no space.
+const REOPEN_RETRIES_MAX: u32 = 200;
 
-/// The time between two of these.
-const REOPEN_LOOK_EVERY: Duration = Duration::from_millis(5);
+const REOPEN_RETRY_EVERY: Duration = Duration::from_millis(5);
 
-/// As [`survive`], if need be after the file was opened again.
-fn survive_reopening<T>(mut work: impl FnMut() -> Result<T, StoreError>) -> Result<T, StoreError> {
-    for _ in 0..REOPEN_LOOKS_MAX {
-        match survive(&mut work) {
-            Err(StoreError::Interrupted { .. }) => std::thread::sleep(REOPEN_LOOK_EVERY),
+/// As [`catch_damage`], with retries while the file is reopened.
+fn retry_while_reopening<T>(mut work: impl FnMut() -> Result<T, StoreError>) -> Result<T, StoreError> {
+    for _ in 0..REOPEN_RETRIES_MAX {
+        match catch_damage(&mut work) {
+            Err(StoreError::Interrupted { .. }) => std::thread::sleep(REOPEN_RETRY_EVERY),
             other => return other,
         }
     }
-    survive(work)
+    catch_damage(work)
 }
 
-/// What became of a query.
 #[derive(Debug)]
 pub enum QueryResult {
-    /// Unsettled messages in ascending order, and where to go on: everything unsettled and wanted before is
-    /// among them.
+    /// Unsettled messages in ascending order, and the sequence number to continue from.
     Page(Vec<PageEntry>, Seq),
-    /// The same for somebody who looks, without what is in a file that is away.
+    /// As `Page`, for browsing: without the messages of an unavailable file.
     Part(Vec<PageEntry>, Seq),
-    /// The next messages are in a file that is away.
+    /// The next messages are in an unavailable file.
     Away,
 }
 
-/// The loader's memory, for each file.
+/// The loader's caches, one for each file.
 #[derive(Debug, Default)]
 pub struct ColdReader {
     own: FileReader,
     others: HashMap<u8, (Weak<BacklogFile>, FileReader)>,
 }
 
-/// A file that has something for the query.
+/// A file with segments for the query.
 struct Next {
     /// Where its next segment begins.
     first: Seq,
-    /// What counts of it ends here.
+    /// The end of the queue's valid segments there.
     until: Seq,
-    /// `None`: the store's own.
+    /// `None`: the main file.
     file: Option<Arc<BacklogFile>>,
 }
 
@@ -67,10 +62,6 @@ fn source_of(file: &BacklogFile) -> Source<'_> {
 }
 
 impl ColdReader {
-    /// Answers the query.
-    ///
-    /// # Errors
-    /// When the store's own file cannot be read. Another one counts as away then.
     pub fn read(&mut self, shared: &Shared, query: &ColdQuery) -> Result<QueryResult, StoreError> {
         let own = Source { cold: &shared.cold, found: &shared.found, counters: &shared.counters };
         if query.parts.iter().all(|part| part.end <= query.from) {
@@ -94,22 +85,22 @@ impl ColdReader {
                 return Ok(answer(entries, next));
             };
             let reader = self.reader_of(&file);
-            match survive_reopening(|| reader.read(&source_of(&file), query, until)) {
+            match retry_while_reopening(|| reader.read(&source_of(&file), query, until)) {
                 Ok((entries, next)) => return Ok(answer(entries, next)),
                 Err(error) => shared.backlogs.fail(shared, file.number, &error),
             }
         }
     }
 
-    /// The files for backlogs that have something for the query, and whether none that may have is away.
-    /// `None`: one is, and the query is to go on in order.
+    /// The backlog files with segments for the query, and whether all were available. `None`: one is
+    /// unavailable, and the query must keep the order.
     fn others_of(&mut self, shared: &Shared, query: &ColdQuery) -> Option<(Vec<Next>, bool)> {
         let (mut nexts, mut is_whole) = (Vec::new(), true);
         for part in query.parts.iter().filter(|part| part.end > query.from) {
             let file = shared.backlogs.file(part.file);
             let first = file.as_ref().map(|file| {
                 let reader = self.reader_of(file);
-                survive_reopening(|| reader.first_from(&source_of(file), query.queue, query.from))
+                retry_while_reopening(|| reader.first_from(&source_of(file), query.queue, query.from))
             });
             match (file, first) {
                 (Some(file), Some(Ok(first))) => {
@@ -120,7 +111,7 @@ impl ColdReader {
                     if let (Some(file), Some(Err(error))) = (file, first) {
                         shared.backlogs.fail(shared, file.number, &error);
                     }
-                    // Whoever only looks sees what is there.
+                    // Browsing skips what is unavailable.
                     if !query.is_look {
                         return None;
                     }
@@ -131,7 +122,7 @@ impl ColdReader {
         Some((nexts, is_whole))
     }
 
-    /// What is remembered of a file that was opened anew is forgotten.
+    /// The file's cache; a reopened file gets an empty one.
     fn reader_of(&mut self, file: &Arc<BacklogFile>) -> &mut FileReader {
         let ours = Arc::downgrade(file);
         let (known, reader) = self.others.entry(file.number).or_default();

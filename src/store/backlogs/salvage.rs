@@ -1,7 +1,6 @@
-//! A file for backlogs of which a part cannot be read: what can be read is copied to a new one, as it is done
-//! for the store's own file.
+//! Salvages a damaged backlog file: what is readable is copied to a new file, as for the main file.
 //!
-//! That waits for the next start. Later the broker has counted the messages that are lost.
+//! This happens only at the start, before the broker has counted the messages.
 
 use std::path::PathBuf;
 use std::time::Instant;
@@ -10,17 +9,17 @@ use tidegate_model::storage::{QueueId, Recovered};
 
 use super::file::Identity;
 use super::monitor::has_any;
-use super::{Backlog, Backlogs, Unavailable, survive};
+use super::{Backlog, Backlogs, Unavailable, catch_damage};
 use crate::error::{StoreError, is_unreadable};
 use crate::media::Media;
 use crate::repair::loss::{Damage, Loss};
 use crate::repair::salvage::copy_readable;
 use crate::state::Shared;
 
-/// A file that takes more is not copied: everything else would wait for it.
+/// A larger file is not copied, because that would delay the start too long.
 const COPIED_BYTES_MAX: u64 = 2 << 30;
 
-/// Remembers beyond this process that a part of the file cannot be read.
+/// Marks the file as damaged for the next start.
 pub(super) fn note_damage(media: &dyn Media, error: &StoreError) {
     let is_damage = match error {
         StoreError::Io { source, .. } => is_unreadable(source),
@@ -33,8 +32,7 @@ pub(super) fn note_damage(media: &dyn Media, error: &StoreError) {
 }
 
 impl Backlogs {
-    /// The first look for the files, before there is a broker. What cannot be read of them is no longer
-    /// counted, and returned as a loss.
+    /// Opens the files before the broker starts. Unreadable messages are settled and returned as a loss.
     pub fn begin(&self, shared: &Shared, recovered: &mut Recovered) -> Option<Loss> {
         let (mut tried, mut replaced) = (Vec::new(), Vec::new());
         // The second time for files that cannot even be opened.
@@ -71,8 +69,7 @@ impl Backlogs {
         }
     }
 
-    /// What queues count and none of their files holds is settled from now on; returns how many messages that
-    /// are.
+    /// Settles messages that queues count but no file holds; returns their number.
     fn settle_missing(&self, shared: &Shared, files: &[u8]) -> u64 {
         let _no_checkpoint = shared.folding();
         let mut lost = 0;
@@ -105,7 +102,7 @@ impl Backlogs {
 }
 
 impl Backlog {
-    /// Returns where the damaged file is now; `None`: it is as it was.
+    /// Returns the new path of the damaged file; `None` if it was not replaced.
     fn replace_if_damaged(&self, store: u64) -> Result<Option<PathBuf>, Unavailable> {
         if self.file().is_some() {
             return Ok(None);
@@ -122,9 +119,10 @@ impl Backlog {
                 "it is too large for that: the gateway would start much later".into(),
             ));
         }
-        let aside = survive(|| self.place.replace(&|target| copy_readable(&media, target, &self.settings)))?;
+        let aside =
+            catch_damage(|| self.place.replace(&|target| copy_readable(&media, target, &self.settings)))?;
         media.note_unreadable(false);
-        self.state().next_look = Instant::now();
+        self.state().next_poll = Instant::now();
         Ok(Some(aside))
     }
 }

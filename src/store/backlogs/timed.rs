@@ -1,12 +1,11 @@
-//! Calls to a second disk, each with a time limit.
+//! Timeouts for calls to a backlog disk.
 //!
-//! Linux may wait for a card or a server without end and report no error. So a helper thread makes each call,
-//! and the caller gives up after a while. That is an error like others: the file goes out of use, and
-//! everything else goes on.
+//! Linux can wait for a card or a server forever without an error, and checkpoints and page loads serve all
+//! queues. So a helper thread makes each call, and the caller times out. The file then counts as failed. The
+//! main file has no timeout, because nothing could take its place.
 //!
-//! A call that was given up may still take effect. So its whole [series](Calls) fails from then on, and no
-//! new series begins before the call has returned. Bound: one helper for each thread that calls at the same
-//! time.
+//! A call that timed out may still take effect. So its whole [series](Calls) fails from then on, and no new
+//! series begins before the call has returned. Bound: one helper for each concurrent caller.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,16 +19,16 @@ use tidegate_model::limits::BACKLOG_BYTES_PER_SECOND_MIN;
 /// A disk that may hang.
 #[derive(Debug)]
 pub struct TimedDisk {
-    /// For a call while nothing waits for a sync.
+    /// The timeout while nothing is unsynced.
     wait_max: Duration,
     /// Written since the last sync. Any call may have to wait for these.
     unsynced_bytes: AtomicU64,
-    /// Calls that were given up.
+    /// Counts timeouts.
     hangs: AtomicU64,
     helpers: Mutex<Helpers>,
 }
 
-/// A series of calls to a disk. It ends when any call to that disk is given up.
+/// A series of calls to a disk. It ends when any call to that disk times out.
 #[derive(Clone, Debug)]
 pub struct Calls {
     disk: Arc<TimedDisk>,
@@ -39,8 +38,8 @@ pub struct Calls {
 #[derive(Debug, Default)]
 struct Helpers {
     idle: Vec<Helper>,
-    /// Each ends when its call returns.
-    given_up: Vec<JoinHandle<()>>,
+    /// Helpers whose call timed out. Each ends when its call returns.
+    abandoned: Vec<JoinHandle<()>>,
 }
 
 #[derive(Debug)]
@@ -57,7 +56,7 @@ impl TimedDisk {
         Arc::new(Self { wait_max, unsynced_bytes, hangs, helpers })
     }
 
-    /// A call that was given up has not returned yet.
+    /// Whether a call has timed out and not returned yet.
     #[must_use]
     pub fn hangs(&self) -> bool {
         self.helpers().hangs()
@@ -99,7 +98,7 @@ impl TimedDisk {
         if answer.is_ok() {
             helpers.idle.push(helper);
         } else {
-            helpers.given_up.push(helper.thread);
+            helpers.abandoned.push(helper.thread);
             self.hangs.fetch_add(1, Ordering::AcqRel);
         }
         answer.map_err(|_| no_answer())
@@ -107,16 +106,17 @@ impl TimedDisk {
 }
 
 impl Calls {
-    /// A call to the disk was given up since the series began.
+    /// Whether a call to the disk has timed out since the series began.
     #[must_use]
     pub fn has_ended(&self) -> bool {
         self.disk.hangs.load(Ordering::Acquire) != self.hangs_before
     }
 
-    /// Has a helper do the work.
+    /// Runs `work` on a helper thread.
     ///
     /// # Errors
-    /// [`io::ErrorKind::TimedOut`]: the work takes too long and may still be done, or the series has ended.
+    /// [`io::ErrorKind::TimedOut`] if the series has ended, or the work takes too long. It may still take
+    /// effect then.
     pub fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
         if self.has_ended() {
             return Err(no_answer());
@@ -124,14 +124,13 @@ impl Calls {
         self.disk.run(self.disk.wait_now(), work)
     }
 
-    /// Drops a file, also after the series has ended: to close it may hang too. Nobody waits for that while
-    /// the disk hangs.
+    /// Drops a file on a helper thread, because closing may hang too. Does not wait while the disk hangs.
     pub fn close(&self, file: impl Send + 'static) {
         let wait = if self.disk.hangs() { Duration::ZERO } else { self.disk.wait_now() };
         let _ = self.disk.run(wait, move || drop(file));
     }
 
-    /// So many bytes were written and wait for a sync.
+    /// Adds unsynced bytes, which extend the timeout.
     pub fn note_write(&self, bytes: u64) {
         self.disk.unsynced_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
@@ -144,8 +143,8 @@ impl Calls {
 
 impl Helpers {
     fn hangs(&mut self) -> bool {
-        self.given_up.retain(|thread| !thread.is_finished());
-        !self.given_up.is_empty()
+        self.abandoned.retain(|thread| !thread.is_finished());
+        !self.abandoned.is_empty()
     }
 }
 
@@ -168,8 +167,8 @@ mod tests {
     /// Gives a call up. It returns when the sender is dropped.
     fn hang(disk: &Arc<TimedDisk>) -> SyncSender<()> {
         let (ends, end) = sync_channel(1);
-        let given_up = disk.run(Duration::ZERO, move || end.recv()).unwrap_err();
-        assert_eq!(given_up.kind(), io::ErrorKind::TimedOut);
+        let abandoned = disk.run(Duration::ZERO, move || end.recv()).unwrap_err();
+        assert_eq!(abandoned.kind(), io::ErrorKind::TimedOut);
         ends
     }
 

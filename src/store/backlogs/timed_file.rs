@@ -1,5 +1,4 @@
-//! A file on a disk that may hang: each of its operations is a call with a time limit, see
-//! [`timed`](super::timed).
+//! A [`Media`] whose operations time out, see [`timed`](super::timed).
 //!
 //! A call may outlive its caller. So it works on a copy of the caller's bytes, and keeps the file open and
 //! locked until it returns.

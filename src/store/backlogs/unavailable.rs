@@ -1,10 +1,10 @@
-//! Why a file for backlogs is not in use, and what to do about it.
+//! Why a backlog file is unavailable, and the remedy.
 
 use std::path::Path;
 
 use crate::error::StoreError;
 
-/// The reason.
+/// Why a backlog file is not in use.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unavailable {
     /// There is no file, and the store has used one.
@@ -25,10 +25,10 @@ pub enum Unavailable {
     /// The file belongs to another store.
     #[error("the file belongs to another store")]
     Foreign,
-    /// A call to its disk has taken too long.
+    /// A call to its disk has timed out.
     #[error("its disk does not answer")]
     Hangs,
-    /// The system or the file's content is at fault.
+    /// An IO error or damage.
     #[error("{0}")]
     Failed(String),
 }
@@ -40,7 +40,7 @@ impl From<StoreError> for Unavailable {
 }
 
 impl Unavailable {
-    /// In one word, for programs.
+    /// The code in the status.
     #[must_use]
     pub fn word(&self) -> &'static str {
         match self {
@@ -53,7 +53,7 @@ impl Unavailable {
         }
     }
 
-    /// What to do. `name` is the file's in the configuration.
+    /// The remedy for the operator. `name` is the file's name in the configuration.
     #[must_use]
     pub fn remedy(&self, name: &str, path: &Path) -> String {
         let path = path.display();

@@ -1,9 +1,7 @@
-//! A checkpoint's part in a file for backlogs. It is durable before the store's own file refers to it
-//! (invariant I10).
+//! A checkpoint's part in a backlog file. It is durable before the main file refers to it.
 //!
-//! If the power fails in between, segments are left over here that the store has never heard of. So before
-//! segments are added, those are removed that lie behind what the store knows of the queue; readers stop
-//! there too.
+//! A power cut in between leaves orphaned segments here. Readers stop at the end that the main file has
+//! recorded, and segments beyond it are removed before new ones are added.
 
 use hashbrown::HashMap;
 use redb::{Durability, ReadableTable};
@@ -33,7 +31,7 @@ impl QueueFold {
         })
     }
 
-    /// Everything below is settled, as far as other files go; `floor` is what holds without a look into them.
+    /// The floor that the backlog files allow. `floor` applies to files that were not repacked.
     #[must_use]
     pub fn floor_elsewhere(&self, floor: Seq) -> Seq {
         let packed = |part: &Part| self.packed.iter().find(|packed| packed.file == part.file);
@@ -42,21 +40,21 @@ impl QueueFold {
     }
 }
 
-/// What each queue has in files for backlogs.
+/// What each queue has in backlog files.
 type QueueExtents = HashMap<QueueId, Vec<Part>>;
 
-/// What one checkpoint does in one file.
+/// One checkpoint's work in one backlog file.
 #[derive(Debug, Default)]
-pub struct Portion {
+pub struct FilePlan {
     /// Queues with messages or settled segments for this file.
     queues: Vec<QueueFold>,
-    /// For each of them its place in the snapshot, and where it ends here by what the store knows.
+    /// For each queue: its index in the snapshot, and its recorded end in this file.
     whose: Vec<(usize, Seq)>,
     /// Deleted queues that have something here.
     deleted: Vec<QueueId>,
-    /// Segments are to be packed anew.
+    /// Set if segments are to be repacked.
     packing: Option<Packing>,
-    /// There may be no later one.
+    /// This may be the last checkpoint.
     is_last: bool,
 }
 
@@ -65,23 +63,23 @@ fn end_in(parts: &[Part], file: u8) -> Seq {
     parts.iter().find(|part| part.file == file).map_or(0, |part| part.end)
 }
 
-impl Portion {
-    /// Takes out of the snapshot what belongs to the file with this number. Messages come along only where
-    /// `place` is the file's place in the configuration.
+impl FilePlan {
+    /// Takes this file's work out of the snapshot. New messages are taken only for queues assigned to the
+    /// configuration index `place`.
     #[must_use]
     pub fn take(snapshot: &mut Snapshot, file: u8, place: Option<u8>) -> Self {
-        let mut portion = Self { packing: snapshot.packing, is_last: snapshot.is_last, ..Self::default() };
+        let mut file_plan = Self { packing: snapshot.packing, is_last: snapshot.is_last, ..Self::default() };
         for (at, fold) in snapshot.queues.iter_mut().enumerate() {
             let end = end_in(&fold.parts, file);
             let comes = place.is_some() && fold.place == place && !fold.entries.is_empty();
             let sweeps = if end > 0 { fold.sweeps.clone() } else { Vec::new() };
-            let is_holey = |(_, runs): &(_, Vec<_>)| end > 0 && !runs.is_empty();
-            let row = portion.packing.and_then(|_| fold.row.clone().filter(is_holey));
+            let is_sparse = |(_, runs): &(_, Vec<_>)| end > 0 && !runs.is_empty();
+            let row = file_plan.packing.and_then(|_| fold.row.clone().filter(is_sparse));
             if !comes && sweeps.is_empty() && row.is_none() {
                 continue;
             }
-            portion.whose.push((at, end));
-            portion.queues.push(QueueFold {
+            file_plan.whose.push((at, end));
+            file_plan.queues.push(QueueFold {
                 queue: fold.queue,
                 entries: if comes { std::mem::take(&mut fold.entries) } else { Vec::new() },
                 place: None,
@@ -97,23 +95,21 @@ impl Portion {
             });
         }
         let gone = snapshot.gone.iter().filter(|(_, part)| part.file == file);
-        portion.deleted = gone.map(|(queue, _)| *queue).collect();
-        portion
+        file_plan.deleted = gone.map(|(queue, _)| *queue).collect();
+        file_plan
     }
 
-    /// What it does to each queue.
     #[must_use]
     pub fn queues(&self) -> &[QueueFold] {
         &self.queues
     }
 
-    /// There is nothing to do.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.queues.is_empty() && self.deleted.is_empty()
     }
 
-    /// The file has not taken it: the messages go back to the snapshot, for the store's own file.
+    /// Returns the messages to the snapshot after a failure, for the main file.
     pub fn give_back(self, snapshot: &mut Snapshot) {
         for (fold, (at, _)) in self.queues.into_iter().zip(self.whose) {
             if !fold.entries.is_empty() {
@@ -122,7 +118,7 @@ impl Portion {
         }
     }
 
-    /// The file has it, durably: notes in the snapshot what the queues have there from now on.
+    /// Records in the snapshot what the queues durably have in this file now.
     pub fn note(self, snapshot: &mut Snapshot, file: u8, written: &Written, packed: Vec<Option<Packed>>) {
         let whose = self.queues.iter().zip(&self.whose).zip(written.queues.iter().zip(packed));
         for ((fold, (at, _)), (done, packed)) in whose {
@@ -140,20 +136,18 @@ impl Portion {
     }
 }
 
-/// Numbers are left out at random. So two copies of a file that go on apart do not come to the same number,
-/// and are told from each other.
+/// Serials advance by a random step, so that two diverging copies of a file can be told apart.
 fn next_serial(serial: u64) -> u64 {
     serial + 1 + (random_salt() >> 44)
 }
 
-/// Writes the portion, and removes what is left over from earlier attempts; all that, if `standing` says what
-/// counts.
+/// Writes the checkpoint and removes orphaned segments of its queues; of all queues if `standing` is given.
 ///
 /// # Errors
-/// As redb says. It is then unknown whether anything is durable, and the store must not refer to it.
-pub fn write_portion(
+/// If redb fails. It is then unknown what is durable, and the main file must not refer to it.
+pub fn write_file_plan(
     file: &BacklogFile,
-    portion: &Portion,
+    file_plan: &FilePlan,
     standing: Option<&QueueExtents>,
     owner: Owner,
     next_pack: u64,
@@ -171,14 +165,14 @@ pub fn write_portion(
     let filters;
     {
         let mut tables = Tables::open(&tx)?;
-        tables.packing = portion.packing;
-        tables.shares = Shares::plan(&portion.queues, next_pack);
+        tables.packing = file_plan.packing;
+        tables.shares = Shares::plan(&file_plan.queues, next_pack);
         tables.write_packs(&mut written)?;
-        if let Some(standing) = standing.filter(|_| file.removes_leftovers()) {
+        if let Some(standing) = standing.filter(|_| file.removes_orphans()) {
             tables.remove_unknown(standing, file.number, &mut written)?;
         }
-        for (fold, (_, end)) in portion.queues.iter().zip(&portion.whose) {
-            if !fold.entries.is_empty() && file.removes_leftovers() {
+        for (fold, (_, end)) in file_plan.queues.iter().zip(&file_plan.whose) {
+            if !fold.entries.is_empty() && file.removes_orphans() {
                 tables.remove_behind(fold.queue, *end, &mut written)?;
             }
             let done = tables.write_messages(fold, &mut written)?;
@@ -186,8 +180,8 @@ pub fn write_portion(
             packed.push(tables.pack_queue(fold, &mut written)?);
         }
         tables.write_shares()?;
-        filters = tables.write_filters(&found, portion.is_last, &mut written)?;
-        tables.remove_queues(&portion.deleted, &mut written)?;
+        filters = tables.write_filters(&found, file_plan.is_last, &mut written)?;
+        tables.remove_queues(&file_plan.deleted, &mut written)?;
         let mut table = tx.open_table(META).map_err(redb_error("open a table"))?;
         table.insert(META_KEY, written.meta.encode().as_slice()).map_err(redb_error("write"))?;
         table.insert(OWNER_KEY, owner.encode().as_slice()).map_err(redb_error("write"))?;
@@ -198,8 +192,8 @@ pub fn write_portion(
 }
 
 impl Tables<'_> {
-    /// Removes what the store does not refer to: of queues that it has, what lies behind their ends here;
-    /// other queues as a whole, a part at each checkpoint.
+    /// Removes orphaned segments: those beyond a known queue's end now, those of unknown queues over the next
+    /// checkpoints.
     fn remove_unknown(
         &mut self,
         standing: &QueueExtents,
@@ -209,7 +203,7 @@ impl Tables<'_> {
         for queue in self.queues_here()? {
             match standing.get(&queue) {
                 Some(parts) => self.remove_behind(queue, end_in(parts, file), written)?,
-                None => drop(self.doomed.insert(queue.0, ()).map_err(redb_error("write"))?),
+                None => drop(self.deleted.insert(queue.0, ()).map_err(redb_error("write"))?),
             }
         }
         Ok(())

@@ -1,5 +1,4 @@
-//! What the store's own file knows of the files for backlogs: enough to tell each of them from any other
-//! file, and from an older copy of itself. And what such a file knows of the store.
+//! The rows by which the main file and its backlog files recognise each other, and detect an older copy.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
@@ -7,33 +6,32 @@ use std::path::PathBuf;
 
 use tidegate_model::varint::{put_bytes, put_varint, take_bytes, take_varint};
 
-/// In the store's own file, beside the checkpoint: the list of [`BacklogRecord`] files.
+/// Key in the main file's meta table: the list of [`BacklogRecord`]s.
 pub const KNOWN_KEY: &str = "backlogs";
 
-/// In a file for backlogs, beside its checkpoint: its [`Owner`].
+/// Key in a backlog file's meta table: its [`Owner`].
 pub const OWNER_KEY: &str = "owner";
 
 /// The first byte of both rows.
 const VERSION: u8 = 1;
 
-/// A file for backlogs, as the store's own file knows it.
+/// What the main file records of a backlog file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BacklogRecord {
-    /// By this number queues' rows refer to it. Never 0.
+    /// The number by which queue rows refer to it. Never 0.
     pub number: u8,
     /// Its name in the configuration.
     pub name: Box<str>,
-    /// Where it was last.
+    /// Its last known path.
     pub path: PathBuf,
-    /// Its salt, which no other file has.
+    /// Random; identifies the file.
     pub salt: u64,
     /// Its newest checkpoint to which the store refers.
     pub serial: u64,
-    /// It lay on another disk than the store.
+    /// It was on another disk than the main file.
     pub is_elsewhere: bool,
 }
 
-/// The stored form.
 #[must_use]
 pub fn encode(list: &[BacklogRecord]) -> Vec<u8> {
     let mut out = vec![VERSION];
@@ -66,19 +64,18 @@ pub fn decode(raw: &[u8]) -> Option<Vec<BacklogRecord>> {
     rest.is_empty().then_some(list)
 }
 
-/// The store to which a file for backlogs belongs.
+/// The store to which a backlog file belongs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Owner {
-    /// The salt of the store's own file.
+    /// The salt of the main file.
     pub salt: u64,
-    /// The checkpoint of the store for which the newest one here was made.
+    /// The main file's checkpoint for which this file's newest one was written.
     pub serial: u64,
-    /// The checkpoint here to which the store referred then. `None`: the program knew nothing of that.
+    /// This file's checkpoint that the main file referred to then. `None`: written by an older release.
     pub referred: Option<u64>,
 }
 
 impl Owner {
-    /// The stored form.
     #[must_use]
     pub fn encode(self) -> Vec<u8> {
         let mut out = vec![VERSION];

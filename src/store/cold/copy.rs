@@ -1,5 +1,4 @@
-//! Copies the cold tier's tables from one read transaction to another file, and brings those of several files
-//! together in one.
+//! Copies the cold tier's tables to another file, and merges those of several files.
 
 use redb::{Database, ReadTransaction, ReadableTable};
 use tidegate_model::storage::{QueueId, Seq};
@@ -37,8 +36,8 @@ macro_rules! copy_table {
     }};
 }
 
-/// Copies everything; the checkpoint's row comes last. `epoch` replaces its epoch, for a ring that has no
-/// record yet: the copy is then a store of its own, and knows of no other files.
+/// Copies all tables, the checkpoint's row last. With `epoch` the copy is an independent store with an empty
+/// ring and without references to backlog files.
 pub fn copy_tables(
     source: &ReadTransaction,
     target: &Database,
@@ -72,7 +71,7 @@ fn read_meta(table: &impl ReadableTable<&'static str, &'static [u8]>) -> Result<
 fn copy_messages(source: &ReadTransaction, target: &Database) -> Result<(), StoreError> {
     copy_table!(source, target, SEGMENT);
     copy_table!(source, target, SEGMENT_INDEX);
-    // A store that no program has written to that knows of filters has no such table.
+    // Stores of older releases have no filter table.
     if source.open_table(FILTER).is_ok() {
         copy_table!(source, target, FILTER);
     }
@@ -82,15 +81,15 @@ fn copy_messages(source: &ReadTransaction, target: &Database) -> Result<(), Stor
     Ok(())
 }
 
-/// Adds what a file for backlogs holds to a copy of the store that refers to it. [`forget_others`] has to
-/// follow. Their numbers are in nobody's way: no two files have the same segment or the same pack.
+/// Merges a backlog file into a copy of its store. [`forget_others`] must follow. Keys cannot collide: no two
+/// files have the same segment or pack.
 pub fn add_backlog(source: &ReadTransaction, target: &Database) -> Result<(), StoreError> {
     copy_messages(source, target)?;
     let stored = read_meta(&source.open_table(META).map_err(redb_error("open a table"))?)?.stored_bytes;
     change_meta(target, |meta| Meta { stored_bytes: meta.stored_bytes + stored, ..meta })
 }
 
-/// All that the store's queues have is in its own file from now on.
+/// Removes the queues' references to backlog files, after these were merged.
 pub fn forget_others(target: &Database) -> Result<(), StoreError> {
     let mut tx = target.begin_write().map_err(redb_error("begin"))?;
     tx.set_quick_repair(true);

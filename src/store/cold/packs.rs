@@ -1,10 +1,10 @@
-//! Messages that a checkpoint moves for several queues at once: their bodies are stored once, in packs.
+//! Packs: a checkpoint stores a message once, however many queues want it.
 //!
-//! A pack holds messages that the same set of queues wants, so it goes when the slowest of them is done with
-//! it and never keeps anything for a queue that is not. Segments refer to places in packs; a pack counts the
-//! segments that do. All of them are written by the checkpoint that writes the pack, so that the count only
-//! falls; it falls in the transaction that removes the segment. Bounds: the plan lives as long as one
-//! checkpoint and is as long as what the ring holds.
+//! A pack holds messages that the same set of queues wants, so it is removed when the slowest of them is
+//! done. Segments refer to locations in packs, and a pack counts these segments. The count changes in the
+//! transaction that writes or removes the segment.
+//!
+//! Bound: the plan lives for one checkpoint and covers at most the ring's content.
 
 use std::collections::BTreeMap;
 
@@ -15,17 +15,15 @@ use tidegate_model::message::Message;
 use super::segment::{INLINE_BYTES_MAX, fill_target};
 use crate::hot::QueueFold;
 
-/// Copies saved are worth a pack from this many bytes on.
+/// A pack must save at least this many bytes.
 const SAVED_BYTES_MIN: u64 = 4096;
 
 /// Where a shared message lies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PackLocation {
-    /// The pack.
     pub pack: u64,
-    /// Its first byte there.
+    /// Offset in the pack.
     pub at: u32,
-    /// Its length.
     pub len: u32,
 }
 
@@ -53,8 +51,8 @@ pub struct Shares {
     packs: Vec<Pack>,
 }
 
-/// Places of queues in the snapshot, ascending.
-type Wanting = SmallVec<[u32; 8]>;
+/// Indexes of queues in the snapshot, ascending.
+type QueueSet = SmallVec<[u32; 8]>;
 
 impl Shares {
     /// Finds the messages that several of the queues want. Packs are numbered from `next` on.
@@ -80,7 +78,6 @@ impl Shares {
         if self.places.is_empty() { None } else { self.places.get(&message.address()).copied() }
     }
 
-    /// What is to be written.
     #[must_use]
     pub fn packs(&self) -> &[Pack] {
         &self.packs
@@ -120,8 +117,8 @@ impl Shares {
 }
 
 /// Messages by the set of queues that want them, for sets of at least two, in a fixed order.
-fn groups(queues: &[QueueFold]) -> BTreeMap<Wanting, Vec<&Message>> {
-    let mut wanted: HashMap<usize, Wanting> = HashMap::new();
+fn groups(queues: &[QueueFold]) -> BTreeMap<QueueSet, Vec<&Message>> {
+    let mut wanted: HashMap<usize, QueueSet> = HashMap::new();
     for (number, fold) in (0u32..).zip(queues) {
         for entry in &fold.entries {
             let wanting = wanted.entry(entry.message.address()).or_default();
@@ -130,7 +127,7 @@ fn groups(queues: &[QueueFold]) -> BTreeMap<Wanting, Vec<&Message>> {
             }
         }
     }
-    let mut groups: BTreeMap<Wanting, Vec<&Message>> = BTreeMap::new();
+    let mut groups: BTreeMap<QueueSet, Vec<&Message>> = BTreeMap::new();
     for fold in queues {
         for entry in &fold.entries {
             // Taken out where it is seen first: each message is listed once.

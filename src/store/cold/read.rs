@@ -1,7 +1,6 @@
-//! Reads pages of messages from the cold tier, keeping the last few segments decoded: a queue that is drained
-//! in small pages reads each of its segments about once.
+//! Reads pages of messages from the cold tier. The last few segments are cached, so a queue that is drained
+//! in small pages decodes each segment about once.
 
-use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
@@ -11,7 +10,7 @@ use tidegate_model::message::probe::Probe;
 use tidegate_model::storage::indexed_headers::IndexedHeaders;
 use tidegate_model::storage::{PageEntry, QueueId, Seq};
 
-use super::filter::pending::{FoundFilter, FoundFilters};
+use super::filter::pending::{PendingFilter, PendingFilters};
 use super::filter::table::{SegmentQuery, wanted};
 use super::filter::{ALL, Buckets};
 use super::packs::PackLocation;
@@ -26,44 +25,42 @@ use crate::counters::{Counters, add};
 use crate::error::StoreError;
 use crate::hot::queue::Part;
 
-/// Decoded segments that are kept: each takes at most about twice 65,000 bytes, more for messages of a few
-/// bytes.
-const SEGMENTS_KEPT: usize = 8;
+/// Cached segments. Each takes about twice 65,000 bytes, more if its messages are tiny.
+const SEGMENTS_CACHED_MAX: usize = 8;
 
-/// Filters that are asked for one page: others wait for theirs.
+/// Filters that one page request consults, so that other requests get their turn.
 const FILTERS_PER_PAGE_MAX: usize = 4096;
 
-/// Room made at once for a large message; a damaged length asks for no more.
+/// Bound on the preallocation for a large message, whose length may be damaged.
 const MESSAGE_BYTES_MAX: usize = 256 << 20;
 
-/// Packs of shared messages that are kept: each takes at most 65,000 bytes.
-const PACKS_KEPT: usize = 8;
+/// Cached packs; each takes at most 65,000 bytes.
+const PACKS_CACHED_MAX: usize = 8;
 
-/// Large shared messages that are found again while somebody still has their bytes, an outbox perhaps.
-const LARGE_FOUND_MAX: usize = 64;
+/// Large shared messages that are remembered by weak references.
+const LARGE_CACHED_MAX: usize = 64;
 
-/// What is wanted of a queue's cold messages.
+/// A request for a queue's cold messages.
 #[derive(Debug)]
 pub struct ColdQuery {
-    /// The queue.
     pub queue: QueueId,
-    /// From here on; unsettled by the caller's knowledge.
+    /// The first sequence number, which the caller knows to be unsettled.
     pub from: Seq,
-    /// Up to here (exclusive).
+    /// The end, exclusive.
     pub until: Seq,
     /// Settled runs from `from` on, in order.
     pub runs: Vec<(Seq, Seq)>,
-    /// What the queue has in other files than the store's own.
+    /// The queue's parts in backlog files.
     pub parts: Vec<Part>,
-    /// Somebody looks into the queue: what is away is left out.
+    /// Browsing: messages in unavailable files are skipped.
     pub is_look: bool,
     /// Stop after the message that reaches this many bytes.
     pub bytes_max: u64,
     /// Never more messages.
     pub messages_max: usize,
-    /// Messages of which this cannot be true may be left out.
+    /// Messages that cannot match this may be left out.
     pub probe: Option<Arc<Probe>>,
-    /// What new filters are to tell of the queue.
+    /// The headers that new filters are to index.
     pub asked: Option<Arc<IndexedHeaders>>,
 }
 
@@ -72,9 +69,9 @@ struct Kept {
     queue: QueueId,
     first: Seq,
     last: Seq,
-    /// What of it is there.
+    /// The buckets that are decoded.
     buckets: Buckets,
-    /// All that this may be true of is there, and the whole segment without one.
+    /// All messages that may match this are decoded; `None`: the whole segment.
     probe: Option<Arc<Probe>>,
     entries: Arc<Vec<StoredEntry>>,
 }
@@ -82,49 +79,46 @@ struct Kept {
 /// One file that is read.
 #[derive(Clone, Copy)]
 pub struct Source<'a> {
-    /// Its tables.
     pub cold: &'a Cold,
-    /// Filters that wait to be written, and where those go that are made while reading.
-    pub found: &'a FoundFilters,
-    /// What was done.
+    /// Pending filters; those that are built while reading go here too.
+    pub found: &'a PendingFilters,
     pub counters: &'a Counters,
 }
 
-/// The loader's memory of one file.
+/// The loader's cache for one file.
 #[derive(Debug, Default)]
 pub struct FileReader {
     kept: Vec<Kept>,
     packs: Vec<(u64, Bytes)>,
-    /// By their packs, the latest last: consumers of one large message share one copy of it.
-    large: VecDeque<(u64, Weak<Vec<u8>>)>,
-    /// What [`Cold::thinned`](super::Cold::thinned) said when the segments were read.
+    /// By pack, the latest last, so that consumers of a large message share one copy.
+    large: heapless::Deque<(u64, Weak<Vec<u8>>), LARGE_CACHED_MAX>,
+    /// The [generation](super::Cold::thinned) of the cached segments.
     thinned: u64,
 }
 
-/// What comes next.
+/// The result of looking for the next segment.
 enum Found {
     /// A decoded segment, and where the next one may begin.
     Segment(Arc<Vec<StoredEntry>>, Seq),
-    /// Enough filters were asked for one page: nothing before this number is wanted.
+    /// The bound on filters is reached; nothing before this number matches.
     Passed(Seq),
     /// No segment of the query is left.
     End,
 }
 
-/// One query on its way.
+/// The state of one query.
 struct Reading<'a> {
     source: &'a Source<'a>,
     database: &'a redb::Database,
     tables: Option<Tables>,
     query: &'a ColdQuery,
-    /// Nothing from here on.
+    /// The end, exclusive.
     until: Seq,
 }
 
-/// The tables that are read.
 pub(crate) struct Tables {
     segment: ReadOnlyTable<&'static SegmentKey, &'static [u8]>,
-    /// Absent in a store that no program has written to that knows of filters.
+    /// Stores of older releases have none.
     pub(crate) filter: Option<ReadOnlyTable<&'static SegmentKey, &'static [u8]>>,
     pub(crate) index: ReadOnlyTable<&'static SegmentKey, &'static [u8]>,
     body: ReadOnlyTable<&'static [u8; 16], &'static [u8]>,
@@ -134,9 +128,6 @@ pub(crate) struct Tables {
 
 impl FileReader {
     /// Where the queue's segment begins that holds `next` or, if none does, the first one behind it.
-    ///
-    /// # Errors
-    /// As redb says.
     pub fn first_from(
         &self,
         source: &Source<'_>,
@@ -153,7 +144,7 @@ impl FileReader {
     /// wanted before is among them.
     ///
     /// # Errors
-    /// As redb says. A damaged segment is counted and skipped.
+    /// If redb fails. A damaged segment is counted and skipped.
     pub fn read(
         &mut self,
         source: &Source<'_>,
@@ -161,8 +152,8 @@ impl FileReader {
         until: Seq,
     ) -> Result<(Vec<PageEntry>, Seq), StoreError> {
         let access = source.cold.access()?;
-        // Asked before anything is read: what is read later is newer. The runs that tell what is settled in
-        // older segments may be gone.
+        // Read first, so that all data is at least as new. The settled runs of older segments may be
+        // forgotten.
         let thinned = source.cold.thinned();
         if std::mem::replace(&mut self.thinned, thinned) != thinned {
             self.kept.clear();
@@ -203,11 +194,11 @@ impl FileReader {
     /// wanted.
     fn segment_at(&mut self, reading: &mut Reading<'_>, next: Seq) -> Result<Found, StoreError> {
         let query = reading.query;
-        // Most pages go on in the segment where the one before has ended: its filter has been asked.
+        // Most pages continue in the segment of the previous one, whose filter was consulted already.
         let is_for_it =
             |kept: &Kept| kept.probe == query.probe || (query.probe.is_none() && kept.buckets == ALL);
         let holds = |kept: &Kept| kept.first <= next && next <= kept.last && is_for_it(kept);
-        if let Some(found) = self.kept_with(query.queue, holds) {
+        if let Some(found) = self.cached_with(query.queue, holds) {
             return Ok(found);
         }
         let tables = open(reading.database, &mut reading.tables)?;
@@ -227,7 +218,7 @@ impl FileReader {
         Ok(Found::Passed(next))
     }
 
-    fn kept_with(&mut self, queue: QueueId, holds: impl Fn(&Kept) -> bool) -> Option<Found> {
+    fn cached_with(&mut self, queue: QueueId, holds: impl Fn(&Kept) -> bool) -> Option<Found> {
         let at = self.kept.iter().position(|kept| kept.queue == queue && holds(kept))?;
         self.kept[at..].rotate_left(1);
         let kept = self.kept.last().expect("one was found");
@@ -244,10 +235,10 @@ impl FileReader {
     ) -> Result<Found, StoreError> {
         let (queue, first) = split_key(key);
         let has = |kept: &Kept| kept.first == first && kept.buckets & wanted.buckets == wanted.buckets;
-        if let Some(found) = self.kept_with(queue, has) {
+        if let Some(found) = self.cached_with(queue, has) {
             return Ok(found);
         }
-        let buckets = if wanted.is_blind { ALL } else { wanted.buckets };
+        let buckets = if wanted.needs_filter { ALL } else { wanted.buckets };
         let tables = open(reading.database, &mut reading.tables)?;
         let value = tables.segment.get(key).map_err(redb_error("read"))?;
         let entries = value.and_then(|value| unpack_buckets(first, value.value(), buckets).ok());
@@ -258,14 +249,14 @@ impl FileReader {
             Vec::new()
         }));
         add(&counters.segments_read, 1);
-        if wanted.is_blind
+        if wanted.needs_filter
             && let Some(asked) = &reading.query.asked
             && let Some(messages) = inline(&entries)
-            && let Some(found) = FoundFilter::make(asked, key, index, &messages)
+            && let Some(found) = PendingFilter::make(asked, key, index, &messages)
         {
             reading.source.found.add(found);
         }
-        if self.kept.len() >= SEGMENTS_KEPT {
+        if self.kept.len() >= SEGMENTS_CACHED_MAX {
             self.kept.remove(0);
         }
         let probe = reading.query.probe.clone();
@@ -310,8 +301,7 @@ impl FileReader {
                 let end = u64::from(place.at) + u64::from(place.len);
                 let Some(pack) = pack.filter(|pack| end <= pack.len() as u64) else { return Ok(None) };
                 let record = pack.slice(place.at as usize..end as usize);
-                // A copy of its own, unless it is all there is: the consumer may hold one message of the pack
-                // for long.
+                // Copied unless it is the whole pack: the consumer may hold one message for long.
                 let record = if record.len() < pack.len() { Bytes::copy_from_slice(&record) } else { record };
                 Ok(Message::decode(&record).ok())
             }
@@ -335,10 +325,10 @@ impl FileReader {
                 };
                 let record = Arc::new(record);
                 self.large.retain(|(pack, record)| *pack != place.pack && record.strong_count() > 0);
-                if self.large.len() >= LARGE_FOUND_MAX {
+                if self.large.is_full() {
                     self.large.pop_front();
                 }
-                self.large.push_back((place.pack, Arc::downgrade(&record)));
+                self.large.push_back((place.pack, Arc::downgrade(&record))).expect("room was made");
                 record
             }
         };
@@ -360,7 +350,7 @@ impl FileReader {
         let Some((_, bytes)) = row.and_then(|row| decode_share(row.value())) else { return Ok(None) };
         let pack = read_chunks(tables, PACKS, place.pack, bytes)?.map(Bytes::from);
         if let Some(pack) = &pack {
-            if self.packs.len() >= PACKS_KEPT {
+            if self.packs.len() >= PACKS_CACHED_MAX {
                 self.packs.remove(0);
             }
             self.packs.push((place.pack, pack.clone()));
@@ -369,7 +359,7 @@ impl FileReader {
     }
 }
 
-/// Keeps a record's bytes for everybody who has a part of them.
+/// Owns the bytes of a record that consumers share.
 struct Owner(Arc<Vec<u8>>);
 
 impl AsRef<[u8]> for Owner {

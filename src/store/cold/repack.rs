@@ -1,14 +1,13 @@
-//! Packs segments anew that consumers have left holes in.
+//! Repacks segments in which settled messages lie between unsettled ones.
 //!
-//! Consumers that choose leave settled messages between others. Each such run has to be remembered, since its
-//! messages are still there to be read; and the space of a segment returns only with its last message. So a
-//! checkpoint takes what is settled out of segments, the ones with most runs first, and joins what is left. A
-//! settled message that is in no segment cannot be read again, and nobody has to know its number: its run
-//! goes, from memory and from the queue's row.
+//! Selectors leave such runs. Each run must be remembered while its messages are in a segment, and a
+//! segment's space is freed only with its last message. So a checkpoint drops settled messages from segments,
+//! those with most runs first, and merges the rest. The runs are then forgotten, in memory and in the queue's
+//! row.
 //!
-//! That holds only where no record of the ring settles the same message once more at the next start: such a
-//! checkpoint stands at the ring's head. Older programs read what it leaves like any other store. Bounds:
-//! [`SEGMENTS_MAX`] for each checkpoint, and the messages of two segments in memory.
+//! This is safe only if no ring record settles the same message again at the next start, so such a checkpoint
+//! stands at the ring's head. Older releases can read the result. Bounds: [`SEGMENTS_MAX`] for each
+//! checkpoint, and the messages of two segments in memory.
 
 use std::cmp::Reverse;
 use std::ops::Range;
@@ -30,10 +29,10 @@ use super::{damaged, redb_error};
 use crate::error::StoreError;
 use crate::hot::{PackedQueue, Packing, QueueFold};
 
-/// Segments that one checkpoint packs anew.
+/// Segments that one checkpoint repacks.
 const SEGMENTS_MAX: u64 = 512;
 
-/// What became of a queue.
+/// The result of repacking a queue.
 pub struct Packed {
     /// Everything below is settled.
     pub floor: Seq,
@@ -46,10 +45,10 @@ pub struct Packed {
 }
 
 /// A segment in whose range settled runs lie.
-struct Holey {
+struct SparseSegment {
     key: SegmentKey,
     index: Index,
-    /// Those runs, by their places.
+    /// Indexes of these runs.
     runs: Range<usize>,
     is_half_empty: bool,
 }
@@ -73,8 +72,7 @@ struct Repack {
 }
 
 impl Tables<'_> {
-    /// Packs segments of the queue anew, as far as the checkpoint is to do so; its new segments are written
-    /// already.
+    /// Repacks segments of the queue, if the checkpoint is to. Its new segments are written already.
     pub fn pack_queue(
         &mut self,
         fold: &QueueFold,
@@ -86,7 +84,7 @@ impl Tables<'_> {
         };
         // What this checkpoint has written has no settled message in it.
         let fresh = fold.entries.first().map_or(Seq::MAX, |entry| entry.seq);
-        let holey = self.holey_segments(fold.queue, runs, fresh)?;
+        let holey = self.sparse_segments(fold.queue, runs, fresh)?;
         let chosen = choose(&holey, packing, SEGMENTS_MAX.saturating_sub(written.packed_segments));
         let mut stay: Vec<bool> = runs.iter().map(|run| fold.is_needed_elsewhere(run)).collect();
         let mut repack = Repack::new(fold, stamp.floor);
@@ -113,12 +111,12 @@ impl Tables<'_> {
     }
 
     /// The segments below `fresh` in whose ranges some of the runs lie, in order.
-    fn holey_segments(
+    fn sparse_segments(
         &self,
         queue: QueueId,
         runs: &[(Seq, Seq)],
         fresh: Seq,
-    ) -> Result<Vec<Holey>, StoreError> {
+    ) -> Result<Vec<SparseSegment>, StoreError> {
         let (mut found, mut at, mut next) = (Vec::new(), 0, 0);
         loop {
             at += runs[at..].partition_point(|(_, end)| *end <= next);
@@ -135,21 +133,21 @@ impl Tables<'_> {
                 let inside = |(start, end): &(Seq, Seq)| end.min(&next) - start.max(&first);
                 let settled: u64 = runs[from..until].iter().map(inside).sum();
                 let is_half_empty = settled * 2 >= u64::from(index.count);
-                found.push(Holey { key, index, runs: from..until, is_half_empty });
+                found.push(SparseSegment { key, index, runs: from..until, is_half_empty });
             }
         }
     }
 
-    /// Takes a segment out of its table, with what is not settled. One without a settled message stays as it
-    /// is. `false`: it cannot be read, so its runs are still needed.
+    /// Removes a segment from its table and moves its unsettled messages to `repack`. One without a settled
+    /// message stays. `false`: it is unreadable, so its runs are still needed.
     fn take_segment(
         &mut self,
         repack: &mut Repack,
-        segment: &Holey,
+        segment: &SparseSegment,
         mut runs: &[(Seq, Seq)],
         written: &mut Written,
     ) -> Result<bool, StoreError> {
-        let Holey { key, index, .. } = segment;
+        let SparseSegment { key, index, .. } = segment;
         let (queue, first) = split_key(key);
         let value = self.segment.get(key).map_err(redb_error("read"))?;
         let Some(entries) = value.and_then(|value| unpack(first, value.value()).ok()) else {
@@ -278,8 +276,8 @@ fn weight(entry: &StoredEntry) -> usize {
     }
 }
 
-/// Which segments are to be packed: those with most runs, until enough of these go.
-fn choose(holey: &[Holey], packing: Packing, most: u64) -> Vec<bool> {
+/// Chooses the segments to repack: those with most runs, until the excess is gone.
+fn choose(holey: &[SparseSegment], packing: Packing, most: u64) -> Vec<bool> {
     let runs = |at: &usize| holey[*at].runs.len();
     let mut order: Vec<usize> =
         (0..holey.len()).filter(|at| packing.full_too || holey[*at].is_half_empty).collect();

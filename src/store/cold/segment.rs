@@ -2,17 +2,18 @@
 //!
 //! ```text
 //! segment key    queue u32 | first sequence number u64, big-endian
-//! segment value  entry*, or compressed (see the module `compress`). entry: gap varint | options | (length << 1 | chunked) varint | message, unless chunked
+//! segment value  entry*, or compressed (see the module `compress`).
+//!                entry: gap varint | options | (length << 1 | chunked) varint | message, unless chunked
 //!                gap: settled messages since the previous entry
 //!                (length 0, chunked): pack varint, place varint and length varint of a shared message follow
 //! index value    last u64 | count u32 | chunked u32 | stored u64 | earliest expiry u64, little-endian,
 //!                then the packs that are referred to, ascending: varints, each less the one before
-//! body key       queue u32 | seq u64 | chunk u32, big-endian; value: at most 65,000 bytes of a chunked message
+//! body key       queue u32 | seq u64 | chunk u32, big-endian; value: at most 65,000 bytes of a message
 //!                queue 0 (none has that number) | pack u64 | chunk u32: a pack
 //! share          pack u64 -> segments that refer to it varint | stored bytes varint
 //! ```
 //! Values stay just below redb's page sizes, which are powers of two. A segment is never changed, only
-//! removed, or packed anew with others without what is settled (see `cold_pack`); a pack is removed with the
+//! removed, or repacked with others without what is settled (see `repack`); a pack is removed with the
 //! last segment that refers to it.
 
 use bytes::Bytes;
@@ -41,7 +42,6 @@ pub const PACKS: QueueId = QueueId(0);
 /// Sizes just under redb's page sizes, largest first.
 pub const FILL_BYTES: [usize; 5] = [VALUE_BYTES_MAX, 32_600, 16_300, 8_100, 4_050];
 
-/// A segment's key.
 pub type SegmentKey = [u8; 12];
 
 /// The key of the segment of `queue` that begins with `first`.
@@ -53,7 +53,6 @@ pub fn segment_key(queue: QueueId, first: Seq) -> SegmentKey {
     key
 }
 
-/// The parts of a segment's key.
 #[must_use]
 pub fn split_key(key: &SegmentKey) -> (QueueId, Seq) {
     let queue = u32::from_be_bytes(key[..4].try_into().expect("four bytes"));
@@ -69,12 +68,11 @@ pub fn chunk_key(queue: QueueId, seq: Seq, chunk: u32) -> [u8; 16] {
     key
 }
 
-/// What is known of a segment without reading it.
+/// The summary of a segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Index {
     /// Its last message.
     pub last: Seq,
-    /// Messages.
     pub count: u32,
     /// Of these, stored in chunks.
     pub chunked: u32,
@@ -91,19 +89,17 @@ const INDEX_BYTES: usize = 32;
 
 /// A message on its way into a segment.
 pub trait Packable {
-    /// Its number.
     fn seq(&self) -> Seq;
-    /// How it is to be delivered.
     fn options(&self) -> &DeliveryOptions;
-    /// What the segment gets of it.
+    /// How the segment stores it.
     fn body(&self, shares: &Shares) -> Body<'_>;
     /// When it expires in milliseconds, or earlier; the largest number: never.
     fn expires(&self) -> u64;
 }
 
-/// What a segment gets of a message.
+/// How a segment stores a message.
 pub enum Body<'a> {
-    /// All of it.
+    /// In full.
     Inline(&'a Message),
     /// Its length: its bytes are in chunk rows.
     Chunked(u64),
@@ -159,14 +155,13 @@ impl Packable for StoredEntry {
     fn expires(&self) -> u64 {
         match &self.body {
             StoredBody::Inline(message) => expiry(message),
-            // The segment does not say.
+            // The segment does not hold the expiry.
             StoredBody::Chunked(_) | StoredBody::Shared(_) => 0,
         }
     }
 }
 
 impl Index {
-    /// The stored form.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(INDEX_BYTES + 2 * self.packs.len());
@@ -214,8 +209,8 @@ pub struct Packer {
 }
 
 impl Packer {
-    /// Takes the next segment's worth off the front of `entries` (which is not empty); returns how many, the
-    /// index and the value.
+    /// Builds a segment from the front of `entries`, which is not empty. Returns the number of entries taken,
+    /// the index and the value.
     pub fn pack(&mut self, entries: &[impl Packable], shares: &Shares) -> (usize, Index, &[u8]) {
         self.put_entries(entries, shares);
         let Self { plain, ends, compressor } = self;
@@ -291,7 +286,7 @@ fn put_body(body: &Body<'_>, out: &mut Vec<u8>) {
 /// The length word of a shared message: chunked and of length 0, which no chunked message has.
 const SHARED_WORD: u8 = 1;
 
-/// The fullest page that values of these sizes fill.
+/// The largest page size that values of these sizes fill.
 #[must_use]
 pub fn fill_target(sizes: impl Iterator<Item = usize>) -> usize {
     let mut total = 0;
@@ -318,11 +313,8 @@ pub enum StoredBody {
 /// One message of a segment.
 #[derive(Clone, Debug)]
 pub struct StoredEntry {
-    /// Its number.
     pub seq: Seq,
-    /// How it is to be delivered.
     pub options: DeliveryOptions,
-    /// Its bytes.
     pub body: StoredBody,
 }
 
@@ -362,7 +354,7 @@ pub fn unpack_buckets(first: Seq, value: &[u8], buckets: Buckets) -> Result<Vec<
                 seq = seq.checked_add(1).ok_or(BadRecord("sequence number"))?;
                 continue;
             }
-            // A copy of its own: the consumer may hold one message of the segment for long.
+            // Copied, because the consumer may hold one message of the segment for long.
             StoredBody::Inline(Message::decode(&Bytes::copy_from_slice(record))?)
         };
         if is_wanted {

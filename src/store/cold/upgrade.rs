@@ -1,4 +1,4 @@
-//! Brings the file of an older program up to the current format.
+//! Brings the file of an older release up to the current format.
 //!
 //! Each step leads from one format to the next, in one redb transaction, and is idempotent: the superblock
 //! names the new format only after all steps, so that a power cut in between repeats them. A step takes time
@@ -11,13 +11,10 @@ use crate::media::layout::FORMAT_VERSION;
 
 type Step = fn(&redb::WriteTransaction) -> Result<(), StoreError>;
 
-/// The step at place N leads from format N + 1 to N + 2.
+/// The step at index N leads from format N + 1 to N + 2.
 const STEPS: [Step; FORMAT_VERSION as usize - 1] = [add_packs, allow_compressed_segments];
 
 /// Runs all steps from the format `found` on; the caller then writes the superblock.
-///
-/// # Errors
-/// As redb says.
 pub fn run(cold: &Cold, found: u32) -> Result<(), StoreError> {
     for (step, from) in STEPS.iter().zip(1u32..).skip_while(|(_, from)| *from < found) {
         tracing::info!(from, to = from + 1, "bringing the store to a newer format");
@@ -35,7 +32,7 @@ fn add_packs(tx: &redb::WriteTransaction) -> Result<(), StoreError> {
     tx.open_table(SHARE).map(drop).map_err(redb_error("create its tables"))
 }
 
-/// All that is stored means the same in format 3, which an older program must not take for its own.
+/// Format 3 needs no change of the data; it only makes older releases refuse compressed segments.
 fn allow_compressed_segments(_: &redb::WriteTransaction) -> Result<(), StoreError> {
     Ok(())
 }

@@ -8,7 +8,7 @@ use tidegate_model::storage::{QueueId, Seq};
 use tidegate_model::varint::{put_varint, take_varint};
 
 use super::backlog_ids::KNOWN_KEY;
-use super::filter::pending::{FoundFilter, Taken};
+use super::filter::pending::{PendingFilter, Taken};
 use super::packs::Shares;
 use super::segment::{
     INLINE_BYTES_MAX, Index, PACKS, Packer, SegmentKey, VALUE_BYTES_MAX, chunk_key, segment_key, split_key,
@@ -24,7 +24,7 @@ use crate::hot::{FoldEntry, FoldedQueue, PackedQueue, Packing, QueueFold, Snapsh
 /// Segments that one checkpoint removes at most; the rest is left for the next one.
 pub const SWEEP_SEGMENTS_MAX: usize = 2048;
 
-/// What a checkpoint has done.
+/// The result of a checkpoint.
 #[derive(Debug, Default)]
 pub struct Written {
     /// Per queue of the snapshot.
@@ -37,20 +37,19 @@ pub struct Written {
     pub removed: u64,
     /// Packs of shared messages written.
     pub packs: u64,
-    /// Queues some of whose segments were packed anew.
+    /// Queues that were repacked.
     pub packed: Vec<PackedQueue>,
-    /// Segments that were.
+    /// Segments that were repacked.
     pub packed_segments: u64,
     /// Bytes of filters written.
     pub filter_bytes: u64,
-    /// The checkpoint's row.
     pub meta: Meta,
 }
 
 /// Writes the snapshot as checkpoint number `before.serial + 1`.
 ///
 /// # Errors
-/// As redb says. It is then unknown whether the checkpoint is durable.
+/// If redb fails. It is then unknown whether the checkpoint is durable.
 pub fn write_checkpoint(
     cold: &Cold,
     before: &Meta,
@@ -117,17 +116,17 @@ pub(crate) struct Tables<'tx> {
     body: Table<'tx, &'static [u8; 16], &'static [u8]>,
     pub(crate) share: Table<'tx, u64, &'static [u8]>,
     queue: Table<'tx, u32, &'static [u8]>,
-    pub(crate) doomed: Table<'tx, u32, ()>,
+    pub(crate) deleted: Table<'tx, u32, ()>,
     row: Table<'tx, &'static [u8], &'static [u8]>,
     pub(crate) shares: Shares,
     /// Segments that refer to each new pack.
     references: HashMap<u64, u64>,
     pub(crate) packer: Packer,
     /// Filters of new segments.
-    pub(crate) made: Vec<FoundFilter>,
+    pub(crate) made: Vec<PendingFilter>,
     buffer: Vec<u8>,
     sweeps_left: usize,
-    /// What is left to do of packing segments anew.
+    /// The remaining repacking work.
     pub(crate) packing: Option<Packing>,
 }
 
@@ -141,7 +140,7 @@ impl<'tx> Tables<'tx> {
             body: tx.open_table(BODY).map_err(redb_error(failed))?,
             share: tx.open_table(SHARE).map_err(redb_error(failed))?,
             queue: tx.open_table(QUEUE).map_err(redb_error(failed))?,
-            doomed: tx.open_table(DOOMED).map_err(redb_error(failed))?,
+            deleted: tx.open_table(DOOMED).map_err(redb_error(failed))?,
             row: tx.open_table(ROW).map_err(redb_error(failed))?,
             shares: Shares::default(),
             references: HashMap::new(),
@@ -288,7 +287,7 @@ impl<'tx> Tables<'tx> {
         Ok(())
     }
 
-    /// A segment that refers to `pack` is gone.
+    /// Drops one reference to `pack`, and the pack with the last one.
     pub(crate) fn release_pack(&mut self, pack: u64, written: &mut Written) -> Result<(), StoreError> {
         let row = self.share.get(pack).map_err(redb_error("read"))?;
         let (references, bytes) =
@@ -362,19 +361,19 @@ impl<'tx> Tables<'tx> {
     ) -> Result<(), StoreError> {
         for queue in deleted {
             self.queue.remove(queue.0).map_err(redb_error("remove"))?;
-            self.doomed.insert(queue.0, ()).map_err(redb_error("write"))?;
+            self.deleted.insert(queue.0, ()).map_err(redb_error("write"))?;
         }
         while self.sweeps_left > 0 {
-            let Some(queue) = self.doomed.first().map_err(redb_error("read"))?.map(|(id, _)| id.value())
+            let Some(queue) = self.deleted.first().map_err(redb_error("read"))?.map(|(id, _)| id.value())
             else {
                 return Ok(());
             };
             self.sweep(QueueId(queue), 0, Seq::MAX, written)?;
             if self.sweeps_left > 0 {
-                self.doomed.remove(queue).map_err(redb_error("remove"))?;
+                self.deleted.remove(queue).map_err(redb_error("remove"))?;
             }
         }
-        written.again |= self.doomed.first().map_err(redb_error("read"))?.is_some();
+        written.again |= self.deleted.first().map_err(redb_error("read"))?.is_some();
         Ok(())
     }
 

@@ -1,6 +1,5 @@
-//! What a backup is: a store of its own, with an empty ring, the messages of all backlog files, and one more
-//! table for the passwords that were set in the web UI. A program that does not know this table opens the
-//! file all the same.
+//! The format of a backup: a store with an empty ring, the messages of all backlog files, and one more table
+//! for the passwords set in the web UI. Releases that do not know this table open it all the same.
 
 use std::sync::{Arc, MutexGuard};
 
@@ -18,10 +17,10 @@ use crate::state::Shared;
 pub(crate) const FILES: TableDefinition<&str, &[u8]> = TableDefinition::new("backup_files");
 const PASSWORDS_KEY: &str = "passwords";
 
-/// What a backup says of the passwords that were set in the web UI.
+/// The passwords of the web UI in a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Passwords {
-    /// Nothing: an older program made it, or it is a store.
+    /// Not recorded: the backup is of an older release, or is a store.
     #[default]
     Unknown,
     /// There were none.
@@ -32,7 +31,7 @@ pub enum Passwords {
 
 /// One checkpoint of a store and of its backlog files.
 pub(crate) struct Source<'a> {
-    /// The store's own file.
+    /// The main file.
     pub own: ReadTransaction,
     /// The backlog files.
     pub others: Vec<ReadTransaction>,
@@ -41,7 +40,7 @@ pub(crate) struct Source<'a> {
 }
 
 impl<'a> Source<'a> {
-    /// The last checkpoint. `_alone` is [`Shared::folding`]: no other one comes between the files.
+    /// Opens the last checkpoint. `_alone` is [`Shared::folding`], so that all files show the same one.
     pub fn begin(
         shared: &'a Shared,
         files: &'a [Arc<BacklogFile>],
@@ -75,7 +74,7 @@ impl<'a> Source<'a> {
         media.sync_data().map_err(StoreError::io("sync the copy"))
     }
 
-    /// What it says of passwords, if it is a backup.
+    /// The passwords, if this is a backup.
     pub fn passwords(&self) -> Result<Passwords, StoreError> {
         let files = match self.own.open_table(FILES) {
             Err(TableError::TableDoesNotExist(_)) => return Ok(Passwords::Unknown),

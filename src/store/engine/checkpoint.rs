@@ -1,9 +1,9 @@
-//! Runs checkpoints and gives space back. One at a time: the writer takes the snapshot and waits for the
+//! Runs checkpoints and frees disk space, one job at a time. The writer takes the snapshot and waits for the
 //! outcome.
 
 use std::sync::atomic::Ordering;
 
-use crate::backlogs::survive;
+use crate::backlogs::catch_damage;
 use crate::cold::write::{Written, write_checkpoint};
 use crate::cold::{Cold, Meta};
 use crate::counters::{add, set};
@@ -28,7 +28,7 @@ const COMPACT_LIVE_BYTES_MAX: u64 = 16 << 20;
 pub enum Outcome {
     /// It is durable: the ring is free up to here. `again`: settled segments are left to remove.
     Done {
-        /// Where it stands.
+        /// Its ring position.
         point: Point,
         /// Another one should follow.
         again: bool,
@@ -51,7 +51,7 @@ pub fn run(shared: &Shared, mut snapshot: Snapshot) -> Result<Outcome, StoreErro
             Ok(finish(shared, &snapshot, &written))
         }
         Err(error) if error.is_no_space() => {
-            shared.backlogs.leave_untidy(shared);
+            shared.backlogs.mark_orphans(shared);
             no_space(shared, snapshot, before.serial + 1)
         }
         Err(error) => Err(error),
@@ -75,7 +75,7 @@ fn finish(shared: &Shared, snapshot: &Snapshot, written: &Written) -> Outcome {
     }
     let count = shared.cold.region().page_count();
     let mut hot = shared.hot();
-    // Under one lock: what has moved is never counted twice, nor not at all.
+    // Under one lock, so that moved messages are counted exactly once.
     shared.cold.region().space().note_pages(count);
     hot.finish(snapshot.point, &written.queues);
     if let Some(packing) = snapshot.packing {
@@ -96,9 +96,8 @@ fn finish(shared: &Shared, snapshot: &Snapshot, written: &Written) -> Outcome {
     Outcome::Done { point: snapshot.point, again: written.again || written.removed > 0 && lacks_ballast() }
 }
 
-/// redb must be opened again. The commit that failed may be durable all the same; its serial number tells.
-/// Then it counts as done, with a count of segments that is too high rather than too low and the sweeps to be
-/// repeated.
+/// Reopens redb after a full disk. The failed commit may be durable all the same, which its serial tells. It
+/// then counts as done, with an overestimated segment count and sweeps to repeat.
 fn no_space(shared: &Shared, snapshot: Snapshot, serial: u64) -> Result<Outcome, StoreError> {
     add(&shared.counters.checkpoints_failed, 1);
     shared.cold.reopen(|| shared.wait_for_space())?;
@@ -128,7 +127,7 @@ fn no_space(shared: &Shared, snapshot: Snapshot, serial: u64) -> Result<Outcome,
 pub fn give_space_back(shared: &Shared) -> Result<bool, StoreError> {
     for file in shared.backlogs.files() {
         if is_mostly_free(&*file.media, &file.cold, file.meta().stored_bytes).unwrap_or(false)
-            && let Err(error) = survive(|| file.cold.compact_if_idle())
+            && let Err(error) = catch_damage(|| file.cold.compact_if_idle())
         {
             shared.backlogs.fail(shared, file.number, &error);
         }

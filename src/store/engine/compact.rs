@@ -1,9 +1,8 @@
-//! Gives space back by writing the store anew beside itself: until the new file has the old one's name, the
-//! old one is as it was. A process that is killed on the way leaves a store that opens as after any other
-//! kill.
+//! Compacts the store by copying it to a new file, which then takes the old one's name. A kill on the way
+//! leaves the old file intact.
 //!
-//! Checkpoints wait meanwhile, commits and page loads go on; for the change from one file to the other
-//! commits wait as long as it takes to copy what the ring holds.
+//! Checkpoints wait meanwhile; commits and page loads go on. At the switch, commits wait while the ring's
+//! content is copied.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -22,11 +21,10 @@ use crate::state::Shared;
 /// Bytes of the ring that are copied at once.
 const COPY_BYTES: u64 = 256 << 10;
 
-/// Writes the store anew. `false`: the medium has no place for a second store beside the first; nothing has
-/// changed.
+/// Rewrites the main file. `false`: there is no room for a second file, and nothing has changed.
 ///
 /// # Errors
-/// Of the medium or of redb. The store goes on with the old file, unless it says that it has failed.
+/// If the medium or redb fails. The store goes on with the old file, unless it reports that it has failed.
 pub fn renew(
     shared: &Shared,
     worker: &Mutex<Option<Worker>>,
@@ -42,7 +40,7 @@ pub fn renew(
         return Ok(false);
     };
     let copied = copy_cold(&shared.cold, &successor, &superblock, settings);
-    let result = copied.and_then(|()| take_over(shared, worker, &successor, &superblock));
+    let result = copied.and_then(|()| switch_files(shared, worker, &successor, &superblock));
     if result.is_err() {
         shared.media.drop_successor();
     }
@@ -50,7 +48,7 @@ pub fn renew(
     result.map(|()| true)
 }
 
-/// The same for a file for backlogs, whose ring is empty.
+/// The same for a backlog file, whose ring is empty.
 ///
 /// # Errors
 /// Of the medium or of redb. The file is as it was.
@@ -93,20 +91,20 @@ fn copy_cold(
     let access = cold.access()?;
     let source = access.begin_read().map_err(redb_error("begin"))?;
     copy_tables(&source, &*target.access()?, None)?;
-    // What copying has left free goes too. Nobody needs this file yet.
+    // Nobody uses the new file yet, so it can be compacted in place.
     target.compact()?;
     target.close()
 }
 
-/// The change from one file to the other.
-fn take_over(
+/// Switches from the old file to the new one.
+fn switch_files(
     shared: &Shared,
     worker: &Mutex<Option<Worker>>,
     successor: &Arc<dyn Media>,
     superblock: &Superblock,
 ) -> Result<(), StoreError> {
     shared.cold.exchange(|| {
-        // Whoever has the worker writes no record meanwhile.
+        // No record is written while the worker is locked.
         let worker = worker.lock().unwrap_or_else(PoisonError::into_inner);
         let writer = worker.as_ref().map(|worker| &worker.writer);
         let writer = writer.ok_or_else(|| StoreError::Options("the store was closed".to_owned()))?;
@@ -116,8 +114,7 @@ fn take_over(
         successor.sync_data().map_err(StoreError::io(failed))?;
         shared.media.succeed().map_err(StoreError::io("give the copy of its file its name")).inspect_err(
             |error| {
-                // Which of the two files has the name after a power cut is open now: nothing may be
-                // acknowledged.
+                // It is unknown which file has the name after a power cut, so nothing may be acknowledged.
                 shared.fail(&error.to_string());
             },
         )

@@ -1,5 +1,4 @@
-//! Tells the broker how much room the store's own file has, and keeps a file within its bound while a
-//! checkpoint writes.
+//! Reports each file's room to the broker, and keeps a file within its bound during a checkpoint.
 //!
 //! In use are redb's pages, the scratch file, and the pages that the messages in the ring will take.
 
@@ -22,19 +21,19 @@ const SWEEP_ROOM_PART: u64 = 64;
 /// A checkpoint that frees less writes as much itself.
 const SWEEP_BYTES_MIN: u64 = 32 << 10;
 
-/// What was last said about room.
+/// The last report of room.
 #[derive(Debug)]
-pub struct Gauge {
-    /// To the broker: of the store's own file, then of each file for backlogs.
+pub struct RoomReport {
+    /// For the main file, then for each backlog file.
     told: Mutex<[Option<Room>; BACKLOGS_MAX + 1]>,
-    /// A write has found no space since the last look at the disk.
+    /// A write has found no space since the disk was last checked.
     is_refused: AtomicBool,
     /// Some file is three quarters full.
     is_tight: AtomicBool,
     sweep_bytes: AtomicU64,
 }
 
-impl Default for Gauge {
+impl Default for RoomReport {
     fn default() -> Self {
         Self {
             told: Mutex::default(),
@@ -45,14 +44,14 @@ impl Default for Gauge {
     }
 }
 
-impl Gauge {
+impl RoomReport {
     /// Some file is three quarters full.
     #[must_use]
     pub fn is_tight(&self) -> bool {
         self.is_tight.load(Ordering::Relaxed)
     }
 
-    /// So many settled bytes are worth a checkpoint for the sake of the room that they take.
+    /// This many settled bytes are worth a checkpoint to free their room.
     #[must_use]
     pub fn sweep_bytes(&self) -> u64 {
         self.sweep_bytes.load(Ordering::Relaxed)
@@ -71,7 +70,7 @@ impl Gauge {
 }
 
 impl Shared {
-    /// Looks at the disk and tells the driver about a change.
+    /// Checks the disk and reports a change to the driver.
     pub fn check_capacity(&self) -> Capacity {
         self.cold.region().space().look(self.scratch.bytes(), 0);
         self.gauge.is_refused.store(false, Ordering::Relaxed);
@@ -81,13 +80,13 @@ impl Shared {
         self.capacity()
     }
 
-    /// A write has found no space, whatever was counted: the store is full until the next look at the disk.
+    /// Reports the store as full until the next check, because a write has found no space.
     pub fn note_no_space(&self) {
         self.gauge.is_refused.store(true, Ordering::Relaxed);
         self.tell_room();
     }
 
-    /// Tells the driver what has changed. Does not touch a disk.
+    /// Reports changes to the driver, without touching a disk.
     pub fn tell_room(&self) {
         let mut told = self.gauge.told.lock().unwrap_or_else(PoisonError::into_inner);
         let rooms = self.rooms();
@@ -102,15 +101,15 @@ impl Shared {
         self.set_capacity(if is_refused { Capacity::Full } else { rooms[0].unwrap_or_default().capacity() });
     }
 
-    /// The store's own file has room for the messages in the ring.
+    /// The main file has room for the messages in the ring.
     #[must_use]
     pub fn ring_fits(&self) -> bool {
         let coming = self.capped(self.hot().sums.disk_bytes());
         self.cold.region().space().fits(coming + self.scratch.bytes_in_use())
     }
 
-    /// Gives back what is free in the store's own file and the scratch file, as far as `need` more bytes ask
-    /// for it. Nobody may be writing to the database.
+    /// Frees unused space of the main file and the scratch file, as far as `need` more bytes require. No
+    /// write may be in progress.
     pub fn make_room(&self, need: u64) {
         let region = self.cold.region();
         if region.space().excess(self.scratch.bytes(), need) > 0 {
@@ -143,14 +142,14 @@ impl Shared {
         rooms
     }
 
-    /// Bytes that were counted for each queue, though a message is stored once. No page is less than half
-    /// full.
+    /// Caps bytes that were counted for each queue, though a message is stored once. No page is less than
+    /// half full.
     fn capped(&self, bytes: u64) -> u64 {
         bytes.min(2 * self.counters.ring_used_bytes.load(Ordering::Relaxed))
     }
 }
 
-/// What the messages in the ring will take in each file for backlogs.
+/// What the messages in the ring will take in each backlog file.
 fn placed_bytes(hot: &Hot) -> [u64; BACKLOGS_MAX] {
     let mut bytes = [0; BACKLOGS_MAX];
     for (id, place) in &hot.places {

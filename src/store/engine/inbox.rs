@@ -1,5 +1,4 @@
-//! Batches and page requests that the broker's thread has handed over. The writer's thread sleeps here until
-//! there are some.
+//! The queue of batches and page requests from the broker's thread. The writer thread sleeps on it.
 
 use std::collections::VecDeque;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
@@ -18,7 +17,7 @@ pub enum Item {
     Batch(Batch),
     /// To be answered once everything before is in the index.
     Load(PageRequest),
-    /// Somebody waits for what came before.
+    /// Makes the earlier batches urgent.
     Hurry,
 }
 
@@ -33,14 +32,14 @@ pub enum Ending {
     Abandon,
 }
 
-/// What the writer's thread sleeps for.
+/// What wakes the writer thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Waiting {
-    /// For no batch.
+    /// No batch.
     No,
-    /// For anything at all.
+    /// Any item.
     Idle,
-    /// Until the linger time is over, or for something urgent.
+    /// An urgent item, or the end of the linger time.
     Armed,
 }
 
@@ -49,14 +48,14 @@ struct Inbox {
     bytes: u64,
     urgent: bool,
     outcome: Option<Outcome>,
-    /// Somebody wants everything moved to the cold tier.
+    /// A full checkpoint was requested.
     wanted: bool,
     ending: Ending,
     failed: bool,
     waiting: Waiting,
 }
 
-/// Where the driver and the threads meet.
+/// The queue between the driver and the store's threads.
 pub struct Gate {
     inbox: Mutex<Inbox>,
     wakeup: Condvar,
@@ -100,7 +99,7 @@ impl Gate {
         self.ring(inbox);
     }
 
-    /// What was handed over before is urgent now.
+    /// Makes the batches handed over so far urgent.
     pub fn hurry(&self) {
         let mut inbox = self.inbox();
         inbox.urgent = true;
@@ -114,7 +113,7 @@ impl Gate {
         self.wakeup.notify_all();
     }
 
-    /// Makes the writer look around: something has failed.
+    /// Wakes the writer after a failure.
     pub fn wake(&self) {
         self.inbox().failed = true;
         self.wakeup.notify_all();
@@ -146,27 +145,28 @@ impl Gate {
     }
 
     /// Sleeps until there is reason to work or `until` has come.
-    pub fn wait(&self, wish: SleepPolicy) {
+    pub fn wait(&self, sleep_policy: SleepPolicy) {
         let mut inbox = self.inbox();
         loop {
-            let for_items = match wish.waiting {
+            let for_items = match sleep_policy.waiting {
                 Waiting::Idle => !inbox.items.is_empty(),
                 Waiting::Armed => inbox.urgent || inbox.bytes >= LINGER_BYTES_MAX,
                 Waiting::No => false,
             };
-            let ended = inbox.ending == Ending::Abandon || (inbox.ending == Ending::Close && wish.may_end);
+            let ended =
+                inbox.ending == Ending::Abandon || (inbox.ending == Ending::Close && sleep_policy.may_end);
             let now = Instant::now();
             if for_items
                 || inbox.outcome.is_some()
-                || (inbox.wanted && wish.may_end)
+                || (inbox.wanted && sleep_policy.may_end)
                 || ended
                 || inbox.failed
-                || now >= wish.until
+                || now >= sleep_policy.until
             {
                 return;
             }
-            inbox.waiting = wish.waiting;
-            let result = self.wakeup.wait_timeout(inbox, wish.until - now);
+            inbox.waiting = sleep_policy.waiting;
+            let result = self.wakeup.wait_timeout(inbox, sleep_policy.until - now);
             inbox = result.unwrap_or_else(PoisonError::into_inner).0;
             inbox.waiting = Waiting::No;
         }
@@ -184,11 +184,11 @@ impl Gate {
 
 /// What the writer's thread finds in the inbox.
 pub struct Taken {
-    /// The checkpoint has ended so.
+    /// The result of a finished checkpoint.
     pub outcome: Option<Outcome>,
     /// Whether and how the store ends.
     pub ending: Ending,
-    /// Somebody wants everything moved to the cold tier.
+    /// A full checkpoint was requested.
     pub wanted: bool,
 }
 
@@ -199,6 +199,6 @@ pub struct SleepPolicy {
     pub waiting: Waiting,
     /// At most until then.
     pub until: Instant,
-    /// The end of the store and wishes of operators wake it.
+    /// Closing and checkpoint requests wake it.
     pub may_end: bool,
 }

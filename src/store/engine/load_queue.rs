@@ -1,6 +1,6 @@
-//! Page requests on their way to the loader.
+//! The queue of page requests for the loader.
 //!
-//! Bound: the broker has at most one request in flight for each queue, so there are never more than queues.
+//! Bound: the broker has at most one request in flight for each queue.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};

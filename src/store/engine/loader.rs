@@ -1,7 +1,7 @@
 //! Answers page requests: cold messages first, then hot ones.
 //!
-//! The index is looked at *before* the database: what a checkpoint moves in between is then found in the
-//! database, and never neither here nor there.
+//! The index is read *before* the database, so a message that a checkpoint moves in between is found in the
+//! database.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::hot::queue::HotQueue;
 use crate::state::Shared;
 use crate::state::scratch_read::read_scratch;
 
-/// Sparse runs that one page looks past; behind them the next page goes on.
+/// Settled runs that one page skips; the next page continues behind them.
 const RUNS_PER_PAGE_MAX: usize = 1024;
 
 /// Serves one request.
@@ -42,7 +42,7 @@ pub fn serve(shared: &Shared, reader: &mut ColdReader, request: &PageRequest) ->
 enum Plan {
     Hot(Vec<PageEntry>, Seq),
     Cold(ColdQuery),
-    /// The same in the scratch file, at these places of the queue's trail.
+    /// As `Cold`, in the scratch file at this range of the queue's extents.
     Scratch(ColdQuery, Range<u64>),
 }
 

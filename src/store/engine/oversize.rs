@@ -1,12 +1,12 @@
-//! Batches that no record of the ring takes as a whole.
+//! Splits batches that exceed the largest ring record.
 //!
-//! A queue that was in memory alone comes to the store with all that it holds, and many may come in one
-//! batch: their consumers have lost the network together. What joins a queue that the same batch creates may
-//! be durable before the rest. Until something refers to the queue, recovery throws it away. So it goes
-//! first, in batches of its own, and the rest is still there whole or not at all.
+//! Queues that were only in memory reach the store with all their messages, and many can do so in one batch
+//! when their consumers lose the network together. Enqueues to a queue that the same batch creates may be
+//! durable first, because recovery discards a queue that no row refers to. So they go ahead in batches of
+//! their own, and the rest stays atomic.
 //!
-//! Other batches are large because one event touches many clients or rows: a start, a stop, wills that are
-//! due together. They are parted at their split points.
+//! A start, a stop, the end of a session or many wills can be large too. Such work marks split points, at
+//! which a restart could begin. A transaction has none. The receipt comes after the last part.
 
 use hashbrown::HashSet;
 use tidegate_model::storage::{Batch, BatchId, Op, QueueId};
@@ -43,7 +43,7 @@ pub fn take_ahead(batch: &mut Batch, bytes_max: u64) -> Vec<Batch> {
     parts.into_iter().map(|ops| Batch { id, ops, urgent: false, wall, memory: 0 }).collect()
 }
 
-/// The operation concerns only queues that are `new`, and of which everything before it goes ahead too.
+/// Whether the operation concerns only `new` queues, all of whose earlier operations go ahead too.
 fn goes_ahead(op: &Op, new: &mut HashSet<QueueId>) -> bool {
     match op {
         Op::CreateQueue { queue } => new.insert(*queue),

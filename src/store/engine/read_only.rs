@@ -1,4 +1,4 @@
-//! A store that is opened without a change to any of its files: what recovery writes stays in memory.
+//! Opens a store without changing its files: what recovery writes stays in memory.
 //!
 //! Bound: recovery writes no more than a checkpoint of the ring.
 

@@ -1,8 +1,7 @@
-//! The threads around the store's logic.
+//! The store's threads.
 //!
-//! `writer` takes whatever is queued, commits it, and answers; `checkpoint` runs one checkpoint at a time and
-//! looks after disk space in between; `loader` reads pages. They decide nothing that the modules they call
-//! could decide.
+//! The writer commits what is queued and sends receipts. The checkpoint thread runs one checkpoint at a time
+//! and frees disk space in between. The loader reads pages. The decisions are in the modules that they call.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
@@ -27,12 +26,11 @@ use crate::state::Shared;
 /// How often the file's size is compared with its content.
 const SPACE_CHECK_EVERY: Duration = Duration::from_secs(30);
 
-/// How long a page waits for a database that refuses everything: after a checkpoint that found no space it is
-/// opened again at once.
+/// How long a page load waits while the database is reopened after a full disk.
 const REOPEN_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// How often it is tried meanwhile.
-const REOPEN_LOOK_EVERY: Duration = Duration::from_millis(5);
+const REOPEN_RETRY_EVERY: Duration = Duration::from_millis(5);
 
 /// How long closing waits for a full disk.
 const CLOSE_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -41,7 +39,6 @@ const CLOSE_WAIT_MAX: Duration = Duration::from_secs(10);
 pub struct WriterThread {
     /// What it works with. A compaction locks it for a moment. `None` once the thread has ended.
     pub worker: Arc<Mutex<Option<Worker>>>,
-    /// For all threads.
     pub shared: Arc<Shared>,
     /// Where work comes from.
     pub gate: Arc<Gate>,
@@ -59,7 +56,7 @@ impl WriterThread {
         self.shared.counters.pending_bytes.store(0, Ordering::Relaxed);
     }
 
-    /// A panic while somebody held it has failed the store already.
+    /// A poisoned lock is harmless: the panic has failed the store.
     fn worker(&self) -> MutexGuard<'_, Option<Worker>> {
         self.worker.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -67,9 +64,9 @@ impl WriterThread {
     fn serve(&self) -> Result<(), StoreError> {
         let mut closing_since = None;
         loop {
-            let Some(wish) = self.worker().as_ref().map(Worker::wish) else { return Ok(()) };
-            self.gate.wait(wish);
-            let timed_out = Instant::now() >= wish.until;
+            let Some(sleep_policy) = self.worker().as_ref().map(Worker::sleep_policy) else { return Ok(()) };
+            self.gate.wait(sleep_policy);
+            let timed_out = Instant::now() >= sleep_policy.until;
             let mut guard = self.worker();
             let Some(worker) = guard.as_mut() else { return Ok(()) };
             let taken = self.gate.take(&mut worker.queue);
@@ -129,9 +126,9 @@ pub fn run_checkpoints(shared: &Shared, gate: &Gate, jobs: &Receiver<Job>) {
     let (mut looked_at_space, mut looked_at_files) = (Instant::now(), Instant::now());
     let region = shared.cold.region();
     loop {
-        // A compaction may take minutes, and the disk is to be looked at meanwhile.
+        // A compaction may hold the lock for minutes, and the disk must be checked meanwhile.
         if looked_at_files.elapsed() >= DISK_CHECK_EVERY
-            && let Some(_alone) = shared.try_folding()
+            && let Some(_alone) = shared.try_checkpoint_lock()
         {
             looked_at_files = Instant::now();
             shared.backlogs.look(shared);
@@ -139,12 +136,12 @@ pub fn run_checkpoints(shared: &Shared, gate: &Gate, jobs: &Receiver<Job>) {
         let result = match jobs.recv_timeout(DISK_CHECK_EVERY) {
             Ok(job) => {
                 let _alone = shared.folding();
-                region.trickle.store(!job.hurry, Ordering::Relaxed);
+                region.throttle.store(!job.hurry, Ordering::Relaxed);
                 guard_pages(|| checkpoint::run(shared, job.snapshot)).map(|outcome| gate.put_outcome(outcome))
             }
             Err(RecvTimeoutError::Timeout) => {
                 shared.scratch.tidy();
-                if let Some(_alone) = shared.try_folding() {
+                if let Some(_alone) = shared.try_checkpoint_lock() {
                     shared.make_room(0);
                 }
                 shared.check_capacity();
@@ -153,12 +150,12 @@ pub fn run_checkpoints(shared: &Shared, gate: &Gate, jobs: &Receiver<Job>) {
                 }
                 looked_at_space = Instant::now();
                 let _alone = shared.folding();
-                region.trickle.store(true, Ordering::Relaxed);
+                region.throttle.store(true, Ordering::Relaxed);
                 guard_pages(|| checkpoint::give_space_back(shared)).map(|_| ())
             }
             Err(RecvTimeoutError::Disconnected) => break,
         };
-        region.trickle.store(false, Ordering::Relaxed);
+        region.throttle.store(false, Ordering::Relaxed);
         if let Err(error) = result {
             shared.fail_reading(&error);
             gate.wake();
@@ -180,16 +177,16 @@ pub fn read_page(
     loop {
         match loader::serve(shared, reader, request) {
             Err(StoreError::Interrupted { .. }) if !shared.has_failed() && Instant::now() < until => {
-                std::thread::sleep(REOPEN_LOOK_EVERY);
+                std::thread::sleep(REOPEN_RETRY_EVERY);
             }
             other => return other,
         }
     }
 }
 
-/// Hands a page to the driver. `returns`: how often files had come back before it was read. If one has come
-/// back since, the driver may have heard of that too early: a queue that waits from this page on would wait
-/// for ever.
+/// Sends a page to the driver. `returns` is the count of reopened backlog files before the page was read. If
+/// a file has come back since, the event is repeated: otherwise a queue that starts waiting with this page
+/// would wait forever.
 pub fn hand_over(shared: &Shared, page: Page, returns: u64) {
     let is_away = page.is_away;
     shared.outbox.push(StoreEvent::Page(page));

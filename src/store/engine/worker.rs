@@ -28,15 +28,13 @@ const IDLE_AFTER: Duration = Duration::from_secs(5);
 
 /// A checkpoint to run.
 pub struct Job {
-    /// What to write.
     pub snapshot: Snapshot,
-    /// Somebody waits for the end: do not trickle.
+    /// Somebody waits for the end: do not throttle.
     pub hurry: bool,
 }
 
 /// The writer with what waits for it.
 pub struct Worker {
-    /// Its logic.
     pub writer: Writer,
     /// Taken from the inbox, not staged yet.
     pub queue: VecDeque<Item>,
@@ -80,9 +78,9 @@ impl Worker {
         }
     }
 
-    /// What to wait for.
+    /// What the writer thread waits for.
     #[must_use]
-    pub fn wish(&self) -> SleepPolicy {
+    pub fn sleep_policy(&self) -> SleepPolicy {
         let now = Instant::now();
         match self.flush_by {
             _ if self.blocked => {
@@ -158,9 +156,8 @@ impl Worker {
                     Staged::NoRoom(back, bytes) => {
                         self.queue.push_front(Item::Batch(back));
                         self.checkpoint(Cause::Room(bytes));
-                        // No commit is there to be held up: a checkpoint that is in progress need not be
-                        // gentle either.
-                        self.shared.cold.region().trickle.store(false, Ordering::Relaxed);
+                        // No commit can be delayed now, so the running checkpoint need not be throttled.
+                        self.shared.cold.region().throttle.store(false, Ordering::Relaxed);
                         return Ok((true, urgent));
                     }
                 }

@@ -1,14 +1,14 @@
-//! Where the messages of one scratch queue are in the scratch file.
+//! The extents of one scratch queue.
 //!
-//! What is written for a queue is one endless run of bytes, cut into extents that lie anywhere in the file.
-//! An extent goes when everything that begins in it, and in those before it, is settled. Bound: 16 bytes of
-//! memory for each [`EXTENT_BYTES`] that wait.
+//! A queue's messages form one byte stream, cut into extents anywhere in the scratch file. An extent is freed
+//! when all messages that begin in it or before it are settled. Bound: 16 bytes of memory for each
+//! [`EXTENT_BYTES`] in use.
 
 use std::collections::VecDeque;
 
 use tidegate_model::storage::Seq;
 
-/// The file is given out in parts of this length.
+/// The allocation unit of the scratch file.
 pub const EXTENT_BYTES: u64 = 256 << 10;
 
 /// No message begins in the extent: it lies within a large one.
@@ -29,7 +29,7 @@ struct Extent {
 #[derive(Clone, Debug, Default)]
 pub struct Extents {
     extents: VecDeque<Extent>,
-    /// Where the first extent begins in everything that was ever written for the queue.
+    /// The stream offset of the first extent.
     start: u64,
     /// Where the next message begins.
     end: u64,
@@ -48,7 +48,7 @@ impl Extents {
         self.start + self.extents.len() as u64 * EXTENT_BYTES
     }
 
-    /// The message `seq` of `len` bytes is to be written at the end; `place` gives a part of the file.
+    /// Reserves `len` bytes at the end for the message `seq`; `place` allocates an extent.
     pub fn append(&mut self, seq: Seq, len: u64, mut place: impl FnMut() -> u32) {
         let begins = (self.end % EXTENT_BYTES) as u32;
         if self.end == self.extents_end() {
@@ -62,8 +62,8 @@ impl Extents {
         }
     }
 
-    /// An empty trail that goes on where this one ends, in the same extent. What is appended to it counts
-    /// once it is [joined](Self::join).
+    /// An empty list that continues this one in the same extent. Appends to it take effect with
+    /// [`join`](Self::join).
     #[must_use]
     pub fn continued(&self) -> Self {
         let last = self.extents.back().filter(|_| self.end < self.extents_end());
@@ -80,7 +80,7 @@ impl Extents {
         self.end = more.end;
     }
 
-    /// Where in the file the byte `at` is, and how many follow it there.
+    /// The file offset of the stream offset `at`, and the bytes that follow it in its extent.
     #[must_use]
     pub fn place(&self, at: u64) -> Option<(u64, u64)> {
         let index = usize::try_from(at.checked_sub(self.start)? / EXTENT_BYTES).ok()?;
@@ -104,7 +104,7 @@ impl Extents {
         parts
     }
 
-    /// A place at or before which the message `seq` begins, and no message before the extent that holds it.
+    /// A stream offset at or before the message `seq`, and not before its extent.
     #[must_use]
     pub fn find(&self, seq: Seq) -> u64 {
         let after = self.extents.partition_point(|extent| extent.first <= seq);
@@ -123,8 +123,7 @@ impl Extents {
         self.cursor = (seq, at);
     }
 
-    /// Everything below `floor` is settled, and `all` of what was written. Gives back the parts of the file
-    /// that hold nothing else.
+    /// Frees the extents that hold only messages below `floor`, or all extents if `all` are settled.
     pub fn forget_below(&mut self, floor: Seq, all: bool, freed: &mut Vec<u32>) {
         while self.extents.get(1).is_some_and(|next| next.first <= floor) || (all && !self.extents.is_empty())
         {

@@ -1,8 +1,8 @@
-//! The part of a checkpoint that goes to a backlog file.
+//! The result of repacking in a backlog file.
 
 use tidegate_model::storage::Seq;
 
-/// A queue in a file whose segments were packed anew.
+/// A queue in a file whose segments were repacked.
 #[derive(Clone, Debug)]
 pub struct PackedPart {
     /// The file, by its number.

@@ -9,10 +9,8 @@ pub struct Sums {
     pub live_bytes: u64,
     /// What they will take on the disk beyond their sizes.
     pub padding_bytes: u64,
-    /// Places of messages whose records are in the ring, settled ones included that the queue still has a
-    /// place for.
+    /// Entries of the queues, including the empty ones of settled messages.
     pub places: usize,
-    /// Settled runs.
     pub runs: usize,
 }
 
@@ -33,7 +31,7 @@ impl Sums {
         self.live_bytes + self.padding_bytes
     }
 
-    /// A queue that had `before` has changed.
+    /// Updates the totals after a change of a queue that had `before`.
     pub fn change(&mut self, before: Self, queue: &HotQueue) {
         let after = Self::of(queue);
         self.live_bytes = self.live_bytes + after.live_bytes - before.live_bytes;

@@ -1,4 +1,4 @@
-//! What a simulated medium suffers: power cuts, and errors of the system's write-back.
+//! Faults of the simulated medium: power cuts and write-back errors.
 
 use std::io;
 use std::sync::Arc;
@@ -48,21 +48,17 @@ impl Power {
 /// Errors that the system has met while it wrote back.
 #[derive(Clone, Copy, Default)]
 pub struct Errors {
-    /// So many.
     pub count: u64,
-    /// The last one: there was no space.
+    /// The last one was a full disk.
     pub is_full: bool,
-    /// How many the ring's handle and the database's have heard of.
+    /// How many were reported to the ring's handle and to the database's.
     pub told: [u64; 2],
-    /// What must never be: both use one handle. For the test that must notice.
+    /// Fault injection: both use one handle.
     pub is_one_handle: bool,
 }
 
 impl Errors {
-    /// Whoever syncs is told of errors that are news to its handle.
-    ///
-    /// # Errors
-    /// That is one.
+    /// Reports an error that this handle has not seen yet.
     pub fn tell(&mut self, handle: usize) -> io::Result<()> {
         let handle = if self.is_one_handle { 0 } else { handle };
         if std::mem::replace(&mut self.told[handle], self.count) == self.count {

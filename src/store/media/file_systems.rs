@@ -1,5 +1,4 @@
-//! What file systems differ in: how long a file may be, whether it is written in place, whether it outlives
-//! the machine's power.
+//! Differences between file systems: the largest file, copy-on-write, and whether files survive a power cut.
 
 use std::fs::File;
 use std::io;
@@ -15,7 +14,7 @@ const TMPFS: u64 = 0x0102_1994;
 const RAMFS: u64 = 0x8584_58f6;
 const OVERLAY: u64 = 0x794c_7630;
 
-/// What the kernel was started with where the distribution keeps all changes of the root in memory.
+/// Kernel arguments of distributions that keep all changes of the root file system in memory.
 const OVERLAY_WORDS: [&str; 2] = ["boot=overlay", "overlayroot=tmpfs"];
 
 /// The largest length that the file may have: `ulimit -f`, and 4 GiB less one byte on FAT.
@@ -25,12 +24,12 @@ pub fn file_bytes_max(file: &File) -> Option<u64> {
     [getrlimit(Resource::Fsize).current, fat].into_iter().flatten().min()
 }
 
-/// On btrfs a file that is written in place takes no new space where it has some, which the ring relies on,
-/// and writes far less. It has no checksums of the file system then; records and pages have their own. Only
-/// an empty file can be made so.
+/// Disables copy-on-write on btrfs. The ring relies on overwrites needing no new space, and far less is
+/// written. This also disables btrfs's checksums; records and pages have their own. It works only on an empty
+/// file.
 pub fn write_in_place(file: &File) {
     if fstatfs(file).is_ok_and(|found| kind(&found) == BTRFS) {
-        // Refused, it is a file like any other.
+        // If this is refused, the file stays copy-on-write.
         let _ = ioctl_getflags(file).and_then(|flags| ioctl_setflags(file, flags | IFlags::NOCOW));
     }
 }

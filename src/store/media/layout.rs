@@ -1,12 +1,12 @@
 //! Where things are in the file, and the superblock.
 //!
 //! ```text
-//! 0       superblock, slot 0            one 4 KiB block each; the valid one with the larger sequence counts
+//! 0       superblock, slot 0            4 KiB each; the valid one with the larger sequence counts
 //! 4096    superblock, slot 1
-//! 8192    copy of redb's page 0, slot 0 the page and a trailer block each, see offset_backend
+//! 8192    copy of redb's page 0, slot 0 the page and a trailer block each, see cold::database
 //! 16384   copy of redb's page 0, slot 1
 //! 32768   write-ahead ring, a whole number of blocks, filled with zeroes when the file is made
-//! ...     spare pages: second copies of pages, see second_copies
+//! ...     spare pages: copies of vital pages, see cold::database::page_copies
 //! ...     ballast: a hole whose blocks are reserved, see space
 //! ...     redb, to the end of the file
 //! ```
@@ -24,8 +24,8 @@ pub const BLOCK_BYTES: u64 = 4096;
 /// 1: the first. 2: packs of messages that several queues want. 3: compressed segments.
 pub const FORMAT_VERSION: u32 = 3;
 
-/// The format of a store that has messages in other files too, and of those files. Otherwise it is the one
-/// before. An older program would take these messages for lost, so it must refuse.
+/// The format of backlog files, and of a main file that has messages in them. Older releases would take these
+/// messages for lost, so they must refuse it.
 pub const FORMAT_WITH_BACKLOGS: u32 = 4;
 
 /// Where the two copies of redb's first page are.
@@ -94,9 +94,6 @@ impl Superblock {
     }
 
     /// Writes the superblock to its slot: the one that does not hold its predecessor. The caller syncs.
-    ///
-    /// # Errors
-    /// As the medium says.
     pub fn write(&self, media: &dyn Media) -> std::io::Result<()> {
         let slot = self.sequence % 2;
         let mut block = self.encode();
@@ -107,7 +104,7 @@ impl Superblock {
     /// Reads both slots and takes the newer valid one.
     ///
     /// # Errors
-    /// [`StoreError::Damaged`] when neither slot is valid, [`StoreError::NewerFormat`] when a newer program
+    /// [`StoreError::Damaged`] when neither slot is valid, [`StoreError::NewerFormat`] when a newer release
     /// wrote them.
     pub fn read(media: &dyn Media) -> Result<Self, StoreError> {
         let mut best: Option<Self> = None;

@@ -1,5 +1,5 @@
-//! A medium to read only, which reads as zeroes where it cannot be read: what lies beside an unreadable
-//! sector is still there.
+//! A read-only [`Media`] that returns zeroes for unreadable sectors, so that the data around them can be
+//! read.
 
 use std::io;
 use std::sync::Arc;

@@ -22,7 +22,7 @@ pub(crate) fn free_suffix(word: &str, paths: &[&Path]) -> Result<String, StoreEr
     })
 }
 
-/// Gives the file a second name, or, where the file system knows no second names, another one.
+/// Hard-links the file to `aside`, or renames it where there are no hard links.
 pub(crate) fn keep_as(path: &Path, aside: &Path) -> Result<(), StoreError> {
     let named = std::fs::hard_link(path, aside).or_else(|_| std::fs::rename(path, aside));
     named.and_then(|()| sync_folder_of(path)).map_err(StoreError::io("set its old file aside"))

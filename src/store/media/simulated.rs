@@ -55,7 +55,7 @@ struct State {
     write_error_in: Option<u64>,
     /// Syncs and writes that failed.
     failures: u64,
-    /// Every so manieth sync does nothing.
+    /// Every nth sync does nothing.
     lie_every: Option<u64>,
     syncs: u64,
     /// Bytes the medium has; space is used in pages.
@@ -66,7 +66,7 @@ struct State {
     interlude: Option<(u64, Interlude)>,
     /// Where pages begin that cannot be read.
     unreadable: BTreeSet<u64>,
-    /// Somebody has noted that.
+    /// The hint of `note_unreadable`.
     is_noted: bool,
     /// Another file, or none, has its name. Whoever has it open goes on.
     is_moved: bool,
@@ -78,7 +78,7 @@ struct State {
 #[derive(Default)]
 pub struct SimMedia {
     state: Mutex<State>,
-    /// What this process has beside it on the same disk.
+    /// The scratch file.
     nameless: Mutex<Option<Arc<SimMedia>>>,
 }
 
@@ -112,7 +112,7 @@ impl State {
         Ok(())
     }
 
-    /// Writes back what is not durable, but for pages that `is_written` has no luck with.
+    /// Writes back the unsynced pages for which `is_written` is true.
     fn write_back(&mut self, is_written: impl Fn(u64) -> bool) {
         for change in &std::mem::take(&mut self.unsynced) {
             copy_pages(&mut self.durable, &self.now, change, &is_written);
@@ -185,7 +185,7 @@ impl SimMedia {
         Self { state: Mutex::new(state), nameless: Mutex::default() }
     }
 
-    fn nameless_now(&self) -> Option<Arc<Self>> {
+    fn unlinked_now(&self) -> Option<Arc<Self>> {
         self.nameless.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
@@ -249,7 +249,7 @@ impl SimMedia {
     /// A sync or a write has failed.
     #[must_use]
     pub fn has_failed_once(&self) -> bool {
-        self.state().failures > 0 || self.nameless_now().is_some_and(|beside| beside.has_failed_once())
+        self.state().failures > 0 || self.unlinked_now().is_some_and(|beside| beside.has_failed_once())
     }
 
     /// The system writes back everything that is not durable now, and drops what is at or behind `from`.
@@ -265,7 +265,7 @@ impl SimMedia {
         self.state().drops_in = (Some(n), is_full);
     }
 
-    /// Whoever syncs takes the news from the others.
+    /// Makes the ring and the database share one handle, so that only one of them sees an error.
     #[cfg(test)]
     pub fn use_one_handle(&self) {
         self.state().errors.is_one_handle = true;
@@ -285,7 +285,7 @@ impl SimMedia {
     /// Bounds the medium; what is written already counts.
     pub fn set_capacity(&self, bytes: Option<u64>) {
         self.state().capacity = bytes;
-        if let Some(beside) = self.nameless_now() {
+        if let Some(beside) = self.unlinked_now() {
             beside.set_capacity(bytes);
         }
     }
@@ -298,7 +298,7 @@ impl SimMedia {
         state.used = written;
         state.capacity = Some(state.used.len() as u64 * PAGE);
         drop(state);
-        if let Some(beside) = self.nameless_now() {
+        if let Some(beside) = self.unlinked_now() {
             beside.fill_up();
         }
     }
@@ -370,7 +370,7 @@ impl SimMedia {
 
     /// The `n`th write from now on fails half done; where there are two files, in one of them.
     pub fn fail_write(&self, n: u64) {
-        match self.nameless_now().filter(|_| n.is_multiple_of(2)) {
+        match self.unlinked_now().filter(|_| n.is_multiple_of(2)) {
             Some(beside) => beside.fail_write(n),
             None => self.state().write_error_in = Some(n),
         }
@@ -382,7 +382,7 @@ impl SimMedia {
         let state = self.state();
         let fails = state.sync_error_in.is_some() || state.write_error_in.is_some() || state.failures > 0;
         drop(state);
-        fails || self.nameless_now().is_some_and(|beside| beside.is_failing())
+        fails || self.unlinked_now().is_some_and(|beside| beside.is_failing())
     }
 
     /// Space in use.
@@ -396,7 +396,7 @@ impl SimMedia {
         let mut state = self.state();
         (state.sync_error_in, state.write_error_in) = (None, None);
         drop(state);
-        if let Some(beside) = self.nameless_now() {
+        if let Some(beside) = self.unlinked_now() {
             beside.stop_failing();
         }
     }

@@ -1,13 +1,13 @@
-//! Counts the space of one file, and keeps enough in hand that redb can always take what the ring holds.
+//! Accounts for the space of one file, and reserves enough that redb can always take the ring's content.
 //!
-//! What is in use is counted in redb's pages, after each commit. Free pages keep their blocks and count as
-//! room. redb may write to a hole instead of one of them, so they are given back to the disk where the file
-//! would otherwise pass its bound or find the disk full.
+//! Use is counted in redb's pages, after each commit. Free pages keep their blocks and count as room. redb
+//! may write to a hole instead of a free page, so free pages are punched out where the file would otherwise
+//! exceed its bound or fill the disk.
 //!
-//! Between the ring and redb's region the file has a *ballast*: a hole whose blocks are reserved, as many as
-//! the ring and the writer's queue can hold. It is given back piece by piece to writes that find no space,
-//! and taken again as soon as there is some. Half of it is the [`Room::reserve`]. The other half is for the
-//! store's own work: deleting needs pages too.
+//! The *ballast* is a range of allocated, unwritten blocks between the ring and redb, as large as the ring
+//! and the writer's queue. It is released piece by piece to writes that find no space, and allocated again as
+//! soon as possible. Half of it is the [`Room::reserve`]. The other half is for the store itself: deleting
+//! needs pages too.
 
 use std::io;
 use std::ops::Range;
@@ -18,7 +18,6 @@ use tidegate_model::storage::Room;
 
 use super::Media;
 use super::layout::{BLOCK_BYTES, Superblock};
-use crate::cold::database::pages::PageCount;
 
 /// Beside half of the ballast, this part of the file's space is in reserve.
 const RESERVE_PART: u64 = 128;
@@ -31,7 +30,16 @@ const HOLE_BYTES_MAX: u64 = 4 << 20;
 /// Pieces of one pass over the free pages.
 const HOLES_MAX: u64 = 4096;
 
-/// Bounds of one file's size.
+/// redb's pages in use after a commit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PageCount {
+    /// Bytes of all pages that the next commit cannot write to.
+    pub used_bytes: u64,
+    /// Some of them are in use only because somebody was reading an older commit.
+    pub is_pinned: bool,
+}
+
+/// The space accounting of one file.
 #[derive(Debug)]
 pub struct Space {
     media: Arc<dyn Media>,
@@ -45,7 +53,7 @@ pub struct Space {
     pages: AtomicU64,
     /// Bytes that they and the ballast may take.
     pages_max: AtomicU64,
-    /// Only another commit tells how many are free.
+    /// The count is out of date until the next commit.
     is_stale: AtomicBool,
 }
 
@@ -93,7 +101,7 @@ impl Space {
             pages_max: AtomicU64::new(0),
             is_stale: AtomicBool::new(true),
         };
-        // Whether an earlier run held it is unknown; from a known state the sums are right.
+        // An earlier run may have allocated the ballast; start from a known state.
         space.release();
         space.state().owned = space.media.occupied().unwrap_or(0) + superblock.ballast_bytes;
         space
@@ -140,8 +148,8 @@ impl Space {
         self.is_stale.store(count.is_none_or(|count| count.is_pinned), Ordering::Relaxed);
     }
 
-    /// Looks at the disk, and holds as much of the ballast as leaves room for `need` more bytes. The scratch
-    /// file takes `beside`.
+    /// Checks the disk, and allocates as much ballast as leaves room for `need` more bytes. `beside` is the
+    /// size of the scratch file.
     pub fn look(&self, beside: u64, need: u64) {
         let mut state = self.state();
         let Ok(disk) = self.measure(&mut state, beside) else { return };
@@ -159,16 +167,16 @@ impl Space {
         self.pages_max.store(most, Ordering::Relaxed);
     }
 
-    /// The most that the file and the scratch file should take, if that is less than they do with the whole
-    /// ballast and `need` more bytes: by how many bytes.
+    /// By how many bytes the file and the scratch file would exceed their limit with the whole ballast and
+    /// `need` more bytes.
     #[must_use]
     pub fn excess(&self, beside: u64, need: u64) -> u64 {
         let Ok(disk) = self.measure(&mut self.state(), beside) else { return 0 };
         (disk.taken + self.ballast_bytes()).saturating_add(need).saturating_sub(disk.limit)
     }
 
-    /// Gives `bytes` back to the disk, of the free parts of redb's region that `each_free` shows to its
-    /// argument until that says `false`. Returns whether the file has become smaller.
+    /// Punches out `bytes` of the free ranges that `each_free` passes to its argument, until that returns
+    /// `false`. Returns whether the file has shrunk.
     pub fn give_back(&self, bytes: u64, each_free: impl FnOnce(&mut dyn FnMut(Range<u64>) -> bool)) -> bool {
         let mut state = self.state();
         let (Ok(before), false) = (self.media.occupied(), state.is_drained) else { return false };

@@ -1,9 +1,9 @@
-//! Tells a store that was copied while it was in use from one that its disk has damaged.
+//! Distinguishes a store that was copied while in use from one that its disk has damaged.
 //!
-//! `cp` reads a file that changes, so its parts belong to different moments. Such a copy says that it is
-//! open, and it is not the file that was opened. Two marks tell: the superblock names the time at which its
-//! file was created, and a file that was closed has an extended attribute, which stays when a copy is written
-//! over its content. Both are hints: where a file system has neither, nothing is told.
+//! `cp` reads a changing file, so the parts of the copy are of different moments. Such a copy is marked open
+//! but is not the file that was opened. Two hints show that: the superblock holds its file's creation time,
+//! and a closed file has an extended attribute, which stays when a copy overwrites its content. A file system
+//! with neither gives no diagnosis.
 
 use std::fs::File;
 
@@ -12,7 +12,7 @@ use rustix::fs::{AtFlags, StatxFlags, XattrFlags, fgetxattr, fremovexattr, fsetx
 use crate::media::Media;
 use crate::media::layout::{BLOCK_BYTES, Superblock, le32, le64};
 
-/// Where in a superblock's block the time stands, with a checksum behind it. Older programs leave zeroes
+/// Where in a superblock's block the time stands, with a checksum behind it. Older releases leave zeroes
 /// there.
 const BIRTH_AT: usize = 64;
 
@@ -23,7 +23,7 @@ const CLOSED_ATTRIBUTE: &str = "user.tidegate.closed";
 const REDB_FLAGS_AT: u64 = 9;
 const REDB_IS_OPEN: u8 = 2;
 
-/// Says so, for people.
+/// The diagnosis for the operator.
 pub const COPIED_IN_USE: &str = "the file is a copy (cp, rsync) of a store that was in use or was not stopped \
     cleanly. Only `tidegate store backup` makes a consistent copy of a running gateway";
 

@@ -1,8 +1,9 @@
-//! What damage has cost. It is a row of the store, so it is reported across restarts until an operator
+//! The record of lost messages. It is a row of the store, so it is reported across restarts until an operator
 //! acknowledges it.
 //!
 //! ```text
-//! store/loss -> 1 | messages varint | at least u8 | causes, a bit each, u8 | counted through varint | path of the file set aside
+//! store/loss -> 1 | messages varint | at least u8 | causes, a bit each, u8 | counted through varint
+//!               | path of the file set aside
 //! ```
 //! The row never passes through the ring: the checkpoint that removes the traces of the damage writes it.
 
@@ -78,13 +79,13 @@ pub struct Loss {
     /// Where the store's damaged file is kept.
     pub set_aside: Option<PathBuf>,
     causes: u8,
-    /// Damage of the ring before this place is counted already.
+    /// Ring damage before this position is counted already.
     pub(crate) counted_through: Lsn,
 }
 
 impl Loss {
-    /// Damage that has cost so many messages. Only of a backlog file is the number exact: the store's own
-    /// file may have lost what would tell.
+    /// Damage that has cost so many messages. Only of a backlog file is the number exact: the main file may
+    /// have lost what would tell.
     #[must_use]
     pub fn of(damage: Damage, messages: u64) -> Self {
         Self { messages, at_least: damage != Damage::Backlog, causes: damage as u8, ..Self::default() }
@@ -95,7 +96,7 @@ impl Loss {
         Damage::ALL.into_iter().filter(|damage| self.causes & *damage as u8 != 0)
     }
 
-    /// What to do about the cause.
+    /// The remedy for the operator.
     #[must_use]
     pub fn remedy(&self) -> &'static str {
         if self.causes == Damage::Copy as u8 {
@@ -170,7 +171,7 @@ impl LossRecord {
         shared.hot().rows.insert((Space::Broker, LOSS_KEY.into()), Some(loss.encode()));
     }
 
-    /// Ends it, and returns what it was. The next checkpoint makes that durable.
+    /// Clears and returns the loss. The next checkpoint makes that durable.
     pub fn take(&self, shared: &Shared) -> Option<Loss> {
         let mut current = self.lock();
         let loss = current.take()?;
@@ -184,9 +185,6 @@ impl LossRecord {
 }
 
 /// The last checkpoint has the row.
-///
-/// # Errors
-/// As redb says.
 pub fn is_stored(shared: &Shared) -> Result<bool, StoreError> {
     let access = shared.cold.access()?;
     let tx = access.begin_read().map_err(redb_error("begin"))?;

@@ -1,10 +1,10 @@
-//! Copies what can be read of a damaged store to a new one.
+//! Copies what is readable of a damaged store to a new one.
 //!
-//! The database is read page by page (see [`pages`]), so a page that cannot be read costs what it held. What
-//! is missing counts as settled afterwards. Rows of queues and the checkpoint belong together: without any of
-//! them there is nothing to save, so their pages have [second copies](crate::cold::database::page_copies).
-//! The ring is copied as it is, with zeroes where it cannot be read: replay goes on behind them. Nowhere else
-//! are zeroes put in: part of a message would pass for all of it.
+//! The database is read page by page (see [`Pages`]), so an unreadable page loses only its content, which
+//! then counts as settled. Nothing can be saved without the queue rows and the checkpoint, so their pages
+//! have [copies](crate::cold::database::page_copies). The ring is copied with zeroes for unreadable sectors,
+//! and replay continues behind them. Nothing else is filled with zeroes: a partial message would pass for a
+//! whole one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -88,14 +88,14 @@ struct Batch {
     bytes: usize,
 }
 
-/// What is small and has to be there as a whole.
+/// The small tables, which must be complete.
 struct Frame {
     queues: Vec<(u32, Vec<u8>)>,
     rows: Vec<(Vec<u8>, Vec<u8>)>,
     meta: Meta,
-    /// The row of the files for backlogs.
+    /// The row of the backlog files.
     known: Option<Vec<u8>>,
-    /// Of such a file: the store to which it belongs. It has no rows of queues.
+    /// In a backlog file, which has no queue rows: its owner.
     owner: Option<Vec<u8>>,
 }
 
@@ -103,9 +103,6 @@ struct Frame {
 pub type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
 
 /// The rows of a table that can be read; `false`: some cannot.
-///
-/// # Errors
-/// None of its own.
 pub fn read_rows(source: &Pages, table: &str) -> Result<(Rows, bool), StoreError> {
     let mut rows = Rows::new();
     source.each(table, &mut |key, row| {
@@ -116,7 +113,7 @@ pub fn read_rows(source: &Pages, table: &str) -> Result<(Rows, bool), StoreError
     Ok((rows, is_whole))
 }
 
-fn read_frame(source: &Pages) -> Result<Frame, StoreError> {
+fn read_small_tables(source: &Pages) -> Result<Frame, StoreError> {
     let (mut meta, _) = read_rows(source, META.name())?;
     let checkpoint = meta.get(META_KEY.as_bytes()).and_then(|row| Meta::decode(row));
     let (queues, has_all_queues) = read_rows(source, QUEUE.name())?;
@@ -139,8 +136,8 @@ fn read_frame(source: &Pages) -> Result<Frame, StoreError> {
 }
 
 fn copy_cold(source: &Pages, target: &Database) -> Result<(), StoreError> {
-    let frame = read_frame(source)?;
-    let queues: HashSet<u32> = frame.queues.iter().map(|(id, _)| *id).collect();
+    let small = read_small_tables(source)?;
+    let queues: HashSet<u32> = small.queues.iter().map(|(id, _)| *id).collect();
     let mut copy = Copy::new(target);
     source.each(SEGMENT_INDEX.name(), &mut |key, raw| {
         if let (Ok(key), Some(index)) = (key.try_into(), Index::decode(raw)) {
@@ -149,7 +146,7 @@ fn copy_cold(source: &Pages, target: &Database) -> Result<(), StoreError> {
         Ok(())
     })?;
     source.each(SEGMENT.name(), &mut |key, value| match SegmentKey::try_from(key) {
-        Ok(key) if frame.owner.is_some() || queues.contains(&split_key(&key).0.0) => {
+        Ok(key) if small.owner.is_some() || queues.contains(&split_key(&key).0.0) => {
             copy.segment(&key, value)
         }
         _ => Ok(()),
@@ -159,7 +156,7 @@ fn copy_cold(source: &Pages, target: &Database) -> Result<(), StoreError> {
         Err(_) => Ok(()),
     })?;
     copy.flush()?;
-    copy.finish(&frame)
+    copy.finish(&small)
 }
 
 struct Copy<'a> {
@@ -188,7 +185,7 @@ impl<'a> Copy<'a> {
         }
     }
 
-    /// Copies a segment, if it can be read, and notes to what it refers. Its index is made anew.
+    /// Copies a segment, if it can be read, and notes to what it refers. Its index is made again.
     fn segment(&mut self, key: &SegmentKey, value: &[u8]) -> Result<(), StoreError> {
         let (queue, first) = split_key(key);
         let entries = unpack(first, value).unwrap_or_default();
@@ -243,7 +240,7 @@ impl<'a> Copy<'a> {
     }
 
     /// Packs' counts, and everything small.
-    fn finish(mut self, frame: &Frame) -> Result<(), StoreError> {
+    fn finish(mut self, small: &Frame) -> Result<(), StoreError> {
         let tx = self.target.begin_write().map_err(redb_error("begin"))?;
         {
             let mut shares = tx.open_table(SHARE).map_err(redb_error("open a table"))?;
@@ -254,18 +251,18 @@ impl<'a> Copy<'a> {
                 self.stored += bytes;
             }
             let mut queues = tx.open_table(QUEUE).map_err(redb_error("open a table"))?;
-            for (id, raw) in &frame.queues {
+            for (id, raw) in &small.queues {
                 queues.insert(*id, raw.as_slice()).map_err(redb_error("write"))?;
             }
             let mut rows = tx.open_table(ROW).map_err(redb_error("open a table"))?;
-            for (key, value) in &frame.rows {
+            for (key, value) in &small.rows {
                 self.stored += (key.len() + value.len()) as u64;
                 rows.insert(key.as_slice(), value.as_slice()).map_err(redb_error("write"))?;
             }
             let mut meta = tx.open_table(META).map_err(redb_error("open a table"))?;
-            let row = Meta { stored_bytes: self.stored, ..frame.meta }.encode();
+            let row = Meta { stored_bytes: self.stored, ..small.meta }.encode();
             meta.insert(META_KEY, row.as_slice()).map_err(redb_error("write"))?;
-            for (key, row) in [(KNOWN_KEY, &frame.known), (OWNER_KEY, &frame.owner)] {
+            for (key, row) in [(KNOWN_KEY, &small.known), (OWNER_KEY, &small.owner)] {
                 if let Some(row) = row {
                     meta.insert(key, row.as_slice()).map_err(redb_error("write"))?;
                 }
@@ -280,8 +277,7 @@ fn commit(mut tx: redb::WriteTransaction) -> Result<(), StoreError> {
     tx.commit().map_err(redb_error("commit"))
 }
 
-/// What tells by its content to which table a leaf may belong that hangs on a lost page. Chunks may hold
-/// anything, so they come last.
+/// Tests that assign an orphaned leaf to a table by its content. Chunks may hold anything, so they come last.
 fn kinds() -> [PagesOf; 6] {
     fn of_all(leaf: &Leaf<'_>, fits: impl Fn(&[u8], &[u8]) -> bool) -> bool {
         leaf.entries().all(|(key, value)| fits(key, value))
@@ -308,9 +304,6 @@ fn kinds() -> [PagesOf; 6] {
 
 /// Compares what queues count with the messages that are there; those that are not count as settled. Returns
 /// how many. Queues that have messages in other files too are left as they are.
-///
-/// # Errors
-/// As redb says.
 pub fn settle_missing(cold: &Cold, hot: &mut Hot) -> Result<u64, StoreError> {
     let access = cold.access()?;
     let parts = [Part { tx: access.begin_read().map_err(redb_error("begin"))?, end: Seq::MAX }];
@@ -336,7 +329,7 @@ pub fn settle_missing(cold: &Cold, hot: &mut Hot) -> Result<u64, StoreError> {
     Ok(lost)
 }
 
-/// What there is of a queue's cold messages.
+/// The surviving cold messages of a queue.
 #[derive(Default)]
 pub struct Surviving {
     /// Unsettled ones.
@@ -358,7 +351,7 @@ pub struct Part {
 /// Counts what there is of a queue in all files that have some of it.
 ///
 /// # Errors
-/// As redb says, or damaged.
+/// If redb fails, or damaged.
 pub fn count(parts: &[Part], id: QueueId, queue: &HotQueue) -> Result<Surviving, StoreError> {
     let mut segments = Vec::new();
     for (at, part) in parts.iter().enumerate() {

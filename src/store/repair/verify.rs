@@ -28,7 +28,7 @@ use crate::state::Shared;
 /// Problems that are listed; more are counted only.
 const PROBLEMS_MAX: usize = 50;
 
-/// What a scan has found.
+/// The result of a verification.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Verification {
     /// Queues.
@@ -43,13 +43,13 @@ pub struct Verification {
     pub packs: u64,
     /// Rows.
     pub rows: u64,
-    /// Contradictions, in words.
+    /// The inconsistencies that were found, up to a bound.
     pub problems: Vec<String>,
-    /// How many there are.
+    /// The number of all inconsistencies.
     pub problem_count: u64,
-    /// What is no contradiction, and worth knowing.
+    /// Findings that are no inconsistency.
     pub warnings: Vec<String>,
-    /// What damage has cost that no operator has acknowledged.
+    /// The loss that no operator has acknowledged.
     pub loss: Option<Loss>,
 }
 
@@ -68,16 +68,16 @@ impl Verification {
     }
 }
 
-/// One file on its way.
+/// The scan of one file.
 struct Scan {
-    /// By this number queues refer to it; 0: the store's own.
+    /// The number by which queues refer to it; 0: the main file.
     number: u8,
     tx: ReadTransaction,
     /// Segments that refer to each pack.
     references: HashMap<u64, u64>,
     segments: u64,
     stored: u64,
-    /// It has a checkpoint of which the store's own file does not know: some settled messages may be gone
+    /// It has a checkpoint of which the main file does not know: some settled messages may be gone
     /// already.
     is_ahead: bool,
     /// It may hold what the store does not refer to, until its next checkpoint.
@@ -94,7 +94,7 @@ struct Sum {
 /// Scans the cold tier.
 ///
 /// # Errors
-/// As redb says. Contradictions are no error but part of the result.
+/// If redb fails. Contradictions are no error but part of the result.
 pub fn verify(shared: &Shared) -> Result<Verification, StoreError> {
     let files = shared.backlogs.files();
     // No checkpoint may come between the transactions; the accesses are held to the end, since nobody may
@@ -115,7 +115,7 @@ pub fn verify(shared: &Shared) -> Result<Verification, StoreError> {
         checksums(pages, scan.number, &mut found)?;
     }
     if found.problem_count > 0 {
-        // redb takes whatever a page holds, or panics over it.
+        // redb would trust a corrupt page, or panic over it.
         return Ok(found);
     }
     let known = scans[0].known()?;
@@ -209,8 +209,8 @@ impl Scan {
 
     /// What belongs to no queue that the store has, and what is counted for the file as a whole.
     fn finish(&mut self, found: &mut Verification) -> Result<(), StoreError> {
-        let doomed = self.tx.open_table(DOOMED).map_err(redb_error("open a table"))?;
-        for item in doomed.iter().map_err(redb_error("read"))? {
+        let deleted = self.tx.open_table(DOOMED).map_err(redb_error("open a table"))?;
+        for item in deleted.iter().map_err(redb_error("read"))? {
             self.queue(QueueId(item.map_err(redb_error("read"))?.0.value()), None, Seq::MAX, found)?;
         }
         found.segments += self.segments;

@@ -1,15 +1,13 @@
-//! A record's bytes while it is put together and written: small parts in one buffer, large bodies where they
-//! already lie.
+//! The bytes of a record while it is built and written: small parts in one buffer, large bodies by reference.
 //!
-//! A body that is not copied costs no memory while it is committed. Invariant: bodies are in the order of
-//! their places, and a place is never behind the end of the buffer. Bounds: the pieces of a record are as
-//! many as its bodies, twice, and one.
+//! So a large body is in memory once. Invariant: bodies are ordered by their offsets, and none is beyond the
+//! end of the buffer. Bound: a record with n bodies has 2n + 1 pieces.
 
 use bytes::Bytes;
 
 use crate::media::layout::BLOCK_BYTES;
 
-/// Bodies from this size on are written from where they lie.
+/// Bodies from this size on are not copied.
 pub const BODY_BYTES_MIN: usize = 16 << 10;
 
 /// Bytes that are collected for one write where a record lies in pieces; a whole number of blocks.
@@ -19,7 +17,7 @@ const _: () = assert!(PIECE_BYTES.is_multiple_of(BLOCK_BYTES as usize));
 
 #[derive(Debug)]
 struct Body {
-    /// Where in the buffer it belongs.
+    /// Its offset in the buffer.
     at: usize,
     bytes: Bytes,
 }
@@ -47,7 +45,6 @@ impl Frame {
         Self { buffer, ..Self::default() }
     }
 
-    /// Length in bytes.
     #[must_use]
     pub fn len(&self) -> usize {
         self.buffer.len() + self.body_bytes
@@ -59,7 +56,7 @@ impl Frame {
         self.bodies.push(Body { at: self.buffer.len(), bytes });
     }
 
-    /// Here [`rewind`](Self::rewind) returns to.
+    /// The state for [`rewind`](Self::rewind).
     #[must_use]
     pub fn mark(&self) -> FrameMark {
         FrameMark { buffer: self.buffer.len(), bodies: self.bodies.len() }

@@ -1,9 +1,9 @@
-//! The write-ahead ring: appends records, replays them, and knows how much room there is.
+//! The write-ahead ring: appends records, replays them, and tracks its room.
 //!
-//! Places are absolute ([`Lsn`]) and never reset; a record's place in the file is its LSN modulo the ring's
-//! size, and a record may wrap. A record begins on a fresh block, so nothing acknowledged is ever written
-//! again before a checkpoint has passed it. Invariants: `tail <= head <= tail + size`; only a durable
-//! checkpoint moves `tail`; `marks` are the starts of the records in between, in order.
+//! Positions ([`Lsn`]) grow forever; the file offset is the LSN modulo the ring's size, and a record may
+//! wrap. Each record begins on a new block, so nothing acknowledged is overwritten before a checkpoint has
+//! passed it. Invariants: `tail <= head <= tail + size`; only a durable checkpoint moves `tail`; `marks` are
+//! the starts of the records in between, in order.
 
 pub(crate) mod frame;
 pub(crate) mod record;
@@ -21,10 +21,10 @@ use crate::media::layout::{BLOCK_BYTES, RING_AT, Superblock};
 use frame::Frame;
 use record::{Encoder, HEADER_BYTES, Header, Lsn, frame_bytes};
 
-/// So far behind a place without a record the next one is always looked for. Hardly any record is larger.
+/// The search for a record behind a gap always goes this far. Hardly any record is larger.
 const GAP_BYTES_USUAL: u64 = 1 << 20;
 
-/// And never further than this: an erase block of a card has 4 MiB or a few times that.
+/// It never goes further than this: a card's erase block has 4 MiB or a few times that.
 const GAP_BYTES_MAX: u64 = 64 << 20;
 
 /// A record boundary at which a checkpoint may stand.
@@ -78,7 +78,6 @@ impl Ring {
         self.tail
     }
 
-    /// Bytes of the ring.
     #[must_use]
     pub fn size(&self) -> u64 {
         self.size
@@ -115,11 +114,10 @@ impl Ring {
         self.epoch = epoch;
     }
 
-    /// Writes the record at the head and makes it durable; then it belongs to the ring. Returns the bytes
-    /// written.
+    /// Writes the record at the head and syncs it. Returns the bytes written.
     ///
-    /// File systems that never write in place may lack the space. The record is then written again, as often
-    /// as `try_again` says so: nobody has heard of it.
+    /// A copy-on-write file system may lack the space. The write is then repeated while `try_again` returns
+    /// true; nothing was acknowledged yet.
     ///
     /// # Errors
     /// It is then unknown whether the record is durable; the ring must not be written again.
@@ -130,8 +128,8 @@ impl Ring {
         let mut was_told = false;
         loop {
             match self.write_frame(frame).and_then(|()| self.media.sync_data()) {
-                // A sync tells once that something in the file found no space, and not what: it may be the
-                // database's alone, or this record.
+                // A sync reports a full disk once, for any part of the file: the failed write may have been
+                // the database's.
                 Err(error) if is_no_space(&error) && !was_told => was_told = true,
                 Err(error) if is_no_space(&error) && try_again() => {}
                 other => break other?,
@@ -194,8 +192,8 @@ impl Ring {
         Ok(records)
     }
 
-    /// If a sound record lies behind the head, replay has ended at a damaged one: the head moves on to the
-    /// sound one. Returns the bytes in between. What cannot be read there is no record.
+    /// Moves the head to the next sound record behind a damaged one, if there is any. Returns the bytes
+    /// skipped.
     pub fn skip_gap(&mut self) -> Option<u64> {
         // The first opening begins the next epoch before it writes a record.
         if self.epoch == FIRST_EPOCH {

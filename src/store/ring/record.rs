@@ -1,10 +1,11 @@
 //! The ring's record: what one group commit writes.
 //!
 //! ```text
-//! frame:  magic u32 | crc u32 | lsn u64 | epoch u64 | body length u32 | 0 u32 | body | zeroes to the end of the block
+//! frame:  magic u32 | crc u32 | lsn u64 | epoch u64 | body length u32 | 0 u32 | body | zero padding
 //!         crc is CRC32C over the salt, the header with crc = 0, and the body; numbers are little-endian
 //! body:   item*, each a tag byte and then
-//!         1 enqueue  target count varint, (queue varint, [seq varint], options)*, message length varint, message
+//!         1 enqueue  target count varint, (queue varint, [seq varint], options)*,
+//!                    message length varint, message
 //!         2 settle   queue, first, count, bytes as varints
 //!         3 create   queue varint          4 delete queue   queue varint
 //!         5 put      space u8, key, value  6 delete         space u8, key      (each: length varint, bytes)
@@ -23,7 +24,7 @@ use tidegate_model::varint::{put_bytes, put_varint, take_bytes, take_varint};
 use super::frame::{BODY_BYTES_MIN, Frame, FrameMark};
 use crate::media::layout::{BLOCK_BYTES, le32, le64};
 
-/// A place in the endless log of which the ring holds the last part: bytes since the file was made.
+/// A log sequence number: the bytes written to the ring since the file was created.
 pub type Lsn = u64;
 
 /// Length of a frame's header.
@@ -79,7 +80,6 @@ impl Default for Encoder {
 }
 
 impl Encoder {
-    /// Nothing was added yet.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.frame.buffer.len() == HEADER_BYTES
@@ -97,7 +97,7 @@ impl Encoder {
         frame_bytes(self.frame.len() - HEADER_BYTES)
     }
 
-    /// Here [`rewind`](Self::rewind) returns to.
+    /// The state for [`rewind`](Self::rewind).
     #[must_use]
     pub fn mark(&self) -> Mark {
         Mark { frame: self.frame.mark(), enqueues: self.enqueues }
@@ -124,7 +124,7 @@ impl Encoder {
         self.frame.buffer.shrink_to(bytes);
     }
 
-    /// Adds all operations of a batch, but for what scratch queues alone have to do with.
+    /// Adds the operations of a batch, except those that concern only scratch queues.
     pub fn add(&mut self, batch: &Batch, scratch: &HashSet<QueueId>) {
         if scratch.is_empty() {
             return self.add_all(batch.wall, &batch.ops);
@@ -260,7 +260,7 @@ fn frame_crc<'a>(salt: u64, pieces: impl Iterator<Item = &'a [u8]>) -> u32 {
     pieces.fold(crc32c::crc32c(&salt.to_le_bytes()), crc32c::crc32c_append)
 }
 
-/// A frame's header, not yet believed.
+/// A frame's header, before the checksum is verified.
 #[derive(Clone, Copy, Debug)]
 pub struct Header {
     /// The opening in which it was written.
@@ -289,7 +289,6 @@ impl Header {
 /// What a record's body consists of.
 #[derive(Debug)]
 pub enum Item {
-    /// An operation.
     Op(Op),
     /// The time of those that follow.
     Wall(Wall),

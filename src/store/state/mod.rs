@@ -1,4 +1,6 @@
-//! What the store's threads have in common, and the events they leave for the driver.
+//! The state that the store's threads share, the events for the driver, and the scratch file.
+//!
+//! One checkpoint or compaction runs at a time. A failure is permanent and is reported once.
 
 mod scratch;
 pub(crate) mod scratch_read;
@@ -11,10 +13,10 @@ use std::time::Duration;
 use tidegate_model::storage::{Capacity, StoreEvent};
 
 use crate::backlogs::Backlogs;
-use crate::cold::filter::pending::FoundFilters;
+use crate::cold::filter::pending::PendingFilters;
 use crate::cold::{Cold, Meta};
 use crate::counters::{Counters, set};
-use crate::engine::free_space::Gauge;
+use crate::engine::free_space::RoomReport;
 use crate::error::StoreError;
 use crate::hot::Hot;
 use crate::media::Media;
@@ -25,37 +27,33 @@ use scratch::Scratch;
 pub type Notify = Arc<dyn Fn() + Send + Sync>;
 
 /// How often a write that found no space is tried again.
-const SPACE_LOOK_EVERY: Duration = Duration::from_millis(500);
+const SPACE_RETRY_EVERY: Duration = Duration::from_millis(500);
 
 /// Shared by the writer, the checkpoint, the page loader and the handle.
 pub struct Shared {
-    /// The file.
     pub media: Arc<dyn Media>,
     /// The index of the ring.
     pub hot: Mutex<Hot>,
-    /// The database.
     pub cold: Cold,
     /// Other files that queues have messages in.
     pub backlogs: Backlogs,
-    /// The scratch file.
     pub scratch: Scratch,
     /// The last durable checkpoint. Only one checkpoint runs at a time.
     pub meta: Mutex<Meta>,
-    /// That checkpoint stood at the ring's head, so it is the state of one moment. Others have settlements
-    /// and rows that are newer than their messages.
+    /// That checkpoint stood at the ring's head, so it is a consistent state. Others have settlements and
+    /// rows that are newer than their messages.
     pub is_meta_whole: AtomicBool,
-    /// What damage has cost.
+    /// Unacknowledged losses.
     pub loss: LossRecord,
-    /// Filters that are not in the file yet.
-    pub found: FoundFilters,
+    /// Filters that are not written yet.
+    pub found: PendingFilters,
     /// Where the ring's next record begins: everything acknowledged is before.
     pub head: AtomicU64,
-    /// What was done.
     pub counters: Arc<Counters>,
     /// For the driver.
     pub outbox: Outbox,
-    /// What it has heard about room.
-    pub gauge: Gauge,
+    /// The last report of room.
+    pub gauge: RoomReport,
     capacity: Mutex<Capacity>,
     failed: AtomicBool,
     folding: Mutex<()>,
@@ -82,11 +80,11 @@ impl Shared {
             meta: Mutex::new(meta),
             is_meta_whole: AtomicBool::new(false),
             loss: LossRecord::default(),
-            found: FoundFilters::default(),
+            found: PendingFilters::default(),
             head: AtomicU64::new(0),
             counters,
             outbox: Outbox::new(notify),
-            gauge: Gauge::default(),
+            gauge: RoomReport::default(),
             capacity: Mutex::default(),
             failed: AtomicBool::new(false),
             folding: Mutex::default(),
@@ -104,13 +102,13 @@ impl Shared {
         self.meta.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// For whoever changes the cold tier: a checkpoint or a compaction, one at a time.
+    /// Locks out other checkpoints and compactions.
     pub fn folding(&self) -> MutexGuard<'_, ()> {
         self.folding.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// As [`folding`](Self::folding), if nobody is at it.
-    pub fn try_folding(&self) -> Option<MutexGuard<'_, ()>> {
+    /// As [`folding`](Self::folding), without waiting.
+    pub fn try_checkpoint_lock(&self) -> Option<MutexGuard<'_, ()>> {
         match self.folding.try_lock() {
             Ok(alone) => Some(alone),
             Err(TryLockError::Poisoned(poisoned)) => Some(poisoned.into_inner()),
@@ -118,13 +116,12 @@ impl Shared {
         }
     }
 
-    /// The store is closed or dropped: nobody waits for space any more.
+    /// Ends all waiting for space, because the store is closed or dropped.
     pub fn end(&self) {
         self.ending.store(true, Ordering::Release);
     }
 
-    /// For a write that found no space: gives the ballast back, or waits a moment. `false`: it is not to be
-    /// tried again.
+    /// For a write that found no space: releases the ballast, or waits a moment. Returns whether to retry.
     pub fn wait_for_space(&self) -> bool {
         self.note_no_space();
         if self.cold.region().space().release() {
@@ -133,7 +130,7 @@ impl Shared {
         if self.ending.load(Ordering::Acquire) || self.has_failed() {
             return false;
         }
-        std::thread::sleep(SPACE_LOOK_EVERY);
+        std::thread::sleep(SPACE_RETRY_EVERY);
         true
     }
 
@@ -152,8 +149,8 @@ impl Shared {
         }
     }
 
-    /// As [`fail`](Self::fail), for what is read from the cold tier. If that is damaged, the next start finds
-    /// out what can still be read, instead of failing at the same place.
+    /// As [`fail`](Self::fail), for a read from the cold tier. Damage is marked, so that the next start
+    /// salvages the file instead of failing again.
     pub fn fail_reading(&self, error: &StoreError) {
         if !error.is_damage() {
             return self.fail(&error.to_string());

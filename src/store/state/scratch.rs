@@ -1,9 +1,8 @@
-//! The scratch file: messages that wait for want of memory and that nobody needs after this process.
+//! The scratch file: backlogs of slow consumers whose sessions end with the process.
 //!
-//! It has no name, so nothing of it is left when the process ends, however that ends. It is written through
-//! the page cache and never synced: what is read soon after hardly ever gets to the disk. Queues have it in
-//! extents, see `extents`. Invariant: an extent that is given back while a page is read is not written again
-//! before that page is there.
+//! They need no sync, ring or tables. The file is unlinked and written through the page cache, so what is
+//! read soon hardly ever reaches the disk. Queues own it in extents, see `hot::extents`. Invariant: an extent
+//! that is freed while a page is read is not reused before that read ends.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,29 +11,29 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use crate::hot::extents::EXTENT_BYTES;
 use crate::media::Media;
 
-/// No part of the file: it is as long as a file may be.
+/// No extent: the file has its largest size.
 pub const NOWHERE: u32 = u32::MAX;
 
-/// Who has which extents.
+/// The allocator of extents.
 #[derive(Debug, Default)]
 struct Extents {
-    /// All that there ever were.
+    /// Extents in the file.
     count: u32,
-    /// Given back, and still with what was written there.
+    /// Freed, and still allocated on the disk.
     free: Vec<u32>,
-    /// Given back, and without space on the disk.
+    /// Freed and punched out.
     empty: Vec<u32>,
-    /// Given back while a page is read.
+    /// Freed during the current read.
     resting: Vec<u32>,
     reading: bool,
-    /// So many were taken since somebody looked for space to give back.
+    /// Allocations since the last `tidy`.
     taken: usize,
 }
 
-/// The file.
+/// The scratch file.
 #[derive(Debug, Default)]
 pub struct Scratch {
-    /// Made when it is needed first; with the extents that it may have.
+    /// Created on first use, with its largest number of extents.
     file: OnceLock<(Arc<dyn Media>, u32)>,
     extents: Mutex<Extents>,
     /// Something found no space and waits in memory.
@@ -59,9 +58,6 @@ impl Scratch {
     }
 
     /// Makes the file beside `media`, unless it is there.
-    ///
-    /// # Errors
-    /// As the system says.
     pub fn open_beside(&self, media: &dyn Media) -> io::Result<()> {
         if self.file.get().is_none() {
             let file = media.nameless()?;
@@ -78,7 +74,7 @@ impl Scratch {
         self.file.get().map(|(file, _)| &**file).ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
-    /// A part of the file to write to, or [`NOWHERE`].
+    /// Allocates an extent, or returns [`NOWHERE`].
     pub fn take(&self) -> u32 {
         let most = self.file.get().map_or(0, |(_, most)| *most);
         let mut extents = self.extents();
@@ -93,7 +89,7 @@ impl Scratch {
         })
     }
 
-    /// Nobody needs these parts any more.
+    /// Frees extents.
     pub fn give_back(&self, places: &mut Vec<u32>) {
         places.retain(|place| *place != NOWHERE);
         if !places.is_empty() {
@@ -116,14 +112,14 @@ impl Scratch {
         u64::from(*count).saturating_sub((free.len() + empty.len() + resting.len()) as u64) * EXTENT_BYTES
     }
 
-    /// Gives the disk the space that nobody needs. As much as was taken since the last time will soon be
-    /// needed again: to give it back would hold up whoever writes there now.
+    /// Punches out free extents, but keeps as many as were allocated since the last call: they will soon be
+    /// needed again.
     pub fn tidy(&self) {
         let kept = std::mem::take(&mut self.extents().taken);
         self.release_all_but(kept);
     }
 
-    /// Gives the disk all the space that nobody needs now.
+    /// Punches out all free extents.
     pub fn release_unused(&self) {
         self.release_all_but(0);
     }
@@ -145,24 +141,18 @@ impl Scratch {
         }
     }
 
-    /// Until the answer is dropped, nothing that is there now is written over.
+    /// Prevents the reuse of extents until the guard is dropped.
     pub fn reading(&self) -> Reading<'_> {
         self.extents().reading = true;
         Reading(self)
     }
 
     /// Writes `data`, which lies within one extent.
-    ///
-    /// # Errors
-    /// As the system says.
     pub fn write_at(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         self.file()?.write_at(offset, data)
     }
 
     /// Fills `buf` from within one extent.
-    ///
-    /// # Errors
-    /// As the system says.
     pub fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<()> {
         self.file()?.read_at(offset, buf)
     }

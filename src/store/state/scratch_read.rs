@@ -63,11 +63,11 @@ pub fn read_scratch(
 }
 
 fn bad_data(why: &str) -> io::Error {
-    // Not the durable file's fault: nobody is to look for damage there.
+    // Not `InvalidData`, which would mark the main file as damaged.
     io::Error::other(format!("it gives back something else than was written ({why})"))
 }
 
-/// Reads on in what was written for a queue.
+/// A cursor in a queue's stream.
 struct Run<'a> {
     shared: &'a Shared,
     queue: QueueId,
@@ -103,8 +103,7 @@ impl Run<'_> {
     fn decode(&self, record: &Bytes) -> io::Result<(DeliveryOptions, Message)> {
         let mut input = &record[HEAD_BYTES..];
         let decoded = DeliveryOptions::decode(&mut input).and_then(|options| {
-            // A copy of its own, unless it is all there is: the consumer may hold one message of the page for
-            // long.
+            // Copied unless it is the whole buffer: the consumer may hold one message for long.
             let alone = self.bytes.len() == record.len();
             let own = if alone { record.slice_ref(input) } else { Bytes::copy_from_slice(input) };
             Ok((options, Message::decode(&own)?))

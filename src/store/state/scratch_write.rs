@@ -1,8 +1,8 @@
-//! Writes what has come for scratch queues to the scratch file.
+//! Writes the messages of scratch queues to the scratch file.
 //!
 //! ```text
 //! message: length u32 | crc u32 | seq u64, little-endian | options | message
-//!          length: of options and message; crc is CRC32C over the sequence number, the options and the message
+//!          length: of options and message; crc is CRC32C over seq, options and message
 //! ```
 
 use std::io;
@@ -20,11 +20,10 @@ use crate::ring::frame::Frame;
 /// Length of what stands before each message.
 pub const HEAD_BYTES: usize = 16;
 
-/// Bodies from this size on are copied a part at a time, so that none is in memory twice. A smaller one costs
-/// as much copied as from where it lies.
+/// Bodies from this size on are written in pieces, so that none is in memory twice.
 const BODY_BYTES_MIN: usize = 64 << 10;
 
-/// What one queue gets at a time.
+/// One write for one queue.
 struct Draft {
     extents: Extents,
     from: u64,
@@ -63,7 +62,7 @@ fn write_queue(shared: &Shared, id: QueueId, frame: &mut Frame) -> Result<bool, 
                 return Ok(false);
             }
             if is_missing {
-                tell_missing(shared, &error);
+                warn_missing(shared, &error);
                 return Ok(false);
             }
             return Err(StoreError::io("write its scratch file")(error));
@@ -77,8 +76,8 @@ fn write_queue(shared: &Shared, id: QueueId, frame: &mut Frame) -> Result<bool, 
     Ok(true)
 }
 
-/// Without the file everything waits in memory, as on a full disk. Says so once.
-fn tell_missing(shared: &Shared, error: &io::Error) {
+/// Warns once that the file cannot be created. Messages then wait in memory, as on a full disk.
+fn warn_missing(shared: &Shared, error: &io::Error) {
     if !shared.scratch.is_stuck() {
         tracing::warn!(
             %error,
@@ -140,7 +139,7 @@ impl Draft {
             }
             Ok::<(), io::Error>(())
         })?;
-        assert!(at == self.extents.end(), "the trail is as long as what is written");
+        assert!(at == self.extents.end(), "the extents are as long as what is written");
         Ok(())
     }
 }

@@ -117,7 +117,7 @@ fn version_open(run: &Driver) -> u32 {
 }
 
 #[test]
-fn a_file_that_is_missing_at_the_start_is_taken_up_while_the_store_is_in_use() {
+fn a_backlog_file_that_is_missing_at_the_start_is_opened_when_it_comes_back() {
     let folder = tempfile::tempdir().unwrap();
     let (store, disk) = (folder.path().join("tidegate.db"), folder.path().join("card"));
     std::fs::create_dir(&disk).unwrap();
@@ -240,7 +240,7 @@ fn a_full_file_says_so_and_leaves_the_rest_to_the_store() {
 }
 
 #[test]
-fn what_is_given_up_is_counted_and_the_rest_of_the_queue_goes_on() {
+fn abandoned_messages_are_counted_and_the_rest_of_the_queue_goes_on() {
     let folder = tempfile::tempdir().unwrap();
     let (store, card) = (folder.path().join("tidegate.db"), folder.path().join("card.db"));
     let mut run = open(with_card(&store, &card));
@@ -306,7 +306,7 @@ fn pages_in_use(content: &[u8]) -> Vec<usize> {
 }
 
 #[test]
-fn pages_of_a_second_file_that_hold_something_else_leave_the_store_in_service() {
+fn corrupt_pages_of_a_backlog_file_leave_the_store_in_service() {
     let folder = tempfile::tempdir().unwrap();
     let (store, card) = (folder.path().join("tidegate.db"), folder.path().join("card.db"));
     let mut run = open(with_card(&store, &card));
@@ -398,7 +398,7 @@ fn a_long_backlog_leaves_the_card_as_a_whole_when_its_queues_are_deleted() {
 }
 
 #[test]
-fn consumers_that_choose_leave_memory_within_its_bound_in_a_second_file_too() {
+fn selectors_leave_memory_within_its_bound_in_a_backlog_file_too() {
     let folder = tempfile::tempdir().unwrap();
     let (store, card) = (folder.path().join("tidegate.db"), folder.path().join("card.db"));
     let few = || StoreOptions { settled_runs_max: 200, ..with_card(&store, &card) };
@@ -509,7 +509,7 @@ fn a_file_with_messages_gives_way_to_no_other_backlog_and_may_be_called_otherwis
 }
 
 #[test]
-fn whoever_looks_into_a_queue_hears_that_a_part_of_it_is_away() {
+fn browsing_reports_that_a_part_of_the_queue_is_unavailable() {
     let folder = tempfile::tempdir().unwrap();
     let (store, card) = (folder.path().join("tidegate.db"), folder.path().join("card.db"));
     let mut run = open(with_card(&store, &card));
@@ -518,14 +518,14 @@ fn whoever_looks_into_a_queue_hears_that_a_part_of_it_is_away() {
     std::fs::rename(&card, folder.path().join("drawer.db")).unwrap();
     let mut run = open(with_card(&store, &card));
     fill(&mut run, 1001..1011);
-    let look = run.look(IMAGES, 1);
-    let seen: Vec<Seq> = look.entries.iter().map(|entry| entry.seq).collect();
-    assert_eq!((seen, look.is_away), ((1001..1011).collect(), true));
-    assert!(!run.look(IMAGES, 1001).is_away && !run.look(ORDERS, 1).is_away);
+    let page = run.browse(IMAGES, 1);
+    let seen: Vec<Seq> = page.entries.iter().map(|entry| entry.seq).collect();
+    assert_eq!((seen, page.is_away), ((1001..1011).collect(), true));
+    assert!(!run.browse(IMAGES, 1001).is_away && !run.browse(ORDERS, 1).is_away);
 }
 
 #[test]
-fn whoever_hears_late_that_a_file_is_away_hears_afterwards_that_it_is_back() {
+fn a_late_report_of_an_unavailable_file_is_followed_by_one_of_its_return() {
     let folder = tempfile::tempdir().unwrap();
     let (store, card) = (folder.path().join("tidegate.db"), folder.path().join("card.db"));
     let drawer = folder.path().join("drawer.db");

@@ -117,7 +117,7 @@ fn a_file_that_has_reached_its_size_stays_full_as_long_as_nothing_leaves_it() {
     fill(&mut run, 1, 20_000);
     for look in 0..4 {
         // They begin with a look at the disk.
-        assert!(run.store.tools().stats().contains(&("capacity_full", 1)), "look {look}");
+        assert!(run.store.tools().stats().contains(&("capacity_full", 1)), "poll {look}");
     }
 }
 

@@ -7,9 +7,10 @@ use tidegate_model::storage::*;
 
 use super::support::*;
 use crate::engine::create_media;
+use crate::media::RealFile;
 use crate::media::layout::FORMAT_WITH_BACKLOGS;
 use crate::media::rename_by_link;
-use crate::{Media, RealFile, StoreError, StoreOptions};
+use crate::{Media, StoreError, StoreOptions};
 
 fn folder() -> (tempfile::TempDir, std::path::PathBuf) {
     let folder = tempfile::tempdir().unwrap();

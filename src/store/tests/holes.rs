@@ -58,7 +58,7 @@ fn seqs(run: &mut Driver, queue: u32) -> Vec<Seq> {
 }
 
 #[test]
-fn whoever_takes_every_second_message_leaves_a_backlog_without_a_memory_of_each() {
+fn settling_every_second_message_leaves_a_bounded_number_of_runs() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("tidegate.db");
     let mut run = Driver::open(few_runs(&path)).unwrap();

@@ -1,7 +1,7 @@
 //! A commit does not wait for the whole of a checkpoint that is being written to a slow card.
 //!
 //! The card writes one thing at a time: a commit's sync has to write whatever else is unsynced by then. So
-//! what a checkpoint leaves unsynced must never be more than one step of its trickle.
+//! what a checkpoint leaves unsynced must never be more than one throttling step.
 //!
 //! `TIDEGATE_CARD_KIB_PER_SECOND=4096 cargo test --release --lib store::tests::latency -- --nocapture` gives
 //! the card a speed and measures how long commits take.
@@ -17,7 +17,7 @@ use tidegate_model::testing::Random;
 
 use super::support::*;
 use crate::StoreOptions;
-use crate::cold::database::TRICKLE_BYTES;
+use crate::cold::database::THROTTLE_BYTES_MIN;
 use crate::media::{Media, RealFile};
 
 /// The largest page that redb writes at once for the store's rows.
@@ -183,7 +183,7 @@ fn a_commit_finds_no_more_than_one_step_of_a_checkpoint_unsynced() {
     // While commits wait for room in the ring, no commit is held up by a checkpoint's haste.
     if waits == 0 {
         assert!(
-            most <= TRICKLE_BYTES + PAGE_BYTES_MAX,
+            most <= THROTTLE_BYTES_MIN + PAGE_BYTES_MAX,
             "a commit may have had to write {most} bytes of others"
         );
     }
@@ -191,7 +191,8 @@ fn a_commit_finds_no_more_than_one_step_of_a_checkpoint_unsynced() {
         assert_eq!(waits, 0, "the card is fast enough for this load");
         let quiet = report("without checkpoints", quiet);
         let busy = report("beside checkpoints", busy);
-        let step = 2.0 * ((TRICKLE_BYTES >> 10) as f64 / kib as f64 * 1e3 + SYNC_TIME.as_secs_f64() * 1e3);
+        let step =
+            2.0 * ((THROTTLE_BYTES_MIN >> 10) as f64 / kib as f64 * 1e3 + SYNC_TIME.as_secs_f64() * 1e3);
         assert!(
             busy <= quiet + step,
             "{busy} ms beside checkpoints, {quiet} without: more than {step} between"

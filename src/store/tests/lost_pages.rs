@@ -96,7 +96,7 @@ fn lose_a_record(media: &Arc<SimMedia>, run: &mut Driver, is_full: bool) -> Seq 
 }
 
 #[test]
-fn the_database_hears_of_lost_pages_though_the_ring_has_heard_first() {
+fn the_database_sees_a_write_error_that_the_ring_has_seen_first() {
     for write in WRITES {
         for is_full in [false, true] {
             let (media, mut run) = begin();
@@ -110,7 +110,7 @@ fn the_database_hears_of_lost_pages_though_the_ring_has_heard_first() {
 }
 
 #[test]
-fn the_ring_hears_of_a_lost_record_though_the_database_has_heard_first() {
+fn the_ring_sees_a_write_error_that_the_database_has_seen_first() {
     for is_full in [false, true] {
         let (media, mut run) = begin();
         let acknowledged = lose_a_record(&media, &mut run, is_full);

@@ -176,7 +176,7 @@ fn a_damaged_record_of_the_ring_is_told_if_others_follow_it() {
 }
 
 #[test]
-fn a_store_that_could_not_be_read_while_in_use_is_looked_through_at_the_next_start() {
+fn a_store_that_could_not_be_read_while_in_use_is_salvaged_at_the_next_start() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("tidegate.db");
     let mut run = Driver::open(small(&path)).unwrap();
@@ -203,7 +203,7 @@ enum Meets {
 }
 
 #[test]
-fn a_page_that_holds_something_else_ends_the_run_and_the_next_one_has_everything() {
+fn a_corrupt_page_ends_the_run_and_the_next_one_has_everything() {
     for meets in [Meets::Reader, Meets::Checkpoint] {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("tidegate.db");

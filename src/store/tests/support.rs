@@ -272,7 +272,7 @@ impl Driver {
     }
 
     /// What an operator sees from `from` on.
-    pub fn look(&mut self, queue: u32, from: Seq) -> Page {
+    pub fn browse(&mut self, queue: u32, from: Seq) -> Page {
         let (queue, bytes_max, messages_max) = (QueueId(queue), 1 << 20, 10_000);
         self.load(PageRequest { queue, from, bytes_max, messages_max, probe: None, is_look: true })
     }

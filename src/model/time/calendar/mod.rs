@@ -58,7 +58,7 @@ pub struct Start {
     pub uptime_millis: u64,
 }
 
-/// See the module's text. The default takes the timeline for the date.
+/// The boots of the machine, with their dates. The default takes the timeline for the date.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Calendar {
     /// Oldest first; the last one is the current boot.
@@ -138,7 +138,7 @@ impl Calendar {
 
     /// The date of a `deadline` that was set at `since`.
     #[must_use]
-    pub fn date_of_deadline(&self, since: Wall, deadline: Wall) -> Wall {
+    pub(crate) fn date_of_deadline(&self, since: Wall, deadline: Wall) -> Wall {
         let distance = self.boots.get(self.index(since)).map_or(0, |boot| boot.distance);
         Wall(deadline.0.saturating_add_signed(distance))
     }
@@ -175,6 +175,7 @@ impl Calendar {
     }
 
     /// When a `deadline` that was set at `since` is due on the timeline: earlier, if downtime was missed.
+    #[inline]
     #[must_use]
     pub fn due(&self, since: Wall, deadline: Wall) -> Wall {
         Wall(deadline.0.saturating_sub(self.missed_since(since)))
@@ -187,6 +188,7 @@ impl Calendar {
     }
 
     /// Downtime after an instant that the timeline has missed, in milliseconds.
+    #[inline]
     #[must_use]
     pub fn missed_since(&self, at: Wall) -> u64 {
         self.missed.get(self.index(at)).copied().unwrap_or(0)
@@ -200,7 +202,7 @@ impl Calendar {
 
     /// Every instant of the timeline is its own date.
     #[must_use]
-    pub fn is_timeline(&self) -> bool {
+    pub(crate) fn is_timeline(&self) -> bool {
         self.boots.iter().all(|boot| boot.distance == 0)
     }
 

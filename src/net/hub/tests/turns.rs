@@ -248,7 +248,7 @@ fn connections_that_come_and_go_leave_no_deadlines_behind() {
 }
 
 #[test]
-fn a_goodbye_that_had_to_wait_for_an_answer_ends_the_connection_in_time_too() {
+fn a_disconnect_that_had_to_wait_for_a_reply_ends_the_connection_in_time_too() {
     let mut rig = Rig::new(Limits::default());
     let id = rig.open();
     rig.receive(id, &connect("a", false, 0));
@@ -323,7 +323,7 @@ fn large_packets_that_do_not_fit_beside_each_other_are_received_one_after_the_ot
 }
 
 #[test]
-fn a_peer_that_goes_gives_its_place_or_its_wish_for_one_back() {
+fn a_peer_that_disconnects_releases_or_cancels_its_reservation() {
     let mut rig = Rig::new(narrow());
     let ([a, b, c], large) = read_order(&mut rig);
     let d = rig.connect("d");
@@ -337,7 +337,7 @@ fn a_peer_that_goes_gives_its_place_or_its_wish_for_one_back() {
 }
 
 #[test]
-fn a_peer_that_stops_in_a_large_packet_is_ended_only_once_another_one_needs_its_place() {
+fn a_peer_that_stalls_in_a_large_packet_is_closed_only_when_another_needs_its_reservation() {
     let mut rig = Rig::new(narrow());
     let ([a, b, c], large) = read_order(&mut rig);
     rig.receive(a, &large[..9000]);
@@ -444,7 +444,7 @@ fn packets_arrive_whole_whatever_the_reads_cut_them_into() {
 }
 
 #[test]
-fn nothing_overtakes_a_message_that_is_refused_by_hanging_up() {
+fn nothing_overtakes_a_message_that_is_refused_by_closing_the_connection() {
     let queue = tidegate_model::limits::QueueLimits { messages_max: Some(1), ..Default::default() };
     let mut rig = Rig::new(Limits { queue, ..Limits::default() });
     let away = rig.open();
@@ -492,7 +492,7 @@ fn what_was_sent_behind_a_login_that_is_refused_is_not_taken_for_a_fault() {
 }
 
 #[test]
-fn whoever_waits_for_a_hash_is_not_sent_away_for_being_late_and_whoever_says_nothing_is() {
+fn the_login_timeout_spares_a_client_that_waits_for_a_hash_but_not_a_silent_one() {
     let mut rig = guarded();
     let stomp = rig.hub.open(Protocol::Stomp, Origin::plain(PeerAddress::Local), rig.now()).unwrap();
     rig.receive(stomp, b"CONNECT\naccept-version:1.2\nhost:h\nlogin:ann\npasscode:secret\n\n\0");

@@ -1,5 +1,7 @@
-//! redb may panic over pages that hold nothing of its own. Where a damaged file is read, that is an answer
-//! and no bug: it must not end the process, or the next one would end at the same place.
+//! Catches redb's panics over damaged pages.
+//!
+//! Any other panic is a bug and aborts the process: recovery after an abort is the tested path of every
+//! `kill -9`. But a panic over a damaged page would repeat at every start, so it becomes an error.
 
 use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -22,7 +24,8 @@ thread_local! {
     static GUARD: Cell<Guard> = const { Cell::new(Guard::Nothing) };
 }
 
-/// A panic of this thread in this source file will be caught: nobody need report it or end the process.
+/// Whether a panic of this thread in this source file will be caught. The panic hook then neither reports it
+/// nor aborts.
 #[must_use]
 pub fn panic_is_caught(file: &str) -> bool {
     match GUARD.get() {
@@ -37,21 +40,18 @@ pub fn guarded<T>(work: impl FnOnce() -> T) -> Option<T> {
     guarded_by(Guard::Everything, work)
 }
 
-/// Works in a database that is in use. If redb panics over a page, that is an error like others. A panic of
-/// ours ends the process.
-///
-/// # Errors
-/// Those of `work`, and damage.
+/// Runs `work` on an open database. A panic inside redb becomes [`StoreError::Damaged`]; any other panic
+/// aborts the process.
 pub fn guard_pages<T>(work: impl FnOnce() -> Result<T, StoreError>) -> Result<T, StoreError> {
     guarded_by(Guard::Redb, work).unwrap_or_else(|| Err(damaged("a page of the database")))
 }
 
-/// Lets go of a database as a kill would. redb commits once more when it is dropped, but not while its thread
+/// Drops a database without its closing commit, as a kill would. redb skips that commit while its thread
 /// unwinds.
 pub fn abandon(database: Database) {
     guarded(move || {
         let _dropped_on_the_way = database;
-        // No hook hears of this.
+        // This bypasses the panic hook.
         resume_unwind(Box::new(()));
     });
 }
@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_panic_is_an_answer_inside_and_nowhere_else() {
+    fn a_panic_is_caught_inside_the_guard_and_nowhere_else() {
         let (ours, redbs) = ("src/store/hot.rs", "/registry/redb-4.6.0/src/db.rs");
         assert_eq!(guarded(|| panic_is_caught(ours)), Some(true));
         assert!(

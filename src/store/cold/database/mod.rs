@@ -1,20 +1,19 @@
-//! redb's storage: a region of the store's file.
+//! redb's storage backend: a region of the store's file.
 //!
-//! Beside moving offsets it does three things. It keeps **copies of redb's page 0**: both of redb's commit
-//! slots are in that page, and a power cut that tears it while it is written would lose the database. Before
-//! each write that changes page 0, unless the newest copy holds its present content, the page as it is goes
-//! to the older of two slots (page, then a trailer block with magic, sequence, CRC and [second
-//! copies](self::page_copies) of other pages), synced; a write that changes nothing is left out.
-//! It **trickles**: after every step it syncs and pauses, so that a checkpoint does not pile up a burst in
-//! front of the ring's next commit. A step is 128 KiB, and more on a disk that syncs so fast that no commit
-//! notices: each sync that makes a file grow costs about 24 KiB of the file system's journal. It **writes no
-//! page twice**: redb takes pages that its small write buffer had to let go back into it to compute their
-//! checksums, and writes them again as they are; such a page is compared with what is there and left alone.
-//! And when the disk is full it has the ballast of [`Space`] to draw on.
+//! - **Copies of page 0.** Both of redb's commit slots are in that page, so a torn write would lose the
+//!   database. Before a write changes page 0, its current content goes to the older of two slots and is
+//!   synced, unless the newest copy has it already. A slot is the page and a trailer block with magic,
+//!   sequence, CRC and [copies of other pages](self::page_copies).
+//! - **Throttling.** A checkpoint syncs and pauses after each step, so that the ring's next commit does not
+//!   wait behind a burst. A step is 128 KiB, and more on a fast disk: each sync that grows a file costs about
+//!   24 KiB of the file system's journal.
+//! - **No page is written twice.** redb rewrites pages that its write buffer evicted, unchanged; these writes
+//!   are skipped.
+//! - **A full disk** is met with the ballast of [`Space`].
 //!
-//! **After a failed sync** the system has dropped what it could not write, says so once, and still shows it
-//! to readers. So nothing is tried again then: redb refuses everything until the database is opened anew,
-//! from what the disk has.
+//! After a failed sync Linux drops the unwritten pages, reports that once to each handle, and still shows
+//! them to readers. So nothing is retried: redb refuses everything until the database is reopened from the
+//! disk.
 
 pub(crate) mod catch_panic;
 pub(crate) mod page_copies;
@@ -35,30 +34,31 @@ use crate::counters::{Counters, add};
 use crate::error::{StoreError, is_no_space};
 use crate::media::Media;
 use crate::media::layout::{BLOCK_BYTES, HEADER_COPY_AT, le32, le64};
+use crate::media::space::PageCount;
 use crate::media::space::Space;
-use page_copies::SecondCopies;
-use pages::{Allocation, PageCount, Pages};
+use page_copies::PageCopies;
+use pages::{Allocation, Pages};
 use probe::restore_header;
 
 const PAGE: usize = BLOCK_BYTES as usize;
 const COPY_MAGIC: &[u8; 8] = b"tg-page0";
-/// Where in the trailer the second copies of other pages begin.
+/// Offset of the page copies in the trailer.
 const PARTS_AT: usize = 24;
-/// The smallest step of the trickle.
-pub(crate) const TRICKLE_BYTES: u64 = 128 << 10;
-/// The largest one.
-const TRICKLE_BYTES_MAX: u64 = 2 << 20;
-/// After a sync of anybody that took longer the step is halved, if all took less than half of this it is
-/// doubled: a commit may have to wait for a step.
-const TRICKLE_SYNC_MAX: Duration = Duration::from_millis(10);
+/// The smallest step of a throttled checkpoint.
+pub(crate) const THROTTLE_BYTES_MIN: u64 = 128 << 10;
+/// The largest step.
+const THROTTLE_BYTES_MAX: u64 = 2 << 20;
+/// The step is halved after a longer sync, and doubled if all syncs took less than half of this: a commit may
+/// have to wait for one step.
+const THROTTLE_SYNC_MAX: Duration = Duration::from_millis(10);
 /// Pages from this size on are compared before they are written again.
 const COMPARED_BYTES_MIN: usize = 16 << 10;
-/// Pages of one commit whose places are remembered for that.
+/// Bound on the offsets that one commit remembers for this comparison.
 const COMPARED_PAGES_MAX: usize = 16 << 10;
-/// Pages whose places are remembered from one commit to the next transaction.
+/// Bound on the pages that are remembered from a commit to the next transaction.
 const FRESH_PAGES_MAX: usize = 256;
 
-/// What outlives one opening of the database: the region, its first page and its counters.
+/// redb's region of the file, with the state that survives reopening the database.
 #[derive(Debug)]
 pub struct Region {
     media: Arc<dyn Media>,
@@ -72,15 +72,15 @@ pub struct Region {
     /// commit has noted as free.
     fresh: Mutex<Vec<Range<u64>>>,
     unsynced: AtomicU64,
-    /// The trickle's present step.
+    /// The current throttling step.
     step: AtomicU64,
     /// The store has failed.
     is_stopped: AtomicBool,
     /// A sync has failed since the database was opened. redb forgets that where it has only written to make
     /// room in its cache.
     failed_sync: Mutex<Option<io::ErrorKind>>,
-    /// Sync and pause now and then while writing.
-    pub trickle: AtomicBool,
+    /// Whether writes are throttled.
+    pub throttle: AtomicBool,
     /// Length of the pause.
     pub pause: Duration,
 }
@@ -93,8 +93,8 @@ struct HeaderPage {
     copied: bool,
     /// Sequence of the newest copy.
     sequence: u64,
-    /// Of pages on which everything hangs.
-    others: SecondCopies,
+    /// Copies of the vital pages.
+    others: PageCopies,
 }
 
 impl HeaderPage {
@@ -104,7 +104,7 @@ impl HeaderPage {
             media.read_at(base, &mut page[..])?;
         }
         let copies = read_copies(media)?;
-        let others = SecondCopies::new(space.spare_pages(), &copies);
+        let others = PageCopies::new(space.spare_pages(), &copies);
         let newest = copies.into_iter().next();
         let sequence = newest.as_ref().map_or(0, |copy| copy.sequence);
         // An empty page needs no copy.
@@ -135,10 +135,10 @@ impl Region {
             written: Mutex::default(),
             fresh: Mutex::default(),
             unsynced: AtomicU64::new(0),
-            step: AtomicU64::new(TRICKLE_BYTES),
+            step: AtomicU64::new(THROTTLE_BYTES_MIN),
             is_stopped: AtomicBool::new(false),
             failed_sync: Mutex::default(),
-            trickle: AtomicBool::new(false),
+            throttle: AtomicBool::new(false),
             pause,
         })
     }
@@ -155,8 +155,7 @@ impl Region {
         self.base
     }
 
-    /// Nothing is written any more, not even when the database is closed: the file stays as a kill would
-    /// leave it.
+    /// Stops all writes, those of closing too: the file stays as a kill would leave it.
     pub fn stop(&self) {
         self.is_stopped.store(true, Ordering::Release);
     }
@@ -169,15 +168,12 @@ impl Region {
         failed.map_or(Ok(()), |kind| Err(kind.into()))
     }
 
-    /// After an error, before the database is opened again: what its last handle has written may be lost, and
-    /// the system's cache may show it all the same. From now on only that counts which is on the disk.
-    ///
-    /// # Errors
-    /// Of the medium, or when the database cannot be opened.
+    /// Discards the page cache and rereads the header, before the database is reopened after an error. The
+    /// cache may show writes that were lost.
     pub fn read_from_disk(&self) -> Result<(), StoreError> {
         let failed = "sync its database";
         match self.media.sync_database() {
-            // That may be about what is known to be lost.
+            // The error may be about the writes that are known to be lost.
             Err(error) if is_no_space(&error) => {
                 self.media.sync_database().map_err(StoreError::io(failed))?
             }
@@ -188,10 +184,7 @@ impl Region {
         self.read_again().map_err(StoreError::io("read its database"))
     }
 
-    /// Another file is below, of the same layout.
-    ///
-    /// # Errors
-    /// As [`new`](Self::new).
+    /// Rereads the header, after the file was replaced by one of the same layout.
     pub fn read_again(&self) -> io::Result<()> {
         let header = HeaderPage::read(&*self.media, self.base, &self.space)?;
         *self.header.lock().map_err(|_| poisoned())? = header;
@@ -211,15 +204,15 @@ impl Region {
         self.allocation().and_then(|allocation| allocation.count())
     }
 
-    /// Gives free pages back to the disk as far as the file would pass its bound with `need` more bytes. The
-    /// scratch file takes `beside`. Nobody may be writing to the database.
+    /// Punches holes for free pages, as far as `need` more bytes would exceed the file's bound. `beside` is
+    /// the size of the scratch file. No write may be in progress.
     pub fn make_room(&self, beside: u64, need: u64) {
         self.give_back(self.space.excess(beside, need), false);
         self.space.look(beside, need);
     }
 
-    /// The database was opened again after it had found no space. So nobody reads older commits, and their
-    /// pages can go too.
+    /// Punches holes for all free pages, those of older commits too. Only for a database that was just
+    /// reopened and so has no readers.
     pub fn give_all_back(&self) {
         self.give_back(u64::MAX / 2, true);
     }
@@ -242,15 +235,12 @@ impl Region {
             });
         drop(fresh);
         if is_smaller {
-            // The disk has the blocks once that is durable. The next write hears of an error.
+            // The blocks are free once this is durable. The next write reports an error.
             let _ = self.sync();
         }
     }
 
-    /// To be asked before redb writes, while nobody else does. See [`Pages::has_wrong_system_tables`].
-    ///
-    /// # Errors
-    /// Damage.
+    /// Must be called before redb writes, with no write in progress. See [`Pages::has_wrong_system_tables`].
     pub fn check_system_tables(&self) -> Result<(), StoreError> {
         let header = self.header.lock().unwrap_or_else(PoisonError::into_inner);
         if Pages::has_wrong_system_tables(&self.media, self.base, &header.page[..]) {
@@ -259,7 +249,7 @@ impl Region {
         Ok(())
     }
 
-    /// A commit begins: pages that earlier ones have written are not worth a comparison.
+    /// Forgets the pages of earlier commits, which are not worth comparing.
     pub fn begin_commit(&self) {
         self.written.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
@@ -282,7 +272,7 @@ impl Region {
         self.put(self.base + offset, data).map(|()| true)
     }
 
-    /// Writes at a place of the file. The ballast is for this: what the ring holds must get in.
+    /// Writes at a file offset. On a full disk it releases ballast, because the ring's content must fit.
     fn put(&self, at: u64, data: &[u8]) -> io::Result<()> {
         loop {
             match self.media.write_at(at, data) {
@@ -292,7 +282,8 @@ impl Region {
         }
     }
 
-    /// This commit has written just this page there already. Otherwise it is taken to write it now.
+    /// Whether this commit has written the same page at this offset already. If not, the caller must write
+    /// it.
     fn is_written(&self, offset: u64, data: &[u8]) -> io::Result<bool> {
         let mut written = self.written.lock().map_err(|_| poisoned())?;
         if written.len() >= COMPARED_PAGES_MAX {
@@ -351,9 +342,9 @@ impl Region {
     }
 
     /// Syncs and pauses once a step was written, and chooses the next one's size by how long that took.
-    fn trickle(&self, unsynced: u64) -> io::Result<()> {
+    fn throttle(&self, unsynced: u64) -> io::Result<()> {
         let step = self.step.load(Ordering::Relaxed);
-        if unsynced < step || !self.trickle.load(Ordering::Relaxed) {
+        if unsynced < step || !self.throttle.load(Ordering::Relaxed) {
             return Ok(());
         }
         self.sync()?;
@@ -365,7 +356,7 @@ impl Region {
     }
 }
 
-/// Shows `visit` the parts of `range` that are in none of `taken`, until it says `false`.
+/// Calls `visit` with the parts of `range` outside of `taken`, until it returns `false`.
 fn without(range: Range<u64>, taken: &[Range<u64>], visit: &mut dyn FnMut(Range<u64>) -> bool) -> bool {
     if range.is_empty() {
         return true;
@@ -377,20 +368,19 @@ fn without(range: Range<u64>, taken: &[Range<u64>], visit: &mut dyn FnMut(Range<
     without(part.end..range.end, rest, visit) && without(range.start..part.start, rest, visit)
 }
 
-/// The step that follows one in whose time the longest sync took so long: a commit's sync may have written
-/// what the step had left.
+/// The next throttling step. `took` is the longest sync during the last step: a commit's sync may have
+/// flushed the step's data.
 fn next_step(step: u64, took: Duration) -> u64 {
-    if took > TRICKLE_SYNC_MAX {
-        (step / 2).max(TRICKLE_BYTES)
-    } else if took < TRICKLE_SYNC_MAX / 2 {
-        (step * 2).min(TRICKLE_BYTES_MAX)
+    if took > THROTTLE_SYNC_MAX {
+        (step / 2).max(THROTTLE_BYTES_MIN)
+    } else if took < THROTTLE_SYNC_MAX / 2 {
+        (step * 2).min(THROTTLE_BYTES_MAX)
     } else {
         step
     }
 }
 
-/// Without the system's number nobody takes it for a sector that cannot be read: what was committed is still
-/// there.
+/// Strips the errno, so that a write error is not taken for an unreadable sector.
 fn of_writing(error: io::Error) -> io::Error {
     io::Error::new(error.kind(), error)
 }
@@ -402,18 +392,14 @@ fn poisoned() -> io::Error {
 /// A copy of redb's page 0.
 #[derive(Debug)]
 pub struct HeaderCopy {
-    /// The larger, the newer.
+    /// Larger is newer.
     pub sequence: u64,
-    /// The page.
     pub page: Box<[u8; PAGE]>,
-    /// Second copies of other pages.
+    /// Copies of other pages.
     pub parts: Vec<u8>,
 }
 
 /// The valid copies, newest first.
-///
-/// # Errors
-/// As the medium says.
 pub fn read_copies(media: &dyn Media) -> io::Result<Vec<HeaderCopy>> {
     let mut copies = Vec::new();
     for at in HEADER_COPY_AT {
@@ -445,7 +431,7 @@ fn copy_crc(page: &[u8], sequence: u64) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&sequence.to_le_bytes()), page)
 }
 
-/// One opening's handle on the region.
+/// The [`StorageBackend`] of one opening of the database.
 #[derive(Clone, Debug)]
 pub struct OffsetBackend(pub Arc<Region>);
 
@@ -461,7 +447,7 @@ impl StorageBackend for OffsetBackend {
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.0.check()?;
         let len = self.0.base + len;
-        // The system would not only refuse it but send a signal that ends the process.
+        // The kernel would raise SIGXFSZ.
         if self.0.media.size_max().is_some_and(|most| len > most) {
             return Err(io::ErrorKind::StorageFull.into());
         }
@@ -482,7 +468,7 @@ impl StorageBackend for OffsetBackend {
         let len = data.len() as u64;
         add(&region.counters.cold_bytes, len);
         let unsynced = region.unsynced.fetch_add(len, Ordering::Relaxed) + len;
-        region.trickle(unsynced)
+        region.throttle(unsynced)
     }
 
     // The store holds a lock on the whole file before redb sees it, and for longer: redb's own locks always
@@ -539,26 +525,26 @@ mod tests {
     }
 
     #[test]
-    fn a_step_of_the_trickle_grows_on_a_fast_disk_and_shrinks_on_a_slow_one() {
+    fn a_throttling_step_grows_on_a_fast_disk_and_shrinks_on_a_slow_one() {
         let ms = Duration::from_millis;
-        let mut step = TRICKLE_BYTES;
+        let mut step = THROTTLE_BYTES_MIN;
         for took in [1, 1, 7, 1, 1, 1] {
             step = next_step(step, ms(took));
         }
-        assert_eq!(step, TRICKLE_BYTES_MAX);
+        assert_eq!(step, THROTTLE_BYTES_MAX);
         for took in [11, 30, 200, 30, 30] {
             step = next_step(step, ms(took));
         }
-        assert_eq!(step, TRICKLE_BYTES);
+        assert_eq!(step, THROTTLE_BYTES_MIN);
     }
 
     #[test]
     fn a_failed_sync_is_known_until_the_database_is_opened_again() {
         let (region, media, _) = region_with(&[7; PAGE]);
         let backend = OffsetBackend(Arc::new(region));
-        backend.0.trickle.store(true, Ordering::Relaxed);
+        backend.0.throttle.store(true, Ordering::Relaxed);
         media.drop_unsynced(0, true);
-        assert!(backend.write(BLOCK_BYTES, &vec![1; TRICKLE_BYTES as usize]).is_err());
+        assert!(backend.write(BLOCK_BYTES, &vec![1; THROTTLE_BYTES_MIN as usize]).is_err());
         // redb need not have looked at that.
         assert!(is_no_space(&backend.sync_data().unwrap_err()));
         backend.0.read_again().unwrap();

@@ -1,20 +1,20 @@
-//! Second copies of the pages on which everything else hangs.
+//! Copies of the pages that lead to all others.
 //!
-//! Who looks for a message needs redb's list of tables, the checkpoint's row, its queue's row and its
-//! session's. If the disk cannot read the page of one of these, all that hangs on it would be lost with it.
-//! So each such page is copied before a commit counts that has it. The copies lie before the ring or right
-//! behind it, far from the database:
+//! Finding a message takes redb's list of tables, the checkpoint's row, the queue's row and the session's
+//! row. One unreadable page of these would lose everything behind it. So they are copied before the commit
+//! that contains them takes effect, to places far from the database:
 //!
 //! ```text
-//! trailer       of each copy of redb's page 0: parts, one after the other. It is written anyway, so they cost nothing.
-//! spare pages   a part each, for what finds no room in the trailer. It is written once.
-//! part          bytes that the page uses u32 | bytes that follow u32 | these bytes, compressed if that makes them fewer
+//! trailer      of each copy of redb's page 0: parts in a row. It is written anyway, so they cost nothing.
+//! spare pages  one part each, for what does not fit into the trailer. It is written once.
+//! part         used bytes of the page u32 | stored bytes u32 | these bytes, compressed if that is shorter
 //! ```
-//! A copy has neither name nor age. The parent of a page names its checksum, and what has this checksum is
-//! the page. So copies that are out of date are never taken for anything, whoever has left them there.
+//! Copies are found by the checksum that the page's parent holds. So they need no index, and an outdated copy
+//! is never used, whichever release wrote it. Copies of the rows in a table would cost each checkpoint a page
+//! and lie next to the originals.
 //!
-//! Copies are an addition: where there is no room for one, the store goes on without it. With rings of the
-//! usual size there is room for the rows of 5,000 sessions, or of 20,000 queues.
+//! Copies are optional: without room for one, the store goes on. A ring of the usual size has room for the
+//! rows of 5,000 sessions or 20,000 queues.
 
 use std::collections::HashSet;
 use std::ops::{Range, RangeInclusive};
@@ -42,39 +42,39 @@ const PAGE_BYTES_MAX: usize = 64 << 10;
 /// A trailer hardly ever has room for more.
 const TRAILER_PAGES_MAX: u64 = 16;
 
-/// Places of copies on spare pages, by the checksums of what they hold.
+/// Locations of copies on spare pages, by checksum.
 type CopyLocations = HashMap<u128, Range<u64>>;
 
 /// The copies of one open database.
 #[derive(Debug, Default)]
-pub struct SecondCopies {
-    /// What the trailers carry. These pages may have become unreadable since.
+pub struct PageCopies {
+    /// The parts for the trailers. The original pages may have become unreadable.
     parts: Vec<u8>,
     /// Where the spare pages are.
     room: Range<u64>,
-    /// `None`: nobody has needed them yet.
+    /// Read on first use.
     places: Option<CopyLocations>,
     /// Pages that were vital at the last call: their commit may still be the newest one that is durable.
     last: HashSet<u128>,
 }
 
-impl SecondCopies {
-    /// Takes up what a file has; `room` is where its spare pages are.
+impl PageCopies {
+    /// Starts from the file's trailers; `room` is the range of its spare pages.
     #[must_use]
     pub fn new(room: Range<u64>, trailers: &[HeaderCopy]) -> Self {
         let parts = trailers.iter().flat_map(|copy| whole_parts(&copy.parts)).copied().collect();
         Self { parts, room, ..Self::default() }
     }
 
-    /// Copies what is vital once `first` is the first page of the database at `base`. What the trailer is to
-    /// hold, of `bytes_max` at most, is in [`parts`](Self::parts) then; everything else is written, and
-    /// durable with the next sync. Returns how many bytes were written.
+    /// Copies the vital pages of the commit whose page 0 is `first`. Up to `bytes_max` go to
+    /// [`parts`](Self::parts) for the trailer; the rest is written to spare pages and is durable with the
+    /// next sync. Returns the bytes written.
     pub fn renew(&mut self, media: &Arc<dyn Media>, base: u64, first: &[u8], bytes_max: usize) -> u64 {
         let mut known = Copies::new();
         read_parts(&self.parts, &mut known);
         let Some(pages) = Pages::at_commit(media, base, first, known) else { return 0 };
         let mut vital = pages.vital(&vital_rows());
-        // The others have none, so that there is room for what changes. Queues' rows come first.
+        // A quarter stays free for pages that change. Queue rows come first.
         let most = (self.room.end - self.room.start) / BLOCK_BYTES * 3 / 4;
         vital.truncate(most.max(TRAILER_PAGES_MAX) as usize);
         let needed: HashSet<u128> = vital.iter().map(|page| page.sum).collect();
@@ -106,8 +106,8 @@ impl SecondCopies {
         &self.parts
     }
 
-    /// Writes a part to spare pages that nobody needs, unless it is there already. Returns the bytes written;
-    /// `None`: there is no room.
+    /// Writes a part to unused spare pages, unless it is there already. Returns the bytes written, or `None`
+    /// if there is no room.
     fn spare(
         &mut self,
         media: &dyn Media,
@@ -131,7 +131,7 @@ impl SecondCopies {
     }
 }
 
-/// The first place of so many bytes on which nothing lies that is needed.
+/// The first range of `bytes` that holds no needed copy.
 fn free_place(
     places: &CopyLocations,
     room: &Range<u64>,
@@ -151,7 +151,7 @@ fn free_place(
     (at + bytes <= room.end).then_some(at)
 }
 
-/// Which rows are vital. Nothing hangs on retained messages and wills, and there may be many of them.
+/// The vital rows. Retained messages and wills are not: nothing depends on them, and there may be many.
 fn vital_rows() -> [VitalRows; 3] {
     fn is_vital(spaces: RangeInclusive<u8>) -> bool {
         *spaces.start() < Space::Retained as u8 || *spaces.end() > Space::Will as u8
@@ -159,7 +159,7 @@ fn vital_rows() -> [VitalRows; 3] {
     [(META.name(), |_| true), (QUEUE.name(), |_| true), (ROW.name(), is_vital)]
 }
 
-/// All copies that a file has, of which a part may be unreadable.
+/// All readable copies of a file.
 #[must_use]
 pub fn read_all(media: &Arc<dyn Media>, trailers: &[HeaderCopy]) -> Copies {
     let mut copies = Copies::new();
@@ -181,8 +181,8 @@ fn find_places(media: &dyn Media, room: &Range<u64>) -> CopyLocations {
     places
 }
 
-/// Calls `each` for what spare pages hold. Something newer may lie on the rest of an old part, so a part may
-/// begin on every page.
+/// Calls `each` for the content of the spare pages. A part may begin on any page, because newer parts
+/// overwrite the tails of old ones.
 fn each_spare(media: &dyn Media, room: &Range<u64>, mut each: impl FnMut(Range<u64>, Vec<u8>)) {
     for at in room.clone().step_by(BLOCK_BYTES as usize) {
         let mut raw = vec![0; BLOCK_BYTES as usize];
@@ -208,7 +208,7 @@ fn part_of(page: &[u8]) -> Vec<u8> {
     [lengths.as_flattened(), stored].concat()
 }
 
-/// What a part says of its page's length and its own; `None`: there is none.
+/// The lengths of a part's page and of its stored form; `None` if `raw` is no part.
 fn lengths(raw: &[u8]) -> Option<(usize, usize)> {
     let head = raw.get(..HEAD_BYTES)?;
     let (page, stored) = (le32(head) as usize, le32(&head[4..]) as usize);
@@ -277,7 +277,7 @@ mod tests {
         let media = SimMedia::default();
         media.set_len(20 * BLOCK_BYTES).unwrap();
         let room = 2 * BLOCK_BYTES..10 * BLOCK_BYTES;
-        let mut copies = SecondCopies::new(room.clone(), &[]);
+        let mut copies = PageCopies::new(room.clone(), &[]);
         let needed: HashSet<u128> = (0..4).map(|n| xxh3_128(&page(n, 4000))).collect();
         // Some take one page, and some two.
         let mut put = |n: u64, len: usize, needed: &HashSet<u128>| {
@@ -290,7 +290,7 @@ mod tests {
         let found: HashSet<u128> = find_places(&media, &room).into_keys().collect();
         assert!(found.is_superset(&needed) && found.contains(&xxh3_128(&page(19, 7000))));
         // Another process goes on, and finds all places taken that it needs.
-        let mut copies = SecondCopies::new(room, &[]);
+        let mut copies = PageCopies::new(room, &[]);
         let all: HashSet<u128> = found.into_iter().chain([5]).collect();
         assert_eq!(copies.spare(&media, 5, part_of(&page(30, 30_000)), &all), None);
     }

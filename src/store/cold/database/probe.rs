@@ -18,7 +18,7 @@ use crate::media::layout::{BLOCK_BYTES, RING_AT};
 
 const BLOCK: usize = BLOCK_BYTES as usize;
 
-/// redb's cache for a look: its pages are dropped at once.
+/// redb's cache for a probe, in bytes.
 const CACHE_BYTES: usize = 1 << 20;
 
 /// Puts the newest copy of redb's page 0 that opens in place of one that does not.
@@ -31,8 +31,7 @@ pub fn restore_header(media: &Arc<dyn Media>, base: u64) -> Result<(), StoreErro
     if opens_at_once(Overlay::new(media.clone(), base, None).map_err(StoreError::io(failed))?) {
         return Ok(());
     }
-    // redb looks through all pages now, and would take the system's word for some that the disk does not
-    // have.
+    // redb now scans all pages, and the page cache may hold some that the disk does not have.
     media.forget_cached(u64::MAX);
     let Err(error) = probe(media, base, None) else { return Ok(()) };
     for copy in read_copies(&**media).map_err(StoreError::io(failed))? {
@@ -45,12 +44,11 @@ pub fn restore_header(media: &Arc<dyn Media>, base: u64) -> Result<(), StoreErro
     Err(error)
 }
 
-/// It opens, and redb need not look through all of its pages for that.
+/// Whether the database opens without a full repair scan.
 fn opens_at_once(overlay: Overlay) -> bool {
     let mut builder = Builder::new();
     builder.set_cache_size(CACHE_BYTES).set_repair_callback(|session| session.abort());
-    // To abandon a database brings 0.7 MiB of the program's tables for unwinding into memory. A sound one is
-    // dropped instead.
+    // Abandoning a database pages in 0.7 MiB of unwind tables, so a sound one is dropped instead.
     let let_go = if overlay.may_have_wrong_system_tables() { abandon } else { drop };
     guarded(|| builder.create_with_backend(overlay).map(let_go).is_ok()).unwrap_or(false)
 }
@@ -71,16 +69,13 @@ pub struct Overlay {
 #[derive(Debug)]
 struct Changes {
     len: u64,
-    /// What the file still backs: less after a cut.
+    /// The length that the file still backs; less after a truncation.
     backed: u64,
     blocks: HashMap<u64, Box<[u8; BLOCK]>>,
 }
 
 impl Overlay {
     /// The region from `base` on; `page` stands in for its first page.
-    ///
-    /// # Errors
-    /// As the medium says.
     pub fn new(media: Arc<dyn Media>, base: u64, page: Option<&[u8; BLOCK]>) -> io::Result<Self> {
         let len = media.size()?.saturating_sub(base);
         let blocks = page.map(|page| (0, Box::new(*page))).into_iter().collect();

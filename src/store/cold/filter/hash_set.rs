@@ -58,7 +58,7 @@ fn put_bits(bits: &mut [u8], at: usize, value: u8) {
     }
 }
 
-/// A set, read.
+/// A parsed set.
 #[derive(Clone, Copy, Debug)]
 pub struct Marks<'a> {
     hashes: usize,

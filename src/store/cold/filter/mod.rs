@@ -1,11 +1,12 @@
-//! What the messages of a segment hold, in about a byte for each: selectors pass over what cannot match.
+//! Segment filters: about a byte for each message, by which selectors skip segments that cannot match.
 //!
 //! ```text
 //! filter   version u16 = 2, little-endian | last number less the first one varint | messages varint
 //!          first publishing time varint | last one less the first one varint
 //!          names u8: their number, and 16 times the bits of a mark
-//!          for each name: hash u32, little-endian | kind u8 | if kind has bit 1: least number zigzag varint, greatest less least varint
-//!          for each bucket: the set of its items, see `marks`
+//!          for each name: hash u32, little-endian | kind u8
+//!                         | if kind has bit 1: least number zigzag varint, greatest less least varint
+//!          for each bucket: the set of its items, see `hash_set`
 //! kind     bit 0: the name's values are in the buckets; bit 1: some are numbers, between these
 //! ```
 //! A bucket is 256 messages; the last one of a segment has half as many more at most, or half as many less.
@@ -16,6 +17,8 @@
 //! A filter belongs to a segment as it was when the filter was made: where the numbers at its front are not
 //! the segment's, it says nothing. Nor does one of another version, or one that does not decode: then the
 //! segment is read.
+//!
+//! A filter decides only what is read, never what is delivered, so a missing one costs time and nothing else.
 
 mod hash_set;
 pub(crate) mod pending;
@@ -35,13 +38,13 @@ use hash_set::{MARK_BITS_MAX, Marks, bytes_for, put_marks};
 
 const VERSION: u16 = 2;
 
-/// Messages of a bucket, but the last one.
+/// Messages of each bucket but the last.
 pub const BUCKET_MESSAGES: usize = 256;
 
 /// Buckets of a segment, one bit for each.
 pub type Buckets = u8;
 
-/// All of them.
+/// All buckets.
 pub const ALL: Buckets = Buckets::MAX;
 
 /// Buckets of a segment with so many messages.
@@ -53,11 +56,11 @@ const _: () = assert!(SEGMENT_MESSAGES_MAX / BUCKET_MESSAGES == Buckets::BITS as
 
 /// Segments with fewer messages have no filter: it would be longer than it is worth.
 const MESSAGES_MIN: usize = 12;
-/// From so many messages on there is room for every name that is asked for, with or without its values.
+/// From this many messages on, every indexed header has room, with or without its values.
 const MESSAGES_FOR_NAMES: u32 = 64;
 /// What a name takes beside its values, about.
 const NAME_BYTES: usize = 9;
-/// With shorter marks a name would hide too little to be worth its room.
+/// Shorter marks would give too many false positives.
 const MARK_BITS_MIN: u32 = 6;
 
 const _: () = assert!(NAMES_MAX + 1 < 16, "their number shares a byte with the bits of a mark");
@@ -65,8 +68,8 @@ const _: () = assert!(NAMES_MAX + 1 < 16, "their number shares a byte with the b
 const HAS_ITEMS: u8 = 1;
 const HAS_NUMBERS: u8 = 2;
 
-/// What is known of one name.
-struct Gathered<'a> {
+/// The values of one header in a segment.
+struct HeaderValues<'a> {
     name: &'a str,
     header: Header,
     numbers: Option<(i64, i64)>,
@@ -76,7 +79,7 @@ struct Gathered<'a> {
     topic: Option<&'a [u8]>,
 }
 
-impl<'a> Gathered<'a> {
+impl<'a> HeaderValues<'a> {
     fn new(name: &'a str) -> Self {
         Self { name, header: Header::named(name), numbers: None, items: Vec::new(), topic: None }
     }
@@ -125,8 +128,7 @@ impl<'a> Gathered<'a> {
     }
 }
 
-/// Takes repetitions out of the items of a bucket. Items are hashes, so each one names its own place in a
-/// table that is mostly empty.
+/// Removes duplicates from the items of a bucket. Items are hashes, so they index a sparse table directly.
 fn keep_distinct(items: &mut Vec<u64>) {
     const PLACES: usize = 16 * BUCKET_MESSAGES;
     const FREE: u16 = u16::MAX;
@@ -134,7 +136,7 @@ fn keep_distinct(items: &mut Vec<u64>) {
     let (mut table, mut kept) = ([FREE; PLACES], 0);
     for at in 0..items.len() {
         let item = items[at];
-        // A free place compares the item with itself. So the processor need not guess whether it is new.
+        // A free slot compares the item with itself, which avoids an unpredictable branch.
         items[usize::from(kept)] = item;
         let mut place = item as usize % PLACES;
         while items[usize::from(table[place].min(kept))] != item {
@@ -178,8 +180,8 @@ pub fn build(asked: &IndexedHeaders, (first, last): (Seq, Seq), messages: &[&Mes
     Some(out)
 }
 
-fn gather<'a>(asked: &'a IndexedHeaders, messages: &[&'a Message]) -> Vec<Gathered<'a>> {
-    let mut names: Vec<Gathered> = asked.names().map(Gathered::new).collect();
+fn gather<'a>(asked: &'a IndexedHeaders, messages: &[&'a Message]) -> Vec<HeaderValues<'a>> {
+    let mut names: Vec<HeaderValues> = asked.names().map(HeaderValues::new).collect();
     let buckets = buckets_of(messages.len());
     for bucket in 0..buckets {
         let end = if bucket + 1 == buckets { messages.len() } else { (bucket + 1) * BUCKET_MESSAGES };
@@ -188,15 +190,15 @@ fn gather<'a>(asked: &'a IndexedHeaders, messages: &[&'a Message]) -> Vec<Gather
         for message in bucket {
             names.iter_mut().for_each(|name| name.note(message));
         }
-        names.iter_mut().for_each(Gathered::end_bucket);
+        names.iter_mut().for_each(HeaderValues::end_bucket);
     }
     names
 }
 
 /// Takes out the items of the names with most of them, until the rest fits; returns the bits of a mark.
-fn leave_out(names: &mut [Gathered<'_>], bytes_max: usize) -> u32 {
+fn leave_out(names: &mut [HeaderValues<'_>], bytes_max: usize) -> u32 {
     loop {
-        let distinct: usize = names.iter().map(Gathered::distinct).sum();
+        let distinct: usize = names.iter().map(HeaderValues::distinct).sum();
         let fits = |bits: &u32| bytes_for(distinct, *bits) <= bytes_max || distinct == 0;
         if let Some(bits) = (MARK_BITS_MIN..=MARK_BITS_MAX).rev().find(fits) {
             return bits;
@@ -214,7 +216,7 @@ struct Name {
     numbers: Option<(i64, i64)>,
 }
 
-/// A filter, read.
+/// A parsed filter.
 #[derive(Debug)]
 pub struct Filter<'a> {
     messages: u32,
@@ -224,8 +226,8 @@ pub struct Filter<'a> {
 }
 
 impl<'a> Filter<'a> {
-    /// Reads the filter of the segment that begins with `first`; `None`: it is not one that can be
-    /// understood, or belongs to the segment as it was before.
+    /// Parses the filter of the segment that begins with `first`. `None` if it is malformed, of another
+    /// version, or was made for an earlier content of the segment.
     #[must_use]
     pub fn read(raw: &'a [u8], first: Seq, index: &Index) -> Option<Self> {
         let (version, mut input) = raw.split_first_chunk::<2>()?;
@@ -244,7 +246,7 @@ impl<'a> Filter<'a> {
         input.is_empty().then_some(Self { messages: index.count, published, names, buckets })
     }
 
-    /// The buckets in which the probe may be true of a message.
+    /// The buckets in which a message may match the probe.
     #[must_use]
     pub fn buckets(&self, probe: &Probe) -> Buckets {
         let may_match = |at: &usize| probe.may_match(&Bucket { filter: self, marks: self.buckets[*at] });
@@ -254,7 +256,7 @@ impl<'a> Filter<'a> {
         (0..=last).filter(may_match).fold(0, |all, at| all | bits(at))
     }
 
-    /// Another filter would not tell more of what the probe asks for.
+    /// Whether a rebuilt filter would be no more selective for this probe.
     #[must_use]
     pub fn knows(&self, probe: &Probe) -> bool {
         self.messages < MESSAGES_FOR_NAMES || probe.names().all(|name| self.name(name_hash(name)).is_some())
@@ -395,7 +397,7 @@ mod tests {
         for (first, count) in [(1, 299), (1, 301), (7, 12)] {
             assert!(Filter::read(&raw, first, &index(first, count)).is_none());
         }
-        // The first form, with Bloom filters, is made anew, and so is what a later program has made.
+        // The first form, with Bloom filters, is made again, and so is what a later release has made.
         for version in [1, 3] {
             let other = [&[version, 0], &raw[2..]].concat();
             assert!(Filter::read(&other, 1, &right).is_none());

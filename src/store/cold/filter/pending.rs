@@ -1,12 +1,11 @@
-//! Filters that are not in the file yet. Checkpoints make them for new segments. The loader makes them for
-//! older ones that have none, or one that tells less, so the first search pays for all.
+//! Filters that are not written yet. Checkpoints build them for new segments. The loader builds them for
+//! older segments with no filter or a less selective one, so only the first search pays.
 //!
-//! Filters are short, and whoever adds some to their table writes some pages of it again. So they wait here
-//! until that is worth it or the store closes. Readers find them here meanwhile. A kill takes what waits; the
-//! next search makes it again.
+//! Filters are small, and each write to their table rewrites several pages. So they wait here, where readers
+//! find them, until there are enough or the store closes. After a kill the next search builds them again.
 //!
-//! Bounds: [`WORTH_BYTES`] of checkpoints. What readers make beyond [`BYTES_MAX`] is made again by the next
-//! search.
+//! Bounds: [`WORTH_BYTES`] from checkpoints, and [`BYTES_MAX`] in all; readers' filters beyond that are
+//! dropped.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -18,28 +17,24 @@ use tidegate_model::storage::indexed_headers::IndexedHeaders;
 use crate::cold::filter;
 use crate::cold::segment::{Index, SegmentKey, split_key};
 
-/// So many bytes of filters are worth the pages that are written again for them.
+/// This many bytes of filters are worth a write.
 const WORTH_BYTES: usize = 32 << 10;
 
-/// Filters that wait, in bytes.
+/// Bound on the pending filters.
 const BYTES_MAX: usize = 512 << 10;
 
 const _: () = assert!(WORTH_BYTES < BYTES_MAX / 2, "only readers fill half of the room");
 
-/// A filter for the segment with this key, if that still has as many messages and the same last one.
+/// A filter for the segment `key`. It is valid while the segment has the same `last` and `count`.
 #[derive(Clone, Debug)]
-pub struct FoundFilter {
-    /// The segment.
+pub struct PendingFilter {
     pub key: SegmentKey,
-    /// Its last message.
     pub last: Seq,
-    /// Its messages.
     pub count: u32,
-    /// The filter.
     pub filter: Arc<[u8]>,
 }
 
-impl FoundFilter {
+impl PendingFilter {
     /// Makes the filter of a segment that holds these messages; `None`: it is not worth one.
     #[must_use]
     pub fn make(
@@ -59,14 +54,14 @@ impl FoundFilter {
 
 #[derive(Debug, Default)]
 struct Waiting {
-    filters: HashMap<SegmentKey, FoundFilter>,
+    filters: HashMap<SegmentKey, PendingFilter>,
     bytes: usize,
-    /// Somebody has read segments for some of them.
+    /// Some were built by readers.
     has_read: bool,
 }
 
 impl Waiting {
-    fn put(&mut self, found: FoundFilter) {
+    fn put(&mut self, found: PendingFilter) {
         self.remove(&found.key);
         self.bytes += found.size();
         self.filters.insert(found.key, found);
@@ -77,17 +72,16 @@ impl Waiting {
     }
 }
 
-/// Those that wait.
 #[derive(Debug, Default)]
-pub struct FoundFilters(Mutex<Waiting>);
+pub struct PendingFilters(Mutex<Waiting>);
 
-impl FoundFilters {
+impl PendingFilters {
     fn lock(&self) -> MutexGuard<'_, Waiting> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Adds one that a reader has made, if there is room.
-    pub fn add(&self, found: FoundFilter) {
+    pub fn add(&self, found: PendingFilter) {
         let mut waiting = self.lock();
         if waiting.bytes < BYTES_MAX {
             waiting.put(found);
@@ -107,51 +101,49 @@ impl FoundFilters {
         Taken(self)
     }
 
-    /// None waits.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.lock().filters.is_empty()
     }
 
-    /// Readers have made some: when there is nothing else to do, they are worth a checkpoint.
+    /// Whether readers have built some, which makes an idle checkpoint worthwhile.
     #[must_use]
     pub fn has_read(&self) -> bool {
         self.lock().has_read
     }
 
-    /// Readers have made so many that they are worth a checkpoint at once.
+    /// Whether readers have built so many that a checkpoint is due.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.lock().bytes >= BYTES_MAX / 2
     }
 }
 
-/// What waits, for the one checkpoint that is in progress.
+/// The pending filters, lent to the running checkpoint.
 #[derive(Debug)]
-pub struct Taken<'a>(&'a FoundFilters);
+pub struct Taken<'a>(&'a PendingFilters);
 
 impl Taken<'_> {
-    /// Takes what a checkpoint has made. Returns what it is to write, in the order of the keys: everything,
-    /// or nothing yet. `is_last`: there may be no later one. Once it is durable, [`forget`](Self::forget) has
-    /// to follow.
+    /// Adds the filters that a checkpoint has built. Returns those to write, sorted by key: all, or none yet.
+    /// `is_last`: this may be the last checkpoint. Once it is durable, [`forget`](Self::forget) must follow.
     #[must_use]
-    pub fn join(&self, made: Vec<FoundFilter>, is_last: bool) -> Vec<FoundFilter> {
+    pub fn join(&self, made: Vec<PendingFilter>, is_last: bool) -> Vec<PendingFilter> {
         let mut waiting = self.0.lock();
-        let bytes = waiting.bytes + made.iter().map(FoundFilter::size).sum::<usize>();
+        let bytes = waiting.bytes + made.iter().map(PendingFilter::size).sum::<usize>();
         if !is_last && !waiting.has_read && bytes < WORTH_BYTES {
             made.into_iter().for_each(|found| waiting.put(found));
             return Vec::new();
         }
         // If the disk is full, they wait for a checkpoint that others need too.
         waiting.has_read = false;
-        // A segment that was packed anew may begin where the old one did: its own filter comes last.
-        let mut due: Vec<FoundFilter> = waiting.filters.values().cloned().chain(made).collect();
+        // A segment that was repacked may begin where the old one did: its own filter comes last.
+        let mut due: Vec<PendingFilter> = waiting.filters.values().cloned().chain(made).collect();
         due.sort_by_key(|found| found.key);
         due
     }
 
-    /// These are durable.
-    pub fn forget(&self, written: &[FoundFilter]) {
+    /// Removes filters that are durable.
+    pub fn forget(&self, written: &[PendingFilter]) {
         let mut waiting = self.0.lock();
         for found in written {
             if waiting.filters.get(&found.key).is_some_and(|here| Arc::ptr_eq(&here.filter, &found.filter)) {
@@ -165,13 +157,13 @@ impl Taken<'_> {
 mod tests {
     use super::*;
 
-    fn found(n: u8, len: usize) -> FoundFilter {
-        FoundFilter { key: [n; 12], last: 1, count: 1, filter: vec![n; len].into() }
+    fn found(n: u8, len: usize) -> PendingFilter {
+        PendingFilter { key: [n; 12], last: 1, count: 1, filter: vec![n; len].into() }
     }
 
     #[test]
     fn filters_of_new_segments_wait_until_there_are_many_and_are_found_meanwhile() {
-        let filters = FoundFilters::default();
+        let filters = PendingFilters::default();
         assert!(filters.take().join(vec![found(2, 300)], false).is_empty());
         assert_eq!(filters.find(&[2; 12]).as_deref(), Some(&[2; 300][..]));
         assert!(!filters.has_read() && !filters.is_full() && !filters.is_empty());
@@ -186,7 +178,7 @@ mod tests {
 
     #[test]
     fn what_readers_have_made_goes_with_the_next_checkpoint() {
-        let filters = FoundFilters::default();
+        let filters = PendingFilters::default();
         filters.add(found(1, 9));
         assert!(filters.has_read());
         let due = filters.take().join(vec![], false);

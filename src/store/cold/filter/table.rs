@@ -1,5 +1,5 @@
-//! Filters in the cold tier: written with their segments or later, asked by readers, removed when an older
-//! program has left them behind.
+//! The filter table: written with segments or later, consulted by readers, and cleared of filters that an
+//! older release has left behind.
 
 use std::ops::Bound;
 
@@ -7,7 +7,7 @@ use redb::{CursorError, ReadableTable};
 use tidegate_model::message::Message;
 use tidegate_model::storage::indexed_headers::IndexedHeaders;
 
-use super::pending::{FoundFilter, FoundFilters, Taken};
+use super::pending::{PendingFilter, PendingFilters, Taken};
 use super::{ALL, Buckets, Filter};
 use crate::cold::read::{ColdQuery, Tables as ReadTables};
 use crate::cold::redb_error;
@@ -15,26 +15,26 @@ use crate::cold::segment::{Index, SegmentKey, split_key};
 use crate::cold::write::{Tables, Written};
 use crate::error::StoreError;
 
-/// Filters that one checkpoint looks at, to see whether their segments are still there.
+/// Filters that one checkpoint checks for a missing segment.
 const STALE_PER_CHECKPOINT: usize = 1024;
 
 /// What a query wants of a segment.
 pub struct SegmentQuery {
-    /// These buckets; 0: nothing of it.
+    /// The buckets to read; 0: none.
     pub buckets: Buckets,
-    /// Its filter tells less than one that is made now would.
-    pub is_blind: bool,
+    /// A rebuilt filter would be more selective.
+    pub needs_filter: bool,
 }
 
 /// What the query wants of a segment, as far as its filter tells.
 pub fn wanted(
     tables: &ReadTables,
-    found: &FoundFilters,
+    found: &PendingFilters,
     query: &ColdQuery,
     key: &SegmentKey,
     index: &Index,
 ) -> Result<SegmentQuery, StoreError> {
-    let Some(probe) = &query.probe else { return Ok(SegmentQuery { buckets: ALL, is_blind: false }) };
+    let Some(probe) = &query.probe else { return Ok(SegmentQuery { buckets: ALL, needs_filter: false }) };
     let found = found.find(key);
     let stored = match &tables.filter {
         Some(table) if found.is_none() => table.get(key).map_err(redb_error("read"))?,
@@ -43,11 +43,11 @@ pub fn wanted(
     let raw = found.as_deref().or_else(|| stored.as_ref().map(|raw| raw.value()));
     let filter = raw.and_then(|raw| Filter::read(raw, split_key(key).1, index));
     let Some(filter) = filter else {
-        return Ok(SegmentQuery { buckets: ALL, is_blind: query.asked.is_some() });
+        return Ok(SegmentQuery { buckets: ALL, needs_filter: query.asked.is_some() });
     };
-    let is_asked = |name: &str| query.asked.as_ref().is_some_and(|asked| asked.names().any(|n| n == name));
-    let is_blind = !filter.knows(probe) && probe.names().all(is_asked);
-    Ok(SegmentQuery { buckets: filter.buckets(probe), is_blind })
+    let is_indexed = |name: &str| query.asked.as_ref().is_some_and(|asked| asked.names().any(|n| n == name));
+    let needs_filter = !filter.knows(probe) && probe.names().all(is_indexed);
+    Ok(SegmentQuery { buckets: filter.buckets(probe), needs_filter })
 }
 
 impl Tables<'_> {
@@ -59,17 +59,17 @@ impl Tables<'_> {
         index: &Index,
         messages: &[&Message],
     ) {
-        self.made.extend(FoundFilter::make(asked, key, index, messages));
+        self.made.extend(PendingFilter::make(asked, key, index, messages));
     }
 
-    /// Writes the filters that are due, with those that this checkpoint has made. Whoever commits tells
-    /// `found` that they are durable.
+    /// Writes the filters that are due, including this checkpoint's. After the commit the caller removes them
+    /// from `found`.
     pub fn write_filters(
         &mut self,
         found: &Taken<'_>,
         is_last: bool,
         written: &mut Written,
-    ) -> Result<Vec<FoundFilter>, StoreError> {
+    ) -> Result<Vec<PendingFilter>, StoreError> {
         let due = found.join(std::mem::take(&mut self.made), is_last);
         let mut rest = Vec::with_capacity(due.len());
         for filter in &due {
@@ -86,7 +86,7 @@ impl Tables<'_> {
     }
 
     /// The filter's segment has neither changed nor gone since.
-    fn has_segment_of(&self, found: &FoundFilter) -> Result<bool, StoreError> {
+    fn has_segment_of(&self, found: &PendingFilter) -> Result<bool, StoreError> {
         let index = self.index.get(&found.key).map_err(redb_error("read"))?;
         let index = index.and_then(|raw| Index::decode(raw.value()));
         Ok(index.is_some_and(|index| index.last == found.last && index.count == found.count))
@@ -94,7 +94,7 @@ impl Tables<'_> {
 
     /// Inserts the first filter, and those behind it up to the next one that is there already; returns how
     /// many. Together they fill their pages, wherever in the table they go.
-    fn insert_run(&mut self, filters: &[&FoundFilter]) -> Result<usize, StoreError> {
+    fn insert_run(&mut self, filters: &[&PendingFilter]) -> Result<usize, StoreError> {
         let first = filters[0].key;
         self.filter.remove(&first).map_err(redb_error("remove"))?;
         let mut cursor = self.filter.lower_bound_mut(Bound::Included(&first)).map_err(redb_error("write"))?;

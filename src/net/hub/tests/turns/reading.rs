@@ -26,7 +26,7 @@ fn read(rig: &mut Rig, id: ConnId, bytes: &[u8]) -> (usize, Turn) {
 }
 
 #[test]
-fn packets_of_one_length_are_read_as_a_whole_to_where_they_are_to_lie() {
+fn packets_of_one_length_are_read_in_place_at_once() {
     let mut rig = Rig::new(Limits::default());
     let publisher = rig.connect("publisher");
     let message = publish("t", &[7; 70_000], 0, 0);
@@ -78,7 +78,7 @@ struct Publisher {
 }
 
 #[test]
-fn a_crowd_of_publishers_is_served_in_turn_and_from_memory() {
+fn many_publishers_are_served_in_turn_and_from_memory() {
     const BUFFERS: u64 = 1 << 20;
     let mut rig = Rig::new(Limits {
         read_buffers_bytes_max: BUFFERS,

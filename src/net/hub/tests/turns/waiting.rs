@@ -64,7 +64,7 @@ fn a_store_that_is_behind_holds_up_only_those_who_feed_it() {
 }
 
 #[test]
-fn a_large_message_that_has_waited_for_room_leaves_its_place_to_others() {
+fn a_large_message_that_has_waited_for_room_releases_its_reservation() {
     let mut rig = Rig::new(Limits { queue: blocking(1), ..narrow() });
     let consumer = rig.connect("consumer");
     rig.receive(consumer, &subscribe("t", 1));

@@ -1,5 +1,5 @@
-//! Counts the pages that are in use and finds the free ones, by what redb notes down with each commit. redb
-//! itself tells that only after reading every page.
+//! Counts used pages and finds free ones, from the allocator state that redb saves with each commit. redb's
+//! own API would read every page.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -12,17 +12,9 @@ use super::set::FreeMaps;
 use super::{Copies, Pages, Table};
 use crate::media::Media;
 use crate::media::layout::BLOCK_BYTES;
+use crate::media::space::PageCount;
 
-/// What is in use after a commit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PageCount {
-    /// Bytes of all pages that the next commit cannot write to.
-    pub used_bytes: u64,
-    /// Some of them are in use only because somebody was reading an older commit.
-    pub is_pinned: bool,
-}
-
-/// redb's notes of its newest commit.
+/// redb's allocator state at its newest commit.
 #[derive(Debug)]
 pub struct Allocation {
     pages: Pages,
@@ -39,7 +31,7 @@ impl Allocation {
         Some(Self { pages, notes })
     }
 
-    /// Counts. `None`: the newest commit has left no notes.
+    /// `None` if the newest commit has saved no allocator state.
     pub fn count(&self) -> Option<PageCount> {
         let (mut used, mut is_pinned) = (1u64, false);
         self.each_region(&mut |_, maps| used += maps.used())?;
@@ -53,8 +45,8 @@ impl Allocation {
         Some(PageCount { used_bytes: used * BLOCK_BYTES, is_pinned })
     }
 
-    /// Shows `visit` where free pages lie in the database, in bytes, until it says `false`: first those that
-    /// redb would use last. `with_older`: also those that only older commits need.
+    /// Calls `visit` with the byte ranges of free pages until it returns `false`, first those that redb would
+    /// reuse last. `with_older` adds pages that only older commits need.
     pub fn each_free(&self, with_older: bool, visit: &mut dyn FnMut(Range<u64>) -> bool) {
         if self.each_region(&mut |_, _| {}).is_none() {
             return;
@@ -76,7 +68,7 @@ impl Allocation {
         }
     }
 
-    /// Shows the first page and the maps of each region. `None`: they are not those of the newest commit.
+    /// Visits the first page and the free maps of each region. `None` if they are not of the newest commit.
     fn each_region(&self, visit: &mut dyn FnMut(u64, &FreeMaps<'_>)) -> Option<()> {
         let (header, table) = (&self.pages.header, self.notes.get(REGIONS)?);
         let (mut commit, mut entries, mut is_sound) = (None, 0, true);
@@ -98,7 +90,7 @@ impl Allocation {
         (is_whole && commit == Some(header.commit.number)).then_some(())
     }
 
-    /// Shows the pages that only older commits need, each with the commit that has replaced it.
+    /// Visits the pages that only older commits need, each with the commit that replaced it.
     fn each_older(&self, visit: &mut dyn FnMut(u64, Range<u64>)) {
         let tables = OLDER.iter().filter_map(|name| self.notes.get(*name));
         for (root, widths) in tables.filter_map(|table| Some((*table.roots.first()?, table.widths))) {

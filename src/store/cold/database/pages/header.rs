@@ -1,9 +1,10 @@
 //! redb's first page: where its regions are, and its newest commit.
 //!
 //! ```text
-//! page 0   magic 9 bytes | flags u8 | unused u16 | page size u32 | head of a region in pages u32 | pages of a region u32 | ...
-//! 64       commit 0, 128 bytes: version u8 | has data u8 | has system u8 | unused | data tree 32 bytes | system tree 32 bytes | unused | number u64
-//!          | checksum u128 of what comes before
+//! page 0   magic 9 bytes | flags u8 | unused u16 | page size u32 | head of a region in pages u32
+//!          | pages of a region u32 | ...
+//! 64       commit 0, 128 bytes: version u8 | has data u8 | has system u8 | unused | data tree 32 bytes
+//!          | system tree 32 bytes | unused | number u64 | checksum u128 of what comes before
 //! 192      commit 1
 //! flags    bit 0: the newest commit is commit 1; bit 2: it was durable before these flags were written
 //! ```
@@ -26,12 +27,12 @@ const VERSION: u8 = 3;
 pub const ORDER_MAX: u32 = 20;
 const REGION_PAGES_MAX: u64 = 1 << ORDER_MAX;
 
-/// Where pages lie. Pages of 4 KiB are counted over all regions.
+/// The geometry of redb's regions. Pages of 4 KiB are numbered across all regions.
 #[derive(Clone, Copy, Debug)]
 pub struct Regions {
     head: u64,
     pages: u64,
-    /// All that the file has.
+    /// Pages in the file.
     pub count: u64,
 }
 
@@ -76,11 +77,11 @@ impl Regions {
 /// A commit: the roots of two trees that list tables.
 #[derive(Clone, Copy, Debug)]
 pub struct Commit {
-    /// The larger, the newer.
+    /// Larger is newer.
     pub number: u64,
-    /// Our tables.
+    /// The root of the list of our tables.
     pub data: Option<Link>,
-    /// redb's own.
+    /// The root of the list of redb's system tables.
     pub system: Option<Link>,
 }
 
@@ -95,18 +96,16 @@ impl Commit {
     }
 }
 
-/// What the first page says.
+/// The content of redb's page 0.
 #[derive(Clone, Copy, Debug)]
 pub struct Header {
-    /// Where pages are.
     pub regions: Regions,
-    /// The newest commit.
     pub commit: Commit,
 }
 
 impl Header {
-    /// Reads the first page of a database of `len` bytes. A copy of it was made before the page was written:
-    /// by then its newest commit was durable, whatever its flags say.
+    /// Parses page 0 of a database of `len` bytes. In a copy the newest commit is durable whatever the flags
+    /// say, because copies are made before the page is overwritten.
     pub fn parse(page: &[u8], len: u64, is_copy: bool) -> Option<Self> {
         if !page.starts_with(MAGIC) || u32_at(page, 12)? as u64 != BLOCK_BYTES {
             return None;

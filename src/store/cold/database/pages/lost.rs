@@ -1,8 +1,8 @@
-//! Finds pages whose parent cannot be read.
+//! Finds pages whose parent is unreadable.
 //!
-//! redb notes down with each commit which pages are in use, and which of these hold only older commits. What
-//! is left, and is not reached from any root, hangs on a page that cannot be read. So no page of an older
-//! commit passes for one of the newest. Without these notes nothing is looked for.
+//! redb saves with each commit which pages are in use, and which of them only older commits need. Any other
+//! used page that no root reaches is below an unreadable one. So no page of an older commit is taken for a
+//! current one. Without the allocator state nothing is searched.
 
 use hashbrown::HashMap;
 
@@ -11,25 +11,24 @@ use super::set::{PageSet, add_used};
 use super::{Pages, Table};
 use crate::media::layout::BLOCK_BYTES;
 
-/// redb's tables, by their names: which pages of each region are free, and pages that only older commits
-/// need.
+/// Names of redb's system tables: the free pages of each region, and the pages that only older commits need.
 pub(super) const REGIONS: &str = "allocator_state";
 pub(super) const OLDER: [&str; 2] = ["data_pages_unreachable", "system_pages_unreachable"];
 
-/// Keys of the first one: a region's number follows, or nothing.
+/// Keys of the allocator table: followed by a region's number, or by nothing.
 pub(super) const REGION: u8 = 3;
 pub(super) const COMMIT: u8 = 5;
 
-/// Behind a page that cannot be read nothing is looked for up to the next multiple of this: it may be the
-/// rest of a page.
+/// After an unreadable page the search resumes at the next multiple of this: what follows may be the rest of
+/// a large page.
 const PAGE_SPAN: u64 = 16;
 
-/// A table's name, and what tells whether a leaf may be one of it.
+/// A table's name, and a test whether a leaf may belong to it.
 pub type PagesOf = (&'static str, fn(&Leaf<'_>) -> bool);
 
 impl Pages {
-    /// Looks for what hangs on pages that cannot be read, and gives it to the first of these tables that
-    /// lacks pages and to which it may belong.
+    /// Finds orphaned subtrees, and attaches each to the first of these tables that lacks pages and that it
+    /// fits.
     pub fn find_lost(&mut self, kinds: &[PagesOf]) {
         let mut reached = PageSet::new(self.header.regions.count);
         let mut torn = Vec::new();
@@ -83,7 +82,7 @@ impl Pages {
         is_whole
     }
 
-    /// Pages in use that hang on none of those that were reached; `None`: the notes of them cannot be read.
+    /// Used pages that no root reaches; `None` if the allocator state is unreadable.
     pub(super) fn unreached(&self, reached: &mut PageSet) -> Option<PageSet> {
         let commit = &self.header.commit;
         let notes = self.tables_of(commit.system)?;
@@ -101,7 +100,7 @@ impl Pages {
         Some(used)
     }
 
-    /// Pages in use, if the note of them was made by the newest commit.
+    /// Used pages, if the allocator state is of the newest commit.
     fn used(&self, table: &Table) -> Option<PageSet> {
         let regions = self.header.regions;
         let (mut used, mut commit, mut is_sound) = (PageSet::new(regions.count), None, true);
@@ -139,7 +138,7 @@ impl Pages {
         is_sound.then_some(())
     }
 
-    /// The pages among these that hang on none of them.
+    /// The roots of the orphaned subtrees.
     fn tops(&self, unreached: &PageSet, kinds: &[(PagesOf, Widths)]) -> Vec<Link> {
         let regions = self.header.regions;
         let mut found = HashMap::new();

@@ -1,10 +1,9 @@
-//! A damaged database, read without redb.
+//! Reads a damaged database without redb (file format 3).
 //!
-//! redb refuses a database, or panics over it, once a page on its way cannot be read. The other pages are
-//! still there, so this reads them one by one: the first page, the trees of tables, their leaves. Each page
-//! is compared with its checksum, which stands in its parent, so what decays counts as unreadable. Where a
-//! parent itself is gone, see [`lost`]; of pages on which much hangs there are [second
-//! copies](super::page_copies). Formats: [`header`], [`node`], [`set`]. It is the file format 3 of redb.
+//! redb fails or panics at the first unreadable page, though the other pages are intact. This module reads
+//! them one by one and verifies each against the checksum in its parent, so a corrupt page counts as
+//! unreadable. For lost parents see [`lost`], for vital pages [`page_copies`](super::page_copies). Formats:
+//! [`header`], [`node`], [`set`].
 //!
 //! Bounds: one page at a time, and two bits of memory for each 4 KiB of the file.
 
@@ -22,7 +21,7 @@ pub(crate) mod tests;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-pub use free::{Allocation, PageCount};
+pub use free::Allocation;
 use hashbrown::HashMap;
 
 use header::Header;
@@ -38,7 +37,7 @@ use crate::media::Media;
 use crate::media::layout::BLOCK_BYTES;
 use crate::media::lenient::Lenient;
 
-/// What pages hold, as far as they are in use, by their checksums.
+/// The used part of pages, by checksum.
 pub type Copies = HashMap<u128, Vec<u8>>;
 
 /// Entries of a table: key and value.
@@ -48,9 +47,9 @@ pub type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<(), StoreError>;
 #[derive(Debug)]
 struct Table {
     widths: Widths,
-    /// Its root, and what was found below pages that cannot be read.
+    /// Its root, and orphaned subtrees.
     roots: Vec<Link>,
-    /// Entries that it had.
+    /// Entries according to its definition.
     count: u64,
 }
 
@@ -74,11 +73,10 @@ impl Pages {
         let len = media.size().map_err(StoreError::io(failed))?.saturating_sub(base);
         let copies = read_copies(&Lenient(media.clone())).map_err(StoreError::io(failed))?;
         let mut first = vec![0; BLOCK_BYTES as usize];
-        // What cannot be read is no first page.
+        // An unreadable page 0 leaves only its copies.
         let own = media.read_at(base, &mut first).is_ok().then(|| Header::parse(&first, len, false));
         let copied = copies.iter().map(|copy| Header::parse(&copy.page[..], len, true));
-        // An older commit would bring back what is settled: if the newest one has lost its list of tables,
-        // there is nothing to read.
+        // An older commit is never used: it would bring settled messages back.
         let header = own.into_iter().chain(copied).flatten().next();
         let header = header.ok_or_else(|| damaged("the database's first page"))?;
         let pages = Self::with(media, base, header, page_copies::read_all(media, &copies));
@@ -104,7 +102,7 @@ impl Pages {
         }
     }
 
-    /// Entries that the table had.
+    /// The number of entries that the table should have.
     pub fn count(&self, table: &str) -> u64 {
         self.tables.get(table).map_or(0, |table| table.count)
     }
@@ -163,7 +161,8 @@ impl Pages {
 /// Reads the definition of a table.
 ///
 /// ```text
-/// kind u8, 3: one value for each key | entries u64 | has entries u8 | root 32 bytes | has keys of one width u8 | width u32 | the same for values | ...
+/// kind u8, 3: one value for each key | entries u64 | has entries u8 | root 32 bytes
+/// | has keys of one width u8 | width u32 | the same for values | ...
 /// ```
 fn table_of(raw: &[u8]) -> Option<Table> {
     const PLAIN: u8 = 3;

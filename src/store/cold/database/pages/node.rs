@@ -1,9 +1,11 @@
 //! One page of redb: a leaf with entries or a branch with links to other pages.
 //!
 //! ```text
-//! page number  u64: index 20 bits | region 20 bits | unused | order 5 bits; the page has 4 KiB << order, and lies at a multiple of that
+//! page number  u64: index 20 bits | region 20 bits | unused | order 5 bits
+//!              the page has 4 KiB << order, and lies at a multiple of that
 //! leaf         1 u8 | unused u8 | entries u16 | end of each key u32 | end of each value u32 | keys | values
-//! branch       2 u8 | unused u8 | keys u16 | unused u32 | checksum u128 of each child | number of each child | end of each key u32 | keys
+//! branch       2 u8 | unused u8 | keys u16 | unused u32 | checksum u128 of each child
+//!              | number of each child | end of each key u32 | keys
 //! ```
 //! Numbers are little-endian. Ends are left out where the table says that all keys, or all values, have one
 //! width. A page's checksum is the XXH3 of what it uses of its space, and stands in its parent. A page may be
@@ -23,7 +25,6 @@ const LINK_BYTES: usize = 24;
 /// A page's number, as links have it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PageId {
-    /// Its region.
     pub region: u64,
     /// Its place there, in pages of its size.
     pub index: u64,
@@ -41,10 +42,9 @@ impl PageId {
     }
 }
 
-/// What a parent says of a page.
+/// A parent's reference to a page.
 #[derive(Clone, Copy, Debug)]
 pub struct Link {
-    /// The page.
     pub page: PageId,
     /// Its checksum; `None`: the parent is lost.
     pub sum: Option<u128>,
@@ -60,19 +60,16 @@ impl Link {
 /// Bytes of a table's keys and values; `None`: each has its own length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Widths {
-    /// Of keys.
     pub key: Option<usize>,
-    /// Of values.
     pub value: Option<usize>,
 }
 
 /// Keys and values of any length.
 pub const ANY: Widths = Widths { key: None, value: None };
 
-/// A page, read.
+/// A parsed page.
 #[derive(Debug)]
 pub enum Node<'a> {
-    /// Entries.
     Leaf(Leaf<'a>),
     /// Links to the pages below, in the order of their keys.
     Branch(Vec<Link>),
@@ -219,22 +216,18 @@ fn array_at<const N: usize>(raw: &[u8], at: usize) -> Option<[u8; N]> {
     raw.get(at..at.checked_add(N)?)?.try_into().ok()
 }
 
-/// The little-endian number at this place.
 pub fn u16_at(raw: &[u8], at: usize) -> Option<u16> {
     array_at(raw, at).map(u16::from_le_bytes)
 }
 
-/// The little-endian number at this place.
 pub fn u32_at(raw: &[u8], at: usize) -> Option<usize> {
     array_at(raw, at).map(|raw| u32::from_le_bytes(raw) as usize)
 }
 
-/// The little-endian number at this place.
 pub fn u64_at(raw: &[u8], at: usize) -> Option<u64> {
     array_at(raw, at).map(u64::from_le_bytes)
 }
 
-/// The little-endian number at this place.
 pub fn u128_at(raw: &[u8], at: usize) -> Option<u128> {
     array_at(raw, at).map(u128::from_le_bytes)
 }

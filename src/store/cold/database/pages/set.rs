@@ -1,4 +1,4 @@
-//! Sets of pages, and what redb's allocator notes down of free ones.
+//! Page sets, and the free maps of redb's allocator.
 
 use std::ops::Range;
 
@@ -19,7 +19,6 @@ impl PageSet {
         self.0.get_mut(usize::try_from(page / 64).ok()?)
     }
 
-    /// Adds pages.
     pub fn insert(&mut self, pages: Range<u64>) {
         for page in pages {
             if let Some(word) = self.word(page) {
@@ -28,7 +27,6 @@ impl PageSet {
         }
     }
 
-    /// Takes pages out.
     pub fn remove(&mut self, pages: Range<u64>) {
         for page in pages {
             if let Some(word) = self.word(page) {
@@ -59,7 +57,7 @@ impl PageSet {
     }
 }
 
-/// Adds the pages of a region that are in use, by redb's note of it. `first` is its first page.
+/// Adds the used pages of the region that begins at page `first`. `raw` is its allocator state.
 pub fn add_used(raw: &[u8], first: u64, used: &mut PageSet) -> Option<()> {
     let maps = FreeMaps::parse(raw)?;
     used.insert(first..first + maps.pages);
@@ -67,7 +65,7 @@ pub fn add_used(raw: &[u8], first: u64, used: &mut PageSet) -> Option<()> {
     Some(())
 }
 
-/// redb's note of the free pages of one region.
+/// redb's map of the free pages of one region.
 ///
 /// ```text
 /// largest order u8 | unused 3 bytes | pages u32 | end of each order's map u32 | maps
@@ -81,7 +79,6 @@ pub struct FreeMaps<'a> {
 }
 
 impl<'a> FreeMaps<'a> {
-    /// Reads the note.
     pub fn parse(raw: &'a [u8]) -> Option<Self> {
         const HEAD: usize = 8;
         let (largest, pages) = (usize::from(*raw.first()?), u32_at(raw, 4)? as u64);
@@ -107,7 +104,7 @@ impl<'a> FreeMaps<'a> {
         self.pages.saturating_sub(self.free().map(|pages| pages.end - pages.start).sum())
     }
 
-    /// The free ones, counted from the region's first: the largest runs first, and of these the last ones.
+    /// Free ranges, relative to the region: the largest first, and among equals the last first.
     pub fn free(&self) -> impl Iterator<Item = Range<u64>> {
         self.maps.iter().enumerate().rev().flat_map(|(order, &(count, bits))| {
             let some = bits.iter().enumerate().rev().filter(|(_, byte)| **byte != u8::MAX);

@@ -1,11 +1,10 @@
-//! redb's books: its lists of tables, and its own tables of free and freed pages.
+//! Verifies redb's system tables: its lists of tables and of free and freed pages.
 //!
-//! redb compares no checksum while it works. From a wrong page of its books it frees pages that are in use,
-//! or it panics while it holds a lock. Its destructors then panic too, which nobody can catch. So the books
-//! are compared before redb writes.
+//! redb verifies no checksums while it works. A corrupt system page makes it free pages that are in use, or
+//! panic while it holds a lock. Its destructors then panic too, which cannot be caught. So these pages are
+//! verified before a checkpoint, a compaction and closing.
 //!
-//! These are the books of the last durable commit. What redb has noted since is in its write buffer, and no
-//! page on the disk leads to it.
+//! Only the last durable commit is checked. Later changes are in redb's write buffer.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,8 +15,8 @@ use super::{Copies, Pages, table_of};
 use crate::media::Media;
 
 impl Pages {
-    /// A page of the books holds something else, in the database whose first page is `first`. One that cannot
-    /// be read does not count: redb has it in its cache, or gets an error.
+    /// Whether a system page has a wrong checksum, in the database whose page 0 is `first`. An unreadable
+    /// page does not count: redb has it cached, or gets an error.
     pub fn has_wrong_system_tables(media: &Arc<dyn Media>, base: u64, first: &[u8]) -> bool {
         let header = media.size().ok().and_then(|len| Header::parse(first, len.saturating_sub(base), false));
         let Some(header) = header else { return false };

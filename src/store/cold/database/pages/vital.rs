@@ -1,5 +1,4 @@
-//! The pages on which the rest of a database hangs: its list of tables, and leaves of those tables that say
-//! what is in the others.
+//! Finds the vital pages: the list of tables, and the leaves of the tables that describe the others.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -9,16 +8,15 @@ use super::node::{ANY, Link, Node, Widths, first_bytes, is_leaf};
 use super::{Copies, Pages};
 use crate::media::Media;
 
-/// A table, and whether those of its rows count whose keys begin with such a byte.
+/// A table, and a test whether rows are vital whose keys begin with a byte in this range.
 pub type VitalRows = (&'static str, fn(RangeInclusive<u8>) -> bool);
 
-/// Larger pages, by their order, have one large value and hardly anything beside it.
+/// Pages of a larger order hold one large value and little else.
 const ORDER_MAX: u32 = 4;
 
 /// One of these pages.
 #[derive(Clone, Copy, Debug)]
 pub struct VitalPage {
-    /// Its checksum.
     pub sum: u128,
     link: Link,
     widths: Widths,
@@ -32,7 +30,7 @@ impl Pages {
         Self::with(media, base, Header::parse(first, len, false)?, copies)
     }
 
-    /// All vital pages, in the order of the tables. They are found by what their parents say, and need not be
+    /// All vital pages, in the order of the tables. They are found through their parents and need not be
     /// readable.
     pub fn vital(&self, rows: &[VitalRows]) -> Vec<VitalPage> {
         let mut found = Vec::new();
@@ -51,8 +49,8 @@ impl Pages {
         found
     }
 
-    /// Adds the leaves of a tree that may hold rows which count, the last one first. Only branches are read,
-    /// and one leaf below each.
+    /// Adds the leaves of a tree that may hold vital rows, the last one first. Reads only the branches, and
+    /// one leaf below each.
     fn add_leaves(
         &self,
         root: Link,
@@ -81,7 +79,7 @@ impl Pages {
         }
     }
 
-    /// What the page holds, as far as it is in use; `None`: it cannot be read, or none of its rows counts.
+    /// The used part of the page; `None` if it is unreadable or holds no vital row.
     pub fn content(&self, vital: &VitalPage) -> Option<Vec<u8>> {
         let mut page = self.read(&vital.link)?;
         let (node, end) = Node::parse_used(&page, vital.widths, vital.link.sum)?;
