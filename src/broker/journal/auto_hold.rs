@@ -56,6 +56,7 @@ pub struct HoldCredit {
     held_until: Mono,
     probe: Probe,
     probe_backoff_millis: u32,
+    passed_last_probe: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -77,6 +78,7 @@ impl HoldCredit {
             held_until: Mono(0),
             probe: Probe::NotBefore(now.plus_millis(PROBE_BACKOFF_MILLIS_MIN.into())),
             probe_backoff_millis: PROBE_BACKOFF_MILLIS_MIN,
+            passed_last_probe: false,
         }
     }
 
@@ -126,14 +128,24 @@ impl HoldCredit {
     }
 
     fn end_probe(&mut self, blocked_micros: i64, now: Mono) {
-        if blocked_micros <= PROBE_BLOCKED_MICROS_MAX {
+        let has_passed = blocked_micros <= PROBE_BLOCKED_MICROS_MAX;
+        let had_passed = std::mem::replace(&mut self.passed_last_probe, has_passed);
+        let wait_millis = if has_passed {
             (self.micros, self.probe_backoff_millis) = (CREDIT_MICROS_MAX, PROBE_BACKOFF_MILLIS_MIN);
-            self.probe = Probe::NotBefore(now);
+            0
+        } else if had_passed {
+            // A busy machine or network delays a message now and then. That must not cost a commit for each.
+            self.micros = self.micros.max(0);
+            0
+        } else if blocked_micros < HOLD_MICROS_MAX - PROBE_BLOCKED_MICROS_MAX {
+            // It kept sending for a while, which proves neither kind.
+            PROBE_BACKOFF_MILLIS_MIN
         } else {
-            let backoff = (self.probe_backoff_millis * PROBE_BACKOFF_FACTOR).min(PROBE_BACKOFF_MILLIS_MAX);
-            (self.probe, self.probe_backoff_millis) =
-                (Probe::NotBefore(now.plus_millis(backoff.into())), backoff);
-        }
+            self.probe_backoff_millis =
+                (self.probe_backoff_millis * PROBE_BACKOFF_FACTOR).min(PROBE_BACKOFF_MILLIS_MAX);
+            self.probe_backoff_millis
+        };
+        self.probe = Probe::NotBefore(now.plus_millis(wait_millis.into()));
     }
 }
 
@@ -195,6 +207,24 @@ mod tests {
         assert_eq!(credit.on_publish(at(140), || false), AckPolicy::Sync);
         credit.on_ack(at(145));
         assert_eq!(credit.on_publish(at(5000), || false), AckPolicy::Held(at(5250)));
+    }
+
+    #[test]
+    fn a_stream_that_one_probe_finds_silent_is_probed_again_at_once() {
+        let mut credit = HoldCredit::new(at(0));
+        credit.on_ack(at(900));
+        assert_eq!(credit.on_publish(at(1000), || false), AckPolicy::Probe(at(1250)));
+        for millis in [1100, 1200] {
+            credit.on_publish(at(millis), || false);
+        }
+        credit.on_ack(at(1250));
+        assert_eq!(credit.on_publish(at(1300), || false), AckPolicy::Held(at(1550)));
+        credit.on_ack(at(1500));
+        for millis in [1500, 1750] {
+            assert_eq!(credit.on_publish(at(millis), || false), AckPolicy::Probe(at(millis + 250)));
+            credit.on_ack(at(millis + 250));
+        }
+        assert_eq!(credit.on_publish(at(2000), || false), AckPolicy::Sync);
     }
 
     #[test]
