@@ -1,16 +1,35 @@
 //! Bridges: store and forward to central brokers over MQTT, STOMP and NATS.
 //!
-//! Everything but `io` is sans-IO. A bridge attaches to the broker like a client, through `io::port`.
+//! A bridge attaches to the local broker like a client, with a durable queue for each priority, and keeps one
+//! connection to a central broker. In the code a *link* is one such connection with its state machine, and
+//! the *upstream* is the central broker at its other end. A bridge that shards its topics has several links.
+//!
+//! | module | owns |
+//! |---|---|
+//! | [`config`] | the settings of a link, its topic rules, and their checks |
+//! | [`proxy`] | the handshakes of HTTP and SOCKS5 proxies |
+//! | [`targets`] | which central broker a link uses: failover and sharding |
+//! | [`link`] | the state machine: window, timeouts, reconnects, rate limits, poison messages |
+//! | [`orders`] | what the state machine and a protocol tell each other |
+//! | `upstream` | the protocols: orders to bytes, bytes to outcomes |
+//! | [`uplink`] | the state machine joined with its protocol |
+//! | [`presence`] | what the central broker is told about this gateway |
+//! | [`status`] | what other threads see of a link |
+//! | [`io`] | sockets, TLS, timers, and the port to the local broker |
+//!
+//! Only `io` does IO. Everything else takes the time as an argument, so the campaigns in `tests` run hours of
+//! bad uplinks in virtual time.
 //!
 //! Invariants:
-//! * A delivery is settled only on the upstream's acknowledgement, or counted as parked, expired or matched
-//!   by no rule.
-//! * An inbound message of QoS 1 or 2 is acknowledged only after the local broker said that it is durable.
-//! * What is sent again goes in its first order, under its first packet identifier, with DUP set.
+//! * A delivery is settled only on the central broker's acknowledgement, or is counted as a dead letter, as
+//!   expired, or as matched by no rule.
+//! * A message becomes a dead letter only if the central broker has refused it for good, or takes others.
+//! * An inbound message of QoS 1 or 2 is acknowledged only after the local broker has made it durable.
+//! * Each priority is resent in its first order, under the first packet identifiers, with DUP set.
 //!
-//! Bounds: `window` messages and about `inflight_bytes_max` bytes in flight, as many held while the upstream
-//! is away, `inbound_window` messages from upstream, [`config::WRITE_BUFFER_BYTES_HIGH`] plus one packet in
-//! the write buffer, one packet in the read buffer.
+//! Bounds: [`window_max`](config::LinkConfig::window_max) messages and about `inflight_bytes_max` bytes for
+//! each priority, `inbound_window` inbound messages, [`config::WRITE_BUFFER_BYTES_HIGH`] plus one packet in
+//! the write buffer, and one packet in the read buffer.
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod config;

@@ -98,7 +98,7 @@ pub enum SessionTerms {
     /// It belongs here: the upstream remembers it for as long as the configuration says.
     #[default]
     Long,
-    /// It is here while its home is away: the upstream soon forgets it.
+    /// It is here while its home is down: the upstream soon forgets it.
     Short,
     /// The same, and nothing is subscribed: another link does that.
     Silent,

@@ -1,5 +1,4 @@
-//! What a link tells operators beside its counters: outages, the message that it waits for, the last refusal.
-//! Pure.
+//! What a bridge reports beside its counters: outages, the message that it waits for, the last refusal. Pure.
 
 use tidegate_model::time::Mono;
 
@@ -17,6 +16,13 @@ pub struct Progress {
     pub unacknowledged: Option<Unacknowledged>,
     /// The last message that the central broker refused.
     pub refusal: Option<Refusal>,
+    /// Changes with each refusal.
+    pub(crate) refusals_noted: u64,
+    /// When the peer's TCP last took bytes of the oldest message in flight, if that message was slow to
+    /// cross.
+    pub transmitted_at: Option<Mono>,
+    /// The central broker's Receive Maximum, if it has held a backlog up on this connection.
+    pub receive_maximum: Option<u16>,
 }
 
 /// See [`Progress::unacknowledged`].

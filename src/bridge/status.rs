@@ -72,7 +72,7 @@ pub struct LinkCounters {
     pub resent: u64,
     /// Answers with which the upstream refused a message.
     pub refusals: u64,
-    /// Messages given up: refused for good by the upstream, or too large for it.
+    /// Dead letters: refused for good by the upstream, or too large for it.
     pub parked: u64,
     /// Of these: larger than the upstream takes.
     pub parked_oversized: u64,
@@ -126,7 +126,7 @@ pub struct LinkSnapshot {
     pub address_since_millis: Option<u64>,
     /// Messages go to home, the first address, or did so last.
     pub is_at_home: bool,
-    /// Since when home is away while a standby is used, in milliseconds since the Unix epoch.
+    /// Since when home is down while a standby is used, in milliseconds since the Unix epoch.
     pub home_away_since_millis: Option<u64>,
     /// Why home was not used last.
     pub home_error: Option<String>,

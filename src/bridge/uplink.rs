@@ -1,7 +1,9 @@
 //! Joins the link machine with the protocol of its upstream: bytes in, bytes out. Pure.
 //!
 //! A driver calls a `handle_*` for whatever happened, then [`Uplink::poll_transport`] until it says `None`,
-//! [`Uplink::fill`] while a connection is open, and what else [`Link`] asks for.
+//! [`Uplink::fill`] while a connection is open, and what else [`Link`] asks for. A driver that can read the
+//! kernel's send queue calls [`Uplink::handle_send_queue`] once for a new connection, and then before `fill`
+//! whenever [`Uplink::wants_send_queue`].
 
 use bytes::{Bytes, BytesMut};
 use tidegate_model::api::ClientEvent;
@@ -9,11 +11,14 @@ use tidegate_model::link::priority::Priority;
 use tidegate_model::time::{Mono, Now};
 
 use crate::config::{LinkConfig, WRITE_BUFFER_BYTES_HIGH};
-use crate::link::{Detached, Link, Transport};
+use crate::link::{AHEAD_BYTES_MIN, Detached, Link, Transport};
 use crate::orders::{Cause, Credentials, Order, Outcome};
 use crate::redact::Redactor;
 use crate::status::LinkState;
 use crate::upstream::{self, Conversation};
+
+/// While more bytes than this are crossing, the answer to a keep-alive behind them cannot be expected.
+const BUSY_BYTES: usize = 4 << 10;
 
 /// A link with its upstream's protocol.
 #[derive(Debug)]
@@ -22,6 +27,8 @@ pub struct Uplink {
     pub link: Link,
     session: Box<dyn Conversation>,
     redactor: Redactor,
+    /// The rest of a large message, which waits until the peer has taken more.
+    held: BytesMut,
 }
 
 impl Uplink {
@@ -29,7 +36,7 @@ impl Uplink {
     #[must_use]
     pub fn new(config: LinkConfig, seed: u64) -> Self {
         let session = upstream::begin(&config);
-        Self { session, redactor: Redactor::default(), link: Link::new(config, seed) }
+        Self { session, redactor: Redactor::default(), held: BytesMut::new(), link: Link::new(config, seed) }
     }
 
     /// An event of the local broker for one of the link's sessions.
@@ -122,13 +129,35 @@ impl Uplink {
     /// When [`handle_timeout`](Self::handle_timeout) has something to do.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Mono> {
-        self.link.next_deadline().into_iter().chain(self.session.next_deadline()).min()
+        Mono::earliest([self.link.next_deadline(), self.link.send_queue_due(), self.session.next_deadline()])
+    }
+
+    /// It is time for [`handle_send_queue`](Self::handle_send_queue).
+    #[must_use]
+    pub fn wants_send_queue(&self, now: Now) -> bool {
+        self.link.send_queue_due().is_some_and(|at| at <= now.mono)
+    }
+
+    /// So many of the bytes that [`fill`](Self::fill) gave are not acknowledged by the peer's TCP. `None`:
+    /// the driver cannot tell.
+    pub fn handle_send_queue(&mut self, unacked: Option<usize>, now: Now) {
+        let unacked = unacked.map(|bytes| bytes + self.held.len());
+        if self.link.handle_send_queue(unacked, now.mono) && unacked > Some(BUSY_BYTES) {
+            self.session.excuse(now.mono);
+        }
+    }
+
+    /// A message is written only in part.
+    #[must_use]
+    pub fn is_mid_message(&self) -> bool {
+        !self.held.is_empty()
     }
 
     /// What to do with the connection.
     pub fn poll_transport(&mut self) -> Option<Transport> {
         let wish = self.link.poll_transport()?;
         self.session.close();
+        self.held = BytesMut::new();
         Some(wish)
     }
 
@@ -140,11 +169,22 @@ impl Uplink {
 
     /// Fills the write buffer up to its bound.
     pub fn fill(&mut self, out: &mut BytesMut, now: Now) {
+        if !self.held.is_empty() {
+            let bytes = self.link.release_bytes(self.held.len(), now.mono);
+            out.extend_from_slice(&self.held[..bytes]);
+            self.held = if bytes < self.held.len() { self.held.split_off(bytes) } else { BytesMut::new() };
+        }
         let mut has_more = true;
-        while has_more && out.len() < WRITE_BUFFER_BYTES_HIGH {
+        while has_more && self.held.is_empty() && out.len() < WRITE_BUFFER_BYTES_HIGH {
             let before = out.len();
             has_more = self.add_one(out, now);
-            self.link.handle_written(out.len() - before, now);
+            let bytes = out.len() - before;
+            self.link.handle_written(bytes, now);
+            if bytes > AHEAD_BYTES_MIN {
+                let end = before + self.link.release_bytes(bytes, now.mono);
+                self.held.extend_from_slice(&out[end..]);
+                out.truncate(end);
+            }
         }
     }
 

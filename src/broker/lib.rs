@@ -221,6 +221,8 @@ impl Broker {
             C::Remember { about, texts } => links.notes.set(dispatcher, key, about, texts),
             C::OfferAgain => links.forget_rejected(key),
             C::Lead { live } => self.lead(key, live),
+            C::Window { messages } => links::window::resize(dispatcher, key, messages, now),
+            C::SetAside { delivery } => links::window::look_behind(dispatcher, key, delivery, now),
         }
         Handled::Done
     }

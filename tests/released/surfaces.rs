@@ -54,6 +54,10 @@ const DOCUMENTS: [&str; 14] = [
 
 /// Defaults that a later release has changed, and why nobody who relied on the old one is worse off.
 const CHANGED_DEFAULTS: &[(&str, &str)] = &[
+    (
+        "bridge.window",
+        "it follows the uplink, and leaves 100 only where that wasted the uplink or delayed alarms",
+    ),
     ("access.hash_memory_max", "a larger bound refuses nobody who was let in before"),
     (
         "durability.hold",

@@ -90,6 +90,11 @@ pub struct LinkProgress {
     pub unacknowledged: Option<Unacknowledged>,
     /// The last message that the central broker refused.
     pub last_refusal: Option<LastRefusal>,
+    /// Time since bytes of the oldest message in flight last reached the peer, if that message is slow to
+    /// cross.
+    pub transmitted_ms: Option<u64>,
+    /// The central broker's Receive Maximum, if it has held a backlog up on this connection.
+    pub receive_maximum: Option<u16>,
     /// All that the connection has counted since it was configured.
     pub counters: ByCause,
 }

@@ -27,6 +27,8 @@ use tidegate_model::link::priority::Priority;
 pub const WRITE_BUFFER_BYTES_HIGH: usize = 64 << 10;
 /// Most messages in flight on one link.
 pub const WINDOW_MAX: u16 = 16_384;
+/// Most messages in flight when the window follows the uplink.
+pub const ADAPTIVE_WINDOW_MAX: u16 = 1_024;
 /// Upstream addresses of one link.
 pub const ADDRESSES_MAX: usize = 16;
 /// Topic rules of one link and direction.
@@ -80,6 +82,9 @@ pub struct LinkConfig {
     /// Messages in flight to the central broker, 1 to [`WINDOW_MAX`]; also what is held in memory while the
     /// upstream is offline.
     pub window: u16,
+    /// The window follows the uplink: fewer bytes on a thin one, and up to [`ADAPTIVE_WINDOW_MAX`] messages
+    /// on one that `window` does not fill.
+    pub adaptive_window: bool,
     /// Bytes of messages in flight; one message is always allowed.
     pub inflight_bytes_max: u32,
     /// Messages that may leave in a second; `None`: as many as the central broker takes.
@@ -158,6 +163,7 @@ impl Default for LinkConfig {
             azure_key_file: None,
             keep_alive_secs: 60,
             window: 100,
+            adaptive_window: false,
             inflight_bytes_max: 1 << 20,
             rate_max: None,
             bytes_per_second_max: None,
@@ -204,6 +210,12 @@ impl LinkConfig {
     #[must_use]
     pub fn session_id(&self) -> String {
         format!("$bridge/{}", self.name)
+    }
+
+    /// Most messages that are ever in flight.
+    #[must_use]
+    pub fn window_max(&self) -> u16 {
+        if self.adaptive_window { self.window.max(ADAPTIVE_WINDOW_MAX) } else { self.window }
     }
 
     /// The bridge's queues, in the order in which they leave.

@@ -12,6 +12,7 @@ use super::connect::{Lookup, Resolver, connect};
 use super::credentials::{Login, fetch};
 use super::error::DialError;
 use super::socket::Wire;
+use super::tcp::TcpHandle;
 use super::tls::TlsClient;
 use super::tunnel::{Step, Tunnel};
 use crate::config::LinkConfig;
@@ -89,7 +90,8 @@ impl Dialer {
         Box::pin(async move {
             match connect(found, &config).await {
                 Ok((stream, peer, rest)) => {
-                    let tunnel = Tunnel { config, index, resolver, tls, peer, rest, done: Step::Tcp };
+                    let tcp = TcpHandle::of(&stream);
+                    let tunnel = Tunnel { config, index, resolver, tls, peer, rest, tcp, done: Step::Tcp };
                     DialStep::Reached(Box::new(tunnel), Box::new(stream))
                 }
                 Err(error) => DialStep::Failed(at_proxy(&config, error.into())),

@@ -1,4 +1,4 @@
-//! The shell of a link: moves bytes, commands and events between the link machine, the local broker's port
+//! The driver of a link: moves bytes, commands and events between the link machine, the local broker's port
 //! and the upstream's socket. It decides nothing; see [`crate::link`] and [`crate::uplink`] for the order of
 //! calls.
 //!
@@ -16,6 +16,7 @@ pub mod port;
 mod ports;
 mod probe;
 mod socket;
+mod tcp;
 mod tls;
 mod tunnel;
 mod verifier;
@@ -105,7 +106,7 @@ enum Ended {
     Detached(Option<Detached>),
 }
 
-/// What woke the shell.
+/// What woke the driver.
 enum Wake {
     Events(Priority, usize),
     Room,
@@ -169,7 +170,7 @@ impl LinkTask {
         while !*shutdown.borrow() {
             let priorities = self.config.priorities();
             let open = tokio::select! {
-                open = Ports::ask(&priorities, self.config.window, &ports) => open,
+                open = Ports::ask(&priorities, self.config.window_max(), &ports) => open,
                 () = stop_asked(&mut shutdown) => None,
             };
             let Some(open) = open else { break };
@@ -258,7 +259,7 @@ impl LinkTask {
                     self.uplink.link.handle_home_forgot();
                 }
                 (self.probing, self.prober) = (None, Some(prober));
-                self.uplink.link.handle_look(seen.err().map(|error| error.to_string()), now);
+                self.uplink.link.handle_probe(seen.err().map(|error| error.to_string()), now);
             }
             Wake::Renewed(Ok(())) => self.uplink.link.begin_renewal(),
             Wake::Renewed(Err(error)) => {
@@ -315,7 +316,8 @@ impl LinkTask {
                     self.dialing = Some(advance(way, step, stream));
                 }
                 None => {
-                    self.socket = Some(Box::new(Socket::new(stream)));
+                    let socket = self.socket.insert(Box::new(Socket::over(way.tcp, stream)));
+                    self.uplink.handle_send_queue(socket.unacked_bytes(), now);
                     self.uplink.handle_connected(self.logins.take_credentials(), now);
                 }
             },
@@ -339,10 +341,13 @@ impl LinkTask {
         self.change_connection();
         self.note_login();
         if let Some(socket) = &mut self.socket {
+            if self.uplink.wants_send_queue(now) {
+                self.uplink.handle_send_queue(socket.unacked_bytes(), now);
+            }
             self.uplink.fill(&mut socket.output, now);
         }
         self.change_connection();
-        if let Some(how) = self.uplink.link.poll_look(now) {
+        if let Some(how) = self.uplink.link.poll_probe(now) {
             // An earlier look may go on. Its answer does as well.
             if let Some(prober) = self.prober.take() {
                 self.probing = Some(prober.start(how));
@@ -365,13 +370,13 @@ impl LinkTask {
     fn change_connection(&mut self) {
         while let Some(wish) = self.uplink.poll_transport() {
             self.logins.closed();
-            let socket = self.socket.take();
+            match self.socket.take() {
+                Some(socket) if wish == Transport::Leave => self.parting = Some(Box::pin(part(*socket))),
+                Some(socket) => socket.abort(),
+                None => {}
+            }
             self.dialing = match wish {
-                Transport::Close => None,
-                Transport::Leave => {
-                    self.parting = socket.map(|socket| Box::pin(part(*socket)) as _);
-                    None
-                }
+                Transport::Close | Transport::Leave => None,
                 Transport::Connect(index) => Some(self.begin_attempt(index)),
             };
         }
@@ -397,8 +402,12 @@ impl LinkTask {
                 }
             }
         };
-        if timeout(Duration::from_millis(SHUTDOWN_FLUSH_MILLIS_MAX), flush).await.is_err() {
+        let is_late = timeout(Duration::from_millis(SHUTDOWN_FLUSH_MILLIS_MAX), flush).await.is_err();
+        if is_late || self.uplink.is_mid_message() {
             debug!(link = %self.config.name, "stopped without saying goodbye");
+            if let Some(socket) = self.socket.take() {
+                socket.abort();
+            }
         }
         self.socket = None;
         self.dialing = None;

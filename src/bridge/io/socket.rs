@@ -10,6 +10,8 @@ use std::task::{Context, Poll};
 use bytes::{Buf, BufMut, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, join, split};
 
+use super::tcp::TcpHandle;
+
 /// Bytes that one read takes.
 pub const READ_BYTES: usize = 16 << 10;
 
@@ -40,6 +42,7 @@ pub enum Turn {
 /// An open connection with its buffers.
 pub struct Socket {
     stream: Box<dyn Wire>,
+    tcp: TcpHandle,
     /// Bytes received and not yet decoded.
     pub input: BytesMut,
     /// Bytes to be written.
@@ -50,13 +53,28 @@ pub struct Socket {
 impl Socket {
     /// Nothing was read or written yet.
     pub fn new(stream: Box<dyn Wire>) -> Self {
-        Self { stream, input: BytesMut::new(), output: BytesMut::new(), unflushed: false }
+        Self::over(TcpHandle::default(), stream)
+    }
+
+    /// The same, with the TCP socket that carries `stream`.
+    pub fn over(tcp: TcpHandle, stream: Box<dyn Wire>) -> Self {
+        Self { stream, tcp, input: BytesMut::new(), output: BytesMut::new(), unflushed: false }
+    }
+
+    /// Bytes of the output that the peer's TCP has not acknowledged. `None`: the kernel does not tell.
+    pub fn unacked_bytes(&self) -> Option<usize> {
+        Some(self.tcp.unacked_bytes()? + self.output.len())
+    }
+
+    /// Gives the connection up: what has not arrived is not sent any more.
+    pub fn abort(self) {
+        self.tcp.abort();
     }
 
     /// Writes what is there and reads once if `want_read`; returns after something happened. May be dropped
     /// at any point.
     pub async fn turn(&mut self, want_read: bool) -> io::Result<Turn> {
-        let Self { stream, input, output, unflushed } = self;
+        let Self { stream, input, output, unflushed, .. } = self;
         poll_fn(|cx| poll_turn(&mut **stream, input, output, unflushed, want_read, cx)).await
     }
 

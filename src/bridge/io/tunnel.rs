@@ -14,6 +14,7 @@ use super::credentials::{CredentialsError, password};
 use super::error::DialError;
 use super::nats_tls;
 use super::socket::{Wire, unread};
+use super::tcp::TcpHandle;
 use super::tls::TlsClient;
 use super::websocket::WebSocket;
 use crate::config::address::Address;
@@ -47,6 +48,8 @@ pub struct Tunnel {
     pub peer: SocketAddr,
     /// Other addresses of the same name, which were not tried.
     pub rest: Vec<SocketAddr>,
+    /// The socket of that connection.
+    pub tcp: TcpHandle,
     /// The last step that is done.
     pub done: Step,
 }
@@ -79,9 +82,10 @@ impl Tunnel {
         Ok(stream)
     }
 
-    async fn step(&self, step: Step, stream: Box<dyn Wire>) -> Result<Box<dyn Wire>, DialError> {
-        let address = self.address();
-        Ok(match (step, &self.config.proxy) {
+    async fn step(&mut self, step: Step, stream: Box<dyn Wire>) -> Result<Box<dyn Wire>, DialError> {
+        let config = Arc::clone(&self.config);
+        let address = &config.addresses[self.index];
+        Ok(match (step, &config.proxy) {
             (Step::Proxy, Some(proxy)) => self.through(proxy, stream).await?,
             (Step::WebSocket, _) => Box::new(
                 WebSocket::open(stream, address, self.config.websocket(self.index).unwrap_or("/")).await?,
@@ -106,8 +110,8 @@ impl Tunnel {
     }
 
     /// Has the proxy connect to the central broker. The proxy resolves the name, if it can.
-    async fn through(&self, proxy: &Proxy, stream: Box<dyn Wire>) -> Result<Box<dyn Wire>, DialError> {
-        let Address { host, port, .. } = self.address();
+    async fn through(&mut self, proxy: &Proxy, stream: Box<dyn Wire>) -> Result<Box<dyn Wire>, DialError> {
+        let Address { host, port, .. } = &self.config.addresses[self.index];
         let kind = self.config.kind;
         match proxy_handshake(proxy, stream, host, *port, kind).await {
             Err(DialError::Proxy(ProxyError::NamesUnsupported)) => {}
@@ -118,6 +122,7 @@ impl Tunnel {
         let found = found.map_err(|error| DialError::LookupForProxy { proxy: proxy.to_string(), error })?;
         let ip = found.first().map(|address| address.ip().to_string()).unwrap_or_default();
         let stream = Box::new(connect_to(self.peer, &self.config).await?);
+        self.tcp = TcpHandle::of(&stream);
         proxy_handshake(proxy, stream, &ip, *port, kind).await
     }
 }

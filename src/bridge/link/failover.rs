@@ -1,4 +1,4 @@
-//! From one address to another: to a standby while home is away, and back. [`Home`](crate::targets::Home)
+//! From one address to another: to a standby while home is down, and back. [`Home`](crate::targets::Home)
 //! decides.
 
 use tidegate_model::time::Now;
@@ -22,7 +22,7 @@ impl Link {
         self.config = self.config.with_part_of(new);
         self.errors = places.moved(std::mem::take(&mut self.errors));
         self.met = places.now(self.met).unwrap_or(GONE);
-        self.pace.rate_limit().change(new.rate_max, new.bytes_per_second_max);
+        self.rate_probe.rate_limit().change(new.rate_max, new.bytes_per_second_max);
         self.inbound.change(new.inbound_window);
         let is_listed = self.home.relist(new, &places);
         let is_tried =
@@ -67,7 +67,8 @@ impl Link {
             (_, Ended::Refused) => End::Unreached,
             (Cause::TakenOver, _) => End::TakenOver,
             (Cause::Unrelated, _) if is_used => End::Worked,
-            (_, Ended::Busy(_)) if !self.poison.is_upstream_in_doubt() => End::Worked,
+            (_, Ended::Busy(_)) if !self.poison.takes_nothing() => End::Worked,
+            (_, Ended::Busy(_)) if self.connection.answered == 0 => End::Useless,
             (_, Ended::Idle(millis) | Ended::Busy(millis) | Ended::Broken(millis))
                 if millis >= self.backoff.stable_millis() || self.connection.answered > 0 =>
             {
@@ -77,15 +78,15 @@ impl Link {
         }
     }
 
-    /// Home is to be looked at now, beside the connection in use. [`handle_look`](Self::handle_look) wants
+    /// Home is to be probed now, beside the connection in use. [`handle_probe`](Self::handle_probe) wants
     /// the answer.
-    pub fn poll_look(&mut self, now: Now) -> Option<ProbeDepth> {
-        if self.state == LinkState::Up { self.home.poll_look(now.mono) } else { None }
+    pub fn poll_probe(&mut self, now: Now) -> Option<ProbeDepth> {
+        if self.state == LinkState::Up { self.home.poll_probe(now.mono) } else { None }
     }
 
-    /// What a look at home has shown: an error says why it is no use yet.
-    pub fn handle_look(&mut self, error: Option<String>, now: Now) {
-        self.home.looked(error.is_none(), now.mono);
+    /// What a probe of home has shown: an error says why it is no use yet.
+    pub fn handle_probe(&mut self, error: Option<String>, now: Now) {
+        self.home.probed(error.is_none(), now.mono);
         if let Some(why) = error {
             self.errors.insert(0, why);
         }

@@ -52,7 +52,10 @@ impl Link {
         self.subscribe_first = SubscribeFirst::default();
         self.close_connection(now);
         self.window.clear();
-        self.forgive();
+        self.local_window = self.config.window;
+        if !self.suspects.detached() {
+            self.forgive();
+        }
         self.inbound.clear();
         self.locals.clear();
         self.state = LinkState::Idle;
@@ -67,7 +70,7 @@ impl Link {
         self.excuse_upstream(now);
         match event {
             ClientEvent::Connected(_) => self.on_attached(priority, now),
-            ClientEvent::Deliver(delivery) => self.on_delivery(priority, delivery),
+            ClientEvent::Deliver(delivery) => self.on_delivery(priority, delivery, now.mono),
             ClientEvent::Published { tag, outcome, .. } => self.on_published(tag, outcome, now),
             ClientEvent::Subscribed { outcomes, .. } => self.on_subscribed(priority, &outcomes),
             ClientEvent::Wanted { .. } => self.on_wanted(now),

@@ -11,7 +11,7 @@ use super::rate_probe::RateProbe;
 pub(super) struct Learned {
     poison_topics: PoisonTopics,
     poison_qos0: PoisonQos0,
-    pace: RateProbe,
+    rate_probe: RateProbe,
 }
 
 impl Link {
@@ -21,6 +21,7 @@ impl Link {
         if before == self.address {
             return;
         }
+        self.window.resume(false);
         let known = if self.address == 0 { std::mem::take(&mut self.of_home) } else { Learned::default() };
         let of_other = self.know(known);
         if before == 0 {
@@ -30,8 +31,8 @@ impl Link {
 
     /// Takes this for true, and returns what was. What the configuration allows stays.
     fn know(&mut self, mut known: Learned) -> Learned {
-        std::mem::swap(self.pace.rate_limit(), known.pace.rate_limit());
-        std::mem::swap(&mut self.pace, &mut known.pace);
+        std::mem::swap(self.rate_probe.rate_limit(), known.rate_probe.rate_limit());
+        std::mem::swap(&mut self.rate_probe, &mut known.rate_probe);
         std::mem::swap(&mut self.poison_topics, &mut known.poison_topics);
         std::mem::swap(&mut self.poison_qos0, &mut known.poison_qos0);
         known

@@ -1,7 +1,7 @@
 //! After an outage (`live_first`): what is new leaves first, and what has waited follows beside it.
 //!
-//! The local broker has a queue for each. While the upstream is away everything joins the link's own queue,
-//! and so it stays if little waits when the upstream is back: that leaves at once. Otherwise what is
+//! The local broker has a queue for each. While the upstream is offline everything joins the link's own
+//! queue, and so it stays if little waits when the upstream is back: that leaves at once. Otherwise what is
 //! published from then on joins the other queue, which leaves first.
 
 use tidegate_model::api::ClientCommand;
@@ -31,7 +31,8 @@ impl Link {
         }
     }
 
-    /// The upstream is away. If something is left of what has waited, it stays behind what has overtaken it.
+    /// The upstream is offline. If something is left of what has waited, it stays behind what has overtaken
+    /// it.
     pub(super) fn end_catching_up(&mut self) {
         if self.is_catching_up {
             self.is_catching_up = self.window.of_priority(Priority::Normal).next().is_some();

@@ -1,5 +1,7 @@
-//! The link's state machine. Pure: no socket, no clock, no thread; random numbers come from a seed. It knows
-//! no protocol: it tells the upstream [`Order`]s and hears [`Outcome`]s.
+//! The state machine of one bridge. Pure: no socket, no clock, no thread; random numbers come from a seed.
+//!
+//! It knows no protocol: it gives [`Order`]s and handles [`Outcome`]s, which `upstream` turns into bytes and
+//! back. So another kind of central broker is one more folder there.
 //!
 //! ```text
 //! Idle -> Resolving -> Connecting -> Handshake [-> Subscribing] -> Up
@@ -11,29 +13,31 @@
 //! and [`Link::poll_notice`] until each says `None`; then it waits for the next event, at most until
 //! [`Link::next_deadline`], and reads the socket only while [`Link::wants_read`].
 //!
-//! Invariants: a delivery is settled on the upstream's acknowledgement or given up and counted, never
-//! otherwise; nothing is published before the upstream has answered for all filters; an inbound message is
-//! acknowledged after the local broker answered; an answer to nothing changes nothing.
+//! Invariants: a delivery is settled on the upstream's acknowledgement or dead-lettered or dropped and
+//! counted, never otherwise; nothing is published before the upstream has answered for all filters; an
+//! inbound message is acknowledged after the local broker answered; an answer to nothing changes nothing.
 //!
 //! Bounds: the window, the inbound window, [`QOS0_WAITING_MAX`] messages of QoS 0, [`NOTICES_MAX`] notices,
 //! [`LOCAL_COMMANDS_HIGH`] commands plus what one read brings.
 
 pub mod backoff;
+mod connection;
 mod failover;
 mod inbound;
 mod inflow;
 mod learned;
 mod ledger;
 mod live_first;
+mod notice;
 mod outflow;
 mod poison;
-mod priority_queue;
 mod rate_limit;
 mod rate_probe;
 mod reconnect;
 mod renewal;
 mod report;
 mod retained;
+mod send_queue;
 mod subscribe_first;
 #[cfg(test)]
 mod tests;
@@ -43,28 +47,33 @@ pub(crate) mod window;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use heapless::Deque;
 use tidegate_model::api::{ClientCommand, CloseReason, Delivery, Note, Refusal};
 use tidegate_model::link::priority::Priority;
 use tidegate_model::time::{Calendar, Mono, Now};
 
 use crate::config::LinkConfig;
 use crate::config::rules::{Direction, RuleSet};
-use crate::orders::{Cause, Order, Outcome, Receipt, SessionTerms, Tag, Terms};
+use crate::orders::{Cause, Order, Outcome, Receipt, SessionTerms, Terms};
 use crate::progress;
 use crate::status::{LinkCounters, LinkStage, LinkState};
 use crate::targets::Home;
 use backoff::Backoff;
+use connection::{Connection, Probe};
 use inbound::Inbound;
 use learned::Learned;
+pub use notice::Notice;
 use poison::PoisonDetector;
 use poison::qos0::PoisonQos0;
+use poison::suspects::Suspects;
 use poison::topics::PoisonTopics;
-use priority_queue::PriorityQueue;
 use rate_limit::RateLimit;
 use rate_probe::RateProbe;
-use retained::Confirmations;
+pub(crate) use send_queue::AHEAD_BYTES_MIN;
 use subscribe_first::SubscribeFirst;
 use window::Window;
+use window::adaptive::AdaptiveWindow;
+use window::priority_queue::PriorityQueue;
 
 /// Notices that wait for the log; beyond it new ones are dropped.
 pub const NOTICES_MAX: usize = 64;
@@ -84,62 +93,6 @@ pub enum Transport {
     Leave,
 }
 
-/// Something that an operator may want to read.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Notice {
-    /// Messages flow.
-    Up,
-    /// They go to another address than before.
-    Moved {
-        /// Why home, the first address, is not used; `None`: it is used again.
-        why: Option<String>,
-    },
-    /// An attempt or a connection ended.
-    Down {
-        /// Why.
-        why: String,
-        /// The next attempt starts after so many milliseconds.
-        pause_millis: u64,
-        /// The attempt before ended for the same reason.
-        repeated: bool,
-    },
-    /// Connections do not last.
-    Alarm,
-    /// A message was given up.
-    Parked {
-        /// Its topic at the local broker.
-        topic: String,
-        /// Size of its payload.
-        bytes: usize,
-        /// Why.
-        why: String,
-    },
-    /// The upstream refused a filter.
-    FilterRefused {
-        /// The filter, as the upstream got it.
-        filter: String,
-        /// What it said.
-        why: String,
-    },
-    /// An operator should know this about the upstream.
-    Remark(String),
-    /// The local broker refused a filter.
-    LocalFilterRefused {
-        /// The filter.
-        filter: String,
-    },
-    /// A message from upstream was dropped: no rule brings it in, or the local broker refuses its topic.
-    NotLetIn {
-        /// Its topic at the upstream.
-        topic: String,
-    },
-    /// A message came back; it was dropped.
-    Loop {
-        /// Its topic at the upstream.
-        topic: String,
-    },
-}
-
 /// Why the attachment to the local broker is over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Detached {
@@ -147,42 +100,6 @@ pub enum Detached {
     Refused(Refusal),
     /// The broker ended it.
     Closed(CloseReason),
-}
-
-/// What one upstream connection has agreed on and where it stands.
-#[derive(Clone, Debug, Default)]
-struct Connection {
-    accepted_at: Option<Mono>,
-    no_retain: bool,
-    /// Filters that the upstream does not let in, and what it says.
-    refused_filters: BTreeMap<String, String>,
-    remarks: Vec<String>,
-    /// When an acknowledgement came last, or the wait for one began.
-    progress_at: Mono,
-    /// Messages that the upstream has answered for.
-    answered: u64,
-    /// The newest of them.
-    newest: Option<Tag>,
-    /// Messages do not wait for the answers of others any more, but for the bounds of the window.
-    is_relaxed: bool,
-    /// A newer token waits for the next login.
-    is_renewing: bool,
-    doubt: Doubt,
-    retained: Confirmations,
-}
-
-/// Whether the upstream still answers for what it gets.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Doubt {
-    /// It does.
-    #[default]
-    None,
-    /// It is asked for a sign of life.
-    Ask,
-    /// It was asked.
-    Asked,
-    /// It lives, and has read everything that was sent before this moment.
-    Alive(Mono),
 }
 
 /// One link.
@@ -204,13 +121,21 @@ pub struct Link {
     address_since: Option<Mono>,
     backoff: Backoff,
     window: Window,
+    /// `None`: the configuration sets the window.
+    adaptive: Option<AdaptiveWindow>,
+    /// Deliveries of each priority that the local broker hands out.
+    local_window: u16,
+    /// The highest first sequence number of an acknowledged message.
+    newest_taken: u64,
+    suspects: Suspects,
     inbound: Inbound,
     qos0: PriorityQueue<(Priority, Delivery)>,
     connection: Connection,
     /// What the connection before said, so that nothing is logged twice.
     before: Connection,
     phase_deadline: Option<Mono>,
-    patience_millis: u64,
+    /// The configured `ack_timeout`, or a multiple of it after connections without any answer.
+    ack_timeout_millis: u64,
     /// The longest time that an answer has taken lately.
     answer_micros: u64,
     /// What an answer takes on average.
@@ -218,7 +143,7 @@ pub struct Link {
     poison: PoisonDetector,
     poison_qos0: PoisonQos0,
     poison_topics: PoisonTopics,
-    pace: RateProbe,
+    rate_probe: RateProbe,
     /// What is known of home while the link is elsewhere.
     of_home: Learned,
     /// The last address that has taken the login.
@@ -239,11 +164,13 @@ pub struct Link {
     transport: Option<Transport>,
     /// What was written last has to leave first.
     is_leaving: bool,
-    notices: VecDeque<Notice>,
+    notices: Box<Deque<Notice, NOTICES_MAX>>,
     counters: LinkCounters,
     last_error: Option<String>,
     /// Its time is set when it is reported.
     last_refusal: Option<progress::Refusal>,
+    /// How often it was set.
+    refusals_noted: u64,
     closing: bool,
     farewell: Option<Order>,
 }
@@ -270,18 +197,22 @@ impl Link {
             address_since: None,
             backoff,
             window: Window::new(config.window, config.inflight_bytes_max),
+            adaptive: config.adaptive_window.then(|| AdaptiveWindow::new(config.window)),
+            local_window: config.window,
+            newest_taken: 0,
+            suspects: Suspects::default(),
             inbound: Inbound::new(config.inbound_window, config.inflight_bytes_max),
             qos0: PriorityQueue::default(),
             connection: Connection::default(),
             before: Connection::default(),
             phase_deadline: None,
-            patience_millis: config.ack_timeout_millis,
+            ack_timeout_millis: config.ack_timeout_millis,
             answer_micros: 0,
             usual_micros: 0,
             poison: PoisonDetector::default(),
             poison_qos0: PoisonQos0::default(),
             poison_topics: PoisonTopics::default(),
-            pace: RateProbe::new(RateLimit::new(config.rate_max, config.bytes_per_second_max)),
+            rate_probe: RateProbe::new(RateLimit::new(config.rate_max, config.bytes_per_second_max)),
             of_home: Learned::default(),
             met: 0,
             is_qos0_turn: true,
@@ -294,10 +225,11 @@ impl Link {
             locals: VecDeque::new(),
             transport: None,
             is_leaving: false,
-            notices: VecDeque::new(),
+            notices: Box::default(),
             counters: LinkCounters::default(),
             last_error: None,
             last_refusal: None,
+            refusals_noted: 0,
             closing: false,
             farewell: None,
             config,
@@ -326,6 +258,7 @@ impl Link {
         }
         self.state = LinkState::Handshake;
         self.stage = Some(LinkStage::Login);
+        self.connection.opened_at = now.mono;
         self.phase_deadline = Some(now.mono.plus_millis(self.config.connect_timeout_millis));
     }
 
@@ -346,7 +279,7 @@ impl Link {
     /// Something that the upstream has to say.
     pub fn handle_outcome(&mut self, outcome: Outcome, now: Now) {
         if matches!(self.state, LinkState::Idle | LinkState::Backoff) {
-            // A rest of a connection that was given up.
+            // Left over from a connection that was closed.
             return;
         }
         match outcome {
@@ -371,9 +304,11 @@ impl Link {
         }
         self.counters.connects += 1;
         self.meet_upstream();
-        self.connection =
-            Connection { accepted_at: Some(now.mono), no_retain: terms.no_retain, ..Connection::default() };
-        self.window.rewind(self.config.window.min(terms.window.unwrap_or(u16::MAX)));
+        let connection = &mut self.connection;
+        (connection.accepted_at, connection.no_retain) = (Some(now.mono), terms.no_retain);
+        connection.receive_max = terms.window;
+        connection.send_queue.set_rtt(now.mono.0.saturating_sub(connection.opened_at.0));
+        self.window.rewind(self.config.window_max().min(terms.window.unwrap_or(u16::MAX)));
         self.poison.begin(self.window.suspicious(), now.mono);
         for topic in self.poison_qos0.barred(now.mono) {
             let what =
@@ -382,7 +317,8 @@ impl Link {
         }
         let barred: Vec<String> = self.poison_topics.barred(now.mono).map(str::to_owned).collect();
         for topic in barred {
-            let what = "the upstream ends the connection at messages on this topic, so they go to the dead letters unsent";
+            let what =
+                "the central broker refuses all messages on this topic, so they become dead letters unsent";
             self.on_remark(format!("{what}: {topic}"));
         }
         self.state = LinkState::Subscribing;
@@ -554,8 +490,7 @@ impl Link {
     }
 
     fn notice(&mut self, notice: Notice) {
-        if self.notices.len() < NOTICES_MAX {
-            self.notices.push_back(notice);
-        }
+        // When the log is that far behind, the newest notice is dropped.
+        drop(self.notices.push_back(notice));
     }
 }

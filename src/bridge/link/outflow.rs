@@ -9,20 +9,20 @@ use tidegate_model::message::{Message, Qos};
 use tidegate_model::time::{Calendar, Mono, Now};
 
 use super::window::Entry;
-use super::{Doubt, Link};
+use super::{Link, Probe};
 use crate::config::QOS0_WAITING_MAX;
 use crate::config::stamps::{QueuePosition, Stamps};
 use crate::orders::{Order, OutMessage, Tag};
 use crate::status::LinkState;
 
 impl Link {
-    pub(super) fn on_delivery(&mut self, priority: Priority, delivery: Delivery) {
+    pub(super) fn on_delivery(&mut self, priority: Priority, delivery: Delivery, now: Mono) {
         let Some(id) = delivery.id else { return self.on_qos0(priority, delivery) };
         if delivery.retain {
             self.outdate(priority, &delivery);
         }
         let entry = Entry::new(id, delivery.message, delivery.retain, delivery.duplicate);
-        self.window.push(Entry { priority, ..entry });
+        self.admit(Entry { priority, ..entry }, now);
     }
 
     fn on_qos0(&mut self, priority: Priority, delivery: Delivery) {
@@ -55,14 +55,14 @@ impl Link {
         if self.connection.retained.take_probe() {
             return Some(Order::Probe);
         }
-        if self.state != LinkState::Up || self.closing {
+        if self.state != LinkState::Up || self.closing || self.suspects.is_returning() {
             return None;
         }
-        if self.connection.doubt == Doubt::Ask {
-            self.connection.doubt = Doubt::Asked;
+        if self.connection.probe == Probe::Ask {
+            self.connection.probe = Probe::Asked;
             return Some(Order::Probe);
         }
-        if let Some(at) = self.pace.rate_limit().wait(now.mono) {
+        if let Some(at) = self.rate_probe.rate_limit().wait(now.mono) {
             self.resume_at = Some(at);
             return None;
         }
@@ -84,10 +84,15 @@ impl Link {
             self.is_qos0_turn = true;
             return Some(message);
         }
-        // What nothing answers for would cast doubt on the messages that go with care.
-        let qos0 = if self.poison.is_careful() { None } else { self.next_qos0(now) };
+        // What nothing answers for would cast doubt on the messages that are being isolated.
+        if self.poison.is_isolating() {
+            let message = self.next_in_window(now);
+            let is_waiting = message.is_none() && self.has_suspects() && self.window.in_flight() == 0;
+            return if is_waiting { self.next_qos0(now) } else { message };
+        }
+        let qos0 = self.next_qos0(now);
         if qos0.is_some() {
-            self.is_qos0_turn = !self.pace.rate_limit().is_bounded();
+            self.is_qos0_turn = !self.rate_probe.rate_limit().is_bounded();
             return qos0;
         }
         self.next_in_window(now)
@@ -100,7 +105,11 @@ impl Link {
 
     /// So many bytes leave, of messages and of everything else.
     pub fn handle_written(&mut self, bytes: usize, now: Now) {
-        self.pace.rate_limit().wrote(bytes, now.mono);
+        self.rate_probe.rate_limit().wrote(bytes, now.mono);
+        let end = self.connection.send_queue.wrote(bytes);
+        if let Some(entry) = self.connection.encoding.take().and_then(|tag| self.window.sent(tag)) {
+            entry.stream_end = end;
+        }
     }
 
     pub(super) fn next_qos0(&mut self, now: Now) -> Option<OutMessage> {
@@ -134,22 +143,27 @@ impl Link {
     fn next_in_window(&mut self, now: Now) -> Option<OutMessage> {
         loop {
             self.resume_at = None;
-            if self.window.peek().is_none() && self.window.left() > 0 && self.window.in_flight() == 0 {
-                // The others have left in another way.
-                self.window.bring_back(false);
-            }
-            let entry = self.window.peek()?;
+            let Some(entry) = self.window.peek() else {
+                self.watch_receive_maximum(now.mono);
+                if self.has_suspects() && self.window.in_flight() == 0 && self.retry_suspects(now.mono) {
+                    continue;
+                }
+                return None;
+            };
             let (message, retain, closings) = (entry.message.clone(), entry.retain, entry.closings);
-            let place = (entry.priority, entry.delivery);
-            if self.subscribe_first.holds(&message) || !self.may_send(closings, now.mono) {
+            let (place, was_sent) = ((entry.priority, entry.delivery), entry.taken_before.is_some());
+            if self.subscribe_first.holds(&message)
+                || !self.window_allows(&message, place.0, now.mono)
+                || !self.may_send(closings, now.mono)
+            {
                 return None;
             }
             match self.prepare(&message, retain, Some(place), now) {
                 Ok(_) if self.poison_topics.is_barred(&message, retain, now.mono) => {
                     let entry = self.skip();
-                    self.bury(
+                    self.dead_letter(
                         entry,
-                        "the upstream ends the connection at messages on this topic: it was not sent",
+                        "the central broker refuses all messages on this topic: it was not sent",
                     );
                 }
                 Ok((message, Qos::AtMostOnce)) => {
@@ -166,6 +180,9 @@ impl Link {
                     return Some(message);
                 }
                 Ok((mut out, _)) => {
+                    // After a restart the DUP flag is set on all that may have been sent. Only what was
+                    // counts.
+                    self.counters.resent += u64::from(was_sent);
                     self.stamp(&mut out, closings, now.mono);
                     self.connection.retained.stage(&message, &out);
                     self.count_sent(&out, now.mono);
@@ -176,7 +193,7 @@ impl Link {
                 Err(Outflow::Dropped(DropCause::NoRule)) => {
                     let entry = self.skip();
                     self.counters.unmatched += 1;
-                    self.bury(entry, "no out rule matches its topic any more");
+                    self.dead_letter(entry, "no out rule matches its topic any more");
                 }
                 Err(outflow) => {
                     let entry = self.skip();
@@ -189,12 +206,13 @@ impl Link {
     /// Whether the next message may go now, beside those that are in flight.
     fn may_send(&mut self, closings: u8, now: Mono) -> bool {
         let in_flight = self.window.in_flight();
-        let room = self.pace.window(self.usual_micros).filter(|_| !self.connection.is_relaxed);
+        let room = self.rate_probe.window(self.usual_micros).filter(|_| !self.connection.is_relaxed);
+        let room = if self.has_suspects() && !self.connection.is_relaxed { Some(1) } else { room };
         if !self.poison.allow(closings, in_flight) || room.is_some_and(|most| in_flight >= most) {
             return false;
         }
         let rest = Some(self.rest_until).filter(|at| *at > now);
-        self.resume_at = rest.or_else(|| self.pace.wait(now));
+        self.resume_at = rest.or_else(|| self.rate_probe.wait(now));
         self.resume_at.is_none()
     }
 
@@ -217,14 +235,12 @@ impl Link {
         if self.window.in_flight() == 0 {
             self.connection.progress_at = now;
         }
-        // After a restart the DUP flag is set on all that may have been sent. Only what was is counted.
-        let was_sent = self.window.peek().is_some_and(|entry| entry.taken_before.is_some());
-        self.counters.resent += u64::from(was_sent);
         let (tag, duplicate) = self.window.send(self.poison.taken(), now);
         message.tag = Some(tag);
+        self.connection.encoding = Some(tag);
         message.duplicate = duplicate;
         self.poison.sent(closings);
-        self.pace.sent(now);
+        self.rate_probe.sent(now);
     }
 
     /// The message as the upstream gets it, without tag, and the rule's quality of service. The error says
@@ -262,7 +278,7 @@ impl Link {
     }
 
     fn count_sent(&mut self, message: &OutMessage, now: Mono) {
-        self.pace.rate_limit().sent(now);
+        self.rate_probe.rate_limit().sent(now);
         self.counters.sent += 1;
         self.counters.without_time += u64::from(message.stamps.lacks_time);
         self.counters.sent_bytes += wire_bytes(message);
@@ -292,12 +308,12 @@ impl Link {
         if let Some(entry) = self.window.settle(tag) {
             self.counters.acked += 1;
             self.poison.took();
-            self.pace.taken(now.mono);
-            if self.window.left() > 0 {
-                self.window.bring_back(true);
-            }
+            self.rate_probe.taken(now.mono);
+            self.newest_taken = self.newest_taken.max(entry.first_sequence);
+            self.adapt_window(&entry, now.mono);
             self.poison_topics.took(&entry.message, entry.retain);
             self.settle(&entry);
+            self.note_taken(&entry, now.mono);
         }
     }
 
@@ -309,12 +325,14 @@ impl Link {
         };
         // The connection has outlived it.
         let closings = std::mem::take(&mut entry.closings);
-        let sent_at = entry.sent_at;
+        let (sent_at, sequence) = (entry.sent_at, entry.sequence);
+        self.connection.send_queue.confirm(entry.stream_end);
+        self.connection.refused = None;
         self.progress(sent_at, now.mono);
         self.poison.answered(tag, closings, now.mono);
         self.poison_qos0.answered(sent_at);
-        self.confirm_by_answer(tag);
-        self.connection.newest = self.connection.newest.max(Some(tag));
+        self.confirm_by_answer(sequence);
+        self.connection.newest = self.connection.newest.max(sequence);
         true
     }
 

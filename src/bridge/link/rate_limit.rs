@@ -3,6 +3,9 @@
 //! Whatever leaves is paid for with time. The next message may leave as soon as everything before it is paid
 //! for, however large it is itself: so the largest one leaves too. A link that pauses saves up to half a
 //! second of its bytes. So what leaves at a time after a pause is at most a second's worth, or one message.
+//!
+//! Once the bytes are used up, the link waits until it has saved a TCP segment's worth, and sends those
+//! messages together. One by one, each would pay for headers of TLS, TCP and IP of its own.
 
 use tidegate_model::time::Mono;
 
@@ -10,6 +13,12 @@ use tidegate_model::time::Mono;
 const SAVED_FOR_BYTES_NANOS: u64 = 500_000_000;
 /// The same of the messages. It is short, because upstreams with a limit count by the second.
 const SAVED_FOR_MESSAGES_NANOS: u64 = 50_000_000;
+/// Bytes that fit into one segment beside the headers of TLS, TCP and IP, on common uplinks.
+const SEGMENT_BYTES: u64 = 1_380;
+/// The longest wait for a segment's worth, in nanoseconds.
+const GATHER_NANOS_MAX: u64 = 900_000_000;
+/// A timer may be so late after that wait without a loss, in nanoseconds.
+const LATE_NANOS: u64 = 100_000_000;
 const SECOND_NANOS: u128 = 1_000_000_000;
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -19,22 +28,33 @@ struct TokenBucket {
     saved_nanos: u64,
     /// Everything that has left is paid for at this time, in nanoseconds.
     paid_at: u64,
+    /// Nothing leaves before this time, in nanoseconds.
+    opens_at: u64,
 }
 
 impl TokenBucket {
     fn new(per_second: Option<u32>, saved_nanos: u64) -> Self {
-        Self { per_second, saved_nanos, paid_at: 0 }
+        Self { per_second, saved_nanos, paid_at: 0, opens_at: 0 }
     }
 
-    fn spend(&mut self, amount: u64, now: Mono) {
-        let Some(per_second) = self.per_second else { return };
-        let nanos = u128::from(amount) * SECOND_NANOS / u128::from(per_second.max(1));
-        let saved = now.0.saturating_mul(1000).saturating_sub(self.saved_nanos);
-        self.paid_at = self.paid_at.max(saved).saturating_add(u64::try_from(nanos).unwrap_or(u64::MAX));
+    /// `batch`: once it is empty, the bucket opens again when it holds about so much.
+    fn spend(&mut self, amount: u64, batch: u64, now: Mono) {
+        let Some(per_second) = self.per_second.filter(|_| amount > 0) else { return };
+        let nanos = |amount: u64| {
+            u64::try_from(u128::from(amount) * SECOND_NANOS / u128::from(per_second.max(1)))
+                .unwrap_or(u64::MAX)
+        };
+        let (now, gather) = (now.0.saturating_mul(1000), nanos(batch).min(GATHER_NANOS_MAX));
+        let saved = if batch > 0 { self.saved_nanos.max(gather + LATE_NANOS) } else { self.saved_nanos };
+        self.paid_at = self.paid_at.max(now.saturating_sub(saved)).saturating_add(nanos(amount));
+        if self.paid_at > now {
+            // The last message of a batch overdraws the bucket, and is expected to be as large as this one.
+            self.opens_at = self.paid_at.saturating_add(gather.saturating_sub(nanos(amount)));
+        }
     }
 
     fn opens_at(&self) -> Mono {
-        Mono(self.paid_at.div_ceil(1000))
+        Mono(self.opens_at.div_ceil(1000))
     }
 }
 
@@ -74,12 +94,12 @@ impl RateLimit {
 
     /// A message leaves. Its bytes are told to [`wrote`](Self::wrote).
     pub fn sent(&mut self, now: Mono) {
-        self.messages.spend(1, now);
+        self.messages.spend(1, 0, now);
     }
 
     /// Bytes leave, of messages and of everything else.
     pub fn wrote(&mut self, bytes: usize, now: Mono) {
-        self.bytes.spend(bytes as u64, now);
+        self.bytes.spend(bytes as u64, SEGMENT_BYTES, now);
     }
 }
 

@@ -4,20 +4,25 @@
 use tidegate_model::api::{ClientCommand, RetainedReport};
 use tidegate_model::link::ledger::{DropCause, Outflow};
 use tidegate_model::link::priority::Priority;
+use tidegate_model::message::Message;
 use tidegate_model::time::{Mono, Now};
 
 use super::backoff::Ended;
 use super::poison::{Evidence, SOON_MILLIS};
-use super::{Connection, Link, Notice, Transport};
+use super::{Connection, Link, Notice, Probe, Transport};
 use crate::orders::{Cause, Tag};
 use crate::status::{LinkStage, LinkState};
 use crate::targets::{End, Next};
+
+/// A close belongs to the refusal before it if it follows within this time and two round trips, in
+/// milliseconds.
+const REFUSAL_CLOSE_MILLIS: u64 = 1_000;
 
 impl Link {
     pub(super) fn start_attempt(&mut self, now: Now) {
         self.state = LinkState::Resolving;
         self.stage = Some(LinkStage::Lookup);
-        self.phase_deadline = self.home.patient_until(now.mono);
+        self.phase_deadline = self.home.failover_at(now.mono);
         if self.address != self.home.address() {
             self.address = self.home.address();
             self.address_since = None;
@@ -54,7 +59,9 @@ impl Link {
     fn ended(&self, cause: Cause, now: Mono) -> Ended {
         let Some(accepted_at) = self.connection.accepted_at else { return Ended::Refused };
         let millis = now.millis_since(accepted_at);
-        let is_idle = self.window.in_flight() == 0 && !self.poison_qos0.is_unheard();
+        let is_idle = self.window.in_flight() == 0
+            && !self.poison_qos0.is_unheard()
+            && self.just_refused(now).is_none();
         match cause {
             Cause::TakenOver => Ended::TakenOver,
             Cause::Closed if is_idle => Ended::Idle(millis),
@@ -75,47 +82,62 @@ impl Link {
             return;
         };
         if matches!(cause, Cause::TooMuch | Cause::Unanswered) {
-            self.pace.too_much(now.mono);
+            self.rate_probe.too_much(now.mono);
         }
         let is_closed =
             matches!(cause, Cause::Closed | Cause::MessageRefused | Cause::Dismissed | Cause::TooMuch);
+        if let Some((message, retain)) = self.just_refused(now.mono).filter(|_| is_closed) {
+            // Some brokers close the connection after a refusal. What was behind it is not at fault.
+            return self.poison_topics.refused_explicitly(&message, retain, now.mono);
+        }
         let oldest = self.window.oldest();
-        // Of two that may be guilty neither is found so. What goes with care has no QoS 0 messages beside it.
-        let is_qos0 = oldest.is_some_and(|(_, sent_at)| self.poison_qos0.may_be_guilty(sent_at, now.mono));
+        let is_found =
+            oldest.is_some_and(|(tag, sent_at)| self.judge_oldest(tag, sent_at, cause, why, now.mono));
         if is_closed {
             self.poison_qos0.closed(now.mono);
         }
-        if let Some((tag, sent_at)) = oldest {
-            let evidence = self.evidence(cause, tag, now.mono.millis_since(sent_at) <= SOON_MILLIS);
-            let evidence = evidence.filter(|evidence| !is_qos0 || *evidence == Evidence::Ignored);
-            let is_found = evidence.is_some_and(|evidence| {
-                self.is_guilty(tag, evidence, now.mono)
-                    && self.condemn(tag, evidence.is_clear(), &explain(evidence, why), now)
-            });
-            if is_closed && !is_found {
-                let millis = now.mono.millis_since(accepted_at);
-                self.poison.ended(millis);
-                self.pace.closed(self.connection.answered, millis, now.mono);
-            }
+        if is_closed && oldest.is_some() && !is_found {
+            let millis = now.mono.millis_since(accepted_at);
+            self.poison.ended(millis);
+            self.rate_probe.closed(self.connection.answered, millis, now.mono);
         }
         if is_closed || cause == Cause::Unanswered {
             self.window.suspect();
         }
     }
 
-    fn is_guilty(&mut self, tag: Tag, evidence: Evidence, now: Mono) -> bool {
-        let Some(entry) = self.window.sent(tag) else { return false };
-        let is_outdone = entry.is_outdone;
-        let after_millis = (evidence == Evidence::Closed).then(|| now.millis_since(entry.sent_at));
-        let points = evidence.points(self.poison_topics.is_disliked(&entry.message, entry.retain));
-        self.poison.blame(tag, points, self.answer_micros / 1000, after_millis, now) || is_outdone
+    /// The message that the upstream has refused for good a moment ago, if that was its last answer, and its
+    /// RETAIN flag.
+    fn just_refused(&self, now: Mono) -> Option<(Message, bool)> {
+        let (message, retain, at) = self.connection.refused.as_ref()?;
+        let millis = REFUSAL_CLOSE_MILLIS + self.connection.send_queue.rtt_micros() / 500;
+        (now.millis_since(*at) <= millis).then(|| (message.clone(), *retain))
     }
 
-    /// What the end of the connection says about the oldest message in flight. `is_soon`: it was sent just
-    /// before.
-    fn evidence(&self, cause: Cause, oldest: Tag, is_soon: bool) -> Option<Evidence> {
+    /// `true`: the connection has ended because of the oldest message in flight.
+    fn judge_oldest(&mut self, tag: Tag, sent_at: Mono, cause: Cause, why: &str, now: Mono) -> bool {
+        let Some(entry) = self.window.sent(tag) else { return false };
+        if entry.was_deferred && !entry.is_outdone {
+            self.poison_qos0.excuse();
+        }
+        let is_unheard = cause == Cause::Silent && matches!(self.connection.probe, Probe::Alive(_));
+        let is_passed_over = self.connection.newest > entry.sequence
+            || (is_unheard && self.newest_taken > entry.first_sequence);
+        let Some(evidence) = self.evidence(cause, is_passed_over, now.millis_since(sent_at) <= SOON_MILLIS)
+        else {
+            return false;
+        };
+        // Of two that may be guilty neither is found so. An isolated message has no QoS 0 messages beside it.
+        let is_qos0 = self.poison_qos0.may_be_guilty(sent_at, now) && evidence != Evidence::Ignored;
+        // The upstream cannot dislike what it has not got yet, unless it says so.
+        let is_cut = self.connection.crossing == Some(tag) && evidence != Evidence::Told;
+        !is_qos0 && !is_cut && self.weigh(tag, evidence, &explain(evidence, why), now)
+    }
+
+    /// What the end of the connection says about the oldest message in flight. `is_passed_over`: the upstream
+    /// has answered for later ones. `is_soon`: it was sent just before.
+    fn evidence(&self, cause: Cause, is_passed_over: bool, is_soon: bool) -> Option<Evidence> {
         let is_alone = self.window.in_flight() == 1;
-        let is_passed_over = self.connection.newest > Some(oldest);
         match cause {
             Cause::MessageRefused if is_alone => Some(Evidence::Told),
             Cause::Closed if is_alone && is_soon => Some(Evidence::Closed),
@@ -125,6 +147,7 @@ impl Link {
             }
             Cause::Closed | Cause::MessageRefused if !is_soon => Some(Evidence::Late),
             Cause::Unanswered if is_alone => Some(Evidence::Unheard),
+            Cause::Silent if matches!(self.connection.probe, Probe::Alive(_)) => Some(Evidence::Unheard),
             _ => None,
         }
     }
@@ -140,7 +163,7 @@ impl Link {
             Next::Home => self.backoff.pause(ended),
             Next::Again => {
                 let pause = self.pause_here(ended, now);
-                let left = self.home.patient_until(now).map(|until| until.millis_since(now).max(shortest));
+                let left = self.home.failover_at(now).map(|until| until.millis_since(now).max(shortest));
                 pause.min(left.unwrap_or(u64::MAX))
             }
         }
@@ -155,7 +178,7 @@ impl Link {
             Ended::Busy(millis)
                 if millis < self.backoff.stable_millis()
                     && !self.backoff.alarm()
-                    && !self.poison.is_upstream_in_doubt() =>
+                    && !self.poison.takes_nothing() =>
             {
                 let pause = if self.poison.has_restarted(now) { 2 * shortest } else { shortest };
                 pause.saturating_sub(millis).max(shortest / 20)
@@ -175,7 +198,8 @@ impl Link {
         while let Some((priority, delivery)) = self.qos0.take() {
             self.account(priority, None, Outflow::Dropped(DropCause::Qos0Offline), &delivery.message);
         }
-        self.window.rewind(self.config.window);
+        self.window.rewind(self.config.window_max());
+        self.restart_window();
         if self.inbound.connection_ended() {
             // What found no room comes first on the next connection too.
             self.locals.push_back((Priority::Normal, ClientCommand::OfferAgain));
@@ -188,7 +212,7 @@ impl Link {
     }
 }
 
-/// Why a message is set apart, for people.
+/// Why a message is not taken, for people.
 fn explain(evidence: Evidence, why: &str) -> String {
     match evidence {
         Evidence::Closed | Evidence::Told | Evidence::Excused => {

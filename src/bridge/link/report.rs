@@ -14,9 +14,12 @@ impl Link {
         snapshot.in_flight = self.window.in_flight() as u64;
         snapshot.alarm = self.backoff.alarm();
         snapshot.is_taking_in = self.inbound.waiting() > 0;
+        snapshot.progress.transmitted_at = self.connection.transmitted_at;
+        snapshot.progress.receive_maximum =
+            self.connection.receive_max.filter(|_| self.connection.is_held_back);
         snapshot.progress.note_first(self.window.first_sent());
-        if (snapshot.counters.refusals, snapshot.counters.parked)
-            != (self.counters.refusals, self.counters.parked)
+        if std::mem::replace(&mut snapshot.progress.refusals_noted, self.refusals_noted)
+            != self.refusals_noted
         {
             snapshot.progress.refusal =
                 self.last_refusal.clone().map(|last| Refusal { at: now.mono, ..last });

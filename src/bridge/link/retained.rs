@@ -22,8 +22,8 @@ pub(super) struct Confirmations {
     staged: Option<(Message, Option<Tag>)>,
     sent: u64,
     confirmed: u64,
-    /// The count up to which each awaited acknowledgement confirms.
-    in_flight: VecDeque<(Tag, u64)>,
+    /// The sequence number of each message that awaits its acknowledgement, and the count that it confirms.
+    in_flight: VecDeque<(u64, u64)>,
     /// The count of the last message that nothing acknowledges.
     last_unacknowledged: u64,
     /// The count up to which the answer to the probe confirms.
@@ -67,7 +67,7 @@ impl Link {
         let Some((message, tag)) = counts.staged.take() else { return };
         counts.sent += 1;
         match tag {
-            Some(tag) => counts.in_flight.push_back((tag, counts.sent)),
+            Some(_) => counts.in_flight.push_back((self.window.sequence(), counts.sent)),
             None => counts.last_unacknowledged = counts.sent,
         }
         self.report_retained(RetainedReport::Sent(message));
@@ -96,9 +96,9 @@ impl Link {
 
     /// The central broker has answered for a message, so it has read all that was sent before.
     #[inline]
-    pub(super) fn confirm_by_answer(&mut self, tag: Tag) {
+    pub(super) fn confirm_by_answer(&mut self, sequence: u64) {
         while let Some(&(oldest, count)) = self.connection.retained.in_flight.front()
-            && oldest <= tag
+            && oldest <= sequence
         {
             self.connection.retained.in_flight.pop_front();
             self.confirm(count);

@@ -229,7 +229,7 @@ fn patience_doubles_after_a_stall_without_progress_up_to_a_bound_and_shrinks_wit
         deliver(&mut link, n);
     }
     sends(&mut link, now);
-    assert_eq!(link.patience_deadline(), Mono(now).plus_millis(5_000));
+    assert_eq!(link.ack_deadline(), Mono(now).plus_millis(5_000));
 }
 
 #[test]
@@ -277,14 +277,14 @@ fn on_the_way_home_nothing_new_is_sent_and_the_link_leaves_when_all_is_answered(
     deliver(&mut link, 1);
     let tag = sends(&mut link, SECOND)[0].tag.unwrap();
     link.handle_timeout(at(SECOND));
-    assert_eq!(link.poll_look(at(SECOND)), Some(ProbeDepth::Knock));
-    link.handle_look(None, at(SECOND));
+    assert_eq!(link.poll_probe(at(SECOND)), Some(ProbeDepth::Knock));
+    link.handle_probe(None, at(SECOND));
     deliver(&mut link, 2);
     assert!(orders(&mut link, SECOND).is_empty(), "the first message is not answered");
     link.handle_outcome(Outcome::Taken(tag), at(SECOND));
     assert!(orders(&mut link, SECOND).is_empty());
-    assert_eq!(link.poll_look(at(SECOND)), Some(ProbeDepth::Login));
-    link.handle_look(None, at(SECOND));
+    assert_eq!(link.poll_probe(at(SECOND)), Some(ProbeDepth::Login));
+    link.handle_probe(None, at(SECOND));
     assert!(matches!(orders(&mut link, SECOND)[..], [Order::Probe]));
     link.handle_outcome(Outcome::Alive, at(SECOND));
     assert!(matches!(orders(&mut link, SECOND)[..], [Order::Leave { forget: true }]));
@@ -299,11 +299,11 @@ fn on_the_way_home_nothing_new_is_sent_and_the_link_leaves_when_all_is_answered(
 fn an_upstream_that_sends_nothing_is_left_at_once() {
     let mut link = at_standby(LinkConfig { kind: Kind::Nats, ..config(2, false) });
     link.handle_timeout(at(SECOND));
-    assert_eq!(link.poll_look(at(SECOND)), Some(ProbeDepth::Knock));
-    link.handle_look(None, at(SECOND));
+    assert_eq!(link.poll_probe(at(SECOND)), Some(ProbeDepth::Knock));
+    link.handle_probe(None, at(SECOND));
     assert!(orders(&mut link, SECOND).is_empty());
-    assert_eq!(link.poll_look(at(SECOND)), Some(ProbeDepth::Login));
-    link.handle_look(None, at(SECOND));
+    assert_eq!(link.poll_probe(at(SECOND)), Some(ProbeDepth::Login));
+    link.handle_probe(None, at(SECOND));
     assert!(matches!(orders(&mut link, SECOND)[..], [Order::Leave { .. }]));
 }
 
@@ -312,15 +312,15 @@ fn what_a_standby_does_not_take_is_sent_at_home_all_the_same() {
     let mut link = at_standby(config(2, false));
     let message = |topic| Message::new(topic, b"", MessageHead::default());
     link.poison_topics.took(&message("other"), false);
-    link.pace.too_much(at(0).mono);
+    link.rate_probe.too_much(at(0).mono);
     for _ in 0..32 {
         link.poison_topics.refused(&message("bad"), false, at(0).mono);
     }
     assert!(link.poison_topics.is_barred(&message("bad"), false, at(0).mono));
     link.handle_timeout(at(SECOND));
     for look in [ProbeDepth::Knock, ProbeDepth::Login] {
-        assert_eq!(link.poll_look(at(SECOND)), Some(look));
-        link.handle_look(None, at(SECOND));
+        assert_eq!(link.poll_probe(at(SECOND)), Some(look));
+        link.handle_probe(None, at(SECOND));
         orders(&mut link, SECOND);
     }
     link.handle_outcome(Outcome::Alive, at(SECOND));
@@ -329,7 +329,7 @@ fn what_a_standby_does_not_take_is_sent_at_home_all_the_same() {
     bring_up(&mut link, SECOND);
     assert_eq!(link.address(), 0);
     assert!(!link.poison_topics.is_barred(&message("bad"), false, at(SECOND).mono));
-    assert_eq!(link.pace.rate(), None);
+    assert_eq!(link.rate_probe.rate(), None);
 }
 
 #[test]

@@ -1,29 +1,39 @@
-//! How long the link waits for answers, and what it makes of answers that do not come.
+//! How long the bridge waits for acknowledgements, and what it concludes when they do not come.
 //!
-//! An upstream that has answered quickly and then is silent may be away, slow, or get more than it takes. It
-//! is asked for a sign of life. If that comes and the answers still do not, they never will: the upstream has
-//! thrown the newest messages away. Without a sign of life only the configured patience counts.
+//! `ack_timeout` counts from the last progress: an acknowledgement, or bytes of the oldest message in flight
+//! that the peer's TCP has taken. Bytes behind that message do not count, or live traffic would hide a broker
+//! that reads and never acknowledges.
+//!
+//! A rate limit of the central broker is found with a probe. When acknowledgements that were quick stop, the
+//! bridge sends PINGREQ. The answer proves that the broker has read everything before it. Acknowledgements
+//! that do not follow within a second never will: the bridge resends those messages, and more slowly. Without
+//! an answer the uplink is slow or down, and only `ack_timeout` counts.
 
 use tidegate_model::time::{Mono, Now};
 
 use super::poison::SOON_MILLIS;
-use super::{Doubt, Link};
+use super::{Link, Probe};
 use crate::orders::Cause;
 use crate::status::LinkState;
 
-/// The patience for acknowledgements grows up to this multiple of the configured one.
-const PATIENCE_FACTOR_MAX: u64 = 8;
+/// The acknowledgement timeout grows up to this multiple of the configured one.
+const ACK_TIMEOUT_FACTOR_MAX: u64 = 8;
 /// What the slowest uplink carries in a millisecond, in bytes.
 const SLOWEST_BYTES_PER_MILLI: u64 = 1;
 /// So many times longer than usual must an answer take before the upstream is asked for a sign of life.
-const DOUBT_FACTOR: u64 = 8;
+const PROBE_FACTOR: u64 = 8;
 /// The same for an upstream that is known to have a limit.
-const DOUBT_FACTOR_LIMITED: u64 = 4;
+const PROBE_FACTOR_LIMITED: u64 = 4;
 /// The shortest such time, in microseconds.
-const DOUBT_MICROS_MIN: u64 = 300_000;
+const PROBE_MICROS_MIN: u64 = 300_000;
 /// Answers may come so long after the first sign of life, in microseconds, before the upstream is known to
 /// throw messages away.
 const GRACE_MICROS: u64 = 1_000_000;
+/// Samples of the send queue within one `ack_timeout` without progress.
+const SAMPLES_PER_TIMEOUT: u64 = 20;
+/// A broker that dislikes the size of a message closes at its header: within this time and three round trips,
+/// in microseconds.
+const HEADER_MICROS: u64 = 1_000_000;
 
 impl Link {
     pub(super) fn check_liveness(&mut self, now: Now) {
@@ -36,65 +46,73 @@ impl Link {
         if self.window.in_flight() == 0 {
             return;
         }
-        if self.patience_deadline() <= now.mono {
+        if self.ack_deadline() <= now.mono {
             return self.fail_stalled(now);
         }
-        if self.care_deadline().is_some_and(|at| at <= now.mono) {
+        if self.isolation_deadline().is_some_and(|at| at <= now.mono) {
             self.poison.relax();
             self.connection.is_relaxed = true;
             self.window.stretch();
         }
-        if self.doubt_deadline().is_some_and(|at| at <= now.mono) {
-            match self.connection.doubt {
-                Doubt::None => self.connection.doubt = Doubt::Ask,
-                Doubt::Alive(_) => {
+        if self.probe_deadline().is_some_and(|at| at <= now.mono) {
+            match self.connection.probe {
+                Probe::None => self.connection.probe = Probe::Ask,
+                Probe::Alive(_) => {
                     let why =
                         "the upstream does not answer for the newest messages: it gets more than it takes";
                     self.fail(Cause::Unanswered, why.to_owned(), now);
                 }
-                Doubt::Ask | Doubt::Asked => {}
+                Probe::Ask | Probe::Asked => {}
             }
         }
     }
 
-    pub(super) fn patience_deadline(&self) -> Mono {
-        self.connection.progress_at.plus_millis(self.patience_millis)
+    pub(super) fn ack_deadline(&self) -> Mono {
+        self.connection.progress_at.plus_millis(self.ack_timeout_millis)
     }
 
     /// When the connection has lived so long with a message that is not answered that others need not wait
     /// for it any more.
-    fn care_deadline(&self) -> Option<Mono> {
-        let is_tight = self.poison.is_careful() || self.pace.rate().is_some();
+    fn isolation_deadline(&self) -> Option<Mono> {
+        let is_tight = self.poison.is_isolating() || self.rate_probe.rate().is_some();
         (is_tight && !self.connection.is_relaxed)
             .then(|| self.connection.progress_at.plus_millis(SOON_MILLIS))
     }
 
     /// When answers are overdue, measured by those that came before on this connection.
-    fn doubt_deadline(&self) -> Option<Mono> {
-        if self.connection.answered == 0 || self.state != LinkState::Up {
+    fn probe_deadline(&self) -> Option<Mono> {
+        if self.state != LinkState::Up {
             return None;
         }
-        let factor = if self.pace.rate().is_some() { DOUBT_FACTOR_LIMITED } else { DOUBT_FACTOR };
-        let usual = (self.answer_micros * factor).max(DOUBT_MICROS_MIN);
-        match self.connection.doubt {
-            Doubt::None => Some(Mono(self.connection.progress_at.0 + usual)),
-            Doubt::Ask | Doubt::Asked => None,
+        if self.connection.answered == 0 {
+            // Nothing says how long answers take. The probe only tells a broker that ignores these messages,
+            // on one connection after the other, from a dead uplink.
+            let is_again =
+                self.connection.is_relaxed || self.ack_timeout_millis > self.config.ack_timeout_millis;
+            let is_due = is_again && self.connection.probe == Probe::None;
+            return is_due.then(|| self.connection.progress_at.plus_millis(self.ack_timeout_millis / 4 * 3));
+        }
+        let factor = if self.rate_probe.rate().is_some() { PROBE_FACTOR_LIMITED } else { PROBE_FACTOR };
+        let usual = (self.answer_micros * factor).max(PROBE_MICROS_MIN);
+        match self.connection.probe {
+            Probe::None => Some(Mono(self.connection.progress_at.0 + usual)),
+            Probe::Ask | Probe::Asked => None,
             // An upstream that is known to have a limit is believed sooner.
-            Doubt::Alive(at) if self.pace.rate().is_some() => Some(Mono(at.0 + usual)),
-            Doubt::Alive(at) => Some(Mono(at.0 + usual.max(GRACE_MICROS))),
+            Probe::Alive(at) if self.rate_probe.rate().is_some() => Some(Mono(at.0 + usual)),
+            Probe::Alive(at) => Some(Mono(at.0 + usual.max(GRACE_MICROS))),
         }
     }
 
     pub(super) fn answer_deadline(&self) -> Option<Mono> {
-        let deadlines = [Some(self.patience_deadline()), self.care_deadline(), self.doubt_deadline()];
+        let deadlines = [Some(self.ack_deadline()), self.isolation_deadline(), self.probe_deadline()];
         deadlines.into_iter().flatten().min().filter(|_| self.window.in_flight() > 0)
     }
 
     pub(super) fn on_alive(&mut self, now: Now) {
         self.confirm_by_probe();
         self.home.is_alive(self.is_idle());
-        if self.connection.doubt == Doubt::Asked {
-            self.connection.doubt = Doubt::Alive(now.mono);
+        if self.connection.probe == Probe::Asked {
+            self.connection.probe = Probe::Alive(now.mono);
         }
     }
 
@@ -103,7 +121,7 @@ impl Link {
     pub(super) fn excuse_upstream(&mut self, now: Now) {
         if !self.wants_read() {
             self.connection.progress_at = now.mono;
-            self.connection.doubt = Doubt::None;
+            self.connection.probe = Probe::None;
         }
     }
 
@@ -111,7 +129,44 @@ impl Link {
     pub fn handle_half_packet(&mut self, now: Now) {
         self.counters.parts += 1;
         self.connection.progress_at = now.mono;
-        self.connection.doubt = Doubt::None;
+        self.connection.probe = Probe::None;
+    }
+
+    /// When [`handle_send_queue`](Self::handle_send_queue) is to be called next.
+    #[must_use]
+    pub fn send_queue_due(&self) -> Option<Mono> {
+        self.connection.send_queue.sample_due(self.connection.progress_at, self.sample_micros())
+    }
+
+    fn sample_micros(&self) -> u64 {
+        self.config.ack_timeout_millis.saturating_mul(1000 / SAMPLES_PER_TIMEOUT)
+    }
+
+    /// The peer's TCP has not acknowledged so many of the bytes written; `None`: the driver cannot tell.
+    /// Returns whether it has taken any since the last call.
+    pub fn handle_send_queue(&mut self, unacked: Option<usize>, now: Mono) -> bool {
+        let (sample_micros, queue) = (self.sample_micros(), &mut self.connection.send_queue);
+        let before = queue.acked();
+        queue.sample(unacked, now);
+        let (acked, rtt) = (queue.acked(), queue.rtt_micros());
+        if let Some((tag, sent_at)) = self.window.oldest().filter(|_| unacked.is_some())
+            && let Some(entry) = self.window.sent(tag)
+        {
+            if acked > before && before < entry.stream_end {
+                (self.connection.progress_at, self.connection.transmitted_at) = (now, Some(now));
+            }
+            let (left, age) = (entry.stream_end.saturating_sub(acked), now.0.saturating_sub(sent_at.0));
+            let crossed = u64::from(entry.message.size()).saturating_sub(left);
+            // At twice its speed so far, the rest would not arrive before the next sample.
+            let is_far = left.saturating_mul(age) > crossed.saturating_mul(2 * (sample_micros + rtt));
+            self.connection.crossing = (is_far && age > HEADER_MICROS + 3 * rtt).then_some(tag);
+        }
+        acked > before
+    }
+
+    /// Of the last `pending` bytes that were encoded, so many may go to the socket now.
+    pub fn release_bytes(&mut self, pending: usize, now: Mono) -> usize {
+        self.connection.send_queue.release(pending, now)
     }
 
     /// The upstream has to answer for messages.
@@ -121,29 +176,29 @@ impl Link {
     }
 
     fn fail_stalled(&mut self, now: Now) {
-        let millis = self.patience_millis;
+        let millis = self.ack_timeout_millis;
         if self.connection.answered == 0 {
-            // An upstream that is merely slower than our patience must get through some day, and so must a
+            // An upstream that is merely slower than the timeout must get through some day, and so must a
             // large message on the slowest uplink.
-            let most = self.config.ack_timeout_millis.saturating_mul(PATIENCE_FACTOR_MAX);
-            let most = most.max(self.window.in_flight_bytes() / SLOWEST_BYTES_PER_MILLI);
-            self.patience_millis = self.patience_millis.saturating_mul(2).min(most);
+            let most = self.config.ack_timeout_millis.saturating_mul(ACK_TIMEOUT_FACTOR_MAX);
+            let most = most.max(self.window.flight().bytes / SLOWEST_BYTES_PER_MILLI);
+            self.ack_timeout_millis = self.ack_timeout_millis.saturating_mul(2).min(most);
         }
         self.fail(Cause::Silent, format!("the upstream acknowledged nothing for {millis} ms"), now);
     }
 
-    /// An answer came. Patience that had to grow shrinks again only while answers are quick.
+    /// An answer came. A timeout that had to grow shrinks again only while answers are quick.
     pub(super) fn progress(&mut self, sent_at: Mono, now: Mono) {
         self.connection.answered += 1;
         self.connection.progress_at = now;
-        self.connection.doubt = Doubt::None;
+        self.connection.probe = Probe::None;
         let micros = now.0.saturating_sub(sent_at.0);
         self.answer_micros = micros.max(self.answer_micros - self.answer_micros / 64);
         self.usual_micros =
             if self.usual_micros == 0 { micros } else { (7 * self.usual_micros + micros) / 8 };
-        if now.millis_since(sent_at).saturating_mul(4) < self.patience_millis {
-            let less = self.patience_millis - self.patience_millis / 8;
-            self.patience_millis = less.max(self.config.ack_timeout_millis);
+        if now.millis_since(sent_at).saturating_mul(4) < self.ack_timeout_millis {
+            let less = self.ack_timeout_millis - self.ack_timeout_millis / 8;
+            self.ack_timeout_millis = less.max(self.config.ack_timeout_millis);
         }
     }
 }

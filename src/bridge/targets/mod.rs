@@ -1,19 +1,20 @@
-//! Which address a link uses: home, which is the first one, or a standby while home is away. Pure.
+//! Failover: which address a bridge uses. *Home* is the first one; the others are standbys. Pure.
 //!
 //! 1. Home has `down_after` to come back. Then the standbys are tried in their order.
-//! 2. A standby that takes the login only proves that the way out works, and the uplink may have come back a
-//!    moment ago. So home is asked once more. The standby is used if home fails again.
-//! 3. While a standby is in use, home is looked at (`home/watch`) beside that connection. Once it has
-//!    answered for `back_after`, the link sends nothing new, and goes back when nothing is in flight. So
-//!    nothing comes twice.
+//! 2. A standby that accepts the login may only show that the uplink is back. So home is tried once more, and
+//!    the standby is used only if home fails again. In a simulated year on a mobile uplink this avoids every
+//!    needless failover; a rule that goes by the clock alone makes hundreds.
+//! 3. While a standby is in use, home is probed beside that connection. Once it has answered for
+//!    `back_after`, the bridge sends nothing new, and returns when nothing is in flight. So nothing arrives
+//!    twice.
 //!
-//! A home that fails soon after a return must answer twice as long the next time, up to
-//! [`BACK_AFTER_MILLIS_MAX`].
+//! The queue never moves: it is sent over another connection. If home fails soon after a return, `back_after`
+//! doubles, up to [`BACK_AFTER_MILLIS_MAX`].
 //!
-//! The addresses may be the nodes of one cluster. Then they share the link's session: a second login ends the
-//! connection in use, and a session that is ended at one is gone at all. So they count as one cluster until
-//! the opposite is known: a standby did not know the session that home keeps, or a login at home left the
-//! connection to the standby alone.
+//! The addresses may be the nodes of one cluster. Then they share the bridge's session: a second login ends
+//! the connection in use, and a session that is ended at one node is gone at all. So they count as one
+//! cluster until the opposite is known: a standby did not know the session that home keeps, or a login at
+//! home did not end the connection to the standby.
 
 mod addresses;
 pub mod sharding;
@@ -92,7 +93,7 @@ pub struct Home {
     /// Home has not worked since then.
     away_since: Option<Mono>,
     /// It has time until then to come back.
-    patient_until: Option<Mono>,
+    failover_at: Option<Mono>,
     /// Home has known the link's session at that time.
     known_at: Option<Mono>,
     /// Each address has sessions of its own.
@@ -123,7 +124,7 @@ impl Home {
             address: 0,
             stage: Stage::Home,
             away_since: None,
-            patient_until: None,
+            failover_at: None,
             known_at: None,
             are_apart: config.standbys == Standbys::Others || is_noted,
             apart,
@@ -187,11 +188,11 @@ impl Home {
         }
     }
 
-    /// An attempt that begins now is given up then: home has had its time, and a standby may be tried.
+    /// An attempt that begins now is aborted then: home has had its time, and a standby may be tried.
     #[must_use]
-    pub fn patient_until(&self, now: Mono) -> Option<Mono> {
+    pub fn failover_at(&self, now: Mono) -> Option<Mono> {
         let is_waiting = matches!(self.stage, Stage::Home) && self.addresses > 1;
-        self.patient_until.filter(|until| is_waiting && *until > now)
+        self.failover_at.filter(|until| is_waiting && *until > now)
     }
 
     /// An attempt or a connection has ended.
@@ -209,11 +210,11 @@ impl Home {
     fn home_ended(&mut self, end: End, now: Mono) -> Next {
         let has_worked = matches!(end, End::Worked | End::TakenOver);
         if has_worked {
-            (self.away_since, self.patient_until) = (None, None);
+            (self.away_since, self.failover_at) = (None, None);
             self.known_at = self.known_at.map(|_| now);
         }
         self.away_since.get_or_insert(now);
-        let until = *self.patient_until.get_or_insert(now.plus_millis(self.down_after_millis));
+        let until = *self.failover_at.get_or_insert(now.plus_millis(self.down_after_millis));
         match self.stage {
             Stage::Asking(standby) => self.turn_to(standby, Stage::Trying { is_sure: true }),
             // A home that takes logins, and nothing else, shows that the way out works.
@@ -239,7 +240,7 @@ impl Home {
         }
         if watch.is_home_well() {
             // It was the way out that broke.
-            self.patient_until = None;
+            self.failover_at = None;
         }
         self.start_anew()
     }
@@ -310,16 +311,16 @@ impl Home {
 }
 
 impl Home {
-    /// Home is to be looked at now, beside the connection in use. [`looked`](Self::looked) wants the answer.
-    pub fn poll_look(&mut self, now: Mono) -> Option<ProbeDepth> {
+    /// Home is to be probed now, beside the connection in use. [`probed`](Self::probed) wants the answer.
+    pub fn poll_probe(&mut self, now: Mono) -> Option<ProbeDepth> {
         let Stage::Standby(watch) = &mut self.stage else { return None };
-        watch.poll_look(self.are_apart, now)
+        watch.poll_probe(self.are_apart, now)
     }
 
-    /// What a look at home has shown.
-    pub fn looked(&mut self, is_well: bool, now: Mono) {
+    /// What a probe of home has shown.
+    pub fn probed(&mut self, is_well: bool, now: Mono) {
         let Stage::Standby(watch) = &mut self.stage else { return };
-        if watch.looked(is_well, self.back_after_millis, now) {
+        if watch.probed(is_well, self.back_after_millis, now) {
             self.back_after_millis = (2 * self.back_after_millis).min(BACK_AFTER_MILLIS_MAX);
         }
     }

@@ -1,5 +1,8 @@
-//! Several central brokers for the topics of one bridge: a link for each, and what decides about a topic.
-//! Pure.
+//! Sharding: several central brokers share the topics of one bridge. Pure.
+//!
+//! Each central broker has a link and a queue of its own, and a message joins its queue when it is published.
+//! So a broker that is down holds up only its own topics, and a standby sends the same queue over another
+//! connection. The map from topics to brokers is a hash: it needs no state and no registry.
 
 use std::sync::Arc;
 
@@ -303,7 +306,7 @@ pub fn destinations(links: &[LinkConfig], topic: &str) -> Vec<Destination> {
 }
 
 /// The central brokers of each bridge that has several: name, part of the topics in percent, client
-/// identifier there, and who stands in for it while it is away.
+/// identifier there, and who stands in for it while it is down.
 #[must_use]
 pub fn shares(links: &[LinkConfig]) -> Vec<(String, Vec<Share>)> {
     let several = bridges(links).into_iter().filter(|bridge| bridge[0].upstream.is_some());

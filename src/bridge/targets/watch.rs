@@ -1,4 +1,4 @@
-//! While a standby is in use: looks at home, and the way back.
+//! While a standby is in use: probes of home, and the return.
 //!
 //! A link that does not know whether its addresses are one cluster finds out on the way back, while nothing
 //! is in flight: it logs in at home and asks the standby for a sign of life. If that comes, each has sessions
@@ -6,13 +6,13 @@
 
 use tidegate_model::time::Mono;
 
-/// Longest pause between two looks at a home that answers, in milliseconds.
+/// Longest pause between two probes of a home that answers, in milliseconds.
 const LOOK_MILLIS_MAX: u64 = 15_000;
 /// The shortest one.
 const LOOK_MILLIS_MIN: u64 = 50;
-/// Looks in the time that home must answer.
+/// Probes in the time that home must answer.
 const LOOKS: u64 = 4;
-/// So many times longer grows the pause while home is away.
+/// So many times longer grows the pause while home is down.
 const AWAY: u64 = 4;
 /// The standby may take so long to send what it has, before the link leaves all the same, in milliseconds.
 const PARTING_MILLIS_MAX: u64 = 10_000;
@@ -20,7 +20,7 @@ const PARTING_MILLIS_MAX: u64 = 10_000;
 /// The nodes of a cluster end a connection so soon after another login, in milliseconds.
 const TAKEOVER_MILLIS: u64 = 1_000;
 
-/// How thoroughly home is looked at.
+/// How thoroughly home is probed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProbeDepth {
     /// Whether it opens a connection, TLS included.
@@ -59,11 +59,11 @@ enum Way {
 
 #[derive(Clone, Debug)]
 pub struct Watch {
-    /// Between two looks at a home that answers.
+    /// Between two probes of a home that answers.
     shortest_millis: u64,
     pause_millis: u64,
     look_at: Mono,
-    /// This look is in progress.
+    /// This probe is in progress.
     looking: Option<ProbeDepth>,
     /// The last login at home has ended then.
     logged_in_at: Option<Mono>,
@@ -113,7 +113,7 @@ impl Watch {
         }
     }
 
-    pub fn poll_look(&mut self, are_apart: bool, now: Mono) -> Option<ProbeDepth> {
+    pub fn poll_probe(&mut self, are_apart: bool, now: Mono) -> Option<ProbeDepth> {
         let is_due = matches!(self.way, Way::Here | Way::Proving) && self.look_at <= now;
         if self.looking.is_some() || !is_due {
             return None;
@@ -124,7 +124,7 @@ impl Watch {
     }
 
     /// `true`: home was to be used and is not ready for it.
-    pub fn looked(&mut self, is_well: bool, back_after_millis: u64, now: Mono) -> bool {
+    pub fn probed(&mut self, is_well: bool, back_after_millis: u64, now: Mono) -> bool {
         if self.looking.take() == Some(ProbeDepth::Login) {
             self.logged_in_at = Some(now);
         }

@@ -16,12 +16,9 @@ use crate::dispatch::effects::Effect;
 use crate::journal::Moment;
 use crate::queue::Owner;
 use crate::session::Session;
+use crate::session::inflight::WINDOW_MESSAGES_MAX;
 use crate::session::rows::SessionRow;
 use crate::{Broker, Phase};
-
-/// Deliveries in flight to one client at most, so that identifiers are left for those that are to be
-/// repeated.
-const WINDOW_MESSAGES_MAX: u16 = 32_767;
 
 impl Broker {
     /// Opens a session for a client that has proved who it is.

@@ -13,6 +13,7 @@ mod saved_state;
 mod set_aside;
 pub mod sharding;
 pub mod unmatched;
+pub(crate) mod window;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

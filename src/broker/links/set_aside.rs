@@ -66,15 +66,9 @@ impl Links {
         dead_letters: &str,
         now: Now,
     ) {
-        let session = &mut dispatcher.sessions[key];
-        let queue = &mut dispatcher.queues[session.queue];
-        // A link has no other deliveries than those of its own queue.
-        let is_own = |slot: &Slot| slot.held.is_none() && slot.queue.key == session.queue;
-        if !queue.is_lasting() || !session.inflight.get(id).is_some_and(is_own) {
+        if !super::window::take_out(dispatcher, key, id) {
             return;
         }
-        let Some(slot) = session.inflight.remove(id) else { return };
-        queue.set_aside(slot.seq);
         self.set_aside_check_at.get_or_insert(now.mono.plus_millis(CHECK_MILLIS));
         notice_aside(dispatcher, key, dead_letters);
         dispatcher.pump_session(key, now);

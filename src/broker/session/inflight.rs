@@ -83,6 +83,9 @@ pub struct InFlight {
 
 const SLOTS_MIN: usize = 4;
 const SLOTS_MAX: usize = 1 << 16;
+/// Deliveries in flight to one client at most, so that identifiers are left for those that are to be
+/// repeated.
+pub const WINDOW_MESSAGES_MAX: u16 = 32_767;
 
 impl InFlight {
     /// Deliveries that count against the window: all but the parked ones.

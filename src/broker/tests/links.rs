@@ -333,3 +333,28 @@ fn what_is_new_joins_the_queue_that_its_link_has_chosen() {
     rig.publish_to(&["a"]);
     assert_eq!(counts(&rig), (3, 3), "while the upstream is away everything waits in one queue");
 }
+
+#[test]
+fn a_link_resizes_its_window_and_what_it_sets_aside_comes_back_in_order() {
+    let mut rig = Rig::new();
+    rig.prepare(&[session(UP, &["a"])]);
+    rig.publish_to(&["a"; 5]);
+    let attach =
+        |rig: &mut Rig| rig.connect_with(UP, |request| (request.internal, request.receive_max) = (true, 2));
+    let link = attach(&mut rig);
+    rig.settle_store();
+    let first = rig.deliveries(link);
+    assert_eq!(first.iter().map(payload).collect::<Vec<_>>(), ["0", "1"]);
+    rig.send(link, ClientCommand::Window { messages: 3 });
+    rig.settle_store();
+    assert_eq!(rig.payloads(link), ["2"]);
+    rig.send(link, ClientCommand::SetAside { delivery: first[0].id.unwrap() });
+    rig.settle_store();
+    let behind = rig.deliveries(link);
+    assert_eq!(behind.iter().map(payload).collect::<Vec<_>>(), ["3"]);
+    rig.send(link, ClientCommand::Window { messages: 1 });
+    rig.ack(link, behind[0].id.unwrap());
+    rig.goodbye(link);
+    let link = attach(&mut rig);
+    assert_eq!(rig.drain(link), ["0", "1", "2", "4"]);
+}

@@ -355,6 +355,17 @@ pub enum ClientCommand {
         /// The former.
         live: bool,
     },
+    /// Of a bridge: replaces the `receive_max` of its `Connect`. What it holds already stays with it.
+    Window {
+        /// Deliveries that may be unsettled.
+        messages: u16,
+    },
+    /// Of a bridge: the delivery stays in its queue and leaves the window, so that those behind it are handed
+    /// out. It comes again with the next attachment.
+    SetAside {
+        /// Which.
+        delivery: DeliveryId,
+    },
     /// A deliberate end. The last command of a connection, as is `Lost`.
     Disconnect {
         /// Publish the will all the same (MQTT 5.0 reason 0x04).

@@ -47,7 +47,8 @@ pub struct RawBridge {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub azure_key_file: Option<PathBuf>,
     pub keep_alive: Span,
-    pub window: Count,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub window: Option<Count>,
     pub inflight_bytes_max: Size,
     pub rate_max: Bound<Count>,
     pub bytes_per_second_max: Bound<Size>,
@@ -159,7 +160,7 @@ impl Default for RawBridge {
             password_command: Vec::new(),
             azure_key_file: None,
             keep_alive: Span(u64::from(link.keep_alive_secs) * 1000),
-            window: Count(link.window.into()),
+            window: None,
             inflight_bytes_max: Size(link.inflight_bytes_max.into()),
             rate_max: Bound(None),
             bytes_per_second_max: Bound(None),

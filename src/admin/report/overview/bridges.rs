@@ -60,6 +60,7 @@ pub(crate) fn problems(status: &Status, facts: &Facts, watch: &Watch) -> Vec<Pro
         }
         let of_link = |link| refused(link, bridge, facts).or_else(|| stuck(link, status, watch));
         found.extend(links_of(status, &bridge.name).filter_map(of_link));
+        found.extend(links_of(status, &bridge.name).filter_map(receive_maximum));
         found.extend(no_rule(bridge));
         found.extend(set_aside(bridge, status));
         found.extend(deletions_missed(bridge));
@@ -128,6 +129,7 @@ fn refused(link: &LinkSnapshot, bridge: &BridgeStatus, facts: &Facts) -> Option<
 fn stuck(link: &LinkSnapshot, status: &Status, watch: &Watch) -> Option<Problem> {
     let connection = watch.connections.of(link);
     if connection.stalled_ms < LATE_MILLIS
+        || is_transmitting(link, status)
         || connection.offline_ms.is_some_and(|millis| millis >= LATE_MILLIS)
     {
         return None;
@@ -159,9 +161,34 @@ fn stuck(link: &LinkSnapshot, status: &Status, watch: &Watch) -> Option<Problem>
     Some(Problem { since, ..warning("link_stuck", &link.name, link.queue_messages, text, hint) })
 }
 
-/// Refused messages for which the dead-letter queue has no room.
+/// The awaited message was first sent on this connection, and its bytes still flow.
+fn is_transmitting(link: &LinkSnapshot, status: &Status) -> bool {
+    let connected_ms = link.connected_since.map(|since| now_of(status).saturating_sub(since));
+    link.progress.transmitted_ms.is_some_and(|millis| millis < LATE_MILLIS)
+        && link
+            .progress
+            .unacknowledged
+            .as_ref()
+            .is_some_and(|first| Some(first.age_ms) <= connected_ms.map(|millis| millis + 1_000))
+}
+
+fn receive_maximum(link: &LinkSnapshot) -> Option<Problem> {
+    let most = link.progress.receive_maximum.filter(|most| link.queue_messages > u64::from(*most))?;
+    let text = format!(
+        "The central broker slows the backlog of {} down. Its Receive Maximum allows {} in flight.",
+        name(&link.name),
+        messages(most.into())
+    );
+    let hint = "Raise it at the central broker. For Mosquitto: max_inflight_messages 1000";
+    let problem = warning("link_receive_maximum", &link.name, link.queue_messages, text, hint);
+    Some(Problem { severity: Severity::Info, ..problem })
+}
+
+/// Refused messages for which the dead-letter queue has no room. Those that a bridge sets aside for a moment,
+/// to try the ones behind them, are covered by [`refused`].
 fn set_aside(bridge: &BridgeStatus, status: &Status) -> Option<Problem> {
     let count = bridge.set_aside;
+    links_of(status, &bridge.name).find(|link| link.parked > 0)?;
     let refusals = links_of(status, &bridge.name).filter_map(|link| link.progress.last_refusal.as_ref());
     let refusal = refusals.min_by_key(|refusal| refusal.age_ms).filter(|_| count > 0)?;
     let text = format!(

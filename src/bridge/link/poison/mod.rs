@@ -1,24 +1,23 @@
-//! Finds the message at which an upstream ends the connection. Pure.
+//! Finds the poison message at which a central broker closes the connection. Pure.
 //!
-//! Many upstreams answer a message that they do not like by closing the connection, without a word.
-//! Everything that was in flight comes back then, and the guilty one must be told from the innocent ones
-//! around it, and from an uplink that is merely bad:
+//! Many brokers answer a forbidden message by closing the connection without a reason. Everything in flight
+//! is resent then, and the poison message must be told from those around it, and from a bad uplink:
 //!
-//! 1. What was in flight when the upstream closed the connection is suspicious. On the next connection it
-//!    goes with care: the first message alone, then groups that grow while the upstream takes them.
-//! 2. What was in flight when a second connection ended goes alone. So an innocent message is sent three
-//!    times at most.
-//! 3. A connection that ends soon after one message was sent alone is evidence against this message. The
-//!    upstream had taken the login, and often other messages, just before. After `GUILT` points in a row for
-//!    one message it is guilty.
+//! 1. What was in flight when the connection was closed is suspicious. On the next connection the first
+//!    message goes alone, then groups that grow while they are acknowledged.
+//! 2. What was in flight at a second close goes alone. So a good message is sent three times at most.
+//! 3. A close soon after one message was sent alone is evidence against it. With `GUILT` points in a row it
+//!    is guilty.
+//! 4. A guilty message becomes a dead letter only if the central broker takes others: see `verdicts`.
 //!
-//! A cut of the uplink would have to hit the moment between a message and its answer three times in a row,
-//! for the same message. An upstream ends each connection about as long after the message, and a cut does
-//! not: ends at different times count half. Messages that the upstream takes clear themselves. When all of
-//! them have, the connection was cut for another reason. An uplink that is cut often gets less care, so that
-//! it is used while it works, and more evidence is needed the longer answers take.
+//! A cut of the uplink would have to hit the moment between the same message and its acknowledgement three
+//! times in a row. A broker closes each connection about as long after the message, and a cut does not, so
+//! closes at different times count half. When all suspicious messages are acknowledged, the connection was
+//! cut for another reason. On an uplink that is cut often, suspicious messages go in larger groups, and more
+//! evidence is needed the longer acknowledgements take.
 
 pub(super) mod qos0;
+pub(super) mod suspects;
 pub(super) mod topics;
 mod verdicts;
 
@@ -44,7 +43,7 @@ pub enum Evidence {
 }
 
 impl Evidence {
-    /// It speaks against the message alone. Otherwise others must show that the upstream takes anything.
+    /// The upstream has given no reason that points away from the message.
     #[must_use]
     pub fn is_clear(self) -> bool {
         !matches!(self, Self::Excused | Self::Unheard)
@@ -90,17 +89,19 @@ const CUT_MILLIS: u64 = 300_000;
 const CUTS_MAX: u8 = 3;
 /// `closings` of a message that must be alone on any uplink.
 pub const ALONE: u8 = 2 + CUTS_MAX;
-/// Smallest group that goes with care.
+/// Smallest group of suspicious messages in flight.
 const GROUP_MIN: usize = 8;
-/// Messages set apart in a row, without one that the upstream took, from which on the upstream itself is in
-/// doubt.
+/// Messages deferred or dead-lettered in a row, without one that the upstream took, from which on the
+/// upstream itself is in doubt.
 const ROW_MAX: u32 = 16;
 
 /// The message that the last connections speak against.
 #[derive(Clone, Copy, Debug)]
-struct Blamed {
+pub struct Blamed {
     tag: Tag,
     points: u16,
+    /// So many more ends like the last one make it guilty.
+    ends_missing: u16,
     /// How long after it the last connection ended.
     after_millis: Option<u64>,
     /// It has waited so long for an answer, and the end that came then was not one as the upstream makes
@@ -115,7 +116,7 @@ pub struct PoisonDetector {
     /// Suspicious messages that the upstream has not answered.
     left: usize,
     /// Of these: in flight.
-    under_way: usize,
+    in_flight: usize,
     /// One that must be alone is in flight.
     is_alone: bool,
     /// Messages that may be in flight while suspicious ones are.
@@ -146,7 +147,7 @@ impl PoisonDetector {
             self.cuts = 0;
         }
         self.left = suspicious;
-        self.under_way = 0;
+        self.in_flight = 0;
         self.is_alone = false;
         self.room = 1;
     }
@@ -156,9 +157,9 @@ impl PoisonDetector {
         self.left += 1;
     }
 
-    /// Some messages go with care.
+    /// Suspicious messages are sent alone or in small groups.
     #[must_use]
-    pub fn is_careful(&self) -> bool {
+    pub fn is_isolating(&self) -> bool {
         self.left > 0
     }
 
@@ -170,7 +171,7 @@ impl PoisonDetector {
             _ if self.is_alone => false,
             _ if self.must_be_alone(closings) => in_flight == 0,
             _ if self.cuts > 0 => true,
-            0 => self.under_way == 0 || in_flight < self.room,
+            0 => self.in_flight == 0 || in_flight < self.room,
             _ => in_flight < self.room,
         }
     }
@@ -181,14 +182,14 @@ impl PoisonDetector {
 
     /// A message is sent.
     pub fn sent(&mut self, closings: u8) {
-        self.under_way += usize::from(closings > 0);
+        self.in_flight += usize::from(closings > 0);
         self.is_alone = self.must_be_alone(closings);
     }
 
     /// The upstream has answered for a message: the connection lives.
     pub fn answered(&mut self, tag: Tag, closings: u8, now: Mono) {
         if closings > 0 {
-            self.under_way = self.under_way.saturating_sub(1);
+            self.in_flight = self.in_flight.saturating_sub(1);
             self.is_alone = false;
             self.gone();
             // Each group costs the time of an answer, and so does each message of the last one. Groups that
@@ -225,9 +226,9 @@ impl PoisonDetector {
         self.left = self.left.saturating_sub(1);
     }
 
-    /// The connection has lived for long with what was sent: no more care on this one.
+    /// The connection has lived for long with what was sent: suspicious messages are isolated no longer.
     pub fn relax(&mut self) {
-        (self.left, self.under_way, self.is_alone) = (0, 0, false);
+        (self.left, self.in_flight, self.is_alone) = (0, 0, false);
     }
 
     /// The upstream has taken a message over: it works.
@@ -262,12 +263,14 @@ impl PoisonDetector {
         let known = [before.and_then(|blamed| blamed.after_millis), self.closes_after_millis];
         let strange = after_millis.filter(|after| !is_habit(*after, known));
         let points = if strange.is_some() { points / 2 } else { points };
-        let points = before.map_or(0, |blamed| blamed.points) + points;
+        let sum = before.map_or(0, |blamed| blamed.points) + points;
         let waited_millis = before.map_or(0, |blamed| blamed.waited_millis).max(strange.unwrap_or(0));
-        self.blamed = Some(Blamed { tag, points, after_millis, waited_millis });
         let answer_millis = answer_millis.max(waited_millis);
         let bad_uplink = self.guilt_of_cuts(answer_millis, now).max(Self::guilt_of_slowness(answer_millis));
-        if points < self.guilt(after_millis.is_some(), now).max(bad_uplink) {
+        let missing = self.guilt(after_millis.is_some(), now).max(bad_uplink).saturating_sub(sum);
+        if missing > 0 {
+            let ends_missing = missing.div_ceil(points.max(1));
+            self.blamed = Some(Blamed { tag, points: sum, ends_missing, after_millis, waited_millis });
             return false;
         }
         self.blamed = None;
@@ -275,6 +278,16 @@ impl PoisonDetector {
         (self.found_at, self.found_in_silence) = (Some(now), after_millis.is_some());
         self.closes_after_millis = after_millis.or(self.closes_after_millis);
         true
+    }
+
+    /// Takes the evidence against the message that was blamed last, if at most `ends` more make it guilty.
+    pub fn take_blamed(&mut self, ends: u16) -> Option<Blamed> {
+        self.blamed.take_if(|blamed| blamed.ends_missing <= ends)
+    }
+
+    /// Goes on with evidence that [`take_blamed`](Self::take_blamed) gave.
+    pub fn resume_blamed(&mut self, blamed: Blamed) {
+        self.blamed = Some(blamed);
     }
 
     /// Where answers take long, a cut hits a message on its way more easily.
@@ -318,14 +331,14 @@ impl PoisonDetector {
         self.away_at.is_some_and(|at| now.millis_since(at) < RESTARTED_MILLIS)
     }
 
-    /// A message was set apart.
-    pub fn set_apart(&mut self) {
+    /// A message was deferred, or has become a dead letter on weak evidence.
+    pub fn not_taken(&mut self) {
         self.row = self.row.saturating_add(1);
     }
 
     /// The upstream takes nothing at all: it is not the messages' fault, and hurrying makes it worse.
     #[must_use]
-    pub fn is_upstream_in_doubt(&self) -> bool {
+    pub fn takes_nothing(&self) -> bool {
         self.row >= ROW_MAX
     }
 }
@@ -348,7 +361,7 @@ mod tests {
         assert!(poison.allow(0, 99), "nobody is suspicious");
         poison.begin(1_000, Mono(0));
         let mut groups = Vec::new();
-        while poison.is_careful() {
+        while poison.is_isolating() {
             let mut group = 0;
             while group < poison.left && poison.allow(1, group) {
                 poison.sent(1);
@@ -454,11 +467,11 @@ mod tests {
         let mut poison = PoisonDetector::default();
         for n in 0..100 {
             if poison.blame(Tag(n / 3), CLOSED, 1, None, Mono(0)) {
-                poison.set_apart();
+                poison.not_taken();
             }
         }
-        assert!(poison.is_upstream_in_doubt());
+        assert!(poison.takes_nothing());
         poison.took();
-        assert!(!poison.is_upstream_in_doubt());
+        assert!(!poison.takes_nothing());
     }
 }

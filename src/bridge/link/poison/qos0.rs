@@ -6,8 +6,7 @@
 //!
 //! Bounds: `RECENT_MAX` topics in flight, `BLAMED_MAX` remembered.
 
-use std::collections::VecDeque;
-
+use heapless::Deque;
 use tidegate_model::time::Mono;
 
 /// Topics that the end of a connection speaks against.
@@ -32,8 +31,8 @@ struct Blamed {
 #[derive(Clone, Debug, Default)]
 pub struct PoisonQos0 {
     /// Sent on this connection; nothing that was sent later is answered.
-    recent: VecDeque<(String, Mono)>,
-    blamed: VecDeque<Blamed>,
+    recent: Deque<(String, Mono), RECENT_MAX>,
+    blamed: Box<Deque<Blamed, BLAMED_MAX>>,
 }
 
 impl PoisonQos0 {
@@ -55,10 +54,10 @@ impl PoisonQos0 {
     /// A message is sent.
     pub fn sent(&mut self, topic: &str, now: Mono) {
         self.recent.retain(|(other, _)| other != topic);
-        if self.recent.len() >= RECENT_MAX {
+        if self.recent.is_full() {
             self.recent.pop_front();
         }
-        self.recent.push_back((topic.to_owned(), now));
+        self.recent.push_back((topic.to_owned(), now)).expect("there is room now");
     }
 
     /// Nothing shows yet that the upstream has stood the last message.
@@ -84,18 +83,26 @@ impl PoisonQos0 {
         }
     }
 
+    /// The upstream has ended the connection because of another message.
+    pub fn excuse(&mut self) {
+        self.recent.clear();
+    }
+
     /// The upstream has ended the connection.
     pub fn closed(&mut self, now: Mono) {
         for (topic, sent_at) in std::mem::take(&mut self.recent) {
             if now.millis_since(sent_at) > SOON_MILLIS {
                 continue;
             }
-            let before = self.blamed.iter().position(|blamed| blamed.topic == topic);
-            let ends = before.and_then(|at| self.blamed.remove(at)).map_or(0, |blamed| blamed.ends) + 1;
-            if self.blamed.len() >= BLAMED_MAX {
+            let ends =
+                self.blamed.iter().find(|blamed| blamed.topic == topic).map_or(0, |blamed| blamed.ends) + 1;
+            self.blamed.retain(|blamed| blamed.topic != topic);
+            if self.blamed.is_full() {
                 self.blamed.pop_front();
             }
-            self.blamed.push_back(Blamed { topic, ends: ends.min(ENDS_MAX), at: now });
+            self.blamed
+                .push_back(Blamed { topic, ends: ends.min(ENDS_MAX), at: now })
+                .expect("there is room now");
         }
     }
 }

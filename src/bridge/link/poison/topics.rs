@@ -1,18 +1,18 @@
-//! Topics that an upstream takes, and topics at which it ends every connection. Pure.
+//! Topics that the central broker takes, and topics that it refuses again and again. Pure.
 //!
-//! To find one message at which the upstream hangs up costs a few connections. A device that sends such a
-//! message every second would end connections for ever. So after `VERDICTS_MAX` of them on one topic, others
-//! like them are set apart unsent for a while. "Like them" means the same topic and RETAIN flag and at least
-//! the same size. A topic on which the upstream has taken anything is never treated so, and none is before
-//! the upstream has taken something at all.
+//! Each poison message costs a connection or more, so a device that sends one every second would starve all
+//! others. After `VERDICTS_MAX` dead letters in a row on one topic, the topic is *barred* for a while:
+//! messages like them become dead letters unsent. "Like them" means the same topic and RETAIN flag, and at
+//! least the same size. A topic that was taken before needs twice as many, an explicit refusal counts
+//! `EXPLICIT_VERDICTS` times, and no topic is barred before the central broker has taken anything.
 //!
 //! Bounds: `TAKEN_SLOTS` topics that were taken, of which old ones are forgotten; `REFUSED_MAX` that were
 //! refused.
 
-use std::collections::VecDeque;
 use std::hash::BuildHasher;
 
 use hashbrown::DefaultHashBuilder;
+use heapless::Deque;
 use tidegate_model::message::Message;
 use tidegate_model::time::Mono;
 
@@ -20,9 +20,11 @@ use tidegate_model::time::Mono;
 const TAKEN_SLOTS: usize = 1024;
 /// Topics that were refused; beyond it the oldest one is forgotten.
 const REFUSED_MAX: usize = 64;
-/// Messages set apart on one topic before others like them are not sent any more.
+/// Dead letters on one topic before others like them are not sent any more.
 const VERDICTS_MAX: u32 = 32;
-/// Messages set apart on one topic from which on less evidence is enough.
+/// What a refusal counts that names the message and is final.
+const EXPLICIT_VERDICTS: u32 = 8;
+/// Dead letters on one topic from which on less evidence is enough.
 const VERDICTS_FEW: u32 = 2;
 /// After so long one message is sent again, in milliseconds; doubles up to [`BAR_MILLIS_MAX`].
 const BAR_MILLIS_MIN: u64 = 600_000;
@@ -36,6 +38,8 @@ struct Refused {
     /// The smallest message that was refused.
     bytes: usize,
     verdicts: u32,
+    /// The central broker had taken messages on this topic before.
+    was_taken: bool,
     barred_until: Mono,
     bar_millis: u64,
 }
@@ -46,7 +50,7 @@ pub struct PoisonTopics {
     hasher: DefaultHashBuilder,
     /// Empty until something was taken.
     taken: Vec<u64>,
-    refused: VecDeque<Refused>,
+    refused: Box<Deque<Refused, REFUSED_MAX>>,
 }
 
 impl PoisonTopics {
@@ -62,42 +66,54 @@ impl PoisonTopics {
         }
     }
 
-    /// The upstream ends the connection at this message, which is set apart. `true`: others on its topic were
-    /// not before it.
+    /// This message has become a dead letter. `true`: it is the first on its topic, or the topic is one that
+    /// the central broker takes.
     pub fn refused(&mut self, message: &Message, retain: bool, now: Mono) -> bool {
-        if !self.is_strange(message, retain) {
+        self.count(message, retain, 1, now)
+    }
+
+    /// The central broker has refused this message for good, and has closed the connection for it.
+    pub fn refused_explicitly(&mut self, message: &Message, retain: bool, now: Mono) {
+        self.count(message, retain, EXPLICIT_VERDICTS, now);
+    }
+
+    fn count(&mut self, message: &Message, retain: bool, verdicts: u32, now: Mono) -> bool {
+        if self.taken.is_empty() {
             return true;
         }
-        let bytes = message.payload().len();
+        let (bytes, was_taken) = (message.payload().len(), self.is_familiar(message, retain));
         let Some(known) = self.refused.iter_mut().find(|refused| refused.is_of(message, retain)) else {
-            if self.refused.len() >= REFUSED_MAX {
+            if self.refused.is_full() {
                 self.refused.pop_front();
             }
-            let (topic, barred_until) = (message.topic().into(), Mono::default());
-            let refused =
-                Refused { topic, retain, bytes, verdicts: 1, barred_until, bar_millis: BAR_MILLIS_MIN };
-            self.refused.push_back(refused);
+            let (topic, barred_until, bar_millis) = (message.topic().into(), Mono::default(), BAR_MILLIS_MIN);
+            let refused = Refused { topic, retain, bytes, verdicts, was_taken, barred_until, bar_millis };
+            self.refused.push_back(refused).expect("there is room now");
             return true;
         };
         known.bytes = known.bytes.min(bytes);
-        known.verdicts += 1;
-        if known.verdicts >= VERDICTS_MAX {
+        known.verdicts = known.verdicts.saturating_add(verdicts);
+        if known.verdicts >= VERDICTS_MAX << u8::from(known.was_taken) && known.barred_until <= now {
             known.barred_until = now.plus_millis(known.bar_millis);
             known.bar_millis = (known.bar_millis * 2).min(BAR_MILLIS_MAX);
         }
-        false
+        known.was_taken
     }
 
-    /// The upstream takes other topics, and nothing on this one so far.
-    fn is_strange(&self, message: &Message, retain: bool) -> bool {
+    /// The central broker has taken a message on this topic.
+    #[must_use]
+    pub fn is_familiar(&self, message: &Message, retain: bool) -> bool {
         let hash = self.hasher.hash_one((message.topic(), retain));
-        self.taken.get(hash as usize % TAKEN_SLOTS).is_some_and(|taken| *taken != hash)
+        self.taken.get(hash as usize % TAKEN_SLOTS) == Some(&hash)
     }
 
-    /// Messages like this one were set apart a few times.
+    /// Several messages like this one have become dead letters in a row.
     #[must_use]
     pub fn is_disliked(&self, message: &Message, retain: bool) -> bool {
-        self.refused.iter().any(|refused| refused.verdicts >= VERDICTS_FEW && refused.covers(message, retain))
+        let is_often = |refused: &Refused| {
+            refused.verdicts >= if refused.was_taken { VERDICTS_MAX } else { VERDICTS_FEW }
+        };
+        self.refused.iter().any(|refused| is_often(refused) && refused.covers(message, retain))
     }
 
     /// The message is not to be sent: the upstream ends the connection at each one like it.
@@ -166,7 +182,8 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_that_the_upstream_takes_is_never_barred_and_none_is_before_it_takes_anything() {
+    fn a_topic_that_the_upstream_has_taken_needs_twice_the_verdicts_to_be_barred_and_none_is_before_it_takes_anything()
+     {
         let mut poison_topics = PoisonTopics::default();
         let message = message("a", 9);
         refuse(&mut poison_topics, &message, 50);
@@ -174,5 +191,7 @@ mod tests {
         poison_topics.took(&message, false);
         refuse(&mut poison_topics, &message, 50);
         assert!(!poison_topics.is_barred(&message, false, Mono(0)));
+        refuse(&mut poison_topics, &message, 2 * VERDICTS_MAX - 50);
+        assert!(poison_topics.is_barred(&message, false, Mono(0)), "its ACL has changed");
     }
 }

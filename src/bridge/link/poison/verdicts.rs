@@ -1,17 +1,19 @@
-//! What becomes of a message that the upstream does not take: another try, a place behind the others, or the
-//! dead letters.
+//! What becomes of a message that the central broker does not take: a retry, a deferral, or a dead letter.
 //!
-//! An upstream that is sick takes nothing, and then it is not the messages' fault. So after some messages in
-//! a row were set apart, and at once when the upstream gives a reason that would not be the message's fault,
-//! the next one is only left behind. Messages on other topics go first, or those on its own topic when there
-//! are no others. When one of them is taken, the message comes back, and has one more try.
+//! A message becomes a dead letter only on evidence against it: the central broker has refused it for good,
+//! or it takes others meanwhile. Without either it is [deferred](super::suspects). So a bad uplink, a full
+//! queue and a used-up quota make no dead letters.
+//!
+//! What the central broker refuses never fills the window. If the dead-letter queue is full, the local broker
+//! keeps the message in the bridge's queue, outside of the window, and hands it out again when there is room.
 
 use tidegate_model::api::ClientCommand;
 use tidegate_model::message::Message;
 use tidegate_model::message::dead_letter::{DETAIL, UPSTREAM};
 use tidegate_model::time::{Mono, Now};
 
-use super::ALONE;
+use super::suspects::PROOF_MAX;
+use super::{ALONE, Evidence};
 use crate::config::REFUSALS_MAX;
 use crate::link::window::Entry;
 use crate::link::{Link, Notice};
@@ -20,13 +22,22 @@ use crate::progress::Refusal;
 
 /// A refusal that may be the message's fault counts so much more than one that only says "too much".
 const DOUBLE: u8 = 2;
-/// An upstream that has taken so many later messages works: what it does not take then is not wanted.
-const PASSED_MIN: u64 = 32;
 /// Pause after the upstream refused a message that it may take another time, in milliseconds; doubles with
 /// each refusal.
 const REST_MILLIS: u64 = 500;
 /// The same when the upstream takes no message at all.
 const REST_MILLIS_IN_DOUBT: u64 = 10_000;
+
+/// What the central broker has said about a message that it does not take.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Reason {
+    /// That the message is at fault.
+    Message,
+    /// Nothing definite.
+    Unknown,
+    /// That it is overloaded or stops, or it has not answered at all.
+    Broker,
+}
 
 impl Link {
     pub(crate) fn on_refused(&mut self, tag: Tag, how: Refused, why: &str, now: Now) {
@@ -36,22 +47,24 @@ impl Link {
         self.counters.refusals += 1;
         self.note_refusal(tag, why);
         if how == Refused::ForGood {
+            self.connection.refused =
+                self.window.sent(tag).map(|entry| (entry.message.clone(), entry.retain, now.mono));
             return self.park(tag, &format!("the upstream refused it: {why}"));
         }
         if how == Refused::TooMuch {
-            self.pace.too_much(now.mono);
+            self.rate_probe.too_much(now.mono);
         }
         let Some(entry) = self.window.sent(tag) else { return };
         entry.refusals = entry.refusals.saturating_add(if how == Refused::Perhaps { DOUBLE } else { 1 });
         let (refusals, is_outdone) = (entry.refusals, entry.is_outdone);
-        if is_outdone || refusals >= DOUBLE * REFUSALS_MAX {
+        let tries = REFUSALS_MAX - u8::from(self.poison.takes_nothing());
+        if is_outdone || refusals >= DOUBLE * tries {
             let why = format!("the upstream refuses it again and again: {why}");
-            if self.condemn(tag, how == Refused::Perhaps, &why, now) {
-                return;
-            }
+            let reason = if how == Refused::Perhaps { Reason::Unknown } else { Reason::Broker };
+            return self.condemn(tag, reason, &why, now.mono);
         }
         if how == Refused::Perhaps {
-            let rest = if self.poison.is_upstream_in_doubt() { REST_MILLIS_IN_DOUBT } else { REST_MILLIS };
+            let rest = if self.poison.takes_nothing() { REST_MILLIS_IN_DOUBT } else { REST_MILLIS };
             let times = u32::from(refusals / DOUBLE).clamp(1, u32::from(REFUSALS_MAX));
             self.rest_until = now.mono.plus_millis(rest << (times - 1));
         }
@@ -66,11 +79,12 @@ impl Link {
     fn note_refusal(&mut self, tag: Tag, why: &str) {
         let Some(entry) = self.window.sent(tag) else { return };
         let (topic, reason) = (entry.message.topic().to_owned(), why.to_owned());
+        self.refusals_noted += 1;
         self.last_refusal = Some(Refusal { topic, reason, at: Mono::default(), acked: self.counters.acked });
     }
 
     /// The next time the message is the only one in flight.
-    fn keep_alone(&mut self, tag: Tag) {
+    pub(super) fn keep_alone(&mut self, tag: Tag) {
         if let Some(entry) = self.window.sent(tag) {
             if entry.closings == 0 {
                 self.poison.add();
@@ -79,34 +93,92 @@ impl Link {
         }
     }
 
-    /// Everything speaks against a message that is in flight. `is_clear`: so does what the upstream says.
-    /// `true`: the link goes on without it, for good or for a while.
-    pub(crate) fn condemn(&mut self, tag: Tag, is_clear: bool, why: &str, now: Now) -> bool {
-        let Some(entry) = self.window.sent(tag) else { return false };
-        let (message, retain, is_outdone) = (entry.message.clone(), entry.retain, entry.is_outdone);
-        let passed = entry.taken_before.map_or(0, |before| self.poison.taken().saturating_sub(before));
-        let is_passed = passed >= PASSED_MIN;
-        let is_believed = is_passed || (is_clear && !self.poison.is_upstream_in_doubt());
-        let is_only_one = self.window.left() == 0 && !self.window.has_other_topics(tag);
-        // When all have been left behind and none was taken, only patience is left, or what the upstream
-        // says.
-        let is_last = !self.window.has_others();
-        if is_outdone || is_believed || (is_clear && (is_only_one || is_last)) {
-            if self.poison_topics.refused(&message, retain, now.mono) && !is_passed {
-                self.poison.set_apart();
+    /// The end of a connection speaks against a message that is in flight. `true`: the bridge goes on without
+    /// it, for good or for a while.
+    pub(crate) fn weigh(&mut self, tag: Tag, evidence: Evidence, why: &str, now: Mono) -> bool {
+        let reason = match evidence {
+            Evidence::Told => Reason::Message,
+            _ if evidence.is_clear() => Reason::Unknown,
+            _ => Reason::Broker,
+        };
+        if self.is_guilty(tag, evidence, now) {
+            if evidence == Evidence::Ignored {
+                self.count_ignored(tag, now);
             }
-            self.pace.take_back();
-            self.park(tag, why);
+            self.condemn(tag, reason, why, now);
             return true;
         }
-        self.poison.set_apart();
-        if is_last {
-            self.window.bring_back(false);
+        if reason != Reason::Unknown || self.has_proof(tag, reason, now) {
             return false;
         }
-        self.keep_alone(tag);
-        self.window.leave(tag);
+        // The last try, after others were acknowledged, completes the evidence and so costs no connection
+        // more. After a first poison message the next ones need one end less.
+        let ends = match (self.poison.takes_nothing(), self.window.has_other_topics(tag)) {
+            (true, _) => u16::MAX,
+            (false, true) => 1 + u16::from(self.window.deferred() > 0),
+            (false, false) => 0,
+        };
+        let Some((blamed, entry)) = self.poison.take_blamed(ends).zip(self.window.sent(tag)) else {
+            return false;
+        };
+        entry.blamed = Some(Box::new(blamed));
+        self.defer(tag, now);
         true
+    }
+
+    /// Messages in flight on the topic of an ignored one were ignored as often. To find each of them in turn
+    /// would take several times `ack_timeout` for each.
+    fn count_ignored(&mut self, tag: Tag, now: Mono) {
+        if !self.has_proof(tag, Reason::Unknown, now) {
+            return;
+        }
+        for entry in self.window.resent_on_topic_of(tag) {
+            if !self.poison_topics.is_familiar(&entry.message, entry.retain) {
+                self.poison_topics.refused(&entry.message, entry.retain, now);
+            }
+        }
+    }
+
+    fn is_guilty(&mut self, tag: Tag, evidence: Evidence, now: Mono) -> bool {
+        let Some(entry) = self.window.sent(tag) else { return false };
+        if let Some(blamed) = entry.blamed.take() {
+            self.poison.resume_blamed(*blamed);
+        }
+        let after_millis = (evidence == Evidence::Closed).then(|| now.millis_since(entry.sent_at));
+        let points = evidence.points(self.poison_topics.is_disliked(&entry.message, entry.retain));
+        entry.is_guilty =
+            entry.is_guilty || self.poison.blame(tag, points, self.answer_micros / 1000, after_millis, now);
+        entry.is_guilty
+    }
+
+    /// The central broker does not take a message that is in flight, however often it is sent.
+    fn condemn(&mut self, tag: Tag, reason: Reason, why: &str, now: Mono) {
+        self.note_refusal(tag, why);
+        if !self.has_proof(tag, reason, now) {
+            return self.defer(tag, now);
+        }
+        let Some(entry) = self.window.sent(tag) else { return };
+        if self.poison_topics.refused(&entry.message, entry.retain, now) && reason == Reason::Message {
+            self.poison.not_taken();
+        }
+        self.rate_probe.take_back();
+        self.park(tag, why);
+    }
+
+    /// The fault lies with this message, not with a central broker that takes nothing.
+    fn has_proof(&mut self, tag: Tag, reason: Reason, now: Mono) -> bool {
+        let Some(entry) = self.window.sent(tag) else { return false };
+        let passed = entry.taken_before.map_or(0, |before| self.poison.taken().saturating_sub(before));
+        let is_familiar = self.poison_topics.is_familiar(&entry.message, entry.retain);
+        let is_congested = self.suspects.is_congested(now);
+        let is_overtaken = self.newest_taken > entry.first_sequence && !is_familiar && !is_congested;
+        entry.is_outdone
+            || (passed >= PROOF_MAX && !(is_congested && is_familiar))
+            || match reason {
+                Reason::Broker => false,
+                Reason::Message if !self.poison.takes_nothing() => true,
+                _ => is_overtaken || self.poison_topics.is_disliked(&entry.message, entry.retain),
+            }
     }
 
     /// The upstream never takes this message: it goes to the dead letters, and the rest flows on.
@@ -116,27 +188,28 @@ impl Link {
             let topic = entry.message.topic().to_owned();
             let bytes = entry.message.payload().len();
             self.notice(Notice::Parked { topic, bytes, why: why.to_owned() });
-            self.bury(entry, why);
+            self.dead_letter(entry, why);
         }
     }
 
     /// A message that has left the window goes to the dead letters.
-    pub(crate) fn bury(&mut self, entry: Entry, why: &str) {
+    pub(crate) fn dead_letter(&mut self, entry: Entry, why: &str) {
         self.counters.parked += 1;
         // One that was not even sent shares the reason of those before it.
         if let Some(refusal) = &mut self.last_refusal {
             entry.message.topic().clone_into(&mut refusal.topic);
             refusal.acked = self.counters.acked;
+            self.refusals_noted += 1;
         }
         let upstream = self.config.url(self.address);
-        let message = with_story(&entry.message, &upstream.unwrap_or_default(), why);
+        let message = with_cause(&entry.message, &upstream.unwrap_or_default(), why);
         self.locals
             .push_back((entry.priority, ClientCommand::DeadLetter { delivery: entry.delivery, message }));
     }
 }
 
 /// The message with what the link knows about its death. The local broker adds the rest.
-fn with_story(message: &Message, upstream: &str, why: &str) -> Message {
+fn with_cause(message: &Message, upstream: &str, why: &str) -> Message {
     let mut properties = message.properties().cloned().unwrap_or_default();
     properties.user.retain(|(name, _)| ![UPSTREAM, DETAIL].contains(&&**name));
     properties.user.push((UPSTREAM.into(), upstream.into()));

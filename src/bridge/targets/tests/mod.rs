@@ -35,8 +35,8 @@ fn look_until_returning(home: &mut Home, from: u64) -> u64 {
     let mut now = from;
     while !home.is_returning() {
         now = home.next_deadline().unwrap().as_millis().max(now);
-        assert!(home.poll_look(at(now)).is_some());
-        home.looked(true, at(now));
+        assert!(home.poll_probe(at(now)).is_some());
+        home.probed(true, at(now));
     }
     now
 }
@@ -51,7 +51,7 @@ fn a_standby_is_used_when_home_has_had_its_time_and_fails_once_more() {
 fn a_home_that_answers_when_it_is_asked_once_more_stays_in_use() {
     let mut home = Home::new(&config(3));
     home.ended(End::Unreached, at(0));
-    assert_eq!(home.patient_until(at(5 * SECOND)), Some(at(30 * SECOND)));
+    assert_eq!(home.failover_at(at(5 * SECOND)), Some(at(30 * SECOND)));
     assert_eq!(home.ended(End::Unreached, at(30 * SECOND)), Next::Other);
     assert_eq!((home.address(), home.ended(End::Unreached, at(31 * SECOND))), (1, Next::Other));
     assert!(!home.arrived(Memory::New, at(31 * SECOND)));
@@ -93,10 +93,10 @@ fn a_standby_whose_connection_breaks_is_tried_first_and_then_home() {
 #[test]
 fn the_link_goes_back_when_home_has_answered_for_long_enough_and_the_standby_has_nothing_left() {
     let mut home = at_standby(&config(2), Memory::New);
-    home.poll_look(at(150 * SECOND));
-    home.looked(true, at(150 * SECOND));
-    home.poll_look(at(170 * SECOND));
-    home.looked(false, at(170 * SECOND));
+    home.poll_probe(at(150 * SECOND));
+    home.probed(true, at(150 * SECOND));
+    home.poll_probe(at(170 * SECOND));
+    home.probed(false, at(170 * SECOND));
     assert_eq!(look_until_returning(&mut home, 200 * SECOND), 260 * SECOND);
     let now = at(261 * SECOND);
     assert_eq!(
@@ -127,8 +127,8 @@ fn a_home_that_comes_and_goes_must_answer_twice_as_long_each_time_up_to_an_hour(
     let mut now = 200 * SECOND;
     let mut waits = vec![];
     for _ in 0..8 {
-        home.poll_look(at(now));
-        home.looked(true, at(now));
+        home.poll_probe(at(now));
+        home.probed(true, at(now));
         let returning = look_until_returning(&mut home, now);
         waits.push((returning - now) / (60 * SECOND));
         now = returning;
@@ -152,19 +152,19 @@ fn a_standby_that_does_not_know_the_session_of_home_gets_a_short_one() {
     let home = at_standby(&config(2), Memory::New);
     assert_eq!(home.stay(), SessionTerms::Short);
     let mut home = home;
-    assert_eq!(home.poll_look(at(1_000 * SECOND)), Some(ProbeDepth::Login));
+    assert_eq!(home.poll_probe(at(1_000 * SECOND)), Some(ProbeDepth::Login));
 }
 
 #[test]
 fn a_standby_that_knows_the_session_counts_as_a_node_of_the_same_cluster() {
     let mut home = at_standby(&config(2), Memory::Kept);
     assert_eq!(home.stay(), SessionTerms::Long);
-    assert_eq!(home.poll_look(at(1_000 * SECOND)), Some(ProbeDepth::Knock));
-    home.looked(true, at(1_000 * SECOND));
+    assert_eq!(home.poll_probe(at(1_000 * SECOND)), Some(ProbeDepth::Knock));
+    home.probed(true, at(1_000 * SECOND));
     let now = look_until_returning(&mut home, 1_000 * SECOND);
     assert_eq!(home.part(true, at(now)), Parting::Wait);
     assert_eq!(
-        home.poll_look(at(now)),
+        home.poll_probe(at(now)),
         Some(ProbeDepth::Login),
         "nothing is under way, so that it does no harm"
     );
@@ -177,24 +177,24 @@ fn a_login_at_home_that_leaves_the_standby_alone_proves_that_each_has_its_own_se
     let mut home = at_standby(&config(2), Memory::Kept);
     let now = look_until_returning(&mut home, 1_000 * SECOND);
     home.part(true, at(now));
-    assert_eq!(home.poll_look(at(now)), Some(ProbeDepth::Login));
-    home.looked(true, at(now));
+    assert_eq!(home.poll_probe(at(now)), Some(ProbeDepth::Login));
+    home.probed(true, at(now));
     assert_eq!(home.part(true, at(now)), Parting::Ask);
     home.is_alive(true);
     assert_eq!(home.part(true, at(now)), Parting::Go { forget: true });
     let configured = LinkConfig { standbys: Standbys::Cluster, ..config(2) };
     let mut home = at_standby(&configured, Memory::New);
-    assert_eq!((home.stay(), home.poll_look(at(now))), (SessionTerms::Long, Some(ProbeDepth::Knock)));
+    assert_eq!((home.stay(), home.poll_probe(at(now))), (SessionTerms::Long, Some(ProbeDepth::Knock)));
 }
 
 #[test]
 fn a_login_at_home_that_ends_the_connection_in_use_is_the_last_one_of_its_kind() {
     let mut home = at_standby(&config(2), Memory::New);
-    assert_eq!(home.poll_look(at(200 * SECOND)), Some(ProbeDepth::Login));
-    home.looked(true, at(200 * SECOND));
+    assert_eq!(home.poll_probe(at(200 * SECOND)), Some(ProbeDepth::Login));
+    home.probed(true, at(200 * SECOND));
     assert_eq!(home.ended(End::TakenOver, at(200 * SECOND)), Next::Again);
     assert_eq!((home.address(), home.stay()), (1, SessionTerms::Long));
-    assert_eq!(home.poll_look(at(300 * SECOND)), Some(ProbeDepth::Knock));
+    assert_eq!(home.poll_probe(at(300 * SECOND)), Some(ProbeDepth::Knock));
 }
 
 #[test]

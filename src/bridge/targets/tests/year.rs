@@ -168,7 +168,7 @@ impl Site {
                 self.dialing = Some((at, address, is_there));
             }
         }
-        if self.link.poll_look(now).is_some() {
+        if self.link.poll_probe(now).is_some() {
             self.looking = Some(self.reach(0));
         }
         while self.link.poll_local().is_some() || self.link.poll_notice().is_some() {}
@@ -184,7 +184,7 @@ impl Site {
             };
         }
         if let Some((_, is_well)) = self.looking.take_if(|(at, _)| *at <= self.now) {
-            return self.link.handle_look((!is_well).then(|| "away".into()), now);
+            return self.link.handle_probe((!is_well).then(|| "away".into()), now);
         }
         if self.alive_at.take_if(|at| *at <= self.now).is_some() {
             return self.link.handle_outcome(Outcome::Alive, now);

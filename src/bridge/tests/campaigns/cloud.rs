@@ -12,6 +12,8 @@ pub enum Refusal {
     Disconnect(u8),
     /// Answers with this reason (MQTT 5.0).
     PubAck(u8),
+    /// The same, then closes, as Mosquitto may.
+    PubAckAndClose(u8),
     /// Never answers.
     Ignore,
 }
@@ -48,6 +50,8 @@ pub struct Habits {
     /// One acknowledgement in so many takes a twentieth of a second more; 0: none.
     pub slow_ack: usize,
     pub receive_max: u16,
+    /// It sends nothing while its last segment is not acknowledged.
+    pub has_nagle: bool,
     /// Messages that it takes in each second of the clock.
     pub limit: Option<u32>,
     pub over: Over,
@@ -69,6 +73,7 @@ impl Default for Habits {
             ack_batch: 1,
             slow_ack: 0,
             receive_max: u16::MAX,
+            has_nagle: false,
             limit: None,
             over: Over::Discard,
             filters_max: usize::MAX,
@@ -89,6 +94,8 @@ pub enum Reply {
 struct Connection {
     version: u8,
     is_doomed: bool,
+    /// The part of a packet that has come.
+    input: Vec<u8>,
     acks: Vec<u8>,
     acks_count: usize,
 }
@@ -108,6 +115,8 @@ pub struct Cloud {
     pub poison_qos0: u32,
     pub logins: u32,
     pub filters: Vec<String>,
+    /// New messages that its queue takes before it is full; `None`: any number.
+    pub room: Option<u32>,
     second: u64,
     in_second: u32,
 }
@@ -124,6 +133,7 @@ impl Cloud {
             poison_qos0: 0,
             logins: 0,
             filters: Vec::new(),
+            room: None,
             second: 0,
             in_second: 0,
         }
@@ -134,12 +144,14 @@ impl Cloud {
         self.filters.clear();
     }
 
-    /// Whole packets from the link.
-    pub fn read(&mut self, mut bytes: &[u8], now: u64) -> Vec<Reply> {
-        let mut replies = Vec::new();
-        while !bytes.is_empty() {
+    /// Bytes from the link.
+    pub fn read(&mut self, more: &[u8], now: u64) -> Vec<Reply> {
+        let (mut replies, mut input) = (Vec::new(), std::mem::take(&mut self.connection.input));
+        input.extend_from_slice(more);
+        let mut bytes = &input[..];
+        while bytes.iter().skip(1).any(|byte| *byte < 0x80) {
             let (length, width) = variable(&bytes[1..]);
-            let (packet, rest) = bytes.split_at(1 + width + length);
+            let Some((packet, rest)) = bytes.split_at_checked(1 + width + length) else { break };
             bytes = rest;
             if self.connection.is_doomed && !self.habits.goes_on {
                 continue;
@@ -153,6 +165,8 @@ impl Cloud {
                 _ => {}
             }
         }
+        input.drain(..input.len() - bytes.len());
+        self.connection.input = input;
         replies
     }
 
@@ -237,7 +251,7 @@ impl Cloud {
         if payload[4] == 1 {
             return self.refuse(id, replies);
         }
-        if self.is_over_limit(now) {
+        if self.is_over_limit(now) || self.room == Some(0) {
             return match self.habits.over {
                 Over::Discard => {}
                 Over::PubAck(reason) => replies.push(Reply::Bytes(0, vec![0x40, 3, id[0], id[1], reason])),
@@ -252,6 +266,7 @@ impl Cloud {
         self.taken_at.entry(number).or_insert(now);
         if self.taken_at.len() > known {
             self.order.push(number);
+            self.room = self.room.map(|room| room - 1);
         }
         self.acknowledge(id, replies);
     }
@@ -275,6 +290,10 @@ impl Cloud {
                 self.doom(millis, replies);
             }
             Refusal::PubAck(reason) => replies.push(Reply::Bytes(0, vec![0x40, 3, id[0], id[1], reason])),
+            Refusal::PubAckAndClose(reason) => {
+                replies.push(Reply::Bytes(0, vec![0x40, 3, id[0], id[1], reason]));
+                self.doom(millis, replies);
+            }
             Refusal::Ignore => {}
         }
     }

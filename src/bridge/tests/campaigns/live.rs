@@ -37,7 +37,9 @@ fn after_a_short_outage_everything_leaves_in_the_order_in_which_it_was_published
         world.run(until);
         world.now = until;
         world.cut(SECOND);
-        (0..20).for_each(|_| world.publish(Priority::Normal));
+        for _ in 0..20 {
+            world.publish(Priority::Normal);
+        }
     }
     world.run(world.now + 3_600 * SECOND);
     assert!(world.is_done() && world.cloud.order == (0..440).collect::<Vec<_>>());

@@ -84,12 +84,14 @@ fn plan(seed: u64, count: u32) -> Plan {
     }
 }
 
-fn run(seed: u64, count: u32) {
+fn run(seed: u64, count: u32, adaptive_window: bool) {
     let Plan { habits, looks, bad, window, latency, poison_qos0, cuts } = plan(seed, count);
     let what = format!(
         "seed {seed}: {habits:?}, {looks:?}, {bad:?}, window {window}, {latency} µs, {poison_qos0:?}, {cuts} cuts"
     );
-    let mut world = World::new(config(window, 0), habits, count, &bad);
+    let count = ending_well(count, &bad);
+    let config = LinkConfig { adaptive_window, ..config(window, 0) };
+    let mut world = World::new(config, habits, count, &bad);
     world.latency = latency;
     world.looks(looks);
     world.poison_qos0(poison_qos0.0, poison_qos0.1);
@@ -122,10 +124,11 @@ const FAILED_ONCE: [u64; 12] = [170, 364, 545, 728, 738, 1991, 2168, 2612, 2671,
 #[test]
 fn whatever_comes_together_the_bad_messages_alone_are_set_apart_and_the_others_arrive_in_order() {
     let seeds = if messages() > 2_000 { 5_000 } else { 200 };
-    (0..seeds).for_each(|seed| run(seed, messages().min(2_000)));
+    (0..seeds).for_each(|seed| run(seed, messages().min(2_000), false));
+    (seeds..seeds + seeds / 4).for_each(|seed| run(seed, messages().min(2_000), true));
 }
 
 #[test]
 fn what_failed_once_does_not_fail_again() {
-    FAILED_ONCE.into_iter().for_each(|seed| run(seed, 2_000));
+    FAILED_ONCE.into_iter().for_each(|seed| run(seed, 2_000, false));
 }

@@ -3,12 +3,15 @@
 //! `tests/run campaign bridge-faults`.
 
 mod cloud;
+mod evidence;
 mod limits;
 mod live;
 mod mixed;
 mod priorities;
 mod refusals;
 mod services;
+mod uplinks;
+mod wire;
 mod world;
 
 use tidegate_model::link::priority::Priority;
@@ -21,6 +24,12 @@ use world::{SECOND, World};
 /// Messages of one run; 10,000 are a whole campaign.
 fn messages() -> u32 {
     std::env::var("TIDEGATE_LINK_MESSAGES").map_or(1_500, |text| text.parse().expect("a number"))
+}
+
+/// So many messages, and a hundred good ones more if bad ones lie at the end: a message becomes a dead letter
+/// only when the central broker takes others.
+fn ending_well(count: u32, bad: &[u32]) -> u32 {
+    count + if bad.iter().any(|number| number + 100 >= count) { 100 } else { 0 }
 }
 
 /// What must hold after every run that has bad messages.

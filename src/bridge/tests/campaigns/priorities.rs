@@ -1,13 +1,7 @@
 //! What leaves first: urgent messages among many others, through cuts of the uplink and kills of the gateway.
 
-use super::world::{URGENT, config};
+use super::world::{URGENT, config, with_urgent};
 use super::*;
-use crate::config::Rule;
-
-fn with_urgent(config: LinkConfig) -> LinkConfig {
-    let urgent = Rule { filter: "urgent/#".into(), priority: Priority::High, ..Rule::default() };
-    LinkConfig { out: [vec![urgent], config.out].concat(), ..config }
-}
 
 #[test]
 fn urgent_messages_leave_within_a_second_though_a_hundred_thousand_others_wait() {
@@ -38,7 +32,9 @@ fn each_priority_keeps_its_order_and_nothing_is_lost_through_cuts_and_kills() {
 fn urgent_messages_without_an_end_leave_every_sixteenth_place_to_the_others() {
     let mut world = World::new(with_urgent(config(20, 0)), Habits::default(), 10_000, &[]);
     world.latency = 10_000;
-    (0..10_000).for_each(|_| world.publish(Priority::High));
+    for _ in 0..10_000 {
+        world.publish(Priority::High);
+    }
     world.run(world.now + 5 * SECOND);
     let (urgent, others) = (order(&world, URGENT, true).len(), order(&world, URGENT, false).len());
     assert!(others >= urgent / 16 && others <= urgent / 10, "{urgent} urgent, {others} others");

@@ -10,7 +10,7 @@ const HOUR: u64 = 3_600 * SECOND;
 
 /// Ways to refuse a message: an end without a word, one with a reason (topic, size, RETAIN, not authorized,
 /// none), an answer.
-const WAYS: [Refusal; 9] = [
+const WAYS: [Refusal; 10] = [
     Refusal::Close,
     Refusal::Disconnect(0x90),
     Refusal::Disconnect(0x95),
@@ -18,6 +18,7 @@ const WAYS: [Refusal; 9] = [
     Refusal::Disconnect(0x87),
     Refusal::Disconnect(0x80),
     Refusal::PubAck(0x87),
+    Refusal::PubAckAndClose(0x87),
     Refusal::PubAck(0x80),
     Refusal::PubAck(0x83),
 ];
@@ -32,7 +33,7 @@ fn places(count: u32) -> [Vec<u32>; 3] {
 
 fn run(habits: Habits, window: u16, bad: &[u32], seconds: f64) -> World {
     let what = format!("{habits:?}, window {window}, bad {bad:?}");
-    let mut world = World::new(config(window, 0), habits, messages(), bad);
+    let mut world = World::new(config(window, 0), habits, ending_well(messages(), bad), bad);
     world.run(HOUR);
     check(&world, bad, &what);
     let wait = longest_wait(&world, bad);

@@ -12,6 +12,7 @@ use tidegate_model::message::{Message, MessageHead, Qos};
 use tidegate_model::time::{Mono, Now, Wall};
 
 use super::cloud::{Cloud, Habits, Reply};
+use super::wire::{Shape, Wire};
 use crate::config::address::Address;
 use crate::config::{LinkConfig, Rule};
 use crate::link::Transport;
@@ -26,6 +27,8 @@ pub const QOS0_MESSAGES: u32 = 1 << 30;
 pub const URGENT: u32 = 1 << 29;
 /// Those that overtake what has waited have numbers from here on.
 pub const LIVE: u32 = 1 << 28;
+/// What the local broker hands out of each queue, in bytes.
+const HANDED_OUT_BYTES_MAX: usize = 1 << 20;
 
 enum Event {
     Connected(u64),
@@ -33,6 +36,8 @@ enum Event {
     ToCloud(u64, Vec<u8>),
     ToLink(u64, Vec<u8>),
     Flush(u64),
+    /// The upstream's last segment is acknowledged.
+    Nagle(u64),
     Closed(u64),
 }
 
@@ -51,6 +56,8 @@ pub enum Looks {
     Retain,
     /// Good and bad ones look the same.
     Alike,
+    /// The same, and all have one topic.
+    Same,
 }
 
 /// One of the link's queues at the local broker. Message `n` is bad if `bad` says so.
@@ -72,6 +79,8 @@ struct Queue {
     bad_qos0: u32,
     window: usize,
     unsettled: BTreeMap<u16, u32>,
+    /// What the link has set aside.
+    aside: Vec<u32>,
     next_id: u16,
     settled: usize,
 }
@@ -89,8 +98,9 @@ pub struct World {
     pub latency: u64,
     /// What the uplink carries in a second, in bytes; 0: it has no bound.
     pub bandwidth: u64,
-    /// When it has carried all that was written.
-    sent_until: u64,
+    pub wire: Wire,
+    /// What the upstream holds back while a segment of it is not acknowledged.
+    nagle: Option<Vec<u8>>,
     /// Nobody can reach the upstream until then.
     pub down_until: u64,
     queues: Vec<Queue>,
@@ -117,6 +127,16 @@ pub fn config(window: u16, filters: usize) -> LinkConfig {
     }
 }
 
+/// The defaults of the configuration file.
+pub fn adaptive() -> LinkConfig {
+    LinkConfig { adaptive_window: true, ..config(100, 0) }
+}
+
+pub fn with_urgent(config: LinkConfig) -> LinkConfig {
+    let urgent = Rule { filter: "urgent/#".into(), priority: Priority::High, ..Rule::default() };
+    LinkConfig { out: [vec![urgent], config.out].concat(), ..config }
+}
+
 impl World {
     /// A link with `count` messages in its queue.
     pub fn new(config: LinkConfig, habits: Habits, count: u32, bad: &[u32]) -> Self {
@@ -133,6 +153,7 @@ impl World {
             bad_qos0: 0,
             window: usize::from(config.window),
             unsettled: BTreeMap::new(),
+            aside: Vec::new(),
             next_id: 0,
             settled: 0,
         };
@@ -150,7 +171,8 @@ impl World {
             is_open: false,
             latency: 1_000,
             bandwidth: 0,
-            sent_until: 0,
+            wire: Wire::default(),
+            nagle: None,
             down_until: 0,
             queues,
             is_live: false,
@@ -171,6 +193,15 @@ impl World {
         self.queues.iter_mut().for_each(|queue| queue.size = bytes);
     }
 
+    /// The same for one priority.
+    pub fn size_of(&mut self, priority: Priority, bytes: usize) {
+        self.queue(priority).size = bytes;
+    }
+
+    pub fn shape(&mut self, shape: Shape) {
+        (self.latency, self.bandwidth) = (shape.rtt_micros / 2, shape.bytes_per_second);
+    }
+
     /// With each `every` messages comes one of QoS 0; one in `bad` of these is bad. 0: none.
     pub fn poison_qos0(&mut self, every: u32, bad: u32) {
         let queue = self.queue(Priority::Normal);
@@ -186,11 +217,13 @@ impl World {
         self.retains = true;
     }
 
-    /// One more message joins a queue.
-    pub fn publish(&mut self, priority: Priority) {
+    /// One more message joins a queue. Returns its number.
+    pub fn publish(&mut self, priority: Priority) -> u32 {
         let priority = if priority == Priority::Normal && self.is_live { Priority::Live } else { priority };
         self.queue(priority).count += 1;
         self.deliver(priority);
+        let queue = self.queue(priority);
+        queue.first + queue.count - 1
     }
 
     /// The gateway is killed and starts again: what is not settled is delivered anew.
@@ -198,14 +231,19 @@ impl World {
         self.cut(0);
         self.is_open = false;
         self.connection += 1;
-        for queue in &mut self.queues {
-            let mut under_way: Vec<u32> = std::mem::take(&mut queue.unsettled).into_values().collect();
-            under_way.extend(queue.again.drain(..));
-            under_way.sort_unstable();
-            queue.again = under_way.into();
-        }
         self.is_live = false;
         self.uplink = Uplink::new(self.config.clone(), self.now);
+        self.attach();
+    }
+
+    /// A new attachment gets all that is not settled.
+    fn attach(&mut self) {
+        for queue in &mut self.queues {
+            let mut unsettled: Vec<u32> = std::mem::take(&mut queue.unsettled).into_values().collect();
+            unsettled.extend(queue.again.drain(..).chain(queue.aside.drain(..)));
+            unsettled.sort_unstable();
+            (queue.again, queue.window) = (unsettled.into(), self.config.window.into());
+        }
         self.uplink.link.handle_attached();
     }
 
@@ -267,15 +305,7 @@ impl World {
                 is_quiet = false;
             }
             if self.is_open {
-                let mut out = BytesMut::new();
-                self.uplink.fill(&mut out, self.at());
-                self.written += out.len() as u64;
-                if !out.is_empty() {
-                    let took = (out.len() as u64 * SECOND).checked_div(self.bandwidth).unwrap_or(0);
-                    self.sent_until = self.sent_until.max(self.now) + took;
-                    let after = self.sent_until - self.now + self.latency;
-                    self.plan(after, Event::ToCloud(self.connection, out.to_vec()));
-                }
+                is_quiet &= !self.write();
             }
             while let Some((priority, command)) = self.uplink.link.poll_local() {
                 self.command(priority, command);
@@ -286,6 +316,20 @@ impl World {
                 return;
             }
         }
+    }
+
+    /// `true`: the link has written something.
+    fn write(&mut self) -> bool {
+        if self.uplink.wants_send_queue(self.at()) {
+            self.uplink.handle_send_queue(Some(self.wire.unacked_bytes(self.now)), self.at());
+        }
+        let mut out = BytesMut::new();
+        self.uplink.fill(&mut out, self.at());
+        self.written += out.len() as u64;
+        for (after, segment) in self.wire.carry(&out, self.bandwidth, self.latency, self.now) {
+            self.plan(after, Event::ToCloud(self.connection, segment));
+        }
+        !out.is_empty()
     }
 
     fn transport(&mut self, wish: Transport) {
@@ -305,10 +349,12 @@ impl World {
         match event {
             Event::Connected(id) if id == self.connection => {
                 self.is_open = true;
-                self.sent_until = self.now;
+                self.wire.connected(self.now);
+                self.nagle = None;
                 self.connects += 1;
                 self.cloud.connected();
                 self.uplink.link.handle_connecting();
+                self.uplink.handle_send_queue(Some(0), now);
                 self.uplink.handle_connected(Credentials::default(), now);
             }
             Event::Unreachable(id) if id == self.connection => {
@@ -325,6 +371,10 @@ impl World {
                 let reply = self.cloud.flush();
                 reply.into_iter().for_each(|reply| self.reply(reply));
             }
+            Event::Nagle(id) if id == self.connection => {
+                let held = self.nagle.take().filter(|held| !held.is_empty());
+                held.into_iter().for_each(|held| self.reply(Reply::Bytes(0, held)));
+            }
             Event::Closed(id) if id == self.connection => {
                 self.is_open = false;
                 self.uplink.handle_lost("the upstream closed the connection".into(), now);
@@ -336,6 +386,14 @@ impl World {
     fn reply(&mut self, reply: Reply) {
         let id = self.connection;
         match reply {
+            Reply::Bytes(_, bytes) if self.nagle.is_some() => {
+                self.nagle.get_or_insert_default().extend(bytes)
+            }
+            Reply::Bytes(after, bytes) if self.cloud.habits.has_nagle => {
+                self.nagle = Some(Vec::new());
+                self.plan(after + self.latency, Event::ToLink(id, bytes));
+                self.plan(after + 2 * self.latency, Event::Nagle(id));
+            }
             Reply::Bytes(after, bytes) => self.plan(after + self.latency, Event::ToLink(id, bytes)),
             Reply::Flush(after) => self.plan(after, Event::Flush(id)),
             Reply::Close(after) => {
@@ -358,6 +416,12 @@ impl World {
         }
     }
 
+    /// The connection becomes a black hole.
+    pub fn swallow(&mut self) {
+        self.wire.swallow(self.now);
+        self.events.clear();
+    }
+
     fn command(&mut self, priority: Priority, command: ClientCommand) {
         let now = self.at();
         let event = match command {
@@ -370,6 +434,19 @@ impl World {
             ClientCommand::Lead { live } => {
                 self.is_live = live;
                 return;
+            }
+            ClientCommand::Window { messages } => {
+                self.queue(priority).window = messages.into();
+                return self.deliver(priority);
+            }
+            ClientCommand::SetAside { delivery } => {
+                let queue = self.queue(priority);
+                queue.aside.extend(queue.unsettled.remove(&delivery.get()));
+                return self.deliver(priority);
+            }
+            ClientCommand::Disconnect { .. } => {
+                self.uplink.link.handle_detached(now);
+                return self.attach();
             }
             ClientCommand::Settle { delivery, .. }
             | ClientCommand::Account(Account { delivery: Some(delivery), .. }) => {
@@ -409,7 +486,9 @@ impl World {
 impl Queue {
     /// The next message, and one of QoS 0 that may come with it.
     fn hand_out(&mut self) -> Option<Vec<Delivery>> {
-        if self.unsettled.len() >= self.window {
+        let is_full =
+            !self.unsettled.is_empty() && (self.unsettled.len() + 1) * self.size > HANDED_OUT_BYTES_MAX;
+        if is_full || self.unsettled.len() >= self.window {
             return None;
         }
         let again = self.again.pop_front();
@@ -434,6 +513,7 @@ impl Queue {
 fn dressed(number: u32, is_bad: bool, looks: Looks, size: usize, id: Option<DeliveryId>) -> Delivery {
     let topic = match looks {
         Looks::Alone => format!("out/{number}"),
+        Looks::Same => "out/all".to_owned(),
         Looks::Topic if is_bad => "out/bad".to_owned(),
         _ => format!("out/{}", number % 5),
     };

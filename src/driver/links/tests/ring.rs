@@ -326,7 +326,7 @@ impl World {
         if link.is_open {
             link.uplink.fill(&mut out, now);
         }
-        let (wire, look) = (link.wire, link.uplink.link.poll_look(now));
+        let (wire, look) = (link.wire, link.uplink.link.poll_probe(now));
         while let Some((_, command)) = link.uplink.link.poll_local() {
             self.broker.handle(link.conn, command, now);
             is_quiet = false;
@@ -375,7 +375,7 @@ impl World {
             Event::Looked(name, is_well) => {
                 let error = (!is_well).then(|| "refused".to_owned());
                 if let Some(link) = self.links.iter_mut().find(|link| link.config.name == name) {
-                    link.uplink.link.handle_look(error, now);
+                    link.uplink.link.handle_probe(error, now);
                 }
             }
             Event::Opened(wire) | Event::Refused(wire) | Event::ToLink(wire, _) | Event::Closed(wire) => {

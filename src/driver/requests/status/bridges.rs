@@ -58,6 +58,8 @@ pub(super) fn progress(link: &LinkSnapshot, now: Now) -> LinkProgress {
         last_outage_ms: progress.last_outage_millis,
         unacknowledged,
         last_refusal,
+        transmitted_ms: progress.transmitted_at.map(|at| now.mono.millis_since(at)),
+        receive_maximum: progress.receive_maximum,
         counters: counters.expect("counters are numbers with names"),
     }
 }

@@ -134,7 +134,11 @@ fn link(raw: &RawBridge, at: &str, check: &Check<'_>) -> Result<LinkConfig, Sett
         password_command: raw.password_command.clone(),
         azure_key_file: raw.azure_key_file.clone(),
         keep_alive_secs: check.seconds(&key("keep_alive"), raw.keep_alive, 1..=65_535)?,
-        window: check.count(&key("window"), raw.window, 1..=WINDOW_MAX.into())?,
+        window: match raw.window {
+            Some(count) => check.count(&key("window"), count, 1..=WINDOW_MAX.into())?,
+            None => LinkConfig::default().window,
+        },
+        adaptive_window: raw.window.is_none(),
         inflight_bytes_max: check.size(
             &key("inflight_bytes_max"),
             raw.inflight_bytes_max,

@@ -321,7 +321,7 @@ impl World {
         }
         while link.uplink.link.poll_notice().is_some() {}
         let wire = link.wire;
-        if let Some(look) = link.uplink.link.poll_look(now) {
+        if let Some(look) = link.uplink.link.poll_probe(now) {
             let name = link.config.name.clone();
             self.plan(4 * self.latency, Event::Looked(name, look));
         }
@@ -389,7 +389,7 @@ impl World {
         {
             link.uplink.link.handle_home_forgot();
         }
-        link.uplink.link.handle_look((!is_reached).then(|| "refused".to_owned()), now);
+        link.uplink.link.handle_probe((!is_reached).then(|| "refused".to_owned()), now);
     }
 
     fn on_wire(&mut self, at: usize, event: Event) {

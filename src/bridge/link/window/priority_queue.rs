@@ -1,4 +1,5 @@
-//! What waits for its turn, by priority. Pure.
+//! Messages that wait to be sent, by priority. Pure. The local broker has a queue for each priority, and all
+//! go over one connection.
 //!
 //! The highest priority that has something goes first. A priority that was passed over `PASSED_MAX` times
 //! gets one turn, so that none waits for ever. Within a priority nothing changes places.
@@ -52,6 +53,17 @@ impl<T> PriorityQueue<T> {
             self.passed[lower] = if self.priorities[lower].is_empty() { 0 } else { self.passed[lower] + 1 };
         }
         self.priorities[priority].pop_front()
+    }
+
+    /// The first of this priority.
+    #[must_use]
+    pub fn first_of(&self, priority: Priority) -> Option<&T> {
+        self.priorities[priority as usize].front()
+    }
+
+    /// Takes it, out of turn.
+    pub fn take_of(&mut self, priority: Priority) -> Option<T> {
+        self.priorities[priority as usize].pop_front()
     }
 
     /// Takes the newest of the lowest priority, if that is lower than `priority`, to make room.

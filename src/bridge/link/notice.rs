@@ -1,0 +1,57 @@
+//! What a link wants logged.
+
+/// Something that an operator may want to read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Notice {
+    /// Messages flow.
+    Up,
+    /// They go to another address than before.
+    Moved {
+        /// Why home, the first address, is not used; `None`: it is used again.
+        why: Option<String>,
+    },
+    /// An attempt or a connection ended.
+    Down {
+        /// Why.
+        why: String,
+        /// The next attempt starts after so many milliseconds.
+        pause_millis: u64,
+        /// The attempt before ended for the same reason.
+        repeated: bool,
+    },
+    /// Connections do not last.
+    Alarm,
+    /// A message has become a dead letter.
+    Parked {
+        /// Its topic at the local broker.
+        topic: String,
+        /// Size of its payload.
+        bytes: usize,
+        /// Why.
+        why: String,
+    },
+    /// The upstream refused a filter.
+    FilterRefused {
+        /// The filter, as the upstream got it.
+        filter: String,
+        /// What it said.
+        why: String,
+    },
+    /// An operator should know this about the upstream.
+    Remark(String),
+    /// The local broker refused a filter.
+    LocalFilterRefused {
+        /// The filter.
+        filter: String,
+    },
+    /// A message from upstream was dropped: no rule brings it in, or the local broker refuses its topic.
+    NotLetIn {
+        /// Its topic at the upstream.
+        topic: String,
+    },
+    /// A message came back; it was dropped.
+    Loop {
+        /// Its topic at the upstream.
+        topic: String,
+    },
+}

@@ -1,0 +1,114 @@
+//! Follows the bytes of a connection until the peer's TCP has acknowledged them. Pure: the driver samples the
+//! kernel's send queue when [`SendQueue::sample_due`] says so.
+//!
+//! The samples serve two purposes:
+//! * Bytes that the peer takes are progress, so a message may take longer than `ack_timeout` to cross.
+//! * A large message is written in pieces, about two round trips ahead of the peer. Written at once, it makes
+//!   TCP overrun the modem's buffer: a third of it is sent twice, and recovery takes longer than a black
+//!   hole may last.
+//!
+//! Without samples nothing is held back, and only acknowledgements of messages are progress.
+
+use tidegate_model::time::Mono;
+
+/// Unacknowledged bytes that are always allowed. Smaller messages are never split.
+pub const AHEAD_BYTES_MIN: usize = 32 << 10;
+/// Added to two round trips, for delayed acknowledgements and late timers, in microseconds.
+const SLACK_MICROS: u64 = 100_000;
+/// The shortest time between two samples, in microseconds.
+const SAMPLE_MICROS_MIN: u64 = 1_000;
+
+/// The bytes of one connection. Offsets count from its first byte.
+#[derive(Clone, Debug, Default)]
+pub struct SendQueue {
+    /// `None`: the driver gives no samples.
+    sampled_at: Option<Mono>,
+    written: u64,
+    acked: u64,
+    rtt_micros: u64,
+    /// What the peer takes within the horizon, in bytes.
+    ahead: u64,
+    /// When the measurement of `ahead` began, and `acked` then.
+    period: (Mono, u64),
+    /// Since when the rest of a large message is held back.
+    held_since: Option<Mono>,
+}
+
+impl SendQueue {
+    /// So many more bytes were encoded. Returns the offset of their end.
+    pub fn wrote(&mut self, bytes: usize) -> u64 {
+        self.written += bytes as u64;
+        self.written
+    }
+
+    /// The peer has answered something that ends at `offset`.
+    pub fn confirm(&mut self, offset: u64) {
+        self.acked = self.acked.max(offset);
+    }
+
+    /// The offset up to which the peer is known to have everything.
+    #[must_use]
+    pub fn acked(&self) -> u64 {
+        self.acked
+    }
+
+    /// The round-trip time of the login.
+    #[must_use]
+    pub fn rtt_micros(&self) -> u64 {
+        self.rtt_micros
+    }
+
+    /// See [`rtt_micros`](Self::rtt_micros).
+    pub fn set_rtt(&mut self, micros: u64) {
+        self.rtt_micros = micros;
+    }
+
+    /// So many of the encoded bytes are not acknowledged. `None`: the driver cannot tell.
+    pub fn sample(&mut self, unacked: Option<usize>, now: Mono) {
+        self.sampled_at = unacked.map(|_| now);
+        let Some(unacked) = unacked else { return };
+        self.confirm(self.written.saturating_sub(unacked as u64));
+        let (horizon, elapsed) = (self.horizon_micros(), now.0.saturating_sub(self.period.0.0));
+        let taken = self.acked - self.period.1;
+        if elapsed < horizon {
+            self.ahead = self.ahead.max(taken);
+            return;
+        }
+        // Unless bytes were waiting all the time, the period shows the supply and not the uplink.
+        if self.held_since.is_some_and(|since| since <= self.period.0) {
+            self.ahead = taken * horizon / elapsed;
+        }
+        self.period = (now, self.acked);
+    }
+
+    /// Of the last `pending` encoded bytes so many may go to the socket now. The rest is held back.
+    pub fn release(&mut self, pending: usize, now: Mono) -> usize {
+        let unacked = (self.written - pending as u64).saturating_sub(self.acked);
+        let room = (AHEAD_BYTES_MIN as u64 + self.ahead).saturating_sub(unacked);
+        if self.sampled_at.is_none() || room >= pending as u64 {
+            self.held_since = None;
+            return pending;
+        }
+        self.held_since.get_or_insert(now);
+        room as usize
+    }
+
+    /// When the next sample is wanted: `every_micros` after the last sign of progress, and sooner while bytes
+    /// are held back.
+    #[must_use]
+    pub fn sample_due(&self, progress_at: Mono, every_micros: u64) -> Option<Mono> {
+        let sampled_at = self.sampled_at.filter(|_| self.written > self.acked)?;
+        Some(match self.held_since {
+            None => Mono(sampled_at.max(progress_at).0 + every_micros),
+            Some(since) if sampled_at < since => since,
+            Some(since) => {
+                let pause = (sampled_at.0 - since.0).min(self.horizon_micros()) / 4;
+                Mono(sampled_at.0 + pause.min(every_micros).max(SAMPLE_MICROS_MIN))
+            }
+        })
+    }
+
+    fn horizon_micros(&self) -> u64 {
+        2 * self.rtt_micros + SLACK_MICROS
+    }
+}

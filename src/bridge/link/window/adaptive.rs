@@ -1,0 +1,166 @@
+//! Sizes the window to the uplink when `window` is not set: large enough to fill it, and small enough that an
+//! urgent message waits behind only a few round trips of backlog. Pure.
+//!
+//! Each acknowledgement is a sample of the delivery rate: what was in flight when the message left, divided
+//! by its round-trip time. The window is the best recent rate times a little more than two base round trips,
+//! as in TCP BBR. Less would not grow: brokers that use Nagle's algorithm, such as Mosquitto, hold
+//! acknowledgements back for one more round trip.
+//!
+//! The samples come from the broker's acknowledgements, not from TCP, so they hold behind a proxy too.
+//!
+//! A standing queue hides the base round-trip time. When no sample has come near it for a while, the window
+//! drains once and the next message measures it anew.
+
+use tidegate_model::time::Mono;
+
+/// The window before the first sample, in bytes.
+const BYTES_INITIAL: u64 = 16 << 10;
+/// The smallest window, in bytes.
+const BYTES_MIN: u64 = 4 << 10;
+/// Added to two round trips, in microseconds. It covers the jitter of a fast uplink.
+const SLACK_MICROS: u64 = 300_000;
+/// The base round-trip time is valid for so many round trips, within [`BASE_AGE_MICROS`].
+const BASE_AGE_ROUND_TRIPS: u64 = 40;
+/// The least and the most time for which it is valid, in microseconds.
+const BASE_AGE_MICROS: (u64, u64) = (10_000_000, 120_000_000);
+/// The round-trip time of a larger message is mostly transmission time, in bytes.
+const SMALL_BYTES_MAX: u32 = 4 << 10;
+
+/// An amount of messages in flight.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Flight {
+    /// Their number.
+    pub messages: u64,
+    /// Their size.
+    pub bytes: u64,
+}
+
+impl Flight {
+    fn max(self, other: Self) -> Self {
+        Self { messages: self.messages.max(other.messages), bytes: self.bytes.max(other.bytes) }
+    }
+}
+
+/// The shortest recent round trip.
+#[derive(Clone, Copy, Debug)]
+struct BaseRtt {
+    micros: u64,
+    /// Size of the message that measured it.
+    bytes: u32,
+    valid_until: Mono,
+}
+
+impl BaseRtt {
+    fn new(micros: u64, bytes: u32, now: Mono) -> Self {
+        let age = (micros * BASE_AGE_ROUND_TRIPS).clamp(BASE_AGE_MICROS.0, BASE_AGE_MICROS.1);
+        Self { micros, bytes, valid_until: Mono(now.0 + age) }
+    }
+
+    /// It does not hold for a message of `bytes`.
+    fn is_stale(self, bytes: u32, now: Mono) -> bool {
+        now > self.valid_until || (self.bytes > SMALL_BYTES_MAX && bytes < self.bytes / 4)
+    }
+}
+
+/// The window of one bridge. Call [`allows`](Self::allows) before each message and
+/// [`acknowledged`](Self::acknowledged) for each acknowledgement.
+#[derive(Clone, Debug)]
+pub struct AdaptiveWindow {
+    floor: Flight,
+    limit: Flight,
+    /// The largest estimate since `round_began`.
+    best: Flight,
+    round_began: Mono,
+    /// In this round the window held a message back, or a queue has built up. Otherwise the samples show the
+    /// supply, not the uplink.
+    is_limiting: bool,
+    base: Option<BaseRtt>,
+    /// The next acknowledgement replaces `base`.
+    is_measuring: bool,
+}
+
+impl AdaptiveWindow {
+    /// At least `messages_min` may be in flight, if their bytes fit.
+    #[must_use]
+    pub fn new(messages_min: u16) -> Self {
+        let floor = Flight { messages: messages_min.into(), bytes: BYTES_MIN };
+        Self {
+            floor,
+            limit: Flight { bytes: BYTES_INITIAL, ..floor },
+            best: floor,
+            round_began: Mono::default(),
+            is_limiting: false,
+            base: None,
+            is_measuring: false,
+        }
+    }
+
+    /// Whether a message of `bytes` may join those in flight. An urgent one may exceed the window by a
+    /// quarter, so that it need not wait for an acknowledgement.
+    pub fn allows(&mut self, in_flight: Flight, bytes: u32, is_urgent: bool, now: Mono) -> bool {
+        let is_stale = !self.is_measuring && self.base.is_some_and(|base| base.is_stale(bytes, now));
+        if in_flight.messages == 0 {
+            self.is_measuring |= is_stale;
+            return true;
+        }
+        if is_urgent {
+            return self
+                .has_room(Flight { messages: in_flight.messages * 4 / 5, bytes: in_flight.bytes * 4 / 5 });
+        }
+        let has_room = self.has_room(in_flight);
+        self.is_limiting |= !has_room;
+        has_room && !is_stale
+    }
+
+    /// The window is larger than `in_flight`.
+    #[must_use]
+    pub fn has_room(&self, in_flight: Flight) -> bool {
+        in_flight.messages < self.limit.messages && in_flight.bytes < self.limit.bytes
+    }
+
+    /// A message of `bytes` was acknowledged after `rtt_micros`. `flight`: what was in flight when it was
+    /// sent, itself included.
+    pub fn acknowledged(&mut self, flight: Flight, bytes: u32, rtt_micros: u64, now: Mono) {
+        let rtt = rtt_micros.max(1);
+        let base = self.update_base(rtt, bytes, now);
+        let target = 2 * base + SLACK_MICROS;
+        if now.0.saturating_sub(self.round_began.0) >= 2 * target {
+            if std::mem::take(&mut self.is_limiting) {
+                self.limit = self.best;
+            }
+            (self.best, self.round_began) = (self.floor, now);
+        }
+        // The count bounds what a lost connection sends twice, so it grows only as far as the uplink needs.
+        let estimate =
+            Flight { messages: flight.messages * 3 * base / rtt, bytes: flight.bytes * target / rtt };
+        self.is_limiting |= rtt > target;
+        self.best = self.best.max(estimate);
+        self.limit = self.limit.max(estimate);
+    }
+
+    fn update_base(&mut self, rtt: u64, bytes: u32, now: Mono) -> u64 {
+        let base = match self.base.filter(|_| !std::mem::take(&mut self.is_measuring)) {
+            Some(base) if rtt > base.micros + base.micros / 8 => base,
+            Some(base) if rtt >= base.micros => BaseRtt::new(base.micros, base.bytes, now),
+            Some(_) => BaseRtt::new(rtt, bytes, now),
+            None => {
+                self.best = self.floor;
+                BaseRtt::new(rtt, bytes, now)
+            }
+        };
+        self.base = Some(base);
+        base.micros
+    }
+
+    /// The connection has ended. The next one may take another route, so it starts no larger than the first.
+    pub fn restart(&mut self) {
+        self.limit = Flight { bytes: self.limit.bytes.min(BYTES_INITIAL), ..self.floor };
+        (self.best, self.base, self.is_limiting, self.is_measuring) = (self.floor, None, false, false);
+    }
+
+    /// Messages that may be in flight now.
+    #[must_use]
+    pub fn messages(&self) -> u64 {
+        self.limit.messages
+    }
+}

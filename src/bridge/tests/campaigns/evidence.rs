@@ -1,0 +1,119 @@
+//! Dead letters need evidence: central brokers that take nothing or little, and topics that they never take.
+
+use super::cloud::{Over, Refusal};
+use super::world::{Looks, adaptive};
+use super::*;
+
+const MINUTE: u64 = 60 * SECOND;
+/// What a central broker does whose queue is full.
+const FULL: [Over; 5] =
+    [Over::Close, Over::PubAck(0x83), Over::PubAck(0x97), Over::Disconnect(0x80), Over::Discard];
+
+/// How often a message arrived before an older one, at most on one topic.
+fn order_breaks(world: &World, topics: u32) -> usize {
+    let breaks = |topic| {
+        let order: Vec<_> = world.cloud.order.iter().filter(|number| *number % topics == topic).collect();
+        order.windows(2).filter(|pair| pair[0] > pair[1]).count()
+    };
+    (0..topics).map(breaks).max().unwrap_or(0)
+}
+
+#[test]
+fn a_central_broker_that_takes_nothing_makes_no_dead_letter_and_gets_everything_later() {
+    for over in FULL {
+        for (looks, topics) in [(Looks::Alone, 300), (Looks::Alike, 5), (Looks::Same, 1)] {
+            for (count, before) in [(1, 0), (3, 2), (300, 0), (300, 10)] {
+                let what = format!("{over:?}, {looks:?}, {count} messages, {before} taken");
+                let mut world = World::new(adaptive(), Habits { over, ..Habits::default() }, count, &[]);
+                world.looks(looks);
+                world.cloud.room = Some(before);
+                world.run(world.now + 50 * MINUTE);
+                assert_eq!(
+                    (world.dead_numbers(), world.cloud.order.len()),
+                    (vec![0; 0], before as usize),
+                    "{what}"
+                );
+                assert!(world.connects <= 250, "{what}: {} connections", world.connects);
+                world.cloud.room = None;
+                world.run(world.now + 10 * MINUTE);
+                assert!(world.is_done() && world.dead.is_empty(), "{what}: {:?}", world.status());
+                assert!(order_breaks(&world, topics) <= 1, "{what}: {:?}", world.cloud.order);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_full_queue_with_a_slow_consumer_makes_no_dead_letter() {
+    for over in [Over::Close, Over::PubAck(0x83)] {
+        for (looks, seconds) in [(Looks::Same, 3), (Looks::Same, 20), (Looks::Alike, 7), (Looks::Alike, 60)] {
+            let mut world = World::new(adaptive(), Habits { over, ..Habits::default() }, 150, &[]);
+            world.looks(looks);
+            world.cloud.room = Some(10);
+            while !world.is_done() && world.now < 600 * MINUTE {
+                world.run(world.now + seconds * SECOND);
+                world.cloud.room = world.cloud.room.map(|room| room + 1);
+            }
+            assert!(world.is_done(), "{over:?}, {looks:?}, {seconds} s: {:?}", world.status());
+            assert_eq!(world.dead_numbers(), [0; 0], "{over:?}, {looks:?}, one each {seconds} s");
+        }
+    }
+}
+
+#[test]
+fn a_poison_message_at_the_end_waits_until_another_one_is_taken() {
+    for refusal in [Refusal::Close, Refusal::PubAck(0x83), Refusal::Ignore] {
+        for looks in [Looks::Alone, Looks::Same] {
+            let mut world = World::new(adaptive(), Habits { refusal, ..Habits::default() }, 10, &[9]);
+            world.looks(looks);
+            world.run(world.now + 30 * MINUTE);
+            assert!(world.dead.is_empty() && world.cloud.order.len() == 9, "{refusal:?}, {looks:?}");
+            for _ in 0..if refusal == Refusal::Ignore { 10 } else { 1 } {
+                world.publish(Priority::Normal);
+                world.run(world.now + 3 * MINUTE);
+            }
+            assert!(
+                world.is_done() && world.dead_numbers() == [9],
+                "{refusal:?}, {looks:?}: {:?}",
+                world.status()
+            );
+        }
+    }
+}
+
+#[test]
+fn poison_messages_that_fill_the_window_do_not_hide_those_behind_them() {
+    for (looks, size, bad) in
+        [(Looks::Topic, 0, 0..400), (Looks::Same, 900_000, 0..1), (Looks::Topic, 600_000, 2..5)]
+    {
+        let bad: Vec<u32> = bad.collect();
+        let mut world = World::new(adaptive(), Habits::default(), bad.len() as u32 + 10, &bad);
+        world.looks(looks);
+        world.size(size);
+        world.run(world.now + 30 * MINUTE);
+        assert!(world.is_done(), "{looks:?}, {size} bytes: {:?}", world.status());
+        assert_eq!((world.dead_numbers(), world.cloud.order.len()), (bad, 10), "{looks:?}, {size} bytes");
+        assert!(world.cloud.order.is_sorted());
+    }
+}
+
+#[test]
+fn a_forbidden_topic_costs_the_others_next_to_nothing_however_it_is_refused() {
+    let ways = [
+        (Refusal::PubAckAndClose(0x87), 10),
+        (Refusal::PubAck(0x87), 1),
+        (Refusal::PubAck(0x83), 120),
+        (Refusal::Disconnect(0x87), 60),
+        (Refusal::Close, 60),
+        (Refusal::Ignore, 400),
+    ];
+    for (refusal, seconds) in ways {
+        let bad: Vec<u32> = (0..1_000).map(|n| 2 * n + 1).collect();
+        let mut world = World::new(adaptive(), Habits { refusal, ..Habits::default() }, 2_001, &bad);
+        world.looks(Looks::Topic);
+        world.run(world.now + seconds * SECOND);
+        assert!(world.is_done(), "{refusal:?}: {:?}", world.status());
+        assert_eq!((world.dead.len(), world.cloud.order.len()), (1_000, 1_001), "{refusal:?}");
+        assert!(!world.status().alarm, "{refusal:?}");
+    }
+}
