@@ -67,7 +67,7 @@ fn serve_on_this_thread(
     stopping: watch::Receiver<bool>,
     mut answer: impl FnMut(StatusRequest) + Send + 'static,
 ) -> io::Result<()> {
-    let (source, mut requests) = request::channel();
+    let (source, mut requests) = request::request_channel();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         tokio::spawn(async move {
@@ -221,7 +221,7 @@ fn stopping_ends_the_server_despite_an_open_connection_and_removes_the_socket() 
 
 #[test]
 fn whoever_comes_from_another_machine_sees_nothing_without_a_session() {
-    let (source, mut requests) = request::channel();
+    let (source, mut requests) = request::request_channel();
     let addresses = [free_address(), free_address()];
     std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -254,7 +254,7 @@ fn an_address_that_others_can_reach_is_refused() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let dir = tempfile::tempdir().unwrap();
     let http = Some("0.0.0.0:0".parse().unwrap());
-    let (source, _requests) = request::channel();
+    let (source, _requests) = request::request_channel();
     let (_shutdown, stopping) = watch::channel(false);
     let options = AdminOptions { socket: socket_in(dir.path()), http, ..AdminOptions::default() };
     let error = runtime.block_on(serve(options, source, None, stopping)).unwrap_err();

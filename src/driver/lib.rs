@@ -149,7 +149,7 @@ async fn serve(plan: Plan, reload: Reload, descriptors: Option<u64>) -> Result<(
     hub.set_access(access, clock.now());
     let reactor = Rc::new(Reactor::new(hub, store, clock, settings.limits.store_queue_bytes_max));
     let (port_tx, port_rx) = mpsc::channel(PORT_REQUESTS_MAX);
-    let (requester, admin_requests) = request::channel();
+    let (requester, admin_requests) = request::request_channel();
     let (status, status_rx) = mpsc::channel(Kind::Status.slots());
     let (reloads, requests) = mpsc::channel(Kind::Reload.slots());
     let (links, orders) = links::tasks::links_channel();

@@ -1,9 +1,8 @@
-//! Names in values, so that one configuration serves many gateways: `%h` is the host name, `%g` the
-//! `gateway_id` or else the host name, `%m` the machine id, `%%` a percent sign.
+//! Placeholders, so that one configuration serves many gateways: `%h` is the host name, `%g` the `gateway_id`
+//! or else the host name, `%m` the machine id, `%%` a percent sign.
 //!
-//! Before a letter a percent sign always begins a placeholder, and one that does not exist is an error: a
-//! slip must not become the client identifier of all gateways. Before anything else, as in `100%`, it is a
-//! percent sign, and so it is in codes of URLs such as `%2F` or `%C3`.
+//! Before a letter a percent sign always begins a placeholder, and an unknown one is an error: a typo must
+//! not become the client identifier of all gateways. Elsewhere it is literal, as in `100%` or `%2F`.
 
 use config::{Value, ValueKind};
 
@@ -107,7 +106,7 @@ impl Names {
     }
 }
 
-/// The host name, if it tells this machine from others and is good for topics and files.
+/// The host name, if it is specific to this machine and valid in topics and file names.
 fn host(name: &str) -> Result<String, NameError> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     let is_everybodys = name.eq_ignore_ascii_case("localhost")
@@ -205,10 +204,10 @@ pub fn quoted(text: &str) -> String {
     }
 }
 
-/// Fills the names into a whole configuration. Returns what is doubtful.
+/// Expands the placeholders of a whole configuration. Returns a warning about the host name, if any.
 ///
 /// # Errors
-/// The first placeholder that stands for nothing, at its place.
+/// The first placeholder without a value.
 pub(crate) fn fill(
     tree: &mut Value,
     environment: &Environment,

@@ -133,7 +133,7 @@ impl Tree {
         found().unwrap_or_else(|| path.to_owned())
     }
 
-    /// Adds what a file says.
+    /// Merges the values of a file.
     pub fn merge(&mut self, file: Map<String, Value>, places: &Places) {
         for (name, value) in file {
             let Some(places) = places.get(&*name) else {

@@ -60,7 +60,7 @@ impl Drop for Site {
 fn serve(options: AdminOptions, stopping: watch::Receiver<bool>, shown: Arc<Mutex<Overview>>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
-        let (source, mut requests) = tidegate_admin::request::channel();
+        let (source, mut requests) = tidegate_admin::request::request_channel();
         tokio::spawn(async move {
             while let Some((request, _)) = requests.recv().await {
                 if let Request::Status(StatusRequest::Overview(asker)) = request {

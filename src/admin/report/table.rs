@@ -4,6 +4,7 @@ use std::fmt::Write;
 
 use tidegate_model::link::sharding::CHANGE_MESSAGES_MAX;
 use tidegate_model::text::CAUSE_BYTES_MAX;
+use tidegate_model::text::table::Column;
 
 use super::ledger::BridgeStatus;
 use super::status::{
@@ -332,7 +333,8 @@ fn queue_cells(queue: &QueueStatus) -> [String; 5] {
 }
 
 fn queue_row(out: &mut String, name: &str, [messages, size, inflight, oldest, dropped]: [String; 5]) {
-    writeln!(out, "{name:<36}{messages:>10}{size:>12}{inflight:>11}{oldest:>14}{dropped:>9}")
+    let name = Column::Left(36).pad(name);
+    writeln!(out, "{name}{messages:>10}{size:>12}{inflight:>11}{oldest:>14}{dropped:>9}")
         .expect("a String takes every write");
 }
 

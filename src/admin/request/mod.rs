@@ -141,7 +141,7 @@ pub enum RequestError {
 
 /// Makes both ends of the channel. It has room for the slots of all kinds.
 #[must_use]
-pub fn channel() -> (Requester, mpsc::Receiver<(Request, Slot)>) {
+pub fn request_channel() -> (Requester, mpsc::Receiver<(Request, Slot)>) {
     let (sender, receiver) = mpsc::channel(Kind::ALL.map(Kind::slots).iter().sum());
     let slots = Arc::new(Kind::ALL.map(|kind| Arc::new(Semaphore::new(kind.slots()))));
     (Requester { sender, slots }, receiver)
@@ -245,7 +245,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_burst_of_one_kind_fills_its_own_slots_only() {
-        let (broker, mut requests) = channel();
+        let (broker, mut requests) = request_channel();
         for _ in 0..100 {
             let broker = broker.clone();
             tokio::spawn(async move { broker.reload().await });
@@ -263,7 +263,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_request_to_a_stopped_broker_fails_at_once() {
-        let (broker, _) = channel();
+        let (broker, _) = request_channel();
         assert_eq!(broker.status().await.unwrap_err(), NoReply::Stopped);
     }
 }

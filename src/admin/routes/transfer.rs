@@ -259,7 +259,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_export_without_all_payloads_says_so_in_its_last_line() {
-        let (broker, _nobody) = crate::request::channel();
+        let (broker, _nobody) = crate::request::request_channel();
         let cursor = ExportCursor {
             queue: "films".into(),
             filter: MessageFilter::default(),

@@ -1,4 +1,4 @@
-//! `tidegate status`: in sentences whether the data is safe and what needs a look, then the figures.
+//! `tidegate status`: whether the data is safe and what needs attention, then the figures.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -42,7 +42,7 @@ pub struct StatusArgs {
     far: FarArgs,
 }
 
-/// Asks the running broker and prints its answer.
+/// Prints the status of the running gateway.
 pub fn status(args: &StatusArgs) -> anyhow::Result<ExitCode> {
     let reach = match &args.socket {
         Some(socket) => Reach::Here(socket.clone()),
@@ -122,7 +122,7 @@ fn tell(overview: &Overview) -> String {
     out + &tide(overview)
 }
 
-/// When links were away in the last 24 hours; nothing if they never were.
+/// When bridges were offline in the last 24 hours; empty if they never were.
 fn tide(overview: &Overview) -> String {
     let Some(history) = overview.history.as_ref().filter(|history| history.up.contains(&0)) else {
         return String::new();

@@ -1,5 +1,7 @@
-//! `tidegate check`: finds what `run` would stumble over, as the user that the service runs as, and ends with
-//! a verdict.
+//! `tidegate check`: finds what would keep `run` from working, and ends with a verdict.
+//!
+//! Run as root, it executes itself again as the user of the service and opens what `run` would open. So file
+//! access lists and closed folders count too.
 
 use std::io;
 use std::net::TcpListener;
@@ -40,7 +42,6 @@ pub struct CheckArgs {
     topic: Option<String>,
 }
 
-/// What was found.
 #[derive(Debug, Default)]
 struct Findings {
     /// The effective configuration and the memory sum.
@@ -124,8 +125,7 @@ fn tell(found: Result<Findings, SettingsError>, judge: &str) -> anyhow::Result<E
     Ok(ExitCode::from(EXIT_USAGE))
 }
 
-/// Everything is looked at, so that one run tells all mistakes; only a configuration that cannot be read
-/// hides others.
+/// Checks everything, so that one run reports all errors. Only an unreadable configuration hides others.
 fn look(
     args: &SettingsArgs,
     environment: &Environment,
@@ -196,7 +196,7 @@ fn listeners(settings: &Settings, unit: Option<&Unit>, found: &mut Findings) {
     }
 }
 
-/// The page for operators: without it everybody is served all the same.
+/// Checks the certificate of the web UI.
 fn page(settings: &Settings, found: &mut Findings) {
     let Some(files) = &settings.admin.tls else { return };
     let at = |what: String| format!("admin.http: {what}");
@@ -204,7 +204,7 @@ fn page(settings: &Settings, found: &mut Findings) {
     found.warnings.extend(listener_doubts(files).into_iter().map(at));
 }
 
-/// A Unix socket, about which `at` says whose it is.
+/// Checks a Unix socket. `at` adds the listener to a message.
 fn socket(path: &Path, unit: Option<&Unit>, at: &impl Fn(String) -> String, found: &mut Findings) {
     let folder = path.parent().unwrap_or(path);
     if let Some(what) = rights::not_a_socket(path) {

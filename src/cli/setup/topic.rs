@@ -12,7 +12,7 @@ use crate::{SettingsArgs, say};
 /// Longest topic that is repeated in the answer, in bytes.
 const TOPIC_BYTES_MAX: usize = 256;
 
-/// Says how messages on `topic` are treated, and by which rule.
+/// Prints the durability of `topic` and the rule that decides it.
 pub fn tell(args: &SettingsArgs, topic: &str) -> anyhow::Result<ExitCode> {
     let limits = args.load()?.settings.limits;
     let shown = plain(topic, TOPIC_BYTES_MAX);

@@ -32,7 +32,7 @@ pub struct Incoming {
     pub layers: Option<SharedLayers>,
     /// Bytes that were read from it already.
     pub early: Vec<u8>,
-    /// The places that it holds.
+    /// Its share of the connection limits.
     pub pass: Option<Box<Pass>>,
 }
 
@@ -117,7 +117,7 @@ fn poll_turn(
         return Poll::Ready(Read::Over);
     }
     let turn = match layers {
-        None => hear(reactor, &mut hub, id, buffer.filled()),
+        None => receive(reactor, &mut hub, id, buffer.filled()),
         Some(layers) => receive_through(reactor, &mut hub, id, layers, buffer.filled_mut()),
     };
     reactor.flush.wake();
@@ -145,7 +145,7 @@ fn poll_in_place(
 }
 
 #[inline]
-fn hear(reactor: &Reactor, hub: &mut Hub, id: ConnId, bytes: &[u8]) -> Turn {
+fn receive(reactor: &Reactor, hub: &mut Hub, id: ConnId, bytes: &[u8]) -> Turn {
     let now = reactor.now();
     let turn = hub.received(id, bytes, now);
     reactor.submit_if_large(hub, now);
@@ -182,7 +182,7 @@ pub fn receive_early(reactor: &Reactor, id: ConnId, layers: &SharedLayers, mut e
 fn receive_decoded(reactor: &Reactor, hub: &mut Hub, id: ConnId, decoded: &Decoded<'_>) -> Turn {
     let mut turn = Turn::Continue;
     if !decoded.bytes.is_empty() {
-        turn = hear(reactor, hub, id, decoded.bytes);
+        turn = receive(reactor, hub, id, decoded.bytes);
     }
     if decoded.over {
         turn = receive_end(reactor, hub, id);
@@ -190,8 +190,7 @@ fn receive_decoded(reactor: &Reactor, hub: &mut Hub, id: ConnId, decoded: &Decod
     turn
 }
 
-/// The peer says nothing more. What it has said before is to count, though it may have to wait for an answer
-/// or for room.
+/// Handles the end of input. What the peer sent before is still processed, even if that must wait.
 fn receive_end(reactor: &Reactor, hub: &mut Hub, id: ConnId) -> Turn {
     if hub.is_blocked(id) {
         return Turn::Blocked;
@@ -217,7 +216,7 @@ async fn wait_for_drain(reactor: &Rc<Reactor>) {
 enum Waited {
     /// The reader may go on.
     Answered,
-    /// Nobody is there any more who could be answered.
+    /// The connection is broken.
     Broken,
 }
 

@@ -1,4 +1,7 @@
-//! What the tasks of the broker's thread share.
+//! The state that the tasks of the broker thread share: hub, store, clock and sockets.
+//!
+//! `connection` reads, `flush` writes and commits, `logins` checks passwords. No borrow is held across an
+//! await. Reading pauses while the store's queue is above its bound.
 
 pub(crate) mod admission;
 pub(crate) mod connection;
@@ -26,7 +29,7 @@ use crate::transport::stream::WriteHalf;
 use admission::Pass;
 use waker::TaskWaker;
 
-/// What an operator has ordered must be durable within this time, or the answer says that nothing is sure.
+/// A change by an operator must be durable within this time, or its outcome is reported as unknown.
 const CONFIRM_MAX: Duration = Duration::from_secs(3);
 
 /// The process's clock.
@@ -50,13 +53,12 @@ impl Clock {
         LinkClock { started: self.started, timeline: self.timeline, system: Some(self.system) }
     }
 
-    /// A reading.
     #[must_use]
     pub fn now(&self) -> Now {
         self.timeline.at(Mono(self.started.elapsed().as_micros() as u64))
     }
 
-    /// When `mono` is.
+    /// Converts `mono` to an [`Instant`].
     #[must_use]
     pub fn instant(&self, mono: Mono) -> Instant {
         self.started + Duration::from_micros(mono.0)
@@ -79,7 +81,7 @@ pub enum PeerIo {
         blocked: Cell<bool>,
         /// Its reader may go on, or must see that the connection ends.
         resume: Notify,
-        /// The places that the connection holds.
+        /// Its share of the connection limits.
         _pass: Option<Box<Pass>>,
     },
     /// A link inside this process.
@@ -96,7 +98,7 @@ pub struct Reactor {
     pub scratch: RefCell<Box<[u8]>>,
     /// One buffer for what layers decrypt.
     pub plain: RefCell<Vec<u8>>,
-    /// One buffer for what the store tells.
+    /// Reused buffer for the store's events.
     pub events: RefCell<Vec<StoreEvent>>,
     /// Something is to be submitted or written.
     pub flush: TaskWaker,
@@ -106,7 +108,7 @@ pub struct Reactor {
     pub room: Notify,
     /// A new subscription to `$SYS/` waits for its first values.
     pub sys_asked: Notify,
-    /// The datacenter asks something.
+    /// A request has arrived from a central broker.
     pub asked: Notify,
     /// A deadline has come in front of the one that the timers sleep for.
     pub tick: Notify,
@@ -152,7 +154,8 @@ impl Reactor {
         }
     }
 
-    /// The time. The broker hears here of a jump of the date; the timers ask once a second at least.
+    /// The current time. Also passes jumps of the system date to the broker; the timers call this at least
+    /// once a second.
     #[must_use]
     pub fn now(&self) -> Now {
         let now = self.clock.now();
@@ -238,7 +241,7 @@ impl Reactor {
         self.flush.wake();
         let waits = async {
             loop {
-                // A batch of which nothing is left is forgotten by the flusher. The store never hears of it.
+                // The flusher drops a batch that has become empty, and then the store sends no event.
                 let (heard, flushed) = (self.room.notified(), self.drained.notified());
                 if self.hub.borrow_mut().broker_mut().is_written(asked) {
                     return;
@@ -322,7 +325,7 @@ impl Reactor {
         }
     }
 
-    /// Tells every client that the process stops.
+    /// Disconnects every client because the process stops.
     pub fn shutdown(&self) {
         let now = self.now();
         self.hub.borrow_mut().shutdown(now);

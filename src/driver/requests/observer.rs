@@ -1,4 +1,4 @@
-//! Gathers what the overview has to know beside the status, and keeps what it remembers.
+//! Collects what the overview needs beside the status, and keeps its history.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -22,7 +22,6 @@ use tidegate_settings::Settings;
 
 use super::{clients, disk};
 
-/// See the module's text.
 #[derive(Debug)]
 pub struct Observer {
     watch: RefCell<Watch>,
@@ -55,7 +54,7 @@ impl Observer {
         }
     }
 
-    /// What `/health` says of a status.
+    /// The result of `/health`.
     pub fn health(&self, status: &Status, hub: &Hub, links: &[Arc<LinkStatus>]) -> Health {
         let facts = self.facts(status, hub, links);
         let mut watch = self.watch.borrow_mut();
@@ -129,7 +128,7 @@ impl Observer {
         self.silent_after_s.map_or_else(Vec::new, |after| self.silence.borrow().silent(after, now_s))
     }
 
-    /// These clients were heard since the last time.
+    /// Notes the clients that have sent something since the last call.
     pub fn note_last_seen(&self, clients: Vec<(Box<str>, u32)>, now_s: u32) {
         if self.silent_after_s.is_some() {
             self.silence.borrow_mut().heard(clients, now_s);

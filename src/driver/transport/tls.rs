@@ -117,8 +117,8 @@ impl ResolvesServerCert for NoCertificate {
 pub struct Certificates(Vec<Arc<ListenerCertificates>>);
 
 impl ListenerCertificates {
-    /// Reads the listener's files; `None`: it has no TLS. Files that are no good are told, and the listener
-    /// lets nobody in until they are: clients of other listeners are not to suffer from them.
+    /// Reads the listener's files; `None` if it has no TLS. Unusable files are logged and close this listener
+    /// only, until they are fixed.
 
     pub fn load(listener: &Listener) -> Option<Arc<Self>> {
         listener.tls.as_ref().map(|files| Self::of(listener.url.clone(), files))
@@ -172,7 +172,7 @@ impl ListenerCertificates {
     }
 
     fn snapshot(&self) -> Current {
-        // The lock guards values that are whole whoever panicked.
+        // The value is consistent even after a panic.
         self.current.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
@@ -326,7 +326,7 @@ fn encoding(attribute: &AttributeTypeAndValue<'_>) -> String {
     })
 }
 
-/// The names that OpenSSL has for attributes of people, machines and firms.
+/// OpenSSL's short names of X.500 attributes.
 const SHORT_NAMES: [(&str, &str); 29] = [
     ("2.5.4.3", "CN"),
     ("2.5.4.4", "SN"),

@@ -272,7 +272,7 @@ mod tests {
         }
     }
 
-    fn event(client: &mut ClientConnection) -> Vec<u8> {
+    fn decrypted(client: &mut ClientConnection) -> Vec<u8> {
         let mut all = Vec::new();
         // An error says that there is no more now.
         let _ = client.reader().read_to_end(&mut all);
@@ -297,7 +297,7 @@ mod tests {
                     let mut got = 0;
                     for part in out.chunks(4096) {
                         tell(&mut client, part);
-                        got += event(&mut client).len();
+                        got += decrypted(&mut client).len();
                     }
                     assert_eq!(got, length);
                 }
@@ -319,7 +319,7 @@ mod tests {
                 machine.send(b"meanwhile", &mut out);
                 said_back += b"meanwhile".len();
                 tell(&mut client, &out);
-                got += event(&mut client).len();
+                got += decrypted(&mut client).len();
             }
             assert_eq!((plain, got), (text, said_back));
         }
@@ -336,7 +336,7 @@ mod tests {
             let mut out = Vec::new();
             machine.send(b"answer", &mut out);
             tell(&mut client, &out);
-            assert_eq!(event(&mut client), b"answer");
+            assert_eq!(decrypted(&mut client), b"answer");
         }
     }
 
@@ -353,7 +353,7 @@ mod tests {
         machine.close(&mut out);
         client.read_tls(&mut &out[..]).unwrap();
         assert!(client.process_new_packets().unwrap().peer_has_closed());
-        assert_eq!(event(&mut client), b"mine");
+        assert_eq!(decrypted(&mut client), b"mine");
     }
 
     #[test]

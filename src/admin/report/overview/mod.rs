@@ -53,18 +53,18 @@ const LINK_PREFIX: &str = "$bridge/";
 /// Key and value of a row that the history keeps in the store.
 pub type Row = (Box<[u8]>, Box<[u8]>);
 
-/// What a [`Status`] does not say.
+/// What the overview needs beside a [`Status`].
 #[derive(Clone, Debug, Default)]
 pub struct Facts {
     /// The name of this gateway among gateways.
     pub gateway: String,
-    /// How people call it; empty: as above.
+    /// The display name; empty: the same as `gateway`.
     pub title: String,
-    /// Who has set the clock: `ntp`, or `unset` if nobody has; `None`: not known.
+    /// `ntp`, or `unset` if the clock was never set; `None`: unknown.
     pub clock: Option<String>,
     /// Clients with a connection, links not counted.
     pub devices: u64,
-    /// The disk fills.
+    /// Set while the disk is filling.
     pub crowding: Option<DiskUsage>,
     /// Sessions that fill it and take nothing.
     pub stalled: Vec<StalledSession>,
@@ -94,7 +94,7 @@ pub struct Facts {
     pub certificates: Vec<CertificateEnd>,
 }
 
-/// Somebody who was rejected.
+/// A recently rejected client.
 #[derive(Clone, Debug, Default)]
 pub struct RejectedClient {
     /// Who, and why.
@@ -114,7 +114,7 @@ pub struct DiskUsage {
     pub owners: String,
 }
 
-/// See the module's text.
+/// Whether the data is safe and gets out, and the figures behind that.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Overview {
@@ -122,13 +122,13 @@ pub struct Overview {
     pub api: u32,
     /// When it was made.
     pub now: u64,
-    /// Who speaks.
+    /// Name, version and start of the gateway.
     pub gateway: GatewayView,
-    /// How it is.
+    /// Headline and problems.
     pub health: HealthView,
     /// What comes, goes and waits.
     pub flow: Flow,
-    /// The disk.
+    /// Space and writes.
     pub disk: Disk,
     /// The ledger of each bridge.
     pub bridges: Vec<BridgeView>,
@@ -147,18 +147,18 @@ pub struct Overview {
     /// The last 24 hours.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub history: Option<History>,
-    /// The last 30 days, for those who ask for them in place of the last 24 hours.
+    /// The last 30 days, for `?history=30`.
     #[serde(skip)]
     pub month: History,
 }
 
-/// A gateway.
+/// The identity of a gateway.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct GatewayView {
     /// Its name among gateways.
     pub id: String,
-    /// How people call it.
+    /// The display name.
     pub name: String,
     /// Version of the program.
     pub version: String,
@@ -168,13 +168,13 @@ pub struct GatewayView {
     pub clock: Option<String>,
 }
 
-/// A process.
+/// Resources of the process.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ProcessView {
     /// Processor time since the start.
     pub cpu_ms: u64,
-    /// Memory now.
+    /// Resident memory in bytes.
     pub memory_bytes: u64,
     /// Bytes written to the disk since the start.
     pub written_bytes: u64,
@@ -184,7 +184,7 @@ pub struct ProcessView {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HealthView {
-    /// In one word.
+    /// The overall state.
     pub state: HealthState,
     /// In one sentence, without its full stop.
     pub headline: String,
@@ -198,7 +198,7 @@ pub struct HealthView {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Severity {
-    /// Worth a look. The gateway is well all the same.
+    /// Informational. The gateway is still healthy.
     #[default]
     Info,
     /// Something does not work.
@@ -215,7 +215,7 @@ pub struct Problem {
     pub code: String,
     /// How bad it is.
     pub severity: Severity,
-    /// Since when.
+    /// When that began, in milliseconds since 1970.
     pub since: u64,
     /// Whom or what it concerns: a link, a queue, a client.
     pub subject: String,
@@ -265,14 +265,13 @@ pub struct Flow {
     pub dropped: u64,
     /// Messages that matched no bridge and no subscriber since the start.
     pub unmatched: u64,
-    /// Acknowledged messages that a damaged store has taken along; `None`: some may be, nobody knows how
-    /// many.
+    /// Acknowledged messages lost to a damaged store; `None`: an unknown number.
     pub lost: Option<u64>,
     /// Clients with a connection.
     pub devices: u64,
 }
 
-/// The disk.
+/// Space and writes of the store's disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Disk {
@@ -280,7 +279,7 @@ pub struct Disk {
     pub used_bytes: u64,
     /// The part that is left.
     pub room_bytes: Option<u64>,
-    /// When it is full if it fills on like this; `None`: it does not fill, or nobody knows yet.
+    /// Seconds until it is full at the current rate; `None`: it does not fill, or the rate is not known yet.
     pub full_in_s: Option<u64>,
     /// Bytes written in the last 24 hours, or since the start: what wears a card.
     pub written_day_bytes: u64,
@@ -298,11 +297,11 @@ pub struct LinkView {
     pub url: String,
     /// `connected` or `away`.
     pub state: String,
-    /// Since when.
+    /// When that began, in milliseconds since 1970.
     pub since: u64,
     /// Where it fails: `lookup`, `connect`, `tls`, `login` or `subscribe`.
     pub stage: Option<String>,
-    /// Why it is away.
+    /// Why it is offline.
     pub error: Option<String>,
     /// When it tries again.
     pub next_try_ms: Option<u64>,
@@ -312,7 +311,7 @@ pub struct LinkView {
     pub drain_s: Option<u64>,
 }
 
-/// A queue.
+/// A queue with its rates.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct QueueView {
@@ -344,7 +343,7 @@ pub struct Sender {
     pub client: String,
     /// Where it comes from; `None`: this machine.
     pub address: Option<String>,
-    /// Messages.
+    /// Messages per second.
     pub per_s: f64,
     /// Their topics and payloads.
     pub bytes_per_s: f64,
@@ -364,16 +363,16 @@ pub struct History {
     pub in_per_s: Vec<f32>,
     /// Messages that went out.
     pub out_per_s: Vec<f32>,
-    /// 1: all links were there; 0: one was away.
+    /// 1: all links were connected; 0: one was offline.
     pub up: Vec<u8>,
-    /// For so long one was away.
+    /// Seconds that a link was offline.
     pub offline_s: Vec<u32>,
     /// 0: there is no record of the step, as when the gateway did not run.
     pub known: Vec<u8>,
 }
 
 impl Overview {
-    /// Everything, from a status that `watch` has looked at.
+    /// Builds the overview from a status that `watch` has sampled.
     #[must_use]
     pub fn new(status: &Status, facts: &Facts, watch: &mut Watch) -> Self {
         let now = now_of(status);

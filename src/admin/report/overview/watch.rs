@@ -21,15 +21,15 @@ use crate::report::status::{LinkSnapshot, Status};
 
 /// A day.
 const MINUTES_MAX: usize = 1440;
-/// Looks that are kept for rates.
+/// Samples kept for rates.
 const LOOKS_MAX: usize = 8;
-/// Looks that lie closer together say nothing about a rate.
+/// Shortest time between two of them.
 const LOOK_MILLIS_MIN: u64 = 2000;
-/// What is older says nothing about now.
+/// Older ones are discarded.
 const LOOK_MILLIS_MAX: u64 = 70_000;
 /// Problems whose beginning is remembered.
 const KNOWN_MAX: usize = 64;
-/// A problem that is gone for less than that has not ended: it is looked for once a minute at least.
+/// A problem that is absent for less than this has not ended: problems are evaluated at least once a minute.
 const KNOWN_MILLIS: u64 = 150_000;
 /// Minutes that a forecast needs, and looks back at most.
 const FORECAST_MINUTES: (usize, usize) = (5, 60);
@@ -48,7 +48,7 @@ struct Minute {
     dropped: u32,
     /// Written since the start.
     written_kib: u32,
-    /// A link was away.
+    /// A link was offline.
     away: bool,
 }
 
@@ -78,7 +78,7 @@ struct Known {
     seen: u64,
 }
 
-/// See the module's text.
+/// The history behind the overview.
 #[derive(Debug, Default)]
 pub struct Watch {
     minutes: VecDeque<Minute>,
@@ -86,13 +86,13 @@ pub struct Watch {
     hours: Hours,
     pub(crate) connections: Connections,
     pub(crate) trends: Trends,
-    /// When the process has started, by the date at the last look.
+    /// When the process started, by the date of the last sample.
     started: Option<u64>,
-    /// At the last look.
+    /// At the last sample.
     looked: Totals,
     /// At the last minute that was noted.
     noted: Option<Totals>,
-    /// Since then: the most that waited, and whether a link was away.
+    /// Since then: the largest backlog, and whether a link was offline.
     peak: (u32, bool),
     /// Uptime when the rows were last renewed.
     renewed: u64,
@@ -191,7 +191,7 @@ impl Watch {
         }
     }
 
-    /// Looks, and adds the sample of this minute; minutes that were missed are as this one.
+    /// Samples the status and records this minute. Missed minutes get the same values.
     pub fn note_minute(&mut self, status: &Status) {
         self.look(status);
         let minute = |totals: Totals| totals.uptime_ms / 60_000;

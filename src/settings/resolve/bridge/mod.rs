@@ -1,4 +1,4 @@
-//! Links to upstream brokers.
+//! `[[bridge]]`: checks each bridge and builds one link for each of its central brokers.
 
 mod kind;
 mod sparkplug;
@@ -45,7 +45,7 @@ pub struct BridgeContext<'a> {
     pub listeners: &'a [Listener],
 }
 
-/// All links; fills derived values into `raw` and adds what is doubtful to `warnings`.
+/// All links. Fills derived values into `raw` and adds to `warnings`.
 pub fn bridges(
     raw: &mut [RawBridge],
     around: &BridgeContext<'_>,
@@ -348,7 +348,7 @@ fn is_ours(address: &Address, listeners: &[Listener]) -> bool {
     })
 }
 
-/// What works and is probably not meant.
+/// Warnings about settings that work but are probably unintended.
 fn doubts(link: &LinkConfig, at: &str, check: &Check<'_>, warnings: &mut Vec<String>) {
     let name = &link.name;
     let proxy_password = link.proxy.as_ref().and_then(|proxy| proxy.password.as_ref());
