@@ -269,3 +269,75 @@ fn each_record_of_the_ring_is_garbled_in_turn_and_costs_only_what_it_held() {
     println!("{} records, {counted} messages counted, {with_dead_letters} with dead letters", records.len());
     assert!(records.len() > 40 && counted >= 9 && with_dead_letters >= 5);
 }
+
+fn garbled(image: &[u8], record: &std::ops::Range<usize>) -> Vec<u8> {
+    let mut damaged = image.to_vec();
+    damaged[record.start..record.start + 512].iter_mut().for_each(|byte| *byte ^= 0xa5);
+    damaged
+}
+
+#[test]
+fn a_move_that_a_crash_interrupts_is_not_applied_in_part_whichever_record_is_lost() {
+    let mut rig = Rig::on(Arc::default());
+    rig.connect(DEVICE, "device", SessionExpiry::WithConnection);
+    rig.connect(WORKER, "worker", SessionExpiry::WithConnection);
+    rig.publish(QUEUES[2], "first");
+    rig.publish(QUEUES[3], "second");
+    rig.begin("large", 16, 20_000);
+    let commit = records(&rig.media.image()).len();
+    rig.send(WORKER, ClientCommand::Commit { tag: TAG, transaction: TRANSACTION });
+    let image = rig.media.image();
+    let records = records(&image);
+    assert!(records.len() >= commit + 4, "the commit and three steps");
+    for lost in commit..records.len() - 1 {
+        for last in lost + 1..records.len() {
+            let mut damaged = garbled(&image, &records[lost]);
+            records[last + 1..].iter().for_each(|unwritten| damaged[unwritten.clone()].fill(0));
+            let mut rig = Rig::on(Arc::new(SimMedia::holding(damaged)));
+            assert!(rig.store.loss().is_some());
+            let (arrived, dead) = rig.drain();
+            let expected = if lost == commit { (2, 16) } else { (18, 0) };
+            assert_eq!((arrived.len(), dead.len()), expected, "record {lost} of {last}: {arrived:?}");
+        }
+    }
+}
+
+/// A checkpoint deletes what is acknowledged, so such a transaction cannot be undone.
+#[test]
+fn a_lost_commit_whose_acknowledgement_a_checkpoint_has_is_reported_with_its_messages() {
+    let mut rig = Rig::on(Arc::default());
+    rig.connect(DEVICE, "device", SessionExpiry::WithConnection);
+    rig.connect(WORKER, "worker", SessionExpiry::WithConnection);
+    rig.publish(QUEUES[2], "first");
+    rig.publish(QUEUES[1], "job");
+    rig.subscribe(WORKER, QUEUES[1]);
+    let job = rig.delivered.pop().unwrap().id.unwrap();
+    let fill = |rig: &mut Rig, name: &str, count: usize| {
+        for n in 0..count {
+            let message = message(QUEUES[0], &format!("{name}{n}"), 20_000);
+            rig.send(WORKER, ClientCommand::Publish(PublishRequest { tag: TAG, message }));
+        }
+    };
+    let mut count = 0;
+    // The commit is among the newest records when a checkpoint begins, which leaves those in the ring.
+    fill(&mut rig, "old", 20);
+    rig.begin("result", 1, 10);
+    let action = TransactionAction::Settle(job);
+    rig.send(WORKER, ClientCommand::Act { tag: TAG, transaction: TRANSACTION, action });
+    rig.send(WORKER, ClientCommand::Commit { tag: TAG, transaction: TRANSACTION });
+    rig.publish(QUEUES[2], "later");
+    while !rig.store.is_folding() {
+        count += 1;
+        fill(&mut rig, &format!("new{count}x"), 1);
+    }
+    rig.store.fold(None);
+    rig.turn();
+    let image = rig.media.image();
+    let commit =
+        records(&image).into_iter().find(|record| holds(&image[record.clone()], "result-0")).unwrap();
+    let mut rig = Rig::on(Arc::new(SimMedia::holding(garbled(&image, &commit))));
+    assert_eq!(rig.store.loss().map(|loss| loss.messages), Some(1));
+    let (arrived, dead) = rig.drain();
+    assert!(!arrived.contains("job") && !arrived.contains("result-0") && dead.is_empty(), "{arrived:?}");
+    assert_eq!(arrived.len(), 2 + 20 + count);
+}

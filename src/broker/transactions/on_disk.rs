@@ -5,7 +5,7 @@
 //! before the commit is an abort; to prepare the transaction is to write a row that names it. The commit is
 //! one batch: what was in memory is carried out, and a row says that the spill belongs to its targets from
 //! now on. After that the messages *move*, a page in each batch, through the same code as any message; a
-//! crash in the middle goes on where it was. The answer leaves when everything has moved, and until then the
+//! crash in the middle continues where it was. The answer leaves when everything has moved, and until then the
 //! publisher's next messages are given back, so that they overtake nothing.
 //!
 //! Bounds: `transaction_disk_bytes_max` for one spill, `transactions_disk_bytes_max` for all, one page of
@@ -203,7 +203,7 @@ impl Transactions {
                 || (!dispatcher.disk.store_is_full() && self.on_disk.are_taken_up()))
     }
 
-    /// The first move can go on.
+    /// The first move can continue.
     pub(crate) fn next_move_is_due(&self, dispatcher: &Dispatcher) -> Option<Mono> {
         let first = self.on_disk.moves.front()?;
         (!first.asked && !dispatcher.disk.store_is_full() && dispatcher.journal.is_durable(first.at))
@@ -285,6 +285,10 @@ impl Transactions {
         }
         if is_last {
             self.end_move(dispatcher);
+        } else if dead_letters.is_none() {
+            // If damage costs the commit's record, recovery finds a move that ends without having begun.
+            dispatcher.journal.delete(Space::Moving, moving_key(queue));
+            dispatcher.journal.put(Space::Moving, moving_key(queue), [VERSION].into());
         }
     }
 
@@ -294,7 +298,7 @@ impl Transactions {
         self.on_disk.bytes -= done.bytes;
         dispatcher.journal.delete(Space::Moving, moving_key(done.queue));
         dispatcher.journal.delete_queue(done.queue);
-        // Who waits for the end may go on.
+        // Who waits for the end may continue.
         dispatcher.budget.make_room();
         if let Some((key, conn, tag)) = done.publisher
             && dispatcher.sessions.of_conn(conn) == Some(key)
@@ -303,14 +307,14 @@ impl Transactions {
         }
     }
 
-    /// Takes up the spill of a prepared transaction.
+    /// Restores the spill of a prepared transaction.
     pub(super) fn restore_spill(&mut self, found: &RecoveredQueue, topics: Vec<Message>) -> Box<Spill> {
         self.on_disk.bytes += found.bytes;
         let messages = usize::try_from(found.messages).expect("actions are bounded");
         Box::new(Spill { queue: found.queue, messages, bytes: found.bytes, topics })
     }
 
-    /// Takes up a move that an earlier process did not finish.
+    /// Restores a move that an earlier process did not finish.
     pub(crate) fn restore_move(
         &mut self,
         dispatcher: &mut Dispatcher,

@@ -12,6 +12,10 @@
 //! | the commit of a transaction on disk | What it has moved since goes back to its queue, which has no owner. |
 //! | a step of such a move | The move goes on with what that step held. |
 //!
+//! A checkpoint may be ahead of the gap in rows and settlements. If it knows a part of a lost commit, the
+//! transaction stays committed: the messages that it has settled may be deleted already, so nothing could
+//! undo it. What the record held of its messages is then lost and reported like any other message.
+//!
 //! Bound: the records behind the first gap are in memory together, at most the ring.
 
 use std::ops::Range;
@@ -78,6 +82,11 @@ pub fn salvage(
     for record in &records {
         replay.record(record)?;
     }
+    if let Some(last) = records.last() {
+        // A crash has interrupted these moves.
+        let unfinished: Vec<QueueId> = replay.uncommitted.keys().copied().collect();
+        unfinished.into_iter().try_for_each(|id| replay.take_back(id, last.lsn).map(drop))?;
+    }
     let through = records.iter().rfind(|record| record.gap_bytes > 0).map_or(ring.head(), |last| last.lsn);
     replay.finish(ring.head()).map(|(messages, salvage)| Some(Salvaged { messages, through, salvage }))
 }
@@ -93,7 +102,8 @@ fn records_behind_gaps(ring: &mut Ring) -> Result<Vec<Record>, StoreError> {
     Ok(records)
 }
 
-/// Transactions on disk whose moves end without having begun: a gap held their commits.
+/// Transactions on disk whose commits a gap held. Each step of a move deletes the move's row, and all but the
+/// last put it again. So these are the rows that are deleted without being there.
 fn uncommitted(
     records: &[Record],
     mut moving: HashSet<QueueId>,
@@ -213,7 +223,10 @@ impl Replay<'_> {
             }
             Op::CreateQueue { queue } => drop(self.found.continued.insert(*queue)),
             Op::DeleteQueue { queue } => return self.delete_queue(*queue, lsn),
-            Op::Put { space: Space::Moving, key, .. } => self.moving.extend(id_of(key)),
+            Op::Put { space: Space::Moving, key, .. } => match id_of(key) {
+                Some(id) if self.uncommitted.contains_key(&id) => return Ok(()),
+                id => self.moving.extend(id),
+            },
             Op::Put { space: Space::Prepared, key, .. } => {
                 self.found.prepared_later.extend(key.first_chunk().copied().map(u32::from_be_bytes));
             }
@@ -235,15 +248,21 @@ impl Replay<'_> {
     fn delete_queue(&mut self, id: QueueId, lsn: Lsn) -> Result<(), StoreError> {
         let is_unfinished = self.is_unfinished(id);
         self.found.interrupted.remove(&id);
-        let tail = self.hot.queues.get(&id).map(|queue| queue.tail);
-        match (self.uncommitted.remove(&id), tail) {
-            (Some(messages), Some(tail)) => (tail..).zip(messages).try_for_each(|(seq, message)| {
-                let targets = [Target { queue: id, seq, options: DeliveryOptions::default() }];
-                self.hot.apply(Op::Enqueue { message, targets: targets.into_iter().collect() }, lsn, true)
-            }),
-            _ if is_unfinished => Ok(()),
-            _ => self.hot.apply(Op::DeleteQueue { queue: id }, lsn, true),
+        if self.take_back(id, lsn)? || is_unfinished {
+            return Ok(());
         }
+        self.hot.apply(Op::DeleteQueue { queue: id }, lsn, true)
+    }
+
+    /// Returns what a transaction without a commit has moved to its own queue. `false`: `id` is no such queue.
+    fn take_back(&mut self, id: QueueId, lsn: Lsn) -> Result<bool, StoreError> {
+        let tail = self.hot.queues.get(&id).map(|queue| queue.tail);
+        let Some((messages, tail)) = self.uncommitted.remove(&id).zip(tail) else { return Ok(false) };
+        for (seq, message) in (tail..).zip(messages) {
+            let targets = [Target { queue: id, seq, options: DeliveryOptions::default() }];
+            self.hot.apply(Op::Enqueue { message, targets: targets.into_iter().collect() }, lsn, true)?;
+        }
+        Ok(true)
     }
 
     /// Makes the queue ready for the message `seq`. The numbers that it lacks before that are a hole, if a
