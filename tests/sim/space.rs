@@ -152,6 +152,10 @@ impl Site {
     fn new(seed: u64) -> Self {
         let mut random = Random(seed);
         let limits = draw_limits(&mut random);
+        Self::with_limits(seed, random, limits)
+    }
+
+    fn with_limits(seed: u64, random: Random, limits: Limits) -> Self {
         let (media, card) = (Arc::new(SimMedia::default()), Arc::new(Card::default()));
         let disk_bytes_max = limits.backlogs[0].disk_bytes_max;
         let backlogs = vec![BacklogOptions { name: "card".into(), place: card.clone(), disk_bytes_max }];
@@ -536,5 +540,44 @@ fn small_disks_drop_only_what_the_rule_names_and_no_queue_stands_still() {
         "filled by somebody else",
     ] {
         assert!(seen.get(what) > Some(&0), "the seeds bring no \"{what}\" about");
+    }
+}
+
+/// Such messages take twice their size in redb's pages, so a ring full of them needs more than the ballast.
+#[test]
+fn deliveries_go_on_when_another_writer_takes_the_last_byte_during_a_burst() {
+    let cases = [(17_000, RING_BYTES), (34_000, RING_BYTES), (17_000, 2 << 20), (33_000, 2 << 20)];
+    for (seed, (bytes, ring_bytes)) in (1..).zip(cases.into_iter().flat_map(|case| [case; 3])) {
+        let mut random = Random(seed);
+        let mut limits = Limits {
+            stalled_sessions_give_way: false,
+            disk_bytes_max: Some(64 << 20),
+            ring_bytes,
+            ..draw_limits(&mut random)
+        };
+        limits.queue_rules.iter_mut().for_each(|rule| rule.limits = QueueLimits::default());
+        let per_ring = ring_bytes / bytes;
+        let taken_at = per_ring * (seed % 3) / 2 + random.below(per_ring / 2);
+        let mut site = Site::with_limits(seed, random, limits);
+        site.consumers[..DASHBOARD].iter_mut().for_each(|consumer| consumer.mood = Mood::Deaf);
+        for number in 0..taken_at + 2 * per_ring {
+            if number >= taken_at {
+                // It takes what the store gives back, too.
+                site.media.set_capacity(Some(site.media.occupied_bytes()));
+                site.fullest[0][0] = 100;
+            }
+            site.publish("alarm", bytes, None);
+            if site.store.pending_memory() < site.limits.store_queue_bytes_max {
+                site.turn(false);
+            }
+            // The hub reads no publisher while the store is behind.
+            for _ in 0..100 {
+                if site.store.pending_memory() >= site.limits.store_queue_bytes_max {
+                    site.round(false);
+                }
+            }
+        }
+        assert!(site.seen["refused"] > 0, "seed {seed}: the disk is full");
+        site.drain();
     }
 }
