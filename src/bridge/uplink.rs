@@ -81,6 +81,7 @@ impl Uplink {
         if let Ok(login) = &login {
             self.redactor = Redactor::new(&[&login.password]);
         }
+        self.link.report_login_started();
         self.session.stay(self.link.stay(), now.mono);
         if let Err(error) = self.session.open(self.link.address(), login, now.mono) {
             self.link.handle_outcome(Outcome::over(Cause::LoginRefused, error.to_string()), now);
@@ -96,6 +97,11 @@ impl Uplink {
         while let Some(mut outcome) = self.session.receive(input, now.mono) {
             self.redactor.outcome(&mut outcome);
             let is_welcome = matches!(outcome, Outcome::Welcome(_));
+            if has_come
+                && matches!(outcome, Outcome::Over { cause: Cause::LoginRefused | Cause::OtherLogin, .. })
+            {
+                self.link.report_login_refused();
+            }
             self.link.handle_outcome(outcome, now);
             if is_welcome && self.link.state() != LinkState::Subscribing {
                 // The link goes on to another address.

@@ -319,11 +319,12 @@ impl Broker {
         true
     }
 
-    /// Ends every connection. Sessions go on as if the connections had been lost, but wills are not
+    /// Ends every connection. Sessions continue as if the connections had been lost, but wills are not
     /// published: they are stored, and after the restart their clients get the usual time to come back.
     pub fn shutdown(&mut self, now: Now) {
         if self.phase == Phase::Running {
             self.phase = Phase::Stopping;
+            self.dispatcher.remove_retained_marker();
         }
         let mut keys: Vec<SessionKey> = self.dispatcher.sessions.by_conn().values().copied().collect();
         keys.sort_unstable();

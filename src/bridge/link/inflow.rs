@@ -135,9 +135,14 @@ impl Link {
 
     /// The upstream is to be asked for these filters, or may have them already.
     pub fn remember(&mut self, filters: Box<[Box<str>]>) {
-        self.notes += 1;
         self.locals
             .push_back((Priority::Normal, ClientCommand::Remember { about: Note::Asked, texts: filters }));
+        self.await_durable();
+    }
+
+    /// The protocol's output waits until what the local broker was told so far is durable.
+    pub(super) fn await_durable(&mut self) {
+        self.notes += 1;
         self.locals.push_back((Priority::Normal, ClientCommand::Sync { tag: FIRST }));
     }
 

@@ -78,6 +78,18 @@ impl Link {
         self.report_retained(RetainedReport::Login { standby: None, is_resumed: false });
     }
 
+    /// The login waits in the protocol's output until the local broker has stored that it was tried.
+    pub(crate) fn report_login_started(&mut self) {
+        if self.config.out.iter().any(|rule| self.config.syncs_retained(rule)) {
+            self.report_retained(RetainedReport::LoginStarted { standby: self.standby() });
+            self.await_durable();
+        }
+    }
+
+    pub(crate) fn report_login_refused(&mut self) {
+        self.report_retained(RetainedReport::LoginRefused { standby: self.standby() });
+    }
+
     pub(super) fn report_login(&mut self, memory: Memory) {
         let is_resumed = memory == Memory::Kept;
         self.report_retained(RetainedReport::Login { standby: self.standby(), is_resumed });

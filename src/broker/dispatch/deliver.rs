@@ -49,7 +49,9 @@ impl Dispatcher {
         message: &Message,
         options: DeliveryOptions,
     ) {
-        if self.sessions[key].internal && self.count_unqueued(key, inflow, message) {
+        if self.sessions[key].internal
+            && (self.count_unqueued(key, inflow, message) || self.defer_unqueued(key, message, &options))
+        {
             return;
         }
         let session = &mut self.sessions[key];
@@ -225,7 +227,7 @@ impl Dispatcher {
     }
 
     /// Delivers what waits for the session while its window is free. Its own queue and its shared
-    /// subscriptions take turns in coming first, but what is to be sent again comes before everything else.
+    /// subscriptions take turns in coming first, but what is to be resent comes before everything else.
     pub(crate) fn pump_session(&mut self, key: SessionKey, now: Now) {
         let has_older_first = self.has_older_first(key);
         let session = &mut self.sessions[key];
@@ -336,11 +338,15 @@ impl Dispatcher {
         self.stats.delivered_bytes += u64::from(out.message.size());
         let duplicate = parked.is_some() || repeated || redeliveries > 0;
         self.stats.redelivered += u64::from(duplicate);
+        let retain = out.options.retain && self.keeps_retain(key, out.message);
+        if retain {
+            after = after.and(self.retained_leaves_at(key));
+        }
         let delivery = Delivery {
             id: Some(id),
             message: out.message.clone(),
             qos,
-            retain: out.options.retain && self.keeps_retain(key, out.message),
+            retain,
             duplicate,
             subscription_ids: out.options.subscription_ids,
             consumer,

@@ -149,7 +149,7 @@ impl Dispatcher {
         is_dropped
     }
 
-    fn unqueued_left(&mut self, key: SessionKey, outflow: Outflow, messages: u64, last: &Message) {
+    pub(super) fn unqueued_left(&mut self, key: SessionKey, outflow: Outflow, messages: u64, last: &Message) {
         let queue = &mut self.queues[self.sessions[key].queue];
         queue.unqueued_left(outflow, messages);
         queue.note_topic(outflow, last);

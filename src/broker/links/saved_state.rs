@@ -1,9 +1,9 @@
-//! What links want to know when they start again, such as what they have asked their upstreams for: an
-//! upstream's session outlives this process. Each note is a row of [`Space::Broker`]. Programs that know
+//! What bridges want to know when they start again, such as what they have asked their central brokers for: an
+//! central broker's session outlives this process. Each note is a row of [`Space::Broker`]. Programs that know
 //! nothing of such rows leave them as they are.
 //!
-//! Bounds: [`TEXTS_MAX`] texts in a note, and one note about each thing for each link. They go with the
-//! link's session.
+//! Bounds: [`TEXTS_MAX`] texts in a note, and one note about each thing for each bridge. They go with the
+//! bridge's session.
 
 use std::collections::BTreeMap;
 
@@ -21,14 +21,14 @@ const TEXTS_MAX: usize = 1024;
 /// The version of a row's value.
 const VERSION: u8 = 1;
 
-/// What a note is about, and the client identifier of the link that keeps it.
+/// What a note is about, and the client identifier of the bridge that keeps it.
 type NoteKey = (Note, Box<str>);
 
-/// The notes of all links.
+/// The notes of all bridges.
 #[derive(Debug, Default)]
 pub(crate) struct LinkNotes(BTreeMap<NoteKey, Box<[Box<str>]>>);
 
-const NOTES: [Note; 4] = [Note::Asked, Note::Apart, Note::Known, Note::Removed];
+const NOTES: [Note; 5] = [Note::Asked, Note::Apart, Note::Known, Note::Removed, Note::Former];
 
 /// Begins the keys of the rows.
 fn prefix(note: Note) -> &'static str {
@@ -37,24 +37,25 @@ fn prefix(note: Note) -> &'static str {
         Note::Apart => "apart/",
         Note::Known => "known/",
         Note::Removed => "removed/",
+        Note::Former => "former/",
     }
 }
 
 impl Broker {
-    /// What the link with this client identifier has noted, in this run or an earlier one.
+    /// What the bridge with this client identifier has noted, in this run or an earlier one.
     #[must_use]
     pub fn link_note(&self, about: Note, client_id: &str) -> Vec<String> {
         let texts = self.links.notes.0.get(&(about, client_id.into()));
         texts.into_iter().flatten().map(ToString::to_string).collect()
     }
 
-    /// What all links have noted about this, by their client identifiers.
+    /// What all bridges have noted about this, by their client identifiers.
     pub fn link_notes(&self, about: Note) -> impl Iterator<Item = (&str, Vec<String>)> {
         let all = self.links.notes.0.iter().filter(move |((of, _), _)| *of == about);
         all.map(|((_, client_id), texts)| (&**client_id, texts.iter().map(ToString::to_string).collect()))
     }
 
-    /// Notes something for a link, if that is news. Empty: nothing.
+    /// Notes something for a bridge, if that is news. Empty: nothing.
     pub fn renew_link_note(&mut self, about: Note, client_id: &str, texts: &[String]) {
         if self.link_note(about, client_id) == texts {
             return;
@@ -71,7 +72,7 @@ impl Broker {
 }
 
 impl LinkNotes {
-    /// A link notes something, in place of what it has noted before.
+    /// A bridge notes something, in place of what it has noted before.
     pub(crate) fn set(
         &mut self,
         dispatcher: &mut Dispatcher,
@@ -94,7 +95,7 @@ impl LinkNotes {
         self.0.insert((about, (&*client_id).into()), texts);
     }
 
-    /// The link has gone for good.
+    /// The bridge has gone permanently.
     pub(crate) fn remove_all(&mut self, dispatcher: &mut Dispatcher, client_id: &str) {
         NOTES.into_iter().for_each(|about| self.remove(dispatcher, about, client_id));
     }
@@ -105,7 +106,7 @@ impl LinkNotes {
         }
     }
 
-    /// Takes up such a row. What a newer program has written says nothing.
+    /// Restores such a row. What a newer program has written says nothing.
     pub(crate) fn restore(&mut self, key: &[u8], value: &[u8]) {
         let named = |about: &Note| std::str::from_utf8(key.strip_prefix(prefix(*about).as_bytes())?).ok();
         let found = NOTES.into_iter().find_map(|about| Some((about, named(&about)?)));

@@ -1,6 +1,7 @@
 //! The links of the configuration: what they want of the broker before they are started, and how they change
 //! while it runs.
 
+mod former_filters;
 pub(crate) mod tasks;
 #[cfg(test)]
 mod tests;
@@ -43,14 +44,14 @@ pub(crate) fn prepare(broker: &mut Broker, links: &mut Vec<LinkConfig>, now: Now
     }
     let wanted: Vec<LinkSession> = links.iter().flat_map(sessions).collect();
     for link in links.iter_mut() {
-        link.asked_before = broker.link_note(Note::Asked, &link.session_id());
         link.noted = broker.link_note(Note::Apart, &link.session_id()).pop();
     }
     let mut waiting = Vec::new();
     let with_ids = links.iter().filter(|link| link.sends_ids());
     broker.give_ids_for(with_ids.flat_map(sessions).map(|session| session.client_id));
     let abandoned = broker.prepare_links(&wanted, now);
-    for link in links.iter() {
+    for link in links.iter_mut() {
+        link.asked_before = former_filters::at_main_address(broker, link);
         broker.renew_link_note(Note::Known, &link.session_id(), &link.known_as());
     }
     broker.prepare_upstreams(sharding::wanted(links), now);

@@ -11,4 +11,6 @@ pub enum Note {
     Known,
     /// The filters of removed `out` rules for which messages may wait.
     Removed,
+    /// Its main address, then the filters that former main addresses may still have.
+    Former,
 }

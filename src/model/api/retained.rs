@@ -5,6 +5,16 @@ use crate::message::Message;
 /// A report on a bridge's connection. `standby` identifies the address where that is not the first one.
 #[derive(Clone, Debug)]
 pub enum RetainedReport {
+    /// A login is about to be sent. It waits until this is durable: its answer may get lost.
+    LoginStarted {
+        /// Where to.
+        standby: Option<u64>,
+    },
+    /// The central broker has refused that login, so it has made no session.
+    LoginRefused {
+        /// Where.
+        standby: Option<u64>,
+    },
     /// The central broker has accepted a login, which need not be that of the connection in use.
     Login {
         /// Where.

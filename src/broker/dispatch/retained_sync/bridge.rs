@@ -31,6 +31,9 @@ pub(super) struct Bridge {
     pub(super) gaps: Gaps,
     /// Forwarded topics whose present value came in over this bridge.
     pub(super) inbound: BTreeSet<Box<str>>,
+    /// Hashes of the forwarded topics that have got a stored value of this gateway's in this run, and still
+    /// have one.
+    pub(super) known: BTreeSet<u64>,
     pub(super) deletions_missed: u64,
     /// The bridge's row as the store has it.
     pub(super) stored: Box<[u8]>,
@@ -62,6 +65,11 @@ pub(super) struct Target {
     pub(super) swept_at: Option<Wall>,
     /// It has said that it keeps no retained values.
     pub(super) lacks_retain: bool,
+    /// A login got no answer. It may have made a new session, which the next one cannot tell from the old
+    /// one. So a sweep starts at this time.
+    pub(super) sweep_due: Option<Wall>,
+    /// Only the login in progress has set `sweep_due`, and its answer takes that back.
+    pub(super) awaits_answer: bool,
 }
 
 /// The progress of sending all values. A restart begins it anew.
@@ -89,7 +97,16 @@ impl Target {
     /// A central broker of which nothing is known.
     pub(super) fn new(central: CentralId) -> Self {
         let sweep = Some(Sweep::default());
-        Self { central, sweep, is_deferred: false, resumes: false, swept_at: None, lacks_retain: false }
+        Self {
+            central,
+            sweep,
+            is_deferred: false,
+            resumes: false,
+            swept_at: None,
+            lacks_retain: false,
+            sweep_due: None,
+            awaits_answer: false,
+        }
     }
 
     /// Every value is still to be sent.
@@ -97,8 +114,30 @@ impl Target {
         self.sweep.as_ref().is_some_and(|sweep| sweep.after.is_none() && sweep.confirmed.is_empty())
     }
 
+    /// Its session may be new without our knowing. The sweep waits, so that a bad uplink causes few.
+    pub(super) fn doubt(&mut self, now: Wall) {
+        self.awaits_answer = false;
+        if !self.awaits_everything() {
+            self.sweep_due.get_or_insert(now.plus_secs(SWEEP_PAUSE_MILLIS / 1000));
+        }
+    }
+
+    pub(super) fn start_login(&mut self, now: Wall) {
+        let was_sure = self.sweep_due.is_none();
+        self.doubt(now);
+        self.awaits_answer = was_sure;
+    }
+
+    /// The login in progress, if there is one, was accepted or refused.
+    pub(super) fn end_login(&mut self) {
+        if std::mem::take(&mut self.awaits_answer) {
+            self.sweep_due = None;
+        }
+    }
+
     /// It has accepted a login.
     pub(super) fn login(&mut self, is_resumed: bool, now: Wall) {
+        self.end_login();
         self.resumes |= is_resumed;
         self.is_deferred |= !is_resumed && !self.awaits_everything();
         self.start_deferred(now);
@@ -106,14 +145,15 @@ impl Target {
 
     /// Starts the sweep for a lost session if it is time. Otherwise returns the milliseconds until then.
     pub(super) fn start_deferred(&mut self, now: Wall) -> Option<u64> {
-        if !self.is_deferred {
-            return None;
+        if !self.is_deferred && self.sweep_due.is_none_or(|due| due > now) {
+            return self.sweep_due.map(|due| due.millis_since(now));
         }
         let passed = self.swept_at.filter(|_| !self.resumes).map(|at| now.millis_since(at));
         if let Some(passed) = passed.filter(|passed| *passed < SWEEP_PAUSE_MILLIS) {
             return Some(SWEEP_PAUSE_MILLIS - passed);
         }
         (self.sweep, self.is_deferred, self.swept_at) = (Some(Sweep::default()), false, Some(now));
+        self.sweep_due = None;
         None
     }
 }
@@ -132,6 +172,10 @@ impl Link {
     pub(super) fn targets(&self) -> impl Iterator<Item = &Target> {
         std::iter::once(&self.home).chain(&self.standby)
     }
+
+    pub(super) fn targets_mut(&mut self) -> impl Iterator<Item = &mut Target> {
+        std::iter::once(&mut self.home).chain(&mut self.standby)
+    }
 }
 
 impl Bridge {
@@ -143,6 +187,7 @@ impl Bridge {
             links: Vec::new(),
             gaps: Gaps::new(name),
             inbound: BTreeSet::new(),
+            known: BTreeSet::new(),
             deletions_missed: 0,
             stored: Box::default(),
         }
@@ -220,19 +265,25 @@ impl Bridge {
         }
     }
 
-    /// Makes room for gaps. Sweeps take the place of all values. Of the deletions those go first that wait in
+    /// Makes room for gaps. Those of topics without a rule go first. Then sweeps take the place of all values. Of the deletions those go first that wait in
     /// a queue anyway, then those for central brokers that are not in use.
     pub(super) fn shrink(&mut self, bytes: usize, journal: &mut Journal) {
+        let rules = &self.rules;
+        self.deletions_missed +=
+            self.gaps.shed(bytes, journal, |_, topic, _| target_of(rules, topic).is_none());
+        if self.gaps.bytes() <= bytes {
+            return;
+        }
         let values = self.gaps.iter().filter(|(_, _, gap)| !gap.is_deletion());
         for central in values.map(|(central, _, _)| central).collect::<BTreeSet<_>>() {
             self.restart_sweeps(central);
         }
         self.save(journal);
         self.gaps.retain(journal, |_, _, gap| gap.is_deletion());
-        self.gaps.shed(bytes, journal, |_, gap| gap.queue().is_some());
+        self.gaps.shed(bytes, journal, |_, _, gap| gap.queue().is_some());
         let in_use: Vec<CentralId> = self.links.iter().map(|link| link.target().central).collect();
-        self.deletions_missed += self.gaps.shed(bytes, journal, |central, _| !in_use.contains(&central));
-        self.deletions_missed += self.gaps.shed(bytes, journal, |_, _| true);
+        self.deletions_missed += self.gaps.shed(bytes, journal, |central, _, _| !in_use.contains(&central));
+        self.deletions_missed += self.gaps.shed(bytes, journal, |_, _, _| true);
         for link in &mut self.links {
             let central = link.target().central;
             let Some(connection) = &mut link.connection else { continue };
@@ -241,8 +292,7 @@ impl Bridge {
     }
 
     fn restart_sweeps(&mut self, central: CentralId) {
-        let targets =
-            self.links.iter_mut().flat_map(|link| std::iter::once(&mut link.home).chain(&mut link.standby));
+        let targets = self.links.iter_mut().flat_map(Link::targets_mut);
         targets
             .filter(|target| target.central == central)
             .for_each(|target| target.sweep = Some(Sweep::default()));

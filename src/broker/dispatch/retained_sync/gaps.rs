@@ -193,11 +193,11 @@ impl Gaps {
         &mut self,
         bytes: usize,
         journal: &mut Journal,
-        may_go: impl Fn(CentralId, &Gap) -> bool,
+        may_go: impl Fn(CentralId, &str, &Gap) -> bool,
     ) -> u64 {
         let (mut excess, mut dropped) = (self.bytes.saturating_sub(bytes), 0);
         self.retain(journal, |central, topic, gap| {
-            let goes = excess > 0 && may_go(central, gap);
+            let goes = excess > 0 && may_go(central, topic, gap);
             if goes {
                 excess = excess.saturating_sub(GAP_BYTES + topic.len());
                 dropped += 1;

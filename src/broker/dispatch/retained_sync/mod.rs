@@ -9,11 +9,15 @@
 //! 3. For a gap that is still open when the older backlog has left, the present value or the deletion joins
 //!    the queue (`resend`).
 //! 4. A central broker that may lack anything gets a *sweep* of all values: it is new, it has lost the
-//!    session, or there are too many gaps.
+//!    session or may have, or there are too many gaps.
+//! 5. No change leaves that a crash could take without a trace (`write_ahead`).
+//!
+//! Values are compared, not traced. So no path on which a message can be dropped or overtaken needs to know
+//! about retained values.
 //!
 //! Gaps are rows of the store, written in the batch of the change (`rows`). Values that came from the
 //! bridge's own central broker are exempt. Bounds: `GAP_BYTES_MAX` for all bridges, a quarter more until
-//! the next tick; one topic name for each retained value that came in on a topic that also goes out.
+//! the next tick; a hash for each forwarded value, and one topic name for each retained value that came in on a topic that also goes out.
 
 mod bridge;
 mod gaps;
@@ -21,8 +25,10 @@ mod prepare;
 mod reports;
 mod resend;
 mod rows;
+mod write_ahead;
 
 use tidegate_model::api::table::SessionKey;
+use tidegate_model::link::placement::fnv;
 use tidegate_model::link::priority::Priority;
 use tidegate_model::message::Message;
 use tidegate_model::storage::QueueId;
@@ -34,6 +40,7 @@ use crate::Broker;
 use crate::router::Sink;
 use bridge::Bridge;
 use gaps::Change;
+use write_ahead::WriteAhead;
 
 /// Memory for the gaps of all bridges, in bytes: about 25,000 topics.
 const GAP_BYTES_MAX: usize = 4 << 20;
@@ -46,6 +53,7 @@ pub(crate) struct RetainedSync {
     deadline: Option<Mono>,
     /// Numbers the messages that bridges report as sent.
     serial: u64,
+    write_ahead: WriteAhead,
 }
 
 /// A link, by the index of its bridge and its index there.
@@ -123,11 +131,18 @@ impl Dispatcher {
             let is_inbound = source.is_some_and(|source| source.bridge == at);
             let is_exempt = is_forwarded && is_inbound && !is_deletion;
             bridge.set_inbound(topic, is_exempt, is_stored, &mut self.journal);
-            if is_inbound {
+            let (hash, has_own_value) =
+                (fnv(topic.as_bytes()), is_forwarded && is_stored && !is_inbound && !is_deletion);
+            let is_known =
+                if has_own_value { !bridge.known.insert(hash) } else { bridge.known.remove(&hash) };
+            if is_inbound && (is_forwarded || is_deletion) {
                 bridge.close_everywhere(topic, &mut self.journal);
             } else if is_forwarded && let Some(owner) = self.retained_owner(at, topic) {
                 let queue = self.queue_joined(owner, plan);
                 self.open_gaps(owner, topic, Change { is_deletion, is_stored, queue }, now);
+                if is_stored {
+                    self.write_ahead(message, is_known, now);
+                }
             }
         }
     }
@@ -137,6 +152,7 @@ impl Dispatcher {
     pub(super) fn note_retained_expiry(&mut self, topic: &str) {
         for bridge in &mut self.retained_sync.bridges {
             bridge.set_inbound(topic, false, false, &mut self.journal);
+            bridge.known.remove(&fnv(topic.as_bytes()));
             bridge.gaps.turn_into_deletion(topic, &mut self.journal);
         }
     }
@@ -155,7 +171,7 @@ impl Dispatcher {
         gap.is_some_and(|gap| gap.queue().is_some() && gap.queue() == session.number)
     }
 
-    /// The central broker refuses a message of the session for good. Sending it again would only make another
+    /// The central broker refuses a message of the session permanently. Sending it again would only make another
     /// dead letter.
     pub(crate) fn note_retained_refusal(&mut self, key: SessionKey, message: &Message) {
         let Some(at) = self.retained_sync.link_of(&self.sessions[key].client_id) else { return };

@@ -1,11 +1,16 @@
 //! Follows the configuration: rules, links, and the list of central brokers in force.
 //!
 //! The store remembers all three, so a change counts the same after a restart as after a reload. Only values
-//! whose destination has changed are sent again.
+//! whose destination has changed are resent.
+//!
+//! A value that loses its rule stays at the central brokers. It gets a gap that waits for the rule's return,
+//! and then brings the present value or the deletion. A bridge that is removed altogether is forgotten.
 
 use std::collections::BTreeSet;
 
+use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::link::placement::Brokers;
+use tidegate_model::link::priority::Priority;
 use tidegate_model::link::retained::{RetainedBridge, RetainedLink, RetainedRule};
 use tidegate_model::link::sharding::BrokerList;
 use tidegate_model::storage::Space;
@@ -17,6 +22,7 @@ use super::gaps::{CentralId, Change};
 use super::{LinkAt, rows};
 use crate::Broker;
 use crate::dispatch::Dispatcher;
+use crate::dispatch::placement::bridge_of;
 use crate::journal::Journal;
 
 /// Central brokers of a bridge that are remembered while no link uses them.
@@ -40,7 +46,16 @@ impl Dispatcher {
     fn prepare_retained(&mut self, wanted: Vec<RetainedBridge>, now: Now) {
         let bridges = std::mem::take(&mut self.retained_sync.bridges);
         let is_wanted = |bridge: &Bridge| wanted.iter().any(|other| other.name == bridge.name);
-        let (kept, removed): (Vec<Bridge>, Vec<Bridge>) = bridges.into_iter().partition(is_wanted);
+        let is_configured = |bridge: &Bridge| {
+            let clients = self.sessions.by_client().iter();
+            clients.filter(|(_, key)| self.sessions[**key].internal).any(|(client_id, _)| {
+                Priority::split(client_id)
+                    .is_some_and(|(link, _)| bridge_of(link).strip_prefix(LINK_PREFIX) == Some(&bridge.name))
+            })
+        };
+        let (kept, removed): (Vec<Bridge>, Vec<Bridge>) =
+            bridges.into_iter().partition(|bridge| is_wanted(bridge) || is_configured(bridge));
+        let without_rules: Vec<usize> = (0..kept.len()).filter(|at| !is_wanted(&kept[*at])).collect();
         self.retained_sync.bridges = kept;
         removed.into_iter().for_each(|bridge| self.delete_retained_rows(bridge));
         for RetainedBridge { name, rules, links } in wanted {
@@ -56,6 +71,8 @@ impl Dispatcher {
             });
             self.follow_placement(at, Some(rules), now);
         }
+        without_rules.into_iter().for_each(|at| self.follow_placement(at, Some(Vec::new()), now));
+        self.resend_after_crash(now);
     }
 
     fn delete_retained_rows(&mut self, mut bridge: Bridge) {
@@ -106,7 +123,7 @@ impl Dispatcher {
         let old_rules = std::mem::replace(&mut bridge.rules, rules);
         let old_list = std::mem::replace(&mut bridge.list, list);
         // A new bridge has its sweeps.
-        if !old_rules.is_empty() && (old_rules != bridge.rules || old_list != bridge.list) {
+        if !bridge.stored.is_empty() && (old_rules != bridge.rules || old_list != bridge.list) {
             bridge.gaps.expect_strays_everywhere();
             self.open_gaps_of_moved(at, &old_rules, &old_list, now);
         }
@@ -119,25 +136,44 @@ impl Dispatcher {
 
     fn open_gaps_of_moved(&mut self, at: usize, old_rules: &[RetainedRule], old_list: &BrokerList, now: Now) {
         let old_brokers = Brokers::new(old_list.iter().map(|(name, weight)| (&**name, *weight)));
+        self.for_each_retained_topic(|dispatcher, topic| {
+            let bridge = &dispatcher.retained_sync.bridges[at];
+            let (before, target) = (target_of(old_rules, topic), target_of(&bridge.rules, topic));
+            let has_other_broker = || {
+                *old_list != bridge.list
+                    && !dispatcher.had_same_broker(&bridge.name, old_list, &old_brokers, topic)
+            };
+            if before.is_some() && target.is_none() {
+                dispatcher.open_gaps_without_rule(at, topic, now);
+            } else if bridge.syncs(topic) && (before != target || has_other_broker()) {
+                dispatcher.open_gaps_at_owner(at, topic, now);
+            }
+        });
+    }
+
+    /// The work on each topic is followed by a split point.
+    pub(super) fn for_each_retained_topic(&mut self, mut work: impl FnMut(&mut Self, &str)) {
         let mut after: Option<Box<str>> = None;
         loop {
             let values = self.retained.values().iter_after(after.as_deref()).take(SCAN_VALUES_MAX);
             let mut topics: Vec<Box<str>> = values.map(|value| value.topic().into()).collect();
             for topic in &topics {
-                let bridge = &self.retained_sync.bridges[at];
-                let has_moved = || {
-                    target_of(old_rules, topic) != target_of(&bridge.rules, topic)
-                        || *old_list != bridge.list
-                            && !self.had_same_broker(&bridge.name, old_list, &old_brokers, topic)
-                };
-                if bridge.syncs(topic) && has_moved() {
-                    self.open_gaps_at_owner(at, topic, now);
-                }
+                work(self, topic);
+                self.journal.split_point();
             }
             after = topics.pop();
             if after.is_none() {
                 return;
             }
+        }
+    }
+
+    fn open_gaps_without_rule(&mut self, at: usize, topic: &str, now: Now) {
+        let change = Change { is_deletion: true, is_stored: self.is_stored_topic(topic), queue: None };
+        let has_room = self.has_room_for_gap(at, now);
+        let bridge = &mut self.retained_sync.bridges[at];
+        for (central, _) in bridge.gaps.centrals().collect::<Vec<_>>() {
+            bridge.open(central, topic, change, has_room, &mut self.journal);
         }
     }
 
@@ -159,10 +195,11 @@ impl Dispatcher {
                 bridge.links[owner.link].targets().any(|target| target.central == central)
             })
         };
-        let needless = bridge
-            .gaps
-            .iter()
-            .filter(|(central, topic, gap)| !gap.is_deletion() && !is_needed(*central, topic));
+        // A deletion is kept for any central broker, unless the topic has a value that is forwarded again.
+        let has_value = |topic: &str| bridge.forwards(topic) && self.retained.values().get(topic).is_some();
+        let needless = bridge.gaps.iter().filter(|(central, topic, gap)| {
+            (!gap.is_deletion() || has_value(topic)) && !is_needed(*central, topic)
+        });
         for (central, topic) in
             needless.map(|(central, topic, _)| (central, topic.clone())).collect::<Vec<_>>()
         {

@@ -45,6 +45,10 @@ impl Dispatcher {
         let at = self.retained_sync.link_of(&session.client_id).filter(|_| session.internal);
         let (Some(at), Some(conn)) = (at, session.conn) else { return };
         match report {
+            RetainedReport::LoginStarted { standby } => self.on_login_started(at, standby, now),
+            RetainedReport::LoginRefused { standby } => {
+                self.change_target(at, standby, Target::end_login);
+            }
             RetainedReport::Login { standby, is_resumed } => self.on_login(at, standby, is_resumed, now),
             RetainedReport::Up { standby, retains } => self.on_up(at, conn, standby, retains, now),
             RetainedReport::Sent(message) => self.on_sent(at, &message, now),
@@ -57,7 +61,13 @@ impl Dispatcher {
         self.retained_sync.bridges[at.bridge].links[at.link].connection.as_mut()
     }
 
-    fn on_login(&mut self, at: LinkAt, standby: Option<CentralId>, is_resumed: bool, now: Now) {
+    /// `true`: the bridge's row has changed.
+    fn change_target(
+        &mut self,
+        at: LinkAt,
+        standby: Option<CentralId>,
+        change: impl FnMut(&mut Target),
+    ) -> bool {
         let bridge = &mut self.retained_sync.bridges[at.bridge];
         let link = &mut bridge.links[at.link];
         let target = match standby {
@@ -65,8 +75,20 @@ impl Dispatcher {
             // Any other standby gets a sweep anyway.
             Some(central) => link.standby.as_mut().filter(|target| target.central == central),
         };
-        target.into_iter().for_each(|target| target.login(is_resumed, now.wall));
-        if bridge.save(&mut self.journal) && !is_resumed {
+        target.into_iter().for_each(change);
+        bridge.save(&mut self.journal)
+    }
+
+    fn on_login_started(&mut self, at: LinkAt, standby: Option<CentralId>, now: Now) {
+        let bridge = &self.retained_sync.bridges[at.bridge];
+        // Without a value there is nothing to lose, and a login costs no write.
+        if self.retained.values().iter_after(None).any(|value| bridge.syncs(value.topic())) {
+            self.change_target(at, standby, |target| target.start_login(now.wall));
+        }
+    }
+
+    fn on_login(&mut self, at: LinkAt, standby: Option<CentralId>, is_resumed: bool, now: Now) {
+        if self.change_target(at, standby, |target| target.login(is_resumed, now.wall)) && !is_resumed {
             // The next login finds the new session, so a restart would never learn of the loss.
             self.journal.make_urgent();
         }
@@ -79,6 +101,10 @@ impl Dispatcher {
         let has_moved = link.standby.as_ref().map(|target| target.central) != standby;
         if has_moved {
             link.standby = standby.map(Target::new);
+        }
+        if standby.is_some() {
+            // Probes log in at the main address from now on, and their answers may get lost.
+            link.home.doubt(now.wall);
         }
         let target = link.target_mut();
         target.lacks_retain = !retains;

@@ -80,6 +80,7 @@ impl Dispatcher {
         if self.retained_sync.deadline.take_if(|at| *at <= now.mono).is_none() {
             return;
         }
+        self.expire_marker(now);
         let bytes_max = self.retained_sync.bytes_max();
         for bridge in 0..self.retained_sync.bridges.len() {
             self.follow_placement(bridge, None, now);
@@ -172,7 +173,7 @@ impl Dispatcher {
     fn resend(&mut self, at: LinkAt, topic: &str, slice: &mut Slice, now: Now) -> bool {
         let bridge = &self.retained_sync.bridges[at.bridge];
         let central = bridge.links[at.link].target().central;
-        let gap = bridge.gaps.get(central, topic).copied();
+        let gap = bridge.gaps.get(central, topic).copied().filter(|_| !bridge.inbound.contains(topic));
         let message = self.retained.values().get(topic).cloned().or_else(|| {
             let head = MessageHead {
                 qos: Qos::AtLeastOnce,
@@ -198,7 +199,7 @@ impl Dispatcher {
         true
     }
 
-    /// Goes on with the link's sweep. `false`: there is none, or it is complete.
+    /// Continues with the link's sweep. `false`: there is none, or it is complete.
     fn sweep(&mut self, at: LinkAt, slice: &mut Slice, now: Now) -> bool {
         for _ in 0..SLICE_SCANS_MAX {
             let Some(sweep) = &self.retained_sync.bridges[at.bridge].links[at.link].target().sweep else {

@@ -2,9 +2,10 @@
 //! are.
 //!
 //! ```text
-//! retained/b/<bridge>                            version | rules | list in force | central brokers | links
+//! retained/b/<bridge>                            version | rules | list in force | central brokers | links | doubts
 //! retained/g/<bridge> 0 <central u64> <topic>    version | is a deletion | queue (0: none)
 //! retained/i/<bridge> 0 <topic>                  version; the value came in over the bridge
+//! retained/marker                                version; changes may have left before they were stored
 //! ```
 //! Numbers are varints, and texts and lists begin with their lengths. A bridge without a readable row is new.
 
@@ -18,6 +19,7 @@ use super::bridge::{Bridge, Link, Sweep, Target};
 use super::gaps::{CentralId, Change};
 
 pub(super) const VERSION: u8 = 1;
+pub(super) const MARKER: &[u8] = b"retained/marker";
 const BRIDGE: &[u8] = b"retained/b/";
 const GAP: &[u8] = b"retained/g/";
 const INBOUND: &[u8] = b"retained/i/";
@@ -60,14 +62,19 @@ pub(super) fn encode_bridge(bridge: &Bridge) -> Box<[u8]> {
         put_target(out, &link.home);
         put_list(out, link.standby.as_slice(), put_target);
     });
+    for target in bridge.links.iter().flat_map(Link::targets) {
+        put_list(&mut out, target.sweep_due.as_slice(), |out, at| put_varint(out, at.0));
+    }
     out.into()
 }
 
 impl RetainedSync {
-    /// Takes up a row if it is one of these.
+    /// Restores a row if it is one of these.
     pub(crate) fn restore(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
         let (&VERSION, mut rest) = value.split_first()? else { return None };
-        if let Some(name) = key.strip_prefix(BRIDGE) {
+        if key == MARKER {
+            self.write_ahead.was_interrupted = true;
+        } else if let Some(name) = key.strip_prefix(BRIDGE) {
             let at = self.bridge_named(std::str::from_utf8(name).ok()?);
             decode_bridge(&mut self.bridges[at], rest)?;
             self.bridges[at].stored = value.into();
@@ -112,6 +119,10 @@ fn decode_bridge(bridge: &mut Bridge, mut input: &[u8]) -> Option<()> {
         let standby = take_list(input, take_target)?.pop();
         Some(Link { client_id, is_over: false, home, standby, connection: None })
     })?;
+    // The rows of older programs end here.
+    for target in bridge.links.iter_mut().flat_map(Link::targets_mut) {
+        target.sweep_due = take_list(input, take_varint).and_then(|mut at| at.pop()).map(Wall);
+    }
     (bridge.rules, bridge.list) = (rules, list);
     centrals.into_iter().for_each(|(central, has_strays)| bridge.gaps.add_central(central, has_strays));
     Some(())
@@ -128,7 +139,7 @@ fn take_target(input: &mut &[u8]) -> Option<Target> {
     let mut flag = || Some(take_varint(input)? != 0);
     let (sweep, is_deferred, resumes) = (flag()?.then(Sweep::default), flag()?, flag()?);
     let swept_at = take_list(input, take_varint)?.pop().map(Wall);
-    Some(Target { central, sweep, is_deferred, resumes, swept_at, lacks_retain: false })
+    Some(Target { central, sweep, is_deferred, resumes, swept_at, ..Target::new(central) })
 }
 
 fn put_list<T>(out: &mut Vec<u8>, items: &[T], put: impl Fn(&mut Vec<u8>, &T)) {

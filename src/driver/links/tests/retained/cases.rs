@@ -301,3 +301,106 @@ fn a_changed_list_and_then_a_changed_priority_keep_the_order_of_what_waits() {
         );
     }
 }
+
+#[test]
+fn a_change_that_a_kill_takes_does_not_stay_at_the_central_broker() {
+    let changes = [("s/1", "two"), ("s/1", ""), ("s/new", "x"), ("s/short", "for ever")];
+    for ((topic, payload), qos) in changes.into_iter().flat_map(|change| [(change, QOS0), (change, QOS1)]) {
+        for changes_before in 0..3 {
+            let (mut world, device) = site("a", &bridge());
+            let expires = Some(world.at().wall.plus_secs(30));
+            world.publish(
+                device,
+                "s/short",
+                "x",
+                MessageHead { retain: true, expires, ..MessageHead::default() },
+            );
+            for _ in 0..=changes_before {
+                world.retain(device, "s/1", "one", qos);
+                world.run(2 * SECOND);
+            }
+            world.retain(device, topic, payload, qos);
+            world.run(0);
+            world.kill();
+            world.run(2 * MINUTE);
+            // This central broker lets nothing expire by itself.
+            world.central("a").retained.retain(|topic, value| topic != "s/short" || value != "x");
+            let topics = changes.into_iter().map(|(topic, _)| topic.to_owned());
+            assert_eq!(world.differences(topics), [""; 0], "{topic}={payload}, {qos:?}, {changes_before}");
+        }
+    }
+}
+
+#[test]
+fn a_kill_costs_no_resend_where_every_change_was_stored_before_it_left() {
+    for (qos, quiet) in [(QOS1, 0), (QOS0, 11 * MINUTE)] {
+        let (mut world, device) = site("a", &bridge());
+        for value in ["one", "two"] {
+            world.retain(device, "s/1", value, qos);
+            world.arrivals("a");
+        }
+        world.run(quiet);
+        world.kill();
+        assert_eq!(world.arrivals("a"), [""; 0], "{qos:?}");
+    }
+}
+
+#[test]
+fn a_message_that_waits_for_the_store_is_not_overtaken() {
+    let (mut world, device) = site("a", &bridge());
+    world.retain(device, "s/1", "first", QOS0);
+    world.publish(device, "s/1", "second", MessageHead { qos: QOS0, ..MessageHead::default() });
+    assert_eq!(world.arrivals("a"), ["s/1=first!", "s/1=second"]);
+}
+
+#[test]
+fn a_lost_session_is_made_up_for_though_its_connack_is_lost() {
+    for is_killed in [false, true] {
+        let (mut world, device) = site("a", &bridge());
+        world.retain(device, "s/1", "one", QOS1);
+        world.arrivals("a");
+        world.cut(None, SECOND);
+        world.central("a").forget();
+        while world.central("a").sessions.is_empty() {
+            world.run(1_000);
+        }
+        if is_killed {
+            world.kill();
+        } else {
+            world.cut(None, SECOND);
+        }
+        world.run(60 * MINUTE);
+        assert_eq!(world.arrivals("a"), ["s/1=one!"], "killed: {is_killed}");
+        world.cut(None, SECOND);
+        world.run(120 * MINUTE);
+        assert_eq!(world.arrivals("a"), [""; 0], "a login that is answered leaves no doubt");
+    }
+}
+
+#[test]
+fn a_deletion_without_a_rule_is_sent_when_the_rule_is_back() {
+    for other in [rule("t/#"), Rule { retain: false, ..rule("t/#") }] {
+        let (mut world, device) = site("a", &bridge());
+        ["s/1", "s/2"].into_iter().for_each(|topic| world.retain(device, topic, "x", QOS1));
+        world.arrivals("a");
+        world.reload(&links("a", &LinkConfig { out: vec![other], ..bridge() }));
+        world.retain(device, "s/1", "", QOS1);
+        assert_eq!(world.arrivals("a"), [""; 0]);
+        world.kill();
+        world.reload(&links("a", &bridge()));
+        assert_eq!(world.arrivals("a"), ["s/1=!", "s/2=x!"]);
+    }
+}
+
+#[test]
+fn a_filter_at_a_former_main_address_is_unsubscribed_when_that_is_the_main_one_again() {
+    let with = |filter| LinkConfig { inbound: vec![rule(filter)], ..bridge() };
+    let (mut world, _) = site("a", &with("in/old"));
+    for hosts in ["b", "c", "a"] {
+        world.reload(&links(hosts, &with("in/new")));
+        world.run(MINUTE);
+        world.kill();
+        world.run(MINUTE);
+        assert_eq!(world.central(hosts).sessions["gateway"].filters, BTreeSet::from(["in/new".to_owned()]));
+    }
+}

@@ -8,7 +8,6 @@ pub struct Session {
     pub filters: BTreeSet<String>,
     /// The connection that has it. An older one is not read any more.
     wire: u64,
-    created: u64,
 }
 
 #[derive(Debug, Default)]
@@ -28,21 +27,16 @@ impl Central {
         self.retained.clear();
     }
 
-    /// Drops the sessions that began after `since`.
-    pub fn drop_sessions_since(&mut self, since: u64) {
-        self.sessions.retain(|_, session| session.created < since);
-    }
-
     /// A client logs in on `wire`. Returns Session Present.
-    pub fn log_in(&mut self, client_id: &str, wire: u64, now: u64) -> bool {
+    pub fn log_in(&mut self, client_id: &str, wire: u64) -> bool {
         let is_present = self.sessions.contains_key(client_id);
-        let new = || Session { created: now, ..Session::default() };
-        self.sessions.entry(client_id.to_owned()).or_insert_with(new).wire = wire;
+
+        self.sessions.entry(client_id.to_owned()).or_default().wire = wire;
         is_present
     }
 
     /// Reads whole packets, and returns the answers. Only an open connection can log in.
-    pub fn read(&mut self, wire: u64, is_open: bool, mut bytes: &[u8], now: u64) -> Vec<u8> {
+    pub fn read(&mut self, wire: u64, is_open: bool, mut bytes: &[u8]) -> Vec<u8> {
         let mut answers = Vec::new();
         while let Some((&kind, mut rest)) = bytes.split_first() {
             let body = counted(&mut rest);
@@ -54,7 +48,7 @@ impl Central {
                 let mut rest = &body[10..];
                 counted(&mut rest);
                 assert_eq!(body[7] & 2, 0, "a bridge asks for its session");
-                answers.extend([0x20, 3, self.log_in(&text(&mut rest), wire, now).into(), 0, 0]);
+                answers.extend([0x20, 3, self.log_in(&text(&mut rest), wire).into(), 0, 0]);
             } else if self.sessions.values().any(|session| session.wire == wire) {
                 answers.extend(self.answer(wire, kind, body));
             }

@@ -87,7 +87,6 @@ impl World {
 
     /// A device writes a retained value, or deletes it.
     fn retain(&mut self, conn: ConnId, topic: &str, payload: &str, qos: Qos) {
-        self.unsynced.insert(topic.to_owned());
         self.publish(conn, topic, payload, MessageHead { qos, retain: true, ..MessageHead::default() });
     }
 
@@ -212,7 +211,6 @@ impl Run {
         let world = &mut self.world;
         let topic = format!("{}/0", pick(&mut world.random, &TREES));
         if let Some(conn) = self.plugs.remove(&topic) {
-            world.unsynced.insert(topic);
             world.broker.handle(conn, ClientCommand::Lost, world.at());
             return;
         }
@@ -230,8 +228,7 @@ impl Run {
         self.plugs.insert(topic, conn);
     }
 
-    /// A write that the kill takes may have reached the central broker, and the site cannot know. It was
-    /// never acknowledged, so its device writes again.
+    /// A write that the kill takes may have reached the central broker. Nobody writes it again.
     fn kill(&mut self) {
         let world = &mut self.world;
         let is_changed = world.random.between(0, 2) == 0;
@@ -243,9 +240,18 @@ impl Run {
         world.restart(links);
         self.device = world.connect("device", None);
         self.plugs.clear();
-        for topic in std::mem::take(&mut world.unsynced) {
-            self.write(&topic);
-        }
+    }
+
+    /// A reload takes out the rule for one tree, or for both. The next change of the links brings it back.
+    fn remove_rules(&mut self) {
+        let mut links = configured(&self.world.configs());
+        let kept = pick(&mut self.world.random, &["s/#", "t/#", "other/#"]);
+        links.iter_mut().for_each(|link| link.out.retain(|rule| rule.filter == kept));
+        links
+            .iter_mut()
+            .filter(|link| link.out.is_empty())
+            .for_each(|link| link.out.push(Rule { retain: false, ..rule("other/#") }));
+        self.world.reload(&links);
     }
 
     /// Runs until both sides agree and nothing moves any more.
@@ -281,7 +287,16 @@ fn at_rest_both_sides_retain_the_same_whatever_has_happened() {
     for seed in first..first + seeds {
         eprintln!("seed {seed}");
         let mut run = Run::new(seed);
-        (0..STEPS).for_each(|_| run.step());
+        for _ in 0..STEPS {
+            if run.world.random.between(0, 99) == 0 {
+                run.remove_rules();
+            }
+            run.step();
+        }
+        if configured(&run.world.configs())[0].out.len() < TREES.len() {
+            let all = random_links(&mut run.world.random, &run.hosts);
+            run.world.reload(&all);
+        }
         let last = configured(&run.world.configs()).remove(0);
         if last.addresses.len() > 1 && seed % 2 == 0 {
             run.world.cut(Some(&last.addresses[0].host), u64::MAX);

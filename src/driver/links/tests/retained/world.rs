@@ -1,6 +1,6 @@
 //! The broker, a store that forgets what was not synced, the links and the central brokers, in virtual time.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::BytesMut;
 use tidegate_bridge::config::LinkConfig;
@@ -50,8 +50,7 @@ pub struct World {
     pub centrals: BTreeMap<String, Central>,
     /// One way over the uplink.
     pub latency: u64,
-    /// Topics that were written since the store last had everything.
-    pub unsynced: BTreeSet<String>,
+
     pub observed: Observed,
     /// It befalls the next delivery that it can.
     pub fault: Option<Fault>,
@@ -73,7 +72,7 @@ impl World {
             broker: Broker::new(limits.clone(), seed),
             centrals: ["a", "b", "c", "d"].map(|host| (host.to_owned(), Central::default())).into(),
             latency: 20_000,
-            unsynced: BTreeSet::new(),
+
             observed: Observed::default(),
             fault: None,
             limits,
@@ -147,7 +146,6 @@ impl World {
         if plan.is_idle() {
             return;
         }
-        self.keep_evidence();
         let now = self.at();
         for link in self.links.extract_if(.., |link| plan.ending.contains(&link.config.name)) {
             link.ports.iter().for_each(|(_, conn)| drop(self.broker.handle(*conn, ClientCommand::Lost, now)));
@@ -165,7 +163,6 @@ impl World {
     /// kill -9 and a start with these links. What the store has not synced is gone; what was written to a
     /// socket still arrives.
     pub fn restart(&mut self, links: Vec<LinkConfig>) {
-        self.keep_evidence();
         self.links.clear();
         self.observed = Observed::default();
         self.events.retain(|_, event| !matches!(event, Event::Commit | Event::Looked(..)));
@@ -175,27 +172,12 @@ impl World {
         self.start(links);
     }
 
-    /// Session Present is the only evidence that a central broker has forgotten, and it is given once. No
-    /// gateway can know of a new session whose CONNACK was lost, so such a session does not last here.
-    fn keep_evidence(&mut self) {
-        let since = self.now.saturating_sub(self.latency + 2 * COMMIT_MAX);
-        let is_new = |central: &mut Central| {
-            let before = central.sessions.len();
-            central.drop_sessions_since(since);
-            central.sessions.len() < before
-        };
-        let hosts =
-            self.centrals.iter_mut().filter_map(|(host, central)| is_new(central).then(|| host.clone()));
-        hosts.collect::<Vec<_>>().iter().for_each(|host| self.close_wires(Some(host)));
-    }
-
     /// The uplink, or one central broker, is away for a while. What is on its way is lost.
     pub fn cut(&mut self, host: Option<&str>, micros: u64) {
         match host {
             Some(host) => self.central(host).dead_until = self.now.saturating_add(micros),
             None => self.cut_until = self.now + micros,
         }
-        self.keep_evidence();
         self.close_wires(host);
     }
 
@@ -351,9 +333,6 @@ impl World {
         let now = self.at();
         match event {
             Event::Commit => {
-                if self.broker.batch_memory() == 0 {
-                    self.unsynced.clear();
-                }
                 if let Some(receipt) = self.store.commit(usize::MAX) {
                     self.broker.store_event(StoreEvent::Committed(receipt), now);
                 }
@@ -363,7 +342,7 @@ impl World {
                     return;
                 };
                 let is_open = self.links.iter().any(|link| link.wire == wire);
-                let answer = central.read(wire, is_open, &bytes, self.now);
+                let answer = central.read(wire, is_open, &bytes);
                 if !answer.is_empty() {
                     self.plan(self.latency, Event::ToLink(wire, answer));
                 }
@@ -382,10 +361,7 @@ impl World {
         let (now, wire, host) = (self.at(), self.fresh(), self.links[at].config.addresses[0].host.clone());
         let (is_reached, is_away) = (self.is_reached(&host), self.links[at].uplink.link.address() != 0);
         let (link, central) = (&mut self.links[at], self.centrals.get_mut(&host).unwrap());
-        if is_reached
-            && is_away
-            && look == ProbeDepth::Login
-            && !central.log_in(&link.config.client_id, wire, self.now)
+        if is_reached && is_away && look == ProbeDepth::Login && !central.log_in(&link.config.client_id, wire)
         {
             link.uplink.link.handle_home_forgot();
         }

@@ -1,0 +1,34 @@
+//! Remembers which filters a bridge has left subscribed at addresses that are no longer its main one.
+//!
+//! The session there may outlive the change. If the address becomes the main one again, the filters whose
+//! rules are gone by then are unsubscribed. Bound: [`FILTERS_MAX`] for each link; the oldest go first.
+
+use tidegate_bridge::config::LinkConfig;
+use tidegate_broker::Broker;
+use tidegate_model::api::Note;
+
+/// Filters at former addresses that are remembered.
+const FILTERS_MAX: usize = 512;
+
+/// The filters that the link's main address may have from earlier. Its session must exist.
+pub(super) fn at_main_address(broker: &mut Broker, link: &LinkConfig) -> Vec<String> {
+    let (id, main) = (link.session_id(), link.url(0).unwrap_or_default());
+    let mut asked = broker.link_note(Note::Asked, &id);
+    // The main address, then one text for each filter elsewhere: address, NUL, filter.
+    let mut former = broker.link_note(Note::Former, &id);
+    if former.is_empty() && asked.is_empty() && link.inbound.is_empty() {
+        return asked;
+    }
+    if let Some(before) = (!former.is_empty()).then(|| former.remove(0)).filter(|before| *before != main) {
+        former.extend(asked.iter().map(|filter| format!("{before}\0{filter}")));
+        let prefix = format!("{main}\0");
+        let here = former.extract_if(.., |text| text.starts_with(&prefix));
+        asked.extend(here.map(|text| text[prefix.len()..].to_owned()));
+        asked.sort_unstable();
+        asked.dedup();
+        broker.renew_link_note(Note::Asked, &id, &asked);
+    }
+    former.splice(..former.len().saturating_sub(FILTERS_MAX), [main]);
+    broker.renew_link_note(Note::Former, &id, &former);
+    asked
+}
