@@ -39,7 +39,7 @@ impl Broker {
         }
     }
 
-    /// Goes on with everything that has waited for a batch which is durable now.
+    /// Continues with everything that has waited for a batch which is durable now.
     #[inline]
     pub(crate) fn resume_waiters(&mut self, now: Now) {
         self.dispatcher.release_waiters(now);

@@ -42,7 +42,7 @@ pub(crate) struct Wills {
 }
 
 impl Wills {
-    /// The client is back, or said goodbye: the will is forgotten.
+    /// The client is back, or disconnected cleanly: the will is forgotten.
     pub(crate) fn cancel(&mut self, dispatcher: &mut Dispatcher, client_id: &Arc<str>) {
         let Some(pending) = self.pending.remove(client_id) else { return };
         if let Some(at) = pending.due {

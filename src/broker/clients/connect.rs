@@ -198,7 +198,7 @@ impl Broker {
     }
 
     /// Stores that the session is connected. `true`: the client must not hear of it before it is durable. For
-    /// a session whose time runs while it is away that is so each time: with the old row it might be over
+    /// a session whose time runs while it is offline that is so each time: with the old row it might be over
     /// after a restart. The same for one whose messages wait: with the old row they would be sent after a
     /// restart as if for the first time.
     fn write_session_row(&mut self, key: SessionKey, expiry: SessionExpiry, is_new: bool) -> bool {

@@ -15,7 +15,7 @@ use crate::session::rows::{numbered_key, qos2_key};
 use crate::{Broker, Phase};
 
 impl Broker {
-    /// The client said goodbye.
+    /// The client disconnected cleanly.
     pub(crate) fn disconnect(
         &mut self,
         key: SessionKey,

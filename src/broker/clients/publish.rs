@@ -1,4 +1,4 @@
-//! A client's PUBLISH: whether it may be published, and what its client hears. `Dispatcher::distribute`
+//! A client's PUBLISH: whether it may be published, and what its client learns. `Dispatcher::distribute`
 //! finds the receivers, checks for room and enqueues.
 
 use tidegate_model::api::table::SessionKey;

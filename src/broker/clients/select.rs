@@ -61,7 +61,7 @@ impl Broker {
         session.selector = selector;
     }
 
-    /// Takes up a session's selector. `None`: the row is another one.
+    /// Restores a session's selector. `None`: the row is another one.
     pub(crate) fn restore_selector(
         &mut self,
         row: &[u8],

@@ -119,7 +119,7 @@ impl Broker {
     fn may_subscribe(&self, key: SessionKey) -> bool {
         let session = &self.dispatcher.sessions[key];
         let own_max = self.dispatcher.limits.subscriptions_per_session_max as usize;
-        // The rules of links are bounded by the configuration, and clients must not take their place.
+        // The rules of bridges are bounded by the configuration, and clients must not take their place.
         session.internal
             || session.subscriptions.len() < own_max
                 && self.dispatcher.subscriptions < self.dispatcher.limits.subscriptions_max as usize

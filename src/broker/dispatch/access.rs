@@ -7,7 +7,7 @@
 //! nothing is delivered once its right is withdrawn. A member of a shared subscription that may no longer
 //! read all of it is passed over.
 //!
-//! Without rules nothing of this costs more than a look at an absent value. Links inside this process are
+//! Without rules nothing of this costs more than a check of an absent value. Bridges inside this process are
 //! exempt.
 
 use std::sync::Arc;
@@ -130,7 +130,7 @@ impl Dispatcher {
         tidegate_access::fill_in_names(template, user, &session.client_id).map(Box::from)
     }
 
-    /// A client may not take another one's session, or a link's, and may publish its will.
+    /// A client may not take another one's session, or a bridge's, and may publish its will.
     pub(crate) fn check_login(
         &self,
         request: &ConnectRequest,

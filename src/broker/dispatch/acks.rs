@@ -273,7 +273,7 @@ impl Dispatcher {
         QueueRef { key, serial: self.queues[key].serial() }
     }
 
-    /// The client knows that it is connected: what is unfinished goes on. First PUBREL for what it has
+    /// The client knows that it is connected: what is unfinished continues. First PUBREL for what it has
     /// received, then what it has not acknowledged, in order, then the rest.
     pub(crate) fn open(&mut self, key: SessionKey, now: Now) {
         let session = &mut self.sessions[key];

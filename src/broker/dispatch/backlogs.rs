@@ -1,7 +1,7 @@
-//! Queues whose backlogs are in a file of their own. The store hears which they are; the queues hear when
-//! that file is away and comes back.
+//! Queues whose backlogs are in a file of their own. The store learns which they are; the queues learn when
+//! that file is unavailable and comes back.
 //!
-//! A queue keeps its order. If its next messages are in a file that is away, it waits for that file, and
+//! A queue keeps its order. If its next messages are in a file that is unavailable, it waits for that file, and
 //! takes new messages meanwhile.
 
 use tidegate_model::api::table::QueueKey;
@@ -20,7 +20,7 @@ impl Dispatcher {
         }
     }
 
-    /// A page could not be read, because its file is away. The queue waits until it is back.
+    /// A page could not be read, because its file is unavailable. The queue waits until it is back.
     pub(super) fn page_is_unavailable(&mut self, page: &Page, now: Now) {
         if let Some(&key) = self.queues.by_id().get(&page.queue)
             && self.queues[key].wait_for_file(page.from, &mut self.budget)

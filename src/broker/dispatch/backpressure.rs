@@ -92,7 +92,7 @@ impl Broker {
 }
 
 impl Dispatcher {
-    /// The message was refused for want of room, and its client rather waits: every full queue that it would
+    /// The message was refused for lack of room, and its client rather waits: every full queue that it would
     /// join is waited for.
     pub(crate) fn waits_for_room(&mut self, message: &Message, may_wait: MayWait) -> bool {
         if may_wait == MayWait::No {

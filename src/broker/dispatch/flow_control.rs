@@ -4,9 +4,9 @@
 //! it holds more, it is *awaited*: messages for it are given back, and their connections are not read, until
 //! it is well below that again. So nothing is written for the sake of a consumer that keeps up, however fast
 //! its publishers are. One that does not get on, or keeps others waiting, *lags*: nobody waits for it, and
-//! its queue goes to disk as if it were away, until it has caught up.
+//! its queue goes to disk as if it were offline, until it has caught up.
 //!
-//! Nobody waits for a link, nor for a queue that the own connection consumes. Links and wills never wait. Who
+//! Nobody waits for a bridge, nor for a queue that the own connection consumes. Bridges and wills never wait. Who
 //! owes acknowledgements waits only a moment at a time, since they stand behind what it publishes: two
 //! clients that flood each other would otherwise stop each other.
 //!
@@ -34,7 +34,7 @@ const LITTLE_PART: usize = 8;
 /// Messages above this part of all memory for queues are looked at one by one: a queue that keeps up may hold
 /// a tenth of it, and goes to disk with an eighth.
 const LARGE_PART: usize = 64;
-/// Time between two looks at those who are waited for.
+/// Time between two checks at those who are waited for.
 const CHECK_MILLIS: u64 = 10;
 /// How long a publisher that owes acknowledgements waits, and how long it does not wait after that.
 const OWING_MICROS_MAX: u64 = 20_000;
@@ -48,7 +48,7 @@ const DISK_BOUND_BYTES: u64 = 2 << 20;
 const DISK_BOUND_WINDOWS: u64 = 8;
 
 impl Broker {
-    /// Whoever sent the command that waits goes on waiting.
+    /// Whoever sent the command that waits continues waiting.
     pub fn keeps_waiting(&mut self, conn: ConnId, wait: &Wait, now: Now) -> bool {
         self.dispatcher.keeps_waiting(conn, wait, now)
     }
@@ -58,7 +58,7 @@ impl Broker {
         self.dispatcher.let_through(conn, micros, now);
     }
 
-    /// Looks whether those who are waited for get on, if it is time.
+    /// Checks whether those who are waited for get on, if it is time.
     pub fn look_at_paces(&mut self, now: Now) {
         self.dispatcher.look_at_paces(now);
     }
@@ -285,7 +285,7 @@ impl Dispatcher {
         self.queues[key].flow.caught_up();
     }
 
-    /// The queue goes to disk for want of memory, though its publishers should have waited: some of them
+    /// The queue goes to disk for lack of memory, though its publishers should have waited: some of them
     /// cannot.
     pub(super) fn lags_behind(&mut self, key: QueueKey) {
         self.waits_no_longer(key);

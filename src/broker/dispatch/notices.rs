@@ -1,7 +1,7 @@
 //! What the broker refuses, with the names and reasons that only it knows. The hub adds where the client is
 //! and notes it.
 //!
-//! Bound: [`NOTICES_MAX`] between two looks of the hub, which come with each turn. What is refused again at
+//! Bound: [`NOTICES_MAX`] between two checks of the hub, which come with each turn. What is refused again at
 //! once is counted.
 
 use std::sync::Arc;
@@ -73,7 +73,7 @@ impl Dispatcher {
         }
     }
 
-    /// The same for a link too, where it can do nothing about it by itself.
+    /// The same for a bridge too, where it can do nothing about it by itself.
     pub(crate) fn notice_any(
         &mut self,
         key: SessionKey,

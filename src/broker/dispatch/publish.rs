@@ -269,7 +269,7 @@ impl Dispatcher {
         false
     }
 
-    /// What the publisher hears of a message that was not refused. Counts those that nobody wants.
+    /// What the publisher learns of a message that was not refused. Counts those that nobody wants.
     fn outcome_of(&mut self, is_wanted: bool, topic: &str) -> PublishOutcome {
         if is_wanted {
             return PublishOutcome::Accepted;
@@ -442,7 +442,7 @@ impl Dispatcher {
         if ack_policy != AckPolicy::Sync {
             self.journal.make_cancellable(place);
         }
-        // What is stored for want of memory alone need not be durable before it is acknowledged.
+        // What is stored for lack of memory alone need not be durable before it is acknowledged.
         let lasts = |planned: &Planned| planned.joined() && self.queues[planned.queue].is_lasting();
         let waits = plan.iter().any(lasts) || !self.journal.admit_spilled(message.size());
         waits.then_some(place)

@@ -74,7 +74,7 @@ impl Dispatcher {
         }
     }
 
-    /// The session of the link whose queue is called `name`.
+    /// The session of the bridge whose queue is called `name`.
     pub(crate) fn link_session(&self, name: &str) -> Option<SessionKey> {
         if name.starts_with(LINK_PREFIX) { self.sessions.of_client(name) } else { None }
     }
@@ -96,7 +96,7 @@ impl Dispatcher {
         self.forget_returns(queue, seq);
     }
 
-    /// The message in front of a bridge's stored queue is unmatched: the bridge goes on behind it.
+    /// The message in front of a bridge's stored queue is unmatched: the bridge continues behind it.
     #[inline(never)]
     pub(super) fn skip_unmatched(&mut self, queue: QueueKey) {
         if let Some(entry) = self.queues[queue].hand_out(&mut self.budget) {

@@ -327,7 +327,7 @@ impl Dispatcher {
         self.retained.next_expiry = next.map(|at| now.mono.plus_millis(at.millis_since(now.wall)));
     }
 
-    /// Takes up a retained message from the store.
+    /// Restores a retained message from the store.
     pub(crate) fn restore_retained(&mut self, message: Message) {
         if matches!(self.retained.values.set(message), SetOutcome::Refused(_)) {
             self.stats.retained_refused += 1;

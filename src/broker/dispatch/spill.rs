@@ -1,5 +1,10 @@
 //! Volatile queues that get a copy in the store: because somebody who outlives the process takes part, or for
 //! want of memory.
+//!
+//! The second kind is a *scratch* queue, of a consumer that lags and whose session ends with its connection. So
+//! no acknowledged message is dropped while its consumer is connected, unless the disk is full. Nobody needs the
+//! copy after this process, so it is appended to the scratch file without a sync. Each queue has its own copy
+//! there. Further queues, and shared subscriptions, go through the ring, and recovery deletes them.
 
 use tidegate_model::api::DeliveryId;
 use tidegate_model::api::table::{QueueKey, SessionKey};
@@ -22,7 +27,7 @@ type Renumbered = (SessionKey, DeliveryId, Seq, Seq);
 
 impl Dispatcher {
     /// The messages of a volatile queue are stored from now on, under new numbers. A session's own deliveries
-    /// in flight are not: if its connection breaks, they end with it. With `scratch` the copy is for want of
+    /// in flight are not: if its connection breaks, they end with it. With `scratch` the copy is for lack of
     /// memory only.
     pub(super) fn spill_queue(&mut self, key: QueueKey, scratch: bool) {
         let id = self.queues.new_id();

@@ -1,12 +1,12 @@
-//! What sessions here want below the filters that a link watches, so that the link asks its upstream for that
+//! What sessions here want below the filters that a bridge watches, so that the bridge asks its central broker for that
 //! and for nothing more.
 //!
 //! Each watched filter has the filters that its messages are wanted by, each with the number of
 //! subscriptions. Beyond [`WANTED_MAX`] of them only the subscriptions are counted; the filters are collected
-//! anew once few are left. The link hears of a change when it has asked, so at most one answer is in
-//! progress. Subscriptions of links count for nothing.
+//! anew once few are left. The bridge learns of a change when it has asked, so at most one answer is in
+//! progress. Subscriptions of bridges count for nothing.
 //!
-//! Bounds: [`WANTED_MAX`] filters for each watched one, of which a link has as many as it has rules.
+//! Bounds: [`WANTED_MAX`] filters for each watched one, of which a bridge has as many as it has rules.
 
 use std::collections::BTreeMap;
 
@@ -68,7 +68,7 @@ impl Watched {
         Self { filter: filter.into(), wanted: WatchedFilter::Few(BTreeMap::new()) }
     }
 
-    /// A subscription has come. `true`: the link would hear another answer now.
+    /// A subscription has come. `true`: the bridge would hear another answer now.
     fn add(&mut self, filter: &str) -> bool {
         let Some(both) = topic::intersection(&self.filter, filter) else { return false };
         let filters = match &mut self.wanted {
@@ -88,7 +88,7 @@ impl Watched {
         is_news
     }
 
-    /// A subscription has gone. `true`: the link would hear another answer now.
+    /// A subscription has gone. `true`: the bridge would hear another answer now.
     fn remove(&mut self, filter: &str) -> bool {
         let Some(both) = topic::intersection(&self.filter, filter) else { return false };
         match &mut self.wanted {
@@ -115,7 +115,7 @@ impl Watched {
         }
     }
 
-    /// What the link hears; `None`: too many filters to name them.
+    /// What the bridge learns; `None`: too many filters to name them.
     fn answer(&self) -> Option<Box<[Box<str>]>> {
         match &self.wanted {
             WatchedFilter::Few(filters) => Some(filters.keys().cloned().collect()),
@@ -125,7 +125,7 @@ impl Watched {
 }
 
 impl Demand {
-    /// A link wants to know who wants what below `filters`. The first answer of a connection comes at once,
+    /// A bridge wants to know who wants what below `filters`. The first answer of a connection comes at once,
     /// each other one when there is news.
     pub(crate) fn watch(&mut self, dispatcher: &mut Dispatcher, key: SessionKey, filters: &[Box<str>]) {
         let Some(conn) = dispatcher.sessions[key].conn.filter(|_| dispatcher.sessions[key].internal) else {
@@ -183,8 +183,8 @@ impl Demand {
         }
     }
 
-    /// Tells links at once that new subscriptions have changed what they watch. The answer itself may wait
-    /// for the link or for the store, and later messages would overtake it.
+    /// Tells bridges at once that new subscriptions have changed what they watch. The answer itself may wait
+    /// for the bridge or for the store, and later messages would overtake it.
     pub(crate) fn announce(&mut self, dispatcher: &mut Dispatcher, now: Now) {
         for watcher in self.watchers.iter_mut().filter(|watcher| watcher.is_news && !watcher.is_announced) {
             if dispatcher.sessions.of_conn(watcher.conn) != Some(watcher.session) {
@@ -202,11 +202,11 @@ impl Demand {
         }
     }
 
-    /// Answers the links that have asked and for which there is news. To be called when all changes of a
+    /// Answers the bridges that have asked and for which there is news. To be called when all changes of a
     /// command are noted, which are durable at the moment `after`.
     pub(crate) fn answer_watchers(&mut self, dispatcher: &mut Dispatcher, after: Moment) {
         let mut watchers = std::mem::take(&mut self.watchers);
-        // A link that is gone watches no more.
+        // A bridge that is gone watches no more.
         watchers.retain(|watcher| dispatcher.sessions.of_conn(watcher.conn) == Some(watcher.session));
         for watcher in watchers.iter_mut().filter(|watcher| watcher.is_news) {
             watcher.after = watcher.after.and(after);
@@ -248,7 +248,7 @@ impl Demand {
     }
 }
 
-/// Goes through all subscriptions but those of links, and through what named queues are bound to.
+/// Goes through all subscriptions but those of bridges, and through what named queues are bound to.
 fn collect_demand(dispatcher: &Dispatcher, filter: &str) -> Watched {
     let mut watched = Watched::new(filter);
     let clients = dispatcher.sessions.iter().filter(|(_, session)| !session.internal);

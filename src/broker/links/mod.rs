@@ -1,9 +1,18 @@
-//! The sessions of the links inside this process.
+//! What the broker keeps for the bridges of this process. A *link* is a bridge's connection to one central
+//! broker. It attaches like a client, with one session for each priority.
 //!
-//! A link's queue is there before any client is: [`Broker::prepare_links`] makes its session and gives it
-//! exactly the subscriptions of its rules. So no message is published that a link would have missed, neither
-//! at the first start nor after a rule was added, and nothing new is kept for a rule that is gone. What
-//! already waits for it stays: see `unmatched`.
+//! [`Broker::prepare_links`] creates these sessions between recovery and the first listener, with exactly the
+//! subscriptions of the `out` rules. So a bridge misses no message, neither at the first start nor after a rule
+//! was added, and nothing new is kept for a removed rule.
+//!
+//! | module | job |
+//! |---|---|
+//! | `demand` | tells a bridge what local clients subscribe to |
+//! | [`sharding`] | changes the list of central brokers without reordering messages |
+//! | [`unmatched`] | messages that wait for a removed rule |
+//! | `set_aside` | messages that a central broker rejects |
+//! | `saved_state` | what a bridge needs at its next start |
+//! | [`remote_requests`] | requests of the central broker to the gateway itself |
 
 mod demand;
 
@@ -64,34 +73,34 @@ impl Links {
     }
 }
 
-/// What a link wants of one of its sessions. The one that bears its name comes first.
+/// What a bridge wants of one of its sessions. The one that bears its name comes first.
 #[derive(Clone, Debug)]
 pub struct LinkSession {
     /// Its client identifier.
     pub client_id: Arc<str>,
     /// Its subscriptions, each filter once.
     pub filters: Vec<SubscribeFilter>,
-    /// What these filters match joins the queue of another session of the link.
+    /// What these filters match joins the queue of another session of the bridge.
     pub others: Vec<Box<str>>,
-    /// It gets what is new while the link has [said so](tidegate_model::api::ClientCommand::Lead) (`true`),
+    /// It gets what is new while the bridge has [said so](tidegate_model::api::ClientCommand::Lead) (`true`),
     /// or otherwise. `None`: always.
     pub live: Option<bool>,
     /// The topics on which QoS 0 messages join its queue. `None`: they never do.
     pub keep_qos0: Option<KeepQos0>,
 }
 
-/// Messages that wait for a link which is no longer configured.
+/// Messages that wait for a bridge which is no longer configured.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Abandoned {
-    /// The link's client identifier.
+    /// The bridge's client identifier.
     pub client_id: Arc<str>,
     /// How many.
     pub messages: u64,
 }
 
 impl Broker {
-    /// Makes the links' sessions what they should be, behind [`restore`](Self::restore) and before anybody is
-    /// served. The session of a link that is gone gets no more messages, and ends if none wait in it; the
+    /// Makes the bridges' sessions what they should be, behind [`restore`](Self::restore) and before anybody is
+    /// served. The session of a bridge that is gone gets no more messages, and ends if none wait in it; the
     /// others are returned.
     pub fn prepare_links(&mut self, links: &[LinkSession], now: Now) -> Vec<Abandoned> {
         self.note_removed_rules(links, now);
@@ -122,7 +131,7 @@ impl Broker {
         self.links.came_back
     }
 
-    /// The client's own state would be that of a link of the same name.
+    /// The client's own state would be that of a bridge of the same name.
     pub(crate) fn is_state_of_a_link(&self, client_id: &str, topic: &str) -> bool {
         is_own_state(client_id, topic)
             && self.dispatcher.sessions.by_client().contains_key(&*format!("{LINK_PREFIX}{client_id}"))
@@ -146,12 +155,12 @@ impl Broker {
                 // It has had the last values.
                 asked.options.retain_handling = RetainHandling::Skip;
             }
-            // The link asks for the same again when it attaches, and says so if it is refused.
+            // The bridge asks for the same again when it attaches, and says so if it is refused.
             let _logged_by_the_link = self.subscribe_one(key, None, &asked);
         }
     }
 
-    /// Another session of the same link has subscribed to the filter.
+    /// Another session of the same bridge has subscribed to the filter.
     fn is_known_to_others(&self, client_id: &str, filter: &str) -> bool {
         let Some((link, own)) = Priority::split(client_id) else { return false };
         let others = Priority::ALL.into_iter().filter(|priority| *priority != own);
@@ -160,7 +169,7 @@ impl Broker {
         sessions.into_iter().any(|key| self.dispatcher.sessions[*key].subscriptions.contains_key(filter))
     }
 
-    /// Earlier versions let the sessions of links expire like those of clients.
+    /// Earlier versions let the sessions of bridges expire like those of clients.
     fn never_expire(&mut self, key: SessionKey, is_new: bool) {
         let session = &mut self.dispatcher.sessions[key];
         let end_at = session.end_at.take();
@@ -201,13 +210,13 @@ impl Broker {
         Some(Abandoned { client_id, messages })
     }
 
-    /// All queues of the link whose own queue is called `link`.
+    /// All queues of the bridge whose own queue is called `link`.
     #[must_use]
     pub fn queues_of_link(&self, link: &str) -> Vec<SessionStatus<'_>> {
         Priority::ALL.into_iter().filter_map(|priority| self.session(&priority.queue_of(link))).collect()
     }
 
-    /// What the session's queue leaves to other queues of its link from now on.
+    /// What the session's queue leaves to other queues of its bridge from now on.
     fn set_share(&mut self, key: SessionKey, others: &[Box<str>], live: Option<bool>) {
         let client_id = self.dispatcher.sessions[key].client_id.clone();
         let main_session =
@@ -217,13 +226,13 @@ impl Broker {
             self.dispatcher.sessions[key].share = None;
             return;
         }
-        // A link that goes on has said which queue gets what is new.
+        // A bridge that continues has said which queue gets what is new.
         let leads = self.dispatcher.sessions[key].share.as_ref().is_some_and(|share| share.leads);
         self.dispatcher.sessions[key].share =
             Some(Box::new(Share { others: others.to_vec(), live, leads, ..Share::of(main_session) }));
     }
 
-    /// What is published from now on joins the queue of what is live of this link, or the link's own queue
+    /// What is published from now on joins the queue of what is live of this bridge, or the bridge's own queue
     /// again.
     pub(crate) fn lead(&mut self, key: SessionKey, is_live: bool) {
         if let Some(share) = &mut self.dispatcher.sessions[key].share {

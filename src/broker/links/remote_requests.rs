@@ -1,13 +1,13 @@
-//! What the datacenter asks this gateway through a link, and the answers.
+//! What the central broker asks this gateway through a bridge, and the answers.
 //!
 //! A question comes in as a message to [`ASK`], which no client can send and no client gets. A driver takes
 //! it with
-//! [`Broker::take_asks`] and answers with [`Broker::answer_ask`]: the answer goes to the link that brought the question and to nobody else.
+//! [`Broker::take_asks`] and answers with [`Broker::answer_ask`]: the answer goes to the bridge that brought the question and to nobody else.
 //! Neither is ever stored. Bounds: `ASKS_MAX` questions of `ASK_BYTES_MAX`.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
+use heapless::Deque;
 use tidegate_model::api::table::SessionKey;
 use tidegate_model::link::ASK;
 use tidegate_model::message::{DeliveryOptions, Message};
@@ -15,7 +15,7 @@ use tidegate_model::message::{DeliveryOptions, Message};
 use crate::Broker;
 use crate::dispatch::Dispatcher;
 
-/// Questions that wait for the driver. More are forgotten: whoever asks hears nothing and asks again.
+/// Questions that wait for the driver. More are forgotten: whoever asks gets no answer and asks again.
 const ASKS_MAX: usize = 8;
 /// Longest question.
 const ASK_BYTES_MAX: usize = 4096;
@@ -23,7 +23,7 @@ const ASK_BYTES_MAX: usize = 4096;
 /// A question.
 #[derive(Clone, Debug)]
 pub struct RemoteRequest {
-    /// The session of the link that brought it.
+    /// The session of the bridge that brought it.
     pub link: Arc<str>,
     /// As it came.
     pub message: Message,
@@ -31,7 +31,7 @@ pub struct RemoteRequest {
 
 /// Questions that wait.
 #[derive(Debug, Default)]
-pub(crate) struct RemoteRequests(VecDeque<RemoteRequest>);
+pub(crate) struct RemoteRequests(Deque<RemoteRequest, ASKS_MAX>);
 
 impl Broker {
     /// A question waits.
@@ -43,10 +43,10 @@ impl Broker {
 
     /// Questions since the last call.
     pub fn take_asks(&mut self) -> impl Iterator<Item = RemoteRequest> + '_ {
-        self.links.requests.0.drain(..)
+        std::iter::from_fn(|| self.links.requests.0.pop_front())
     }
 
-    /// Gives an answer to a link, which loses it if its upstream is away. Its topic begins with `ANSWERS`.
+    /// Gives an answer to a bridge, which loses it if its central broker is offline. Its topic begins with `ANSWERS`.
     pub fn answer_ask(&mut self, link: &str, answer: &Message) {
         if let Some(&key) = self
             .dispatcher
@@ -73,8 +73,9 @@ impl RemoteRequests {
         if message.topic_bytes() != ASK.as_bytes() {
             return false;
         }
-        if self.0.len() < ASKS_MAX && message.payload().len() <= ASK_BYTES_MAX {
-            self.0
+        if message.payload().len() <= ASK_BYTES_MAX {
+            let _dropped_if_full = self
+                .0
                 .push_back(RemoteRequest { link: Arc::clone(&session.client_id), message: message.clone() });
         }
         true

@@ -7,6 +7,9 @@
 //! online.
 //!
 //! Bounds: `FILTERS_MAX` filters in a note, one timer for each queue that is being counted.
+//!
+//! A queue of their own would cost a write for each message, fail on a full disk, and lose their order when the
+//! rule is back.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -172,7 +175,7 @@ fn link_of(client_id: &str) -> &str {
     Priority::split(client_id).map_or(client_id, |(link, _)| link)
 }
 
-/// The filters of all queues of a link. `None`: the link is not configured.
+/// The filters of all queues of a bridge. `None`: the bridge is not configured.
 fn out_filters(sessions: &[LinkSession], link: &str) -> Option<OutFilters> {
     let mut own = sessions.iter().filter(|session| link_of(&session.client_id) == link).peekable();
     own.peek()?;

@@ -1,8 +1,8 @@
-//! The part of an operator's work that only the queues of links need.
+//! The part of an operator's work that only the queues of bridges need.
 //!
-//! A link holds the first messages of its queue, whether its upstream is there or not. So a look goes past
-//! the link to the store, and disturbs nobody; and whoever empties or moves the queue has the link give back
-//! what it holds first: its session rests, which ends by itself when the work is done or nobody goes on with
+//! A bridge holds the first messages of its queue, whether its central broker is there or not. So a look goes past
+//! the bridge to the store, and disturbs nobody; and whoever empties or moves the queue has the bridge give back
+//! what it holds first: its session is paused, which ends by itself when the work is done or nobody continues with
 //! it.
 
 use std::collections::BTreeSet;
@@ -18,7 +18,7 @@ use crate::Broker;
 use crate::dispatch::Dispatcher;
 use crate::dispatch::placement::bridge_of;
 
-/// How long a session rests after the last step of an operator's work, in milliseconds.
+/// How long a session is paused after the last step of an operator's work, in milliseconds.
 const PAUSE_MILLIS: u64 = 5_000;
 
 /// The sessions of bridges on whose queues an operator works, and until when they are paused at most.
@@ -33,7 +33,7 @@ impl Pauses {
 }
 
 impl Broker {
-    /// The queue that the message joins of the link whose queue is called `name`, if the link carries it. A
+    /// The queue that the message joins of the bridge whose queue is called `name`, if the bridge carries it. A
     /// rule's priority may have changed since the message left that queue.
     pub(super) fn link_target(&self, name: &str, message: &Message) -> Result<QueueKey, OperateError> {
         let link = Priority::split(name).map_or(name, |(link, _)| link);
@@ -94,7 +94,7 @@ impl Pauses {
         }
     }
 
-    /// Whoever worked on a queue has not gone on: its link does.
+    /// Whoever worked on a queue has not gone on: its bridge does.
     pub(crate) fn resume_overdue(&mut self, dispatcher: &mut Dispatcher, now: Now) {
         while let Some(&(until, key)) = self.0.first().filter(|(until, _)| *until <= now.mono) {
             self.0.remove(&(until, key));

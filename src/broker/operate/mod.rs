@@ -1,9 +1,9 @@
-//! What operators do to named queues and to those of links: look into them, empty them, move their messages,
-//! end them.
+//! What operators do to named queues and to the queues of bridges: search, purge, move, import, delete. Also
+//! the status of sessions, and the topics below `$SYS/`.
 //!
-//! Each call does a bounded part of a long job, with what is in memory, and asks for the next page: so a
-//! queue of a million messages is emptied in a thousand turns, none of which holds up the others. What is in
-//! flight to consumers is never touched.
+//! Each call does a bounded part of a long job with the messages in memory, and asks for the next page. So a
+//! queue of a million messages is purged in a thousand turns, none of which holds up clients. Messages in flight
+//! are never touched.
 
 mod import;
 mod link_queues;
@@ -71,18 +71,18 @@ pub enum OperateError {
     /// A message has no origin.
     #[error("a message does not say where it comes from: name a queue to move it to")]
     NoOrigin,
-    /// The link that a message is to go to does not exist.
+    /// The bridge that a message is to go to does not exist.
     #[error("there is no link of that name any more: name a queue to move the messages to")]
     NoSuchLink,
-    /// The link that a message is to go to does not carry its topic.
+    /// The bridge that a message is to go to does not carry its topic.
     #[error("no `out` rule of that link covers the topic of a message: add one, or name another queue")]
     NotCovered,
-    /// The queue belongs to a link that is configured.
+    /// The queue belongs to a bridge that is configured.
     #[error(
         "the queue belongs to a link: take the bridge out of the configuration first, or purge the queue"
     )]
     OfLink,
-    /// Its next messages are in a file that is away.
+    /// Its next messages are in a file that is unavailable.
     #[error(
         "the next messages are in the file of a backlog that is not in use: tidegate status says why, and what to do"
     )]
@@ -132,7 +132,7 @@ impl Broker {
         }
     }
 
-    /// The work is done: consumers go on.
+    /// The work is done: consumers continue.
     fn end_work(&mut self, selection: &Selection, now: Now) {
         selection.sessions.iter().for_each(|key| self.operate.pauses.resume(&mut self.dispatcher, *key, now));
         for key in selection.keys().filter(|_| selection.sessions.is_empty()) {
@@ -326,7 +326,7 @@ fn origin(message: &Message) -> Result<&str, OperateError> {
     origin.ok_or(OperateError::NoOrigin)
 }
 
-/// The message without the story of its death.
+/// The message without its dead-letter properties.
 fn without_dead_letter_properties(message: &Message) -> Message {
     let properties = message.properties().map(|properties| {
         let mut properties = properties.clone();

@@ -82,7 +82,7 @@ impl Broker {
         }
     }
 
-    /// The own queue of the link that messages go to if `name` is given as their target. `None`: it is a
+    /// The own queue of the bridge that messages go to if `name` is given as their target. `None`: it is a
     /// named queue, which may be new. A bare name is a bridge's if that is configured and is not where the
     /// messages come from.
     pub(super) fn target_link(&self, name: &str, from: Option<QueueKey>) -> Option<String> {

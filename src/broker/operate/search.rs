@@ -1,6 +1,6 @@
 //! Operators look for messages by conditions, and move or remove just those.
 //!
-//! Each call deals with one [part](super::parts) of one queue, and says where to go on: so a search through a
+//! Each call deals with one [part](super::parts) of one queue, and says where to continue: so a search through a
 //! million messages holds up nobody. The queues of a bridge are searched one after the other.
 
 use std::ops::Range;
@@ -86,9 +86,9 @@ pub struct Found {
     pub done: u64,
     /// Messages that are meant and stay, and why the first of them does.
     pub stay: Option<(u64, OperateError)>,
-    /// Some messages were not looked at: they are in a file that is away.
+    /// Some messages were not looked at: they are in a file that is unavailable.
     pub lacks_some: bool,
-    /// Where to go on; `None`: everything was searched.
+    /// Where to continue; `None`: everything was searched.
     pub next: Option<Seq>,
     /// Where the search ends: to be handed over again.
     pub end: Seq,

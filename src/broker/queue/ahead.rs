@@ -1,8 +1,8 @@
 //! Taking messages out of turn: by consumers that want some of them only, and by transactions that hold them.
 //!
 //! What was taken out of turn is remembered by its number, because a page read later would bring it again.
-//! While a page is under way that also goes for what has meanwhile been settled. Only queues with a copy in
-//! the store know turns. Bounds: what is under way, and what is settled while one page is read.
+//! While a page is in flight that also goes for what has meanwhile been settled. Only queues with a copy in
+//! the store know turns. Bounds: what is in flight, and what is settled while one page is read.
 
 use std::collections::BTreeSet;
 

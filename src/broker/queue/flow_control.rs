@@ -1,5 +1,5 @@
 //! How a queue's consumer keeps up with those who publish to it, and how long they wait for it. What the
-//! broker makes of it is in `broker::waiting::pace`.
+//! broker makes of it is in `dispatch::flow_control`.
 //!
 //! Bounds: publishers wait `PATIENCE_MICROS` at a time for a consumer that settles less than `PROGRESS_BYTES`
 //! meanwhile; others that the same publishers feed go without for `DEBT_MICROS` and a tenth of the time.
@@ -17,7 +17,7 @@ const PATIENCE_MICROS: u64 = 1_000_000;
 const PROGRESS_BYTES: u64 = 512 << 10;
 /// How long other consumers may have nothing to do for its sake, beside a tenth of the time.
 const DEBT_MICROS: u64 = 50_000;
-/// Time between two looks that counts at most as such: nobody looked, or the process did not run.
+/// Time between two checks that counts at most as such: nobody looked, or the process did not run.
 const LOOK_MICROS_MAX: u64 = 20_000;
 /// Nobody waits for so long for a consumer that was waited for in vain; twice as long each time.
 const REST_MICROS: u64 = 200_000;
@@ -29,7 +29,7 @@ const FORGIVEN_MICROS: u64 = 60_000_000;
 /// Who waits for whom.
 #[derive(Debug, Default)]
 pub(crate) struct Waits {
-    /// Queues that are awaited, or were at the last look.
+    /// Queues that are awaited, or were at the last check.
     pub(crate) list: Vec<QueueRef>,
     /// Queues that are awaited now.
     pub(crate) awaited: usize,
@@ -93,7 +93,7 @@ pub struct Clocks {
     pub asked: bool,
     /// Another queue that the same publishers feed.
     pub other: Option<QueueRef>,
-    /// What it had settled at the last look at its hunger, and what it has settled hungry, less what it has
+    /// What it had settled at the last check at its hunger, and what it has settled hungry, less what it has
     /// settled with more to do.
     hunger: Option<(u64, u64)>,
     /// It is in the broker's list.
@@ -141,7 +141,7 @@ impl FlowControl {
         }
     }
 
-    /// Looks whether waiting goes on; `false`: the consumer lags.
+    /// Checks whether waiting continues; `false`: the consumer lags.
     pub fn look(&mut self, look: FlowCheck) -> bool {
         let goes_on = self.clocks().look(look);
         if !goes_on {

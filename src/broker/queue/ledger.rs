@@ -2,6 +2,9 @@
 //!
 //! QoS 0 messages that bypass the queue count here too: as waiting from when the bridge gets them until it
 //! reports what became of them.
+//!
+//! The two functions that change a queue's length take the message's origin or outcome as an argument, so no
+//! path can skip the count.
 
 use tidegate_model::link::ledger::{DropCause, Inflow, Ledger, Outflow};
 use tidegate_model::message::Message;

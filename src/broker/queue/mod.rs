@@ -9,7 +9,7 @@
 //! an entry is in the window at most once; `messages` and `bytes` count exactly what is unsettled; when the
 //! queue is not spilled, `messages` is the window's length plus what is handed out. A *volatile* queue (no
 //! identifier, hence no copy in the store) is never spilled. A *scratch* queue belongs to nobody who outlives
-//! this process; it is in the store for want of memory only, recovery throws it away, and once it is empty,
+//! this process; it is in the store for lack of memory only, recovery throws it away, and once it is empty,
 //! or its consumer has caught up and all that waits is in memory, it is volatile again.
 
 mod ahead;
@@ -214,7 +214,7 @@ impl Queue {
         self.id.is_none()
     }
 
-    /// It is in the store for want of memory only.
+    /// It is in the store for lack of memory only.
     #[must_use]
     pub fn is_scratch(&self) -> bool {
         self.scratch
@@ -469,7 +469,7 @@ impl Queue {
         self.note_topic(outflow, message);
     }
 
-    /// Every message that leaves the queue for good does so here, and is counted.
+    /// Every message that leaves the queue permanently does so here, and is counted.
     #[inline]
     fn leave(&mut self, size: u32, outflow: Outflow, budget: &mut Budget) {
         assert!(self.messages > 0 && self.bytes >= u64::from(size), "a message leaves a queue once");

@@ -4,6 +4,8 @@
 //! instead: it runs ahead of what is handed out and is durable before that is, so everything below the mark
 //! may have been delivered before, and everything that was delivered is below it. Bound: [`RETURNED_MAX`]
 //! messages whose exact count is known; the oldest ones go first, and then count as returned once.
+//!
+//! Counting each delivery durably would cost a write for each.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Taking up what the store has recovered.
+//! Restoring what the store has recovered.
 //!
 //! Costs O(queues + rows): no message is loaded but the retained ones. What nobody owns any more (rows or
 //! queues that a crash or a bug left behind) is deleted. Sessions whose time is over end in the first turns,
@@ -29,7 +29,7 @@ use crate::session::rows::{
     BadRow, SessionRow, decode_group, decode_named, decode_outbound, decode_subscription, split_key, tag_of,
 };
 
-/// Why a recovered state cannot be taken up.
+/// Why a recovered state cannot be restored.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RestoreError {
     /// A row does not decode.
@@ -54,7 +54,7 @@ struct Restoring {
 }
 
 impl Broker {
-    /// Takes up what the store has recovered. The first call of a run, before any command.
+    /// Restores what the store has recovered. The first call of a run, before any command.
     ///
     /// # Errors
     /// [`RestoreError`] when a row cannot be read: then the store is not one that this build wrote.

@@ -1,4 +1,4 @@
-//! Makes sense of a store that has lost records, before it is taken up.
+//! Makes sense of a store that has lost records, before it is restored.
 //!
 //! Rows and queues that were written together may be there without each other. A row whose queue was never
 //! seen gets an empty one. The messages of a queue that no row owns become dead letters. A prepared

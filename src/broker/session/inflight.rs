@@ -5,7 +5,10 @@
 //! shared subscriptions, identifiers are handed out in sequence, wrap around and skip those still in use. The
 //! table is a power of two in size and at most half full, as long as it can be; an identifier lies at its low
 //! bits or in the first free slot behind, so looking one up costs no hashing. Bound: 65,536 slots, and in
-//! practice twice the session's window and what is parked.
+//! practice twice the session's window and what waits to be resent.
+//!
+//! Identifiers belong to the session and not to the connection: those of QoS 2 must survive a crash (MQTT 5.0,
+//! 4.1), and they mean the same to any protocol with acknowledgements.
 
 use std::num::NonZeroU16;
 

@@ -6,6 +6,10 @@
 //!
 //! Invariants: `resend` names exactly the parked deliveries; no delivery is in flight without a connection,
 //! except those that wait for PUBCOMP.
+//!
+//! A message that only transient sessions want is acknowledged without a sync. How far a queue was sent is stored
+//! with the session's row. Of a client that was connected at a crash nothing is known, so all its waiting QoS 1
+//! messages get the DUP flag: too often is allowed, too seldom is not.
 
 pub(crate) mod access;
 mod inbound;
@@ -115,7 +119,7 @@ pub struct Session {
     pub groups_first: bool,
     /// Its open transactions; `None`: it never had any.
     pub(crate) transactions: Option<Box<Transactions>>,
-    /// It belongs to a link with several queues, or to a bridge with several links.
+    /// It belongs to a bridge with several queues or several central brokers.
     pub share: Option<Box<share::Share>>,
     /// It belongs to a bridge that queues QoS 0 messages on these topics.
     pub keep_qos0: Option<Arc<tidegate_model::link::keep_qos0::KeepQos0>>,

@@ -54,7 +54,7 @@ impl Rig {
         self.turn();
     }
 
-    /// A link, which no rule holds back.
+    /// A bridge, which no rule holds back.
     fn operator(&mut self) -> ConnId {
         self.connect_with("$bridge/operator", |request| request.internal = true)
     }

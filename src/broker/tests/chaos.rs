@@ -1,4 +1,4 @@
-//! Any command in any order: peers decide what the broker hears, so nothing that they say may end it or upset
+//! Any command in any order: peers decide what the broker learns, so nothing that they say may end it or upset
 //! its accounts.
 //!
 //! Six connections send commands with few names, so that most of them meet something, while an operator

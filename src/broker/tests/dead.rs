@@ -235,7 +235,7 @@ fn what_a_link_can_never_pass_on_is_a_dead_letter() {
     assert!(again[0].message.properties().is_none(), "the story of its death is over");
 }
 
-/// A link that may have four messages in flight, and a dead-letter queue for two that refuses more.
+/// A bridge that may have four messages in flight, and a dead-letter queue for two that refuses more.
 fn link_beside_full_letters() -> (Rig, ConnId) {
     let limits = QueueLimits { messages_max: Some(2), ..QueueLimits::default() };
     let mut rig = rig_with(vec![QueueDef { name: "dead-letters".into(), limits, ..QueueDef::default() }]);
@@ -254,7 +254,7 @@ fn attach(rig: &mut Rig) -> ConnId {
     link
 }
 
-/// The upstream takes what is good and refuses the rest; what it has seen.
+/// The central broker takes what is good and refuses the rest; what it has seen.
 fn pass_on(rig: &mut Rig, link: ConnId) -> Vec<String> {
     let mut seen = Vec::new();
     loop {

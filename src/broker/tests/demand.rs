@@ -6,7 +6,7 @@ use super::*;
 const LINK: &str = "$bridge/up";
 
 impl Rig {
-    /// A link that watches `cmd/#`.
+    /// A bridge that watches `cmd/#`.
     fn watcher(&mut self, name: &str) -> ConnId {
         let link = self.connect_with(name, |request| request.internal = true);
         self.watch(link);

@@ -22,7 +22,7 @@ fn publish_many(rig: &mut Rig, publisher: ConnId, count: u64, life: Option<u64>)
     rig.turn();
 }
 
-/// A durable session "a" that is away, and a publisher.
+/// A durable session "a" that is offline, and a publisher.
 fn absent() -> (Rig, ConnId) {
     let mut rig = Rig::new();
     let (conn, _) = rig.durable("a");

@@ -258,7 +258,7 @@ fn a_client_may_tell_whether_its_own_connection_is_up_and_no_other() {
     let (id, with_will) = bridge("host.edge", "other");
     let conn = rig.connect_with(&id, with_will);
     assert!(matches!(rig.heard(conn)[..], [ClientEvent::Refused(Refusal::WillInvalid)]));
-    // Its name is that of a link: it is served, and says nothing.
+    // Its name is that of a bridge: it is served, and says nothing.
     let (id, with_will) = bridge("up", "up");
     let conn = rig.connect_with(&id, with_will);
     assert!(matches!(rig.heard(conn)[..], [ClientEvent::Connected(_)]));
@@ -267,7 +267,7 @@ fn a_client_may_tell_whether_its_own_connection_is_up_and_no_other() {
     assert!(rig.payloads(watcher).is_empty());
 }
 
-/// The sessions of a link whose rule for `b/#` is urgent.
+/// The sessions of a bridge whose rule for `b/#` is urgent.
 fn with_urgent() -> [LinkSession; 2] {
     let others = vec!["b/#".into()];
     [LinkSession { others, ..session(UP, &["#"]) }, session("$bridge/up:high", &["b/#"])]
@@ -285,7 +285,7 @@ fn a_message_joins_one_queue_of_its_link_whichever_rules_match_it() {
         (rig.drain(urgent), rig.drain(link)),
         (vec!["1".into(), "2".into()], vec!["0".into(), "3".into()])
     );
-    // What the link brings in does not go out again, whichever queue it would join.
+    // What the bridge brings in does not go out again, whichever queue it would join.
     let not_mine = SubscribeOptions { qos: Qos::AtLeastOnce, no_local: true, ..SubscribeOptions::default() };
     rig.subscribe_with(link, "#", not_mine, None);
     rig.subscribe_with(urgent, "b/#", not_mine, None);
@@ -320,7 +320,7 @@ fn what_is_new_joins_the_queue_that_its_link_has_chosen() {
     rig.publish_to(&["a"]);
     rig.send(link, ClientCommand::Lead { live: true });
     rig.publish_to(&["a", "a"]);
-    // The configuration is read again while the link goes on.
+    // The configuration is read again while the bridge continues.
     rig.prepare(&sessions);
     rig.publish_to(&["a"]);
     assert_eq!(counts(&rig), (1, 3));

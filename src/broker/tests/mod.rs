@@ -285,7 +285,7 @@ impl Rig {
         self.send(conn, ClientCommand::Disconnect { with_will: false, expiry: None });
     }
 
-    /// Payloads delivered to `conn` since the last look; other events are dropped.
+    /// Payloads delivered to `conn` since the last check; other events are dropped.
     fn payloads(&mut self, conn: ConnId) -> Vec<String> {
         self.deliveries(conn).iter().map(payload).collect()
     }

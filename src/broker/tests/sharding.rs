@@ -18,7 +18,7 @@ use crate::links::LinkSession;
 /// Messages of the random test, if `TIDEGATE_SHARING_MESSAGES` does not say otherwise.
 const MESSAGES_DEFAULT: u32 = 2_000;
 const TOPICS: u64 = 30;
-/// For so long a link that is away is waited for.
+/// For so long a link that is offline is waited for.
 const PATIENCE_SECS: u64 = 180;
 
 /// Whole topics, and `mark` so that there may be other rules.

@@ -3,7 +3,7 @@
 //! To prepare a transaction its messages are stored out of sight, and the deliveries that it is to settle
 //! leave their session: they belong to the transaction, which outlives connections and restarts, until it is
 //! decided. A decision and all its effects are one batch, but that the messages of a
-//! [`spill`](super::on_disk) move after it; it is remembered, so that repeating it is harmless and
+//! [`on_disk`](super::on_disk) move after it; it is remembered, so that repeating it is harmless and
 //! contradicting it is noticed. Only deliveries of named queues can be prepared. Bounds:
 //! `prepared_transactions_max`, their memory within `transactions_bytes_max`, and [`DECISIONS_MAX`] decisions
 //! remembered.
@@ -364,7 +364,7 @@ impl Transactions {
         })
     }
 
-    /// Takes up a row of a prepared transaction; its head comes first.
+    /// Restores a row of a prepared transaction; its head comes first.
     pub(crate) fn restore_prepared(
         &mut self,
         dispatcher: &mut Dispatcher,
@@ -412,7 +412,7 @@ impl Transactions {
         Ok(())
     }
 
-    /// Takes up a decision.
+    /// Restores a decision.
     pub(crate) fn restore_decision(&mut self, key: &[u8], value: &[u8]) -> Result<(), BadRow> {
         let (number, _) = split_part_key(key)?;
         let (xid, committed) = read_decision(value)?;

@@ -28,7 +28,7 @@ impl Dispatcher {
         rules.iter().any(is_memory).then(|| fnv(&text.collect::<Vec<u8>>()).max(MIXED + 1))
     }
 
-    /// Sees whether the rules are those of `rows`, after everything was taken up.
+    /// Sees whether the rules are those of `rows`, after everything was restored.
     pub(crate) fn compare_rules(&mut self, stored: Option<u64>) {
         let now = self.mark_of_rules();
         let Some(mark) = now.filter(|_| now != stored) else {
@@ -57,7 +57,7 @@ impl Dispatcher {
         }
         let queue = &self.queues[session.queue];
         let first = queue.front().map_or(queue.spilled_from(), |entry| entry.seq);
-        // A file that is away may never come back.
+        // A file that is unavailable may never come back.
         first < session.older_to && (queue.window_len() > 0 || queue.load() != Load::Away)
     }
 }

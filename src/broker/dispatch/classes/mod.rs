@@ -6,6 +6,10 @@
 //! copy in the store, and where those go to disk, it drops its oldest messages. It lives and dies with the
 //! session, and ends with the process. A named queue and a shared subscription keep one order for all their
 //! messages, so they store these like others.
+//!
+//! The durability class belongs to the topic and not to a queue, because it is the publisher who gets the
+//! acknowledgement. All classes share one batch and one order: a message that is written at once takes everything
+//! before it along. A transaction is always written at once.
 
 mod changed;
 
@@ -229,7 +233,7 @@ impl Dispatcher {
             if front.seq >= held_from || !takes {
                 break;
             }
-            // What has joined leaves from here, whichever queue of its link gets what is new.
+            // What has joined leaves from here, whichever queue of its bridge gets what is new.
             if self.sessions[session].filtered && !self.may_read(session, front.message.topic()) {
                 self.stats.dropped_denied += 1;
                 self.queues[queue].discard(&mut self.budget, Discard::Denied, |_| true);

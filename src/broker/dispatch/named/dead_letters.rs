@@ -5,7 +5,7 @@
 //! original's topic, payload and properties, and four user properties more: see [`ORIGIN`] and its
 //! neighbours. It does not expire. A queue has no dead letters when it is defined so, and a dead-letter queue
 //! has none of its own. When the dead-letter queue takes nothing, a message that was rejected stays where it
-//! is (`aside` has more for those of links); one that has expired is dropped.
+//! is (`links::set_aside` has more for those of bridges); one that has expired is dropped.
 
 use tidegate_model::api::DeliveryId;
 use tidegate_model::api::table::{GroupKey, QueueKey, SessionKey};
@@ -24,13 +24,13 @@ use crate::session::inflight::{Held, Slot, Stage};
 /// Why a message is a dead letter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
-    /// A consumer rejected it for good.
+    /// A consumer rejected it permanently.
     Rejected,
     /// It came back too often.
     Redeliveries,
     /// Nobody took it in time.
     Expired,
-    /// The upstream of a link does not take it.
+    /// The central broker of a bridge does not take it.
     Poison,
     /// Damage of the store has cost the owner of its queue, or its transaction.
     Damage,
@@ -50,7 +50,7 @@ impl Reason {
     }
 }
 
-/// One of the user properties that tell of a death.
+/// One of the user properties of a dead letter.
 pub(crate) fn is_dead_letter_property(name: &str) -> bool {
     [ORIGIN, REASON, COUNT, TIME, UPSTREAM, DETAIL].contains(&name)
 }
@@ -173,7 +173,7 @@ impl Dispatcher {
     }
 }
 
-/// The message with the story of its death.
+/// The message with its dead-letter properties.
 pub(crate) fn dead_letter(
     message: &Message,
     origin: &str,

@@ -92,7 +92,7 @@ impl Dispatcher {
     }
 
     /// Takes a member out of a group; the last one of a shared subscription takes the queue with it. What the
-    /// member has under way stays with it until it acknowledges or goes away.
+    /// member has in flight stays with it until it acknowledges or goes away.
     pub(crate) fn leave_group(
         &mut self,
         session: SessionKey,

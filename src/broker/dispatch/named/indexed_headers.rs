@@ -27,7 +27,7 @@ impl Dispatcher {
         }
     }
 
-    /// Takes up what the store knows of a queue's selectors.
+    /// Restores what the store knows of a queue's selectors.
     pub(crate) fn restore_indexed_headers(&mut self, queue: QueueId, value: &[u8]) {
         let owner = self.queues.by_id().get(&queue).map(|key| self.queues[*key].owner());
         let named = match owner {

@@ -3,6 +3,9 @@
 //! A named queue is a group without an end: its queue is always a durable one, and its row remembers beside
 //! the queue's number how far it was handed out. It gets the messages published to its topic, and those of
 //! the filters that its definition binds. Bound: `named_queues_max`; a name is as long as a topic may be.
+//!
+//! Adapters reach it by its topic, `$queue/<name>`, so publishing needs nothing special. It stores QoS 0
+//! messages too: otherwise it would lose them whenever no consumer is connected.
 
 mod consume;
 pub(crate) mod dead_letters;
@@ -89,7 +92,7 @@ impl Dispatcher {
         key
     }
 
-    /// Takes up a queue that the store has.
+    /// Restores a queue that the store has.
     pub(crate) fn restore_named(&mut self, topic: &str, queue: QueueKey, mark: Seq) {
         let tail = self.queues[queue].tail();
         let named = Named::new(self.queue_def(topic), mark.min(tail));

@@ -2,7 +2,7 @@
 //!
 //! Both walk through a queue on their own: first through what is in memory, then through pages read for them
 //! alone, which are looked at and thrown away. A consumer with a selector takes what it wants out of turn and
-//! remembers how far it has looked; a browser gets copies, and hears when it has come to what was the end
+//! remembers how far it has looked; a browser gets copies, and learns when it has come to what was the end
 //! when it started. So neither holds up the others, and no message is read twice for the same consumer but
 //! the ones it found no room for. Where all of them have selectors, a page holds what any of these may be
 //! true of; whoever comes later asks for a page of its own. Bounds: one page per queue at a time, for
@@ -24,7 +24,7 @@ use crate::queue::group::{Consumer, Taker};
 use crate::queue::window::Entry;
 use crate::queue::{Load, Owner};
 
-/// What a walking consumer makes of a message.
+/// What a scanning consumer makes of a message.
 enum ScanStep {
     /// It does not want it.
     Pass,
@@ -37,7 +37,7 @@ enum ScanStep {
 }
 
 impl Dispatcher {
-    /// Lets the walking consumers of a named queue look at what is in memory, then asks for a page for one
+    /// Lets the scanning consumers of a named queue look at what is in memory, then asks for a page for one
     /// that has seen it all.
     pub(super) fn scan_queue(&mut self, key: GroupKey, now: Now) {
         let Some(group) = self.groups.get(key).filter(|group| group.has_scanners()) else { return };
@@ -127,7 +127,7 @@ impl Dispatcher {
         self.send_ordered(key, after, ClientEvent::Deliver(delivery));
     }
 
-    /// A browser that has seen everything hears so, once.
+    /// A browser that has seen everything learns so, once.
     fn end_scan(&mut self, key: GroupKey, scanner: &Taker) {
         let Some(id) = scanner.consumer else { return };
         let queue = &self.queues[self.groups[key].queue()];
@@ -146,7 +146,7 @@ impl Dispatcher {
         self.send_ordered(scanner.session, Moment::PAST, ClientEvent::BrowseEnd { consumer: id });
     }
 
-    /// Asks for a page beyond the window, for the first walker that could take something of it.
+    /// Asks for a page beyond the window, for the first scanner that could take something of it.
     fn probe_for(&mut self, key: GroupKey, scanners: &[Taker]) {
         let queue_key = self.groups[key].queue();
         let queue = &self.queues[queue_key];
@@ -171,7 +171,7 @@ impl Dispatcher {
         }
     }
 
-    /// What any of the walkers may want; `None`: some may want everything. Notes who of them may look at the
+    /// What any of the scanners may want; `None`: some may want everything. Notes who of them may look at the
     /// page.
     fn probe_of(&mut self, key: GroupKey, scanners: &[Taker]) -> Option<Arc<Probe>> {
         let mut probes = Vec::with_capacity(scanners.len());
@@ -189,7 +189,7 @@ impl Dispatcher {
         probes.and_then(Probe::any_of).map(Arc::new)
     }
 
-    /// A page that walkers want may be asked for again.
+    /// A page that scanners want may be asked for again.
     pub(crate) fn probe_again(&mut self, queue: QueueKey) {
         if let Owner::Group(key) = self.queues[queue].owner()
             && self.groups[key].has_scanners()
@@ -259,7 +259,7 @@ impl Dispatcher {
         }
     }
 
-    /// The walker has seen everything below `to` that is beyond the window.
+    /// The scanner has seen everything below `to` that is beyond the window.
     fn note_scanned(&mut self, key: GroupKey, scanner: &Taker, to: Seq) {
         let Some(id) = scanner.consumer else { return };
         if let Some(consumer) = self.groups[key].consumer_mut(scanner.session, id) {

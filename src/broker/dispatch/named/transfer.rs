@@ -39,7 +39,7 @@ impl Dispatcher {
         let owner = self.queues[target].owner();
         let (qos, retain) = match owner {
             Owner::Group(_) => (options.qos, false),
-            // The level at which links take everything that waits for them.
+            // The level at which bridges take everything that waits for them.
             Owner::Session(_) => (Qos::AtLeastOnce, options.retain),
         };
         let options = DeliveryOptions { qos, retain, subscription_ids: None };

@@ -32,7 +32,7 @@ pub struct Stats {
     pub published: [u64; 3],
     /// Their payloads' and topics' stored sizes.
     pub published_bytes: u64,
-    /// QoS 2 messages that were sent again and not taken a second time.
+    /// QoS 2 messages that were resent and not taken a second time.
     pub published_again: u64,
     /// Messages that nobody had subscribed to.
     pub published_to_nobody: u64,
@@ -57,7 +57,7 @@ pub struct Stats {
     pub delivered: [u64; 3],
     /// Their stored sizes.
     pub delivered_bytes: u64,
-    /// Deliveries sent again.
+    /// Deliveries resent.
     pub redelivered: u64,
     /// Queued copies that their consumer took.
     pub settled: u64,
@@ -65,7 +65,7 @@ pub struct Stats {
     pub never_written: u64,
     /// Queued copies that their consumer refused.
     pub settled_refused: u64,
-    /// QoS 0 copies not sent: their client was away.
+    /// QoS 0 copies not sent: their client was offline.
     pub dropped_offline: u64,
     /// QoS 0 copies not sent: their client was too slow.
     pub dropped_congested: u64,

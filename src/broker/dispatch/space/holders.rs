@@ -18,7 +18,7 @@ use crate::dispatch::Dispatcher;
 use crate::queue::expiry::Pass;
 use crate::queue::{Load, Owner, Queue};
 
-/// Time between two looks at a disk that is watched.
+/// Time between two checks at a disk that is watched.
 const CHECK_MILLIS: u64 = 1_000;
 /// A consumer that acknowledges nothing for so long is stalled.
 const STALL_MILLIS: u64 = 30_000;
@@ -30,10 +30,10 @@ const TRICKLE_TIMES: u64 = 10;
 const MUCH_PART: u64 = 20;
 /// A session gives way until the disk is so many percent below the mark at which it began.
 const SLACK_PERCENT: u8 = 3;
-/// The largest queues, whose first messages stay in memory for a look at their expiry.
+/// The largest queues, whose first messages stay in memory for a check of their expiry.
 const SWEPT_MAX: usize = 16;
 
-/// The queues that are not nearly empty, as of the last look.
+/// The queues that are not nearly empty, as of the last check.
 #[derive(Debug, Default)]
 pub(super) struct Holders {
     all: BTreeMap<QueueKey, Holder>,
@@ -63,7 +63,7 @@ struct Progress {
     at: Mono,
     bytes: u64,
     settled_bytes: u64,
-    /// Its consumer is connected, and its next messages are not in a file that is away.
+    /// Its consumer is connected, and its next messages are not in a file that is unavailable.
     can_take: bool,
 }
 

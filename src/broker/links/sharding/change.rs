@@ -7,8 +7,8 @@
 //! hour in which messages flow, the list changes all the same: brokers that cannot keep up are why one is
 //! added.
 //!
-//! A link that is away ([`offline`](super::offline)) is waited for before the list changes, and not with
-//! everything else held up. One that is away for long is not waited for at all: what it holds leaves when it
+//! A link that is offline ([`offline`](super::offline)) is waited for before the list changes, and not with
+//! everything else held up. One that is offline for long is not waited for at all: what it holds leaves when it
 //! is back, behind newer messages on topics that have moved.
 //!
 //! Rules decide where a topic goes too. When they have changed, there is nothing to wait with, and the notes
@@ -35,13 +35,13 @@ const STILL_MILLIS: u64 = 10_000;
 /// Changes of rules that may wait for each other. One more joins the last of them, without an order between
 /// the two.
 const CHANGES_MAX: usize = 16;
-/// Time between two looks while something is to change, in milliseconds.
+/// Time between two checks while something is to change, in milliseconds.
 const CHECK_MILLIS: u64 = 1_000;
 
 /// What is known of the flow while something is to change.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Flow {
-    /// The last look that a settled message has caused.
+    /// The last check that a settled message has caused.
     last: Option<Mono>,
     /// Messages have flowed for so long.
     millis: u64,
@@ -60,7 +60,7 @@ impl Flow {
 }
 
 impl Sharding {
-    /// The session's link has settled a message: a change that waits for that may go on.
+    /// The session's link has settled a message: a change that waits for that may continue.
     #[inline]
     pub(crate) fn note_settled(&mut self, dispatcher: &mut Dispatcher, key: SessionKey, now: Now) {
         let Some(at) = dispatcher.sessions[key].share.as_ref().and_then(|share| share.upstreams) else {

@@ -6,10 +6,13 @@
 //!
 //! A plain bridge is a list with one broker that has no name and the queue `$bridge/dc`. So a plain bridge
 //! can get more brokers, and back, without losing anything or its order. Nothing of this costs a plain bridge
-//! more than a look at an absent value.
+//! more than a check of an absent value.
 //!
 //! Invariants: a list is in force only when each of its brokers has its session; what is unsettled of a topic
 //! lies in one queue, but for what is behind a note. Bound: 16 bridges with 16 brokers each, by the settings.
+//!
+//! With a queue for each central broker, one that is down holds up only its own topics. A standby gets the same
+//! queue over another connection.
 
 mod change;
 mod offline;
@@ -52,7 +55,7 @@ pub(crate) struct Sharding {
     running: Vec<ShardedBridge>,
     /// What the store says of bridges that do not run, by their names.
     stored: BTreeMap<Box<str>, ShardingState>,
-    /// When to look whether a change may go on.
+    /// When to check whether a change may continue.
     check_at: Option<Mono>,
 }
 
@@ -232,7 +235,7 @@ impl Sharding {
         dispatcher.journal.put(Space::Broker, key, sharded.state.encode());
     }
 
-    /// Takes up such a row.
+    /// Restores such a row.
     pub(crate) fn restore(&mut self, key: &[u8], value: &[u8]) {
         if let Some(bridge) = ShardingState::bridge_of(Space::Broker, key)
             && let Some(state) = ShardingState::decode(value)

@@ -3,7 +3,7 @@
 //!
 //! Each link says on a topic of its own whether it is up, and the broker keeps the last word. It is of this
 //! run: what is below `$SYS` is never stored. When no link of the bridge is up, nothing could leave anyway,
-//! and nobody counts as away.
+//! and nobody counts as offline.
 
 use std::collections::BTreeMap;
 
@@ -15,20 +15,20 @@ use tidegate_model::time::{Mono, Now, Wall};
 use super::ShardedBridge;
 use crate::dispatch::Dispatcher;
 
-/// What is away for which messages wait.
+/// What is offline for which messages wait.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Offline {
     /// A link that may come back, or reach another broker, soon.
     pub(super) has_some: bool,
-    /// The sessions of links that were away for so long that nobody waits for them.
+    /// The sessions of links that were offline for so long that nobody waits for them.
     pub(super) given_up: Vec<SessionKey>,
-    /// For so long each link was away while another one was up, all times together: an uplink may break again
+    /// For so long each link was offline while another one was up, all times together: an uplink may break again
     /// and again.
     waited: BTreeMap<SessionKey, u64>,
     checked_at: Option<Mono>,
 }
 
-/// Looks who is away now.
+/// Looks who is offline now.
 pub(super) fn find_offline(dispatcher: &Dispatcher, sharded: &ShardedBridge, now: Now) -> Offline {
     let mut offline = Offline { checked_at: Some(now.mono), ..Offline::default() };
     let pause = sharded.offline.checked_at.map_or(0, |at| now.mono.millis_since(at));

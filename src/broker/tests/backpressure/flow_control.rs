@@ -52,7 +52,7 @@ impl Publisher {
         (0..1000).take_while(|_| self.offer(rig)).count()
     }
 
-    /// Waits for so long, with a look at it now and then; says after how many milliseconds it waited no
+    /// Waits for so long, with a check of it now and then; says after how many milliseconds it waited no
     /// longer.
     fn wait(&mut self, rig: &mut Rig, millis: u64) -> Option<u64> {
         for at in (0..millis).step_by(5) {

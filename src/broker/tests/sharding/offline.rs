@@ -18,7 +18,7 @@ fn while_a_broker_is_away_the_list_does_not_change_and_nothing_else_waits_for_it
     rig.say(&moved, 3..5);
     rig.say(&mine, 0..2);
     assert_eq!((rig.waiting("b"), rig.waiting("c"), rig.drain(a)), (5, 0, numbers(0..2)));
-    // Nobody takes its place: the others go on without it.
+    // Nobody takes its place: the others continue without it.
     rig.advance_secs(20);
     rig.say(&moved, 5..7);
     rig.say(&mine, 2..4);
