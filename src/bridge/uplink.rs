@@ -78,9 +78,7 @@ impl Uplink {
     /// A connection is open, TLS included; `login` is what to log in with.
     pub fn handle_connected(&mut self, login: Credentials, now: Now) {
         self.link.handle_connected(now);
-        if let Ok(login) = &login {
-            self.redactor = Redactor::new(&[&login.password]);
-        }
+        self.redactor = Redactor::new(&[&login.password]);
         self.link.report_login_started();
         self.session.stay(self.link.stay(), now.mono);
         if let Err(error) = self.session.open(self.link.address(), login, now.mono) {

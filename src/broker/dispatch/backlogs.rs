@@ -1,8 +1,8 @@
 //! Queues whose backlogs are in a file of their own. The store learns which they are; the queues learn when
 //! that file is unavailable and comes back.
 //!
-//! A queue keeps its order. If its next messages are in a file that is unavailable, it waits for that file, and
-//! takes new messages meanwhile.
+//! A queue keeps its order. If its next messages are in a file that is unavailable, it waits for that file,
+//! and takes new messages meanwhile.
 
 use tidegate_model::api::table::QueueKey;
 use tidegate_model::storage::Page;

@@ -6,8 +6,8 @@
 //! its publishers are. One that does not get on, or keeps others waiting, *lags*: nobody waits for it, and
 //! its queue goes to disk as if it were offline, until it has caught up.
 //!
-//! Nobody waits for a bridge, nor for a queue that the own connection consumes. Bridges and wills never wait. Who
-//! owes acknowledgements waits only a moment at a time, since they stand behind what it publishes: two
+//! Nobody waits for a bridge, nor for a queue that the own connection consumes. Bridges and wills never wait.
+//! Who owes acknowledgements waits only a moment at a time, since they stand behind what it publishes: two
 //! clients that flood each other would otherwise stop each other.
 //!
 //! Bounds: the awaited queues and their publishers, by the sessions; how long anybody waits is in

@@ -7,7 +7,8 @@
 //!
 //! A message joins one of them, whichever rules match it: the one that leaves first.
 //!
-//! The queue of normal priority keeps the bridge's name, so what an older release has stored leaves from there.
+//! The queue of normal priority keeps the bridge's name, so what an older release has stored leaves from
+//! there.
 
 use std::cell::RefCell;
 use std::fmt::Debug;

@@ -1,10 +1,11 @@
 //! Volatile queues that get a copy in the store: because somebody who outlives the process takes part, or for
 //! want of memory.
 //!
-//! The second kind is a *scratch* queue, of a consumer that lags and whose session ends with its connection. So
-//! no acknowledged message is dropped while its consumer is connected, unless the disk is full. Nobody needs the
-//! copy after this process, so it is appended to the scratch file without a sync. Each queue has its own copy
-//! there. Further queues, and shared subscriptions, go through the ring, and recovery deletes them.
+//! The second kind is a *scratch* queue, of a consumer that lags and whose session ends with its connection.
+//! So no acknowledged message is dropped while its consumer is connected, unless the disk is full. Nobody
+//! needs the copy after this process, so it is appended to the scratch file without a sync. Each queue has
+//! its own copy there. Further queues, and shared subscriptions, go through the ring, and recovery deletes
+//! them.
 
 use tidegate_model::api::DeliveryId;
 use tidegate_model::api::table::{QueueKey, SessionKey};

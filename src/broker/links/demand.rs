@@ -1,5 +1,5 @@
-//! What sessions here want below the filters that a bridge watches, so that the bridge asks its central broker for that
-//! and for nothing more.
+//! What sessions here want below the filters that a bridge watches, so that the bridge asks its central
+//! broker for that and for nothing more.
 //!
 //! Each watched filter has the filters that its messages are wanted by, each with the number of
 //! subscriptions. Beyond [`WANTED_MAX`] of them only the subscriptions are counted; the filters are collected

@@ -2,8 +2,8 @@
 //! broker. It attaches like a client, with one session for each priority.
 //!
 //! [`Broker::prepare_links`] creates these sessions between recovery and the first listener, with exactly the
-//! subscriptions of the `out` rules. So a bridge misses no message, neither at the first start nor after a rule
-//! was added, and nothing new is kept for a removed rule.
+//! subscriptions of the `out` rules. So a bridge misses no message, neither at the first start nor after a
+//! rule was added, and nothing new is kept for a removed rule.
 //!
 //! | module | job |
 //! |---|---|
@@ -99,9 +99,9 @@ pub struct Abandoned {
 }
 
 impl Broker {
-    /// Makes the bridges' sessions what they should be, behind [`restore`](Self::restore) and before anybody is
-    /// served. The session of a bridge that is gone gets no more messages, and ends if none wait in it; the
-    /// others are returned.
+    /// Makes the bridges' sessions what they should be, behind [`restore`](Self::restore) and before anybody
+    /// is served. The session of a bridge that is gone gets no more messages, and ends if none wait in it;
+    /// the others are returned.
     pub fn prepare_links(&mut self, links: &[LinkSession], now: Now) -> Vec<Abandoned> {
         self.note_removed_rules(links, now);
         links.iter().for_each(|link| self.prepare_link(link));
@@ -232,8 +232,8 @@ impl Broker {
             Some(Box::new(Share { others: others.to_vec(), live, leads, ..Share::of(main_session) }));
     }
 
-    /// What is published from now on joins the queue of what is live of this bridge, or the bridge's own queue
-    /// again.
+    /// What is published from now on joins the queue of what is live of this bridge, or the bridge's own
+    /// queue again.
     pub(crate) fn lead(&mut self, key: SessionKey, is_live: bool) {
         if let Some(share) = &mut self.dispatcher.sessions[key].share {
             share.leads = is_live;

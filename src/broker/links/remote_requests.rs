@@ -46,7 +46,8 @@ impl Broker {
         std::iter::from_fn(|| self.links.requests.0.pop_front())
     }
 
-    /// Gives an answer to a bridge, which loses it if its central broker is offline. Its topic begins with `ANSWERS`.
+    /// Gives an answer to a bridge, which loses it if its central broker is offline. Its topic begins with
+    /// `ANSWERS`.
     pub fn answer_ask(&mut self, link: &str, answer: &Message) {
         if let Some(&key) = self
             .dispatcher

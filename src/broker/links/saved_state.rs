@@ -1,6 +1,6 @@
-//! What bridges want to know when they start again, such as what they have asked their central brokers for: an
-//! central broker's session outlives this process. Each note is a row of [`Space::Broker`]. Programs that know
-//! nothing of such rows leave them as they are.
+//! What bridges want to know when they start again, such as what they have asked their central brokers for:
+//! an central broker's session outlives this process. Each note is a row of [`Space::Broker`]. Programs that
+//! know nothing of such rows leave them as they are.
 //!
 //! Bounds: [`TEXTS_MAX`] texts in a note, and one note about each thing for each bridge. They go with the
 //! bridge's session.

@@ -8,8 +8,8 @@
 //!
 //! Bounds: `FILTERS_MAX` filters in a note, one timer for each queue that is being counted.
 //!
-//! A queue of their own would cost a write for each message, fail on a full disk, and lose their order when the
-//! rule is back.
+//! A queue of their own would cost a write for each message, fail on a full disk, and lose their order when
+//! the rule is back.
 
 use std::collections::{BTreeMap, BTreeSet};
 

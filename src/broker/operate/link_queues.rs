@@ -1,9 +1,9 @@
 //! The part of an operator's work that only the queues of bridges need.
 //!
-//! A bridge holds the first messages of its queue, whether its central broker is there or not. So a look goes past
-//! the bridge to the store, and disturbs nobody; and whoever empties or moves the queue has the bridge give back
-//! what it holds first: its session is paused, which ends by itself when the work is done or nobody continues with
-//! it.
+//! A bridge holds the first messages of its queue, whether its central broker is there or not. So a look goes
+//! past the bridge to the store, and disturbs nobody; and whoever empties or moves the queue has the bridge
+//! give back what it holds first: its session is paused, which ends by itself when the work is done or nobody
+//! continues with it.
 
 use std::collections::BTreeSet;
 
@@ -33,8 +33,8 @@ impl Pauses {
 }
 
 impl Broker {
-    /// The queue that the message joins of the bridge whose queue is called `name`, if the bridge carries it. A
-    /// rule's priority may have changed since the message left that queue.
+    /// The queue that the message joins of the bridge whose queue is called `name`, if the bridge carries it.
+    /// A rule's priority may have changed since the message left that queue.
     pub(super) fn link_target(&self, name: &str, message: &Message) -> Result<QueueKey, OperateError> {
         let link = Priority::split(name).map_or(name, |(link, _)| link);
         let bridge = bridge_of(link);

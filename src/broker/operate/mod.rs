@@ -2,8 +2,8 @@
 //! the status of sessions, and the topics below `$SYS/`.
 //!
 //! Each call does a bounded part of a long job with the messages in memory, and asks for the next page. So a
-//! queue of a million messages is purged in a thousand turns, none of which holds up clients. Messages in flight
-//! are never touched.
+//! queue of a million messages is purged in a thousand turns, none of which holds up clients. Messages in
+//! flight are never touched.
 
 mod import;
 mod link_queues;

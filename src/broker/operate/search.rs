@@ -1,7 +1,7 @@
 //! Operators look for messages by conditions, and move or remove just those.
 //!
-//! Each call deals with one [part](super::parts) of one queue, and says where to continue: so a search through a
-//! million messages holds up nobody. The queues of a bridge are searched one after the other.
+//! Each call deals with one [part](super::parts) of one queue, and says where to continue: so a search
+//! through a million messages holds up nobody. The queues of a bridge are searched one after the other.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -9,9 +9,9 @@ use crate::journal::Moment;
 
 impl Queue {
     /// Gives a volatile queue a copy in the store, with the same messages under new numbers; `held` are those
-    /// that were handed out and may come back, `unstored` counts those that were handed out permanently. Returns
-    /// the entries in order: the caller enqueues them and tells the holders the new numbers (1, 2, ...; what
-    /// is not stored has the number 0).
+    /// that were handed out and may come back, `unstored` counts those that were handed out permanently.
+    /// Returns the entries in order: the caller enqueues them and tells the holders the new numbers (1, 2,
+    /// ...; what is not stored has the number 0).
     pub fn spill_to_disk(
         &mut self,
         id: QueueId,

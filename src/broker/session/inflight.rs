@@ -7,8 +7,8 @@
 //! bits or in the first free slot behind, so looking one up costs no hashing. Bound: 65,536 slots, and in
 //! practice twice the session's window and what waits to be resent.
 //!
-//! Identifiers belong to the session and not to the connection: those of QoS 2 must survive a crash (MQTT 5.0,
-//! 4.1), and they mean the same to any protocol with acknowledgements.
+//! Identifiers belong to the session and not to the connection: those of QoS 2 must survive a crash (MQTT
+//! 5.0, 4.1), and they mean the same to any protocol with acknowledgements.
 
 use std::num::NonZeroU16;
 

@@ -7,9 +7,9 @@
 //! Invariants: `resend` names exactly the parked deliveries; no delivery is in flight without a connection,
 //! except those that wait for PUBCOMP.
 //!
-//! A message that only transient sessions want is acknowledged without a sync. How far a queue was sent is stored
-//! with the session's row. Of a client that was connected at a crash nothing is known, so all its waiting QoS 1
-//! messages get the DUP flag: too often is allowed, too seldom is not.
+//! A message that only transient sessions want is acknowledged without a sync. How far a queue was sent is
+//! stored with the session's row. Of a client that was connected at a crash nothing is known, so all its
+//! waiting QoS 1 messages get the DUP flag: too often is allowed, too seldom is not.
 
 pub(crate) mod access;
 mod inbound;

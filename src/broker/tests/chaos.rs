@@ -1,5 +1,5 @@
-//! Any command in any order: peers decide what the broker learns, so nothing that they say may end it or upset
-//! its accounts.
+//! Any command in any order: peers decide what the broker learns, so nothing that they say may end it or
+//! upset its accounts.
 //!
 //! Six connections send commands with few names, so that most of them meet something, while an operator
 //! empties, moves and ends queues, ends sessions and changes the rules, and the disk fills up. After each

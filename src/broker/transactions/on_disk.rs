@@ -5,8 +5,8 @@
 //! before the commit is an abort; to prepare the transaction is to write a row that names it. The commit is
 //! one batch: what was in memory is carried out, and a row says that the spill belongs to its targets from
 //! now on. After that the messages *move*, a page in each batch, through the same code as any message; a
-//! crash in the middle continues where it was. The answer leaves when everything has moved, and until then the
-//! publisher's next messages are given back, so that they overtake nothing.
+//! crash in the middle continues where it was. The answer leaves when everything has moved, and until then
+//! the publisher's next messages are given back, so that they overtake nothing.
 //!
 //! Bounds: `transaction_disk_bytes_max` for one spill, `transactions_disk_bytes_max` for all, one page of
 //! [`PAGE_BYTES_MAX`] in memory, since one transaction moves at a time. Whether there is room at its commit

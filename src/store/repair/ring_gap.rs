@@ -254,7 +254,8 @@ impl Replay<'_> {
         self.hot.apply(Op::DeleteQueue { queue: id }, lsn, true)
     }
 
-    /// Returns what a transaction without a commit has moved to its own queue. `false`: `id` is no such queue.
+    /// Returns what a transaction without a commit has moved to its own queue. `false`: `id` is no such
+    /// queue.
     fn take_back(&mut self, id: QueueId, lsn: Lsn) -> Result<bool, StoreError> {
         let tail = self.hot.queues.get(&id).map(|queue| queue.tail);
         let Some((messages, tail)) = self.uncommitted.remove(&id).zip(tail) else { return Ok(false) };

@@ -8,8 +8,8 @@
 //! messages, so they store these like others.
 //!
 //! The durability class belongs to the topic and not to a queue, because it is the publisher who gets the
-//! acknowledgement. All classes share one batch and one order: a message that is written at once takes everything
-//! before it along. A transaction is always written at once.
+//! acknowledgement. All classes share one batch and one order: a message that is written at once takes
+//! everything before it along. A transaction is always written at once.
 
 mod changed;
 

@@ -265,8 +265,9 @@ impl Bridge {
         }
     }
 
-    /// Makes room for gaps. Those of topics without a rule go first. Then sweeps take the place of all values. Of the deletions those go first that wait in
-    /// a queue anyway, then those for central brokers that are not in use.
+    /// Makes room for gaps. Those of topics without a rule go first. Then sweeps take the place of all
+    /// values. Of the deletions those go first that wait in a queue anyway, then those for central brokers
+    /// that are not in use.
     pub(super) fn shrink(&mut self, bytes: usize, journal: &mut Journal) {
         let rules = &self.rules;
         self.deletions_missed +=

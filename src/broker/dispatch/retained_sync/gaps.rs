@@ -126,7 +126,11 @@ impl Gaps {
             change.is_stored |= before.is_stored;
         }
         if change.is_stored && before != Some(change) {
-            journal.put(Space::Broker, rows::gap_key(&self.bridge, central, topic), rows::encode_gap(change));
+            journal.put_latest(
+                Space::Broker,
+                rows::gap_key(&self.bridge, central, topic),
+                Some(rows::encode_gap(change)),
+            );
         }
         self.insert(central, topic, change);
     }
@@ -163,7 +167,7 @@ impl Gaps {
         };
         self.bytes -= GAP_BYTES + topic.len();
         if gap.change.is_stored {
-            journal.delete(Space::Broker, rows::gap_key(&self.bridge, central, topic));
+            journal.put_latest(Space::Broker, rows::gap_key(&self.bridge, central, topic), None);
         }
     }
 

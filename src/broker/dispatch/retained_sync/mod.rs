@@ -17,7 +17,8 @@
 //!
 //! Gaps are rows of the store, written in the batch of the change (`rows`). Values that came from the
 //! bridge's own central broker are exempt. Bounds: `GAP_BYTES_MAX` for all bridges, a quarter more until
-//! the next tick; a hash for each forwarded value, and one topic name for each retained value that came in on a topic that also goes out.
+//! the next tick; a hash for each forwarded value, and one topic name for each retained value that came in on
+//! a topic that also goes out.
 
 mod bridge;
 mod gaps;
@@ -171,8 +172,8 @@ impl Dispatcher {
         gap.is_some_and(|gap| gap.queue().is_some() && gap.queue() == session.number)
     }
 
-    /// The central broker refuses a message of the session permanently. Sending it again would only make another
-    /// dead letter.
+    /// The central broker refuses a message of the session permanently. Sending it again would only make
+    /// another dead letter.
     pub(crate) fn note_retained_refusal(&mut self, key: SessionKey, message: &Message) {
         let Some(at) = self.retained_sync.link_of(&self.sessions[key].client_id) else { return };
         let present = self.retained.values().get(message.topic()).map_or(&[][..], Message::payload);

@@ -8,8 +8,8 @@
 //! added.
 //!
 //! A link that is offline ([`offline`](super::offline)) is waited for before the list changes, and not with
-//! everything else held up. One that is offline for long is not waited for at all: what it holds leaves when it
-//! is back, behind newer messages on topics that have moved.
+//! everything else held up. One that is offline for long is not waited for at all: what it holds leaves when
+//! it is back, behind newer messages on topics that have moved.
 //!
 //! Rules decide where a topic goes too. When they have changed, there is nothing to wait with, and the notes
 //! are made at once.

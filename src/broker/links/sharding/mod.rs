@@ -11,8 +11,8 @@
 //! Invariants: a list is in force only when each of its brokers has its session; what is unsettled of a topic
 //! lies in one queue, but for what is behind a note. Bound: 16 bridges with 16 brokers each, by the settings.
 //!
-//! With a queue for each central broker, one that is down holds up only its own topics. A standby gets the same
-//! queue over another connection.
+//! With a queue for each central broker, one that is down holds up only its own topics. A standby gets the
+//! same queue over another connection.
 
 mod change;
 mod offline;

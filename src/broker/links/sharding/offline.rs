@@ -22,8 +22,8 @@ pub(super) struct Offline {
     pub(super) has_some: bool,
     /// The sessions of links that were offline for so long that nobody waits for them.
     pub(super) given_up: Vec<SessionKey>,
-    /// For so long each link was offline while another one was up, all times together: an uplink may break again
-    /// and again.
+    /// For so long each link was offline while another one was up, all times together: an uplink may break
+    /// again and again.
     waited: BTreeMap<SessionKey, u64>,
     checked_at: Option<Mono>,
 }
