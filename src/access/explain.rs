@@ -91,8 +91,8 @@ fn why(rights: &Rights, question: &AclQuery<'_>, decision: &Decision, text: &mut
         let set = rights.set(place);
         let _ = writeln!(text, "  {}: {}", place_of(rights, place), set.text(place.at()));
         let (written, meant) = (&*set.rule(place.at()).topic, rights.topic_of(place));
-        if let Some(meant) = meant.filter(|meant| *meant != written) {
-            let meant = if meant == crate::pattern::EVERYTHING { "every topic" } else { meant };
+        if meant != written {
+            let meant = if meant == crate::pattern::EVERYTHING { "every topic" } else { &meant };
             let _ = writeln!(text, "  for this client its topic is: {meant}");
         }
     }

@@ -78,6 +78,30 @@ pub(crate) fn matches(filter: &str, topic: &str) -> bool {
     filter == EVERYTHING || topic::matches(filter, topic)
 }
 
+/// Whether the pattern matches the topic once `names` are filled in, which must fit. Does not allocate.
+pub(crate) fn matches_with_names(pattern: &str, names: &Names<'_>, topic: &str) -> bool {
+    if topic.starts_with('$') && pattern.starts_with(['+', '#']) {
+        return false;
+    }
+    let (mut pattern, mut topic) = (pattern.as_bytes(), topic.as_bytes());
+    loop {
+        let (rest, left) = match pattern {
+            [] => return topic.is_empty(),
+            b"#" => return true,
+            b"/#" if topic.is_empty() => return true,
+            [b'+', rest @ ..] => {
+                let end = topic.iter().position(|byte| *byte == b'/').unwrap_or(topic.len());
+                (rest, Some(&topic[end..]))
+            }
+            [b'%', b'u', rest @ ..] => (rest, topic.strip_prefix(names.user.unwrap_or("").as_bytes())),
+            [b'%', b'c', rest @ ..] => (rest, topic.strip_prefix(names.client.as_bytes())),
+            [byte, rest @ ..] => (rest, topic.strip_prefix(&[*byte])),
+        };
+        let Some(left) = left else { return false };
+        (pattern, topic) = (rest, left);
+    }
+}
+
 /// Whether every topic that `filter` matches is matched by `pattern`.
 pub(crate) fn covers(pattern: &str, filter: &str) -> bool {
     pattern == EVERYTHING || (filter != EVERYTHING && topic::covers(pattern, filter))
@@ -104,6 +128,28 @@ mod tests {
             assert_eq!(intersection(filter, EVERYTHING).as_deref(), Some(filter));
         }
         assert!(matches(EVERYTHING, "$SYS/x"));
+    }
+
+    #[test]
+    fn a_pattern_with_names_matches_what_the_filled_in_filter_matches() {
+        let texts = |levels: &[&str]| {
+            let mut all: Vec<String> = levels.iter().map(|level| (*level).to_owned()).collect();
+            for at in 0..levels.len() * (levels.len() + 1) {
+                let longer: Vec<String> = levels.iter().map(|level| format!("{}/{level}", all[at])).collect();
+                all.extend(longer);
+            }
+            all
+        };
+        let names = Names { user: Some("%c"), client: "ab" };
+        let topics = texts(&["", "a", "ab", "abab", "%c", "$x"]);
+        let patterns = texts(&["", "a", "+", "%c", "%u", "%c%c"]);
+        for pattern in patterns.iter().flat_map(|pattern| [pattern.clone(), format!("{pattern}/#")]) {
+            let filter = fill_in(&pattern, &names).unwrap();
+            for topic in &topics {
+                let expected = topic::matches(&filter, topic);
+                assert_eq!(matches_with_names(&pattern, &names, topic), expected, "{pattern} and {topic}");
+            }
+        }
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! What one client may do: the rules that apply to it, with its names filled in, and the decisions on them.
+//! What one client may do: the rules that apply to it, and the decisions on them.
 //!
 //! The first rule that matches decides. A rule for `write` or `read` matches the topics that its filter
 //! matches. SUBSCRIBE with a filter is decided by the first of these, in the order of the rules:
@@ -12,11 +12,16 @@
 //!
 //! A name that is empty or holds `+`, `#` or `/` is never filled in: a rule that allows does not apply to its
 //! client, and a rule that denies holds for everything from that level on.
+//!
+//! All clients share the rules. A client keeps its names and the ranges of rules that apply to it, and names
+//! are filled in when a rule is evaluated. So its memory does not grow with the number of rules.
 
+use std::borrow::Cow;
+use std::ops::Range;
 use std::sync::Arc;
 
-use crate::pattern::{Names, covers, cut_off, fill_in, has_names, intersection, matches};
-use crate::rules::{Actions, RuleSet};
+use crate::pattern::{Names, covers, cut_off, fill_in, intersection, matches, matches_with_names};
+use crate::rules::{Actions, Rule, RuleSet};
 
 /// Topics of the broker's own, to which no client publishes.
 const SYS_PREFIX: &str = "$SYS/";
@@ -64,12 +69,11 @@ pub struct Decision {
     pub reason: Reason,
 }
 
-/// A rule that applies to the client.
+/// Consecutive rules of one set that apply to the client.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Applied {
-    place: RulePlace,
-    /// The rule's topic with names filled in; `None`: as it is written.
-    filter: Option<Box<str>>,
+struct Run {
+    in_token: bool,
+    rules: Range<u32>,
 }
 
 /// What one client may do.
@@ -77,7 +81,11 @@ struct Applied {
 pub struct Rights {
     file: Arc<RuleSet>,
     token: Option<Arc<RuleSet>>,
-    applied: Box<[Applied]>,
+    user: Option<Box<str>>,
+    client: Box<str>,
+    runs: Box<[Run]>,
+    /// A name cannot be filled into one of the rules that deny.
+    has_unfit_name: bool,
 }
 
 impl Rights {
@@ -86,13 +94,36 @@ impl Rights {
     #[must_use]
     pub fn new(file: &Arc<RuleSet>, user: Option<&str>, client: &str, token: Option<&Arc<RuleSet>>) -> Self {
         let names = Names { user, client };
-        let mut applied = Vec::new();
+        let (mut runs, mut has_unfit_name) = (Vec::<Run>::new(), false);
         let sets = [(false, Some(file)), (true, token)];
         for (in_token, set) in sets.into_iter().filter_map(|(in_token, set)| Some((in_token, set?))) {
-            let places = set.applicable(user, client).into_iter();
-            applied.extend(places.filter_map(|at| applied_rule(set, RulePlace { in_token, at }, &names)));
+            for at in set.applicable(user, client) {
+                let rule = set.rule(at);
+                let is_unfit = rule.has_names && fill_in(&rule.topic, &names).is_err();
+                if is_unfit && rule.allow {
+                    continue;
+                }
+                has_unfit_name |= is_unfit;
+                match runs.last_mut() {
+                    Some(run) if run.in_token == in_token && run.rules.end == at => run.rules.end += 1,
+                    _ => runs.push(Run { in_token, rules: at..at + 1 }),
+                }
+            }
         }
-        Self { file: Arc::clone(file), token: token.cloned(), applied: applied.into() }
+        Self {
+            file: Arc::clone(file),
+            token: token.cloned(),
+            user: user.map(Box::from),
+            client: client.into(),
+            runs: runs.into(),
+            has_unfit_name,
+        }
+    }
+
+    /// Bytes of its own, beside the rule sets that it shares.
+    #[must_use]
+    pub fn memory(&self) -> usize {
+        self.user.as_deref().map_or(0, str::len) + self.client.len() + size_of_val(&*self.runs)
     }
 
     /// Whether it may publish to a topic.
@@ -111,8 +142,12 @@ impl Rights {
     }
 
     fn about_topic(&self, action: Actions, topic: &str) -> Decision {
-        let found = self.about(action).find(|(filter, _)| matches(filter, topic));
-        match found {
+        let is_match = |rule: &Rule| match (rule.has_names, self.has_unfit_name) {
+            (false, _) => matches(&rule.topic, topic),
+            (true, false) => matches_with_names(&rule.topic, &self.names(), topic),
+            (true, true) => matches(&self.filter_of(rule), topic),
+        };
+        match self.about(action).find(|(rule, _)| is_match(rule)) {
             Some((_, place)) => self.by_rule(place),
             None => self.by_default(),
         }
@@ -133,17 +168,16 @@ impl Rights {
     }
 
     fn about_filter(&self, filter: &str) -> Decision {
-        let mut denied: Vec<&str> = Vec::new();
-        for applied in &self.applied {
-            let (topic, place) = (self.filter_of(applied), applied.place);
-            let rule = self.set(place).rule(place.at);
+        let mut denied: Vec<Cow<'_, str>> = Vec::new();
+        for (rule, place) in self.applied() {
+            let topic = self.filter_of(rule);
             if rule.exactly {
                 if topic == filter {
                     return self.by_rule(place);
                 }
                 continue;
             }
-            let whole = covers(topic, filter);
+            let whole = covers(&topic, filter);
             if whole && rule.actions.has(Actions::SUBSCRIBE) {
                 return self.by_rule(place);
             }
@@ -154,7 +188,7 @@ impl Rights {
                 false if whole => return self.by_rule(place),
                 false => denied.push(topic),
                 true => {
-                    let part = intersection(topic, filter);
+                    let part = intersection(&topic, filter);
                     if part.is_some_and(|part| !denied.iter().any(|topic| covers(topic, &part))) {
                         return self.by_rule(place);
                     }
@@ -167,39 +201,47 @@ impl Rights {
     /// Whether everything that a filter matches may be read. `false` may also mean that it was not found out.
     #[must_use]
     pub fn reads_all(&self, filter: &str) -> bool {
-        for (topic, place) in self.about(Actions::READ) {
-            match self.set(place).rule(place.at).allow {
-                true if covers(topic, filter) => return true,
-                false if intersection(topic, filter).is_some() => return false,
+        for (rule, _) in self.about(Actions::READ) {
+            let topic = self.filter_of(rule);
+            match rule.allow {
+                true if covers(&topic, filter) => return true,
+                false if intersection(&topic, filter).is_some() => return false,
                 _ => {}
             }
         }
         self.default_allow()
     }
 
-    /// The filters of the rules about an action.
-    fn about(&self, action: Actions) -> impl Iterator<Item = (&str, RulePlace)> {
-        self.applied.iter().filter_map(move |applied| {
-            let rule = self.set(applied.place).rule(applied.place.at);
-            (rule.actions.has(action) && !rule.exactly).then(|| (self.filter_of(applied), applied.place))
-        })
+    /// The rules that apply, in their order.
+    fn applied(&self) -> impl Iterator<Item = (&Rule, RulePlace)> {
+        let places = self.runs.iter().flat_map(|run| {
+            let in_token = run.in_token;
+            run.rules.clone().map(move |at| RulePlace { in_token, at })
+        });
+        places.map(|place| (self.set(place).rule(place.at), place))
     }
 
-    fn filter_of<'a>(&'a self, applied: &'a Applied) -> &'a str {
-        match &applied.filter {
-            Some(filter) => filter,
-            None => &self.set(applied.place).rule(applied.place.at).topic,
-        }
+    /// Those of them that are about an action.
+    fn about(&self, action: Actions) -> impl Iterator<Item = (&Rule, RulePlace)> {
+        self.applied().filter(move |(rule, _)| rule.actions.has(action) && !rule.exactly)
+    }
+
+    fn names(&self) -> Names<'_> {
+        Names { user: self.user.as_deref(), client: &self.client }
+    }
+
+    fn filter_of<'a>(&self, rule: &'a Rule) -> Cow<'a, str> {
+        fill_in(&rule.topic, &self.names()).unwrap_or_else(|_| cut_off(&rule.topic).into())
     }
 
     /// The rules that apply, in their order, each with its place.
     #[must_use]
     pub fn texts(&self) -> Vec<String> {
-        let text = |applied: &Applied| {
-            let set = self.set(applied.place);
-            format!("{}:{}: {}", set.source(), set.rule(applied.place.at).line, set.text(applied.place.at))
+        let text = |(rule, place): (&Rule, RulePlace)| {
+            let set = self.set(place);
+            format!("{}:{}: {}", set.source(), rule.line, set.text(place.at))
         };
-        self.applied.iter().map(text).collect()
+        self.applied().map(text).collect()
     }
 
     pub(crate) fn set(&self, place: RulePlace) -> &Arc<RuleSet> {
@@ -224,8 +266,8 @@ impl Rights {
     }
 
     /// The rule's topic as it holds for this client.
-    pub(crate) fn topic_of(&self, place: RulePlace) -> Option<&str> {
-        self.applied.iter().find(|applied| applied.place == place).map(|applied| self.filter_of(applied))
+    pub(crate) fn topic_of(&self, place: RulePlace) -> Cow<'_, str> {
+        self.filter_of(self.set(place).rule(place.at))
     }
 }
 
@@ -234,17 +276,4 @@ impl RulePlace {
     pub(crate) fn at(self) -> u32 {
         self.at
     }
-}
-
-fn applied_rule(set: &RuleSet, place: RulePlace, names: &Names<'_>) -> Option<Applied> {
-    let rule = set.rule(place.at);
-    if !has_names(&rule.topic) {
-        return Some(Applied { place, filter: None });
-    }
-    let filter = match fill_in(&rule.topic, names) {
-        Ok(filter) => filter.into_owned(),
-        Err(_) if rule.allow => return None,
-        Err(_) => cut_off(&rule.topic),
-    };
-    Some(Applied { place, filter: Some(filter.into()) })
 }

@@ -70,6 +70,8 @@ pub struct Rule {
     pub(crate) actions: Actions,
     /// As it was written, with `%u` and `%c`.
     pub(crate) topic: Box<str>,
+    /// The topic has `%u` or `%c`.
+    pub(crate) has_names: bool,
     /// It is about the SUBSCRIBE of this very filter.
     pub(crate) exactly: bool,
     pub(crate) who: Who,
@@ -230,6 +232,15 @@ impl RuleSet {
         self.default_allow
     }
 
+    /// Bytes that the rules of a token take, at most. A token has no groups.
+    #[must_use]
+    pub fn memory(&self) -> usize {
+        // Its places in the lists, which may be half empty, and up to four allocations.
+        const RULE_BYTES: usize = 2 * size_of::<Rule>() + 256;
+        let rules: usize = self.texts.iter().map(|text| RULE_BYTES + 3 * text.len()).sum();
+        size_of::<Self>() + RULE_BYTES + self.source.len() + rules
+    }
+
     /// How many there are.
     #[must_use]
     pub fn len(&self) -> usize {
@@ -260,7 +271,8 @@ fn rule(line: u32, allow: bool, found: &[Word]) -> Result<Rule, LineFault> {
     if topic.text.contains("%u") && who.anonymous {
         return Err(LineFault::AnonymousPlaceholder);
     }
-    Ok(Rule { allow, actions, topic: topic.text.as_str().into(), exactly, who, line })
+    let topic = topic.text.as_str();
+    Ok(Rule { allow, actions, topic: topic.into(), has_names: has_names(topic), exactly, who, line })
 }
 
 fn actions_of(text: &str) -> Result<Actions, LineFault> {

@@ -88,6 +88,7 @@ fn status_with(state: HealthState) -> Status {
 fn tell(request: StatusRequest, status: Status) {
     match request {
         StatusRequest::Status(asker) => drop(asker.send(Arc::new(status))),
+        StatusRequest::Queues(_, asker) => drop(asker.send(Some(status.queues))),
         StatusRequest::Overview(asker) => {
             let overview = Overview::new(
                 &status,

@@ -6,7 +6,7 @@ use std::collections::HashSet;
 use tidegate_model::api::table::SessionKey;
 
 use crate::Broker;
-use crate::clients::subscribe::subscription_bytes;
+use crate::clients::subscribe::{FIRST_SUBSCRIPTION_BYTES, subscription_bytes};
 use crate::dispatch::Timer;
 use crate::operate::sys::is_sys_filter;
 use crate::queue::expiry::Pass;
@@ -87,7 +87,10 @@ impl Broker {
         let selectors: usize =
             self.dispatcher.sessions.iter().map(|(_, session)| session.selector_memory()).sum();
         let bytes = selectors + consumers + filters.map(|filter| subscription_bytes(filter)).sum::<usize>();
-        assert_eq!(bytes, self.dispatcher.subscription_bytes, "I4: memory of subscriptions");
+        let subscribers =
+            self.dispatcher.sessions.iter().filter(|(_, session)| !session.subscriptions.is_empty());
+        let bytes = bytes + subscribers.count() * FIRST_SUBSCRIPTION_BYTES;
+        assert_eq!(bytes, self.dispatcher.subscription_bytes.bytes(), "I4: memory of subscriptions");
         let timers = self.dispatcher.sessions.iter().filter(|(_, session)| session.end_at.is_some()).count()
             + self.wills.timers().count()
             + self.dispatcher.queues.iter().filter(|(_, queue)| matches!(queue.pass, Pass::Due(_))).count()

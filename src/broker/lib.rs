@@ -35,6 +35,7 @@ mod dispatch;
 mod journal;
 pub mod links;
 pub mod operate;
+mod pools;
 pub mod queue;
 mod recovery;
 pub mod router;
@@ -68,6 +69,7 @@ pub use dispatch::notices::Notice;
 pub use dispatch::observe::stats::{QueueStatus, Stats};
 pub use dispatch::space::{FILLING_PERCENT, SCARCE_PERCENT};
 pub use operate::status::{Gauges, SessionStatus};
+pub use pools::Pools;
 pub use recovery::RestoreError;
 pub use transactions::owners::ClientDecision;
 pub use transactions::prepared::PreparedStatus;
@@ -114,6 +116,12 @@ impl Broker {
     #[must_use]
     pub fn limits(&self) -> &Limits {
         &self.dispatcher.limits
+    }
+
+    /// The memory that clients' state counts against.
+    #[must_use]
+    pub fn pools(&self) -> &Pools {
+        &self.dispatcher.pools
     }
 
     /// A command of the connection `conn`. Commands of a connection that is unknown or closed are counted and

@@ -7,8 +7,10 @@
 use std::sync::Arc;
 
 use hashbrown::HashMap;
+use tidegate_access::Identity;
 use tidegate_model::api::Will;
 use tidegate_model::api::table::SessionKey;
+use tidegate_model::memory::{Charge, heap_bytes};
 use tidegate_model::storage::Space;
 use tidegate_model::time::{Mono, Now};
 
@@ -33,6 +35,18 @@ struct PendingWill {
     due: Option<Mono>,
     /// It was found at a restart: its client has until then to come back, whatever becomes of the session.
     grace_until: Option<Mono>,
+    charge: Charge,
+}
+
+/// The memory of a will. It may outlive its session, so it counts for its client's names and token too.
+pub(crate) fn will_bytes(client_id: &str, will: &Will, identity: Option<&Identity>) -> usize {
+    // Its place in a hash table that may be half empty, and its timer.
+    const PLACES_BYTES: usize = size_of::<(Arc<str>, PendingWill)>() * 16 / 7 + 96;
+    let user = identity.and_then(|identity| identity.user.as_deref()).map_or(0, str::len);
+    let token = identity.and_then(|identity| identity.rules.as_ref()).map_or(0, |rules| rules.memory());
+    let texts = [client_id.len() + 16, user, will.topic.len(), will.payload.len()].map(heap_bytes);
+    let properties = will.properties.as_ref().map_or(0, |properties| properties.memory());
+    PLACES_BYTES + texts.iter().sum::<usize>() + properties + token
 }
 
 /// The wills of all clients, by client identifier.
@@ -115,7 +129,11 @@ impl Wills {
                 dispatcher.journal.put(Space::Broker, owner_rows::will_key(&client_id), row);
             }
         }
-        self.pending.insert(client_id, PendingWill { will, owner, has_row, due: None, grace_until: None });
+        let identity = dispatcher.sessions[key].access.as_ref().map(|access| &access.identity);
+        let mut charge = dispatcher.pools.clients.charge();
+        charge.set(will_bytes(&client_id, &will, identity));
+        self.pending
+            .insert(client_id, PendingWill { will, owner, has_row, due: None, grace_until: None, charge });
         has_row
     }
 
@@ -131,7 +149,9 @@ impl Wills {
         let client_id: Arc<str> = client_id.into();
         let grace = now.mono.plus_millis(u64::from(dispatcher.limits.will_grace_secs) * 1000);
         let delay = now.mono.plus_millis(u64::from(will.delay_secs) * 1000);
-        let pending = PendingWill { will, owner, has_row: true, due: None, grace_until: Some(grace) };
+        let mut charge = dispatcher.pools.clients.charge();
+        charge.set(will_bytes(&client_id, &will, None));
+        let pending = PendingWill { will, owner, has_row: true, due: None, grace_until: Some(grace), charge };
         self.pending.insert(client_id.clone(), pending);
         self.schedule(dispatcher, &client_id, grace.max(delay));
         Ok(())
@@ -157,6 +177,11 @@ impl Wills {
 
     pub(crate) fn delay_secs(&self, client_id: &str) -> Option<u32> {
         self.pending.get(client_id).map(|pending| pending.will.delay_secs)
+    }
+
+    /// The memory of the client's will, if it has one.
+    pub(crate) fn memory_of(&self, client_id: &str) -> usize {
+        self.pending.get(client_id).map_or(0, |pending| pending.charge.bytes())
     }
 
     pub(crate) fn count(&self) -> usize {

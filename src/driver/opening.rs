@@ -62,6 +62,7 @@ pub async fn open(mut plan: Plan, reload: &Reload, wake: &Arc<Notify>) -> Result
         }
         let since = Instant::now();
         let options = StoreOptions::new(plan.settings.store_path.clone(), &plan.settings.limits);
+        let options = StoreOptions { defers_rows: true, ..options };
         let wake = Arc::clone(wake);
         let opening =
             tokio::task::spawn_blocking(move || Store::open(options, Arc::new(move || wake.notify_one())));
@@ -73,7 +74,10 @@ pub async fn open(mut plan: Plan, reload: &Reload, wake: &Arc<Notify>) -> Result
             Err(StoreError::InUse { .. }) if plan.standby => tokio::time::sleep(STANDBY_POLL_INTERVAL).await,
             other => {
                 let path = plan.settings.store_path.clone();
-                let (store, recovered) = other.map_err(|error| RunError::OpenStore(path, error))?;
+                let whole = other.and_then(|(mut store, mut recovered)| {
+                    store.load_deferred_rows(&mut recovered).map(|()| (store, recovered))
+                });
+                let (store, recovered) = whole.map_err(|error| RunError::OpenStore(path, error))?;
                 let Plan { settings, access, .. } = plan;
                 crate::reload::reconcile_passwords(&settings);
                 return Ok(Opened { settings, access, store, recovered, since });

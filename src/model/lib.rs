@@ -6,6 +6,7 @@ pub mod api;
 pub mod glob;
 pub mod limits;
 pub mod link;
+pub mod memory;
 pub mod message;
 pub mod refusals;
 pub mod selector;

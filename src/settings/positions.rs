@@ -43,8 +43,9 @@ pub fn note_positions(
     counts: &mut BTreeMap<&'static str, usize>,
     origins: &mut Origins,
 ) -> Result<(), SettingsError> {
+    let line_ends: Vec<usize> = text.match_indices('\n').map(|(at, _)| at).collect();
     let document = Document::parse(text).map_err(|error| {
-        let line = line_of(text, error.span().map_or(0, |span| span.start));
+        let line = line_of(&line_ends, error.span().map_or(0, |span| span.start));
         let said = error.message().trim_end();
         let found = text.lines().nth(line - 1).unwrap_or_default();
         let remedy = match said {
@@ -54,7 +55,7 @@ pub fn note_positions(
         let remedy = remedy.map_or_else(String::new, |what| format!("; {what}"));
         SettingsError::new(KeySource::Line(file.into(), line), "", format!("{said}{remedy}"))
     })?;
-    Walk { file, text, counts, origins }.table(document.as_table(), "", "")
+    Walk { file, line_ends: &line_ends, counts, origins }.table(document.as_table(), "", "")
 }
 
 /// A list of sections cannot begin behind one of its parts, nor behind a section with single brackets.
@@ -90,7 +91,8 @@ fn remedy(line: &str) -> Option<&'static str> {
 
 struct Walk<'a> {
     file: &'a Path,
-    text: &'a str,
+    /// The offset of each line feed.
+    line_ends: &'a [usize],
     counts: &'a mut BTreeMap<&'static str, usize>,
     origins: &'a mut Origins,
 }
@@ -105,7 +107,7 @@ impl Walk<'_> {
                 .and_then(|key| key.span())
                 .or_else(|| item.span())
                 .map_or(0, |span| span.start);
-            let place = KeySource::Line(self.file.into(), line_of(self.text, at));
+            let place = KeySource::Line(self.file.into(), line_of(self.line_ends, at));
             let full = join(path, name);
             let Some(name) = known.iter().find(|known| **known == name) else {
                 return Err(SettingsError::new(place, full, unknown_key(name, schema, known)));
@@ -152,7 +154,7 @@ impl Walk<'_> {
         for (index, (at, element)) in elements.into_iter().enumerate() {
             let full = format!("{path}[{}]", first + index);
             let place =
-                at.map_or(place.clone(), |at| KeySource::Line(self.file.into(), line_of(self.text, at)));
+                at.map_or(place.clone(), |at| KeySource::Line(self.file.into(), line_of(self.line_ends, at)));
             self.origins.set(full.clone(), place);
             self.table(element, &full, schema)?;
         }
@@ -190,8 +192,8 @@ fn join(path: &str, name: &str) -> String {
     if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") }
 }
 
-fn line_of(text: &str, offset: usize) -> usize {
-    text.as_bytes()[..offset.min(text.len())].iter().filter(|byte| **byte == b'\n').count() + 1
+fn line_of(line_ends: &[usize], offset: usize) -> usize {
+    line_ends.partition_point(|end| *end < offset) + 1
 }
 
 #[cfg(test)]

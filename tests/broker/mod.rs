@@ -11,6 +11,7 @@ mod fleet;
 mod flow;
 mod full_disk;
 mod hostile;
+mod http_api;
 mod init;
 mod letters;
 mod links;

@@ -74,7 +74,7 @@ impl Site {
         (head.split(' ').nth(1).unwrap().parse().unwrap(), head.to_owned(), body.to_owned())
     }
 
-    fn key(&self) -> String {
+    pub(crate) fn key(&self) -> String {
         let shown = self.gateway.run(&["open"]).output;
         let (_, rest) = shown.split_once("#key=").unwrap_or_else(|| panic!("no key in {shown}"));
         rest.split_whitespace().next().unwrap().to_owned()

@@ -64,6 +64,11 @@ pub fn chromium() -> Option<PathBuf> {
     found_or_skipped(known.iter().find_map(|name| program(name).ok()).ok_or("chromium is missing".to_owned()))
 }
 
+/// An nginx. A missing one is treated as in [`Tools::find`].
+pub fn nginx() -> Option<PathBuf> {
+    found_or_skipped(program("nginx"))
+}
+
 /// A bundle for browsers, in a package that node finds.
 pub fn bundle(node: &PathBuf, package: &str, file: &str) -> String {
     let find = format!(

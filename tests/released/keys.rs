@@ -13,9 +13,10 @@ use crate::harness::{Authority, program};
 const EVERY_KEY: &str = include_str!("every-key.toml");
 
 /// The defaults of these are halved where memory is short.
-const FOLLOWS_MEMORY: [&str; 7] = [
+const FOLLOWS_MEMORY: [&str; 8] = [
     "limits.connections_max",
     "limits.sessions_max",
+    "limits.session_state_max",
     "limits.subscriptions_memory_max",
     "limits.retained_memory_max",
     "limits.queue_memory_max",

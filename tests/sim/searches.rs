@@ -330,6 +330,7 @@ impl<'a> Process<'a> {
             exclusive: false,
             selector: Some(wanted.selector()),
             browse: conn == BROWSER,
+            auto_delete: false,
         };
         self.send(conn, ClientCommand::Consume(Box::new(request)));
         consumer

@@ -10,6 +10,7 @@ mod central;
 mod footprint;
 mod holes;
 mod kinds;
+mod limits;
 mod outage;
 mod policies;
 mod space;

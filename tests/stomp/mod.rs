@@ -4,6 +4,7 @@
 //! two together.
 
 mod acks;
+mod auto_delete;
 mod beats;
 pub mod client;
 mod closing;

@@ -6,6 +6,8 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::body::{Body, Bytes, HttpBody};
+use axum::http::header;
+use axum::response::{IntoResponse, Response};
 use http_body::Frame;
 use tokio::sync::mpsc;
 
@@ -76,4 +78,14 @@ where
         }
     });
     Body::new(Checked(frames))
+}
+
+/// The same as server-sent events. nginx would hold them in its buffer without the last header.
+pub(crate) fn event_stream(events: mpsc::Receiver<Bytes>) -> Response {
+    let headers = [
+        (header::CONTENT_TYPE, "text/event-stream"),
+        (header::CACHE_CONTROL, "no-store"),
+        (header::HeaderName::from_static("x-accel-buffering"), "no"),
+    ];
+    (headers, body(events)).into_response()
 }

@@ -146,7 +146,9 @@ impl Samples {
 }
 
 fn labelled_queues(status: &Status) -> impl Iterator<Item = &QueueStatus> {
-    status.queues.iter().take(QUEUES_LABELLED_MAX)
+    // A client identifier may equal the name of a queue.
+    let mut seen = std::collections::HashSet::new();
+    status.queues.iter().filter(move |queue| seen.insert(&queue.name)).take(QUEUES_LABELLED_MAX)
 }
 
 #[expect(clippy::cast_precision_loss, reason = "a metric in seconds needs no more than 53 bits")]
@@ -154,13 +156,20 @@ fn seconds(millis: u64) -> Value {
     Value::Real(millis as f64 / 1000.0)
 }
 
-/// Client identifiers come from peers: the encoder escapes quotes and line ends, the length is cut here.
+/// Names come from peers. The encoder escapes quotes. A name that is too long or has control characters is
+/// cut and ends with `~` and a hash of all of it, so that different names stay different series.
 fn clean_label(value: &str) -> String {
-    let mut end = value.len().min(LABEL_BYTES_MAX);
+    if value.len() <= LABEL_BYTES_MAX && *tidegate_model::refusals::text::plain(value, usize::MAX) == *value {
+        return value.to_owned();
+    }
+    let digest = ring::digest::digest(&ring::digest::SHA256, value.as_bytes());
+    let hash = digest.as_ref()[..8].iter().fold(0u64, |hash, byte| hash << 8 | u64::from(*byte));
+    let suffix = format!("~{hash:016x}");
+    let mut end = value.len().min(LABEL_BYTES_MAX - suffix.len());
     while !value.is_char_boundary(end) {
         end -= 1;
     }
-    tidegate_model::refusals::text::plain(&value[..end], usize::MAX).into()
+    format!("{}{suffix}", tidegate_model::refusals::text::plain(&value[..end], end))
 }
 
 const COUNTER: MetricType = MetricType::Counter;
@@ -436,6 +445,19 @@ mod tests {
         let series = text.lines().filter(|line| line.starts_with("tidegate_queue_messages{")).count();
         assert_eq!(series, QUEUES_LABELLED_MAX);
         assert!(text.lines().all(|line| line.len() < 3 * LABEL_BYTES_MAX));
+    }
+
+    #[test]
+    fn no_series_comes_twice_whatever_the_names_of_queues() {
+        let long = "q".repeat(LABEL_BYTES_MAX);
+        let names =
+            [&*format!("{long}1"), &format!("{long}2"), &long, "a\n", "a\t", "a?", "$queue/a", "$queue/a"];
+        let queues = names.map(|name| QueueStatus { name: name.into(), ..QueueStatus::default() }).into();
+        let text = render(Status { queues, ..Status::default() });
+        let series: Vec<&str> =
+            text.lines().filter(|line| line.starts_with("tidegate_queue_messages{")).collect();
+        assert_eq!(series.len(), names.len() - 1);
+        assert_eq!(series.iter().collect::<std::collections::HashSet<_>>().len(), series.len(), "{series:?}");
     }
 
     #[test]

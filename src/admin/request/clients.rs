@@ -115,6 +115,8 @@ pub struct ClientListQuery {
     pub find: String,
     /// How many, at most [`CLIENTS_LISTED_MAX`].
     pub limit: Option<usize>,
+    /// The `next` of the page before.
+    pub after: Option<String>,
 }
 
 impl ClientListQuery {
@@ -164,6 +166,9 @@ pub struct ClientEnvelope {
     pub api: u32,
     /// Milliseconds since 1970.
     pub now: u64,
+    /// Of a list with a further page: pass it as `after`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
     /// Flattened into the same JSON object.
     #[serde(flatten)]
     pub answer: ClientResponse,

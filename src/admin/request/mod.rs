@@ -7,6 +7,7 @@
 pub mod clients;
 pub mod conditions;
 pub mod messages;
+pub mod paging;
 pub mod queues;
 pub mod reload;
 
@@ -20,10 +21,10 @@ use tidegate_model::api::TransactOutcome;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use crate::report::overview::Overview;
-use crate::report::status::Status;
+use crate::report::status::{QueueStatus, Status};
 use clients::{ClientEnvelope, ClientRequest};
 use messages::MessageRequest;
-use queues::{QueueRequest, QueueResponse};
+use queues::{QueueRequest, QueueResponse, QueueSelection};
 use reload::ReloadReport;
 
 /// Timeout of a status request in milliseconds. After it the broker is reported as not live.
@@ -62,6 +63,8 @@ pub enum StatusRequest {
     Status(oneshot::Sender<Arc<Status>>),
     /// The summary, which costs the broker much less.
     Overview(oneshot::Sender<Arc<Overview>>),
+    /// Some queues, out of all. `None`: the page's cursor names no queue.
+    Queues(QueueSelection, oneshot::Sender<Option<Vec<QueueStatus>>>),
 }
 
 /// Requests that share slots and a timeout.
@@ -126,6 +129,8 @@ pub enum RequestError {
     StaysPrepared(String, TransactOutcome),
     #[error("there is no session \"{0}\"")]
     NoSession(String),
+    #[error("`after` names an entry that is gone: start again, or use sort=name, where it need not exist")]
+    CursorGone,
     #[error("\"{0}\" is not connected")]
     NotConnected(String),
     #[error("the client is connected, so nothing is left behind: switch it off first")]
@@ -221,6 +226,11 @@ impl Requester {
     /// The overview, as [`status`](Self::status).
     pub(crate) async fn overview(&self) -> Result<Arc<Overview>, NoReply> {
         self.call(|reply| Request::Status(StatusRequest::Overview(reply))).await
+    }
+
+    /// See [`StatusRequest::Queues`].
+    pub(crate) async fn queues(&self, which: QueueSelection) -> Result<Option<Vec<QueueStatus>>, NoReply> {
+        self.call(|reply| Request::Status(StatusRequest::Queues(which, reply))).await
     }
 
     /// Checks a password. A timeout counts as [`Denied::Busy`].

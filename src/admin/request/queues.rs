@@ -9,6 +9,22 @@ use super::conditions::MessageFilter;
 /// The default count of a peek.
 pub const PEEK_COUNT: usize = 10;
 
+/// Which queues of sessions, shared subscriptions, bridges and named queues are listed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum QueueSelection {
+    /// Those that this name stands for: one, or all of a bridge.
+    Named(String),
+    /// A page of all.
+    Page {
+        /// Ordered by name alone; otherwise the largest come first.
+        by_name: bool,
+        /// The last name of the page before.
+        after: Option<String>,
+        /// How many at most.
+        limit: usize,
+    },
+}
+
 /// A named queue, or a link's.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct QueueLine {

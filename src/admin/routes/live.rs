@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use axum::body::Bytes;
 use axum::extract::State;
-use axum::http::{StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::http::StatusCode;
+use axum::response::Response;
 use axum::routing::get;
 use axum::{Extension, Router};
 use tidegate_access::roles::Role;
@@ -70,8 +70,7 @@ async fn watch(State(live): State<Live>, role: Option<Extension<Role>>) -> Respo
     if !live.is_running.swap(true, Ordering::AcqRel) {
         tokio::spawn(broadcast_overview(live));
     }
-    let headers = [(header::CONTENT_TYPE, "text/event-stream"), (header::CACHE_CONTROL, "no-store")];
-    (headers, chunks::body(chunks)).into_response()
+    chunks::event_stream(chunks)
 }
 
 /// A slow viewer skips events: the next overview is complete in itself.

@@ -20,7 +20,7 @@ use super::acl;
 use super::queues::call;
 use crate::http::authorize::{By, User, name, refuse};
 use crate::report::overview::QueueView;
-use crate::request::queues::{Peeked, QueueRequest, QueueResponse};
+use crate::request::queues::{Peeked, QueueRequest, QueueResponse, QueueSelection};
 use crate::request::{NoReply, RequestError, Requester};
 
 /// The default of `limit`.
@@ -57,13 +57,22 @@ pub(crate) fn operator_routes(broker: Requester) -> Router {
 struct Page {
     limit: Option<usize>,
     after: Option<String>,
+    sort: Option<Order>,
 }
 
-async fn all(broker: &Requester) -> Result<(u64, Vec<QueueView>), Response> {
+#[derive(PartialEq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Order {
+    Bytes,
+    Name,
+}
+
+async fn select(broker: &Requester, which: QueueSelection) -> Result<(u64, Vec<QueueView>), Response> {
     let failed = |error: NoReply| refuse(StatusCode::SERVICE_UNAVAILABLE, "no_answer", &error.to_string());
     let overview = broker.overview().await.map_err(failed)?;
-    let status = broker.status().await.map_err(failed)?;
-    let queues = status.queues.iter().map(|queue| {
+    let queues = broker.queues(which).await.map_err(failed)?;
+    let queues = queues.ok_or_else(|| RequestError::CursorGone.into_response())?;
+    let queues = queues.iter().map(|queue| {
         // What has a rate is in the overview already.
         let view =
             QueueView::without_rates(queue, |name| overview.dead_letters.iter().any(|dead| dead == name));
@@ -73,15 +82,16 @@ async fn all(broker: &Requester) -> Result<(u64, Vec<QueueView>), Response> {
 }
 
 async fn queues(State(broker): State<Requester>, Query(page): Query<Page>) -> Response {
-    let (now, all) = match all(&broker).await {
+    let limit = page.limit.unwrap_or(LIST_DEFAULT).clamp(1, LIST_MAX);
+    // One more tells whether a next page exists.
+    let which =
+        QueueSelection::Page { by_name: page.sort == Some(Order::Name), after: page.after, limit: limit + 1 };
+    let (now, found) = match select(&broker, which).await {
         Ok(found) => found,
         Err(response) => return response,
     };
-    let from =
-        page.after.and_then(|after| all.iter().position(|queue| queue.name == after)).map_or(0, |at| at + 1);
-    let limit = page.limit.unwrap_or(LIST_DEFAULT).clamp(1, LIST_MAX);
-    let shown = &all[from..all.len().min(from + limit)];
-    let next = shown.last().filter(|_| from + limit < all.len()).map(|queue| &queue.name);
+    let shown = &found[..found.len().min(limit)];
+    let next = shown.last().filter(|_| found.len() > limit).map(|queue| &queue.name);
     Json(json!({ "api": 1, "now": now, "queues": shown, "next": next })).into_response()
 }
 
@@ -91,7 +101,7 @@ async fn queue(State(broker): State<Requester>, Path(name): Path<String>) -> Res
         let error = "the messages of a removed rule have no totals here; ask for /messages below this path";
         return refuse(StatusCode::NOT_FOUND, "unknown_queue", error);
     }
-    let (now, all) = match all(&broker).await {
+    let (now, all) = match select(&broker, QueueSelection::Named(name.clone())).await {
         Ok(found) => found,
         Err(response) => return response,
     };

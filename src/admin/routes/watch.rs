@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use axum::body::Bytes;
 use axum::extract::{Query, State};
-use axum::http::{StatusCode, header};
+use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
@@ -57,8 +57,7 @@ async fn watch(State(broker): State<Requester>, Query(query): Query<WatchQuery>)
         Ok(Ok(updates)) => {
             let (sender, events) = mpsc::channel(1);
             tokio::spawn(stream_events(updates, sender));
-            let headers = [(header::CONTENT_TYPE, "text/event-stream"), (header::CACHE_CONTROL, "no-store")];
-            (headers, chunks::body(events)).into_response()
+            chunks::event_stream(events)
         }
         Ok(Err(error)) => refuse(StatusCode::CONFLICT, "not_watched", &error.to_string()),
         Err(_) => unavailable(),

@@ -16,8 +16,10 @@ use crate::dispatch::effects::Effect;
 use crate::journal::Moment;
 use crate::queue::Owner;
 use crate::session::Session;
+use crate::session::access::identity_bytes;
 use crate::session::inflight::WINDOW_MESSAGES_MAX;
 use crate::session::rows::SessionRow;
+use crate::wills::will_bytes;
 use crate::{Broker, Phase};
 
 impl Broker {
@@ -57,7 +59,8 @@ impl Broker {
         }
         let checked = self
             .check_connect(&request, &client_id)
-            .and_then(|()| self.dispatcher.check_login(&request, &identity, &client_id));
+            .and_then(|()| self.dispatcher.check_login(&request, &identity, &client_id))
+            .and_then(|()| self.check_memory(&request, &identity, &client_id));
         if let Err(refusal) = checked {
             self.dispatcher.stats.connects_refused += 1;
             self.dispatcher.notice_connect(conn, &request, &identity, refusal);
@@ -149,6 +152,28 @@ impl Broker {
         Ok(())
     }
 
+    /// The client's names, rights and will fit into memory, in place of those of its earlier connection.
+    fn check_memory(
+        &self,
+        request: &ConnectRequest,
+        identity: &Identity,
+        client_id: &str,
+    ) -> Result<(), Refusal> {
+        let Self { dispatcher, wills, .. } = self;
+        let will = request.will.as_ref().map_or(0, |will| will_bytes(client_id, will, Some(identity)));
+        // Rights take long to work out, and little memory: they count only when the pool is half full.
+        let pool = &dispatcher.pools.clients;
+        if request.internal || pool.has_room_above(will + identity_bytes(client_id, Some(identity), None), 2)
+        {
+            return Ok(());
+        }
+        let rights = dispatcher.rights_of(identity.user.as_deref(), client_id, identity.rules.as_ref());
+        let new = will + identity_bytes(client_id, Some(identity), rights.as_ref());
+        let session = dispatcher.sessions.of_client(client_id).map(|key| &dispatcher.sessions[key]);
+        let old = wills.memory_of(client_id) + session.map_or(0, |session| session.identity_charge.bytes());
+        if pool.has_room(new.saturating_sub(old)) { Ok(()) } else { Err(Refusal::QuotaExceeded) }
+    }
+
     fn will_is_valid(&self, will: &Will, client_id: &str, internal: bool) -> bool {
         let is_own =
             is_own_state(client_id, &will.topic) && is_state(&will.payload, will.properties.as_deref());
@@ -175,7 +200,8 @@ impl Broker {
         let durable = expiry != SessionExpiry::WithConnection;
         let queue = self.dispatcher.create_queue(Owner::Session(key), durable, client_id);
         let number = self.dispatcher.queues[queue].id();
-        self.dispatcher.sessions.insert(Session::new(client_id.clone(), queue, number));
+        let session = Session::new(client_id.clone(), queue, number, &self.dispatcher.pools);
+        self.dispatcher.sessions.insert(session);
 
         key
     }

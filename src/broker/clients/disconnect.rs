@@ -7,6 +7,7 @@ use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::storage::{Seq, Space};
 use tidegate_model::time::{Mono, Now};
 
+use super::subscribe::FIRST_SUBSCRIPTION_BYTES;
 use crate::dispatch::Timer;
 use crate::journal::Moment;
 use crate::router::Sink;
@@ -74,6 +75,7 @@ impl Broker {
             self.dispatcher.pump_group(group, now);
             self.dispatcher.idle_group(group, now);
         }
+        self.dispatcher.delete_unused_queues();
     }
 
     /// Gives back what is in flight; returns the groups that may have work now.
@@ -169,6 +171,9 @@ impl Broker {
         let session = &mut self.dispatcher.sessions[key];
         let number = session.number;
         let subscriptions = std::mem::take(&mut session.subscriptions);
+        if !subscriptions.is_empty() {
+            self.dispatcher.subscription_bytes.release(FIRST_SUBSCRIPTION_BYTES);
+        }
         for (filter, subscription) in subscriptions {
             self.forget_subscription(key, &filter);
             match subscription.group {

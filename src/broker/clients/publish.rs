@@ -57,7 +57,10 @@ impl Broker {
             Err(PublishOutcome::TopicInvalid)
         } else if !self.dispatcher.may_publish_to(key, topic) {
             Err(PublishOutcome::NotAuthorized)
-        } else if message.qos() != Qos::AtMostOnce && self.links.follows_rejected(key, topic) {
+        } else if message.qos() != Qos::AtMostOnce
+            && (self.links.follows_rejected(key, topic)
+                || self.dispatcher.lacks_room_for_identifier(key, message))
+        {
             Err(PublishOutcome::QuotaExceeded)
         } else {
             Ok(())

@@ -33,12 +33,8 @@ impl Broker {
     pub(crate) fn select(&mut self, key: SessionKey, selector: Option<&str>) {
         let selector = selector.and_then(|text| Selector::parse(text).ok()).map(Arc::new);
         let before = self.dispatcher.sessions[key].selector_memory();
-        let free = self
-            .dispatcher
-            .limits
-            .subscriptions_bytes_max
-            .saturating_sub((self.dispatcher.subscription_memory() - before) as u64);
-        let selector = selector.filter(|selector| selector.memory() as u64 <= free);
+        let pool = &self.dispatcher.pools.subscriptions;
+        let selector = selector.filter(|selector| pool.has_room(selector.memory().saturating_sub(before)));
         let session = &mut self.dispatcher.sessions[key];
         if session.selector == selector {
             return;
@@ -56,8 +52,8 @@ impl Broker {
             }
             session.selected_at = self.dispatcher.journal.moment();
         }
-        self.dispatcher.subscription_bytes += selector.as_ref().map_or(0, |selector| selector.memory());
-        self.dispatcher.subscription_bytes -= before;
+        self.dispatcher.subscription_bytes.add(selector.as_ref().map_or(0, |selector| selector.memory()));
+        self.dispatcher.subscription_bytes.release(before);
         session.selector = selector;
     }
 
@@ -74,8 +70,9 @@ impl Broker {
             Some(key) => {
                 // What a newer program understood and this one does not wants everything.
                 let selector = selector.map(Arc::new);
-                self.dispatcher.subscription_bytes +=
-                    selector.as_ref().map_or(0, |selector| selector.memory());
+                self.dispatcher
+                    .subscription_bytes
+                    .add(selector.as_ref().map_or(0, |selector| selector.memory()));
                 self.dispatcher.sessions[key].selector = selector;
             }
             // An older program has ended the session.
@@ -87,7 +84,7 @@ impl Broker {
     /// The session ends.
     pub(super) fn forget_selector(&mut self, key: SessionKey) {
         let session = &mut self.dispatcher.sessions[key];
-        self.dispatcher.subscription_bytes -= session.selector_memory();
+        self.dispatcher.subscription_bytes.release(session.selector_memory());
         if session.selector.take().is_some()
             && let Some(number) = session.number
         {

@@ -5,6 +5,7 @@ use tidegate_model::api::table::{GroupKey, SessionKey};
 use tidegate_model::api::{
     ClientEvent, ReplyTag, RetainHandling, SubscribeFilter, SubscribeOptions, SubscribeOutcome,
 };
+use tidegate_model::memory::heap_bytes;
 use tidegate_model::storage::Space;
 use tidegate_model::time::Now;
 use tidegate_model::topic::{self, Filter};
@@ -14,17 +15,20 @@ use crate::dispatch::backpressure::Handled;
 use crate::dispatch::publish::one_id;
 use crate::journal::Moment;
 use crate::queue::group::Member;
+use crate::queue::table::group_bytes;
 use crate::router::Sink;
 use crate::session::rows::{encode_subscription, numbered_key};
 use crate::session::{RetainedJob, Subscription};
 
-/// A subscription in its session, its filter's text apart: a place in a tree whose nodes are two thirds full,
-/// and the text's allocation.
-const SUBSCRIPTION_BYTES: usize = 96;
+/// A subscription in its session, its filter's text apart: a place in a tree whose nodes may be half empty,
+/// and a [`RetainedJob`] or a place in a group.
+const SUBSCRIPTION_BYTES: usize = 224;
+/// The first node of a session's tree.
+pub(crate) const FIRST_SUBSCRIPTION_BYTES: usize = 512;
 
 /// Estimated memory of a subscription in its session.
 pub(crate) fn subscription_bytes(filter: &str) -> usize {
-    filter.len() + SUBSCRIPTION_BYTES
+    2 * heap_bytes(filter.len()) + SUBSCRIPTION_BYTES
 }
 
 impl Broker {
@@ -90,7 +94,7 @@ impl Broker {
         let old = session.subscriptions.get(&*asked.filter).copied();
         // A shared subscription that becomes durable stores what waits in it.
         let full = self.dispatcher.disk.store_is_full() && filter.is_shared() && session.is_durable();
-        if old.is_none() && (full || !self.may_subscribe(key)) {
+        if old.is_none() && (full || !self.may_subscribe(key, &asked.filter, &filter)) {
             return Err(SubscribeOutcome::QuotaExceeded);
         }
         if to_queue {
@@ -116,22 +120,28 @@ impl Broker {
         Ok(Subscribed { stored, group })
     }
 
-    fn may_subscribe(&self, key: SessionKey) -> bool {
+    fn may_subscribe(&self, key: SessionKey, text: &str, filter: &Filter) -> bool {
+        let to_queue = topic::is_queue(&filter.filter);
+        let group = if to_queue { &*filter.filter } else { text };
+        let is_new_group =
+            (to_queue || filter.is_shared()) && !self.dispatcher.groups.by_name().contains_key(group);
+        let bytes = FIRST_SUBSCRIPTION_BYTES
+            + subscription_bytes(text)
+            + if is_new_group { group_bytes(group) } else { 0 };
         let session = &self.dispatcher.sessions[key];
         let own_max = self.dispatcher.limits.subscriptions_per_session_max as usize;
         // The rules of bridges are bounded by the configuration, and clients must not take their place.
         session.internal
             || session.subscriptions.len() < own_max
                 && self.dispatcher.subscriptions < self.dispatcher.limits.subscriptions_max as usize
-                && (self.dispatcher.subscription_memory() as u64)
-                    < self.dispatcher.limits.subscriptions_bytes_max
+                && self.dispatcher.has_room_to_subscribe(&filter.filter, bytes)
     }
 
     /// A subscription has left its session.
     pub(super) fn forget_subscription(&mut self, key: SessionKey, filter: &str) {
         self.links.demand.remove_subscription(&self.dispatcher, key, filter);
         self.dispatcher.subscriptions -= 1;
-        self.dispatcher.subscription_bytes -= subscription_bytes(filter);
+        self.dispatcher.subscription_bytes.release(subscription_bytes(filter));
         self.operate.sys.remove_subscription(filter);
     }
 
@@ -166,9 +176,10 @@ impl Broker {
             None
         };
         let session = &mut self.dispatcher.sessions[key];
+        let first = if session.subscriptions.is_empty() { FIRST_SUBSCRIPTION_BYTES } else { 0 };
         if session.subscriptions.insert(text.into(), Subscription { options, id, group }).is_none() {
             self.dispatcher.subscriptions += 1;
-            self.dispatcher.subscription_bytes += subscription_bytes(text);
+            self.dispatcher.subscription_bytes.add(first + subscription_bytes(text));
             self.operate.sys.add_subscription(text);
             self.links.demand.add_subscription(&self.dispatcher, key, text);
         }
@@ -224,6 +235,11 @@ impl Broker {
         let session = &mut self.dispatcher.sessions[key];
         let Some(subscription) = session.subscriptions.remove(text) else { return false };
         session.retained_jobs.retain(|job| &*job.filter != text);
+        session.retained_jobs.shrink_to(2 * session.subscriptions.len());
+        if session.subscriptions.is_empty() {
+            session.subscriptions.clear();
+            self.dispatcher.subscription_bytes.release(FIRST_SUBSCRIPTION_BYTES);
+        }
         if let Some(number) = session.number {
             self.dispatcher.journal.delete(Space::Subscription, numbered_key(number, text.as_bytes()));
         }

@@ -159,7 +159,12 @@ impl Dispatcher {
         if request.will.as_ref().is_none_or(allowed) { Ok(()) } else { Err(Refusal::NotAuthorized) }
     }
 
-    fn rights_of(&self, user: Option<&str>, client_id: &str, token: Option<&Arc<RuleSet>>) -> Option<Rights> {
+    pub(crate) fn rights_of(
+        &self,
+        user: Option<&str>,
+        client_id: &str,
+        token: Option<&Arc<RuleSet>>,
+    ) -> Option<Rights> {
         match (&self.access.rules, token) {
             (None, None) => None,
             (Some(rules), token) => Some(Rights::new(rules, user, client_id, token)),
@@ -175,12 +180,12 @@ impl Dispatcher {
         let is_known = identity.method != Method::Anonymous || self.access.rules.is_some();
         let session = &mut self.sessions[key];
         if !is_known || session.internal {
-            session.access = None;
+            session.set_access(None);
             session.filtered = false;
             return;
         }
         let access = SessionAccess { identity, rights: None, suspended: SmallVec::new() };
-        session.access = Some(Box::new(access));
+        session.set_access(Some(access));
         self.refresh_rights(key);
         // What waits from earlier may be what it may not read, whatever it subscribes to now.
         let waits = self.has_backlog(key);
@@ -194,7 +199,7 @@ impl Dispatcher {
         let method = if owner.by_token { Method::Token } else { Method::Password };
         let identity = Identity { user: Some(owner.user), method, ..Identity::default() };
         let access = SessionAccess { identity, rights: None, suspended: SmallVec::new() };
-        self.sessions[key].access = Some(Box::new(access));
+        self.sessions[key].set_access(Some(access));
     }
 
     /// Whose the session is, for its row.
@@ -243,7 +248,7 @@ impl Dispatcher {
         {
             open.values_mut().for_each(|transaction| transaction.check_rights(rights));
         }
-        session.access = Some(Box::new(SessionAccess { identity, rights, suspended }));
+        session.set_access(Some(SessionAccess { identity, rights, suspended }));
     }
 
     /// Whether the session's client may subscribe; what it may not read of the filter is kept from it message

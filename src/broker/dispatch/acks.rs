@@ -5,6 +5,7 @@ use smallvec::SmallVec;
 use tidegate_model::api::table::{QueueKey, SessionKey};
 use tidegate_model::api::{ClientEvent, ConsumeOutcome, DeliveryId, ReplyTag};
 use tidegate_model::link::ledger::Outflow;
+use tidegate_model::message::{Message, Qos};
 use tidegate_model::storage::{Seq, Space};
 use tidegate_model::time::Now;
 
@@ -266,6 +267,14 @@ impl Dispatcher {
             after = self.journal.moment();
         }
         self.answer(key, after, ClientEvent::Released { tag, known });
+    }
+
+    /// The message has QoS 2, and its identifier cannot be remembered.
+    #[inline]
+    pub(crate) fn lacks_room_for_identifier(&self, key: SessionKey, message: &Message) -> bool {
+        message.qos() == Qos::ExactlyOnce
+            && !self.sessions[key].internal
+            && !self.sessions[key].inbound.has_room()
     }
 
     /// What tells the queue at `key` apart from later ones in its place.

@@ -41,17 +41,20 @@ use std::sync::Arc;
 use tidegate_access::policy::AccessRules;
 use tidegate_model::api::table::SessionKey;
 use tidegate_model::limits::Limits;
+use tidegate_model::memory::Charge;
 use tidegate_model::time::{Calendar, Mono};
 
 use crate::journal::{Journal, Moment};
+use crate::pools::{Pools, route_cache_bytes};
 use crate::queue::QueueRef;
 use crate::queue::table::{Groups, Queues};
 use crate::queue::window::Budget;
-use crate::router::Router;
+use crate::router::{ROUTE_CACHE_TOPICS_MAX, Router};
 use crate::session::table::Sessions;
 use effects::Effect;
 use ids::Ids;
 use ledgers::Ledgers;
+use named::auto_delete::Unused;
 use notices::Notice;
 use observe::stats::Stats;
 use observe::tap::Tap;
@@ -68,6 +71,7 @@ use space::Disk;
 #[derive(Debug)]
 pub(crate) struct Dispatcher {
     pub(crate) limits: Limits,
+    pub(crate) pools: Pools,
     pub(crate) sessions: Sessions,
     pub(crate) queues: Queues,
     pub(crate) groups: Groups,
@@ -75,7 +79,8 @@ pub(crate) struct Dispatcher {
     /// Subscriptions and consumers of all sessions.
     pub(crate) subscriptions: usize,
     /// Their memory in the sessions; the router counts its own.
-    pub(crate) subscription_bytes: usize,
+    pub(crate) subscription_bytes: Charge,
+    unused: Unused,
     /// When the newest named queue is durable.
     pub(crate) named_at: Moment,
     pub(crate) retained: RetainedState,
@@ -121,15 +126,19 @@ pub(crate) enum Timer {
 
 impl Dispatcher {
     pub(crate) fn new(limits: Limits, seed: u64) -> Self {
-        let mut router = Router::new();
+        let pools = Pools::new(&limits);
+        let cache_bytes = route_cache_bytes(&limits);
+        let mut router = Router::with_cache(ROUTE_CACHE_TOPICS_MAX.min(cache_bytes / 256), cache_bytes);
+        router.charge_to(&pools.subscriptions);
         router.set_rules(limits.topic_rules.iter().map(|rule| &*rule.filter));
         Self {
             sessions: Sessions::default(),
             queues: Queues::default(),
-            groups: Groups::default(),
+            groups: Groups::new(&pools.subscriptions),
             router,
             subscriptions: 0,
-            subscription_bytes: 0,
+            subscription_bytes: pools.subscriptions.charge(),
+            unused: Unused::default(),
             named_at: Moment::PAST,
             retained: RetainedState::new(&limits),
             retained_sync: RetainedSync::default(),
@@ -151,6 +160,7 @@ impl Dispatcher {
             notices: Vec::new(),
             tap: Tap::default(),
             topics: Topics::default(),
+            pools,
             limits,
         }
     }
@@ -180,6 +190,13 @@ impl Dispatcher {
     /// Estimated memory of all subscriptions in bytes, and of the routes that the router has looked up
     /// lately.
     pub(crate) fn subscription_memory(&self) -> usize {
-        self.subscription_bytes + self.router.memory()
+        self.pools.subscriptions.used() + self.router.cached().1
+    }
+
+    /// A subscription or a consumer with this filter fits, with `bytes` beside its nodes in the router.
+    pub(crate) fn has_room_to_subscribe(&self, filter: &str, bytes: usize) -> bool {
+        // What is left lets a named queue be made, for dead letters above all.
+        const RESERVE_PART: usize = 16;
+        self.pools.subscriptions.has_room_above(bytes + self.router.growth(filter), RESERVE_PART)
     }
 }

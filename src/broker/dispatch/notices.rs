@@ -109,6 +109,10 @@ impl Dispatcher {
                 let why = rights.map(|rights| in_short(rights, &rights.write(topic))).unwrap_or_default();
                 (Cause::PublishDenied, format!("{topic}{why}"))
             }
+            PublishOutcome::QuotaExceeded if dispatcher.lacks_room_for_identifier(key, message) => {
+                let what = "unreleased QoS 2 messages take as much memory as limits.session_state_max allows";
+                (Cause::QueueFull, format!("{topic}: {what}"))
+            }
             PublishOutcome::QuotaExceeded => dispatcher.why_no_room(message, &routes, decides),
             _ => {
                 let why = topic::check_name(topic, &dispatcher.limits).err();
@@ -150,6 +154,10 @@ impl Dispatcher {
         }
         if self.disk.store_is_full() {
             return (Cause::DiskFull, format!("{topic}: the disk is full"));
+        }
+        if topic::is_queue(topic) && !self.has_room_for_queue(topic) {
+            let what = "subscriptions and named queues take as much memory as limits.subscriptions_memory_max allows";
+            return (Cause::QueueFull, format!("{topic}: {what}"));
         }
         if topic::is_queue(topic) {
             let max = self.limits.named_queues_max;
@@ -238,6 +246,10 @@ impl Dispatcher {
             Refusal::QuotaExceeded if self.sessions.len() >= self.limits.sessions_max as usize => {
                 let max = self.limits.sessions_max;
                 (Cause::Full, format!("there are {max} sessions, as many as limits.sessions_max allows"))
+            }
+            Refusal::QuotaExceeded if !self.disk.store_is_full() => {
+                let what = "wills and long names take as much memory as limits.session_state_max allows";
+                (Cause::Full, what.to_owned())
             }
             Refusal::QuotaExceeded => {
                 (Cause::Full, "the disk is full, and its session would have to be kept".to_owned())

@@ -174,6 +174,8 @@ impl Dispatcher {
         if resume.is_some() || !has_room {
             job.after = resume;
             self.sessions[key].retained_jobs.push_front(job);
+        } else if self.sessions[key].retained_jobs.is_empty() {
+            self.sessions[key].retained_jobs = VecDeque::new();
         }
         has_room
     }
@@ -329,7 +331,7 @@ impl Dispatcher {
 
     /// Restores a retained message from the store.
     pub(crate) fn restore_retained(&mut self, message: Message) {
-        if matches!(self.retained.values.set(message), SetOutcome::Refused(_)) {
+        if matches!(self.retained.values.restore(message), SetOutcome::Refused(_)) {
             self.stats.retained_refused += 1;
             self.retained.store_has_more = true;
         }

@@ -18,8 +18,8 @@ use tidegate_model::storage::Seq;
 use super::named::Named;
 use crate::router::Sink;
 
-/// A consumer's place in its session's table, in bytes: a third more than what it holds, and the allocations.
-const PLACE_BYTES: usize = 64;
+/// A consumer's places in its session's tables, spare places in its queue's, and the allocations, in bytes.
+const PLACE_BYTES: usize = 320;
 
 /// A consumer that settles what it gets and has a window of its own.
 #[derive(Clone, Debug)]
@@ -248,6 +248,9 @@ impl Group {
         let is_it = |member: &Member| member.session == session && member.consumer_id() == consumer;
         if let Some(at) = self.members.iter().position(is_it) {
             self.members.remove(at);
+            if self.members.len() < self.members.capacity() / 4 {
+                self.members.shrink_to_fit();
+            }
             if self.next > at {
                 self.next -= 1;
             }

@@ -2,7 +2,7 @@
 
 use tidegate_model::storage::{Page, Seq};
 
-use super::window::{Budget, Entry};
+use super::window::{Budget, Entry, added_memory};
 use super::{Load, Queue};
 
 impl Queue {
@@ -68,8 +68,16 @@ impl Queue {
             return true;
         }
         assert!(page.next > from && page.next <= self.tail, "a page moves the cursor on, within the queue");
+        let (mut next, mut added) = (page.next, 0);
         for entry in page.entries {
             assert!((from..page.next).contains(&entry.seq), "a page holds what it says");
+            // Many properties take far more memory than their stored size, by which the page was reserved.
+            let memory = added_memory(&entry.message);
+            if added > 0 && added + memory > reserved && !budget.has_room(memory) {
+                next = entry.seq;
+                break;
+            }
+            added += memory;
             self.spilled_since = entry.message.published();
             if self.is_taken(entry.seq) {
                 continue;
@@ -77,7 +85,7 @@ impl Queue {
             let entry = Entry { seq: entry.seq, message: entry.message, options: entry.options };
             self.window.push_back(entry, budget, false);
         }
-        self.loaded_to = page.next;
+        self.loaded_to = next;
         self.page_is_over();
         true
     }

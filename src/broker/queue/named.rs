@@ -28,6 +28,8 @@ pub struct Named {
     pub def: QueueDef,
     /// What selectors ask it for.
     pub asked: IndexedHeaders,
+    /// It is deleted when its last consumer has gone.
+    pub auto_delete: bool,
     /// Everything below may have been handed out before.
     mark: Seq,
     /// The same, as far as it is durable for sure.
@@ -47,6 +49,7 @@ impl Named {
         Self {
             def,
             asked: IndexedHeaders::default(),
+            auto_delete: false,
             mark,
             mark_before: mark,
             mark_at: Moment::PAST,

@@ -4,6 +4,7 @@ use std::ops::{Index, IndexMut};
 
 use hashbrown::HashMap;
 use tidegate_model::api::table::{GroupKey, QueueKey, Table};
+use tidegate_model::memory::{Charge, Pool, heap_bytes};
 use tidegate_model::storage::QueueId;
 
 use super::Queue;
@@ -98,15 +99,29 @@ impl IndexMut<QueueKey> for Queues {
 }
 
 /// Shared subscriptions and named queues, by key and by name, and the in-memory queues of sessions.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Groups {
     table: Table<GroupKey, Group>,
     by_name: HashMap<Box<str>, GroupKey>,
     named_count: u32,
+    /// The memory of those that have a name.
+    charge: Charge,
+}
+
+/// Memory of a shared subscription or a named queue without members and messages, in the broker and in the
+/// store.
+pub(crate) fn group_bytes(name: &str) -> usize {
+    const GROUP_BYTES: usize = 2304;
+    GROUP_BYTES + 3 * heap_bytes(name.len())
 }
 
 impl Groups {
+    pub(crate) fn new(pool: &Pool) -> Self {
+        Self { table: Table::default(), by_name: HashMap::new(), named_count: 0, charge: pool.charge() }
+    }
+
     pub(crate) fn insert(&mut self, group: Group) -> GroupKey {
+        self.charge.add(group_bytes(group.name()));
         self.named_count += u32::from(group.is_named());
         self.by_name.insert(group.name().into(), self.table.next_key());
         self.table.insert(group)
@@ -120,7 +135,9 @@ impl Groups {
     pub(crate) fn remove(&mut self, key: GroupKey) -> Group {
         let group = self.table.remove(key);
         self.named_count -= u32::from(group.is_named());
-        self.by_name.remove(group.name());
+        if self.by_name.remove(group.name()).is_some() {
+            self.charge.release(group_bytes(group.name()));
+        }
         group
     }
 

@@ -77,21 +77,15 @@ impl Broker {
         let rules = stored_mark(&recovered.rows);
         // Subscriptions refer to sessions and to groups, so groups come before their place in the order of
         // rows.
-        let (groups, rows): (Vec<Row>, Vec<Row>) =
-            recovered.rows.into_iter().partition(|row| matches!(row.0, Space::Group | Space::NamedQueue));
-        for (space, key, value) in rows.iter().take_while(|row| row.0 == Space::Session) {
-            self.restore_session(&mut state, text(*space, key)?, value)?;
-        }
-        for (space, key, value) in &groups {
-            let name = text(*space, key)?;
-            match space {
-                Space::NamedQueue => self.restore_named_queue(&mut state, name, value)?,
-                _ => self.restore_group(&mut state, name, value)?,
-            }
-        }
-        for (space, key, value) in rows {
+        let rank =
+            |space: Space| (!matches!(space, Space::Session | Space::Group | Space::NamedQueue), space);
+        recovered.rows.sort_unstable_by(|one, other| (rank(other.0), &other.1).cmp(&(rank(one.0), &one.1)));
+        while let Some((space, key, value)) = pop_row(&mut recovered.rows) {
             let find = |queue| state.queues.remove(&queue);
             match space {
+                Space::Session => self.restore_session(&mut state, text(space, &key)?, &value)?,
+                Space::Group => self.restore_group(&mut state, text(space, &key)?, &value)?,
+                Space::NamedQueue => self.restore_named_queue(&mut state, text(space, &key)?, &value)?,
                 Space::Moving => self.transactions.restore_move(&mut self.dispatcher, &key, &value, find)?,
                 Space::Prepared => {
                     self.transactions.restore_prepared(&mut self.dispatcher, &key, &value, find, now)?
@@ -103,6 +97,7 @@ impl Broker {
         self.delete_leftovers(state, salvage.is_some());
         self.dispatcher.compare_rules(rules);
         self.dispatcher.define_queues();
+        self.dispatcher.delete_unused_queues();
         self.dispatcher.plan_retained_expiry(now);
         let keys: Vec<QueueKey> = self.dispatcher.queues.by_id().values().copied().collect();
         keys.into_iter().for_each(|key| self.dispatcher.note_absence(key, now));
@@ -135,7 +130,7 @@ impl Broker {
         let tail = self.dispatcher.queues[queue].tail();
         let client_id: Arc<str> = client_id.into();
         let owner = row.owner.clone();
-        let mut session = Session::new(client_id, queue, Some(row.queue));
+        let mut session = Session::new(client_id, queue, Some(row.queue), &self.dispatcher.pools);
         session.expiry = row.expiry;
         // What was sent to a client that was there at the end is not known: anything may have been. The
         // numbers of messages that were never written are used again.
@@ -209,6 +204,7 @@ impl Broker {
                 self.transactions.restore_owner(key, value);
                 self.links.sharding.restore(key, value);
                 self.dispatcher.retained_sync.restore(key, value);
+                self.dispatcher.restore_auto_delete(key);
                 if let Some(queue) = IndexedHeaders::queue_of(space, key) {
                     self.dispatcher.restore_indexed_headers(queue, value);
                 } else {
@@ -299,6 +295,14 @@ impl Broker {
             self.dispatcher.journal.delete(Space::Broker, SALVAGE_KEY.into());
         }
     }
+}
+
+/// Takes the last row. The list shrinks as the broker grows, so a start needs no more memory than a run.
+fn pop_row(rows: &mut Vec<Row>) -> Option<Row> {
+    if rows.len() < rows.capacity() / 8 * 7 {
+        rows.shrink_to_fit();
+    }
+    rows.pop()
 }
 
 fn text(space: Space, key: &[u8]) -> Result<&str, RestoreError> {

@@ -24,6 +24,7 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 use tidegate_model::api::SubscribeOptions;
 use tidegate_model::api::table::{GroupKey, SessionKey};
+use tidegate_model::memory::{Charge, Pool, heap_bytes};
 use tidegate_model::message::Qos;
 use tidegate_model::topic;
 
@@ -115,6 +116,8 @@ pub struct Router {
     nowhere: Rc<[Route]>,
     scratch: Vec<(Subscriber, Terms)>,
     rules: usize,
+    /// The memory of the trie.
+    charge: Charge,
 }
 
 impl Default for Router {
@@ -139,7 +142,20 @@ impl Router {
             nowhere: Rc::from([]),
             scratch: Vec::new(),
             rules: 0,
+            charge: Charge::default(),
         }
+    }
+
+    /// The trie counts against `pool`. The cache has its own bound.
+    pub fn charge_to(&mut self, pool: &Pool) {
+        self.charge = pool.charge();
+        self.charge.set(self.trie.memory());
+    }
+
+    /// The most that a subscription with this filter adds to the trie, in bytes, even for a moment.
+    #[must_use]
+    pub fn growth(&self, filter: &str) -> usize {
+        self.trie.growth(filter)
     }
 
     /// The filters of the rules for topics, the most specific one first; to be called once, before anybody
@@ -242,6 +258,7 @@ impl Router {
     }
 
     fn changed(&mut self, filter: &str) {
+        self.charge.set(self.trie.memory());
         if topic::has_wildcard(filter) {
             self.cache.forget_all();
         } else {
@@ -303,11 +320,6 @@ fn grant_of<'a>(subscriptions: impl Iterator<Item = &'a Terms>) -> Grant {
         grant.subscription_ids = Some(Arc::from(&ids[..]));
     }
     grant
-}
-
-/// What an allocation of `bytes` takes from the system: allocators round up and keep a header.
-fn heap_bytes(bytes: usize) -> usize {
-    if bytes == 0 { 0 } else { (bytes + 8).next_multiple_of(16).max(32) }
 }
 
 /// Makes room for one more entry and grows by a quarter, where `Vec` would double: the large tables of the

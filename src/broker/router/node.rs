@@ -165,10 +165,10 @@ impl Subscribers {
         }
     }
 
-    /// Estimated: a leaf of std's B-tree has eleven places and is two thirds full on average.
+    /// Estimated: a leaf of std's B-tree has eleven places, and at least five are in use.
     pub(super) fn memory(&self) -> usize {
         const LEAF_PLACES: usize = 11;
-        const LEAF_FILL: usize = 7;
+        const LEAF_FILL: usize = 5;
         match self {
             Self::Many(map) => {
                 let leaf = heap_bytes(LEAF_PLACES * size_of::<(Subscriber, Terms)>() + 16);

@@ -36,6 +36,14 @@ impl Nodes {
         self.table.allocation_size()
     }
 
+    /// Bytes that so many more nodes may allocate: a larger table is made while the old one is still there.
+    pub(super) fn growth(&self, nodes: usize) -> usize {
+        if self.table.len() + nodes <= self.table.capacity() {
+            return 0;
+        }
+        2 * self.memory().max(2 * nodes * size_of::<Node>())
+    }
+
     /// The hash of a key.
     pub(super) fn hash(&self, key: Key<'_>) -> u64 {
         self.hasher.hash_one((key.parent, key.level))

@@ -29,11 +29,13 @@ use super::{heap_bytes, reserve_one};
 /// Topics that one call of [`Retained::matching_after`] looks at, whether they match or not.
 pub const RETAINED_SCAN_STEPS_MAX: usize = 1024;
 
-/// Memory of one entry beside its message and the text of its topic: the slot, and its places in the hash
-/// table and in the ordered index, at their usual fill.
-const ENTRY_BYTES: usize = 64;
+/// Memory of one entry beside its message and the text of its topic: the slot, its places in the hash table
+/// and in the ordered index at their lowest fill, and what the allocator adds to the message.
+const ENTRY_BYTES: usize = 160;
 /// A place in the expiry index.
-const EXPIRY_BYTES: usize = 24;
+const EXPIRY_BYTES: usize = 48;
+/// Every release has counted at least so much for a message beside its stored size.
+const COUNTED_BYTES_MIN: u64 = 128;
 
 type Slot = u32;
 
@@ -73,6 +75,8 @@ pub struct Retained {
     messages_max: usize,
     bytes_max: u64,
     bytes: u64,
+    /// What [`restore`](Self::restore) has taken, by the lowest count of any release.
+    restored_bytes: u64,
     slots: Vec<Option<Message>>,
     free: Vec<Slot>,
     hasher: DefaultHashBuilder,
@@ -89,6 +93,7 @@ impl Retained {
             messages_max: usize::try_from(limits.retained_messages_max).unwrap_or(usize::MAX),
             bytes_max: limits.retained_bytes_max,
             bytes: 0,
+            restored_bytes: 0,
             slots: Vec::new(),
             free: Vec::new(),
             hasher: DefaultHashBuilder::default(),
@@ -111,6 +116,24 @@ impl Retained {
             None => self.insert(message),
         }
         SetOutcome::Stored { replaced: slot.is_some() }
+    }
+
+    /// Takes up a stored message. All that an older release has accepted comes back,
+    /// though it counts for more now or the default limit has been halved. Then nothing new fits until some
+    /// go.
+    pub fn restore(&mut self, message: Message) -> SetOutcome {
+        let restored = self.restored_bytes + u64::from(message.size()) + COUNTED_BYTES_MIN;
+        if restored > self.bytes_max.saturating_mul(2) {
+            return SetOutcome::Refused(RetainedLimit::Bytes);
+        }
+        if self.len() >= self.messages_max {
+            return SetOutcome::Refused(RetainedLimit::Messages);
+        }
+        // After damage two rows may hold one topic.
+        let replaced = self.remove(message.topic()).is_some();
+        (self.bytes, self.restored_bytes) = (self.bytes + Self::cost(&message), restored);
+        self.insert(message);
+        SetOutcome::Stored { replaced }
     }
 
     /// [`set`](Self::set) would not refuse the message.

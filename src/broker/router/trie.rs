@@ -71,6 +71,13 @@ impl Trie {
         self.nodes.memory() + self.free.capacity() * size_of::<NodeId>() + self.heap
     }
 
+    /// See [`Router::growth`](super::Router::growth).
+    pub(super) fn growth(&self, filter: &str) -> usize {
+        // Each level may push another filter's tail down, and a second subscriber needs a map.
+        const SUBSCRIBERS_BYTES: usize = 320;
+        self.nodes.growth(filter.split('/').count() + 1) + 2 * filter.len() + SUBSCRIBERS_BYTES
+    }
+
     pub(super) fn insert(&mut self, filter: &str, sink: Subscriber, terms: Terms) -> Inserted {
         let key = self.find_or_add(filter.as_bytes());
         let node = self.node_mut(Some(key));

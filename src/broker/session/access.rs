@@ -58,3 +58,13 @@ impl WillOwner {
         Self { user: identity.user.clone(), proof }
     }
 }
+
+/// Bytes of a session's names and rights that [`SESSION_BYTES`](tidegate_model::limits::SESSION_BYTES) does
+/// not cover.
+pub fn identity_bytes(client_id: &str, identity: Option<&Identity>, rights: Option<&Rights>) -> usize {
+    const COVERED_BYTES: usize = 256;
+    let user = identity.and_then(|identity| identity.user.as_deref()).map_or(0, str::len);
+    let token = identity.and_then(|identity| identity.rules.as_ref()).map_or(0, |rules| rules.memory());
+    // The queue for `memory` topics has a copy of the identifier.
+    (2 * client_id.len() + user + token + rights.map_or(0, Rights::memory)).saturating_sub(COVERED_BYTES)
+}

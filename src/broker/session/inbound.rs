@@ -1,9 +1,10 @@
 //! QoS 2 messages that a client has sent and not yet released: what makes a repeated PUBLISH harmless.
 //!
-//! Bound: one entry for each packet identifier.
+//! Bounds: one entry for each packet identifier, and a fair part of the pool.
 
 use hashbrown::HashMap;
 use tidegate_model::api::ReplyTag;
+use tidegate_model::memory::{Charge, Pool};
 
 use crate::journal::{Journal, Moment, Place};
 
@@ -19,13 +20,39 @@ pub struct Received {
 }
 
 /// The set of identifiers received and unreleased.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Inbound {
     /// `None`: nothing was received; most sessions never get a QoS 2 message.
     tags: Option<Box<HashMap<ReplyTag, Received>>>,
+    charge: Charge,
+}
+
+/// What a table with room for so many identifiers counts for, with their places in the connection's own.
+fn table_bytes(capacity: usize) -> usize {
+    128 + capacity * (size_of::<(ReplyTag, Received)>() * 8 / 7 + 16)
 }
 
 impl Inbound {
+    /// An empty set that counts against `pool`.
+    #[must_use]
+    pub fn new(pool: &Pool) -> Self {
+        Self { tags: None, charge: pool.charge() }
+    }
+
+    /// One more identifier fits, or the table may grow for it.
+    #[must_use]
+    pub fn has_room(&self) -> bool {
+        let (len, capacity) = self.tags.as_ref().map_or((0, 0), |tags| (tags.len(), tags.capacity()));
+        len < capacity || self.charge.pool().has_fair_room(table_bytes(2 * len + 4))
+    }
+
+    fn put(&mut self, tag: ReplyTag, received: Received) {
+        let tags = self.tags.get_or_insert_default();
+        tags.insert(tag, received);
+        // Removed entries lower the capacity for a while, and free nothing.
+        self.charge.set(self.charge.bytes().max(table_bytes(tags.capacity())));
+    }
+
     /// When the message `tag` is durable, if it was received.
     #[must_use]
     pub fn durable_at(&self, tag: ReplyTag) -> Option<Moment> {
@@ -34,21 +61,24 @@ impl Inbound {
 
     /// The message `tag` was received; it is durable `at` that moment.
     pub fn insert(&mut self, tag: ReplyTag, at: Moment) {
-        self.tags.get_or_insert_default().insert(tag, Received { at, row: None, is_written: true });
+        self.put(tag, Received { at, row: None, is_written: true });
     }
 
     /// The message `tag` was received and is acknowledged at once, though its `row` is not durable. Without
     /// `is_written` it has none.
     pub fn insert_early(&mut self, tag: ReplyTag, row: Option<Place>, is_written: bool) {
-        self.tags.get_or_insert_default().insert(tag, Received { at: Moment::PAST, row, is_written });
+        self.put(tag, Received { at: Moment::PAST, row, is_written });
     }
 
     /// The message `tag` is released; `None` when it was not known.
     pub fn release(&mut self, tag: ReplyTag) -> Option<Received> {
         let tags = self.tags.as_mut()?;
         let known = tags.remove(&tag);
-        if tags.is_empty() && tags.capacity() > IDLE_CAPACITY_MAX {
+        let may_idle =
+            self.charge.bytes() <= table_bytes(IDLE_CAPACITY_MAX) && self.charge.pool().has_room_above(0, 2);
+        if tags.is_empty() && !may_idle {
             self.tags = None;
+            self.charge.set(0);
         }
         known
     }

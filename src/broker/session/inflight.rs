@@ -5,7 +5,8 @@
 //! shared subscriptions, identifiers are handed out in sequence, wrap around and skip those still in use. The
 //! table is a power of two in size and at most half full, as long as it can be; an identifier lies at its low
 //! bits or in the first free slot behind, so looking one up costs no hashing. Bound: 65,536 slots, and in
-//! practice twice the session's window and what waits to be resent.
+//! practice twice the session's window and what waits to be resent. A table grows only as far as its pool
+//! allows; a smaller table means a smaller window.
 //!
 //! Identifiers belong to the session and not to the connection: those of QoS 2 must survive a crash (MQTT
 //! 5.0, 4.1), and they mean the same to any protocol with acknowledgements.
@@ -14,6 +15,7 @@ use std::num::NonZeroU16;
 
 use tidegate_model::api::table::QueueKey;
 use tidegate_model::api::{ConsumerId, DeliveryId};
+use tidegate_model::memory::{Charge, Pool};
 use tidegate_model::message::{DeliveryOptions, Message};
 use tidegate_model::storage::Seq;
 use tidegate_model::time::Wall;
@@ -82,6 +84,7 @@ pub struct InFlight {
     count: u16,
     bytes: u64,
     last: u16,
+    charge: Charge,
 }
 
 const SLOTS_MIN: usize = 4;
@@ -90,7 +93,33 @@ const SLOTS_MAX: usize = 1 << 16;
 /// repeated.
 pub const WINDOW_MESSAGES_MAX: u16 = 32_767;
 
+/// What a table of so many slots counts for. The smallest one is part of every session.
+fn table_bytes(slots: usize) -> usize {
+    // Every second slot may be in use, with a place in `resend` or a `Held`, and one in a STOMP connection's
+    // table.
+    const BESIDE_BYTES: usize = 64;
+    slots.saturating_sub(SLOTS_MIN) * (size_of::<Option<Slot>>() + BESIDE_BYTES)
+}
+
 impl InFlight {
+    /// An empty table that counts against `pool`.
+    #[must_use]
+    pub fn new(pool: &Pool) -> Self {
+        Self { slots: Vec::new(), used: 0, displaced: 0, count: 0, bytes: 0, last: 0, charge: pool.charge() }
+    }
+
+    /// One more delivery has a slot, or the table may grow for it. One message is always allowed.
+    #[must_use]
+    #[inline]
+    pub fn has_slot(&self) -> bool {
+        usize::from(self.count) * 2 < self.slots.len() || self.may_grow()
+    }
+
+    #[inline(never)]
+    fn may_grow(&self) -> bool {
+        self.count == 0 || self.charge.pool().has_fair_room(table_bytes(self.slots.len() * 2))
+    }
+
     /// Deliveries that count against the window: all but the parked ones.
     #[must_use]
     pub fn count(&self) -> u16 {
@@ -181,6 +210,7 @@ impl InFlight {
         }
         let old = std::mem::take(&mut self.slots);
         self.slots.resize_with(len, || None);
+        self.charge.set(table_bytes(len));
         self.displaced = 0;
         old.into_iter().flatten().for_each(|slot| self.put(slot));
     }
@@ -238,6 +268,10 @@ impl InFlight {
         self.close_gap(at);
         self.count_out(slot.stage, slot.size);
         self.used -= 1;
+        // While memory is plentiful an idle table is kept, since it will grow again.
+        if self.used == 0 && self.charge.bytes() > 0 && !self.charge.pool().has_room_above(0, 2) {
+            self.shrink();
+        }
         Some(slot)
     }
 
@@ -302,6 +336,7 @@ impl InFlight {
     pub fn shrink(&mut self) {
         if self.used == 0 {
             self.slots = Vec::new();
+            self.charge.set(0);
         }
     }
 

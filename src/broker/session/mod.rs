@@ -27,13 +27,15 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 use tidegate_model::api::table::{GroupKey, QueueKey};
 use tidegate_model::api::{ConnId, ConsumerId, DeliveryId, SessionExpiry, SubscribeOptions};
+use tidegate_model::memory::Charge;
 use tidegate_model::message::Qos;
 use tidegate_model::selector::Selector;
 use tidegate_model::storage::{QueueId, Seq};
 use tidegate_model::time::{Mono, Wall};
 
 use crate::journal::{HoldCredit, Moment};
-use access::SessionAccess;
+use crate::pools::Pools;
+use access::{SessionAccess, identity_bytes};
 use inbound::Inbound;
 use inflight::InFlight;
 use transaction::Transactions;
@@ -143,12 +145,16 @@ pub struct Session {
     pub counted: u32,
     /// How long its acknowledgements may be held. `None`: `durability.hold = "auto"` has not applied yet.
     pub hold_credit: Option<Box<HoldCredit>>,
+    /// What its names and rights take beyond those of an ordinary session.
+    pub identity_charge: Charge,
 }
 
 impl Session {
     /// A session without a connection.
     #[must_use]
-    pub fn new(client_id: Arc<str>, queue: QueueKey, number: Option<QueueId>) -> Self {
+    pub fn new(client_id: Arc<str>, queue: QueueKey, number: Option<QueueId>, pools: &Pools) -> Self {
+        let mut identity_charge = pools.clients.charge();
+        identity_charge.set(identity_bytes(&client_id, None, None));
         Self {
             client_id,
             internal: false,
@@ -163,11 +169,11 @@ impl Session {
             window_max: 1,
             waiting: 0,
             held: 0,
-            inflight: InFlight::default(),
+            inflight: InFlight::new(&pools.deliveries),
             resend: BTreeMap::new(),
             sent_below: 0,
             repeated_below: 0,
-            inbound: Inbound::default(),
+            inbound: Inbound::new(&pools.unreleased),
             qos2_stored_at: Moment::PAST,
             subscriptions: BTreeMap::new(),
             selector: None,
@@ -188,7 +194,16 @@ impl Session {
             dropped_qos0: 0,
             counted: 0,
             hold_credit: None,
+            identity_charge,
         }
+    }
+
+    /// Says who its client is and what it may do.
+    pub fn set_access(&mut self, access: Option<SessionAccess>) {
+        let (identity, rights) =
+            (access.as_ref().map(|of| &of.identity), access.as_ref().and_then(|of| of.rights.as_ref()));
+        self.identity_charge.set(identity_bytes(&self.client_id, identity, rights));
+        self.access = access.map(Box::new);
     }
 
     /// It survives its connection, and restarts.
@@ -223,6 +238,9 @@ impl Session {
     #[must_use]
     #[inline]
     pub fn takes(&self, size: u32, bytes_max: u32) -> bool {
-        self.ready().is_some() && self.inflight.has_room(size, self.window_max, bytes_max)
+        // The windows of bridges are bounded by the configuration.
+        self.ready().is_some()
+            && self.inflight.has_room(size, self.window_max, bytes_max)
+            && (self.inflight.has_slot() || self.internal)
     }
 }

@@ -117,6 +117,7 @@ impl Chaos {
             priority: self.one_of(&[0, 0, 5, -1]),
             exclusive: self.random.chance(8),
             browse: self.random.chance(4),
+            auto_delete: false,
             selector,
             ..consumer(name)
         }))

@@ -217,11 +217,8 @@ fn the_memory_of_subscriptions_is_counted_and_bounded() {
     assert!(refused > 50, "{refused} subscriptions fill {bound} bytes");
     assert!(!subscribe(0), "a filter that is there already takes no more");
     let full = rig.broker.gauges();
-    // The table that was grown last may overshoot.
-    assert!(
-        (full.subscription_memory as u64) < 2 * bound && full.subscription_memory as u64 >= bound,
-        "{full:?}"
-    );
+    // It refuses before the router's table would grow beyond the bound.
+    assert!((bound / 2..=bound).contains(&(full.subscription_memory as u64)), "{full:?}");
     let filters = (0..refused).map(|n| format!("plant/{n}/line/+/temperature").into()).collect();
     rig.send(conn, ClientCommand::Unsubscribe { tag: ReplyTag(1), filters });
     assert_eq!(rig.broker.gauges().subscriptions, 0);

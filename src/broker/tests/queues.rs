@@ -16,6 +16,7 @@ pub(super) fn consumer(n: u32) -> ConsumeRequest {
         exclusive: false,
         selector: None,
         browse: false,
+        auto_delete: false,
     }
 }
 

@@ -144,24 +144,26 @@ fn write_socket(hub: &mut Hub, id: ConnId, half: &WriteHalf, now: Now) -> bool {
             Ok(n) => hub.wrote(id, n, now),
             Err(error) if error.kind() == ErrorKind::WouldBlock => return false,
             Err(error) if error.kind() == ErrorKind::Interrupted => {}
-            Err(_) => {
-                hub.abandon(id, now);
-                return true;
-            }
+            Err(_) => return write_failed(hub, id, half, now),
         }
     }
 }
 
-/// The same through TLS or WebSocket. Their close frames are written last.
+/// The reader still gets what has arrived, and then the end of the stream. Nothing is left to write.
+#[cold]
+fn write_failed(hub: &mut Hub, id: ConnId, half: &WriteHalf, now: Now) -> bool {
+    half.shutdown(Shutdown::Both);
+    hub.write_failed(id, now);
+    true
+}
+
+/// As [`write_socket`], through TLS or WebSocket. Their close frames are written last.
 fn write_layered(hub: &mut Hub, id: ConnId, half: &WriteHalf, layers: &mut Layers, now: Now) -> bool {
     loop {
         match layers.flush(half) {
             Ok(true) => {}
             Ok(false) => return false,
-            Err(_) => {
-                hub.abandon(id, now);
-                return true;
-            }
+            Err(_) => return write_failed(hub, id, half, now),
         }
         match hub.output(id) {
             Some(output) => {

@@ -7,6 +7,7 @@ use tidegate_admin::request::clients::{
     CLIENTS_LISTED_MAX, Client, ClientDetails, ClientEnvelope, ClientListQuery, ClientRequest,
     ClientResponse, SentTo, Sort, Subscription,
 };
+use tidegate_admin::request::paging::page;
 use tidegate_admin::request::{Reply, RequestError};
 use tidegate_broker::{Broker, SessionStatus};
 use tidegate_model::api::SessionExpiry;
@@ -21,10 +22,14 @@ use crate::reactor::Reactor;
 pub fn handle(reactor: &Rc<Reactor>, request: ClientRequest, reply: Reply<ClientEnvelope>) {
     let now = reactor.now();
     reactor.hub.borrow().look_at_senders(now.mono);
+    let mut next = None;
     let result = match request {
         ClientRequest::Refused => Ok(ClientResponse::Refused(refused(&reactor.hub.borrow(), |_| true))),
         ClientRequest::Clients(query) => {
-            Ok(ClientResponse::Clients(clients(&reactor.hub.borrow(), &query, now)))
+            clients(&reactor.hub.borrow(), &query, now).map(|(clients, cursor)| {
+                next = cursor;
+                ClientResponse::Clients(clients)
+            })
         }
         ClientRequest::Client(name) => {
             Ok(ClientResponse::Client(Box::new(details(&reactor.hub.borrow(), &name, now))))
@@ -36,11 +41,11 @@ pub fn handle(reactor: &Rc<Reactor>, request: ClientRequest, reply: Reply<Client
             return drop(tokio::task::spawn_local(end(Rc::clone(reactor), name, seen, reply)));
         }
     };
-    let _ = reply.send(result.map(|answer| envelope(reactor, answer, now)));
+    let _ = reply.send(result.map(|answer| ClientEnvelope { next, ..envelope(reactor, answer, now) }));
 }
 
 fn envelope(reactor: &Reactor, answer: ClientResponse, now: Now) -> ClientEnvelope {
-    ClientEnvelope { api: 1, now: reactor.calendar().date(now.wall).0, answer }
+    ClientEnvelope { api: 1, now: reactor.calendar().date(now.wall).0, next: None, answer }
 }
 
 /// Those who were rejected, the latest first.
@@ -62,14 +67,18 @@ pub fn refused(hub: &Hub, wanted: impl Fn(&Entry) -> bool) -> Vec<Refused> {
         .collect()
 }
 
-fn clients(hub: &Hub, query: &ClientListQuery, now: Now) -> Vec<Client> {
+/// A page of clients, and the cursor of the next one.
+fn clients(
+    hub: &Hub,
+    query: &ClientListQuery,
+    now: Now,
+) -> Result<(Vec<Client>, Option<String>), RequestError> {
     let all = hub.broker().sessions();
     let matches = |session: &SessionStatus<'_>| {
         let from = || address(hub.origin(session.conn?)?);
         let from = if query.find.is_empty() { None } else { from() };
         query.means(&[Some(session.client_id), session.user, from.as_deref()])
     };
-    let mut sessions: Vec<SessionStatus<'_>> = all.filter(matches).collect();
     let sort_key = |session: &SessionStatus<'_>| {
         let sent = session.conn.and_then(|conn| hub.sent_by(conn));
         match query.sort {
@@ -81,9 +90,18 @@ fn clients(hub: &Hub, query: &ClientListQuery, now: Now) -> Vec<Client> {
             Sort::Name => 0,
         }
     };
-    sessions.sort_by_cached_key(|session| (sort_key(session), session.client_id));
+    let cursor = match query.after.as_deref() {
+        Some(after) if query.sort != Sort::Name => {
+            let last = hub.broker().sessions().find(|session| session.client_id == after);
+            Some((sort_key(&last.ok_or(RequestError::CursorGone)?), after))
+        }
+        after => after.map(|after| (0, after)),
+    };
     let most = query.limit.unwrap_or(CLIENTS_LISTED_MAX).min(CLIENTS_LISTED_MAX);
-    sessions.iter().take(most).map(|session| client(hub, session, now)).collect()
+    let found = page(all.filter(matches), |session| (sort_key(session), session.client_id), cursor, most + 1);
+    let shown: Vec<Client> = found.iter().take(most).map(|session| client(hub, session, now)).collect();
+    let next = shown.last().filter(|_| found.len() > most).map(|last| last.client.clone());
+    Ok((shown, next))
 }
 
 fn client(hub: &Hub, session: &SessionStatus<'_>, now: Now) -> Client {

@@ -119,6 +119,9 @@ pub struct ConsumeRequest {
     /// It gets copies of what waits now, as QoS 0 and without a [`DeliveryId`], and takes nothing; then
     /// `BrowseEnd`.
     pub browse: bool,
+    /// If this request makes the queue, the queue is deleted with its messages when its last consumer has
+    /// gone.
+    pub auto_delete: bool,
 }
 
 /// How long a session outlives its connection.

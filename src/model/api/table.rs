@@ -66,6 +66,10 @@ impl<K: Key, V> Table<K, V> {
 
     /// Puts a value into the [next place](Self::next_key).
     pub fn insert(&mut self, value: V) -> K {
+        // By an eighth, where a slab would double: the entries are large, and there may be many.
+        if self.slots.len() == self.slots.capacity() {
+            self.slots.reserve_exact(self.slots.len() / 8 + 4);
+        }
         K::at(self.slots.insert(value))
     }
 

@@ -76,8 +76,13 @@ pub struct QueueRule {
 /// Memory of a connection in bytes, its buffers apart: what the sum of all bounds reckons with.
 pub const CONNECTION_BYTES: u64 = 2048;
 
-/// Memory of a session in bytes, its queue's messages and its subscriptions apart.
-pub const SESSION_BYTES: u64 = 1280;
+/// Memory of a session in bytes, in the broker and in the store, with a short name and one delivery in
+/// flight. Its queue's messages, its subscriptions and what counts as [`Limits::session_state_bytes_max`]
+/// come on top.
+pub const SESSION_BYTES: u64 = 2560;
+
+/// Memory of a session's second queue, for topics with the durability `memory`, in bytes.
+const MEMORY_QUEUE_BYTES: u64 = 1024;
 
 /// The part of the read buffers that is left to packets that need no place, see `net::hub::large`.
 pub const SMALL_PACKETS_PART: u64 = 4;
@@ -140,6 +145,9 @@ pub struct Limits {
     pub handshakes_max: u32,
     /// Sessions, connected or not.
     pub sessions_max: u32,
+    /// Memory of what sessions hold beyond [`SESSION_BYTES`], in bytes: wills, long names, rules of tokens,
+    /// topic aliases, and the tables of messages in flight in both directions.
+    pub session_state_bytes_max: u64,
     /// Longest life of a session after its connection ended, in seconds; `None`: no bound.
     pub session_expiry_max_secs: Option<u32>,
     /// Longest keep alive of an MQTT 5.0 client in seconds, which is told so; `None`: as long as it likes.
@@ -149,7 +157,8 @@ pub struct Limits {
     pub subscriptions_per_session_max: u32,
     /// Subscriptions of all sessions.
     pub subscriptions_max: u32,
-    /// Memory of all subscriptions in bytes.
+    /// Memory of all subscriptions, selectors, shared subscriptions and named queues in bytes, without
+    /// messages.
     pub subscriptions_bytes_max: u64,
     /// Levels of a topic name or filter.
     pub topic_levels_max: u16,
@@ -268,6 +277,7 @@ impl Default for Limits {
             accept_rate_max: None,
             handshakes_max: 100,
             sessions_max: 100_000,
+            session_state_bytes_max: 20 * MIB,
             session_expiry_max_secs: None,
             keep_alive_max_secs: None,
             subscriptions_per_session_max: 10_000,
@@ -343,12 +353,18 @@ impl Limits {
 
     /// The parts of [`memory_worst_case`](Self::memory_worst_case) with the names of their keys.
     #[must_use]
-    pub fn memory_parts(&self) -> [(&'static str, u64); 12] {
+    pub fn memory_parts(&self) -> [(&'static str, u64); 13] {
+        let is_memory = |rule: &TopicRule| matches!(rule.durability, Durability::Memory(_));
+        let (sessions, session_bytes) = match self.topic_rules.iter().any(is_memory) {
+            true => ("sessions (3.5 KiB each)", SESSION_BYTES + MEMORY_QUEUE_BYTES),
+            false => ("sessions (2.5 KiB each)", SESSION_BYTES),
+        };
         let logins = if self.hash_memory_bytes_max == 0 { 0 } else { LOGINS_BYTES };
         [
             ("connections (2 KiB each)", u64::from(self.connections_max) * CONNECTION_BYTES),
-            ("sessions (1.25 KiB each)", u64::from(self.sessions_max) * SESSION_BYTES),
-            ("subscriptions", self.subscriptions_bytes_max),
+            (sessions, u64::from(self.sessions_max) * session_bytes),
+            ("session state", self.session_state_bytes_max),
+            ("subscriptions and named queues", self.subscriptions_bytes_max),
             ("retained messages", self.retained_bytes_max),
             ("queue windows", self.queue_memory_bytes_max),
             ("transactions", self.transactions_bytes_max),

@@ -303,7 +303,7 @@ impl Message {
         size_of::<Inner>()
             + 2 * size_of::<usize>()
             + self.0.data.len()
-            + self.0.properties.as_ref().map_or(0, |p| p.encoded_len() + 128)
+            + self.0.properties.as_ref().map_or(0, |p| p.memory())
     }
 
     /// One more window of a queue holds it. `true`: no other does, so its memory is to be counted; `volatile`

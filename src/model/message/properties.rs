@@ -42,6 +42,14 @@ impl Properties {
             && self.id.is_none()
     }
 
+    /// Bytes that they take in a box of their own.
+    #[must_use]
+    pub fn memory(&self) -> usize {
+        // A place in the list, and the overhead of two allocations.
+        const PAIR_BYTES: usize = 96;
+        self.encoded_len() + 128 + self.user.len() * PAIR_BYTES
+    }
+
     /// All of them behind their length. A Payload Format Indicator of 0 pads the length: releases that know
     /// nothing of it read past that.
     pub(super) fn encode(&self, out: &mut Vec<u8>) {

@@ -8,6 +8,8 @@ use super::Hub;
 
 /// Connects that are remembered.
 pub const ARRIVALS_MAX: usize = 1024;
+/// Bytes of their names from which on only short ones are noted.
+const NAMES_BYTES_MAX: usize = 128 << 10;
 
 /// Activity since the last call.
 #[derive(Debug, Default)]
@@ -21,7 +23,10 @@ impl Hub {
     /// Notes the login of a client with its own client identifier.
     pub(super) fn note_arrival(&mut self, client: &str, now: Now) {
         let arrivals = &mut self.heard.arrivals;
-        if arrivals.len() < ARRIVALS_MAX && !client.is_empty() {
+        let names_bytes = || arrivals.iter().map(|(name, _)| name.len()).sum::<usize>();
+        let fits =
+            client.len() <= NAMES_BYTES_MAX / ARRIVALS_MAX || names_bytes() + client.len() <= NAMES_BYTES_MAX;
+        if arrivals.len() < ARRIVALS_MAX && !client.is_empty() && fits {
             arrivals.push((client.into(), seconds(now)));
         }
     }

@@ -232,7 +232,7 @@ impl Hub {
             self.note_read_order(&origin, now);
             return None;
         }
-        let peer = Peer::new(protocol, &origin, &self.limits, &self.stomp, now);
+        let peer = Peer::new(protocol, &origin, &self.broker, &self.stomp, now);
         self.traffic.accepted += 1;
         let deadline = peer.deadline().unwrap_or(now.mono);
         let id = self.add(peer, Some(origin));

@@ -42,15 +42,21 @@ impl Hub {
         }
     }
 
-    /// Its socket takes nothing any more.
+    /// Its socket is gone in both directions.
     pub fn abandon(&mut self, id: ConnId, now: Now) {
+        if let Some(key) = self.key(id).filter(|key| !self.slots[*key].ending) {
+            self.end_unasked(key, now);
+        }
+        self.write_failed(id, now);
+    }
+
+    /// A write has failed, and so will all that follow. What waits to be written is dropped, and nothing is
+    /// settled by it. The connection ends when its input does: a DISCONNECT may be waiting there.
+    pub fn write_failed(&mut self, id: ConnId, now: Now) {
         let Some(key) = self.key(id) else { return };
         let slot = &mut self.slots[key];
         self.outbox_bytes -= slot.outbox.len() as u64;
         slot.outbox.clear(&mut self.pool);
-        if !slot.ending {
-            self.end_unasked(key, now);
-        }
         self.check_marks(key, now);
     }
 

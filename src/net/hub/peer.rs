@@ -4,9 +4,9 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use tidegate_broker::Broker;
 use tidegate_model::api::protocol::Protocol;
 use tidegate_model::api::{ClientCommand, ClientEvent, ConnId};
-use tidegate_model::limits::Limits;
 use tidegate_model::time::{Calendar, Mono, Now};
 
 use crate::adapter::{Encoded, Misbehavior, Step, Writer};
@@ -33,13 +33,16 @@ impl Peer {
     pub(super) fn new(
         protocol: Protocol,
         origin: &Origin,
-        limits: &Limits,
+        broker: &Broker,
         stomp: &stomp::Shared,
         now: Now,
     ) -> Self {
+        let (limits, pools) = (broker.limits(), broker.pools());
         match protocol {
-            Protocol::Mqtt => Self::Mqtt(Box::new(mqtt::Adapter::new(limits, now))),
-            Protocol::Stomp => Self::Stomp(Box::new(stomp::Adapter::new(stomp, limits, origin, now))),
+            Protocol::Mqtt => Self::Mqtt(Box::new(mqtt::Adapter::new(limits, &pools.clients, now))),
+            Protocol::Stomp => {
+                Self::Stomp(Box::new(stomp::Adapter::new(stomp, limits, &pools.subscriptions, origin, now)))
+            }
         }
     }
 

@@ -13,6 +13,7 @@ mod violations;
 use bytes::Bytes;
 use tidegate_model::api::{ClientCommand, ReplyTag, SessionExpiry};
 use tidegate_model::limits::Limits;
+use tidegate_model::memory::{Charge, Pool};
 use tidegate_model::message::Qos;
 use tidegate_model::time::{Mono, Now};
 use tidegate_mqtt::connection::{Received, Violation};
@@ -30,6 +31,10 @@ const FILTERS_MAX: u16 = 8192;
 const UNRELEASED_FACTOR: u16 = 4;
 /// Bytes of the topics behind one client's aliases, in either direction.
 const ALIAS_BYTES_MAX: u32 = 8 << 10;
+/// Aliases are offered and assigned while this part of their pool stays free: the rest is for wills.
+const ALIAS_OFFER_RESERVE_PART: usize = 2;
+/// A client that was offered aliases may set them while this part stays free.
+const ALIAS_USE_RESERVE_PART: usize = 4;
 
 /// One client's MQTT conversation.
 #[derive(Debug)]
@@ -43,11 +48,13 @@ pub(crate) struct Adapter {
     server_keep_alive: Option<u16>,
     /// Why the conversation has ended.
     complaint: Option<Box<Misbehavior>>,
+    aliases: Charge,
 }
 
 impl Adapter {
-    /// For a socket that was just accepted.
-    pub(crate) fn new(limits: &Limits, now: Now) -> Self {
+    /// For a socket that was just accepted. Its topic aliases count against `pool`.
+    pub(crate) fn new(limits: &Limits, pool: &Pool, now: Now) -> Self {
+        let has_room = pool.has_room_above(ALIAS_BYTES_MAX as usize, ALIAS_OFFER_RESERVE_PART);
         let keep_alive_max = limits.keep_alive_max_secs.unwrap_or(0);
         let limits = ConnectionLimits {
             decode: DecodeLimits {
@@ -59,7 +66,7 @@ impl Adapter {
             login_ms_max: limits.login_millis_max,
             inflight_publishes_max: limits.receive_max,
             unreleased_publishes_max: limits.receive_max.saturating_mul(UNRELEASED_FACTOR),
-            inbound_aliases_max: limits.topic_aliases_max,
+            inbound_aliases_max: if has_room { limits.topic_aliases_max } else { 0 },
             inbound_alias_bytes_max: ALIAS_BYTES_MAX,
             outbound_aliases_max: limits.topic_aliases_max,
             outbound_alias_bytes_max: ALIAS_BYTES_MAX,
@@ -71,6 +78,7 @@ impl Adapter {
             keep_alive_max,
             server_keep_alive: None,
             complaint: None,
+            aliases: pool.charge(),
         }
     }
 
@@ -85,18 +93,49 @@ impl Adapter {
         traffic: &mut Traffic,
     ) -> Step {
         match self.connection.receive(input, now.mono.as_millis()) {
+            Ok(Received::Event { .. }) if !self.count_aliases() => {
+                self.reject(&Violation::AliasBytes, input, answers, traffic)
+            }
             Ok(Received::Event { consumed, event }) => {
                 traffic.packets_in += 1;
                 self.event(event, consumed, shared, now, answers, traffic)
             }
             Ok(Received::Incomplete { needed }) => Step::Incomplete { need: needed },
             Ok(Received::Blocked) => Step::Blocked,
-            Err(violation) => {
-                count_violation(&violation, traffic);
-                self.complaint = Some(violations::complaint(&violation, input, self.connection.is_open()));
-                self.connection.reject(answers, &violation);
-                Step::End
-            }
+            Err(violation) => self.reject(&violation, input, answers, traffic),
+        }
+    }
+
+    #[cold]
+    fn reject(
+        &mut self,
+        violation: &Violation,
+        input: &[u8],
+        answers: &mut Vec<u8>,
+        traffic: &mut Traffic,
+    ) -> Step {
+        count_violation(violation, traffic);
+        self.complaint = Some(violations::complaint(violation, input, self.connection.is_open()));
+        self.connection.reject(answers, violation);
+        Step::End
+    }
+
+    /// Charges what the aliases have grown by. `false`: the pool has no room for it.
+    #[inline]
+    fn count_aliases(&mut self) -> bool {
+        let bytes = self.connection.alias_heap_bytes();
+        if bytes <= self.aliases.bytes() {
+            return true;
+        }
+        self.aliases.set(bytes);
+        self.aliases.pool().has_room_above(0, ALIAS_USE_RESERVE_PART)
+    }
+
+    /// A message is to be sent that may get a new alias.
+    #[inline(never)]
+    fn check_room_for_alias(&mut self) {
+        if !self.aliases.pool().has_room_above(ALIAS_BYTES_MAX as usize, ALIAS_OFFER_RESERVE_PART) {
+            self.connection.stop_assigning_aliases();
         }
     }
 

@@ -130,12 +130,19 @@ impl Adapter {
         let v5 = self.connection.version().is_some_and(tidegate_mqtt::Version::is_v5);
         let out = outbox.writer(pool);
         let payload = message.payload();
+        let assigns_aliases = self.connection.assigns_aliases();
+        if assigns_aliases {
+            self.check_room_for_alias();
+        }
         let sent = if plain || !v5 {
             self.connection.publish_header(out, &header(delivery, ()), payload.len())
         } else {
             let properties = delivery_properties(message.properties(), message.due(calendar), ids, now.wall);
             self.connection.publish_header(out, &header(delivery, properties), payload.len())
         };
+        if assigns_aliases {
+            self.count_aliases();
+        }
         match sent {
             Ok(()) => {
                 traffic.messages_out[delivery.qos as usize] += 1;

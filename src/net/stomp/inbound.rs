@@ -189,8 +189,12 @@ impl Adapter {
         self.check_pattern(&subscribe.destination);
         let durable = durable_name(subscribe)?;
         let selector = selector(&subscribe.headers)?;
-        let mut subscriber =
-            Subscriber { tag: subscribe.subscription, selector: None, auto: subscribe.ack == AckMode::Auto };
+        let mut subscriber = Subscriber {
+            tag: subscribe.subscription,
+            selector: None,
+            auto: subscribe.ack == AckMode::Auto,
+            names_bytes: subscribe.id.as_deref().map_or(0, str::len) + 2 * subscribe.destination.len(),
+        };
         match (destination, durable) {
             (Destination::Queue(_) | Destination::TempQueue(_), Some(_)) => {
                 Err(Refused::because("only a subscription to a topic can be durable"))
@@ -230,9 +234,9 @@ impl Adapter {
     }
 
     fn enter(&mut self, source: Source, subscriber: Subscriber) -> Result<u32, Refused> {
-        let number = self.work.subscriptions.add(source, subscriber);
+        let number = self.work.subscriptions.add(source, subscriber, &self.pool);
         number.ok_or(Refused::because(
-            "too many subscriptions in the life of one connection, or too long selectors",
+            "too many subscriptions in the life of one connection, too long selectors, or limits.subscriptions_memory_max is reached",
         ))
     }
 
@@ -249,6 +253,7 @@ impl Adapter {
         let priority = number(headers, &["consumer-priority", "activemq.priority"])?;
         let exclusive = flag(headers, &["exclusive", "activemq.exclusive"])?;
         let browse = flag(headers, &["browser"])?;
+        let auto_delete = flag(headers, &["auto-delete"])?;
         let consumer = ConsumerId(self.enter(Source::Queue, subscriber)?);
         let tag = self.ask(0, subscribe.receipt, Asked::Subscribe(subscribe.subscription));
         self.command(ClientCommand::Consume(Box::new(ConsumeRequest {
@@ -260,6 +265,7 @@ impl Adapter {
             priority: priority.unwrap_or(0),
             exclusive,
             browse,
+            auto_delete,
             selector: selector.map(|selector| std::sync::Arc::new(selector) as _),
         })));
         Ok(())

@@ -28,6 +28,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tidegate_model::api::{ClientCommand, ClientEvent, ConnId, ConnectRequest, ReplyTag};
 use tidegate_model::limits::Limits;
+use tidegate_model::memory::Pool;
 use tidegate_model::time::{Calendar, Mono, Now};
 use tidegate_stomp::connection::{ReceiptTag, Received, SubscriptionTag, Violation};
 use tidegate_stomp::{
@@ -70,6 +71,8 @@ pub(crate) struct Adapter {
     /// The broker's name for the client; empty before it has one.
     client: Box<str>,
     work: Work,
+    /// What its subscriptions count against.
+    pool: Pool,
     /// Messages among what the broker has not answered yet.
     publishing: u32,
     publishing_max: u32,
@@ -153,12 +156,13 @@ fn connection_limits(limits: &Limits) -> ConnectionLimits {
 
 impl Adapter {
     /// For a connection that was just accepted.
-    pub(crate) fn new(shared: &Shared, limits: &Limits, origin: &Origin, now: Now) -> Self {
+    pub(crate) fn new(shared: &Shared, limits: &Limits, pool: &Pool, origin: &Origin, now: Now) -> Self {
         let settings = Arc::clone(&shared.0[usize::from(origin.trailing_lf)]);
         Self {
             connection: Connection::sharing(settings, now.mono.as_millis()),
             client: Box::default(),
             work: Work::default(),
+            pool: pool.clone(),
             publishing: 0,
             wants_receipts: false,
             publishing_max: limits.receive_max.into(),

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 
 use smallvec::SmallVec;
 use tidegate_model::api::DeliveryId;
+use tidegate_model::memory::{Charge, Pool};
 use tidegate_model::selector::{Fields, Selector};
 use tidegate_stomp::connection::SubscriptionTag;
 
@@ -28,6 +29,11 @@ const _: () = assert!(PLACES_MAX << COUNT_BITS <= 1 << 28, "a number is a subscr
 /// Memory of the selectors of one connection's subscriptions to topics, in bytes. Those of queues are the
 /// broker's.
 const SELECTORS_BYTES_MAX: usize = 256 << 10;
+
+/// Memory of a subscriber here and in the protocol's tables, its names and its selector apart, in bytes.
+const SUBSCRIBER_BYTES: usize = 512;
+/// The first nodes of a connection's tables, in bytes.
+const TABLES_BYTES: usize = 1024;
 
 /// What gets the messages of a number.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,6 +54,8 @@ pub(super) struct Subscriber {
     pub(super) selector: Option<Box<Selector>>,
     /// A message is settled when its bytes are written.
     pub(super) auto: bool,
+    /// Bytes of all copies of its identifier and its destination.
+    pub(super) names_bytes: usize,
 }
 
 /// A subscriber, and the number that its SUBSCRIBE has led to.
@@ -59,6 +67,10 @@ struct Entered {
 
 impl Subscriber {
     fn memory(&self) -> usize {
+        SUBSCRIBER_BYTES + self.names_bytes + self.selector_memory()
+    }
+
+    fn selector_memory(&self) -> usize {
         self.selector.as_ref().map_or(0, |selector| selector.memory())
     }
 
@@ -94,6 +106,8 @@ pub(super) struct Subscriptions {
     places: Vec<SubscriptionSlot>,
     numbers: BTreeMap<SubscriptionTag, u32>,
     selectors_bytes: usize,
+    /// The memory of all this. `None`: there never was a subscription.
+    charge: Option<Charge>,
 }
 
 /// What is left of a subscription that ends.
@@ -109,16 +123,21 @@ pub(super) enum Ended {
 
 impl Subscriptions {
     pub(super) const fn new() -> Self {
-        Self { places: Vec::new(), numbers: BTreeMap::new(), selectors_bytes: 0 }
+        Self { places: Vec::new(), numbers: BTreeMap::new(), selectors_bytes: 0, charge: None }
     }
 
-    /// Enters a subscription; its number, or `None` when numbers or the memory for selectors have run out.
-    pub(super) fn add(&mut self, source: Source, subscriber: Subscriber) -> Option<u32> {
-        let memory = subscriber.memory();
-        if memory > 0 && self.selectors_bytes + memory > SELECTORS_BYTES_MAX {
+    /// Enters a subscription; its number, or `None` when numbers, the memory for selectors or `pool` have run
+    /// out.
+    pub(super) fn add(&mut self, source: Source, subscriber: Subscriber, pool: &Pool) -> Option<u32> {
+        let memory = subscriber.selector_memory();
+        let added = subscriber.memory() + if self.charge.is_none() { TABLES_BYTES } else { 0 };
+        if memory > 0 && self.selectors_bytes + memory > SELECTORS_BYTES_MAX || !pool.has_room(added) {
             return None;
         }
+        let places = self.places.capacity();
         let at = self.place_for(&source)?;
+        let grown = (self.places.capacity() - places) * size_of::<SubscriptionSlot>();
+        self.charge.get_or_insert_with(|| pool.charge()).add(added + grown);
         let place = &mut self.places[at];
         place.count += 1;
         let number = u32::try_from(at).ok()? << COUNT_BITS | place.count;
@@ -152,9 +171,12 @@ impl Subscriptions {
         let Some(number) = self.numbers.remove(&tag) else { return Ended::Unknown };
         let Some(place) = self.places.get_mut(place_of(number)) else { return Ended::Unknown };
         let Some(entry) = &mut place.entry else { return Ended::Unknown };
-        let ended = entry.subscribers.iter().filter(|entered| entered.since == number);
-        self.selectors_bytes -= ended.map(|entered| entered.subscriber.memory()).sum::<usize>();
+        for ended in entry.subscribers.iter().filter(|entered| entered.since == number) {
+            self.selectors_bytes -= ended.subscriber.selector_memory();
+            self.charge.iter_mut().for_each(|charge| charge.release(ended.subscriber.memory()));
+        }
         entry.subscribers.retain(|entered| entered.since != number);
+        entry.subscribers.shrink_to_fit();
         if !entry.subscribers.is_empty() {
             return Ended::Shared;
         }
@@ -218,7 +240,11 @@ mod tests {
     }
 
     fn subscriber(tag: SubscriptionTag) -> Subscriber {
-        Subscriber { tag, selector: None, auto: true }
+        Subscriber { tag, selector: None, auto: true, names_bytes: 0 }
+    }
+
+    fn pool() -> Pool {
+        Pool::new(u64::MAX)
     }
 
     fn of(all: &Subscriptions, number: u32) -> Vec<SubscriptionTag> {
@@ -230,14 +256,14 @@ mod tests {
         let mut all = Subscriptions::new();
         let topic = || Source::Topic("a".into());
         let [a, b, c, d] = tags();
-        let first = all.add(topic(), subscriber(a)).unwrap();
-        let other = all.add(Source::Topic("b".into()), subscriber(b)).unwrap();
-        let second = all.add(topic(), subscriber(c)).unwrap();
+        let first = all.add(topic(), subscriber(a), &pool()).unwrap();
+        let other = all.add(Source::Topic("b".into()), subscriber(b), &pool()).unwrap();
+        let second = all.add(topic(), subscriber(c), &pool()).unwrap();
         assert_eq!([first, other, second].map(|number| of(&all, number)), [vec![a], vec![b], vec![a, c]]);
         assert_eq!(all.remove(a), Ended::Shared);
         assert_eq!([first, second].map(|number| of(&all, number)), [vec![], vec![c]]);
         assert_eq!(all.remove(c), Ended::Last(second, topic()));
-        let anew = all.add(topic(), subscriber(d)).unwrap();
+        let anew = all.add(topic(), subscriber(d), &pool()).unwrap();
         assert_eq!([first, second, anew].map(|number| of(&all, number)), [vec![], vec![], vec![d]]);
     }
 
@@ -246,16 +272,16 @@ mod tests {
         let mut all = Subscriptions::new();
         let [a, b] = tags();
         for _ in 0..COUNT_MAX {
-            let number = all.add(Source::Queue, subscriber(a)).unwrap();
+            let number = all.add(Source::Queue, subscriber(a), &pool()).unwrap();
             assert_eq!(all.remove(a), Ended::Last(number, Source::Queue));
         }
-        let number = all.add(Source::Queue, subscriber(a)).unwrap();
+        let number = all.add(Source::Queue, subscriber(a), &pool()).unwrap();
         assert_eq!((place_of(number), of(&all, number)), (1, vec![a]));
         assert_eq!(all.remove(a), Ended::Last(number, Source::Queue));
         all.places[1].count = COUNT_MAX - 1;
         let topic = Source::Topic("a".into());
-        assert!(all.add(topic.clone(), subscriber(a)).is_some());
-        assert_eq!(all.add(topic, subscriber(b)), None, "it cannot be told from the one before");
+        assert!(all.add(topic.clone(), subscriber(a), &pool()).is_some());
+        assert_eq!(all.add(topic, subscriber(b), &pool()), None, "it cannot be told from the one before");
     }
 
     #[test]

@@ -14,6 +14,7 @@ pub struct RawLimits {
     pub accept_rate_max: Bound<Count>,
     pub handshakes_max: Count,
     pub sessions_max: Count,
+    pub session_state_max: Size,
     pub session_expiry_max: Bound<Span>,
     pub keep_alive_max: Bound<Span>,
     pub subscriptions_per_session_max: Count,
@@ -62,6 +63,7 @@ impl Default for RawLimits {
             handshakes_max: Count(limits.handshakes_max.into()),
             sessions_max: Count(limits.sessions_max.into()),
             keep_alive_max: Bound(limits.keep_alive_max_secs.map(|secs| Span(u64::from(secs) * 1000))),
+            session_state_max: Size(limits.session_state_bytes_max),
             session_expiry_max: Bound(
                 limits.session_expiry_max_secs.map(|secs| Span(u64::from(secs) * 1000)),
             ),

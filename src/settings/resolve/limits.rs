@@ -5,7 +5,7 @@ use tidegate_model::text::units::{Bound, Count, Size};
 
 use super::Check;
 use super::backlogs::{backlogs, of_rules};
-use super::memory::fit_defaults;
+use super::memory::{fit_defaults, size_session_state};
 use super::queues::queue_defs;
 use super::topics::topic_rules;
 use crate::Listener;
@@ -33,6 +33,7 @@ pub fn limits(
     check: &Check<'_>,
 ) -> Result<Limits, SettingsError> {
     fit_defaults(raw, memory, listeners, check);
+    size_session_state(&mut raw.limits, check);
     // First what was set, so that no default is blamed that follows it.
     each_alone(&raw.limits, &raw.store, raw, check)?;
     follow(&mut raw.limits, raw.store.ring, check);
@@ -77,6 +78,7 @@ fn each_alone(l: &RawLimits, s: &RawStore, raw: &Raw, check: &Check<'_>) -> Resu
         accept_rate_max: count_or_none("limits.accept_rate_max", l.accept_rate_max, c)?,
         handshakes_max: c.count("limits.handshakes_max", l.handshakes_max, 1..=100_000)?,
         sessions_max: c.count("limits.sessions_max", l.sessions_max, 1..=10_000_000)?,
+        session_state_bytes_max: c.size("limits.session_state_max", l.session_state_max, MIB..=TIB)?,
         session_expiry_max_secs: match l.session_expiry_max.0 {
             Some(span) => Some(c.seconds("limits.session_expiry_max", span, 1..=36_500 * DAY_SECS)?),
             None => None,

@@ -1,8 +1,8 @@
 //! Fits the limits to the machine's memory, and checks the budget.
 //!
 //! The built-in defaults are for machines with more than 1 GiB. On a smaller one the scalable defaults are
-//! halved together until everything, with listeners and bridges, takes at most half of the memory. Configured
-//! values are never changed.
+//! halved, sessions first, until everything, with listeners and bridges, takes at most half of the memory.
+//! Configured values are never changed.
 
 use tidegate_bridge::config::{LinkConfig, WRITE_BUFFER_BYTES_HIGH};
 use tidegate_model::limits::Limits;
@@ -24,6 +24,22 @@ const DEFAULTS_SHARE: u64 = 2;
 const DOUBTFUL_QUARTERS: u64 = 3;
 /// Halvings; an eighth of each default still works.
 const HALVINGS_MAX: u32 = 3;
+/// The least that `limits.session_state_max` is if it was not set.
+const SESSION_STATE_BYTES_MIN: u64 = 4 << 20;
+
+/// If `limits.session_state_max` was not set, it has room for a will of each connection, and for windows of
+/// the size that was set.
+pub fn size_session_state(limits: &mut RawLimits, check: &Check<'_>) {
+    if check.origins.is_set("limits.session_state_max") {
+        return;
+    }
+    let if_set =
+        |key: &str, count: Count| if check.origins.is_set(key) { count.0.min(u16::MAX.into()) } else { 0 };
+    let window = if_set("limits.inflight_messages_max", limits.inflight_messages_max)
+        .max(if_set("limits.receive_max", limits.receive_max));
+    let bytes = limits.connections_max.0.saturating_mul(2 << 10).max(window * (20 << 10));
+    limits.session_state_max.0 = bytes.clamp(SESSION_STATE_BYTES_MIN, BYTES_MAX).next_multiple_of(1 << 20);
+}
 
 /// Halves the defaults that were not set until everything together takes half of `memory` bytes.
 pub fn fit_defaults(raw: &mut Raw, memory: Option<u64>, listeners: &[Listener], check: &Check<'_>) {
@@ -33,8 +49,8 @@ pub fn fit_defaults(raw: &mut Raw, memory: Option<u64>, listeners: &[Listener], 
         let sum = memory_sum(&memory_parts(&in_force(limits), &[], listeners));
         sum.saturating_add(links) <= memory / DEFAULTS_SHARE
     };
-    let mut tries = (0..=HALVINGS_MAX).map(|halvings| shrunk(&raw.limits, &halved(halvings), check));
-    let smallest = shrunk(&raw.limits, &halved(HALVINGS_MAX), check);
+    let mut tries = (0..=2 * HALVINGS_MAX + 1).map(|step| shrunk(&raw.limits, &halved(step), check));
+    let smallest = shrunk(&raw.limits, &halved(2 * HALVINGS_MAX + 1), check);
     raw.limits = tries.find(fits).unwrap_or(smallest);
 }
 
@@ -58,6 +74,7 @@ fn shrunk(limits: &RawLimits, small: &Limits, check: &Check<'_>) -> RawLimits {
     shrink("limits.outboxes_max", &mut limits.outboxes_max.0, small.outboxes_bytes_max, outbox_max.0);
     let buffers = &mut limits.read_buffers_max.0;
     shrink("limits.read_buffers_max", buffers, small.read_buffers_bytes_max, packet_max.0);
+    size_session_state(&mut limits, check);
     limits
 }
 
@@ -67,6 +84,7 @@ fn in_force(limits: &RawLimits) -> Limits {
     Limits {
         connections_max: count(limits.connections_max),
         sessions_max: count(limits.sessions_max),
+        session_state_bytes_max: limits.session_state_max.0.min(BYTES_MAX),
         subscriptions_bytes_max: limits.subscriptions_memory_max.0.min(BYTES_MAX),
         retained_bytes_max: limits.retained_memory_max.0.min(BYTES_MAX),
         queue_memory_bytes_max: limits.queue_memory_max.0.min(BYTES_MAX),
@@ -91,12 +109,13 @@ fn link_memory(bridge: &RawBridge, limits: &RawLimits) -> u64 {
         .saturating_mul(links)
 }
 
-/// The defaults with those halved so often that need not be so large.
-fn halved(times: u32) -> Limits {
+/// The defaults after so many steps. The steps halve the sessions and the others by turns.
+fn halved(steps: u32) -> Limits {
+    let times = steps / 2;
     let large = Limits::default();
     Limits {
         connections_max: large.connections_max >> times,
-        sessions_max: large.sessions_max >> times,
+        sessions_max: large.sessions_max >> steps.div_ceil(2),
         subscriptions_bytes_max: large.subscriptions_bytes_max >> times,
         retained_bytes_max: large.retained_bytes_max >> times,
         queue_memory_bytes_max: large.queue_memory_bytes_max >> times,

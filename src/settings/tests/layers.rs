@@ -185,3 +185,19 @@ fn check_shows_where_each_value_comes_from_and_still_prints_a_configuration() {
     let again = Case::new(&effective_toml(&loaded).unwrap().replace("***", "hunter2")).settings();
     assert_eq!(again, loaded.settings);
 }
+
+#[test]
+fn a_configuration_is_read_in_linear_time() {
+    use rustix::time::{ClockId, clock_gettime};
+    // Processor time of this thread, which does not depend on the machine's load.
+    let cost = |rules: usize| {
+        let rule = |n| format!("[[bridge.out]]\nfilter = 'line/{n}/#'\n# {}\n", "x".repeat(900));
+        let rules: String = (0..rules).map(rule).collect();
+        let case = Case::new(&format!("[[bridge]]\nname = 'up'\nurl = 'mqtt://a'\nclient_id = 'g'\n{rules}"));
+        let before = clock_gettime(ClockId::ThreadCPUTime);
+        case.settings();
+        std::time::Duration::try_from(clock_gettime(ClockId::ThreadCPUTime) - before).unwrap()
+    };
+    let (small, large) = (cost(16), cost(256));
+    assert!(large < small * 48, "{small:?} for 16 rules and {large:?} for 256");
+}

@@ -9,7 +9,7 @@ const MIB: u64 = 1 << 20;
 
 #[test]
 fn the_defaults_of_a_large_machine_are_the_built_in_ones() {
-    for memory in [700 * MIB, 4096 * MIB, u64::MAX] {
+    for memory in [1000 * MIB, 4096 * MIB, u64::MAX] {
         assert_eq!(Case::new("").memory(memory).settings().limits, Limits::default());
     }
 }
@@ -50,6 +50,23 @@ fn a_pi_with_one_gibibyte_holds_three_listeners_and_a_bridge() {
     }
     let limits = Case::new(&text).memory(1388 * MIB).settings().limits;
     assert_eq!(limits, Limits::default(), "machines with more keep theirs");
+}
+
+#[test]
+fn session_state_follows_the_connections_unless_it_is_set() {
+    let state = |text: &str| Case::new(text).settings().limits.session_state_bytes_max / MIB;
+    assert_eq!([state("limits.connections_max = 10"), state("limits.connections_max = 51200")], [4, 100]);
+    assert_eq!(state("limits.inflight_messages_max = 10240"), 200);
+    assert_eq!(state("limits.connections_max = 51200\nlimits.session_state_max = '2MiB'"), 2);
+}
+
+#[test]
+fn a_pi_with_512_mebibytes_halves_its_sessions_twice_and_the_rest_once() {
+    let limits = Case::new("").memory(427 * MIB).settings().limits;
+    assert_eq!(
+        (limits.connections_max, limits.sessions_max, limits.retained_bytes_max),
+        (5000, 25_000, 32 * MIB)
+    );
 }
 
 #[test]

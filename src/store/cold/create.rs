@@ -33,6 +33,8 @@ pub struct Settings {
     pub salt: u64,
     /// Settled runs that are remembered.
     pub runs_max: usize,
+    /// See [`StoreOptions::defers_rows`](crate::StoreOptions::defers_rows).
+    pub defers_rows: bool,
 }
 
 impl Settings {

@@ -291,7 +291,7 @@ impl Cold {
     ///
     /// # Errors
     /// As redb says, or damaged.
-    pub fn load(&self) -> Result<Loaded, StoreError> {
+    pub fn load(&self, is_wanted: impl Fn(Space) -> bool) -> Result<Loaded, StoreError> {
         let mut loaded = Loaded { meta: self.meta()?, ..Loaded::default() };
         let tx = self.access()?.begin_read().map_err(redb_error("begin"))?;
         let table = tx.open_table(META).map_err(redb_error("open a table"))?;
@@ -313,14 +313,31 @@ impl Cold {
             let queue = decode_queue(raw.value()).ok_or_else(|| damaged("a queue's row"))?;
             loaded.queues.push((QueueId(id.value()), queue));
         }
+        self.load_rows(is_wanted, &mut loaded.rows)?;
+        Ok(loaded)
+    }
+
+    /// Reads all rows, and appends those of the wanted spaces.
+    ///
+    /// # Errors
+    /// As [`load`](Self::load).
+    pub fn load_rows(
+        &self,
+        is_wanted: impl Fn(Space) -> bool,
+        rows: &mut Vec<Row>,
+    ) -> Result<(), StoreError> {
+        let tx = self.access()?.begin_read().map_err(redb_error("begin"))?;
         let table = tx.open_table(ROW).map_err(redb_error("open a table"))?;
         for item in table.iter().map_err(redb_error("read"))? {
             let (key, value) = item.map_err(redb_error("read"))?;
             let (&space, key) = key.value().split_first().ok_or_else(|| damaged("a row's key"))?;
             let space = Space::from_u8(space).ok_or_else(|| damaged("a row's key"))?;
-            loaded.rows.push((space, key.into(), value.value().into()));
+            let value = value.value();
+            if is_wanted(space) {
+                rows.push((space, key.into(), value.into()));
+            }
         }
-        Ok(loaded)
+        Ok(())
     }
 
     /// Closes and opens the database again, as the disk has it: redb refuses everything after an error. Where

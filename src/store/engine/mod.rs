@@ -3,6 +3,7 @@
 pub(crate) mod backup;
 pub(crate) mod checkpoint;
 mod compact;
+mod deferred;
 pub(crate) mod free_space;
 mod inbox;
 mod load_queue;
@@ -30,6 +31,7 @@ use crate::backlogs::{BacklogOptions, FilePlace};
 use crate::cold::create::Settings;
 use crate::counters::{Counters, add};
 use crate::error::StoreError;
+use crate::hot::RowChange;
 use crate::hot::SETTLED_RUNS_MAX;
 use crate::media::set_aside::{free_suffix, keep_as};
 use crate::media::{Media, RealFile, UNFINISHED_SUFFIX, with_suffix};
@@ -71,6 +73,8 @@ pub struct StoreOptions {
     /// Other files for what waits long, in the order in which
     /// [`Op::Place`](tidegate_model::storage::Op::Place) names them.
     pub backlogs: Vec<BacklogOptions>,
+    /// Opening leaves subscriptions, retained messages and wills to [`Store::load_deferred_rows`].
+    pub defers_rows: bool,
 }
 
 impl StoreOptions {
@@ -88,6 +92,7 @@ impl StoreOptions {
             queue_bytes_max: limits.store_queue_bytes_max,
             settled_runs_max: SETTLED_RUNS_MAX,
             backlogs,
+            defers_rows: false,
         }
     }
 
@@ -101,6 +106,7 @@ impl StoreOptions {
             pause: TRICKLE_PAUSE,
             salt: crate::cold::create::random_salt(),
             runs_max: self.settled_runs_max,
+            defers_rows: self.defers_rows,
         }
     }
 }
@@ -118,6 +124,8 @@ pub struct Store {
     settings: Settings,
     ring_bytes: u64,
     threads: Vec<JoinHandle<()>>,
+    /// What the ring has changed of the rows that were deferred.
+    deferred: Vec<RowChange>,
 }
 
 impl Store {
@@ -207,7 +215,9 @@ impl Store {
         let writer = WriterThread { worker: worker.clone(), shared: shared.clone(), gate: gate.clone() };
         shared.check_capacity();
         let (of_store, threads) = (shared.clone(), Vec::new());
-        let mut store = Self { shared: of_store, gate: gate.clone(), worker, settings, ring_bytes, threads };
+        let deferred = shared.hot().row_changes(|space| deferred::is_deferred(&settings, space));
+        let mut store =
+            Self { shared: of_store, gate: gate.clone(), worker, settings, ring_bytes, threads, deferred };
         store.spawn("store-write", move || writer.run())?;
         let (checkpoint_shared, checkpoint_gate) = (shared.clone(), gate);
         store.spawn("store-fold", move || run_checkpoints(&checkpoint_shared, &checkpoint_gate, &jobs))?;

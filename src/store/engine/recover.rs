@@ -11,6 +11,7 @@ use tidegate_model::message::BadRecord;
 use tidegate_model::storage::{QueueId, Recovered, Row, SALVAGE_KEY, Salvage, Space as RowSpace};
 
 use super::checkpoint;
+use super::deferred::is_deferred;
 use super::writer::{Cause, Writer};
 use crate::backlogs::{BacklogOptions, Backlogs};
 use crate::cold::create::{Settings, check_length, open_cold, read_afresh};
@@ -19,7 +20,7 @@ use crate::cold::database::probe::restore_header;
 use crate::cold::{Cold, Loaded, damaged, upgrade};
 use crate::counters::{Counters, add};
 use crate::error::StoreError;
-use crate::hot::Hot;
+use crate::hot::{Hot, merge_rows};
 use crate::media::Media;
 use crate::media::layout::{BLOCK_BYTES, FORMAT_VERSION, FORMAT_WITH_BACKLOGS, Superblock};
 use crate::repair::live_copy::{COPIED_IN_USE, is_copy_of_open_store};
@@ -125,10 +126,11 @@ fn open_with(
     restore_header(&media, superblock.cold_at())?;
     let cold = open_cold(&media, &superblock, settings, &counters)?;
     upgrade::run(&cold, superblock.version)?;
-    let (cold, Loaded { meta, queues, rows, known }) = load(cold)?;
+    let (cold, Loaded { meta, queues, rows, known }) = load(cold, settings)?;
     let has_others = queues.iter().any(|(_, queue)| !queue.parts.is_empty());
     let mut hot = Hot::with_runs_max(settings.runs_max);
     (hot.next_queue, hot.newest_wall) = (meta.next_queue, meta.newest_wall);
+    hot.queues.reserve(queues.len());
     queues.into_iter().for_each(|(id, queue)| hot.take_up(id, queue));
     hot.count();
     rows.iter().for_each(|(space, key, value)| hot.note_asked(*space, key, value));
@@ -139,7 +141,7 @@ fn open_with(
     let superblock = next_epoch(&media, superblock, has_others, &counters)?;
     ring.set_epoch(superblock.epoch);
     tracing::debug!(records, epoch = superblock.epoch, "the store's ring was replayed");
-    let (recovered, stored) = recovered(&hot, rows);
+    let (recovered, stored) = recovered(&hot, rows, settings);
     // The checkpoint that was to remove this gap has found no space.
     let counted = stored.as_ref().map_or(0, |stored| stored.counted_through);
     let loss = loss.filter(|loss| loss.set_aside.is_some() || counted == 0 || loss.counted_through > counted);
@@ -178,8 +180,8 @@ fn account(
 }
 
 /// What the broker is told, and the loss of earlier runs. The store's own rows are not among the broker's.
-fn recovered(hot: &Hot, stored: Vec<Row>) -> (Recovered, Option<Loss>) {
-    let mut rows = hot.recovered_rows(stored);
+fn recovered(hot: &Hot, mut rows: Vec<Row>, settings: &Settings) -> (Recovered, Option<Loss>) {
+    merge_rows(&mut rows, hot.row_changes(|space| !is_deferred(settings, space)));
     let mut take = |key: &[u8]| {
         let at = rows.binary_search_by(|row| (row.0, &*row.1).cmp(&(RowSpace::Broker, key))).ok()?;
         Some(rows.remove(at).2)
@@ -192,8 +194,9 @@ fn recovered(hot: &Hot, stored: Vec<Row>) -> (Recovered, Option<Loss>) {
 
 /// Reads what is in memory while the store is open. A page that holds something else is no end of the
 /// process: what lies beside it can be copied.
-fn load(cold: Cold) -> Result<(Cold, Loaded), StoreError> {
-    let loaded = guarded(|| cold.load()).unwrap_or_else(|| Err(damaged("the queues' rows")));
+fn load(cold: Cold, settings: &Settings) -> Result<(Cold, Loaded), StoreError> {
+    let loaded = guarded(|| cold.load(|space| !is_deferred(settings, space)))
+        .unwrap_or_else(|| Err(damaged("the queues' rows")));
     match loaded {
         Ok(loaded) => Ok((cold, loaded)),
         Err(error) => {

@@ -38,6 +38,9 @@ const PLACE_BYTES: u64 = 150;
 /// What a message takes in memory beside its topic and its payload, about.
 const MESSAGE_BYTES: u64 = 200;
 
+/// What a changed row takes in memory beside its key and its value, about.
+const ROW_BYTES: u64 = 160;
+
 /// The ring holds no more messages than one for so many bytes, about.
 const RECORD_BYTES_MIN: u64 = 32;
 
@@ -107,6 +110,8 @@ pub struct Writer {
     coming: (u64, u64),
     /// Parts of the scratch file were taken or given back since.
     scratch_changed: bool,
+    /// The changed rows have all the memory that they may take.
+    rows_full: bool,
     /// The messages in the ring have all the memory that they may take.
     memory_full: bool,
 }
@@ -137,6 +142,7 @@ impl Writer {
             is_unswept: true,
             coming: (0, 0),
             scratch_changed: false,
+            rows_full: false,
             memory_full: false,
         }
     }
@@ -242,7 +248,7 @@ impl Writer {
     /// full no checkpoint makes room there.
     fn has_room(&self, need: u64) -> bool {
         let brings_more = self.encoder.has_enqueues();
-        let has_memory = !brings_more || !self.memory_full || self.is_cold_full();
+        let has_memory = !(self.rows_full || brings_more && self.memory_full) || self.is_cold_full();
         has_memory && need <= self.ring.room(brings_more)
     }
 
@@ -288,6 +294,7 @@ impl Writer {
         }
         let mut freed = std::mem::take(&mut hot.freed);
         self.memory_full = self.overhead(&hot) >= self.ring.size();
+        self.rows_full = self.are_rows_full(&hot);
         self.was_overcrowded = hot.is_overcrowded();
         self.coming.0 = hot.sums.disk_bytes();
         drop(hot);
@@ -429,7 +436,12 @@ impl Writer {
 
     /// It is time to move everything out of memory.
     fn is_memory_short(&self, hot: &Hot) -> bool {
-        self.overhead(hot) >= self.ring.size() / 2
+        self.overhead(hot) >= self.ring.size() / 2 || self.are_rows_full(hot)
+    }
+
+    /// Small rows take several times as much memory as they take of the ring.
+    fn are_rows_full(&self, hot: &Hot) -> bool {
+        hot.rows.len() as u64 * ROW_BYTES >= self.ring.size() / 2
     }
 
     fn lag(&self) -> u64 {
@@ -481,6 +493,7 @@ impl Writer {
         }
         let hot = self.shared.hot();
         self.memory_full = self.overhead(&hot) >= self.ring.size();
+        self.rows_full = self.are_rows_full(&hot);
         self.coming = (hot.sums.disk_bytes(), hot.sums.disk_bytes());
         drop(hot);
         set(&self.shared.counters.ring_used_bytes, self.ring.used());

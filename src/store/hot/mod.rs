@@ -11,7 +11,6 @@ mod snapshot;
 pub(crate) mod sums;
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use hashbrown::HashMap;
@@ -38,6 +37,9 @@ const RUNS_WORTH_PART: usize = 1024;
 
 /// A row's name.
 pub type RowKey = (Space, Box<[u8]>);
+
+/// A row's new value; `None`: it is deleted.
+pub type RowChange = (RowKey, Option<Box<[u8]>>);
 
 /// Everything in memory.
 #[derive(Debug, Default)]
@@ -437,19 +439,24 @@ impl Hot {
         all
     }
 
-    /// `stored` with the changes that only the ring has, in order.
+    /// What the ring has changed of the rows in the wanted spaces.
     #[must_use]
-    pub fn recovered_rows(&self, stored: Vec<Row>) -> Vec<Row> {
-        let mut rows: BTreeMap<RowKey, Box<[u8]>> =
-            stored.into_iter().map(|(space, key, value)| ((space, key), value)).collect();
-        for (key, value) in &self.rows {
-            match value {
-                Some(value) => rows.insert(key.clone(), value.clone()),
-                None => rows.remove(key),
-            };
-        }
-        rows.into_iter().map(|((space, key), value)| (space, key, value)).collect()
+    pub fn row_changes(&self, is_wanted: impl Fn(Space) -> bool) -> Vec<RowChange> {
+        let wanted = self.rows.iter().filter(|(key, _)| is_wanted(key.0));
+        wanted.map(|(key, value)| (key.clone(), value.clone())).collect()
     }
+}
+
+/// Applies `changes` to `rows` and orders them by space and key, without a second copy of them.
+pub fn merge_rows(rows: &mut Vec<Row>, mut changes: Vec<RowChange>) {
+    changes.sort_unstable_by(|one, other| one.0.cmp(&other.0));
+    rows.retain(|row| {
+        changes.binary_search_by(|((space, key), _)| (space, key).cmp(&(&row.0, &row.1))).is_err()
+    });
+    rows.reserve_exact(changes.len());
+    rows.extend(changes.into_iter().filter_map(|((space, key), value)| Some((space, key, value?))));
+    rows.sort_unstable_by(|one, other| (one.0, &one.1).cmp(&(other.0, &other.1)));
+    rows.shrink_to_fit();
 }
 
 fn fold_queue(id: QueueId, queue: &mut HotQueue, lsn: Lsn) -> QueueFold {

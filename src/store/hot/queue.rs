@@ -356,6 +356,8 @@ impl HotQueue {
             }
         }
         self.drop_below_floor();
+        // Spare places are bounded for all queues together only if each checkpoint frees them.
+        self.entries.shrink_to(2 * self.entries.len());
         self.pass_empty_segments();
     }
 

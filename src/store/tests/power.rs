@@ -43,6 +43,7 @@ const SETTINGS: Settings = Settings {
     salt: 0x5eed,
     // So few that segments are packed anew all the time.
     runs_max: 4,
+    defers_rows: false,
 };
 
 /// New queues of one run have their places before they are made.

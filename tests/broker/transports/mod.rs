@@ -6,6 +6,7 @@ mod memory;
 mod names;
 mod refused;
 mod rotation;
+mod small_devices;
 mod websocket;
 
 use std::path::{Path, PathBuf};

@@ -13,7 +13,14 @@ pub(super) struct InboundAliases {
     bytes: usize,
 }
 
+/// What an allocator adds to a topic, at most.
+const ALLOCATION_BYTES: usize = 32;
+
 impl InboundAliases {
+    pub(super) fn heap_bytes(&self) -> usize {
+        self.bytes + self.topics.capacity() * size_of::<Box<str>>() + self.topics.len() * ALLOCATION_BYTES
+    }
+
     pub(super) fn topic(&self, alias: TopicAlias) -> Option<&str> {
         self.topics.get(usize::from(alias.get()) - 1)?.as_deref()
     }
@@ -58,6 +65,12 @@ pub(super) struct OutboundAliases {
 }
 
 impl OutboundAliases {
+    pub(super) fn heap_bytes(&self) -> usize {
+        self.bytes
+            + self.topics.capacity() * size_of::<(u32, Box<str>)>()
+            + self.topics.len() * ALLOCATION_BYTES
+    }
+
     pub(super) fn find(&self, topic: &str, aliases_max: u16, bytes_max: u32) -> Outbound {
         let hash = hash(topic);
         let known = |(other, name): &(u32, Box<str>)| *other == hash && **name == *topic;

@@ -179,6 +179,25 @@ impl Connection {
         }
     }
 
+    /// Memory of the topic aliases in both directions, in bytes, at most.
+    #[inline]
+    pub fn alias_heap_bytes(&self) -> usize {
+        let both =
+            |extras: &Extras| extras.inbound_aliases.heap_bytes() + extras.outbound_aliases.heap_bytes();
+        self.extras.as_deref().map_or(0, both)
+    }
+
+    /// Whether a message to the client may get a new topic alias.
+    #[inline]
+    pub fn assigns_aliases(&self) -> bool {
+        self.client_topic_alias_maximum > 0 && self.limits.outbound_alias_bytes_max > 0
+    }
+
+    /// No further topic gets an alias on its way to the client. Those that have one keep it.
+    pub fn stop_assigning_aliases(&mut self) {
+        self.limits.outbound_alias_bytes_max = 0;
+    }
+
     /// When [`Connection::check_deadline`] is to be called, in milliseconds: the end of the time for logging
     /// in, later 1.5 times the keep alive after the last packet `[MQTT-3.1.2-22]`. `None` if nothing is
     /// supervised, also while the client is `Blocked`: its PINGREQ may wait unread.

@@ -11,6 +11,7 @@ use crate::dispatch::backpressure::Handled;
 use crate::journal::Moment;
 use crate::queue::Owner;
 use crate::queue::group::{Consumer, Member};
+use crate::queue::table::group_bytes;
 use crate::session::inflight::{Slot, Stage};
 
 impl Dispatcher {
@@ -37,14 +38,18 @@ impl Dispatcher {
         }
         if own.map_or(0, |own| own.len()) >= self.limits.subscriptions_per_session_max as usize
             || self.subscriptions >= self.limits.subscriptions_max as usize
-            || self.subscription_memory() as u64 >= self.limits.subscriptions_bytes_max
+            || !self.has_room_to_subscribe(&request.queue, self.consumer_bytes(&request))
         {
             return Err(ConsumeOutcome::QuotaExceeded);
         }
         if !self.may_consume(key, &request.queue) {
             return Err(ConsumeOutcome::NotAuthorized);
         }
+        let is_new = !self.groups.by_name().contains_key(&request.queue);
         let group = self.named_queue(&request.queue)?;
+        if is_new && request.auto_delete {
+            self.mark_auto_delete(group);
+        }
         if let Some(probe) = request.selector.as_ref().and_then(|selector| selector.probe()) {
             self.index_headers(group, &probe);
         }
@@ -65,7 +70,7 @@ impl Dispatcher {
             in_flight,
             in_flight_bytes,
         };
-        self.subscription_bytes += consumer.memory();
+        self.subscription_bytes.add(consumer.memory());
         let member = Member {
             session: key,
             qos: Qos::ExactlyOnce,
@@ -78,6 +83,13 @@ impl Dispatcher {
         let session = &mut self.sessions[key];
         session.consumers.get_or_insert_default().insert(request.consumer, group);
         Ok(())
+    }
+
+    /// The memory of the selector and the queue that a consumer brings with it.
+    fn consumer_bytes(&self, request: &ConsumeRequest) -> usize {
+        let is_new = !self.groups.by_name().contains_key(&request.queue);
+        let selector = request.selector.as_ref().map_or(0, |selector| selector.memory());
+        selector + if is_new { group_bytes(&request.queue) } else { 0 }
     }
 
     /// What an earlier consumer of the same name left unsettled, by number and bytes: it counts for this one.
@@ -111,6 +123,7 @@ impl Dispatcher {
                 self.return_of_consumer(key, group, id, now);
             }
             self.leave_group(key, group, Some(id), now);
+            self.delete_unused_queues();
         }
         self.answer(key, Moment::PAST, ClientEvent::Cancelled { tag, existed: group.is_some() });
     }
@@ -127,7 +140,7 @@ impl Dispatcher {
     fn forget_consumer(&mut self, key: SessionKey, group: GroupKey, id: ConsumerId) {
         self.subscriptions -= 1;
         let consumer = self.groups[group].consumer_mut(key, id);
-        self.subscription_bytes -= consumer.map_or(0, |consumer| consumer.memory());
+        self.subscription_bytes.release(consumer.map_or(0, |consumer| consumer.memory()));
     }
 
     fn return_of_consumer(&mut self, key: SessionKey, group: GroupKey, id: ConsumerId, now: Now) {
@@ -155,6 +168,7 @@ impl Dispatcher {
             if !group.has_member(key) {
                 self.sessions[key].groups.retain(|other| *other != group_key);
             }
+            self.note_unused(group_key);
         }
     }
 

@@ -108,6 +108,7 @@ impl Dispatcher {
         if is_over {
             return self.delete_group(key);
         }
+        self.note_unused(key);
         self.pump_group(key, now);
         self.idle_group(key, now);
     }
@@ -118,6 +119,7 @@ impl Dispatcher {
 
         self.router.unsubscribe(group.filter(), Group::sink(key));
         if group.is_named() {
+            self.forget_auto_delete(&group);
             self.journal.delete(Space::NamedQueue, group.name().as_bytes().into());
         } else if self.queues[group.queue()].is_lasting() {
             self.journal.delete(Space::Group, group.name().as_bytes().into());

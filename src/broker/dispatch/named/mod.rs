@@ -2,11 +2,12 @@
 //!
 //! A named queue is a group without an end: its queue is always a durable one, and its row remembers beside
 //! the queue's number how far it was handed out. It gets the messages published to its topic, and those of
-//! the filters that its definition binds. Bound: `named_queues_max`; a name is as long as a topic may be.
+//! the filters that its definition binds. Bounds: `named_queues_max` and `subscriptions_bytes_max`.
 //!
 //! Adapters reach it by its topic, `$queue/<name>`, so publishing needs nothing special. It stores QoS 0
 //! messages too: otherwise it would lose them whenever no consumer is connected.
 
+pub(super) mod auto_delete;
 mod consume;
 pub(crate) mod dead_letters;
 mod groups;
@@ -28,6 +29,7 @@ use crate::journal::Moment;
 use crate::queue::Owner;
 use crate::queue::group::Group;
 use crate::queue::named::Named;
+use crate::queue::table::group_bytes;
 use crate::session::rows::encode_named;
 
 /// Why there is no such queue.
@@ -76,13 +78,21 @@ impl Dispatcher {
         if name.is_empty() || topic::check_name(topic, &self.limits).is_err() {
             return Err(NoQueue::NameInvalid);
         }
-        if self.disk.store_is_full() || self.groups.named_count() >= self.limits.named_queues_max {
+        if self.disk.store_is_full()
+            || self.groups.named_count() >= self.limits.named_queues_max
+            || !self.has_room_for_queue(topic)
+        {
             return Err(NoQueue::QuotaExceeded);
         }
         let key = self.groups.next_key();
         let queue = self.create_queue(Owner::Group(key), true, topic);
         let named = Named::new(self.queue_def(topic), 0);
         Ok(self.add_named(topic, queue, named))
+    }
+
+    /// The memory of subscriptions has room for a new queue behind `topic`.
+    pub(super) fn has_room_for_queue(&self, topic: &str) -> bool {
+        self.pools.subscriptions.has_room(group_bytes(topic) + self.router.growth(topic))
     }
 
     fn add_named(&mut self, topic: &str, queue: QueueKey, named: Named) -> GroupKey {

@@ -7,6 +7,7 @@ use rustls::pki_types::CertificateDer;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::fault::Fault;
+use super::hello::Hello;
 use crate::transport::stream::Stream;
 use crate::transport::tls_machine::{TlsEvent, TlsMachine};
 
@@ -35,14 +36,32 @@ impl Carrier {
     /// # Errors
     /// Why the connection is closed.
     pub async fn secure(stream: Stream, config: Arc<ServerConfig>) -> Result<Self, Fault> {
-        let tls = TlsMachine::new(config).map_err(Fault::Tls)?;
-        let mut carrier = Self { stream, tls: Some(Box::new(tls)), received: Vec::new(), first: Vec::new() };
-        while carrier.tls.as_ref().is_some_and(|tls| tls.is_handshaking()) {
-            if let Err(fault) = carrier.listen().await {
-                return Err(fault.of_tls(&carrier.first));
-            }
+        let mut carrier = Self::plain(stream);
+        match carrier.shake_hands(config).await {
+            Ok(()) => Ok(carrier),
+            Err(fault) => Err(fault.of_tls(&carrier.first)),
         }
-        Ok(carrier)
+    }
+
+    /// The hello is read first, since rustls fixes the size of records when a connection is made.
+    async fn shake_hands(&mut self, mut config: Arc<ServerConfig>) -> Result<(), Fault> {
+        let hello = loop {
+            match Hello::read(&self.received) {
+                Some(hello) => break hello,
+                None => self.listen().await?,
+            }
+        };
+        if let Some(size) = hello.max_fragment_size() {
+            Arc::make_mut(&mut config).max_fragment_size = Some(size);
+        }
+        self.tls = Some(Box::new(TlsMachine::new(config).map_err(Fault::Tls)?));
+        let mut wire = std::mem::take(&mut self.received);
+        self.receive(&mut wire).await.map_err(|fault| fault.of_offer(&hello.suites))?;
+        drop((wire, hello));
+        while self.tls.as_ref().is_some_and(|tls| tls.is_handshaking()) {
+            self.listen().await?;
+        }
+        Ok(())
     }
 
     /// What the peer has shown.
@@ -76,6 +95,12 @@ impl Carrier {
         let wire = &mut wire[..read];
         let missing = FIRST_BYTES.saturating_sub(self.first.len()).min(read);
         self.first.extend_from_slice(&wire[..missing]);
+        self.receive(wire).await
+    }
+
+    /// Takes bytes that were read; none is the end of the stream.
+    async fn receive(&mut self, wire: &mut [u8]) -> Result<(), Fault> {
+        let read = wire.len();
         let Some(tls) = &mut self.tls else {
             self.received.extend_from_slice(wire);
             return if read == 0 { Err(Fault::left()) } else { Ok(()) };

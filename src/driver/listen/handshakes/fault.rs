@@ -2,7 +2,10 @@
 
 use std::io;
 
-use rustls::{AlertDescription, CertificateError, Error, PeerIncompatible};
+use rustls::crypto::ring::DEFAULT_CIPHER_SUITES;
+use rustls::{
+    AlertDescription, CertificateError, Error, PeerIncompatible, SignatureAlgorithm, SupportedCipherSuite,
+};
 use tidegate_model::refusals::Cause;
 use tidegate_net::detect::DetectedProtocol;
 
@@ -38,6 +41,32 @@ impl Fault {
             }
             fault => fault,
         }
+    }
+
+    /// What is known of a refused hello with these cipher suites. rustls reports no suite in common also when
+    /// there is one, and it needs another kind of key than the listener's.
+    pub fn of_offer(self, suites: &[u16]) -> Self {
+        let is_offered = |ours: &SupportedCipherSuite| suites.contains(&ours.suite().into());
+        // A client of old ciphers names no curves, and rustls looks at those first.
+        if matches!(self, Self::Tls(Error::PeerIncompatible(PeerIncompatible::NoKxGroupsInCommon)))
+            && !DEFAULT_CIPHER_SUITES.iter().any(is_offered)
+        {
+            return Self::Tls(PeerIncompatible::NoCipherSuitesInCommon.into());
+        }
+        let is_mismatch =
+            matches!(self, Self::Tls(Error::PeerIncompatible(PeerIncompatible::NoCipherSuitesInCommon)));
+        let common = DEFAULT_CIPHER_SUITES.iter().find(|ours| ours.tls13().is_none() && is_offered(ours));
+        let (wanted, own) = match common.filter(|_| is_mismatch) {
+            Some(suite) if suite.usable_for_signature_algorithm(SignatureAlgorithm::RSA) => {
+                ("an RSA key", "an elliptic curve key")
+            }
+            Some(_) => ("an elliptic curve key", "an RSA key"),
+            None => return self,
+        };
+        let detail = format!(
+            "its ciphers need {wanted}, and key_file of this listener is {own}: use a certificate with {wanted}"
+        );
+        Self::Known(Cause::Tls, detail)
     }
 
     /// What is known of a failure in the handshake of TLS, when the peer began with these bytes.
@@ -119,12 +148,19 @@ fn about_certificate(why: &CertificateError) -> (Cause, String) {
 fn about_versions(why: &PeerIncompatible) -> String {
     match why {
         PeerIncompatible::SupportedVersionsExtensionRequired
+        | PeerIncompatible::SignatureAlgorithmsExtensionRequired
         | PeerIncompatible::Tls12NotOffered
         | PeerIncompatible::Tls12NotOfferedOrEnabled
         | PeerIncompatible::ServerDoesNotSupportTls12Or13 => {
             "it offers neither TLS 1.2 nor TLS 1.3".to_owned()
         }
         PeerIncompatible::NoCipherSuitesInCommon => "it has no cipher in common with this gateway".to_owned(),
+        PeerIncompatible::NoSignatureSchemesInCommon => {
+            "it cannot verify signatures of the kind of key in key_file: use a certificate with another kind, such as RSA 2048".to_owned()
+        }
+        PeerIncompatible::NoKxGroupsInCommon => {
+            "it offers none of the curves X25519, P-256 and P-384 for the key exchange".to_owned()
+        }
         why => format!("the client offers too little: {why:?}"),
     }
 }

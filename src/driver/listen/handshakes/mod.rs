@@ -11,6 +11,7 @@
 mod carrier;
 mod fault;
 mod handshake;
+mod hello;
 
 use std::cell::RefCell;
 use std::collections::VecDeque;

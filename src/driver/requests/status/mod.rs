@@ -4,6 +4,7 @@
 
 mod bridges;
 mod events;
+mod queues;
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
@@ -17,9 +18,8 @@ use tidegate_admin::Overview;
 use tidegate_admin::report::ledger::BridgeStatus;
 use tidegate_admin::report::overview::{QUEUES_SHOWN_MAX, Row};
 use tidegate_admin::report::status::{
-    BacklogSnapshot, BrokerShare, ByCause, LargestQueues, LinkSnapshot, Memory, QUEUES_LISTED_MAX,
-    QueueStatus, QueueTotals, Retained, Sessions, Status, StoreCapacity, StoreStatus, Traffic,
-    UpstreamsStatus, Work,
+    BacklogSnapshot, BrokerShare, ByCause, LinkSnapshot, Memory, QUEUES_LISTED_MAX, Retained, Sessions,
+    Status, StoreCapacity, StoreStatus, Traffic, UpstreamsStatus, Work,
 };
 use tidegate_admin::request::{Slot, StatusRequest};
 use tidegate_bridge::status::LinkStatus;
@@ -31,7 +31,6 @@ use tidegate_model::link::ledger::DropCause;
 use tidegate_model::link::sharding::BrokerList;
 use tidegate_model::storage::{Recovered, Space};
 use tidegate_model::time::{Now, Wall};
-use tidegate_model::topic::QUEUE_PREFIX;
 use tidegate_net::hub::Hub;
 use tidegate_settings::{Settings, memory_parts, memory_sum};
 use tidegate_store::{BacklogStatus, Counters, StoreTools, Unavailable};
@@ -97,7 +96,7 @@ impl Reporter {
     fn figures(&self, hub: &Hub, counters: Option<&Counters>, queues_max: usize, now: Now) -> Status {
         let broker = hub.broker();
         let gauges = broker.gauges();
-        let (queues, queues_total) = queues(broker, queues_max, now.wall);
+        let (queues, queues_total) = queues::largest(broker, queues_max, now.wall);
         let store = counters.map_or_else(StoreStatus::default, |c| self.store(c, broker));
         Status {
             version: env!("CARGO_PKG_VERSION").into(),
@@ -185,6 +184,7 @@ impl Reporter {
             ("read_buffers", reading),
             ("connections", hub.connections() as u64 * CONNECTION_BYTES),
             ("sessions", gauges.sessions as u64 * SESSION_BYTES),
+            ("session_state", hub.broker().pools().session_state_bytes() as u64),
             ("subscriptions", gauges.subscription_memory as u64),
             ("transactions", gauges.transaction_memory),
             ("queue_windows", gauges.queue_memory as u64),
@@ -357,45 +357,6 @@ fn work(broker: &Broker, gauges: &tidegate_broker::Gauges) -> Work {
     }
 }
 
-fn queues(broker: &Broker, most: usize, wall: Wall) -> (Vec<QueueStatus>, QueueTotals) {
-    let mut largest = LargestQueues::new(most);
-    let mut total = QueueTotals::default();
-    for queue in broker.queues() {
-        total.count += 1;
-        total.messages += queue.messages;
-        total.bytes += queue.bytes;
-        total.in_memory_bytes += queue.in_memory_bytes as u64;
-        total.inflight += u64::from(queue.inflight);
-        total.spilled += u64::from(queue.spilled);
-        largest.offer(queue.bytes, || QueueStatus {
-            name: queue.name.to_owned(),
-            messages: queue.messages,
-            bytes: queue.bytes,
-            in_memory_bytes: queue.in_memory_bytes as u64,
-            inflight: u64::from(queue.inflight),
-            oldest_age_ms: queue.waiting_since.map(|since| broker.calendar().age_millis(since, wall)),
-            spilled: queue.spilled,
-            dropped: causes([
-                ("denied", queue.counters.denied),
-                ("expired", queue.counters.expired),
-                ("queue_full_oldest", queue.counters.dropped_oldest),
-                ("queue_full_newest", queue.counters.dropped_new),
-                ("refused_by_client", queue.counters.refused),
-            ]),
-            enqueued: queue.counters.enqueued,
-            taken: queue.counters.delivered,
-            consumers: consumers(broker, &queue),
-        });
-    }
-    (largest.into_vec(), total)
-}
-
-/// Who takes from a queue now.
-fn consumers(broker: &Broker, queue: &tidegate_broker::QueueStatus<'_>) -> u64 {
-    let named = queue.name.starts_with(QUEUE_PREFIX).then(|| broker.consumers_of(queue.name)).flatten();
-    named.map_or(queue.connected.into(), |count| count as u64)
-}
-
 /// The resident set of the process; 0 if unknown.
 fn rss_bytes() -> u64 {
     let pages = std::fs::read_to_string("/proc/self/statm")
@@ -427,6 +388,10 @@ pub async fn serve(
                     let status = status
                         .get_or_insert_with(|| Arc::new(snapshot(&reactor, &reporter, Reporter::status)));
                     let _ = reply.send(Arc::clone(status));
+                }
+                StatusRequest::Queues(which, reply) => {
+                    let _ =
+                        reply.send(queues::select(reactor.hub.borrow().broker(), &which, reactor.now().wall));
                 }
                 StatusRequest::Overview(reply) => {
                     let make = || Arc::new(snapshot(&reactor, &reporter, Reporter::overview));

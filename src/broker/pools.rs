@@ -1,0 +1,45 @@
+//! How the limits on memory are divided among what clients can make the broker keep.
+
+use tidegate_model::limits::Limits;
+use tidegate_model::memory::Pool;
+
+use crate::router::ROUTE_CACHE_BYTES_MAX;
+
+/// The route cache takes at most this part of the memory of subscriptions.
+const ROUTE_CACHE_PART: u64 = 8;
+
+/// One pool for each kind of state, so that one kind cannot starve another.
+#[derive(Debug)]
+pub struct Pools {
+    /// Subscriptions, consumers, selectors, shared subscriptions and named queues.
+    pub subscriptions: Pool,
+    /// Wills, long names, rules of tokens and topic aliases.
+    pub clients: Pool,
+    /// The tables of deliveries in flight.
+    pub deliveries: Pool,
+    /// Identifiers of QoS 2 messages that their publishers have not released.
+    pub unreleased: Pool,
+}
+
+impl Pools {
+    pub(crate) fn new(limits: &Limits) -> Self {
+        let fifth = limits.session_state_bytes_max / 5;
+        Self {
+            subscriptions: Pool::new(limits.subscriptions_bytes_max - route_cache_bytes(limits) as u64),
+            clients: Pool::new(2 * fifth),
+            deliveries: Pool::new(2 * fifth),
+            unreleased: Pool::new(fifth),
+        }
+    }
+
+    /// What counts against `limits.session_state_max`, in bytes.
+    #[must_use]
+    pub fn session_state_bytes(&self) -> usize {
+        self.clients.used() + self.deliveries.used() + self.unreleased.used()
+    }
+}
+
+/// The size of the route cache.
+pub(crate) fn route_cache_bytes(limits: &Limits) -> usize {
+    (limits.subscriptions_bytes_max / ROUTE_CACHE_PART).min(ROUTE_CACHE_BYTES_MAX as u64) as usize
+}

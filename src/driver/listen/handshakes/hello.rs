@@ -1,0 +1,122 @@
+//! What a ClientHello asks for and rustls does not show: the size of records, and the cipher suites of a
+//! handshake that fails.
+//!
+//! Only the first record is read. Nothing is validated here: rustls gets the same bytes afterwards.
+
+/// Type, version and length of a record.
+const RECORD_HEADER_BYTES: usize = 5;
+/// Longest content of a record (RFC 8446, 5.1).
+const RECORD_BYTES_MAX: usize = 1 << 14;
+const HANDSHAKE: u8 = 22;
+/// RFC 6066, 4.
+const MAX_FRAGMENT_LENGTH: u16 = 1;
+/// RFC 8449, 4.
+const RECORD_SIZE_LIMIT: u16 = 28;
+
+/// A client's offer.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Hello {
+    /// Its cipher suites.
+    pub suites: Vec<u16>,
+    /// The longest content of a record that it takes, in bytes, if it has named one.
+    pub record_bytes_max: Option<usize>,
+}
+
+impl Hello {
+    /// Reads the first bytes of a connection. `None`: the first record is incomplete. Anything that is no
+    /// ClientHello offers nothing.
+    pub fn read(wire: &[u8]) -> Option<Self> {
+        let mut hello = Self::default();
+        if *wire.first()? == HANDSHAKE {
+            let mut rest = wire.get(3..)?;
+            let length = usize::from(take_number(&mut rest)?);
+            if length <= RECORD_BYTES_MAX {
+                // A hello that goes on in a second record counts as far as it is here.
+                let _ = hello.read_fields(rest.get(..length)?);
+            }
+        }
+        Some(hello)
+    }
+
+    /// For [`rustls::ServerConfig::max_fragment_size`], which counts the header too.
+    pub fn max_fragment_size(&self) -> Option<usize> {
+        self.record_bytes_max.map(|bytes| bytes + RECORD_HEADER_BYTES)
+    }
+
+    fn read_fields(&mut self, message: &[u8]) -> Option<()> {
+        // Behind type and length of the message, version and random.
+        let mut rest = message.get(4 + 2 + 32..)?;
+        let _session_id = take_short(&mut rest)?;
+        let mut suites = take_long(&mut rest)?;
+        self.suites = std::iter::from_fn(|| take_number(&mut suites)).collect();
+        let _compression_methods = take_short(&mut rest)?;
+        let _extensions_length = take_number(&mut rest)?;
+        loop {
+            let bytes = match (take_number(&mut rest)?, take_long(&mut rest)?) {
+                (MAX_FRAGMENT_LENGTH, [exponent @ 1..=4]) => 256 << exponent,
+                // In TLS 1.3 the content type counts.
+                (RECORD_SIZE_LIMIT, &[high, low]) => usize::from(u16::from_be_bytes([high, low]).max(64)) - 1,
+                _ => continue,
+            };
+            if bytes < self.record_bytes_max.unwrap_or(RECORD_BYTES_MAX) {
+                self.record_bytes_max = Some(bytes);
+            }
+        }
+    }
+}
+
+fn take_number(input: &mut &[u8]) -> Option<u16> {
+    let (number, rest) = input.split_first_chunk()?;
+    *input = rest;
+    Some(u16::from_be_bytes(*number))
+}
+
+/// Bytes behind a length of one byte.
+fn take_short<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = *input.split_off_first()?;
+    input.split_off(..usize::from(length))
+}
+
+/// Bytes behind a length of two bytes.
+fn take_long<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = take_number(input)?;
+    input.split_off(..usize::from(length))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn record(extensions: &[u8]) -> Vec<u8> {
+        let long = |bytes: &[u8]| [&(bytes.len() as u16).to_be_bytes(), bytes].concat();
+        let body = [&[3, 3][..], &[7; 32], &[0], &long(&[0xc0, 0x2f]), &[1, 0], &long(extensions)].concat();
+        [&[HANDSHAKE, 3, 1][..], &long(&[&[1, 0][..], &long(&body)].concat())].concat()
+    }
+
+    #[test]
+    fn the_smallest_record_size_that_a_hello_names_counts() {
+        for (extensions, expected) in [
+            (&[][..], None),
+            (&[0, 23, 0, 0, 0, 1, 0, 1, 2], Some(1024)),
+            (&[0, 1, 0, 1, 4, 0, 28, 0, 2, 2, 1], Some(512)),
+            (&[0, 28, 0, 2, 0, 0], Some(63)),
+            (&[0, 28, 0, 2, 0x40, 1], None),
+            (&[0, 1, 0, 1, 5], None),
+        ] {
+            let hello = Hello::read(&record(extensions));
+            assert_eq!(hello, Some(Hello { suites: vec![0xc02f], record_bytes_max: expected }));
+        }
+    }
+
+    #[test]
+    fn only_an_incomplete_handshake_record_is_waited_for() {
+        let whole = record(&[0, 1, 0, 1, 1]);
+        for at in 0..whole.len() {
+            assert_eq!(Hello::read(&whole[..at]), None);
+            let mut damaged = whole.clone();
+            damaged[at] = 0xff;
+            assert!(Hello::read(&damaged).is_some() || at == 4, "byte {at}");
+        }
+        assert_eq!(Hello::read(b"G"), Some(Hello::default()));
+    }
+}

@@ -1,0 +1,151 @@
+//! Accounting for memory that clients can make the broker keep.
+//!
+//! A [`Pool`] is one part of the worst-case sum. Whatever grows at a client's request holds a [`Charge`] on a
+//! pool, and asks the pool before it grows. A charge is released when it is dropped, so no path can forget
+//! it. What recovery finds is charged without asking: a pool may start above its limit, and then grants
+//! nothing.
+//!
+//! `tests/memory` compares these estimates with the allocator's counts.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+/// A table may take this fraction of what is free in its pool.
+const FAIR_PART: usize = 16;
+
+/// A limit in bytes, and what is charged against it. Clones are the same pool.
+#[derive(Clone, Debug)]
+pub struct Pool(Rc<Account>);
+
+#[derive(Debug)]
+struct Account {
+    used: Cell<usize>,
+    max: usize,
+}
+
+/// Bytes that count against a pool until this is dropped. The default belongs to a pool without a limit.
+#[derive(Debug)]
+pub struct Charge {
+    pool: Pool,
+    bytes: usize,
+}
+
+/// What an allocation of `bytes` takes from the system: allocators round up and keep a header.
+#[must_use]
+#[inline]
+pub fn heap_bytes(bytes: usize) -> usize {
+    if bytes == 0 { 0 } else { (bytes + 8).next_multiple_of(16).max(32) }
+}
+
+impl Pool {
+    /// An empty pool.
+    #[must_use]
+    pub fn new(bytes_max: u64) -> Self {
+        let max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
+        Self(Rc::new(Account { used: Cell::new(0), max }))
+    }
+
+    /// A charge of no bytes yet.
+    #[must_use]
+    pub fn charge(&self) -> Charge {
+        Charge { pool: self.clone(), bytes: 0 }
+    }
+
+    /// The sum of all charges.
+    #[must_use]
+    #[inline]
+    pub fn used(&self) -> usize {
+        self.0.used.get()
+    }
+
+    #[inline]
+    fn free(&self) -> usize {
+        self.0.max.saturating_sub(self.used())
+    }
+
+    /// So many more bytes fit.
+    #[must_use]
+    #[inline]
+    pub fn has_room(&self, bytes: usize) -> bool {
+        bytes <= self.free()
+    }
+
+    /// So many more bytes fit, and one `part` of the pool stays free for what matters more.
+    #[must_use]
+    #[inline]
+    pub fn has_room_above(&self, bytes: usize, part: usize) -> bool {
+        self.has_room(bytes.saturating_add(self.0.max / part))
+    }
+
+    /// One client's table may grow to this size. The fuller the pool, the smaller the tables, so a few
+    /// clients cannot take all of it.
+    #[must_use]
+    #[inline]
+    pub fn has_fair_room(&self, bytes: usize) -> bool {
+        bytes <= self.free() / FAIR_PART
+    }
+}
+
+impl Charge {
+    /// The pool that it counts against.
+    #[must_use]
+    #[inline]
+    pub fn pool(&self) -> &Pool {
+        &self.pool
+    }
+
+    /// Its size.
+    #[must_use]
+    #[inline]
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Changes its size, whether the pool has room or not.
+    #[inline]
+    pub fn set(&mut self, bytes: usize) {
+        self.pool.0.used.set(self.pool.used() - self.bytes + bytes);
+        self.bytes = bytes;
+    }
+
+    /// As [`set`](Self::set), by so much more.
+    pub fn add(&mut self, bytes: usize) {
+        self.set(self.bytes + bytes);
+    }
+
+    /// As [`set`](Self::set), by so much less.
+    pub fn release(&mut self, bytes: usize) {
+        self.set(self.bytes - bytes);
+    }
+}
+
+impl Default for Charge {
+    fn default() -> Self {
+        Pool::new(u64::MAX).charge()
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_charge_counts_until_it_is_dropped_and_may_exceed_the_limit() {
+        let pool = Pool::new(1600);
+        assert!(pool.has_fair_room(100) && !pool.has_fair_room(101));
+        assert!(pool.has_room_above(800, 2) && !pool.has_room_above(801, 2));
+        let (mut one, mut other) = (pool.charge(), pool.charge());
+        one.set(1000);
+        other.add(700);
+        assert_eq!((pool.used(), pool.has_room(1)), (1700, false));
+        drop(one);
+        other.release(100);
+        assert!(pool.has_room(1000) && !pool.has_room(1001));
+    }
+}

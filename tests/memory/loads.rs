@@ -1,0 +1,188 @@
+//! Each kind of thing that clients can make the broker keep, asked for several times beyond its limit.
+
+use tidegate_model::api::ConnId;
+use tidegate_model::api::protocol::Protocol::{Mqtt, Stomp};
+
+use crate::packets::{
+    EXPIRES, KEPT, QOS_1, QOS_2, RETAIN, TAKES_ALIASES, alias, connect, connect_with_will, publish,
+    subscribe, user_properties,
+};
+use crate::random::Random;
+use crate::rig::Rig;
+
+/// Makes things of one kind. Sizes come from the seed.
+pub type Load = fn(&mut Rig, &mut Random);
+
+/// A size up to `most`, small as often as large.
+fn size(random: &mut Random, most: usize) -> usize {
+    let bits = random.between(0, u64::from(most.ilog2()));
+    random.between(1 << bits, (2 << bits).min(most as u64)) as usize
+}
+
+/// Kept sessions that do something and go offline.
+fn visit(rig: &mut Rig, name: &str, count: usize, mut act: impl FnMut(&mut Rig, ConnId, usize)) {
+    for n in 0..count {
+        if let Some(conn) = rig.open(Mqtt, &connect(&format!("{name}-{n}"), KEPT)) {
+            act(rig, conn, n);
+            rig.close(conn);
+        }
+    }
+}
+
+pub fn sessions(rig: &mut Rig, _: &mut Random) {
+    for n in 0..2_500 {
+        // The longest identifier that costs nothing extra.
+        rig.open(Mqtt, &connect(&format!("{n:0128}"), KEPT)).into_iter().for_each(|conn| rig.close(conn));
+    }
+}
+
+pub fn connections(rig: &mut Rig, _: &mut Random) {
+    for n in 0..300 {
+        rig.open(Mqtt, &connect(&format!("idle-{n}"), &[]));
+        rig.open(Stomp, b"CONNECT\naccept-version:1.2\nhost:a\n\n\0");
+    }
+}
+
+pub fn long_names(rig: &mut Rig, random: &mut Random) {
+    let name = "n".repeat(random.between(4_000, 8_000) as usize);
+    visit(rig, &name, 1_000, |_, _, _| {});
+}
+
+pub fn wills(rig: &mut Rig, random: &mut Random) {
+    let (payload, properties) = ("w".repeat(size(random, 30_000)), user_properties(size(random, 128)));
+    for n in 0..2_000 {
+        let conn = rig.open(Mqtt, &connect_with_will(&format!("will-{n}"), &payload, &properties));
+        conn.into_iter().for_each(|conn| rig.close(conn));
+    }
+}
+
+pub fn topic_aliases(rig: &mut Rig, random: &mut Random) {
+    let topic = "t".repeat(size(random, 200) + 40);
+    let name = |n: usize| format!("alias-{n}");
+    let clients: Vec<_> =
+        (0..400).filter_map(|n| rig.open(Mqtt, &connect(&name(n), TAKES_ALIASES))).collect();
+    for (n, conn) in clients.into_iter().enumerate() {
+        let messages = (1..=32).flat_map(|k| publish(0, 0, &format!("{n}/{k}/{topic}"), &alias(k), b""));
+        rig.send(conn, &subscribe([format!("{n}/#")]).into_iter().chain(messages).collect::<Vec<u8>>());
+    }
+}
+
+pub fn unreleased_qos2(rig: &mut Rig, random: &mut Random) {
+    let count = random.between(300, 1_000) as u16;
+    let messages: Vec<u8> = (1..=count).flat_map(|id| publish(QOS_2, id, "nobody", &[], b"")).collect();
+    visit(rig, "qos2", 120, |rig, conn, _| _ = rig.send(conn, &messages));
+}
+
+pub fn unacknowledged_deliveries(rig: &mut Rig, random: &mut Random) {
+    let consumers: Vec<_> =
+        (0..60).filter_map(|n| rig.open(Mqtt, &connect(&format!("slow-{n}"), KEPT))).collect();
+    consumers.iter().for_each(|conn| _ = rig.send(*conn, &subscribe(["work".to_owned()])));
+    let count = random.between(520, 1_000) as u16;
+    let messages: Vec<u8> = (1..=count).flat_map(|id| publish(QOS_1, id, "work", &[], b"")).collect();
+    visit(rig, "busy", 1, |rig, conn, _| _ = rig.send(conn, &messages));
+    consumers.into_iter().for_each(|conn| rig.close(conn));
+}
+
+fn subscribe_all(rig: &mut Rig, random: &mut Random, total: usize, filter: impl Fn(usize, usize) -> String) {
+    let each = size(random, 500).max(total / 2_000);
+    visit(rig, "subscriber", total / each, |rig, conn, n| {
+        rig.send(conn, &subscribe((0..each).map(|k| filter(n, k))));
+    });
+}
+
+pub fn subscriptions(rig: &mut Rig, random: &mut Random) {
+    let tail = "s".repeat(size(random, 300));
+    subscribe_all(rig, random, 12_000, |n, k| format!("{n}/{k}/{tail}"));
+}
+
+pub fn equal_subscriptions(rig: &mut Rig, random: &mut Random) {
+    subscribe_all(rig, random, 12_000, |n, k| format!("{}/{k}/#", n / 2));
+}
+
+pub fn deep_subscriptions(rig: &mut Rig, random: &mut Random) {
+    // Each second filter makes a node of every level of the one before.
+    let levels = "/a".repeat(size(random, 120));
+    subscribe_all(rig, random, 8_000, |n, k| format!("{n}-{}{levels}/{k}", k / 2));
+}
+
+pub fn shared_subscriptions(rig: &mut Rig, random: &mut Random) {
+    let tail = "s".repeat(size(random, 300));
+    subscribe_all(rig, random, 8_000, |n, k| format!("$share/g/{n}/{k}/{tail}"));
+}
+
+fn publish_all(rig: &mut Rig, count: usize, message: impl Fn(usize) -> Vec<u8>) {
+    visit(rig, "publisher", 1, |rig, conn, _| {
+        _ = rig.send(conn, &(0..count).flat_map(&message).collect::<Vec<u8>>())
+    });
+}
+
+pub fn named_queues(rig: &mut Rig, random: &mut Random) {
+    let name = "q".repeat(size(random, 4_000));
+    publish_all(rig, 4_000, |n| publish(0, 0, &format!("$queue/{n}{name}"), &[], b""));
+}
+
+pub fn retained(rig: &mut Rig, random: &mut Random) {
+    let (tail, payload) = ("r".repeat(size(random, 100)), vec![b'x'; size(random, 100)]);
+    let properties = if random.chance(50) { EXPIRES } else { &[] };
+    publish_all(rig, 12_000, |n| publish(RETAIN, 0, &format!("{n:05}{tail}"), properties, &payload));
+}
+
+pub fn retained_with_properties(rig: &mut Rig, random: &mut Random) {
+    let properties = user_properties(size(random, 128));
+    publish_all(rig, 6_000, |n| publish(RETAIN, 0, &format!("p/{n}"), &properties, b"x"));
+}
+
+pub fn routes(rig: &mut Rig, random: &mut Random) {
+    subscriptions(rig, random);
+    let tail = "t".repeat(size(random, 300));
+    publish_all(rig, 20_000, |n| publish(0, 0, &format!("route/{}/{tail}", n / 3), &[], b""));
+}
+
+fn stomp_subscriptions(rig: &mut Rig, each: usize, headers: impl Fn(usize) -> String) {
+    for _ in 0..100 {
+        let frames: String = (0..each).map(|k| format!("SUBSCRIBE\nid:{k}\n{}\n\n\0", headers(k))).collect();
+        let conn = rig.open(Stomp, b"CONNECT\naccept-version:1.2\nhost:a\n\n\0");
+        conn.into_iter().for_each(|conn| _ = rig.send(conn, frames.as_bytes()));
+    }
+}
+
+fn selector(random: &mut Random) -> String {
+    format!("selector:a{}>1", "+a".repeat(random.between(500, 1_500) as usize))
+}
+
+pub fn selectors_on_topics(rig: &mut Rig, random: &mut Random) {
+    let selector = selector(random);
+    stomp_subscriptions(rig, 2, |_| format!("destination:/topic/a\n{selector}"));
+}
+
+pub fn selectors_on_queues(rig: &mut Rig, random: &mut Random) {
+    let selector = selector(random);
+    stomp_subscriptions(rig, 2, |_| format!("destination:/queue/a\n{selector}"));
+}
+
+pub fn stomp_subscribers(rig: &mut Rig, random: &mut Random) {
+    let kind = if random.chance(50) { "topic" } else { "queue" };
+    stomp_subscriptions(rig, random.between(100, 300) as usize, |k| format!("destination:/{kind}/{}", k % 7));
+}
+
+/// All of them. Those that make the most sessions come last.
+pub const ALL: [Load; 18] = [
+    unacknowledged_deliveries,
+    unreleased_qos2,
+    retained,
+    retained_with_properties,
+    selectors_on_topics,
+    selectors_on_queues,
+    stomp_subscribers,
+    topic_aliases,
+    named_queues,
+    shared_subscriptions,
+    deep_subscriptions,
+    equal_subscriptions,
+    subscriptions,
+    routes,
+    long_names,
+    wills,
+    connections,
+    sessions,
+];

@@ -1,0 +1,153 @@
+//! The stated worst case of memory against a counting allocator.
+//!
+//! Each load asks for far more of one kind of thing than small limits allow. Then hub and broker must take no
+//! more than the parts of the sum that are to count this kind, and a start on the same store no more than the
+//! run. A new kind of state needs a load in [`loads`]. The store and the sockets are not here: `soak::limits`
+//! measures the whole process.
+
+mod loads;
+mod packets;
+#[expect(dead_code, reason = "it is shared with the black-box tests")]
+#[path = "../harness/random.rs"]
+mod random;
+mod rig;
+
+use tidegate_model::api::protocol::Protocol;
+use tidegate_model::limits::{CONNECTION_BYTES, Limits, SESSION_BYTES};
+
+use loads::Load;
+use random::Random;
+use rig::{Rig, memory_of, start};
+
+const MIB: u64 = 1 << 20;
+/// The store's part of a session: a place in its table of queues, which may be half empty.
+const STORE_QUEUE_BYTES: u64 = 640;
+/// The hub's spare buffers and lists, which do not grow with the load.
+const BASE_BYTES: u64 = 256 << 10;
+
+const SUBSCRIPTIONS_BYTES: u64 = 2 * MIB;
+const RETAINED_BYTES: u64 = 2 * MIB;
+const STATE_BYTES: u64 = 5 * MIB;
+/// For the operations and answers of a burst of messages, which wait for the store.
+const WAITING_BYTES: u64 = 512 << 10;
+const WINDOWS_BYTES: u64 = 128 << 10;
+
+fn limits() -> Limits {
+    Limits {
+        connections_max: 500,
+        sessions_max: 2_000,
+        client_id_bytes_max: 10_000,
+        session_state_bytes_max: STATE_BYTES,
+        subscriptions_bytes_max: SUBSCRIPTIONS_BYTES,
+        retained_bytes_max: RETAINED_BYTES,
+        queue_memory_bytes_max: WINDOWS_BYTES,
+        store_queue_bytes_max: WAITING_BYTES,
+        ..Limits::default()
+    }
+}
+
+/// Holds the rig's memory against its sessions, its connections and `parts_bytes`. Then starts it again.
+fn assert_within(rig: Rig, parts_bytes: u64) {
+    let gauges = rig.hub.broker().gauges();
+    let store = rig.store.applied.queues.len() as u64 * STORE_QUEUE_BYTES;
+    let fixed = gauges.sessions as u64 * SESSION_BYTES + rig.hub.connections() as u64 * CONNECTION_BYTES;
+    let (memory, recovered) = rig.stop();
+    let stated = BASE_BYTES + fixed + parts_bytes;
+    eprintln!("{} KiB of {} KiB, with {} sessions", (memory + store) >> 10, stated >> 10, gauges.sessions);
+    assert!(memory + store <= stated, "{} bytes are more than the stated {stated}", memory + store);
+    assert!(memory + store >= stated / 8, "the load is too small to show anything");
+
+    let (broker, peak) = start(&limits(), recovered);
+    assert_eq!(broker.gauges().retained, gauges.retained);
+    let restored = memory_of(broker);
+    eprintln!(
+        "a start takes {} KiB at most and {} KiB at its end, the run {} KiB",
+        peak >> 10,
+        restored >> 10,
+        memory >> 10
+    );
+    assert!(restored <= memory + BASE_BYTES, "{restored} bytes after a start, {memory} before");
+    // This allocator copies a table that is resized, where the system remaps it.
+    assert!(peak <= memory + memory / 2 + BASE_BYTES, "{peak} bytes during a start, {memory} before");
+}
+
+fn check(name: &str, load: Load, parts_bytes: u64) {
+    let mut rig = Rig::new(&limits());
+    load(&mut rig, &mut Random::for_test(name));
+    assert_within(rig, parts_bytes);
+}
+
+macro_rules! within {
+    ($($load:ident: $parts_bytes:expr;)+) => {
+        mod stays_within_its_part {
+            use super::*;
+            $(#[test]
+            fn $load() {
+                check(stringify!($load), loads::$load, $parts_bytes);
+            })+
+        }
+    };
+}
+
+within! {
+    sessions: 0;
+    connections: 0;
+    long_names: STATE_BYTES / 5 * 2;
+    wills: STATE_BYTES / 5 * 2;
+    topic_aliases: STATE_BYTES / 5 * 2 + SUBSCRIPTIONS_BYTES / 4;
+    unreleased_qos2: STATE_BYTES / 5 + WAITING_BYTES;
+    unacknowledged_deliveries: STATE_BYTES / 5 * 2 + WINDOWS_BYTES;
+    subscriptions: SUBSCRIPTIONS_BYTES;
+    equal_subscriptions: SUBSCRIPTIONS_BYTES;
+    deep_subscriptions: SUBSCRIPTIONS_BYTES;
+    shared_subscriptions: SUBSCRIPTIONS_BYTES;
+    named_queues: SUBSCRIPTIONS_BYTES + WINDOWS_BYTES;
+    routes: SUBSCRIPTIONS_BYTES;
+    selectors_on_topics: SUBSCRIPTIONS_BYTES;
+    selectors_on_queues: SUBSCRIPTIONS_BYTES;
+    stomp_subscribers: SUBSCRIPTIONS_BYTES;
+    retained: RETAINED_BYTES + SUBSCRIPTIONS_BYTES / 8;
+    retained_with_properties: RETAINED_BYTES + SUBSCRIPTIONS_BYTES / 8;
+}
+
+#[test]
+fn all_kinds_together_stay_within_the_sum() {
+    let (mut rig, mut random) = (Rig::new(&limits()), Random::for_test("all kinds"));
+    loads::ALL.iter().for_each(|load| load(&mut rig, &mut random));
+    let parts = STATE_BYTES + SUBSCRIPTIONS_BYTES + RETAINED_BYTES + WINDOWS_BYTES + WAITING_BYTES;
+    let fixed = 2_000 * SESSION_BYTES + 500 * CONNECTION_BYTES;
+    assert!(parts + fixed <= limits().memory_worst_case());
+    assert_within(rig, parts);
+}
+
+#[test]
+fn sessions_share_the_rules_of_the_acl() {
+    let mut rig = Rig::new(&limits());
+    let acl: String = (0..1_000).map(|n| format!("allow write plant/line{n}/%c/#\n")).collect();
+    let _rules = rig.set_acl(&acl);
+    for n in 0..300 {
+        rig.open(Protocol::Mqtt, &packets::connect(&format!("device-{n}"), &[])).expect("there is room");
+    }
+    assert_within(rig, 0);
+}
+
+#[test]
+fn a_store_above_the_limits_loads_whole() {
+    let (mut rig, mut random) = (Rig::new(&limits()), Random::for_test("above the limits"));
+    let kinds = [loads::retained, loads::unreleased_qos2, loads::shared_subscriptions, loads::wills];
+    kinds.iter().for_each(|load| load(&mut rig, &mut random));
+    let before = rig.hub.broker().gauges();
+    let lower = Limits {
+        sessions_max: 10,
+        session_state_bytes_max: STATE_BYTES / 10,
+        subscriptions_bytes_max: SUBSCRIPTIONS_BYTES / 10,
+        retained_bytes_max: RETAINED_BYTES / 2,
+        ..limits()
+    };
+    let after = start(&lower, rig.stop().1).0.gauges();
+    assert!(after.retained_bytes > lower.retained_bytes_max);
+    assert_eq!(
+        (after.sessions, after.subscriptions, after.groups, after.retained, after.wills),
+        (before.sessions, before.subscriptions, before.groups, before.retained, before.wills)
+    );
+}
