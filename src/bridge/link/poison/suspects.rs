@@ -88,6 +88,10 @@ impl Suspects {
         if is_own {
             (self.look_ahead, self.familiar) = (LookAhead::No, 0);
             self.aside.clear();
+            if self.retries > LOOK_AHEAD_RETRIES_MAX {
+                // The same suspects come back. If they counted twice, no later message would ever be tried.
+                self.passes = 0;
+            }
         } else {
             *self = Self::default();
         }

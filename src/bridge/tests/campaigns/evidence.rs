@@ -98,6 +98,16 @@ fn poison_messages_that_fill_the_window_do_not_hide_those_behind_them() {
 }
 
 #[test]
+fn a_long_run_of_poison_messages_on_the_only_topic_does_not_block_it_for_ever() {
+    let bad: Vec<u32> = (10..55).collect();
+    let mut world = World::new(adaptive(), Habits::default(), 300, &bad);
+    world.looks(Looks::Same);
+    world.run(world.now + 24 * 60 * MINUTE);
+    assert!(world.is_done() && world.cloud.order.is_sorted(), "{:?}", world.status());
+    assert_eq!(world.dead_numbers(), bad);
+}
+
+#[test]
 fn a_forbidden_topic_costs_the_others_next_to_nothing_however_it_is_refused() {
     let ways = [
         (Refusal::PubAckAndClose(0x87), 10),
