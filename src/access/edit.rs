@@ -6,7 +6,7 @@
 //!
 //! The later change wins. Each line comes with a comment `# replaces FINGERPRINT USER`, which identifies the
 //! user's line in the configured file at that time. When that line changes or goes, the web UI's line no
-//! longer counts ([`reconciled`]). Older programs ignore the comment.
+//! longer counts ([`reconciled`]). Older releases ignore the comment.
 
 use hashbrown::HashMap;
 use ring::digest;
@@ -20,14 +20,14 @@ const REPLACES: &str = "# replaces ";
 /// What a new file begins with.
 const HEAD: &str = "# Written by the web UI. A line counts until its user changes in access.password_file.\n";
 
-/// What is to become of a user.
+/// A change of a user's line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change<'a> {
-    /// Its password is stored like this.
+    /// Set the password hash.
     Set(&'a str),
-    /// Its line goes.
+    /// Remove the line.
     Remove,
-    /// It cannot log in, whatever another file says.
+    /// Disable the user, whatever another file says.
     Bar,
 }
 
@@ -98,7 +98,7 @@ fn fingerprint(hash: Option<&str>) -> String {
     format!("{:016x}", sum.as_ref()[..8].iter().fold(0, |all, byte| all << 8 | u64::from(*byte)))
 }
 
-/// Some line of the text is about the user.
+/// Whether the text has a line for the user.
 #[must_use]
 pub fn names(text: &str, user: &str) -> bool {
     text.lines().any(|line| has(line, user))
@@ -108,10 +108,9 @@ fn has(line: &str, user: &str) -> bool {
     line.split_once(':').is_some_and(|(name, _)| name == user)
 }
 
-/// 64 random bits as four words that can be read out to whoever stands at a device, such as
-/// `lusab-babad-gutih-tugad`: consonants and vowels take turns (proquints).
+/// 64 random bits as four pronounceable words (proquints), such as `lusab-babad-gutih-tugad`.
 #[must_use]
-pub fn spoken(random: [u8; 8]) -> String {
+pub fn proquint(random: [u8; 8]) -> String {
     const CONSONANTS: &[u8; 16] = b"bdfghjklmnprstvz";
     const VOWELS: &[u8; 4] = b"aiou";
     let word = |pair: &[u8]| -> String {
@@ -145,9 +144,9 @@ mod tests {
     }
 
     #[test]
-    fn a_spoken_password_has_all_of_its_bits() {
+    fn a_proquint_password_has_all_of_its_bits() {
         // The example of the scheme: 127.0.0.1 and 63.84.220.193.
-        assert_eq!(spoken([127, 0, 0, 1, 63, 84, 220, 193]), "lusab-babad-gutih-tugad");
+        assert_eq!(proquint([127, 0, 0, 1, 63, 84, 220, 193]), "lusab-babad-gutih-tugad");
     }
 
     #[test]

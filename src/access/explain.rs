@@ -1,4 +1,4 @@
-//! Decisions in words: which rule decides, where it stands, and why.
+//! Explains ACL decisions: which rule decides, where it is, and why.
 
 use std::fmt::Write;
 
@@ -6,17 +6,17 @@ use tidegate_model::limits::Limits;
 use tidegate_model::topic::{self, Filter, TopicError};
 
 use crate::pattern::{Names, fill_in};
-use crate::rights::{Action, Decision, Reason, Rights, RulePlace};
+use crate::rights::{Action, Decision, Reason, Rights, RuleLocation};
 use crate::rules::RuleSet;
 
-/// A question about one client.
+/// An ACL query for one client.
 #[derive(Clone, Copy, Debug)]
 pub struct AclQuery<'a> {
     /// `None`: anonymous.
     pub user: Option<&'a str>,
     /// Client identifier.
     pub client: &'a str,
-    /// What it wants.
+    /// The action to check.
     pub action: Action,
     /// A topic name, or the filter of a SUBSCRIBE.
     pub topic: &'a str,
@@ -25,7 +25,7 @@ pub struct AclQuery<'a> {
 /// The answer, and why.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Explanation {
-    /// It may.
+    /// Whether the action is allowed.
     pub allowed: bool,
     /// The file and line of the rule that decides.
     pub place: Option<String>,
@@ -64,7 +64,7 @@ pub fn explain(rights: &Rights, question: &AclQuery<'_>, limits: &Limits) -> Res
     Ok(Explanation { allowed: decision.allowed, place, text })
 }
 
-/// In a few words for a log: which rule decides. Begins with a comma.
+/// The deciding rule in a few words, for a log line. Begins with a comma.
 #[must_use]
 pub fn in_short(rights: &Rights, decision: &Decision) -> String {
     match (rule_of(decision), decision.reason) {
@@ -74,14 +74,14 @@ pub fn in_short(rights: &Rights, decision: &Decision) -> String {
     }
 }
 
-fn rule_of(decision: &Decision) -> Option<RulePlace> {
+fn rule_of(decision: &Decision) -> Option<RuleLocation> {
     match decision.reason {
         Reason::Rule(place) | Reason::SharedInPart(place) => Some(place),
         Reason::Default | Reason::SharedInPartByDefault | Reason::BrokerTopic => None,
     }
 }
 
-fn place_of(rights: &Rights, place: RulePlace) -> String {
+fn place_of(rights: &Rights, place: RuleLocation) -> String {
     let set = rights.set(place);
     format!("{}:{}", set.source(), set.rule(place.at()).line)
 }
@@ -126,9 +126,9 @@ fn why(rights: &Rights, question: &AclQuery<'_>, decision: &Decision, text: &mut
     }
 }
 
-/// Rules that would concern the client if its names could be filled in: a sentence for each.
+/// Describes the rules that would apply to the client if its names could be substituted.
 #[must_use]
-pub fn passed_over(set: &RuleSet, user: Option<&str>, client: &str) -> Vec<String> {
+pub fn unusable_rules(set: &RuleSet, user: Option<&str>, client: &str) -> Vec<String> {
     let names = Names { user, client };
     let mut found = Vec::new();
     for at in set.applicable(user, client) {

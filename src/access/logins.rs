@@ -24,7 +24,7 @@ use tidegate_model::time::Mono;
 use crate::exchange::Exchanges;
 use crate::limiter::Limiter;
 use crate::password::HashMemory;
-use crate::token::{TokenKeys, looks_like_one};
+use crate::token::{TokenKeys, is_jwt};
 use crate::users::Users;
 use crate::{AddressKey, Denied, Identity, Login, Method};
 
@@ -34,7 +34,7 @@ pub const WAITING_MAX: usize = 4096;
 pub const WAITING_BYTES_MAX: usize = 4 << 20;
 /// User name and password, or token, in bytes.
 pub const LOGIN_BYTES_MAX: usize = 16 << 10;
-/// Passwords that are remembered as right.
+/// Size of the cache of verified passwords.
 pub const VERIFIED_MAX: usize = 16_384;
 /// Addresses that are remembered with each password.
 const ADDRESSES_PER_PASSWORD: usize = 4;
@@ -42,9 +42,9 @@ const ADDRESSES_PER_PASSWORD: usize = 4;
 /// What logins are checked against.
 #[derive(Clone, Debug, Default)]
 pub struct Policy {
-    /// Of the password file.
+    /// The users of the password file.
     pub users: Option<Arc<Users>>,
-    /// For tokens.
+    /// The keys for tokens.
     pub tokens: Option<Arc<TokenKeys>>,
     /// Wrong passwords that one address may send in a minute; 0: any number.
     pub failures_per_minute: u32,
@@ -69,7 +69,7 @@ pub enum Begin {
 pub struct Job {
     id: u64,
     login: Login,
-    mark: Mark,
+    cache_key: CacheKey,
     policy: Policy,
     round: u32,
 }
@@ -81,8 +81,8 @@ pub struct Done {
     found: Found,
 }
 
-/// What a job has found. It names no user: what outlives the job is not allocated between the large blocks of
-/// the thread that hashes, where it would keep their memory from being used again.
+/// A job's finding. It holds no user name: a long-lived allocation between the hashing thread's large blocks
+/// would keep their memory from being reused.
 #[derive(Clone, Debug)]
 enum Found {
     Password,
@@ -91,7 +91,7 @@ enum Found {
 }
 
 /// A keyed hash of a user and a password.
-type Mark = [u8; 32];
+type CacheKey = [u8; 32];
 
 /// A password that was found right.
 #[derive(Debug)]
@@ -135,21 +135,21 @@ pub struct Gate {
     /// Counts changes of the policy.
     round: u32,
     pub(crate) key: hmac::Key,
-    verified: HashMap<Mark, Verified>,
+    verified: HashMap<CacheKey, Verified>,
     /// Oldest first.
-    order: VecDeque<Mark>,
+    order: VecDeque<CacheKey>,
     pub(crate) limiter: Limiter,
     waiting: VecDeque<Waiting>,
     waiting_bytes: usize,
     pub(crate) exchanges: Exchanges,
-    /// Jobs handed out.
-    under_way: usize,
+    /// Jobs in progress.
+    jobs_running: usize,
     /// Threads that do them.
     threads: usize,
 }
 
 impl Gate {
-    /// `seed` is random and known to nobody.
+    /// `seed` is random and secret.
     #[must_use]
     pub fn new(policy: Policy, seed: &[u8; 32]) -> Self {
         Self {
@@ -162,20 +162,19 @@ impl Gate {
             waiting: VecDeque::new(),
             waiting_bytes: 0,
             exchanges: Exchanges::default(),
-            under_way: 0,
+            jobs_running: 0,
             threads: 1,
         }
     }
 
-    /// Clients are checked against another policy from now on. Passwords of users whose line is the same stay
-    /// remembered.
+    /// Replaces the policy. Cached passwords stay valid if their user's line is unchanged.
     pub fn set_policy(&mut self, policy: Policy) {
         let of =
             |policy: &Policy, user: &str| policy.users.as_ref().and_then(|users| users.find(user).cloned());
         let old = &self.policy;
         self.verified.retain(|_, Verified { user, .. }| of(old, user) == of(&policy, user));
         let verified = &self.verified;
-        self.order.retain(|mark| verified.contains_key(mark));
+        self.order.retain(|cache_key| verified.contains_key(cache_key));
         self.limiter.set_per_minute(policy.failures_per_minute);
         self.policy = policy;
         self.round = self.round.wrapping_add(1);
@@ -189,7 +188,7 @@ impl Gate {
     fn may_start_job(&self) -> bool {
         let each = self.policy.users.as_ref().map_or(0, |users| users.memory()).max(1);
         let fitting = usize::try_from(self.policy.hash_memory_bytes_max / each).unwrap_or(usize::MAX);
-        self.under_way < fitting.clamp(1, self.threads)
+        self.jobs_running < fitting.clamp(1, self.threads)
     }
 
     /// What clients are checked against.
@@ -218,8 +217,10 @@ impl Gate {
         if size > LOGIN_BYTES_MAX {
             return Begin::Done(Err(Denied::Credentials));
         }
-        let mark = self.mark(&login);
-        if let Some(verified) = self.verified.get(&mark).filter(|known| known.was_used_from(login.address)) {
+        let cache_key = self.cache_key(&login);
+        if let Some(verified) =
+            self.verified.get(&cache_key).filter(|known| known.was_used_from(login.address))
+        {
             return Begin::Done(Ok(by_password(&verified.user)));
         }
         let bytes = size + kept_bytes;
@@ -248,7 +249,7 @@ impl Gate {
             && self.waiting_bytes + self.exchanges.bytes() + bytes <= WAITING_BYTES_MAX
     }
 
-    /// The client went away before its turn came, or in the middle of an exchange.
+    /// Removes a client that disconnected while it waited or was challenged.
     pub fn forget(&mut self, id: u64) {
         if self.exchanges.take(id).is_some() {
             return;
@@ -274,14 +275,14 @@ impl Gate {
             && let Some(Waiting { id, login, bytes }) = self.waiting.pop_front()
         {
             self.waiting_bytes -= bytes;
-            let mark = self.mark(&login);
+            let cache_key = self.cache_key(&login);
             if !self.limiter.allows(login.address, now) {
                 ready.push((id, Err(Denied::TooManyFailures)));
-            } else if let Some(verified) = self.verified.get_mut(&mark) {
+            } else if let Some(verified) = self.verified.get_mut(&cache_key) {
                 ready.push((id, Ok(verified.use_from(login.address))));
             } else {
-                self.under_way += 1;
-                return Some(Job { id, login, mark, policy: self.policy.clone(), round: self.round });
+                self.jobs_running += 1;
+                return Some(Job { id, login, cache_key, policy: self.policy.clone(), round: self.round });
             }
         }
         None
@@ -289,14 +290,15 @@ impl Gate {
 
     /// A job has ended. `None`: its login is checked again, since the policy has changed meanwhile.
     pub fn finish(&mut self, done: Done, now: Mono) -> Option<(u64, Verdict)> {
-        self.under_way = self.under_way.checked_sub(1).expect("a result is of a job that was handed out");
+        self.jobs_running =
+            self.jobs_running.checked_sub(1).expect("a result is of a job that was handed out");
         let Done { job, found } = done;
         if job.round != self.round {
             self.waiting.push_front(Waiting { id: job.id, login: job.login, bytes: 0 });
             return None;
         }
         let verdict = match found {
-            Found::Password => Ok(self.remember(job.mark, &job.login)),
+            Found::Password => Ok(self.remember(job.cache_key, &job.login)),
             Found::Token(identity) => Ok(identity),
             Found::Nothing(denied) => {
                 self.limiter.failed(job.login.address, now);
@@ -306,29 +308,29 @@ impl Gate {
         Some((job.id, verdict))
     }
 
-    fn remember(&mut self, mark: Mark, login: &Login) -> Identity {
+    fn remember(&mut self, cache_key: CacheKey, login: &Login) -> Identity {
         if self.order.len() >= VERIFIED_MAX
             && let Some(oldest) = self.order.pop_front()
         {
             self.verified.remove(&oldest);
         }
-        let verified = self.verified.entry(mark).or_insert_with(|| {
-            self.order.push_back(mark);
+        let verified = self.verified.entry(cache_key).or_insert_with(|| {
+            self.order.push_back(cache_key);
             let user = login.user.as_deref().unwrap_or_default().into();
             Verified { user, addresses: [folded(login.address); ADDRESSES_PER_PASSWORD] }
         });
         verified.use_from(login.address)
     }
 
-    fn mark(&self, login: &Login) -> Mark {
+    fn cache_key(&self, login: &Login) -> CacheKey {
         let mut context = hmac::Context::with_key(&self.key);
         let user = login.user.as_deref().unwrap_or_default();
         context.update(&(user.len() as u64).to_be_bytes());
         context.update(user.as_bytes());
         context.update(login.password.as_deref().unwrap_or_default());
-        let mut mark = [0; 32];
-        mark.copy_from_slice(context.sign().as_ref());
-        mark
+        let mut cache_key = [0; 32];
+        cache_key.copy_from_slice(context.sign().as_ref());
+        cache_key
     }
 }
 
@@ -347,14 +349,14 @@ impl Job {
 
     fn found(&self, system_secs: u64, memory: &mut HashMemory) -> Found {
         let password = self.login.password.as_deref().unwrap_or_default();
-        if let Some(tokens) = self.policy.tokens.as_ref().filter(|_| looks_like_one(password)) {
+        if let Some(tokens) = self.policy.tokens.as_ref().filter(|_| is_jwt(password)) {
             let checked = tokens.check(password, system_secs);
             return checked.map_or_else(|bad| Found::Nothing(Denied::Token(bad)), Found::Token);
         }
         let user = self.login.user.as_deref().unwrap_or_default();
         let Some(users) = &self.policy.users else { return Found::Nothing(Denied::Credentials) };
         let Some(stored) = users.find(user) else {
-            let _in_vain = users.decoy().is_some_and(|decoy| decoy.verify(password, memory));
+            let _for_timing = users.decoy().is_some_and(|decoy| decoy.verify(password, memory));
             return Found::Nothing(Denied::Credentials);
         };
         if stored.verify(password, memory) { Found::Password } else { Found::Nothing(Denied::Credentials) }
@@ -370,7 +372,7 @@ pub fn address_key(octets: &[u8]) -> AddressKey {
         16 => key[..8].copy_from_slice(&octets[..8]),
         _ => return AddressKey(None),
     }
-    // Set apart from each other: an IPv4 address is no network of IPv6.
+    // Keeps IPv4 addresses apart from IPv6 networks.
     AddressKey(Some(u128::from_be_bytes(key) | u128::from(octets.len() == 4) << 40))
 }
 
@@ -497,7 +499,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_went_away_costs_no_hash_and_the_line_is_bounded() {
+    fn a_disconnected_client_costs_no_hash_and_the_queue_is_bounded() {
         let mut gate = Gate::new(policy(), &[0; 32]);
         for id in 0..WAITING_MAX as u64 {
             assert_eq!(gate.begin(id, login("ann", &id.to_string()), 0, Mono(0)), Begin::Wait);

@@ -17,9 +17,9 @@ pub(crate) struct Names<'a> {
     pub(crate) client: &'a str,
 }
 
-/// Why a pattern cannot be filled in with a name.
+/// A name that cannot be substituted safely.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Unfit {
+pub(crate) struct UnsafeName {
     /// `u` or `c`.
     pub(crate) name: char,
 }
@@ -31,7 +31,7 @@ pub(crate) fn has_names(pattern: &str) -> bool {
 
 /// The pattern with the client's names in it. A name that could mean more than one level of that name is
 /// unfit.
-pub(crate) fn fill_in<'a>(pattern: &'a str, names: &Names<'_>) -> Result<Cow<'a, str>, Unfit> {
+pub(crate) fn fill_in<'a>(pattern: &'a str, names: &Names<'_>) -> Result<Cow<'a, str>, UnsafeName> {
     if !has_names(pattern) {
         return Ok(Cow::Borrowed(pattern));
     }
@@ -46,7 +46,9 @@ pub(crate) fn fill_in<'a>(pattern: &'a str, names: &Names<'_>) -> Result<Cow<'a,
             _ => (None, 1),
         };
         match name {
-            Some((letter, name)) if !is_fit(name, out.is_empty()) => return Err(Unfit { name: letter }),
+            Some((letter, name)) if !is_safe(name, out.is_empty()) => {
+                return Err(UnsafeName { name: letter });
+            }
             Some((_, name)) => out.push_str(name),
             None => out.push('%'),
         }
@@ -56,15 +58,14 @@ pub(crate) fn fill_in<'a>(pattern: &'a str, names: &Names<'_>) -> Result<Cow<'a,
     Ok(Cow::Owned(out))
 }
 
-/// A name stands for itself in one level. At the front of a topic a `$` would lead out of the topics of
-/// clients.
-fn is_fit(name: &str, at_front: bool) -> bool {
+/// A name must be one literal level, and must not turn the topic into a `$` topic.
+fn is_safe(name: &str, at_front: bool) -> bool {
     let leads_out = at_front && name.starts_with('$');
     !name.is_empty() && !leads_out && !name.contains(['+', '#', '/', '\0'])
 }
 
-/// What an unfit name makes of a pattern that denies: everything from its level on.
-pub(crate) fn cut_off(pattern: &str) -> String {
+/// Widens a deny pattern whose name cannot be substituted to everything from that level on.
+pub(crate) fn widen_deny(pattern: &str) -> String {
     let mut kept: Vec<&str> = pattern.split('/').take_while(|level| !has_names(level)).collect();
     if kept.is_empty() {
         return EVERYTHING.to_owned();
@@ -159,12 +160,12 @@ mod tests {
         assert_eq!(fill_in("100%/%", &names("ann", "c1")).unwrap(), "100%/%");
         assert_eq!(fill_in("%u", &names("%c", "c1")).unwrap(), "%c", "a name is not filled in again");
         for bad in ["", "+", "#", "a/b", "a+", "x#", "/", "\0"] {
-            assert_eq!(fill_in("d/%u", &names(bad, "c1")), Err(Unfit { name: 'u' }), "{bad:?}");
-            assert_eq!(fill_in("d/%c", &names("ann", bad)), Err(Unfit { name: 'c' }), "{bad:?}");
+            assert_eq!(fill_in("d/%u", &names(bad, "c1")), Err(UnsafeName { name: 'u' }), "{bad:?}");
+            assert_eq!(fill_in("d/%c", &names("ann", bad)), Err(UnsafeName { name: 'c' }), "{bad:?}");
         }
-        assert_eq!(fill_in("%u/#", &names("$SYS", "c")), Err(Unfit { name: 'u' }));
+        assert_eq!(fill_in("%u/#", &names("$SYS", "c")), Err(UnsafeName { name: 'u' }));
         assert_eq!(fill_in("d/%u", &names("$SYS", "c")).unwrap(), "d/$SYS");
-        assert_eq!(cut_off("d/x/%u/y"), "d/x/#");
-        assert_eq!(cut_off("%u/y"), EVERYTHING);
+        assert_eq!(widen_deny("d/x/%u/y"), "d/x/#");
+        assert_eq!(widen_deny("%u/y"), EVERYTHING);
     }
 }

@@ -19,7 +19,7 @@ pub struct AccessRules {
     pub response_information: Option<Arc<str>>,
 }
 
-/// Who may come in, and what it may do then.
+/// Authentication and authorization settings.
 #[derive(Clone, Debug, Default)]
 pub struct Access {
     /// What logins are checked against.
@@ -28,7 +28,7 @@ pub struct Access {
     pub rules: AccessRules,
     /// For each listener, whether it lets clients in that present nothing. Listeners that are not listed do.
     pub anonymous: Vec<bool>,
-    /// Where the passwords stand, for commands that people copy.
+    /// The path of the password file, for commands in messages.
     pub password_file: Option<Arc<str>>,
     /// Who of the users may open the web UI.
     pub roles: Arc<Roles>,

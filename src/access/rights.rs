@@ -20,7 +20,7 @@ use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::pattern::{Names, covers, cut_off, fill_in, intersection, matches, matches_with_names};
+use crate::pattern::{Names, covers, fill_in, intersection, matches, matches_with_names, widen_deny};
 use crate::rules::{Actions, Rule, RuleSet};
 
 /// Topics of the broker's own, to which no client publishes.
@@ -37,9 +37,9 @@ pub enum Action {
     Subscribe,
 }
 
-/// Where a rule stands.
+/// The location of a rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RulePlace {
+pub struct RuleLocation {
     /// In the client's token instead of the file.
     pub in_token: bool,
     at: u32,
@@ -49,23 +49,23 @@ pub struct RulePlace {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
     /// This rule.
-    Rule(RulePlace),
+    Rule(RuleLocation),
     /// No rule matches.
     Default,
     /// The filter is granted by this rule, but not all of it may be read, and it is shared.
-    SharedInPart(RulePlace),
+    SharedInPart(RuleLocation),
     /// The same, granted by default.
     SharedInPartByDefault,
     /// Only the broker publishes there.
     BrokerTopic,
 }
 
-/// The answer.
+/// The result of an ACL check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Decision {
-    /// It may.
+    /// Whether the action is allowed.
     pub allowed: bool,
-    /// Why.
+    /// What decided.
     pub reason: Reason,
 }
 
@@ -127,6 +127,7 @@ impl Rights {
     }
 
     /// Whether it may publish to a topic.
+    #[inline]
     #[must_use]
     pub fn write(&self, topic: &str) -> Decision {
         if topic.starts_with(SYS_PREFIX) {
@@ -136,6 +137,7 @@ impl Rights {
     }
 
     /// Whether it may get messages of a topic.
+    #[inline]
     #[must_use]
     pub fn read(&self, topic: &str) -> Decision {
         self.about_topic(Actions::READ, topic)
@@ -213,16 +215,16 @@ impl Rights {
     }
 
     /// The rules that apply, in their order.
-    fn applied(&self) -> impl Iterator<Item = (&Rule, RulePlace)> {
+    fn applied(&self) -> impl Iterator<Item = (&Rule, RuleLocation)> {
         let places = self.runs.iter().flat_map(|run| {
             let in_token = run.in_token;
-            run.rules.clone().map(move |at| RulePlace { in_token, at })
+            run.rules.clone().map(move |at| RuleLocation { in_token, at })
         });
         places.map(|place| (self.set(place).rule(place.at), place))
     }
 
     /// Those of them that are about an action.
-    fn about(&self, action: Actions) -> impl Iterator<Item = (&Rule, RulePlace)> {
+    fn about(&self, action: Actions) -> impl Iterator<Item = (&Rule, RuleLocation)> {
         self.applied().filter(move |(rule, _)| rule.actions.has(action) && !rule.exactly)
     }
 
@@ -231,27 +233,27 @@ impl Rights {
     }
 
     fn filter_of<'a>(&self, rule: &'a Rule) -> Cow<'a, str> {
-        fill_in(&rule.topic, &self.names()).unwrap_or_else(|_| cut_off(&rule.topic).into())
+        fill_in(&rule.topic, &self.names()).unwrap_or_else(|_| widen_deny(&rule.topic).into())
     }
 
     /// The rules that apply, in their order, each with its place.
     #[must_use]
     pub fn texts(&self) -> Vec<String> {
-        let text = |(rule, place): (&Rule, RulePlace)| {
+        let text = |(rule, place): (&Rule, RuleLocation)| {
             let set = self.set(place);
             format!("{}:{}: {}", set.source(), rule.line, set.text(place.at))
         };
         self.applied().map(text).collect()
     }
 
-    pub(crate) fn set(&self, place: RulePlace) -> &Arc<RuleSet> {
+    pub(crate) fn set(&self, place: RuleLocation) -> &Arc<RuleSet> {
         match &self.token {
             Some(token) if place.in_token => token,
             _ => &self.file,
         }
     }
 
-    fn by_rule(&self, place: RulePlace) -> Decision {
+    fn by_rule(&self, place: RuleLocation) -> Decision {
         Decision { allowed: self.set(place).rule(place.at).allow, reason: Reason::Rule(place) }
     }
 
@@ -259,19 +261,20 @@ impl Rights {
         Decision { allowed: self.default_allow(), reason: Reason::Default }
     }
 
-    /// What holds where no rule does. A token that brings rules says everything that its client may.
+    /// The decision if no rule matches. A token with rules denies everything else.
+    #[inline]
     #[must_use]
     pub fn default_allow(&self) -> bool {
         self.token.is_none() && self.file.default_allow()
     }
 
     /// The rule's topic as it holds for this client.
-    pub(crate) fn topic_of(&self, place: RulePlace) -> Cow<'_, str> {
+    pub(crate) fn topic_of(&self, place: RuleLocation) -> Cow<'_, str> {
         self.filter_of(self.set(place).rule(place.at))
     }
 }
 
-impl RulePlace {
+impl RuleLocation {
     /// The rule's number in its set.
     pub(crate) fn at(self) -> u32 {
         self.at

@@ -54,9 +54,9 @@ impl NamePattern {
     }
 }
 
-/// Whom a rule is about. All that is there must hold.
+/// The conditions of a rule; all must hold.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Who {
+pub(crate) struct Conditions {
     user: Option<NamePattern>,
     group: Option<Box<str>>,
     client: Option<NamePattern>,
@@ -74,7 +74,7 @@ pub struct Rule {
     pub(crate) has_names: bool,
     /// It is about the SUBSCRIBE of this very filter.
     pub(crate) exactly: bool,
-    pub(crate) who: Who,
+    pub(crate) conditions: Conditions,
     /// Where it was written, from 1.
     pub line: u32,
 }
@@ -143,16 +143,16 @@ impl RuleSet {
     /// Sorts the rules by whom they may apply to.
     fn index(&mut self) -> Result<(), LineError> {
         for (at, rule) in (0u32..).zip(&self.rules) {
-            if let Some(group) = &rule.who.group {
+            if let Some(group) = &rule.conditions.group {
                 let Some(members) = self.groups.get(group) else {
                     return Err(LineError { line: rule.line, what: LineFault::UnknownGroup(group.clone()) });
                 };
                 for member in members {
                     self.by_user.entry(member.clone()).or_default().push(at);
                 }
-            } else if let Some(user) = rule.who.user.as_ref().and_then(NamePattern::exact) {
+            } else if let Some(user) = rule.conditions.user.as_ref().and_then(NamePattern::exact) {
                 self.by_user.entry(user.into()).or_default().push(at);
-            } else if let Some(client) = rule.who.client.as_ref().and_then(NamePattern::exact) {
+            } else if let Some(client) = rule.conditions.client.as_ref().and_then(NamePattern::exact) {
                 self.by_client.entry(client.into()).or_default().push(at);
             } else {
                 self.others.push(at);
@@ -176,12 +176,12 @@ impl RuleSet {
     }
 
     fn applies(&self, rule: &Rule, user: Option<&str>, client: &str) -> bool {
-        let who = &rule.who;
+        let conditions = &rule.conditions;
         let in_group = |group: &str| user.is_some_and(|user| self.is_member(group, user));
-        who.user.as_ref().is_none_or(|pattern| user.is_some_and(|user| pattern.matches(user)))
-            && who.group.as_deref().is_none_or(in_group)
-            && who.client.as_ref().is_none_or(|pattern| pattern.matches(client))
-            && !(who.anonymous && user.is_some())
+        conditions.user.as_ref().is_none_or(|pattern| user.is_some_and(|user| pattern.matches(user)))
+            && conditions.group.as_deref().is_none_or(in_group)
+            && conditions.client.as_ref().is_none_or(|pattern| pattern.matches(client))
+            && !(conditions.anonymous && user.is_some())
     }
 
     pub(crate) fn rule(&self, at: u32) -> &Rule {
@@ -195,7 +195,7 @@ impl RuleSet {
 
     /// There is a group of this name.
     #[must_use]
-    pub fn has_group(&self, group: &str) -> bool {
+    pub(crate) fn has_group(&self, group: &str) -> bool {
         self.groups.contains_key(group)
     }
 
@@ -213,7 +213,7 @@ impl RuleSet {
             if rule.allow && intersection(&levels.collect::<Vec<_>>().join("/"), filter).is_some() {
                 return true;
             }
-            if !rule.allow && rule.who == Who::default() && covers(&rule.topic, filter) {
+            if !rule.allow && rule.conditions == Conditions::default() && covers(&rule.topic, filter) {
                 return false;
             }
         }
@@ -226,7 +226,7 @@ impl RuleSet {
         &self.source
     }
 
-    /// What holds where no rule does.
+    /// The decision if no rule matches.
     #[must_use]
     pub fn default_allow(&self) -> bool {
         self.default_allow
@@ -241,13 +241,13 @@ impl RuleSet {
         size_of::<Self>() + RULE_BYTES + self.source.len() + rules
     }
 
-    /// How many there are.
+    /// The number of rules.
     #[must_use]
     pub fn len(&self) -> usize {
         self.rules.len()
     }
 
-    /// There are none.
+    /// Whether there is no rule.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.rules.is_empty()
@@ -267,12 +267,12 @@ fn rule(line: u32, allow: bool, found: &[Word]) -> Result<Rule, LineFault> {
         return Err(LineFault::Exactly);
     }
     check_topic(&topic.text)?;
-    let who = who(rest)?;
-    if topic.text.contains("%u") && who.anonymous {
+    let conditions = conditions(rest)?;
+    if topic.text.contains("%u") && conditions.anonymous {
         return Err(LineFault::AnonymousPlaceholder);
     }
     let topic = topic.text.as_str();
-    Ok(Rule { allow, actions, topic: topic.into(), has_names: has_names(topic), exactly, who, line })
+    Ok(Rule { allow, actions, topic: topic.into(), has_names: has_names(topic), exactly, conditions, line })
 }
 
 fn actions_of(text: &str) -> Result<Actions, LineFault> {
@@ -299,20 +299,20 @@ fn check_topic(topic: &str) -> Result<(), LineFault> {
     Ok(())
 }
 
-fn who(found: &[Word]) -> Result<Who, LineFault> {
-    let mut who = Who::default();
+fn conditions(found: &[Word]) -> Result<Conditions, LineFault> {
+    let mut conditions = Conditions::default();
     let mut rest = found.iter();
     while let Some(word) = rest.next() {
         if word.is("anonymous") {
-            who.anonymous = true;
+            conditions.anonymous = true;
             continue;
         }
         let name = rest.next().map(|word| Box::<str>::from(word.text.as_str()));
         let twice = match (word.text.as_str(), name) {
             _ if word.quoted => return Err(LineFault::UnknownCondition(word.text.as_str().into())),
-            ("user", Some(name)) => who.user.replace(NamePattern(name)).is_some(),
-            ("client", Some(name)) => who.client.replace(NamePattern(name)).is_some(),
-            ("group", Some(name)) => who.group.replace(name).is_some(),
+            ("user", Some(name)) => conditions.user.replace(NamePattern(name)).is_some(),
+            ("client", Some(name)) => conditions.client.replace(NamePattern(name)).is_some(),
+            ("group", Some(name)) => conditions.group.replace(name).is_some(),
             ("user" | "client" | "group", None) => {
                 return Err(LineFault::NoName(word.text.as_str().into()));
             }
@@ -322,10 +322,10 @@ fn who(found: &[Word]) -> Result<Who, LineFault> {
             return Err(LineFault::DuplicateCondition(word.text.as_str().into()));
         }
     }
-    if who.anonymous && (who.user.is_some() || who.group.is_some()) {
+    if conditions.anonymous && (conditions.user.is_some() || conditions.group.is_some()) {
         return Err(LineFault::AnonymousUser);
     }
-    Ok(who)
+    Ok(conditions)
 }
 
 #[cfg(test)]

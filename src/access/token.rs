@@ -190,7 +190,7 @@ impl TokenKeys {
 
 /// Whether a password has the shape of a token.
 #[must_use]
-pub(crate) fn looks_like_one(password: &[u8]) -> bool {
+pub(crate) fn is_jwt(password: &[u8]) -> bool {
     // A JSON object's beginning in base64.
     password.starts_with(b"ey") && password.iter().filter(|byte| **byte == b'.').count() == 2
 }

@@ -46,13 +46,13 @@ impl Users {
     /// # Errors
     /// The first line that is wrong.
     pub fn parse(text: &str) -> Result<Self, LineError> {
-        let (users, wrong) = Self::parse_what_is_good(text);
+        let (users, wrong) = Self::parse_valid_lines(text);
         wrong.into_iter().next().map_or(Ok(users), Err)
     }
 
     /// Reads the good lines of a file, and says what is wrong with the others: their users cannot log in.
     #[must_use]
-    pub fn parse_what_is_good(text: &str) -> (Self, Vec<LineError>) {
+    pub fn parse_valid_lines(text: &str) -> (Self, Vec<LineError>) {
         let (mut users, mut wrong) = (Self::default(), Vec::new());
         for (line, text) in lines(text) {
             if users.stored.len() >= USERS_MAX {
@@ -235,7 +235,7 @@ mod tests {
             let error = Users::parse(text).unwrap_err().to_string();
             assert!(error.contains(said), "{text}: {error}");
         }
-        let (users, wrong) = Users::parse_what_is_good(&format!("ann:secret\nbob:{hash}\ncarl\nbob:{hash}"));
+        let (users, wrong) = Users::parse_valid_lines(&format!("ann:secret\nbob:{hash}\ncarl\nbob:{hash}"));
         let lines: Vec<_> = wrong.iter().map(|error| error.line).collect();
         assert_eq!((users.len(), lines), (1, vec![1, 3, 4]));
     }

@@ -50,7 +50,7 @@ impl Broker {
 
     /// Gives a page to the part that has asked for it.
     fn route_page(&mut self, page: Page, now: Now) {
-        if page.is_look {
+        if page.is_browse {
             self.operate.reader.receive_page(page);
         } else if self.transactions.awaits_page(&page) {
             self.transactions.move_page(&mut self.dispatcher, &page, now);

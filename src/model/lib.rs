@@ -1,5 +1,9 @@
 //! The types that all other crates share: messages, topics, time, limits, and the contracts between broker,
-//! store, protocol adapters and bridges. No IO.
+//! store, protocol adapters and bridges.
+//!
+//! Nothing here does IO or reads a clock. Parsers return errors for bad input and do not recurse. Stored
+//! encodings and hashes never change, because stores of older releases must stay readable. The configurable
+//! bounds are in [`limits`].
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod api;

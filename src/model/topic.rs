@@ -29,7 +29,7 @@ pub const TEMP_PREFIX: &str = "$temp/";
 /// its own.
 #[must_use]
 #[inline]
-pub fn may_hear(filter: &str, client_id: &str) -> bool {
+pub fn may_subscribe_temp(filter: &str, client_id: &str) -> bool {
     let Some(rest) = filter.strip_prefix(TEMP_PREFIX) else { return true };
     rest.strip_prefix(client_id).is_some_and(|name| name.starts_with('/'))
 }
@@ -292,7 +292,7 @@ mod tests {
             ("$temp/+/answers", false),
             ("$temp/#", false),
         ] {
-            assert_eq!(may_hear(filter, "me"), may, "{filter}");
+            assert_eq!(may_subscribe_temp(filter, "me"), may, "{filter}");
         }
     }
 

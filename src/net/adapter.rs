@@ -77,5 +77,5 @@ pub enum Encoded {
     /// It exceeds the client's Maximum Packet Size, and the delivery counts as done [MQTT-3.1.2-25].
     TooLarge(Option<ClientCommand>),
     /// The connection must end, for example because the protocol version cannot express the event.
-    Unspeakable,
+    MustClose,
 }

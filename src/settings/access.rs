@@ -89,7 +89,7 @@ impl AccessSettings {
     ) -> Result<Option<Arc<Users>>, SettingsError> {
         let Some(path) = &self.password_file else { return Ok(None) };
         let written = text_after(path, had_some)?;
-        let (mut users, faults) = Users::parse_what_is_good(&written);
+        let (mut users, faults) = Users::parse_valid_lines(&written);
         let mut faults: Vec<_> = faults.into_iter().map(|error| at_line(path, &written, error)).collect();
         if let Some(path) = self.files().and_then(PasswordFiles::second) {
             match text(&path) {

@@ -11,8 +11,8 @@
 //! | `ring` | the write-ahead ring and its records |
 //! | `hot` | the in-memory index of the ring |
 //! | `cold` | the redb tables: segments, packs, filters, rows |
-//! | `state` | what the threads share; the scratch file |
-//! | `repair` | verification, salvage, the record of losses |
+//! | `state` | what the threads share, losses, the scratch file |
+//! | `repair` | verification and salvage |
 //! | `backlogs` | cold messages on other disks |
 //! | `engine` | threads, recovery, backup and restore |
 //!
@@ -47,5 +47,5 @@ pub use engine::{Store, StoreOptions};
 pub use error::StoreError;
 pub use media::file_systems::volatile;
 pub use media::{Media, is_in_use};
-pub use repair::loss::{Damage, Loss};
 pub use repair::verify::Verification;
+pub use state::loss::{Damage, Loss};

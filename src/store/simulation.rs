@@ -108,7 +108,7 @@ impl InlineStore {
     ) -> Result<(Self, Recovered), StoreError> {
         let settings = settings(options);
         let mut opened = recover::open(media.clone(), &settings, Arc::new(|| {}))?;
-        opened.take_up_backlogs(&options.backlogs, &settings)?;
+        opened.open_backlogs(&options.backlogs, &settings)?;
         let Opened { shared, writer, recovered, .. } = opened;
         shared.check_capacity();
         let store = Self {
@@ -132,8 +132,8 @@ impl InlineStore {
 
     fn poll_backlogs(&mut self) {
         let before = self.shared.backlogs.files().len();
-        self.shared.backlogs.forget_pauses();
-        self.shared.backlogs.look(&self.shared);
+        self.shared.backlogs.reset_backoff();
+        self.shared.backlogs.poll(&self.shared);
         self.took_up |= self.shared.backlogs.files().len() > before;
     }
 

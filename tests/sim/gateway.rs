@@ -408,7 +408,7 @@ fn scan_queue(store: &mut InlineStore, queue: &RecoveredQueue) -> Result<Option<
             bytes_max: 4000,
             messages_max: 16,
             probe: None,
-            is_look: false,
+            is_browse: false,
         };
         let page = store.page(&request).map_err(NotStarted::Store)?;
         if page.is_away {

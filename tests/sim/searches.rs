@@ -179,7 +179,7 @@ fn content(store: &mut InlineStore, recovered: &Recovered) -> BTreeSet<u64> {
             bytes_max: 64 << 10,
             messages_max: 1000,
             probe: None,
-            is_look: true,
+            is_browse: true,
         };
         let page = store.page(&request).unwrap();
         all.extend(page.entries.iter().map(|entry| job_of(&entry.message)));

@@ -13,7 +13,7 @@ use axum::routing::get;
 use axum::{Json, Router};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tidegate_access::explain::{AclQuery, explain, passed_over};
+use tidegate_access::explain::{AclQuery, explain, unusable_rules};
 use tidegate_access::{Action, Rights, RuleSet};
 use tidegate_model::limits::Limits;
 
@@ -71,6 +71,6 @@ async fn answer(State(rules): State<Rules>, Query(query): Query<ExplainQuery>) -
             }
         }
     }
-    let notes = passed_over(&file, user, client);
+    let notes = unusable_rules(&file, user, client);
     Json(json!({ "api": 1, "answers": answers, "notes": notes, "has_rules": has_rules })).into_response()
 }

@@ -15,7 +15,7 @@ use axum::{Extension, Json, Router};
 use ring::rand::{SecureRandom, SystemRandom};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tidegate_access::edit::{Change, changed, names, reconciled, spoken};
+use tidegate_access::edit::{Change, changed, names, proquint, reconciled};
 use tidegate_access::password::{PASSWORD_BYTES_MAX, SALT_BYTES, Stored};
 use tidegate_access::roles::Operators;
 use tidegate_access::scram::Verifier;
@@ -108,7 +108,7 @@ async fn set(
     {
         return refuse(StatusCode::BAD_REQUEST, "bad_input", &format!("{what}; nothing was changed"));
     }
-    let Some((made, salt)) = random::<8>().map(spoken).zip(random::<SALT_BYTES>()) else {
+    let Some((made, salt)) = random::<8>().map(proquint).zip(random::<SALT_BYTES>()) else {
         let error = "the system has no random bytes to give";
         return refuse(StatusCode::SERVICE_UNAVAILABLE, "no_random", error);
     };

@@ -19,7 +19,7 @@
 use std::collections::BTreeMap;
 
 use tidegate_model::api::{RetainHandling, SubscribeFilter, SubscribeOptions};
-use tidegate_model::link::goes_in_circles;
+use tidegate_model::link::is_looping;
 use tidegate_model::link::keep_qos0::KeepQos0;
 use tidegate_model::link::priority::Priority;
 use tidegate_model::message::{Properties, Qos};
@@ -171,7 +171,7 @@ pub enum Path {
 /// Judges the path of a message from upstream for the gateway `own_id`.
 #[must_use]
 pub fn path(properties: &Properties, own_id: &str) -> Path {
-    if goes_in_circles(properties, own_id) { Path::Loop } else { Path::Fresh }
+    if is_looping(properties, own_id) { Path::Loop } else { Path::Fresh }
 }
 
 /// What is wrong with the configuration of a bridge.

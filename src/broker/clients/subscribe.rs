@@ -88,7 +88,7 @@ impl Broker {
             return Err(SubscribeOutcome::NotAuthorized);
         }
         let session = &self.dispatcher.sessions[key];
-        if !topic::may_hear(&filter.filter, &session.client_id) {
+        if !topic::may_subscribe_temp(&filter.filter, &session.client_id) {
             return Err(SubscribeOutcome::NotAuthorized);
         }
         let old = session.subscriptions.get(&*asked.filter).copied();

@@ -132,7 +132,7 @@ impl Dispatcher {
             bytes_max,
             messages_max,
             probe: None,
-            is_look: false,
+            is_browse: false,
         }));
     }
 
@@ -159,7 +159,7 @@ impl Dispatcher {
             bytes_max,
             messages_max,
             probe,
-            is_look: false,
+            is_browse: false,
         }));
     }
 

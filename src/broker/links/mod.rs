@@ -32,7 +32,7 @@ use tidegate_model::api::table::SessionKey;
 use tidegate_model::api::{CloseReason, RetainHandling, SessionExpiry, SubscribeFilter};
 use tidegate_model::link::keep_qos0::KeepQos0;
 use tidegate_model::link::priority::Priority;
-use tidegate_model::link::{LINK_PREFIX, goes_in_circles, is_own_state};
+use tidegate_model::link::{LINK_PREFIX, is_looping, is_own_state};
 use tidegate_model::message::Message;
 use tidegate_model::time::{Mono, Now};
 
@@ -250,7 +250,7 @@ impl Links {
             return self.requests.take_request(dispatcher, key, message);
         }
         let (Some(own), Some(properties)) = (&self.gateway, message.properties()) else { return false };
-        let is_loop = goes_in_circles(properties, own);
+        let is_loop = is_looping(properties, own);
         self.came_back += u64::from(is_loop);
         is_loop
     }

@@ -112,7 +112,7 @@ impl PageReader {
             bytes_max: OPERATE_BYTES_MAX as u32,
             messages_max: PART_MESSAGES_MAX,
             probe: probe.clone(),
-            is_look: true,
+            is_browse: true,
         }));
         let tail = dispatcher.queues[queue.key].tail();
         self.pending = Some(PendingPage { queue, id, from, tail, probe, asked: now.mono, page: None });

@@ -80,7 +80,7 @@ impl Site {
             if let Some((_, batch)) = self.card.pop_front_if(|(at, _)| *at <= self.millis) {
                 self.world
                     .broker
-                    .store_event(StoreEvent::Committed(Committed::for_test(batch)), self.world.now);
+                    .store_event(StoreEvent::Committed(Committed::through_batch(batch)), self.world.now);
             }
             if let Some(batch) = self.world.round() {
                 self.outcome.commits += u64::from(batch.urgent);
@@ -218,7 +218,7 @@ fn probed() -> World {
     world.publish_to("a", Qos::AtLeastOnce, 1);
     let batch = world.round().unwrap();
     world.wait(1000);
-    world.broker.store_event(StoreEvent::Committed(Committed::for_test(batch.id)), world.now);
+    world.broker.store_event(StoreEvent::Committed(Committed::through_batch(batch.id)), world.now);
     world.publish_to("a", Qos::AtLeastOnce, 2);
     world.round();
     world.deliveries(CONSUMER).into_iter().for_each(|delivery| world.settle(CONSUMER, delivery));

@@ -31,7 +31,7 @@ impl World {
     }
 
     fn is_durable(&mut self, batch: &Batch) {
-        let receipt = StoreEvent::Committed(Committed::for_test(batch.id));
+        let receipt = StoreEvent::Committed(Committed::through_batch(batch.id));
         self.broker.store_event(receipt, self.now);
         self.broker.take_effects(&mut self.effects);
     }

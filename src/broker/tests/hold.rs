@@ -69,7 +69,7 @@ impl World {
     pub(super) fn commit(&mut self) {
         if let Some(batch) = self.round() {
             self.batches += 1;
-            let receipt = StoreEvent::Committed(Committed::for_test(batch.id));
+            let receipt = StoreEvent::Committed(Committed::through_batch(batch.id));
             self.broker.store_event(receipt, self.now);
             self.broker.take_effects(&mut self.effects);
         }
@@ -243,7 +243,7 @@ fn what_is_left_when_the_time_is_over_is_written_and_acknowledged_after_that() {
         .collect();
     assert_eq!(seqs, [1, 3]);
     assert!(world.published().is_empty());
-    world.broker.store_event(StoreEvent::Committed(Committed::for_test(batch.id)), world.now);
+    world.broker.store_event(StoreEvent::Committed(Committed::through_batch(batch.id)), world.now);
     world.round();
     assert_eq!(world.published(), [1, 2, 3]);
     // From now on the store knows them: they are settled there.
@@ -281,7 +281,7 @@ fn a_held_acknowledgement_holds_up_nobody_else() {
     world.command(other, ClientCommand::Publish(PublishRequest { tag: ReplyTag(8), message }));
     assert!(world.round().is_none());
     world.effects.clear();
-    world.broker.store_event(StoreEvent::Committed(Committed::for_test(batch.id)), world.now);
+    world.broker.store_event(StoreEvent::Committed(Committed::through_batch(batch.id)), world.now);
     assert!(world.round().is_none());
     assert!(world.published().is_empty());
     let answers = |effect: &&Effect| matches!(effect, Effect::Client(to, _) if *to == other);
@@ -313,7 +313,7 @@ fn a_message_may_be_held_though_its_publisher_waits_for_the_disk_and_its_answers
         world.effects.iter().filter_map(tag).collect()
     };
     assert!(answers(&world).is_empty(), "the subscription is not durable");
-    world.broker.store_event(StoreEvent::Committed(Committed::for_test(batch.id)), world.now);
+    world.broker.store_event(StoreEvent::Committed(Committed::through_batch(batch.id)), world.now);
     world.round();
     assert_eq!(answers(&world), [7, 8]);
 }

@@ -228,7 +228,7 @@ impl Transactions {
             bytes_max,
             messages_max,
             probe: None,
-            is_look: false,
+            is_browse: false,
         }));
     }
 

@@ -59,7 +59,7 @@ pub fn watch(args: &WatchArgs) -> anyhow::Result<ExitCode> {
 
 /// JSON with escapes for the control characters, direction marks and line separators that JSON itself allows.
 pub(crate) fn safe(json: &str) -> String {
-    let safe = |c: char| match tidegate_model::refusals::text::is_misleading(c) {
+    let safe = |c: char| match tidegate_model::refusals::text::is_unprintable(c) {
         true => format!("\\u{:04x}", c as u32),
         false => c.to_string(),
     };

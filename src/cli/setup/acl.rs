@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::json;
-use tidegate_access::explain::{AclQuery, Explanation, explain, passed_over};
+use tidegate_access::explain::{AclQuery, Explanation, explain, unusable_rules};
 use tidegate_access::{Action, Rights, RuleSet};
 use tidegate_settings::Settings;
 
@@ -102,7 +102,7 @@ fn answer(args: &ExplainArgs, settings: &Settings) -> anyhow::Result<(Explanatio
         );
     }
     let rules = file.unwrap_or_else(|| Arc::new(RuleSet::empty("", true)));
-    notes.extend(passed_over(&rules, user, &args.client));
+    notes.extend(unusable_rules(&rules, user, &args.client));
     let rights = Rights::new(&rules, user, &args.client, None);
     let explanation = explain(&rights, &query, &settings.limits)
         .with_context(|| format!("denied whatever the rules say: \"{}\"", args.topic))?;

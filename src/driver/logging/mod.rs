@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use memchr::memmem;
-use tidegate_model::refusals::text::is_misleading;
+use tidegate_model::refusals::text::is_unprintable;
 use tidegate_settings::{CRATE_PREFIX, DirectiveError, LogFormat, LogSettings, TARGET_PREFIX};
 use tracing::{Event, Level, Metadata, Subscriber};
 use tracing_appender::non_blocking::{ErrorCounter, NonBlocking, NonBlockingBuilder, WorkerGuard};
@@ -283,7 +283,7 @@ fn one_line(event: &str, format: LogFormat) -> String {
     let mut line = String::with_capacity(event.len());
     for (at, c) in text.char_indices() {
         match format {
-            _ if !is_misleading(c) || is_colour(at) => line.push(c),
+            _ if !is_unprintable(c) || is_colour(at) => line.push(c),
             LogFormat::Json => line.push_str(&format!("\\u{:04x}", u32::from(c))),
             _ => line.extend(c.escape_default()),
         }
@@ -421,7 +421,7 @@ mod tests {
         let said = "no\n<3>ERROR forged\r\u{2028}\u{202e}\x1b[2J";
         for format in [LogFormat::Human, LogFormat::Json, LogFormat::Journald] {
             let text = logged(format, None, || tracing::warn!(why = %said, "refused: {said}"));
-            assert!(!text.strip_suffix('\n').unwrap().contains(is_misleading), "{text}");
+            assert!(!text.strip_suffix('\n').unwrap().contains(is_unprintable), "{text}");
             match format {
                 LogFormat::Json => {
                     assert_eq!(serde_json::from_str::<serde_json::Value>(&text).unwrap()["why"], said)

@@ -68,9 +68,9 @@ pub async fn serve(reactor: Rc<Reactor>) {
 }
 
 /// Checks the password of a web UI user, as long as the caller waits.
-pub async fn check_person(reactor: Rc<Reactor>, login: Login, mut reply: oneshot::Sender<Verdict>) {
+pub async fn check_operator(reactor: Rc<Reactor>, login: Login, mut reply: oneshot::Sender<Verdict>) {
     let now = reactor.now();
-    let number = reactor.hub.borrow_mut().check_person(login, now.mono);
+    let number = reactor.hub.borrow_mut().check_operator(login, now.mono);
     reactor.flush.wake();
     loop {
         let flushed = reactor.drained.notified();
@@ -81,7 +81,7 @@ pub async fn check_person(reactor: Rc<Reactor>, login: Login, mut reply: oneshot
         }
         tokio::select! {
             () = flushed => {}
-            () = reply.closed() => return reactor.hub.borrow_mut().forget_person(number),
+            () = reply.closed() => return reactor.hub.borrow_mut().forget_operator(number),
         }
     }
 }

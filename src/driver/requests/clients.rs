@@ -21,7 +21,7 @@ use crate::reactor::Reactor;
 /// Handles one request. The end of a session is confirmed only when it is durable.
 pub fn handle(reactor: &Rc<Reactor>, request: ClientRequest, reply: Reply<ClientEnvelope>) {
     let now = reactor.now();
-    reactor.hub.borrow().look_at_senders(now.mono);
+    reactor.hub.borrow().sample_senders(now.mono);
     let mut next = None;
     let result = match request {
         ClientRequest::Refused => Ok(ClientResponse::Refused(refused(&reactor.hub.borrow(), |_| true))),

@@ -51,7 +51,7 @@ pub async fn serve(
             Request::Client(request, reply) => clients::handle(&reactor, request, reply),
             Request::Message(request) => watch::handle(&reactor, request),
             Request::Login(login, reply) => {
-                tokio::task::spawn_local(logins::check_person(Rc::clone(&reactor), login, reply));
+                tokio::task::spawn_local(logins::check_operator(Rc::clone(&reactor), login, reply));
             }
             Request::Operators(reply) => drop(reply.send(reactor.hub.borrow().operators())),
         }

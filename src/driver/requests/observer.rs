@@ -90,7 +90,7 @@ impl Observer {
     }
 
     fn facts(&self, status: &Status, hub: &Hub, links: &[Arc<LinkStatus>]) -> Facts {
-        hub.look_at_senders(Mono(status.uptime_ms * 1000));
+        hub.sample_senders(Mono(status.uptime_ms * 1000));
         let broker = hub.broker();
         let own = links.iter().map(|link| format!("{LINK_PREFIX}{}", link.snapshot().name));
         let sessions = own.flat_map(|link| broker.queues_of_link(&link));

@@ -1,16 +1,15 @@
-//! What a connection and the broker say to each other, in words that belong to no protocol.
+//! The protocol-neutral API between connections and the broker.
 //!
-//! A *connection* is one attached client: a socket behind a protocol adapter, or a bridge link's port. It
-//! sends [`ClientCommand`]s and gets [`ClientEvent`]s. Answers carry the [`ReplyTag`] of their command;
-//! deliveries carry a [`DeliveryId`], which the session hands out and keeps until the delivery is settled
-//! (MQTT uses it as packet identifier).
+//! A *connection* is one attached client: a socket behind a protocol adapter, or a link of a bridge. It sends
+//! [`ClientCommand`]s and receives [`ClientEvent`]s. A reply carries the [`ReplyTag`] of its command. A
+//! delivery carries a [`DeliveryId`] until it is settled. The session assigns these ids, not the connection:
+//! MQTT's packet identifiers are session state (MQTT 5.0, 4.1) and must survive a crash for QoS 2.
 //!
-//! A *named queue* is reached under the topic `$queue/<name>`. [`ClientCommand::Publish`] to that topic makes
-//! it if need be and puts the message into it, whatever its quality of service: QoS 0 is stored as well, but
-//! nobody is told so. Two kinds of consumers compete for it: subscriptions to `$queue/<name>` or
-//! `$share/<group>/$queue/<name>`, which behave like those of a shared subscription, and consumers that
-//! [`ClientCommand::Consume`] starts: these settle whatever they get, QoS 0 messages too, have windows of
-//! their own within the session's, and end with their connection.
+//! A *named queue* has the topic `$queue/<name>`. Publishing to it creates the queue if needed and stores the
+//! message, QoS 0 too. Two kinds of consumers compete for it: subscriptions to `$queue/<name>` or
+//! `$share/<group>/$queue/<name>`, which behave like a shared subscription, and consumers started by
+//! [`ClientCommand::Consume`]. The latter settle every message, have their own windows within the session's,
+//! and end with their connection.
 
 mod account;
 mod note;
@@ -67,7 +66,7 @@ pub enum TransactionAction {
     Reject {
         /// The delivery.
         delivery: DeliveryId,
-        /// Back to its place.
+        /// Return it to its position in the queue.
         requeue: bool,
     },
     /// The same for a delivery of another connection, which is the same client's. It must be there until the
@@ -77,21 +76,21 @@ pub enum TransactionAction {
         conn: ConnId,
         /// The delivery.
         delivery: DeliveryId,
-        /// It was not taken: back to its place, or not. `None`: it was.
+        /// `None`: accepted. Otherwise rejected, and whether it is requeued.
         rejected: Option<bool>,
     },
 }
 
-/// Which messages a consumer wants.
+/// A consumer's message filter.
 pub trait Selector: fmt::Debug + Send + Sync {
-    /// The consumer wants the message, which has come back to its queue so many times. Asked again it must
-    /// say the same.
+    /// Whether the consumer wants the message, which was redelivered `redeliveries` times. Must be
+    /// deterministic.
     fn wants(&self, message: Dated<'_>, redeliveries: u32) -> bool;
 
     /// Memory that it takes, in bytes.
     fn memory(&self) -> usize;
 
-    /// What a run of messages must hold for it to want one of them; `None`: nothing can be said.
+    /// A condition by which the store can skip segments; `None` if there is none.
     fn probe(&self) -> Option<Probe> {
         None
     }
@@ -100,9 +99,9 @@ pub trait Selector: fmt::Debug + Send + Sync {
 /// Starts a consumer of a named queue.
 #[derive(Clone, Debug)]
 pub struct ConsumeRequest {
-    /// For the answer.
+    /// Echoed in the reply.
     pub tag: ReplyTag,
-    /// Its name within the session; no other consumer there may have it.
+    /// Unique within the session.
     pub consumer: ConsumerId,
     /// `$queue/<name>`; the queue is made if it does not exist.
     pub queue: Box<str>,
@@ -110,9 +109,9 @@ pub struct ConsumeRequest {
     pub messages_max: u16,
     /// Bytes of unsettled messages that it takes at a time; one message is always allowed.
     pub bytes_max: u32,
-    /// While one of higher priority has room, it gets everything. Subscriptions have priority 0.
+    /// Consumers of higher priority are served first while they have room. Subscriptions have priority 0.
     pub priority: i32,
-    /// While it is there, no other consumer gets anything; of several the first. The others wait for its end.
+    /// The first exclusive consumer gets all messages; the others wait until it ends.
     pub exclusive: bool,
     /// Which messages it wants, of all that wait, in order; `None`: all.
     pub selector: Option<Arc<dyn Selector>>,
@@ -127,21 +126,21 @@ pub struct ConsumeRequest {
 /// How long a session outlives its connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SessionExpiry {
-    /// It ends with the connection; nothing of it is stored.
+    /// It ends with the connection and is never stored.
     #[default]
     WithConnection,
     /// Seconds after the connection ended, at least 1.
     After(u32),
-    /// Never by itself.
+    /// It never expires.
     Never,
 }
 
-/// A message to publish when the client goes away without saying goodbye.
+/// A message that is published when the client's connection ends without a DISCONNECT.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Will {
-    /// Where to.
+    /// The topic name.
     pub topic: Box<str>,
-    /// What.
+    /// The payload.
     pub payload: Box<[u8]>,
     /// Quality of service.
     pub qos: Qos,
@@ -158,11 +157,11 @@ pub struct Will {
 /// Opens or resumes a session.
 #[derive(Clone, Debug)]
 pub struct ConnectRequest {
-    /// Empty: the broker makes one up.
+    /// If it is empty, the broker assigns one.
     pub client_id: Box<str>,
-    /// An old session is thrown away.
+    /// Discard an existing session.
     pub clean_start: bool,
-    /// Life after the connection.
+    /// How long the session outlives the connection.
     pub expiry: SessionExpiry,
     /// Unsettled QoS 1 and 2 deliveries that the client takes at a time, at least 1.
     pub receive_max: u16,
@@ -183,14 +182,13 @@ pub struct PublishRequest {
     pub message: Message,
 }
 
-/// The filters by which sessions want something of a watched one. `None`: too many to name them, so
-/// everything.
+/// The filters that sessions subscribe to below a watched filter. `None`: too many to list, so everything.
 pub type DemandFilters = Option<Box<[Box<str>]>>;
 
-/// What a client asks of the broker.
+/// A command from a connection to the broker.
 #[derive(Clone, Debug)]
 pub enum ClientCommand {
-    /// First of all. Answered with `Connected` or `Refused`.
+    /// The first command. Answered with `Connected` or `Refused`.
     Connect(Box<ConnectRequest>),
     /// Answered with `Published` when the QoS is 1 or 2.
     Publish(PublishRequest),
@@ -201,46 +199,44 @@ pub enum ClientCommand {
     },
     /// Answered with `Subscribed`.
     Subscribe {
-        /// For the answer.
+        /// Echoed in the reply.
         tag: ReplyTag,
         /// Subscription Identifier (MQTT 5.0).
         subscription_id: Option<u32>,
         /// At least one.
         filters: Vec<SubscribeFilter>,
     },
-    /// From now on only what the selector wants is stored for the session, also while it has no connection;
-    /// `None`: everything that it subscribes to. What is stored already stays. The answer to the next
-    /// `Subscribe` or `Sync` says that this is durable.
+    /// Sets the session's selector: only matching messages are queued from now on, also while it is offline.
+    /// `None` removes it. The reply to the next `Subscribe` or `Sync` confirms that it is durable.
     Select {
-        /// As it is written, and checked before.
+        /// Its text, already validated.
         selector: Option<Box<str>>,
     },
     /// Answered with `Unsubscribed`.
     Unsubscribe {
-        /// For the answer.
+        /// Echoed in the reply.
         tag: ReplyTag,
         /// At least one.
         filters: Vec<Box<str>>,
     },
-    /// PUBACK, or a PUBREC that refuses: the delivery is done with, for good or bad.
+    /// PUBACK, or a PUBREC with an error: settles the delivery.
     Settle {
         /// The delivery.
         delivery: DeliveryId,
-        /// The client took it; `false`: it refused it (MQTT 5.0 reason code 0x80 or above), which also ends
-        /// it.
+        /// `false`: the client refused it (MQTT 5.0 reason code 0x80 or above), which also settles it.
         accepted: bool,
     },
-    /// The client did not take a delivery. One from a named queue goes back to its place there, and then to
-    /// whoever is next, or leaves the queue; any other one is done with.
+    /// Rejects a delivery. One from a named queue is requeued or becomes a dead letter; any other one is
+    /// settled.
     Reject {
         /// The delivery.
         delivery: DeliveryId,
-        /// Back to its place. If it comes back too often, and otherwise anyway, it goes to the dead-letter
-        /// queue.
+        /// Return it to its position in the queue. Without this, or after too many redeliveries, it becomes a
+        /// dead letter.
         requeue: bool,
     },
-    /// The client will never be able to take a delivery: it is done with, and `message`, which is the one
-    /// that was delivered, goes to the dead-letter queue in the same commit, if that takes it.
+    /// Settles a delivery that the client can never accept, and moves `message` to the dead-letter queue in
+    /// the same commit, if that has room.
     DeadLetter {
         /// The delivery.
         delivery: DeliveryId,
@@ -249,50 +245,50 @@ pub enum ClientCommand {
     },
     /// A bridge reports messages that left it without an acknowledgement of the central broker.
     Account(Account),
-    /// A bridge reports what its central broker has got of the retained values.
+    /// A bridge reports which retained values its central broker has received.
     Retained(RetainedReport),
-    /// A link wants to know what sessions here want below these filters, which are the same each time.
-    /// Answered with `DemandFilters`: at once for the first time, later when there is news.
+    /// A link asks what local sessions subscribe to below these filters, which are the same each time.
+    /// Answered with `Wanted`: at once the first time, later when that changes.
     Watch {
-        /// Topic filters here.
+        /// Local topic filters.
         filters: Box<[Box<str>]>,
     },
-    /// A link offers again what was refused for want of room. Until then whatever follows it on the same
-    /// topic is refused too, so that the order stays.
+    /// A link resends what was refused for lack of room. Until then later messages on the same topic are
+    /// refused too, to keep the order.
     OfferAgain,
-    /// A link notes something that it wants to know when it starts again.
+    /// A link stores a note for its next start.
     Remember {
-        /// What it is about.
+        /// The kind of note.
         about: Note,
-        /// Takes the place of what was noted about it before. Empty: nothing.
+        /// Replaces the previous note of this kind; empty deletes it.
         texts: Box<[Box<str>]>,
     },
     /// Starts a consumer. Answered with `Consuming`, before its first delivery.
     Consume(Box<ConsumeRequest>),
     /// Ends a consumer. Answered with `Cancelled`, after its last delivery.
     Cancel {
-        /// For the answer.
+        /// Echoed in the reply.
         tag: ReplyTag,
-        /// Which.
+        /// The consumer to end.
         consumer: ConsumerId,
-        /// What it has not settled goes back to its place at once; otherwise that can still be settled, and
-        /// goes back when the connection ends.
+        /// Requeue its unsettled messages at once. Otherwise they can still be settled, and are requeued when
+        /// the connection ends.
         requeue: bool,
     },
     /// Opens a transaction. This and the next three are answered with `Transacted`.
     Begin {
-        /// For the answer.
+        /// Echoed in the reply.
         tag: ReplyTag,
-        /// Not open yet.
+        /// An unused id.
         transaction: TransactionId,
     },
     /// Adds to an open transaction. The answer says nothing of durability. When it is a refusal, the
     /// transaction can only be aborted: its commit is refused for the same reason, so that no part of it is
     /// carried out.
     Act {
-        /// For the answer.
+        /// Echoed in the reply.
         tag: ReplyTag,
-        /// Open.
+        /// An open transaction.
         transaction: TransactionId,
         /// What is to be done at the commit.
         action: TransactionAction,
@@ -300,18 +296,18 @@ pub enum ClientCommand {
     /// Carries out everything, in one durable step before the answer, or nothing. Either way the transaction
     /// ends.
     Commit {
-        /// For the answer.
+        /// Echoed in the reply.
         tag: ReplyTag,
-        /// Open.
+        /// An open transaction.
         transaction: TransactionId,
     },
     /// Makes a transaction durable without carrying it out: it leaves its session, with the deliveries that
     /// it is to settle, and waits for a decision, across restarts. Only deliveries of named queues can be
     /// prepared. Answered with `Transacted`.
     Prepare {
-        /// For the answer.
+        /// Echoed in the reply.
         tag: ReplyTag,
-        /// Open.
+        /// An open transaction.
         transaction: TransactionId,
         /// Its name from now on: 1 to 255 bytes, and not in use.
         xid: Box<str>,
@@ -319,19 +315,19 @@ pub enum ClientCommand {
     /// Commits a prepared transaction or rolls it back, from any connection. Repeating a decision is
     /// harmless. Answered with `Transacted`, when it is durable.
     Decide {
-        /// For the answer.
+        /// Echoed in the reply.
         tag: ReplyTag,
         /// The transaction's name.
         xid: Box<str>,
-        /// Everything happens; otherwise nothing does, and what was to be settled goes back to its place.
+        /// Commit it. Otherwise it is rolled back, and its deliveries are requeued.
         commit: bool,
     },
     /// Ends a transaction; deliveries that it was to settle are as they were. So does the end of the
     /// connection.
     Abort {
-        /// For the answer.
+        /// Echoed in the reply.
         tag: ReplyTag,
-        /// Open.
+        /// An open transaction.
         transaction: TransactionId,
     },
     /// PUBREC of a QoS 2 delivery. Answered with `DeliverRelease` once that is durable.
@@ -349,13 +345,12 @@ pub enum ClientCommand {
     NoAutoHold,
     /// Answered with `Synced` when everything that the connection has asked for before is durable.
     Sync {
-        /// For the answer.
+        /// Echoed in the reply.
         tag: ReplyTag,
     },
-    /// Of a link inside this process: what is published from now on joins its queue of live messages, or its
-    /// own queue again.
+    /// Chooses the queue of a link that new messages join.
     Lead {
-        /// The former.
+        /// `true`: its queue of live messages; `false`: its normal queue.
         live: bool,
     },
     /// Of a bridge: replaces the `receive_max` of its `Connect`. What it holds already stays with it.
@@ -366,7 +361,7 @@ pub enum ClientCommand {
     /// Of a bridge: the delivery stays in its queue and leaves the window, so that those behind it are handed
     /// out. It comes again with the next attachment.
     SetAside {
-        /// Which.
+        /// The browsing consumer.
         delivery: DeliveryId,
     },
     /// A deliberate end. The last command of a connection, as is `Lost`.
@@ -431,7 +426,7 @@ pub enum ClientEvent {
     Refused(Refusal),
     /// PUBACK or PUBREC. For an accepted message it comes after the message is durable (invariant I1).
     Published {
-        /// Of the request.
+        /// The tag of the command.
         tag: ReplyTag,
         /// The request's quality of service.
         qos: Qos,
@@ -511,9 +506,9 @@ pub enum ClientEvent {
     DeliverRelease {
         /// The delivery.
         delivery: DeliveryId,
-        /// Whether it was in flight; if not, its receipt belongs to nothing that is known here.
+        /// Whether the delivery was in flight.
         known: bool,
     },
-    /// The broker ends the connection; nothing follows, and no command of it is heard any more.
+    /// The broker ends the connection. No event follows, and further commands are ignored.
     Close(CloseReason),
 }

@@ -1,13 +1,13 @@
-//! What links have the local broker remember.
+//! Notes that links store in the local broker.
 
 /// What a link notes for its next start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Note {
-    /// The filters that it has asked its upstream for.
+    /// The filters that it has subscribed to at its central broker.
     Asked,
-    /// Its addresses, of which each has sessions of its own.
+    /// Its addresses that have separate sessions.
     Apart,
-    /// What its central broker calls it, and where that is.
+    /// The name by which its central broker knows it, and that broker's address.
     Known,
     /// The filters of removed `out` rules for which messages may wait.
     Removed,

@@ -2,12 +2,12 @@
 
 use crate::message::Message;
 
-/// A report on a bridge's connection. `standby` identifies the address where that is not the first one.
+/// A report on a bridge's connection. `standby` identifies the address, unless it is the first one.
 #[derive(Clone, Debug)]
 pub enum RetainedReport {
     /// A login is about to be sent. It waits until this is durable: its answer may get lost.
     LoginStarted {
-        /// Where to.
+        /// The address in use.
         standby: Option<u64>,
     },
     /// The central broker has refused that login, so it has made no session.
@@ -33,7 +33,7 @@ pub enum RetainedReport {
     Sent(Message),
     /// The central broker has read the oldest of the messages that were sent and not confirmed before.
     Confirmed {
-        /// How many.
+        /// The number of messages.
         messages: u64,
     },
     /// The connection has ended.

@@ -1,15 +1,15 @@
-//! Tables whose keys cannot be mixed up: each has a type of key of its own.
+//! Slab tables with typed keys.
 
 use std::marker::PhantomData;
 use std::ops::{Index, IndexMut};
 
 use slab::Slab;
 
-/// A place in a [`Table`].
+/// A key of a [`Table`].
 pub trait Key: Copy {
-    /// The place with this number.
+    /// The key with this index.
     fn at(index: usize) -> Self;
-    /// Its number.
+    /// Its index.
     fn index(self) -> usize;
 }
 
@@ -32,19 +32,19 @@ macro_rules! key {
 }
 
 key! {
-    /// Place of a session in the broker's table.
+    /// The key of a session in the broker.
     SessionKey
 }
 key! {
-    /// Place of a queue in the broker's table.
+    /// The key of a queue in the broker.
     QueueKey
 }
 key! {
-    /// Place of a group in the broker's table.
+    /// The key of a shared subscription in the broker.
     GroupKey
 }
 
-/// Values at places that are used again after a value has left.
+/// A slab; keys are reused after a removal.
 #[derive(Clone, Debug)]
 pub struct Table<K, V> {
     slots: Slab<V>,
@@ -58,13 +58,13 @@ impl<K: Key, V> Default for Table<K, V> {
 }
 
 impl<K: Key, V> Table<K, V> {
-    /// The place that the next value gets.
+    /// The key that the next value gets.
     #[must_use]
     pub fn next_key(&self) -> K {
         K::at(self.slots.vacant_key())
     }
 
-    /// Puts a value into the [next place](Self::next_key).
+    /// Inserts a value under the [next key](Self::next_key).
     pub fn insert(&mut self, value: V) -> K {
         // By an eighth, where a slab would double: the entries are large, and there may be many.
         if self.slots.len() == self.slots.capacity() {
@@ -73,49 +73,52 @@ impl<K: Key, V> Table<K, V> {
         K::at(self.slots.insert(value))
     }
 
-    /// Takes a value out.
+    /// Removes a value.
     ///
     /// # Panics
-    /// When the place is empty: a bug of the caller.
+    /// If the key is vacant.
     pub fn remove(&mut self, key: K) -> V {
         self.slots.remove(key.index())
     }
 
-    /// The value at a place.
+    /// The value of a key.
+    #[inline]
     #[must_use]
     pub fn get(&self, key: K) -> Option<&V> {
         self.slots.get(key.index())
     }
 
-    /// The value at a place.
+    /// The value of a key, to change it.
+    #[inline]
     pub fn get_mut(&mut self, key: K) -> Option<&mut V> {
         self.slots.get_mut(key.index())
     }
 
-    /// Something is at the place.
+    /// Whether the key is in use.
+    #[inline]
     #[must_use]
     pub fn contains(&self, key: K) -> bool {
         self.slots.contains(key.index())
     }
 
-    /// Values.
+    /// The number of values.
     #[must_use]
     pub fn len(&self) -> usize {
         self.slots.len()
     }
 
-    /// Nothing is there.
+    /// Whether there is no value.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.slots.is_empty()
     }
 
-    /// All values with their places.
+    /// All values with their keys.
     pub fn iter(&self) -> impl Iterator<Item = (K, &V)> {
         self.slots.iter().map(|(index, value)| (K::at(index), value))
     }
 
-    /// All values with their places.
+    /// All values with their keys, to change them.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = (K, &mut V)> {
         self.slots.iter_mut().map(|(index, value)| (K::at(index), value))
     }

@@ -36,11 +36,11 @@ pub struct QueueLimits {
     pub bytes_max: Option<u64>,
     /// What to do at the bound.
     pub overflow: Overflow,
-    /// What waits long goes to the file at this place of [`Limits::backlogs`]; `None`: to the store's own.
+    /// The index in [`Limits::backlogs`] of the file for its cold messages; `None`: the main file.
     pub backlog: Option<u8>,
 }
 
-/// A file for what waits long in some queues, beside the store's own.
+/// A backlog file: it holds the cold messages of some queues, beside the main file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BacklogFile {
     /// By this name queues refer to it.
@@ -51,17 +51,16 @@ pub struct BacklogFile {
     pub disk_bytes_max: Option<u64>,
 }
 
-/// Files for backlogs.
+/// Backlog files.
 pub const BACKLOGS_MAX: usize = 8;
 
 /// Memory that each of them takes in bytes: redb's page cache, and what is read.
-pub const BACKLOG_BYTES: u64 = 2 << 20;
+pub(crate) const BACKLOG_BYTES: u64 = 2 << 20;
 
-/// The disk of such a file hangs if it gives no answer for so long. A sound card stalls for a few seconds at
-/// most.
+/// The timeout of a call to a backlog disk. A healthy card stalls for a few seconds at most.
 pub const BACKLOG_WAIT_SECONDS_MAX: u64 = 10;
 
-/// The disk gets one more second for so many bytes that wait for a sync.
+/// The timeout grows by a second for this many unsynced bytes.
 pub const BACKLOG_BYTES_PER_SECOND_MIN: u64 = 512 << 10;
 
 /// Queue bounds for the sessions whose client identifier matches a pattern.
@@ -73,7 +72,7 @@ pub struct QueueRule {
     pub limits: QueueLimits,
 }
 
-/// Memory of a connection in bytes, its buffers apart: what the sum of all bounds reckons with.
+/// Memory of a connection without its buffers, in bytes, for the worst-case sum.
 pub const CONNECTION_BYTES: u64 = 2048;
 
 /// Memory of a session in bytes, in the broker and in the store, with a short name and one delivery in
@@ -84,7 +83,7 @@ pub const SESSION_BYTES: u64 = 2560;
 /// Memory of a session's second queue, for topics with the durability `memory`, in bytes.
 const MEMORY_QUEUE_BYTES: u64 = 1024;
 
-/// The part of the read buffers that is left to packets that need no place, see `net::hub::large`.
+/// The fraction of the read buffers that is reserved for small packets, see `net::hub::large`.
 pub const SMALL_PACKETS_PART: u64 = 4;
 
 /// `relaxed` messages are a flood once they take so much memory within [`FLOOD_MILLIS`]: about a hundred
@@ -95,7 +94,7 @@ pub const FLOOD_MILLIS: u64 = 10;
 /// A flood is slowed for so long after a `sync` message of another session.
 pub const SYNC_PRECEDENCE_MILLIS: u64 = 10_000;
 
-/// What is to be known of a named queue, or of all whose name matches a pattern.
+/// The definition of a named queue, or of all whose name matches a pattern.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueueDef {
     /// The queue's name. With a `*`, which stands for any run of characters, it is a pattern: then it makes
@@ -105,7 +104,7 @@ pub struct QueueDef {
     pub bind: Vec<Box<str>>,
     /// Bounds.
     pub limits: QueueLimits,
-    /// Times that a message may come back before it is a dead letter; `None`: for ever.
+    /// Redeliveries after which a message becomes a dead letter; `None`: no limit.
     pub redeliveries_max: Option<u32>,
     /// The queue where its dead letters go; `None`: they are dropped.
     pub dead_letter: Option<Box<str>>,
@@ -126,10 +125,10 @@ impl Default for QueueDef {
     }
 }
 
-/// [`QueueDef::redeliveries_max`] of queues that nobody defined.
+/// The default of [`QueueDef::redeliveries_max`].
 pub const REDELIVERIES_MAX: u32 = 16;
 
-/// [`QueueDef::dead_letter`] of queues that nobody defined.
+/// The default of [`QueueDef::dead_letter`].
 pub const DEAD_LETTERS: &str = "dead-letters";
 
 /// The configurable bounds.
@@ -194,13 +193,13 @@ pub struct Limits {
     pub queue: QueueLimits,
     /// The first rule that matches wins.
     pub queue_rules: Vec<QueueRule>,
-    /// Files for what waits long in queues that name them.
+    /// Backlog files.
     pub backlogs: Vec<BacklogFile>,
     /// How the messages of some topics are treated, the most specific filter first.
     pub topic_rules: Vec<TopicRule>,
     /// Named queues, defined or made on first use.
     pub named_queues_max: u32,
-    /// What is known of named queues: the first that fits wins, and the default holds for the others.
+    /// Definitions of named queues. The first match wins; other queues get the default.
     pub queue_defs: Vec<QueueDef>,
     /// Open transactions of one client.
     pub transactions_per_session_max: u16,
@@ -239,7 +238,7 @@ pub struct Limits {
     pub disk_bytes_max: Option<u64>,
     /// Free space that is left to others on the disk, in bytes.
     pub disk_reserve_bytes: u64,
-    /// A persistent session that is stalled and fills a disk misses new messages, so that others go on.
+    /// A stalled persistent session that fills a disk misses new messages, so that others can go on.
     pub stalled_sessions_give_way: bool,
     /// Seconds after a restart in which a client may come back before its will is published.
     pub will_grace_secs: u32,
@@ -254,10 +253,10 @@ pub struct Limits {
 }
 
 const MIB: u64 = 1 << 20;
-/// Memory for the messages of one queue whose consumer is away or lags.
+/// Memory for the messages of one queue whose consumer is offline or slow.
 const QUEUE_WINDOW_BYTES: u32 = 256 << 10;
 
-/// Logins that wait, and passwords that are remembered as right.
+/// Memory of waiting logins and of the cache of verified passwords.
 const LOGINS_BYTES: u64 = 6 * MIB;
 
 impl Limits {
@@ -331,8 +330,8 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// Somebody has set another bound for the window of each queue: then it holds for queues whose consumers
-    /// keep up too, which otherwise may take what is free.
+    /// Whether the queue window is configured. It then also bounds queues whose consumers keep up, which may
+    /// otherwise use all free memory.
     #[must_use]
     pub fn queue_window_is_set(&self) -> bool {
         self.queue_window_bytes_max != QUEUE_WINDOW_BYTES

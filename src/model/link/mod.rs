@@ -17,13 +17,15 @@ use crate::message::{Message, Qos};
 /// Begins the topics of the fleet's requests and responses. No client publishes there.
 pub const FLEET_PREFIX: &str = "$fleet/";
 
-/// Where a link puts a question.
+/// The topic of fleet requests that a link receives.
 pub const ASK: &str = "$fleet/ask";
 
-/// Begins the topics of answers.
+/// The topic prefix of fleet responses.
 pub const ANSWERS: &str = "$fleet/answers/";
 
-/// The message is an answer of this gateway. No ledger counts it: nobody has published it.
+/// Whether the message is a fleet response of this gateway. No ledger counts it, because no client published
+/// it.
+#[inline]
 #[must_use]
 pub fn is_answer(message: &Message) -> bool {
     message.qos() == Qos::AtMostOnce && message.topic_bytes().starts_with(ANSWERS.as_bytes())
@@ -32,7 +34,7 @@ pub fn is_answer(message: &Message) -> bool {
 /// Client identifiers of the links inside this process.
 pub const LINK_PREFIX: &str = "$bridge/";
 
-/// Below it everybody can read which bridges are up: `<name>/state` holds `1` or `0`.
+/// The prefix of bridge states: `<name>/state` holds `1` or `0`.
 const STATE_PREFIX: &str = "$SYS/broker/connection/";
 
 /// The topic that tells whether the link with this name is up.
@@ -41,8 +43,7 @@ pub fn state_topic(link: &str) -> String {
     format!("{STATE_PREFIX}{link}/state")
 }
 
-/// The topic tells whether the connection of the client called `client_id` is up. A bridge of Mosquitto keeps
-/// it by its will.
+/// Whether this is the state topic of the client `client_id`. A Mosquitto bridge maintains it with its will.
 pub fn is_own_state(client_id: &str, topic: &str) -> bool {
     state_of(topic) == Some(client_id)
 }
@@ -65,9 +66,10 @@ pub const VIA_PROPERTY: &str = "tidegate-via";
 /// Gateways that a message may have crossed; one more hop and it is dropped.
 pub const HOPS_MAX: usize = 16;
 
-/// A message with this path has crossed the gateway `own` before, or too many others.
+/// Whether the message has crossed the gateway `own` before, or too many others.
+#[inline]
 #[must_use]
-pub fn goes_in_circles(properties: &Properties, own: &str) -> bool {
+pub fn is_looping(properties: &Properties, own: &str) -> bool {
     let hops = || properties.user.iter().filter(|(name, _)| &**name == VIA_PROPERTY);
     hops().count() >= HOPS_MAX || hops().any(|(_, gateway)| &**gateway == own)
 }

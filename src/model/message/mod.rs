@@ -6,7 +6,8 @@
 //! to the byte.
 //!
 //! ```text
-//! flags u8 | published varint (ms) | [expires varint (ms)] | topic length varint | topic | [properties length varint | properties] | payload
+//! flags u8 | published varint (ms) | [expires varint (ms)] | topic length varint | topic
+//!          | [length varint | properties] | payload
 //! flags: bits 0-1 QoS, bit 2 retain, bit 3 expires present, bit 4 properties present, bits 5-7 zero
 //! properties: (tag u8 | value)*  tag 1 payload is UTF-8 text (no value), 2 content type, 3 response topic,
 //!             4 correlation data (each: length varint, bytes), 5 user property (two of them)
@@ -46,6 +47,7 @@ pub enum Qos {
 
 impl Qos {
     /// The level for the two low bits of `bits`; `None` for the reserved value 3.
+    #[inline]
     #[must_use]
     pub fn from_bits(bits: u8) -> Option<Self> {
         match bits & 3 {
@@ -81,8 +83,8 @@ struct Inner {
     published: Wall,
     expires: Option<Wall>,
     properties: Option<Box<Properties>>,
-    /// Twice the number of queues' windows that hold it; one more if the first of them belonged to a queue
-    /// without a copy in the store.
+    /// Twice the number of queue windows that hold it, plus one if the first of them was of a queue that is
+    /// not stored.
     windows: AtomicU32,
 }
 
@@ -126,7 +128,7 @@ impl Message {
     /// When a range lies outside `data` or a length does not fit its width.
     #[must_use]
     #[inline(always)]
-    pub fn from_parts(
+    pub(crate) fn from_parts(
         data: Bytes,
         topic_at: usize,
         topic_len: usize,
@@ -200,12 +202,14 @@ impl Message {
     }
 
     /// Its id. Only messages for a bridge that sends ids have one.
+    #[inline]
     #[must_use]
     pub fn id(&self) -> Option<MessageId> {
         self.properties()?.id
     }
 
     /// The topic name.
+    #[inline]
     #[must_use]
     pub fn topic(&self) -> &str {
         let at = self.0.topic_at as usize;
@@ -230,6 +234,7 @@ impl Message {
     }
 
     /// The payload as a shared slice, for large ones that are sent without a copy.
+    #[inline]
     #[must_use]
     pub fn payload_shared(&self) -> Bytes {
         let at = self.0.payload_at as usize;
@@ -251,6 +256,7 @@ impl Message {
     }
 
     /// When it was accepted.
+    #[inline]
     #[must_use]
     pub fn published(&self) -> Wall {
         self.0.published
@@ -298,6 +304,7 @@ impl Message {
     }
 
     /// Memory that this message keeps alive, in bytes (shared by all its clones).
+    #[inline]
     #[must_use]
     pub fn memory(&self) -> usize {
         size_of::<Inner>()
@@ -306,15 +313,17 @@ impl Message {
             + self.0.properties.as_ref().map_or(0, |p| p.memory())
     }
 
-    /// One more window of a queue holds it. `true`: no other does, so its memory is to be counted; `volatile`
-    /// is remembered with that. Only the thread that owns all windows may say so.
+    /// Counts one more queue window that holds it. `true`: it is the first, so its memory must be accounted;
+    /// `volatile` is remembered then. Only the broker's thread may call this.
+    #[inline]
     pub fn enter_window(&self, volatile: bool) -> bool {
         let before = self.0.windows.load(Relaxed);
         self.0.windows.store(if before == 0 { 2 + u32::from(volatile) } else { before + 2 }, Relaxed);
         before == 0
     }
 
-    /// One window less holds it. `Some`: none does any more, and what was remembered with the first.
+    /// Counts one window less. If that was the last, returns the `volatile` of the first.
+    #[inline]
     pub fn leave_window(&self) -> Option<bool> {
         let left = self.0.windows.load(Relaxed) - 2;
         self.0.windows.store(if left < 2 { 0 } else { left }, Relaxed);
@@ -322,12 +331,14 @@ impl Message {
     }
 
     /// A window of a queue holds it.
+    #[inline]
     #[must_use]
     pub fn is_in_window(&self) -> bool {
         self.0.windows.load(Relaxed) > 0
     }
 
-    /// Tells this message from every other one that is alive; clones are the same message.
+    /// The identity of the allocation: unique among live messages, and equal for clones.
+    #[inline]
     #[must_use]
     pub fn address(&self) -> usize {
         Arc::as_ptr(&self.0) as usize
@@ -400,7 +411,7 @@ impl Message {
 }
 
 /// Payloads from this size on share the buffer they were read from instead of being copied.
-pub const SHARE_BYTES_MIN: usize = 4096;
+pub(crate) const SHARE_BYTES_MIN: usize = 4096;
 
 fn record_len(head: &MessageHead, topic_len: usize, payload_len: usize) -> usize {
     let properties = head.properties.as_ref().map_or(0, |p| p.encoded_len());
@@ -428,6 +439,7 @@ pub struct DeliveryOptions {
 impl DeliveryOptions {
     /// Appends the stored encoding: flags (bits 0-1 QoS, bit 2 retain, bit 3 identifiers follow), then count
     /// and identifiers as varints.
+    #[inline]
     pub fn encode(&self, out: &mut Vec<u8>) {
         let ids = self.subscription_ids.as_deref().unwrap_or(&[]);
         out.push(self.qos as u8 | u8::from(self.retain) << 2 | u8::from(!ids.is_empty()) << 3);

@@ -137,7 +137,7 @@ impl Probe {
     #[cfg(any(test, feature = "simulation"))]
     #[must_use]
     pub(crate) fn may_match_message(&self, message: &super::Message) -> bool {
-        self.may_match(&Alone { message, names: &self.names })
+        self.may_match(&SingleMessage { message, names: &self.names })
     }
 }
 
@@ -159,13 +159,13 @@ impl Summary for NoMessages {
 }
 
 #[cfg(any(test, feature = "simulation"))]
-struct Alone<'a> {
+struct SingleMessage<'a> {
     message: &'a super::Message,
     names: &'a [Box<str>],
 }
 
 #[cfg(any(test, feature = "simulation"))]
-impl Alone<'_> {
+impl SingleMessage<'_> {
     fn field(&self, name: u32) -> Option<(&str, super::fields::Field<'_>)> {
         let name = self.names.iter().find(|known| super::values::name_hash(known) == name)?;
         Some((name, super::fields::Fields::field(self.message, name)?))
@@ -173,7 +173,7 @@ impl Alone<'_> {
 }
 
 #[cfg(any(test, feature = "simulation"))]
-impl Summary for Alone<'_> {
+impl Summary for SingleMessage<'_> {
     fn may_have(&self, name: u32, wanted: u64) -> bool {
         self.field(name).is_some_and(|(name, value)| super::values::item(name, value) == wanted)
     }

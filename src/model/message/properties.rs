@@ -31,6 +31,7 @@ pub struct Properties {
 
 impl Properties {
     /// Nothing is set.
+    #[inline]
     #[must_use]
     pub fn is_empty(&self) -> bool {
         !self.payload_is_text

@@ -1,5 +1,4 @@
-//! Texts of peers on their way into sentences: bounded, without anything that could lead a terminal, a log or
-//! a shell astray.
+//! Sanitizes text from peers for messages: bounded, and safe for terminals, logs and shells.
 
 use std::fmt::Write;
 
@@ -13,7 +12,7 @@ pub fn plain(text: &str, bytes_max: usize) -> Box<str> {
     for c in text.chars() {
         match c {
             _ if c.is_control() => out.push('?'),
-            _ if is_misleading(c) => out.extend(c.escape_unicode()),
+            _ if is_unprintable(c) => out.extend(c.escape_unicode()),
             _ => out.push(c),
         }
         if out.len() > bytes_max {
@@ -30,7 +29,7 @@ pub fn plain(text: &str, bytes_max: usize) -> Box<str> {
 
 /// The character is invisible, ends a line, controls a terminal or turns the direction of writing.
 #[must_use]
-pub fn is_misleading(c: char) -> bool {
+pub fn is_unprintable(c: char) -> bool {
     let unseen = ['\u{ad}', '\u{61c}', '\u{180e}', '\u{feff}'].contains(&c);
     let ranges = ['\u{200b}'..='\u{200f}', '\u{2028}'..='\u{202e}', '\u{2060}'..='\u{206f}'];
     c.is_control() || unseen || ranges.iter().any(|range| range.contains(&c))
@@ -46,8 +45,7 @@ pub(super) fn name(text: &str, out: &mut String) {
     }
 }
 
-/// A name as one word of a command that somebody will copy. `unknown` stands for one that is not known as a
-/// whole.
+/// Appends a name as one shell word. `unknown` replaces a name that is empty, truncated or sanitized.
 pub fn word(text: &str, unknown: &str, out: &mut String) {
     let is_safe = |c: char| c.is_ascii_alphanumeric() || "._-:/@+%=".contains(c);
     if text.is_empty() || text.contains(['…', '?']) || text.contains("\\u{") {
@@ -59,7 +57,7 @@ pub fn word(text: &str, unknown: &str, out: &mut String) {
     }
 }
 
-/// Whose a queue is, by its name within the broker.
+/// A queue's name for people, such as `the queue jobs`.
 #[must_use]
 pub fn owner(queue: &str, bytes_max: usize) -> String {
     let known =
@@ -69,7 +67,7 @@ pub fn owner(queue: &str, bytes_max: usize) -> String {
     format!("{what}{}", plain(name, bytes_max))
 }
 
-/// A number with a comma behind each thousand.
+/// A number with thousands separators.
 #[must_use]
 pub fn grouped(number: u64) -> String {
     let digits = number.to_string();
@@ -113,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn queues_are_called_by_whose_they_are() {
+    fn queues_are_named_with_their_kind() {
         let names =
             ["$bridge/datacenter", "$queue/orders", "$share/g/a/#", "pump-3"].map(|name| owner(name, 48));
         assert_eq!(
@@ -123,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn thousands_are_set_apart() {
+    fn numbers_get_thousands_separators() {
         assert_eq!([0, 999, 1000, 1_500_040].map(grouped), ["0", "999", "1,000", "1,500,040"]);
     }
 }

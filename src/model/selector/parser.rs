@@ -13,7 +13,7 @@ pub(super) struct Fault {
 
 /// What a part of the expression can be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Sort {
+enum Type {
     /// True, false or unknown.
     Condition,
     /// TRUE or FALSE: a condition and a value.
@@ -26,7 +26,7 @@ enum Sort {
 
 #[derive(Clone, Copy, Debug)]
 struct Operand {
-    sort: Sort,
+    sort: Type,
     at: usize,
 }
 
@@ -122,12 +122,12 @@ impl Parser<'_> {
                     self.pending.push((Pending::Open, at));
                     continue;
                 }
-                Kind::Name(name) => (Op::Field(name), Sort::Any),
-                Kind::Text(text) => (Op::Text(text), Sort::Text),
-                Kind::Int(number) => (Op::Int(number), Sort::Number),
-                Kind::Float(number) => (Op::Float(number), Sort::Number),
-                Kind::Keyword(Keyword::True) => (Op::Bool(true), Sort::Bool),
-                Kind::Keyword(Keyword::False) => (Op::Bool(false), Sort::Bool),
+                Kind::Name(name) => (Op::Field(name), Type::Any),
+                Kind::Text(text) => (Op::Text(text), Type::Text),
+                Kind::Int(number) => (Op::Int(number), Type::Number),
+                Kind::Float(number) => (Op::Float(number), Type::Number),
+                Kind::Keyword(Keyword::True) => (Op::Bool(true), Type::Bool),
+                Kind::Keyword(Keyword::False) => (Op::Bool(false), Type::Bool),
                 Kind::Keyword(Keyword::Null) => {
                     return Err(Fault { at, what: "NULL is asked for with IS NULL" });
                 }
@@ -255,34 +255,34 @@ impl Parser<'_> {
             Pending::BetweenLow { .. } => return Err(Fault { at, what: "BETWEEN needs an AND" }),
             Pending::Not => {
                 condition(right)?;
-                (Op::Not, Sort::Condition)
+                (Op::Not, Type::Condition)
             }
             Pending::Or | Pending::And => {
                 condition(self.pop_operand())?;
                 condition(right)?;
-                (if pending == Pending::Or { Op::Or } else { Op::And }, Sort::Condition)
+                (if pending == Pending::Or { Op::Or } else { Op::And }, Type::Condition)
             }
             Pending::Negate | Pending::Plus => {
                 numeric(right)?;
-                (if pending == Pending::Negate { Op::Negate } else { Op::Plus }, Sort::Number)
+                (if pending == Pending::Negate { Op::Negate } else { Op::Plus }, Type::Number)
             }
             Pending::Arithmetic(operator) => {
                 numeric(self.pop_operand())?;
                 numeric(right)?;
-                (Op::Arithmetic(operator), Sort::Number)
+                (Op::Arithmetic(operator), Type::Number)
             }
             Pending::Compare(comparison) => {
                 let left = self.pop_operand();
                 comparable(comparison, left)?;
                 comparable(comparison, right)?;
-                (Op::Compare(comparison), Sort::Condition)
+                (Op::Compare(comparison), Type::Condition)
             }
             Pending::BetweenHigh { negated } => {
                 let (low, value) = (self.pop_operand(), self.pop_operand());
                 for operand in [value, low, right] {
                     comparable(Comparison::Less, operand)?;
                 }
-                (Op::Between { negated }, Sort::Condition)
+                (Op::Between { negated }, Type::Condition)
             }
         };
         let at =
@@ -302,7 +302,7 @@ impl Parser<'_> {
 
     fn predicate(&mut self, op: Op, at: usize) {
         self.program.push(op);
-        self.operands.push(Operand { sort: Sort::Condition, at });
+        self.operands.push(Operand { sort: Type::Condition, at });
     }
 
     fn is_null(&mut self, at: usize) -> Result<(), Fault> {
@@ -321,7 +321,7 @@ impl Parser<'_> {
 
     fn like(&mut self, negated: bool, at: usize) -> Result<(), Fault> {
         let operand = self.predicate_of()?;
-        if !matches!(operand.sort, Sort::Any | Sort::Text) {
+        if !matches!(operand.sort, Type::Any | Type::Text) {
             return Err(Fault { at: operand.at, what: "LIKE is asked of a text or a header" });
         }
         let Token { at: pattern_at, kind: Kind::Text(text) } = self.lexer.next()? else {
@@ -406,21 +406,21 @@ fn binary(sign: Sign) -> Option<Pending> {
 
 fn condition(operand: Operand) -> Result<(), Fault> {
     match operand.sort {
-        Sort::Condition | Sort::Bool | Sort::Any => Ok(()),
-        Sort::Number | Sort::Text => Err(Fault { at: operand.at, what: NOT_A_CONDITION }),
+        Type::Condition | Type::Bool | Type::Any => Ok(()),
+        Type::Number | Type::Text => Err(Fault { at: operand.at, what: NOT_A_CONDITION }),
     }
 }
 
 fn value(operand: Operand) -> Result<(), Fault> {
     match operand.sort {
-        Sort::Condition => Err(Fault { at: operand.at, what: NOT_A_VALUE }),
+        Type::Condition => Err(Fault { at: operand.at, what: NOT_A_VALUE }),
         _ => Ok(()),
     }
 }
 
 fn numeric(operand: Operand) -> Result<(), Fault> {
     match operand.sort {
-        Sort::Number | Sort::Any => Ok(()),
+        Type::Number | Type::Any => Ok(()),
         _ => Err(Fault { at: operand.at, what: NOT_A_NUMBER }),
     }
 }
@@ -428,7 +428,7 @@ fn numeric(operand: Operand) -> Result<(), Fault> {
 fn comparable(comparison: Comparison, operand: Operand) -> Result<(), Fault> {
     value(operand)?;
     let ordering = !matches!(comparison, Comparison::Equal | Comparison::Unequal);
-    if ordering && operand.sort == Sort::Bool {
+    if ordering && operand.sort == Type::Bool {
         return Err(Fault { at: operand.at, what: "TRUE and FALSE have no order" });
     }
     Ok(())

@@ -114,7 +114,7 @@ impl FakeStore {
             let batch = self.waiting.pop_front()?;
             batch.ops.iter().for_each(|op| self.durable.apply(op));
             self.durable.newest = batch.wall;
-            through = Some(Committed::for_test(batch.id));
+            through = Some(Committed::through_batch(batch.id));
         }
         through
     }
@@ -138,8 +138,8 @@ impl FakeStore {
                 entries.push(PageEntry { seq: *seq, options: options.clone(), message: message.clone() });
             }
         }
-        let (queue, from, is_look) = (request.queue, request.from, request.is_look);
-        Page { queue, from, is_look, entries, next, is_away: false }
+        let (queue, from, is_browse) = (request.queue, request.from, request.is_browse);
+        Page { queue, from, is_browse, entries, next, is_away: false }
     }
 
     /// Power fails: what is not durable is gone. What a new process finds.

@@ -188,16 +188,9 @@ pub struct Committed {
 }
 
 impl Committed {
-    /// For the store's writer alone, after a successful sync.
+    /// Only for the store's writer after a successful sync, and for tests without a store.
     #[inline]
     pub fn through_batch(through: BatchId) -> Self {
-        Self { through }
-    }
-
-    /// A receipt for tests of the pure modules, which run without a store.
-    #[cfg(any(test, feature = "simulation"))]
-    #[must_use]
-    pub fn for_test(through: BatchId) -> Self {
         Self { through }
     }
 
@@ -224,7 +217,7 @@ pub struct PageRequest {
     /// Messages that cannot match this may be left out.
     pub probe: Option<Arc<Probe>>,
     /// The request is for browsing, not for delivery.
-    pub is_look: bool,
+    pub is_browse: bool,
 }
 
 /// One message of a [`Page`].
@@ -246,7 +239,7 @@ pub struct Page {
     /// The `from` of the request.
     pub from: Seq,
     /// The request was for browsing.
-    pub is_look: bool,
+    pub is_browse: bool,
     /// Unsettled messages in ascending order. Of a request with a probe there may be none though more follow.
     pub entries: Vec<PageEntry>,
     /// Everything unsettled in `from..next` that is of interest is in `entries`. Ask from here on for more.

@@ -31,7 +31,7 @@ impl Logins {
 
     /// The deadline of the oldest re-authentication.
     pub(super) fn next_reauthentication_end(&self) -> Option<Mono> {
-        self.renewals.front().map(|(since, _)| since.plus_millis(self.renewal_millis_max))
+        self.reauthentications.front().map(|(since, _)| since.plus_millis(self.reauthentication_millis_max))
     }
 }
 
@@ -126,19 +126,19 @@ impl Hub {
     }
 
     fn list_reauthentication(&mut self, id: ConnId, since: Mono) {
-        self.logins.renewals.push_back((since, id));
-        if self.logins.renewals.len() > REAUTHENTICATIONS_MIN + 2 * self.slots.len() {
+        self.logins.reauthentications.push_back((since, id));
+        if self.logins.reauthentications.len() > REAUTHENTICATIONS_MIN + 2 * self.slots.len() {
             let gate = &self.logins.gate;
-            self.logins.renewals.retain(|(since, id)| gate.challenged_since(id.0) == Some(*since));
+            self.logins.reauthentications.retain(|(since, id)| gate.challenged_since(id.0) == Some(*since));
         }
     }
 
     /// Ends open connections that have not answered their challenge in time.
     pub(super) fn end_stale_reauthentications(&mut self, now: Now) {
-        while let Some(&(since, id)) = self.logins.renewals.front()
-            && since.plus_millis(self.logins.renewal_millis_max) <= now.mono
+        while let Some(&(since, id)) = self.logins.reauthentications.front()
+            && since.plus_millis(self.logins.reauthentication_millis_max) <= now.mono
         {
-            self.logins.renewals.pop_front();
+            self.logins.reauthentications.pop_front();
             if self.logins.gate.challenged_since(id.0) == Some(since) {
                 debug!("a client did not prove in time who it is");
                 self.logins.gate.forget(id.0);
@@ -157,7 +157,7 @@ impl Hub {
         let said = self.slots[key].peer.authenticate(message, is_last, &mut self.answers);
         self.flush_answers(key);
         if !said {
-            self.end_unasked(key, now);
+            self.end_as_lost(key, now);
         }
     }
 }

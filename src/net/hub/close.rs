@@ -12,13 +12,13 @@ impl Hub {
             && !self.half_closed(key, now)
         {
             self.note_early_end(key, now);
-            self.end_unasked(key, now);
+            self.end_as_lost(key, now);
             self.finish_turn(now);
         }
     }
 
     /// Stops reading the connection, and tells the broker that it is lost.
-    pub(super) fn end_unasked(&mut self, key: usize, now: Now) {
+    pub(super) fn end_as_lost(&mut self, key: usize, now: Now) {
         self.forget_input(key);
         self.release_reservation(key, now);
         self.end_branches(key, now);
@@ -39,7 +39,7 @@ impl Hub {
         self.deliver(id, ClientEvent::Close(reason), now);
         if let Some(key) = self.key(id) {
             self.slots[key].attached = true;
-            self.end_unasked(key, now);
+            self.end_as_lost(key, now);
         }
     }
 

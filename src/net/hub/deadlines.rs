@@ -33,7 +33,7 @@ impl Hub {
 
     /// Suspends keep-alive timeouts, because the driver is not reading sockets.
     pub fn reading_is_paused(&mut self, now: Now) {
-        self.excused = self.excused.max(now.mono.plus_millis(GRACE_MILLIS));
+        self.grace_until = self.grace_until.max(now.mono.plus_millis(GRACE_MILLIS));
     }
 
     /// When [`tick`](Self::tick) is next due.
@@ -43,7 +43,7 @@ impl Hub {
             self.deadlines.peek().map(|Reverse((at, _))| *at),
             self.logins.next_end(),
             self.logins.next_reauthentication_end(),
-            self.places.next_end(),
+            self.reservations.next_end(),
             self.waiting.next_end(),
             self.broker.next_pace_look(),
             self.broker.next_deadline(),
@@ -78,7 +78,7 @@ impl Hub {
             self.finished.push(slot.id);
             return;
         }
-        if self.owes_login(key) {
+        if self.awaits_login_result(key) {
             return self.list_deadline(key, now.mono.plus_millis(BLOCKED_RECHECK_MILLIS));
         }
         let slot = &mut self.slots[key];
@@ -89,7 +89,7 @@ impl Hub {
         match slot.peer.deadline() {
             Some(later) if later > now.mono => self.list_deadline(key, later),
             // What it has sent may wait unread.
-            Some(_) if slot.is_unread() || now.mono < self.excused => {
+            Some(_) if slot.is_unread() || now.mono < self.grace_until => {
                 self.list_deadline(key, now.mono.plus_millis(BLOCKED_RECHECK_MILLIS));
             }
             Some(_) => {
@@ -104,7 +104,7 @@ impl Hub {
                 self.answers.clear();
                 slot.peer.expire(&mut self.answers);
                 self.flush_answers(key);
-                self.end_unasked(key, now);
+                self.end_as_lost(key, now);
             }
             // While it waits for us its silence does not count.
             None if slot.blocked => self.list_deadline(key, now.mono.plus_millis(BLOCKED_RECHECK_MILLIS)),
@@ -127,6 +127,6 @@ impl Hub {
             .filter(|(_, slot)| !slot.ending && slot.peer.parent().is_none())
             .map(|(key, _)| key)
             .collect();
-        waiting.into_iter().for_each(|key| self.end_unasked(key, now));
+        waiting.into_iter().for_each(|key| self.end_as_lost(key, now));
     }
 }

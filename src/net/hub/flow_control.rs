@@ -13,7 +13,7 @@ use tidegate_broker::queue::flow_control::Wait;
 use tidegate_model::api::{ClientCommand, ConnId};
 use tidegate_model::time::{Mono, Now};
 
-use super::{Hub, Obeyed};
+use super::{Executed, Hub};
 
 /// Commands that are carried out in one turn.
 const RELEASED_PER_TURN_MAX: usize = 64;
@@ -124,26 +124,26 @@ impl Hub {
         command: Box<ClientCommand>,
         mut wait: Wait,
         now: Now,
-    ) -> Obeyed {
+    ) -> Executed {
         let slot = &mut self.slots[key];
         let id = slot.id;
         // Its branches' acknowledgements wait behind this command too.
         wait.owes = slot.peer.stomp().is_some_and(|adapter| !adapter.branches().is_empty());
         // A large packet is accounted by its reservation.
-        let bytes = if slot.placed { 0 } else { super::waiting::memory(&command) };
+        let bytes = if slot.has_reservation { 0 } else { super::waiting::memory(&command) };
         if self.is_late(key, now) {
             self.broker.let_through(id, PASSING_MICROS, now);
         } else if self.may_hold_back(bytes) {
             self.slots[key].held = true;
             self.waiting.held_back.bytes += bytes;
             self.waiting.held_back.list.push_back(Held { id, command, bytes, wait });
-            return Obeyed::Waits;
+            return Executed::Waits;
         } else {
             // This command alone passes.
             self.broker.let_through(id, 1, now);
         }
         match self.carry_out(key, *command, true, now) {
-            Ok(obeyed) => obeyed,
+            Ok(executed) => executed,
             // It passes the consumer, and finds no room.
             Err(later) => self.hold(key, NotNow { consumer: None, ..later }, now),
         }
@@ -198,8 +198,8 @@ impl Hub {
         let Some(key) = self.key(held.id) else { return true };
         self.slots[key].held = false;
         match self.carry_out(key, *held.command, true, now) {
-            Ok(obeyed) => {
-                self.resume_reading(held.id, obeyed, now);
+            Ok(executed) => {
+                self.resume_reading(held.id, executed, now);
                 true
             }
             Err(later) => match later.consumer {
@@ -211,9 +211,9 @@ impl Hub {
                     false
                 }
                 None => {
-                    let obeyed = self.hold(key, later, now);
-                    if obeyed != Obeyed::Waits {
-                        self.resume_reading(held.id, obeyed, now);
+                    let executed = self.hold(key, later, now);
+                    if executed != Executed::Waits {
+                        self.resume_reading(held.id, executed, now);
                     }
                     true
                 }

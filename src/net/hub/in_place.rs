@@ -59,7 +59,7 @@ impl Hub {
     #[must_use]
     #[inline]
     pub fn turn_bytes_max(&self, id: ConnId) -> usize {
-        let is_in_place = self.key(id).is_some_and(|key| self.slots[key].habit.is_steady);
+        let is_in_place = self.key(id).is_some_and(|key| self.slots[key].packet_sizes.is_steady);
         self.read_bytes_max(id) * if is_in_place { IN_PLACE_READS } else { 1 }
     }
 
@@ -71,7 +71,7 @@ impl Hub {
         let key = self.key(id)?;
         let slot = &self.slots[key];
         if slot.partial.is_empty() {
-            return self.lend_fresh_buffer(key, slot.habit.expected()?);
+            return self.lend_fresh_buffer(key, slot.packet_sizes.expected()?);
         }
         self.lend_begun_buffer(key)
     }
@@ -81,7 +81,7 @@ impl Hub {
     fn lend_begun_buffer(&mut self, key: usize) -> Option<(Vec<u8>, usize)> {
         let slot = &mut self.slots[key];
         let missing = slot.need.saturating_sub(slot.partial.len());
-        if !slot.placed || slot.ending || slot.must_wait() || missing == 0 {
+        if !slot.has_reservation || slot.ending || slot.must_wait() || missing == 0 {
             return None;
         }
         let before = slot.partial.capacity();
@@ -118,7 +118,7 @@ impl Hub {
     }
 
     /// Keeps a buffer for the next large packet.
-    pub(super) fn put_aside(&mut self, mut buffer: Vec<u8>) {
+    pub(super) fn keep_spare(&mut self, mut buffer: Vec<u8>) {
         if self.spare.capacity() == 0
             && (EXPECTED_BYTES_MIN..=EXPECTED_BYTES_MAX).contains(&buffer.capacity())
         {
@@ -132,8 +132,8 @@ impl Hub {
         self.return_buffer(id, buffer);
         self.receive(id, bytes, now, |hub, key| {
             let slot = &hub.slots[key];
-            if slot.need == 0 && !slot.placed {
-                hub.take_place(key, slot.partial.len(), now);
+            if slot.need == 0 && !slot.has_reservation {
+                hub.reserve_buffer(key, slot.partial.len(), now);
             }
             if hub.slots[key].partial.len() >= hub.slots[key].need {
                 hub.feed_partial(key, now);

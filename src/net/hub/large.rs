@@ -46,14 +46,14 @@ impl Reservation {
 
 /// The reservations, and the connections that wait for one.
 #[derive(Debug, Default)]
-pub struct LargeSlots {
+pub struct Reservations {
     held: BTreeMap<ConnId, Reservation>,
     waiting: VecDeque<(ConnId, u64)>,
     /// Sum of the packets' lengths.
     bytes: u64,
 }
 
-impl LargeSlots {
+impl Reservations {
     /// The earliest timeout; `None` while nobody waits.
     pub fn next_end(&self) -> Option<Mono> {
         if self.waiting.is_empty() { None } else { self.held.values().map(Reservation::end).min() }
@@ -85,27 +85,29 @@ impl LargeSlots {
 impl Hub {
     /// Whether a packet of `bytes` may be read now.
     pub(super) fn has_room_for(&self, bytes: usize) -> bool {
-        let places = &self.places;
-        let fits =
-            || places.waiting.is_empty() && places.fits(bytes as u64, self.limits.read_buffers_bytes_max);
+        let reservations = &self.reservations;
+        let fits = || {
+            reservations.waiting.is_empty()
+                && reservations.fits(bytes as u64, self.limits.read_buffers_bytes_max)
+        };
         if bytes < LARGE_BYTES_MIN { !self.is_queue_needed() } else { fits() }
     }
 
     /// Reserves room at the start of a large packet if possible, which saves a copy later.
-    pub(super) fn take_place(&mut self, key: usize, bytes: usize, now: Now) {
+    pub(super) fn reserve_buffer(&mut self, key: usize, bytes: usize, now: Now) {
         let slot = &self.slots[key];
-        let (id, is_settled) = (slot.id, slot.placed || slot.waits_for_buffer || slot.ending);
+        let (id, is_settled) = (slot.id, slot.has_reservation || slot.waits_for_buffer || slot.ending);
         let is_large = bytes >= LARGE_BYTES_MIN && bytes as u64 <= self.limits.read_buffers_bytes_max;
         if is_large && !is_settled && self.has_room_for(bytes) {
-            self.slots[key].placed = true;
-            self.places.hold(id, bytes as u64, 0, now.mono);
+            self.slots[key].has_reservation = true;
+            self.reservations.hold(id, bytes as u64, 0, now.mono);
         }
     }
 
     /// Requests, updates or releases the connection's reservation after a read.
-    pub(super) fn update_place(&mut self, key: usize, now: Now) {
+    pub(super) fn update_reservation(&mut self, key: usize, now: Now) {
         let slot = &self.slots[key];
-        if slot.placed && slot.held {
+        if slot.has_reservation && slot.held {
             // The packet is complete and held back; it keeps its reservation.
             return;
         }
@@ -115,12 +117,12 @@ impl Hub {
             && slot.need >= LARGE_BYTES_MIN
             // It will reach the bound by itself.
             && slot.need as u64 <= self.limits.read_buffers_bytes_max;
-        if !large && !slot.placed && !slot.waits_for_buffer {
+        if !large && !slot.has_reservation && !slot.waits_for_buffer {
             return;
         }
         let (id, bytes) = (slot.id, slot.need as u64);
-        if slot.placed {
-            let place = self.places.held.get_mut(&id).expect("who is placed has a place");
+        if slot.has_reservation {
+            let place = self.reservations.held.get_mut(&id).expect("who is placed has a place");
             if large && arrived >= place.arrived && bytes == place.bytes {
                 (place.arrived, place.heard) = (arrived, now.mono);
                 return;
@@ -134,12 +136,14 @@ impl Hub {
         if slot.waits_for_buffer {
             return;
         }
-        if self.places.waiting.is_empty() && self.places.fits(bytes, self.limits.read_buffers_bytes_max) {
-            slot.placed = true;
-            self.places.hold(id, bytes, arrived, now.mono);
+        if self.reservations.waiting.is_empty()
+            && self.reservations.fits(bytes, self.limits.read_buffers_bytes_max)
+        {
+            slot.has_reservation = true;
+            self.reservations.hold(id, bytes, arrived, now.mono);
         } else {
             slot.waits_for_buffer = true;
-            self.places.waiting.push_back((id, bytes));
+            self.reservations.waiting.push_back((id, bytes));
             self.traffic.large_packets_held_back += 1;
         }
     }
@@ -147,41 +151,41 @@ impl Hub {
     /// Releases the connection's reservation, and grants waiting ones.
     pub(super) fn release_reservation(&mut self, key: usize, now: Now) {
         let slot = &mut self.slots[key];
-        if !slot.placed && !slot.waits_for_buffer {
+        if !slot.has_reservation && !slot.waits_for_buffer {
             return;
         }
-        (slot.placed, slot.waits_for_buffer) = (false, false);
-        self.places.leave(slot.id);
-        while let Some(&(id, bytes)) = self.places.waiting.front()
-            && self.places.fits(bytes, self.limits.read_buffers_bytes_max)
+        (slot.has_reservation, slot.waits_for_buffer) = (false, false);
+        self.reservations.leave(slot.id);
+        while let Some(&(id, bytes)) = self.reservations.waiting.front()
+            && self.reservations.fits(bytes, self.limits.read_buffers_bytes_max)
         {
-            self.places.waiting.pop_front();
+            self.reservations.waiting.pop_front();
             let key = self.key(id).expect("who is gone does not wait");
             let slot = &mut self.slots[key];
-            (slot.placed, slot.waits_for_buffer) = (true, false);
-            self.places.hold(id, bytes, slot.partial.len(), now.mono);
+            (slot.has_reservation, slot.waits_for_buffer) = (true, false);
+            self.reservations.hold(id, bytes, slot.partial.len(), now.mono);
             self.unblocked.push(id);
         }
     }
 
     /// Disconnects peers whose reservations have timed out while others wait.
     pub(super) fn end_overdue_reservations(&mut self, now: Now) {
-        if self.places.next_end().is_none_or(|end| end > now.mono) {
+        if self.reservations.next_end().is_none_or(|end| end > now.mono) {
             return;
         }
-        if now.mono < self.excused {
+        if now.mono < self.grace_until {
             // Reading was paused, which is not the peers' fault.
-            return self.places.held.values_mut().for_each(|place| {
+            return self.reservations.held.values_mut().for_each(|place| {
                 (place.granted, place.heard) = (now.mono, now.mono);
             });
         }
-        let overdue = self.places.held.iter().filter(|(_, place)| place.end() <= now.mono);
+        let overdue = self.reservations.held.iter().filter(|(_, place)| place.end() <= now.mono);
         let overdue: Vec<ConnId> = overdue.map(|(id, _)| *id).collect();
         for id in overdue {
             let Some(key) = self.key(id) else { continue };
             if self.slots[key].held {
                 // It is held back by flow control.
-                let place = self.places.held.get_mut(&id);
+                let place = self.reservations.held.get_mut(&id);
                 place.into_iter().for_each(|place| (place.granted, place.heard) = (now.mono, now.mono));
                 continue;
             }
@@ -196,12 +200,12 @@ impl Hub {
     pub(super) fn bound_read_buffers(&mut self, now: Now) {
         let max = self.limits.read_buffers_bytes_max;
         while self.read_bytes > max {
-            let placed = self.places.held.keys().filter_map(|id| self.key(*id));
-            let kept: u64 = placed.map(|key| self.slots[key].partial.capacity() as u64).sum();
+            let has_reservation = self.reservations.held.keys().filter_map(|id| self.key(*id));
+            let kept: u64 = has_reservation.map(|key| self.slots[key].partial.capacity() as u64).sum();
             if kept > 0 && self.read_bytes - kept <= max / SMALL_PACKETS_PART {
                 return;
             }
-            let unreserved = self.slots.iter().filter(|(_, slot)| !slot.placed);
+            let unreserved = self.slots.iter().filter(|(_, slot)| !slot.has_reservation);
             let Some((key, _)) = unreserved.max_by_key(|(_, slot)| slot.partial.capacity()) else { return };
             self.traffic.read_buffer_limit += 1;
             self.note_peer(key, Cause::Slow, "", now);

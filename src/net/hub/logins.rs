@@ -1,11 +1,13 @@
-//! Logins: from what a client presents to a session, or a refusal.
+//! Logins: from a client's credentials to a session or a refusal.
 //!
-//! What can be decided at once is. A password that must be hashed waits, with its connection request, for a
-//! job that the driver runs elsewhere ([`Hub::next_login_job`], [`Hub::login_done`]); the connection's time
-//! for logging in stands still meanwhile: whoever is sent away because others are before it comes back at the
-//! end of the line. What the client sends behind its request is kept and not read further.
+//! An adapter returns `Step::Login`. The hub adds the connection's [`Origin`] and asks the [`Gate`]. It then
+//! passes the request to the broker with an identity, or has the adapter encode a refusal.
 //!
-//! Bounds: those of the [`Gate`], which knows how much each connection keeps.
+//! A password that must be hashed waits for a job that the driver runs on another thread
+//! ([`Hub::next_login_job`], [`Hub::login_done`]). The login timeout is suspended meanwhile, because a client
+//! that timed out would only rejoin the end of the queue. Packets behind the login wait unread.
+//!
+//! Bounds: those of the [`Gate`], which accounts for each connection's request.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap, VecDeque};
@@ -29,7 +31,7 @@ use crate::origin::{Origin, PeerAddress};
 /// What a pair of texts takes beside them.
 const PAIR_BYTES: usize = size_of::<(Box<str>, Box<str>)>();
 
-/// A connection request whose client is not known yet.
+/// A connection request that is not authenticated yet.
 #[derive(Debug)]
 pub(super) struct PendingLogin {
     pub(super) request: Box<ConnectRequest>,
@@ -47,12 +49,11 @@ pub(super) struct Logins {
     /// The last messages of extended authentications, for clients that have passed them and are not let in
     /// yet.
     pub(super) last_messages: HashMap<ConnId, Vec<u8>>,
-    /// Since when open connections have been proving anew who they are, oldest first; those that are done may
-    /// still be listed.
-    pub(super) renewals: VecDeque<(Mono, ConnId)>,
+    /// Start times of re-authentications, oldest first; finished ones may still be listed.
+    pub(super) reauthentications: VecDeque<(Mono, ConnId)>,
     /// How long that may take, in milliseconds.
-    pub(super) renewal_millis_max: u64,
-    /// When connections end because their tokens do.
+    pub(super) reauthentication_millis_max: u64,
+    /// When the tokens of connections expire.
     ends: BinaryHeap<Reverse<(Mono, ConnId)>>,
     ready: Vec<(u64, Verdict)>,
     pub(super) operator_logins: OperatorLogins,
@@ -66,8 +67,8 @@ impl Logins {
             anonymous: Vec::new(),
             waiting: HashMap::new(),
             last_messages: HashMap::new(),
-            renewals: VecDeque::new(),
-            renewal_millis_max: limits.login_millis_max.into(),
+            reauthentications: VecDeque::new(),
+            reauthentication_millis_max: limits.login_millis_max.into(),
             ends: BinaryHeap::new(),
             ready: Vec::new(),
             operator_logins: OperatorLogins::default(),
@@ -86,7 +87,7 @@ impl Logins {
 }
 
 impl Hub {
-    /// The key under which passwords are remembered: random, and told to nobody. Before the first login.
+    /// Sets the random, secret key of the password cache. Must precede the first login.
     pub fn set_login_seed(&mut self, seed: &[u8; 32]) {
         let policy = self.logins.gate.policy().clone();
         self.logins.gate = Gate::new(policy, seed);
@@ -97,7 +98,7 @@ impl Hub {
         self.logins.gate.set_threads(threads);
     }
 
-    /// Other terms are in force from now on. Connections whose login no longer counts end.
+    /// Applies new access settings, and ends connections whose login is no longer valid.
     pub fn set_access(&mut self, access: Access, now: Now) {
         let Access { policy, rules, anonymous, password_file, roles } = access;
         self.logins.operators = Operators {
@@ -112,7 +113,7 @@ impl Hub {
         let mut over: Vec<ConnId> = self
             .broker
             .logins()
-            .filter(|(conn, identity)| !self.still_counts(*conn, *identity, old, &policy))
+            .filter(|(conn, identity)| !self.is_login_valid(*conn, *identity, old, &policy))
             .map(|(conn, _)| conn)
             .collect();
         over.sort_unstable();
@@ -121,13 +122,13 @@ impl Hub {
         self.finish_turn(now);
     }
 
-    /// The users whose passwords count now.
+    /// The current users.
     #[must_use]
     pub fn users(&self) -> Option<Arc<Users>> {
         self.logins.gate.policy().users.clone()
     }
 
-    fn still_counts(&self, conn: ConnId, identity: Option<&Identity>, old: &Policy, new: &Policy) -> bool {
+    fn is_login_valid(&self, conn: ConnId, identity: Option<&Identity>, old: &Policy, new: &Policy) -> bool {
         let origin = self.origin(conn);
         let stored =
             |policy: &Policy, user: &Arc<str>| policy.users.as_ref().and_then(|u| u.find(user).cloned());
@@ -170,8 +171,8 @@ impl Hub {
         }
     }
 
-    /// The next login to check on another thread, if one more may be in progress. Whoever needs no check any
-    /// more is let in at once.
+    /// The next login to check on another thread, if one more job may run. Logins that need no check any more
+    /// are completed at once.
     pub fn next_login_job(&mut self, now: Now) -> Option<Job> {
         let mut ready = std::mem::take(&mut self.logins.ready);
         let job = self.logins.gate.next_job(&mut ready, now.mono);
@@ -191,7 +192,7 @@ impl Hub {
         }
     }
 
-    /// Logins wait for a job.
+    /// Whether logins wait for a job.
     #[must_use]
     #[inline]
     pub fn has_login_jobs(&self) -> bool {
@@ -204,8 +205,8 @@ impl Hub {
         self.logins.waiting.len()
     }
 
-    /// The client has said all that it has to say for its login: what it waits for is a hash, or the store.
-    pub(super) fn owes_login(&self, key: usize) -> bool {
+    /// Whether the client has sent its whole login, and waits for a hash or the store.
+    pub(super) fn awaits_login_result(&self, key: usize) -> bool {
         let slot = &self.slots[key];
         let id = slot.id;
         let in_line =
@@ -241,7 +242,7 @@ impl Hub {
         }
     }
 
-    /// A login is refused. Whether the user exists is for the operator alone.
+    /// Records a denied login. Only the operator learns whether the user exists.
     pub(super) fn note_denied(
         &mut self,
         key: usize,

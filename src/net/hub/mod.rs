@@ -32,8 +32,6 @@ mod tests;
 mod turn;
 mod waiting;
 
-pub use tidegate_access::policy::Access;
-
 pub use read_order::COARSE_READ_BYTES_MAX;
 pub use senders::Sent;
 #[cfg(feature = "fuzzing")]
@@ -60,7 +58,7 @@ use crate::outbox::{BufferPool, Outbox};
 use crate::stomp as net_stomp;
 use crate::traffic::Traffic;
 use in_place::PacketSizes;
-use large::LargeSlots;
+use large::Reservations;
 use last_seen::LastSeen;
 use logins::Logins;
 use peer::Peer;
@@ -76,8 +74,8 @@ const ENDING_MILLIS_MAX: u64 = 5_000;
 const BATCH_BYTES_HIGH: usize = 512 << 10;
 /// How often a connection that waits for us is looked at again, in milliseconds.
 const BLOCKED_RECHECK_MILLIS: u64 = 1_000;
-/// Partly received packets above this size grow with what arrives: the length in a header reserves nothing,
-/// unless the packet has a place among the large ones.
+/// The buffer of a partial packet grows beyond this only with what arrives: the length in a header allocates
+/// nothing, unless the packet has a reservation.
 const RESERVE_BYTES_MAX: usize = 4 << 10;
 /// Packets from this size on are handed on as they lie in the buffer that they were received into.
 const SHARED_PACKET_BYTES_MIN: usize = 8 << 10;
@@ -87,24 +85,24 @@ const SHARED_PACKET_BYTES_MIN: usize = 8 << 10;
 pub enum Turn {
     /// Read on.
     Continue,
-    /// A peer that this turn wrote to has more waiting than it should: let it drain first.
+    /// This turn has filled an outbox above its high mark; let it drain first.
     Congested,
-    /// What it sent waits for an answer to something earlier or for a place, or it does not read its answers:
-    /// read on when [`Hub::take_unblocked`] names it.
+    /// It waits for a reply, for a reservation, or for its outbox to drain. Read again when
+    /// [`Hub::take_unblocked`] names it.
     Blocked,
     /// The connection ends; read no more.
     End,
 }
 
-/// What became of a command.
+/// The result of executing a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Obeyed {
-    /// The next one may come.
-    On,
+enum Executed {
+    /// The next command may follow.
+    Continue,
     /// It waits for room, and so does all that follows it.
     Waits,
-    /// Nothing more is heard from the connection.
-    Over,
+    /// The connection has ended.
+    Ended,
 }
 
 /// What is to be written to a connection.
@@ -135,12 +133,12 @@ pub struct Hub {
     loads: Vec<PageRequest>,
     deadlines: BinaryHeap<Reverse<(Mono, ConnId)>>,
     logins: Logins,
-    places: LargeSlots,
+    reservations: Reservations,
     /// A buffer for the next large packet.
     spare: Vec<u8>,
     waiting: Waiting,
-    /// Nothing was read until shortly before: silence does not count yet.
-    excused: Mono,
+    /// Silence does not count before this time, because reading was paused.
+    grace_until: Mono,
     turn_congested: bool,
     /// Connections above the high mark that are not slow.
     holding_up: usize,
@@ -152,13 +150,13 @@ pub struct Hub {
     refusals: Refusals,
     /// See [`Hub::set_store_backlog`].
     store_is_behind: bool,
-    /// When somebody last looked who sends what.
-    looked: Cell<Mono>,
+    /// When the send rates were last computed.
+    sampled: Cell<Mono>,
     heard: LastSeen,
 }
 
 impl Hub {
-    /// No connections yet.
+    /// A hub without connections.
     #[must_use]
     pub fn new(broker: Broker, limits: Limits) -> Self {
         Self {
@@ -178,10 +176,10 @@ impl Hub {
             unblocked: Vec::new(),
             loads: Vec::new(),
             deadlines: BinaryHeap::new(),
-            places: LargeSlots::default(),
+            reservations: Reservations::default(),
             spare: Vec::new(),
             waiting: Waiting::default(),
-            excused: Mono(0),
+            grace_until: Mono(0),
             turn_congested: false,
             holding_up: 0,
             outbox_bytes: 0,
@@ -190,7 +188,7 @@ impl Hub {
             traffic: Traffic::default(),
             refusals: Refusals::default(),
             store_is_behind: false,
-            looked: Cell::new(Mono(0)),
+            sampled: Cell::new(Mono(0)),
             heard: LastSeen::default(),
         }
     }
@@ -201,7 +199,7 @@ impl Hub {
         &self.broker
     }
 
-    /// For what operators do; [`finish_turn`](Self::finish_turn) ends it.
+    /// The broker, for operators' requests. [`finish_turn`](Self::finish_turn) must follow.
     pub fn broker_mut(&mut self) -> &mut Broker {
         &mut self.broker
     }
@@ -212,7 +210,7 @@ impl Hub {
         &self.traffic
     }
 
-    /// Connections now.
+    /// The number of connections.
     #[must_use]
     pub fn connections(&self) -> usize {
         self.slots.len()
@@ -229,7 +227,7 @@ impl Hub {
     pub fn open(&mut self, protocol: Protocol, origin: Origin, now: Now) -> Option<ConnId> {
         if self.slots.len() >= self.limits.connections_max as usize {
             self.traffic.refused_connections += 1;
-            self.note_read_order(&origin, now);
+            self.note_connection_limit(&origin, now);
             return None;
         }
         let peer = Peer::new(protocol, &origin, &self.broker, &self.stomp, now);
@@ -262,11 +260,11 @@ impl Hub {
             outbox: Outbox::default(),
             partial: Vec::new(),
             need: 0,
-            habit: PacketSizes::default(),
+            packet_sizes: PacketSizes::default(),
             blocked: false,
             held: false,
             output_full: false,
-            placed: false,
+            has_reservation: false,
             waits_for_buffer: false,
             entry: Entry::New,
             listed: Mono(0),
@@ -287,9 +285,9 @@ impl Hub {
         self.slots.get(key).is_some_and(|slot| slot.id == id).then_some(key)
     }
 
-    /// One read's bytes arrived.
+    /// Handles the bytes of one read.
     pub fn received(&mut self, id: ConnId, input: &[u8], now: Now) -> Turn {
-        self.receive(id, input.len(), now, |hub, key| hub.take_in(key, input, now))
+        self.receive(id, input.len(), now, |hub, key| hub.handle_input(key, input, now))
     }
 
     #[inline]
@@ -298,7 +296,7 @@ impl Hub {
         id: ConnId,
         bytes: usize,
         now: Now,
-        take_in: impl FnOnce(&mut Self, usize),
+        handle_input: impl FnOnce(&mut Self, usize),
     ) -> Turn {
         let Some(key) = self.key(id) else { return Turn::End };
         self.traffic.bytes_in += bytes as u64;
@@ -314,12 +312,12 @@ impl Hub {
         self.waiting.held_back.note_read(id, bytes, now.mono);
         self.slots[key].peer.heard(now);
         let (packets, received) = (self.packets, self.traffic.received());
-        take_in(self, key);
+        handle_input(self, key);
         self.note_sent(key, received, now);
-        self.slots[key].habit.note_read(bytes, self.packets - packets);
+        self.slots[key].packet_sizes.note_read(bytes, self.packets - packets);
         self.note_deadline(key);
-        self.note_complaint(key, now);
-        self.update_place(key, now);
+        self.note_misbehavior(key, now);
+        self.update_reservation(key, now);
         self.bound_read_buffers(now);
         self.finish_turn(now);
         let Some(key) = self.key(id) else { return Turn::End };
@@ -333,7 +331,7 @@ impl Hub {
     }
 
     /// Completes the packet that has begun, then handles what follows it.
-    fn take_in(&mut self, key: usize, mut input: &[u8], now: Now) {
+    fn handle_input(&mut self, key: usize, mut input: &[u8], now: Now) {
         while !input.is_empty() {
             let slot = &self.slots[key];
             if slot.ending {
@@ -359,8 +357,8 @@ impl Hub {
         }
     }
 
-    /// Handles the packets that are kept. Large ones are handed on where they lie, unless their buffer, which
-    /// had to grow while the length was not known, is much longer: a message counts as long as it is.
+    /// Handles the buffered packets. A large one shares its buffer with the message, unless the buffer is
+    /// much longer: only the message's length is accounted.
     fn feed_partial(&mut self, key: usize, now: Now) {
         let slot = &mut self.slots[key];
         let (kept, need) = (std::mem::take(&mut slot.partial), slot.need);
@@ -371,7 +369,7 @@ impl Hub {
                 0 => kept,
                 used => {
                     self.keep(key, &kept[used..], now);
-                    return self.put_aside(kept);
+                    return self.keep_spare(kept);
                 }
             }
         } else {
@@ -380,7 +378,7 @@ impl Hub {
                 0 => shared.into(),
                 used => {
                     if need > 0 || used < shared.len() {
-                        self.slots[key].habit.note(need);
+                        self.slots[key].packet_sizes.note(need);
                     }
                     return self.keep(key, &shared[used..], now);
                 }
@@ -397,7 +395,7 @@ impl Hub {
         loop {
             let slot = &mut self.slots[key];
             if slot.ending {
-                // It was not let in: what it has sent behind that is no fault.
+                // The login was refused; what follows it is ignored.
                 return bytes.len();
             }
             self.answers.clear();
@@ -420,9 +418,9 @@ impl Hub {
                 Step::Command { used, command } => {
                     at += used;
                     match self.execute(key, command, now) {
-                        Obeyed::On => {}
-                        Obeyed::Over => return bytes.len(),
-                        Obeyed::Waits => {
+                        Executed::Continue => {}
+                        Executed::Ended => return bytes.len(),
+                        Executed::Waits => {
                             self.slots[key].need = 0;
                             return at;
                         }
@@ -447,8 +445,8 @@ impl Hub {
                     return at;
                 }
                 Step::End => {
-                    self.note_complaint(key, now);
-                    self.end_unasked(key, now);
+                    self.note_misbehavior(key, now);
+                    self.end_as_lost(key, now);
                     return bytes.len();
                 }
             }
@@ -456,7 +454,7 @@ impl Hub {
     }
 
     /// Hands a client's command to the broker.
-    fn execute(&mut self, key: usize, command: ClientCommand, now: Now) -> Obeyed {
+    fn execute(&mut self, key: usize, command: ClientCommand, now: Now) -> Executed {
         let slot = &mut self.slots[key];
         let last = matches!(command, ClientCommand::Disconnect { .. });
         slot.attached = !last;
@@ -465,9 +463,9 @@ impl Hub {
             Ok(_) if last => {
                 self.list_deadline(key, now.mono.plus_millis(ENDING_MILLIS_MAX));
                 self.mark_dirty(key);
-                Obeyed::Over
+                Executed::Ended
             }
-            Ok(obeyed) => obeyed,
+            Ok(executed) => executed,
             Err(later) => self.hold(key, later, now),
         }
     }
@@ -480,29 +478,29 @@ impl Hub {
         command: ClientCommand,
         may_wait: bool,
         now: Now,
-    ) -> Result<Obeyed, NotNow> {
+    ) -> Result<Executed, NotNow> {
         if self.store_is_behind && may_wait && self.waits_for_store(&command) {
             return Err(NotNow { command: Box::new(command), consumer: None });
         }
         let slot = &self.slots[key];
-        let (id, is_patient) = (slot.id, slot.peer.is_patient());
-        let hangs_up = slot.peer.hangs_up_to_refuse(&command);
+        let (id, always_waits) = (slot.id, slot.peer.always_waits());
+        let closes = slot.peer.closes_to_refuse(&command);
         let handled = if may_wait {
-            self.broker.handle_or_wait(id, command, is_patient, now)
+            self.broker.handle_or_wait(id, command, always_waits, now)
         } else {
             self.broker.handle(id, command, now)
         };
         match handled {
             Handled::NotNow(later) => return Err(later),
-            Handled::Refused(refusal) if is_patient => self.refuse(key, &refusal, now),
-            Handled::Refused(refusal) if hangs_up && is_for_want_of_room(&refusal) => {
-                // What follows must not overtake the message that its client keeps.
-                self.end_unasked(key, now);
-                return Ok(Obeyed::Over);
+            Handled::Refused(refusal) if always_waits => self.refuse(key, &refusal, now),
+            Handled::Refused(refusal) if closes && is_quota_refusal(&refusal) => {
+                // Later messages must not overtake the one that the client will resend.
+                self.end_as_lost(key, now);
+                return Ok(Executed::Ended);
             }
             Handled::Refused(_) | Handled::Done => {}
         }
-        Ok(Obeyed::On)
+        Ok(Executed::Continue)
     }
 
     #[inline(always)]
@@ -520,8 +518,8 @@ impl Hub {
         let wanted = len + input.len();
         if wanted > before {
             let room = slot.need.min(before * 2).max(slot.need.min(RESERVE_BYTES_MAX));
-            // What a place is kept for need not grow, which might copy it.
-            let room = if slot.placed { slot.need } else { room }.max(wanted);
+            // Allocate a reserved packet at once, because growing might copy it.
+            let room = if slot.has_reservation { slot.need } else { room }.max(wanted);
             slot.partial.reserve_exact(room - len);
         }
         slot.partial.extend_from_slice(input);
@@ -532,13 +530,13 @@ impl Hub {
         if !rest.is_empty() && !self.slots[key].ending {
             let slot = &self.slots[key];
             if slot.partial.is_empty() {
-                self.take_place(key, slot.need, now);
+                self.reserve_buffer(key, slot.need, now);
             }
             self.append(key, rest);
         }
     }
 
-    /// Nothing more is heard from it: what it has begun to say is forgotten.
+    /// Discards the connection's partial input.
     fn forget_input(&mut self, key: usize) {
         let partial = std::mem::take(&mut self.slots[key].partial);
         self.read_bytes -= partial.capacity() as u64;
@@ -550,6 +548,6 @@ fn index(id: ConnId) -> usize {
 }
 
 /// A queue or the disk was full.
-fn is_for_want_of_room(refusal: &ClientEvent) -> bool {
+fn is_quota_refusal(refusal: &ClientEvent) -> bool {
     matches!(refusal, ClientEvent::Published { outcome: PublishOutcome::QuotaExceeded, .. })
 }

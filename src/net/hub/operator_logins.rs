@@ -1,8 +1,8 @@
-//! Logins of people at the web UI. The gate of the clients checks them, with the same limit of tries, but
-//! they have no connection here.
+//! Logins of operators to the web UI. They have no connection here, but pass the same checks and rate limit
+//! as clients.
 //!
-//! [`Hub::check_person`] gives a number; [`Hub::take_verdict`] has the answer for it after a while, once.
-//! Whoever does not want to wait for it calls [`Hub::forget_person`]. Bound: [`OPERATOR_LOGINS_MAX`].
+//! [`Hub::check_operator`] returns a number, and [`Hub::take_verdict`] later returns its verdict, once.
+//! [`Hub::forget_operator`] cancels the login. Bound: [`OPERATOR_LOGINS_MAX`].
 
 use std::collections::HashMap;
 
@@ -13,10 +13,10 @@ use tidegate_model::time::Mono;
 
 use super::Hub;
 
-/// People who log in at a time.
+/// Concurrent logins of operators.
 pub const OPERATOR_LOGINS_MAX: usize = 16;
-/// The numbers of connections end in their places, which are far below this.
-const NO_PLACE: u64 = u32::MAX as u64;
+/// The low half of an operator's number. No connection has this slot index.
+const NO_SLOT: u64 = u32::MAX as u64;
 
 /// Who logs in, and the verdicts that nobody has taken yet.
 #[derive(Debug, Default)]
@@ -35,17 +35,17 @@ impl OperatorLogins {
 }
 
 impl Hub {
-    /// Who may come, as it is in force.
+    /// The current roles, users and groups.
     #[must_use]
     pub fn operators(&self) -> Operators {
         self.logins.operators.clone()
     }
 
-    /// Somebody who is no client wants to log in. The driver has jobs done afterwards, as for clients.
-    pub fn check_person(&mut self, login: Login, now: Mono) -> u64 {
+    /// Starts an operator's login. The driver then runs login jobs, as for clients.
+    pub fn check_operator(&mut self, login: Login, now: Mono) -> u64 {
         let operator_logins = &mut self.logins.operator_logins;
         operator_logins.asked = operator_logins.asked.wrapping_add(1);
-        let number = u64::from(operator_logins.asked) << 32 | NO_PLACE;
+        let number = u64::from(operator_logins.asked) << 32 | NO_SLOT;
         let verdict = match operator_logins.verdicts.len() {
             OPERATOR_LOGINS_MAX.. => Some(Err(Denied::Busy)),
             _ => match self.logins.gate.begin_operator(number, login, now) {
@@ -57,15 +57,15 @@ impl Hub {
         number
     }
 
-    /// The verdict, if there is one by now. It is forgotten.
+    /// Takes the verdict, if there is one yet.
     pub fn take_verdict(&mut self, number: u64) -> Option<Verdict> {
         let verdict = self.logins.operator_logins.verdicts.get_mut(&number)?.take()?;
         self.logins.operator_logins.verdicts.remove(&number);
         Some(verdict)
     }
 
-    /// Nobody waits for the verdict any more.
-    pub fn forget_person(&mut self, number: u64) {
+    /// Cancels an operator's login.
+    pub fn forget_operator(&mut self, number: u64) {
         if self.logins.operator_logins.verdicts.remove(&number).is_some() {
             self.logins.gate.forget(number);
         }

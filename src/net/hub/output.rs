@@ -45,7 +45,7 @@ impl Hub {
     /// Its socket is gone in both directions.
     pub fn abandon(&mut self, id: ConnId, now: Now) {
         if let Some(key) = self.key(id).filter(|key| !self.slots[*key].ending) {
-            self.end_unasked(key, now);
+            self.end_as_lost(key, now);
         }
         self.write_failed(id, now);
     }
@@ -89,7 +89,7 @@ impl Hub {
         self.slots[key].peer.next_event()
     }
 
-    /// A port had no place for a QoS 0 message.
+    /// Counts a QoS 0 message that a link had no room for.
     pub fn count_port_drop(&mut self, id: ConnId, message: &Message) {
         self.broker.count_undelivered(id, message);
     }

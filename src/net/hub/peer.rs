@@ -1,5 +1,4 @@
-//! Who is at the other end of a connection: the one place where the hub tells the protocols apart. The rest
-//! of the hub asks what it has to know.
+//! The peer of a connection: the only place where the hub distinguishes protocols.
 
 use std::collections::VecDeque;
 
@@ -117,34 +116,31 @@ impl Peer {
         }
     }
 
-    /// A packet that lacks so many bytes lacks exactly these. `false`: a line has to end first, and nobody
-    /// knows where.
+    /// Whether `bytes` is exactly what a partial packet lacks. Not so for a STOMP line, whose end is unknown.
     #[inline]
     pub(super) fn lacks_exactly(&self, bytes: usize) -> bool {
         !matches!(self, Self::Stomp(_)) || bytes > 1
     }
 
-    /// The client waits for room in any queue and on the disk. Its protocol has no refusal but the end of the
-    /// conversation: a client that is refused is told so at once, and nothing that follows is heard.
+    /// Whether the client always waits for room. STOMP can refuse a message only by ending the connection.
     #[inline]
-    pub(super) fn is_patient(&self) -> bool {
+    pub(super) fn always_waits(&self) -> bool {
         matches!(self, Self::Stomp(_))
     }
 
-    /// The client is still sent answers after its last command. `false`: its last frame has been written by
-    /// then.
+    /// Whether replies are still sent after the client's last command.
     #[inline]
     pub(super) fn is_answered_to_the_end(&self) -> bool {
         !matches!(self, Self::Stomp(_))
     }
 
-    /// The adapter does by itself what is due at its deadline, and knows since when the client is silent.
+    /// Whether the adapter handles its own deadlines.
     #[inline]
     pub(super) fn keeps_time(&self) -> bool {
         matches!(self, Self::Stomp(_))
     }
 
-    /// Bytes have arrived, or were let in: an adapter that keeps the time counts the silence from now on.
+    /// Restarts the silence timer of an adapter that has its own.
     #[inline]
     pub(super) fn heard(&mut self, now: Now) {
         if let Self::Stomp(adapter) = self {
@@ -160,7 +156,7 @@ impl Peer {
         }
     }
 
-    /// How long the client may be silent, in milliseconds. `None`: both sides have agreed on it.
+    /// How long the client may be silent, in milliseconds; `None` for a negotiated heart-beat.
     pub(super) fn silence_millis_max(&self) -> Option<u32> {
         match self {
             Self::Mqtt(adapter) => Some(adapter.silence_millis_max()),
@@ -168,7 +164,7 @@ impl Peer {
         }
     }
 
-    /// When the client must have been heard of again; `None` if it need not.
+    /// When the client's keep-alive or login timeout expires.
     pub(super) fn deadline(&self) -> Option<Mono> {
         match self {
             Self::Mqtt(adapter) => adapter.deadline(),
@@ -177,17 +173,17 @@ impl Peer {
         }
     }
 
-    /// What is wrong with what the client did, once.
+    /// Takes the client's last mistake, for the log of rejections.
     #[inline]
-    pub(super) fn take_complaint(&mut self) -> Option<Box<Misbehavior>> {
+    pub(super) fn take_misbehavior(&mut self) -> Option<Box<Misbehavior>> {
         match self {
-            Self::Mqtt(adapter) => adapter.take_complaint(),
-            Self::Stomp(adapter) => adapter.take_complaint(),
+            Self::Mqtt(adapter) => adapter.take_misbehavior(),
+            Self::Stomp(adapter) => adapter.take_misbehavior(),
             Self::Port(_) | Self::Branch { .. } => None,
         }
     }
 
-    /// What is spoken; `None`: nothing with bytes.
+    /// `None` for a link or a branch.
     pub(super) fn protocol(&self) -> Option<Protocol> {
         match self {
             Self::Mqtt(_) => Some(Protocol::Mqtt),
@@ -196,8 +192,7 @@ impl Peer {
         }
     }
 
-    /// So many bytes of a packet are there whose end has not arrived: a sign of life if they have become
-    /// more.
+    /// Notes the length of a partial packet; growth counts as activity.
     pub(super) fn note_partial(&mut self, bytes: usize, now: Now) {
         if let Self::Mqtt(adapter) = self {
             adapter.note_partial(bytes, now);
@@ -213,16 +208,16 @@ impl Peer {
         }
     }
 
-    /// If this message is refused, the connection ends: the version has no other way to leave it with the
-    /// client.
-    pub(super) fn hangs_up_to_refuse(&self, command: &ClientCommand) -> bool {
+    /// Whether refusing this message ends the connection, because the protocol version has no negative
+    /// acknowledgement.
+    pub(super) fn closes_to_refuse(&self, command: &ClientCommand) -> bool {
         match self {
-            Self::Mqtt(adapter) => adapter.hangs_up_to_refuse(command),
+            Self::Mqtt(adapter) => adapter.closes_to_refuse(command),
             Self::Stomp(_) | Self::Port(_) | Self::Branch { .. } => false,
         }
     }
 
-    /// Sends the next message of an extended authentication; `false`: it cannot be said to this client.
+    /// Sends a message of an extended authentication; `false` if the client cannot receive it.
     pub(super) fn authenticate(&mut self, message: &[u8], is_last: bool, answers: &mut Vec<u8>) -> bool {
         match self {
             Self::Mqtt(adapter) => adapter.authenticate(message, is_last, answers),

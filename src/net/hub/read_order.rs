@@ -64,7 +64,7 @@ impl Hub {
     /// Whether buffered small packets take more than `quarters` of their share of memory.
     pub(super) fn exceeds_share(&self, quarters: u64) -> bool {
         let to_come = self.waiting.read_order.let_in * READ_BYTES_MAX;
-        let kept = self.read_bytes.saturating_sub(self.places.bytes());
+        let kept = self.read_bytes.saturating_sub(self.reservations.bytes());
         let small = kept + self.waiting.held_back.bytes() + to_come;
         small > self.limits.read_buffers_bytes_max / SMALL_PACKETS_PART / 4 * quarters
     }
@@ -73,7 +73,7 @@ impl Hub {
     #[inline]
     #[must_use]
     pub fn read_bytes_max(&self, id: ConnId) -> usize {
-        let is_coarse = self.key(id).is_some_and(|key| self.slots[key].habit.is_coarse);
+        let is_coarse = self.key(id).is_some_and(|key| self.slots[key].packet_sizes.is_coarse);
         if is_coarse && !self.exceeds_share(1) { COARSE_READ_BYTES_MAX } else { READ_BYTES_MAX as usize }
     }
 

@@ -51,7 +51,7 @@ impl Hub {
     }
 
     /// Records a connection that `connections_max` refuses.
-    pub(super) fn note_read_order(&mut self, origin: &Origin, now: Now) {
+    pub(super) fn note_connection_limit(&mut self, origin: &Origin, now: Now) {
         let max = self.limits.connections_max;
         let detail = format!("there are {max} connections, as many as limits.connections_max allows");
         let address = origin.peer.ip();
@@ -65,7 +65,7 @@ impl Hub {
         let is_tls =
             slot.origin.as_ref().is_some_and(|origin| origin.secure && origin.peer != PeerAddress::Local);
         let said_nothing =
-            slot.partial.is_empty() && !slot.ending && !slot.peer.is_open() && !self.owes_login(key);
+            slot.partial.is_empty() && !slot.ending && !slot.peer.is_open() && !self.awaits_login_result(key);
         if is_tls && said_nothing {
             self.note_peer(key, Cause::TlsLeft, "right behind the TLS handshake", now);
         }
@@ -73,9 +73,9 @@ impl Hub {
 
     /// Records the client's mistake, if the adapter has found one.
     #[inline]
-    pub(super) fn note_complaint(&mut self, key: usize, now: Now) {
-        if let Some(complaint) = self.slots[key].peer.take_complaint() {
-            self.note_peer(key, complaint.cause, &complaint.detail, now);
+    pub(super) fn note_misbehavior(&mut self, key: usize, now: Now) {
+        if let Some(misbehavior) = self.slots[key].peer.take_misbehavior() {
+            self.note_peer(key, misbehavior.cause, &misbehavior.detail, now);
         }
     }
 

@@ -62,12 +62,12 @@ impl Hub {
     }
 
     /// Samples the rates since the previous sample, or since the start.
-    pub fn look_at_senders(&self, now: Mono) {
-        let millis = now.millis_since(self.looked.get());
+    pub fn sample_senders(&self, now: Mono) {
+        let millis = now.millis_since(self.sampled.get());
         if millis < SAMPLE_MILLIS_MIN {
             return;
         }
-        self.looked.set(now);
+        self.sampled.set(now);
         let per_s = |count: &mut u32| (f64::from(std::mem::take(count)) * 1000.0 / millis as f64) as f32;
         for (_, slot) in &self.slots {
             let mut sent = slot.sent.get();
@@ -106,7 +106,7 @@ impl Hub {
         else {
             return false;
         };
-        self.end_unasked(key, now);
+        self.end_as_lost(key, now);
         self.finish_turn(now);
         true
     }

@@ -24,7 +24,7 @@ pub(super) struct Slot {
     /// Length of that packet, once known.
     pub(super) need: usize,
     /// How long its packets are.
-    pub(super) habit: PacketSizes,
+    pub(super) packet_sizes: PacketSizes,
     /// The packet at the front of `partial` waits for an answer to an earlier one.
     pub(super) blocked: bool,
     /// Its last command waits for room or for a consumer.
@@ -32,7 +32,7 @@ pub(super) struct Slot {
     /// Its outbox is full of replies, so it is not read until that drains.
     pub(super) output_full: bool,
     /// It has a reservation for its large packet.
-    pub(super) placed: bool,
+    pub(super) has_reservation: bool,
     /// It is not read until it gets a reservation.
     pub(super) waits_for_buffer: bool,
     /// Its admission to reading.

@@ -122,16 +122,16 @@ impl Hub {
     /// Heart-beats and the ends of waiting.
     pub(super) fn stomp_deadline(&mut self, key: usize, now: Now) {
         let slot = &mut self.slots[key];
-        let excused = slot.must_wait() || now.mono < self.excused;
+        let grace_until = slot.must_wait() || now.mono < self.grace_until;
         let Some(adapter) = slot.peer.stomp() else { return };
         self.answers.clear();
-        let goes_on = adapter.check_deadline(excused, now, &mut self.answers, &mut self.traffic);
+        let goes_on = adapter.check_deadline(grace_until, now, &mut self.answers, &mut self.traffic);
         let next = adapter.deadline();
         self.flush_answers(key);
         match next {
             _ if !goes_on => {
-                self.note_complaint(key, now);
-                self.end_unasked(key, now);
+                self.note_misbehavior(key, now);
+                self.end_as_lost(key, now);
             }
             Some(at) => self.list_deadline(key, at),
             // While it waits for us its silence does not count. It does again later.
@@ -146,7 +146,7 @@ impl Hub {
     pub(super) fn half_closed(&mut self, key: usize, now: Now) -> bool {
         let slot = &mut self.slots[key];
         let Some(adapter) = slot.peer.stomp() else { return false };
-        let waits = !slot.ending && slot.partial.is_empty() && adapter.said_all(now);
+        let waits = !slot.ending && slot.partial.is_empty() && adapter.half_close(now);
         self.note_deadline(key);
         waits
     }

@@ -95,7 +95,7 @@ impl Hub {
         let received = self.traffic.received();
         self.feed_partial(key, now);
         self.note_sent(key, received, now);
-        self.note_complaint(key, now);
+        self.note_misbehavior(key, now);
         if !self.slots[key].blocked && !self.slots[key].held {
             self.unblocked.push(id);
         }
@@ -154,14 +154,14 @@ impl Hub {
         match encoded {
             Encoded::Done => {}
             Encoded::TooLarge(settle) => self.followups.extend(settle.map(|command| (id, command))),
-            Encoded::Unspeakable => {
+            Encoded::MustClose => {
                 if opens {
                     // A client that was never accepted leaves no will.
                     slot.attached = false;
                     let goodbye = ClientCommand::Disconnect { with_will: false, expiry: None };
                     self.broker.handle(id, goodbye, now);
                 }
-                return self.end_unasked(key, now);
+                return self.end_as_lost(key, now);
             }
         }
         self.gather_commands(key);

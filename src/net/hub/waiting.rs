@@ -14,7 +14,7 @@ use tidegate_model::time::{Mono, Now};
 use super::deadlines::GRACE_MILLIS;
 use super::flow_control::HeldBack;
 use super::read_order::ReadOrder;
-use super::{BATCH_BYTES_HIGH, Hub, Obeyed};
+use super::{BATCH_BYTES_HIGH, Executed, Hub};
 
 /// Commands that are tried again in one turn.
 const TRIES_PER_TURN_MAX: usize = 64;
@@ -108,14 +108,14 @@ impl Hub {
     }
 
     /// The command waits, or is refused after all.
-    pub(super) fn hold(&mut self, key: usize, later: NotNow, now: Now) -> Obeyed {
+    pub(super) fn hold(&mut self, key: usize, later: NotNow, now: Now) -> Executed {
         let command = match later {
             NotNow { command, consumer: Some(wait) } => return self.hold_back(key, command, wait, now),
             NotNow { command, consumer: None } => command,
         };
         let bytes = memory(&command);
         if !self.may_hold(bytes) {
-            return self.carry_out(key, *command, false, now).unwrap_or(Obeyed::On);
+            return self.carry_out(key, *command, false, now).unwrap_or(Executed::Continue);
         }
         if self.waiting.list.is_empty() {
             self.waiting.seen = self.broker.room_made();
@@ -126,7 +126,7 @@ impl Hub {
         self.waiting.bytes += bytes;
         self.waiting.list.push_back(Held { id: slot.id, command, bytes, until });
         self.traffic.waited_for_room += u64::from(!self.store_is_behind);
-        Obeyed::Waits
+        Executed::Waits
     }
 
     /// Resumes the connections that need not wait any longer. Returns whether there were any.
@@ -179,11 +179,11 @@ impl Hub {
             Err(NotNow { command, consumer: Some(wait) }) => {
                 // There may be room, but a consumer has to catch up: other events tell when it has.
                 self.waiting.remove(at);
-                let obeyed = self.hold_back(key, command, wait, now);
-                if obeyed != Obeyed::Waits {
-                    self.resume_reading(id, obeyed, now);
+                let executed = self.hold_back(key, command, wait, now);
+                if executed != Executed::Waits {
+                    self.resume_reading(id, executed, now);
                 }
-                obeyed != Obeyed::Waits
+                executed != Executed::Waits
             }
             Err(NotNow { command, consumer: None }) => {
                 self.slots[key].held = true;
@@ -191,16 +191,16 @@ impl Hub {
                 self.waiting.next += 1;
                 false
             }
-            Ok(obeyed) => {
+            Ok(executed) => {
                 self.waiting.remove(at);
-                self.resume_reading(id, obeyed, now);
+                self.resume_reading(id, executed, now);
                 true
             }
         }
     }
 
     /// Resumes a connection whose command no longer waits.
-    pub(super) fn resume_reading(&mut self, id: ConnId, obeyed: Obeyed, now: Now) {
+    pub(super) fn resume_reading(&mut self, id: ConnId, executed: Executed, now: Now) {
         let Some(key) = self.key(id) else { return };
         // What it has sent meanwhile is still to be read: its silence begins now.
         let slot = &mut self.slots[key];
@@ -209,13 +209,13 @@ impl Hub {
         if goes_on && times_out && !slot.peer.keeps_time() {
             self.list_deadline(key, now.mono.plus_millis(GRACE_MILLIS));
         }
-        if obeyed == Obeyed::On && goes_on && !self.slots[key].blocked {
+        if executed == Executed::Continue && goes_on && !self.slots[key].blocked {
             self.feed_partial(key, now);
-            self.note_complaint(key, now);
+            self.note_misbehavior(key, now);
         }
         let Some(key) = self.key(id) else { return };
         // A large packet has kept its reservation while it waited.
-        self.update_place(key, now);
+        self.update_reservation(key, now);
         if !self.slots[key].must_wait() {
             self.unblocked.push(id);
         }
@@ -229,8 +229,8 @@ impl Hub {
         {
             let Some(key) = self.key(held.id) else { continue };
             self.slots[key].held = false;
-            let obeyed = self.carry_out(key, *held.command, false, now).unwrap_or(Obeyed::On);
-            self.resume_reading(held.id, obeyed, now);
+            let executed = self.carry_out(key, *held.command, false, now).unwrap_or(Executed::Continue);
+            self.resume_reading(held.id, executed, now);
         }
     }
 

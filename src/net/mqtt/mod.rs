@@ -36,7 +36,7 @@ const ALIAS_OFFER_RESERVE_PART: usize = 2;
 /// A client that was offered aliases may set them while this part stays free.
 const ALIAS_USE_RESERVE_PART: usize = 4;
 
-/// One client's MQTT conversation.
+/// The MQTT adapter of one connection.
 #[derive(Debug)]
 pub(crate) struct Adapter {
     connection: Connection,
@@ -46,8 +46,8 @@ pub(crate) struct Adapter {
     keep_alive_max: u16,
     /// The keep alive that the client is told to use instead of its own.
     server_keep_alive: Option<u16>,
-    /// Why the conversation has ended.
-    complaint: Option<Box<Misbehavior>>,
+    /// The client's mistake that ended the connection.
+    misbehavior: Option<Box<Misbehavior>>,
     aliases: Charge,
 }
 
@@ -77,7 +77,7 @@ impl Adapter {
             requested_expiry: SessionExpiry::WithConnection,
             keep_alive_max,
             server_keep_alive: None,
-            complaint: None,
+            misbehavior: None,
             aliases: pool.charge(),
         }
     }
@@ -115,7 +115,7 @@ impl Adapter {
         traffic: &mut Traffic,
     ) -> Step {
         count_violation(violation, traffic);
-        self.complaint = Some(violations::complaint(violation, input, self.connection.is_open()));
+        self.misbehavior = Some(violations::misbehavior(violation, input, self.connection.is_open()));
         self.connection.reject(answers, violation);
         Step::End
     }
@@ -139,12 +139,12 @@ impl Adapter {
         }
     }
 
-    /// Why the conversation has ended, once.
-    pub(crate) fn take_complaint(&mut self) -> Option<Box<Misbehavior>> {
-        self.complaint.take()
+    /// Takes the client's mistake, for the log of rejections.
+    pub(crate) fn take_misbehavior(&mut self) -> Option<Box<Misbehavior>> {
+        self.misbehavior.take()
     }
 
-    /// So many bytes of a packet are there whose end has not arrived.
+    /// Notes the length of a partial packet.
     pub(crate) fn note_partial(&mut self, bytes: usize, now: Now) {
         self.connection.note_partial(bytes, now.mono.as_millis());
     }
@@ -154,7 +154,7 @@ impl Adapter {
         self.connection.silence_ms_max()
     }
 
-    /// When the client must have been heard of again; `None` if it need not.
+    /// When the client's keep-alive or login timeout expires.
     pub(crate) fn deadline(&self) -> Option<Mono> {
         self.connection.deadline().map(|millis| Mono(millis.saturating_mul(1000)))
     }
@@ -164,9 +164,8 @@ impl Adapter {
         self.connection.is_open()
     }
 
-    /// If this message is refused, the connection ends: the version has no other way to leave it with the
-    /// client.
-    pub(crate) fn hangs_up_to_refuse(&self, command: &ClientCommand) -> bool {
+    /// Whether refusing this message ends the connection, because MQTT 3.x has no negative acknowledgement.
+    pub(crate) fn closes_to_refuse(&self, command: &ClientCommand) -> bool {
         let v5 = self.connection.version().is_some_and(tidegate_mqtt::Version::is_v5);
         matches!(command, ClientCommand::Publish(request) if !v5 && request.message.qos() != Qos::AtMostOnce)
     }
@@ -176,8 +175,8 @@ impl Adapter {
         self.connection.reject(answers, &Violation::Timeout);
     }
 
-    /// The next message of an extended authentication, which is the last one of a re-authentication if
-    /// `is_last`. `false`: it cannot be said to this client.
+    /// Sends a message of an extended authentication; `is_last` ends a re-authentication. `false` if it is
+    /// too large for the client.
     pub(crate) fn authenticate(&mut self, message: &[u8], is_last: bool, answers: &mut Vec<u8>) -> bool {
         let reason = if is_last { ReasonCode::Success } else { ReasonCode::ContinueAuthentication };
         let said = self.connection.authenticate(answers, reason, Some(message)).is_ok();

@@ -67,11 +67,12 @@ impl Adapter {
             }
         };
         match sent {
-            // An answer that the client is too small for cannot be left out: the conversation is over.
+            // A reply cannot be left out, so one that exceeds the client's Maximum Packet Size ends the
+            // connection.
             Err(SendError::TooLarge { .. } | SendError::Encode(_)) => {
                 let violation = self.connection.too_small_a_client();
                 self.connection.reject(out, &violation);
-                Encoded::Unspeakable
+                Encoded::MustClose
             }
             Ok(()) | Err(SendError::NotOpen) => Encoded::Done,
         }
@@ -104,8 +105,8 @@ impl Adapter {
             PublishOutcome::QuotaExceeded if v5 => ReasonCode::QuotaExceeded,
             PublishOutcome::TopicInvalid if v5 => ReasonCode::TopicNameInvalid,
             PublishOutcome::NotAuthorized if v5 => ReasonCode::NotAuthorized,
-            // Without a reason code the only refusal that keeps the message with the client is to hang up.
-            PublishOutcome::QuotaExceeded => return Encoded::Unspeakable,
+            // Without reason codes only closing the connection makes the client keep the message.
+            PublishOutcome::QuotaExceeded => return Encoded::MustClose,
             // [MQTT-3.3.5-2] of MQTT 3.1.1: a message that may not be published is acknowledged all the same.
             PublishOutcome::NoSubscribers | PublishOutcome::TopicInvalid | PublishOutcome::NotAuthorized => {
                 ReasonCode::Success

@@ -15,7 +15,7 @@ const TOPIC_BYTES_MAX: usize = 64;
 
 /// About the packet at the front of `input`. `is_open`: the client has logged in.
 #[cold]
-pub(super) fn complaint(violation: &Violation, input: &[u8], is_open: bool) -> Box<Misbehavior> {
+pub(super) fn misbehavior(violation: &Violation, input: &[u8], is_open: bool) -> Box<Misbehavior> {
     if !is_open && let Some((cause, detail)) = wrong_port(input, Protocol::Mqtt) {
         return Box::new(Misbehavior { cause, detail });
     }
@@ -53,20 +53,20 @@ mod tests {
     #[test]
     fn a_packet_that_is_too_large_is_named_with_its_size_its_topic_and_the_key() {
         let start = b"\x30\xe4\xc6\x5b\0\x0dzigbee/bridge[{\"a\":1";
-        let about = complaint(&too_large(), start, true);
+        let about = misbehavior(&too_large(), start, true);
         assert_eq!(about.cause, Cause::TooLarge);
         let expected =
             "a packet of 1,500,040 bytes for the topic zigbee/bridge, and limits.packet_max is 1,048,576";
         assert_eq!(about.detail, expected);
-        let cut = complaint(&too_large(), &start[..9], true);
+        let cut = misbehavior(&too_large(), &start[..9], true);
         assert_eq!(cut.detail, "a packet of 1,500,040 bytes, and limits.packet_max is 1,048,576");
-        assert!(complaint(&too_large(), start, false).detail.contains("packet_before_login_max"));
+        assert!(misbehavior(&too_large(), start, false).detail.contains("packet_before_login_max"));
     }
 
     #[test]
     fn another_protocol_before_the_login_is_reported_as_the_wrong_port() {
         let violation = Violation::SecondConnect;
-        assert_eq!(complaint(&violation, b"\x16\x03\x01", false).cause, Cause::TlsOnPlain);
-        assert_eq!(complaint(&violation, b"\x16\x03\x01", true).cause, Cause::Protocol);
+        assert_eq!(misbehavior(&violation, b"\x16\x03\x01", false).cause, Cause::TlsOnPlain);
+        assert_eq!(misbehavior(&violation, b"\x16\x03\x01", true).cause, Cause::Protocol);
     }
 }

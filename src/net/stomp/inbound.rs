@@ -17,7 +17,7 @@ use tidegate_stomp::{AckMode, Headers};
 
 use super::destination::{Destination, DestinationError};
 use super::subscriptions::{Ended, Handle, Source, Subscriber};
-use super::{Adapter, Asked, crossing};
+use super::{Adapter, CommandKind, header_map};
 use crate::adapter::Credentials;
 use crate::traffic::Traffic;
 
@@ -30,7 +30,7 @@ const DURABLE_NAME_BYTES_MAX: usize = 256;
 /// Client identifiers of durable subscriptions begin so.
 const DURABLE_CLIENT: &str = "dsub/";
 
-/// Why a frame cannot be done, for the client.
+/// Why a frame is refused; the text of the ERROR frame.
 pub(super) struct Refused {
     pub(super) message: &'static str,
     pub(super) detail: String,
@@ -101,12 +101,12 @@ impl Adapter {
             }
         };
         if let Err(refused) = done {
-            self.complain_of_frame(&refused);
+            self.report_frame(&refused);
             self.fail(receipt, &refused, now, answers);
         }
     }
 
-    /// ERROR, then the end.
+    /// Sends an ERROR frame, which ends the connection.
     pub(super) fn fail(
         &mut self,
         receipt: Option<ReceiptTag>,
@@ -120,13 +120,13 @@ impl Adapter {
     }
 
     pub(super) fn command(&mut self, command: ClientCommand) {
-        self.work.commands.push_back((0, command));
+        self.tables.commands.push_back((0, command));
     }
 
     /// The receipt leaves when everything before it is durable.
     pub(super) fn sync(&mut self, receipt: Option<ReceiptTag>) {
         if receipt.is_some() {
-            let tag = self.ask(0, receipt, Asked::Other);
+            let tag = self.ask(0, receipt, CommandKind::Other);
             self.command(ClientCommand::Sync { tag });
         }
     }
@@ -159,7 +159,7 @@ impl Adapter {
         traffic: &mut Traffic,
     ) -> Result<(), Refused> {
         let topic = Destination::parse(&send.destination)?.topic(&self.client)?;
-        let head = crossing::head(&send.headers, &self.client, now, calendar)
+        let head = header_map::head(&send.headers, &self.client, now, calendar)
             .map_err(|error| Refused::new("a header is not valid", error.to_string()))?;
         let qos = head.qos;
         traffic.messages_in[qos as usize] += 1;
@@ -169,7 +169,7 @@ impl Adapter {
             return self.send_within(transaction, message, send.receipt);
         }
         let tag = if qos == Qos::AtMostOnce {
-            // Nobody answers, and nothing is waited for but what came before.
+            // The broker sends no reply, so the receipt waits only for earlier ones.
             if let Some(receipt) = send.receipt {
                 self.connection.receipt(answers, receipt);
             }
@@ -178,7 +178,7 @@ impl Adapter {
             if send.receipt.is_some() && !std::mem::replace(&mut self.wants_receipts, true) {
                 self.command(ClientCommand::NoAutoHold);
             }
-            self.ask(0, send.receipt, Asked::Publish)
+            self.ask(0, send.receipt, CommandKind::Publish)
         };
         self.command(ClientCommand::Publish(PublishRequest { tag, message }));
         Ok(())
@@ -228,13 +228,13 @@ impl Adapter {
     ) -> Result<(), Refused> {
         let filters = vec![SubscribeFilter { filter: filter.into(), options: options(&subscribe.headers)? }];
         let number = self.enter(Source::Topic(filter.into()), subscriber)?;
-        let tag = self.ask(0, subscribe.receipt, Asked::Subscribe(subscribe.subscription));
+        let tag = self.ask(0, subscribe.receipt, CommandKind::Subscribe(subscribe.subscription));
         self.command(ClientCommand::Subscribe { tag, subscription_id: Some(number), filters });
         Ok(())
     }
 
     fn enter(&mut self, source: Source, subscriber: Subscriber) -> Result<u32, Refused> {
-        let number = self.work.subscriptions.add(source, subscriber, &self.pool);
+        let number = self.tables.subscriptions.add(source, subscriber, &self.pool);
         number.ok_or(Refused::because(
             "too many subscriptions in the life of one connection, too long selectors, or limits.subscriptions_memory_max is reached",
         ))
@@ -255,7 +255,7 @@ impl Adapter {
         let browse = flag(headers, &["browser"])?;
         let auto_delete = flag(headers, &["auto-delete"])?;
         let consumer = ConsumerId(self.enter(Source::Queue, subscriber)?);
-        let tag = self.ask(0, subscribe.receipt, Asked::Subscribe(subscribe.subscription));
+        let tag = self.ask(0, subscribe.receipt, CommandKind::Subscribe(subscribe.subscription));
         self.command(ClientCommand::Consume(Box::new(ConsumeRequest {
             tag,
             consumer,
@@ -291,20 +291,20 @@ impl Adapter {
             will: None,
             internal: false,
         };
-        self.work.commands.push_back((branch, ClientCommand::Connect(Box::new(request))));
-        self.work.commands.push_back((branch, ClientCommand::Select { selector }));
+        self.tables.commands.push_back((branch, ClientCommand::Connect(Box::new(request))));
+        self.tables.commands.push_back((branch, ClientCommand::Select { selector }));
         match filter {
             Some(filter) => {
-                let tag = self.ask(branch, subscribe.receipt, Asked::Subscribe(subscribe.subscription));
+                let tag = self.ask(branch, subscribe.receipt, CommandKind::Subscribe(subscribe.subscription));
                 let filter = SubscribeFilter { filter: filter.into(), options };
-                self.work.commands.push_back((
+                self.tables.commands.push_back((
                     branch,
                     ClientCommand::Subscribe { tag, subscription_id: None, filters: vec![filter] },
                 ));
             }
             None => {
-                let tag = self.ask(branch, subscribe.receipt, Asked::Open(subscribe.subscription));
-                self.work.commands.push_back((branch, ClientCommand::Sync { tag }));
+                let tag = self.ask(branch, subscribe.receipt, CommandKind::Open(subscribe.subscription));
+                self.tables.commands.push_back((branch, ClientCommand::Sync { tag }));
             }
         }
         Ok(())
@@ -318,20 +318,20 @@ impl Adapter {
     ) {
         let delete =
             ["durable", "persistent"].iter().any(|name| headers.get(name).as_deref() == Some("true"));
-        match self.work.subscriptions.remove(subscription) {
+        match self.tables.subscriptions.remove(subscription) {
             Ended::Shared | Ended::Unknown => self.sync(receipt),
             Ended::Last(_, Source::Topic(filter)) => {
-                let tag = self.ask(0, receipt, Asked::Other);
+                let tag = self.ask(0, receipt, CommandKind::Other);
                 self.command(ClientCommand::Unsubscribe { tag, filters: vec![filter] });
             }
             Ended::Last(number, Source::Queue) => {
-                let tag = self.ask(0, receipt, Asked::Other);
+                let tag = self.ask(0, receipt, CommandKind::Other);
                 let consumer = ConsumerId(number);
                 self.command(ClientCommand::Cancel { tag, consumer, requeue: false });
             }
             Ended::Last(branch, Source::Durable) => {
                 let expiry = delete.then_some(SessionExpiry::WithConnection);
-                self.work
+                self.tables
                     .commands
                     .push_back((branch, ClientCommand::Disconnect { with_will: false, expiry }));
                 // Its SUBSCRIBE may not be answered yet, and its receipt comes before this one.
@@ -348,14 +348,14 @@ impl Adapter {
         }
         for tag in self.connection.settled() {
             let handle = Handle::from_tag(*tag);
-            let Some(delivery) = handle.id.filter(|_| self.work.settling.acknowledged(handle)) else {
+            let Some(delivery) = handle.id.filter(|_| self.tables.settling.acknowledged(handle)) else {
                 continue;
             };
             let command = match ack.nack {
                 true => ClientCommand::Reject { delivery, requeue },
                 false => ClientCommand::Settle { delivery, accepted: true },
             };
-            self.work.commands.push_back((handle.branch, command));
+            self.tables.commands.push_back((handle.branch, command));
         }
         self.sync(ack.receipt);
         Ok(())

@@ -1,19 +1,18 @@
-//! The translator between STOMP and the broker: the only place that knows both.
+//! The STOMP adapter: the only place that knows both STOMP and the broker.
 //!
-//! A connection's conversation (versions, limits, receipts in order, heart-beats, which messages are
-//! unacknowledged) is kept by [`tidegate_stomp::Connection`]; sessions, queues and messages are kept by the
-//! broker. A connection has a session of the broker that ends with it, and one more, a *branch*, for each
-//! durable subscription that it consumes.
+//! [`tidegate_stomp::Connection`] keeps the protocol state: versions, limits, the order of receipts,
+//! heart-beats and unacknowledged messages. A connection has a session that ends with it, and one more,
+//! a *branch*, for each durable subscription that it consumes.
 //!
-//! What asks for a receipt is answered when the broker has answered it, which it does when what was asked for
-//! is durable. In `auto` mode a message is settled when the socket has taken its last byte: what a dead peer
-//! did not get goes to the next.
+//! A receipt follows the broker's reply, which follows the commit. In `auto` mode a message is settled when
+//! the socket has taken its last byte, not when it is encoded. So the window follows the peer's pace, and
+//! what a dead peer did not get goes to the next consumer.
 //!
-//! Bounds: at most [`Limits::receive_max`] messages of a client are unanswered, then it is not read; what it
-//! has subscribed to and not acknowledged is bounded by the connection's limits.
+//! Bounds: a client with [`Limits::receive_max`] unanswered messages is not read; its subscriptions and
+//! deliveries are bounded by the connection's limits.
 
-mod crossing;
 mod destination;
+mod header_map;
 mod inbound;
 mod outbound;
 mod settling;
@@ -38,7 +37,7 @@ use tidegate_stomp::{
 use crate::adapter::{Credentials, Misbehavior, Step};
 use crate::origin::Origin;
 use crate::traffic::Traffic;
-use tables::Work;
+use tables::LazyTables;
 
 /// What CONNECTED says of the server.
 const SERVER: &str = concat!("tidegate/", env!("CARGO_PKG_VERSION"));
@@ -58,19 +57,19 @@ const DELIVERIES_MAX: u32 = 16 << 10;
 /// How long the last receipts may take, in milliseconds.
 const CLOSING_MILLIS_MAX: u32 = 1_500;
 
-/// What a client that just closes its side would have said.
-const GOODBYE: &[u8] = b"DISCONNECT\n\n\0";
+/// The frame that stands in for a client's half-close.
+const DISCONNECT_FRAME: &[u8] = b"DISCONNECT\n\n\0";
 
 /// A command for the broker, and the branch that it is for; 0 is the connection itself.
 pub(crate) type Routed = (u32, ClientCommand);
 
-/// One client's STOMP conversation.
+/// The STOMP adapter of one connection.
 #[derive(Debug)]
 pub(crate) struct Adapter {
     connection: Connection,
     /// The broker's name for the client; empty before it has one.
     client: Box<str>,
-    work: Work,
+    tables: LazyTables,
     /// What its subscriptions count against.
     pool: Pool,
     /// Messages among what the broker has not answered yet.
@@ -85,21 +84,21 @@ pub(crate) struct Adapter {
     login: Option<Box<(Credentials, Box<ConnectRequest>)>>,
     /// The deadline is another one than before.
     deadline_moved: bool,
-    /// What the client did wrong and nobody has been told of.
-    complaint: Option<Box<Misbehavior>>,
+    /// The client's mistake that is not recorded yet.
+    misbehavior: Option<Box<Misbehavior>>,
 }
 
-/// A command without an answer.
+/// A command that waits for its reply.
 #[derive(Clone, Copy, Debug)]
-struct Waiting {
+struct PendingCommand {
     branch: u32,
     tag: ReplyTag,
     receipt: Option<ReceiptTag>,
-    what: Asked,
+    what: CommandKind,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Asked {
+enum CommandKind {
     Publish,
     Subscribe(SubscriptionTag),
     /// A branch has to be there first.
@@ -107,9 +106,9 @@ enum Asked {
     Other,
 }
 
-impl Asked {
+impl CommandKind {
     fn is_subscription(self) -> bool {
-        matches!(self, Asked::Subscribe(_) | Asked::Open(_))
+        matches!(self, CommandKind::Subscribe(_) | CommandKind::Open(_))
     }
 }
 
@@ -161,7 +160,7 @@ impl Adapter {
         Self {
             connection: Connection::sharing(settings, now.mono.as_millis()),
             client: Box::default(),
-            work: Work::default(),
+            tables: LazyTables::default(),
             pool: pool.clone(),
             publishing: 0,
             wants_receipts: false,
@@ -170,7 +169,7 @@ impl Adapter {
             last_tag: 0,
             login: None,
             deadline_moved: false,
-            complaint: None,
+            misbehavior: None,
         }
     }
 
@@ -210,7 +209,7 @@ impl Adapter {
             Ok(Received::Over) => Step::Answered { used: input.len() },
             Err(violation) => {
                 count_violation(&violation, traffic);
-                self.complain_of_violation(&violation, input);
+                self.report_violation(&violation, input);
                 self.connection.reject(answers, &violation, now.mono.as_millis());
                 self.deadline_moved = true;
                 if self.connection.is_closed() { Step::End } else { Step::Answered { used: input.len() } }
@@ -221,13 +220,13 @@ impl Adapter {
     /// Too many messages have no answer, or whether a durable subscription exists is not known: if not,
     /// nothing that follows it counts.
     fn must_wait(&self) -> bool {
-        let opens = |asked: &Waiting| matches!(asked.what, Asked::Open(_));
+        let opens = |asked: &PendingCommand| matches!(asked.what, CommandKind::Open(_));
         self.publishing >= self.publishing_max
-            || (self.subscribing > 0 && self.work.waiting.iter().any(opens))
+            || (self.subscribing > 0 && self.tables.waiting.iter().any(opens))
     }
 
     fn next_command(&mut self, used: usize) -> Option<Step> {
-        let commands = &mut self.work.begun()?.commands;
+        let commands = &mut self.tables.allocated()?.commands;
         let (branch, command) = commands.pop_front()?;
         if commands.is_empty() {
             *commands = VecDeque::new();
@@ -253,25 +252,25 @@ impl Adapter {
         self.connection.is_open()
     }
 
-    /// Does what is due. `excused`: the client's silence does not count, since it may not have been read.
+    /// Does what is due. `grace_until`: the client's silence does not count, since it may not have been read.
     /// `false`: the conversation is over.
     pub(crate) fn check_deadline(
         &mut self,
-        excused: bool,
+        grace_until: bool,
         now: Now,
         answers: &mut Vec<u8>,
         traffic: &mut Traffic,
     ) -> bool {
         let millis = now.mono.as_millis();
-        if excused {
+        if grace_until {
             self.connection.pause();
         }
         let checked = self.connection.check_deadline(answers, millis);
-        if excused {
+        if grace_until {
             self.connection.resume(millis);
         }
         if let Err(violation) = checked {
-            self.complain_of_violation(&violation, &[]);
+            self.report_violation(&violation, &[]);
             let open = self.connection.is_open();
             *(if open { &mut traffic.keep_alive_timeouts } else { &mut traffic.login_timeouts }) += 1;
             self.connection.reject(answers, &violation, millis);
@@ -279,9 +278,9 @@ impl Adapter {
         !self.connection.is_closed()
     }
 
-    /// The hub's names of the branches.
+    /// The connection ids of the branches.
     pub(crate) fn branches(&mut self) -> &mut BTreeMap<u32, ConnId> {
-        &mut self.work.branches
+        &mut self.tables.branches
     }
 
     /// What the client is told if this answer refuses what it asked for.
@@ -289,11 +288,10 @@ impl Adapter {
         outbound::fault(refusal)
     }
 
-    /// The broker has just refused what was asked last, as `refusal` will answer: nothing that follows is
-    /// heard.
+    /// Sends the ERROR for the last command, which the broker has just refused.
     pub(crate) fn refused(&mut self, refusal: &ClientEvent, now: Now, answers: &mut Vec<u8>) {
         if let Some(message) = outbound::fault(refusal) {
-            let receipt = self.work.waiting.back().and_then(|asked| asked.receipt);
+            let receipt = self.tables.waiting.back().and_then(|asked| asked.receipt);
             self.fail(receipt, &inbound::Refused::because(message), now, answers);
         }
     }
@@ -303,42 +301,42 @@ impl Adapter {
         self.connection.resume(now.mono.as_millis());
     }
 
-    /// The client has said all: it is read to its end as if it had said goodbye, and still gets its receipts.
-    /// `false`: it has none to get.
-    pub(crate) fn said_all(&mut self, now: Now) -> bool {
-        if self.work.waiting.iter().all(|asked| asked.receipt.is_none()) {
+    /// Treats the client's half-close as a DISCONNECT, so that it still gets its receipts. `false` if none is
+    /// outstanding.
+    pub(crate) fn half_close(&mut self, now: Now) -> bool {
+        if self.tables.waiting.iter().all(|asked| asked.receipt.is_none()) {
             return false;
         }
-        let goodbye = self.connection.receive(GOODBYE, now.mono.as_millis());
+        let goodbye = self.connection.receive(DISCONNECT_FRAME, now.mono.as_millis());
         self.deadline_moved = true;
         goodbye.is_ok() && !self.connection.is_closed()
     }
 
-    /// Notes what the broker is asked, to be answered under the tag that is returned.
-    fn ask(&mut self, branch: u32, receipt: Option<ReceiptTag>, what: Asked) -> ReplyTag {
+    /// Registers a command for the broker, and returns the tag of its reply.
+    fn ask(&mut self, branch: u32, receipt: Option<ReceiptTag>, what: CommandKind) -> ReplyTag {
         self.last_tag = self.last_tag.checked_add(1).unwrap_or(1);
         let tag = ReplyTag(self.last_tag);
-        self.publishing += u32::from(what == Asked::Publish);
+        self.publishing += u32::from(what == CommandKind::Publish);
         self.subscribing += u16::from(what.is_subscription());
-        self.work.waiting.push_back(Waiting { branch, tag, receipt, what });
+        self.tables.waiting.push_back(PendingCommand { branch, tag, receipt, what });
         tag
     }
 
-    /// What was asked under this tag. Answers come in order, but for those of branches.
-    fn answered(&mut self, branch: u32, tag: ReplyTag) -> Option<Waiting> {
-        let at = self.work.waiting.iter().position(|asked| asked.tag == tag && asked.branch == branch)?;
-        let asked = self.work.waiting.remove(at)?;
-        self.publishing -= u32::from(asked.what == Asked::Publish);
+    /// Removes the command with this tag. Replies come in order, except those of branches.
+    fn answered(&mut self, branch: u32, tag: ReplyTag) -> Option<PendingCommand> {
+        let at = self.tables.waiting.iter().position(|asked| asked.tag == tag && asked.branch == branch)?;
+        let asked = self.tables.waiting.remove(at)?;
+        self.publishing -= u32::from(asked.what == CommandKind::Publish);
         self.subscribing -= u16::from(asked.what.is_subscription());
-        if self.work.waiting.is_empty() {
-            self.work.waiting = VecDeque::new();
+        if self.tables.waiting.is_empty() {
+            self.tables.waiting = VecDeque::new();
         }
         Some(asked)
     }
 
-    /// The branch answers nothing any more: the receipts of what it was asked for.
+    /// Removes all commands of a branch that has ended, and returns their receipts.
     fn unanswered(&mut self, branch: u32) -> Vec<ReceiptTag> {
-        let waiting = self.work.waiting.iter().filter(|asked| asked.branch == branch);
+        let waiting = self.tables.waiting.iter().filter(|asked| asked.branch == branch);
         let tags: Vec<ReplyTag> = waiting.map(|asked| asked.tag).collect();
         tags.into_iter().filter_map(|tag| self.answered(branch, tag)?.receipt).collect()
     }

@@ -12,13 +12,13 @@ use tracing::debug;
 use super::inbound::Refused;
 use super::subscriptions::Handle;
 use super::tables::Tables;
-use super::{Adapter, Asked, SERVER, Waiting, crossing};
+use super::{Adapter, CommandKind, PendingCommand, SERVER, header_map};
 use crate::adapter::{Encoded, Writer};
 use crate::outbox::SHARED_BYTES_MIN;
 
 impl Adapter {
-    /// Puts the frames that an event of the branch leads to into the outbox. Commands may wait in
-    /// [`take_commands`](Self::take_commands) afterwards.
+    /// Puts the frames for an event of the branch into the outbox. Commands may wait in
+    /// [`take_command`](Self::take_command) afterwards.
     #[inline(never)]
     pub(crate) fn encode(&mut self, branch: u32, event: ClientEvent, to: &mut Writer<'_>) -> Encoded {
         match event {
@@ -27,7 +27,7 @@ impl Adapter {
             ClientEvent::Refused(refusal) => self.end(refusal_text(refusal), to),
             ClientEvent::Published { tag, qos, .. } => {
                 if qos == Qos::ExactlyOnce {
-                    self.work.commands.push_back((branch, ClientCommand::Release { tag }));
+                    self.tables.commands.push_back((branch, ClientCommand::Release { tag }));
                 }
                 self.answer(branch, tag, fault(&event), to);
             }
@@ -39,7 +39,7 @@ impl Adapter {
             | ClientEvent::Cancelled { tag, .. }
             | ClientEvent::Synced { tag } => self.answer(branch, tag, None, to),
             ClientEvent::DeliverRelease { delivery, .. } => {
-                self.work.commands.push_back((branch, ClientCommand::Completed { delivery }));
+                self.tables.commands.push_back((branch, ClientCommand::Completed { delivery }));
             }
             ClientEvent::Close(CloseReason::TakenOver) if branch != 0 => {
                 self.end("another connection uses this durable subscription now", to);
@@ -49,17 +49,17 @@ impl Adapter {
             ClientEvent::Released { .. } | ClientEvent::Wanted { .. } | ClientEvent::WantedChanged { .. } => {
             }
         }
-        if self.connection.is_closed() { Encoded::Unspeakable } else { Encoded::Done }
+        if self.connection.is_closed() { Encoded::MustClose } else { Encoded::Done }
     }
 
     /// Commands that the last events have led to.
     pub(crate) fn take_command(&mut self) -> Option<super::Routed> {
-        self.work.begun()?.commands.pop_front()
+        self.tables.allocated()?.commands.pop_front()
     }
 
     /// The socket took `bytes`: what has left is settled.
     pub(crate) fn wrote(&mut self, bytes: usize) {
-        let Some(Tables { settling, commands, .. }) = self.work.begun() else { return };
+        let Some(Tables { settling, commands, .. }) = self.tables.allocated() else { return };
         settling.wrote(bytes, |Handle { branch, id }| {
             if let Some(delivery) = id {
                 commands.push_back((branch, ClientCommand::Settle { delivery, accepted: true }));
@@ -87,26 +87,27 @@ impl Adapter {
 
     /// Without a topic nothing is subscribed to: the durable subscription has to exist.
     fn branch_connected(&mut self, branch: u32, connected: &Connected, to: &mut Writer<'_>) {
-        let opens = |asked: &&Waiting| asked.branch == branch && matches!(asked.what, Asked::Open(_));
-        let Some(asked) = self.work.waiting.iter().find(opens).copied() else { return };
+        let opens =
+            |asked: &&PendingCommand| asked.branch == branch && matches!(asked.what, CommandKind::Open(_));
+        let Some(asked) = self.tables.waiting.iter().find(opens).copied() else { return };
         if !connected.session_present {
             let end =
                 ClientCommand::Disconnect { with_will: false, expiry: Some(SessionExpiry::WithConnection) };
-            self.work.commands.push_back((branch, end));
+            self.tables.commands.push_back((branch, end));
             let unknown =
                 "there is no such durable subscription: subscribe to a topic with durable:true first";
             self.answer(branch, asked.tag, Some(unknown), to);
         }
     }
 
-    /// Something that was asked is answered: its receipt leaves, or the conversation ends.
+    /// Handles the broker's reply: sends the receipt, or an ERROR.
     fn answer(&mut self, branch: u32, tag: ReplyTag, fault: Option<&'static str>, to: &mut Writer<'_>) {
         let Some(asked) = self.answered(branch, tag) else { return };
         let out = to.outbox.writer(to.pool);
         match (fault, asked.receipt) {
             (Some(message), receipt) => {
-                if let Asked::Subscribe(tag) | Asked::Open(tag) = asked.what {
-                    self.work.subscriptions.remove(tag);
+                if let CommandKind::Subscribe(tag) | CommandKind::Open(tag) = asked.what {
+                    self.tables.subscriptions.remove(tag);
                 }
                 self.fail(receipt, &Refused::because(message), to.now, out);
             }
@@ -125,7 +126,7 @@ impl Adapter {
         let (mut waiting, mut sent, mut failed) = (0, 0, false);
         for number in numbers(branch, delivery) {
             for at in 0.. {
-                let Some(subscriber) = self.work.subscriptions.subscriber(number, at) else { break };
+                let Some(subscriber) = self.tables.subscriptions.subscriber(number, at) else { break };
                 if !subscriber.wants(&Dated(&delivery.message, to.calendar)) {
                     continue;
                 }
@@ -146,20 +147,20 @@ impl Adapter {
         }
         let Some(id) = delivery.id else { return };
         let command = if sent > 0 {
-            return self.work.settling.sent(handle, waiting, to.outbox.len());
+            return self.tables.settling.sent(handle, waiting, to.outbox.len());
         } else if delivery.consumer.is_some() {
-            // Its subscription has ended meanwhile: others may have it. What nobody can be told is a dead
+            // Its subscription has ended, so it is requeued. One that cannot be encoded becomes a dead
             // letter.
             ClientCommand::Reject { delivery: id, requeue: !failed }
         } else {
             ClientCommand::Settle { delivery: id, accepted: !failed }
         };
-        self.work.commands.push_back((branch, command));
+        self.tables.commands.push_back((branch, command));
     }
 
     /// A browser has seen everything: a message with `browser:end` and nothing in it says so.
     fn browsed(&mut self, number: u32, to: &mut Writer<'_>) {
-        let subscriber = self.work.subscriptions.subscriber(number, 0);
+        let subscriber = self.tables.subscriptions.subscriber(number, 0);
         let Some(tag) = subscriber.map(|subscriber| subscriber.tag) else { return };
         let handle = Handle { branch: 0, id: None };
         let wire = WireDelivery { subscription: tag, destination: BROWSED, tag: handle.to_tag() };
@@ -174,8 +175,8 @@ impl Adapter {
         if self.subscribing == 0 {
             return;
         }
-        let asked = self.work.waiting.iter_mut().find(
-            |asked| matches!(asked.what, Asked::Subscribe(tag) | Asked::Open(tag) if tag == subscription),
+        let asked = self.tables.waiting.iter_mut().find(
+            |asked| matches!(asked.what, CommandKind::Subscribe(tag) | CommandKind::Open(tag) if tag == subscription),
         );
         if let Some(receipt) = asked.and_then(|asked| asked.receipt.take()) {
             self.connection.receipt(to.outbox.writer(to.pool), receipt);
@@ -193,7 +194,7 @@ impl Adapter {
         let payload = message.payload();
         let destination = super::destination::shown(message.topic(), &self.client);
         let mut headers = Vec::with_capacity(HEADERS_USUAL);
-        crossing::delivered(delivery, &self.client, to.now, to.calendar, &mut headers);
+        header_map::delivered(delivery, &self.client, to.now, to.calendar, &mut headers);
         let wire = WireDelivery { subscription, destination: &destination, tag: handle.to_tag() };
         let out = to.outbox.writer(to.pool);
         self.connection.message_head(out, &wire, headers, payload.len())?;
@@ -226,7 +227,7 @@ fn numbers(branch: u32, delivery: &Delivery) -> impl Iterator<Item = u32> {
     one.into_iter().chain(several.iter().copied())
 }
 
-/// What is said of an answer that refuses; `None` of any other event.
+/// The ERROR message for a reply that refuses; `None` for any other event.
 pub(super) fn fault(event: &ClientEvent) -> Option<&'static str> {
     match event {
         ClientEvent::Published { outcome, .. } => publish_fault(*outcome),

@@ -1,12 +1,11 @@
-//! What the subscriptions of one connection stand for in the broker.
+//! Maps the subscriptions of one connection to the broker's.
 //!
-//! A subscription to a topic is one of the connection's session, told apart by its number; two to the same
-//! filter share it, and each time it gets another number, so that a later one is not given what was on its
-//! way before. One to a queue is a consumer, whose identifier is its number. A durable one is a session of
-//! its own, a *branch* of the connection.
+//! A topic subscription belongs to the connection's session and is identified by its number. Subscriptions to
+//! the same filter share one, which gets a new number each time, so that a later subscriber does not get
+//! messages that were already in flight. A queue subscription is a consumer whose id is its number. A durable
+//! subscription is a *branch*.
 //!
-//! A number is a place in the table and a count of how often the place was given a number, so that none comes
-//! twice.
+//! A number is a slot index and that slot's generation, so none is used twice.
 
 use std::collections::BTreeMap;
 
@@ -18,13 +17,13 @@ use tidegate_stomp::connection::SubscriptionTag;
 
 use super::SUBSCRIPTIONS_MAX;
 
-/// Bits of a number that count, the lowest; those of the place are above. Numbers are subscription
-/// identifiers too, of 28 bits at most (MQTT 5.0, 3.8.2.1.2).
+/// The low bits of a number, which hold the generation. Numbers are subscription identifiers, of at most 28
+/// bits (MQTT 5.0, 3.8.2.1.2).
 const COUNT_BITS: u32 = 18;
 const COUNT_MAX: u32 = (1 << COUNT_BITS) - 1;
-/// Places in the table.
-const PLACES_MAX: usize = SUBSCRIPTIONS_MAX as usize;
-const _: () = assert!(PLACES_MAX << COUNT_BITS <= 1 << 28, "a number is a subscription identifier");
+/// Slots in the table.
+const SLOTS_MAX: usize = SUBSCRIPTIONS_MAX as usize;
+const _: () = assert!(SLOTS_MAX << COUNT_BITS <= 1 << 28, "a number is a subscription identifier");
 
 /// Memory of the selectors of one connection's subscriptions to topics, in bytes. Those of queues are the
 /// broker's.
@@ -40,7 +39,6 @@ const TABLES_BYTES: usize = 1024;
 pub(super) enum Source {
     /// Topics that match the filter.
     Topic(Box<str>),
-    /// A queue.
     Queue,
     /// The branch of this number.
     Durable,
@@ -60,7 +58,7 @@ pub(super) struct Subscriber {
 
 /// A subscriber, and the number that its SUBSCRIBE has led to.
 #[derive(Debug)]
-struct Entered {
+struct NumberedSubscriber {
     subscriber: Subscriber,
     since: u32,
 }
@@ -83,13 +81,12 @@ impl Subscriber {
 struct Entry {
     source: Source,
     /// In the order of their numbers.
-    subscribers: SmallVec<[Entered; 1]>,
+    subscribers: SmallVec<[NumberedSubscriber; 1]>,
 }
 
-/// A place in the table.
 #[derive(Debug, Default)]
 struct SubscriptionSlot {
-    /// How often it was given a number.
+    /// Its generation.
     count: u32,
     entry: Option<Entry>,
 }
@@ -103,7 +100,7 @@ impl SubscriptionSlot {
 /// All subscriptions of a connection. Their number is bounded by the connection's limits.
 #[derive(Debug)]
 pub(super) struct Subscriptions {
-    places: Vec<SubscriptionSlot>,
+    slots: Vec<SubscriptionSlot>,
     numbers: BTreeMap<SubscriptionTag, u32>,
     selectors_bytes: usize,
     /// The memory of all this. `None`: there never was a subscription.
@@ -123,7 +120,7 @@ pub(super) enum Ended {
 
 impl Subscriptions {
     pub(super) const fn new() -> Self {
-        Self { places: Vec::new(), numbers: BTreeMap::new(), selectors_bytes: 0, charge: None }
+        Self { slots: Vec::new(), numbers: BTreeMap::new(), selectors_bytes: 0, charge: None }
     }
 
     /// Enters a subscription; its number, or `None` when numbers, the memory for selectors or `pool` have run
@@ -134,43 +131,43 @@ impl Subscriptions {
         if memory > 0 && self.selectors_bytes + memory > SELECTORS_BYTES_MAX || !pool.has_room(added) {
             return None;
         }
-        let places = self.places.capacity();
-        let at = self.place_for(&source)?;
-        let grown = (self.places.capacity() - places) * size_of::<SubscriptionSlot>();
+        let slots = self.slots.capacity();
+        let at = self.slot_for(&source)?;
+        let grown = (self.slots.capacity() - slots) * size_of::<SubscriptionSlot>();
         self.charge.get_or_insert_with(|| pool.charge()).add(added + grown);
-        let place = &mut self.places[at];
-        place.count += 1;
-        let number = u32::try_from(at).ok()? << COUNT_BITS | place.count;
-        let entry = place.entry.get_or_insert_with(|| Entry { source, subscribers: SmallVec::new() });
+        let slot = &mut self.slots[at];
+        slot.count += 1;
+        let number = u32::try_from(at).ok()? << COUNT_BITS | slot.count;
+        let entry = slot.entry.get_or_insert_with(|| Entry { source, subscribers: SmallVec::new() });
         self.numbers.insert(subscriber.tag, number);
-        entry.subscribers.push(Entered { subscriber, since: number });
+        entry.subscribers.push(NumberedSubscriber { subscriber, since: number });
         self.selectors_bytes += memory;
         Some(number)
     }
 
-    /// The place of the subscriptions to the same filter, or a free one.
-    fn place_for(&mut self, source: &Source) -> Option<usize> {
+    /// The slot of the subscriptions to the same filter, or a free one.
+    fn slot_for(&mut self, source: &Source) -> Option<usize> {
         if matches!(source, Source::Topic(_)) {
             let is_same =
-                |place: &SubscriptionSlot| place.entry.as_ref().is_some_and(|entry| entry.source == *source);
-            if let Some(at) = self.places.iter().position(is_same) {
-                return Some(at).filter(|at| self.places[*at].count < COUNT_MAX);
+                |slot: &SubscriptionSlot| slot.entry.as_ref().is_some_and(|entry| entry.source == *source);
+            if let Some(at) = self.slots.iter().position(is_same) {
+                return Some(at).filter(|at| self.slots[*at].count < COUNT_MAX);
             }
         }
-        if let Some(at) = self.places.iter().position(SubscriptionSlot::is_free) {
+        if let Some(at) = self.slots.iter().position(SubscriptionSlot::is_free) {
             return Some(at);
         }
-        if self.places.len() >= PLACES_MAX {
+        if self.slots.len() >= SLOTS_MAX {
             return None;
         }
-        self.places.push(SubscriptionSlot::default());
-        Some(self.places.len() - 1)
+        self.slots.push(SubscriptionSlot::default());
+        Some(self.slots.len() - 1)
     }
 
     pub(super) fn remove(&mut self, tag: SubscriptionTag) -> Ended {
         let Some(number) = self.numbers.remove(&tag) else { return Ended::Unknown };
-        let Some(place) = self.places.get_mut(place_of(number)) else { return Ended::Unknown };
-        let Some(entry) = &mut place.entry else { return Ended::Unknown };
+        let Some(slot) = self.slots.get_mut(slot_of(number)) else { return Ended::Unknown };
+        let Some(entry) = &mut slot.entry else { return Ended::Unknown };
         for ended in entry.subscribers.iter().filter(|entered| entered.since == number) {
             self.selectors_bytes -= ended.subscriber.selector_memory();
             self.charge.iter_mut().for_each(|charge| charge.release(ended.subscriber.memory()));
@@ -180,21 +177,20 @@ impl Subscriptions {
         if !entry.subscribers.is_empty() {
             return Ended::Shared;
         }
-        match place.entry.take() {
+        match slot.entry.take() {
             Some(entry) => Ended::Last(number, entry.source),
             None => Ended::Unknown,
         }
     }
 
-    /// One of those who get the messages of a number, by place: who has subscribed with that number or
-    /// before.
+    /// The subscriber at index `at` among those that had subscribed when `number` was assigned.
     pub(super) fn subscriber(&self, number: u32, at: usize) -> Option<&Subscriber> {
-        let entry = self.places.get(place_of(number))?.entry.as_ref()?;
+        let entry = self.slots.get(slot_of(number))?.entry.as_ref()?;
         entry.subscribers.get(at).filter(|entered| entered.since <= number).map(|entered| &entered.subscriber)
     }
 }
 
-fn place_of(number: u32) -> usize {
+fn slot_of(number: u32) -> usize {
     (number >> COUNT_BITS) as usize
 }
 
@@ -276,9 +272,9 @@ mod tests {
             assert_eq!(all.remove(a), Ended::Last(number, Source::Queue));
         }
         let number = all.add(Source::Queue, subscriber(a), &pool()).unwrap();
-        assert_eq!((place_of(number), of(&all, number)), (1, vec![a]));
+        assert_eq!((slot_of(number), of(&all, number)), (1, vec![a]));
         assert_eq!(all.remove(a), Ended::Last(number, Source::Queue));
-        all.places[1].count = COUNT_MAX - 1;
+        all.slots[1].count = COUNT_MAX - 1;
         let topic = Source::Topic("a".into());
         assert!(all.add(topic.clone(), subscriber(a), &pool()).is_some());
         assert_eq!(all.add(topic, subscriber(b), &pool()), None, "it cannot be told from the one before");

@@ -8,7 +8,7 @@ use tidegate_model::api::ConnId;
 use super::settling::Settling;
 use super::subscriptions::Subscriptions;
 use super::transactions::Transactions;
-use super::{Routed, Waiting};
+use super::{PendingCommand, Routed};
 
 #[derive(Debug)]
 pub(super) struct Tables {
@@ -16,7 +16,7 @@ pub(super) struct Tables {
     pub(super) settling: Settling,
     pub(super) transactions: Transactions,
     /// What the broker has not answered yet.
-    pub(super) waiting: VecDeque<Waiting>,
+    pub(super) waiting: VecDeque<PendingCommand>,
     /// Commands that are to be taken before the next frame is looked at.
     pub(super) commands: VecDeque<Routed>,
     /// The connection ids of the branches.
@@ -38,16 +38,16 @@ impl Tables {
 
 /// The tables: they read as empty, and take memory when they are first changed.
 #[derive(Debug, Default)]
-pub(super) struct Work(Option<Box<Tables>>);
+pub(super) struct LazyTables(Option<Box<Tables>>);
 
-impl Work {
+impl LazyTables {
     /// The tables, if they were ever changed.
-    pub(super) fn begun(&mut self) -> Option<&mut Tables> {
+    pub(super) fn allocated(&mut self) -> Option<&mut Tables> {
         self.0.as_deref_mut()
     }
 }
 
-impl Deref for Work {
+impl Deref for LazyTables {
     type Target = Tables;
 
     fn deref(&self) -> &Tables {
@@ -56,7 +56,7 @@ impl Deref for Work {
     }
 }
 
-impl DerefMut for Work {
+impl DerefMut for LazyTables {
     fn deref_mut(&mut self) -> &mut Tables {
         self.0.get_or_insert_with(|| Box::new(Tables::new()))
     }

@@ -12,7 +12,7 @@ use tidegate_stomp::connection::{Ack, Event, ReceiptTag, TransactionEnd, Transac
 use super::inbound::Refused;
 use super::subscriptions::Handle;
 use super::tables::Tables;
-use super::{Adapter, Asked};
+use super::{Adapter, CommandKind};
 
 /// Open transactions of one connection. Their number is bounded by the connection's limits.
 #[derive(Debug)]
@@ -61,8 +61,8 @@ impl Adapter {
     pub(super) fn transaction_event(&mut self, event: &Event<'_>) -> Result<(), Refused> {
         match event {
             Event::Begin { transaction, xid, receipt, .. } => {
-                let transaction = self.work.transactions.begin(*transaction, xid.as_deref().map(Box::from));
-                let tag = self.ask(0, *receipt, Asked::Other);
+                let transaction = self.tables.transactions.begin(*transaction, xid.as_deref().map(Box::from));
+                let tag = self.ask(0, *receipt, CommandKind::Other);
                 self.command(ClientCommand::Begin { tag, transaction });
                 Ok(())
             }
@@ -70,7 +70,7 @@ impl Adapter {
                 self.end_transaction(*transaction, *end, *receipt)
             }
             Event::Decide { xid, commit, receipt, .. } => {
-                let tag = self.ask(0, *receipt, Asked::Other);
+                let tag = self.ask(0, *receipt, CommandKind::Other);
                 self.command(ClientCommand::Decide { tag, xid: (**xid).into(), commit: *commit });
                 Ok(())
             }
@@ -85,11 +85,11 @@ impl Adapter {
         receipt: Option<ReceiptTag>,
     ) -> Result<(), Refused> {
         let Open { id: transaction, xid, has_branch_acks, shared } =
-            self.work.transactions.open.remove(&transaction).ok_or(UNKNOWN)?;
+            self.tables.transactions.open.remove(&transaction).ok_or(UNKNOWN)?;
         if end == TransactionEnd::Commit {
             self.acknowledge_shared(transaction, &shared);
         }
-        let tag = self.ask(0, receipt, Asked::Other);
+        let tag = self.ask(0, receipt, CommandKind::Other);
         match end {
             TransactionEnd::Commit => self.command(ClientCommand::Commit { tag, transaction }),
             TransactionEnd::Abort => self.command(ClientCommand::Abort { tag, transaction }),
@@ -113,7 +113,7 @@ impl Adapter {
     /// Adds those acknowledgements to the transaction that are the last for their delivery.
     fn acknowledge_shared(&mut self, transaction: TransactionId, shared: &[(Handle, Option<bool>)]) {
         for (handle, rejected) in shared {
-            if let Some(delivery) = handle.id.filter(|_| self.work.settling.acknowledged(*handle)) {
+            if let Some(delivery) = handle.id.filter(|_| self.tables.settling.acknowledged(*handle)) {
                 self.act(transaction, own_action(delivery, *rejected), None);
             }
         }
@@ -126,13 +126,13 @@ impl Adapter {
         message: Message,
         receipt: Option<ReceiptTag>,
     ) -> Result<(), Refused> {
-        let transaction = self.work.transactions.open.get(&transaction).ok_or(UNKNOWN)?.id;
+        let transaction = self.tables.transactions.open.get(&transaction).ok_or(UNKNOWN)?.id;
         self.act(transaction, TransactionAction::Publish(message), receipt);
         Ok(())
     }
 
     fn act(&mut self, transaction: TransactionId, action: TransactionAction, receipt: Option<ReceiptTag>) {
-        let tag = self.ask(0, receipt, Asked::Publish);
+        let tag = self.ask(0, receipt, CommandKind::Publish);
         self.command(ClientCommand::Act { tag, transaction, action });
     }
 
@@ -143,13 +143,13 @@ impl Adapter {
         ack: &Ack<'_>,
         requeue: bool,
     ) -> Result<(), Refused> {
-        let id = self.work.transactions.open.get(&transaction).ok_or(UNKNOWN)?.id;
+        let id = self.tables.transactions.open.get(&transaction).ok_or(UNKNOWN)?.id;
         let handles: Vec<Handle> =
             self.connection.settled().iter().map(|tag| Handle::from_tag(*tag)).collect();
         let rejected = ack.nack.then_some(requeue);
         for handle in handles {
             let Some(delivery) = handle.id else { continue };
-            let Tables { transactions, settling, branches, .. } = &mut *self.work;
+            let Tables { transactions, settling, branches, .. } = &mut *self.tables;
             let open = transactions.open.get_mut(&transaction).ok_or(UNKNOWN)?;
             let action = match handle.branch {
                 0 if settling.is_shared(handle) => {

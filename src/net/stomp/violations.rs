@@ -20,25 +20,25 @@ const DETAIL_BYTES_MAX: usize = 160;
 impl Adapter {
     /// Takes the client's mistake, for the log of rejections.
     #[inline]
-    pub(crate) fn take_complaint(&mut self) -> Option<Box<Misbehavior>> {
-        self.complaint.take()
+    pub(crate) fn take_misbehavior(&mut self) -> Option<Box<Misbehavior>> {
+        self.misbehavior.take()
     }
 
     #[cold]
     fn report(&mut self, cause: Cause, detail: String) {
-        match &mut self.complaint {
+        match &mut self.misbehavior {
             Some(earlier) if earlier.cause == cause => {
                 if earlier.detail.len() + detail.len() < DETAIL_BYTES_MAX {
                     earlier.detail = [&earlier.detail, "; ", &*detail].concat();
                 }
             }
-            complaint => *complaint = Some(Box::new(Misbehavior { cause, detail })),
+            misbehavior => *misbehavior = Some(Box::new(Misbehavior { cause, detail })),
         }
     }
 
     /// The frame at the front of `input` ends the conversation.
     #[cold]
-    pub(super) fn complain_of_violation(&mut self, violation: &Violation, input: &[u8]) {
+    pub(super) fn report_violation(&mut self, violation: &Violation, input: &[u8]) {
         let is_open = self.connection.is_open();
         if !is_open && let Some((cause, detail)) = wrong_port(input, Protocol::Stomp) {
             return self.report(cause, detail);
@@ -61,7 +61,7 @@ impl Adapter {
 
     /// The frame is answered with ERROR, which ends the conversation.
     #[cold]
-    pub(super) fn complain_of_frame(&mut self, refused: &Refused) {
+    pub(super) fn report_frame(&mut self, refused: &Refused) {
         let what = if refused.detail.is_empty() { refused.message } else { &refused.detail };
         let about = match &refused.destination {
             Some(destination) => format!("{}: {what}", plain(destination, DESTINATION_BYTES_MAX)),

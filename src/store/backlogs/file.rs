@@ -9,7 +9,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use redb::TableHandle;
 
 use crate::cold::backlog_ids::{OWNER_KEY, Owner};
-use crate::cold::create::{FIRST_EPOCH, Settings};
+use crate::cold::begin_write;
+use crate::cold::create::Settings;
 use crate::cold::database::catch_panic::guarded;
 use crate::cold::database::pages::Pages;
 use crate::cold::filter::pending::PendingFilters;
@@ -17,6 +18,7 @@ use crate::cold::{Cold, META, META_KEY, Meta, damaged, redb_error};
 use crate::counters::Counters;
 use crate::error::StoreError;
 use crate::media::Media;
+use crate::media::layout::FIRST_EPOCH;
 use crate::media::layout::{
     BALLAST_BYTES_MAX, BLOCK_BYTES, FORMAT_WITH_BACKLOGS, RING_BYTES_MIN, Superblock,
 };
@@ -36,12 +38,12 @@ pub struct BacklogFile {
     pub found: PendingFilters,
     pub counters: Arc<Counters>,
     /// It may hold segments that the main file does not refer to.
-    pub is_untidy: AtomicBool,
+    pub has_orphans: AtomicBool,
     /// The last checkpoint left segments to remove.
     pub has_rest: AtomicBool,
     /// Fault injection: orphaned segments are not removed.
     #[cfg(test)]
-    pub keeps_leftovers: AtomicBool,
+    pub keeps_orphans: AtomicBool,
     meta: Mutex<Meta>,
 }
 
@@ -59,7 +61,7 @@ impl BacklogFile {
         let (superblock, cold) = crate::cold::create::open_beside(&media, settings, &counters)?;
         let meta = Mutex::new(cold.meta()?);
         let found = PendingFilters::default();
-        let is_untidy = AtomicBool::new(true);
+        let has_orphans = AtomicBool::new(true);
         Ok(Self {
             number,
             media,
@@ -67,10 +69,10 @@ impl BacklogFile {
             salt: superblock.salt,
             found,
             counters,
-            is_untidy,
+            has_orphans,
             has_rest: AtomicBool::new(false),
             #[cfg(test)]
-            keeps_leftovers: AtomicBool::default(),
+            keeps_orphans: AtomicBool::default(),
             meta,
         })
     }
@@ -79,7 +81,7 @@ impl BacklogFile {
     #[must_use]
     pub fn removes_orphans(&self) -> bool {
         #[cfg(test)]
-        if self.keeps_leftovers.load(std::sync::atomic::Ordering::Relaxed) {
+        if self.keeps_orphans.load(std::sync::atomic::Ordering::Relaxed) {
             return false;
         }
         true
@@ -167,8 +169,7 @@ pub fn fill_empty(media: &Arc<dyn Media>, settings: &Settings, store: u64) -> Re
     let cold = crate::cold::create::open_for_copy(media, settings)?;
     {
         let access = cold.access()?;
-        let mut tx = access.begin_write().map_err(redb_error("begin"))?;
-        tx.set_quick_repair(true);
+        let tx = begin_write(&access)?;
         {
             let mut table = tx.open_table(META).map_err(redb_error("open a table"))?;
             let owner = Owner { salt: store, serial: 0, referred: Some(0) }.encode();

@@ -30,7 +30,7 @@ impl Backlogs {
                 backlog.place.path().display()
             )));
         }
-        let _no_checkpoint = shared.folding();
+        let _no_checkpoint = shared.checkpoint_lock();
         let ours: Vec<QueueId> = {
             let hot = shared.hot();
             let ours = hot.queues.iter().filter(|(_, queue)| has_any(queue, backlog.number));

@@ -39,7 +39,7 @@ use salvage::note_damage;
 use write::{FilePlan, write_file_plan};
 
 pub use file::{BacklogFile, catch_damage, fill_empty};
-pub use place::{BacklogLocation, FilePlace, Fill};
+pub use place::{BacklogLocation, FileLocation, Fill};
 pub use read::{ColdReader, QueryResult};
 #[cfg(test)]
 pub use timed::TimedDisk;
@@ -208,8 +208,8 @@ impl Backlogs {
     pub fn mark_orphans(&self, shared: &Shared) {
         self.has_new_records.store(true, Ordering::Release);
         for file in self.files() {
-            file.is_untidy.store(true, Ordering::Release);
-            shared.hot().wants_standing = true;
+            file.has_orphans.store(true, Ordering::Release);
+            shared.hot().wants_all_parts = true;
         }
     }
 
@@ -278,24 +278,24 @@ impl Backlog {
         }
         let takes = self.index.filter(|_| !self.is_full());
         let file_plan = FilePlan::take(snapshot, self.number, takes);
-        let is_untidy = file.is_untidy.load(Ordering::Acquire);
-        let standing = snapshot.standing.as_ref().filter(|_| is_untidy);
+        let has_orphans = file.has_orphans.load(Ordering::Acquire);
+        let all_parts = snapshot.all_parts.as_ref().filter(|_| has_orphans);
         let has_filters = snapshot.is_last && !file.found.is_empty();
         // The segments of a deleted queue are removed over many checkpoints.
         let has_rest = file.has_rest.load(Ordering::Acquire);
         let is_uncounted = shared.gauge.is_tight() && file.cold.region().space().is_stale();
-        if file_plan.is_empty() && standing.is_none() && !has_filters && !has_rest && !is_uncounted {
+        if file_plan.is_empty() && all_parts.is_none() && !has_filters && !has_rest && !is_uncounted {
             return false;
         }
-        let clears_orphans = standing.is_some();
+        let clears_orphans = all_parts.is_some();
         let referred = self.state().known.as_ref().map_or(0, |known| known.serial);
         let owner = Owner { referred: Some(referred), ..owner };
         let gently = shared.cold.region().throttle.load(Ordering::Relaxed);
         file.cold.region().throttle.store(gently, Ordering::Relaxed);
         file.cold.region().make_room(0, shared.need_of(file_plan.queues()));
-        match catch_damage(|| write_file_plan(&file, &file_plan, standing, owner, moved.next_pack)) {
+        match catch_damage(|| write_file_plan(&file, &file_plan, all_parts, owner, moved.next_pack)) {
             Ok((written, packed)) => {
-                file.is_untidy.fetch_and(!clears_orphans, Ordering::AcqRel);
+                file.has_orphans.fetch_and(!clears_orphans, Ordering::AcqRel);
                 self.note(shared, &file, &written, moved);
                 file_plan.note(snapshot, self.number, &written, packed);
                 true
@@ -311,7 +311,7 @@ impl Backlog {
     /// Records a checkpoint that is durable in this file.
     fn note(&self, shared: &Shared, file: &BacklogFile, written: &Written, moved: &mut Moved) {
         if written.removed > 0 || written.packed_segments > 0 {
-            file.cold.note_thinned();
+            file.cold.next_generation();
         }
         *file.meta() = written.meta;
         file.has_rest.store(written.again, Ordering::Release);
@@ -341,8 +341,8 @@ impl Backlog {
 
     /// Handles a checkpoint that failed in this file.
     fn refuse(&self, shared: &Shared, file: &BacklogFile, error: &StoreError) {
-        file.is_untidy.store(true, Ordering::Release);
-        shared.hot().wants_standing = true;
+        file.has_orphans.store(true, Ordering::Release);
+        shared.hot().wants_all_parts = true;
         note_damage(&*file.media, error);
         if error.is_no_space() && catch_damage(|| file.reopen()).is_ok() && self.file().is_some() {
             self.set_capacity(shared, Capacity::Full);

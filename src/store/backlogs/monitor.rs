@@ -10,7 +10,8 @@ use tidegate_model::storage::{Capacity, QueueId, StoreEvent};
 use super::file::{Identity, fill_empty};
 use super::salvage::note_damage;
 use super::{
-    Backlog, BacklogFile, BacklogOptions, BacklogStatus, Backlogs, CACHE_BYTES, FilePlace, State, Unavailable,
+    Backlog, BacklogFile, BacklogOptions, BacklogStatus, Backlogs, CACHE_BYTES, FileLocation, State,
+    Unavailable,
 };
 use crate::cold::backlog_ids::BacklogRecord;
 use crate::cold::create::Settings;
@@ -63,7 +64,7 @@ impl Backlogs {
                 self.has_new_records.store(true, Ordering::Release);
                 continue;
             }
-            let place = FilePlace::new(&known.path, &known.path);
+            let place = FileLocation::new(&known.path, &known.path);
             let option =
                 BacklogOptions { name: known.name.clone(), place: Arc::new(place), disk_bytes_max: None };
             list.push(Backlog::new(&option, known.number, None, Some(known.clone()), settings));
@@ -101,9 +102,9 @@ impl Backlogs {
     }
 
     /// Opens files that have come back and drops those that are gone. The caller holds the checkpoint lock.
-    pub fn look(&self, shared: &Shared) {
+    pub fn poll(&self, shared: &Shared) {
         for backlog in self.all() {
-            backlog.look(shared, self);
+            backlog.poll(shared, self);
         }
         if !self.all().is_empty() {
             shared.check_capacity();
@@ -112,7 +113,7 @@ impl Backlogs {
 
     /// Ends the backoff of all files: a simulation has its own clock.
     #[cfg(any(test, feature = "simulation"))]
-    pub fn forget_pauses(&self) {
+    pub fn reset_backoff(&self) {
         self.all().iter().for_each(|backlog| backlog.state().next_poll = Instant::now());
     }
 
@@ -170,7 +171,7 @@ impl Backlog {
         }
     }
 
-    fn look(&self, shared: &Shared, all: &Backlogs) {
+    fn poll(&self, shared: &Shared, all: &Backlogs) {
         if let Some(file) = self.file() {
             if !file.media.is_in_place() {
                 return self.lose(shared, Unavailable::Missing);
@@ -256,7 +257,7 @@ impl Backlog {
         let file = Arc::new(file);
         *self.file.write().unwrap_or_else(PoisonError::into_inner) = Some(file.clone());
         let mut hot = shared.hot();
-        hot.wants_standing = true;
+        hot.wants_all_parts = true;
         let ours: Vec<QueueId> =
             hot.queues.iter().filter(|(_, queue)| has_any(queue, self.number)).map(|(id, _)| *id).collect();
         for id in ours {

@@ -47,14 +47,14 @@ pub trait BacklogLocation: std::fmt::Debug + Send + Sync {
 
 /// A backlog file in the file system.
 #[derive(Clone, Debug)]
-pub struct FilePlace {
+pub struct FileLocation {
     path: PathBuf,
     /// The main file.
     store: PathBuf,
     disk: Arc<TimedDisk>,
 }
 
-impl BacklogLocation for FilePlace {
+impl BacklogLocation for FileLocation {
     fn path(&self) -> PathBuf {
         self.path.clone()
     }
@@ -87,7 +87,7 @@ impl BacklogLocation for FilePlace {
     }
 }
 
-impl FilePlace {
+impl FileLocation {
     /// The file `path` of the store whose own file is `store`.
     #[must_use]
     pub fn new(path: &Path, store: &Path) -> Self {

@@ -112,7 +112,7 @@ impl ColdReader {
                         shared.backlogs.fail(shared, file.number, &error);
                     }
                     // Browsing skips what is unavailable.
-                    if !query.is_look {
+                    if !query.is_browse {
                         return None;
                     }
                     is_whole = false;

@@ -12,9 +12,9 @@ use super::monitor::has_any;
 use super::{Backlog, Backlogs, Unavailable, catch_damage};
 use crate::error::{StoreError, is_unreadable};
 use crate::media::Media;
-use crate::repair::loss::{Damage, Loss};
 use crate::repair::salvage::copy_readable;
 use crate::state::Shared;
+use crate::state::loss::{Damage, Loss};
 
 /// A larger file is not copied, because that would delay the start too long.
 const COPIED_BYTES_MAX: u64 = 2 << 30;
@@ -38,7 +38,7 @@ impl Backlogs {
         // The second time for files that cannot even be opened.
         for _ in 0..2 {
             self.replace_damaged(&mut tried, &mut replaced);
-            self.look(shared);
+            self.poll(shared);
         }
         let lost = self.settle_missing(shared, &replaced);
         if lost > 0 {
@@ -71,7 +71,7 @@ impl Backlogs {
 
     /// Settles messages that queues count but no file holds; returns their number.
     fn settle_missing(&self, shared: &Shared, files: &[u8]) -> u64 {
-        let _no_checkpoint = shared.folding();
+        let _no_checkpoint = shared.checkpoint_lock();
         let mut lost = 0;
         for file in files {
             let ours: Vec<QueueId> = {

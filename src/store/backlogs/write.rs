@@ -18,9 +18,9 @@ use crate::cold::{META, META_KEY, Meta, damaged, redb_error};
 use crate::error::StoreError;
 use crate::hot::packed::PackedPart;
 use crate::hot::queue::Part;
-use crate::hot::{Packing, QueueFold, Snapshot};
+use crate::hot::{Packing, QueuePlan, Snapshot};
 
-impl QueueFold {
+impl QueuePlan {
     /// Another file may still have messages of this settled run.
     #[must_use]
     pub fn is_needed_elsewhere(&self, run: &(Seq, Seq)) -> bool {
@@ -47,7 +47,7 @@ type QueueExtents = HashMap<QueueId, Vec<Part>>;
 #[derive(Debug, Default)]
 pub struct FilePlan {
     /// Queues with messages or settled segments for this file.
-    queues: Vec<QueueFold>,
+    queues: Vec<QueuePlan>,
     /// For each queue: its index in the snapshot, and its recorded end in this file.
     whose: Vec<(usize, Seq)>,
     /// Deleted queues that have something here.
@@ -69,29 +69,29 @@ impl FilePlan {
     #[must_use]
     pub fn take(snapshot: &mut Snapshot, file: u8, place: Option<u8>) -> Self {
         let mut file_plan = Self { packing: snapshot.packing, is_last: snapshot.is_last, ..Self::default() };
-        for (at, fold) in snapshot.queues.iter_mut().enumerate() {
-            let end = end_in(&fold.parts, file);
-            let comes = place.is_some() && fold.place == place && !fold.entries.is_empty();
-            let sweeps = if end > 0 { fold.sweeps.clone() } else { Vec::new() };
+        for (at, plan) in snapshot.queues.iter_mut().enumerate() {
+            let end = end_in(&plan.parts, file);
+            let comes = place.is_some() && plan.place == place && !plan.entries.is_empty();
+            let sweeps = if end > 0 { plan.sweeps.clone() } else { Vec::new() };
             let is_sparse = |(_, runs): &(_, Vec<_>)| end > 0 && !runs.is_empty();
-            let row = file_plan.packing.and_then(|_| fold.row.clone().filter(is_sparse));
+            let row = file_plan.packing.and_then(|_| plan.row.clone().filter(is_sparse));
             if !comes && sweeps.is_empty() && row.is_none() {
                 continue;
             }
             file_plan.whose.push((at, end));
-            file_plan.queues.push(QueueFold {
-                queue: fold.queue,
-                entries: if comes { std::mem::take(&mut fold.entries) } else { Vec::new() },
+            file_plan.queues.push(QueuePlan {
+                queue: plan.queue,
+                entries: if comes { std::mem::take(&mut plan.entries) } else { Vec::new() },
                 place: None,
                 parts: Vec::new(),
                 is_unswept: false,
                 packed: Vec::new(),
-                is_scattered: fold.is_scattered,
-                asked: fold.asked.clone(),
+                is_scattered: plan.is_scattered,
+                indexed: plan.indexed.clone(),
                 row,
                 segments: 0,
                 sweeps,
-                floor: fold.floor,
+                floor: plan.floor,
             });
         }
         let gone = snapshot.gone.iter().filter(|(_, part)| part.file == file);
@@ -100,7 +100,7 @@ impl FilePlan {
     }
 
     #[must_use]
-    pub fn queues(&self) -> &[QueueFold] {
+    pub fn queues(&self) -> &[QueuePlan] {
         &self.queues
     }
 
@@ -111,9 +111,9 @@ impl FilePlan {
 
     /// Returns the messages to the snapshot after a failure, for the main file.
     pub fn give_back(self, snapshot: &mut Snapshot) {
-        for (fold, (at, _)) in self.queues.into_iter().zip(self.whose) {
-            if !fold.entries.is_empty() {
-                snapshot.queues[at].entries = fold.entries;
+        for (plan, (at, _)) in self.queues.into_iter().zip(self.whose) {
+            if !plan.entries.is_empty() {
+                snapshot.queues[at].entries = plan.entries;
             }
         }
     }
@@ -121,16 +121,16 @@ impl FilePlan {
     /// Records in the snapshot what the queues durably have in this file now.
     pub fn note(self, snapshot: &mut Snapshot, file: u8, written: &Written, packed: Vec<Option<Packed>>) {
         let whose = self.queues.iter().zip(&self.whose).zip(written.queues.iter().zip(packed));
-        for ((fold, (at, _)), (done, packed)) in whose {
+        for ((plan, (at, _)), (done, packed)) in whose {
             let whole = &mut snapshot.queues[*at];
             whole.packed.extend(packed.map(|Packed { floor, runs, .. }| PackedPart { file, floor, runs }));
-            if let Some(last) = fold.entries.last() {
+            if let Some(last) = plan.entries.last() {
                 whole.parts.retain(|part| part.file != file);
                 whole.parts.push(Part { file, end: last.seq + 1 });
             }
             whole.is_unswept |= done.swept.is_none();
-            if done.swept.is_some() && !fold.sweeps.is_empty() {
-                whole.parts.retain(|part| part.file != file || part.end > fold.floor);
+            if done.swept.is_some() && !plan.sweeps.is_empty() {
+                whole.parts.retain(|part| part.file != file || part.end > plan.floor);
             }
         }
     }
@@ -141,14 +141,14 @@ fn next_serial(serial: u64) -> u64 {
     serial + 1 + (random_salt() >> 44)
 }
 
-/// Writes the checkpoint and removes orphaned segments of its queues; of all queues if `standing` is given.
+/// Writes the checkpoint and removes orphaned segments of its queues; of all queues if `all_parts` is given.
 ///
 /// # Errors
 /// If redb fails. It is then unknown what is durable, and the main file must not refer to it.
 pub fn write_file_plan(
     file: &BacklogFile,
     file_plan: &FilePlan,
-    standing: Option<&QueueExtents>,
+    all_parts: Option<&QueueExtents>,
     owner: Owner,
     next_pack: u64,
 ) -> Result<(Written, Vec<Option<Packed>>), StoreError> {
@@ -168,16 +168,16 @@ pub fn write_file_plan(
         tables.packing = file_plan.packing;
         tables.shares = Shares::plan(&file_plan.queues, next_pack);
         tables.write_packs(&mut written)?;
-        if let Some(standing) = standing.filter(|_| file.removes_orphans()) {
-            tables.remove_unknown(standing, file.number, &mut written)?;
+        if let Some(all_parts) = all_parts.filter(|_| file.removes_orphans()) {
+            tables.remove_unknown(all_parts, file.number, &mut written)?;
         }
-        for (fold, (_, end)) in file_plan.queues.iter().zip(&file_plan.whose) {
-            if !fold.entries.is_empty() && file.removes_orphans() {
-                tables.remove_behind(fold.queue, *end, &mut written)?;
+        for (plan, (_, end)) in file_plan.queues.iter().zip(&file_plan.whose) {
+            if !plan.entries.is_empty() && file.removes_orphans() {
+                tables.remove_behind(plan.queue, *end, &mut written)?;
             }
-            let done = tables.write_messages(fold, &mut written)?;
+            let done = tables.write_messages(plan, &mut written)?;
             written.queues.push(done);
-            packed.push(tables.pack_queue(fold, &mut written)?);
+            packed.push(tables.pack_queue(plan, &mut written)?);
         }
         tables.write_shares()?;
         filters = tables.write_filters(&found, file_plan.is_last, &mut written)?;
@@ -196,12 +196,12 @@ impl Tables<'_> {
     /// checkpoints.
     fn remove_unknown(
         &mut self,
-        standing: &QueueExtents,
+        all_parts: &QueueExtents,
         file: u8,
         written: &mut Written,
     ) -> Result<(), StoreError> {
         for queue in self.queues_here()? {
-            match standing.get(&queue) {
+            match all_parts.get(&queue) {
                 Some(parts) => self.remove_behind(queue, end_in(parts, file), written)?,
                 None => drop(self.deleted.insert(queue.0, ()).map_err(redb_error("write"))?),
             }

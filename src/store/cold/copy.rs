@@ -4,14 +4,16 @@ use redb::{Database, ReadTransaction, ReadableTable};
 use tidegate_model::storage::{QueueId, Seq};
 
 use super::backlog_ids::{self, BacklogRecord, KNOWN_KEY, OWNER_KEY};
-use super::create::FIRST_EPOCH;
 use super::segment::{SegmentKey, segment_key};
 use super::{
-    BODY, DOOMED, FILTER, META, META_KEY, Meta, QUEUE, ROW, SEGMENT, SEGMENT_INDEX, SHARE, damaged,
+    BODY, DELETED, FILTER, META, META_KEY, Meta, QUEUE, ROW, SEGMENT, SEGMENT_INDEX, SHARE, damaged,
     decode_queue, encode_queue, redb_error,
 };
+use crate::cold::begin_write;
+use crate::cold::read_meta;
 use crate::error::StoreError;
 use crate::hot::queue::Part;
+use crate::media::layout::FIRST_EPOCH;
 
 /// Values that a copy writes in one transaction; each has at most 65,000 bytes.
 const COPIED_AT_ONCE_MAX: usize = 256;
@@ -22,8 +24,7 @@ macro_rules! copy_table {
         let from = $source.open_table($table).map_err(redb_error("open a table"))?;
         let mut rest = from.iter().map_err(redb_error("read"))?.peekable();
         while rest.peek().is_some() {
-            let mut tx = $target.begin_write().map_err(redb_error("begin"))?;
-            tx.set_quick_repair(true);
+            let tx = begin_write($target)?;
             {
                 let mut to = tx.open_table($table).map_err(redb_error("open a table"))?;
                 for item in rest.by_ref().take(COPIED_AT_ONCE_MAX) {
@@ -49,8 +50,7 @@ pub fn copy_tables(
     let from = source.open_table(META).map_err(redb_error("open a table"))?;
     let meta = read_meta(&from)?;
     let meta = Meta { epoch: epoch.unwrap_or(meta.epoch), ..meta };
-    let mut tx = target.begin_write().map_err(redb_error("begin"))?;
-    tx.set_quick_repair(true);
+    let tx = begin_write(target)?;
     {
         let mut to = tx.open_table(META).map_err(redb_error("open a table"))?;
         to.insert(META_KEY, meta.encode().as_slice()).map_err(redb_error("write"))?;
@@ -63,11 +63,6 @@ pub fn copy_tables(
     tx.commit().map_err(redb_error("commit"))
 }
 
-fn read_meta(table: &impl ReadableTable<&'static str, &'static [u8]>) -> Result<Meta, StoreError> {
-    let meta = table.get(META_KEY).map_err(redb_error("read"))?;
-    meta.and_then(|raw| Meta::decode(raw.value())).ok_or_else(|| damaged("the checkpoint's row"))
-}
-
 fn copy_messages(source: &ReadTransaction, target: &Database) -> Result<(), StoreError> {
     copy_table!(source, target, SEGMENT);
     copy_table!(source, target, SEGMENT_INDEX);
@@ -77,7 +72,7 @@ fn copy_messages(source: &ReadTransaction, target: &Database) -> Result<(), Stor
     }
     copy_table!(source, target, BODY);
     copy_table!(source, target, SHARE);
-    copy_table!(source, target, DOOMED);
+    copy_table!(source, target, DELETED);
     Ok(())
 }
 
@@ -91,8 +86,7 @@ pub fn add_backlog(source: &ReadTransaction, target: &Database) -> Result<(), St
 
 /// Removes the queues' references to backlog files, after these were merged.
 pub fn forget_others(target: &Database) -> Result<(), StoreError> {
-    let mut tx = target.begin_write().map_err(redb_error("begin"))?;
-    tx.set_quick_repair(true);
+    let tx = begin_write(target)?;
     {
         let index = tx.open_table(SEGMENT_INDEX).map_err(redb_error("open a table"))?;
         let mut queues = tx.open_table(QUEUE).map_err(redb_error("open a table"))?;
@@ -135,8 +129,7 @@ pub fn copy_apart(
     let meta = read_meta(&source.open_table(META).map_err(redb_error("open a table"))?)?;
     change_meta(second, |found| Meta { stored_bytes: found.stored_bytes - row_bytes, ..found })?;
     change_meta(own, |_| Meta { epoch: FIRST_EPOCH, stored_bytes: row_bytes, ..meta })?;
-    let mut tx = own.begin_write().map_err(redb_error("begin"))?;
-    tx.set_quick_repair(true);
+    let tx = begin_write(own)?;
     {
         let from = source.open_table(QUEUE).map_err(redb_error("open a table"))?;
         let mut to = tx.open_table(QUEUE).map_err(redb_error("open a table"))?;
@@ -162,8 +155,7 @@ fn row_in_file(raw: &[u8], file: u8) -> Option<Vec<u8>> {
 }
 
 fn change_meta(target: &Database, change: impl FnOnce(Meta) -> Meta) -> Result<(), StoreError> {
-    let mut tx = target.begin_write().map_err(redb_error("begin"))?;
-    tx.set_quick_repair(true);
+    let tx = begin_write(target)?;
     {
         let mut to = tx.open_table(META).map_err(redb_error("open a table"))?;
         let meta = change(read_meta(&to)?);

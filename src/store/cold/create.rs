@@ -6,6 +6,7 @@ use super::database::probe::restore_header;
 use crate::counters::Counters;
 use crate::error::StoreError;
 use crate::media::Media;
+use crate::media::layout::FIRST_EPOCH;
 use crate::media::layout::{
     BALLAST_BYTES_MAX, BLOCK_BYTES, FORMAT_VERSION, RING_AT, RING_BYTES_MAX, RING_BYTES_MIN, Superblock,
 };
@@ -14,24 +15,24 @@ use std::hash::{BuildHasher, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What recovery needs to know.
+/// Parameters for creating and opening a store.
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
     /// Size of a new file's ring.
     pub ring_bytes: u64,
-    /// redb's page cache.
+    /// redb's page cache, in bytes.
     pub cache_bytes: u64,
     /// Bound on the file.
     pub disk_bytes_max: Option<u64>,
-    /// Space left to others.
+    /// Disk space left to other programs.
     pub disk_reserve_bytes: u64,
-    /// Batches that may wait for the writer.
+    /// Bound on the memory of batches that wait for the writer.
     pub queue_bytes_max: u64,
-    /// How long a checkpoint pauses after each step of its trickle.
+    /// How long a throttled checkpoint pauses after each step.
     pub pause: Duration,
-    /// Part of the checksums of a new file.
+    /// Salts the record checksums of a new file.
     pub salt: u64,
-    /// Settled runs that are remembered.
+    /// Bound on the settled runs in memory.
     pub runs_max: usize,
     /// See [`StoreOptions::defers_rows`](crate::StoreOptions::defers_rows).
     pub defers_rows: bool,
@@ -53,25 +54,16 @@ impl Settings {
     }
 }
 
-/// What redb takes at least.
+/// The smallest size of redb's region.
 const COLD_BYTES_MIN: u64 = 2 << 20;
 
-/// The epoch of a new file.
-pub const FIRST_EPOCH: u64 = 1;
-
 /// Opens the cold tier of a store that was just made, to be filled.
-///
-/// # Errors
-/// Of the medium or of redb.
 pub fn open_for_copy(media: &Arc<dyn Media>, settings: &Settings) -> Result<Cold, StoreError> {
     let superblock = Superblock::read(&**media)?;
     open_cold(media, &superblock, settings, &Arc::new(Counters::default()))
 }
 
-/// Opens a file that lies beside the store's own and has no ring of its own to replay.
-///
-/// # Errors
-/// Of the medium, or when its content is damaged.
+/// Opens a backlog file, which has no ring to replay.
 pub fn open_beside(
     media: &Arc<dyn Media>,
     settings: &Settings,
@@ -89,9 +81,6 @@ pub fn random_salt() -> u64 {
 }
 
 /// Makes an empty store on an empty medium. Everything is durable when it returns.
-///
-/// # Errors
-/// Of the medium or of redb.
 pub fn create(media: &Arc<dyn Media>, settings: &Settings) -> Result<(), StoreError> {
     let ring_bytes = settings.checked_ring_bytes()?;
     let ballast = ring_bytes.saturating_add(settings.queue_bytes_max).min(BALLAST_BYTES_MAX);
@@ -107,9 +96,6 @@ pub fn create(media: &Arc<dyn Media>, settings: &Settings) -> Result<(), StoreEr
 }
 
 /// As [`create`], with the parts, the salt and the epoch of another store.
-///
-/// # Errors
-/// Of the medium or of redb.
 pub fn create_as(
     media: &Arc<dyn Media>,
     superblock: Superblock,
@@ -140,7 +126,7 @@ pub fn create_as(
     media.sync_data().map_err(StoreError::io(failed))
 }
 
-/// The system ends a process that writes behind the length that it allows: better not to begin.
+/// A write beyond the file size limit raises SIGXFSZ, so the limit is checked first.
 pub(crate) fn check_length(media: &dyn Media, wanted: u64) -> Result<(), StoreError> {
     match media.size_max() {
         Some(most) if wanted > most => Err(StoreError::Options(format!(
@@ -166,12 +152,9 @@ pub(crate) fn open_cold(
     Cold::open(Arc::new(region), cache)
 }
 
-/// Reads the superblock, and lets everything that decides what is durable come from the disk: both tiers'
-/// heads and the ring. What a failed commit may have left in the system's cache behind redb's first page
-/// belongs to no commit that is on the disk. So the cost does not grow with the backlog.
-///
-/// # Errors
-/// When there is none.
+/// Reads the superblock, and evicts both tiers' headers and the ring from the page cache, so that recovery
+/// sees what is on the disk. Cached pages behind redb's first one belong to no durable commit and can stay,
+/// so the cost does not grow with the backlog.
 pub fn read_afresh(media: &dyn Media) -> Result<Superblock, StoreError> {
     media.forget_cached(RING_AT);
     let superblock = Superblock::read(media)?;

@@ -1,8 +1,11 @@
-//! The cold tier: redb tables in the file's last region.
+//! The cold tier: redb tables in the last region of the file.
 //!
-//! One handle per store. Checkpoints write, page loads read, both through a shared lock; giving space back
-//! and reopening after an error take it exclusively. What the tables hold is consistent as of the last
-//! checkpoint, whose place in the ring is part of the same commit.
+//! Checkpoints write and page loads read under a shared lock; compaction and reopening take it exclusively.
+//! The tables are consistent as of the last checkpoint, whose ring position is part of the same commit.
+//!
+//! The store knows only queues and rows. Sessions, subscriptions, retained messages, wills and QoS 2 states
+//! are keyed rows with idempotent operations, so a checkpoint may write rows that are newer than its
+//! messages.
 
 pub(crate) mod backlog_ids;
 mod compress;
@@ -36,9 +39,9 @@ use segment::SegmentKey;
 
 /// Packed messages, see [`self::segment`].
 pub const SEGMENT: TableDefinition<&SegmentKey, &[u8]> = TableDefinition::new("segment");
-/// What is known of each segment without reading it.
+/// The [`segment::Index`] of each segment.
 pub const SEGMENT_INDEX: TableDefinition<&SegmentKey, &[u8]> = TableDefinition::new("segment_index");
-/// What selectors pass over segments by, see [`self::filter`].
+/// The filter of each segment, see [`self::filter`].
 pub const FILTER: TableDefinition<&SegmentKey, &[u8]> = TableDefinition::new("segment_filter");
 /// Chunks of large messages.
 pub const BODY: TableDefinition<&[u8; 16], &[u8]> = TableDefinition::new("body");
@@ -46,24 +49,26 @@ pub const BODY: TableDefinition<&[u8; 16], &[u8]> = TableDefinition::new("body")
 pub const SHARE: TableDefinition<u64, &[u8]> = TableDefinition::new("share");
 /// Settled state and counters of each queue.
 pub const QUEUE: TableDefinition<u32, &[u8]> = TableDefinition::new("queue");
-/// Deleted queues some of whose segments are still there.
-pub const DOOMED: TableDefinition<u32, ()> = TableDefinition::new("doomed");
-/// Space byte and key of each row.
+/// Deleted queues that still have segments.
+pub const DELETED: TableDefinition<u32, ()> = TableDefinition::new("doomed");
+/// Rows, by their space byte and key.
 pub const ROW: TableDefinition<&[u8], &[u8]> = TableDefinition::new("row");
-/// The checkpoint.
+/// The checkpoint and other rows about the file.
 pub const META: TableDefinition<&str, &[u8]> = TableDefinition::new("meta");
 
-/// The only key of [`META`].
+/// Only in a backup: files of the data folder, by name.
+pub const FILES: TableDefinition<&str, &[u8]> = TableDefinition::new("backup_files");
+/// The key of the checkpoint in [`META`].
 pub const META_KEY: &str = "checkpoint";
 
-/// Beside it: the number of the last checkpoint whose program knows of filters. An older program removes
-/// segments and leaves their filters.
+/// Key in [`META`]: the last checkpoint of a release that knows filters. Older releases remove segments and
+/// leave their filters.
 pub const FILTERS_KEY: &str = "filters";
 
 /// Passes of one compaction: where large pages lie in the way, one is not enough.
 const COMPACT_PASSES_MAX: u32 = 4;
 
-/// What belongs to the cold tier as a whole.
+/// The checkpoint's row.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Meta {
     /// Counts checkpoints.
@@ -72,13 +77,13 @@ pub struct Meta {
     pub lsn: u64,
     /// Epoch of the record there.
     pub epoch: u64,
-    /// The lowest identifier that no queue ever had.
+    /// The lowest queue id that was never used.
     pub next_queue: u32,
     /// The newest time seen.
     pub newest_wall: Wall,
     /// Bytes of segments, chunks, packs and rows.
     pub stored_bytes: u64,
-    /// The lowest number that no pack ever had.
+    /// The lowest pack number that was never used.
     pub next_pack: u64,
 }
 
@@ -168,16 +173,15 @@ pub(crate) fn decode_queue(mut raw: &[u8]) -> Option<HotQueue> {
     Some(queue)
 }
 
-/// Everything that is in memory while the store is open.
+/// What is loaded into memory at opening.
 #[derive(Debug, Default)]
 pub struct Loaded {
-    /// The checkpoint.
     pub meta: Meta,
     /// All queues as of the checkpoint (settled state may be ahead of it).
     pub queues: Vec<(QueueId, HotQueue)>,
     /// All rows, in order.
     pub rows: Vec<Row>,
-    /// The files for backlogs that the store has used.
+    /// The backlog files that the store has used.
     pub known: Vec<BacklogRecord>,
 }
 
@@ -187,8 +191,8 @@ pub struct Cold {
     region: Arc<Region>,
     cache_bytes: usize,
     database: RwLock<Option<Database>>,
-    /// Counts checkpoints that took something out of segments, or segments away.
-    thinned: AtomicU64,
+    /// Counts checkpoints that changed or removed segments.
+    generation: AtomicU64,
     /// From here on there may be filters whose segments are gone.
     stale_filters: Mutex<Option<SegmentKey>>,
 }
@@ -206,9 +210,6 @@ impl std::ops::Deref for Access<'_> {
 
 impl Cold {
     /// Opens the region's database, or makes an empty one in an empty region.
-    ///
-    /// # Errors
-    /// As redb says.
     pub fn open(region: Arc<Region>, cache_bytes: usize) -> Result<Self, StoreError> {
         let database = open_database(OffsetBackend(region.clone()), cache_bytes)?;
         region.count_pages();
@@ -216,35 +217,34 @@ impl Cold {
             region,
             cache_bytes,
             database: RwLock::new(Some(database)),
-            thinned: AtomicU64::new(0),
+            generation: AtomicU64::new(0),
             stale_filters: Mutex::new(None),
         })
     }
 
-    /// Changes whenever segments that somebody has read are no longer what they were.
+    /// Changes whenever cached segments may be out of date.
     #[must_use]
-    pub fn thinned(&self) -> u64 {
-        self.thinned.load(Ordering::Acquire)
+    pub fn generation(&self) -> u64 {
+        self.generation.load(Ordering::Acquire)
     }
 
-    /// From where on filters are to be looked at that may have lost their segments.
+    /// The key from which filters are still to be checked for a missing segment.
     pub fn stale_filters(&self) -> MutexGuard<'_, Option<SegmentKey>> {
         self.stale_filters.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A checkpoint is durable that took something out of segments. To be called before the index forgets the
-    /// runs that told so.
-    pub fn note_thinned(&self) {
-        self.thinned.fetch_add(1, Ordering::AcqRel);
+    /// Invalidates cached segments after a checkpoint that changed some. Must be called before the index
+    /// forgets their settled runs.
+    pub fn next_generation(&self) {
+        self.generation.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// The region below.
     #[must_use]
     pub fn region(&self) -> &Region {
         &self.region
     }
 
-    /// For reading and writing.
+    /// Locks the database for reading and writing.
     ///
     /// # Errors
     /// After a failed reopening.
@@ -254,13 +254,9 @@ impl Cold {
     }
 
     /// Creates all tables.
-    ///
-    /// # Errors
-    /// As redb says.
     pub fn create_tables(&self) -> Result<(), StoreError> {
         let database = self.access()?;
-        let mut tx = database.begin_write().map_err(redb_error("begin"))?;
-        tx.set_quick_repair(true);
+        let tx = begin_write(&database)?;
         {
             let failed = "create its tables";
             tx.open_table(SEGMENT).map_err(redb_error(failed))?;
@@ -268,7 +264,7 @@ impl Cold {
             tx.open_table(BODY).map_err(redb_error(failed))?;
             tx.open_table(SHARE).map_err(redb_error(failed))?;
             tx.open_table(QUEUE).map_err(redb_error(failed))?;
-            tx.open_table(DOOMED).map_err(redb_error(failed))?;
+            tx.open_table(DELETED).map_err(redb_error(failed))?;
             tx.open_table(ROW).map_err(redb_error(failed))?;
             let mut meta = tx.open_table(META).map_err(redb_error(failed))?;
             meta.insert(META_KEY, Meta::default().encode().as_slice()).map_err(redb_error(failed))?;
@@ -279,18 +275,14 @@ impl Cold {
     /// The checkpoint that is durable.
     ///
     /// # Errors
-    /// As redb says, or damaged.
+    /// If redb fails, or damaged.
     pub fn meta(&self) -> Result<Meta, StoreError> {
         let tx = self.access()?.begin_read().map_err(redb_error("begin"))?;
         let table = tx.open_table(META).map_err(redb_error("open a table"))?;
-        let raw = table.get(META_KEY).map_err(redb_error("read"))?;
-        raw.and_then(|raw| Meta::decode(raw.value())).ok_or_else(|| damaged("the checkpoint's row"))
+        read_meta(&table)
     }
 
-    /// Reads what is in memory while the store is open: all queues, all rows, no message.
-    ///
-    /// # Errors
-    /// As redb says, or damaged.
+    /// Loads all queues and rows, but no message.
     pub fn load(&self, is_wanted: impl Fn(Space) -> bool) -> Result<Loaded, StoreError> {
         let mut loaded = Loaded { meta: self.meta()?, ..Loaded::default() };
         let tx = self.access()?.begin_read().map_err(redb_error("begin"))?;
@@ -340,11 +332,11 @@ impl Cold {
         Ok(())
     }
 
-    /// Closes and opens the database again, as the disk has it: redb refuses everything after an error. Where
-    /// not even that finds space, it is tried as often as `try_again` says so, and page loads wait.
+    /// Reopens the database from the disk, because redb refuses everything after an error. If that finds no
+    /// space, it is repeated while `try_again` returns true, and page loads wait.
     ///
     /// # Errors
-    /// As redb says; the cold tier is then closed.
+    /// If redb fails; the cold tier is then closed.
     pub fn reopen(&self, mut try_again: impl FnMut() -> bool) -> Result<(), StoreError> {
         let mut guard = self.database.write().unwrap_or_else(PoisonError::into_inner);
         let _ = self.shut(guard.take());
@@ -366,15 +358,15 @@ impl Cold {
         open_database(OffsetBackend(self.region.clone()), self.cache_bytes)
     }
 
-    /// Closes the database, lets `change` put another file below it, and opens it again.
+    /// Closes the database, lets `change` replace its file, and opens it again.
     ///
     /// # Errors
-    /// Of `change`, or as redb says; then the cold tier is closed.
+    /// Those of `change`, or if redb fails; the cold tier is then closed.
     pub fn exchange(&self, change: impl FnOnce() -> Result<(), StoreError>) -> Result<(), StoreError> {
         let mut guard = self.database.write().unwrap_or_else(PoisonError::into_inner);
         let _ = self.shut(guard.take());
         if let Err(error) = change() {
-            // The old file is still below, and nobody has heard whether closing it went well.
+            // The old file is still in place, and closing it may have failed.
             *guard = Some(self.open_from_disk()?);
             return Err(error);
         }
@@ -385,20 +377,13 @@ impl Cold {
         Ok(())
     }
 
-    /// Moves everything to the front and cuts the file. Page loads and checkpoints wait meanwhile: the caller
-    /// makes sure that little is stored.
-    ///
-    /// # Errors
-    /// As redb says.
+    /// Compacts the database in place. Page loads and checkpoints wait meanwhile, so the caller makes sure
+    /// that little is stored.
     pub fn compact(&self) -> Result<(), StoreError> {
         self.compact_held(self.database.write().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// As [`compact`](Self::compact), unless somebody is at work in the database; returns whether it was
-    /// done.
-    ///
-    /// # Errors
-    /// As redb says.
+    /// As [`compact`](Self::compact), unless the database is in use; returns whether it was done.
     pub fn compact_if_idle(&self) -> Result<bool, StoreError> {
         match self.database.try_write() {
             Ok(guard) => self.compact_held(guard).map(|()| true),
@@ -417,18 +402,14 @@ impl Cold {
         }
         // Compaction leaves no record of the free pages; without one the next opening after a power cut reads
         // everything.
-        let mut tx = database.begin_write().map_err(redb_error("begin"))?;
-        tx.set_quick_repair(true);
+        let tx = begin_write(database)?;
         tx.commit().map_err(redb_error("commit"))?;
         self.region.count_pages();
         Ok(())
     }
 
-    /// Closes the database cleanly. Where the disk is too full for what redb notes down on closing, nothing
-    /// is lost: it is left as a kill would leave it, with its last commit, and the next start looks after it.
-    ///
-    /// # Errors
-    /// As redb says, but for a full disk.
+    /// Closes the database. If the disk is too full for redb's closing commit, the file stays as a kill would
+    /// leave it, and nothing is lost.
     pub fn close(&self) -> Result<(), StoreError> {
         let mut guard = self.database.write().unwrap_or_else(PoisonError::into_inner);
         match self.shut(guard.take()) {
@@ -442,7 +423,8 @@ impl Cold {
         }
     }
 
-    /// Closes the database, if it is open. That is a commit, which one with wrong books does not get.
+    /// Closes the database if it is open. Closing commits, so one with corrupt system tables is abandoned
+    /// instead.
     fn shut(&self, database: Option<Database>) -> Result<(), StoreError> {
         let Some(database) = database else { return Ok(()) };
         if let Err(error) = self.region.check_system_tables() {
@@ -465,7 +447,7 @@ impl Drop for Cold {
 /// Opens a database on any storage.
 ///
 /// # Errors
-/// As redb says; a panic inside redb, which a damaged file may cause, counts as damage.
+/// If redb fails; a panic inside redb, which a damaged file may cause, counts as damage.
 pub fn open_database(backend: impl StorageBackend, cache_bytes: usize) -> Result<Database, StoreError> {
     match guarded(|| Builder::new().set_cache_size(cache_bytes).create_with_backend(backend)) {
         Some(result) => result.map_err(redb_error("open")),
@@ -473,11 +455,24 @@ pub fn open_database(backend: impl StorageBackend, cache_bytes: usize) -> Result
     }
 }
 
+/// Begins a write that also saves the allocator state, so that no full scan is needed after a power cut.
+pub(crate) fn begin_write(database: &Database) -> Result<redb::WriteTransaction, StoreError> {
+    let mut tx = database.begin_write().map_err(redb_error("begin"))?;
+    tx.set_quick_repair(true);
+    Ok(tx)
+}
+
+/// Reads the checkpoint's row from [`META`].
+pub(crate) fn read_meta(table: &impl ReadableTable<&'static str, &'static [u8]>) -> Result<Meta, StoreError> {
+    let meta = table.get(META_KEY).map_err(redb_error("read"))?;
+    meta.and_then(|raw| Meta::decode(raw.value())).ok_or_else(|| damaged("the checkpoint's row"))
+}
+
 /// Wraps any error of redb; `what` completes "cannot ...".
 pub(crate) fn redb_error<E: Into<redb::Error>>(what: &'static str) -> impl FnOnce(E) -> StoreError {
     move |error| {
         match error.into() {
-            // The system's fault, or the content's: the kind tells, see `StoreError::is_damage`.
+            // The kind tells a system error from damage, see `StoreError::is_damage`.
             redb::Error::Io(source) => StoreError::Io { what, source },
             redb::Error::PreviousIo | redb::Error::DatabaseClosed => StoreError::Interrupted { what },
             error => StoreError::Database { what, detail: error.to_string() },

@@ -13,7 +13,7 @@ use smallvec::SmallVec;
 use tidegate_model::message::Message;
 
 use super::segment::{INLINE_BYTES_MAX, fill_target};
-use crate::hot::QueueFold;
+use crate::hot::QueuePlan;
 
 /// A pack must save at least this many bytes.
 const SAVED_BYTES_MIN: u64 = 4096;
@@ -57,9 +57,9 @@ type QueueSet = SmallVec<[u32; 8]>;
 impl Shares {
     /// Finds the messages that several of the queues want. Packs are numbered from `next` on.
     #[must_use]
-    pub fn plan(queues: &[QueueFold], next: u64) -> Self {
+    pub fn plan(queues: &[QueuePlan], next: u64) -> Self {
         let mut shares = Self::default();
-        if queues.iter().filter(|fold| !fold.entries.is_empty()).nth(1).is_none() {
+        if queues.iter().filter(|plan| !plan.entries.is_empty()).nth(1).is_none() {
             return shares;
         }
         let mut next = next;
@@ -117,10 +117,10 @@ impl Shares {
 }
 
 /// Messages by the set of queues that want them, for sets of at least two, in a fixed order.
-fn groups(queues: &[QueueFold]) -> BTreeMap<QueueSet, Vec<&Message>> {
+fn groups(queues: &[QueuePlan]) -> BTreeMap<QueueSet, Vec<&Message>> {
     let mut wanted: HashMap<usize, QueueSet> = HashMap::new();
-    for (number, fold) in (0u32..).zip(queues) {
-        for entry in &fold.entries {
+    for (number, plan) in (0u32..).zip(queues) {
+        for entry in &plan.entries {
             let wanting = wanted.entry(entry.message.address()).or_default();
             if wanting.last() != Some(&number) {
                 wanting.push(number);
@@ -128,8 +128,8 @@ fn groups(queues: &[QueueFold]) -> BTreeMap<QueueSet, Vec<&Message>> {
         }
     }
     let mut groups: BTreeMap<QueueSet, Vec<&Message>> = BTreeMap::new();
-    for fold in queues {
-        for entry in &fold.entries {
+    for plan in queues {
+        for entry in &plan.entries {
             // Taken out where it is seen first: each message is listed once.
             if let Some(wanting) = wanted.remove(&entry.message.address())
                 && wanting.len() > 1
@@ -150,16 +150,16 @@ mod tests {
     use tidegate_model::storage::QueueId;
 
     use super::*;
-    use crate::hot::FoldEntry;
+    use crate::hot::CheckpointEntry;
     use crate::tests::support::numbered;
 
-    fn fold(queue: u32, messages: &[&Message]) -> QueueFold {
-        let entries = (1..).zip(messages).map(|(seq, message)| FoldEntry {
+    fn fold(queue: u32, messages: &[&Message]) -> QueuePlan {
+        let entries = (1..).zip(messages).map(|(seq, message)| CheckpointEntry {
             seq,
             options: DeliveryOptions::default(),
             message: (*message).clone(),
         });
-        QueueFold {
+        QueuePlan {
             queue: QueueId(queue),
             entries: entries.collect(),
             place: None,
@@ -167,7 +167,7 @@ mod tests {
             is_unswept: false,
             packed: vec![],
             is_scattered: false,
-            asked: None,
+            indexed: None,
             row: None,
             segments: 0,
             sweeps: vec![],

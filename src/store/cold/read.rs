@@ -53,7 +53,7 @@ pub struct ColdQuery {
     /// The queue's parts in backlog files.
     pub parts: Vec<Part>,
     /// Browsing: messages in unavailable files are skipped.
-    pub is_look: bool,
+    pub is_browse: bool,
     /// Stop after the message that reaches this many bytes.
     pub bytes_max: u64,
     /// Never more messages.
@@ -61,11 +61,11 @@ pub struct ColdQuery {
     /// Messages that cannot match this may be left out.
     pub probe: Option<Arc<Probe>>,
     /// The headers that new filters are to index.
-    pub asked: Option<Arc<IndexedHeaders>>,
+    pub indexed: Option<Arc<IndexedHeaders>>,
 }
 
 #[derive(Debug)]
-struct Kept {
+struct CachedSegment {
     queue: QueueId,
     first: Seq,
     last: Seq,
@@ -88,12 +88,12 @@ pub struct Source<'a> {
 /// The loader's cache for one file.
 #[derive(Debug, Default)]
 pub struct FileReader {
-    kept: Vec<Kept>,
+    kept: Vec<CachedSegment>,
     packs: Vec<(u64, Bytes)>,
     /// By pack, the latest last, so that consumers of a large message share one copy.
     large: heapless::Deque<(u64, Weak<Vec<u8>>), LARGE_CACHED_MAX>,
-    /// The [generation](super::Cold::thinned) of the cached segments.
-    thinned: u64,
+    /// The [generation](super::Cold::generation) of the cached segments.
+    generation: u64,
 }
 
 /// The result of looking for the next segment.
@@ -154,8 +154,8 @@ impl FileReader {
         let access = source.cold.access()?;
         // Read first, so that all data is at least as new. The settled runs of older segments may be
         // forgotten.
-        let thinned = source.cold.thinned();
-        if std::mem::replace(&mut self.thinned, thinned) != thinned {
+        let generation = source.cold.generation();
+        if std::mem::replace(&mut self.generation, generation) != generation {
             self.kept.clear();
         }
         let mut reading = Reading { source, database: &access, tables: None, query, until };
@@ -195,9 +195,10 @@ impl FileReader {
     fn segment_at(&mut self, reading: &mut Reading<'_>, next: Seq) -> Result<Found, StoreError> {
         let query = reading.query;
         // Most pages continue in the segment of the previous one, whose filter was consulted already.
-        let is_for_it =
-            |kept: &Kept| kept.probe == query.probe || (query.probe.is_none() && kept.buckets == ALL);
-        let holds = |kept: &Kept| kept.first <= next && next <= kept.last && is_for_it(kept);
+        let is_for_it = |kept: &CachedSegment| {
+            kept.probe == query.probe || (query.probe.is_none() && kept.buckets == ALL)
+        };
+        let holds = |kept: &CachedSegment| kept.first <= next && next <= kept.last && is_for_it(kept);
         if let Some(found) = self.cached_with(query.queue, holds) {
             return Ok(found);
         }
@@ -218,7 +219,7 @@ impl FileReader {
         Ok(Found::Passed(next))
     }
 
-    fn cached_with(&mut self, queue: QueueId, holds: impl Fn(&Kept) -> bool) -> Option<Found> {
+    fn cached_with(&mut self, queue: QueueId, holds: impl Fn(&CachedSegment) -> bool) -> Option<Found> {
         let at = self.kept.iter().position(|kept| kept.queue == queue && holds(kept))?;
         self.kept[at..].rotate_left(1);
         let kept = self.kept.last().expect("one was found");
@@ -234,7 +235,8 @@ impl FileReader {
         wanted: &SegmentQuery,
     ) -> Result<Found, StoreError> {
         let (queue, first) = split_key(key);
-        let has = |kept: &Kept| kept.first == first && kept.buckets & wanted.buckets == wanted.buckets;
+        let has =
+            |kept: &CachedSegment| kept.first == first && kept.buckets & wanted.buckets == wanted.buckets;
         if let Some(found) = self.cached_with(queue, has) {
             return Ok(found);
         }
@@ -250,9 +252,9 @@ impl FileReader {
         }));
         add(&counters.segments_read, 1);
         if wanted.needs_filter
-            && let Some(asked) = &reading.query.asked
+            && let Some(indexed) = &reading.query.indexed
             && let Some(messages) = inline(&entries)
-            && let Some(found) = PendingFilter::make(asked, key, index, &messages)
+            && let Some(found) = PendingFilter::make(indexed, key, index, &messages)
         {
             reading.source.found.add(found);
         }
@@ -260,7 +262,14 @@ impl FileReader {
             self.kept.remove(0);
         }
         let probe = reading.query.probe.clone();
-        self.kept.push(Kept { queue, first, last: index.last, buckets, probe, entries: entries.clone() });
+        self.kept.push(CachedSegment {
+            queue,
+            first,
+            last: index.last,
+            buckets,
+            probe,
+            entries: entries.clone(),
+        });
         Ok(Found::Segment(entries, index.last + 1))
     }
 
@@ -273,7 +282,7 @@ impl FileReader {
     ) -> Result<Option<Message>, StoreError> {
         let (database, queue) = (reading.database, reading.query.queue);
         let message = self.stored_body(database, &mut reading.tables, queue, entry)?;
-        if message.is_none() && reading.source.cold.thinned() == self.thinned {
+        if message.is_none() && reading.source.cold.generation() == self.generation {
             add(&reading.source.counters.segments_damaged, 1);
             tracing::error!(queue = queue.0, seq = entry.seq, "a stored message is damaged and lost");
         }

@@ -27,7 +27,7 @@ use super::segment::{
 use super::write::{Tables, Written, decode_share, encode_share};
 use super::{damaged, redb_error};
 use crate::error::StoreError;
-use crate::hot::{PackedQueue, Packing, QueueFold};
+use crate::hot::{PackedQueue, Packing, QueuePlan};
 
 /// Segments that one checkpoint repacks.
 const SEGMENTS_MAX: u64 = 512;
@@ -56,7 +56,7 @@ struct SparseSegment {
 /// What was taken out of segments and is to be written again.
 struct Repack {
     queue: QueueId,
-    asked: Option<Arc<IndexedHeaders>>,
+    indexed: Option<Arc<IndexedHeaders>>,
     /// Everything below is settled, whatever the runs say.
     floor: Seq,
     entries: Vec<StoredEntry>,
@@ -75,20 +75,20 @@ impl Tables<'_> {
     /// Repacks segments of the queue, if the checkpoint is to. Its new segments are written already.
     pub fn pack_queue(
         &mut self,
-        fold: &QueueFold,
+        plan: &QueuePlan,
         written: &mut Written,
     ) -> Result<Option<Packed>, StoreError> {
-        let Some((stamp, runs)) = &fold.row else { return Ok(None) };
+        let Some((stamp, runs)) = &plan.row else { return Ok(None) };
         let Some(packing) = self.packing.filter(|packing| packing.excess > 0 && !runs.is_empty()) else {
             return Ok(None);
         };
         // What this checkpoint has written has no settled message in it.
-        let fresh = fold.entries.first().map_or(Seq::MAX, |entry| entry.seq);
-        let holey = self.sparse_segments(fold.queue, runs, fresh)?;
-        let chosen = choose(&holey, packing, SEGMENTS_MAX.saturating_sub(written.packed_segments));
-        let mut stay: Vec<bool> = runs.iter().map(|run| fold.is_needed_elsewhere(run)).collect();
-        let mut repack = Repack::new(fold, stamp.floor);
-        for (segment, is_chosen) in holey.iter().zip(chosen) {
+        let fresh = plan.entries.first().map_or(Seq::MAX, |entry| entry.seq);
+        let sparse = self.sparse_segments(plan.queue, runs, fresh)?;
+        let chosen = choose(&sparse, packing, SEGMENTS_MAX.saturating_sub(written.packed_segments));
+        let mut stay: Vec<bool> = runs.iter().map(|run| plan.is_needed_elsewhere(run)).collect();
+        let mut repack = Repack::new(plan, stamp.floor);
+        for (segment, is_chosen) in sparse.iter().zip(chosen) {
             if !is_chosen || !self.take_segment(&mut repack, segment, &runs[segment.runs.clone()], written)? {
                 stay[segment.runs.clone()].fill(true);
             }
@@ -96,9 +96,9 @@ impl Tables<'_> {
         self.write_rest(&mut repack, written)?;
         repack.released.iter().try_for_each(|pack| self.release_pack(*pack, written))?;
         // With segments in several files the first one here tells nothing of the queue.
-        let first = if fold.is_scattered { Some(0) } else { self.first_segment(fold.queue)? };
+        let first = if plan.is_scattered { Some(0) } else { self.first_segment(plan.queue)? };
         let first = first.unwrap_or(stamp.tail);
-        let floor = floor_of(stamp.floor.max(first), runs).min(fold.floor_elsewhere(stamp.floor));
+        let floor = floor_of(stamp.floor.max(first), runs).min(plan.floor_elsewhere(stamp.floor));
         let (kept, forgotten): (Vec<_>, Vec<_>) = runs.iter().zip(stay).partition(|(_, stays)| *stays);
         let plain =
             |runs: Vec<(&(Seq, Seq), bool)>| runs.into_iter().map(|(run, _)| *run).collect::<Vec<_>>();
@@ -106,7 +106,7 @@ impl Tables<'_> {
         runs.retain(|(start, _)| *start > floor);
         self.packing = Some(Packing { excess: packing.excess.saturating_sub(forgotten.len()), ..packing });
         written.packed_segments += repack.removed;
-        written.packed.push(PackedQueue { queue: fold.queue, floor, forgotten });
+        written.packed.push(PackedQueue { queue: plan.queue, floor, forgotten });
         Ok(Some(Packed { floor, runs, added: repack.added, removed: repack.removed }))
     }
 
@@ -200,10 +200,10 @@ impl Tables<'_> {
         self.insert_segment(&key, &index, value, &mut written.meta)?;
         self.packer = packer;
         index.packs.iter().try_for_each(|pack| self.retain_pack(*pack))?;
-        if let Some(asked) = &repack.asked
+        if let Some(indexed) = &repack.indexed
             && let Some(messages) = inline(&repack.entries[..count])
         {
-            self.make_filter(asked, &key, &index, &messages);
+            self.make_filter(indexed, &key, &index, &messages);
         }
         let gone: usize = repack.entries.drain(..count).map(|entry| weight(&entry)).sum();
         repack.bytes -= gone;
@@ -228,15 +228,15 @@ impl Tables<'_> {
 }
 
 impl Repack {
-    fn new(fold: &QueueFold, floor: Seq) -> Self {
+    fn new(plan: &QueuePlan, floor: Seq) -> Self {
         Self {
-            queue: fold.queue,
-            asked: fold.asked.clone(),
+            queue: plan.queue,
+            indexed: plan.indexed.clone(),
             floor,
             entries: Vec::new(),
             bytes: 0,
             end: 0,
-            is_scattered: fold.is_scattered,
+            is_scattered: plan.is_scattered,
             released: Vec::new(),
             added: 0,
             removed: 0,
@@ -277,12 +277,12 @@ fn weight(entry: &StoredEntry) -> usize {
 }
 
 /// Chooses the segments to repack: those with most runs, until the excess is gone.
-fn choose(holey: &[SparseSegment], packing: Packing, most: u64) -> Vec<bool> {
-    let runs = |at: &usize| holey[*at].runs.len();
+fn choose(sparse: &[SparseSegment], packing: Packing, most: u64) -> Vec<bool> {
+    let runs = |at: &usize| sparse[*at].runs.len();
     let mut order: Vec<usize> =
-        (0..holey.len()).filter(|at| packing.full_too || holey[*at].is_half_empty).collect();
+        (0..sparse.len()).filter(|at| packing.full_too || sparse[*at].is_half_empty).collect();
     order.sort_by_key(|at| Reverse(runs(at)));
-    let (mut chosen, mut sum) = (vec![false; holey.len()], 0);
+    let (mut chosen, mut sum) = (vec![false; sparse.len()], 0);
     for at in order.into_iter().take(usize::try_from(most).unwrap_or(usize::MAX)) {
         if sum >= packing.excess {
             break;

@@ -24,7 +24,7 @@ use tidegate_model::varint::{put_varint, take_varint};
 use super::compress::{Compressor, plain};
 use super::filter::{ALL, BUCKET_MESSAGES, Buckets};
 use super::packs::{PackLocation, Shares};
-use crate::hot::FoldEntry;
+use crate::hot::CheckpointEntry;
 use crate::media::layout::{le32, le64};
 
 /// Largest value: just under a 64 KiB page.
@@ -111,7 +111,7 @@ fn expiry(message: &Message) -> u64 {
     message.expires().map_or(u64::MAX, |wall| wall.0)
 }
 
-impl Packable for FoldEntry {
+impl Packable for CheckpointEntry {
     fn seq(&self) -> Seq {
         self.seq
     }

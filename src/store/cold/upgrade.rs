@@ -6,6 +6,7 @@
 //! to rewrite, it lets the reader understand instead. `tests/data` holds a file of each format.
 
 use super::{Cold, SHARE, redb_error};
+use crate::cold::begin_write;
 use crate::error::StoreError;
 use crate::media::layout::FORMAT_VERSION;
 
@@ -19,8 +20,7 @@ pub fn run(cold: &Cold, found: u32) -> Result<(), StoreError> {
     for (step, from) in STEPS.iter().zip(1u32..).skip_while(|(_, from)| *from < found) {
         tracing::info!(from, to = from + 1, "bringing the store to a newer format");
         let database = cold.access()?;
-        let mut tx = database.begin_write().map_err(redb_error("begin"))?;
-        tx.set_quick_repair(true);
+        let tx = begin_write(&database)?;
         step(&tx)?;
         tx.commit().map_err(redb_error("commit"))?;
     }

@@ -14,12 +14,12 @@ use super::segment::{
     INLINE_BYTES_MAX, Index, PACKS, Packer, SegmentKey, VALUE_BYTES_MAX, chunk_key, segment_key, split_key,
 };
 use super::{
-    BODY, Cold, DOOMED, FILTER, FILTERS_KEY, META, META_KEY, Meta, QUEUE, ROW, SEGMENT, SEGMENT_INDEX, SHARE,
-    damaged, encode_queue, redb_error,
+    BODY, Cold, DELETED, FILTER, FILTERS_KEY, META, META_KEY, Meta, QUEUE, ROW, SEGMENT, SEGMENT_INDEX,
+    SHARE, damaged, encode_queue, redb_error,
 };
 use crate::error::StoreError;
 use crate::hot::queue::Stamp;
-use crate::hot::{FoldEntry, FoldedQueue, PackedQueue, Packing, QueueFold, Snapshot};
+use crate::hot::{CheckpointEntry, PackedQueue, Packing, QueuePlan, Snapshot, WrittenQueue};
 
 /// Segments that one checkpoint removes at most; the rest is left for the next one.
 pub const SWEEP_SEGMENTS_MAX: usize = 2048;
@@ -28,7 +28,7 @@ pub const SWEEP_SEGMENTS_MAX: usize = 2048;
 #[derive(Debug, Default)]
 pub struct Written {
     /// Per queue of the snapshot.
-    pub queues: Vec<FoldedQueue>,
+    pub queues: Vec<WrittenQueue>,
     /// Settled segments are left.
     pub again: bool,
     /// Messages moved.
@@ -79,8 +79,8 @@ pub fn write_checkpoint(
         tables.packing = snapshot.packing;
         tables.shares = Shares::plan(&snapshot.queues, written.meta.next_pack);
         tables.write_packs(&mut written)?;
-        for fold in &snapshot.queues {
-            let done = tables.write_queue(fold, &mut written)?;
+        for plan in &snapshot.queues {
+            let done = tables.write_queue(plan, &mut written)?;
             written.queues.push(done);
         }
         tables.write_shares()?;
@@ -140,7 +140,7 @@ impl<'tx> Tables<'tx> {
             body: tx.open_table(BODY).map_err(redb_error(failed))?,
             share: tx.open_table(SHARE).map_err(redb_error(failed))?,
             queue: tx.open_table(QUEUE).map_err(redb_error(failed))?,
-            deleted: tx.open_table(DOOMED).map_err(redb_error(failed))?,
+            deleted: tx.open_table(DELETED).map_err(redb_error(failed))?,
             row: tx.open_table(ROW).map_err(redb_error(failed))?,
             shares: Shares::default(),
             references: HashMap::new(),
@@ -152,18 +152,18 @@ impl<'tx> Tables<'tx> {
         })
     }
 
-    fn write_queue(&mut self, fold: &QueueFold, written: &mut Written) -> Result<FoldedQueue, StoreError> {
-        let mut done = self.write_messages(fold, written)?;
-        if let Some((stamp, runs)) = &fold.row {
-            let row = match self.pack_queue(fold, written)? {
+    fn write_queue(&mut self, plan: &QueuePlan, written: &mut Written) -> Result<WrittenQueue, StoreError> {
+        let mut done = self.write_messages(plan, written)?;
+        if let Some((stamp, runs)) = &plan.row {
+            let row = match self.pack_queue(plan, written)? {
                 Some(packed) => {
                     done.segments = (done.segments + packed.added).saturating_sub(packed.removed);
                     let stamp = Stamp { floor: packed.floor, ..*stamp };
-                    encode_queue(&stamp, done.segments, &packed.runs, &fold.parts)
+                    encode_queue(&stamp, done.segments, &packed.runs, &plan.parts)
                 }
-                None => encode_queue(stamp, done.segments, runs, &fold.parts),
+                None => encode_queue(stamp, done.segments, runs, &plan.parts),
             };
-            self.queue.insert(fold.queue.0, row.as_slice()).map_err(redb_error("write"))?;
+            self.queue.insert(plan.queue.0, row.as_slice()).map_err(redb_error("write"))?;
         }
         Ok(done)
     }
@@ -171,14 +171,14 @@ impl<'tx> Tables<'tx> {
     /// Writes the queue's new segments, and removes settled ones.
     pub(crate) fn write_messages(
         &mut self,
-        fold: &QueueFold,
+        plan: &QueuePlan,
         written: &mut Written,
-    ) -> Result<FoldedQueue, StoreError> {
-        let mut segments = fold.segments + self.write_segments(fold, written)?;
-        written.messages += fold.entries.len() as u64;
-        let mut swept = (!fold.is_unswept).then_some(fold.floor);
-        for (start, end) in &fold.sweeps {
-            let removed = self.sweep(fold.queue, *start, *end, written)?;
+    ) -> Result<WrittenQueue, StoreError> {
+        let mut segments = plan.segments + self.write_segments(plan, written)?;
+        written.messages += plan.entries.len() as u64;
+        let mut swept = (!plan.is_unswept).then_some(plan.floor);
+        for (start, end) in &plan.sweeps {
+            let removed = self.sweep(plan.queue, *start, *end, written)?;
             segments = segments.saturating_sub(removed);
             if self.sweeps_left == 0 {
                 swept = None;
@@ -186,11 +186,11 @@ impl<'tx> Tables<'tx> {
                 break;
             }
         }
-        Ok(FoldedQueue { queue: fold.queue, segments, parts: fold.parts.clone(), swept })
+        Ok(WrittenQueue { queue: plan.queue, segments, parts: plan.parts.clone(), swept })
     }
 
-    fn write_segments(&mut self, fold: &QueueFold, written: &mut Written) -> Result<u64, StoreError> {
-        let (queue, mut entries) = (fold.queue, fold.entries.as_slice());
+    fn write_segments(&mut self, plan: &QueuePlan, written: &mut Written) -> Result<u64, StoreError> {
+        let (queue, mut entries) = (plan.queue, plan.entries.as_slice());
         let mut segments = 0;
         let mut packer = std::mem::take(&mut self.packer);
         while let Some(first) = entries.first() {
@@ -201,9 +201,9 @@ impl<'tx> Tables<'tx> {
                 self.write_chunks(queue, now)?;
             }
             self.insert_segment(&key, &index, value, &mut written.meta)?;
-            if let Some(asked) = &fold.asked {
+            if let Some(indexed) = &plan.indexed {
                 let messages: Vec<&Message> = now.iter().map(|entry| &entry.message).collect();
-                self.make_filter(asked, &key, &index, &messages);
+                self.make_filter(indexed, &key, &index, &messages);
             }
             index.packs.iter().for_each(|pack| *self.references.entry(*pack).or_default() += 1);
             entries = rest;
@@ -226,7 +226,7 @@ impl<'tx> Tables<'tx> {
         Ok(())
     }
 
-    fn write_chunks(&mut self, queue: QueueId, entries: &[FoldEntry]) -> Result<(), StoreError> {
+    fn write_chunks(&mut self, queue: QueueId, entries: &[CheckpointEntry]) -> Result<(), StoreError> {
         for entry in entries.iter().filter(|e| e.message.size() as usize > INLINE_BYTES_MAX) {
             if self.shares.place(&entry.message).is_none() {
                 self.write_large(queue, entry.seq, &entry.message)?;

@@ -3,18 +3,19 @@
 
 use std::sync::{Arc, MutexGuard};
 
-use redb::{Database, ReadTransaction, ReadableDatabase, TableDefinition, TableError};
+use redb::{Database, ReadTransaction, ReadableDatabase, TableError};
 
 use crate::backlogs::BacklogFile;
+use crate::cold::FILES;
+use crate::cold::begin_write;
 use crate::cold::copy::{add_backlog, copy_tables, forget_others};
 use crate::cold::create::Settings;
 use crate::cold::{Access, redb_error};
 use crate::error::StoreError;
 use crate::media::Media;
+use crate::media::layout::FIRST_EPOCH;
 use crate::state::Shared;
 
-/// Files of the data folder, by name.
-pub(crate) const FILES: TableDefinition<&str, &[u8]> = TableDefinition::new("backup_files");
 const PASSWORDS_KEY: &str = "passwords";
 
 /// The passwords of the web UI in a backup.
@@ -40,7 +41,8 @@ pub(crate) struct Source<'a> {
 }
 
 impl<'a> Source<'a> {
-    /// Opens the last checkpoint. `_alone` is [`Shared::folding`], so that all files show the same one.
+    /// Opens the last checkpoint. `_alone` is [`Shared::checkpoint_lock`], so that all files show the same
+    /// one.
     pub fn begin(
         shared: &'a Shared,
         files: &'a [Arc<BacklogFile>],
@@ -62,7 +64,7 @@ impl<'a> Source<'a> {
     ) -> Result<(), StoreError> {
         crate::cold::create::create(media, settings)?;
         let target = crate::cold::create::open_for_copy(media, settings)?;
-        copy_tables(&self.own, &*target.access()?, Some(crate::cold::create::FIRST_EPOCH))?;
+        copy_tables(&self.own, &*target.access()?, Some(FIRST_EPOCH))?;
         for other in &self.others {
             add_backlog(other, &*target.access()?)?;
         }
@@ -89,8 +91,7 @@ fn put_passwords(target: &Database, passwords: &Passwords) -> Result<(), StoreEr
     if *passwords == Passwords::Unknown {
         return Ok(());
     }
-    let mut tx = target.begin_write().map_err(redb_error("begin"))?;
-    tx.set_quick_repair(true);
+    let tx = begin_write(target)?;
     {
         let mut files = tx.open_table(FILES).map_err(redb_error("open a table"))?;
         if let Passwords::File(content) = passwords {

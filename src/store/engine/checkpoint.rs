@@ -59,7 +59,7 @@ pub fn run(shared: &Shared, mut snapshot: Snapshot) -> Result<Outcome, StoreErro
 }
 
 fn write_own(shared: &Shared, before: &Meta, snapshot: &Snapshot) -> Result<Written, StoreError> {
-    if snapshot.queues.iter().any(|fold| !fold.parts.is_empty()) {
+    if snapshot.queues.iter().any(|plan| !plan.parts.is_empty()) {
         shared.backlogs.mark_format(&*shared.media)?;
     }
     shared.make_room(shared.need_of(&snapshot.queues));
@@ -71,7 +71,7 @@ fn finish(shared: &Shared, snapshot: &Snapshot, written: &Written) -> Outcome {
     shared.is_meta_whole.store(snapshot.is_last, Ordering::Release);
     shared.backlogs.end_checkpoint(true);
     if written.removed > 0 || !written.packed.is_empty() {
-        shared.cold.note_thinned();
+        shared.cold.next_generation();
     }
     let count = shared.cold.region().page_count();
     let mut hot = shared.hot();
@@ -109,10 +109,10 @@ fn no_space(shared: &Shared, snapshot: Snapshot, serial: u64) -> Result<Outcome,
         shared.hot().put_back(snapshot);
         return Ok(Outcome::NoSpace);
     }
-    let queues = snapshot.queues.iter().map(|fold| crate::hot::FoldedQueue {
-        queue: fold.queue,
-        segments: fold.segments + fold.entries.len() as u64,
-        parts: fold.parts.clone(),
+    let queues = snapshot.queues.iter().map(|plan| crate::hot::WrittenQueue {
+        queue: plan.queue,
+        segments: plan.segments + plan.entries.len() as u64,
+        parts: plan.parts.clone(),
         swept: None,
     });
     let written = Written { queues: queues.collect(), again: true, meta, ..Written::default() };

@@ -25,12 +25,12 @@ const COPY_BYTES: u64 = 256 << 10;
 ///
 /// # Errors
 /// If the medium or redb fails. The store goes on with the old file, unless it reports that it has failed.
-pub fn renew(
+pub fn rewrite(
     shared: &Shared,
     worker: &Mutex<Option<Worker>>,
     settings: &Settings,
 ) -> Result<bool, StoreError> {
-    let _no_checkpoint = shared.folding();
+    let _no_checkpoint = shared.checkpoint_lock();
     let superblock = Superblock::read(&*shared.media)?;
     if !has_room(&*shared.media, shared.meta().stored_bytes, settings, &superblock) {
         return Ok(false);
@@ -52,8 +52,8 @@ pub fn renew(
 ///
 /// # Errors
 /// Of the medium or of redb. The file is as it was.
-pub fn renew_backlog(shared: &Shared, file: &BacklogFile, settings: &Settings) -> Result<bool, StoreError> {
-    let _no_checkpoint = shared.folding();
+pub fn rewrite_backlog(shared: &Shared, file: &BacklogFile, settings: &Settings) -> Result<bool, StoreError> {
+    let _no_checkpoint = shared.checkpoint_lock();
     let superblock = Superblock::read(&*file.media)?;
     if !has_room(&*file.media, file.meta().stored_bytes, settings, &superblock) {
         return Ok(false);

@@ -25,17 +25,17 @@ const RUNS_PER_PAGE_MAX: usize = 1024;
 /// # Errors
 /// When the database cannot be read.
 pub fn serve(shared: &Shared, reader: &mut ColdReader, request: &PageRequest) -> Result<Page, StoreError> {
-    let (queue, from, is_look) = (request.queue, request.from, request.is_look);
+    let (queue, from, is_browse) = (request.queue, request.from, request.is_browse);
     let (entries, next, is_away) = match load(shared, reader, request)? {
         QueryResult::Page(entries, next) => (entries, next, false),
         QueryResult::Part(entries, next) => (entries, next, true),
         QueryResult::Away => {
-            return Ok(Page { queue, from, is_look, entries: Vec::new(), next: from, is_away: true });
+            return Ok(Page { queue, from, is_browse, entries: Vec::new(), next: from, is_away: true });
         }
     };
     add(&shared.counters.pages_loaded, 1);
     add(&shared.counters.page_messages, entries.len() as u64);
-    Ok(Page { queue, from, is_look, entries, next, is_away })
+    Ok(Page { queue, from, is_browse, entries, next, is_away })
 }
 
 /// What the index says about the request.
@@ -58,8 +58,9 @@ fn load(shared: &Shared, reader: &mut ColdReader, request: &PageRequest) -> Resu
             let hot = shared.hot();
             match hot.queues.get(&request.queue) {
                 Some(queue) => {
-                    let asked = request.probe.as_ref().and_then(|_| hot.asked.get(&request.queue).cloned());
-                    plan(queue, &request, asked)
+                    let indexed =
+                        request.probe.as_ref().and_then(|_| hot.indexed.get(&request.queue).cloned());
+                    plan(queue, &request, indexed)
                 }
                 None => return Ok(QueryResult::Page(Vec::new(), request.from)),
             }
@@ -85,7 +86,7 @@ fn load(shared: &Shared, reader: &mut ColdReader, request: &PageRequest) -> Resu
     }
 }
 
-fn plan(queue: &HotQueue, request: &PageRequest, asked: Option<Arc<IndexedHeaders>>) -> Plan {
+fn plan(queue: &HotQueue, request: &PageRequest, indexed: Option<Arc<IndexedHeaders>>) -> Plan {
     let mut from = request.from.max(queue.floor);
     if let Some((_, end)) = queue.runs.range(..=from).next_back().filter(|(_, end)| from < **end) {
         from = *end;
@@ -107,11 +108,11 @@ fn plan(queue: &HotQueue, request: &PageRequest, asked: Option<Arc<IndexedHeader
         until,
         runs,
         parts: queue.parts.clone(),
-        is_look: request.is_look,
+        is_browse: request.is_browse,
         bytes_max: u64::from(request.bytes_max),
         messages_max: request.messages_max as usize,
         probe: request.probe.clone(),
-        asked,
+        indexed,
     };
     match &queue.extents {
         Some(extents) => Plan::Scratch(query, extents.find(from)..extents.end()),

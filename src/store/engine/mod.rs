@@ -1,10 +1,14 @@
-//! The store's handle: opens the file, starts the threads, and is what the driver talks to.
+//! The store's threads, and the handle that the driver uses.
+//!
+//! The writer commits batches to the ring, the checkpoint thread moves messages to the cold tier, and the
+//! loader reads pages. Batches are committed in the order of submission, and a page reflects all batches
+//! submitted before it. After a write error other than a full disk, no further receipt is issued. The driver
+//! bounds the waiting batches by [`StoreOptions::queue_bytes_max`].
 
 pub(crate) mod backup;
 pub(crate) mod checkpoint;
 mod compact;
 mod deferred;
-pub(crate) mod free_space;
 mod inbox;
 mod load_queue;
 pub(crate) mod loader;
@@ -27,17 +31,17 @@ use std::time::Duration;
 use tidegate_model::limits::{BacklogFile, Limits};
 use tidegate_model::storage::{Batch, PageRequest, Recovered, StoreEvent};
 
-use crate::backlogs::{BacklogOptions, FilePlace};
+use crate::backlogs::{BacklogOptions, FileLocation};
 use crate::cold::create::Settings;
 use crate::counters::{Counters, add};
 use crate::error::StoreError;
 use crate::hot::RowChange;
 use crate::hot::SETTLED_RUNS_MAX;
+use crate::media::live_copy::{self, is_copy_of_open_store};
 use crate::media::set_aside::{free_suffix, keep_as};
 use crate::media::{Media, RealFile, UNFINISHED_SUFFIX, with_suffix};
-use crate::repair::live_copy::{self, is_copy_of_open_store};
-use crate::repair::loss::{Damage, Loss};
 use crate::repair::salvage;
+use crate::state::loss::{Damage, Loss};
 use crate::state::{Notify, Shared};
 use inbox::{Ending, Gate};
 use load_queue::load_queue;
@@ -48,8 +52,8 @@ use worker::Worker;
 
 const MIB: u64 = 1 << 20;
 
-/// Pause of a checkpoint after each step of its trickle.
-const TRICKLE_PAUSE: Duration = Duration::from_millis(1);
+/// Pause of a throttled checkpoint after each step.
+const THROTTLE_PAUSE: Duration = Duration::from_millis(1);
 
 /// How to open a store.
 #[derive(Clone, Debug)]
@@ -66,12 +70,11 @@ pub struct StoreOptions {
     pub disk_reserve_bytes: u64,
     /// How long a batch that is not urgent may wait.
     pub linger_millis: u32,
-    /// Bound on the memory of batches that wait for the writer; the driver keeps it.
+    /// Bound on the memory of batches that wait for the writer; the driver enforces it.
     pub queue_bytes_max: u64,
-    /// Settled runs of messages that are remembered, about; see `SETTLED_RUNS_MAX`.
+    /// Approximate bound on the settled runs in memory.
     pub settled_runs_max: usize,
-    /// Other files for what waits long, in the order in which
-    /// [`Op::Place`](tidegate_model::storage::Op::Place) names them.
+    /// Backlog files, in the order of the indexes in [`Op::Place`](tidegate_model::storage::Op::Place).
     pub backlogs: Vec<BacklogOptions>,
     /// Opening leaves subscriptions, retained messages and wills to [`Store::load_deferred_rows`].
     pub defers_rows: bool,
@@ -103,7 +106,7 @@ impl StoreOptions {
             disk_bytes_max: self.disk_bytes_max,
             disk_reserve_bytes: self.disk_reserve_bytes,
             queue_bytes_max: self.queue_bytes_max,
-            pause: TRICKLE_PAUSE,
+            pause: THROTTLE_PAUSE,
             salt: crate::cold::create::random_salt(),
             runs_max: self.settled_runs_max,
             defers_rows: self.defers_rows,
@@ -129,15 +132,13 @@ pub struct Store {
 }
 
 impl Store {
-    /// Opens the file, brings it back to the last acknowledged commit and starts the threads. `notify` is
-    /// called from any of them when events are waiting, and then not again before
-    /// [`poll_events`](Self::poll_events).
+    /// Opens the file, recovers the last acknowledged commit and starts the threads. Any of them calls
+    /// `notify` when events are waiting, and not again before [`poll_events`](Self::poll_events).
     ///
-    /// A file whose content is damaged is kept as `<name>.damaged-<n>`, and the store starts with what can be
-    /// read of it.
+    /// A damaged file is kept as `<name>.damaged-<n>`, and the store starts with what is readable of it.
     ///
     /// # Errors
-    /// When the file is in use, from a newer program, or the system refuses.
+    /// If the file is in use or of a newer release, or a system call fails.
     pub fn open(
         options: StoreOptions,
         notify: Arc<dyn Fn() + Send + Sync>,
@@ -160,11 +161,10 @@ impl Store {
         Self::start(opened, settings, &options)
     }
 
-    /// Opens a store on any medium; an empty one gets a new store. The medium's owner sees to it that nobody
-    /// else has it.
+    /// Opens a store on any medium, and creates one on an empty medium. The caller ensures exclusive access.
     ///
     /// # Errors
-    /// As [`open`](Self::open); a damaged one is an error.
+    /// As [`open`](Self::open); damage is an error.
     pub fn open_on(
         media: Arc<dyn Media>,
         options: StoreOptions,
@@ -179,7 +179,7 @@ impl Store {
 
     /// Opens what can be read of one medium on another, an empty one.
     #[cfg(test)]
-    pub(crate) fn open_rescued_on(
+    pub(crate) fn open_salvaged_on(
         damaged: Arc<dyn Media>,
         media: Arc<dyn Media>,
         options: StoreOptions,
@@ -198,7 +198,7 @@ impl Store {
         settings: Settings,
         options: &StoreOptions,
     ) -> Result<(Self, Recovered), StoreError> {
-        opened.take_up_backlogs(&options.backlogs, &settings)?;
+        opened.open_backlogs(&options.backlogs, &settings)?;
         let Opened { shared, writer, recovered, new_loss } = opened;
         match (new_loss, shared.loss.current()) {
             (Some(loss), _) => tracing::error!("{loss} {}", loss.remedy()),
@@ -248,7 +248,7 @@ impl Store {
         self.gate.submit(batch);
     }
 
-    /// Somebody waits for what was submitted before, urgent or not; never blocks.
+    /// Makes the batches submitted so far urgent; never blocks.
     pub fn hurry(&self) {
         self.gate.hurry();
     }
@@ -279,13 +279,13 @@ impl Store {
         self.ring_bytes
     }
 
-    /// What the store has done.
+    /// The store's metrics.
     #[must_use]
     pub fn counters(&self) -> &Counters {
         &self.shared.counters
     }
 
-    /// For an operator's requests, from any thread, as long as the store is open.
+    /// A handle for operators' requests, usable from any thread while the store is open.
     #[must_use]
     pub fn tools(&self) -> StoreTools {
         StoreTools::new(self.shared.clone(), self.gate.clone(), self.worker.clone(), self.settings)
@@ -331,18 +331,18 @@ impl Store {
         table.iter().unwrap().map(|row| row.unwrap().1.value().len() as u64).sum()
     }
 
-    /// What the store does every few seconds.
+    /// The periodic check of the backlog files.
     #[cfg(test)]
-    pub(crate) fn look_at_backlogs(&self) {
-        let _no_checkpoint = self.shared.folding();
-        self.shared.backlogs.look(&self.shared);
+    pub(crate) fn poll_backlogs(&self) {
+        let _no_checkpoint = self.shared.checkpoint_lock();
+        self.shared.backlogs.poll(&self.shared);
     }
 
     /// The same for files that have failed a moment ago.
     #[cfg(test)]
-    pub(crate) fn look_at_backlogs_at_once(&self) {
-        self.shared.backlogs.forget_pauses();
-        self.look_at_backlogs();
+    pub(crate) fn poll_backlogs_at_once(&self) {
+        self.shared.backlogs.reset_backoff();
+        self.poll_backlogs();
     }
 
     #[cfg(test)]
@@ -373,10 +373,10 @@ impl Drop for Store {
     }
 }
 
-/// Where the files for backlogs of a store are.
+/// Where the backlog files of a store are.
 fn backlogs_of(store: &Path, limits: &Limits) -> Vec<BacklogOptions> {
     let of_one = |file: &BacklogFile| {
-        let place = FilePlace::new(&file.path, store);
+        let place = FileLocation::new(&file.path, store);
         let (name, disk_bytes_max) = (file.name.clone(), file.disk_bytes_max);
         BacklogOptions { name, place: Arc::new(place), disk_bytes_max }
     };
@@ -399,7 +399,7 @@ fn open_file(path: &Path, settings: &Settings, notify: Notify) -> Result<Opened,
     }
 }
 
-/// Makes the file under another name first: under its own name it is always complete.
+/// Creates the file under a temporary name, so that a file with the final name is always complete.
 fn create_file(path: &Path, settings: &Settings, notify: Notify) -> Result<Opened, StoreError> {
     let file = create_media(path)?;
     let media: Arc<dyn Media> = file.clone();
@@ -428,9 +428,9 @@ fn no_room_for(path: &Path, settings: &Settings) -> StoreError {
     ))
 }
 
-/// A new store with what can be read of a damaged one takes its name; the damaged one is kept under another.
+/// Replaces a damaged store by a copy of what is readable, and keeps the damaged file under another name.
 ///
-/// It stays locked until then: nobody else sets it aside too. At every moment a store has the name.
+/// The damaged file stays locked until then, and a store has the name at every moment.
 fn replace_damaged(
     path: &Path,
     damaged: &Arc<dyn Media>,
@@ -460,7 +460,7 @@ fn replace_damaged(
             tracing::error!(%why, "nothing can be read of the damaged store: the new one is empty");
             media.set_len(0).map_err(StoreError::io("create its file"))?;
             crate::cold::create::create(&media, settings)?;
-            recover::open_rescued(media, settings, notify, loss)?
+            recover::open_salvaged(media, settings, notify, loss)?
         }
     };
     keep_as(path, &aside)?;
@@ -480,10 +480,10 @@ fn open_readable(
     loss: Loss,
 ) -> Result<Opened, StoreError> {
     salvage::copy_readable(damaged, media, settings)?;
-    recover::open_rescued(media.clone(), settings, notify, loss)
+    recover::open_salvaged(media.clone(), settings, notify, loss)
 }
 
-/// An empty, locked file with the other name.
+/// Creates an empty, locked file under the temporary name of `path`.
 pub(crate) fn create_media(path: &Path) -> Result<Arc<RealFile>, StoreError> {
     if let Some(folder) = path.parent() {
         crate::media::permissions::create_folder(folder).map_err(StoreError::io("create its folder"))?;

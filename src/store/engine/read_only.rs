@@ -15,8 +15,8 @@ use crate::cold::create::Settings;
 use crate::cold::database::catch_panic::guard_pages;
 use crate::cold::database::probe::Overlay;
 use crate::error::StoreError;
+use crate::media::live_copy::{COPIED_IN_USE, is_copy_of_open_store};
 use crate::media::{Media, RealFile};
-use crate::repair::live_copy::{COPIED_IN_USE, is_copy_of_open_store};
 use crate::repair::verify::{Verification, verify};
 
 /// Checks a store that no gateway has open, with its ring and its backlog files, and changes nothing.
@@ -69,7 +69,7 @@ fn open(media: Arc<dyn Media>, options: &StoreOptions) -> Result<Opened, StoreEr
     let read_only =
         |(name, path)| BacklogOptions { name, place: Arc::new(ReadOnly(path)), disk_bytes_max: None };
     shared.backlogs.set_up(shared, &files.into_iter().map(read_only).collect::<Vec<_>>(), &settings);
-    shared.backlogs.look(shared);
+    shared.backlogs.poll(shared);
     Ok(opened)
 }
 

@@ -1,9 +1,9 @@
-//! Makes a new file, or brings an existing one back to the last acknowledged commit.
+//! Recovers the last acknowledged commit of a file.
 //!
-//! Order: superblock, redb's page 0 (restored from a copy if it was torn), redb's tables, replay of the ring
-//! from the checkpoint to its last sound record (see `salvage`), then the next epoch, synced: only from then
-//! on is the store served. The cost is the ring plus the queues' rows, whatever the backlog. After damage a
-//! checkpoint follows, which notes the loss.
+//! Order: the superblock, redb's page 0 (from a copy if it was torn), redb's tables, replay of the ring from
+//! the checkpoint to its last sound record (see `repair::ring_gap`), and the next epoch, synced. Only then is
+//! the store served. The cost depends on the ring and the rows, not on the backlog. After damage a checkpoint
+//! records the loss.
 
 use std::sync::Arc;
 
@@ -23,36 +23,29 @@ use crate::error::StoreError;
 use crate::hot::{Hot, merge_rows};
 use crate::media::Media;
 use crate::media::layout::{BLOCK_BYTES, FORMAT_VERSION, FORMAT_WITH_BACKLOGS, Superblock};
-use crate::repair::live_copy::{COPIED_IN_USE, is_copy_of_open_store};
-use crate::repair::loss::{Damage, LOSS_KEY, Loss, LossRecord};
+use crate::media::live_copy::{COPIED_IN_USE, is_copy_of_open_store};
 use crate::repair::ring_gap::{decode_salvage, encode_salvage, salvage};
 use crate::repair::salvage;
 use crate::ring::record::{Item, decode_body};
 use crate::ring::{Point, Ring};
+use crate::state::loss::{Damage, LOSS_KEY, Loss, LossRecord};
 use crate::state::{Notify, Shared};
 
-/// A store brought back.
+/// A recovered store.
 pub struct Opened {
-    /// For all threads.
     pub shared: Arc<Shared>,
-    /// For the writer's thread.
     pub writer: Writer,
-    /// For the broker.
     pub recovered: Recovered,
-    /// What damage has cost that this opening has found.
+    /// The loss that this opening has found.
     pub new_loss: Option<Loss>,
 }
 
 impl Opened {
-    /// Looks for the backlog files, and rescues damaged ones.
+    /// Opens the backlog files, and salvages damaged ones.
     ///
     /// # Errors
     /// As [`checkpoint`](Self::checkpoint).
-    pub fn take_up_backlogs(
-        &mut self,
-        files: &[BacklogOptions],
-        settings: &Settings,
-    ) -> Result<(), StoreError> {
+    pub fn open_backlogs(&mut self, files: &[BacklogOptions], settings: &Settings) -> Result<(), StoreError> {
         self.shared.backlogs.set_up(&self.shared, files, settings);
         let loss = self.shared.backlogs.begin(&self.shared, &mut self.recovered);
         loss.map_or(Ok(()), |loss| self.note_loss(loss))
@@ -97,21 +90,21 @@ pub fn open(media: Arc<dyn Media>, settings: &Settings, notify: Notify) -> Resul
 ///
 /// # Errors
 /// As [`open`].
-pub fn open_rescued(
+pub fn open_salvaged(
     media: Arc<dyn Media>,
     settings: &Settings,
     notify: Notify,
     loss: Loss,
 ) -> Result<Opened, StoreError> {
-    open_with(media, settings, notify, Found::Rescued(loss))
+    open_with(media, settings, notify, Found::Salvaged(loss))
 }
 
-/// What is known of a file before it is opened.
+/// The state of a file before it is opened.
 enum Found {
     /// Nothing is wrong so far. A gap in its ring would be this damage.
     InPlace(Damage),
-    /// It has what could be read of a damaged one.
-    Rescued(Loss),
+    /// It is the salvaged copy of a damaged file.
+    Salvaged(Loss),
 }
 
 fn open_with(
@@ -131,13 +124,13 @@ fn open_with(
     let mut hot = Hot::with_runs_max(settings.runs_max);
     (hot.next_queue, hot.newest_wall) = (meta.next_queue, meta.newest_wall);
     hot.queues.reserve(queues.len());
-    queues.into_iter().for_each(|(id, queue)| hot.take_up(id, queue));
+    queues.into_iter().for_each(|(id, queue)| hot.insert_queue(id, queue));
     hot.count();
-    rows.iter().for_each(|(space, key, value)| hot.note_asked(*space, key, value));
+    rows.iter().for_each(|(space, key, value)| hot.note_indexed_headers(*space, key, value));
     let mut ring = Ring::new(media.clone(), &superblock, Point { lsn: meta.lsn, epoch: meta.epoch });
     let records = replay(&mut ring, &mut hot)?;
     let loss = account(&mut ring, &mut hot, (&cold, &rows), (found, QueueId(meta.next_queue)))?;
-    hot.forget_unasked();
+    hot.drop_stale_indexed_headers();
     let superblock = next_epoch(&media, superblock, has_others, &counters)?;
     ring.set_epoch(superblock.epoch);
     tracing::debug!(records, epoch = superblock.epoch, "the store's ring was replayed");
@@ -153,8 +146,8 @@ fn open_with(
     loss.map_or(Ok(()), |loss| opened.note_loss(loss)).map(|()| opened)
 }
 
-/// Goes on behind damage in the ring, and settles what a rescued file lacks. Returns what is lost, and leaves
-/// the row that tells the broker. `first_new` is the lowest queue that the checkpoint does not know.
+/// Replays behind gaps in the ring, and settles what a salvaged file lacks. Returns the loss, and writes the
+/// row that informs the broker. `first_new` is the lowest queue that the checkpoint does not know.
 fn account(
     ring: &mut Ring,
     hot: &mut Hot,
@@ -162,24 +155,24 @@ fn account(
     (found, first_new): (Found, QueueId),
 ) -> Result<Option<Loss>, StoreError> {
     let salvaged = salvage(ring, hot, rows, first_new)?;
-    let is_rescued = matches!(found, Found::Rescued(_));
+    let is_salvaged = matches!(found, Found::Salvaged(_));
     let mut loss = match found {
         Found::InPlace(_) if salvaged.is_none() => return Ok(None),
         Found::InPlace(damage) => Loss::of(damage, 0),
-        Found::Rescued(loss) => loss,
+        Found::Salvaged(loss) => loss,
     };
     let mut told = Salvage { first_new, ..Salvage::default() };
     if let Some(salvaged) = salvaged {
         (loss.messages, loss.counted_through, told) = (salvaged.messages, salvaged.through, salvaged.salvage);
     }
-    if is_rescued {
+    if is_salvaged {
         loss.messages += salvage::settle_missing(cold, hot)?;
     }
     hot.rows.insert((RowSpace::Broker, SALVAGE_KEY.into()), Some(encode_salvage(&told)));
     Ok(Some(loss))
 }
 
-/// What the broker is told, and the loss of earlier runs. The store's own rows are not among the broker's.
+/// The recovered state for the broker, without the store's own rows, and the loss of earlier runs.
 fn recovered(hot: &Hot, mut rows: Vec<Row>, settings: &Settings) -> (Recovered, Option<Loss>) {
     merge_rows(&mut rows, hot.row_changes(|space| !is_deferred(settings, space)));
     let mut take = |key: &[u8]| {
@@ -192,8 +185,7 @@ fn recovered(hot: &Hot, mut rows: Vec<Row>, settings: &Settings) -> (Recovered, 
     (Recovered { queues, rows, next_queue, newest_wall: hot.newest_wall, set_aside: None, salvage }, loss)
 }
 
-/// Reads what is in memory while the store is open. A page that holds something else is no end of the
-/// process: what lies beside it can be copied.
+/// Loads queues and rows. A corrupt page is an error, not a panic, so that the rest can be salvaged.
 fn load(cold: Cold, settings: &Settings) -> Result<(Cold, Loaded), StoreError> {
     let loaded = guarded(|| cold.load(|space| !is_deferred(settings, space)))
         .unwrap_or_else(|| Err(damaged("the queues' rows")));
@@ -237,7 +229,7 @@ fn next_epoch(
 ) -> Result<Superblock, StoreError> {
     let version = if has_others { FORMAT_WITH_BACKLOGS } else { FORMAT_VERSION };
     let mut next = Superblock { version, epoch: superblock.epoch + 1, ..superblock };
-    // An older program refuses a file if one of the two superblocks has a newer format.
+    // An older release refuses a file if one of the two superblocks has a newer format.
     for _ in 0..if superblock.version > version { 2 } else { 1 } {
         next.sequence += 1;
         next.write(&**media).map_err(StoreError::io("write its superblock"))?;

@@ -1,8 +1,8 @@
-//! Puts a backup in the place of a store.
+//! Restores a backup.
 //!
-//! Order: lock what is there, check the backup, write all new files under other names, and only then give
-//! them their names. What they replace is kept as `<name>.replaced-<n>`, with one `n` for all. A restore that
-//! was interrupted is run again; until then no file of one store is used with the other.
+//! Order: lock the existing files, verify the backup, write all new files under temporary names, then rename
+//! them. Replaced files are kept as `<name>.replaced-<n>`, with one `n` for all. An interrupted restore is
+//! run again; until then no file of one store is used with the other.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -118,7 +118,7 @@ fn write(
     backup.checkpoint()?;
     let (shared, settings) = (&*backup.shared, options.settings());
     let files = shared.backlogs.files();
-    let source = Source::begin(shared, &files, shared.folding())?;
+    let source = Source::begin(shared, &files, shared.checkpoint_lock())?;
     restored.queues = backup.recovered.queues.len() as u64;
     restored.messages = backup.recovered.queues.iter().map(|queue| queue.messages).sum();
     let stored = shared.meta().stored_bytes + files.iter().map(|file| file.meta().stored_bytes).sum::<u64>();
@@ -164,7 +164,7 @@ fn no_room(path: &Path, stored: u64) -> StoreError {
     ))
 }
 
-/// Writes queues and rows to the store's own file, and all messages to a backlog file.
+/// Writes queues and rows to the main file, and all messages to a backlog file.
 fn write_apart(
     source: &Source<'_>,
     own: &Arc<dyn Media>,
@@ -192,7 +192,7 @@ fn write_apart(
     [own, second].iter().try_for_each(|media| media.sync_data()).map_err(StoreError::io("sync the copy"))
 }
 
-/// Files that do not have their names yet. They are removed if they never get them.
+/// Files under temporary names. They are removed unless they are renamed.
 #[derive(Default)]
 struct NewFiles(Vec<(PathBuf, Arc<RealFile>)>);
 

@@ -131,11 +131,11 @@ pub fn run_checkpoints(shared: &Shared, gate: &Gate, jobs: &Receiver<Job>) {
             && let Some(_alone) = shared.try_checkpoint_lock()
         {
             looked_at_files = Instant::now();
-            shared.backlogs.look(shared);
+            shared.backlogs.poll(shared);
         }
         let result = match jobs.recv_timeout(DISK_CHECK_EVERY) {
             Ok(job) => {
-                let _alone = shared.folding();
+                let _alone = shared.checkpoint_lock();
                 region.throttle.store(!job.hurry, Ordering::Relaxed);
                 guard_pages(|| checkpoint::run(shared, job.snapshot)).map(|outcome| gate.put_outcome(outcome))
             }
@@ -149,7 +149,7 @@ pub fn run_checkpoints(shared: &Shared, gate: &Gate, jobs: &Receiver<Job>) {
                     continue;
                 }
                 looked_at_space = Instant::now();
-                let _alone = shared.folding();
+                let _alone = shared.checkpoint_lock();
                 region.throttle.store(true, Ordering::Relaxed);
                 guard_pages(|| checkpoint::give_space_back(shared)).map(|_| ())
             }

@@ -1,5 +1,5 @@
-//! What an operator may ask of an open store: figures, a full check, a backup, space back. Everything here
-//! blocks and belongs on a thread where that costs nobody anything; the store goes on meanwhile.
+//! Operators' requests to an open store: metrics, verification, backup and compaction. All of them block, so
+//! they belong on a thread of their own. The store keeps running meanwhile.
 
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -13,7 +13,7 @@ use tidegate_files::mounts::MissingDisk;
 use tidegate_files::rights::user_name;
 
 use super::backup::{Passwords, Source};
-use super::compact::{renew, renew_backlog};
+use super::compact::{rewrite, rewrite_backlog};
 use super::create_media;
 use super::inbox::Gate;
 use super::worker::Worker;
@@ -22,15 +22,15 @@ use crate::cold::create::Settings;
 use crate::cold::database::catch_panic::guard_pages;
 use crate::error::StoreError;
 use crate::media::{Media, RealFile, UNFINISHED_SUFFIX, with_suffix};
-use crate::repair::loss::{self, Loss};
 use crate::repair::verify::{Verification, verify};
 use crate::state::Shared;
+use crate::state::loss::{self, Loss};
 
 /// How long a backup waits for the checkpoint that it begins with.
 const CHECKPOINT_WAIT_MAX: Duration = Duration::from_secs(300);
 
-/// How often it looks whether that is done.
-const CHECKPOINT_LOOK_EVERY: Duration = Duration::from_millis(20);
+/// How often it polls for that.
+const CHECKPOINT_POLL_EVERY: Duration = Duration::from_millis(20);
 
 /// A handle for an operator's requests. Cheap to clone.
 #[derive(Clone)]
@@ -72,13 +72,9 @@ impl StoreTools {
         guard_pages(|| verify(&self.shared))
     }
 
-    /// Gives free space inside the file back to the disk: the store is written anew beside the old file.
-    /// Where the disk has no room for that, pages are moved inside the file: then page loads wait, and a
-    /// process that is killed meanwhile reads everything at its next start. Returns the file's size before
+    /// Shrinks the files by rewriting them. Without room for a copy, pages are moved inside the file: then
+    /// page loads wait, and a kill meanwhile makes the next start read everything. Returns the size before
     /// and after.
-    ///
-    /// # Errors
-    /// As redb says.
     pub fn compact(&self) -> Result<(u64, u64), StoreError> {
         let files = self.shared.backlogs.files();
         let size = || {
@@ -88,18 +84,18 @@ impl StoreTools {
         };
         let before = size()?;
         for file in &files {
-            if !renew_backlog(&self.shared, file, &self.settings)? {
-                let _no_checkpoint = self.shared.folding();
+            if !rewrite_backlog(&self.shared, file, &self.settings)? {
+                let _no_checkpoint = self.shared.checkpoint_lock();
                 file.cold.compact()?;
             }
         }
-        if renew(&self.shared, &self.worker, &self.settings)? {
+        if rewrite(&self.shared, &self.worker, &self.settings)? {
             return Ok((before, size()?));
         }
         tracing::warn!(
             "the disk has no room for a copy of the store, so pages are moved inside its file: do not stop the broker meanwhile, or its next start takes long"
         );
-        let _no_checkpoint = self.shared.folding();
+        let _no_checkpoint = self.shared.checkpoint_lock();
         if let Err(error) = self.shared.cold.compact() {
             // redb may refuse everything now.
             self.shared.cold.reopen(|| self.shared.wait_for_space())?;
@@ -109,12 +105,12 @@ impl StoreTools {
         Ok((before, size()?))
     }
 
-    /// Writes a store with everything that was acknowledged before this call to `to`, which must not exist;
-    /// it appears under that name when it is complete and durable. It begins with a checkpoint; then one read
-    /// transaction is copied, so the backup is the state of one moment. Returns its size.
+    /// Writes a backup of everything acknowledged before this call to `to`, which must not exist. The file
+    /// gets its name when it is complete and durable. It is a copy of one read transaction after a
+    /// checkpoint, so it is consistent. Returns its size.
     ///
     /// # Errors
-    /// When `to` exists, the system refuses, or the checkpoint does not come (the disk is full).
+    /// If `to` exists, a system call fails, or a full disk prevents the checkpoint.
     pub fn backup(&self, to: &Path) -> Result<u64, StoreError> {
         self.backup_with(to, &Passwords::Unknown)
     }
@@ -124,7 +120,7 @@ impl StoreTools {
     /// # Errors
     /// As [`backup`](Self::backup).
     pub fn backup_with(&self, to: &Path, passwords: &Passwords) -> Result<u64, StoreError> {
-        can_be_made(to).map_err(StoreError::Options)?;
+        check_backup_path(to)?;
         let alone = self.whole_checkpoint()?;
         let files = self.shared.backlogs.files();
         if let Some(away) =
@@ -169,7 +165,7 @@ impl StoreTools {
         ))
     }
 
-    /// What damage has cost, until an operator acknowledges it.
+    /// The loss that no operator has acknowledged yet.
     #[must_use]
     pub fn loss(&self) -> Option<Loss> {
         self.shared.loss.current()
@@ -184,22 +180,22 @@ impl StoreTools {
         self.checkpoint_until(|| Ok(!loss::is_stored(&self.shared)?)).map(|_| loss)
     }
 
-    /// How other files are that queues have messages in.
+    /// The status of the backlog files.
     #[must_use]
     pub fn backlogs(&self) -> Vec<BacklogStatus> {
         self.shared.backlogs.status(&self.shared)
     }
 
-    /// Gives up what the file for backlogs called `name` holds, which does not come back; returns how many
-    /// messages that are. For a store without a broker.
+    /// Abandons the messages of the backlog file `name`, and returns their number. No broker may use the
+    /// store.
     ///
     /// # Errors
-    /// When the file is there, or unknown.
+    /// If the file is available or unknown.
     pub fn forget(&self, name: &str) -> Result<u64, StoreError> {
         self.shared.backlogs.forget(&self.shared, name)
     }
 
-    /// Removes a pack and a segment behind everybody's back.
+    /// Corrupts the store by removing a pack and a segment.
     #[cfg(test)]
     pub(crate) fn lose_something(&self) -> Result<(), StoreError> {
         use crate::cold::{SEGMENT, SHARE, redb_error};
@@ -213,8 +209,8 @@ impl StoreTools {
         tx.commit().map_err(redb_error("commit"))
     }
 
-    /// Waits for a checkpoint that has everything that is in the ring now, and is the state of one moment. No
-    /// other one follows while the guard lives.
+    /// Waits for a consistent checkpoint of all that is in the ring now. No other one follows while the guard
+    /// lives.
     fn whole_checkpoint(&self) -> Result<MutexGuard<'_, ()>, StoreError> {
         let shared = &self.shared;
         let target = shared.head.load(Ordering::Acquire);
@@ -222,7 +218,8 @@ impl StoreTools {
             let lsn = shared.meta().lsn;
             let is_whole =
                 shared.is_meta_whole.load(Ordering::Acquire) || lsn == shared.head.load(Ordering::Acquire);
-            let is_tidy = shared.backlogs.files().iter().all(|file| !file.is_untidy.load(Ordering::Acquire));
+            let is_tidy =
+                shared.backlogs.files().iter().all(|file| !file.has_orphans.load(Ordering::Acquire));
             Ok(lsn >= target && is_whole && is_tidy)
         })
     }
@@ -234,7 +231,7 @@ impl StoreTools {
     ) -> Result<MutexGuard<'_, ()>, StoreError> {
         let until = Instant::now() + CHECKPOINT_WAIT_MAX;
         loop {
-            let alone = self.shared.folding();
+            let alone = self.shared.checkpoint_lock();
             if is_done()? {
                 return Ok(alone);
             }
@@ -245,33 +242,34 @@ impl StoreTools {
                 ));
             }
             self.gate.want_checkpoint();
-            std::thread::sleep(CHECKPOINT_LOOK_EVERY);
+            std::thread::sleep(CHECKPOINT_POLL_EVERY);
         }
     }
 }
 
-/// Why there can be no new file `to`, and what to do. Its folder is made if it is missing, but not in the
-/// place of a disk that is not mounted.
-fn can_be_made(to: &Path) -> Result<(), String> {
+/// Checks that `to` can be created. A missing folder is allowed, unless it is on a disk that is not mounted.
+fn check_backup_path(to: &Path) -> Result<(), StoreError> {
     let folder = to.parent().unwrap_or(to);
     let shown = folder.display();
     if let Some(disk) = MissingDisk::of(folder) {
         let point = disk.point.display();
-        return Err(format!(
+        return Err(StoreError::Options(format!(
             "the disk for {point} is not mounted, and {shown} is to lie on it: mount it, or name another file"
-        ));
+        )));
     }
     let user = user_name(geteuid().as_raw());
     match access(folder, Access::WRITE_OK | Access::EXEC_OK) {
-        Ok(()) if to.exists() => Err(format!("{} exists already: name another file", to.display())),
+        Ok(()) if to.exists() => {
+            Err(StoreError::Options(format!("{} exists already: name another file", to.display())))
+        }
         Ok(()) => Ok(()),
         Err(Errno::NOENT) => {
             tracing::warn!(folder = %shown, "the folder of a backup is not there and is made");
             Ok(())
         }
-        Err(error) => Err(format!(
+        Err(error) => Err(StoreError::Options(format!(
             "user {user} may not write into {shown}: {}; name a file beside the store, and move it from there",
             std::io::Error::from(error)
-        )),
+        ))),
     }
 }

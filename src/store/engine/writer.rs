@@ -1,9 +1,8 @@
-//! The writing side of the ring: stages batches into one record, commits it, takes snapshots and frees room.
+//! The writer: stages batches into one ring record, commits it, takes snapshots and frees room.
 //!
-//! Pure in its order of calls, so that tests drive it without threads: `stage` until it says otherwise,
-//! `flush`, then `start_checkpoint`; the outcome of the checkpoint goes to `end_checkpoint`. A staged batch
-//! is in the index at once (page loads see it) and durable after `flush`. Snapshots are taken only when
-//! nothing is staged, so they hold durable state only.
+//! It has no threads, so tests drive it directly: `stage` until it refuses, `flush`, `start_checkpoint`, and
+//! `end_checkpoint` with the outcome. A staged batch is in the index at once, where page loads see it, and
+//! durable after `flush`. Snapshots are taken only when nothing is staged, so they hold only durable state.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -29,10 +28,10 @@ const GROUP_BYTES_MAX: u64 = 1 << 20;
 const LAG_BYTES: u64 = 1 << 20;
 
 /// Unsettled bytes beyond the lag that are worth a checkpoint (or an eighth of the ring).
-const FOLD_BYTES: u64 = 1 << 20;
+const CHECKPOINT_BYTES: u64 = 1 << 20;
 
-/// A message in the ring takes about so much memory for each queue that it waits in: its place there, and
-/// another one while a checkpoint writes it.
+/// Approximate memory of a message in the ring for each of its queues: its entry, and a second one during a
+/// checkpoint.
 const PLACE_BYTES: u64 = 150;
 
 /// What a message takes in memory beside its topic and its payload, about.
@@ -50,11 +49,11 @@ const DEAD_BYTES: u64 = 32 << 20;
 /// Settled bytes that are worth a checkpoint when there is nothing else to do.
 const IDLE_DEAD_BYTES: u64 = 1 << 20;
 
-/// The scratch file grows by so much until somebody looks whether the disk has room for more.
-const SCRATCH_LOOK_BYTES: u64 = 16 << 20;
+/// The disk is checked whenever the scratch file has grown by this much.
+const SCRATCH_CHECK_BYTES: u64 = 16 << 20;
 
-/// The broker hears of the room when what is in use has changed by this part of the ring.
-const ROOM_NEWS_PART: u64 = 32;
+/// Room is reported when its use has changed by this fraction of the ring.
+const ROOM_REPORT_PART: u64 = 32;
 
 /// What became of a batch.
 #[derive(Debug)]
@@ -63,8 +62,8 @@ pub enum Staged {
     Taken,
     /// It does not fit beside what is staged: flush, then stage it again.
     FlushFirst(Batch),
-    /// The ring has no room for this many bytes, or there is no memory for what is in it or for settled runs:
-    /// it waits for a checkpoint.
+    /// It must wait for a checkpoint: the ring lacks this many bytes, or the bound on memory or settled runs
+    /// is reached.
     NoRoom(Batch, u64),
 }
 
@@ -95,18 +94,18 @@ pub struct Writer {
     scratch_seen: u64,
     staged: Option<BatchId>,
     batches: u64,
-    under_way: bool,
-    /// That checkpoint packs segments anew, or the last one did.
+    is_checkpointing: bool,
+    /// The running or last checkpoint repacks segments.
     packs: bool,
     /// The last batch has left too many settled runs.
-    was_overcrowded: bool,
+    needed_repack_first: bool,
     sweep_again: bool,
     cold_full: bool,
     /// Not even a checkpoint that moves no message has found space.
     sweep_failed: bool,
     /// No checkpoint has shown yet whether the last process has left settled segments.
     is_unswept: bool,
-    /// What the messages in the ring will take on the disk: now, and when the broker last heard of it.
+    /// Disk space that the messages in the ring will take: now, and at the last report.
     coming: (u64, u64),
     /// Parts of the scratch file were taken or given back since.
     scratch_changed: bool,
@@ -133,9 +132,9 @@ impl Writer {
             scratch_seen: 0,
             staged: None,
             batches: 0,
-            under_way: false,
+            is_checkpointing: false,
             packs: false,
-            was_overcrowded: false,
+            needed_repack_first: false,
             sweep_again: false,
             cold_full: false,
             sweep_failed: false,
@@ -192,10 +191,10 @@ impl Writer {
     /// A checkpoint has been started and not ended.
     #[must_use]
     pub fn checkpoint_running(&self) -> bool {
-        self.under_way
+        self.is_checkpointing
     }
 
-    /// What must never be done: frees room before the checkpoint is durable. For the test that must notice.
+    /// Fault injection: frees ring space before the checkpoint is durable.
     #[cfg(any(test, feature = "simulation"))]
     pub fn release_early(&mut self, point: Point) {
         self.ring.release(point.lsn);
@@ -206,13 +205,13 @@ impl Writer {
     /// # Errors
     /// The batch contradicts the state or is larger than the ring can take: the store must stop.
     pub fn stage(&mut self, batch: Batch) -> Result<Staged, StoreError> {
-        if self.was_overcrowded && self.waits_for_packing(&self.shared.hot()) {
+        if self.needed_repack_first && self.waits_for_packing(&self.shared.hot()) {
             let waits = self.staged.is_none();
             return Ok(if waits { Staged::NoRoom(batch, 0) } else { Staged::FlushFirst(batch) });
         }
         let empty = self.encoder.is_empty();
         let mark = self.encoder.mark();
-        let beside = self.look_for_scratch(&batch);
+        let beside = self.note_scratch_queues(&batch);
         if self.staged.is_some() && self.scratch_bytes > 0 && self.scratch_bytes + beside > GROUP_BYTES_MAX {
             return Ok(Staged::FlushFirst(batch));
         }
@@ -240,8 +239,12 @@ impl Writer {
 
     /// There are too many settled runs, and a checkpoint packs them now or will do so next.
     fn waits_for_packing(&self, hot: &Hot) -> bool {
-        hot.is_overcrowded()
-            && if self.packs { self.under_way } else { self.packing(hot, Cause::Room(0), false).is_some() }
+        hot.needs_repack_first()
+            && if self.packs {
+                self.is_checkpointing
+            } else {
+                self.packing(hot, Cause::Room(0), false).is_some()
+            }
     }
 
     /// The record that is being made finds room in the ring, and its messages in memory. While the disk is
@@ -258,7 +261,7 @@ impl Writer {
     }
 
     /// Notes new scratch queues. Returns the bytes that the batch brings for them.
-    fn look_for_scratch(&mut self, batch: &Batch) -> u64 {
+    fn note_scratch_queues(&mut self, batch: &Batch) -> u64 {
         let mut bytes = 0;
         for op in &batch.ops {
             match op {
@@ -295,7 +298,7 @@ impl Writer {
         let mut freed = std::mem::take(&mut hot.freed);
         self.memory_full = self.overhead(&hot) >= self.ring.size();
         self.rows_full = self.are_rows_full(&hot);
-        self.was_overcrowded = hot.is_overcrowded();
+        self.needed_repack_first = hot.needs_repack_first();
         self.coming.0 = hot.sums.disk_bytes();
         drop(hot);
         self.scratch_changed |= !freed.is_empty();
@@ -330,10 +333,10 @@ impl Writer {
         add(&counters.commits, 1);
         add(&counters.batches, std::mem::take(&mut self.batches));
         set(&counters.ring_used_bytes, self.ring.used());
-        let is_news = self.coming.0.abs_diff(self.coming.1) >= self.ring.size() / ROOM_NEWS_PART;
+        let is_news = self.coming.0.abs_diff(self.coming.1) >= self.ring.size() / ROOM_REPORT_PART;
         if std::mem::take(&mut self.scratch_changed) || is_news {
             self.coming.1 = self.coming.0;
-            self.shared.tell_room();
+            self.shared.report_room();
         }
         Ok(Some(Committed::through_batch(through)))
     }
@@ -353,7 +356,7 @@ impl Writer {
         let bytes = self.shared.scratch.bytes();
         if !written {
             self.shared.note_no_space();
-        } else if was_stuck || bytes >= self.scratch_seen + SCRATCH_LOOK_BYTES {
+        } else if was_stuck || bytes >= self.scratch_seen + SCRATCH_CHECK_BYTES {
             self.shared.check_capacity();
             self.scratch_seen = bytes;
         }
@@ -366,12 +369,12 @@ impl Writer {
         let shared = self.shared.clone();
         let mut hot = shared.hot();
         let (point, packing) = self.checkpoint_point(&hot, cause)?;
-        (self.under_way, self.packs) = (true, packing.is_some());
+        (self.is_checkpointing, self.packs) = (true, packing.is_some());
         Some(Snapshot { is_last: cause == Cause::Close, ..hot.snapshot(point, packing) })
     }
 
     fn checkpoint_point(&self, hot: &Hot, cause: Cause) -> Option<(Point, Option<Packing>)> {
-        if self.under_way || self.staged.is_some() {
+        if self.is_checkpointing || self.staged.is_some() {
             return None;
         }
         let sweep = self.is_worth_a_sweep(hot, cause);
@@ -408,18 +411,18 @@ impl Writer {
         is_worth && !(self.sweep_failed && self.is_cold_full())
     }
 
-    /// Whether segments are to be packed anew: because there are too many settled runs, or for the sake of
+    /// Whether segments are to be repacked: because there are too many settled runs, or for the sake of
     /// the space when there is nothing else to do. It needs space first, so a full disk puts it off.
     fn packing(&self, hot: &Hot, cause: Cause, sweep: bool) -> Option<Packing> {
         if self.shared.capacity() == Capacity::Full {
             return None;
         }
         let crowded =
-            hot.is_crowded().then(|| Packing { excess: hot.sums.runs - hot.runs_max / 2, full_too: true });
+            hot.needs_repack().then(|| Packing { excess: hot.sums.runs - hot.runs_max / 2, full_too: true });
         match cause {
             Cause::Threshold => crowded,
             // A batch waits for one attempt only: packing may not help.
-            Cause::Room(_) if hot.is_overcrowded() && !self.packs => crowded,
+            Cause::Room(_) if hot.needs_repack_first() && !self.packs => crowded,
             Cause::Idle if sweep && hot.sums.runs > 0 => {
                 Some(Packing { excess: hot.sums.runs, full_too: false })
             }
@@ -449,7 +452,7 @@ impl Writer {
     }
 
     fn ring_threshold_reached(&self, hot: &Hot) -> bool {
-        let fold = FOLD_BYTES.min(self.ring.size() / 8);
+        let fold = CHECKPOINT_BYTES.min(self.ring.size() / 8);
         self.is_memory_short(hot)
             || self.ring.used() >= self.ring.size() / 2
             || (self.ring.used() >= self.lag() + fold && hot.sums.live_bytes >= self.lag() + fold)
@@ -479,9 +482,9 @@ impl Writer {
         }
     }
 
-    /// The checkpoint has ended.
+    /// Takes the outcome of the running checkpoint.
     pub fn end_checkpoint(&mut self, outcome: Outcome) {
-        self.under_way = false;
+        self.is_checkpointing = false;
         match outcome {
             Outcome::Done { point, again } => {
                 self.ring.release(point.lsn);
@@ -497,7 +500,7 @@ impl Writer {
         self.coming = (hot.sums.disk_bytes(), hot.sums.disk_bytes());
         drop(hot);
         set(&self.shared.counters.ring_used_bytes, self.ring.used());
-        self.shared.tell_room();
+        self.shared.report_room();
     }
 }
 

@@ -1,8 +1,8 @@
-//! The index in memory of everything that the ring holds, and the settled state of all queues.
+//! The hot tier: the in-memory index of the ring, and the settled state of all queues.
 //!
-//! One `Hot` is shared by the writer (applies batches), the page loader (reads) and the checkpoint (forgets
-//! what it has moved to the cold tier), behind one mutex that is held briefly. Between the writer's commits
-//! it equals what is durable: that is when a [`Snapshot`] may be taken.
+//! The writer applies batches to it, the loader reads it, and the checkpoint removes what it has moved to the
+//! cold tier, all under one briefly held mutex. Between commits it equals the durable state; only then may a
+//! [`Snapshot`] be taken. Bounds: the ring's size for messages, and [`SETTLED_RUNS_MAX`].
 
 pub(crate) mod extents;
 pub(crate) mod packed;
@@ -23,74 +23,71 @@ use crate::error::StoreError;
 use crate::ring::Point;
 use crate::ring::record::Lsn;
 use extents::Extents;
-use queue::{Contradiction, HotQueue, Part, Stamp};
-pub(crate) use snapshot::{FoldEntry, FoldedQueue, QueueFold, Snapshot};
+use queue::{HotQueue, Inconsistency, Part, Stamp};
+pub(crate) use snapshot::{CheckpointEntry, QueuePlan, Snapshot, WrittenQueue};
 use sums::Sums;
 
-/// Settled runs of all queues that are remembered, about; each takes some 40 bytes of memory. Beyond it,
-/// checkpoints pack the segments anew in which the runs lie, and forget the runs. With twice as many, batches
-/// wait for such a checkpoint that is in progress.
+/// Approximate bound on the settled runs of all queues; each takes some 40 bytes. Above it, checkpoints
+/// repack segments and forget their runs. At twice as many, batches wait for such a checkpoint.
 pub const SETTLED_RUNS_MAX: usize = 16_384;
 
-/// A queue with fewer runs than this part of the bound is not worth a look when segments are packed anew.
+/// Queues with fewer runs than this fraction of the bound are not repacked.
 const RUNS_WORTH_PART: usize = 1024;
 
-/// A row's name.
+/// A row's space and key.
 pub type RowKey = (Space, Box<[u8]>);
 
 /// A row's new value; `None`: it is deleted.
 pub type RowChange = (RowKey, Option<Box<[u8]>>);
 
-/// Everything in memory.
+/// The hot tier.
 #[derive(Debug, Default)]
 pub struct Hot {
-    /// All queues.
     pub queues: HashMap<QueueId, HotQueue>,
     /// Rows that the cold tier does not have yet; `None`: deleted.
     pub rows: HashMap<RowKey, Option<Box<[u8]>>>,
     /// Queues that the next checkpoint looks at, each once.
     dirty: Vec<QueueId>,
-    /// Scratch queues with messages that are in memory alone.
+    /// Scratch queues with messages that are only in memory.
     spilling: Vec<QueueId>,
-    /// Parts of the scratch file that nobody needs any more.
+    /// Freed extents of the scratch file.
     pub freed: Vec<u32>,
     /// Queues that were deleted since the last checkpoint.
     deleted: Vec<QueueId>,
-    /// What those had in other files.
+    /// Their parts in backlog files.
     gone: Vec<(QueueId, Part)>,
-    /// The files for backlogs that queues name, by their places in the configuration.
+    /// The backlog file of each queue that has one, as its index in the configuration.
     pub places: HashMap<QueueId, u8>,
-    /// The next snapshot is to say what all queues have in other files.
-    pub wants_standing: bool,
-    /// The lowest identifier that no queue ever had.
+    /// The next snapshot must list the backlog parts of all queues.
+    pub wants_all_parts: bool,
+    /// The lowest queue id that was never used.
     pub next_queue: u32,
     /// The newest time seen.
     pub newest_wall: Wall,
-    /// What selectors ask queues for. Other queues' segments get no filters.
-    pub asked: HashMap<QueueId, Arc<IndexedHeaders>>,
+    /// The headers that selectors use, by queue. Other queues get no filters.
+    pub indexed: HashMap<QueueId, Arc<IndexedHeaders>>,
     /// Bytes of the cold tier that were settled since the last checkpoint.
     pub dead_bytes: u64,
-    /// What all queues but scratch queues have together.
+    /// Totals over all queues but scratch queues.
     pub sums: Sums,
-    /// The bound on them.
+    /// The bound on settled runs.
     pub runs_max: usize,
-    /// Packing has not helped before: the next attempt is made with so many runs.
+    /// After repacking has not helped, the next attempt waits for this many runs.
     runs_futile: usize,
 }
 
-/// How a checkpoint packs segments anew that consumers have left holes in.
+/// How much a checkpoint repacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Packing {
-    /// Settled runs that are to go.
+    /// Settled runs to get rid of.
     pub excess: usize,
     /// Segments that are less than half empty may be packed too.
     pub full_too: bool,
 }
 
-/// What packing has made of one queue.
+/// The result of repacking one queue.
 #[derive(Debug)]
 pub struct PackedQueue {
-    /// The queue.
     pub queue: QueueId,
     /// Everything below is settled.
     pub floor: Seq,
@@ -99,14 +96,14 @@ pub struct PackedQueue {
 }
 
 impl Hot {
-    /// Nothing, with a bound on what is remembered of settled messages.
+    /// An empty tier with this bound on settled runs.
     #[must_use]
     pub fn with_runs_max(runs_max: usize) -> Self {
         Self { runs_max, ..Self::default() }
     }
 
-    /// Takes up a queue as the cold tier knows it.
-    pub fn take_up(&mut self, id: QueueId, queue: HotQueue) {
+    /// Adds a queue that was loaded from the cold tier.
+    pub fn insert_queue(&mut self, id: QueueId, queue: HotQueue) {
         let has_segments = queue.segments > 0 || !queue.parts.is_empty();
         self.queues.insert(id, queue);
         if has_segments {
@@ -114,22 +111,21 @@ impl Hot {
         }
     }
 
-    /// Counts everything afresh.
+    /// Recomputes the totals.
     pub fn count(&mut self) {
         self.sums = Sums::default();
         self.queues.values().for_each(|queue| self.sums.change(Sums::default(), queue));
     }
 
-    /// There are more settled runs than are to be remembered.
+    /// Whether the settled runs exceed their bound.
     #[must_use]
-    pub fn is_crowded(&self) -> bool {
+    pub fn needs_repack(&self) -> bool {
         self.sums.runs > self.runs_max.max(self.runs_futile)
     }
 
-    /// There are so many that nothing more is to be settled before the checkpoint that packs segments has
-    /// ended.
+    /// Whether there are so many runs that batches must wait for repacking.
     #[must_use]
-    pub fn is_overcrowded(&self) -> bool {
+    pub fn needs_repack_first(&self) -> bool {
         self.sums.runs > 2 * self.runs_max
     }
 
@@ -163,12 +159,12 @@ impl Hot {
             Op::Place { queue, backlog } => drop(self.places.insert(queue, backlog)),
             Op::DeleteQueue { queue } => self.delete_queue(queue),
             Op::Put { space, key, value } => {
-                self.note_asked(space, &key, &value);
+                self.note_indexed_headers(space, &key, &value);
                 self.rows.insert((space, key), Some(value));
             }
             Op::Delete { space, key } => {
                 if let Some(queue) = IndexedHeaders::queue_of(space, &key) {
-                    self.asked.remove(&queue);
+                    self.indexed.remove(&queue);
                 }
                 self.rows.insert((space, key), None);
             }
@@ -176,10 +172,10 @@ impl Hot {
         Ok(())
     }
 
-    /// A row may say what a queue is asked for.
-    pub fn note_asked(&mut self, space: Space, key: &[u8], value: &[u8]) {
+    /// Notes a queue's indexed headers, if the row holds them.
+    pub fn note_indexed_headers(&mut self, space: Space, key: &[u8], value: &[u8]) {
         if let Some(queue) = IndexedHeaders::queue_of(space, key) {
-            self.asked.insert(queue, Arc::new(IndexedHeaders::decode(value)));
+            self.indexed.insert(queue, Arc::new(IndexedHeaders::decode(value)));
         }
     }
 
@@ -193,7 +189,7 @@ impl Hot {
         let id = target.queue;
         let Some(queue) = self.queues.get_mut(&id) else { return unknown_queue(id, replay) };
         let before = Sums::of(queue);
-        queue.enqueue(target.seq, lsn, target.options, message).map_err(|e| contradiction(id, &e))?;
+        queue.enqueue(target.seq, lsn, target.options, message).map_err(|e| inconsistency(id, &e))?;
         if queue.extents.is_some() {
             if !std::mem::replace(&mut queue.dirty, true) {
                 self.spilling.push(id);
@@ -218,7 +214,7 @@ impl Hot {
     ) -> Result<(), StoreError> {
         let Some(queue) = self.queues.get_mut(&id) else { return unknown_queue(id, replay) };
         let before = Sums::of(queue);
-        let dead = queue.settle(first, count, bytes).map_err(|e| contradiction(id, &e))?;
+        let dead = queue.settle(first, count, bytes).map_err(|e| inconsistency(id, &e))?;
         if let Some(extents) = &mut queue.extents {
             extents.forget_below(queue.floor, queue.cold_messages == 0, &mut self.freed);
             return Ok(());
@@ -242,18 +238,18 @@ impl Hot {
             self.dead_bytes += queue.cold_bytes;
             self.gone.extend(queue.parts.iter().map(|part| (id, *part)));
         }
-        if self.asked.remove(&id).is_some() {
+        if self.indexed.remove(&id).is_some() {
             self.rows.insert((Space::Broker, IndexedHeaders::key(id)), None);
         }
         self.deleted.push(id);
     }
 
-    /// Forgets what queues were asked for that an older program has ended.
-    pub fn forget_unasked(&mut self) {
+    /// Drops the indexed headers of queues that an older release has deleted.
+    pub fn drop_stale_indexed_headers(&mut self) {
         let gone: Vec<QueueId> =
-            self.asked.keys().filter(|id| !self.queues.contains_key(*id)).copied().collect();
+            self.indexed.keys().filter(|id| !self.queues.contains_key(*id)).copied().collect();
         for id in gone {
-            self.asked.remove(&id);
+            self.indexed.remove(&id);
             self.rows.insert((Space::Broker, IndexedHeaders::key(id)), None);
         }
     }
@@ -274,7 +270,7 @@ impl Hot {
         self.spilling.last().copied()
     }
 
-    /// All of the queue is in the scratch file, the newest part where `more` says.
+    /// Notes that all of the queue is in the scratch file, its newest part in `more`.
     pub fn spilled(&mut self, id: QueueId, more: Option<Extents>) {
         self.spilling.retain(|other| *other != id);
         let Some(queue) = self.queues.get_mut(&id) else { return };
@@ -291,7 +287,7 @@ impl Hot {
         self.queues.get(&id)?.extents.as_ref().map(|extents| extents.parts(at, len))
     }
 
-    /// The queue was read up to the message `seq`, which begins at `at` in its trail, or behind it.
+    /// Sets the read cursor: the message `seq`, or the next one, begins at the stream offset `at`.
     pub fn read_to(&mut self, id: QueueId, seq: Seq, at: u64) {
         if let Some(extents) = self.queues.get_mut(&id).and_then(|queue| queue.extents.as_mut()) {
             extents.note(seq, at);
@@ -302,7 +298,7 @@ impl Hot {
     #[must_use]
     pub fn has_changes(&self) -> bool {
         let is_clean = self.dirty.is_empty() && self.deleted.is_empty() && self.rows.is_empty();
-        !is_clean || self.wants_standing
+        !is_clean || self.wants_all_parts
     }
 
     /// The record of the oldest unsettled hot message.
@@ -322,7 +318,7 @@ impl Hot {
     pub fn snapshot(&mut self, point: Point, packing: Option<Packing>) -> Snapshot {
         let worth = packing.map(|_| (self.runs_max / RUNS_WORTH_PART).max(1));
         if let Some(worth) = worth {
-            self.touch_holey(worth);
+            self.touch_sparse(worth);
         }
         let dirty = std::mem::take(&mut self.dirty);
         let queues = dirty.into_iter().filter_map(|id| {
@@ -332,17 +328,17 @@ impl Hot {
                 // Its row changes with its segments.
                 queue.written = None;
             }
-            let (asked, place) = (self.asked.get(&id).cloned(), self.places.get(&id).copied());
-            Some(QueueFold { asked, place, ..fold_queue(id, queue, point.lsn) })
+            let (indexed, place) = (self.indexed.get(&id).cloned(), self.places.get(&id).copied());
+            Some(QueuePlan { indexed, place, ..plan_queue(id, queue, point.lsn) })
         });
         Snapshot {
             point,
             queues: queues.collect(),
             deleted: std::mem::take(&mut self.deleted),
             gone: std::mem::take(&mut self.gone),
-            standing: self.take_standing(),
+            all_parts: self.take_all_parts(),
             known: None,
-            // With its memory: there may have been many.
+            // Takes the map's memory too, which may be large.
             rows: std::mem::take(&mut self.rows).into_iter().collect(),
             next_queue: self.next_queue,
             newest_wall: self.newest_wall,
@@ -352,22 +348,22 @@ impl Hot {
         }
     }
 
-    fn take_standing(&mut self) -> Option<HashMap<QueueId, Vec<Part>>> {
-        let wanted = std::mem::take(&mut self.wants_standing);
+    fn take_all_parts(&mut self) -> Option<HashMap<QueueId, Vec<Part>>> {
+        let wanted = std::mem::take(&mut self.wants_all_parts);
         wanted.then(|| self.queues.iter().map(|(id, queue)| (*id, queue.parts.clone())).collect())
     }
 
-    /// The next checkpoint looks at all queues with so many runs, and at those with most of them first.
-    fn touch_holey(&mut self, worth: usize) {
-        let holey =
+    /// Marks all queues with at least `worth` runs for the next checkpoint, those with most runs first.
+    fn touch_sparse(&mut self, worth: usize) {
+        let sparse =
             self.queues.iter().filter(|(_, queue)| queue.extents.is_none() && queue.runs.len() >= worth);
-        let holey: Vec<QueueId> = holey.map(|(id, _)| *id).collect();
-        holey.into_iter().for_each(|id| self.touch(id));
+        let sparse: Vec<QueueId> = sparse.map(|(id, _)| *id).collect();
+        sparse.into_iter().for_each(|id| self.touch(id));
         let runs = |id: &QueueId| self.queues.get(id).map_or(0, |queue| queue.runs.len());
         self.dirty.sort_by_key(|id| Reverse(runs(id)));
     }
 
-    /// Segments were packed anew, and the checkpoint is durable: forgets what they tell.
+    /// Forgets the runs that a durable checkpoint has repacked.
     pub fn forget_packed(&mut self, packing: Packing, packed: &[PackedQueue]) {
         let runs = self.sums.runs;
         for done in packed {
@@ -382,10 +378,10 @@ impl Hot {
     }
 
     /// The checkpoint is durable: forgets what the cold tier has now.
-    pub fn finish(&mut self, point: Point, folded: &[FoldedQueue]) {
+    pub fn finish(&mut self, point: Point, folded: &[WrittenQueue]) {
         for done in folded {
             let Some(queue) = self.queues.get_mut(&done.queue) else {
-                // It was deleted meanwhile, and nobody else knows what it has elsewhere.
+                // It was deleted meanwhile, and only this result knows its backlog parts.
                 self.gone.extend(done.parts.iter().map(|part| (done.queue, *part)));
                 continue;
             };
@@ -403,21 +399,21 @@ impl Hot {
         }
     }
 
-    /// The checkpoint failed: everything it was to write is still to be written.
+    /// Restores the state after a failed checkpoint, so that the next one writes it.
     pub fn put_back(&mut self, snapshot: Snapshot) {
-        for fold in &snapshot.queues {
-            if let Some(queue) = self.queues.get_mut(&fold.queue) {
+        for plan in &snapshot.queues {
+            if let Some(queue) = self.queues.get_mut(&plan.queue) {
                 queue.written = None;
-                queue.swept = queue.swept.min(fold.floor.saturating_sub(1));
-                for (start, _) in fold.sweeps.iter().skip(1) {
+                queue.swept = queue.swept.min(plan.floor.saturating_sub(1));
+                for (start, _) in plan.sweeps.iter().skip(1) {
                     queue.touched.push(*start);
                 }
             }
-            self.touch(fold.queue);
+            self.touch(plan.queue);
         }
         self.deleted.extend(snapshot.deleted);
         self.gone.extend(snapshot.gone);
-        self.wants_standing |= snapshot.standing.is_some();
+        self.wants_all_parts |= snapshot.all_parts.is_some();
         for (key, value) in snapshot.rows {
             self.rows.entry(key).or_insert(value);
         }
@@ -459,16 +455,16 @@ pub fn merge_rows(rows: &mut Vec<Row>, mut changes: Vec<RowChange>) {
     rows.shrink_to_fit();
 }
 
-fn fold_queue(id: QueueId, queue: &mut HotQueue, lsn: Lsn) -> QueueFold {
+fn plan_queue(id: QueueId, queue: &mut HotQueue, lsn: Lsn) -> QueuePlan {
     let passed = queue.entries_before(lsn);
-    let entries: Vec<FoldEntry> = queue
+    let entries: Vec<CheckpointEntry> = queue
         .entries
         .iter()
         .take(passed)
         .enumerate()
         .filter_map(|(i, entry)| {
             let message = entry.message.clone()?;
-            Some(FoldEntry { seq: queue.hot_first + i as u64, options: entry.options.clone(), message })
+            Some(CheckpointEntry { seq: queue.hot_first + i as u64, options: entry.options.clone(), message })
         })
         .collect();
     let stamp = Stamp {
@@ -481,7 +477,7 @@ fn fold_queue(id: QueueId, queue: &mut HotQueue, lsn: Lsn) -> QueueFold {
     let row = (queue.written != Some(stamp) || !queue.parts.is_empty())
         .then(|| (stamp, queue.runs.iter().map(|(start, end)| (*start, *end)).collect()));
     queue.written = Some(stamp);
-    QueueFold {
+    QueuePlan {
         queue: id,
         entries,
         place: None,
@@ -489,7 +485,7 @@ fn fold_queue(id: QueueId, queue: &mut HotQueue, lsn: Lsn) -> QueueFold {
         is_unswept: false,
         packed: Vec::new(),
         is_scattered: queue.parts.len() + usize::from(queue.segments > 0) > 1,
-        asked: None,
+        indexed: None,
         row,
         segments: queue.segments,
         sweeps: sweeps(queue),
@@ -521,6 +517,6 @@ fn unknown_queue(id: QueueId, replay: bool) -> Result<(), StoreError> {
     if replay { Ok(()) } else { Err(StoreError::Damaged(format!("queue {} does not exist", id.0))) }
 }
 
-fn contradiction(id: QueueId, what: &Contradiction) -> StoreError {
+fn inconsistency(id: QueueId, what: &Inconsistency) -> StoreError {
     StoreError::Damaged(format!("queue {}: {}", id.0, what.0))
 }

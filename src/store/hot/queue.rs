@@ -1,11 +1,9 @@
-//! What memory knows of one queue: which messages are settled, and the messages whose records the ring still
-//! needs.
+//! One queue of the hot tier: its settled messages, and those whose records are in the ring.
 //!
-//! `entries` holds `hot_first..tail` without gaps; a settled one leaves an empty place until it reaches the
-//! front. Everything unsettled below `hot_first` is in the cold tier. A number there that is in no segment is
-//! settled, whether a run says so or not: checkpoints forget such runs when there are many (see `cold_pack`).
-//! Bounds: entries by the ring's size, see `writer` (a checkpoint takes what it passes), runs of all queues
-//! together by [`SETTLED_RUNS_MAX`](super::SETTLED_RUNS_MAX).
+//! `entries` holds `hot_first..tail` without gaps; a settled message leaves an empty entry until it reaches
+//! the front. Unsettled messages below `hot_first` are in the cold tier. A number there that is in no segment
+//! is settled even without a run, see `cold::repack`. Bounds: entries by the ring's size, and the runs of all
+//! queues by [`SETTLED_RUNS_MAX`](super::SETTLED_RUNS_MAX).
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,14 +13,14 @@ use tidegate_model::storage::{Seq, disk_bytes};
 use super::extents::Extents;
 use crate::ring::record::Lsn;
 
-/// Starts of settled runs that changed since the last checkpoint, beyond which their segments wait for the
-/// floor.
+/// Bound on the changed runs that are tracked between checkpoints. Segments of further runs are removed when
+/// the floor passes them.
 const TOUCHED_RUNS_MAX: usize = 256;
 
-/// Numbers that may be left out at once behind unsettled messages; the broker keeps to much less.
+/// Sequence numbers that may be skipped at once behind unsettled messages. The broker skips far fewer.
 pub const SKIPPED_MAX: u64 = 1 << 20;
 
-/// Places for so many entries may stay allocated though few or none are in use.
+/// This much capacity for entries may stay allocated while unused.
 const SPARE_PLACES_MAX: usize = 1024;
 
 /// A message whose record is in the ring.
@@ -30,13 +28,12 @@ const SPARE_PLACES_MAX: usize = 1024;
 pub struct HotEntry {
     /// Its record.
     pub lsn: Lsn,
-    /// How it is to be delivered.
     pub options: DeliveryOptions,
     /// The message; `None` once it is settled.
     pub message: Option<Message>,
 }
 
-/// The numbers of a queue that its stored row holds; equal numbers need no new row.
+/// The values of a queue's stored row. The row is rewritten only if they change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stamp {
     /// Everything below is settled.
@@ -51,13 +48,13 @@ pub struct Stamp {
     pub runs_changed: u64,
 }
 
-/// What a queue has in a file for backlogs.
+/// What a queue has in a backlog file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Part {
     /// The file, by the number that the store has given it.
     pub file: u8,
-    /// One more than its last message there. What lies behind is left from a checkpoint that never became
-    /// complete, and counts as absent.
+    /// One more than its last message there. Segments beyond are orphans of an incomplete checkpoint, and are
+    /// ignored.
     pub end: Seq,
 }
 
@@ -84,7 +81,7 @@ pub struct HotQueue {
     pub hot_bytes: u64,
     /// What they will take on the disk beyond that.
     pub padding_bytes: u64,
-    /// Segments in the store's own file, settled ones included until a checkpoint removes them.
+    /// Segments in the main file, settled ones included until a checkpoint removes them.
     pub segments: u64,
     /// What it has in other files, as of the last checkpoint.
     pub parts: Vec<Part>,
@@ -98,14 +95,13 @@ pub struct HotQueue {
     pub written: Option<Stamp>,
     /// The next checkpoint looks at this queue.
     pub dirty: bool,
-    /// Of a scratch queue: where its messages are in the scratch file, which is its cold tier. Nothing of it
-    /// is in the ring.
+    /// Set for a scratch queue, whose cold tier is the scratch file. Nothing of it is in the ring.
     pub extents: Option<Box<Extents>>,
 }
 
 /// A settle operation that contradicts the queue's state.
 #[derive(Debug)]
-pub struct Contradiction(pub &'static str);
+pub struct Inconsistency(pub &'static str);
 
 impl Default for HotQueue {
     fn default() -> Self {
@@ -141,7 +137,7 @@ impl HotQueue {
         lsn: Lsn,
         options: DeliveryOptions,
         message: Message,
-    ) -> Result<(), Contradiction> {
+    ) -> Result<(), Inconsistency> {
         if seq < self.tail {
             return Ok(());
         }
@@ -161,9 +157,9 @@ impl HotQueue {
         Ok(())
     }
 
-    /// The numbers up to `seq` were settled before they got here. Behind unsettled messages they take places
-    /// like others.
-    pub fn skip_to(&mut self, seq: Seq, lsn: Lsn) -> Result<(), Contradiction> {
+    /// Skips the numbers up to `seq`, which were settled before they reached the store. Behind unsettled
+    /// messages they take empty entries.
+    pub fn skip_to(&mut self, seq: Seq, lsn: Lsn) -> Result<(), Inconsistency> {
         let first = self.tail;
         if self.floor >= first {
             (self.tail, self.hot_first) = (seq, seq);
@@ -172,7 +168,7 @@ impl HotQueue {
             return Ok(());
         }
         if seq - first > SKIPPED_MAX {
-            return Err(Contradiction("a queue's numbers have a gap"));
+            return Err(Inconsistency("a queue's numbers have a gap"));
         }
         for _ in first..seq {
             self.entries.push_back(HotEntry { lsn, options: DeliveryOptions::default(), message: None });
@@ -183,8 +179,7 @@ impl HotQueue {
         Ok(())
     }
 
-    /// Of the cold tier's messages only so many are there, with so many bytes in all; those in `holes`, start
-    /// to end, count as settled.
+    /// After damage: sets the cold counts to what survived, and settles the ranges in `holes`.
     pub fn lose(&mut self, holes: &[(Seq, Seq)], messages: u64, bytes: u64) {
         holes.iter().for_each(|(first, end)| self.add_settled(*first, *end));
         (self.cold_messages, self.cold_bytes) = (messages, bytes);
@@ -226,27 +221,27 @@ impl HotQueue {
     }
 
     /// Settles `count` messages. Returns the bytes that became dead in the cold tier.
-    pub fn settle(&mut self, first: Seq, count: u64, bytes: u64) -> Result<u64, Contradiction> {
-        let end = first.checked_add(count).ok_or(Contradiction("a settled run is too long"))?;
+    pub fn settle(&mut self, first: Seq, count: u64, bytes: u64) -> Result<u64, Inconsistency> {
+        let end = first.checked_add(count).ok_or(Inconsistency("a settled run is too long"))?;
         if count == 0 || self.is_settled_whole(first, end) {
             return Ok(0);
         }
         if self.is_settled_partly(first, end) {
-            return Err(Contradiction("a settled run overlaps an earlier one"));
+            return Err(Inconsistency("a settled run overlaps an earlier one"));
         }
         // Only what was enqueued can be settled, and replay sees enqueues first.
         if end > self.tail {
-            return Err(Contradiction("a settled run ends behind the queue's tail"));
+            return Err(Inconsistency("a settled run ends behind the queue's tail"));
         }
         let hot = self.settle_hot(first, end)?;
         let cold_count = end.min(self.hot_first).saturating_sub(first);
-        let cold = bytes.checked_sub(hot).ok_or(Contradiction("a settled run's bytes are too few"))?;
+        let cold = bytes.checked_sub(hot).ok_or(Inconsistency("a settled run's bytes are too few"))?;
         if (cold_count == 0) != (cold == 0) {
-            return Err(Contradiction("a settled run's bytes are not its messages' sizes"));
+            return Err(Inconsistency("a settled run's bytes are not its messages' sizes"));
         }
-        let too_many = Contradiction("a settled run is larger than the queue");
+        let too_many = Inconsistency("a settled run is larger than the queue");
         self.cold_messages = self.cold_messages.checked_sub(cold_count).ok_or(too_many)?;
-        let too_many = Contradiction("a settled run is larger than the queue");
+        let too_many = Inconsistency("a settled run is larger than the queue");
         self.cold_bytes = self.cold_bytes.checked_sub(cold).ok_or(too_many)?;
         self.extend_settled(first, end);
         self.pass_empty_segments();
@@ -254,7 +249,8 @@ impl HotQueue {
         Ok(cold)
     }
 
-    /// Without an unsettled message in the cold tier everything there is settled, also what no run remembers.
+    /// Raises the floor past the cold tier if that has no unsettled message, because some runs may be
+    /// forgotten.
     pub fn pass_empty_segments(&mut self) {
         if self.cold_messages == 0 && self.floor < self.hot_first {
             self.raise_floor(self.hot_first);
@@ -274,8 +270,7 @@ impl HotQueue {
         self.drop_below_floor();
     }
 
-    /// No segment holds a message of these runs any more, so nobody will ask for their numbers. A run that
-    /// has grown meanwhile stays.
+    /// Forgets runs whose messages are in no segment any more. A run that has grown meanwhile stays.
     pub fn forget_runs(&mut self, runs: &[(Seq, Seq)]) {
         for (start, end) in runs {
             if self.runs.get(start) == Some(end) {
@@ -285,12 +280,12 @@ impl HotQueue {
     }
 
     /// Empties the places of the entries in `first..end`; returns their bytes.
-    fn settle_hot(&mut self, first: Seq, end: Seq) -> Result<u64, Contradiction> {
+    fn settle_hot(&mut self, first: Seq, end: Seq) -> Result<u64, Inconsistency> {
         let mut bytes = 0;
         for seq in first.max(self.hot_first)..end.max(self.hot_first) {
             let entry =
                 &mut self.entries[usize::try_from(seq - self.hot_first).expect("entries are in memory")];
-            let message = entry.message.take().ok_or(Contradiction("a message is settled twice"))?;
+            let message = entry.message.take().ok_or(Inconsistency("a message is settled twice"))?;
             entry.options = DeliveryOptions::default();
             bytes += u64::from(message.size());
             self.padding_bytes -= padding(&message);
@@ -327,8 +322,7 @@ impl HotQueue {
         if self.entries.is_empty() {
             self.hot_first = self.tail;
         }
-        // A queue that once had a long backlog in the ring does not keep the memory for ever, though some
-        // message is always there.
+        // Frees the memory of a past burst, even if the queue never runs empty.
         let (used, places) = (self.entries.len(), self.entries.capacity());
         if places > SPARE_PLACES_MAX && used < places / 8 {
             self.entries.shrink_to((2 * used).max(64));

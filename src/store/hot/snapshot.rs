@@ -15,7 +15,7 @@ use crate::ring::Point;
 
 /// A message to be moved to the cold tier.
 #[derive(Debug)]
-pub struct FoldEntry {
+pub struct CheckpointEntry {
     pub seq: Seq,
     pub options: DeliveryOptions,
     pub message: Message,
@@ -23,10 +23,10 @@ pub struct FoldEntry {
 
 /// A checkpoint's work for one queue.
 #[derive(Debug)]
-pub struct QueueFold {
+pub struct QueuePlan {
     pub queue: QueueId,
     /// Unsettled messages before the point.
-    pub entries: Vec<FoldEntry>,
+    pub entries: Vec<CheckpointEntry>,
     /// The configuration index of its backlog file; `None`: the main file.
     pub place: Option<u8>,
     /// What the queue has in other files.
@@ -38,7 +38,7 @@ pub struct QueueFold {
     /// Several files have segments of it.
     pub is_scattered: bool,
     /// The headers that its filters index; `None`: it has no filters.
-    pub asked: Option<Arc<IndexedHeaders>>,
+    pub indexed: Option<Arc<IndexedHeaders>>,
     /// The row, if it changed: with the state after the checkpoint.
     pub row: Option<(Stamp, Vec<(Seq, Seq)>)>,
     /// Segments in the main file before the checkpoint.
@@ -54,12 +54,12 @@ pub struct QueueFold {
 pub struct Snapshot {
     /// Its ring position.
     pub point: Point,
-    pub queues: Vec<QueueFold>,
+    pub queues: Vec<QueuePlan>,
     pub deleted: Vec<QueueId>,
     /// The backlog parts of the deleted queues.
     pub gone: Vec<(QueueId, Part)>,
     /// The backlog parts of all queues, if they were requested.
-    pub standing: Option<HashMap<QueueId, Vec<Part>>>,
+    pub all_parts: Option<HashMap<QueueId, Vec<Part>>>,
     /// The row of the backlog files, if it has changed.
     pub known: Option<Vec<u8>>,
     /// Changed rows.
@@ -79,7 +79,7 @@ pub struct Snapshot {
 
 /// What a finished checkpoint did to one queue.
 #[derive(Clone, Debug)]
-pub struct FoldedQueue {
+pub struct WrittenQueue {
     pub queue: QueueId,
     /// Its segments in the main file now.
     pub segments: u64,

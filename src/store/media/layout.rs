@@ -31,6 +31,8 @@ pub const FORMAT_WITH_BACKLOGS: u32 = 4;
 /// Where the two copies of redb's first page are.
 pub const HEADER_COPY_AT: [u64; 2] = [8192, 16384];
 
+/// The epoch of a new file.
+pub const FIRST_EPOCH: u64 = 1;
 /// Where the ring begins.
 pub const RING_AT: u64 = 32768;
 
@@ -97,7 +99,7 @@ impl Superblock {
     pub fn write(&self, media: &dyn Media) -> std::io::Result<()> {
         let slot = self.sequence % 2;
         let mut block = self.encode();
-        crate::repair::live_copy::stamp(&mut block, media);
+        crate::media::live_copy::stamp(&mut block, media);
         media.write_at(slot * BLOCK_BYTES, &block)
     }
 

@@ -1,11 +1,18 @@
-//! The store's only way to the disk: positioned reads and writes, syncs and lengths behind one small trait,
-//! so that tests can put a simulated medium with power cuts, full disks and errors in its place.
+//! The store's only access to the disk: the [`Media`] trait, the file's layout and its space. Tests replace
+//! the file by a simulated medium with power cuts, full disks and errors.
+//!
+//! The ring is written with `O_DIRECT` where the file system allows it. Its blocks are read only after a
+//! crash, and with large folios a 4 KiB write through the page cache would write its neighbours again.
+//!
+//! Linux reports a write-back error once to each handle. So the ring and the database sync through separate
+//! handles, and each sees every error.
 
 #[cfg(any(test, feature = "simulation"))]
 mod faults;
 pub(crate) mod file_systems;
 pub(crate) mod layout;
 pub(crate) mod lenient;
+pub(crate) mod live_copy;
 pub(crate) mod permissions;
 pub(crate) mod set_aside;
 #[cfg(any(test, feature = "simulation"))]
@@ -26,7 +33,6 @@ use rustix::fs::{CWD, FallocateFlags, RenameFlags, renameat_with};
 use rustix::io::Errno;
 
 use crate::error::StoreError;
-use crate::repair::live_copy;
 
 /// One file on some medium. All methods may be called from several threads.
 ///
@@ -46,9 +52,8 @@ pub trait Media: Debug + Send + Sync + 'static {
     /// Some part of the range may then have been written.
     fn write_at(&self, offset: u64, data: &[u8]) -> io::Result<()>;
 
-    /// As [`write_at`](Self::write_at), for whole blocks that are written once and read back only after a
-    /// crash: keeping them out of the page cache saves the cache's work and, where pages come in large
-    /// folios, writing the neighbours again.
+    /// As [`write_at`](Self::write_at), but past the page cache: for whole blocks that are read only after a
+    /// crash.
     ///
     /// # Errors
     /// Some part of the range may then have been written.
@@ -56,22 +61,20 @@ pub trait Media: Debug + Send + Sync + 'static {
         self.write_at(offset, data)
     }
 
-    /// At least the first `len` bytes are read from the disk the next time, not from a cache: after a write
-    /// error a cache may hold what the disk does not. What is still to be written stays. Only a hint; costs
-    /// time in proportion to what is cached.
+    /// Hints that the first `len` bytes be read from the disk next time: after a write error the cache may
+    /// hold what the disk does not. Dirty pages stay. Takes time in proportion to what is cached.
     fn forget_cached(&self, len: u64) {
         let _ = len;
     }
 
-    /// Makes everything written so far durable. For the ring, and while nobody else is there yet.
+    /// Makes everything written so far durable, through the ring's handle.
     ///
     /// # Errors
-    /// It is then unknown what is durable. What was lost is not written again by itself: the next sync may
-    /// succeed without it, and reads may still show it.
+    /// It is then unknown what is durable. Lost writes are not repeated: the next sync may succeed without
+    /// them, and reads may still show them.
     fn sync_data(&self) -> io::Result<()>;
 
-    /// As [`sync_data`](Self::sync_data), for the database behind the ring. The system tells each handle of a
-    /// write error once, and not what was lost. So each of the two has its own, and hears of every error.
+    /// As [`sync_data`](Self::sync_data), through the database's handle.
     ///
     /// # Errors
     /// As [`sync_data`](Self::sync_data).
@@ -79,47 +82,30 @@ pub trait Media: Debug + Send + Sync + 'static {
         self.sync_data()
     }
 
-    /// How long the longest [`sync_data`](Self::sync_data) took since this was last asked; `None`: nobody
-    /// measures it.
+    /// The longest sync since the last call; `None` if it is not measured.
     fn longest_sync(&self) -> Option<Duration> {
         None
     }
 
     /// Cuts or extends (with zeroes, without using space) the file.
-    ///
-    /// # Errors
-    /// As the system says.
     fn set_len(&self, len: u64) -> io::Result<()>;
 
     /// The file's length in bytes.
-    ///
-    /// # Errors
-    /// As the system says.
     fn size(&self) -> io::Result<u64>;
 
-    /// Takes blocks for the range without writing it or changing the length. A medium that cannot do that
-    /// does nothing.
+    /// Allocates blocks for the range without writing it or changing the length, if the medium can.
     ///
     /// # Errors
-    /// Storage full, or as the system says.
+    /// If the disk is full, or the system call fails.
     fn reserve(&self, offset: u64, len: u64) -> io::Result<()>;
 
-    /// Gives the range's blocks back; it reads as zeroes. A medium that cannot do that does nothing.
-    ///
-    /// # Errors
-    /// As the system says.
+    /// Punches a hole, which reads as zeroes, if the medium can.
     fn release(&self, offset: u64, len: u64) -> io::Result<()>;
 
     /// Bytes that the file occupies on the medium.
-    ///
-    /// # Errors
-    /// As the system says.
     fn occupied(&self) -> io::Result<u64>;
 
     /// Bytes that the medium has left.
-    ///
-    /// # Errors
-    /// As the system says.
     fn free_space(&self) -> io::Result<u64>;
 
     /// The largest length that the file may have, where the file system or the process has such a limit.
@@ -127,50 +113,43 @@ pub trait Media: Debug + Send + Sync + 'static {
         None
     }
 
-    /// An empty medium that can take this one's place; `None` where there is no such thing.
-    ///
-    /// # Errors
-    /// As the system says.
+    /// Creates an empty medium that can replace this one; `None` if that is not supported.
     fn successor(&self) -> io::Result<Option<Arc<dyn Media>>> {
         Ok(None)
     }
 
-    /// The successor, which is complete and synced, takes this one's place: everything that is done from now
-    /// on is done to it.
+    /// Switches to the successor, which is complete and synced.
     ///
     /// # Errors
-    /// As the system says. It is then unknown which of the two the next process finds.
+    /// It is then unknown which of the two the next process finds.
     fn succeed(&self) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    /// There will be no succession.
+    /// Removes the successor.
     fn drop_successor(&self) {}
 
-    /// An empty medium in the same place that is gone when this process ends, however that ends.
-    ///
-    /// # Errors
-    /// As the system says; where there is no such thing.
-    fn nameless(&self) -> io::Result<Arc<dyn Media>> {
+    /// Creates an empty medium on the same disk that disappears when the process ends, however it ends.
+    fn unlinked(&self) -> io::Result<Arc<dyn Media>> {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    /// It still has its name: nobody has moved it away or put another one in its place.
+    /// Whether the file still has its name, and was neither moved nor replaced.
     fn is_in_place(&self) -> bool {
         true
     }
 
-    /// An operation has taken too long and was given up. Every later one fails.
+    /// Whether an operation has timed out. All later ones fail.
     fn has_hung(&self) -> bool {
         false
     }
 
-    /// Remembers beyond this process whether something of it could not be read. Only a hint.
+    /// Sets or clears a persistent hint that a part of the medium was unreadable.
     fn note_unreadable(&self, unreadable: bool) {
         let _ = unreadable;
     }
 
-    /// What was noted last.
+    /// The hint of [`note_unreadable`](Self::note_unreadable).
     fn is_noted_unreadable(&self) -> bool {
         false
     }
@@ -180,12 +159,13 @@ pub trait Media: Debug + Send + Sync + 'static {
         None
     }
 
-    /// Remembers beside the content in which epoch the store was closed; `None`: it is open. Only a hint.
+    /// Stores, outside of the content, the epoch in which the store was closed; `None`: it is open. Only a
+    /// hint.
     fn note_closed(&self, epoch: Option<u64>) {
         let _ = epoch;
     }
 
-    /// What was noted last.
+    /// The hint of [`note_closed`](Self::note_closed).
     fn closed_in(&self) -> Option<u64> {
         None
     }
@@ -209,14 +189,13 @@ struct OpenFile {
     direct: Mutex<Option<Direct>>,
 }
 
-/// Added to the file's name: a copy that is to take its place.
+/// Suffix of a compacted copy.
 const SUCCESSOR_SUFFIX: &str = ".compact";
-/// Added to the file's name: what waits for want of memory. Nobody sees a file of this name for longer than a
-/// moment.
+/// Suffix of the scratch file, until it is unlinked.
 const SCRATCH_SUFFIX: &str = ".scratch";
-/// Added to the file's name: it is not complete yet.
+/// Suffix of a file that is not complete yet.
 pub(crate) const UNFINISHED_SUFFIX: &str = ".tmp";
-/// Added to the file's name: something of it could not be read.
+/// Suffix of the marker for a file with unreadable parts.
 const UNREADABLE_SUFFIX: &str = ".unreadable";
 
 /// Alignment of memory, offset and length that direct writes need.
@@ -224,7 +203,7 @@ const DIRECT_ALIGN: usize = 4096;
 /// Bytes of one direct write: longer runs take several.
 const DIRECT_BYTES_MAX: usize = 256 << 10;
 
-/// The system's cache holds files in pieces of up to so many pages, and forgets only whole ones.
+/// The largest folio of the page cache, in pages. Only whole folios are evicted.
 const CACHED_PIECE_PAGES_MAX: u64 = 2048;
 
 /// A second handle for direct writes, with its aligned buffer.
@@ -262,8 +241,7 @@ impl Direct {
     }
 }
 
-/// How long a file that is locked is waited for. A process that was killed has it until its last write has
-/// ended.
+/// How long to wait for a locked file. A killed process holds the lock until its last write has ended.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(1);
 /// How often it is tried meanwhile.
 const LOCK_POLL: Duration = Duration::from_millis(10);
@@ -319,7 +297,7 @@ impl RealFile {
         }
     }
 
-    /// Another file has this name now: what was noted of the last one does not hold for it.
+    /// Removes the marker for unreadable parts, after the file was replaced.
     pub(crate) fn forget_unreadable(path: &Path) {
         let _ = std::fs::remove_file(with_suffix(path, UNREADABLE_SUFFIX));
     }
@@ -337,10 +315,10 @@ impl RealFile {
         Ok(file)
     }
 
-    /// Gives the file another name. `replace`: whoever has it now loses it.
+    /// Renames the file durably.
     ///
     /// # Errors
-    /// As the system says; when somebody has the name and is not to lose it.
+    /// If `to` exists and `replace` is false, or the system call fails.
     pub fn rename(&self, to: &Path, replace: bool) -> io::Result<()> {
         let mut path = self.path();
         let renamed = match renameat_with(CWD, &*path, CWD, to, RenameFlags::NOREPLACE) {
@@ -354,8 +332,8 @@ impl RealFile {
         sync_folder_of(to)
     }
 
-    /// A process that was killed in [`rename_by_link`] has left two names, and whoever writes a new file
-    /// would write this one.
+    /// Removes the second name that a kill in [`rename_by_link`] leaves; the next new file would overwrite
+    /// this one.
     fn drop_second_name(&self, path: &Path) {
         let unfinished = with_suffix(path, UNFINISHED_SUFFIX);
         if is_named(&self.now().file, &unfinished).unwrap_or(false) {
@@ -383,7 +361,7 @@ impl RealFile {
         with_suffix(&self.path(), suffix)
     }
 
-    /// Whoever had the file until now may have renamed it: it counts only if it still has its name.
+    /// Locks the file and checks that it still has its name: the previous holder may have renamed it.
     pub(crate) fn lock(file: File, path: &Path) -> Result<Self, StoreError> {
         match file.try_lock() {
             Ok(()) if !is_named(&file, path).map_err(StoreError::io("look for its file"))? => {
@@ -412,8 +390,7 @@ fn creating() -> OpenOptions {
     options
 }
 
-/// A link never takes a name from somebody else, as a rename does: another gateway may have made its store a
-/// moment ago.
+/// Renames without replacing: another gateway may have created its store a moment ago.
 pub(crate) fn rename_by_link(from: &Path, to: &Path) -> io::Result<()> {
     match std::fs::hard_link(from, to) {
         Ok(()) => std::fs::remove_file(from),
@@ -423,7 +400,7 @@ pub(crate) fn rename_by_link(from: &Path, to: &Path) -> io::Result<()> {
     }
 }
 
-/// Another process has the file.
+/// Whether another process has locked the file.
 #[must_use]
 pub fn is_in_use(path: &Path) -> bool {
     let file = OpenOptions::new().read(true).write(true).open(path);
@@ -529,7 +506,7 @@ impl Media for RealFile {
         }
     }
 
-    fn nameless(&self) -> io::Result<Arc<dyn Media>> {
+    fn unlinked(&self) -> io::Result<Arc<dyn Media>> {
         let path = self.beside(SCRATCH_SUFFIX);
         // A process that was killed just here has left an empty one.
         let file = creating().truncate(true).open(&path)?;
@@ -571,7 +548,7 @@ pub fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     PathBuf::from(name)
 }
 
-/// Some file systems know nothing of reservations; the check of the free space must do there.
+/// Ignores file systems without `fallocate`; the check of free space must do there.
 fn fallocate(file: &File, flags: FallocateFlags, offset: u64, len: u64) -> io::Result<()> {
     match rustix::fs::fallocate(file, flags, offset, len).map_err(io::Error::from) {
         Err(e) if matches!(e.kind(), io::ErrorKind::Unsupported | io::ErrorKind::InvalidInput) => Ok(()),
@@ -580,9 +557,6 @@ fn fallocate(file: &File, flags: FallocateFlags, offset: u64, len: u64) -> io::R
 }
 
 /// Makes a name change in `path`'s folder durable.
-///
-/// # Errors
-/// As the system says.
 pub fn sync_folder_of(path: &Path) -> io::Result<()> {
     let folder = match path.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => parent,

@@ -79,7 +79,7 @@ struct State {
 pub struct SimMedia {
     state: Mutex<State>,
     /// The scratch file.
-    nameless: Mutex<Option<Arc<SimMedia>>>,
+    unlinked: Mutex<Option<Arc<SimMedia>>>,
 }
 
 impl std::fmt::Debug for SimMedia {
@@ -182,11 +182,11 @@ impl SimMedia {
         let used: BTreeSet<u64> = (0..(image.len() as u64).div_ceil(PAGE)).collect();
         let written = used.clone();
         let state = State { now: image.clone(), durable: image, used, written, ..State::default() };
-        Self { state: Mutex::new(state), nameless: Mutex::default() }
+        Self { state: Mutex::new(state), unlinked: Mutex::default() }
     }
 
     fn unlinked_now(&self) -> Option<Arc<Self>> {
-        self.nameless.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.unlinked.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -341,7 +341,7 @@ impl SimMedia {
             errors: Errors { told: [state.errors.told[0].max(state.errors.told[1]); 2], ..state.errors },
             ..State::default()
         };
-        Self { state: Mutex::new(kept), nameless: Mutex::default() }
+        Self { state: Mutex::new(kept), unlinked: Mutex::default() }
     }
 }
 
@@ -537,10 +537,10 @@ impl Media for SimMedia {
         Ok(())
     }
 
-    fn nameless(&self) -> io::Result<Arc<dyn Media>> {
+    fn unlinked(&self) -> io::Result<Arc<dyn Media>> {
         let beside = Arc::new(Self::default());
         beside.set_capacity(self.state().capacity);
-        *self.nameless.lock().unwrap_or_else(PoisonError::into_inner) = Some(beside.clone());
+        *self.unlinked.lock().unwrap_or_else(PoisonError::into_inner) = Some(beside.clone());
         Ok(beside)
     }
 

@@ -113,7 +113,7 @@ impl Space {
         self.spare_pages.clone()
     }
 
-    /// The room, as of the last [`look`](Self::look), if `more` bytes are in use beside redb's pages. Does
+    /// The room, as of the last [`poll`](Self::poll), if `more` bytes are in use beside redb's pages. Does
     /// not touch the disk.
     #[must_use]
     pub fn room(&self, more: u64) -> Room {
@@ -150,7 +150,7 @@ impl Space {
 
     /// Checks the disk, and allocates as much ballast as leaves room for `need` more bytes. `beside` is the
     /// size of the scratch file.
-    pub fn look(&self, beside: u64, need: u64) {
+    pub fn poll(&self, beside: u64, need: u64) {
         let mut state = self.state();
         let Ok(disk) = self.measure(&mut state, beside) else { return };
         let left = |bound: u64| {

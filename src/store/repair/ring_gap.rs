@@ -7,9 +7,9 @@
 //! |---|---|
 //! | an enqueue | Its number is missing, and counts as settled. |
 //! | a settlement | The message is delivered again. |
-//! | the creation of a queue | The queue is made. If no row owns it, the broker makes dead letters of its messages. |
+//! | the creation of a queue | It is created. If no row owns it, its messages become dead letters. |
 //! | the release of a QoS 2 message | All older such states end: a stale one would swallow a new message. |
-//! | the commit of a transaction on disk | What it has moved since goes back to its queue, which has no owner. |
+//! | the commit of a transaction on disk | What it moved goes back to its queue, which has no owner. |
 //! | a step of such a move | The move goes on with what that step held. |
 //!
 //! A checkpoint may be ahead of the gap in rows and settlements. If it knows a part of a lost commit, the
@@ -28,7 +28,7 @@ use tidegate_model::varint::{put_varint, take_varint};
 
 use crate::error::StoreError;
 use crate::hot::Hot;
-use crate::hot::queue::{Contradiction, HotQueue, SKIPPED_MAX};
+use crate::hot::queue::{HotQueue, Inconsistency, SKIPPED_MAX};
 use crate::hot::sums::Sums;
 use crate::ring::Ring;
 use crate::ring::record::{Item, Lsn, decode_body};
@@ -41,7 +41,7 @@ const CREATE_BYTES_MIN: u64 = 2;
 
 const VERSION: u8 = 1;
 
-/// What the damage of a ring amounts to.
+/// The result of salvaging a ring.
 #[derive(Debug)]
 pub struct Salvaged {
     /// A lower bound on the messages that are lost.
@@ -193,9 +193,9 @@ impl Replay<'_> {
         self.hot.rows.extend(stale.into_iter().map(|key| ((Space::InboundQos2, key), None)));
     }
 
-    /// The enqueues that belong to a transaction without a commit, by their places, with its queue. A step of
-    /// a move is its enqueues and then its settlement. Where some of its messages had no queue, others take
-    /// their place: those become dead letters too, and are not lost.
+    /// Finds the enqueues of transactions whose commit is lost: their indexes, with the transaction's queue.
+    /// A step of a move is its enqueues and then its settlement. If some of its messages had no target,
+    /// earlier enqueues are taken instead; they become dead letters too and are not lost.
     fn moved_without_commit(&self, ops: &[Op]) -> HashMap<usize, QueueId> {
         let (mut found, mut enqueues) = (HashMap::new(), Vec::new());
         for (at, op) in ops.iter().enumerate() {
@@ -296,7 +296,7 @@ impl Replay<'_> {
             }
             Ok(())
         });
-        let damaged = |what: Contradiction| StoreError::Damaged(what.0.to_owned());
+        let damaged = |what: Inconsistency| StoreError::Damaged(what.0.to_owned());
         skipped.unwrap_or(Ok(())).map_err(damaged)
     }
 

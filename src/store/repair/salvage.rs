@@ -89,7 +89,7 @@ struct Batch {
 }
 
 /// The small tables, which must be complete.
-struct Frame {
+struct SmallTables {
     queues: Vec<(u32, Vec<u8>)>,
     rows: Vec<(Vec<u8>, Vec<u8>)>,
     meta: Meta,
@@ -113,7 +113,7 @@ pub fn read_rows(source: &Pages, table: &str) -> Result<(Rows, bool), StoreError
     Ok((rows, is_whole))
 }
 
-fn read_small_tables(source: &Pages) -> Result<Frame, StoreError> {
+fn read_small_tables(source: &Pages) -> Result<SmallTables, StoreError> {
     let (mut meta, _) = read_rows(source, META.name())?;
     let checkpoint = meta.get(META_KEY.as_bytes()).and_then(|row| Meta::decode(row));
     let (queues, has_all_queues) = read_rows(source, QUEUE.name())?;
@@ -126,7 +126,7 @@ fn read_small_tables(source: &Pages) -> Result<Frame, StoreError> {
     if !has_all_rows {
         tracing::error!("some sessions, subscriptions or retained messages could not be read");
     }
-    Ok(Frame {
+    Ok(SmallTables {
         queues: queues.filter(|_| has_all_queues).ok_or_else(|| damaged("the rows of some queues"))?,
         rows: rows.into_iter().collect(),
         meta: checkpoint.ok_or_else(|| damaged("the checkpoint's row"))?,
@@ -240,7 +240,7 @@ impl<'a> Copy<'a> {
     }
 
     /// Packs' counts, and everything small.
-    fn finish(mut self, small: &Frame) -> Result<(), StoreError> {
+    fn finish(mut self, small: &SmallTables) -> Result<(), StoreError> {
         let tx = self.target.begin_write().map_err(redb_error("begin"))?;
         {
             let mut shares = tx.open_table(SHARE).map_err(redb_error("open a table"))?;

@@ -11,19 +11,20 @@ use hashbrown::HashMap;
 use redb::{ReadTransaction, ReadableDatabase, ReadableTable, TableHandle};
 use tidegate_model::storage::{QueueId, Seq};
 
-use super::loss::Loss;
+use crate::cold::FILES;
 use crate::cold::backlog_ids::{BacklogRecord, KNOWN_KEY, decode};
 use crate::cold::database::pages::Pages;
+use crate::cold::read_meta;
 use crate::cold::segment::{Index, PACKS, StoredBody, chunk_key, segment_key, split_key, unpack};
 use crate::cold::write::decode_share;
 use crate::cold::{
-    BODY, DOOMED, FILTER, META, META_KEY, Meta, QUEUE, ROW, SEGMENT, SEGMENT_INDEX, SHARE, damaged,
-    decode_queue, redb_error,
+    BODY, DELETED, FILTER, META, Meta, QUEUE, ROW, SEGMENT, SEGMENT_INDEX, SHARE, damaged, decode_queue,
+    redb_error,
 };
-use crate::engine::backup::FILES;
 use crate::error::StoreError;
 use crate::hot::queue::HotQueue;
 use crate::state::Shared;
+use crate::state::loss::Loss;
 
 /// Problems that are listed; more are counted only.
 const PROBLEMS_MAX: usize = 50;
@@ -81,7 +82,7 @@ struct Scan {
     /// already.
     is_ahead: bool,
     /// It may hold what the store does not refer to, until its next checkpoint.
-    is_untidy: bool,
+    has_orphans: bool,
 }
 
 /// Messages of one queue that were found, and their bytes.
@@ -99,7 +100,7 @@ pub fn verify(shared: &Shared) -> Result<Verification, StoreError> {
     let files = shared.backlogs.files();
     // No checkpoint may come between the transactions; the accesses are held to the end, since nobody may
     // compact or reopen a database under its transaction.
-    let alone = shared.folding();
+    let alone = shared.checkpoint_lock();
     let own = shared.cold.access()?;
     let others = files.iter().map(|file| file.cold.access()).collect::<Result<Vec<_>, _>>()?;
     let mut scans = vec![Scan::new(0, own.begin_read().map_err(redb_error("begin"))?)];
@@ -122,7 +123,7 @@ pub fn verify(shared: &Shared) -> Result<Verification, StoreError> {
     for (scan, file) in scans[1..].iter_mut().zip(&files) {
         let serial = scan.meta()?.serial;
         scan.is_ahead = known.iter().all(|known| known.number != scan.number || known.serial != serial);
-        scan.is_untidy = scan.is_ahead || file.is_untidy.load(Ordering::Acquire);
+        scan.has_orphans = scan.is_ahead || file.has_orphans.load(Ordering::Acquire);
     }
     queues(&mut scans, &known, &mut found)?;
     for scan in &mut scans {
@@ -192,13 +193,12 @@ fn queues(scans: &mut [Scan], known: &[BacklogRecord], found: &mut Verification)
 impl Scan {
     fn new(number: u8, tx: ReadTransaction) -> Self {
         let references = HashMap::new();
-        Self { number, tx, references, segments: 0, stored: 0, is_ahead: false, is_untidy: false }
+        Self { number, tx, references, segments: 0, stored: 0, is_ahead: false, has_orphans: false }
     }
 
     fn meta(&self) -> Result<Meta, StoreError> {
         let table = self.tx.open_table(META).map_err(redb_error("open a table"))?;
-        let meta = table.get(META_KEY).map_err(redb_error("read"))?;
-        meta.and_then(|raw| Meta::decode(raw.value())).ok_or_else(|| damaged("the checkpoint's row"))
+        read_meta(&table)
     }
 
     fn known(&self) -> Result<Vec<BacklogRecord>, StoreError> {
@@ -209,12 +209,12 @@ impl Scan {
 
     /// What belongs to no queue that the store has, and what is counted for the file as a whole.
     fn finish(&mut self, found: &mut Verification) -> Result<(), StoreError> {
-        let deleted = self.tx.open_table(DOOMED).map_err(redb_error("open a table"))?;
+        let deleted = self.tx.open_table(DELETED).map_err(redb_error("open a table"))?;
         for item in deleted.iter().map_err(redb_error("read"))? {
             self.queue(QueueId(item.map_err(redb_error("read"))?.0.value()), None, Seq::MAX, found)?;
         }
         found.segments += self.segments;
-        if self.is_untidy {
+        if self.has_orphans {
             return Ok(());
         }
         let index = self.tx.open_table(SEGMENT_INDEX).map_err(redb_error("open a table"))?;
@@ -244,7 +244,7 @@ impl Scan {
                 found.problem(format!("queue {}: the index of segment {first} cannot be read", id.0));
                 continue;
             };
-            if first >= end && self.is_untidy {
+            if first >= end && self.has_orphans {
                 break;
             }
             if first <= last || index.last < first {

@@ -14,9 +14,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::cold::create::FIRST_EPOCH;
 use crate::error::{StoreError, is_no_space};
 use crate::media::Media;
+use crate::media::layout::FIRST_EPOCH;
 use crate::media::layout::{BLOCK_BYTES, RING_AT, Superblock};
 use frame::Frame;
 use record::{Encoder, HEADER_BYTES, Header, Lsn, frame_bytes};

@@ -2,6 +2,8 @@
 //!
 //! One checkpoint or compaction runs at a time. A failure is permanent and is reported once.
 
+mod free_space;
+pub(crate) mod loss;
 mod scratch;
 pub(crate) mod scratch_read;
 pub(crate) mod scratch_write;
@@ -12,15 +14,15 @@ use std::time::Duration;
 
 use tidegate_model::storage::{Capacity, StoreEvent};
 
+use self::free_space::RoomReport;
 use crate::backlogs::Backlogs;
 use crate::cold::filter::pending::PendingFilters;
 use crate::cold::{Cold, Meta};
 use crate::counters::{Counters, set};
-use crate::engine::free_space::RoomReport;
 use crate::error::StoreError;
 use crate::hot::Hot;
 use crate::media::Media;
-use crate::repair::loss::LossRecord;
+use crate::state::loss::LossRecord;
 use scratch::Scratch;
 
 /// Called when events are waiting.
@@ -56,7 +58,7 @@ pub struct Shared {
     pub gauge: RoomReport,
     capacity: Mutex<Capacity>,
     failed: AtomicBool,
-    folding: Mutex<()>,
+    checkpoint_lock: Mutex<()>,
     ending: AtomicBool,
 }
 
@@ -87,7 +89,7 @@ impl Shared {
             gauge: RoomReport::default(),
             capacity: Mutex::default(),
             failed: AtomicBool::new(false),
-            folding: Mutex::default(),
+            checkpoint_lock: Mutex::default(),
             ending: AtomicBool::new(false),
         }
     }
@@ -103,13 +105,13 @@ impl Shared {
     }
 
     /// Locks out other checkpoints and compactions.
-    pub fn folding(&self) -> MutexGuard<'_, ()> {
-        self.folding.lock().unwrap_or_else(PoisonError::into_inner)
+    pub fn checkpoint_lock(&self) -> MutexGuard<'_, ()> {
+        self.checkpoint_lock.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// As [`folding`](Self::folding), without waiting.
+    /// As [`checkpoint_lock`](Self::checkpoint_lock), without waiting.
     pub fn try_checkpoint_lock(&self) -> Option<MutexGuard<'_, ()>> {
-        match self.folding.try_lock() {
+        match self.checkpoint_lock.try_lock() {
             Ok(alone) => Some(alone),
             Err(TryLockError::Poisoned(poisoned)) => Some(poisoned.into_inner()),
             Err(TryLockError::WouldBlock) => None,

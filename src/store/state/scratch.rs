@@ -60,7 +60,7 @@ impl Scratch {
     /// Makes the file beside `media`, unless it is there.
     pub fn open_beside(&self, media: &dyn Media) -> io::Result<()> {
         if self.file.get().is_none() {
-            let file = media.nameless()?;
+            let file = media.unlinked()?;
             let most = file
                 .size_max()
                 .map_or(u32::MAX, |bytes| u32::try_from(bytes / EXTENT_BYTES).unwrap_or(u32::MAX));

@@ -7,7 +7,7 @@ use tidegate_model::storage::*;
 use tidegate_model::testing::Random;
 
 use super::support::*;
-use crate::backlogs::{BacklogOptions, ColdReader, FilePlace};
+use crate::backlogs::{BacklogOptions, ColdReader, FileLocation};
 use crate::cold::write::SWEEP_SEGMENTS_MAX;
 use crate::engine::recover::{self, Opened};
 use crate::engine::threads::{hand_over, read_page};
@@ -23,7 +23,7 @@ pub const ORDERS: u32 = 2;
 pub const LEN: usize = 900;
 
 pub fn with_card(store: &Path, card: &Path) -> StoreOptions {
-    let place = Arc::new(FilePlace::new(card, store));
+    let place = Arc::new(FileLocation::new(card, store));
     let mut options = options(store);
     options.backlogs = vec![BacklogOptions { name: "card".into(), place, disk_bytes_max: None }];
     options
@@ -139,17 +139,17 @@ fn a_backlog_file_that_is_missing_at_the_start_is_opened_when_it_comes_back() {
     assert!(problems(&run)[0].contains("card"), "{:?}", problems(&run));
     std::fs::remove_dir(&disk).unwrap();
     std::fs::rename(&unmounted, &disk).unwrap();
-    run.store.look_at_backlogs();
+    run.store.poll_backlogs();
     assert_eq!(why(&run), None);
     assert_eq!(numbers_of(&mut run, IMAGES), (1..3001).collect::<Vec<_>>());
     // Now it goes while the store is in use.
     std::fs::rename(&disk, &unmounted).unwrap();
-    run.store.look_at_backlogs();
+    run.store.poll_backlogs();
     assert_eq!(why(&run), Some(Unavailable::Missing));
     assert!(run.page(IMAGES, 1, 1000).is_away);
     fill(&mut run, 3001..4001);
     std::fs::rename(&unmounted, &disk).unwrap();
-    run.store.look_at_backlogs();
+    run.store.poll_backlogs();
     fill(&mut run, 4001..6001);
     assert_eq!(numbers_of(&mut run, IMAGES), (1..6001).collect::<Vec<_>>());
     run.store.close().unwrap();
@@ -333,7 +333,7 @@ fn corrupt_pages_of_a_backlog_file_leave_the_store_in_service() {
         let there = run.page(IMAGES, 1, 1 << 20).entries;
         run.commit(there.iter().map(|entry| settle(IMAGES, entry.seq, 1, size())).collect());
         fill(&mut run, 3001..3101);
-        run.store.look_at_backlogs();
+        run.store.poll_backlogs();
         lost += u32::from(why(&run).is_some());
         run.store.close().unwrap();
         let mut run = Driver::open(with_card(&store, &card)).unwrap();
@@ -488,7 +488,7 @@ fn a_file_with_messages_gives_way_to_no_other_backlog_and_may_be_called_otherwis
     };
     exchange();
     let mut run = Driver::open(with_files(&store, &[("card", &one), ("stick", &two)])).unwrap();
-    run.store.look_at_backlogs();
+    run.store.poll_backlogs();
     let words: Vec<_> =
         run.store.tools().backlogs().iter().map(|file| file.away.as_ref().map(Unavailable::word)).collect();
     assert_eq!(words, [Some("exchanged"); 2]);
@@ -537,15 +537,15 @@ fn a_late_report_of_an_unavailable_file_is_followed_by_one_of_its_return() {
     let (settings, media) = (options.settings(), Arc::new(RealFile::open(&store).unwrap()));
     let Opened { shared, .. } = recover::open(media, &settings, Arc::new(|| {})).unwrap();
     shared.backlogs.set_up(&shared, &options.backlogs, &settings);
-    shared.backlogs.look(&shared);
+    shared.backlogs.poll(&shared);
     let (queue, bytes_max, messages_max) = (QueueId(IMAGES), 10_000, 5);
-    let request = PageRequest { queue, from: 1, bytes_max, messages_max, probe: None, is_look: false };
+    let request = PageRequest { queue, from: 1, bytes_max, messages_max, probe: None, is_browse: false };
     let returns = shared.backlogs.returns();
     let page = read_page(&shared, &mut ColdReader::default(), &request).unwrap();
     assert!(page.is_away);
     // The file comes back while the page is on its way.
     std::fs::rename(&drawer, &card).unwrap();
-    shared.backlogs.look(&shared);
+    shared.backlogs.poll(&shared);
     hand_over(&shared, page, returns);
     let mut events = vec![];
     shared.outbox.take(&mut events);

@@ -70,7 +70,7 @@ fn spared(stats: &[(&str, u64)]) -> u64 {
 
 fn rescue(damaged: SimMedia) -> Result<Driver, StoreError> {
     let target = Arc::new(SimMedia::default());
-    Driver::open_with(|notify| Store::open_rescued_on(Arc::new(damaged), target, options(), notify))
+    Driver::open_with(|notify| Store::open_salvaged_on(Arc::new(damaged), target, options(), notify))
 }
 
 /// Rows that messages need.
@@ -188,7 +188,7 @@ fn copies_stay_while_their_pages_cannot_be_read_and_the_database_is_in_use() {
             backend.write(9, &[flags[0] ^ 2]).unwrap();
         }
         let target = Arc::new(SimMedia::default());
-        let open = |notify| Store::open_rescued_on(damaged.clone(), target.clone(), options(), notify);
+        let open = |notify| Store::open_salvaged_on(damaged.clone(), target.clone(), options(), notify);
         let run = Driver::open_with(open).unwrap_or_else(|error| panic!("{kind}: {error}"));
         assert_eq!(run.recovered.queues, queues, "{kind}");
     }

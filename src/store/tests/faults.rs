@@ -115,9 +115,9 @@ fn a_file_that_has_reached_its_size_stays_full_as_long_as_nothing_leaves_it() {
     let mut run = open(&media, StoreOptions { disk_bytes_max: Some(6 << 20), ..small() });
     run.commit(vec![Op::CreateQueue { queue: QueueId(1) }]);
     fill(&mut run, 1, 20_000);
-    for look in 0..4 {
+    for poll in 0..4 {
         // They begin with a look at the disk.
-        assert!(run.store.tools().stats().contains(&("capacity_full", 1)), "poll {look}");
+        assert!(run.store.tools().stats().contains(&("capacity_full", 1)), "poll {poll}");
     }
 }
 

@@ -36,10 +36,10 @@ pub(super) fn with_headers(topic: &str, published: u64, user: Vec<(&str, String)
 
 /// A new queue that is asked for these names.
 pub(super) fn ask(run: &mut Driver, queue: u32, names: &[&str]) {
-    let mut asked = IndexedHeaders::default();
-    asked.note(names.iter().copied());
+    let mut indexed = IndexedHeaders::default();
+    indexed.note(names.iter().copied());
     let row =
-        Op::Put { space: Space::Broker, key: IndexedHeaders::key(QueueId(queue)), value: asked.encode() };
+        Op::Put { space: Space::Broker, key: IndexedHeaders::key(QueueId(queue)), value: indexed.encode() };
     run.commit(vec![row]);
 }
 

@@ -86,7 +86,7 @@ fn take_up(run: &Driver) {
     let until = Instant::now() + Duration::from_secs(60);
     while let Some(why) = why(run) {
         assert!(Instant::now() < until, "the card is not taken up: {why}");
-        run.store.look_at_backlogs_at_once();
+        run.store.poll_backlogs_at_once();
     }
 }
 

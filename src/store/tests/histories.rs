@@ -47,7 +47,7 @@ fn a_file_of_a_newer_store_is_left_alone_however_far_an_older_copy_of_the_store_
         assert_eq!(why(&run), Some(Unavailable::Ahead), "round {round}");
         let from = run.tail(ORDERS);
         fill(&mut run, from..from + 50);
-        run.store.look_at_backlogs();
+        run.store.poll_backlogs();
         assert_eq!(why(&run), Some(Unavailable::Ahead), "round {round}");
         assert_eq!(numbers_of(&mut run, ORDERS).len() as u64, from + 49);
         run.store.close().unwrap();

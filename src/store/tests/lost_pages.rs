@@ -166,7 +166,7 @@ fn a_page_is_read_after_a_checkpoint_that_found_no_space() {
         bytes_max: 10_000,
         messages_max: 5,
         probe: None,
-        is_look: false,
+        is_browse: false,
     };
     let refused = loader::serve(&shared, &mut ColdReader::default(), &request);
     assert!(matches!(refused, Err(StoreError::Interrupted { .. })), "{refused:?}");

@@ -207,7 +207,7 @@ fn take_up(shared: &Shared, card: &Arc<SimMedia>) -> Result<(), StoreError> {
     let place = Arc::new(SimPlace(card.clone()));
     let options = BacklogOptions { name: "card".into(), place, disk_bytes_max: None };
     shared.backlogs.set_up(shared, &[options], &SETTINGS);
-    shared.backlogs.look(shared);
+    shared.backlogs.poll(shared);
     match shared.backlogs.status(shared)[0].away.clone() {
         Some(why) => Err(StoreError::Options(format!("the second file: {why}"))),
         None => Ok(()),
@@ -235,7 +235,7 @@ fn difference(world: &World, recovered: &Recovered, model: &Model) -> Option<Str
                 bytes_max: 3000,
                 messages_max: 20,
                 probe: None,
-                is_look: false,
+                is_browse: false,
             };
             let page = match loader::serve(&world.shared, &mut reader, &request) {
                 Ok(page) => page,
@@ -273,7 +273,7 @@ struct Control {
     /// The second file is not durable before the first one refers to it.
     card_lies: bool,
     /// What a checkpoint has left there that never became complete stays.
-    keeps_leftovers: bool,
+    keeps_orphans: bool,
     /// The system drops pages: that the store has to bear.
     drops_pages: bool,
 }
@@ -298,7 +298,7 @@ struct Tally {
 
 impl Control {
     fn is_on(&self) -> bool {
-        self.release_early || self.lie_every.is_some() || self.card_lies || self.keeps_leftovers
+        self.release_early || self.lie_every.is_some() || self.card_lies || self.keeps_orphans
     }
 }
 
@@ -385,7 +385,7 @@ impl Torture<'_> {
             self.card.lie_every(1);
         }
         let card = world.shared.backlogs.files().remove(0);
-        card.keeps_leftovers.store(self.control.keeps_leftovers, Ordering::Relaxed);
+        card.keeps_orphans.store(self.control.keeps_orphans, Ordering::Relaxed);
         let before = card.meta().serial;
         if self.random.chance(4) {
             let used = self.card.size().unwrap();
@@ -506,7 +506,7 @@ fn the_torture_notices_a_second_file_that_is_not_durable_before_the_first_one_re
 
 #[test]
 fn the_torture_notices_what_is_left_over_in_the_second_file() {
-    let control = Control { keeps_leftovers: true, ..Control::default() };
+    let control = Control { keeps_orphans: true, ..Control::default() };
     let tally = torture(10, 100, CutStyle { grain: 4096, garbage: false }, &control);
     println!("{tally:?}");
     assert!(tally.bad > 0);

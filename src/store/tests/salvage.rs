@@ -105,7 +105,7 @@ fn left_without(whole: &SimMedia, sector: u64) -> u64 {
     // The program tries this first, and may have written to the file before it meets the sector.
     drop(Driver::open_on(damaged.clone(), small("simulated".as_ref())));
     let target = Arc::new(SimMedia::default());
-    let open = |notify| Store::open_rescued_on(damaged, target.clone(), small("simulated".as_ref()), notify);
+    let open = |notify| Store::open_salvaged_on(damaged, target.clone(), small("simulated".as_ref()), notify);
     let mut run = Driver::open_with(open).unwrap_or_else(|error| panic!("sector {sector}: {error}"));
     assert_eq!(run.recovered.queues.len(), 3, "sector {sector}");
     let left = check(&mut run);
@@ -144,7 +144,7 @@ fn after_a_sector_of_the_ring_that_cannot_be_read_the_records_behind_it_are_ther
         damaged.make_unreadable(sector);
         let open = |notify| {
             let target = Arc::new(SimMedia::default());
-            Store::open_rescued_on(Arc::new(damaged), target, small("simulated".as_ref()), notify)
+            Store::open_salvaged_on(Arc::new(damaged), target, small("simulated".as_ref()), notify)
         };
         let run = Driver::open_with(open).unwrap();
         assert!(run.recovered.queues.iter().all(|queue| queue.tail > TOTAL / 10 * 9), "sector {sector}");
@@ -224,7 +224,7 @@ fn a_corrupt_page_ends_the_run_and_the_next_one_has_everything() {
             Meets::Reader => {
                 let (queue, bytes_max, messages_max) = (QueueId(1), 1000, 10);
                 let request =
-                    PageRequest { queue, from: 300, bytes_max, messages_max, probe: None, is_look: false };
+                    PageRequest { queue, from: 300, bytes_max, messages_max, probe: None, is_browse: false };
                 run.store.load(request);
                 run.wait_failed();
                 drop(run);

@@ -255,7 +255,7 @@ impl Driver {
             bytes_max,
             messages_max: 10_000,
             probe: None,
-            is_look: false,
+            is_browse: false,
         })
     }
 
@@ -267,14 +267,14 @@ impl Driver {
             bytes_max: 64 << 10,
             messages_max: 256,
             probe,
-            is_look: false,
+            is_browse: false,
         })
     }
 
     /// What an operator sees from `from` on.
     pub fn browse(&mut self, queue: u32, from: Seq) -> Page {
         let (queue, bytes_max, messages_max) = (QueueId(queue), 1 << 20, 10_000);
-        self.load(PageRequest { queue, from, bytes_max, messages_max, probe: None, is_look: true })
+        self.load(PageRequest { queue, from, bytes_max, messages_max, probe: None, is_browse: true })
     }
 
     /// The number that the next message of a queue will have.

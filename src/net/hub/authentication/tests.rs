@@ -315,7 +315,7 @@ fn whatever_clients_say_in_an_exchange_leads_to_what_it_may_lead_to() {
     for _ in 0..steps {
         world.step();
         assert!(
-            world.hub.logins.renewals.len() <= 2 * super::REAUTHENTICATIONS_MIN,
+            world.hub.logins.reauthentications.len() <= 2 * super::REAUTHENTICATIONS_MIN,
             "renewals are listed without end"
         );
     }

@@ -11,6 +11,7 @@ use tidegate_model::time::{Timeline, Wall};
 use super::rig::packet;
 use crate::hub::*;
 use crate::origin::PeerAddress;
+use tidegate_access::policy::Access;
 
 const MILLI: u64 = 1_000;
 /// Rounds without a pause: more would keep everybody else from their turn.
@@ -68,7 +69,7 @@ impl Rig {
     fn commit(&mut self) {
         self.write();
         let now = self.now();
-        self.hub.store_event(StoreEvent::Committed(Committed::for_test(self.submitted)), now);
+        self.hub.store_event(StoreEvent::Committed(Committed::through_batch(self.submitted)), now);
         self.hub.finish_turn(now);
         self.write();
     }

@@ -208,7 +208,7 @@ impl Region {
     /// the size of the scratch file. No write may be in progress.
     pub fn make_room(&self, beside: u64, need: u64) {
         self.give_back(self.space.excess(beside, need), false);
-        self.space.look(beside, need);
+        self.space.poll(beside, need);
     }
 
     /// Punches holes for all free pages, those of older commits too. Only for a database that was just

@@ -150,7 +150,7 @@ fn keep_distinct(items: &mut Vec<u64>) {
 
 /// The filter of a segment that begins with `first` and holds these messages; `None`: it is not worth one.
 #[must_use]
-pub fn build(asked: &IndexedHeaders, (first, last): (Seq, Seq), messages: &[&Message]) -> Option<Vec<u8>> {
+pub fn build(indexed: &IndexedHeaders, (first, last): (Seq, Seq), messages: &[&Message]) -> Option<Vec<u8>> {
     if messages.len() < MESSAGES_MIN {
         return None;
     }
@@ -162,7 +162,7 @@ pub fn build(asked: &IndexedHeaders, (first, last): (Seq, Seq), messages: &[&Mes
     let earliest = times().min().unwrap_or(0);
     put_varint(&mut out, earliest);
     put_varint(&mut out, times().max().unwrap_or(0) - earliest);
-    let mut names = gather(asked, messages);
+    let mut names = gather(indexed, messages);
     let buckets = buckets_of(messages.len());
     let head = out.len() + 1 + names.len() * NAME_BYTES + buckets * 2;
     if head > bytes_max {
@@ -180,8 +180,8 @@ pub fn build(asked: &IndexedHeaders, (first, last): (Seq, Seq), messages: &[&Mes
     Some(out)
 }
 
-fn gather<'a>(asked: &'a IndexedHeaders, messages: &[&'a Message]) -> Vec<HeaderValues<'a>> {
-    let mut names: Vec<HeaderValues> = asked.names().map(HeaderValues::new).collect();
+fn gather<'a>(indexed: &'a IndexedHeaders, messages: &[&'a Message]) -> Vec<HeaderValues<'a>> {
+    let mut names: Vec<HeaderValues> = indexed.names().map(HeaderValues::new).collect();
     let buckets = buckets_of(messages.len());
     for bucket in 0..buckets {
         let end = if bucket + 1 == buckets { messages.len() } else { (bucket + 1) * BUCKET_MESSAGES };
@@ -329,10 +329,10 @@ mod tests {
         Index { last, count, chunked: 0, stored: 0, min_expiry: 0, packs: vec![] }
     }
 
-    fn asked(names: &[&str]) -> IndexedHeaders {
-        let mut asked = IndexedHeaders::default();
-        asked.note(names.iter().copied());
-        asked
+    fn indexed(names: &[&str]) -> IndexedHeaders {
+        let mut indexed = IndexedHeaders::default();
+        indexed.note(names.iter().copied());
+        indexed
     }
 
     fn probe(text: &str) -> Probe {
@@ -342,7 +342,7 @@ mod tests {
     #[test]
     fn each_key_is_found_in_its_bucket_and_hardly_anywhere_else() {
         let all: Vec<Message> = (0..2000).map(message).collect();
-        let raw = build(&asked(&["key", "n"]), (5, 2004), &all.iter().collect::<Vec<_>>()).unwrap();
+        let raw = build(&indexed(&["key", "n"]), (5, 2004), &all.iter().collect::<Vec<_>>()).unwrap();
         assert!(raw.len() <= 3000, "{} bytes for 2000 messages", raw.len());
         let index = index(5, 2000);
         let filter = Filter::read(&raw, 5, &index).unwrap();
@@ -377,7 +377,7 @@ mod tests {
     #[test]
     fn the_names_with_most_values_are_left_out_where_there_is_no_room() {
         let all: Vec<Message> = (0..512).map(message).collect();
-        let raw = build(&asked(&["key", "id", "n"]), (1, 512), &all.iter().collect::<Vec<_>>()).unwrap();
+        let raw = build(&indexed(&["key", "id", "n"]), (1, 512), &all.iter().collect::<Vec<_>>()).unwrap();
         assert!(raw.len() <= 768, "{} bytes", raw.len());
         let index = index(1, 512);
         let filter = Filter::read(&raw, 1, &index).unwrap();
@@ -388,7 +388,7 @@ mod tests {
     #[test]
     fn a_filter_that_is_cut_or_belongs_to_another_segment_says_nothing() {
         let all: Vec<Message> = (0..300).map(message).collect();
-        let raw = build(&asked(&["key"]), (1, 300), &all.iter().collect::<Vec<_>>()).unwrap();
+        let raw = build(&indexed(&["key"]), (1, 300), &all.iter().collect::<Vec<_>>()).unwrap();
         let right = index(1, 300);
         assert!(Filter::read(&raw, 1, &right).is_some());
         for cut in 0..raw.len() {
@@ -402,6 +402,6 @@ mod tests {
             let other = [&[version, 0], &raw[2..]].concat();
             assert!(Filter::read(&other, 1, &right).is_none());
         }
-        assert!(build(&asked(&["key"]), (1, 5), &all.iter().take(5).collect::<Vec<_>>()).is_none());
+        assert!(build(&indexed(&["key"]), (1, 5), &all.iter().take(5).collect::<Vec<_>>()).is_none());
     }
 }

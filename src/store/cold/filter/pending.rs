@@ -38,12 +38,12 @@ impl PendingFilter {
     /// Makes the filter of a segment that holds these messages; `None`: it is not worth one.
     #[must_use]
     pub fn make(
-        asked: &IndexedHeaders,
+        indexed: &IndexedHeaders,
         key: &SegmentKey,
         index: &Index,
         messages: &[&Message],
     ) -> Option<Self> {
-        let filter = filter::build(asked, (split_key(key).1, index.last), messages)?;
+        let filter = filter::build(indexed, (split_key(key).1, index.last), messages)?;
         Some(Self { key: *key, last: index.last, count: index.count, filter: filter.into() })
     }
 

@@ -43,9 +43,10 @@ pub fn wanted(
     let raw = found.as_deref().or_else(|| stored.as_ref().map(|raw| raw.value()));
     let filter = raw.and_then(|raw| Filter::read(raw, split_key(key).1, index));
     let Some(filter) = filter else {
-        return Ok(SegmentQuery { buckets: ALL, needs_filter: query.asked.is_some() });
+        return Ok(SegmentQuery { buckets: ALL, needs_filter: query.indexed.is_some() });
     };
-    let is_indexed = |name: &str| query.asked.as_ref().is_some_and(|asked| asked.names().any(|n| n == name));
+    let is_indexed =
+        |name: &str| query.indexed.as_ref().is_some_and(|indexed| indexed.names().any(|n| n == name));
     let needs_filter = !filter.knows(probe) && probe.names().all(is_indexed);
     Ok(SegmentQuery { buckets: filter.buckets(probe), needs_filter })
 }
@@ -54,12 +55,12 @@ impl Tables<'_> {
     /// Makes the filter of a new segment, if it is worth one.
     pub fn make_filter(
         &mut self,
-        asked: &IndexedHeaders,
+        indexed: &IndexedHeaders,
         key: &SegmentKey,
         index: &Index,
         messages: &[&Message],
     ) {
-        self.made.extend(PendingFilter::make(asked, key, index, messages));
+        self.made.extend(PendingFilter::make(indexed, key, index, messages));
     }
 
     /// Writes the filters that are due, including this checkpoint's. After the commit the caller removes them

@@ -65,7 +65,7 @@ fn whatever_follows_packets_of_one_length_arrives_whole_and_in_order() {
             at += read(&mut rig, publisher, &bytes[at..end]).0;
         }
         assert!(rig.take(subscriber) == bytes, "{arriving} at a time");
-        assert_eq!((rig.hub.buffered(), rig.hub.places.bytes()), ((0, 0), 0));
+        assert_eq!((rig.hub.buffered(), rig.hub.reservations.bytes()), ((0, 0), 0));
     }
 }
 

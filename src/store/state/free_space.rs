@@ -10,7 +10,7 @@ use tidegate_model::storage::{Capacity, Room, StoreEvent, disk_bytes};
 
 use crate::counters::set;
 use crate::hot::sums::Sums;
-use crate::hot::{Hot, QueueFold};
+use crate::hot::{Hot, QueuePlan};
 use crate::state::Shared;
 
 /// In a file that is three quarters full, settled messages are worth a checkpoint when they take this part of
@@ -72,22 +72,22 @@ impl RoomReport {
 impl Shared {
     /// Checks the disk and reports a change to the driver.
     pub fn check_capacity(&self) -> Capacity {
-        self.cold.region().space().look(self.scratch.bytes(), 0);
+        self.cold.region().space().poll(self.scratch.bytes(), 0);
         self.gauge.is_refused.store(false, Ordering::Relaxed);
         set(&self.counters.file_bytes, self.media.size().unwrap_or(0));
         set(&self.counters.cold_stored_bytes, self.meta().stored_bytes);
-        self.tell_room();
+        self.report_room();
         self.capacity()
     }
 
     /// Reports the store as full until the next check, because a write has found no space.
     pub fn note_no_space(&self) {
         self.gauge.is_refused.store(true, Ordering::Relaxed);
-        self.tell_room();
+        self.report_room();
     }
 
     /// Reports changes to the driver, without touching a disk.
-    pub fn tell_room(&self) {
+    pub fn report_room(&self) {
         let mut told = self.gauge.told.lock().unwrap_or_else(PoisonError::into_inner);
         let rooms = self.rooms();
         for (at, (before, now)) in (0u8..).zip(told.iter_mut().zip(rooms)) {
@@ -120,7 +120,7 @@ impl Shared {
 
     /// The most that a checkpoint of these queues adds to a file.
     #[must_use]
-    pub fn need_of(&self, queues: &[QueueFold]) -> u64 {
+    pub fn need_of(&self, queues: &[QueuePlan]) -> u64 {
         let entries = queues.iter().flat_map(|fold| &fold.entries);
         self.capped(entries.map(|entry| disk_bytes(entry.message.size())).sum())
     }
