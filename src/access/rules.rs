@@ -294,7 +294,7 @@ fn check_topic(topic: &str) -> Result<(), LineFault> {
     let limits = Limits { topic_bytes_max: u16::MAX, ..Limits::default() };
     let filter = Filter::parse(topic, &limits).map_err(|error| LineFault::Topic(topic.into(), error))?;
     if filter.is_shared() {
-        return Err(LineFault::SharedFilter(filter.filter.into()));
+        return Err(LineFault::SharedFilter(filter.filter));
     }
     Ok(())
 }

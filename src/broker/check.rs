@@ -13,7 +13,7 @@ use crate::queue::expiry::Pass;
 use crate::queue::window::entry_memory;
 use crate::queue::{Discard, Load, Owner};
 use crate::session::Session;
-use crate::session::inflight::Stage;
+use crate::session::inflight::Awaits;
 
 impl Broker {
     /// For a test that must notice it; see [`Journal::trust_disk`](crate::journal::Journal::trust_disk).
@@ -127,7 +127,7 @@ impl Broker {
             let slots = self.dispatcher.sessions.iter().flat_map(|(_, session)| session.inflight.iter());
             let in_flight = slots
                 .chain(self.transactions.prepared_slots())
-                .filter(|slot| matches!(slot.stage, Stage::AwaitAck | Stage::AwaitReceived))
+                .filter(|slot| matches!(slot.stage, Awaits::Ack | Awaits::Received))
                 .filter(|slot| slot.queue == queue_ref)
                 .count();
             assert_eq!(in_flight, queue.unsettled() as usize, "I4: deliveries under way");
@@ -157,11 +157,10 @@ impl Broker {
             );
             // Those that wait for PUBCOMP may come from a connection with a larger window.
             let slots = session.inflight.iter();
-            let sent =
-                slots.filter(|slot| matches!(slot.stage, Stage::AwaitAck | Stage::AwaitReceived)).count();
+            let sent = slots.filter(|slot| matches!(slot.stage, Awaits::Ack | Awaits::Received)).count();
             assert!(sent <= usize::from(session.window_max), "the window is kept");
         }
-        let parked = session.inflight.iter().filter(|slot| slot.stage == Stage::AwaitResend);
+        let parked = session.inflight.iter().filter(|slot| slot.stage == Awaits::Resend);
         let mut parked: Vec<_> = parked.map(|slot| (slot.seq, slot.id)).collect();
         parked.sort_unstable();
         let resend: Vec<_> = session.resend.iter().map(|(seq, id)| (*seq, *id)).collect();

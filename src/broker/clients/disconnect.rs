@@ -11,7 +11,7 @@ use super::subscribe::FIRST_SUBSCRIPTION_BYTES;
 use crate::dispatch::Timer;
 use crate::journal::Moment;
 use crate::router::Sink;
-use crate::session::inflight::{Slot, Stage};
+use crate::session::inflight::{Awaits, Slot};
 use crate::session::rows::{numbered_key, qos2_key};
 use crate::{Broker, Phase};
 
@@ -86,7 +86,7 @@ impl Broker {
         let mut slots: Vec<Slot> = session
             .inflight
             .iter()
-            .filter(|slot| matches!(slot.stage, Stage::AwaitAck | Stage::AwaitReceived))
+            .filter(|slot| matches!(slot.stage, Awaits::Ack | Awaits::Received))
             .cloned()
             .collect();
         slots.sort_unstable_by_key(|slot| slot.seq);
@@ -97,7 +97,7 @@ impl Broker {
             if slot.queue.key == own && slot.held.is_none() {
                 first = first.or(Some(slot.seq));
                 let session = &mut self.dispatcher.sessions[key];
-                session.inflight.set_stage(slot.id, Stage::AwaitResend, slot.stored_at);
+                session.inflight.set_stage(slot.id, Awaits::Resend, slot.stored_at);
                 session.resend.insert(slot.seq, slot.id);
             } else {
                 self.dispatcher.sessions[key].inflight.remove(slot.id);

@@ -14,7 +14,7 @@ use super::effects::Effect;
 use crate::journal::{AckPolicy, HoldCredit, Moment, Place};
 use crate::queue::QueueRef;
 use crate::queue::window::entry_memory;
-use crate::session::inflight::{Slot, Stage};
+use crate::session::inflight::{Awaits, Slot};
 use crate::session::rows::{encode_outbound, qos2_key};
 
 /// What an acknowledgement has caused.
@@ -133,9 +133,9 @@ impl Dispatcher {
     ) -> AckOutcome {
         let session = &mut self.sessions[key];
         match session.inflight.get(id).map(|slot| slot.stage) {
-            Some(Stage::AwaitAck) => {}
-            Some(Stage::AwaitReceived) if outflow.is_refusal() => {}
-            Some(Stage::AwaitReceived | Stage::AwaitCompleted) if !outflow.is_refusal() => {
+            Some(Awaits::Ack) => {}
+            Some(Awaits::Received) if outflow.is_refusal() => {}
+            Some(Awaits::Received | Awaits::Completed) if !outflow.is_refusal() => {
                 return AckOutcome::Violation;
             }
             _ => {
@@ -202,14 +202,14 @@ impl Dispatcher {
         let (stage, stored_at) =
             session.inflight.get(id).map_or((None, Moment::PAST), |s| (Some(s.stage), s.stored_at));
         match stage {
-            Some(Stage::AwaitReceived) => {}
-            Some(Stage::AwaitAck) => return AckOutcome::Violation,
-            Some(Stage::AwaitResend) => {
+            Some(Awaits::Received) => {}
+            Some(Awaits::Ack) => return AckOutcome::Violation,
+            Some(Awaits::Resend) => {
                 self.stats.acknowledgements_ignored += 1;
                 return AckOutcome::Other;
             }
             // The peer's handshake is to end, even if nothing is known here of its beginning.
-            Some(Stage::AwaitCompleted) | None => {
+            Some(Awaits::Completed) | None => {
                 let known = stage.is_some();
                 self.send_ordered(key, stored_at, ClientEvent::DeliverRelease { delivery: id, known });
                 return AckOutcome::Other;
@@ -220,12 +220,12 @@ impl Dispatcher {
         if slot.has_row
             && let Some(number) = session.number
         {
-            let row = encode_outbound(Stage::AwaitCompleted, slot.seq);
+            let row = encode_outbound(Awaits::Completed, slot.seq);
             self.journal.put(Space::OutboundQos2, qos2_key(number, id.get()), row);
             after = self.journal.moment();
             (stored_at, session.qos2_stored_at) = (after, after);
         }
-        session.inflight.set_stage(id, Stage::AwaitCompleted, stored_at);
+        session.inflight.set_stage(id, Awaits::Completed, stored_at);
         self.settle_in_queue(&slot, Outflow::Acknowledged);
         self.send_ordered(key, after, ClientEvent::DeliverRelease { delivery: id, known: true });
         self.pump_session(key, now);
@@ -236,9 +236,9 @@ impl Dispatcher {
     pub(crate) fn completed(&mut self, key: SessionKey, id: DeliveryId, now: Now) -> AckOutcome {
         let session = &mut self.sessions[key];
         match session.inflight.get(id).map(|slot| slot.stage) {
-            Some(Stage::AwaitCompleted) => {}
-            Some(Stage::AwaitAck | Stage::AwaitReceived) => return AckOutcome::Violation,
-            Some(Stage::AwaitResend) | None => {
+            Some(Awaits::Completed) => {}
+            Some(Awaits::Ack | Awaits::Received) => return AckOutcome::Violation,
+            Some(Awaits::Resend) | None => {
                 self.stats.acknowledgements_ignored += 1;
                 return AckOutcome::Other;
             }
@@ -290,7 +290,7 @@ impl Dispatcher {
         let mut releases: SmallVec<[(Seq, DeliveryId); 8]> = session
             .inflight
             .iter()
-            .filter(|slot| slot.stage == Stage::AwaitCompleted)
+            .filter(|slot| slot.stage == Awaits::Completed)
             .map(|slot| (slot.seq, slot.id))
             .collect();
         releases.sort_unstable();

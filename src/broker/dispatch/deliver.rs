@@ -15,7 +15,7 @@ use crate::journal::Moment;
 use crate::queue::overflow::VOLATILE_QUEUE_BYTES_MAX;
 use crate::queue::window::{added_memory, entry_memory};
 use crate::queue::{Discard, Owner, QueueRef};
-use crate::session::inflight::{Held, Slot, Stage};
+use crate::session::inflight::{Awaits, Held, Slot};
 use crate::session::rows::{encode_outbound, qos2_key};
 
 /// A queue without a copy in the store may hold this part of the memory for queues before it gets one.
@@ -314,9 +314,9 @@ impl Dispatcher {
         };
         // A QoS 2 message that was sent before is parked, whatever happened since.
         let repeated = own && out.seq < session.repeated_below && qos == Qos::AtLeastOnce;
-        let (mut stage, mut has_row, mut after) = (Stage::AwaitAck, false, out.after);
+        let (mut stage, mut has_row, mut after) = (Awaits::Ack, false, out.after);
         if qos == Qos::ExactlyOnce {
-            stage = Stage::AwaitReceived;
+            stage = Awaits::Received;
             has_row = session.is_durable();
             after = after.and(self.remember(key, id, out.seq, parked.as_ref()));
         }
@@ -362,7 +362,7 @@ impl Dispatcher {
         let session = &mut self.sessions[key];
         let Some(number) = session.number else { return Moment::PAST };
         if !parked.is_some_and(|slot| slot.has_row) {
-            let row = encode_outbound(Stage::AwaitReceived, seq);
+            let row = encode_outbound(Awaits::Received, seq);
             self.journal.put(Space::OutboundQos2, qos2_key(number, id.get()), row);
             session.qos2_stored_at = self.journal.moment();
         }

@@ -16,7 +16,7 @@ use super::Links;
 use crate::dispatch::Dispatcher;
 use crate::dispatch::acks::AckOutcome;
 use crate::dispatch::named::dead_letters::{Reason, dead_letter};
-use crate::session::inflight::{Slot, Stage};
+use crate::session::inflight::{Awaits, Slot};
 
 /// Time between two looks, in milliseconds.
 const CHECK_MILLIS: u64 = 60_000;
@@ -35,7 +35,7 @@ impl Links {
         dispatcher.note_retained_refusal(key, message);
         let session = &dispatcher.sessions[key];
         // What the link has in memory alone has no dead letters.
-        let is_stored = |slot: &Slot| slot.stage == Stage::AwaitAck && slot.held.is_none();
+        let is_stored = |slot: &Slot| slot.stage == Awaits::Ack && slot.held.is_none();
         let is_in_flight = session.inflight.get(id).is_some_and(is_stored);
         let origin = session.client_id.clone();
         let def = dispatcher.queue_def(&format!("{QUEUE_PREFIX}{origin}"));

@@ -24,7 +24,7 @@ use crate::journal::Moment;
 use crate::queue::group::Group;
 use crate::queue::{Owner, Queue, QueueRef};
 use crate::session::Session;
-use crate::session::inflight::{Slot, Stage};
+use crate::session::inflight::{Awaits, Slot};
 use crate::session::rows::{
     BadRow, SessionRow, decode_group, decode_named, decode_outbound, decode_subscription, split_key, tag_of,
 };
@@ -264,9 +264,9 @@ impl Broker {
             stored_at: Moment::PAST,
             held: None,
         };
-        if stage == Stage::AwaitResend && !waits || !session.inflight.restore(slot) {
+        if stage == Awaits::Resend && !waits || !session.inflight.restore(slot) {
             self.dispatcher.journal.delete_leftover(Space::OutboundQos2, row.into());
-        } else if stage == Stage::AwaitResend {
+        } else if stage == Awaits::Resend {
             session.resend.insert(seq, id);
         }
         Ok(())

@@ -12,7 +12,7 @@ use tidegate_model::storage::{
 };
 
 use crate::Broker;
-use crate::session::inflight::Stage;
+use crate::session::inflight::Awaits;
 use crate::session::prepared_rows::{StoredPart, read_part, split_part_key};
 use crate::session::rows::{SessionRow, decode_group, decode_named, decode_outbound, split_key};
 
@@ -84,7 +84,7 @@ fn delivery_of((space, key, value): &Row) -> Option<(QueueId, Seq)> {
         Space::OutboundQos2 => {
             let (queue, rest) = split_key(key).ok()?;
             let (_, stage, seq) = decode_outbound(rest, value).ok()?;
-            (stage == Stage::AwaitResend).then_some((queue, seq))
+            (stage == Awaits::Resend).then_some((queue, seq))
         }
         _ => None,
     }

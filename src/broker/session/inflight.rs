@@ -25,16 +25,16 @@ use crate::queue::QueueRef;
 
 /// What a delivery waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stage {
+pub enum Awaits {
     /// PUBACK.
-    AwaitAck,
+    Ack,
     /// PUBREC.
-    AwaitReceived,
+    Received,
     /// PUBCOMP; the message itself is settled.
-    AwaitCompleted,
+    Completed,
     /// The connection is gone; the message waits in its queue, and its next delivery will use this identifier
     /// again.
-    AwaitResend,
+    Resend,
 }
 
 /// A message of a shared queue, kept by the member that has it in case it has to go back.
@@ -56,7 +56,7 @@ pub struct Slot {
     /// The identifier.
     pub id: DeliveryId,
     /// What it waits for.
-    pub stage: Stage,
+    pub stage: Awaits,
     /// A row of the store remembers it (QoS 2 of a durable session).
     pub has_row: bool,
     /// The message's size in bytes.
@@ -237,19 +237,19 @@ impl InFlight {
     }
 
     fn count_in(&mut self, slot: &Slot) {
-        if slot.stage != Stage::AwaitResend {
+        if slot.stage != Awaits::Resend {
             self.count += 1;
         }
-        if matches!(slot.stage, Stage::AwaitAck | Stage::AwaitReceived) {
+        if matches!(slot.stage, Awaits::Ack | Awaits::Received) {
             self.bytes += u64::from(slot.size);
         }
     }
 
-    fn count_out(&mut self, stage: Stage, size: u32) {
-        if stage != Stage::AwaitResend {
+    fn count_out(&mut self, stage: Awaits, size: u32) {
+        if stage != Awaits::Resend {
             self.count -= 1;
         }
-        if matches!(stage, Stage::AwaitAck | Stage::AwaitReceived) {
+        if matches!(stage, Awaits::Ack | Awaits::Received) {
             self.bytes -= u64::from(size);
         }
     }
@@ -298,7 +298,7 @@ impl InFlight {
     }
 
     /// Moves the delivery under `id` to another stage; its row is `stored_at` that moment.
-    pub fn set_stage(&mut self, id: DeliveryId, stage: Stage, stored_at: Moment) {
+    pub fn set_stage(&mut self, id: DeliveryId, stage: Awaits, stored_at: Moment) {
         let Some(at) = self.find(id) else { return };
         let Some(mut slot) = self.slots[at].take() else { return };
         self.count_out(slot.stage, slot.size);
@@ -326,7 +326,7 @@ impl InFlight {
     /// yet.
     #[must_use]
     pub fn oldest_of(&self, queue: QueueKey) -> Option<Wall> {
-        let waits = |slot: &&Slot| matches!(slot.stage, Stage::AwaitAck | Stage::AwaitReceived);
+        let waits = |slot: &&Slot| matches!(slot.stage, Awaits::Ack | Awaits::Received);
         let own =
             self.iter().filter(waits).filter(|slot| slot.queue.key == queue && slot.published > Wall(0));
         own.map(|slot| slot.published).min()
@@ -345,9 +345,9 @@ impl InFlight {
     /// # Panics
     /// When a counter is wrong.
     pub fn check(&self) {
-        let live = self.iter().filter(|slot| slot.stage != Stage::AwaitResend).count();
+        let live = self.iter().filter(|slot| slot.stage != Awaits::Resend).count();
         assert_eq!((live, self.iter().count()), (usize::from(self.count), self.used), "I4: deliveries");
-        let in_flight = |slot: &&Slot| matches!(slot.stage, Stage::AwaitAck | Stage::AwaitReceived);
+        let in_flight = |slot: &&Slot| matches!(slot.stage, Awaits::Ack | Awaits::Received);
         let bytes: u64 = self.iter().filter(in_flight).map(|slot| u64::from(slot.size)).sum();
         assert_eq!(bytes, self.bytes, "I4: bytes under way");
         let places = self.slots.iter().enumerate().filter_map(|(at, slot)| Some((at, slot.as_ref()?.id)));
@@ -362,7 +362,7 @@ mod tests {
 
     use super::*;
 
-    fn slot(id: DeliveryId, stage: Stage) -> Slot {
+    fn slot(id: DeliveryId, stage: Awaits) -> Slot {
         let queue = QueueRef { key: QueueKey::at(0), serial: 0 };
         Slot {
             id,
@@ -379,7 +379,7 @@ mod tests {
 
     fn take(table: &mut InFlight) -> u16 {
         let id = table.next_id().unwrap();
-        table.insert(slot(id, Stage::AwaitAck));
+        table.insert(slot(id, Awaits::Ack));
         table.check();
         id.get()
     }
@@ -409,13 +409,13 @@ mod tests {
             assert_eq!(id(&mut table, seq), expected);
         }
         let held = table.id_for(7).unwrap();
-        table.insert(slot(held, Stage::AwaitReceived));
+        table.insert(slot(held, Awaits::Received));
         let other = id(&mut table, 7 + 65_535);
         assert_ne!(other, 7);
         for seq in 8..70_000 {
             let id = table.id_for(seq).unwrap();
             assert_ne!(id, held);
-            table.insert(slot(id, Stage::AwaitAck));
+            table.insert(slot(id, Awaits::Ack));
             table.check();
             table.remove(id);
         }
@@ -435,7 +435,7 @@ mod tests {
                 assert_eq!(table.remove(id).map(|slot| slot.id), Some(id));
             } else if map.len() < 40 {
                 map.insert(id, ());
-                table.insert(slot(id, Stage::AwaitAck));
+                table.insert(slot(id, Awaits::Ack));
             }
             assert_eq!(table.get(id).is_some(), map.contains_key(&id));
             if step % 97 == 0 {
@@ -449,7 +449,7 @@ mod tests {
     fn acknowledgements_in_order_move_nothing_however_many_are_in_progress() {
         let mut table = InFlight::default();
         let ids: Vec<_> = (1..=5000).map(|seq| table.id_for(seq).unwrap()).collect();
-        ids.iter().for_each(|id| table.insert(slot(*id, Stage::AwaitAck)));
+        ids.iter().for_each(|id| table.insert(slot(*id, Awaits::Ack)));
         table.check();
         for id in ids {
             let at = table.find(id).unwrap();
@@ -464,7 +464,7 @@ mod tests {
         let mut seen = vec![false; 65_536];
         for _ in 0..65_535 {
             let id = table.next_id().unwrap();
-            table.insert(slot(id, Stage::AwaitAck));
+            table.insert(slot(id, Awaits::Ack));
             assert!(!std::mem::replace(&mut seen[usize::from(id.get())], true));
         }
         assert_eq!(table.next_id(), None);
@@ -474,7 +474,7 @@ mod tests {
     fn parked_deliveries_keep_their_identifier_and_leave_the_window() {
         let mut table = InFlight::default();
         let id = NonZeroU16::new(take(&mut table)).unwrap();
-        table.set_stage(id, Stage::AwaitResend, Moment::PAST);
+        table.set_stage(id, Awaits::Resend, Moment::PAST);
         table.check();
         assert_eq!((table.count(), table.bytes(), table.is_empty()), (0, 0, false));
         assert_ne!(take(&mut table), id.get());
@@ -493,8 +493,8 @@ mod tests {
     fn identifiers_that_the_store_remembers_are_taken_into_use() {
         let mut table = InFlight::default();
         for id in [5, 1, 65_535, 9] {
-            assert!(table.restore(slot(NonZeroU16::new(id).unwrap(), Stage::AwaitCompleted)));
-            assert!(!table.restore(slot(NonZeroU16::new(id).unwrap(), Stage::AwaitCompleted)));
+            assert!(table.restore(slot(NonZeroU16::new(id).unwrap(), Awaits::Completed)));
+            assert!(!table.restore(slot(NonZeroU16::new(id).unwrap(), Awaits::Completed)));
         }
         table.check();
         assert_eq!(take(&mut table), 2);

@@ -116,6 +116,7 @@ pub struct Session {
     /// Shared subscriptions and named queues that it is a member of.
     pub groups: SmallVec<[GroupKey; 1]>,
     /// Its consumers and their queues; `None`: it never had any.
+    #[allow(clippy::box_collection, reason = "one word for the many sessions that have none")]
     pub consumers: Option<Box<BTreeMap<ConsumerId, GroupKey>>>,
     /// Shared subscriptions get the next free place in the window before the own queue: they take turns.
     pub groups_first: bool,

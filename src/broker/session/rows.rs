@@ -29,7 +29,7 @@ use tidegate_model::storage::{QueueId, Seq};
 use tidegate_model::time::Wall;
 use tidegate_model::varint::{put_varint, take_varint, varint_len};
 
-use super::inflight::Stage;
+use super::inflight::Awaits;
 
 /// A stored row that does not decode. The text names the part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -202,9 +202,9 @@ pub fn encode_inbound() -> Box<[u8]> {
 
 /// The value of an outbound QoS 2 state.
 #[must_use]
-pub fn encode_outbound(stage: Stage, seq: Seq) -> Box<[u8]> {
+pub fn encode_outbound(stage: Awaits, seq: Seq) -> Box<[u8]> {
     let mut out = Vec::with_capacity(1 + varint_len(seq));
-    out.push(if stage == Stage::AwaitCompleted { 2 } else { 1 });
+    out.push(if stage == Awaits::Completed { 2 } else { 1 });
     put_varint(&mut out, seq);
     out.into()
 }
@@ -214,13 +214,13 @@ pub fn encode_outbound(stage: Stage, seq: Seq) -> Box<[u8]> {
 ///
 /// # Errors
 /// [`BadRow`] when it is none.
-pub fn decode_outbound(rest: &[u8], mut value: &[u8]) -> Result<(DeliveryId, Stage, Seq), BadRow> {
+pub fn decode_outbound(rest: &[u8], mut value: &[u8]) -> Result<(DeliveryId, Awaits, Seq), BadRow> {
     let id = DeliveryId::new(tag_of(rest)?.0).ok_or(BadRow("delivery identifier"))?;
     let (&stage, tail) = value.split_first().ok_or(BadRow("delivery's stage"))?;
     value = tail;
     let stage = match stage {
-        1 => Stage::AwaitResend,
-        2 => Stage::AwaitCompleted,
+        1 => Awaits::Resend,
+        2 => Awaits::Completed,
         _ => return Err(BadRow("delivery's stage")),
     };
     Ok((id, stage, take(&mut value, "delivery's place")?))
@@ -389,10 +389,10 @@ mod tests {
         let key = qos2_key(QueueId(3), 515);
         let (number, rest) = split_key(&key).unwrap();
         assert_eq!(number, QueueId(3));
-        let sent = decode_outbound(rest, &encode_outbound(Stage::AwaitReceived, 9)).unwrap();
-        assert_eq!(sent, (DeliveryId::new(515).unwrap(), Stage::AwaitResend, 9));
-        let received = decode_outbound(rest, &encode_outbound(Stage::AwaitCompleted, 9)).unwrap();
-        assert_eq!(received.1, Stage::AwaitCompleted);
+        let sent = decode_outbound(rest, &encode_outbound(Awaits::Received, 9)).unwrap();
+        assert_eq!(sent, (DeliveryId::new(515).unwrap(), Awaits::Resend, 9));
+        let received = decode_outbound(rest, &encode_outbound(Awaits::Completed, 9)).unwrap();
+        assert_eq!(received.1, Awaits::Completed);
     }
 
     #[test]

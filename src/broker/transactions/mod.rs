@@ -26,7 +26,7 @@ use crate::dispatch::Dispatcher;
 use crate::dispatch::backpressure::{Handled, MayWait};
 use crate::journal::Moment;
 use crate::queue::QueueRef;
-use crate::session::inflight::Stage;
+use crate::session::inflight::Awaits;
 use crate::session::transaction::{ACTION_OVERHEAD_BYTES, Action, Settlement, Transaction};
 use on_disk::OnDisk;
 use owners::Owners;
@@ -346,7 +346,7 @@ fn settlement(
 ) -> Result<Action, TransactOutcome> {
     let holder = holder(dispatcher, key, of).ok_or(TransactOutcome::DeliveryUnknown)?;
     let session = &dispatcher.sessions[holder];
-    let slot = session.inflight.get(delivery).filter(|slot| slot.stage == Stage::AwaitAck);
+    let slot = session.inflight.get(delivery).filter(|slot| slot.stage == Awaits::Ack);
     let slot = slot.ok_or(TransactOutcome::DeliveryUnknown)?;
     Ok(Action::Settle { of, delivery, queue: slot.queue, seq: slot.seq, how })
 }
@@ -445,7 +445,7 @@ fn settle_committed(
     now: Now,
 ) {
     let slot = dispatcher.sessions[key].inflight.get(id);
-    if !slot.is_some_and(|slot| slot.queue == queue && slot.seq == seq && slot.stage == Stage::AwaitAck) {
+    if !slot.is_some_and(|slot| slot.queue == queue && slot.seq == seq && slot.stage == Awaits::Ack) {
         dispatcher.stats.acknowledgements_ignored += 1;
         return;
     }

@@ -27,7 +27,7 @@ use crate::dispatch::{Dispatcher, Timer};
 use crate::journal::Moment;
 use crate::queue::QueueRef;
 use crate::queue::window::entry_memory;
-use crate::session::inflight::{Held, Slot, Stage};
+use crate::session::inflight::{Awaits, Held, Slot};
 use crate::session::prepared_rows::{
     StoredPart, decision_row, dequeue_row, head_row, part_key, publish_row, read_decision, read_head,
     read_part, split_part_key,
@@ -502,7 +502,7 @@ fn hold_restored(dispatcher: &mut Dispatcher, id: QueueId, seq: Seq, held: Held)
     let queue = &mut dispatcher.queues[key];
     let slot = Slot {
         id: DeliveryId::MIN,
-        stage: Stage::AwaitAck,
+        stage: Awaits::Ack,
         has_row: false,
         size: held.message.size(),
         published: held.message.published(),

@@ -26,7 +26,6 @@ pub fn shown(text: &str) -> String {
 }
 
 /// `true` or `false`, `1` or `0`.
-
 pub fn boolean(text: &str) -> Result<bool, ValueError> {
     match word(text)? {
         "true" | "1" => Ok(true),
@@ -36,7 +35,6 @@ pub fn boolean(text: &str) -> Result<bool, ValueError> {
 }
 
 /// A whole number; as in C, `0x` begins a hexadecimal and `0` an octal one.
-
 pub fn integer(text: &str) -> Result<i64, ValueError> {
     let word = word(text)?;
     let (negative, digits) = match word.strip_prefix('-') {
@@ -57,7 +55,6 @@ pub fn integer(text: &str) -> Result<i64, ValueError> {
 }
 
 /// A whole number in a range.
-
 pub fn integer_in(text: &str, range: std::ops::RangeInclusive<i64>) -> Result<i64, ValueError> {
     let number = integer(text)?;
     if range.contains(&number) {
@@ -67,14 +64,12 @@ pub fn integer_in(text: &str, range: std::ops::RangeInclusive<i64>) -> Result<i6
 }
 
 /// The rest of the line.
-
 pub fn string(text: &str) -> Result<&str, ValueError> {
     let text = text.trim();
     if text.is_empty() { Err(ValueError::Missing) } else { Ok(text) }
 }
 
 /// A duration such as `14d`, in seconds.
-
 pub fn duration_secs(text: &str) -> Result<u64, ValueError> {
     const UNITS: [(char, u64); 6] =
         [('s', 1), ('h', 3600), ('d', 86_400), ('w', 7 * 86_400), ('m', 30 * 86_400), ('y', 365 * 86_400)];

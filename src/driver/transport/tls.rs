@@ -119,7 +119,6 @@ pub struct Certificates(Vec<Arc<ListenerCertificates>>);
 impl ListenerCertificates {
     /// Reads the listener's files; `None` if it has no TLS. Unusable files are logged and close this listener
     /// only, until they are fixed.
-
     pub fn load(listener: &Listener) -> Option<Arc<Self>> {
         listener.tls.as_ref().map(|files| Self::of(listener.url.clone(), files))
     }

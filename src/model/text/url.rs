@@ -101,12 +101,6 @@ pub fn encode_segment(text: &str) -> String {
     percent_encode(text.as_bytes(), SEGMENT).to_string()
 }
 
-/// Reverses percent-encoding; `None` if the result is not UTF-8.
-#[must_use]
-pub fn decode(text: &str) -> Option<Cow<'_, str>> {
-    percent_encoding::percent_decode_str(text).decode_utf8().ok()
-}
-
 /// Splits `host`, `host:port`, `[v6]` or `[v6]:port`.
 fn split_port(authority: &str) -> Result<(&str, Option<u16>), UrlError> {
     let (host, tail) = match authority.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
@@ -165,7 +159,5 @@ mod tests {
     fn percent_encoding_keeps_only_unreserved_characters() {
         assert_eq!(encode("a/ä 1.0_~-%"), "a%2F%C3%A4%201.0_~-%25");
         assert_eq!(encode_segment(".."), "%2E%2E");
-        assert_eq!(decode("a%2F%C3%A4+").as_deref(), Some("a/ä+"));
-        assert_eq!(decode("%FF"), None);
     }
 }

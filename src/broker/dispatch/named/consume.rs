@@ -12,7 +12,7 @@ use crate::journal::Moment;
 use crate::queue::Owner;
 use crate::queue::group::{Consumer, Member};
 use crate::queue::table::group_bytes;
-use crate::session::inflight::{Slot, Stage};
+use crate::session::inflight::{Awaits, Slot};
 
 impl Dispatcher {
     pub(crate) fn consume(&mut self, key: SessionKey, request: ConsumeRequest, now: Now) -> Handled {
@@ -180,7 +180,7 @@ impl Dispatcher {
     /// A delivery goes back to its queue.
     pub(super) fn return_delivery(&mut self, key: SessionKey, id: DeliveryId, now: Now) -> AckOutcome {
         let session = &mut self.sessions[key];
-        let is_queued = |slot: &Slot| slot.stage == Stage::AwaitAck && slot.held.is_some();
+        let is_queued = |slot: &Slot| slot.stage == Awaits::Ack && slot.held.is_some();
         if !session.inflight.get(id).is_some_and(is_queued) {
             return self.settle(key, id, false, now);
         }

@@ -19,7 +19,7 @@ use crate::dispatch::Dispatcher;
 use crate::dispatch::acks::AckOutcome;
 use crate::queue::Owner;
 use crate::queue::window::Entry;
-use crate::session::inflight::{Held, Slot, Stage};
+use crate::session::inflight::{Awaits, Held, Slot};
 
 /// Why a message is a dead letter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,7 +60,7 @@ impl Dispatcher {
     /// is possible.
     pub(crate) fn reject_permanently(&mut self, key: SessionKey, id: DeliveryId, now: Now) -> AckOutcome {
         let slot = self.sessions[key].inflight.get(id);
-        let held = slot.filter(|slot| slot.stage == Stage::AwaitAck).and_then(|slot| slot.held.clone());
+        let held = slot.filter(|slot| slot.stage == Awaits::Ack).and_then(|slot| slot.held.clone());
         let group = slot.and_then(|slot| self.group_of_slot(slot));
         if let (Some(held), Some(group)) = (held, group)
             && self.has_dead_letters(group)
