@@ -547,7 +547,7 @@ fn small_disks_drop_only_what_the_rule_names_and_no_queue_stands_still() {
 #[test]
 fn deliveries_go_on_when_another_writer_takes_the_last_byte_during_a_burst() {
     let cases = [(17_000, RING_BYTES), (34_000, RING_BYTES), (17_000, 2 << 20), (33_000, 2 << 20)];
-    for (seed, (bytes, ring_bytes)) in (1..).zip(cases.into_iter().flat_map(|case| [case; 3])) {
+    for (seed, (bytes, ring_bytes)) in (1..).zip(cases.into_iter().flat_map(|case| [case; 6])) {
         let mut random = Random(seed);
         let mut limits = Limits {
             stalled_sessions_give_way: false,
@@ -567,8 +567,12 @@ fn deliveries_go_on_when_another_writer_takes_the_last_byte_during_a_burst() {
                 site.fullest[0][0] = 100;
             }
             site.publish("alarm", bytes, None);
-            if site.store.pending_memory() < site.limits.store_queue_bytes_max {
+            if seed % 2 == 0 {
                 site.turn(false);
+            } else {
+                // The checkpoint is slower than the burst: it ends only when the ring is full.
+                site.broker.take_batch(site.now).into_iter().for_each(|batch| site.store.submit(batch));
+                site.store.turn(true);
             }
             // The hub reads no publisher while the store is behind.
             for _ in 0..100 {
@@ -577,7 +581,7 @@ fn deliveries_go_on_when_another_writer_takes_the_last_byte_during_a_burst() {
                 }
             }
         }
-        assert!(site.seen["refused"] > 0, "seed {seed}: the disk is full");
         site.drain();
+        assert!(site.seen["refused"] > 0, "seed {seed}: the disk was full");
     }
 }

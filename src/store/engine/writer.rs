@@ -30,6 +30,10 @@ const LAG_BYTES: u64 = 1 << 20;
 /// Unsettled bytes beyond the lag that are worth a checkpoint (or an eighth of the ring).
 const CHECKPOINT_BYTES: u64 = 1 << 20;
 
+/// A checkpoint moves at most this part of the ring, and this part on a full disk.
+const STEP_PART: u64 = 2;
+const FULL_STEP_PART: u64 = 16;
+
 /// Approximate memory of a message in the ring for each of its queues: its entry, and a second one during a
 /// checkpoint.
 const PLACE_BYTES: u64 = 150;
@@ -464,6 +468,7 @@ impl Writer {
         let target = self.ring.head().saturating_sub(self.lag());
         let usual = self.ring.point_at_or_before(target).filter(|p| p.lsn >= tail);
         let usual = usual.unwrap_or_else(|| self.ring.point_at_or_after(tail));
+        let usual = std::cmp::min_by_key(usual, self.furthest_step(), |point| point.lsn);
         let point = match cause {
             _ if self.is_memory_short(hot) => self.ring.head_point(),
             Cause::Threshold | Cause::Idle => usual,
@@ -480,6 +485,16 @@ impl Writer {
             Some(oldest) if oldest < point.lsn => self.ring.point_at_or_before(oldest).unwrap_or(usual),
             _ => point,
         }
+    }
+
+    /// How far one checkpoint goes unless it must. Messages can take twice their size in redb's pages, so the
+    /// ballast does not hold a whole ring of them. A checkpoint that fails moves nothing, and the batches
+    /// that wait for the ring would then hold up settlements for ever.
+    fn furthest_step(&self) -> Point {
+        let part = if self.shared.capacity() == Capacity::Full { FULL_STEP_PART } else { STEP_PART };
+        let tail = self.ring.tail();
+        let within = self.ring.point_at_or_before(tail + self.ring.size() / part);
+        within.filter(|point| point.lsn > tail).unwrap_or_else(|| self.ring.point_at_or_after(tail + 1))
     }
 
     /// Takes the outcome of the running checkpoint.
