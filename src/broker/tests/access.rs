@@ -334,6 +334,7 @@ fn the_rows_of_owners_go_with_their_wills_and_transactions() {
             rig.goodbye(conn);
             assert_eq!(rig.broker.decide("x", true, rig.now()), TransactOutcome::Done);
         }
+        rig.turn();
         rig.advance_secs(3600);
         assert_eq!(owners(&rig), 0);
     }
