@@ -30,10 +30,10 @@ use super::{heap_bytes, reserve_one};
 pub const RETAINED_SCAN_STEPS_MAX: usize = 1024;
 
 /// Memory of one entry beside its message and the text of its topic: the slot, its places in the hash table
-/// and in the ordered index at their lowest fill, and what the allocator adds to the message.
-const ENTRY_BYTES: usize = 160;
+/// and in the ordered index at their lowest fill, and what the allocator adds to its head.
+const ENTRY_BYTES: usize = 92;
 /// A place in the expiry index.
-const EXPIRY_BYTES: usize = 48;
+const EXPIRY_BYTES: usize = 42;
 /// Every release has counted at least so much for a message beside its stored size.
 const COUNTED_BYTES_MIN: u64 = 128;
 
@@ -273,7 +273,9 @@ impl Retained {
     #[must_use]
     pub fn cost(message: &Message) -> u64 {
         let expiry = message.expires().map_or(0, |_| EXPIRY_BYTES);
-        (message.memory() + heap_bytes(message.topic_bytes().len()) + ENTRY_BYTES + expiry) as u64
+        let topic = message.topic_bytes().len();
+        let data = topic + message.payload().len();
+        (message.memory() + (heap_bytes(data) - data) + heap_bytes(topic) + ENTRY_BYTES + expiry) as u64
     }
 
     fn find(&self, topic: &str) -> Option<Slot> {
