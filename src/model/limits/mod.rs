@@ -256,6 +256,9 @@ const MIB: u64 = 1 << 20;
 /// Memory for the messages of one queue whose consumer is offline or slow.
 const QUEUE_WINDOW_BYTES: u32 = 256 << 10;
 
+/// Own memory of a process without clients: stacks, runtime, log and spare buffers.
+const BASE_BYTES: u64 = 2 * MIB;
+
 /// Memory of waiting logins and of the cache of verified passwords.
 const LOGINS_BYTES: u64 = 6 * MIB;
 
@@ -337,7 +340,7 @@ impl Limits {
         self.queue_window_bytes_max != QUEUE_WINDOW_BYTES
     }
 
-    /// The sum, in bytes, of everything that these limits allow to be in memory at once, beside a fixed base.
+    /// The sum, in bytes, of everything that these limits allow to be in memory at once.
     #[must_use]
     pub fn memory_worst_case(&self) -> u64 {
         self.memory_parts().iter().map(|(_, bytes)| bytes).sum()
@@ -352,7 +355,7 @@ impl Limits {
 
     /// The parts of [`memory_worst_case`](Self::memory_worst_case) with the names of their keys.
     #[must_use]
-    pub fn memory_parts(&self) -> [(&'static str, u64); 13] {
+    pub fn memory_parts(&self) -> [(&'static str, u64); 14] {
         let is_memory = |rule: &TopicRule| matches!(rule.durability, Durability::Memory(_));
         let (sessions, session_bytes) = match self.topic_rules.iter().any(is_memory) {
             true => ("sessions (3.5 KiB each)", SESSION_BYTES + MEMORY_QUEUE_BYTES),
@@ -373,6 +376,7 @@ impl Limits {
             ("write-ahead ring (its messages)", self.ring_bytes * 2),
             ("store page cache", self.store_cache_bytes + self.backlogs.len() as u64 * BACKLOG_BYTES),
             ("passwords being checked", self.hash_memory_bytes_max + logins),
+            ("the process at rest", BASE_BYTES),
         ]
     }
 }
