@@ -344,6 +344,7 @@ impl InFlight {
     ///
     /// # Panics
     /// When a counter is wrong.
+    #[cfg(any(test, feature = "simulation"))]
     pub fn check(&self) {
         let live = self.iter().filter(|slot| slot.stage != Awaits::Resend).count();
         assert_eq!((live, self.iter().count()), (usize::from(self.count), self.used), "I4: deliveries");

@@ -30,9 +30,8 @@ const LAG_BYTES: u64 = 1 << 20;
 /// Unsettled bytes beyond the lag that are worth a checkpoint (or an eighth of the ring).
 const CHECKPOINT_BYTES: u64 = 1 << 20;
 
-/// A checkpoint moves at most this part of the ring, and this part on a full disk.
-const STEP_PART: u64 = 2;
-const FULL_STEP_PART: u64 = 16;
+/// The messages in the ring may take this part of its size beyond their own, once they are in redb's pages.
+const PADDING_PART: u64 = 4;
 
 /// Approximate memory of a message in the ring for each of its queues: its entry, and a second one during a
 /// checkpoint.
@@ -115,8 +114,8 @@ pub struct Writer {
     scratch_changed: bool,
     /// The changed rows have all the memory that they may take.
     rows_full: bool,
-    /// The messages in the ring have all the memory that they may take.
-    memory_full: bool,
+    /// The messages in the ring have all the memory, or all of the ballast, that they may take.
+    messages_full: bool,
 }
 
 impl Writer {
@@ -146,7 +145,7 @@ impl Writer {
             coming: (0, 0),
             scratch_changed: false,
             rows_full: false,
-            memory_full: false,
+            messages_full: false,
         }
     }
 
@@ -255,7 +254,7 @@ impl Writer {
     /// full no checkpoint makes room there.
     fn has_room(&self, need: u64) -> bool {
         let brings_more = self.encoder.has_enqueues();
-        let has_memory = !(self.rows_full || brings_more && self.memory_full) || self.is_cold_full();
+        let has_memory = !(self.rows_full || brings_more && self.messages_full) || self.is_cold_full();
         has_memory && need <= self.ring.room(brings_more)
     }
 
@@ -300,7 +299,7 @@ impl Writer {
             hot.apply(op, lsn, false)?;
         }
         let mut freed = std::mem::take(&mut hot.freed);
-        self.memory_full = self.overhead(&hot) >= self.ring.size();
+        self.messages_full = self.overhead(&hot) >= self.ring.size() || self.outgrows_ballast(&hot);
         self.rows_full = self.are_rows_full(&hot);
         self.needed_repack_first = hot.needs_repack_first();
         self.coming.0 = hot.sums.disk_bytes();
@@ -441,9 +440,17 @@ impl Writer {
         places * PLACE_BYTES + places.min(self.ring.used() / RECORD_BYTES_MIN) * MESSAGE_BYTES
     }
 
-    /// It is time to move everything out of memory.
-    fn is_memory_short(&self, hot: &Hot) -> bool {
-        self.overhead(hot) >= self.ring.size() / 2 || self.are_rows_full(hot)
+    /// It is time to move everything to the cold tier.
+    fn must_empty_ring(&self, hot: &Hot) -> bool {
+        self.overhead(hot) >= self.ring.size() / 2 || self.are_rows_full(hot) || self.outgrows_ballast(hot)
+    }
+
+    /// Some messages take twice their size in redb's pages. The ballast must hold those in the ring and those
+    /// that wait for it: otherwise the checkpoint fails when another writer fills the disk, and settlements
+    /// wait behind a batch that never finds room.
+    fn outgrows_ballast(&self, hot: &Hot) -> bool {
+        // Padding is counted for each queue, though a message is stored once.
+        hot.sums.padding_bytes.min(self.ring.used()) >= self.ring.size() / PADDING_PART
     }
 
     /// Small rows take several times as much memory as they take of the ring.
@@ -457,7 +464,7 @@ impl Writer {
 
     fn ring_threshold_reached(&self, hot: &Hot) -> bool {
         let fold = CHECKPOINT_BYTES.min(self.ring.size() / 8);
-        self.is_memory_short(hot)
+        self.must_empty_ring(hot)
             || self.ring.used() >= self.ring.size() / 2
             || (self.ring.used() >= self.lag() + fold && hot.sums.live_bytes >= self.lag() + fold)
     }
@@ -468,9 +475,8 @@ impl Writer {
         let target = self.ring.head().saturating_sub(self.lag());
         let usual = self.ring.point_at_or_before(target).filter(|p| p.lsn >= tail);
         let usual = usual.unwrap_or_else(|| self.ring.point_at_or_after(tail));
-        let usual = std::cmp::min_by_key(usual, self.furthest_step(), |point| point.lsn);
         let point = match cause {
-            _ if self.is_memory_short(hot) => self.ring.head_point(),
+            _ if self.must_empty_ring(hot) => self.ring.head_point(),
             Cause::Threshold | Cause::Idle => usual,
             Cause::Close => self.ring.head_point(),
             Cause::Room(need) => {
@@ -487,16 +493,6 @@ impl Writer {
         }
     }
 
-    /// How far one checkpoint goes unless it must. Messages can take twice their size in redb's pages, so the
-    /// ballast does not hold a whole ring of them. A checkpoint that fails moves nothing, and the batches
-    /// that wait for the ring would then hold up settlements for ever.
-    fn furthest_step(&self) -> Point {
-        let part = if self.shared.capacity() == Capacity::Full { FULL_STEP_PART } else { STEP_PART };
-        let tail = self.ring.tail();
-        let within = self.ring.point_at_or_before(tail + self.ring.size() / part);
-        within.filter(|point| point.lsn > tail).unwrap_or_else(|| self.ring.point_at_or_after(tail + 1))
-    }
-
     /// Takes the outcome of the running checkpoint.
     pub fn end_checkpoint(&mut self, outcome: Outcome) {
         self.is_checkpointing = false;
@@ -510,7 +506,7 @@ impl Writer {
             Outcome::NoSpace => self.sweep_failed = std::mem::replace(&mut self.cold_full, true),
         }
         let hot = self.shared.hot();
-        self.memory_full = self.overhead(&hot) >= self.ring.size();
+        self.messages_full = self.overhead(&hot) >= self.ring.size() || self.outgrows_ballast(&hot);
         self.rows_full = self.are_rows_full(&hot);
         self.coming = (hot.sums.disk_bytes(), hot.sums.disk_bytes());
         drop(hot);
