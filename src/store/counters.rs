@@ -23,6 +23,8 @@ macro_rules! counters {
 counters! {
     /// Group commits.
     commits,
+    /// Always 0: the store's thread makes every commit. Kept for programs that read it.
+    commits_here,
     /// Batches in them.
     batches,
     /// Syncs of the ring: one per commit.

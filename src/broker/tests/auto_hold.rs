@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use tidegate_model::storage::{BatchId, Committed, Op, Space};
+use tidegate_model::storage::{Committed, Op, Space};
 
 use super::hold::{PUBLISHER, World};
 use super::*;
@@ -44,7 +44,7 @@ struct Site {
     round_trip_millis: Option<u64>,
     publishers: Vec<Publisher>,
     uplink: VecDeque<(u64, DeliveryId)>,
-    card: VecDeque<(u64, BatchId)>,
+    card: VecDeque<(u64, Committed)>,
     millis: u64,
     outcome: Outcome,
 }
@@ -77,14 +77,12 @@ impl Site {
             while let Some((_, delivery)) = self.uplink.pop_front_if(|(at, _)| *at <= self.millis) {
                 self.world.settle(CONSUMER, delivery);
             }
-            if let Some((_, batch)) = self.card.pop_front_if(|(at, _)| *at <= self.millis) {
-                self.world
-                    .broker
-                    .store_event(StoreEvent::Committed(Committed::through_batch(batch)), self.world.now);
+            if let Some((_, receipt)) = self.card.pop_front_if(|(at, _)| *at <= self.millis) {
+                self.world.broker.store_event(StoreEvent::Committed(receipt), self.world.now);
             }
             if let Some(batch) = self.world.round() {
                 self.outcome.commits += u64::from(batch.urgent);
-                self.card.push_back((self.millis + COMMIT_MILLIS, batch.id));
+                self.card.push_back((self.millis + COMMIT_MILLIS, Committed::for_test(batch.id)));
             }
             std::mem::take(&mut self.world.effects).into_iter().for_each(|effect| self.receive(effect));
             self.world.wait(1);
