@@ -82,7 +82,7 @@ impl Site {
             }
             if let Some(batch) = self.world.round() {
                 self.outcome.commits += u64::from(batch.urgent);
-                self.card.push_back((self.millis + COMMIT_MILLIS, Committed::for_test(batch.id)));
+                self.card.push_back((self.millis + COMMIT_MILLIS, Committed::through_batch(batch.id)));
             }
             std::mem::take(&mut self.world.effects).into_iter().for_each(|effect| self.receive(effect));
             self.world.wait(1);
