@@ -4,7 +4,9 @@
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::harness::{Gateway, GatewayOptions, Login, Message, Random, Version, program};
+use crate::harness::{
+    Gateway, GatewayOptions, Login, Message, PATIENCE, Random, Version, eventually, program,
+};
 
 /// Kills of a run that does not say otherwise.
 const KILLS_DEFAULT: u64 = 4;
@@ -32,6 +34,12 @@ fn compact(gateway: &Gateway, random: &mut Random) -> Child {
     let mut client = Login::fresh(Version::V5, "goes").open(gateway.address()).unwrap();
     // The end of the old session is durable with what is acknowledged after it.
     client.publish(&Message::retained("gone", "goes", 1)).unwrap();
+    // Otherwise a kill may come before its segments are removed, and the start would read them too.
+    eventually("the removal of its messages", PATIENCE, || {
+        let stats: serde_json::Value = serde_json::from_str(&gateway.get("/store/stats").1).unwrap();
+        let stored = stats["cold_stored_bytes"].as_u64().unwrap();
+        if stored < (STAYING + GOING / 10) * PAYLOAD as u64 { Ok(()) } else { Err(format!("{stored} bytes")) }
+    });
     let mut command = Command::new(program());
     command.args(["store", "compact", "--data-dir"]).arg(gateway.folder().join("data"));
     command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap()

@@ -112,7 +112,8 @@ impl Stomp {
             }
             (Command::Receipt, Some(tag)) => Outcome::Taken(tag),
             (Command::Error, Some(tag)) => {
-                Outcome::Refused { tag, how: Refused::Perhaps, why: error_text(frame) }
+                let why = error_text(frame);
+                Outcome::Refused { tag, how: refusal(&why), why }
             }
             (Command::Error, None) => {
                 let why = error_text(frame);
@@ -198,6 +199,11 @@ fn error_text(frame: &Frame<'_>) -> String {
         (message, body) if body.contains(&message) => body,
         (message, body) => format!("{message}: {body}"),
     }
+}
+
+/// STOMP has no reason codes. ActiveMQ names a missing right in these words, as MQTT 5.0 does with 0x87.
+fn refusal(why: &str) -> Refused {
+    if why.contains("is not authorized to write to") { Refused::ForGood } else { Refused::Perhaps }
 }
 
 /// A broker announces its shutdown with the same ERROR frame that refuses a message.

@@ -96,6 +96,14 @@ fn what_the_upstream_cannot_take_is_refused_before_it_is_sent() {
 }
 
 #[test]
+fn a_missing_right_is_a_refusal_for_good() {
+    let mut session = open(&config("/queue/sensors"), "version:1.1\nheart-beat:0,0\n");
+    let why = "User gateway is not authorized to write to it".to_owned();
+    let text = format!("ERROR\nreceipt-id:7\nmessage:{why}\n\n\0");
+    assert_eq!(receive(&mut session, &text), [Outcome::Refused { tag: Tag(7), how: Refused::ForGood, why }]);
+}
+
+#[test]
 fn receipts_and_complaints_name_their_message() {
     let mut session = open(&config("/queue/sensors"), "version:1.1\nheart-beat:0,0\n");
     let text = "RECEIPT\nreceipt-id:41\n\n\0\n\nRECEIPT\nreceipt-id:goodbye\n\n\0ERROR\nreceipt-id:42\nmessage:not\\nallowed\n\n\0";
