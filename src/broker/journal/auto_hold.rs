@@ -163,8 +163,12 @@ pub(super) struct FreeCommits {
 }
 
 impl FreeCommits {
+    fn has_one(&self, now: Mono) -> bool {
+        self.full_at <= now.plus_millis((FREE_COMMITS_MAX - 1) * FREE_COMMIT_MILLIS)
+    }
+
     pub(super) fn take(&mut self, now: Mono) -> bool {
-        let has_one = self.full_at <= now.plus_millis((FREE_COMMITS_MAX - 1) * FREE_COMMIT_MILLIS);
+        let has_one = self.has_one(now);
         if has_one {
             self.full_at = self.full_at.max(now).plus_millis(FREE_COMMIT_MILLIS);
         }
@@ -172,9 +176,15 @@ impl FreeCommits {
     }
 }
 
-#[cfg(any(test, feature = "simulation"))]
 impl super::Journal {
+    /// The next message is written at once, whatever its publisher's credit is.
+    #[must_use]
+    pub fn has_free_commit(&self, now: Mono) -> bool {
+        self.free_commits.has_one(now)
+    }
+
     /// For short tests, in which the free commits would leave nothing to hold.
+    #[cfg(any(test, feature = "simulation"))]
     pub fn spend_free_commits(&mut self, now: Mono) {
         while self.free_commits.take(now) {}
     }

@@ -3,7 +3,7 @@
 //! So a message with RETAIN leaves for a bridge only when a restart would find its topic doubtful:
 //!
 //! - A restart may know nothing of a topic, so its first change in a run waits for the commit. So does one
-//!   after a deletion, and one whose publisher waits for the commit anyway.
+//!   after a deletion, and one that is committed at once anyway.
 //! - Other changes must not cost a commit each. The first one stores a marker and waits for that, and the
 //!   following ones leave at once. A start that finds the marker sends all values again. A clean stop removes
 //!   it, and so do [`QUIET_MILLIS`] without such a change.
@@ -12,7 +12,7 @@
 
 use tidegate_model::api::table::SessionKey;
 use tidegate_model::api::{ClientEvent, Delivery};
-use tidegate_model::limits::Durability;
+use tidegate_model::limits::{Durability, Hold};
 use tidegate_model::link::is_answer;
 use tidegate_model::link::ledger::{DropCause, Outflow};
 use tidegate_model::message::{DeliveryOptions, Message, Qos};
@@ -57,7 +57,11 @@ impl Dispatcher {
     /// `is_known`: a restart would find an earlier value of the topic.
     pub(super) fn write_ahead(&mut self, message: &Message, is_known: bool, now: Now) {
         let (_, decides) = self.router.route_and_rule(message.topic());
-        let is_sync = self.rule(decides).is_none_or(|rule| rule.durability == Durability::Sync);
+        let is_sync = match (self.rule(decides), self.limits.hold) {
+            (Some(rule), _) => rule.durability == Durability::Sync,
+            (None, Hold::Auto) => self.journal.has_free_commit(now.mono),
+            (None, Hold::Millis(millis)) => millis == 0,
+        };
         let is_awaited = is_sync && message.qos() != Qos::AtMostOnce;
         if is_known && !is_awaited {
             let until = now.mono.plus_millis(QUIET_MILLIS);
