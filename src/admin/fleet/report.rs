@@ -21,7 +21,7 @@ pub const DEGRADED: &str = "degraded";
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Report {
-    /// The format's [`VERSION`].
+    /// The format's version.
     pub v: u32,
     /// When it was made, in seconds since 1970.
     pub at: u64,
@@ -31,7 +31,7 @@ pub struct Report {
     pub version: String,
     /// Seconds since the gateway started.
     pub up_s: u64,
-    /// `ready`, or [`DEGRADED`].
+    /// `ready`, or `degraded`.
     pub state: String,
     /// Since when, in seconds since 1970.
     pub since: u64,

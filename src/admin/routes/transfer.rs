@@ -5,7 +5,7 @@
 //! from the disk a part at a time, no faster than its reader takes it. An import puts in what a request
 //! holds, all of it durable when the answer comes, and says how much found room: send the rest again. Bounds:
 //! `PART_MESSAGES` for a part, [`IMPORT_BYTES_MAX`] for a request on the Unix socket, and
-//! [`REQUEST_BYTES_MAX`](crate::http::guard::REQUEST_BYTES_MAX) for one over HTTP.
+//! `REQUEST_BYTES_MAX` for one over HTTP.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

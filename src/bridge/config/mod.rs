@@ -65,7 +65,7 @@ pub struct LinkConfig {
     pub virtual_host: Option<String>,
     /// Client identifier at the central broker; two links with the same one throw each other out.
     pub client_id: String,
-    /// Names this gateway in [`VIA_PROPERTY`]; the same for all its links. Empty: `client_id`.
+    /// Names this gateway in `VIA_PROPERTY`; the same for all its links. Empty: `client_id`.
     pub gateway_id: String,
     /// User name.
     pub username: Option<String>,
@@ -117,7 +117,7 @@ pub struct LinkConfig {
     pub standbys: standbys::Standbys,
     /// How long the central broker keeps the session of the bridge (MQTT 5.0), in seconds.
     pub session_expiry_secs: u32,
-    /// Outgoing messages carry [`VIA_PROPERTY`] (MQTT 5.0 only): costs about 30 bytes a message and stops
+    /// Outgoing messages carry `VIA_PROPERTY` (MQTT 5.0 only): costs about 30 bytes a message and stops
     /// loops over several brokers.
     pub mark_path: bool,
     /// A local topic that tells the same as [`state_topic`](Self::state_topic).
@@ -236,7 +236,7 @@ impl LinkConfig {
         tidegate_model::link::state_topic(&self.name)
     }
 
-    /// The name of this gateway in [`VIA_PROPERTY`].
+    /// The name of this gateway in `VIA_PROPERTY`.
     #[must_use]
     pub fn via_id(&self) -> &str {
         if self.gateway_id.is_empty() { &self.client_id } else { &self.gateway_id }

@@ -17,7 +17,7 @@
 //! counted, never otherwise; nothing is published before the upstream has answered for all filters; an
 //! inbound message is acknowledged after the local broker answered; an answer to nothing changes nothing.
 //!
-//! Bounds: the window, the inbound window, [`QOS0_WAITING_MAX`] messages of QoS 0, [`NOTICES_MAX`] notices,
+//! Bounds: the window, the inbound window, `QOS0_WAITING_MAX` messages of QoS 0, [`NOTICES_MAX`] notices,
 //! [`LOCAL_COMMANDS_HIGH`] commands plus what one read brings.
 
 pub mod backoff;

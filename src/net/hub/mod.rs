@@ -108,7 +108,7 @@ enum Executed {
 /// What is to be written to a connection.
 #[derive(Debug)]
 pub enum Output<'a> {
-    /// Several runs of bytes, at most [`crate::outbox::WRITE_SEGMENTS_MAX`].
+    /// Several runs of bytes, at most `WRITE_SEGMENTS_MAX`.
     Many(Vec<IoSlice<'a>>),
     /// One run of bytes.
     Single(&'a [u8]),

@@ -2,10 +2,10 @@
 //!
 //! The broker makes it once from its [`Status`] and from what a [`Watch`] remembers. The page,
 //! `tidegate status`, the log and the datacenter repeat the same sentences. Health is judged here, too:
-//! [`problems`] says what needs attention, [`health`] sums it up.
+//! [`problems()`] says what needs attention, [`health`] sums it up.
 //!
 //! A driver calls [`Watch::look`] with each status that it has made, [`Watch::note_minute`] once a minute and
-//! [`Watch::take_rows`] now and then, then [`problems`] or [`Overview::new`]. Times are milliseconds
+//! [`Watch::take_rows`] now and then, then [`problems()`] or [`Overview::new`]. Times are milliseconds
 //! since 1970. What is not known is `None`, never 0.
 
 pub mod alert;
