@@ -509,18 +509,21 @@ mod tests {
 
     #[test]
     fn a_full_store_refuses_new_topics_and_keeps_what_it_has() {
-        let one = Retained::cost(&message("a", b"12", None));
+        // The allocator rounds up, so sizes differ by more than its step.
+        let (short, usual, long) = (b"1", &[2; 40], &[3; 56]);
+        let one = Retained::cost(&message("a", usual, None));
         let limits = Limits { retained_messages_max: 2, retained_bytes_max: 2 * one, ..Limits::default() };
         let mut retained = Retained::new(&limits);
         let stored = |replaced| SetOutcome::Stored { replaced };
-        assert_eq!(retained.set(message("a", b"12", None)), stored(false));
-        assert_eq!(retained.set(message("b", b"123", None)), SetOutcome::Refused(RetainedLimit::Bytes));
-        assert_eq!(retained.set(message("b", b"12", None)), stored(false));
+        assert_eq!(retained.set(message("a", usual, None)), stored(false));
+        assert_eq!(retained.set(message("b", long, None)), SetOutcome::Refused(RetainedLimit::Bytes));
+        assert_eq!(retained.set(message("b", usual, None)), stored(false));
         assert_eq!(retained.set(message("c", b"", None)), SetOutcome::Refused(RetainedLimit::Messages));
-        assert_eq!(retained.set(message("a", b"123", None)), SetOutcome::Refused(RetainedLimit::Bytes));
-        assert_eq!(retained.get("a").unwrap().payload(), b"12");
-        assert_eq!(retained.set(message("a", b"1", None)), stored(true));
-        assert_eq!(retained.bytes(), 2 * one - 1);
+        assert_eq!(retained.set(message("a", long, None)), SetOutcome::Refused(RetainedLimit::Bytes));
+        assert_eq!(retained.get("a").unwrap().payload(), usual);
+        assert_eq!(retained.set(message("a", short, None)), stored(true));
+        assert_eq!(retained.bytes(), one + Retained::cost(&message("a", short, None)));
+        assert!(retained.bytes() < 2 * one);
         assert_sound(&retained);
     }
 

@@ -257,7 +257,7 @@ const MIB: u64 = 1 << 20;
 const QUEUE_WINDOW_BYTES: u32 = 256 << 10;
 
 /// Own memory of a process without clients: stacks, runtime, log and spare buffers.
-const BASE_BYTES: u64 = 2 * MIB;
+pub const BASE_BYTES: u64 = 2 * MIB;
 
 /// Memory of waiting logins and of the cache of verified passwords.
 const LOGINS_BYTES: u64 = 6 * MIB;

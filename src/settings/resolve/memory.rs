@@ -5,7 +5,7 @@
 //! Configured values are never changed.
 
 use tidegate_bridge::config::{LinkConfig, WRITE_BUFFER_BYTES_HIGH};
-use tidegate_model::limits::Limits;
+use tidegate_model::limits::{BASE_BYTES, Limits};
 use tidegate_model::text::units::{Count, Size};
 
 use super::Check;
@@ -24,6 +24,8 @@ const DEFAULTS_SHARE: u64 = 2;
 const DOUBTFUL_QUARTERS: u64 = 3;
 /// Halvings; an eighth of each default still works.
 const HALVINGS_MAX: u32 = 3;
+/// What the first releases counted for a session.
+const FIRST_SESSION_BYTES: u64 = 1280;
 /// The least that `limits.session_state_max` is if it was not set.
 const SESSION_STATE_BYTES_MIN: u64 = 4 << 20;
 
@@ -125,7 +127,15 @@ fn halved(steps: u32) -> Limits {
     }
 }
 
-/// The sum of everything that may be in memory stays within the budget, if there is one.
+/// The part of the sum that the first releases did not count. A budget that was written for their sum must
+/// not keep the gateway from starting after an upgrade.
+fn counted_later(limits: &Limits) -> u64 {
+    let none = Limits { sessions_max: 0, session_state_bytes_max: 0, ..limits.clone() };
+    let sessions = limits.memory_worst_case() - none.memory_worst_case();
+    BASE_BYTES + sessions - u64::from(limits.sessions_max) * FIRST_SESSION_BYTES
+}
+
+/// Refuses limits that exceed the budget, if there is one. See also [`doubt`].
 pub fn within_budget(
     limits: &Limits,
     bridges: &[LinkConfig],
@@ -136,7 +146,7 @@ pub fn within_budget(
     let Some(budget) = raw.limits.memory_budget.0 else { return Ok(()) };
     let parts = memory_parts(limits, bridges, listeners);
     let sum = memory_sum(&parts);
-    if sum <= budget.0 {
+    if sum - counted_later(limits) <= budget.0 {
         return Ok(());
     }
     let what = format!(
@@ -147,7 +157,8 @@ pub fn within_budget(
     check.fail("limits.memory_budget", what)
 }
 
-/// A warning for a configuration that this machine can hardly hold and that no budget bounds.
+/// A warning for limits that exceed their budget by what [`within_budget`] lets pass, or that this machine
+/// can hardly hold and no budget bounds.
 pub fn doubt(
     limits: &Limits,
     bridges: &[LinkConfig],
@@ -155,8 +166,17 @@ pub fn doubt(
     raw: &Raw,
     memory: Option<u64>,
 ) -> Option<String> {
-    let memory = memory.filter(|_| raw.limits.memory_budget.0.is_none())?;
     let sum = memory_sum(&memory_parts(limits, bridges, listeners));
+    if let Some(budget) = raw.limits.memory_budget.0 {
+        return (sum > budget.0).then(|| {
+            format!(
+                "the limits allow {} MiB of memory with the state of sessions, more than limits.memory_budget of {budget}; \
+                 raise it, or lower some (`tidegate check` lists the parts)",
+                sum.div_ceil(1 << 20)
+            )
+        });
+    }
+    let memory = memory?;
     (sum > memory / 4 * DOUBTFUL_QUARTERS).then(|| {
         format!(
             "the limits allow {} MiB of memory, more than three quarters of the {} MiB that this process may use; lower some (`tidegate \

@@ -344,8 +344,16 @@ fn a_memory_sum_above_the_budget_is_refused_part_by_part() {
         "{said}"
     );
     let sum = Limits::default().memory_worst_case();
-    Case::new(&format!("limits.memory_budget = {sum}")).settings();
-    Case::new(&format!("limits.memory_budget = {}", sum - 1)).complaint();
+    let is_warned = |budget: u64| {
+        let warnings = Case::new(&format!("limits.memory_budget = {budget}")).load().unwrap().warnings;
+        warnings.iter().any(|warning| warning.contains("more than limits.memory_budget"))
+    };
+    assert!(!is_warned(sum) && is_warned(sum - 1));
+    // The sum that the first releases stated for the defaults: what started then starts now.
+    let limits = Limits::default();
+    let released = sum - u64::from(limits.sessions_max) * 1280 - limits.session_state_bytes_max - (2 << 20);
+    assert!(is_warned(released));
+    Case::new(&format!("limits.memory_budget = {}", released - 1)).complaint();
 }
 
 #[test]
