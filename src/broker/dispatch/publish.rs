@@ -508,12 +508,10 @@ impl Dispatcher {
     }
 
     /// The message is to be stored for the session, as far as its selector says.
-    #[inline]
+    #[inline(always)]
     fn selects(&self, key: SessionKey, message: &Message) -> bool {
-        self.sessions[key]
-            .selector
-            .as_ref()
-            .is_none_or(|selector| selector.selects(&Dated(message, &self.calendar)))
+        let selector = self.sessions[key].selector.as_ref();
+        selector.is_none_or(|selector| selector.selects(&Dated(message, &self.calendar)))
     }
 
     pub(crate) fn send_sys(&mut self, message: &Message, now: Now) {

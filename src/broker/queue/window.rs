@@ -25,6 +25,7 @@ pub struct Entry {
 
 /// Memory that an entry for `message` keeps alive, in bytes: what its own queue is measured by.
 #[must_use]
+#[inline]
 pub fn entry_memory(message: &Message) -> usize {
     message.memory() + size_of::<Entry>()
 }

@@ -190,7 +190,7 @@ impl Transactions {
 
     /// A message of this client would overtake what it, or anybody before a restart, has committed before: it
     /// is to wait, if its client can. On a full disk, where nothing moves, only the client itself waits.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn must_wait_for_move(
         &self,
         dispatcher: &Dispatcher,

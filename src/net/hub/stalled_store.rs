@@ -29,6 +29,7 @@ impl Hub {
     }
 
     /// The store is behind. Whether this command waits for it.
+    #[cold]
     #[inline(never)]
     pub(super) fn waits_for_store(&mut self, command: &ClientCommand) -> bool {
         let waits = !self.exceeds_share(4) && self.broker.feeds_store(command);

@@ -121,7 +121,8 @@ impl Adapter {
     }
 
     /// Charges what the aliases have grown by. `false`: the pool has no room for it.
-    #[inline]
+    #[cold]
+    #[inline(never)]
     fn count_aliases(&mut self) -> bool {
         let bytes = self.connection.alias_heap_bytes();
         if bytes <= self.aliases.bytes() {
@@ -132,6 +133,7 @@ impl Adapter {
     }
 
     /// A message is to be sent that may get a new alias.
+    #[cold]
     #[inline(never)]
     fn check_room_for_alias(&mut self) {
         if !self.aliases.pool().has_room_above(ALIAS_BYTES_MAX as usize, ALIAS_OFFER_RESERVE_PART) {

@@ -61,8 +61,15 @@ impl Flow {
 
 impl Sharding {
     /// The session's link has settled a message: a change that waits for that may continue.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn note_settled(&mut self, dispatcher: &mut Dispatcher, key: SessionKey, now: Now) {
+        if !self.running.is_empty() {
+            self.note_progress(dispatcher, key, now);
+        }
+    }
+
+    #[inline(never)]
+    fn note_progress(&mut self, dispatcher: &mut Dispatcher, key: SessionKey, now: Now) {
         let Some(at) = dispatcher.sessions[key].share.as_ref().and_then(|share| share.upstreams) else {
             return;
         };
