@@ -73,8 +73,12 @@ fn what_came_before_the_clock_was_set_leaves_with_its_true_time_after_a_restart(
     let bursts: Vec<_> =
         (0..count / BURST).map(|at| publish(&gateway, at * BURST..(at + 1) * BURST)).collect();
     set_clock(&gateway, 0);
-    let started = gateway.status()["started_wall"].as_u64().unwrap();
-    assert!(started.abs_diff(true_millis()) < 3_600_000, "the status has the new date");
+    // The log line may come from the thread of the bridges, before the broker has read the date.
+    gateway.await_status("the new date", |status| {
+        (status["started_wall"].as_u64().unwrap().abs_diff(true_millis()) < 3_600_000).then_some(())
+    });
+    // A SUBACK of a persistent session follows the commit of all before it.
+    Login::persistent(Version::V5, "later").open(gateway.address()).unwrap().subscribe("other", 1).unwrap();
     gateway.kill();
     gateway.restart();
     uplink.mend();
