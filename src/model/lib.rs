@@ -12,6 +12,7 @@ pub mod limits;
 pub mod link;
 pub mod memory;
 pub mod message;
+pub mod pack;
 pub mod refusals;
 pub mod selector;
 pub mod storage;

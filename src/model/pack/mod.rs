@@ -1,0 +1,158 @@
+//! Packs: many messages in one compressed MQTT payload. `docs/packs.md` defines the format.
+//!
+//! A pack is one gzip member of JSON lines: a [`Head`], then one line for each message. A message that is too
+//! large for a pack goes in pieces, one to a pack. Version 1 is frozen; `tests/data/packs` holds its vectors.
+//!
+//! [`read`] accepts every pack that [`Writer`] and [`write_piece`] make. It takes a pack whole or not at all,
+//! and inflates at most [`TEXT_BYTES_MAX`]. [`Seen`] remembers the ids that were unpacked.
+
+#[cfg(any(test, feature = "fuzzing"))]
+pub mod fuzz;
+mod line;
+mod reader;
+mod seen;
+#[cfg(test)]
+mod tests;
+mod writer;
+
+use crate::message::{Message, MessageHead, MessageId, Properties, Qos};
+use crate::time::Wall;
+pub use reader::{ReadError, read};
+pub use seen::Seen;
+pub use writer::{Packed, PackedPiece, WriteError, Writer, write_piece};
+
+/// Longest pack, compressed.
+pub const PACK_BYTES_MAX: usize = 256 << 10;
+/// Longest pack, inflated.
+pub const TEXT_BYTES_MAX: usize = 1 << 20;
+/// Most messages in a pack.
+pub const MESSAGES_MAX: usize = 4096;
+/// Longest name in a [`Head`].
+pub const NAME_BYTES_MAX: usize = 255;
+
+/// Most user properties of a message: twice what the MQTT listener accepts.
+const MESSAGE_PROPERTIES_MAX: usize = 256;
+/// Most user properties in a pack. In memory they take ten times their text.
+const PACK_PROPERTIES_MAX: usize = 32_768;
+const VERSION: u64 = 1;
+
+/// What the messages of a pack have in common.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Head {
+    /// The gateway's queue, without `$bridge/`. Repeated messages are recognised within a queue.
+    pub queue: String,
+    /// The gateway's name, as the path mark of all messages.
+    pub via: Option<String>,
+}
+
+/// The place of a piece in the payload of its message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct Piece {
+    /// Bytes of the payload before this piece.
+    pub offset: u32,
+    /// Bytes of the whole payload.
+    pub size: u32,
+    /// The [`checksum`] of the whole payload.
+    pub crc32: u32,
+}
+
+/// A message to be packed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Item<'a> {
+    /// Its topic at the central broker.
+    pub topic: &'a str,
+    /// The whole payload.
+    pub payload: &'a [u8],
+    /// The QoS with which it is published there.
+    pub qos: Qos,
+    /// The RETAIN flag with which it is published there.
+    pub retain: bool,
+    /// What is left of its lifetime.
+    pub expiry_secs: Option<u32>,
+    /// Its properties. The id among them is ignored.
+    pub properties: Option<&'a Properties>,
+    /// The date at which the gateway received it, if that is known.
+    pub time: Option<Wall>,
+    /// `None`: it comes out each time that it is sent.
+    pub id: Option<MessageId>,
+}
+
+impl Item<'_> {
+    fn user_properties(&self) -> usize {
+        self.properties.map_or(0, |properties| properties.user.len())
+    }
+}
+
+/// A pack that was read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Pack {
+    /// Its first line.
+    pub head: Head,
+    /// Its messages, in order.
+    pub entries: Vec<Entry>,
+    /// If set, there is exactly one entry, and its payload is this piece. Only the last piece has properties.
+    pub piece: Option<Piece>,
+    /// Its inflated size.
+    pub text_bytes: usize,
+}
+
+/// A message of a pack that was read: an [`Item`] that owns its parts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Entry {
+    /// A topic name as MQTT allows it. The broker's limits and [`may_hold`] are not checked yet.
+    pub topic: String,
+    /// The payload, or a piece of it.
+    pub payload: Vec<u8>,
+    /// See [`Item::qos`].
+    pub qos: Qos,
+    /// See [`Item::retain`].
+    pub retain: bool,
+    /// What was left of its lifetime when it was packed.
+    pub expiry_secs: Option<u32>,
+    /// `None` if there are none. They hold no id.
+    pub properties: Option<Box<Properties>>,
+    /// See [`Item::time`].
+    pub time: Option<Wall>,
+    /// See [`Item::id`].
+    pub id: Option<MessageId>,
+}
+
+impl Entry {
+    /// The message as if it was published at `published`. It has no id.
+    #[must_use]
+    pub fn into_message(self, published: Wall) -> Message {
+        let expires = self.expiry_secs.map(|seconds| published.plus_secs(seconds.into()));
+        let Self { qos, retain, properties, .. } = self;
+        Message::new(&self.topic, &self.payload, MessageHead { qos, retain, published, expires, properties })
+    }
+
+    /// The same, borrowed.
+    #[must_use]
+    pub fn as_item(&self) -> Item<'_> {
+        let Self { qos, retain, expiry_secs, time, id, .. } = *self;
+        let properties = self.properties.as_deref();
+        Item { topic: &self.topic, payload: &self.payload, qos, retain, expiry_secs, properties, time, id }
+    }
+}
+
+/// What all topics in a pack must begin with: `sites/17/` for `sites/17/pack`. `None`: no pack may have this
+/// topic, because its parent is empty or it begins with `$`.
+#[must_use]
+pub fn parent(pack_topic: &str) -> Option<&str> {
+    let parent = &pack_topic[..=pack_topic.rfind('/')?];
+    (parent != "/" && !parent.starts_with('$')).then_some(parent)
+}
+
+/// Whether a pack on `pack_topic` may hold a message on `topic`.
+#[must_use]
+pub fn may_hold(pack_topic: &str, topic: &str) -> bool {
+    parent(pack_topic).is_some_and(|parent| topic.starts_with(parent)) && topic != pack_topic
+}
+
+/// The CRC-32 of gzip.
+#[must_use]
+pub fn checksum(payload: &[u8]) -> u32 {
+    let mut crc = flate2::Crc::new();
+    crc.update(payload);
+    crc.sum()
+}

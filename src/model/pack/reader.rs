@@ -1,0 +1,141 @@
+//! Reads a pack from a peer, within the limits of the format.
+
+use std::io::Read as _;
+
+use flate2::bufread::GzDecoder;
+use serde::Deserialize;
+
+use super::line::{HeadLine, Line, Previous, is_string};
+use super::{
+    Head, MESSAGES_MAX, NAME_BYTES_MAX, PACK_BYTES_MAX, PACK_PROPERTIES_MAX, Pack, Piece, TEXT_BYTES_MAX,
+    VERSION,
+};
+
+/// A JSON error quotes the input, so it is cut.
+const DETAIL_CHARS_MAX: usize = 120;
+
+/// Why a pack is refused.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ReadError {
+    /// See [`PACK_BYTES_MAX`].
+    #[error("the pack is larger than 256 KiB")]
+    TooLarge,
+    /// See [`TEXT_BYTES_MAX`].
+    #[error("the pack inflates to more than 1 MiB")]
+    InflatesTooFar,
+    /// See [`MESSAGES_MAX`].
+    #[error("the pack has more than 4,096 messages")]
+    TooManyMessages,
+    /// They would take too much memory.
+    #[error("the pack has more than 32,768 user properties")]
+    TooManyProperties,
+    /// It is not exactly one whole gzip member with the right checksum.
+    #[error("the pack is damaged or is not gzip")]
+    NotGzip,
+    /// A later release made it.
+    #[error("the pack has version {0}, and this release reads version 1: upgrade the unpacker")]
+    UnknownVersion(u64),
+    /// A line breaks the format.
+    #[error("line {line} of the pack is malformed: {detail}")]
+    Malformed {
+        /// The head is line 1.
+        line: usize,
+        /// Short, and without control characters.
+        detail: String,
+    },
+}
+
+/// Reads a whole pack.
+///
+/// # Errors
+/// [`ReadError`] says why none of it can be used.
+pub fn read(bytes: &[u8]) -> Result<Pack, ReadError> {
+    read_text(&inflate(bytes)?)
+}
+
+fn inflate(bytes: &[u8]) -> Result<Vec<u8>, ReadError> {
+    if bytes.len() > PACK_BYTES_MAX {
+        return Err(ReadError::TooLarge);
+    }
+    // The trailer names the inflated size. It only saves reallocations, and is not trusted.
+    let named = bytes.last_chunk().map_or(0, |size| u32::from_le_bytes(*size));
+    let mut text = Vec::with_capacity((named as usize).min(TEXT_BYTES_MAX) + 1);
+    let mut decoder = GzDecoder::new(bytes);
+    let result = decoder.by_ref().take(TEXT_BYTES_MAX as u64 + 1).read_to_end(&mut text);
+    if text.len() > TEXT_BYTES_MAX {
+        return Err(ReadError::InflatesTooFar);
+    }
+    if result.is_ok() && decoder.into_inner().is_empty() { Ok(text) } else { Err(ReadError::NotGzip) }
+}
+
+pub(super) fn read_text(text: &[u8]) -> Result<Pack, ReadError> {
+    let lines = std::str::from_utf8(text).map_err(|error| {
+        let line = memchr::memchr_iter(b'\n', &text[..error.valid_up_to()]).count() + 1;
+        malformed(line, "it is not UTF-8")
+    })?;
+    let mut lines = lines.split_terminator('\n');
+    let head = read_head(lines.next().unwrap_or_default())?;
+    let mut pack = Pack { head, entries: Vec::new(), piece: None, text_bytes: text.len() };
+    let (mut previous, mut user_properties) = (Previous::default(), 0);
+    for (number, line) in (2..).zip(lines) {
+        if pack.entries.len() == MESSAGES_MAX {
+            return Err(ReadError::TooManyMessages);
+        }
+        let line: Line<'_> = parse(number, line)?;
+        pack.piece = pack.piece.or(line.piece);
+        let entry = line.into_entry(&mut previous).map_err(|detail| malformed(number, detail))?;
+        if let Some(piece) = pack.piece {
+            check_piece(piece, number, entry.payload.len())?;
+        }
+        user_properties += entry.as_item().user_properties();
+        if user_properties > PACK_PROPERTIES_MAX {
+            return Err(ReadError::TooManyProperties);
+        }
+        pack.entries.push(entry);
+    }
+    Ok(pack)
+}
+
+fn read_head(line: &str) -> Result<Head, ReadError> {
+    /// All that the heads of other versions have in common with this one.
+    #[derive(Deserialize)]
+    struct Version {
+        pack: u64,
+    }
+    let Version { pack } = parse(1, line)?;
+    if pack != VERSION {
+        return Err(ReadError::UnknownVersion(pack));
+    }
+    let HeadLine { queue, via, .. } = parse(1, line)?;
+    if via.iter().chain([&queue]).any(|name| name.len() > NAME_BYTES_MAX || !is_string(name)) {
+        return Err(malformed(1, "a name is longer than 255 bytes or contains U+0000"));
+    }
+    Ok(Head { queue, via })
+}
+
+fn check_piece(piece: Piece, line: usize, len: usize) -> Result<(), ReadError> {
+    if line != 2 {
+        return Err(malformed(line, "a piece must be alone in its pack"));
+    }
+    if len == 0 || u64::from(piece.offset) + len as u64 > u64::from(piece.size) {
+        return Err(malformed(line, "the piece is empty or ends after `size`"));
+    }
+    Ok(())
+}
+
+fn parse<'a, T: Deserialize<'a>>(number: usize, line: &'a str) -> Result<T, ReadError> {
+    // serde would take a list for a struct too.
+    if !line.trim_start().starts_with('{') {
+        return Err(malformed(number, "it is not a JSON object"));
+    }
+    serde_json::from_str(line).map_err(|error| {
+        let error = error.to_string();
+        malformed(number, error.rsplit_once(" at line ").map_or(&error, |(what, _)| what))
+    })
+}
+
+/// The detail becomes a user property of a dead letter, which some brokers refuse unless it is plain.
+fn malformed(line: usize, detail: &str) -> ReadError {
+    let plain = detail.chars().map(|c| if c.is_ascii_graphic() || c == ' ' { c } else { '?' });
+    ReadError::Malformed { line, detail: plain.take(DETAIL_CHARS_MAX).collect() }
+}

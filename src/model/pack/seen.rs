@@ -1,0 +1,287 @@
+//! The ids that were unpacked, for each pack topic, queue and run.
+//!
+//! It holds exactly the ids that were inserted, and infers nothing from their order. A gap may be a message
+//! of another queue, or a dead letter that will be sent later. Queue positions would have no gaps, but a
+//! restored backup uses them again. So the only error is to forget an id, and then a message comes twice.
+//!
+//! Ranges are appended to blocks. Each block is one row of the store, so a pack rewrites less than 1 KiB
+//! however many gaps there are. The block that was written longest ago is forgotten first.
+//!
+//! ```text
+//! key:   serial u64, big-endian
+//! value: pack topic | queue (each: length varint, bytes) | written varint | run varint | range+
+//! range: first - last of the range before, zigzag varint | last - first varint
+//! ```
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use crate::message::{BadRecord, MessageId};
+use crate::varint::{put_bytes, put_varint, take_bytes, take_varint};
+
+/// A block takes no new range from this size on. Most ranges take two bytes.
+const BLOCK_BYTES_MAX: usize = 490;
+/// With [`BLOCK_BYTES_MAX`], more than 100,000 ranges.
+const BLOCKS_PER_TOPIC_MAX: usize = 512;
+/// A topic's entries in both maps, and its allocations.
+const TOPIC_OVERHEAD_BYTES: usize = 192;
+/// A block's allocations.
+const BLOCK_OVERHEAD_BYTES: usize = 32;
+
+/// The ids of all pack topics. [`restore`](Self::restore) the stored rows first. Then, for each pack, call
+/// [`contains`](Self::contains) and [`insert`](Self::insert) for its messages, and commit
+/// [`take_changes`](Self::take_changes) with them.
+#[derive(Debug)]
+pub struct Seen {
+    /// The blocks of each topic, ordered by [`Block::written`].
+    topics: BTreeMap<Arc<str>, Vec<Block>>,
+    /// The last one is the topic that forgets a block when memory is short.
+    ranks: BTreeSet<Rank>,
+    /// Rows by serial: the topic of one to put, `None` for one to delete.
+    changes: BTreeMap<u64, Option<Arc<str>>>,
+    /// The last value of [`Block::serial`] and [`Block::written`].
+    counter: u64,
+    memory_bytes: usize,
+    memory_bytes_max: usize,
+}
+
+/// The number of a topic's blocks, and when its oldest was written.
+type Rank = (usize, Reverse<u64>, Arc<str>);
+
+impl Seen {
+    /// Beyond `memory_bytes_max` the topic with the most blocks forgets its oldest.
+    #[must_use]
+    pub fn new(memory_bytes_max: usize) -> Self {
+        let (topics, ranks, changes) = Default::default();
+        Self { topics, ranks, changes, counter: 0, memory_bytes: 0, memory_bytes_max }
+    }
+
+    /// Takes a stored row, in any order.
+    ///
+    /// # Errors
+    /// [`BadRecord`] if it is not a row of [`take_changes`](Self::take_changes).
+    pub fn restore(&mut self, key: &[u8], value: &[u8]) -> Result<(), BadRecord> {
+        let (topic, block) = Block::decode(key, value).ok_or(BadRecord("ids of a pack topic"))?;
+        self.counter = self.counter.max(block.serial).max(block.written);
+        self.edit(&topic.into(), |blocks| {
+            blocks.insert(blocks.partition_point(|other| other.written < block.written), block);
+        });
+        self.forget_excess(topic);
+        Ok(())
+    }
+
+    /// Whether this message has come out before.
+    #[must_use]
+    pub fn contains(&self, pack_topic: &str, queue: &str, id: MessageId) -> bool {
+        let blocks = self.topics.get(pack_topic).map_or(&[][..], Vec::as_slice);
+        blocks.iter().rev().any(|block| block.contains(queue, id))
+    }
+
+    /// Notes that this message has come out.
+    pub fn insert(&mut self, pack_topic: &str, queue: &str, id: MessageId) {
+        let newest = self.topics.get_mut(pack_topic).and_then(|blocks| blocks.last_mut());
+        if let Some(block) = newest.filter(|block| block.takes(queue, id))
+            && self.changes.contains_key(&block.serial)
+        {
+            let before = block.memory();
+            block.add(id.number, id.number);
+            self.memory_bytes += block.memory() - before;
+        } else {
+            self.insert_as_newest(pack_topic, queue, id);
+        }
+        self.forget_excess(pack_topic);
+    }
+
+    /// The rows to put, and with `None` to delete, since the last call.
+    pub fn take_changes(&mut self) -> Vec<([u8; 8], Option<Vec<u8>>)> {
+        let changes = std::mem::take(&mut self.changes);
+        let row = |serial: u64, topic: &str| {
+            let block = self.topics.get(topic)?.iter().rfind(|block| block.serial == serial)?;
+            Some(block.encode(topic))
+        };
+        changes
+            .into_iter()
+            .map(|(serial, topic)| (serial.to_be_bytes(), topic.and_then(|t| row(serial, &t))))
+            .collect()
+    }
+
+    /// In bytes.
+    #[must_use]
+    pub fn memory(&self) -> usize {
+        self.memory_bytes
+    }
+
+    /// The number of pack topics.
+    #[must_use]
+    pub fn topics(&self) -> usize {
+        self.topics.len()
+    }
+
+    /// Adds `id` to a block that then counts as the topic's newest, and as changed.
+    fn insert_as_newest(&mut self, pack_topic: &str, queue: &str, id: MessageId) {
+        let topic =
+            self.topics.get_key_value(pack_topic).map_or_else(|| pack_topic.into(), |(t, _)| t.clone());
+        self.counter += 1;
+        let written = self.counter;
+        let serial = self.edit(&topic, |blocks| {
+            let known = blocks.iter().rposition(|block| block.takes(queue, id)).map(|at| blocks.remove(at));
+            let block = match known {
+                Some(mut block) => {
+                    block.add(id.number, id.number);
+                    Block { written, ..block }
+                }
+                None => Block::new(written, queue, id.run, (id.number, id.number)),
+            };
+            let serial = block.serial;
+            blocks.push(block);
+            serial
+        });
+        self.changes.insert(serial, Some(topic));
+    }
+
+    fn forget_excess(&mut self, grown: &str) {
+        if let Some((topic, blocks)) = self.topics.get_key_value(grown)
+            && blocks.len() > BLOCKS_PER_TOPIC_MAX
+        {
+            self.forget_oldest(&topic.clone());
+        }
+        while self.memory_bytes > self.memory_bytes_max
+            && let Some((.., topic)) = self.ranks.last()
+        {
+            self.forget_oldest(&topic.clone());
+        }
+    }
+
+    fn forget_oldest(&mut self, topic: &Arc<str>) {
+        let serial = self.edit(topic, |blocks| blocks.remove(0).serial);
+        self.changes.insert(serial, None);
+    }
+
+    /// Changes the blocks of a topic, and keeps its rank and the sum of memory.
+    fn edit<T>(&mut self, topic: &Arc<str>, change: impl FnOnce(&mut Vec<Block>) -> T) -> T {
+        let rank = |blocks: &[Block]| Some((blocks.len(), Reverse(blocks.first()?.written), topic.clone()));
+        let memory = |blocks: &[Block]| {
+            TOPIC_OVERHEAD_BYTES + topic.len() + blocks.iter().map(Block::memory).sum::<usize>()
+        };
+        let mut blocks = self.topics.remove(topic).unwrap_or_default();
+        if let Some(rank) = rank(&blocks) {
+            self.ranks.remove(&rank);
+            self.memory_bytes -= memory(&blocks);
+        }
+        let result = change(&mut blocks);
+        if let Some(rank) = rank(&blocks) {
+            blocks.shrink_to_fit();
+            self.ranks.insert(rank);
+            self.memory_bytes += memory(&blocks);
+            self.topics.insert(topic.clone(), blocks);
+        }
+        result
+    }
+}
+
+/// The first and the last of consecutive numbers.
+type Range = (u64, u64);
+
+/// Ranges of one queue and run, in the order in which they came.
+#[derive(Debug)]
+struct Block {
+    serial: u64,
+    written: u64,
+    queue: Box<str>,
+    run: u64,
+    /// All ranges but `open`, as they are stored.
+    closed: Vec<u8>,
+    /// The last number in `closed`.
+    base: u64,
+    open: Range,
+    /// The lowest and the highest number.
+    span: Range,
+}
+
+impl Block {
+    fn new(serial: u64, queue: &str, run: u64, open: Range) -> Self {
+        Self {
+            serial,
+            written: serial,
+            queue: queue.into(),
+            run,
+            closed: Vec::new(),
+            base: 0,
+            open,
+            span: open,
+        }
+    }
+
+    fn contains(&self, queue: &str, MessageId { run, number }: MessageId) -> bool {
+        let holds = |(first, last): Range| (first..=last).contains(&number);
+        self.run == run
+            && holds(self.span)
+            && *self.queue == *queue
+            && (holds(self.open) || ranges(&mut &self.closed[..]).any(holds))
+    }
+
+    fn takes(&self, queue: &str, id: MessageId) -> bool {
+        self.run == id.run
+            && (self.closed.len() < BLOCK_BYTES_MAX || self.continues_with(id.number))
+            && *self.queue == *queue
+    }
+
+    fn continues_with(&self, number: u64) -> bool {
+        self.open.1.checked_add(1) == Some(number)
+    }
+
+    fn add(&mut self, first: u64, last: u64) {
+        if !self.continues_with(first) {
+            put_range(&mut self.closed, self.base, self.open);
+            (self.base, self.open.0) = (self.open.1, first);
+        }
+        self.open.1 = last;
+        self.span = (self.span.0.min(first), self.span.1.max(last));
+    }
+
+    fn memory(&self) -> usize {
+        size_of::<Self>() + BLOCK_OVERHEAD_BYTES + self.queue.len() + self.closed.capacity()
+    }
+
+    fn encode(&self, topic: &str) -> Vec<u8> {
+        let mut row = Vec::new();
+        put_bytes(&mut row, topic.as_bytes());
+        put_bytes(&mut row, self.queue.as_bytes());
+        put_varint(&mut row, self.written);
+        put_varint(&mut row, self.run);
+        row.extend_from_slice(&self.closed);
+        put_range(&mut row, self.base, self.open);
+        row
+    }
+
+    fn decode<'a>(key: &[u8], mut row: &'a [u8]) -> Option<(&'a str, Self)> {
+        let serial = u64::from_be_bytes(key.try_into().ok()?);
+        let topic = std::str::from_utf8(take_bytes(&mut row)?).ok()?;
+        let queue = std::str::from_utf8(take_bytes(&mut row)?).ok()?;
+        let (written, run) = (take_varint(&mut row)?, take_varint(&mut row)?);
+        let mut block = Self { written, ..Self::new(serial, queue, run, take_range(&mut row, 0)?) };
+        while !row.is_empty() {
+            let (first, last) = take_range(&mut row, block.open.1)?;
+            block.add(first, last);
+        }
+        // The counter goes on from these, and must not overflow.
+        (serial.max(written) < u64::MAX / 2).then_some((topic, block))
+    }
+}
+
+fn put_range(out: &mut Vec<u8>, base: u64, (first, last): Range) {
+    let step = first.wrapping_sub(base).cast_signed();
+    put_varint(out, ((step << 1) ^ (step >> 63)).cast_unsigned());
+    put_varint(out, last - first);
+}
+
+fn take_range(input: &mut &[u8], base: u64) -> Option<Range> {
+    let zigzag = take_varint(input)?;
+    let first = base.wrapping_add((zigzag >> 1) ^ (zigzag & 1).wrapping_neg());
+    Some((first, first.checked_add(take_varint(input)?)?))
+}
+
+fn ranges(input: &mut &[u8]) -> impl Iterator<Item = Range> {
+    std::iter::successors(take_range(input, 0), move |(_, last)| take_range(input, *last))
+}

@@ -1,0 +1,3 @@
+mod format;
+mod seen;
+mod vectors;
