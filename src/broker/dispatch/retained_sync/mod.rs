@@ -173,12 +173,13 @@ impl Dispatcher {
     }
 
     /// The central broker refuses a message of the session permanently. Sending it again would only make
-    /// another dead letter.
+    /// another dead letter. A message whose rule is gone was never offered to it, and its gap waits for the
+    /// rule's return.
     pub(crate) fn note_retained_refusal(&mut self, key: SessionKey, message: &Message) {
         let Some(at) = self.retained_sync.link_of(&self.sessions[key].client_id) else { return };
         let present = self.retained.values().get(message.topic()).map_or(&[][..], Message::payload);
-        if message.retain() && message.payload() == present {
-            let bridge = &mut self.retained_sync.bridges[at.bridge];
+        let bridge = &mut self.retained_sync.bridges[at.bridge];
+        if message.retain() && message.payload() == present && bridge.forwards(message.topic()) {
             let central = bridge.links[at.link].target().central;
             bridge.close(central, message.topic(), &mut self.journal);
         }

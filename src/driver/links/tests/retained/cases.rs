@@ -393,6 +393,21 @@ fn a_deletion_without_a_rule_is_sent_when_the_rule_is_back() {
 }
 
 #[test]
+fn a_deletion_that_waits_when_its_rule_is_removed_is_sent_when_the_rule_is_back() {
+    let (mut world, device) = site("a", &bridge());
+    world.retain(device, "s/1", "x", QOS1);
+    world.arrivals("a");
+    world.cut(None, 20 * SECOND);
+    world.run(SECOND);
+    world.retain(device, "s/1", "", QOS1);
+    world.run(SECOND);
+    world.reload(&links("a", &LinkConfig { out: vec![rule("t/#")], ..bridge() }));
+    assert_eq!(world.arrivals("a"), [""; 0]);
+    world.reload(&links("a", &bridge()));
+    assert_eq!(world.arrivals("a"), ["s/1=!"]);
+}
+
+#[test]
 fn a_filter_at_a_former_main_address_is_unsubscribed_when_that_is_the_main_one_again() {
     let with = |filter| LinkConfig { inbound: vec![rule(filter)], ..bridge() };
     let (mut world, _) = site("a", &with("in/old"));

@@ -28,6 +28,8 @@ const MINUTE: u64 = 60 * SECOND;
 /// Seeds of the random test, if `TIDEGATE_RETAINED_SEEDS` does not say otherwise. `TIDEGATE_SEED` is the
 /// first.
 const SEEDS_DEFAULT: u64 = 30;
+/// Seeds that failed once. They always run.
+const SEEDS_KEPT: [u64; 1] = [321];
 const STEPS: u32 = 150;
 /// Forwarded with RETAIN, each by a rule of its own. The first topic of each has a will.
 const TREES: [&str; 2] = ["s", "t"];
@@ -284,7 +286,7 @@ fn at_rest_both_sides_retain_the_same_whatever_has_happened() {
     let number = |name: &str, default: u64| std::env::var(name).map_or(default, |text| text.parse().unwrap());
     let (first, seeds) = (number("TIDEGATE_SEED", 1), number("TIDEGATE_RETAINED_SEEDS", SEEDS_DEFAULT));
     let (mut messages, mut on_standby) = (0, 0);
-    for seed in first..first + seeds {
+    for seed in (first..first + seeds).chain(SEEDS_KEPT) {
         eprintln!("seed {seed}");
         let mut run = Run::new(seed);
         for _ in 0..STEPS {
