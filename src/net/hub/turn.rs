@@ -120,7 +120,7 @@ impl Hub {
         slot.output_full |= slot.outbox.len() > full + high;
     }
 
-    pub(super) fn deliver(&mut self, id: ConnId, mut event: ClientEvent, now: Now) {
+    pub(super) fn deliver(&mut self, id: ConnId, event: ClientEvent, now: Now) {
         let Some(mut key) = self.key(id) else { return };
         let mut branch = 0;
         if let Some((parent, number)) = self.slots[key].peer.parent() {
@@ -131,46 +131,44 @@ impl Hub {
         if slot.ending && !slot.peer.is_answered_to_the_end() {
             return;
         }
-        if matches!(event, ClientEvent::Deliver(_)) {
-            slot.sent.get_mut().note_delivered();
+        match event {
+            ClientEvent::Deliver(_) => slot.sent.get_mut().note_delivered(),
+            ClientEvent::DeliverRelease { .. } => {}
+            ClientEvent::Connected(_) | ClientEvent::Close(_) | ClientEvent::Refused(_) => {
+                return self.open_or_close(key, branch, event, now);
+            }
+            _ => self.note_answered(key),
         }
-        let id = slot.id;
-        let last = branch == 0 && matches!(event, ClientEvent::Close(_) | ClientEvent::Refused(_));
+        if !self.write_event(key, branch, event, now) {
+            return self.end_as_lost(key, now);
+        }
+        self.mark_dirty(key);
+        self.check_marks(key, now);
+    }
+
+    /// Delivers the event that accepts, refuses or ends a connection, or a branch of it.
+    #[cold]
+    fn open_or_close(&mut self, key: usize, branch: u32, mut event: ClientEvent, now: Now) {
+        let id = self.slots[key].id;
         let opens = matches!(event, ClientEvent::Connected(_));
         if let ClientEvent::Connected(connected) = &mut event {
             connected.authentication_data = self.logins.take_last_message(id);
         }
-        let answers = !matches!(event, ClientEvent::Deliver(_) | ClientEvent::DeliverRelease { .. });
-        if slot.blocked && answers && self.answered.last() != Some(&id) {
-            self.answered.push(id);
-        }
-        let before = slot.outbox.len();
-        let (outbox, pool, traffic) = (&mut slot.outbox, &mut self.pool, &mut self.traffic);
-        let to = Writer { now, calendar: self.broker.calendar(), outbox, pool, traffic };
-        let encoded = slot.peer.encode(branch, event, to);
-        self.outbox_bytes += (slot.outbox.len() - before) as u64;
-        slot.outbox.release_unused(&mut self.pool);
-        let deadline = if opens { slot.peer.deadline() } else { None };
-        match encoded {
-            Encoded::Done => {}
-            Encoded::TooLarge(settle) => self.followups.extend(settle.map(|command| (id, command))),
-            Encoded::MustClose => {
-                if opens {
-                    // A client that was never accepted leaves no will.
-                    slot.attached = false;
-                    let goodbye = ClientCommand::Disconnect { with_will: false, expiry: None };
-                    self.broker.handle(id, goodbye, now);
-                }
-                return self.end_as_lost(key, now);
+        self.note_answered(key);
+        if !self.write_event(key, branch, event, now) {
+            if opens {
+                // A client that was never accepted leaves no will.
+                self.slots[key].attached = false;
+                self.broker.handle(id, ClientCommand::Disconnect { with_will: false, expiry: None }, now);
             }
+            return self.end_as_lost(key, now);
         }
-        self.gather_commands(key);
-        self.note_deadline(key);
-        if let Some(at) = deadline {
-            self.list_deadline(key, at);
-        }
-        if last {
-            let slot = &mut self.slots[key];
+        let slot = &mut self.slots[key];
+        if opens {
+            if let Some(at) = slot.peer.deadline() {
+                self.list_deadline(key, at);
+            }
+        } else if branch == 0 {
             slot.attached = false;
             slot.ending = true;
             self.forget_input(key);
@@ -180,6 +178,35 @@ impl Hub {
         }
         self.mark_dirty(key);
         self.check_marks(key, now);
+    }
+
+    /// A connection that waits for a reply is resumed at the end of the turn.
+    #[inline]
+    fn note_answered(&mut self, key: usize) {
+        let slot = &self.slots[key];
+        if slot.blocked && self.answered.last() != Some(&slot.id) {
+            self.answered.push(slot.id);
+        }
+    }
+
+    /// Encodes an event into the outbox. `false`: the connection must be closed.
+    #[inline(always)]
+    fn write_event(&mut self, key: usize, branch: u32, event: ClientEvent, now: Now) -> bool {
+        let slot = &mut self.slots[key];
+        let before = slot.outbox.len();
+        let (outbox, pool, traffic) = (&mut slot.outbox, &mut self.pool, &mut self.traffic);
+        let to = Writer { now, calendar: self.broker.calendar(), outbox, pool, traffic };
+        let encoded = slot.peer.encode(branch, event, to);
+        self.outbox_bytes += (slot.outbox.len() - before) as u64;
+        slot.outbox.release_unused(&mut self.pool);
+        match encoded {
+            Encoded::Done => {}
+            Encoded::TooLarge(settle) => self.followups.extend(settle.map(|command| (slot.id, command))),
+            Encoded::MustClose => return false,
+        }
+        self.gather_commands(key);
+        self.note_deadline(key);
+        true
     }
 
     /// The high mark of an outbox, and its bound. Once all outboxes together are at their bound, each has a
