@@ -56,16 +56,15 @@ fn a_stopped_consumer_holds_nobody_up_and_gets_everything_when_it_goes_on() {
     let mut device = Login::fresh(Version::V5, "device").open(gateway.address()).unwrap();
     gateway.await_status("the consumer", |status| (status["subscriptions"] == 1).then_some(()));
     let text = |n: u64| format!("{n} {}", "x".repeat(1000));
-    let mut taken = 0;
-    for n in 0..MESSAGES {
-        device.publish(&Message::new("work/a", text(n), 1)).unwrap();
-        if n < BEFORE {
-            assert_eq!(next(), text(n));
-            taken += 1;
-        } else if n == BEFORE {
-            kill_process(pid, Signal::STOP).unwrap();
-        }
+    let message = |n: u64| Message::new("work/a", text(n), 1);
+    for n in 0..BEFORE {
+        device.publish(&message(n)).unwrap();
+        assert_eq!(next(), text(n));
     }
+    let mut taken = BEFORE;
+    device.publish(&message(BEFORE)).unwrap();
+    kill_process(pid, Signal::STOP).unwrap();
+    device.publish_all((BEFORE + 1..MESSAGES).map(message), 20).unwrap();
     gateway.await_status("the end of its connection", |status| {
         (status["sessions"]["disconnected"] == 1).then_some(())
     });

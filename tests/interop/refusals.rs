@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use crate::harness::{Authority, Deadline, Gateway, GatewayOptions, free_port, run_program};
+use crate::harness::{Authority, Deadline, Gateway, GatewayOptions, PATIENCE, free_port, run_program};
 use crate::interop::tools::{Tools, openssl_and_curl};
 
 /// A gateway with passwords, rules and listeners of all kinds.
@@ -69,10 +69,10 @@ impl World {
         self.files.path().join(name).display().to_string()
     }
 
-    /// Runs a client to its end, which a refusal brings about, or for a few seconds; whether it was content.
+    /// Runs a client to its end, which a refusal brings about; whether it succeeded.
     fn run(&self, program: &Path, arguments: &[&str]) -> bool {
         let mut child = begin(program, arguments);
-        let deadline = Deadline::after(Duration::from_secs(5));
+        let deadline = Deadline::after(PATIENCE);
         while child.try_wait().unwrap().is_none() && !deadline.is_over() {
             std::thread::sleep(Duration::from_millis(10));
         }

@@ -70,13 +70,15 @@ fn a_crowd_whose_passwords_wait_to_be_checked_is_told_to_come_back_later() {
     let Some(tools) = Tools::find() else { return };
     let world = World::with(GatewayOptions::new().set("access.failures_per_minute=0"));
     let port = world.gateway.address().port().to_string();
-    world.run(&tools.node, &["-e", CROWD, &port]);
+    let mut crowd = begin(&tools.node, &["-e", CROWD, &port]);
     world.await_line(&[
         "crowd-",
         "told to come back later",
         "too many logins wait",
         "access.hash_memory_max",
     ]);
+    crowd.kill().unwrap();
+    crowd.wait().unwrap();
 }
 
 #[test]

@@ -24,9 +24,9 @@ use tempfile::TempDir;
 
 use crate::harness::{Authority, Login, Version, eventually, free_port};
 
-/// How long a broker may take to start. One that runs on Java or Erlang takes half a minute on a busy
-/// machine.
-const START: Duration = Duration::from_secs(120);
+/// How long a broker may take to start. RabbitMQ needs 20 s of processor time for it, and on a busy
+/// machine gets a tenth of a core.
+const START: Duration = Duration::from_secs(300);
 
 /// What is different about one broker.
 pub struct Kind {
