@@ -1,8 +1,17 @@
 # Alerts for Prometheus: rule_files: ["tidegate.rules.yml"]
+# tests/reference/alerts.yml has their unit tests.
 groups:
   # From the /metrics of each gateway.
   - name: tidegate
     rules:
+      # A target is a gateway if its job is called tidegate, or if it has served a gateway's metrics within a week.
+      - alert: TidegateDown
+        expr: up{job="tidegate"} == 0 or (up == 0 and on (job, instance) last_over_time(tidegate_ready[7d]))
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has not answered for 5 minutes"
+          description: "The gateway is down, hangs or is unreachable. See systemctl status tidegate."
       - alert: TidegateLinkAway
         expr: tidegate_link_up == 0
         for: 15m
@@ -15,14 +24,14 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "The disk of {{ $labels.instance }} is full: new messages are refused"
-          description: "What was acknowledged is safe. tidegate queue list shows for whom the most waits."
+          summary: "The disk of {{ $labels.instance }} is full: new messages are rejected"
+          description: "Acknowledged messages are safe. tidegate status names the largest backlogs."
       - alert: TidegateDropping
         expr: increase(tidegate_dropped_messages_total{cause=~"queue_full_oldest|queue_full_newest"}[15m]) > 0
         labels: { severity: warning }
         annotations:
           summary: "Queues of {{ $labels.instance }} are full and drop messages"
-          description: "Their bounds are set in [queue] and [[queue_rule]]."
+          description: "Their limits are set in [queue] and [[queue_rule]]."
       - alert: TidegateBridgeDropping
         expr: increase(tidegate_bridge_dropped_messages_total[15m]) > 0
         labels: { severity: warning }
@@ -34,19 +43,25 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "A message has waited more than 15 minutes for the bridge {{ $labels.bridge }} of {{ $labels.instance }}"
-          description: "tidegate status says whether it is offline, stuck, refused or behind."
+          description: "tidegate status says whether it is offline, stuck, rejected or too slow."
+      - alert: TidegateQueueBacklogOld
+        expr: tidegate_queue_oldest_age_seconds{queue=~"[$]queue/.*", queue!="$queue/dead-letters"} > 3600
+        labels: { severity: warning }
+        annotations:
+          summary: "A message has waited more than an hour in {{ $labels.queue }} of {{ $labels.instance }}"
+          description: "Its consumers are offline or too slow. See tidegate queue list."
       - alert: TidegateParked
         expr: increase(tidegate_link_parked_messages_total[1h]) > 0
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.link }} refuses messages of {{ $labels.instance }} for good"
-          description: "They lie in the queue dead-letters. tidegate queue peek dead-letters shows them."
+          summary: "{{ $labels.link }} permanently rejects messages of {{ $labels.instance }}"
+          description: "They are dead letters. tidegate queue peek dead-letters shows them."
       - alert: TidegateStoreSetAside
         expr: tidegate_store_set_aside == 1 or tidegate_store_damaged == 1
         labels: { severity: critical }
         annotations:
           summary: "The store of {{ $labels.instance }} is damaged"
-          description: "What could be read serves. tidegate status says what is lost, and tidegate store acknowledge ends this alert."
+          description: "The readable part is in service. tidegate status says what is lost, and tidegate store acknowledge ends this alert."
 
   # From tidegate fleet --metrics, which knows all gateways.
   - name: tidegate-fleet
@@ -56,7 +71,18 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.gateway }} has been away for 15 minutes"
+          summary: "{{ $labels.gateway }} has been offline for 15 minutes"
+      # The will of a gateway can be lost with a restart of the central broker. Keep the time above fleet.every.
+      - alert: TidegateGatewaySilent
+        expr: time() - tidegate_gateway_report_time_seconds > 3600 unless tidegate_gateway_up == 0
+        labels: { severity: warning }
+        annotations:
+          summary: "The last report of {{ $labels.gateway }} is {{ $value | humanizeDuration }} old"
+      - alert: TidegateGatewayBacklogOld
+        expr: tidegate_gateway_oldest_age_seconds > 900
+        labels: { severity: warning }
+        annotations:
+          summary: "The backlog of {{ $labels.gateway }} was {{ $value | humanizeDuration }} old at its last report"
       - alert: TidegateGatewayDiskFullSoon
         expr: tidegate_gateway_disk_full_in_seconds < 7 * 86400
         for: 1h
@@ -67,7 +93,7 @@ groups:
         expr: tidegate_gateway_problem{problem="disk_full"} == 1
         labels: { severity: critical }
         annotations:
-          summary: "The disk of {{ $labels.gateway }} is full: new messages are refused"
+          summary: "The disk of {{ $labels.gateway }} is full: new messages are rejected"
       - alert: TidegateGatewayDropping
         expr: delta(tidegate_gateway_dropped_messages[1h]) > 0
         labels: { severity: warning }
@@ -83,4 +109,10 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "tidegate fleet has no connection to the broker: nothing is known of the gateways"
+          summary: "tidegate fleet has no connection to the central broker: the state of the gateways is unknown"
+      - alert: TidegateFleetDown
+        expr: up == 0 and on (job, instance) last_over_time(tidegate_fleet_connected[7d])
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "tidegate fleet at {{ $labels.instance }} has not answered for 5 minutes"

@@ -1,0 +1,180 @@
+# Unit tests of the alert rules: promtool test rules tests/reference/alerts.yml
+# Each check compares all alerts that fire, so a rule that fires without cause fails too.
+rule_files: [../../config/prometheus/tidegate.rules.yml]
+evaluation_interval: 1m
+tests:
+  - name: a healthy gateway and fleet raise nothing, nor does another dead target
+    interval: 1m
+    input_series:
+      - { series: 'up{job="site", instance="a"}', values: 1x120 }
+      - { series: 'tidegate_ready{job="site", instance="a"}', values: 1x120 }
+      - { series: 'tidegate_link_up{job="site", instance="a"}', values: 1x120 }
+      - { series: 'tidegate_store_full{job="site", instance="a"}', values: 0x120 }
+      - { series: 'tidegate_store_damaged{job="site", instance="a"}', values: 0x120 }
+      - { series: 'tidegate_bridge_oldest_age_seconds{job="site", instance="a"}', values: 2x120 }
+      - { series: 'tidegate_link_parked_messages_total{job="site", instance="a"}', values: 3x120 }
+      - { series: 'tidegate_gateway_up{job="fleet", instance="f", gateway="g"}', values: 1x120 }
+      - { series: 'tidegate_gateway_report_time_seconds{job="fleet", instance="f", gateway="g"}', values: 0+60x120 }
+      - { series: 'tidegate_gateway_oldest_age_seconds{job="fleet", instance="f", gateway="g"}', values: 2x120 }
+      - { series: 'tidegate_gateway_dropped_messages{job="fleet", instance="f", gateway="g"}', values: 5x120 }
+      - { series: 'tidegate_fleet_connected{job="fleet", instance="f"}', values: 1x120 }
+      - { series: 'up{job="node", instance="a"}', values: 0x120 }
+    promql_expr_test:
+      - expr: &firing 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 2h
+        exp_samples: []
+  - name: a gateway dies, stays dead for hours, and returns
+    interval: 1m
+    input_series:
+      - { series: 'up{job="site", instance="a"}', values: 1x9 0x289 1x9 }
+      - { series: 'tidegate_ready{job="site", instance="a"}', values: 1x9 stale _x289 1x9 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 13m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 16m
+        exp_samples:
+          - { labels: '{alertname="TidegateDown"}', value: 1 }
+      - expr: *firing
+        eval_time: 290m
+        exp_samples:
+          - { labels: '{alertname="TidegateDown"}', value: 1 }
+      - expr: *firing
+        eval_time: 305m
+        exp_samples: []
+  - name: a gateway of the job tidegate has never answered
+    interval: 1m
+    input_series:
+      - { series: 'up{job="tidegate", instance="a"}', values: 0x10 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 6m
+        exp_samples:
+          - { labels: '{alertname="TidegateDown"}', value: 1 }
+  - name: an outage makes the backlog old, until it has drained
+    interval: 1m
+    input_series:
+      - { series: 'tidegate_link_up{job="site", instance="a"}', values: 0x30 1x20 }
+      - { series: 'tidegate_bridge_oldest_age_seconds{job="site", instance="a"}', values: 0+60x40 0x10 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 14m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 17m
+        exp_samples:
+          - { labels: '{alertname="TidegateLinkAway"}', value: 1 }
+          - { labels: '{alertname="TidegateBridgeLate"}', value: 1 }
+      - expr: *firing
+        eval_time: 35m
+        exp_samples:
+          - { labels: '{alertname="TidegateBridgeLate"}', value: 1 }
+      - expr: *firing
+        eval_time: 45m
+        exp_samples: []
+  - name: a named queue gets old; dead letters and offline sessions may
+    interval: 1m
+    input_series:
+      - { series: 'tidegate_queue_oldest_age_seconds{job="site", instance="a", queue="$queue/orders"}', values: 0+60x70 }
+      - { series: 'tidegate_queue_oldest_age_seconds{job="site", instance="a", queue="$queue/dead-letters"}', values: 0+60x70 }
+      - { series: 'tidegate_queue_oldest_age_seconds{job="site", instance="a", queue="logger"}', values: 0+60x70 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 59m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 62m
+        exp_samples:
+          - { labels: '{alertname="TidegateQueueBacklogOld"}', value: 1 }
+  - name: the store is full and damaged, and messages are dropped and rejected
+    interval: 1m
+    input_series:
+      - { series: 'tidegate_store_full{job="site", instance="a"}', values: 1x10 }
+      - { series: 'tidegate_store_damaged{job="site", instance="a"}', values: 1x10 }
+      - { series: 'tidegate_dropped_messages_total{job="site", instance="a", cause="queue_full_oldest"}', values: 0+1x10 }
+      - { series: 'tidegate_bridge_dropped_messages_total{job="site", instance="a", cause="qos0_offline"}', values: 0+1x10 }
+      - { series: 'tidegate_link_parked_messages_total{job="site", instance="a"}', values: 0+1x10 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{alertname="TidegateStoreFull"}', value: 1 }
+          - { labels: '{alertname="TidegateStoreSetAside"}', value: 1 }
+          - { labels: '{alertname="TidegateDropping"}', value: 1 }
+          - { labels: '{alertname="TidegateBridgeDropping"}', value: 1 }
+          - { labels: '{alertname="TidegateParked"}', value: 1 }
+  - name: a gateway of a fleet dies, and its will arrives
+    interval: 1m
+    input_series:
+      - { series: 'tidegate_gateway_up{job="fleet", instance="f", gateway="g"}', values: 0x90 }
+      - { series: 'tidegate_gateway_report_time_seconds{job="fleet", instance="f", gateway="g"}', values: 0x90 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 14m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 16m
+        exp_samples:
+          - { labels: '{alertname="TidegateGatewayAway"}', value: 1 }
+      - expr: *firing
+        eval_time: 80m
+        exp_samples:
+          - { labels: '{alertname="TidegateGatewayAway"}', value: 1 }
+  - name: a gateway of a fleet dies, and its will is lost
+    interval: 1m
+    input_series:
+      - { series: 'tidegate_gateway_up{job="fleet", instance="f", gateway="g"}', values: 1x90 }
+      - { series: 'tidegate_gateway_report_time_seconds{job="fleet", instance="f", gateway="g"}', values: 0x90 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 59m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 62m
+        exp_samples:
+          - { labels: '{alertname="TidegateGatewaySilent"}', value: 1 }
+  - name: a gateway of a fleet reports an old backlog
+    interval: 1m
+    input_series:
+      - { series: 'tidegate_gateway_oldest_age_seconds{job="fleet", instance="f", gateway="g"}', values: 600x14 1500x14 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="TidegateGatewayBacklogOld"}', value: 1 }
+  - name: a gateway of a fleet reports trouble with its disk
+    interval: 1m
+    input_series:
+      - { series: 'tidegate_gateway_disk_full_in_seconds{job="fleet", instance="f", gateway="g"}', values: 86400x70 }
+      - { series: 'tidegate_gateway_problem{job="fleet", instance="f", gateway="g", problem="disk_full"}', values: 1x70 }
+      - { series: 'tidegate_gateway_problem{job="fleet", instance="f", gateway="g", problem="store_damaged"}', values: 1x70 }
+      - { series: 'tidegate_gateway_dropped_messages{job="fleet", instance="f", gateway="g"}', values: 0+1x70 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 65m
+        exp_samples:
+          - { labels: '{alertname="TidegateGatewayDiskFullSoon"}', value: 1 }
+          - { labels: '{alertname="TidegateGatewayDiskFull"}', value: 1 }
+          - { labels: '{alertname="TidegateGatewayStoreSetAside"}', value: 1 }
+          - { labels: '{alertname="TidegateGatewayDropping"}', value: 1 }
+  - name: the exporter of a fleet loses its broker, then dies
+    interval: 1m
+    input_series:
+      - { series: 'tidegate_fleet_connected{job="fleet", instance="f"}', values: 0x9 stale }
+      - { series: 'up{job="fleet", instance="f"}', values: 1x9 0x20 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 4m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 7m
+        exp_samples:
+          - { labels: '{alertname="TidegateFleetDeaf"}', value: 1 }
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="TidegateFleetDown"}', value: 1 }
