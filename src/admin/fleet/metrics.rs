@@ -34,11 +34,11 @@ const MEGABYTE: f64 = 1e6;
 
 #[rustfmt::skip]
 const FAMILIES: &[Family] = &[
-    ("gateway_up", None, "1 when the gateway's link is up, 0 when it is gone", |g| match g.state() {
+    ("gateway_up", None, "1 when the gateway's bridge is connected, 0 when it is offline", |g| match g.state() {
         GatewayState::Unknown => None,
         state => Some(flag(state != GatewayState::Away)),
     }),
-    ("gateway_degraded", None, "1 when the gateway said last that something needs attention", |g| {
+    ("gateway_degraded", None, "1 when the gateway's last report was degraded", |g| {
         said(g, |r| flag(r.state == super::report::DEGRADED))
     }),
     ("gateway_report_time", SECONDS, "When the gateway's last report was made, since the Unix epoch", |g| said(g, |r| real(r.at))),
@@ -53,7 +53,7 @@ const FAMILIES: &[Family] = &[
     }),
     ("gateway_written_last_day", BYTES, "Written to the disk in the last 24 hours", |g| said(g, |r| real(r.written_mb_d) * MEGABYTE)),
     ("gateway_devices", None, "Devices that are connected", |g| said(g, |r| real(r.devices))),
-    ("gateway_away_last_day", SECONDS, "Time in the last 24 hours in which the link was away", |g| said(g, |r| real(r.away_s_d))),
+    ("gateway_away_last_day", SECONDS, "Time in the last 24 hours in which the bridge was offline", |g| said(g, |r| real(r.away_s_d))),
 ];
 
 fn said(gateway: &Gateway, value: fn(&Report) -> f64) -> Option<f64> {

@@ -200,91 +200,91 @@ families! {
     "dropped_messages" COUNTER None, "Messages dropped by cause", |s, out| out.by("cause", &s.traffic.dropped);
     "unmatched_messages" COUNTER None, "Messages that matched no bridge and no subscriber", |s, out| out.one(s.traffic.unmatched);
     "events" COUNTER None, "All other counters of the broker, by name", |s, out| out.by("event", &s.traffic.events);
-    "waiting_publishers" GAUGE None, "Connections that are not read because their message finds no room", |s, out| out.one(s.traffic.waiting_for_room);
-    "delayed_messages" COUNTER None, "Messages and commits that had to wait for room", |s, out| out.one(s.traffic.waited_for_room);
-    "refused_connections" COUNTER None, "Connections turned away before they had a session, by cause", |s, out| out.by("cause", &s.traffic.refused_connections);
+    "waiting_publishers" GAUGE None, "Publishers that are blocked by a full queue or disk", |s, out| out.one(s.traffic.waiting_for_room);
+    "delayed_messages" COUNTER None, "Messages and commits that were blocked by a full queue or disk", |s, out| out.one(s.traffic.waited_for_room);
+    "refused_connections" COUNTER None, "Connections rejected before they had a session, by cause", |s, out| out.by("cause", &s.traffic.refused_connections);
     "connects" COUNTER None, "Sessions opened or resumed", |s, out| out.one(s.traffic.connects);
     "disconnects" COUNTER None, "Connections that ended", |s, out| out.one(s.traffic.disconnects);
     "connections" GAUGE None, "Connections open now", |s, out| out.one(s.traffic.connections);
-    "auth_failures" COUNTER None, "Logins refused", |s, out| out.one(s.traffic.auth_failures);
-    "denied" COUNTER None, "Refused by logins and access rules, by what was asked for", |s, out| out.by("action", &s.traffic.denied);
-    "malformed_packets" COUNTER None, "Packets that were no valid packets", |s, out| out.one(s.traffic.malformed);
+    "auth_failures" COUNTER None, "Logins rejected", |s, out| out.one(s.traffic.auth_failures);
+    "denied" COUNTER None, "Denials by authentication and the ACL, by action", |s, out| out.by("action", &s.traffic.denied);
+    "malformed_packets" COUNTER None, "Malformed packets", |s, out| out.one(s.traffic.malformed);
 
     "sessions_connected" GAUGE None, "Sessions with a connection", |s, out| out.one(s.sessions.connected);
-    "sessions_disconnected" GAUGE None, "Sessions kept for their client's return", |s, out| out.one(s.sessions.disconnected);
+    "sessions_disconnected" GAUGE None, "Persistent sessions whose client is offline", |s, out| out.one(s.sessions.disconnected);
     "subscriptions" GAUGE None, "Subscriptions of all sessions", |s, out| out.one(s.subscriptions);
     "retained_messages" GAUGE None, "Retained messages", |s, out| out.one(s.retained.messages);
     "retained" GAUGE BYTES, "Size of the retained messages", |s, out| out.one(s.retained.bytes);
 
     "queues" GAUGE None, "Queues", |s, out| out.one(s.queues_total.count);
-    "queues_spilled" GAUGE None, "Queues that live on disk only", |s, out| out.one(s.queues_total.spilled);
-    "queued_messages" GAUGE None, "Unsettled messages of all queues", |s, out| out.one(s.queues_total.messages);
-    "queued" GAUGE BYTES, "Size of the unsettled messages of all queues", |s, out| out.one(s.queues_total.bytes);
-    "queued_memory" GAUGE BYTES, "The part of them that is held in memory", |s, out| out.one(s.queues_total.in_memory_bytes);
-    "inflight_messages" GAUGE None, "Messages delivered and not yet settled", |s, out| out.one(s.queues_total.inflight);
-    "queue_messages" GAUGE None, "Unsettled messages of one of the largest queues", |s, out| out.queues(s, |q| q.messages);
-    "queue" GAUGE BYTES, "Size of the unsettled messages of one of the largest queues", |s, out| out.queues(s, |q| q.bytes);
-    "queue_inflight_messages" GAUGE None, "Messages of one of the largest queues delivered and not yet settled", |s, out| out.queues(s, |q| q.inflight);
-    "queue_oldest_age" GAUGE SECONDS, "Age of the oldest unsettled message of one of the largest queues", queue_ages;
-    "queue_dropped_messages" COUNTER None, "Messages dropped from one of the largest queues by cause", queue_drops;
+    "queues_spilled" GAUGE None, "Queues whose backlog is on disk", |s, out| out.one(s.queues_total.spilled);
+    "queued_messages" GAUGE None, "Messages queued or in flight, in all queues", |s, out| out.one(s.queues_total.messages);
+    "queued" GAUGE BYTES, "Size of the messages in all queues", |s, out| out.one(s.queues_total.bytes);
+    "queued_memory" GAUGE BYTES, "Size of the queued messages that are in memory", |s, out| out.one(s.queues_total.in_memory_bytes);
+    "inflight_messages" GAUGE None, "Messages in flight", |s, out| out.one(s.queues_total.inflight);
+    "queue_messages" GAUGE None, "Messages queued or in flight, for the largest queues", |s, out| out.queues(s, |q| q.messages);
+    "queue" GAUGE BYTES, "Size of the messages, for the largest queues", |s, out| out.queues(s, |q| q.bytes);
+    "queue_inflight_messages" GAUGE None, "Messages in flight, for the largest queues", |s, out| out.queues(s, |q| q.inflight);
+    "queue_oldest_age" GAUGE SECONDS, "Age of the oldest message, for the largest queues", queue_ages;
+    "queue_dropped_messages" COUNTER None, "Messages dropped by cause, for the largest queues", queue_drops;
 
     "named_queues" GAUGE None, "Named queues", |s, out| out.one(s.work.named_queues);
     "dead_letters" COUNTER None, "Messages that became dead letters", |s, out| out.one(s.work.dead_letters);
-    "returned_messages" COUNTER None, "Messages that consumers gave back to their queue", |s, out| out.one(s.work.returned);
-    "transactions" COUNTER None, "Transactions by what became of them", |s, out| out.by("outcome", &s.work.transactions);
+    "returned_messages" COUNTER None, "Messages that consumers returned for redelivery", |s, out| out.one(s.work.returned);
+    "transactions" COUNTER None, "Transactions by outcome", |s, out| out.by("outcome", &s.work.transactions);
     "transactions_open" GAUGE None, "Transactions open now", |s, out| out.one(s.work.transactions_open);
     "transactions_prepared" GAUGE None, "Transactions that wait for a decision", |s, out| out.one(s.work.transactions_prepared);
-    "transactions_disk" GAUGE BYTES, "What transactions have on the disk", |s, out| out.one(s.work.transactions_disk_bytes);
+    "transactions_disk" GAUGE BYTES, "Disk space of open transactions", |s, out| out.one(s.work.transactions_disk_bytes);
 
     "store_commits" COUNTER None, "Group commits", |s, out| out.one(s.store.commits);
     "store_lone_commits" COUNTER None, "Always 0: the store's thread makes every commit", |s, out| out.one(s.store.commits_here);
     "store_syncs" COUNTER None, "Syncs to the device by cause", |s, out| out.by("cause", &s.store.syncs);
-    "store_written" COUNTER BYTES, "Bytes handed to the file by cause", |s, out| out.by("cause", &s.store.bytes_written);
+    "store_written" COUNTER BYTES, "Bytes written to the store by cause", |s, out| out.by("cause", &s.store.bytes_written);
     "store_enqueued_messages" COUNTER None, "Messages enqueued", |s, out| out.one(s.store.messages_enqueued);
-    "store_settled_messages" COUNTER None, "Messages settled", |s, out| out.one(s.store.messages_settled);
+    "store_settled_messages" COUNTER None, "Messages removed from queues", |s, out| out.one(s.store.messages_settled);
     "store_enqueued" COUNTER BYTES, "Size of the enqueued messages", |s, out| out.one(s.store.message_bytes);
-    "store_ring_used" GAUGE BYTES, "Ring that no checkpoint has passed yet", |s, out| out.one(s.store.ring_used_bytes);
-    "store_ring_size" GAUGE BYTES, "Size of the ring", |s, out| out.one(s.store.ring_size_bytes);
+    "store_ring_used" GAUGE BYTES, "Part of the write-ahead log that awaits a checkpoint", |s, out| out.one(s.store.ring_used_bytes);
+    "store_ring_size" GAUGE BYTES, "Size of the write-ahead log", |s, out| out.one(s.store.ring_size_bytes);
     "store_checkpoints" COUNTER None, "Checkpoints", |s, out| out.one(s.store.checkpoints);
     "store_file" GAUGE BYTES, "Space that the store takes on the disk", |s, out| out.one(s.store.file_bytes);
     "store_full" GAUGE None, "1 when the store takes no more messages", |s, out| out.flag(s.store.capacity == StoreCapacity::Full);
-    "store_set_aside" GAUGE None, "1 when a damaged store was set aside, until an operator acknowledges that", |s, out| out.flag(s.store.set_aside.is_some());
+    "store_set_aside" GAUGE None, "1 when a damaged store was renamed and replaced, until an operator acknowledges that", |s, out| out.flag(s.store.set_aside.is_some());
     "store_damaged" GAUGE None, "1 after any damage of the store, until an operator acknowledges that", |s, out| out.flag(s.store.loss.is_some());
-    "store_lost_messages" GAUGE None, "Messages that this damage has cost, at least", |s, out| out.one(s.store.loss.as_ref().map_or(0, |loss| loss.messages));
+    "store_lost_messages" GAUGE None, "Lower bound of the messages lost to damage of the store", |s, out| out.one(s.store.loss.as_ref().map_or(0, |loss| loss.messages));
 
-    "backlog_up" GAUGE None, "1 when the file for backlogs is in use", |s, out| out.backlogs(s, |b| u64::from(b.away.is_none()));
-    "backlog_full" GAUGE None, "1 when the file for backlogs takes no more messages", |s, out| out.backlogs(s, |b| u64::from(b.state == "full"));
-    "backlog_stored" GAUGE BYTES, "Messages in the file for backlogs, as they are stored", |s, out| out.backlogs(s, |b| b.stored_bytes);
-    "backlog_file" GAUGE BYTES, "Space that the file for backlogs takes on its disk", |s, out| out.backlogs(s, |b| b.file_bytes);
-    "backlog_written" COUNTER BYTES, "Bytes handed to the file for backlogs", |s, out| out.backlogs(s, |b| b.bytes_written);
+    "backlog_up" GAUGE None, "1 when the backlog file is in use", |s, out| out.backlogs(s, |b| u64::from(b.away.is_none()));
+    "backlog_full" GAUGE None, "1 when the backlog file takes no more messages", |s, out| out.backlogs(s, |b| u64::from(b.state == "full"));
+    "backlog_stored" GAUGE BYTES, "Messages in the backlog file, as they are stored", |s, out| out.backlogs(s, |b| b.stored_bytes);
+    "backlog_file" GAUGE BYTES, "Space that the backlog file takes on its disk", |s, out| out.backlogs(s, |b| b.file_bytes);
+    "backlog_written" COUNTER BYTES, "Bytes written to the backlog file", |s, out| out.backlogs(s, |b| b.bytes_written);
 
     "bridge_in_messages" COUNTER None, "Messages that entered the bridge, by term of its ledger", |s, out| out.terms(s, Terms::entered);
     "bridge_out_messages" COUNTER None, "Messages that left the bridge without being dropped, by term of its ledger", |s, out| out.terms(s, Terms::left);
     "bridge_dropped_messages" COUNTER None, "Messages that the bridge dropped, by cause", bridge_drops;
     "bridge_waiting_messages" GAUGE None, "Messages of the bridge that are queued or in flight", |s, out| out.bridges(s, |b| b.ledger.waiting);
     "bridge_no_rule_messages" GAUGE None, "Waiting messages whose rule was removed", |s, out| out.bridges(s, |b| b.no_rule.as_ref().map_or(0, |left| left.messages));
-    "bridge_retained_deletions_missed" COUNTER None, "Deletions of retained values that the central broker may never hear of", |s, out| out.bridges(s, |b| b.retained_deletions_missed);
+    "bridge_retained_deletions_missed" COUNTER None, "Deletions of retained values that may never reach the central broker", |s, out| out.bridges(s, |b| b.retained_deletions_missed);
     "bridge_oldest_age" GAUGE SECONDS, "Age of the oldest message that the bridge has to send; 0 when there is none", bridge_ages;
 
     "link_events" COUNTER None, "All counters of the connection to a central broker, by name", |s, out| out.links_by(s, "event", |l| &l.progress.counters);
-    "link_up" GAUGE None, "1 when the upstream is connected", |s, out| out.links(s, |l| u64::from(l.connected_since.is_some()));
-    "link_address" GAUGE None, "1 for the upstream address in use, 0 for one that is tried", |s, out| out.link_addresses(s);
-    "link_at_home" GAUGE None, "1 while the first address is used, 0 while another one stands in for it", |s, out| out.links(s, |l| u64::from(l.at_home));
-    "link_handovers" COUNTER None, "Changes of the address because the first one is away or back", |s, out| out.links_by(s, "cause", |l| &l.handovers);
+    "link_up" GAUGE None, "1 when the central broker is connected", |s, out| out.links(s, |l| u64::from(l.connected_since.is_some()));
+    "link_address" GAUGE None, "1 for the address in use, 0 for one that is tried", |s, out| out.link_addresses(s);
+    "link_at_home" GAUGE None, "1 while the primary broker is used, 0 while a standby is", |s, out| out.links(s, |l| u64::from(l.at_home));
+    "link_handovers" COUNTER None, "Failovers (cause away) and failbacks (cause back)", |s, out| out.links_by(s, "cause", |l| &l.handovers);
     "link_reconnects" COUNTER None, "Connections after the first one", |s, out| out.links(s, |l| l.reconnects);
-    "link_sent_messages" COUNTER None, "Messages sent upstream", |s, out| out.links(s, |l| l.sent);
-    "link_acked_messages" COUNTER None, "Messages that the upstream took over", |s, out| out.links(s, |l| l.acked);
+    "link_sent_messages" COUNTER None, "Messages sent to the central broker", |s, out| out.links(s, |l| l.sent);
+    "link_acked_messages" COUNTER None, "Messages that the central broker acknowledged", |s, out| out.links(s, |l| l.acked);
     "link_resent_messages" COUNTER None, "Messages that this process sent more than once", |s, out| out.links(s, |l| l.resent);
-    "link_parked_messages" COUNTER None, "Messages that the upstream refused for good", |s, out| out.links(s, |l| l.parked);
-    "link_received_messages" COUNTER None, "Messages that came from the upstream", |s, out| out.links(s, |l| l.received);
-    "link_queue_messages" GAUGE None, "Messages that wait for the upstream", |s, out| out.links(s, |l| l.queue_messages);
-    "link_queue" GAUGE BYTES, "Size of the messages that wait for the upstream", |s, out| out.links(s, |l| l.queue_bytes);
-    "upstreams_change_waits" GAUGE None, "Messages that keep a changed list of central brokers from its start; 0 when none waits", |s, out| out.upstreams(s, change_waits);
-    "upstreams_pause" COUNTER SECONDS, "Time in which new messages have waited until those from before a change had left", |s, out| out.upstreams(s, |u| seconds(u.paused_ms));
+    "link_parked_messages" COUNTER None, "Dead letters: messages that the central broker rejected permanently", |s, out| out.links(s, |l| l.parked);
+    "link_received_messages" COUNTER None, "Messages received from the central broker", |s, out| out.links(s, |l| l.received);
+    "link_queue_messages" GAUGE None, "Messages that wait for the central broker", |s, out| out.links(s, |l| l.queue_messages);
+    "link_queue" GAUGE BYTES, "Size of the messages that wait for the central broker", |s, out| out.links(s, |l| l.queue_bytes);
+    "upstreams_change_waits" GAUGE None, "Backlog that delays a changed list of central brokers; 0 without a pending change", |s, out| out.upstreams(s, change_waits);
+    "upstreams_pause" COUNTER SECONDS, "Time for which changes of that list paused new messages", |s, out| out.upstreams(s, |u| seconds(u.paused_ms));
 
     "memory_tracked" GAUGE BYTES, "Memory that the broker counts itself by part", |s, out| out.by("part", &s.memory.tracked);
     "memory_resident" GAUGE BYTES, "Resident set of the process", |s, out| out.one(s.memory.rss_bytes);
-    "memory_worst_case" GAUGE BYTES, "The most that the limits allow", |s, out| out.one(s.memory.worst_case_bytes);
+    "memory_worst_case" GAUGE BYTES, "Most memory that the limits allow", |s, out| out.one(s.memory.worst_case_bytes);
 }
 
 fn change_waits(sharing: &UpstreamsStatus) -> Value {
@@ -329,6 +329,14 @@ pub fn render(status: Status) -> String {
     let mut text = String::new();
     prometheus_text::encode(&mut text, &registry).expect("a String takes every write");
     text
+}
+
+impl Status {
+    /// What `/metrics` serves for this status.
+    #[must_use]
+    pub fn into_metrics(self) -> String {
+        render(self)
+    }
 }
 
 #[derive(Debug)]
