@@ -7,6 +7,7 @@ mod crash;
 mod harness;
 mod interop;
 mod page;
+mod reference;
 mod released;
 mod soak;
 mod stomp;

@@ -1,6 +1,6 @@
 //! The broker's behaviour, chapter by chapter, over real sockets and a real process.
 
-mod access;
+pub mod access;
 mod authentication;
 mod backlogs;
 mod crossings;
@@ -21,7 +21,7 @@ mod overview;
 mod pace;
 mod packages;
 mod packets;
-mod page;
+pub mod page;
 mod process;
 mod qos;
 mod queues;

@@ -69,6 +69,19 @@ pub fn nginx() -> Option<PathBuf> {
     found_or_skipped(program("nginx"))
 }
 
+/// Prometheus' `promtool`. A missing one is treated as in [`Tools::find`].
+pub fn promtool() -> Option<PathBuf> {
+    found_or_skipped(program("promtool"))
+}
+
+/// A Python with the validators of OpenAPI. Missing ones are treated as in [`Tools::find`].
+pub fn openapi_python() -> Option<OsString> {
+    let python = std::env::var_os("TIDEGATE_PYTHON").unwrap_or_else(|| "python3".into());
+    let import = ["-c", "import jsonschema, openapi_spec_validator, yaml"];
+    found_or_skipped(works(Command::new(&python).args(import), "openapi-spec-validator for Python"))?;
+    Some(python)
+}
+
 /// A bundle for browsers, in a package that node finds.
 pub fn bundle(node: &PathBuf, package: &str, file: &str) -> String {
     let find = format!(

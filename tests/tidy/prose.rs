@@ -90,10 +90,13 @@ fn links(text: &str) -> Vec<(usize, String)> {
     found
 }
 
-/// The anchors that common renderers give a document's headings.
+/// The anchors that common renderers give a document's headings, and those that it sets in HTML.
 fn anchors(text: &str) -> Vec<String> {
     let mut found: Vec<String> = vec![];
     for (_, line) in prose(text) {
+        found.extend(
+            line.split("<a id=\"").skip(1).filter_map(|rest| Some(rest.split_once('"')?.0.to_owned())),
+        );
         let title = line.trim_start_matches('#');
         if title.len() == line.len() || !title.starts_with(' ') {
             continue;
@@ -145,6 +148,12 @@ fn every_relative_link_leads_somewhere() {
     let good = "# A `title`, twice\n# A title twice\n[x](Cargo.toml) [y](https://example.com/x) [z](#a-title-twice-1)\n\
         ```text\n[no](link)\n```\n`[no](link)`";
     caught(links_resolve, 0, "README.md", good);
+    caught(
+        links_resolve,
+        1,
+        "README.md",
+        "| <a id=\"store.ring\"></a> | [x](#store.ring) [y](#store.file) |",
+    );
     caught(links_resolve, 0, "src/README.md", "[up](../Cargo.toml) [here](cli/lib.rs#L1)");
 }
 

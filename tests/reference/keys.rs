@@ -1,0 +1,154 @@
+//! Configuration keys, from `config/tidegate.toml`. Tests of `src/settings` hold that file to the structs and
+//! to their defaults.
+
+use toml_edit::{DocumentMut, Item};
+
+use super::{hold, markdown, read, table};
+use crate::harness::pages;
+
+const SOURCE: &str = "config/tidegate.toml";
+/// File and title of each page.
+const PAGES: [(&str, &str); 3] = [
+    ("keys.md", "Configuration keys"),
+    ("keys-bridge.md", "Configuration keys: bridges"),
+    ("keys-limits.md", "Configuration keys: limits"),
+];
+const INTRODUCTION: &str = "\
+Sizes are written as `\"8MiB\"`, `\"64KiB\"`, `\"512B\"` or a number of bytes, durations as `\"250ms\"`, `\"10s\"`, `\"5m\"`,
+`\"12h\"` or `\"90d\"`. A `[[section]]` may be repeated. Each key has an anchor, such as [`#store.ring`](#store.ring).
+[Configuration](../configuration.md) explains files, overrides and reloading.";
+
+struct Section {
+    /// With its brackets.
+    header: String,
+    about: String,
+    keys: Vec<Key>,
+}
+
+struct Key {
+    name: String,
+    value: String,
+    is_default: bool,
+    about: String,
+}
+
+enum Line<'a> {
+    Header(&'a str),
+    Key { name: &'a str, value: &'a str, is_default: bool },
+    Comment(&'a str),
+    Blank,
+}
+
+impl<'a> Line<'a> {
+    fn parse(line: &'a str) -> Self {
+        let text = line.trim_start_matches('#');
+        let is_default = line.len() - text.len() == 1 && !text.starts_with(' ');
+        let text = text.trim();
+        let is_name = |name: &str| name.chars().all(|c| matches!(c, 'a'..='z' | '0'..='9' | '_' | '.'));
+        match text.split_once(" = ") {
+            Some((name, value)) if is_name(name) => Self::Key { name, value, is_default },
+            _ if text.is_empty() => Self::Blank,
+            _ if text.starts_with('[') && is_name(text.trim_matches(['[', ']'])) => Self::Header(text),
+            _ => Self::Comment(text),
+        }
+    }
+}
+
+impl Section {
+    fn name(&self) -> &str {
+        self.header.trim_matches(['[', ']'])
+    }
+
+    fn page(&self) -> &'static str {
+        match self.name().split('.').next() {
+            Some("bridge" | "fleet") => PAGES[1].0,
+            Some("limits") => PAGES[2].0,
+            _ => PAGES[0].0,
+        }
+    }
+
+    fn text(&self) -> String {
+        let name = self.name();
+        let row = |key: &Key| {
+            let (about, value) = (markdown(&key.about, 1), format!("`{}`", key.value));
+            let anchor = format!("<a id=\"{name}.{0}\"></a>`{0}`", key.name);
+            [anchor, if key.is_default { value } else { format!("e.g. {value}") }, about]
+        };
+        let keys = table(["key", "default, or example", "meaning"], self.keys.iter().map(row));
+        format!("## <a id=\"{name}\"></a>`{}`\n\n{}\n\n{keys}\n", self.header, markdown(&self.about, 1))
+    }
+}
+
+/// A comment belongs to the line below it. Of a repeated section or key, the first one counts.
+fn sections(text: &str) -> Vec<Section> {
+    let (mut sections, mut current, mut comment) = (Vec::<Section>::new(), 0, String::new());
+    for line in text.lines().map(Line::parse) {
+        let about = std::mem::take(&mut comment);
+        match line {
+            Line::Comment(text) => comment = format!("{about} {text}"),
+            Line::Blank => {}
+            Line::Header(header) => {
+                current = sections.iter().position(|known| known.header == header).unwrap_or(sections.len());
+                if current == sections.len() {
+                    sections.push(Section { header: header.to_owned(), about, keys: vec![] });
+                }
+            }
+            Line::Key { name, value, is_default } => {
+                let keys = &mut sections[current].keys;
+                if keys.iter().all(|known| known.name != name) {
+                    assert!(!about.is_empty(), "{SOURCE}: `{name}` needs a comment of its own above it");
+                    keys.push(Key { name: name.to_owned(), value: value.to_owned(), is_default, about });
+                }
+            }
+        }
+    }
+    sections
+}
+
+/// The full names of the keys that a configuration sets.
+fn names(at: &str, item: &Item) -> Vec<String> {
+    let below = |(key, item): (&str, &Item)| names(format!("{at}.{key}").trim_start_matches('.'), item);
+    match item {
+        Item::Table(table) => table.iter().flat_map(below).collect(),
+        Item::ArrayOfTables(list) => list.iter().flat_map(|table| table.iter()).flat_map(below).collect(),
+        _ => vec![at.to_owned()],
+    }
+}
+
+#[test]
+fn every_key_has_its_anchor_default_and_meaning() {
+    let sections = sections(&read(SOURCE));
+    let link = |section: &Section| format!("[{0}]({1}#{0})", section.name(), section.page());
+    let index = sections.iter().map(link).collect::<Vec<_>>().join(", ");
+    let mut all = String::new();
+    for (file, title) in PAGES {
+        let head = match file == PAGES[0].0 {
+            true => format!("{INTRODUCTION}\n\nSections: {index}."),
+            false => "See [configuration keys](keys.md) for the notation and the other sections.".to_owned(),
+        };
+        let body: String = sections.iter().filter(|it| it.page() == file).map(Section::text).collect();
+        hold(file, SOURCE, &format!("# {title}\n\n{head}\n\n{body}"));
+        all += &body;
+    }
+    let every_key: DocumentMut = read("tests/released/every-key.toml").parse().unwrap();
+    let names = names("", every_key.as_item());
+    assert!(names.len() > 150, "only {} keys found", names.len());
+    let missing: Vec<_> = names.iter().filter(|name| !all.contains(&format!("id=\"{name}\""))).collect();
+    assert!(missing.is_empty(), "{SOURCE} lacks {missing:?}");
+}
+
+#[test]
+fn every_key_that_the_manual_names_exists() {
+    let sections = sections(&read(SOURCE));
+    let mut seen = 0;
+    for page in pages() {
+        for name in page.quoted().filter_map(|text| text.split(' ').next()) {
+            let Some((at, key)) = name.rsplit_once('.') else { continue };
+            let Some(section) = sections.iter().find(|section| section.name() == at) else { continue };
+            let exists = section.keys.iter().any(|known| known.name == key);
+            assert!(exists, "{}: there is no key `{name}`", page.name);
+            seen += 1;
+        }
+    }
+    assert!(seen > 50, "only {seen} keys found: the pages are read in a wrong way");
+}

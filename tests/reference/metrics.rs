@@ -1,0 +1,87 @@
+//! Metrics, from what the exporters render for a gateway that has something of everything.
+
+use std::collections::BTreeSet;
+
+use serde_json::json;
+use tidegate_admin::Status;
+use tidegate_admin::fleet::metrics::FleetSnapshot;
+use tidegate_admin::fleet::{self, Table};
+
+use super::{hold, markdown, read, table};
+
+const SOURCE: &str = "src/admin/report/metrics.rs";
+
+/// A status with an entry in every list and map. Its queue is called `NAME`.
+pub(super) fn full_status() -> Status {
+    let some = json!({ "some": 1 });
+    let status = json!({
+        "traffic": { "dropped": some, "denied": some, "refused_connections": some, "events": some },
+        "queues": [{ "name": "NAME", "oldest_age_ms": 1, "dropped": some }],
+        "work": { "transactions": some },
+        "store": { "syncs": some, "bytes_written": some, "backlogs": [{}] },
+        "bridges": [{ "ledger": { "dropped": some } }],
+        "links": [{ "name": "bridge/broker", "handovers": some, "counters": some }],
+        "upstreams": [{}],
+        "memory": { "tracked": some },
+    });
+    serde_json::from_value(status).unwrap()
+}
+
+fn full_fleet() -> FleetSnapshot {
+    let report = json!({ "v": 1, "problems": ["some"], "in": 1, "oldest_s": 1, "full_in_d": 1, "bridges": { "b": { "matched": 1 } } });
+    let mut table = Table::default();
+    table.receive("g/online", b"1", 0);
+    table.receive("g/health", report.to_string().as_bytes(), 0);
+    FleetSnapshot { table, is_connected: true }
+}
+
+/// Name, type, labels and help of each metric in the Prometheus text format.
+fn rows(text: &str) -> Vec<[String; 4]> {
+    let row = |family: &str| {
+        let (head, rest) = family.split_once('\n').unwrap();
+        let kind = rest.lines().find(|line| line.starts_with("# TYPE ")).unwrap().rsplit(' ').next().unwrap();
+        let samples: Vec<&str> = rest.lines().filter(|line| !line.starts_with('#')).collect();
+        let pairs = samples.iter().flat_map(|line| line.split(['{', ',']).skip(1));
+        let labels: BTreeSet<String> =
+            pairs.filter_map(|it| Some(format!("`{}`", it.split_once('=')?.0))).collect();
+        let name = samples[0].split(['{', ' ']).next().unwrap();
+        let help = markdown(head.split_once(' ').unwrap().1, 1);
+        [format!("`{name}`"), kind.to_owned(), Vec::from_iter(labels).join(", "), help]
+    };
+    text.split("# HELP ").skip(1).map(row).collect()
+}
+
+fn constant(name: &str) -> String {
+    let source = read(SOURCE);
+    let (_, rest) = source.split_once(&format!("const {name}: usize = ")).unwrap();
+    rest.split(';').next().unwrap().to_owned()
+}
+
+#[test]
+fn every_metric_has_its_type_labels_and_meaning() {
+    let (own, fleet) = (rows(&full_status().into_metrics()), rows(&fleet::metrics::render(full_fleet())));
+    let declared = ["\" GAUGE ", "\" COUNTER "].map(|kind| read(SOURCE).matches(kind).count());
+    assert_eq!(own.len(), declared.iter().sum::<usize>(), "`full_status` lacks what a metric needs");
+    let source = read("src/admin/fleet/metrics.rs");
+    let declarations = source.split("#[cfg(test)]").next().unwrap();
+    for name in declarations.split("(\"gateway_").skip(1).filter_map(|rest| rest.split('"').next()) {
+        let is_listed = fleet.iter().any(|row| row[0].starts_with(&format!("`tidegate_gateway_{name}")));
+        assert!(is_listed, "`full_fleet` lacks what gateway_{name} needs");
+    }
+    let [queues_max, label_max] = ["QUEUES_LABELLED_MAX", "LABEL_BYTES_MAX"].map(constant);
+    let head = ["metric", "type", "labels", "meaning"];
+    let text = format!(
+        "# Metrics\n\n\
+         ## Of a gateway\n\n\
+         `GET /metrics`, in the Prometheus text format. A metric without samples is absent.\n\n\
+         - `bridge` and `link` both hold the name of a bridge. `upstream` is present only with `[[bridge.upstream]]`.\n\
+         - `queue` covers the {queues_max} largest queues.\n\
+         - A label value above {label_max} bytes is cut, and ends with `~` and a hash.\n\
+         - [The ledger](../ledger.md) explains `term`, and the `cause` of a bridge's drops.\n\n{}\n\
+         ## Of a fleet\n\n\
+         Served by [`tidegate fleet --metrics`](../fleet.md#watch-all-gateways).\n\n{}",
+        table(head, own),
+        table(head, fleet),
+    );
+    hold("metrics.md", "the metrics in src/admin", &text);
+}
