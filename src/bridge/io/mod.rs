@@ -8,6 +8,7 @@
 mod command;
 pub(crate) mod connect;
 mod credentials;
+pub mod diagnose;
 mod dial;
 mod error;
 mod logins;

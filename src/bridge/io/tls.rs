@@ -44,12 +44,34 @@ pub enum TlsError {
     Handshake { name: String, error: std::io::Error },
 }
 
+/// Why a server's certificate is not trusted, where an entry in `ca_file` is the remedy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Distrust {
+    /// No trusted CA has signed it.
+    UnknownCa,
+    /// rustls verifies no chain for such a certificate. It can only be pinned.
+    OldForm,
+}
+
+impl TlsError {
+    /// `None`: no entry in `ca_file` would help.
+    pub fn distrust(&self) -> Option<Distrust> {
+        match self {
+            Self::NoSystemRoots => Some(Distrust::UnknownCa),
+            Self::Handshake { error, .. } => distrust(cause(error)?),
+            _ => None,
+        }
+    }
+}
+
 /// The TLS state of one bridge, over all its connections.
 #[derive(Default)]
 pub struct TlsClient(Mutex<State>);
 
 #[derive(Default)]
 struct State {
+    /// Used in place of the bridge's certificates.
+    fixed: Option<Arc<ClientConfig>>,
     cached: Option<Cached>,
     /// The latest handshake was resumed in place of showing a client certificate, and is not confirmed.
     is_unconfirmed: bool,
@@ -64,6 +86,11 @@ struct Cached {
 }
 
 impl TlsClient {
+    /// A client that uses `config` for every handshake, and reads no files.
+    pub fn with_config(config: ClientConfig) -> Self {
+        Self(Mutex::new(State { fixed: Some(Arc::new(config)), ..State::default() }))
+    }
+
     /// Opens a TLS session with `host` on `stream`.
     ///
     /// # Errors
@@ -97,6 +124,9 @@ impl TlsClient {
     }
 
     fn config(&self, tls: Option<&TlsConfig>) -> Result<Arc<ClientConfig>, TlsError> {
+        if let Some(fixed) = &self.lock().fixed {
+            return Ok(Arc::clone(fixed));
+        }
         let files = Certificates::load(tls)?;
         let digest = files.digest();
         let mut state = self.lock();
@@ -177,27 +207,39 @@ const PIN_IT: &str = ": the upstream's certificate is of an old form (X.509 vers
                         authority's own). Make a better one there, or trust this very one: put it into `ca_file`, with openssl s_client \
                         -connect HOST:PORT </dev/null | openssl x509 >> CAFILE";
 
+fn cause(error: &std::io::Error) -> Option<&rustls::Error> {
+    error.get_ref()?.downcast_ref()
+}
+
+fn distrust(error: &rustls::Error) -> Option<Distrust> {
+    use rustls::CertificateError;
+    let rustls::Error::InvalidCertificate(error) = error else { return None };
+    match error {
+        CertificateError::UnknownIssuer | CertificateError::BadSignature => Some(Distrust::UnknownCa),
+        // It presents no name that counts.
+        CertificateError::NotValidForNameContext { presented, .. } if presented.is_empty() => {
+            Some(Distrust::OldForm)
+        }
+        CertificateError::Other(what) => ["UnsupportedCertVersion", "CaUsedAsEndEntity"]
+            .iter()
+            .any(|known| format!("{what:?} {what}").contains(known))
+            .then_some(Distrust::OldForm),
+        _ => None,
+    }
+}
+
 /// The remedy for a failed handshake, to be appended to its error.
 fn remedy(error: &std::io::Error) -> &'static str {
     use rustls::{AlertDescription, CertificateError, Error};
-    let tls = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
+    let tls = cause(error);
+    match tls.and_then(distrust) {
+        Some(Distrust::UnknownCa) => {
+            return ": the upstream's certificate is signed by none of the trusted authorities; check `ca_file`";
+        }
+        Some(Distrust::OldForm) => return PIN_IT,
+        None => {}
+    }
     match tls {
-        Some(Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature)) => {
-            ": the upstream's certificate is signed by none of the trusted authorities; check `ca_file`"
-        }
-        // It presents no name that counts.
-        Some(Error::InvalidCertificate(CertificateError::NotValidForNameContext { presented, .. }))
-            if presented.is_empty() =>
-        {
-            PIN_IT
-        }
-        Some(Error::InvalidCertificate(CertificateError::Other(what)))
-            if ["UnsupportedCertVersion", "CaUsedAsEndEntity"]
-                .iter()
-                .any(|known| format!("{what:?} {what}").contains(known)) =>
-        {
-            PIN_IT
-        }
         Some(Error::InvalidCertificate(
             CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
         )) => ": the upstream's certificate is for another name; check `url` and `server_name`",

@@ -374,7 +374,7 @@ impl Session {
             LoginRefused { not_authorized: true, .. } => Refusal::NotAuthorized,
             _ => Refusal::Other,
         };
-        let mut why = format!("the upstream refused the connection: {}", refused.why);
+        let mut why = format!("the central broker rejected the login: {}", refused.why);
         let has_other = self.login_fallback.refused(self.address, how, now);
         if how == Refusal::Version && !has_other && self.login_mode.protocol == Protocol::V5 {
             why.push_str(

@@ -1,0 +1,124 @@
+//! Records the certificates of a central broker that is not trusted, so that a person can decide.
+
+use std::sync::{Arc, OnceLock};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use ring::digest::{SHA256, digest};
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::ring::default_provider;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
+use tidegate_model::refusals::text::plain;
+use x509_parser::certificate::X509Certificate;
+use x509_parser::prelude::FromDer;
+
+use crate::config::TlsConfig;
+
+/// Bytes of a distinguished name that are shown.
+const NAME_BYTES_MAX: usize = 200;
+/// Bytes that make one line of 64 characters (RFC 7468, section 2).
+const PEM_LINE_BYTES: usize = 48;
+
+/// A certificate, for display and for `ca_file`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Certificate {
+    /// Its subject, safe for a terminal.
+    pub subject: Box<str>,
+    /// Its issuer, safe for a terminal.
+    pub issuer: Box<str>,
+    /// The last day of its validity in UTC, as `2031-05-17`.
+    pub expires: String,
+    /// Its SHA-256 fingerprint as `openssl x509 -fingerprint -sha256` prints it.
+    pub fingerprint: String,
+    /// All of it in PEM form.
+    pub pem: String,
+    /// It is the central broker's own, so trusting it pins it.
+    pub is_leaf: bool,
+}
+
+impl Certificate {
+    /// Reads the DER form. `None`: it is malformed.
+    #[must_use]
+    pub fn parse(der: &[u8]) -> Option<Self> {
+        let (_, parsed) = X509Certificate::from_der(der).ok()?;
+        let until = parsed.validity().not_after.to_datetime();
+        let hash: Vec<String> = digest(&SHA256, der).as_ref().iter().map(|b| format!("{b:02X}")).collect();
+        let lines: Vec<String> = der.chunks(PEM_LINE_BYTES).map(|line| BASE64.encode(line)).collect();
+        Some(Self {
+            subject: plain(&parsed.subject().to_string(), NAME_BYTES_MAX),
+            issuer: plain(&parsed.issuer().to_string(), NAME_BYTES_MAX),
+            expires: format!("{}-{:02}-{:02}", until.year(), u8::from(until.month()), until.day()),
+            fingerprint: hash.join(":"),
+            pem: format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", lines.join("\n")),
+            is_leaf: false,
+        })
+    }
+}
+
+/// A verifier that keeps the chain of one handshake, and rejects every certificate.
+#[derive(Debug, Default)]
+pub struct Recorder(OnceLock<Vec<CertificateDer<'static>>>);
+
+impl Recorder {
+    /// For a handshake that asks for the same protocol as the bridge.
+    pub fn client_config(self: &Arc<Self>, tls: Option<&TlsConfig>) -> Result<ClientConfig, Error> {
+        let mut config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+            .with_safe_default_protocol_versions()?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::<Self>::clone(self))
+            .with_no_client_auth();
+        config.alpn_protocols = tls.and_then(|tls| tls.alpn.as_deref()).map(Vec::from).into_iter().collect();
+        Ok(config)
+    }
+
+    /// The central broker's own certificate.
+    pub fn leaf(&self) -> Option<Certificate> {
+        Some(Certificate { is_leaf: true, ..Certificate::parse(self.0.get()?.first()?)? })
+    }
+
+    /// The last certificate of the chain: a CA's, if the central broker sends one.
+    pub fn top(&self) -> Option<Certificate> {
+        match &self.0.get()?[..] {
+            [_, .., top] => Certificate::parse(top),
+            _ => self.leaf(),
+        }
+    }
+}
+
+impl ServerCertVerifier for Recorder {
+    fn verify_server_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let chain = std::iter::once(end_entity).chain(intermediates);
+        self.0.get_or_init(|| chain.map(|der| der.clone().into_owned()).collect());
+        Err(CertificateError::UnknownIssuer.into())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Err(CertificateError::UnknownIssuer.into())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Err(CertificateError::UnknownIssuer.into())
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        default_provider().signature_verification_algorithms.supported_schemes()
+    }
+}

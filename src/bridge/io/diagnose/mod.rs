@@ -1,0 +1,319 @@
+//! Tests one address of a bridge step by step: the connection, the login, and one acknowledged message.
+//!
+//! It uses the bridge's own dialer and protocol code, but no queue, will or subscription. It logs in under
+//! another client ID and leaves no session, so a running bridge stays connected.
+//!
+//! Bounds: `connect_timeout` for each step, `ack_timeout` for the message, `LOGINS_MAX` login modes.
+
+mod certificate;
+mod exchange;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use tidegate_model::text::span;
+
+use super::connect::system_lookup;
+use super::credentials::fetch;
+use super::dial::{DialStep, Dialer};
+use super::error::{ConnectError, DialError, LookupError};
+use super::socket::Wire;
+use super::tls::{Distrust, TlsClient};
+use super::tunnel::{self, Tunnel};
+use crate::config::LinkConfig;
+use crate::config::rules::{Direction, RuleSet};
+use crate::orders::Credentials;
+use crate::redact::Redactor;
+pub use certificate::Certificate;
+use certificate::Recorder;
+use exchange::Exchange;
+
+/// Takes the place of a wildcard in the topic of the test message.
+pub const TEST_LEVEL: &str = "tidegate-test";
+/// Login modes that one test tries.
+const LOGINS_MAX: usize = 6;
+
+/// A step of a test, in the order in which they run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Step {
+    /// Reads the password file, runs the command or signs a token.
+    Password,
+    /// Resolves the host name of the central broker or the proxy.
+    Dns,
+    /// Opens the TCP connection.
+    Tcp,
+    /// The handshake with the proxy.
+    Proxy,
+    /// The TLS handshake.
+    Tls,
+    /// The WebSocket handshake.
+    WebSocket,
+    /// Logs in.
+    Login,
+    /// Sends a message and waits for its acknowledgement.
+    Publish,
+}
+
+/// The progress of a test.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Progress {
+    /// A step has passed, with this result.
+    Passed(Step, String),
+    /// The central broker grants less than the configuration asks for.
+    Remark(String),
+}
+
+/// The step at which a test has ended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Failure {
+    /// Which one.
+    pub step: Step,
+    /// What kind of remedy it needs.
+    pub fault: Fault,
+    /// For display. It may quote the peer, but never holds the password.
+    pub why: String,
+}
+
+/// Why a step has failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Fault {
+    /// The central broker was not reached.
+    Offline,
+    /// Its certificate is not trusted. With this one in `ca_file` it may be.
+    Untrusted(Box<Certificate>),
+    /// It has rejected the login or the message.
+    Rejected,
+    /// Anything else.
+    Other,
+}
+
+/// Under which client ID a test logs in.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClientId {
+    /// The bridge's, with `-test` appended.
+    Test,
+    /// The bridge's own. That disconnects a running bridge. Its session is kept.
+    Own,
+}
+
+/// A test of one address.
+#[derive(Debug)]
+pub struct Diagnosis {
+    config: Arc<LinkConfig>,
+    index: usize,
+    client_id: ClientId,
+    topic: Option<String>,
+}
+
+type Report<'a> = &'a mut dyn FnMut(Progress);
+
+impl Diagnosis {
+    /// For the address of `link` with this index. The message goes to `topic` at the central broker; `None`:
+    /// none is sent.
+    #[must_use]
+    pub fn new(link: &LinkConfig, index: usize, client_id: ClientId, topic: Option<String>) -> Self {
+        let mut config = LinkConfig {
+            presence: None,
+            inbound: Vec::new(),
+            inbound_window: 1,
+            upstream: None,
+            ..link.clone()
+        };
+        if client_id == ClientId::Test {
+            config.client_id.push_str("-test");
+            config.session_expiry_secs = 0;
+        }
+        Self { config: Arc::new(config), index, client_id, topic }
+    }
+
+    /// The steps that follow `step`.
+    #[must_use]
+    pub fn steps_after(&self, step: Step) -> Vec<Step> {
+        let steps = [
+            (Step::Dns, true),
+            (Step::Tcp, true),
+            (Step::Proxy, self.config.proxy.is_some()),
+            (Step::Tls, self.config.addresses[self.index].tls),
+            (Step::WebSocket, self.config.websocket(self.index).is_some()),
+            (Step::Login, true),
+            (Step::Publish, self.topic.is_some()),
+        ];
+        steps.into_iter().filter(|(later, applies)| *applies && *later > step).map(|(it, _)| it).collect()
+    }
+
+    /// Runs all steps, and reports each one that passes. Needs a tokio runtime with IO and time.
+    ///
+    /// # Errors
+    /// The first step that fails.
+    pub async fn run(&self, report: &mut dyn FnMut(Progress)) -> Result<(), Failure> {
+        let login = fetch(&self.config).await.map_err(|error| failure(Step::Password, error.into()))?;
+        let redactor = Redactor::new(&[&login.credentials.password]);
+        let redacted = &mut |progress| match progress {
+            Progress::Remark(text) => report(Progress::Remark(redactor.text(&text))),
+            passed => report(passed),
+        };
+        let result = self.run_as(&login.credentials, redacted).await;
+        result.map_err(|failure| Failure { why: redactor.text(&failure.why), ..failure })
+    }
+
+    async fn run_as(&self, login: &Credentials, report: Report<'_>) -> Result<(), Failure> {
+        let dialer = Dialer::new(Arc::clone(&self.config), system_lookup());
+        let found = match dialer.resolve(self.index).await {
+            DialStep::Resolved(_, found) => found,
+            other => return Err(failed_at(Step::Dns, other)),
+        };
+        let addresses: Vec<String> = found.iter().map(|address| address.ip().to_string()).collect();
+        report(Progress::Passed(Step::Dns, addresses.join(", ")));
+        let mut exchange = Exchange::new(&self.config, self.client_id);
+        let (mut stream, peer) = self.reach_any(&dialer, found, report).await?;
+        for _ in 0..LOGINS_MAX {
+            if let Some(connection) = exchange.log_in(stream, self.index, login, report).await? {
+                return exchange.finish(connection, self.topic.as_deref(), report).await;
+            }
+            stream = self.reach_any(&dialer, vec![peer], &mut |_| {}).await?.0;
+        }
+        Err(Failure { step: Step::Login, fault: Fault::Other, why: "no login mode is accepted".to_owned() })
+    }
+
+    /// Tries the addresses of a name in turn, as the bridge does. The failure that came furthest counts.
+    async fn reach_any(
+        &self,
+        dialer: &Dialer,
+        mut found: Vec<SocketAddr>,
+        report: Report<'_>,
+    ) -> Result<(Box<dyn Wire>, SocketAddr), Failure> {
+        let mut furthest = None;
+        loop {
+            let (mut tunnel, stream) = match dialer.connect(self.index, found).await {
+                DialStep::Reached(tunnel, stream) => (tunnel, stream),
+                other => return Err(furthest.unwrap_or_else(|| failed_at(Step::Tcp, other))),
+            };
+            report(Progress::Passed(Step::Tcp, format!("connected to {}", tunnel.peer)));
+            let failure = match self.handshakes(&mut tunnel, stream, report).await {
+                Ok(stream) => return Ok((stream, tunnel.peer)),
+                Err((step, error)) => self.explain(dialer, tunnel.peer, step, error).await,
+            };
+            furthest = furthest.filter(|earlier: &Failure| earlier.step >= failure.step).or(Some(failure));
+            found = tunnel.rest;
+        }
+    }
+
+    async fn handshakes(
+        &self,
+        tunnel: &mut Tunnel,
+        mut stream: Box<dyn Wire>,
+        report: Report<'_>,
+    ) -> Result<Box<dyn Wire>, (Step, DialError)> {
+        let has_ca_file = self.config.tls.as_ref().is_some_and(|tls| tls.ca_file.is_some());
+        while let Some(next) = tunnel.next() {
+            let (step, result) = match next {
+                tunnel::Step::Tcp => (Step::Tcp, "connected"),
+                tunnel::Step::Proxy => (Step::Proxy, "tunnel opened"),
+                tunnel::Step::Tls if has_ca_file => (Step::Tls, "certificate verified with ca_file"),
+                tunnel::Step::Tls => (Step::Tls, "certificate verified with the system's CAs"),
+                tunnel::Step::WebSocket => (Step::WebSocket, "connection upgraded"),
+            };
+            stream = tunnel.take(next, stream).await.map_err(|error| (step, error))?;
+            report(Progress::Passed(step, result.to_owned()));
+        }
+        Ok(stream)
+    }
+
+    /// The failure of a handshake, with the certificate to trust if that is the remedy.
+    async fn explain(&self, dialer: &Dialer, peer: SocketAddr, step: Step, error: DialError) -> Failure {
+        let distrust = match &error {
+            DialError::Tls(error) => error.distrust(),
+            _ => None,
+        };
+        let Some(distrust) = distrust else { return failure(step, error) };
+        let recorder = Arc::new(Recorder::default());
+        if let DialStep::Reached(mut tunnel, stream) = dialer.connect(self.index, vec![peer]).await
+            && let Ok(config) = recorder.client_config(self.config.tls.as_ref())
+        {
+            tunnel.tls = Arc::new(TlsClient::with_config(config));
+            // The recorder ends the handshake, so nothing is sent to a peer that is not trusted.
+            drop(self.handshakes(&mut tunnel, stream, &mut |_| {}).await);
+        }
+        let (certificate, why) = match distrust {
+            Distrust::UnknownCa => (recorder.top(), "the certificate is signed by an unknown CA"),
+            Distrust::OldForm => (
+                recorder.leaf(),
+                "the certificate is X.509 version 1, has no subjectAltName, or is a CA's own",
+            ),
+        };
+        match certificate {
+            Some(it) => Failure { step, fault: Fault::Untrusted(Box::new(it)), why: why.to_owned() },
+            None => failure(step, error),
+        }
+    }
+}
+
+/// The name at the central broker of a local topic. `None`: no rule forwards it.
+#[must_use]
+pub fn remote_topic(link: &LinkConfig, local: &str) -> Option<String> {
+    RuleSet::new(Direction::Out, &link.out).map(local).map(|(remote, _)| remote)
+}
+
+/// A topic at the central broker that the bridge may write and that no real message uses. `None`: the rules
+/// have only fixed topics, whose consumers would take a test message for data.
+#[must_use]
+pub fn test_topic(link: &LinkConfig) -> Option<String> {
+    let filters = link.out.iter().map(|rule| format!("{}{}", rule.local_prefix, rule.filter));
+    filters
+        .filter(|filter| !filter.starts_with('$'))
+        .filter_map(|filter| remote_topic(link, &filter.replace(['+', '#'], TEST_LEVEL)))
+        .find(|remote| remote.contains(TEST_LEVEL))
+}
+
+fn failed_at(step: Step, result: DialStep) -> Failure {
+    match result {
+        DialStep::Failed(error) => failure(step, error),
+        _ => unreachable!("a step of the dialer gives its result or fails"),
+    }
+}
+
+fn failure(step: Step, error: DialError) -> Failure {
+    let (fault, why) = match &error {
+        DialError::Lookup(LookupError::Timeout { millis, .. }) => {
+            (Fault::Offline, no_answer(u64::try_from(*millis).unwrap_or(u64::MAX)))
+        }
+        DialError::Connect(ConnectError::Timeout(_, millis)) | DialError::HandshakeTimeout { millis, .. } => {
+            (Fault::Offline, no_answer(*millis))
+        }
+        DialError::Lookup(_)
+        | DialError::Connect(_)
+        | DialError::ProxyUnreachable { .. }
+        | DialError::ProxyTimeout { .. } => (Fault::Offline, error.to_string()),
+        _ => (Fault::Other, error.to_string()),
+    };
+    Failure { step, fault, why }
+}
+
+fn no_answer(millis: u64) -> String {
+    format!("no answer within {}", span(millis.div_ceil(1000)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Rule;
+    use crate::config::template::Template;
+
+    #[test]
+    fn the_test_message_goes_through_a_wildcard_and_never_to_a_fixed_topic() {
+        let rule = |filter: &str| Rule {
+            filter: filter.into(),
+            remote_prefix: "site-7/".into(),
+            ..Rule::default()
+        };
+        let one_queue = Rule { remote_topic: Some(Template::parse("orders").unwrap()), ..Rule::default() };
+        for (out, topic) in [
+            (vec![rule("#")], Some("site-7/tidegate-test")),
+            (vec![rule("alarm"), rule("$SYS/#"), rule("a/+/b")], Some("site-7/a/tidegate-test/b")),
+            (vec![rule("alarm")], None),
+            (vec![one_queue], None),
+        ] {
+            assert_eq!(test_topic(&LinkConfig { out, ..LinkConfig::default() }).as_deref(), topic);
+        }
+    }
+}
