@@ -56,6 +56,10 @@ pub enum LineFault {
 
     #[error("expected a line that begins with allow, deny or group")]
     Keyword,
+    #[error(
+        "this is an ACL in Mosquitto's format; convert it with: tidegate import-mosquitto MOSQUITTO.CONF --output DIR"
+    )]
+    MosquittoAcl,
     #[error("there are more than {RULES_MAX} rules or {MEMBERS_MAX} members of groups")]
     TooManyRules,
     #[error("expected group NAME and its members, all on one line")]

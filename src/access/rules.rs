@@ -120,6 +120,9 @@ impl RuleSet {
                     set.rules.push(rule);
                     set.texts.push(text.trim().into());
                 }
+                Some(word) if word.is("user") || word.is("topic") || word.is("pattern") => {
+                    return Err(error(LineFault::MosquittoAcl));
+                }
                 _ => return Err(error(LineFault::Keyword)),
             }
             if set.rules.len() > RULES_MAX || members > MEMBERS_MAX {
@@ -218,6 +221,20 @@ impl RuleSet {
             }
         }
         self.default_allow
+    }
+
+    /// The topic of each rule, with its line.
+    pub fn topics(&self) -> impl Iterator<Item = (u32, &str)> {
+        self.rules.iter().map(|rule| (rule.line, &*rule.topic))
+    }
+
+    /// The users that rules name, directly or by a group, each with the line of its first rule. Sorted.
+    #[must_use]
+    pub fn named_users(&self) -> Vec<(u32, &str)> {
+        let first = self.by_user.iter().filter_map(|(user, at)| Some((self.rule(*at.first()?).line, &**user)));
+        let mut users: Vec<_> = first.collect();
+        users.sort_unstable();
+        users
     }
 
     /// The file that holds it.

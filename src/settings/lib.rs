@@ -31,6 +31,7 @@ mod positions;
 mod raw;
 mod resolve;
 mod show;
+mod slips;
 mod sources;
 mod target;
 #[cfg(test)]

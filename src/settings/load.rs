@@ -13,6 +13,7 @@ use crate::layers::{Layers, Merged};
 use crate::place::{KeySource, Origins, SettingsError};
 use crate::raw::{Raw, RawListener};
 use crate::resolve::resolve;
+use crate::slips;
 
 /// Size of one configuration file in bytes.
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -106,6 +107,7 @@ pub fn load(
         apply_flags(&mut raw, &mut origins, flags);
         let mut resolved = resolve(raw, &origins, environment)?;
         resolved.warnings.extend(doubt);
+        resolved.warnings.extend(slips::in_filters(&resolved.effective, &resolved.settings, &origins));
         Ok((resolved, origins))
     });
     let (mut resolved, origins) = resolved.map_err(|error| about_line(error, &deceptive))?;
@@ -169,6 +171,13 @@ pub(crate) fn read(file: &Path) -> Result<String, SettingsError> {
         return Err(error(format!("is larger than {FILE_BYTES_MAX} bytes; this cannot be a configuration")));
     }
     let text = text::decode(&bytes).map_err(|fault| SettingsError::unreadable(file, fault))?;
+    if let Some(line) = slips::mosquitto_option(&text) {
+        let what = format!(
+            "this is a Mosquitto configuration; convert it with: tidegate import-mosquitto {} --output DIR",
+            file.display()
+        );
+        return Err(SettingsError::new(KeySource::Line(file.into(), line), "", what));
+    }
     if text.trim().is_empty() {
         return Err(error(
             "is empty: was it lost in a copy? If the defaults are wanted, write a comment into it, such as \"# defaults\""

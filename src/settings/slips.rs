@@ -1,0 +1,127 @@
+//! Finds the habits of other brokers in a configuration. Most are valid here, but do something else.
+
+use tidegate_access::policy::Access;
+use tidegate_access::{RuleSet, Users};
+use tidegate_bridge::config::kind::Kind;
+use tidegate_model::text::{name, topic};
+
+use crate::place::Origins;
+use crate::raw::{Raw, RawBridge, RawIn, RawOut};
+use crate::{Settings, nearest};
+
+/// Warnings of one kind about an ACL that are listed. The others are counted.
+const LISTED_MAX: usize = 5;
+/// Options of which a mosquitto.conf has at least one.
+const MOSQUITTO_OPTIONS: [&str; 8] = [
+    "listener",
+    "port",
+    "allow_anonymous",
+    "persistence",
+    "password_file",
+    "connection",
+    "include_dir",
+    "log_dest",
+];
+
+impl Settings {
+    /// Warnings about ACL rules that match less than their author expects.
+    #[must_use]
+    pub fn acl_slips(&self, access: &Access) -> Vec<String> {
+        let Some(rules) = &access.rules.rules else { return Vec::new() };
+        let stars = rules.topics().filter_map(|(line, topic)| Some((line, star(topic)?)));
+        let mut warnings = listed(rules, stars.collect::<Vec<_>>(), Clone::clone);
+        // Tokens and certificates bring user names of their own.
+        let by_certificate = self.listeners.iter().any(|it| it.tls.as_ref().is_some_and(|t| t.user.is_some()));
+        if let Some(users) = &access.policy.users
+            && !by_certificate
+            && self.access.jwt.is_none()
+        {
+            let mut unknown = rules.named_users();
+            unknown.retain(|(_, user)| users.find(user).is_none());
+            warnings.extend(listed(rules, unknown, |user| unknown_user(user, users)));
+        }
+        warnings
+    }
+}
+
+/// Warnings about the filters and prefixes of a configuration, each with its source and key.
+pub(crate) fn in_filters(raw: &Raw, settings: &Settings, origins: &Origins) -> Vec<String> {
+    let mut found = Vec::new();
+    for (index, bridge) in raw.bridge.iter().enumerate() {
+        let is_mqtt = settings.bridges.iter().any(|it| it.bridge() == bridge.name && it.kind == Kind::Mqtt);
+        let slips = in_rules(bridge, is_mqtt).into_iter();
+        found.extend(slips.map(|(key, what)| (format!("bridge[{index}].{key}"), what)));
+    }
+    for (index, rule) in raw.topic_rule.iter().enumerate() {
+        found.extend(star(&rule.filter).map(|what| (format!("topic_rule[{index}].filter"), what)));
+    }
+    for (index, queue) in raw.queue_def.iter().enumerate() {
+        let stars = queue.bind.iter().filter_map(|filter| star(filter));
+        found.extend(stars.map(|what| (format!("queue_def[{index}].bind"), what)));
+    }
+    found.into_iter().map(|(key, what)| origins.error(&key, what).to_string()).collect()
+}
+
+/// The number of the first line that only a mosquitto.conf would have.
+pub(crate) fn mosquitto_option(text: &str) -> Option<usize> {
+    let is_option = |line: &str| {
+        let mut words = line.split_whitespace();
+        words.next().is_some_and(|word| MOSQUITTO_OPTIONS.contains(&word)) && words.next().is_some()
+    };
+    let mut lines = (1..).zip(text.lines()).filter(|(_, line)| !line.trim_start().starts_with('#'));
+    let is_toml = lines.clone().any(|(_, line)| line.contains('=') || line.starts_with('['));
+    lines.find(|(_, line)| is_option(line)).filter(|_| !is_toml).map(|(number, _)| number)
+}
+
+/// Keys below the bridge, and what is suspicious there. Only over MQTT is the remote prefix a topic.
+fn in_rules(bridge: &RawBridge, is_mqtt: bool) -> Vec<(String, String)> {
+    let out = bridge.out.iter().map(RawOut::rule).enumerate().map(|(i, rule)| (format!("out[{i}]"), rule));
+    let inbound = bridge.r#in.iter().map(RawIn::rule).enumerate().map(|(i, rule)| (format!("in[{i}]"), rule));
+    let mut found = Vec::new();
+    for (at, rule) in out.chain(inbound) {
+        let filter = rule.filter.as_deref().unwrap_or_default();
+        let slips = [
+            ("filter", star(filter)),
+            ("local_prefix", missing_slash(&rule.local_prefix, filter)),
+            ("remote_prefix", missing_slash(&rule.remote_prefix, filter).filter(|_| is_mqtt)),
+        ];
+        found.extend(slips.into_iter().filter_map(|(key, what)| Some((format!("{at}.{key}"), what?))));
+    }
+    found
+}
+
+fn star(filter: &str) -> Option<String> {
+    filter.contains('*').then(|| {
+        format!(
+            "* is no wildcard in MQTT, so \"{}\" matches only topics with a literal *; write + for one level, or # for all below",
+            topic(filter)
+        )
+    })
+}
+
+/// A prefix that ends in punctuation, such as `site-`, is meant to join the first level.
+fn missing_slash(prefix: &str, filter: &str) -> Option<String> {
+    let is_joined = prefix.ends_with(char::is_alphanumeric) && !filter.is_empty() && !filter.starts_with('/');
+    is_joined.then(|| {
+        let (prefix, filter) = (topic(prefix), topic(filter));
+        format!("\"{prefix}\" does not end in /, so the topics are {prefix}{filter}; write \"{prefix}/\"")
+    })
+}
+
+fn unknown_user(user: &str, users: &Users) -> String {
+    let remedy = match nearest(user, users.names()) {
+        Some(known) => format!("is \"{}\" meant?", name(known)),
+        None => "add it with: tidegate passwd FILE USER".to_owned(),
+    };
+    format!("the rule is for user \"{}\", who is not in the password file; {remedy}", name(user))
+}
+
+/// The first [`LISTED_MAX`] findings as `FILE:LINE: what`, and the number of the others.
+fn listed<T>(rules: &RuleSet, found: Vec<(u32, T)>, what: impl Fn(&T) -> String) -> Vec<String> {
+    let file = rules.source();
+    let first = found.iter().take(LISTED_MAX).map(|(line, it)| format!("{file}:{line}: {}", what(it)));
+    let more = found.get(LISTED_MAX).map(|(line, _)| {
+        format!("{file}:{line}: {} more of the same from here on", found.len() - LISTED_MAX)
+    });
+    first.chain(more).collect()
+}
