@@ -231,7 +231,8 @@ impl RuleSet {
     /// The users that rules name, directly or by a group, each with the line of its first rule. Sorted.
     #[must_use]
     pub fn named_users(&self) -> Vec<(u32, &str)> {
-        let first = self.by_user.iter().filter_map(|(user, at)| Some((self.rule(*at.first()?).line, &**user)));
+        let first =
+            self.by_user.iter().filter_map(|(user, at)| Some((self.rule(*at.first()?).line, &**user)));
         let mut users: Vec<_> = first.collect();
         users.sort_unstable();
         users

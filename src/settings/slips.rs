@@ -31,7 +31,8 @@ impl Settings {
         let stars = rules.topics().filter_map(|(line, topic)| Some((line, star(topic)?)));
         let mut warnings = listed(rules, stars.collect::<Vec<_>>(), Clone::clone);
         // Tokens and certificates bring user names of their own.
-        let by_certificate = self.listeners.iter().any(|it| it.tls.as_ref().is_some_and(|t| t.user.is_some()));
+        let by_certificate =
+            self.listeners.iter().any(|it| it.tls.as_ref().is_some_and(|t| t.user.is_some()));
         if let Some(users) = &access.policy.users
             && !by_certificate
             && self.access.jwt.is_none()

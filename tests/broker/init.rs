@@ -1,4 +1,8 @@
-//! `tidegate init`: from five answers to a gateway that serves.
+//! `tidegate init`: from its answers to a gateway that serves. Central brokers are on 127.0.0.1.
+
+mod bridge_test;
+mod slips;
+mod tutorial;
 
 use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
@@ -47,6 +51,8 @@ fn five_answers_make_a_gateway_that_serves_and_forwards() {
         let path = folder.path().join(name);
         assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o007, 0, "{}", path.display());
     }
+    assert!(said(&done).contains("\nOK: the central broker has ack"));
+    assert_eq!(reader.message().unwrap().topic, "site-7/tidegate-test");
     let text = std::fs::read_to_string(folder.path().join("tidegate.toml")).unwrap();
     let shown = |name: &str| format!("\"{}\"", folder.path().join(name).display());
     let text = ["passwords", "datacenter.password"]
@@ -67,7 +73,7 @@ fn half_an_answer_leaves_no_file() {
         (&[][..], "site-7\n", "the answers end here"),
         (
             &["--name", "a", "--listen", "mqtt://127.0.0.1:1"],
-            "pump\nsecret\nmqtt://h\ngw\n",
+            "pump\nsecret\nmqtt://127.0.0.1:2\ngw\n",
             "the answers end here",
         ),
         (&["--yes", "--name", "a", "--listen", "nonsense"], "", "--listen: "),
@@ -78,17 +84,30 @@ fn half_an_answer_leaves_no_file() {
             "--name: the name becomes a part of topics: write it without + and #",
         ),
         (
-            &["--yes", "--name", "a", "--listen", "mqtts://0.0.0.0"],
+            &["--yes", "--name", "a", "--listen", "mqtt://0.0.0.0", "--tls-names", "gw"],
             "",
-            "--listen: with TLS it needs a certificate",
+            "--listen: this is no listener with TLS",
+        ),
+        (&["--yes", "--name", "a", "--tls-names", "gw:8883"], "", "is no host name and no IP address"),
+        (&["--yes", "--name", "a", "--devices", "a,b/c"], "", "--devices: \"b/c\" becomes a topic level"),
+        (&["--yes", "--name", "a", "--devices", "a, a"], "", "is listed twice"),
+        (&["--yes", "--name", "a", "--metered"], "", "--metered needs an MQTT --upstream"),
+        (
+            &["--yes", "--name", "a", "--upstream-ca", "ca.pem"],
+            "",
+            "--upstream-ca needs an --upstream with TLS",
         ),
         (
-            &["--yes", "--name", "a", "--upstream", "mqtts://ann:pw@h"],
+            &["--yes", "--name", "a", "--upstream", "mqtts://ann:pw@127.0.0.1"],
             "",
-            "write mqtts://h, and give them on",
+            "write mqtts://127.0.0.1, and give them on",
         ),
-        (&["--yes", "--name", "a", "--upstream", "http://h"], "", "--upstream: "),
-        (&["--yes", "--name", "a", "--upstream", "mqtt://h", "--upstream-user", "gw"], "\n", "is empty"),
+        (&["--yes", "--name", "a", "--upstream", "http://127.0.0.1"], "", "--upstream: "),
+        (
+            &["--yes", "--name", "a", "--upstream", "mqtt://127.0.0.1:2", "--upstream-user", "gw"],
+            "\n",
+            "is empty",
+        ),
     ] {
         let folder = tempfile::tempdir().unwrap();
         let done = init(folder.path(), arguments, typed);
@@ -101,28 +120,39 @@ fn half_an_answer_leaves_no_file() {
 fn a_slip_at_the_terminal_costs_one_answer_and_not_all_of_them() {
     let folder = tempfile::tempdir().unwrap();
     let made = folder.path().join("made");
+    let center = Gateway::start();
     let mut desk = Desk::run(&format!("{} init --output {}", program().display(), made.display()));
     for (question, answer) in [
         ("1. Name of this gateway", "hall #7"),
         ("write it without + and #", " hall 7 "),
-        ("2. Devices connect to", "mqtts://0.0.0.0:8883"),
-        ("needs a certificate", "mqtt://127.0.0.1:1"),
-        ("3. Their user name", "pump"),
+        ("2. TLS for devices", "perhaps"),
+        ("answer yes or no", ""),
+        ("Devices connect to", "nonsense"),
+        ("Devices connect to", "mqtt://127.0.0.1:1"),
+        ("3. Names of the devices", "yes"),
+        ("write the names of the devices", ""),
+        ("One user name for all", "pump"),
         ("Their password", "secret"),
         ("The same again", "secert"),
         ("the two passwords differ", "secret"),
         ("The same again", "secret"),
-        ("4. Central broker", "mqtt://h"),
+        ("4. Central broker", &format!("mqtt://127.0.0.1:{}", free_port())),
+        ("metered", ""),
         ("5. User name there", "gw"),
         ("Password there", ""),
         ("a password is needed", "hidden"),
+        ("Correct the address", "yes"),
+        ("4. Central broker", &format!("mqtt://{}", center.address())),
     ] {
         // The prompt ends with a colon and a blank: before it the terminal may still be changing.
         desk.shows(&[question, ": "]);
         desk.press(&format!("{answer}\n"));
     }
     let screen = desk.end();
-    assert!(screen.contains("written and checked") && !screen.contains("secret"), "{screen}");
+    assert!(
+        screen.contains("OK: the central broker has acknowledged") && !screen.contains("secret"),
+        "{screen}"
+    );
     let text = std::fs::read_to_string(made.join("tidegate.toml")).unwrap();
     assert!(text.contains("\ngateway_id = \"hall 7\"\n"), "{text}");
 }
@@ -185,13 +215,52 @@ fn a_mosquitto_configuration_is_taken_over_and_only_the_rest_is_asked() {
     let file = old.path().join("mosquitto.conf");
     std::fs::write(&file, "listener 1890 127.0.0.1\nallow_anonymous true\n").unwrap();
     let file = file.display().to_string();
-    let arguments =
-        ["--from-mosquitto", &file, "--name", "a", "--upstream", "mqtt://h", "--upstream-user", "None"];
+    let url = format!("mqtt://127.0.0.1:{}", free_port());
+    let arguments = ["--from-mosquitto", &file, "--name", "a", "--upstream", &url, "--upstream-user", "None"];
     let done = init(folder.path(), &arguments, "");
     assert!(done.status.success(), "{}", said(&done));
     let text = std::fs::read_to_string(folder.path().join("tidegate.toml")).unwrap();
-    assert!(text.contains(":1890\"") && text.contains("url = \"mqtt://h\""), "{text}");
+    assert!(text.contains(":1890\"") && text.contains(&format!("url = \"{url}\"")), "{text}");
     assert!(text.contains("\n[admin]\nhttp = \"127.0.0.1:9883\"\n"), "the page is on: {text}");
     assert!(said(&done).contains("tidegate run --config"), "{}", said(&done));
     assert_eq!(files(folder.path()), ["tidegate.toml"]);
+}
+
+#[test]
+fn offline_it_writes_the_files_and_says_what_it_could_not_try() {
+    let folder = tempfile::tempdir().unwrap();
+    let url = format!("mqtts://127.0.0.1:{}", free_port());
+    let done = init(folder.path(), &["--yes", "--name", "a", "--upstream", &url], "");
+    assert!(done.status.success(), "{}", said(&done));
+    for part in
+        ["  FAILED  TCP ", "  not tried: TLS, login, publish\n", "\nNOT TESTED: ", "tidegate bridge test"]
+    {
+        assert!(said(&done).contains(part), "{part}: {}", said(&done));
+    }
+    assert_eq!(files(folder.path()), ["passwords", "tidegate.toml"]);
+}
+
+#[test]
+fn a_second_run_keeps_the_ca_that_devices_trust() {
+    let folder = tempfile::tempdir().unwrap();
+    let read = |name: &str| std::fs::read_to_string(folder.path().join(name)).unwrap();
+    let run = |names: &str| {
+        let done = init(folder.path(), &["--yes", "--force", "--name", "a", "--tls-names", names], "");
+        assert!(done.status.success(), "{}", said(&done));
+        read("devices-ca.pem")
+    };
+    assert_eq!(run("gateway.local"), run("gateway.local, 192.0.2.7"));
+    let mode = |name: &str| std::fs::metadata(folder.path().join(name)).unwrap().permissions().mode() & 0o777;
+    assert_eq!(
+        (mode("devices-ca.pem"), mode("devices-ca.key"), mode("server.key") & 0o007),
+        (0o644, 0o600, 0)
+    );
+    let Some([openssl, _]) = crate::interop::tools::openssl_and_curl() else { return };
+    let verifies = |address: &str| {
+        let mut verify = Command::new(&openssl);
+        verify.args(["verify", "-x509_strict", "-purpose", "sslserver", "-CAfile", "devices-ca.pem"]);
+        verify.args(["-verify_ip", address, "server.pem"]).current_dir(folder.path());
+        verify.output().unwrap().status.success()
+    };
+    assert!(verifies("192.0.2.7") && verifies("127.0.0.1") && !verifies("192.0.2.8"));
 }

@@ -104,9 +104,8 @@ fn stays_here(command: &str) -> bool {
     // These ask questions and write below /etc, ask a central broker, or need a disk that is lost. All have
     // tests of their own.
     let asks = command.contains("tidegate init") && !command.contains("--output");
-    if asks
-        || ["tidegate fleet", "tidegate store forget", " --via "].iter().any(|other| command.contains(other))
-    {
+    let others = ["tidegate fleet", "tidegate bridge test", "tidegate store forget", " --via "];
+    if asks || others.iter().any(|other| command.contains(other)) {
         return false;
     }
     !ELSEWHERE.iter().any(|(known, _)| first == *known || (known.ends_with('/') && first.starts_with(known)))
@@ -206,7 +205,8 @@ fn every_command_of_the_manual_that_stays_on_this_machine_works() {
         let folder = tempfile::Builder::new().prefix("tidegate-test-").tempdir().unwrap();
         tools::apart().map(|apart| run(page, commands, folder.path(), apart))
     };
-    for page in pages() {
+    // The tutorial begins with no gateway, and has a test of its own.
+    for page in pages().into_iter().filter(|page| page.name != "docs/tutorial.md") {
         let commands = to_run(&page);
         if commands.is_empty() {
             continue;

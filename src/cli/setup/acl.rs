@@ -12,7 +12,7 @@ use tidegate_settings::Settings;
 
 use crate::{EXIT_FAILURE, SettingsArgs, say};
 
-/// What about the rules.
+/// Questions about the ACL.
 #[derive(Clone, Debug, Args)]
 pub struct AclArgs {
     #[command(subcommand)]
@@ -21,7 +21,7 @@ pub struct AclArgs {
 
 #[derive(Clone, Debug, Subcommand)]
 enum AclCommand {
-    /// Says whether a client may do something, which rule decides, and why. Fails when it may not.
+    /// Shows which ACL rule allows or denies an action; exit code 1 if denied.
     Explain(ExplainArgs),
 }
 
@@ -29,14 +29,14 @@ enum AclCommand {
 struct ExplainArgs {
     /// User name; "-" for an anonymous client.
     user: String,
-    /// Client identifier.
+    /// Client ID.
     client: String,
-    /// What the client wants.
+    /// `read` receives messages, `write` publishes.
     #[arg(value_enum)]
     action: ActionArg,
     /// Topic, or the filter of a subscription.
     topic: String,
-    /// As JSON.
+    /// Prints JSON.
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -45,20 +45,17 @@ struct ExplainArgs {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum ActionArg {
-    /// Get messages of a topic.
     #[value(alias = "receive")]
     Read,
-    /// Publish to a topic.
     #[value(alias = "publish")]
     Write,
-    /// Subscribe to a filter.
     Subscribe,
 }
 
 /// Evaluates the ACL of a configuration as a running broker would.
 pub fn acl(args: &AclArgs) -> anyhow::Result<ExitCode> {
     let AclCommand::Explain(args) = &args.what;
-    let settings = args.settings.load()?.settings;
+    let settings = super::load(&args.settings)?.settings;
     let (explanation, notes) = answer(args, &settings)?;
     let code = if explanation.allowed { 0 } else { EXIT_FAILURE };
     if args.json {
@@ -71,7 +68,7 @@ pub fn acl(args: &AclArgs) -> anyhow::Result<ExitCode> {
         say(&format!("{}\n", serde_json::to_string_pretty(&answer)?))?;
     } else {
         let notes: String = notes.iter().map(|note| format!("  note: {note}\n")).collect();
-        say(&(explanation.text + &notes))?;
+        super::say_fitted(&(explanation.text + &notes))?;
     }
     Ok(ExitCode::from(code))
 }
@@ -97,9 +94,7 @@ fn answer(args: &ExplainArgs, settings: &Settings) -> anyhow::Result<(Explanatio
     let file = settings.access.rules()?;
     let mut notes = Vec::new();
     if file.is_none() {
-        notes.push(
-            "there is no access.acl_file, so everybody may do everything that the broker can".to_owned(),
-        );
+        notes.push("there is no access.acl_file, so no ACL restricts clients".to_owned());
     }
     let rules = file.unwrap_or_else(|| Arc::new(RuleSet::empty("", true)));
     notes.extend(unusable_rules(&rules, user, &args.client));

@@ -3,7 +3,7 @@
 //! Run as root, it executes itself again as the user of the service and opens what `run` would open. So file
 //! access lists and closed folders count too.
 
-use std::io;
+use std::io::{self, IsTerminal};
 use std::net::TcpListener;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -19,7 +19,8 @@ use tidegate_bridge::config::LinkConfig;
 use tidegate_files::rights;
 use tidegate_settings::certificates::{link_findings, listener_doubts, server_config};
 use tidegate_settings::{
-    Endpoint, Environment, Loaded, Settings, SettingsError, effective_toml, memory_parts, memory_table,
+    Endpoint, Environment, Loaded, Settings, SettingsError, effective_toml, memory_parts, memory_sum,
+    memory_table,
 };
 
 use super::service::{self, Account, Unit};
@@ -28,31 +29,35 @@ use crate::{EXIT_USAGE, SettingsArgs, say};
 /// What to check, and for whom.
 #[derive(Clone, Debug, Default, Args)]
 #[command(after_help = "\
-Run as root, it judges as the user of the systemd service, since root may read everything. The last line is the verdict.
-
-Exit codes: 0 the broker would start and work as configured (warnings are told), 2 it would not.")]
+Run as root, it checks with the permissions of the service's user.
+The last line is the verdict. Exit codes: 0 valid, 2 errors.")]
 pub struct CheckArgs {
     #[command(flatten)]
     settings: SettingsArgs,
-    /// Judges as this user; for root alone. Default: the user of the service, if one is installed.
+    /// Checks with this user's permissions; needs root.
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
-    /// Checks nothing, and says which [[topic_rule]] decides about messages on this topic.
+    /// Only shows the durability of this topic.
     #[arg(long, value_name = "TOPIC", conflicts_with = "user")]
     topic: Option<String>,
+    /// Prints the effective configuration on a terminal too.
+    #[arg(long, conflicts_with = "topic")]
+    show: bool,
 }
 
 #[derive(Debug, Default)]
 struct Findings {
     /// The effective configuration and the memory sum.
     text: String,
+    /// The same in a few lines, for a terminal.
+    summary: String,
     /// What keeps the broker, or a part of it, from working.
     faults: Vec<String>,
     warnings: Vec<String>,
 }
 
 /// Prints the effective configuration as TOML, the memory sum in comments below it, faults and warnings on
-/// standard error, and the verdict.
+/// standard error, and the verdict. A terminal gets a summary in place of the configuration.
 pub fn check(args: &CheckArgs) -> anyhow::Result<ExitCode> {
     if let Some(topic) = &args.topic {
         return super::topic::tell(&args.settings, topic);
@@ -70,7 +75,7 @@ pub fn check(args: &CheckArgs) -> anyhow::Result<ExitCode> {
                 Ok(None) => "the program was ended by a signal".to_owned(),
                 Err(error) => error.to_string(),
             };
-            Some(format!("user {name} could not judge for itself, so its rights are not known: {why}"))
+            Some(format!("user {name} could not run the check, so its permissions are unknown: {why}"))
         }
         None => None,
     };
@@ -78,7 +83,7 @@ pub fn check(args: &CheckArgs) -> anyhow::Result<ExitCode> {
     if let Ok(found) = &mut found {
         found.warnings.extend(doubt);
     }
-    tell(found, &rights::user_name(geteuid().as_raw()))
+    tell(args, found, &rights::user_name(geteuid().as_raw()))
 }
 
 /// Whose rights count; `None`: those of this process.
@@ -106,22 +111,24 @@ fn environment(unit: Option<&Unit>) -> Environment {
     environment
 }
 
-fn tell(found: Result<Findings, SettingsError>, judge: &str) -> anyhow::Result<ExitCode> {
+fn tell(args: &CheckArgs, found: Result<Findings, SettingsError>, judge: &str) -> anyhow::Result<ExitCode> {
     let found =
         found.unwrap_or_else(|error| Findings { faults: vec![error.to_string()], ..Findings::default() });
-    say(&found.text)?;
-    found.warnings.iter().for_each(|warning| eprintln!("tidegate: warning: {warning}"));
-    found.faults.iter().for_each(|fault| eprintln!("tidegate: {fault}"));
+    say(if args.show || !io::stdout().is_terminal() { &found.text } else { &found.summary })?;
+    super::note_defaults(&args.settings);
+    found.warnings.iter().for_each(|warning| super::warn(warning));
+    found.faults.iter().for_each(|fault| super::complain(fault));
     let count = |count: usize, what: &str| format!("{count} {what}{}", if count == 1 { "" } else { "s" });
     if found.faults.is_empty() {
         let warnings = match found.warnings.len() {
             0 => String::new(),
             some => format!(", with {}", count(some, "warning")),
         };
-        say(&format!("# OK: the broker starts with this configuration as user {judge}{warnings}\n"))?;
+        let what = if args.settings.config.is_some() { "this configuration" } else { "the defaults" };
+        say(&format!("# OK: the broker starts with {what} as user {judge}{warnings}\n"))?;
         return Ok(ExitCode::SUCCESS);
     }
-    eprintln!("NOT OK: {} to correct, judged as user {judge}", count(found.faults.len(), "mistake"));
+    eprintln!("NOT OK: {} to correct, checked as user {judge}", count(found.faults.len(), "mistake"));
     Ok(ExitCode::from(EXIT_USAGE))
 }
 
@@ -133,12 +140,13 @@ fn look(
 ) -> Result<Findings, SettingsError> {
     let loaded = args.load_in(environment)?;
     let settings = &loaded.settings;
-    let mut found =
-        Findings { text: shown(&loaded)?, warnings: loaded.warnings.clone(), ..Findings::default() };
+    let (text, summary) = (shown(&loaded)?, summary(&loaded));
+    let mut found = Findings { text, summary, warnings: loaded.warnings.clone(), faults: Vec::new() };
     found.warnings.extend(settings.access.exposed_files());
     match settings.read_access() {
         Ok(access) => {
             found.warnings.extend(settings.access.empty_files(&access));
+            found.warnings.extend(settings.acl_slips(&access));
             found.warnings.extend(settings.open_fleet_topics(&access));
         }
         Err(error) => found.faults.push(error.to_string()),
@@ -166,6 +174,18 @@ fn shown(loaded: &Loaded) -> Result<String, SettingsError> {
         text += &format!("#{line}\n");
     }
     Ok(text)
+}
+
+fn summary(loaded: &Loaded) -> String {
+    let settings = &loaded.settings;
+    let listeners = settings.listeners.iter().map(|listener| format!("listener  {}\n", listener.url));
+    let bridge =
+        |link: &LinkConfig| format!("bridge    {} to {}\n", link.name, link.url(0).unwrap_or_default());
+    let parts = memory_parts(&loaded.settings.limits, &loaded.settings.bridges, &loaded.settings.listeners);
+    let memory =
+        format!("memory    at most {} MiB; --show lists its parts and all keys\n", memory_sum(&parts) >> 20);
+    let data = format!("data      {}\n", settings.data_dir.display());
+    listeners.chain(settings.bridges.iter().map(bridge)).chain([data, memory]).collect()
 }
 
 fn listeners(settings: &Settings, unit: Option<&Unit>, found: &mut Findings) {

@@ -7,19 +7,19 @@ use tidegate_model::refusals::text::plain;
 use tidegate_model::topic;
 use tidegate_settings::SettingsError;
 
-use crate::{SettingsArgs, say};
+use crate::SettingsArgs;
 
 /// Longest topic that is repeated in the answer, in bytes.
 const TOPIC_BYTES_MAX: usize = 256;
 
 /// Prints the durability of `topic` and the rule that decides it.
 pub fn tell(args: &SettingsArgs, topic: &str) -> anyhow::Result<ExitCode> {
-    let limits = args.load()?.settings.limits;
+    let limits = super::load(args)?.settings.limits;
     let shown = plain(topic, TOPIC_BYTES_MAX);
     if let Err(error) = topic::check_name(topic, &limits) {
         return Err(SettingsError::whole(format!("--topic: \"{shown}\" {error}")).into());
     }
-    say(&format!("{shown}: {}\n", decision(&limits, topic)))?;
+    super::say_fitted(&format!("{shown}: {}\n", decision(&limits, topic)))?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -301,11 +301,8 @@ mod tests {
 
     #[test]
     fn the_test_message_goes_through_a_wildcard_and_never_to_a_fixed_topic() {
-        let rule = |filter: &str| Rule {
-            filter: filter.into(),
-            remote_prefix: "site-7/".into(),
-            ..Rule::default()
-        };
+        let rule =
+            |filter: &str| Rule { filter: filter.into(), remote_prefix: "site-7/".into(), ..Rule::default() };
         let one_queue = Rule { remote_topic: Some(Template::parse("orders").unwrap()), ..Rule::default() };
         for (out, topic) in [
             (vec![rule("#")], Some("site-7/tidegate-test")),

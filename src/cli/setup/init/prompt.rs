@@ -6,9 +6,12 @@ use std::io::{self, BufRead, IsTerminal, Read};
 use anyhow::{Context, bail};
 
 use crate::setup::passwd;
+use crate::text::{COLUMNS, wrapped};
 
 /// Longest answer in bytes.
 const ANSWER_BYTES_MAX: u64 = 4096;
+/// Columns that a question leaves free for a short answer.
+const ANSWER_COLUMNS: usize = 5;
 /// Times that a question is asked.
 const TRIES_MAX: usize = 5;
 
@@ -19,6 +22,18 @@ pub struct Prompt {
 }
 
 impl Prompt {
+    /// A person answers, so questions may depend on what happens.
+    pub fn is_interactive(&self) -> bool {
+        !self.yes && io::stdin().is_terminal()
+    }
+
+    /// A question for yes or no. Only for a person.
+    pub fn confirm(&self, question: &str, default: bool) -> anyhow::Result<bool> {
+        let check = |answer: &str| yes_or_no(answer).map(drop).context("answer yes or no");
+        let answer = self.text(question, "a flag", None, if default { "yes" } else { "no" }, &check)?;
+        Ok(yes_or_no(&answer) == Some(true))
+    }
+
     /// The flag's answer, or one to the question, without blanks around it; the empty one means `default`.
     pub fn text(
         &self,
@@ -34,7 +49,8 @@ impl Prompt {
                 Some(given) => given.to_owned(),
                 None if self.yes => default.to_owned(),
                 None => {
-                    eprint!("{question} [{default}]: ");
+                    let is_long = question.len() + default.len() + " []: ".len() + ANSWER_COLUMNS > COLUMNS;
+                    eprint!("{question}{}[{default}]: ", if is_long { "\n   " } else { " " });
                     line(&format!("{flag} answers this question"))?
                 }
             };
@@ -52,7 +68,7 @@ impl Prompt {
             if !is_asked || !io::stdin().is_terminal() {
                 bail!("{flag}: {wrong}; nothing was written");
             }
-            eprintln!("   {wrong}");
+            eprint!("{}", wrapped(&wrong, 3));
         }
         bail!("{flag}: no good answer came; nothing was written")
     }
@@ -81,6 +97,20 @@ impl Prompt {
         }
         bail!("no password came; nothing was written")
     }
+}
+
+/// `None`: the answer is neither.
+pub fn yes_or_no(answer: &str) -> Option<bool> {
+    match answer.to_ascii_lowercase().as_str() {
+        "y" | "yes" => Some(true),
+        "n" | "no" => Some(false),
+        _ => None,
+    }
+}
+
+/// The answer that leaves something out.
+pub fn is_none(answer: &str) -> bool {
+    answer.eq_ignore_ascii_case("none")
 }
 
 /// One line of standard input.

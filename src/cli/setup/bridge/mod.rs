@@ -1,4 +1,6 @@
-//! `tidegate bridge`: what the configuration makes of topics on their way to central brokers.
+//! `tidegate bridge`: tests a bridge, and shows where it forwards a topic.
+
+pub mod test;
 
 use std::fmt::Write;
 use std::process::ExitCode;
@@ -15,7 +17,7 @@ use crate::{SettingsArgs, say};
 /// Longest topic that is repeated in the answer, in bytes.
 const TOPIC_BYTES_MAX: usize = 256;
 
-/// What to tell.
+/// Commands about bridges.
 #[derive(Clone, Debug, Args)]
 pub struct BridgeArgs {
     #[command(subcommand)]
@@ -24,9 +26,11 @@ pub struct BridgeArgs {
 
 #[derive(Clone, Debug, Subcommand)]
 enum BridgeCommand {
-    /// Says which central broker gets a topic, and which ones stand in for it, in their order.
+    /// Connects, logs in and sends one message; prints a line for each step.
+    Test(test::TestArgs),
+    /// Shows which central broker gets a topic, and its standbys.
     Where {
-        /// The topic here, such as sensors/a.
+        /// The local topic, such as sensors/a.
         topic: String,
         #[command(flatten)]
         settings: SettingsArgs,
@@ -34,8 +38,14 @@ enum BridgeCommand {
 }
 
 pub fn bridge(args: &BridgeArgs) -> anyhow::Result<ExitCode> {
-    let BridgeCommand::Where { topic, settings } = &args.command;
-    let settings = settings.load()?.settings;
+    match &args.command {
+        BridgeCommand::Test(args) => test::test(args),
+        BridgeCommand::Where { topic, settings } => locate(topic, settings),
+    }
+}
+
+fn locate(topic: &str, settings: &SettingsArgs) -> anyhow::Result<ExitCode> {
+    let settings = super::load(settings)?.settings;
     let shown = plain(topic, TOPIC_BYTES_MAX);
     if let Err(error) = topic::check_name(topic, &settings.limits) {
         return Err(SettingsError::whole(format!("\"{shown}\" {error}")).into());
@@ -44,14 +54,14 @@ pub fn bridge(args: &BridgeArgs) -> anyhow::Result<ExitCode> {
     if found.is_empty() {
         say("there is no [[bridge]] in this configuration\n")?;
     }
-    found.iter().try_for_each(|destination| say(&sentence(destination)))?;
+    found.iter().try_for_each(|destination| super::say_fitted(&sentence(destination)))?;
     Ok(ExitCode::SUCCESS)
 }
 
 fn sentence(destination: &Destination) -> String {
     let bridge = &destination.bridge;
     let Some(topic) = &destination.topic else {
-        return format!("{bridge}: no `out` rule carries this topic\n");
+        return format!("{bridge}: no `out` rule matches this topic\n");
     };
     let there = plain(topic, TOPIC_BYTES_MAX);
     match destination.brokers.split_first() {
@@ -59,7 +69,7 @@ fn sentence(destination: &Destination) -> String {
         Some((own, [])) => format!("{bridge}: goes to {own} as {there}\n"),
         Some((own, others)) => {
             format!(
-                "{bridge}: goes to {own} as {there}; while {own} is away, to {}\n",
+                "{bridge}: goes to {own} as {there}; while {own} is offline, to {}\n",
                 others.join(", then ")
             )
         }
@@ -76,7 +86,7 @@ pub fn table(links: &[LinkConfig]) -> String {
         for share in shares {
             let others = match &share.backups[..] {
                 [] => String::new(),
-                backups => format!("; while it is away: {}", backups.join(", then ")),
+                backups => format!("; while it is offline: {}", backups.join(", then ")),
             };
             let (broker, percent, client) = (&share.broker, share.percent, plain(&share.client_id, 60));
             writeln!(out, "#   {broker:<12} {percent:>3} % of the topics, as client {client}{others}")
@@ -96,11 +106,11 @@ mod tests {
             let brokers = brokers.iter().map(|name| (*name).to_owned()).collect();
             sentence(&Destination { bridge: "dc".into(), topic: topic.map(str::to_owned), brokers })
         };
-        assert_eq!(destination(None, &[]), "dc: no `out` rule carries this topic\n");
+        assert_eq!(destination(None, &[]), "dc: no `out` rule matches this topic\n");
         assert_eq!(destination(Some("s/a"), &[]), "dc: goes to the central broker as s/a\n");
         assert_eq!(
             destination(Some("s/a"), &["b", "c", "a"]),
-            "dc: goes to b as s/a; while b is away, to c, then a\n"
+            "dc: goes to b as s/a; while b is offline, to c, then a\n"
         );
     }
 }

@@ -7,7 +7,8 @@
 //! The file is replaced atomically and its other lines are kept. The folder is locked against concurrent
 //! changes.
 
-use std::collections::HashMap;
+mod batch;
+
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead, IsTerminal, Read, Write};
 use std::num::NonZeroU32;
@@ -28,41 +29,43 @@ use tidegate_access::password::{PASSWORD_BYTES_MAX, SALT_BYTES, Stored};
 use tidegate_access::scram::{self, Verifier};
 use tidegate_access::users::{DECOY_BYTES, DECOY_PREFIX, NO_PASSWORD, check_name};
 use tidegate_files::text;
+use tidegate_model::text::counted;
 use tidegate_settings::ACCESS_FILE_BYTES_MAX;
 
 use super::service;
 use crate::import::CONFIG_NAME;
 use crate::{SettingsArgs, say};
+use batch::{Batch, batch};
 
 /// Of a new file: its owner alone, and the group of the service if root makes it.
 const MODE: u32 = 0o600;
 
 /// Whose password, in which file.
 #[derive(Clone, Debug, Args)]
-#[command(
-    after_help = "The password is asked for twice, or read from the first line of standard input. A running broker takes up \
-the file with: tidegate reload"
-)]
+#[command(after_help = "The password is asked for twice, or read from standard input.\n\
+To apply the file to a running gateway: tidegate reload")]
 pub struct PasswdArgs {
-    /// The password file; made if it does not exist.
+    /// The password file; created if it does not exist.
     file: PathBuf,
     /// The user.
     #[arg(required_unless_present = "batch")]
     user: Option<String>,
-    /// Takes the user out of the file.
+    /// Deletes the user.
     #[arg(long, short = 'D', conflicts_with = "batch")]
     delete: bool,
-    /// Reads lines USER:PASSWORD from standard input and sets all of them.
+    /// Reads lines USER:PASSWORD from standard input.
     #[arg(long, conflicts_with = "user")]
     batch: bool,
-    /// Stores passwords so that SCRAM-SHA-256 works too, for MQTT 5.0 clients that prove a password without
-    /// sending it.
+    /// Keeps blanks around the passwords of --batch.
+    #[arg(long, requires = "batch", conflicts_with = "user")]
+    keep_blanks: bool,
+    /// Also allows SCRAM-SHA-256 logins (MQTT 5.0).
     #[arg(long, conflicts_with = "delete")]
     scram: bool,
-    /// Takes SCRAM away from users who have it. Without this they keep it.
+    /// Turns SCRAM off; by default a user keeps it.
     #[arg(long, conflicts_with_all = ["delete", "scram"])]
     no_scram: bool,
-    /// How many times a client has to hash its password for that.
+    /// Hash iterations of SCRAM.
     #[arg(
         long,
         requires = "scram",
@@ -143,7 +146,7 @@ pub fn passwd(args: &PasswdArgs) -> anyhow::Result<ExitCode> {
     lines.write(&target)?;
     say(&told)?;
     if let Some(warning) = overruled(&web_ui_path, &lines.left_of(&web_ui), &users) {
-        eprintln!("{warning}");
+        super::warn(&warning);
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -167,7 +170,7 @@ fn overruled(own: &Path, text: &str, users: &[String]) -> Option<String> {
     let named: Vec<&str> = users.iter().map(String::as_str).filter(|user| names(text, user)).collect();
     (!named.is_empty()).then(|| {
         let (named, own) = (named.join(", "), own.display());
-        format!("warning: this does not count, because the page for operators has set {named} in {own}: change it there, or delete that line")
+        format!("this does not count, because the web UI has set {named} in {own}: change it there, or delete that line")
     })
 }
 
@@ -189,34 +192,17 @@ fn new_passwords(args: &PasswdArgs) -> anyhow::Result<Option<Vec<(String, String
             check_password(&password)?;
             Ok(Some(vec![(user.clone(), password)]))
         }
-        None => batch(io::stdin().lock()).map(Some),
-    }
-}
-
-/// Reads lines `USER:PASSWORD`. All are validated before anything is changed.
-fn batch(input: impl Read) -> anyhow::Result<Vec<(String, String)>> {
-    let mut bytes = Vec::new();
-    input.take(ACCESS_FILE_BYTES_MAX + 1).read_to_end(&mut bytes).context("standard input cannot be read")?;
-    if bytes.len() as u64 > ACCESS_FILE_BYTES_MAX {
-        bail!("standard input is longer than {ACCESS_FILE_BYTES_MAX} bytes; nothing was changed");
-    }
-    let text = text::decode(&bytes).context("standard input")?;
-    let mut found = Vec::new();
-    let mut seen: HashMap<&str, usize> = HashMap::new();
-    for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !line.is_empty()) {
-        let wrong =
-            |what: String| anyhow::anyhow!("standard input, line {number}: {what}; nothing was changed");
-        let Some((user, password)) = line.split_once(':') else {
-            return Err(wrong("expected USER:PASSWORD".into()));
-        };
-        check_name(user).map_err(|error| wrong(error.to_string()))?;
-        check_password(password).map_err(|error| wrong(error.to_string()))?;
-        if let Some(earlier) = seen.insert(user, number) {
-            return Err(wrong(format!("user \"{user}\" stands in line {earlier} already; remove one")));
+        None => {
+            let Batch { logins, trimmed } = batch(io::stdin().lock(), args.keep_blanks)?;
+            if let Some(first) = trimmed.first() {
+                let count = counted(trimmed.len() as u64, "password", "passwords");
+                super::warn(&format!(
+                    "blanks around {count} were dropped, first in line {first}; --keep-blanks keeps them"
+                ));
+            }
+            Ok(Some(logins))
         }
-        found.push((user.to_owned(), password.to_owned()));
     }
-    Ok(found)
 }
 
 fn check_password(password: &str) -> anyhow::Result<()> {
@@ -250,12 +236,12 @@ pub(crate) fn new_password() -> anyhow::Result<String> {
     Ok(letters.chunks(4).map(|part| part.iter().collect::<String>()).collect::<Vec<_>>().join("-"))
 }
 
-/// What a new password file with this one user holds.
-pub(crate) fn new_file(user: &str, password: &str) -> anyhow::Result<String> {
-    check_password(password)?;
+/// The content of a new password file with these users and passwords.
+pub(crate) fn new_file(logins: &[(String, String)]) -> anyhow::Result<String> {
+    logins.iter().try_for_each(|(_, password)| check_password(password))?;
     let mut lines = Lines { lines: Vec::new(), found: None };
-    lines.set_all(&[(user.to_owned(), password.to_owned())], HashOptions::AsBefore)?;
-    Ok(lines.lines.concat() + "\n")
+    lines.set_all(logins, HashOptions::AsBefore)?;
+    Ok(lines.lines.join("\n") + "\n")
 }
 
 /// Prompts on the terminal without echo, or reads a line.
@@ -466,7 +452,7 @@ mod tests {
     use super::*;
 
     fn set(lines: &mut Lines, text: &str, hash_options: HashOptions) -> Tally {
-        lines.set_all(&batch(text.as_bytes()).unwrap(), hash_options).unwrap()
+        lines.set_all(&batch(text.as_bytes(), false).unwrap().logins, hash_options).unwrap()
     }
 
     fn scram() -> HashOptions {
@@ -557,22 +543,5 @@ mod tests {
         fs::write(&path, "[limits]\n").unwrap();
         let error = Lines::read(&path).err().unwrap().to_string();
         assert!(error.contains("config.toml:1: expected USER:HASH"), "{error}");
-    }
-
-    #[test]
-    fn what_is_wrong_in_a_batch_is_said_with_its_line_and_nothing_is_taken() {
-        let long = format!("ann:{}", "x".repeat(PASSWORD_BYTES_MAX + 1));
-        for (text, said) in [
-            ("ann:x\nbob\n", "line 2: expected USER:PASSWORD"),
-            ("ann:x\n\nbob:\n", "line 3: the password is empty"),
-            (&long, "line 1: the password is longer than 4096 bytes"),
-            ("ann:x\nbob:y\nann:z\n", "line 3: user \"ann\" stands in line 1 already"),
-            (":x", "line 1: the user name is empty"),
-        ] {
-            let error = batch(text.as_bytes()).unwrap_err().to_string();
-            assert!(error.contains(said) && error.ends_with("nothing was changed"), "{error}");
-        }
-        let endless = io::repeat(b'x');
-        assert!(batch(endless).unwrap_err().to_string().contains("standard input is longer than"));
     }
 }

@@ -1,0 +1,207 @@
+//! `tidegate bridge test`, and the same test for `tidegate init`: a line for each step.
+
+use std::process::ExitCode;
+
+use clap::Args;
+use tidegate_admin::client::{self, ClientError};
+use tidegate_bridge::config::LinkConfig;
+use tidegate_bridge::io::diagnose::{
+    Certificate, ClientId, Diagnosis, Failure, Fault, Progress, Step, remote_topic, test_topic,
+};
+use tidegate_model::text::{cause, name};
+use tidegate_model::topic;
+use tidegate_settings::{Settings, SettingsError};
+
+use crate::setup;
+use crate::support::CONFIGURATION;
+use crate::text::wrapped;
+use crate::{EXIT_FAILURE, SettingsArgs, say};
+
+/// The column at which the result of a step begins.
+const RESULT_COLUMN: usize = 20;
+/// Characters of a fingerprint in one line: 16 bytes.
+const FINGERPRINT_LINE_CHARS: usize = 48;
+
+/// Which bridge to test, and how.
+#[derive(Clone, Debug, Args)]
+#[command(after_help = "\
+Without --config it reads /etc/tidegate/tidegate.toml. It logs in as
+CLIENT_ID-test, so a running bridge stays connected.
+Exit codes: 0 passed, 1 failed, 2 wrong configuration.")]
+pub struct TestArgs {
+    /// The bridge; default: all.
+    name: Option<String>,
+    /// Local topic of the test message.
+    #[arg(long, value_name = "TOPIC")]
+    topic: Option<String>,
+    /// Uses the bridge's client ID; stop the gateway first.
+    #[arg(long)]
+    own_client_id: bool,
+    #[command(flatten)]
+    settings: SettingsArgs,
+}
+
+/// Tests every address of the chosen bridges.
+pub fn test(args: &TestArgs) -> anyhow::Result<ExitCode> {
+    let settings = settings(&args.settings)?;
+    let client_id = if args.own_client_id { ClientId::Own } else { ClientId::Test };
+    if args.own_client_id
+        && !matches!(client::get(&settings.admin.socket, "/health"), Err(ClientError::NotRunning(_)))
+    {
+        let what = "--own-client-id would disconnect the running bridge; stop the gateway first";
+        return Err(SettingsError::whole(what).into());
+    }
+    let links = chosen(&settings, args.name.as_deref())?;
+    let topics = links.iter().map(|link| topic_of(link, args.topic.as_deref(), &settings));
+    let topics: Vec<_> = topics.collect::<Result<_, _>>()?;
+    let (mut tested, mut failed) = (0, 0);
+    for (link, topic) in links.into_iter().zip(topics) {
+        for index in 0..link.addresses.len() {
+            tested += 1;
+            if let Err(failure) = run(link, index, client_id, topic.clone())? {
+                failed += 1;
+                say(&wrapped(&remedy(&failure, link, client_id), 2))?;
+            }
+        }
+    }
+    say(&match (failed, tested) {
+        (0, _) => "OK: the test passed\n".to_owned(),
+        (_, 1) => "NOT OK: the test failed\n".to_owned(),
+        _ => format!("NOT OK: {failed} of {tested} addresses failed\n"),
+    })?;
+    Ok(ExitCode::from(if failed == 0 { 0 } else { EXIT_FAILURE }))
+}
+
+/// Tests one address and prints its steps. `topic` is the one at the central broker.
+///
+/// # Errors
+/// The outer error: the test could not run.
+pub fn run(
+    link: &LinkConfig,
+    index: usize,
+    client_id: ClientId,
+    topic: Option<String>,
+) -> anyhow::Result<Result<(), Failure>> {
+    let has_topic = topic.is_some();
+    let diagnosis = Diagnosis::new(link, index, client_id, topic);
+    say(&wrapped(&format!("Testing bridge {}: {}", link.name, link.url(index).unwrap_or_default()), 0))?;
+    let mut printed = Ok(());
+    let mut print = |progress: Progress| {
+        let text = match progress {
+            Progress::Passed(step, result) => line("ok", label(step), &result),
+            Progress::Remark(text) => line("note", "", &text),
+        };
+        if printed.is_ok() {
+            printed = say(&text);
+        }
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let result = runtime.block_on(diagnosis.run(&mut print));
+    printed?;
+    match &result {
+        Ok(()) if has_topic => {}
+        Ok(()) => say(&line("skipped", label(Step::Publish), "no out rule has a wildcard; give --topic"))?,
+        Err(failure) => say(&failed(failure, &diagnosis))?,
+    }
+    Ok(result)
+}
+
+/// What to do about a failure, in a configuration that is written.
+pub fn remedy(failure: &Failure, link: &LinkConfig, client_id: ClientId) -> String {
+    let own = match client_id {
+        ClientId::Test => format!(
+            " If the central broker allows only the client ID {}, stop the gateway and test with --own-client-id.",
+            name(&link.client_id)
+        ),
+        ClientId::Own => String::new(),
+    };
+    match (&failure.fault, failure.step) {
+        (Fault::Offline, _) => "The central broker was not reached. Check the uplink, and url.".to_owned(),
+        (Fault::Untrusted(_), _) => {
+            "Get the CA certificate from whoever runs the central broker, and set ca_file in the bridge."
+                .to_owned()
+        }
+        (Fault::Rejected, Step::Publish) => format!("Check the ACL of the central broker.{own}"),
+        (Fault::Rejected, _) => format!("Check the bridge's username and password.{own}"),
+        (Fault::Other, Step::Password) => "Check the source of the bridge's password.".to_owned(),
+        (Fault::Other, _) => "Check the bridge's url and TLS keys, and the central broker's log.".to_owned(),
+    }
+}
+
+/// Without `--config` there is no bridge, so the installed configuration is read.
+fn settings(args: &SettingsArgs) -> Result<Settings, SettingsError> {
+    if args.config.is_some() || !setup::is_installed() {
+        return Ok(setup::load(args)?.settings);
+    }
+    setup::complain(&format!("no --config was given; reading {CONFIGURATION}"));
+    Ok(SettingsArgs { config: Some(CONFIGURATION.into()), ..args.clone() }.load()?.settings)
+}
+
+fn chosen<'a>(settings: &'a Settings, wanted: Option<&str>) -> Result<Vec<&'a LinkConfig>, SettingsError> {
+    let is_wanted = |link: &&LinkConfig| wanted.is_none_or(|it| it == link.bridge() || it == link.name);
+    let links: Vec<_> = settings.bridges.iter().filter(is_wanted).collect();
+    let mut names: Vec<&str> = settings.bridges.iter().map(LinkConfig::bridge).collect();
+    names.dedup();
+    match wanted {
+        _ if names.is_empty() => Err(SettingsError::whole("there is no [[bridge]] in this configuration")),
+        Some(wanted) if links.is_empty() => Err(SettingsError::whole(format!(
+            "there is no bridge \"{}\"; the configuration has: {}",
+            name(wanted),
+            names.join(", ")
+        ))),
+        _ => Ok(links),
+    }
+}
+
+/// The topic of the test message at the central broker.
+fn topic_of(
+    link: &LinkConfig,
+    local: Option<&str>,
+    settings: &Settings,
+) -> Result<Option<String>, SettingsError> {
+    let Some(local) = local else { return Ok(test_topic(link)) };
+    let wrong = |what: String| SettingsError::whole(format!("--topic: \"{}\" {what}", name(local)));
+    topic::check_name(local, &settings.limits).map_err(|error| wrong(error.to_string()))?;
+    let remote = remote_topic(link, local);
+    remote.map(Some).ok_or_else(|| wrong(format!("matches no out rule of bridge {}", link.bridge())))
+}
+
+fn failed(failure: &Failure, diagnosis: &Diagnosis) -> String {
+    let mut text = line("FAILED", label(failure.step), &failure.why);
+    let later: Vec<&str> = diagnosis.steps_after(failure.step).into_iter().map(label).collect();
+    if !later.is_empty() {
+        text += &format!("  not tried: {}\n", later.join(", "));
+    }
+    if let Fault::Untrusted(certificate) = &failure.fault {
+        text += &described(certificate);
+    }
+    text
+}
+
+fn described(certificate: &Certificate) -> String {
+    let Certificate { subject, issuer, expires, fingerprint, is_leaf, .. } = certificate;
+    let (first, second) = fingerprint.split_at(FINGERPRINT_LINE_CHARS);
+    let title = if *is_leaf { "its own certificate" } else { "this CA certificate" };
+    let fields: [(&str, &str); 5] =
+        [("subject", subject), ("issuer", issuer), ("expires", expires), ("SHA-256", first), ("", second)];
+    let lines: String = fields.into_iter().map(|(field, value)| line("", field, value)).collect();
+    format!("  The central broker presents {title}:\n{lines}")
+}
+
+/// `  ok      TCP       connected to 192.0.2.7:8883`. A long result continues in its column.
+fn line(verdict: &str, step: &str, result: &str) -> String {
+    format!("  {verdict:<8}{step:<10}{}", wrapped(&cause(result), RESULT_COLUMN).trim_start_matches(' '))
+}
+
+fn label(step: Step) -> &'static str {
+    match step {
+        Step::Password => "password",
+        Step::Dns => "DNS",
+        Step::Tcp => "TCP",
+        Step::Proxy => "proxy",
+        Step::Tls => "TLS",
+        Step::WebSocket => "WebSocket",
+        Step::Login => "login",
+        Step::Publish => "publish",
+    }
+}

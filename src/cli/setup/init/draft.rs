@@ -1,0 +1,122 @@
+//! Writes all files of `tidegate init`, or none.
+
+use std::fs::{self, Permissions};
+use std::io;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, bail};
+use tidegate_settings::Loaded;
+
+use super::pki;
+use crate::SettingsArgs;
+use crate::import::command::{set_aside, write_one};
+use crate::import::{CONFIG_NAME, OutFile};
+use crate::setup::service;
+
+/// What the package installs.
+const OF_PACKAGE: &str = include_str!("../../../../cross/debian/tidegate.toml");
+/// Followed by the process ID.
+const DRAFT_PREFIX: &str = ".init-";
+/// Files whose mode is not the usual one: anybody may read the CA, and the service does not need its key.
+const MODES: [(&str, u32); 2] = [(pki::CA, 0o644), (pki::CA_KEY, 0o600)];
+
+/// The files in a folder of their own, which is removed on drop.
+pub struct Draft<'a> {
+    folder: &'a Path,
+    path: PathBuf,
+}
+
+impl<'a> Draft<'a> {
+    /// Writes the files below `folder`, which is created if necessary.
+    pub fn new(folder: &'a Path, files: &[OutFile]) -> anyhow::Result<Self> {
+        let is_new = !folder.exists();
+        fs::create_dir_all(folder)
+            .with_context(|| format!("the folder {} cannot be made", folder.display()))?;
+        if is_new {
+            fs::File::open(folder).and_then(|opened| service::open_to_group(&opened))?;
+        }
+        remove_abandoned(folder);
+        let path = folder.join(format!("{DRAFT_PREFIX}{}", std::process::id()));
+        fs::create_dir(&path)
+            .with_context(|| format!("{} cannot be made; nothing was written", path.display()))?;
+        let draft = Self { folder, path };
+        files.iter().try_for_each(|file| draft.write(file)).context("the files cannot be written")?;
+        Ok(draft)
+    }
+
+    /// Loads the configuration and its files as the broker would.
+    pub fn load(&self) -> anyhow::Result<Loaded> {
+        let loaded =
+            SettingsArgs { config: Some(self.path.join(CONFIG_NAME)), ..Default::default() }.load()?;
+        loaded.settings.read_access()?;
+        Ok(loaded)
+    }
+
+    /// Checks the files and moves them into place. Those that they replace are kept.
+    pub fn install(self, files: &[OutFile]) -> anyhow::Result<Loaded> {
+        let mut loaded = self.load()?;
+        for file in files {
+            let path = self.folder.join(&file.name);
+            if let Some(kept) = set_aside(&path, &file.content)? {
+                eprintln!("{} is kept as {}", path.display(), kept.display());
+            }
+            fs::rename(self.path.join(&file.name), &path)
+                .with_context(|| format!("{} cannot be written", path.display()))?;
+        }
+        fs::File::open(self.folder).and_then(|folder| folder.sync_all())?;
+        let (draft, folder) = (self.path.display().to_string(), self.folder.display().to_string());
+        loaded.warnings.iter_mut().for_each(|warning| *warning = warning.replace(&draft, &folder));
+        Ok(loaded)
+    }
+
+    fn write(&self, file: &OutFile) -> io::Result<()> {
+        let path = self.path.join(&file.name);
+        write_one(&path, &file.content)?;
+        match MODES.iter().find(|(name, _)| *name == file.name) {
+            Some((_, mode)) => fs::set_permissions(path, Permissions::from_mode(*mode)),
+            None => Ok(()),
+        }
+    }
+}
+
+impl Drop for Draft<'_> {
+    fn drop(&mut self) {
+        let _the_next_run_tries_again = fs::remove_dir_all(&self.path);
+    }
+}
+
+/// Without `force`, fails on an existing file that has settings. The package's own file does not count.
+pub fn refuse_existing<'a>(
+    folder: &Path,
+    names: impl Iterator<Item = &'a str>,
+    force: bool,
+) -> anyhow::Result<()> {
+    let matters = |path: &Path| match fs::read_to_string(path) {
+        Ok(text) => settings(&text).next().is_some() && settings(&text).ne(settings(OF_PACKAGE)),
+        Err(error) => error.kind() != io::ErrorKind::NotFound,
+    };
+    match names.map(|name| folder.join(name)).find(|path| matters(path)) {
+        Some(path) if !force => bail!(
+            "{} is there already; choose another folder with --output, or replace it with --force (it is kept)",
+            path.display()
+        ),
+        _ => Ok(()),
+    }
+}
+
+/// The lines that are neither blank nor comments.
+fn settings(text: &str) -> impl Iterator<Item = &str> {
+    text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'))
+}
+
+/// Removes the drafts of runs that were interrupted, as by Ctrl-C while the central broker was silent.
+fn remove_abandoned(folder: &Path) {
+    for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+        let process =
+            entry.file_name().to_str().and_then(|it| it.strip_prefix(DRAFT_PREFIX)?.parse::<u32>().ok());
+        if process.is_some_and(|id| id == std::process::id() || !Path::new(&format!("/proc/{id}")).exists()) {
+            let _nothing_reads_it = fs::remove_dir_all(entry.path());
+        }
+    }
+}

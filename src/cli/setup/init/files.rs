@@ -1,0 +1,171 @@
+//! The content of the files that `tidegate init` writes.
+
+use std::fs;
+use std::path::Path;
+
+use toml_edit::Value;
+
+use super::pki::{self, SERVER, SERVER_KEY};
+use super::questions::{Answers, Bridge, Devices};
+use crate::import::{CONFIG_NAME, Import, OutFile};
+use crate::setup::passwd;
+
+/// Users and passwords of devices.
+pub const PASSWORDS: &str = "passwords";
+/// The password at the central broker.
+pub const SECRET: &str = "datacenter.password";
+/// What the bridge trusts.
+const CENTRAL_CA: &str = "datacenter-ca.pem";
+const ACL: &str = "acl";
+const WEB_UI: &str = "http = \"127.0.0.1:9883\"\n";
+
+const HEAD: &str = "\
+# The configuration of this gateway. docs/configuration.md explains all of it.
+# After a change: tidegate check --config FILE, then systemctl restart tidegate.
+
+[store]
+# When the disk is full, a session that is offline or acknowledges nothing misses
+# new messages, and each one is counted. With false, publishers are rejected.
+stalled_sessions_give_way = true
+";
+
+const RULES: &str = "\
+# The first rule that matches decides. What no rule allows is denied.
+# After a change: tidegate reload
+
+# Each user publishes and subscribes below its own name, such as pump-1/level.
+allow all %u/# user *
+
+# A user that reads the messages of all devices:
+#allow read # user dashboard
+";
+
+const OUT_RULE: &str = "
+# What is forwarded: every topic, with the gateway's name in front.
+[[bridge.out]]
+filter = \"#\"
+remote_prefix = \"%g/\"
+# QoS 0 messages are kept through an outage too.
+keep_qos0 = true
+";
+
+/// The files that stay the same while the answers about the bridge are corrected.
+pub struct Files {
+    /// The imported configuration.
+    imported: Option<String>,
+    fixed: Vec<OutFile>,
+}
+
+impl Files {
+    /// Hashes the passwords and makes the certificates.
+    pub fn new(import: Option<&Import>, answers: &Answers, folder: &Path) -> anyhow::Result<Self> {
+        let mut fixed = import.map(|import| import.files.clone()).unwrap_or_default();
+        if let Some(devices) = &answers.devices {
+            fixed.push(file(PASSWORDS, passwd::new_file(&devices.logins)?));
+            fixed.extend(devices.has_acl.then(|| file(ACL, RULES.to_owned())));
+            if let Some(names) = &devices.tls_names {
+                fixed.extend(pki::files(names, folder)?);
+            }
+        }
+        Ok(Self { imported: import.map(|import| import.config.clone()), fixed })
+    }
+
+    /// The names of those that `folder` does not have with the same content.
+    pub fn changed_in<'a>(&'a self, folder: &'a Path) -> impl Iterator<Item = &'a str> {
+        let is_same =
+            |it: &OutFile| fs::read_to_string(folder.join(&it.name)).is_ok_and(|old| old == it.content);
+        self.fixed.iter().filter(move |it| !is_same(it)).map(|it| &*it.name)
+    }
+
+    /// All files.
+    pub fn with(&self, answers: &Answers) -> Vec<OutFile> {
+        let mut files = vec![file(CONFIG_NAME, self.config(answers))];
+        files.extend(self.fixed.iter().cloned());
+        if let Some(bridge) = &answers.bridge {
+            files.extend(bridge.login.as_ref().map(|(_, password)| file(SECRET, format!("{password}\n"))));
+            files.extend(bridge.ca.clone().map(|pem| file(CENTRAL_CA, pem)));
+        }
+        files
+    }
+
+    fn config(&self, answers: &Answers) -> String {
+        let devices = answers.devices.as_ref().map(devices).unwrap_or_default();
+        let name = (answers.name != "%h").then(|| quoted(&answers.name));
+        let bridge = answers.bridge.as_ref().map(|it| bridge(it, name.as_deref()));
+        match &self.imported {
+            Some(imported) => with_web_ui(imported) + &devices + &bridge.unwrap_or_default(),
+            None => {
+                let rest = bridge.unwrap_or_else(|| without_bridge(name.as_deref()));
+                with_web_ui(&format!("{HEAD}{devices}")) + &rest
+            }
+        }
+    }
+}
+
+fn file(name: &str, content: String) -> OutFile {
+    OutFile { name: name.into(), content }
+}
+
+fn quoted(text: &str) -> String {
+    Value::from(text).to_string()
+}
+
+fn devices(devices: &Devices) -> String {
+    let mut text =
+        "\n# Where devices connect. 0.0.0.0 stands for all addresses of this machine.\n".to_owned();
+    text += &format!("[[listener]]\nurl = {}\n", quoted(&devices.url));
+    if let Some(names) = &devices.tls_names {
+        text += &format!("# For {}; signed by {}.\n", names.join(", "), pki::CA);
+        text += &format!("cert_file = \"{SERVER}\"\nkey_file = \"{SERVER_KEY}\"\n");
+    }
+    text += "\n# Who may connect. To add a user: tidegate passwd FILE NAME, then tidegate reload.\n";
+    text += &format!("[access]\npassword_file = \"{PASSWORDS}\"\n");
+    if devices.has_acl {
+        text += &format!("acl_file = \"{ACL}\"\n");
+    }
+    text
+}
+
+/// `name` is quoted; `None`: the host name.
+fn bridge(bridge: &Bridge, name: Option<&str>) -> String {
+    let mut text =
+        "\n# The bridge to the central broker. What cannot be sent waits on the disk.\n".to_owned();
+    text += &format!("[[bridge]]\nname = \"datacenter\"\nurl = {}\n", quoted(&bridge.url));
+    if bridge.ca.is_some() {
+        text += &format!("ca_file = \"{CENTRAL_CA}\"\n");
+    }
+    if let Some(name) = name {
+        text += &format!("gateway_id = {name}\n");
+    }
+    text +=
+        "# Unique at the central broker. %g is the gateway_id, or else the host name.\nclient_id = \"%g\"\n";
+    if let Some((user, _)) = &bridge.login {
+        text += &format!("username = {}\npassword_file = \"{SECRET}\"\n", quoted(user));
+    }
+    if bridge.is_metered {
+        text += "# Messages leave in compressed packs. The datacenter needs an [[unpack]].\n";
+        text += "pack = { topic = \"%g/pack\", within = \"10s\" }\n";
+    }
+    text + OUT_RULE
+}
+
+/// Follows the keys of `[admin]`.
+fn without_bridge(name: Option<&str>) -> String {
+    let line = |key: &str| name.map(|name| format!("{key} = {name}\n")).unwrap_or_default();
+    format!(
+        "{}\n# There is no central broker yet. Uncomment these lines and write its address.\n\
+         #[[bridge]]\n#name = \"datacenter\"\n#url = \"mqtts://broker.example.com\"\n{}\
+         #client_id = \"%g\"\n#[[bridge.out]]\n#filter = \"#\"\n#remote_prefix = \"%g/\"\n#keep_qos0 = true\n",
+        line("name"),
+        line("#gateway_id")
+    )
+}
+
+fn with_web_ui(config: &str) -> String {
+    match config.contains("\n[admin]\n") {
+        true => config.replacen("\n[admin]\n", &format!("\n[admin]\n{WEB_UI}"), 1),
+        false => format!(
+            "{config}\n# The web UI, for browsers on this machine: sudo tidegate open\n[admin]\n{WEB_UI}"
+        ),
+    }
+}

@@ -1,0 +1,242 @@
+//! The questions of `tidegate init`, and the checks of their answers.
+//!
+//! Scripts pipe in name, listener, user, password, central broker, user and password, in this order. So all
+//! other questions are asked only on a terminal.
+
+use std::path::Path;
+
+use anyhow::{anyhow, bail};
+use tidegate_access::users::check_name;
+use tidegate_bridge::config::address::Address;
+use tidegate_bridge::config::kind::Kind;
+use tidegate_bridge::io::diagnose::Certificate;
+use tidegate_files::certificates::certificates;
+use tidegate_model::text::url::split_scheme;
+use tidegate_settings::{Environment, Overrides, load};
+use toml_edit::DocumentMut;
+
+use super::prompt::{Prompt, is_none, yes_or_no};
+use super::{InitArgs, pki};
+use crate::setup::passwd;
+
+/// Schemes of listeners that need a certificate, and the same without TLS.
+const WITH_TLS: [(&str, &str); 3] = [("mqtts", "mqtt"), ("wss", "ws"), ("stomps", "stomp")];
+
+#[derive(Debug, Default)]
+pub struct Answers {
+    /// `%h`: the host name.
+    pub name: String,
+    /// `None`: an imported configuration has listeners.
+    pub devices: Option<Devices>,
+    /// `None`: there is no central broker yet, or an imported configuration has a bridge.
+    pub bridge: Option<Bridge>,
+}
+
+#[derive(Debug, Default)]
+pub struct Devices {
+    pub url: String,
+    /// The names in the server certificate; `None`: no TLS.
+    pub tls_names: Option<Vec<String>>,
+    /// Users and their passwords; at least one.
+    pub logins: Vec<(String, String)>,
+    /// The passwords were generated, so they must be printed.
+    pub are_generated: bool,
+    /// Each device has its own user and its own topics.
+    pub has_acl: bool,
+}
+
+#[derive(Debug, Default)]
+pub struct Bridge {
+    pub url: String,
+    /// User name and password.
+    pub login: Option<(String, String)>,
+    /// The certificates to trust, in PEM form; `None`: the system's CAs.
+    pub ca: Option<String>,
+    pub is_metered: bool,
+}
+
+/// Asks for what the flags and the `known` configuration leave open.
+pub fn ask(args: &InitArgs, prompt: &Prompt, known: &DocumentMut) -> anyhow::Result<Answers> {
+    let mut answers = Answers::default();
+    let needs_bridge = known.get("bridge").is_none();
+    if needs_bridge {
+        let host = Environment::of_this_process().host_name.unwrap_or_default();
+        // A name that other machines have too is none.
+        let own = if check_gateway_name("%h").is_ok() { host.as_str() } else { "" };
+        let given = prompt.text(
+            "1. Name of this gateway",
+            "--name",
+            args.name.as_deref(),
+            own,
+            &check_gateway_name,
+        )?;
+        answers.name = if given == host { "%h".to_owned() } else { given };
+    }
+    if known.get("listener").is_none() {
+        let listener = listener(args, prompt)?;
+        answers.devices = Some(users(args, prompt, listener)?);
+    }
+    if needs_bridge {
+        answers.bridge = bridge(args, prompt)?;
+    }
+    refuse_unused_flags(args, &answers)?;
+    Ok(answers)
+}
+
+/// The URL of the central broker, or "none".
+pub fn central_broker(prompt: &Prompt, given: Option<&str>, default: &str) -> anyhow::Result<String> {
+    let check = |text: &str| if is_none(text) { Ok(()) } else { Ok(Address::parse(text).map(drop)?) };
+    prompt.text("4. Central broker, as mqtts://HOST", "--upstream", given, default, &check)
+}
+
+/// User name and password at the central broker.
+pub fn login(
+    prompt: &Prompt,
+    given: Option<&str>,
+    default: &str,
+) -> anyhow::Result<Option<(String, String)>> {
+    let user = prompt.text("5. User name there", "--upstream-user", given, default, &|_| Ok(()))?;
+    if is_none(&user) {
+        return Ok(None);
+    }
+    Ok(Some((user, prompt.password("   Password there", false)?)))
+}
+
+/// The certificates of a file, and nothing else that it holds, in PEM form.
+pub fn read_ca(file: &Path) -> anyhow::Result<String> {
+    let pem = |der: &[u8]| match Certificate::parse(der) {
+        Some(certificate) => Ok(certificate.pem),
+        None => Err(anyhow!("CA file {}: a certificate in it is damaged", file.display())),
+    };
+    certificates("CA file", file)?.iter().map(|der| pem(der)).collect()
+}
+
+pub fn has_tls(url: &str) -> bool {
+    Address::parse(url).is_ok_and(|address| address.tls)
+}
+
+fn listener(args: &InitArgs, prompt: &Prompt) -> anyhow::Result<Devices> {
+    let offers_tls = args.listen.is_none() && prompt.is_interactive();
+    let wants_tls = args.tls_names.is_some()
+        || (offers_tls && prompt.confirm("2. TLS for devices, with a CA that is made here?", false)?);
+    let question = if offers_tls { "   Devices connect to" } else { "2. Devices connect to" };
+    let default = if wants_tls { "mqtts://0.0.0.0:8883" } else { "mqtt://0.0.0.0:1883" };
+    let check = |url: &str| match without_tls(url) {
+        None if wants_tls => bail!("this is no listener with TLS: write mqtts://"),
+        plain => loads(&["access.password_file=p"], Some(plain.as_deref().unwrap_or(url))),
+    };
+    let url = prompt.text(question, "--listen", args.listen.as_deref(), default, &check)?;
+    let tls_names = without_tls(&url).map(|_| tls_names(args, prompt)).transpose()?;
+    Ok(Devices { url, tls_names, ..Devices::default() })
+}
+
+fn tls_names(args: &InitArgs, prompt: &Prompt) -> anyhow::Result<Vec<String>> {
+    let own = pki::own_names().join(",");
+    let given = args.tls_names.as_deref().or((!prompt.is_interactive()).then_some(&*own));
+    let check = |text: &str| list(text).try_for_each(pki::check_name);
+    let question = "   Host names and IP addresses under which they reach this gateway";
+    Ok(list(&prompt.text(question, "--tls-names", given, &own, &check)?).map(str::to_owned).collect())
+}
+
+fn users(args: &InitArgs, prompt: &Prompt, listener: Devices) -> anyhow::Result<Devices> {
+    let offers_acl = args.user.is_none() && prompt.is_interactive();
+    if offers_acl || args.devices.is_some() {
+        let question = "3. Names of the devices, for a user each and an ACL";
+        let names = prompt.text(question, "--devices", args.devices.as_deref(), "none", &check_devices)?;
+        if !is_none(&names) {
+            let logins = list(&names).map(|name| Ok((name.to_owned(), passwd::new_password()?)));
+            let logins = logins.collect::<anyhow::Result<_>>()?;
+            return Ok(Devices { logins, are_generated: true, has_acl: true, ..listener });
+        }
+    }
+    let question = if offers_acl { "   One user name for all of them" } else { "3. Their user name" };
+    let user = prompt.text(question, "--user", args.user.as_deref(), "device", &|it| Ok(check_name(it)?))?;
+    let password = prompt.password("   Their password (empty: generate one)", true)?;
+    let are_generated = password.is_empty();
+    let password = if are_generated { passwd::new_password()? } else { password };
+    Ok(Devices { logins: vec![(user, password)], are_generated, ..listener })
+}
+
+fn bridge(args: &InitArgs, prompt: &Prompt) -> anyhow::Result<Option<Bridge>> {
+    let url = central_broker(prompt, args.upstream.as_deref(), "none")?;
+    if is_none(&url) {
+        return Ok(None);
+    }
+    let ca = args.upstream_ca.as_deref().map(read_ca).transpose()?;
+    let is_mqtt = Kind::of(&url) == Kind::Mqtt;
+    let offers_packs = is_mqtt && args.upstream.is_none() && prompt.is_interactive();
+    let question = "   Is the uplink metered? Messages then leave in compressed packs";
+    let is_metered = is_mqtt && (args.metered || (offers_packs && prompt.confirm(question, false)?));
+    let login = login(prompt, args.upstream_user.as_deref(), "none")?;
+    Ok(Some(Bridge { url, login, ca, is_metered }))
+}
+
+/// A flag that had no effect is a mistake, since its user relies on it.
+fn refuse_unused_flags(args: &InitArgs, answers: &Answers) -> anyhow::Result<()> {
+    let (bridge, has_devices) = (answers.bridge.as_ref(), answers.devices.is_some());
+    let unused = [
+        (args.metered && !bridge.is_some_and(|it| it.is_metered), "--metered needs an MQTT --upstream"),
+        (
+            args.upstream_ca.is_some() && !bridge.is_some_and(|it| has_tls(&it.url)),
+            "--upstream-ca needs an --upstream with TLS, such as mqtts://HOST",
+        ),
+        (args.devices.is_some() && !has_devices, "--devices: the imported listeners keep their users"),
+        (args.tls_names.is_some() && !has_devices, "--tls-names: the imported listeners stay as they are"),
+    ];
+    match unused.into_iter().find(|(is_unused, _)| *is_unused) {
+        Some((_, what)) => bail!("{what}; nothing was written"),
+        None => Ok(()),
+    }
+}
+
+/// The items of a list with commas or blanks between them.
+fn list(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|c: char| c == ',' || c.is_whitespace()).filter(|item| !item.is_empty())
+}
+
+/// The same listener without TLS; `None`: it has none.
+fn without_tls(url: &str) -> Option<String> {
+    let (scheme, rest) = split_scheme(url)?;
+    WITH_TLS.iter().find(|(secure, _)| *secure == scheme).map(|(_, plain)| format!("{plain}://{rest}"))
+}
+
+fn check_devices(text: &str) -> anyhow::Result<()> {
+    let names: Vec<&str> = list(text).collect();
+    if names.is_empty() {
+        bail!("write names with commas between them, such as pump-1,pump-2");
+    }
+    for (index, name) in names.iter().enumerate() {
+        if yes_or_no(name).is_some() {
+            bail!("write the names of the devices, such as pump-1,pump-2, or none");
+        }
+        if name.contains(['/', '+', '#']) || name.starts_with('$') {
+            bail!("\"{name}\" becomes a topic level: write it without /, + and #, and without $ in front");
+        }
+        check_name(name)?;
+        if names[..index].contains(name) {
+            bail!("\"{name}\" is listed twice");
+        }
+    }
+    Ok(())
+}
+
+/// The name is good for the login at the central broker, for topics there and for the web UI.
+fn check_gateway_name(text: &str) -> anyhow::Result<()> {
+    if text.contains(['+', '#']) || text.starts_with('$') {
+        bail!("the name becomes a part of topics: write it without + and #, and without $ in front");
+    }
+    let keys = ["gateway_id", "client_id"].map(|key| format!("bridge.x.{key}={text}"));
+    let page = format!("admin.name={text}");
+    loads(&["bridge.x.url=mqtt://h", "bridge.x.out[0].filter=#", &keys[0], &keys[1], &page], None)
+}
+
+/// The broker takes these values.
+fn loads(set: &[&str], listen: Option<&str>) -> anyhow::Result<()> {
+    let overrides = Overrides {
+        set: set.iter().map(|&one| one.to_owned()).collect(),
+        listen: listen.into_iter().map(str::to_owned).collect(),
+        ..Overrides::default()
+    };
+    let names = Environment { variables: Default::default(), ..Environment::of_this_process() };
+    load(None, &names, &overrides).map(drop).map_err(|error| anyhow!(error.what))
+}

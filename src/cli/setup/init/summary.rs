@@ -1,0 +1,184 @@
+//! What `tidegate init` prints at the end: the files, the passwords, the next commands, and the verdict.
+
+use std::path::Path;
+
+use tidegate_model::refusals::text::word;
+use tidegate_settings::{Listener, Settings, Transport};
+
+use super::pki;
+use super::questions::{Answers, Devices};
+use super::trial::Verdict;
+use crate::import::{CONFIG_NAME, OutFile};
+use crate::text::wrapped;
+
+/// Now and after each start of the machine. The service may run already, with another configuration.
+const START_SERVICE: &str =
+    "  sudo systemctl enable tidegate\n  sudo systemctl restart tidegate\n  sudo tidegate status\n";
+/// It has the ports that the service is to have.
+const STOP_MOSQUITTO: &str = "  sudo systemctl disable --now mosquitto\n";
+
+/// How the gateway is to be started.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Start {
+    Service,
+    ServiceAfterMosquitto,
+    ByHand,
+}
+
+pub struct Summary<'a> {
+    pub folder: &'a Path,
+    pub files: &'a [OutFile],
+    pub answers: &'a Answers,
+    pub settings: &'a Settings,
+    pub start: Start,
+}
+
+impl Summary<'_> {
+    pub fn text(&self, verdict: &Verdict) -> String {
+        let names: Vec<&str> = self.files.iter().map(|file| &*file.name).collect();
+        let mut text = format!("\nWritten to {}:\n{}", self.folder.display(), wrapped(&names.join(", "), 2));
+        if let Some(devices) = &self.answers.devices {
+            text += &self.for_devices(devices);
+        }
+        if self.answers.bridge.as_ref().is_some_and(|bridge| bridge.is_metered) {
+            text += "Messages leave in packs. A tidegate in the datacenter must unpack them:\n";
+            text += &format!("  [[unpack]]\n  filter = \"{}\"\n", self.pack_filter());
+        }
+        text += &format!("\nNext:\n{}", self.start());
+        let first = self.answers.devices.as_ref().zip(self.settings.listeners.first());
+        text +=
+            &first.and_then(|(devices, listener)| try_it(listener, devices, self.folder)).unwrap_or_default();
+        text + "\n" + &self.verdict(verdict)
+    }
+
+    fn for_devices(&self, devices: &Devices) -> String {
+        let mut text = String::new();
+        if devices.are_generated {
+            // Scripts read these lines.
+            let line =
+                |(user, password): &(String, String)| format!("the password of user {user} is {password}\n");
+            text.extend(devices.logins.iter().map(line));
+            text += "  Write down what you need: only hashes are stored.\n";
+        }
+        if devices.has_acl {
+            text +=
+                &format!("The ACL gives each device the topics below its name: {}/#\n", devices.logins[0].0);
+        }
+        if devices.tls_names.is_some() {
+            text += &wrapped(&format!("Devices need the CA file {}", self.folder.join(pki::CA).display()), 0);
+        }
+        text
+    }
+
+    /// Matches the packs of all gateways whose names have as many levels as this one's.
+    fn pack_filter(&self) -> String {
+        "+/".repeat(self.answers.name.split('/').count()) + "pack"
+    }
+
+    fn start(&self) -> String {
+        let config = quoted(&self.folder.join(CONFIG_NAME));
+        match self.start {
+            Start::Service => START_SERVICE.to_owned(),
+            Start::ServiceAfterMosquitto => STOP_MOSQUITTO.to_owned() + START_SERVICE,
+            Start::ByHand => {
+                format!("  tidegate run --config {config} &\n  tidegate status --config {config}\n")
+            }
+        }
+    }
+
+    fn verdict(&self, verdict: &Verdict) -> String {
+        let again = match self.start {
+            Start::ByHand => {
+                format!("  tidegate bridge test --config {}\n", quoted(&self.folder.join(CONFIG_NAME)))
+            }
+            Start::Service | Start::ServiceAfterMosquitto => "  sudo tidegate bridge test\n".to_owned(),
+        };
+        match verdict {
+            Verdict::Acknowledged => "OK: the central broker has acknowledged a test message.\n".to_owned(),
+            Verdict::LoggedIn => {
+                "OK: the central broker accepts the login. No message was sent.\n".to_owned()
+            }
+            _ if self.settings.bridges.is_empty() => {
+                "OK: the configuration is valid. It has no bridge yet.\n".to_owned()
+            }
+            Verdict::Skipped => format!("NOT TESTED: the bridge. To test it:\n{again}"),
+            Verdict::Offline => format!(
+                "NOT TESTED: the central broker is offline. Messages will wait on the disk.\nTo test the bridge later:\n{again}"
+            ),
+            Verdict::Failed { remedy } => {
+                wrapped(&format!("NOT OK: the bridge has failed its test. {remedy} To test again:"), 0)
+                    + &again
+            }
+        }
+    }
+}
+
+/// A command that sends a message to this listener; `None`: `mosquitto_pub` does not reach it.
+fn try_it(listener: &Listener, devices: &Devices, folder: &Path) -> Option<String> {
+    let is_reached = matches!(listener.transport, Transport::Tcp | Transport::Tls);
+    let address = listener.addr().filter(|_| is_reached && !listener.url.starts_with("stomp"))?;
+    let host = match address.ip() {
+        ip if ip.is_unspecified() || ip == std::net::Ipv4Addr::LOCALHOST => "localhost".to_owned(),
+        ip => ip.to_string(),
+    };
+    let mut text = format!("  mosquitto_pub -h {host}");
+    if address.port() != 1883 || listener.tls.is_some() {
+        text += &format!(" -p {}", address.port());
+    }
+    if listener.tls.is_some() {
+        text += &format!(" --cafile {} \\\n   ", quoted(&folder.join(pki::CA)));
+    }
+    let user = &devices.logins.first()?.0;
+    text += " -u ";
+    word(user, "USER", &mut text);
+    text += " -P PASSWORD -q 1 -t ";
+    word(&if devices.has_acl { format!("{user}/test") } else { "test".to_owned() }, "TOPIC", &mut text);
+    Some(text + " -m hello\n")
+}
+
+/// A path as one word of a shell command.
+fn quoted(path: &Path) -> String {
+    let mut text = String::new();
+    word(&path.display().to_string(), "FILE", &mut text);
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::SettingsArgs;
+
+    fn said(url: &str, user: &str) -> String {
+        let set = vec!["access.password_file=p".to_owned()];
+        let loaded =
+            SettingsArgs { listen: vec![url.into()], set, ..SettingsArgs::default() }.load().unwrap();
+        let devices = Devices { logins: vec![(user.into(), "secret".into())], ..Devices::default() };
+        let answers = Answers { devices: Some(devices), ..Answers::default() };
+        let (folder, settings) = (Path::new("/etc/tidegate"), &loaded.settings);
+        Summary { folder, files: &[], answers: &answers, settings, start: Start::Service }
+            .text(&Verdict::Skipped)
+    }
+
+    #[test]
+    fn the_service_is_to_start_now_and_with_the_machine() {
+        let said = said("mqtt://0.0.0.0:1883", "pump");
+        let place = |command: &str| said.find(&format!("sudo systemctl {command} tidegate\n")).unwrap();
+        assert!(place("enable") < place("restart"), "{said}");
+    }
+
+    #[test]
+    fn the_first_message_goes_where_the_listener_is() {
+        for (url, user, way) in [
+            ("mqtt://0.0.0.0:1883", "pump", Some("-h localhost -u pump -P PASSWORD -q 1 ")),
+            ("mqtt://127.0.0.1:1999", "ann b", Some("-h localhost -p 1999 -u 'ann b' ")),
+            ("mqtt://192.0.2.7", "pump", Some("-h 192.0.2.7 -u pump ")),
+            ("ws://0.0.0.0:8083", "pump", None),
+            ("stomp://0.0.0.0", "pump", None),
+            ("mqtt+unix:///run/a.sock", "pump", None),
+        ] {
+            let said = said(url, user);
+            assert_eq!(said.contains("mosquitto_pub"), way.is_some(), "{said}");
+            assert!(way.is_none_or(|way| said.contains(way)), "{said}");
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! Tests the bridges of a draft. On a terminal a failure leads to a question, and to another test.
+
+use std::path::Path;
+
+use tidegate_bridge::config::LinkConfig;
+use tidegate_bridge::io::diagnose::{Certificate, ClientId, Failure, Fault, Step, test_topic};
+
+use super::draft::Draft;
+use super::files::Files;
+use super::prompt::{Prompt, is_none, yes_or_no};
+use super::questions::{self, Answers, Bridge};
+use crate::setup::bridge::test;
+use crate::text::wrapped;
+
+/// Tests of one run, with corrections between them.
+const ROUNDS_MAX: usize = 10;
+
+/// How the test has ended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// By `--no-test`, or there is no bridge.
+    Skipped,
+    /// The central broker has acknowledged a message.
+    Acknowledged,
+    /// The login works. An imported bridge has no topic for a test message.
+    LoggedIn,
+    Offline,
+    /// The central broker was reached, and the bridge will not work as it is.
+    Failed {
+        remedy: String,
+    },
+}
+
+/// Tests until it passes or the user gives up. Corrections go into `answers`.
+pub fn run(folder: &Path, files: &Files, answers: &mut Answers, prompt: &Prompt) -> anyhow::Result<Verdict> {
+    let mut client_id = ClientId::Test;
+    let mut rounds = 0;
+    loop {
+        rounds += 1;
+        let draft = Draft::new(folder, &files.with(answers))?;
+        let links = draft.load()?.settings.bridges;
+        let Some((link, failure)) = worst_failure(&links, client_id)? else { return Ok(passed(&links)) };
+        // It holds passwords, and a question may be interrupted.
+        drop(draft);
+        let bridge = answers.bridge.as_mut().filter(|_| prompt.is_interactive() && rounds < ROUNDS_MAX);
+        let is_corrected = match bridge {
+            Some(bridge) => correct(&failure, bridge, &mut client_id, prompt)?,
+            None => false,
+        };
+        match failure.fault {
+            _ if is_corrected => {}
+            Fault::Offline => return Ok(Verdict::Offline),
+            _ => return Ok(Verdict::Failed { remedy: test::remedy(&failure, link, client_id) }),
+        }
+    }
+}
+
+/// Tests the first address of each link. A rejection counts before being offline.
+fn worst_failure(
+    links: &[LinkConfig],
+    client_id: ClientId,
+) -> anyhow::Result<Option<(&LinkConfig, Failure)>> {
+    let mut failures = Vec::new();
+    for link in links {
+        failures
+            .extend(test::run(link, 0, client_id, test_topic(link))?.err().map(|failure| (link, failure)));
+    }
+    Ok(failures.into_iter().min_by_key(|(_, failure)| failure.fault == Fault::Offline))
+}
+
+fn passed(links: &[LinkConfig]) -> Verdict {
+    match links {
+        [] => Verdict::Skipped,
+        _ if links.iter().any(|link| test_topic(link).is_some()) => Verdict::Acknowledged,
+        _ => Verdict::LoggedIn,
+    }
+}
+
+/// Asks for what could mend the failure. `false`: the user leaves it as it is.
+fn correct(
+    failure: &Failure,
+    bridge: &mut Bridge,
+    client_id: &mut ClientId,
+    prompt: &Prompt,
+) -> anyhow::Result<bool> {
+    match (&failure.fault, failure.step) {
+        (Fault::Untrusted(certificate), _) => {
+            let Some(pem) = trusted(certificate, prompt)? else { return Ok(false) };
+            bridge.ca = Some(pem);
+        }
+        (Fault::Rejected, Step::Login) => {
+            if !prompt.confirm("   Enter the user name and the password again?", true)? {
+                return Ok(false);
+            }
+            let user = bridge.login.as_ref().map_or("none", |(user, _)| user);
+            bridge.login = questions::login(prompt, None, user)?;
+        }
+        (Fault::Rejected, _) if *client_id == ClientId::Test => {
+            explain(
+                "Its ACL may allow only the bridge's own client ID. A test with that one disconnects a gateway that uses it now.",
+            );
+            if !prompt.confirm("   Test with the bridge's own client ID?", false)? {
+                return Ok(false);
+            }
+            *client_id = ClientId::Own;
+        }
+        (Fault::Rejected, _) => return Ok(false),
+        (Fault::Offline | Fault::Other, _) => return change_url(bridge, prompt),
+    }
+    Ok(true)
+}
+
+/// The certificates that the user wants to trust, in PEM form.
+fn trusted(certificate: &Certificate, prompt: &Prompt) -> anyhow::Result<Option<String>> {
+    explain("Compare the fingerprint with the one that the broker's operator gives you.");
+    if certificate.is_leaf {
+        explain("Trusting it pins it: the bridge goes offline when it is renewed.");
+    }
+    let pem = |answer: &str| match yes_or_no(answer) {
+        Some(is_trusted) => Ok(is_trusted.then(|| certificate.pem.clone())),
+        None => questions::read_ca(Path::new(answer)).map(Some),
+    };
+    let question = "   Trust it? yes, no, or the path of a CA file";
+    pem(&prompt.text(question, "--upstream-ca", None, "no", &|answer| pem(answer).map(drop))?)
+}
+
+fn change_url(bridge: &mut Bridge, prompt: &Prompt) -> anyhow::Result<bool> {
+    if !prompt.confirm("   Correct the address and test again?", false)? {
+        return Ok(false);
+    }
+    let url = questions::central_broker(prompt, None, &bridge.url)?;
+    if is_none(&url) {
+        return Ok(false);
+    }
+    bridge.ca = bridge.ca.take().filter(|_| questions::has_tls(&url));
+    bridge.url = url;
+    Ok(true)
+}
+
+fn explain(text: &str) {
+    eprint!("{}", wrapped(text, 3));
+}

@@ -1,0 +1,123 @@
+//! `tidegate check` and its neighbours, for people who come from other brokers.
+
+use std::fs;
+use std::process::Command;
+
+use crate::harness::{free_port, program, run_program};
+
+/// The exit code and what `check` says of these files, without the name of their folder.
+fn checked(config: &str, acl: &str) -> (Option<i32>, String) {
+    let folder = tempfile::tempdir().unwrap();
+    let path = |name: &str| folder.path().join(name).display().to_string();
+    let hash = format!("$6${}${}==", "A".repeat(16), "A".repeat(86));
+    for (name, text) in [("t.toml", config), ("acl", acl), ("passwords", &format!("pump-1:{hash}\n"))] {
+        fs::write(path(name), text).unwrap();
+    }
+    let done =
+        run_program(&["check", "--config", &path("t.toml"), "--data-dir", &path("data")], folder.path());
+    (done.status.code(), done.output.replace(&path(""), ""))
+}
+
+fn bridge(scheme: &str, rule: &str) -> String {
+    format!(
+        "[[bridge]]\nname = 'dc'\nurl = '{scheme}://127.0.0.1:1'\nclient_id = 'g'\n[[bridge.out]]\n{rule}\n"
+    )
+}
+
+#[test]
+fn a_star_and_a_prefix_without_its_slash_get_a_warning_at_their_line() {
+    for (config, warning) in [
+        (bridge("mqtt", "filter = 'a/*'"), Some("t.toml:6: bridge[0].out[0].filter: * is no wildcard")),
+        (
+            bridge("mqtt", "filter = 'a/#'\nremote_prefix = 'sites/17'"),
+            Some("the topics are sites/17a/#; write \"sites/17/\""),
+        ),
+        (
+            bridge("mqtt", "filter = 'a/#'\nlocal_prefix = 'up'"),
+            Some("t.toml:7: bridge[0].out[0].local_prefix: "),
+        ),
+        ("[[topic_rule]]\nfilter = 'a.*'\n".to_owned(), Some("topic_rule[0].filter: * is no wildcard")),
+        (
+            "[[queue_def]]\nname = 'q'\nbind = ['a/*']\n".to_owned(),
+            Some("queue_def[0].bind: * is no wildcard"),
+        ),
+        (bridge("mqtt", "filter = 'a/#'\nremote_prefix = 'site-'"), None),
+        (bridge("mqtt", "filter = '/a/#'\nremote_prefix = 'site'"), None),
+        (bridge("mqtt", "filter = ''\nlocal_prefix = 'a'\nremote_prefix = 'b'"), None),
+        (bridge("nats", "filter = 'a/#'\nremote_prefix = 'x'"), None),
+    ] {
+        let (code, said) = checked(&config, "");
+        let warns = said.contains("no wildcard") || said.contains("does not end in /");
+        assert!(code == Some(0) && warns == warning.is_some(), "{config}\n{said}");
+        assert!(warning.is_none_or(|warning| said.contains(warning)), "{config}\n{said}");
+    }
+}
+
+#[test]
+fn an_acl_is_checked_against_the_password_file_and_for_mosquittos_format() {
+    let config = "[access]\npassword_file = 'passwords'\nacl_file = 'acl'\n";
+    let many: String = (0..8).map(|n| format!("allow all a user u{n}\n")).collect();
+    for (acl, code, part) in [
+        (
+            "allow all a user pump-1\nallow all b user pump1\n",
+            0,
+            "acl:2: the rule is for user \"pump1\", who is not in the password file; is \"pump-1\" meant?",
+        ),
+        ("group g pump-1 zoe\nallow all a group g\n", 0, "acl:2: the rule is for user \"zoe\""),
+        ("deny write a/*\n", 0, "acl:1: * is no wildcard"),
+        (&many, 0, "acl:6: 3 more of the same"),
+        (
+            "# old\nuser pump-1\ntopic readwrite a/#\n",
+            2,
+            "acl:2: this is an ACL in Mosquitto's format; convert it with: tidegate import-mosquitto",
+        ),
+    ] {
+        let (ended, said) = checked(config, acl);
+        assert!(ended == Some(code) && said.contains(part), "{acl}\n{said}");
+    }
+    let (_, said) = checked(config, "allow all a user pump-*\nallow all b user pump-1\n");
+    assert!(!said.contains("the rule is for user"), "{said}");
+    let (code, said) = checked("# old\nlistener 1883\nallow_anonymous true\n", "");
+    assert!(code == Some(2) && said.contains("t.toml:2: this is a Mosquitto configuration"), "{said}");
+}
+
+#[test]
+fn a_command_without_a_configuration_says_so_and_names_the_installed_one() {
+    let folder = tempfile::tempdir().unwrap();
+    let data = folder.path().join("data").display().to_string();
+    let listen = format!("mqtt://127.0.0.1:{}", free_port());
+    for command in ["check", "check --topic a", "acl explain ann c1 write a", "bridge where a"] {
+        let words: Vec<&str> = command.split(' ').chain(["--data-dir", &data, "--listen", &listen]).collect();
+        let said = run_program(&words, folder.path()).output;
+        assert!(said.contains("the built-in defaults apply"), "{command}: {said}");
+        assert!(said.contains("--config /etc/tidegate/tidegate.toml"), "{command}: {said}");
+    }
+}
+
+#[test]
+fn check_and_the_help_of_the_setup_commands_fit_80_by_24() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("t.toml");
+    fs::write(&file, bridge("mqtt", "filter = 'a/*'\nremote_prefix = 'site'")).unwrap();
+    let check = format!("check --config {} --data-dir {}", file.display(), folder.path().display());
+    let helps = ["init", "check", "passwd", "bridge", "bridge test", "bridge where", "acl", "acl explain"];
+    for command in helps.map(|command| format!("{command} --help")).into_iter().chain([check]) {
+        let line = format!("stty cols 80 rows 24; {} {command}", program().display());
+        let done = Command::new("script").args(["-q", "-e", "-c", &line, "/dev/null"]).output().unwrap();
+        let lines: Vec<String> = String::from_utf8_lossy(&done.stdout).lines().map(without_styles).collect();
+        assert!(done.status.success() && lines.len() > 4, "{command}: {lines:?}");
+        assert!(
+            lines.len() <= 24 && lines.iter().all(|line| line.chars().count() <= 80),
+            "{}",
+            lines.join("\n")
+        );
+    }
+}
+
+fn without_styles(line: &str) -> String {
+    let mut parts = line.trim_end().split('\u{1b}');
+    let first = parts.next().unwrap_or_default();
+    std::iter::once(first)
+        .chain(parts.map(|part| part.split_once('m').map_or(part, |(_, text)| text)))
+        .collect()
+}
