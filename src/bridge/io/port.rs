@@ -5,6 +5,8 @@
 use tidegate_model::api::{ClientCommand, ClientEvent};
 use tokio::sync::mpsc;
 
+use crate::link::window::QUARANTINED_MAX;
+
 /// Commands that may wait for the broker, in messages.
 pub const PORT_COMMANDS_MAX: usize = 256;
 
@@ -39,7 +41,8 @@ pub struct PortPeer {
 #[must_use]
 pub fn port(receive_max: u16) -> (Port, PortPeer) {
     let (command_tx, command_rx) = mpsc::channel(PORT_COMMANDS_MAX);
-    let never_lost = 2 * usize::from(receive_max) + PORT_ANSWERS_MAX + PORT_COMMANDS_MAX;
+    let deliveries = usize::from(receive_max) + usize::from(QUARANTINED_MAX);
+    let never_lost = 2 * deliveries + PORT_ANSWERS_MAX + PORT_COMMANDS_MAX;
     let (event_tx, event_rx) = mpsc::channel(never_lost + PORT_UNQUEUED_MAX);
     (Port { commands: command_tx, events: event_rx }, PortPeer { commands: command_rx, events: event_tx })
 }

@@ -8,6 +8,9 @@
 
 /// Accepted connections that the upstream closed early, while they were idle, before the alarm is raised.
 pub const SHORT_LIVES_MAX: u32 = 5;
+/// The shortest lifetime of a token, and by how much it may vary beside an eighth, in milliseconds.
+const TOKEN_MILLIS_MIN: u64 = 2_000;
+const TOKEN_JITTER_MILLIS: u64 = 1_000;
 
 /// A small generator for jitter (SplitMix64). Not for secrets.
 #[derive(Clone, Debug)]
@@ -55,6 +58,8 @@ pub struct Backoff {
     stable_millis: u64,
     last_millis: u64,
     short_lives: u32,
+    /// See [`is_token_lifetime`](Self::is_token_lifetime).
+    last_life_millis: u64,
     alarm: bool,
     jitter: Jitter,
 }
@@ -66,7 +71,16 @@ impl Backoff {
         let min_millis = min_millis.max(1);
         let max_millis = max_millis.max(min_millis);
         let jitter = Jitter::new(seed);
-        Self { min_millis, max_millis, stable_millis, last_millis: 0, short_lives: 0, alarm: false, jitter }
+        Self {
+            min_millis,
+            max_millis,
+            stable_millis,
+            last_millis: 0,
+            short_lives: 0,
+            last_life_millis: 0,
+            alarm: false,
+            jitter,
+        }
     }
 
     /// The pause to make after an attempt or connection ended, in milliseconds.
@@ -87,6 +101,13 @@ impl Backoff {
         let high = if self.alarm { self.max_millis } else { high };
         self.last_millis = self.jitter.between(low, high).max(self.min_millis);
         self.last_millis
+    }
+
+    /// The central broker has closed a working connection after `millis`. `true`: as it did the last time.
+    /// Tokens expire like that, while a second client with backoff comes at varying times.
+    pub fn is_token_lifetime(&mut self, millis: u64) -> bool {
+        let last = std::mem::replace(&mut self.last_life_millis, millis);
+        millis.min(last) >= TOKEN_MILLIS_MIN && millis.abs_diff(last) <= last / 8 + TOKEN_JITTER_MILLIS
     }
 
     /// A connection has lasted: pauses start small again and the alarm ends.

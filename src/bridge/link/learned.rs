@@ -21,6 +21,7 @@ impl Link {
         if before == self.address {
             return;
         }
+        self.lift_quarantine();
         self.window.resume(false);
         let known = if self.address == 0 { std::mem::take(&mut self.of_home) } else { Learned::default() };
         let of_other = self.know(known);

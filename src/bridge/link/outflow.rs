@@ -145,7 +145,7 @@ impl Link {
             self.resume_at = None;
             let Some(entry) = self.window.peek() else {
                 self.watch_receive_maximum(now.mono);
-                if self.has_suspects() && self.window.in_flight() == 0 && self.retry_suspects(now.mono) {
+                if self.window.in_flight() == 0 && self.retry_held(now.mono) {
                     continue;
                 }
                 return None;

@@ -8,6 +8,7 @@ use tidegate_model::message::Message;
 use tidegate_model::time::{Mono, Now};
 
 use super::backoff::Ended;
+use super::poison::quarantine::Failure;
 use super::poison::{Evidence, SOON_MILLIS};
 use super::{Connection, Link, Notice, Probe, Transport};
 use crate::orders::{Cause, Tag};
@@ -56,12 +57,19 @@ impl Link {
         self.phase_deadline = Some(now.mono.plus_millis(pause_millis));
     }
 
-    fn ended(&self, cause: Cause, now: Mono) -> Ended {
+    fn ended(&mut self, cause: Cause, now: Mono) -> Ended {
         let Some(accepted_at) = self.connection.accepted_at else { return Ended::Refused };
-        let millis = now.millis_since(accepted_at);
         let is_idle = self.window.in_flight() == 0
             && !self.poison_qos0.is_unheard()
             && self.just_refused(now).is_none();
+        let mut millis = now.millis_since(accepted_at);
+        let may_be_expiry = !self.config.password_command.is_empty()
+            && matches!(cause, Cause::Closed | Cause::Dismissed | Cause::MessageRefused)
+            && (is_idle || self.connection.answered > 0);
+        if may_be_expiry && self.backoff.is_token_lifetime(millis) {
+            // The connection has lasted as long as it could, even if that is less than `stable_after`.
+            millis = millis.max(self.backoff.stable_millis());
+        }
         match cause {
             Cause::TakenOver => Ended::TakenOver,
             Cause::Closed if is_idle => Ended::Idle(millis),
@@ -91,6 +99,9 @@ impl Link {
             return self.poison_topics.refused_explicitly(&message, retain, now.mono);
         }
         let oldest = self.window.oldest();
+        if oldest.is_some() {
+            self.suspects.quarantine.failed(if is_closed { Failure::Closed } else { Failure::Unanswered });
+        }
         let is_found =
             oldest.is_some_and(|(tag, sent_at)| self.judge_oldest(tag, sent_at, cause, why, now.mono));
         if is_closed {

@@ -176,6 +176,30 @@ fn an_upstream_that_lets_the_link_in_and_lacks_something_does_not_fail_at_the_lo
 }
 
 #[test]
+fn short_tokens_of_a_command_get_the_shortest_pause_and_a_second_client_still_raises_the_alarm() {
+    let last_pause = |password_command: &[&str], lives_millis: [u64; 8]| {
+        let password_command = password_command.iter().map(|&word| word.to_owned()).collect();
+        let mut link = attached(LinkConfig { password_command, ..config(1, false) });
+        let (mut now, mut pause) = (0, 0);
+        for millis in lives_millis {
+            bring_up(&mut link, now);
+            now += millis * 1000;
+            lost(&mut link, "closed", now);
+            assert_eq!(link.poll_transport(), Some(Transport::Close));
+            pause = link.next_deadline().unwrap().0 - now;
+            now += pause;
+            link.handle_timeout(at(now));
+        }
+        (pause, link.backoff.alarm())
+    };
+    let tokens = [5_000, 4_300, 4_900, 5_000, 4_100, 4_800, 4_200, 5_000];
+    assert_eq!(last_pause(&["token"], tokens), (SECOND, false));
+    assert!(last_pause(&[], tokens).1, "a fixed password does not expire");
+    assert!(last_pause(&["token"], [1_000; 8]).1);
+    assert!(last_pause(&["token"], [1_000, 2_500, 6_000, 3_000, 8_000, 15_000, 4_000, 11_000]).1);
+}
+
+#[test]
 fn an_operator_can_end_a_pause() {
     let mut link = attached(config(1, false));
     link.poll_transport();

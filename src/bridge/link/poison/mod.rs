@@ -8,7 +8,8 @@
 //! 2. What was in flight at a second close goes alone. So a good message is sent three times at most.
 //! 3. A close soon after one message was sent alone is evidence against it. With `GUILT` points in a row it
 //!    is guilty.
-//! 4. A guilty message becomes a dead letter only if the central broker takes others: see `verdicts`.
+//! 4. A guilty message becomes a dead letter only if the central broker takes others: see `verdicts` and
+//!    `quarantine`.
 //!
 //! A cut of the uplink would have to hit the moment between the same message and its acknowledgement three
 //! times in a row. A broker closes each connection about as long after the message, and a cut does not, so
@@ -17,6 +18,7 @@
 //! evidence is needed the longer acknowledgements take.
 
 pub(super) mod qos0;
+pub(super) mod quarantine;
 pub(super) mod suspects;
 pub(super) mod topics;
 mod verdicts;
@@ -100,6 +102,8 @@ const ROW_MAX: u32 = 16;
 pub struct Blamed {
     tag: Tag,
     points: u16,
+    /// Ends of connections that gave these points.
+    ends: u8,
     /// So many more ends like the last one make it guilty.
     ends_missing: u16,
     /// How long after it the last connection ended.
@@ -270,7 +274,8 @@ impl PoisonDetector {
         let missing = self.guilt(after_millis.is_some(), now).max(bad_uplink).saturating_sub(sum);
         if missing > 0 {
             let ends_missing = missing.div_ceil(points.max(1));
-            self.blamed = Some(Blamed { tag, points: sum, ends_missing, after_millis, waited_millis });
+            let ends = before.map_or(0, |blamed| blamed.ends).saturating_add(1);
+            self.blamed = Some(Blamed { tag, points: sum, ends, ends_missing, after_millis, waited_millis });
             return false;
         }
         self.blamed = None;
@@ -278,6 +283,13 @@ impl PoisonDetector {
         (self.found_at, self.found_in_silence) = (Some(now), after_millis.is_some());
         self.closes_after_millis = after_millis.or(self.closes_after_millis);
         true
+    }
+
+    /// The message that was blamed last was also in flight at two ends that gave no points. `closings`: all
+    /// ends at which it was in flight before the last one.
+    #[must_use]
+    pub fn was_narrowed_down(&self, closings: u8) -> bool {
+        self.blamed.is_some_and(|blamed| closings > blamed.ends)
     }
 
     /// Takes the evidence against the message that was blamed last, if at most `ends` more make it guilty.

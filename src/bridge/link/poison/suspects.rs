@@ -18,6 +18,7 @@ use tidegate_model::api::ClientCommand;
 use tidegate_model::link::priority::Priority;
 use tidegate_model::time::Mono;
 
+use super::quarantine::Quarantine;
 use crate::link::Link;
 use crate::link::window::Entry;
 use crate::orders::Tag;
@@ -68,6 +69,7 @@ pub struct Suspects {
     aside: Vec<Box<str>>,
     /// The same, after another message was acknowledged: they get their last try when they come back.
     outdone: Vec<Box<str>>,
+    pub(crate) quarantine: Quarantine,
 }
 
 impl Suspects {
@@ -138,6 +140,9 @@ impl Link {
         if entry.was_deferred || entry.refusals > 0 {
             self.note_acquittal(entry, now);
         }
+        if self.window.quarantined() > 0 {
+            self.note_taken_in_quarantine(entry, now);
+        }
         if let LookAhead::Until(_) = self.suspects.look_ahead {
             if !self.suspects.is_congested(now) {
                 self.suspects.outdone = std::mem::take(&mut self.suspects.aside);
@@ -158,10 +163,12 @@ impl Link {
         }
     }
 
-    fn note_acquittal(&mut self, entry: &Entry, now: Mono) {
+    /// The central broker has acknowledged a message that it had refused.
+    pub(super) fn note_acquittal(&mut self, entry: &Entry, now: Mono) {
         self.suspects.acquitted_at = Some(now);
         self.suspects.outdone.clear();
         if entry.was_deferred {
+            self.lift_quarantine();
             self.window.iter_mut().for_each(|other| other.is_outdone = false);
             self.resume_suspects(false);
         }
@@ -173,8 +180,17 @@ impl Link {
         self.suspects.start_over();
     }
 
-    /// Nothing is in flight, and the window has nothing to send. `true`: now it has.
-    pub(crate) fn retry_suspects(&mut self, now: Mono) -> bool {
+    /// Nothing is in flight, and the window has nothing to send. `true`: now it may have.
+    #[inline]
+    pub(crate) fn retry_held(&mut self, now: Mono) -> bool {
+        if self.has_suspects() {
+            self.retry_suspects(now)
+        } else {
+            self.window.quarantined() > 0 && self.review_quarantine(now)
+        }
+    }
+
+    fn retry_suspects(&mut self, now: Mono) -> bool {
         let look_ahead = self.suspects.look_ahead;
         if self.window.deferred() == 0 {
             match look_ahead {
@@ -205,8 +221,10 @@ impl Link {
         let retries = self.suspects.retries;
         let is_full = |priority| {
             let held = self.window.of_priority(priority);
-            let (count, bytes) =
-                held.fold((0, 0), |(n, bytes), entry| (n + 1, bytes + u64::from(entry.message.size())));
+            // The window grows by what is quarantined, but not in bytes.
+            let (count, bytes) = held.fold((0, 0), |(n, bytes), entry| {
+                (n + u16::from(!entry.is_quarantined), bytes + u64::from(entry.message.size()))
+            });
             count >= self.config.window
                 || bytes * HIDING_BYTES_DIVISOR >= self.config.inflight_bytes_max.into()
         };
@@ -222,7 +240,11 @@ impl Link {
         (self.suspects.look_ahead, self.resume_at) = (LookAhead::Until(until), Some(until));
         self.poison.relax();
         for entry in self.window.take_all() {
-            if entry.is_deferred {
+            if entry.is_quarantined {
+                // Its verdict is forgotten with it.
+                self.poison_topics.acquit(&entry.message, entry.retain);
+            }
+            if entry.is_deferred || entry.is_quarantined {
                 self.suspects.aside.push(entry.message.topic().into());
             }
             self.locals.push_back((entry.priority, ClientCommand::SetAside { delivery: entry.delivery }));
@@ -236,6 +258,9 @@ impl Link {
     /// A delivery joins the window, unless it has to wait behind a suspect that is set aside.
     #[inline]
     pub(crate) fn admit(&mut self, mut entry: Entry, now: Mono) {
+        if self.window.quarantined() > 0 {
+            self.retry_ahead();
+        }
         let Suspects { aside, outdone, .. } = &mut self.suspects;
         if aside.is_empty() && outdone.is_empty() {
             return self.window.push(entry);

@@ -62,7 +62,7 @@ impl PoisonTopics {
         let hash = self.hasher.hash_one((message.topic(), retain));
         self.taken[hash as usize % TAKEN_SLOTS] = hash;
         if !self.refused.is_empty() {
-            self.refused.retain(|refused| !refused.is_of(message, retain));
+            self.acquit(message, retain);
         }
     }
 
@@ -125,6 +125,11 @@ impl PoisonTopics {
     /// Topics on which messages are not sent now.
     pub fn barred(&self, now: Mono) -> impl Iterator<Item = &str> {
         self.refused.iter().filter(move |refused| now < refused.barred_until).map(|refused| &*refused.topic)
+    }
+
+    /// What was counted against the topic of this message proves nothing.
+    pub fn acquit(&mut self, message: &Message, retain: bool) {
+        self.refused.retain(|refused| !refused.is_of(message, retain));
     }
 
     /// Somebody may have mended the cause: everything is sent again.

@@ -1,8 +1,9 @@
 //! What becomes of a message that the central broker does not take: a retry, a deferral, or a dead letter.
 //!
 //! A message becomes a dead letter only on evidence against it: the central broker has refused it for good,
-//! or it takes others meanwhile. Without either it is [deferred](super::suspects). So a bad uplink, a full
-//! queue and a used-up quota make no dead letters.
+//! or it takes others meanwhile. Without either it is [deferred](super::suspects). If the only evidence
+//! is that others are taken, it is [quarantined](super::quarantine) until that has proved to be no accident.
+//! So a bad uplink, a full queue and a used-up quota make no dead letters.
 //!
 //! What the central broker refuses never fills the window. If the dead-letter queue is full, the local broker
 //! keeps the message in the bridge's queue, outside of the window, and hands it out again when there is room.
@@ -12,6 +13,7 @@ use tidegate_model::message::Message;
 use tidegate_model::message::dead_letter::{DETAIL, UPSTREAM};
 use tidegate_model::time::{Mono, Now};
 
+use super::quarantine::{COUNTED_PER_ACK, Failure};
 use super::suspects::PROOF_MAX;
 use super::{ALONE, Evidence};
 use crate::config::REFUSALS_MAX;
@@ -22,10 +24,10 @@ use crate::progress::Refusal;
 
 /// A refusal that may be the message's fault counts so much more than one that only says "too much".
 const DOUBLE: u8 = 2;
-/// Pause after the upstream refused a message that it may take another time, in milliseconds; doubles with
-/// each refusal.
+/// Pause after the central broker refused a message that it may take another time, in milliseconds; doubles
+/// with each refusal.
 const REST_MILLIS: u64 = 500;
-/// The same when the upstream takes no message at all.
+/// The same when the central broker takes no message at all.
 const REST_MILLIS_IN_DOUBT: u64 = 10_000;
 
 /// What the central broker has said about a message that it does not take.
@@ -51,11 +53,13 @@ impl Link {
                 self.window.sent(tag).map(|entry| (entry.message.clone(), entry.retain, now.mono));
             return self.park(tag, &format!("the upstream refused it: {why}"));
         }
+        self.suspects.quarantine.failed(Failure::Refused);
         if how == Refused::TooMuch {
             self.rate_probe.too_much(now.mono);
         }
         let Some(entry) = self.window.sent(tag) else { return };
         entry.refusals = entry.refusals.saturating_add(if how == Refused::Perhaps { DOUBLE } else { 1 });
+        entry.failure = Some(Failure::Refused);
         let (refusals, is_outdone) = (entry.refusals, entry.is_outdone);
         let tries = REFUSALS_MAX - u8::from(self.poison.takes_nothing());
         if is_outdone || refusals >= DOUBLE * tries {
@@ -112,10 +116,14 @@ impl Link {
             return false;
         }
         // The last try, after others were acknowledged, completes the evidence and so costs no connection
-        // more. After a first poison message the next ones need one end less.
+        // more. But those others overtake the message, so cuts must not get it deferred more easily than
+        // found guilty: the end that is missing has to be made up for by one that it shared with a group.
+        // After a first poison message the next ones need two ends less.
+        let closings = self.window.sent(tag).map_or(0, |entry| entry.closings);
         let ends = match (self.poison.takes_nothing(), self.window.has_other_topics(tag)) {
             (true, _) => u16::MAX,
-            (false, true) => 1 + u16::from(self.window.deferred() > 0),
+            (false, true) if self.window.deferred() > 0 => 2,
+            (false, true) => u16::from(self.poison.was_narrowed_down(closings)),
             (false, false) => 0,
         };
         let Some((blamed, entry)) = self.poison.take_blamed(ends).zip(self.window.sent(tag)) else {
@@ -132,7 +140,9 @@ impl Link {
         if !self.has_proof(tag, Reason::Unknown, now) {
             return;
         }
-        for entry in self.window.resent_on_topic_of(tag) {
+        let passed = self.window.sent(tag).map_or(0, |entry| entry.passed(self.poison.taken()));
+        let most = usize::try_from(COUNTED_PER_ACK * passed).unwrap_or(usize::MAX);
+        for entry in self.window.resent_on_topic_of(tag).take(most) {
             if !self.poison_topics.is_familiar(&entry.message, entry.retain) {
                 self.poison_topics.refused(&entry.message, entry.retain, now);
             }
@@ -141,6 +151,7 @@ impl Link {
 
     fn is_guilty(&mut self, tag: Tag, evidence: Evidence, now: Mono) -> bool {
         let Some(entry) = self.window.sent(tag) else { return false };
+        entry.failure = Some(self.suspects.quarantine.last_failure());
         if let Some(blamed) = entry.blamed.take() {
             self.poison.resume_blamed(*blamed);
         }
@@ -157,18 +168,28 @@ impl Link {
         if !self.has_proof(tag, reason, now) {
             return self.defer(tag, now);
         }
+        self.rate_probe.take_back();
+        self.suspects.quarantine.explained();
+        let is_first = self.window.quarantined() == 0;
         let Some(entry) = self.window.sent(tag) else { return };
+        // With nothing in quarantine, only dead letters and unanswered messages count against a topic.
+        let is_like_dead_letters = is_first
+            && entry.verdict.is_none()
+            && entry.failure != Some(Failure::Unanswered)
+            && self.poison_topics.is_disliked(&entry.message, entry.retain);
+        if reason != Reason::Message && !is_like_dead_letters {
+            return self.quarantine(tag, why, now);
+        }
         if self.poison_topics.refused(&entry.message, entry.retain, now) && reason == Reason::Message {
             self.poison.not_taken();
         }
-        self.rate_probe.take_back();
         self.park(tag, why);
     }
 
     /// The fault lies with this message, not with a central broker that takes nothing.
     fn has_proof(&mut self, tag: Tag, reason: Reason, now: Mono) -> bool {
         let Some(entry) = self.window.sent(tag) else { return false };
-        let passed = entry.taken_before.map_or(0, |before| self.poison.taken().saturating_sub(before));
+        let passed = entry.passed(self.poison.taken());
         let is_familiar = self.poison_topics.is_familiar(&entry.message, entry.retain);
         let is_congested = self.suspects.is_congested(now);
         let is_overtaken = self.newest_taken > entry.first_sequence && !is_familiar && !is_congested;
@@ -181,26 +202,34 @@ impl Link {
             }
     }
 
-    /// The upstream never takes this message: it goes to the dead letters, and the rest flows on.
+    /// The central broker never takes this message, which is in flight: it becomes a dead letter.
     pub(crate) fn park(&mut self, tag: Tag, why: &str) {
         self.note_refusal(tag, why);
         if let Some(entry) = self.window.settle(tag) {
-            let topic = entry.message.topic().to_owned();
-            let bytes = entry.message.payload().len();
-            self.notice(Notice::Parked { topic, bytes, why: why.to_owned() });
-            self.dead_letter(entry, why);
+            self.dead_letter_refused(entry, why);
         }
     }
 
-    /// A message that has left the window goes to the dead letters.
+    /// A refused message that has left the window becomes a dead letter, and is logged.
+    pub(super) fn dead_letter_refused(&mut self, entry: Entry, why: &str) {
+        let (topic, bytes) = (entry.message.topic().to_owned(), entry.message.payload().len());
+        self.notice(Notice::Parked { topic, bytes, why: why.to_owned() });
+        self.push_dead_letter(entry, why);
+    }
+
+    /// A message that has left the window unsent becomes a dead letter.
     pub(crate) fn dead_letter(&mut self, entry: Entry, why: &str) {
-        self.counters.parked += 1;
-        // One that was not even sent shares the reason of those before it.
+        // It shares the reason of those before it.
         if let Some(refusal) = &mut self.last_refusal {
             entry.message.topic().clone_into(&mut refusal.topic);
             refusal.acked = self.counters.acked;
             self.refusals_noted += 1;
         }
+        self.push_dead_letter(entry, why);
+    }
+
+    fn push_dead_letter(&mut self, entry: Entry, why: &str) {
+        self.counters.parked += 1;
         let upstream = self.config.url(self.address);
         let message = with_cause(&entry.message, &upstream.unwrap_or_default(), why);
         self.locals

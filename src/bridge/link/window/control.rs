@@ -10,7 +10,7 @@ use tidegate_model::link::priority::Priority;
 use tidegate_model::message::Message;
 use tidegate_model::time::Mono;
 
-use super::Entry;
+use super::{Entry, QUARANTINED_MAX};
 use crate::link::Link;
 
 /// Receive Maximum is reported after it has held messages back for so long without a break, in milliseconds.
@@ -50,11 +50,16 @@ impl Link {
         }
     }
 
-    fn resize_local_window(&mut self) {
-        let Some(window) = &self.adaptive else { return };
-        let needed = window.messages().min(self.config.window_max().into()) as u16;
+    /// Tells the local broker how many messages to hand out: the window, and those that are quarantined.
+    pub(in crate::link) fn resize_local_window(&mut self) {
+        let most = self.config.window_max();
+        let needed = self.adaptive.as_ref().map_or(most, |window| window.messages().min(most.into()) as u16);
         // Powers of two keep the commands few.
         let messages = if needed > self.config.window { needed.next_power_of_two() } else { needed };
+        let messages = match self.window.quarantined() {
+            0 => messages,
+            count => messages.saturating_add(count.next_power_of_two().min(QUARANTINED_MAX.into()) as u16),
+        };
         if std::mem::replace(&mut self.local_window, messages) != messages {
             for priority in self.config.priorities() {
                 self.locals.push_back((priority, ClientCommand::Window { messages }));

@@ -9,16 +9,18 @@
 //!
 //! A new connection puts `next` back to `base`. Each priority is resent in its first order, and a higher
 //! priority overtakes what a lower one has to resend. A message that was refused for now is put back alone.
-//! A *deferred* one is not sent, and holds up later messages on its topic.
+//! A *deferred* one is not sent, and holds up later messages on its topic. A *quarantined* one is not sent,
+//! and holds up nothing.
 //!
 //! Bounds: the run from `base` to `next` is at most `messages_max` long, settled slots included, unless the
-//! window is [stretched](Window::stretch) or has deferred messages; as many may overtake on each connection.
-//! At most `messages_max` and `bytes_max` are in flight, but one message always may be. The local broker
-//! bounds the number of deliveries.
+//! window is [stretched](Window::stretch) or has deferred or quarantined messages; as many may overtake on
+//! each connection. At most `messages_max` and `bytes_max` are in flight, but one message always may be. The
+//! local broker bounds the number of deliveries.
 
 pub(super) mod adaptive;
 mod control;
 pub(super) mod priority_queue;
+mod quarantined;
 #[cfg(test)]
 mod tests;
 
@@ -30,12 +32,15 @@ use tidegate_model::message::Message;
 use tidegate_model::time::Mono;
 
 use super::poison::Blamed;
+use super::poison::quarantine::{Failure, Verdict};
 use crate::orders::Tag;
 use adaptive::Flight;
 use priority_queue::PriorityQueue;
 
 /// Most tags between the oldest delivery and the newest one in flight: upstreams name them with 16 bits.
 const SPREAD_MAX: u64 = 60_000;
+/// By so many messages the window may grow while some are quarantined.
+pub const QUARANTINED_MAX: u16 = 1_024;
 
 /// One delivery that is not settled.
 #[derive(Clone, Debug)]
@@ -71,7 +76,7 @@ pub struct Entry {
     pub refusals: u8,
     /// It is not sent until others show whether the upstream takes anything at all.
     pub is_deferred: bool,
-    /// It is or was deferred.
+    /// It is or was deferred or quarantined.
     pub was_deferred: bool,
     /// It was deferred, and the upstream has acknowledged others since.
     pub is_outdone: bool,
@@ -79,6 +84,12 @@ pub struct Entry {
     pub is_guilty: bool,
     /// The evidence against it when it was deferred, if that was not enough.
     pub blamed: Option<Box<Blamed>>,
+    /// The last failure that was held against this message in particular.
+    pub failure: Option<Failure>,
+    /// It is not sent until its verdict is confirmed or refuted.
+    pub is_quarantined: bool,
+    /// Why it is quarantined. A retry keeps it.
+    pub verdict: Option<Box<Verdict>>,
 }
 
 impl Entry {
@@ -105,7 +116,16 @@ impl Entry {
             is_outdone: false,
             is_guilty: false,
             blamed: None,
+            failure: None,
+            is_quarantined: false,
+            verdict: None,
         }
+    }
+
+    /// Later messages that were acknowledged since this one was first sent. `taken`: all acknowledged ones.
+    #[must_use]
+    pub fn passed(&self, taken: u64) -> u64 {
+        self.taken_before.map_or(0, |before| taken.saturating_sub(before))
     }
 }
 
@@ -137,6 +157,7 @@ pub struct Window {
     deferred: Vec<(Tag, Message)>,
     /// They hold up later ones on their topics.
     holds_topics: bool,
+    quarantined: usize,
 }
 
 /// A delivery that goes before those of a lower priority that wait to be resent.
@@ -169,6 +190,7 @@ impl Window {
             sequence: 0,
             deferred: Vec::new(),
             holds_topics: false,
+            quarantined: 0,
         }
     }
 
@@ -203,6 +225,7 @@ impl Window {
         self.in_flight_bytes = 0;
         self.waiting = Default::default();
         self.deferred.clear();
+        self.quarantined = 0;
     }
 
     /// Empties the window, and returns what it held.
@@ -230,7 +253,11 @@ impl Window {
             Some(Overtaker::Fresh(priority)) => self.fresh.first_of(priority)?,
         };
         let bytes = self.in_flight_bytes + u64::from(entry.message.size());
-        let run = if self.deferred.is_empty() { self.messages_max } else { SPREAD_MAX };
+        let run = match (self.deferred.len(), self.quarantined) {
+            (0, 0) => self.messages_max,
+            (0, _) => (self.messages_max + u64::from(QUARANTINED_MAX)).min(SPREAD_MAX),
+            _ => SPREAD_MAX,
+        };
         let is_near = self.overtaker.is_some() || self.next < self.stretched_to.max(self.base + run);
         let has_room = (self.in_flight as u64) < self.messages_max;
         let fits = is_near && has_room && (self.in_flight == 0 || bytes <= self.bytes_max);
@@ -364,7 +391,7 @@ impl Window {
     }
 
     fn must_wait(&self, entry: &Entry) -> bool {
-        entry.is_in_flight || (!self.deferred.is_empty() && self.is_held_up(entry))
+        entry.is_in_flight || entry.is_quarantined || (!self.deferred.is_empty() && self.is_held_up(entry))
     }
 
     fn is_held_up(&self, entry: &Entry) -> bool {
@@ -380,7 +407,8 @@ impl Window {
     pub fn has_other_topics(&self, tag: Tag) -> bool {
         let Some(entry) = self.slot(tag.0) else { return false };
         let topic = entry.message.topic_bytes();
-        let mut all = self.slots.iter().flatten().chain(self.fresh.iter());
+        let mut all =
+            self.slots.iter().flatten().chain(self.fresh.iter()).filter(|other| !other.is_quarantined);
         all.any(|other| other.message.topic_bytes() != topic && !self.has_deferred_topic(other))
     }
 

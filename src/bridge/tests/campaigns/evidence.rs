@@ -3,6 +3,7 @@
 use super::cloud::{Over, Refusal};
 use super::world::{Looks, adaptive};
 use super::*;
+use crate::link::backoff::Jitter;
 
 const MINUTE: u64 = 60 * SECOND;
 /// What a central broker does whose queue is full.
@@ -57,6 +58,79 @@ fn a_full_queue_with_a_slow_consumer_makes_no_dead_letter() {
             assert!(world.is_done(), "{over:?}, {looks:?}, {seconds} s: {:?}", world.status());
             assert_eq!(world.dead_numbers(), [0; 0], "{over:?}, {looks:?}, one each {seconds} s");
         }
+    }
+}
+
+/// A full queue whose consumer takes a few messages at irregular times. Messages wait, or come one by one.
+fn consume_slowly(seed: u64) {
+    let jitter = &mut Jitter::new(seed);
+    let over = FULL[jitter.between(0, 4) as usize];
+    let looks = [Looks::Alone, Looks::Alike, Looks::Same][jitter.between(0, 2) as usize];
+    let period = [1, 2, 3, 5, 10, 30, 60][jitter.between(0, 6) as usize] * SECOND;
+    let batch = [1, 1, 2, 5][jitter.between(0, 3) as usize];
+    let (waiting, mut later) = [(150, 0), (40, 0), (12, 40)][jitter.between(0, 2) as usize];
+    let count = waiting + later;
+    let what =
+        format!("seed {seed}: {over:?}, {looks:?}, {batch} each {period} µs, {waiting} of {count} wait");
+    let mut world = World::new(adaptive(), Habits { over, ..Habits::default() }, waiting, &[]);
+    world.looks(looks);
+    world.cloud.room = Some([0, 10][jitter.between(0, 1) as usize]);
+    while (later > 0 || !world.is_done()) && world.now < 24 * 60 * MINUTE {
+        let pause = jitter.between(period / 2, period * 3 / 2);
+        let (published, consumed) = (world.now + jitter.between(0, pause), world.now + pause);
+        world.run(published);
+        if later > 0 {
+            later -= 1;
+            world.publish(Priority::Normal);
+        }
+        world.run(consumed);
+        world.cloud.room = world.cloud.room.map(|room| room + batch);
+    }
+    assert!(world.is_done(), "{what}: {:?}", world.status());
+    assert_eq!((world.dead_numbers(), world.cloud.order.len() as u32), (vec![], count), "{what}");
+}
+
+#[test]
+fn what_a_full_queue_refuses_while_it_takes_others_arrives_by_itself() {
+    (0..if messages() > 2_000 { 1_500 } else { 60 }).for_each(consume_slowly);
+}
+
+#[test]
+fn a_poison_message_at_a_full_queue_is_the_only_dead_letter() {
+    for over in [Over::Close, Over::PubAck(0x83)] {
+        for looks in [Looks::Alone, Looks::Alike] {
+            let mut world = World::new(adaptive(), Habits { over, ..Habits::default() }, 200, &[12]);
+            world.looks(looks);
+            world.cloud.room = Some(10);
+            for _ in 0..40 {
+                world.run(world.now + 7 * SECOND);
+                world.cloud.room = world.cloud.room.map(|room| room + 1);
+            }
+            world.cloud.room = None;
+            world.run(world.now + 60 * MINUTE);
+            assert!(world.is_done(), "{over:?}, {looks:?}: {:?}", world.status());
+            assert_eq!(world.dead_numbers(), [12], "{over:?}, {looks:?}");
+        }
+    }
+}
+
+#[test]
+fn two_cuts_that_each_follow_the_same_message_let_no_other_overtake_it() {
+    for ack_millis in [0, 200] {
+        let mut world = World::new(adaptive(), Habits { ack_millis, ..Habits::default() }, 300, &[]);
+        world.latency = 20_000;
+        // The first cut hits the window, the next two its first message alone.
+        for times in 1..=3 {
+            while world.cloud.arrivals.get(&0).is_none_or(|(_, arrived)| *arrived < times) {
+                world.run(world.now + 1_000);
+            }
+            world.cut(0);
+            // The central broker has not kept what it did not acknowledge.
+            world.cloud.taken_at.clear();
+            world.cloud.order.clear();
+        }
+        world.run(world.now + MINUTE);
+        assert!(world.is_done() && world.cloud.order == (0..300).collect::<Vec<_>>(), "{ack_millis} ms");
     }
 }
 

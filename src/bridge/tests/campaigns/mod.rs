@@ -63,6 +63,12 @@ fn order(world: &World, first: u32, is_from: bool) -> Vec<u32> {
     world.cloud.order.iter().copied().filter(|number| (*number >= first) == is_from).collect()
 }
 
+/// The runs of [`keep_both_orders`]: a seed, and the messages that wait at the start.
+fn order_runs() -> impl Iterator<Item = (u64, u32)> {
+    let seeds = if messages() > 2_000 { 2_000 } else { 60 };
+    (0..seeds).map(|seed| (seed, messages().min(2_000)))
+}
+
 /// Messages of `priority`, numbered from `first`, join those that wait, up to `burst` with pauses up to
 /// `pause` µs. Through cuts and kills both keep their order, all arrive, and few come twice.
 fn keep_both_orders(
@@ -70,12 +76,12 @@ fn keep_both_orders(
     priority: Priority,
     first: u32,
     (burst, pause): (u64, u64),
+    runs: impl IntoIterator<Item = (u64, u32)>,
 ) {
-    let seeds = if messages() > 2_000 { 2_000 } else { 60 };
-    for seed in 0..seeds {
+    for (seed, count) in runs {
         let jitter = &mut Jitter::new(seed);
         let window = [5, 20, 100][jitter.between(0, 2) as usize];
-        let mut world = World::new(config(window), Habits::default(), messages().min(2_000), &[]);
+        let mut world = World::new(config(window), Habits::default(), count, &[]);
         world.latency = jitter.between(100, 50_000);
         let breaks = jitter.between(1, 12);
         for _ in 0..breaks {

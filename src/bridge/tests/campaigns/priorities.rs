@@ -25,7 +25,13 @@ fn urgent_messages_leave_within_a_second_though_a_hundred_thousand_others_wait()
 
 #[test]
 fn each_priority_keeps_its_order_and_nothing_is_lost_through_cuts_and_kills() {
-    keep_both_orders(|window| with_urgent(config(window, 0)), Priority::High, URGENT, (40, 50_000));
+    keep_both_orders(
+        |window| with_urgent(config(window, 0)),
+        Priority::High,
+        URGENT,
+        (40, 50_000),
+        order_runs(),
+    );
 }
 
 #[test]

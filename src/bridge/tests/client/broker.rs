@@ -172,6 +172,10 @@ impl State {
             }
             ClientCommand::Publish(request) => self.on_publish(request),
             ClientCommand::OfferAgain => {}
+            ClientCommand::Window { messages } => {
+                self.window = usize::from(messages);
+                self.deliver();
+            }
             ClientCommand::Settle { delivery, accepted } => self.on_settled(delivery.get(), accepted),
             ClientCommand::DeadLetter { delivery, .. } => self.on_settled(delivery.get(), false),
             ClientCommand::Account(account) => {
