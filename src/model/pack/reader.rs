@@ -1,16 +1,22 @@
 //! Reads a pack from a peer, within the limits of the format.
 
-use std::io::Read as _;
-
 use flate2::bufread::GzDecoder;
+use miniz_oxide::inflate::TINFLStatus;
+use miniz_oxide::inflate::core::inflate_flags::{
+    TINFL_FLAG_STOP_ON_BLOCK_BOUNDARY, TINFL_FLAG_USING_NON_WRAPPING_OUTPUT_BUF,
+};
+use miniz_oxide::inflate::core::{DecompressorOxide, decompress};
 use serde::Deserialize;
 
 use super::line::{HeadLine, Line, Previous, is_string};
 use super::{
     Head, MESSAGES_MAX, NAME_BYTES_MAX, PACK_BYTES_MAX, PACK_PROPERTIES_MAX, Pack, Piece, TEXT_BYTES_MAX,
-    VERSION,
+    VERSION, checksum,
 };
 
+/// Most deflate blocks of a pack. An empty block has ten bits, and its tables take microseconds to build.
+/// Compressors make a few dozen for [`TEXT_BYTES_MAX`].
+const BLOCKS_MAX: usize = 1024;
 /// A JSON error quotes the input, so it is cut.
 const DETAIL_CHARS_MAX: usize = 120;
 
@@ -29,6 +35,9 @@ pub enum ReadError {
     /// They would take too much memory.
     #[error("the pack has more than 32,768 user properties")]
     TooManyProperties,
+    /// They would take too much time.
+    #[error("the pack has more than 1,024 deflate blocks")]
+    TooManyBlocks,
     /// It is not exactly one whole gzip member with the right checksum.
     #[error("the pack is damaged or is not gzip")]
     NotGzip,
@@ -53,19 +62,39 @@ pub fn read(bytes: &[u8]) -> Result<Pack, ReadError> {
     read_text(&inflate(bytes)?)
 }
 
+/// The text of one gzip member (RFC 1952).
 fn inflate(bytes: &[u8]) -> Result<Vec<u8>, ReadError> {
     if bytes.len() > PACK_BYTES_MAX {
         return Err(ReadError::TooLarge);
     }
-    // The trailer names the inflated size. It only saves reallocations, and is not trusted.
-    let named = bytes.last_chunk().map_or(0, |size| u32::from_le_bytes(*size));
-    let mut text = Vec::with_capacity((named as usize).min(TEXT_BYTES_MAX) + 1);
-    let mut decoder = GzDecoder::new(bytes);
-    let result = decoder.by_ref().take(TEXT_BYTES_MAX as u64 + 1).read_to_end(&mut text);
-    if text.len() > TEXT_BYTES_MAX {
-        return Err(ReadError::InflatesTooFar);
+    let decoder = GzDecoder::new(bytes);
+    decoder.header().ok_or(ReadError::NotGzip)?;
+    let (rest, size) = decoder.into_inner().split_last_chunk().ok_or(ReadError::NotGzip)?;
+    let (blocks, crc32) = rest.split_last_chunk().ok_or(ReadError::NotGzip)?;
+    let size = u32::from_le_bytes(*size) as usize;
+    let text = inflate_blocks(blocks, size.min(TEXT_BYTES_MAX))?;
+    let is_whole = text.len() == size && checksum(&text) == u32::from_le_bytes(*crc32);
+    if is_whole { Ok(text) } else { Err(ReadError::NotGzip) }
+}
+
+/// Stops after `bytes_max` of text, or [`BLOCKS_MAX`] blocks.
+fn inflate_blocks(mut input: &[u8], bytes_max: usize) -> Result<Vec<u8>, ReadError> {
+    const FLAGS: u32 = TINFL_FLAG_USING_NON_WRAPPING_OUTPUT_BUF | TINFL_FLAG_STOP_ON_BLOCK_BOUNDARY;
+    let (mut state, mut text, mut len) = (Box::<DecompressorOxide>::default(), vec![0; bytes_max + 1], 0);
+    for _ in 0..BLOCKS_MAX {
+        let (status, taken, made) = decompress(&mut state, input, &mut text, len, FLAGS);
+        (input, len) = (&input[taken..], len + made);
+        match status {
+            _ if len > TEXT_BYTES_MAX => return Err(ReadError::InflatesTooFar),
+            TINFLStatus::BlockBoundary => {}
+            TINFLStatus::Done if input.is_empty() => {
+                text.truncate(len);
+                return Ok(text);
+            }
+            _ => return Err(ReadError::NotGzip),
+        }
     }
-    if result.is_ok() && decoder.into_inner().is_empty() { Ok(text) } else { Err(ReadError::NotGzip) }
+    Err(ReadError::TooManyBlocks)
 }
 
 pub(super) fn read_text(text: &[u8]) -> Result<Pack, ReadError> {

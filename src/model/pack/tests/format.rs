@@ -186,6 +186,15 @@ fn a_pack_past_a_limit_is_refused() {
 }
 
 #[test]
+fn empty_deflate_blocks_are_bounded() {
+    let text = gzip(HEAD);
+    // Four empty blocks with fixed codes, behind gzip's header of ten bytes.
+    let padded = |times| [&text[..10], &[0x02, 0x08, 0x20, 0x80, 0x00].repeat(times), &text[10..]].concat();
+    assert!(read(&padded(255)).is_ok());
+    assert_eq!(read(&padded(50_000)), Err(ReadError::TooManyBlocks));
+}
+
+#[test]
 fn a_malformed_line_is_named() {
     let deep = format!(r#""text":"","user":{}"#, "[".repeat(100_000));
     for (fields, expected) in [
