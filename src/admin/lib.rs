@@ -173,6 +173,7 @@ fn operator_routes(broker: &Requester, owner: &Owner, bundles: routes::support::
         routes::messages::MessageRoutes { broker: broker.clone(), limits: Arc::clone(&owner.limits) };
     let users = routes::users::UserRoutes { broker: broker.clone(), file: owner.page_file.clone() };
     routes::queues_page::operator_routes(broker.clone())
+        .merge(routes::browse::router(broker.clone()))
         .merge(routes::log::router())
         .merge(routes::users::router(users))
         .merge(routes::transfer::router(broker.clone()))
@@ -186,6 +187,7 @@ fn operator_routes(broker: &Requester, owner: &Owner, bundles: routes::support::
 fn viewer_routes(broker: &Requester, owner: &Owner) -> Router {
     let rules = routes::explain::Rules { broker: broker.clone(), limits: Arc::clone(&owner.limits) };
     routes::queues_page::viewer_routes(broker.clone())
+        .merge(routes::bridges::router(broker.clone()))
         .merge(routes::explain::router(rules))
         .merge(routes::watch::viewer_routes(broker.clone()))
         .merge(routes::clients::router(broker.clone()))

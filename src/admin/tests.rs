@@ -88,7 +88,11 @@ fn status_with(state: HealthState) -> Status {
 fn tell(request: StatusRequest, status: Status) {
     match request {
         StatusRequest::Status(asker) => drop(asker.send(Arc::new(status))),
-        StatusRequest::Queues(_, asker) => drop(asker.send(Some(status.queues))),
+        StatusRequest::Queues(_, asker) => {
+            let queues = status.queues;
+            drop(asker.send(Some(crate::request::queues::SelectedQueues { queues, ..Default::default() })));
+        }
+        StatusRequest::Bridge(_, asker) => drop(asker.send(None)),
         StatusRequest::Overview(asker) => {
             let overview = Overview::new(
                 &status,

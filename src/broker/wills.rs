@@ -175,6 +175,10 @@ impl Wills {
         self.publish(dispatcher, client_id, now);
     }
 
+    pub(crate) fn of(&self, client_id: &str) -> Option<&Will> {
+        self.pending.get(client_id).map(|pending| &pending.will)
+    }
+
     pub(crate) fn delay_secs(&self, client_id: &str) -> Option<u32> {
         self.pending.get(client_id).map(|pending| pending.will.delay_secs)
     }

@@ -190,7 +190,8 @@ async fn serve(plan: Plan, reload: Reload, descriptors: Option<u64>) -> Result<(
         spawn_local(reactor::logins::serve(Rc::clone(&reactor)));
     }
     let serial = SerialTasks { status, reload: reloads };
-    spawn_local(requests::serve(Rc::clone(&reactor), links.clone(), serial, admin_requests));
+    let configured = settings.listeners.clone();
+    spawn_local(requests::serve(Rc::clone(&reactor), links.clone(), configured, serial, admin_requests));
     spawn_local(requests::serve_ports(Rc::clone(&reactor), port_rx));
     spawn_local(requests::disk::watch(Rc::clone(&reactor)));
     spawn_local(requests::status::serve(Rc::clone(&reactor), Rc::clone(&reporter), status_rx));

@@ -178,6 +178,16 @@ pub fn validity(path: &Path) -> Option<Validity> {
     Some(validity_of(&X509Certificate::from_der(&chain[0]).ok()?.1))
 }
 
+/// Subject and validity of the first `most` certificates of a file; none if it cannot be read.
+#[must_use]
+pub fn subjects(path: &Path, most: usize) -> Vec<(String, Validity)> {
+    let describe = |der: &CertificateDer<'_>| {
+        let (_, certificate) = X509Certificate::from_der(der).ok()?;
+        Some((certificate.subject().to_string(), validity_of(&certificate)))
+    };
+    certificates("cert_file", path).unwrap_or_default().iter().take(most).filter_map(describe).collect()
+}
+
 fn validity_of(certificate: &X509Certificate<'_>) -> Validity {
     let validity = certificate.validity();
     Validity { from: millis(validity.not_before), until: millis(validity.not_after) }

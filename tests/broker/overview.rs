@@ -1,6 +1,7 @@
 //! What operators read first: whether the data is safe, what needs a look, and conditions for scripts.
 
 mod central;
+mod details;
 mod headline;
 mod ledger;
 mod site;

@@ -3,6 +3,7 @@
 //! The driver builds one [`Status`](crate::Status), and everything else here is computed from it without IO.
 //! Fields and metric names are only ever added. Every list and label set is bounded.
 
+pub mod bridge;
 pub mod ledger;
 mod loss;
 pub(crate) mod metrics;

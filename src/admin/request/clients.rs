@@ -48,6 +48,34 @@ pub struct Client {
     pub gets_per_s: f64,
     /// How long ago anything came from it, in milliseconds; `None`: it is not connected.
     pub last_ms: Option<u64>,
+    /// The version of `protocol`, such as `3.1.1`. This and the next four are `None` without a connection.
+    pub protocol_version: Option<String>,
+    /// The URL of the listener that it came through.
+    pub listener: Option<String>,
+    /// That listener uses TLS.
+    pub tls: Option<bool>,
+    /// Its MQTT keep-alive or the interval of its STOMP heart-beats, in milliseconds; 0: none.
+    pub keep_alive_ms: Option<u64>,
+    /// When it logged in, in milliseconds since 1970.
+    pub connected_since: Option<u64>,
+    /// The QoS levels that its session has published with since the start, from the same sample as [`SentTo`].
+    pub publish_qos: Vec<u8>,
+}
+
+/// The will of a client, without its payload.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct WillView {
+    /// The topic name.
+    pub topic: String,
+    /// Quality of service.
+    pub qos: u8,
+    /// RETAIN flag.
+    pub retain: bool,
+    /// Will Delay Interval in seconds.
+    pub delay_s: u64,
+    /// Size of its payload.
+    pub bytes: u64,
 }
 
 /// A subscription of a session.
@@ -70,6 +98,8 @@ pub struct SentTo {
     pub count: u64,
     /// When the last of them came, in milliseconds since 1970.
     pub last: u64,
+    /// The QoS of that one.
+    pub qos: u8,
 }
 
 /// All that is known of one client.
@@ -88,6 +118,8 @@ pub struct ClientDetails {
     pub allowed_by_default: bool,
     /// What it was refused.
     pub refused: Vec<Refused>,
+    /// Its will, until that is published or cancelled.
+    pub will: Option<WillView>,
 }
 
 /// Who comes first in a list.
@@ -103,6 +135,8 @@ pub enum Sort {
     Last,
     /// By client identifier.
     Name,
+    /// Longest queue first, in messages.
+    Messages,
 }
 
 /// Which clients are to be listed.
@@ -117,6 +151,18 @@ pub struct ClientListQuery {
     pub limit: Option<usize>,
     /// The `next` of the page before.
     pub after: Option<String>,
+    /// So many are skipped.
+    pub offset: usize,
+    /// Reverses the sort order.
+    pub reverse: bool,
+    /// Only those that are connected, or only those that are offline.
+    pub connected: Option<bool>,
+    /// Only the sessions of bridges, or only the others.
+    pub link: Option<bool>,
+    /// Only those with exactly this user name.
+    pub user: Option<String>,
+    /// Only those that have published with this QoS.
+    pub qos: Option<u8>,
 }
 
 impl ClientListQuery {
@@ -169,6 +215,9 @@ pub struct ClientEnvelope {
     /// Of a list with a further page: pass it as `after`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
+    /// Of a list of clients: how many match, on all pages together.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub total: Option<u64>,
     /// Flattened into the same JSON object.
     #[serde(flatten)]
     pub answer: ClientResponse,

@@ -20,11 +20,12 @@ use tidegate_access::{Denied, Login};
 use tidegate_model::api::TransactOutcome;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
+use crate::report::bridge::BridgeEnvelope;
 use crate::report::overview::Overview;
-use crate::report::status::{QueueStatus, Status};
+use crate::report::status::Status;
 use clients::{ClientEnvelope, ClientRequest};
 use messages::MessageRequest;
-use queues::{QueueRequest, QueueResponse, QueueSelection};
+use queues::{QueueRequest, QueueResponse, QueueSelection, SelectedQueues};
 use reload::ReloadReport;
 
 /// Timeout of a status request in milliseconds. After it the broker is reported as not live.
@@ -64,7 +65,9 @@ pub enum StatusRequest {
     /// The summary, which costs the broker much less.
     Overview(oneshot::Sender<Arc<Overview>>),
     /// Some queues, out of all. `None`: the page's cursor names no queue.
-    Queues(QueueSelection, oneshot::Sender<Option<Vec<QueueStatus>>>),
+    Queues(QueueSelection, oneshot::Sender<Option<SelectedQueues>>),
+    /// One bridge, by its name. `None`: there is none.
+    Bridge(String, oneshot::Sender<Option<BridgeEnvelope>>),
 }
 
 /// Requests that share slots and a timeout.
@@ -229,7 +232,7 @@ impl Requester {
     }
 
     /// See [`StatusRequest::Queues`].
-    pub(crate) async fn queues(&self, which: QueueSelection) -> Result<Option<Vec<QueueStatus>>, NoReply> {
+    pub(crate) async fn queues(&self, which: QueueSelection) -> Result<Option<SelectedQueues>, NoReply> {
         self.call(|reply| Request::Status(StatusRequest::Queues(which, reply))).await
     }
 

@@ -1,27 +1,82 @@
-//! Pages of a list that is ordered by a rank and then by name. The cursor is the last name of a page.
+//! Pages of a list that is ordered by a rank and then by name.
+//!
+//! A page begins behind a cursor, which is the last name of the page before, or at an offset. A cursor visits
+//! each entry once while entries come and go. An offset suits ranks that change all the time, such as rates.
 
-/// The first `limit` entries behind `cursor`, in the order of `key`. Holds at most twice `limit` entries at a
-/// time, however many there are.
-pub fn page<T, K: Ord>(
-    entries: impl Iterator<Item = T>,
-    key: impl Fn(&T) -> K,
-    cursor: Option<K>,
-    limit: usize,
-) -> Vec<T> {
-    let mut page: Vec<(K, T)> = Vec::new();
-    let trim = |page: &mut Vec<(K, T)>| {
-        page.sort_by(|one, other| one.0.cmp(&other.0));
-        page.truncate(limit);
+/// The rank and the name of an entry. The lowest rank comes first.
+pub type Key<'a> = (u64, &'a str);
+
+/// Which part of a list is wanted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Window {
+    /// Entries that are skipped.
+    pub offset: usize,
+    /// Entries at most.
+    pub limit: usize,
+    /// The list is in reverse order.
+    pub reverse: bool,
+}
+
+/// A part of a list.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Page<'a> {
+    /// Its entries, in order.
+    pub names: Vec<&'a str>,
+    /// Entries of the whole list.
+    pub total: u64,
+    /// A further page follows.
+    pub has_more: bool,
+}
+
+/// The `window` of the entries behind `cursor`. Holds at most twice `offset + limit` keys at a time, however
+/// many there are.
+pub fn page<'a>(keys: impl Iterator<Item = Key<'a>>, cursor: Option<Key<'_>>, window: Window) -> Page<'a> {
+    let order = |one: &Key<'_>, other: &Key<'_>| if window.reverse { other.cmp(one) } else { one.cmp(other) };
+    let end = window.offset.saturating_add(window.limit);
+    let trim = |kept: &mut Vec<Key<'a>>| {
+        kept.sort_unstable_by(|one, other| order(one, other));
+        kept.truncate(end);
     };
-    for entry in entries {
-        let key = key(&entry);
-        if cursor.as_ref().is_none_or(|cursor| key > *cursor) {
-            page.push((key, entry));
+    let (mut kept, mut total, mut behind_cursor) = (Vec::new(), 0, 0);
+    for key in keys {
+        total += 1;
+        if cursor.is_none_or(|cursor| order(&key, &cursor).is_gt()) {
+            behind_cursor += 1;
+            kept.push(key);
         }
-        if page.len() > 2 * limit {
-            trim(&mut page);
+        if kept.len() > end.saturating_mul(2) {
+            trim(&mut kept);
         }
     }
-    trim(&mut page);
-    page.into_iter().map(|(_, entry)| entry).collect()
+    trim(&mut kept);
+    let names = kept.into_iter().skip(window.offset).map(|(_, name)| name).collect();
+    Page { names, total, has_more: behind_cursor > end }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const KEYS: [Key<'static>; 6] = [(2, "e"), (1, "c"), (9, "f"), (0, "a"), (1, "b"), (2, "d")];
+
+    fn names(cursor: Option<Key<'_>>, offset: usize, limit: usize, reverse: bool) -> (String, bool) {
+        let found = page(KEYS.into_iter(), cursor, Window { offset, limit, reverse });
+        assert_eq!(found.total, 6);
+        (found.names.concat(), found.has_more)
+    }
+
+    #[test]
+    fn cursors_and_offsets_give_the_same_pages_in_both_directions() {
+        assert_eq!(names(None, 0, 2, false), ("ab".into(), true));
+        assert_eq!(names(None, 2, 2, false), ("cd".into(), true));
+        assert_eq!(names(Some((1, "b")), 0, 2, false), ("cd".into(), true));
+        assert_eq!(names(None, 4, 2, true), ("ba".into(), false));
+        assert_eq!(names(Some((1, "c")), 0, 2, true), ("ba".into(), false));
+    }
+
+    #[test]
+    fn an_empty_window_still_counts_the_list() {
+        assert_eq!(names(None, 0, 0, false), (String::new(), true));
+        assert_eq!(names(None, usize::MAX, 5, false), (String::new(), false));
+    }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::conditions::MessageFilter;
+use crate::report::status::QueueStatus;
 
 /// The default count of a peek.
 pub const PEEK_COUNT: usize = 10;
@@ -15,14 +16,55 @@ pub enum QueueSelection {
     /// Those that this name stands for: one, or all of a bridge.
     Named(String),
     /// A page of all.
-    Page {
-        /// Ordered by name alone; otherwise the largest come first.
-        by_name: bool,
-        /// The last name of the page before.
-        after: Option<String>,
-        /// How many at most.
-        limit: usize,
-    },
+    Page(QueueListQuery),
+}
+
+/// Which queues are listed, and in which order.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+pub struct QueueListQuery {
+    /// The sort order.
+    pub sort: QueueSort,
+    /// Reverses it.
+    pub reverse: bool,
+    /// Only those with this in their name, in any case.
+    pub find: String,
+    /// Only those that are empty, or only the others.
+    pub empty: Option<bool>,
+    /// The last name of the page before.
+    pub after: Option<String>,
+    /// So many are skipped.
+    pub offset: usize,
+    /// How many at most.
+    pub limit: Option<usize>,
+}
+
+/// Which queue comes first in a list.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum QueueSort {
+    /// The one with the most bytes.
+    #[default]
+    Bytes,
+    /// The one with the most messages.
+    Messages,
+    /// The one with the oldest message.
+    Oldest,
+    /// By name.
+    Name,
+}
+
+/// The queues of a [`QueueSelection`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SelectedQueues {
+    /// In order.
+    pub queues: Vec<QueueStatus>,
+    /// How many match, on all pages together.
+    pub total: u64,
+    /// How many of those that match `find` are empty, whether they are listed or not.
+    pub empty: u64,
+    /// A further page follows.
+    pub has_more: bool,
 }
 
 /// A named queue, or a link's.

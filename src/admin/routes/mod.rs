@@ -5,7 +5,10 @@
 //! which. Every list is paged or capped, and every change is logged with its actor.
 
 mod acl;
+pub(crate) mod bridges;
+pub(crate) mod browse;
 pub(crate) mod clients;
+mod cursor;
 pub(crate) mod explain;
 pub(crate) mod live;
 pub mod log;
@@ -40,21 +43,23 @@ pub(crate) const PATHS: [&str; 6] =
     ["/health", "/health/live", "/health/ready", "/metrics", "/status", "/api"];
 
 /// The routes below `/api/v1/`, as `GET /api` lists them.
-const ROUTES: [&str; 32] = [
+const ROUTES: [&str; 34] = [
     "GET overview: how the gateway is, in sentences and figures; ?history=0 leaves the last 24 hours out, ?history=30 has 30 days in their place",
     "GET live: the overview every 2 s, as server-sent events",
-    "GET clients: who is connected, and who is away with what waits for it; ?sort=waiting, per_s, last or name, ?find=, ?limit=, ?after=",
+    "GET clients: connected and offline clients; ?sort=waiting, messages, per_s, last or name, ?reverse=, ?find=, ?connected=, ?user=, ?qos=, ?link=, ?limit=, ?after=, ?offset=",
     "GET clients/ID: all that is known of one client",
     "POST clients/ID/disconnect: ends its connection, the session stays",
     "DELETE clients/ID?seen=N: ends the session of a client that is away, unless more than N messages wait",
     "GET refused: who was turned away, why, and what to do about it",
-    "GET queues: all queues, the largest first; ?sort=name, ?limit=, ?after=",
+    "GET queues: all queues, the largest first; ?sort=bytes, messages, oldest or name, ?reverse=, ?find=, ?empty=, ?limit=, ?after=, ?offset=",
     "GET queues/NAME: one queue",
-    "GET queues/NAME/messages: its first messages",
+    "GET queues/NAME/messages: its first messages; ?where=, ?since=, ?until=, ?limit=, ?from=",
+    "GET queues/NAME/groups: its messages counted by topic and dead-letter cause",
     "POST queues/NAME/move {\"to\":null,\"seen\":N}: back to where each message came from, or to a queue",
     "POST queues/NAME/purge {\"name\":\"NAME\",\"seen\":N}: deletes what waits",
     "GET queues/NAME/export: its messages as lines of JSON; ?where=, ?since=, ?until=",
     "POST queues/NAME/import: puts such lines into it, and says how many found room",
+    "GET bridges/NAME: rules, ledger, outages, certificates and data volume of a bridge",
     "POST links/NAME/retry: has a link try its broker now",
     "GET topics: what is published most, by the first levels of topics",
     "GET watch?filter=F: messages as they pass, as server-sent events",
@@ -84,7 +89,7 @@ pub(crate) fn router(broker: Requester) -> Router {
         .route("/metrics", get(metrics_text))
         .route("/status", get(status))
         .route("/api/v1/overview", get(overview))
-        .route("/api", get(async || Json(json!({ "api": 1, "routes": ROUTES }))))
+        .route("/api", get(async || Json(json!({ "api": 1, "routes": ROUTES.as_slice() }))))
         .fallback(unknown_path)
         .method_not_allowed_fallback(wrong_method)
         .with_state(broker)

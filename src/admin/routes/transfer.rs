@@ -9,7 +9,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::body::Bytes;
 use axum::extract::{DefaultBodyLimit, Path, Query, State};
@@ -25,18 +24,16 @@ use tidegate_model::message::dead_letter::ORIGIN;
 use tokio::sync::mpsc;
 
 use super::acl;
+use super::cursor::Cursor;
 use super::queues::call;
 use crate::http::authorize::{By, User, name, refuse};
 use crate::http::chunks;
-use crate::request::conditions::{Conditions, MessageFilter};
-use crate::request::queues::{FoundPart, Imported, Peeked, QueueAction, QueueRequest, QueueResponse, Search};
+use crate::request::conditions::Conditions;
+use crate::request::queues::{FoundPart, Imported, Peeked, QueueRequest, QueueResponse};
 use crate::request::{NoReply, RequestError, Requester};
 
 /// Messages that an export reads at a time.
 const PART_MESSAGES: usize = 256;
-/// Retries, and the pause between them, while a part is read from the disk.
-const TRIES_MAX: u32 = 100;
-const TRY_EVERY: Duration = Duration::from_millis(100);
 /// Bytes of an import on the Unix socket: the largest message that an export writes is among them.
 pub const IMPORT_BYTES_MAX: usize = 8 << 20;
 
@@ -67,43 +64,6 @@ pub fn line(message: &Peeked) -> String {
     line.to_string()
 }
 
-/// The next part of an export.
-struct ExportCursor {
-    queue: String,
-    filter: MessageFilter,
-    from: u64,
-    end: u64,
-    /// The warning about messages that could not be read.
-    missing: Option<String>,
-}
-
-impl ExportCursor {
-    async fn read(&mut self, broker: &Requester) -> Result<FoundPart, RequestError> {
-        for _ in 0..TRIES_MAX {
-            let search = Search {
-                queue: self.queue.clone(),
-                filter: self.filter.clone(),
-                action: QueueAction::Show { whole: true },
-                count: PART_MESSAGES,
-                from: self.from,
-                end: self.end,
-            };
-            let QueueResponse::Found(part) = call(broker, QueueRequest::Search(Box::new(search)), "").await?
-            else {
-                return Err(NoReply::OutcomeUnknown.into());
-            };
-            if part.next.is_none_or(|next| next > self.from) {
-                self.missing = self.missing.take().or_else(|| part.missing.clone());
-                (self.from, self.end) =
-                    (part.next.unwrap_or(0), if part.end > 0 { part.end } else { self.end });
-                return Ok(part);
-            }
-            tokio::time::sleep(TRY_EVERY).await;
-        }
-        Err(NoReply::OutcomeUnknown.into())
-    }
-}
-
 async fn export(
     State(broker): State<Requester>,
     Path(queue): Path<String>,
@@ -114,8 +74,8 @@ async fn export(
         Err(error) => return refuse(StatusCode::BAD_REQUEST, "condition", &error.to_string()),
     };
     let file: String = queue.chars().filter(|c| c.is_ascii_alphanumeric() || "-_.".contains(*c)).collect();
-    let mut cursor = ExportCursor { queue, filter, from: 0, end: 0, missing: None };
-    let first = match cursor.read(&broker).await {
+    let mut cursor = Cursor::new(queue, filter, true, 0);
+    let first = match cursor.read(&broker, PART_MESSAGES).await {
         Ok(part) => part,
         Err(error) => return error.into_response(),
     };
@@ -130,7 +90,7 @@ async fn export(
 
 /// Writes part after part until the end, or until the client disconnects. An incomplete export ends with
 /// error lines.
-async fn write(broker: Requester, mut cursor: ExportCursor, first: FoundPart, lines: mpsc::Sender<Bytes>) {
+async fn write(broker: Requester, mut cursor: Cursor, first: FoundPart, lines: mpsc::Sender<Bytes>) {
     let (mut part, mut too_large) = (first, 0);
     loop {
         too_large += part.messages.iter().filter(|message| message.payload.is_none()).count();
@@ -145,7 +105,7 @@ async fn write(broker: Requester, mut cursor: ExportCursor, first: FoundPart, li
             }
             return;
         }
-        part = match cursor.read(&broker).await {
+        part = match cursor.read(&broker, PART_MESSAGES).await {
             Ok(part) => part,
             Err(_) => {
                 let error =
@@ -260,13 +220,7 @@ mod tests {
     #[tokio::test]
     async fn an_export_without_all_payloads_says_so_in_its_last_line() {
         let (broker, _nobody) = crate::request::request_channel();
-        let cursor = ExportCursor {
-            queue: "films".into(),
-            filter: MessageFilter::default(),
-            from: 0,
-            end: 0,
-            missing: None,
-        };
+        let cursor = Cursor::new("films".into(), Default::default(), true, 0);
         let large = Peeked { topic: "film".into(), payload_bytes: 9 << 20, ..Peeked::default() };
         let first = FoundPart { messages: vec![large], ..FoundPart::default() };
         let (sender, mut lines) = mpsc::channel(4);

@@ -124,7 +124,7 @@ impl Dispatcher {
             result
         };
         if let Some(key) = publisher.filter(|_| result.is_ok()) {
-            self.note_topic(key, topic, now);
+            self.note_topic(key, message, topic, now);
         }
         if self.tap.is_open() && result.is_ok() {
             let publisher = publisher.and_then(|key| self.sessions.get(key));

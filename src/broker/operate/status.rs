@@ -1,6 +1,6 @@
 //! What the broker has counted, and views of its queues and sessions for operators.
 
-use tidegate_model::api::{ConnId, SessionExpiry};
+use tidegate_model::api::{ConnId, SessionExpiry, Will};
 use tidegate_model::message::Qos;
 use tidegate_model::time::Wall;
 
@@ -85,6 +85,8 @@ pub struct SessionStatus<'a> {
     pub user: Option<&'a str>,
     /// Its connection cannot take more at the moment.
     pub congested: bool,
+    /// Bit `n` is set if it has published with QoS `n`. Of a fast client only a sample is looked at.
+    pub published_qos: u8,
 }
 
 impl Broker {
@@ -164,6 +166,12 @@ impl Broker {
         subscriptions.map(|(filter, subscription)| (&**filter, subscription.options.qos))
     }
 
+    /// The will of a client, until it is published or cancelled.
+    #[must_use]
+    pub fn will_of(&self, client_id: &str) -> Option<&Will> {
+        self.wills.of(client_id)
+    }
+
     /// All sessions.
     pub fn sessions(&self) -> impl Iterator<Item = SessionStatus<'_>> {
         self.dispatcher.sessions.iter().map(|(_, session)| self.session_status(session))
@@ -187,6 +195,7 @@ impl Broker {
             waiting_since: self.dispatcher.oldest_of(queue),
             user: session.access.as_ref().and_then(|access| access.identity.user.as_deref()),
             congested: session.congested,
+            published_qos: session.counted_qos,
         }
     }
 }

@@ -144,6 +144,8 @@ pub struct Session {
     pub dropped_qos0: u64,
     /// Messages of the last second whose topics were counted for operators, as the broker notes it.
     pub counted: u32,
+    /// Bit `n` is set if one of the counted messages had QoS `n`.
+    pub counted_qos: u8,
     /// How long its acknowledgements may be held. `None`: `durability.hold = "auto"` has not applied yet.
     pub hold_credit: Option<Box<HoldCredit>>,
     /// What its names and rights take beyond those of an ordinary session.
@@ -194,6 +196,7 @@ impl Session {
             filtered: false,
             dropped_qos0: 0,
             counted: 0,
+            counted_qos: 0,
             hold_credit: None,
             identity_charge,
         }

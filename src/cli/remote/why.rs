@@ -195,7 +195,7 @@ mod tests {
             ..Refused::default()
         };
         let subscriptions = vec![Subscription { filter: "a/\u{1b}#".into(), qos: 1 }];
-        let topics = vec![SentTo { topic: "plant/pump".into(), count: 1420, last: 59_000 }];
+        let topics = vec![SentTo { topic: "plant/pump".into(), count: 1420, last: 59_000, qos: 0 }];
         let refused = vec![refused];
         let known = ClientDetails {
             client: Some(client),

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tidegate_admin::fleet::Reporter;
 use tidegate_admin::fleet::notify::publish_reports;
+use tidegate_admin::report::bridge::LinkSetup;
 use tidegate_admin::request::Requester;
 use tidegate_bridge::config::LinkConfig;
 use tidegate_bridge::io::port::PortRequests;
@@ -35,13 +36,14 @@ pub enum Order {
 #[derive(Clone, Debug)]
 pub struct Links {
     statuses: Arc<Mutex<Vec<Arc<LinkStatus>>>>,
+    setups: Arc<Mutex<Vec<LinkSetup>>>,
     orders: mpsc::Sender<Order>,
 }
 
 /// Makes both ends.
 pub fn links_channel() -> (Links, mpsc::Receiver<Order>) {
     let (orders, receiver) = mpsc::channel(ORDERS_MAX);
-    (Links { statuses: Arc::default(), orders }, receiver)
+    (Links { statuses: Arc::default(), setups: Arc::default(), orders }, receiver)
 }
 
 impl Links {
@@ -56,8 +58,21 @@ impl Links {
         self.statuses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// What operators are shown of their configurations.
+    pub fn setups(&self) -> MutexGuard<'_, Vec<LinkSetup>> {
+        self.setups.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn note_setup(&self, config: &LinkConfig) {
+        let mut setups = self.setups();
+        setups.retain(|old| old.name != config.name);
+        setups.push(config.into());
+    }
+
     /// Starts links. `names` are those of all links from now on, in their order.
     pub async fn start(&self, configs: Vec<LinkConfig>, names: &[String]) {
+        configs.iter().for_each(|config| self.note_setup(config));
+        self.setups().retain(|setup| names.contains(&setup.name));
         let started: Vec<_> = configs
             .into_iter()
             .map(|config| {
@@ -81,6 +96,7 @@ impl Links {
         let all = self.all();
         for config in configs {
             if let Some(link) = all.iter().find(|link| link.snapshot().name == config.name) {
+                self.note_setup(&config);
                 link.relist(config);
             }
         }

@@ -5,34 +5,38 @@ use std::rc::Rc;
 use tidegate_admin::report::refused::Refused;
 use tidegate_admin::request::clients::{
     CLIENTS_LISTED_MAX, Client, ClientDetails, ClientEnvelope, ClientListQuery, ClientRequest,
-    ClientResponse, SentTo, Sort, Subscription,
+    ClientResponse, SentTo, Sort, Subscription, WillView,
 };
-use tidegate_admin::request::paging::page;
+use tidegate_admin::request::paging::{Page, Window, page};
 use tidegate_admin::request::{Reply, RequestError};
 use tidegate_broker::{Broker, SessionStatus};
-use tidegate_model::api::SessionExpiry;
+use tidegate_model::api::{SessionExpiry, Will};
 use tidegate_model::refusals::Entry;
 use tidegate_model::time::{Now, Wall};
 use tidegate_net::hub::Hub;
 use tidegate_net::origin::{Origin, PeerAddress};
+use tidegate_settings::Listener;
 
 use crate::reactor::Reactor;
 
 /// Handles one request. The end of a session is confirmed only when it is durable.
-pub fn handle(reactor: &Rc<Reactor>, request: ClientRequest, reply: Reply<ClientEnvelope>) {
+pub fn handle(reactor: &Rc<Reactor>, listeners: &[Listener], request: ClientRequest, reply: Reply<ClientEnvelope>) {
     let now = reactor.now();
     reactor.hub.borrow().sample_senders(now.mono);
-    let mut next = None;
+    let (mut next, mut total) = (None, None);
     let result = match request {
         ClientRequest::Refused => Ok(ClientResponse::Refused(refused(&reactor.hub.borrow(), |_| true))),
         ClientRequest::Clients(query) => {
-            clients(&reactor.hub.borrow(), &query, now).map(|(clients, cursor)| {
-                next = cursor;
-                ClientResponse::Clients(clients)
+            let hub = reactor.hub.borrow();
+            clients(&hub, &query, now).map(|page| {
+                next = page.names.last().filter(|_| page.has_more).map(|last| (*last).to_owned());
+                total = Some(page.total);
+                let sessions = page.names.iter().filter_map(|name| hub.broker().session(name));
+                ClientResponse::Clients(sessions.map(|session| client(&hub, listeners, &session, now)).collect())
             })
         }
         ClientRequest::Client(name) => {
-            Ok(ClientResponse::Client(Box::new(details(&reactor.hub.borrow(), &name, now))))
+            Ok(ClientResponse::Client(Box::new(details(&reactor.hub.borrow(), listeners, &name, now))))
         }
         ClientRequest::Disconnect(name) => {
             disconnect(&mut reactor.hub.borrow_mut(), &name, now).inspect(|_| reactor.flush.wake())
@@ -41,11 +45,11 @@ pub fn handle(reactor: &Rc<Reactor>, request: ClientRequest, reply: Reply<Client
             return drop(tokio::task::spawn_local(end(Rc::clone(reactor), name, seen, reply)));
         }
     };
-    let _ = reply.send(result.map(|answer| ClientEnvelope { next, ..envelope(reactor, answer, now) }));
+    let _ = reply.send(result.map(|answer| ClientEnvelope { next, total, ..envelope(reactor, answer, now) }));
 }
 
 fn envelope(reactor: &Reactor, answer: ClientResponse, now: Now) -> ClientEnvelope {
-    ClientEnvelope { api: 1, now: reactor.calendar().date(now.wall).0, next: None, answer }
+    ClientEnvelope { api: 1, now: reactor.calendar().date(now.wall).0, next: None, total: None, answer }
 }
 
 /// Those who were rejected, the latest first.
@@ -67,22 +71,13 @@ pub fn refused(hub: &Hub, wanted: impl Fn(&Entry) -> bool) -> Vec<Refused> {
         .collect()
 }
 
-/// A page of clients, and the cursor of the next one.
-fn clients(
-    hub: &Hub,
-    query: &ClientListQuery,
-    now: Now,
-) -> Result<(Vec<Client>, Option<String>), RequestError> {
-    let all = hub.broker().sessions();
-    let matches = |session: &SessionStatus<'_>| {
-        let from = || address(hub.origin(session.conn?)?);
-        let from = if query.find.is_empty() { None } else { from() };
-        query.means(&[Some(session.client_id), session.user, from.as_deref()])
-    };
-    let sort_key = |session: &SessionStatus<'_>| {
+/// A page of clients, and their total.
+fn clients<'a>(hub: &'a Hub, query: &ClientListQuery, now: Now) -> Result<Page<'a>, RequestError> {
+    let rank = |session: &SessionStatus<'_>| {
         let sent = session.conn.and_then(|conn| hub.sent_by(conn));
         match query.sort {
             Sort::Waiting => u64::MAX - session.queued_bytes,
+            Sort::Messages => u64::MAX - session.queued,
             // A thousandth of a message is enough to tell two apart.
             Sort::PerS => u64::MAX - (sent.unwrap_or_default().per_s * 1000.0) as u64,
             Sort::Last => sent
@@ -92,19 +87,33 @@ fn clients(
     };
     let cursor = match query.after.as_deref() {
         Some(after) if query.sort != Sort::Name => {
-            let last = hub.broker().sessions().find(|session| session.client_id == after);
-            Some((sort_key(&last.ok_or(RequestError::CursorGone)?), after))
+            Some((rank(&hub.broker().session(after).ok_or(RequestError::CursorGone)?), after))
         }
         after => after.map(|after| (0, after)),
     };
-    let most = query.limit.unwrap_or(CLIENTS_LISTED_MAX).min(CLIENTS_LISTED_MAX);
-    let found = page(all.filter(matches), |session| (sort_key(session), session.client_id), cursor, most + 1);
-    let shown: Vec<Client> = found.iter().take(most).map(|session| client(hub, session, now)).collect();
-    let next = shown.last().filter(|_| found.len() > most).map(|last| last.client.clone());
-    Ok((shown, next))
+    let limit = query.limit.unwrap_or(CLIENTS_LISTED_MAX).min(CLIENTS_LISTED_MAX);
+    let matching = hub.broker().sessions().filter(|session| matches(hub, query, session));
+    let keys = matching.map(|session| (rank(&session), session.client_id));
+    Ok(page(keys, cursor, Window { offset: query.offset, limit, reverse: query.reverse }))
 }
 
-fn client(hub: &Hub, session: &SessionStatus<'_>, now: Now) -> Client {
+fn matches(hub: &Hub, query: &ClientListQuery, session: &SessionStatus<'_>) -> bool {
+    let from = || address(hub.origin(session.conn?)?);
+    query.connected.is_none_or(|connected| connected == session.conn.is_some())
+        && query.link.is_none_or(|link| link == session.internal)
+        && query.user.as_deref().is_none_or(|user| session.user == Some(user))
+        && query.qos.is_none_or(|wanted| published_qos(session).any(|qos| qos == wanted))
+        && (query.find.is_empty() || query.means(&[Some(session.client_id), session.user, from().as_deref()]))
+}
+
+fn published_qos(session: &SessionStatus<'_>) -> impl Iterator<Item = u8> + use<> {
+    let bits = session.published_qos;
+    (0..3u8).filter(move |qos| bits & (1 << qos) != 0)
+}
+
+fn client(hub: &Hub, listeners: &[Listener], session: &SessionStatus<'_>, now: Now) -> Client {
+    let connection = session.conn.and_then(|conn| hub.connection_details(conn));
+    let listener = connection.as_ref().and_then(|connection| listeners.get(usize::from(connection.listener)));
     let origin = session.conn.and_then(|conn| hub.origin(conn));
     let sent = session.conn.and_then(|conn| hub.sent_by(conn)).unwrap_or_default();
     Client {
@@ -131,6 +140,12 @@ fn client(hub: &Hub, session: &SessionStatus<'_>, now: Now) -> Client {
         bytes_per_s: sent.bytes_per_s.into(),
         gets_per_s: sent.given_per_s.into(),
         last_ms: session.conn.map(|_| sent.silent_millis(now)),
+        listener: listener.map(|listener| listener.url.clone()),
+        tls: listener.map(|listener| listener.tls.is_some()),
+        keep_alive_ms: connection.as_ref().map(|connection| connection.keep_alive_millis.into()),
+        connected_since: connection.as_ref().map(|connection| hub.broker().calendar().date(connection.since).0),
+        protocol_version: connection.map(|connection| connection.version),
+        publish_qos: published_qos(session).collect(),
     }
 }
 
@@ -142,7 +157,7 @@ pub fn address(origin: &Origin) -> Option<String> {
     }
 }
 
-fn details(hub: &Hub, name: &str, now: Now) -> ClientDetails {
+fn details(hub: &Hub, listeners: &[Listener], name: &str, now: Now) -> ClientDetails {
     let broker = hub.broker();
     let session = broker.session(name);
     let shown = Entry::shown_client(name);
@@ -158,14 +173,26 @@ fn details(hub: &Hub, name: &str, now: Now) -> ClientDetails {
         topic: sent.topic.into(),
         count: sent.count.into(),
         last: hub.broker().calendar().date(sent.last).0,
+        qos: sent.qos,
     });
     ClientDetails {
         topics: topics.collect(),
-        client: session.map(|session| client(hub, &session, now)),
+        client: session.map(|session| client(hub, listeners, &session, now)),
         subscriptions: subscriptions.collect(),
         allowed_by_default: rules.as_ref().is_none_or(|(_, default)| *default),
         rules: rules.map(|(rules, _)| rules),
         refused,
+        will: broker.will_of(name).map(will),
+    }
+}
+
+fn will(will: &Will) -> WillView {
+    WillView {
+        topic: will.topic.to_string(),
+        qos: will.qos as u8,
+        retain: will.retain,
+        delay_s: will.delay_secs.into(),
+        bytes: will.payload.len() as u64,
     }
 }
 

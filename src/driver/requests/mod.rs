@@ -21,6 +21,7 @@ use tidegate_admin::request::reload::ReloadReport;
 use tidegate_admin::request::{Reply, Request, Slot, StatusRequest};
 use tidegate_bridge::io::port::PortPeer;
 use tidegate_model::api::{ClientCommand, ConnId};
+use tidegate_settings::Listener;
 use tokio::sync::mpsc;
 
 use crate::links::tasks::Links;
@@ -40,6 +41,7 @@ pub struct SerialTasks {
 pub async fn serve(
     reactor: Rc<Reactor>,
     links: Links,
+    listeners: Vec<Listener>,
     serial: SerialTasks,
     mut requests: mpsc::Receiver<(Request, Slot)>,
 ) {
@@ -48,7 +50,7 @@ pub async fn serve(
             Request::Status(request) => drop(serial.status.try_send((request, slot))),
             Request::Reload(reply) => drop(serial.reload.try_send((reply, slot))),
             Request::Queue(request, reply) => queues::handle(&reactor, &links, request, reply),
-            Request::Client(request, reply) => clients::handle(&reactor, request, reply),
+            Request::Client(request, reply) => clients::handle(&reactor, &listeners, request, reply),
             Request::Message(request) => watch::handle(&reactor, request),
             Request::Login(login, reply) => {
                 tokio::task::spawn_local(logins::check_operator(Rc::clone(&reactor), login, reply));

@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tidegate_admin::report::bridge::{BridgeEnvelope, LinkSetup};
 use tidegate_admin::report::overview::{
     self, CertificateEnd, DiskUsage, Facts, Overview, RECENT_MILLIS, RejectedClient, Row, SENDERS_SHOWN_MAX,
     Sender, Silence, Silent, Watch,
@@ -68,6 +69,13 @@ impl Observer {
         let mut watch = self.watch.borrow_mut();
         watch.look(status);
         Overview::new(status, &facts, &mut watch)
+    }
+
+    /// The details of one bridge. The status needs only its times, its traffic, its bridges and its links.
+    pub fn bridge(&self, name: &str, status: &Status, setups: &[LinkSetup]) -> Option<BridgeEnvelope> {
+        let mut watch = self.watch.borrow_mut();
+        watch.sample(status);
+        BridgeEnvelope::new(name, status, setups, &watch)
     }
 
     /// What earlier processes have stored belongs to the history. `now` is in milliseconds since 1970.

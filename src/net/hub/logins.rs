@@ -232,6 +232,7 @@ impl Hub {
                 self.note_takeover(key, &asked.request.client_id, now);
                 self.note_arrival(&asked.request.client_id, now);
                 self.slots[key].attached = true;
+                self.slots[key].logged_in = now.wall;
                 self.broker.connect_as(id, *asked.request, identity, now);
             }
             Err(denied) => {

@@ -12,6 +12,7 @@
 mod authentication;
 mod close;
 mod deadlines;
+mod details;
 mod flow_control;
 mod in_place;
 mod large;
@@ -32,6 +33,7 @@ mod tests;
 mod turn;
 mod waiting;
 
+pub use details::ConnectionDetails;
 pub use read_order::COARSE_READ_BYTES_MAX;
 pub use senders::Sent;
 #[cfg(feature = "fuzzing")]
@@ -50,7 +52,7 @@ use tidegate_model::api::{ClientCommand, ClientEvent, ConnId, PublishOutcome};
 use tidegate_model::limits::Limits;
 use tidegate_model::refusals::Refusals;
 use tidegate_model::storage::PageRequest;
-use tidegate_model::time::{Mono, Now};
+use tidegate_model::time::{Mono, Now, Wall};
 
 use crate::adapter::{Credentials, Step};
 use crate::origin::Origin;
@@ -257,6 +259,7 @@ impl Hub {
             id,
             peer,
             origin,
+            logged_in: Wall(0),
             outbox: Outbox::default(),
             partial: Vec::new(),
             need: 0,

@@ -192,6 +192,16 @@ impl Peer {
         }
     }
 
+    /// The protocol version, and the keep-alive in milliseconds. `None` for a link, a branch, or before the
+    /// login.
+    pub(super) fn negotiated(&self) -> Option<(String, u32)> {
+        match self {
+            Self::Mqtt(adapter) => adapter.negotiated(),
+            Self::Stomp(adapter) => adapter.negotiated(),
+            Self::Port(_) | Self::Branch { .. } => None,
+        }
+    }
+
     /// Notes the length of a partial packet; growth counts as activity.
     pub(super) fn note_partial(&mut self, bytes: usize, now: Now) {
         if let Self::Mqtt(adapter) = self {

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use tidegate_model::api::ConnId;
-use tidegate_model::time::Mono;
+use tidegate_model::time::{Mono, Wall};
 
 use super::Sent;
 use super::in_place::PacketSizes;
@@ -18,6 +18,8 @@ pub(super) struct Slot {
     pub(super) peer: Peer,
     /// `None`: a link.
     pub(super) origin: Option<Origin>,
+    /// When its login was accepted.
+    pub(super) logged_in: Wall,
     pub(super) outbox: Outbox,
     /// The start of a packet whose end has not arrived.
     pub(super) partial: Vec<u8>,

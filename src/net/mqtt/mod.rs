@@ -156,6 +156,12 @@ impl Adapter {
         self.connection.silence_ms_max()
     }
 
+    /// The protocol version, and the keep-alive in milliseconds.
+    pub(crate) fn negotiated(&self) -> Option<(String, u32)> {
+        // A client may be silent for one and a half times its keep-alive [MQTT-3.1.2-22].
+        Some((self.connection.version()?.to_string(), self.connection.silence_ms_max() / 3 * 2))
+    }
+
     /// When the client's keep-alive or login timeout expires.
     pub(crate) fn deadline(&self) -> Option<Mono> {
         self.connection.deadline().map(|millis| Mono(millis.saturating_mul(1000)))

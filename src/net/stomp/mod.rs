@@ -252,6 +252,11 @@ impl Adapter {
         self.connection.is_open()
     }
 
+    /// The protocol version, and the interval of the client's heart-beats in milliseconds.
+    pub(crate) fn negotiated(&self) -> Option<(String, u32)> {
+        Some((self.connection.version()?.to_string(), self.connection.client_heart_beat_ms()))
+    }
+
     /// Does what is due. `grace_until`: the client's silence does not count, since it may not have been read.
     /// `false`: the conversation is over.
     pub(crate) fn check_deadline(

@@ -226,6 +226,11 @@ impl Connection {
         self.version_known.then_some(self.version)
     }
 
+    /// The negotiated interval of the client's heart-beats in milliseconds; 0 if it sends none.
+    pub fn client_heart_beat_ms(&self) -> u32 {
+        self.client_heart_beat.interval_to(self.settings.options.heart_beat)
+    }
+
     /// Whether the client was accepted and the conversation goes on.
     pub fn is_open(&self) -> bool {
         self.phase == Phase::Open

@@ -24,6 +24,7 @@ mod stalled;
 #[cfg(test)]
 mod tests;
 mod trend;
+mod uplinks;
 mod watch;
 mod wear;
 

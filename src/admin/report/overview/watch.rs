@@ -1,5 +1,5 @@
 //! What the broker remembers for its overview: a sample a minute for forecasts, a few looks for rates, and
-//! since when each problem is known. It feeds `connections`, `trend`, `day` and `hours`, which remember the
+//! since when each problem is known. It feeds `connections`, `trend`, `uplinks`, `day` and `hours`, which remember the
 //! rest.
 //!
 //! Times are the process's uptime, so setting the date changes no rate and no duration.
@@ -16,6 +16,7 @@ use super::day::{Day, Sample};
 use super::hours::{Hour, Hours};
 use super::losses::{dropped, local_drops};
 use super::trend::Trends;
+use super::uplinks::Uplinks;
 use super::{History, LinkView, QUEUES_SHOWN_MAX, Row, now_of, sum_of, waiting};
 use crate::report::status::{LinkSnapshot, Status};
 
@@ -86,6 +87,7 @@ pub struct Watch {
     hours: Hours,
     pub(crate) connections: Connections,
     pub(crate) trends: Trends,
+    pub(crate) uplinks: Uplinks,
     /// When the process started, by the date of the last sample.
     started: Option<u64>,
     /// At the last sample.
@@ -171,6 +173,7 @@ impl Watch {
             received: narrow(passed.received),
             sent: narrow(passed.sent),
         };
+        self.uplinks.look(status, &self.connections);
         self.peak = (self.peak.0.max(sample.waiting), self.peak.1 || sample.offline_millis > 0);
         self.day.note(now_of(status), sample);
     }

@@ -2,12 +2,16 @@
 //!
 //! Every response over TCP forbids framing and loading from other origins.
 
+use std::io::Write;
+
 use axum::Router;
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use flate2::Compression;
+use flate2::write::GzEncoder;
 
 /// A file of the page: its path, its type, its content.
 type File = (&'static str, &'static str, &'static [u8]);
@@ -30,12 +34,30 @@ pub(crate) fn router() -> Router {
 }
 
 fn serve((_, kind, content): File, headers: &HeaderMap) -> Response {
-    let tag = format!("\"{:08x}\"", crc32c::crc32c(content));
-    let about = [(header::ETAG, tag.clone()), (header::CACHE_CONTROL, "no-cache".to_owned())];
+    // Weak, because it stands for the compressed form too.
+    let tag = format!("W/\"{:08x}\"", crc32c::crc32c(content));
+    let about = [(header::ETAG, &*tag), (header::CACHE_CONTROL, "no-cache"), (header::VARY, "accept-encoding")];
     if headers.get(header::IF_NONE_MATCH).is_some_and(|known| known.as_bytes() == tag.as_bytes()) {
         return (StatusCode::NOT_MODIFIED, about).into_response();
     }
-    (about, [(header::CONTENT_TYPE, kind)], content).into_response()
+    let kind = [(header::CONTENT_TYPE, kind)];
+    match accepts_gzip(headers).then(|| gzip(content)).flatten() {
+        Some(compressed) => (about, kind, [(header::CONTENT_ENCODING, "gzip")], compressed).into_response(),
+        None => (about, kind, content).into_response(),
+    }
+}
+
+/// A coding with a weight is not taken: the weight may be 0.
+fn accepts_gzip(headers: &HeaderMap) -> bool {
+    let codings = headers.get(header::ACCEPT_ENCODING).and_then(|codings| codings.to_str().ok());
+    codings.is_some_and(|codings| codings.split(',').any(|coding| coding.trim() == "gzip"))
+}
+
+/// Browsers cache the files, so they are compressed for each request instead of kept in memory.
+fn gzip(content: &[u8]) -> Option<Vec<u8>> {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
+    encoder.write_all(content).ok()?;
+    encoder.finish().ok()
 }
 
 /// Adds the security headers.

@@ -12,6 +12,7 @@ use std::hash::BuildHasher;
 
 use hashbrown::DefaultHashBuilder;
 use tidegate_model::api::table::SessionKey;
+use tidegate_model::message::{Message, Qos};
 use tidegate_model::refusals::text::plain;
 use tidegate_model::time::{Now, Wall};
 
@@ -37,6 +38,8 @@ pub struct SentTo {
     pub count: u32,
     /// When the last of them came.
     pub last: Wall,
+    /// Its QoS.
+    pub qos: u8,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -56,8 +59,7 @@ pub(crate) struct Topics {
 }
 
 impl Topics {
-    #[cold]
-    fn add(&mut self, client_id: &str, topic: &str, now: Wall) {
+    fn add(&mut self, client_id: &str, topic: &str, qos: Qos, now: Wall) {
         if self.places.is_empty() {
             self.places = vec![TopicSlot::default(); SETS * WAYS];
         }
@@ -74,7 +76,7 @@ impl Topics {
             *place = TopicSlot { client, hash, sent };
         }
         place.sent.count = place.sent.count.saturating_add(1);
-        place.sent.last = now;
+        (place.sent.last, place.sent.qos) = (now, qos as u8);
     }
 
     fn of(&self, client_id: &str) -> Vec<SentTo> {
@@ -150,11 +152,18 @@ impl Broker {
 impl Dispatcher {
     /// A client has published to the topic.
     #[inline]
-    pub(crate) fn note_topic(&mut self, key: SessionKey, topic: &str, now: Now) {
-        let session = &mut self.sessions[key];
-        if is_counted(&mut session.counted, now) {
-            self.topics.add(&session.client_id, topic, now.wall);
+    pub(crate) fn note_topic(&mut self, key: SessionKey, message: &Message, topic: &str, now: Now) {
+        if is_counted(&mut self.sessions[key].counted, now) {
+            self.count_topic(key, message, topic, now.wall);
         }
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn count_topic(&mut self, key: SessionKey, message: &Message, topic: &str, now: Wall) {
+        let session = &mut self.sessions[key];
+        session.counted_qos |= 1 << message.qos() as u8;
+        self.topics.add(&session.client_id, topic, message.qos(), now);
     }
 }
 
@@ -190,13 +199,13 @@ mod tests {
     fn the_last_topics_of_a_client_are_told_with_their_counts_and_those_of_others_are_not() {
         let mut topics = Topics::default();
         for number in 0..12 {
-            topics.add("pump", &format!("plant/{number}"), Wall(number));
-            topics.add("lamp", "hall", Wall(number));
+            topics.add("pump", &format!("plant/{number}"), Qos::AtMostOnce, Wall(number));
+            topics.add("lamp", "hall", Qos::AtLeastOnce, Wall(number));
         }
-        topics.add("pump", "plant/3", Wall(20));
+        topics.add("pump", "plant/3", Qos::AtMostOnce, Wall(20));
         let found = topics.of("pump");
         assert_eq!((found.len(), &*found[0].topic, found[0].count), (TOLD_MAX, "plant/3", 2));
-        assert_eq!(topics.of("lamp"), [SentTo { topic: "hall".into(), count: 12, last: Wall(11) }]);
+        assert_eq!(topics.of("lamp"), [SentTo { topic: "hall".into(), count: 12, last: Wall(11), qos: 1 }]);
         assert_eq!(topics.of("nobody"), []);
     }
 
@@ -204,7 +213,7 @@ mod tests {
     fn ever_new_topics_take_no_more_memory_and_the_latest_stay() {
         let mut topics = Topics::default();
         for number in 0..5000 {
-            topics.add("scanner", &format!("{number}/{}\u{1b}", "x".repeat(600)), Wall(number));
+            topics.add("scanner", &format!("{number}/{}\u{1b}", "x".repeat(600)), Qos::AtMostOnce, Wall(number));
         }
         let bytes: usize = topics.places.iter().map(|place| place.sent.topic.len()).sum();
         assert!(bytes <= SETS * WAYS * TOPIC_BYTES_MAX && topics.places.len() == SETS * WAYS, "{bytes}");

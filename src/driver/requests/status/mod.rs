@@ -393,6 +393,10 @@ pub async fn serve(
                     let _ =
                         reply.send(queues::select(reactor.hub.borrow().broker(), &which, reactor.now().wall));
                 }
+                StatusRequest::Bridge(name, reply) => {
+                    let status = reporter.of_bridges(&reactor.hub.borrow(), reactor.now());
+                    let _ = reply.send(reporter.observer.bridge(&name, &status, &reporter.links.setups()));
+                }
                 StatusRequest::Overview(reply) => {
                     let make = || Arc::new(snapshot(&reactor, &reporter, Reporter::overview));
                     let _ = reply.send(Arc::clone(overview.get_or_insert_with(make)));

@@ -1,10 +1,10 @@
 //! The queues in a status, and pages of all queues.
 
-use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use tidegate_admin::report::status::{LargestQueues, QueueStatus, QueueTotals};
-use tidegate_admin::request::paging::page;
-use tidegate_admin::request::queues::QueueSelection;
+use tidegate_admin::request::paging::{Window, page};
+use tidegate_admin::request::queues::{QueueListQuery, QueueSelection, QueueSort, SelectedQueues};
 use tidegate_broker::Broker;
 use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::link::queue_names::BridgeQueues;
@@ -29,27 +29,48 @@ pub(super) fn largest(broker: &Broker, most: usize, wall: Wall) -> (Vec<QueueSta
 }
 
 /// The queues that were asked for. `None`: the page's cursor names no queue, so its place is unknown.
-pub(super) fn select(broker: &Broker, which: &QueueSelection, wall: Wall) -> Option<Vec<QueueStatus>> {
-    let found = match which {
+pub(super) fn select(broker: &Broker, which: &QueueSelection, wall: Wall) -> Option<SelectedQueues> {
+    match which {
         QueueSelection::Named(name) => {
             let (bridge, name) = (BridgeQueues::parse(name), broker_name(name));
             let is_meant =
                 |queue: &str| queue == name || bridge.as_ref().is_some_and(|of| of.contains(queue));
-            broker.queues().filter(|queue| is_meant(queue.name)).collect()
+            let found = broker.queues().filter(|queue| is_meant(queue.name));
+            let queues = found.map(|queue| status(broker, &queue, wall)).collect();
+            Some(SelectedQueues { queues, ..SelectedQueues::default() })
         }
-        QueueSelection::Page { by_name, after, limit } => {
-            let rank = |bytes: u64| Reverse(if *by_name { 0 } else { bytes });
-            let after = after.as_deref().map(broker_name);
-            let cursor = match after.as_deref() {
-                Some(after) if !by_name => {
-                    Some((rank(broker.queues().find(|queue| queue.name == after)?.bytes), after))
-                }
-                after => after.map(|after| (rank(0), after)),
-            };
-            page(broker.queues(), |queue| (rank(queue.bytes), queue.name), cursor, *limit)
-        }
+        QueueSelection::Page(query) => list(broker, query, wall),
+    }
+}
+
+fn list(broker: &Broker, query: &QueueListQuery, wall: Wall) -> Option<SelectedQueues> {
+    let rank = |queue: &tidegate_broker::QueueStatus<'_>| match query.sort {
+        QueueSort::Bytes => u64::MAX - queue.bytes,
+        QueueSort::Messages => u64::MAX - queue.messages,
+        QueueSort::Oldest => queue.waiting_since.map_or(u64::MAX, |since| since.0),
+        QueueSort::Name => 0,
     };
-    Some(found.iter().map(|queue| status(broker, queue, wall)).collect())
+    let after = query.after.as_deref().map(broker_name);
+    let cursor = match after.as_deref() {
+        Some(after) if query.sort != QueueSort::Name => {
+            Some((rank(&broker.queues().find(|queue| queue.name == after)?), after))
+        }
+        after => after.map(|after| (0, after)),
+    };
+    let (find, mut empty) = (query.find.to_lowercase(), 0);
+    let is_found = |name: &str| name.trim_start_matches(QUEUE_PREFIX).to_lowercase().contains(&find);
+    let keys = broker
+        .queues()
+        .filter(|queue| find.is_empty() || is_found(queue.name))
+        .inspect(|queue| empty += u64::from(queue.messages == 0))
+        .filter(|queue| query.empty.is_none_or(|wanted| wanted == (queue.messages == 0)))
+        .map(|queue| (rank(&queue), queue.name));
+    let window = Window { offset: query.offset, limit: query.limit.unwrap_or(0), reverse: query.reverse };
+    let page = page(keys, cursor, window);
+    let places: BTreeMap<&str, usize> = page.names.into_iter().zip(0..).collect();
+    let placed = broker.queues().filter_map(|queue| Some((*places.get(queue.name)?, status(broker, &queue, wall))));
+    let queues = placed.collect::<BTreeMap<_, _>>().into_values().collect();
+    Some(SelectedQueues { queues, total: page.total, empty, has_more: page.has_more })
 }
 
 /// The broker's name for a queue that the API shows as `shown`.

@@ -1,0 +1,223 @@
+//! The details of one bridge: its rules, its ledger, and for each central broker the settings, outages,
+//! certificates and data volume. No secret is among them.
+//!
+//! Times are milliseconds since 1970.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use serde::Serialize;
+use tidegate_bridge::config::kind::{Kind, dotted};
+use tidegate_bridge::config::{LinkConfig, Protocol, Rule};
+
+use super::overview::{BridgeView, LinkView, Watch};
+use super::status::{ByCause, LinkSnapshot, Status};
+
+/// The response of `GET /api/v1/bridges/NAME`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+pub struct BridgeEnvelope {
+    /// Version of the interface: 1.
+    pub api: u32,
+    /// When it was made.
+    pub now: u64,
+    /// The bridge.
+    pub bridge: BridgeDetails,
+}
+
+/// All that is known of one bridge.
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+pub struct BridgeDetails {
+    /// Name, ledger and trend, as in the overview.
+    #[serde(flatten)]
+    pub summary: BridgeView,
+    /// The topic of the last dropped message, by cause.
+    pub dropped_topics: BTreeMap<String, String>,
+    /// The `out` rules and then the `in` rules, each in the order of the configuration.
+    pub rules: Vec<RuleView>,
+    /// One for each central broker; none for a bridge that was removed.
+    pub links: Vec<LinkDetails>,
+}
+
+/// A rule of a bridge.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct RuleView {
+    /// `out` or `in`.
+    pub direction: &'static str,
+    /// The filter at this gateway, with its prefix.
+    pub local: String,
+    /// The filter at the central broker, with its prefix.
+    pub remote: String,
+    /// The highest QoS.
+    pub qos: u8,
+    /// The RETAIN flag is forwarded.
+    pub retain: bool,
+    /// QoS 0 messages are queued too.
+    pub keep_qos0: bool,
+    /// `high`, `normal` or `low`.
+    pub priority: String,
+}
+
+/// The connection to one central broker.
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+pub struct LinkDetails {
+    /// Its state, as in the overview.
+    #[serde(flatten)]
+    pub state: LinkView,
+    /// From the configuration.
+    #[serde(flatten)]
+    pub settings: LinkSettings,
+    /// Outages and data volume.
+    #[serde(flatten)]
+    pub history: LinkHistory,
+    /// Those of `cert_file` and `ca_file`. The route reads them.
+    pub certificates: Vec<CertificateView>,
+    /// When the password expires, if it is a token.
+    pub token_expires: Option<u64>,
+    /// What an operator should know about the central broker.
+    pub remarks: Vec<String>,
+    /// As in the status.
+    pub counters: ByCause,
+}
+
+/// What the configuration says about the connection to one central broker.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct LinkSettings {
+    /// The first address, and then the standbys.
+    pub addresses: Vec<String>,
+    /// `MQTT 5.0`, `MQTT 3.1.1`, `STOMP` or `NATS`.
+    pub protocol: &'static str,
+    /// Client identifier at the central broker.
+    pub client_id: String,
+    /// User name at the central broker.
+    pub user: Option<String>,
+    /// Keep-alive interval in seconds.
+    pub keep_alive_s: u16,
+    /// Keys and paths of the files with certificates.
+    #[serde(skip)]
+    pub certificate_files: Vec<(&'static str, PathBuf)>,
+}
+
+/// What has happened to a connection since the start.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct LinkHistory {
+    /// The last ones, the latest first.
+    pub outages: Vec<Outage>,
+    /// All of them, listed or not.
+    pub outages_total: u64,
+    /// Topics and payloads sent in a day at the rate of `measured_s`; `None`: not known yet.
+    pub sent_bytes_per_day: Option<u64>,
+    /// The same for those received.
+    pub received_bytes_per_day: Option<u64>,
+    /// The time that both come from: the last day, or less after a start.
+    pub measured_s: u64,
+}
+
+/// A time without a connection to the central broker.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Outage {
+    /// When it began.
+    pub since: u64,
+    /// Its length so far.
+    pub duration_ms: u64,
+    /// It has not ended.
+    pub ongoing: bool,
+    /// The last error that was seen during it.
+    pub error: Option<String>,
+}
+
+/// A certificate in a file of a bridge.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct CertificateView {
+    /// The configuration key: `cert_file` or `ca_file`.
+    pub key: &'static str,
+    /// The path.
+    pub file: String,
+    /// Its distinguished name.
+    pub subject: String,
+    /// The start of its validity.
+    pub from: u64,
+    /// Its expiry.
+    pub until: u64,
+}
+
+/// What is shown of the configuration of a running link.
+#[derive(Clone, Debug, Default)]
+pub struct LinkSetup {
+    /// As in [`LinkSnapshot::name`].
+    pub name: String,
+    settings: LinkSettings,
+    rules: Vec<RuleView>,
+}
+
+impl BridgeEnvelope {
+    /// From a status that `watch` has sampled. `None`: there is no such bridge.
+    #[must_use]
+    pub fn new(name: &str, status: &Status, setups: &[LinkSetup], watch: &Watch) -> Option<Self> {
+        let bridge = status.bridges.iter().find(|bridge| bridge.name == name)?;
+        let links = || status.links.iter().filter(|link| link.bridge() == name);
+        let setup = |link: &LinkSnapshot| setups.iter().find(|setup| setup.name == link.name);
+        let details = |link: &LinkSnapshot| LinkDetails {
+            state: watch.link_view(link, status),
+            settings: setup(link).map(|setup| setup.settings.clone()).unwrap_or_default(),
+            history: watch.uplinks.history(link, status),
+            certificates: Vec::new(),
+            token_expires: link.token_expires,
+            remarks: link.remarks.clone(),
+            counters: link.progress.counters.clone(),
+        };
+        let bridge = BridgeDetails {
+            summary: BridgeView::new(bridge, watch),
+            dropped_topics: bridge.dropped_topics.clone(),
+            // The central brokers of a bridge share its rules.
+            rules: links().find_map(setup).map(|setup| setup.rules.clone()).unwrap_or_default(),
+            links: links().map(details).collect(),
+        };
+        Some(Self { api: 1, now: status.started_wall + status.uptime_ms, bridge })
+    }
+}
+
+impl From<&LinkConfig> for LinkSetup {
+    fn from(config: &LinkConfig) -> Self {
+        let files = config.tls.iter().flat_map(|tls| [("cert_file", &tls.cert_file), ("ca_file", &tls.ca_file)]);
+        let settings = LinkSettings {
+            addresses: (0..config.addresses.len()).filter_map(|index| config.url(index)).collect(),
+            protocol: match (config.kind, config.protocol) {
+                (Kind::Mqtt, Protocol::V5) => "MQTT 5.0",
+                (Kind::Mqtt, Protocol::V4) => "MQTT 3.1.1",
+                (Kind::Stomp, _) => "STOMP",
+                (Kind::Nats, _) => "NATS",
+            },
+            client_id: config.client_id.clone(),
+            user: config.username.clone(),
+            keep_alive_s: config.keep_alive_secs,
+            certificate_files: files.filter_map(|(key, file)| Some((key, file.clone()?))).collect(),
+        };
+        let out = config.out.iter().map(|rule| RuleView::new("out", rule));
+        let rules = out.chain(config.inbound.iter().map(|rule| RuleView::new("in", rule))).collect();
+        Self { name: config.name.clone(), settings, rules }
+    }
+}
+
+impl RuleView {
+    fn new(direction: &'static str, rule: &Rule) -> Self {
+        let remote = match &rule.remote_topic {
+            Some(template) => template.filter(),
+            None => format!("{}{}", rule.remote_prefix, rule.filter),
+        };
+        Self {
+            direction,
+            local: format!("{}{}", rule.local_prefix, rule.filter),
+            remote: if rule.is_dotted { dotted_filter(&remote) } else { remote },
+            qos: (rule.qos as u8).min(1),
+            retain: rule.keeps_retain(),
+            keep_qos0: rule.keep_qos0,
+            priority: format!("{:?}", rule.priority).to_lowercase(),
+        }
+    }
+}
+
+/// A filter as a central broker with dotted names sees it, with the wildcards of MQTT.
+fn dotted_filter(filter: &str) -> String {
+    let level = |level: &str| if matches!(level, "+" | "#") { level.to_owned() } else { dotted(level) };
+    filter.split('/').map(level).collect::<Vec<_>>().join(".")
+}

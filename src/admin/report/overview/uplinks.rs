@@ -1,0 +1,204 @@
+//! The outages and the data volume of each connection to a central broker, since the start.
+//!
+//! Both come from the samples of a status, so several outages between two samples count as one. Times are the
+//! process's uptime. Bounds for each connection: [`OUTAGES_MAX`] outages, [`VOLUMES_MAX`] byte counts.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use tidegate_model::text::reason;
+
+use super::connections::{CONNECTING_MILLIS, Connections};
+use super::now_of;
+use crate::report::bridge::{LinkHistory, Outage};
+use crate::report::status::{LinkSnapshot, Status};
+
+/// Outages that are remembered.
+const OUTAGES_MAX: usize = 20;
+/// One for each hour of a day, and the current one.
+const VOLUMES_MAX: usize = 25;
+const HOUR_MILLIS: u64 = 3_600_000;
+const DAY_MILLIS: u64 = 24 * HOUR_MILLIS;
+/// A shorter time says nothing about a day.
+const MEASURED_MILLIS_MIN: u64 = 60_000;
+/// Two readings of the start of one outage may differ by so much.
+const ROUNDING_MILLIS: u64 = 250;
+
+/// All connections, by name.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Uplinks(BTreeMap<String, Uplink>);
+
+#[derive(Clone, Debug, Default)]
+struct Uplink {
+    /// The latest first.
+    outages: VecDeque<Gap>,
+    outages_total: u64,
+    reconnects: u64,
+    /// The link's own byte counters at the last sample. They restart when a reload changes the link.
+    counted: [u64; 2],
+    latest: Volume,
+    /// One for each hour, the oldest first.
+    volumes: VecDeque<Volume>,
+}
+
+/// An outage. It is known by its end, because it may have begun before the process.
+#[derive(Clone, Debug)]
+struct Gap {
+    end: u64,
+    millis: u64,
+    is_ongoing: bool,
+    error: Option<String>,
+}
+
+/// Bytes sent and received until an uptime.
+#[derive(Clone, Copy, Debug, Default)]
+struct Volume {
+    at: u64,
+    bytes: [u64; 2],
+}
+
+impl Uplinks {
+    /// Samples a status that `connections` has sampled.
+    pub fn look(&mut self, status: &Status, connections: &Connections) {
+        self.0.retain(|name, _| status.links.iter().any(|link| link.name == *name));
+        for link in &status.links {
+            let uplink = self.0.entry(link.name.clone()).or_default();
+            uplink.note_outage(link, status, connections.of(link).offline_ms);
+            uplink.note_volume(link, status.uptime_ms);
+        }
+    }
+
+    /// What is remembered of a connection.
+    pub fn history(&self, link: &LinkSnapshot, status: &Status) -> LinkHistory {
+        let Some(uplink) = self.0.get(&link.name) else { return LinkHistory::default() };
+        let outage = |gap: &Gap| Outage {
+            since: (status.started_wall + gap.end).saturating_sub(gap.millis),
+            duration_ms: gap.millis,
+            ongoing: gap.is_ongoing,
+            error: gap.error.clone(),
+        };
+        let first = uplink.volumes.front().copied().unwrap_or_default();
+        let millis = uplink.latest.at.saturating_sub(first.at);
+        let per_day = |way: usize| {
+            let bytes = u128::from(uplink.latest.bytes[way] - first.bytes[way]);
+            (millis >= MEASURED_MILLIS_MIN).then(|| (bytes * u128::from(DAY_MILLIS) / u128::from(millis)) as u64)
+        };
+        LinkHistory {
+            outages: uplink.outages.iter().map(outage).collect(),
+            outages_total: uplink.outages_total,
+            sent_bytes_per_day: per_day(0),
+            received_bytes_per_day: per_day(1),
+            measured_s: millis / 1000,
+        }
+    }
+}
+
+impl Uplink {
+    fn note_outage(&mut self, link: &LinkSnapshot, status: &Status, offline_ms: Option<u64>) {
+        let has_reconnected = std::mem::replace(&mut self.reconnects, link.reconnects) < link.reconnects;
+        let connected_ms = link.connected_since.map_or(0, |since| now_of(status).saturating_sub(since));
+        let end = status.uptime_ms.saturating_sub(connected_ms);
+        let error = link.last_error.as_deref().map(|error| reason(error).to_owned());
+        if let Some(gap) = self.outages.front_mut().filter(|gap| gap.is_ongoing) {
+            let millis = (gap.millis + end).saturating_sub(gap.end);
+            if offline_ms.is_none_or(|offline| offline + ROUNDING_MILLIS >= millis) {
+                *gap = Gap { end, millis, is_ongoing: offline_ms.is_some(), error: error.or(gap.error.take()) };
+                return;
+            }
+            // A connection has come and gone since the last sample.
+            gap.is_ongoing = false;
+        }
+        let millis = match offline_ms {
+            Some(millis) if error.is_some() || millis >= CONNECTING_MILLIS => millis,
+            None if has_reconnected => link.progress.last_outage_ms,
+            _ => return,
+        };
+        self.outages.truncate(OUTAGES_MAX - 1);
+        self.outages.push_front(Gap { end, millis, is_ongoing: offline_ms.is_some(), error });
+        self.outages_total += 1;
+    }
+
+    fn note_volume(&mut self, link: &LinkSnapshot, now: u64) {
+        for (way, counter) in ["sent_bytes", "received_bytes"].into_iter().enumerate() {
+            let count = link.progress.counters.get(counter).copied().unwrap_or(0);
+            self.latest.bytes[way] += count.saturating_sub(std::mem::replace(&mut self.counted[way], count));
+        }
+        self.latest.at = now;
+        if self.volumes.back().is_none_or(|last| now.saturating_sub(last.at) >= HOUR_MILLIS) {
+            if self.volumes.len() == VOLUMES_MAX {
+                self.volumes.pop_front();
+            }
+            self.volumes.push_back(self.latest);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Watch;
+    use super::*;
+
+    const START: u64 = 1_798_102_800_000;
+
+    fn sample(watch: &mut Watch, seconds: u64, link: LinkSnapshot) -> LinkHistory {
+        let links = vec![link];
+        let status = Status { started_wall: START, uptime_ms: seconds * 1000, links, ..Status::default() };
+        watch.sample(&status);
+        watch.uplinks.history(&status.links[0], &status)
+    }
+
+    fn connected(since_s: u64, reconnects: u64) -> LinkSnapshot {
+        LinkSnapshot { connected_since: Some(START + since_s * 1000), reconnects, ..LinkSnapshot::default() }
+    }
+
+    fn offline(for_s: u64, reconnects: u64) -> LinkSnapshot {
+        let mut link = LinkSnapshot { last_error: Some("timeout".into()), reconnects, ..Default::default() };
+        link.progress.offline_ms = Some(for_s * 1000);
+        link
+    }
+
+    /// Start and length in seconds, and whether it goes on.
+    fn outages(history: &LinkHistory) -> Vec<(u64, u64, bool)> {
+        let short = |one: &Outage| ((one.since - START) / 1000, one.duration_ms / 1000, one.ongoing);
+        history.outages.iter().map(short).collect()
+    }
+
+    #[test]
+    fn each_outage_is_listed_once_with_its_start_its_length_and_its_error() {
+        let watch = &mut Watch::default();
+        assert_eq!(outages(&sample(watch, 1, LinkSnapshot::default())), [], "the first attempt is none");
+        sample(watch, 5, connected(2, 0));
+        sample(watch, 10, offline(3, 0));
+        assert_eq!(outages(&sample(watch, 15, offline(8, 0))), [(7, 8, true)]);
+        let history = sample(watch, 20, connected(18, 1));
+        assert_eq!(outages(&history), [(7, 11, false)]);
+        assert_eq!(history.outages[0].error.as_deref(), Some("timeout"));
+
+        let mut between_samples = connected(24, 2);
+        between_samples.progress.last_outage_ms = 2000;
+        sample(watch, 25, between_samples);
+        sample(watch, 30, offline(4, 2));
+        let history = sample(watch, 35, offline(1, 3));
+        assert_eq!(outages(&history), [(34, 1, true), (26, 4, false), (22, 2, false), (7, 11, false)]);
+    }
+
+    #[test]
+    fn only_the_last_outages_are_listed_and_all_are_counted() {
+        let watch = &mut Watch::default();
+        let history = (0..=50).map(|n| sample(watch, n * 10 + 1, connected(n * 10, n))).last().unwrap();
+        assert_eq!((history.outages.len(), history.outages_total), (OUTAGES_MAX, 50));
+    }
+
+    #[test]
+    fn bytes_per_day_follow_the_last_day_and_survive_a_restart_of_the_link() {
+        let watch = &mut Watch::default();
+        let mut per_day = |seconds: u64, sent: u64| {
+            let mut link = connected(0, 0);
+            link.progress.counters.insert("sent_bytes".into(), sent);
+            sample(watch, seconds, link).sent_bytes_per_day
+        };
+        assert_eq!([per_day(0, 0), per_day(30, 30), per_day(3600, 3600)], [None, None, Some(86_400)]);
+        assert_eq!([per_day(3600, 0), per_day(7200, 3600)], [Some(86_400); 2]);
+        let quieter = (1..=24).map(|hour| per_day(7200 + hour * 3600, 3600 + hour * 10)).last();
+        assert_eq!(quieter, Some(Some(240)));
+    }
+}

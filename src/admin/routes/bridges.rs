@@ -1,0 +1,48 @@
+//! `GET /api/v1/bridges/NAME`: the details of one bridge. Bound: [`CERTIFICATES_MAX`].
+
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use axum::{Json, Router};
+use tidegate_files::certificates::subjects;
+
+use crate::http::authorize::refuse;
+use crate::report::bridge::{BridgeEnvelope, CertificateView};
+use crate::request::{Request, RequestError, Requester, StatusRequest};
+
+/// Certificates that are shown of one file.
+const CERTIFICATES_MAX: usize = 8;
+
+/// For viewers.
+pub(crate) fn router(broker: Requester) -> Router {
+    Router::new().route("/api/v1/bridges/{name}", get(bridge)).with_state(broker)
+}
+
+async fn bridge(State(broker): State<Requester>, Path(name): Path<String>) -> Response {
+    let bridge = match broker.call(|reply| Request::Status(StatusRequest::Bridge(name.clone(), reply))).await {
+        Ok(Some(bridge)) => bridge,
+        Ok(None) => {
+            return refuse(StatusCode::NOT_FOUND, "unknown_bridge", &RequestError::NoBridge(name).to_string());
+        }
+        Err(error) => return refuse(StatusCode::SERVICE_UNAVAILABLE, "no_answer", &error.to_string()),
+    };
+    // The bridges run on this thread, and must not wait for a slow disk.
+    match tokio::task::spawn_blocking(|| with_certificates(bridge)).await {
+        Ok(bridge) => Json(bridge).into_response(),
+        Err(error) => refuse(StatusCode::SERVICE_UNAVAILABLE, "no_answer", &error.to_string()),
+    }
+}
+
+/// Reads the files as they are now, as the next connection will.
+fn with_certificates(mut found: BridgeEnvelope) -> BridgeEnvelope {
+    for link in &mut found.bridge.links {
+        for (key, path) in &link.settings.certificate_files {
+            for (subject, validity) in subjects(path, CERTIFICATES_MAX) {
+                let (file, from, until) = (path.display().to_string(), validity.from, validity.until);
+                link.certificates.push(CertificateView { key, file, subject, from, until });
+            }
+        }
+    }
+    found
+}

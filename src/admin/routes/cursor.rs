@@ -1,0 +1,45 @@
+//! Reads the messages of a queue a part at a time, without removing them.
+
+use std::time::Duration;
+
+use super::queues::call;
+use crate::request::conditions::MessageFilter;
+use crate::request::queues::{FoundPart, QueueAction, QueueRequest, QueueResponse, Search};
+use crate::request::{NoReply, RequestError, Requester};
+
+/// Retries, and the pause between them, while a part is read from the disk.
+const TRIES_MAX: u32 = 100;
+const TRY_EVERY: Duration = Duration::from_millis(100);
+
+/// A position in a queue. Messages that arrive after the first part are not read.
+pub(super) struct Cursor {
+    search: Search,
+    /// The warning about messages that could not be read.
+    pub missing: Option<String>,
+}
+
+impl Cursor {
+    /// Starts at the position `from`; 0 is the head. With `whole` the messages come with their payloads.
+    pub fn new(queue: String, filter: MessageFilter, whole: bool, from: u64) -> Self {
+        let action = QueueAction::Show { whole };
+        Self { search: Search { queue, filter, action, count: 0, from, end: 0 }, missing: None }
+    }
+
+    /// The next part, with at most `count` messages. The last part has no `next`.
+    pub async fn read(&mut self, broker: &Requester, count: usize) -> Result<FoundPart, RequestError> {
+        for _ in 0..TRIES_MAX {
+            let search = Box::new(Search { count, ..self.search.clone() });
+            let QueueResponse::Found(part) = call(broker, QueueRequest::Search(search), "").await? else {
+                break;
+            };
+            if part.next.is_none_or(|next| next > self.search.from) {
+                self.missing = self.missing.take().or_else(|| part.missing.clone());
+                self.search.from = part.next.unwrap_or(0);
+                self.search.end = if part.end > 0 { part.end } else { self.search.end };
+                return Ok(part);
+            }
+            tokio::time::sleep(TRY_EVERY).await;
+        }
+        Err(NoReply::OutcomeUnknown.into())
+    }
+}
