@@ -2,25 +2,11 @@
 
 use std::time::Duration;
 
-use serde_json::json;
-
 use crate::harness::{Deadline, GatewayOptions, Login, Message, PATIENCE, Version, eventually, free_port};
 use crate::interop::tools::chromium;
 use crate::page::devtools::Browser;
-use crate::page::show;
 use crate::page::states::HOSTILE;
-
-/// Presses the first button with this label.
-fn press(browser: &mut Browser, label: &str) {
-    let button =
-        format!("[...document.querySelectorAll('button')].find((one) => one.innerText === {})", json!(label));
-    browser.until(&format!("{button} !== undefined"));
-    browser.value(&format!("{button}.click()"));
-}
-
-fn shows(browser: &mut Browser, text: &str) {
-    browser.until(&format!("document.getElementById('main').innerText.includes({})", json!(text)));
-}
+use crate::page::{click, open_with_key, show, shows};
 
 #[test]
 fn messages_are_seen_as_they_pass_sent_and_deleted_and_nobody_watches_when_the_page_is_left() {
@@ -28,16 +14,13 @@ fn messages_are_seen_as_they_pass_sent_and_deleted_and_nobody_watches_when_the_p
     let port = free_port();
     let gateway =
         GatewayOptions::new().config("# defaults\n").set(&format!("admin.http=127.0.0.1:{port}")).start();
-    let opened = gateway.run(&["open"]).output;
-    let url = opened.lines().find_map(|line| line.trim().strip_prefix("http://")).unwrap().to_owned();
     let mut browser = Browser::start(program);
     browser.look(390, 844, "light");
-    browser.open(&format!("http://{url}"));
-    browser.until("document.querySelector('h1') !== null");
+    open_with_key(&mut browser, &gateway);
 
     browser.value("location.hash = '#messages'");
-    shows(&mut browser, "Nothing has passed yet");
-    browser.until("passing.stop !== null");
+    shows(&mut browser, "No messages yet");
+    browser.until("live.stream !== null");
     show(&mut browser, "messages-empty");
     let mut pump = Login::fresh(Version::V5, HOSTILE).open(gateway.address()).unwrap();
     let passing = [
@@ -46,7 +29,7 @@ fn messages_are_seen_as_they_pass_sent_and_deleted_and_nobody_watches_when_the_p
         Message::new("plant/\u{202e}evlav", "open", 1),
         Message::new("plant/camera", [0xff, 0xd8, 0xff, 0xe0], 1),
     ];
-    let seen = "document.getElementById('main').innerText.includes('4 B that are no text: ffd8ffe0')";
+    let seen = "document.getElementById('main').innerText.includes('4 B of binary data: ffd8ffe0')";
     // Who has just begun to watch may miss the first ones. What comes too fast is left out, so each round
     // gets half a second.
     let mut next_round = Deadline::after(Duration::ZERO);
@@ -58,25 +41,25 @@ fn messages_are_seen_as_they_pass_sent_and_deleted_and_nobody_watches_when_the_p
         if browser.value(seen) == true { Ok(()) } else { Err("the picture is not there".to_owned()) }
     });
     shows(&mut browser, r"plant/\u{202e}evlav");
-    press(&mut browser, "Send one");
-    browser.until("document.querySelector('.send form') !== null");
-    browser.value("document.querySelector('.send form').elements.topic.value = 'plant/mode'");
-    browser.value("document.querySelector('.send form').elements.text.value = 'night'");
-    browser.value("document.querySelector('.send form').elements.retain.checked = true");
-    press(&mut browser, "Send");
-    shows(&mut browser, "It was published. Nobody has subscribed to this topic.");
+    click(&mut browser, "Publish…");
+    browser.until("document.querySelector('.publish form') !== null");
+    browser.value("document.querySelector('.publish form').elements.topic.value = 'plant/mode'");
+    browser.value("document.querySelector('.publish form').elements.text.value = 'night'");
+    browser.value("document.querySelector('.publish form').elements.retain.checked = true");
+    click(&mut browser, "Publish");
+    shows(&mut browser, "Published. The topic has no subscribers.");
     shows(&mut browser, "plant/mode");
     assert_eq!(
-        browser.value("document.querySelector('.send form').elements.text.value"),
+        browser.value("document.querySelector('.publish form').elements.text.value"),
         "night",
         "it stays"
     );
     gateway.await_line(&[" INFO ", "has published a message of 5 bytes to plant/mode"]);
     show(&mut browser, "messages");
-    browser.value("document.querySelector('.send form').elements.topic.value = '$SYS/mode'");
-    press(&mut browser, "Send");
+    browser.value("document.querySelector('.publish form').elements.topic.value = '$SYS/mode'");
+    click(&mut browser, "Publish");
     shows(&mut browser, "Only the gateway itself publishes to $SYS/mode");
-    let typed = "[...document.querySelector('.send form').elements].map((one) => one.value).join(' ')";
+    let typed = "[...document.querySelector('.publish form').elements].map((one) => one.value).join(' ')";
     assert_eq!(browser.value(typed), "$SYS/mode night on ", "what was typed stays below the complaint");
 
     let turn = |browser: &mut Browser, is_hidden: bool| {
@@ -86,17 +69,17 @@ fn messages_are_seen_as_they_pass_sent_and_deleted_and_nobody_watches_when_the_p
         browser.value("document.dispatchEvent(new Event('visibilitychange'))");
     };
     turn(&mut browser, true);
-    browser.until("passing.stop === null");
+    browser.until("live.stream === null");
     turn(&mut browser, false);
-    browser.until("passing.stop !== null");
+    browser.until("live.stream !== null");
 
     browser.value("location.hash = '#retained'");
-    browser.until("document.querySelector('.kept li') !== null && passing.stop === null");
+    browser.until("document.querySelector('.retained li') !== null && live.stream === null");
     show(&mut browser, "retained");
-    press(&mut browser, "Delete…");
-    shows(&mut browser, "Delete what is retained for plant/mode?");
-    press(&mut browser, "Delete it");
-    shows(&mut browser, "Nothing is retained.");
+    click(&mut browser, "Delete…");
+    shows(&mut browser, "Current subscribers of plant/mode receive an empty message.");
+    click(&mut browser, "Delete");
+    shows(&mut browser, "There are no retained messages.");
     assert_eq!(gateway.run(&["retained", "list"]).output, "");
     assert_eq!(browser.value("document.images.length"), 0, "a name became markup");
     let others: Vec<&String> =

@@ -3,6 +3,7 @@
 //!
 //! Pictures are left in `target/page/`. Without a Chromium the tests say so and do not run; in CI they fail.
 
+mod details;
 mod devtools;
 mod letters;
 mod people;
@@ -20,7 +21,7 @@ use tidegate_admin::request::{Request, StatusRequest};
 use tidegate_admin::{AdminOptions, Overview};
 use tokio::sync::watch;
 
-use crate::harness::{GatewayOptions, Login, Message, Version, free_port};
+use crate::harness::{Gateway, GatewayOptions, Login, Message, Version, free_port};
 use crate::interop::tools::chromium;
 
 /// The admin interface with an overview of the test's own.
@@ -72,6 +73,34 @@ fn serve(options: AdminOptions, stopping: watch::Receiver<bool>, shown: Arc<Mute
     });
 }
 
+/// Opens the address that `tidegate open` prints, and makes parts of the web UI's modules global for the test.
+fn open_with_key(browser: &mut Browser, gateway: &Gateway) {
+    let opened = gateway.run(&["open"]).output;
+    let url = opened.lines().find_map(|line| line.trim().strip_prefix("http://")).expect(&opened).to_owned();
+    browser.open(&format!("http://{url}"));
+    browser.value(
+        "Promise.all(['app', 'api', 'state', 'views/live', 'views/log'].map((name) => import(`/${name}.js`)))
+           .then(([{ draw, load, poll }, { drain }, { state }, { live }, { log }]) =>
+             void Object.assign(window, { draw, load, poll, drain, state, live, log }))",
+    );
+    browser.until("state.login.rights === 'operator' && state.overview !== null && location.hash === ''");
+}
+
+/// Clicks the last button with this label, so one of a dialog comes before those behind it.
+fn click(browser: &mut Browser, label: &str) {
+    let button = format!(
+        "[...document.querySelectorAll('button')].findLast((one) => one.innerText === {})",
+        json!(label)
+    );
+    browser.until(&format!("{button} !== undefined"));
+    browser.value(&format!("{button}.click()"));
+}
+
+/// Waits for a text.
+fn shows(browser: &mut Browser, text: &str) {
+    browser.until(&format!("document.body.innerText.includes({})", json!(text)));
+}
+
 fn pictures() -> PathBuf {
     let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("target/page");
     std::fs::create_dir_all(&folder).unwrap();
@@ -114,19 +143,23 @@ fn the_page_shows_each_state_on_a_phone_and_on_a_desk_and_takes_names_for_text()
         assert!(text.contains(HOSTILE), "{state}: {text}");
         assert!(text.contains("Matched a rule") && text.contains("Acknowledged"), "{state}: {text}");
         assert_eq!(text.contains("Dropped: QoS 0, offline"), state == "outage", "{state}: {text}");
+        let charts = "[...document.querySelectorAll('figcaption')].map((one) => one.innerText).join()";
+        assert_eq!(browser.value(charts), "Backlog messages,Message rate messages per second");
+        let scale = browser.value("[...document.querySelectorAll('.level')].slice(0, 3).map((one) => one.innerText)");
+        assert!(state != "outage" || scale == json!(["0", "30K", "60K"]), "{scale}");
         assert_eq!(browser.value("document.images.length"), 0, "{state}: a name became markup");
         show(&mut browser, state);
     }
     assert!(browser.complaints.is_empty(), "{:?}", browser.complaints);
 
     site.end();
-    browser.until("document.querySelector('.lost:not([hidden])') !== null");
+    browser.until("document.querySelector('.alert') !== null");
     assert!(
         browser
-            .value("document.querySelector('.lost').innerText")
+            .value("document.querySelector('.alert').innerText")
             .as_str()
             .unwrap()
-            .starts_with("No answer from the gateway since ")
+            .starts_with("No response from the gateway since ")
     );
     show(&mut browser, "no-answer");
 }
@@ -142,21 +175,17 @@ fn an_operator_gets_in_with_a_key_and_sees_devices_and_messages() {
     let moved = gateway.run(&["queue", "move", "orders", "--to", "dead-letters"]);
     assert!(moved.status.success(), "{}", moved.output);
 
-    let opened = gateway.run(&["open"]).output;
-    let url = opened
-        .lines()
-        .find_map(|line| line.trim().strip_prefix("http://"))
-        .unwrap_or_else(|| panic!("{opened}"));
     let mut browser = Browser::start(program);
     browser.look(390, 844, "light");
-    browser.open(&format!("http://{url}"));
-    browser.until("document.querySelector('h1') !== null");
+    open_with_key(&mut browser, &gateway);
     assert_eq!(browser.value("location.hash"), "", "the key stays in no history");
 
     browser.value("location.hash = '#devices'");
     browser.until(&format!("document.querySelector('td a')?.innerText === {}", json!(HOSTILE)));
     show(&mut browser, "devices");
     browser.value("location.hash = '#queue/dead-letters'");
+    browser.until("document.querySelector('.groups td a')?.innerText === 'orders'");
+    browser.value("document.querySelector('.groups td a').click()");
     browser.until("document.querySelector('pre')?.innerText === 'order 4711'");
     show(&mut browser, "queue");
     assert!(browser.complaints.is_empty(), "{:?}", browser.complaints);

@@ -6,8 +6,8 @@ use tidegate_access::password::{SALT_BYTES, Stored};
 use crate::harness::{Gateway, GatewayOptions, Login, Message, Version, free_port};
 use crate::interop::tools::chromium;
 use crate::page::devtools::Browser;
-use crate::page::show;
 use crate::page::states::HOSTILE;
+use crate::page::{click, open_with_key, show, shows};
 
 /// A gateway with users, each of whom has its name as its password, and its page's port.
 fn gateway() -> (Gateway, u16) {
@@ -47,7 +47,7 @@ fn an_operator_logs_in_and_gives_a_device_a_new_password() {
     show(&mut browser, "sign-in");
     submit(&mut browser, "document.forms[0]", &[("user", "ann"), ("password", "wrong")]);
     browser.until(
-        "document.querySelector('.lost:not([hidden])')?.innerText === 'Unknown user or wrong password'",
+        "document.querySelector('.alert')?.innerText === 'Unknown user or wrong password'",
     );
     assert_eq!(browser.value("document.forms[0].elements.user.value"), "ann", "what was typed stays");
     submit(&mut browser, "document.forms[0]", &[("user", "ann"), ("password", "ann")]);
@@ -55,16 +55,18 @@ fn an_operator_logs_in_and_gives_a_device_a_new_password() {
     assert!(browser.value("document.body.innerText").to_string().contains(HOSTILE));
     submit(
         &mut browser,
-        "document.querySelector('.ask form')",
+        "document.querySelector('.check-acl form')",
         &[("user", "pump-3"), ("topic", "plant/pump/3")],
     );
-    browser.until("document.querySelectorAll('.ask li .pill').length === 2");
-    assert_eq!(browser.value("document.querySelector('.ask li .pill').innerText"), "may");
+    browser.until("document.querySelectorAll('.check-acl li .pill').length === 2");
+    assert_eq!(browser.value("document.querySelector('.check-acl li .pill').innerText"), "allowed");
     show(&mut browser, "access");
 
-    submit(&mut browser, "document.querySelector('.add form')", &[("name", "zigbee2mqtt")]);
-    browser.until("document.querySelector('.told code') !== null");
-    let made = browser.value("document.querySelector('.told code').innerText");
+    submit(&mut browser, "document.querySelector('.password form')", &[("name", "zigbee2mqtt")]);
+    shows(&mut browser, "No device is connected with this user now.");
+    click(&mut browser, "Change password");
+    browser.until("document.querySelector('.outcome code') !== null");
+    let made = browser.value("document.querySelector('.outcome code').innerText");
     show(&mut browser, "password");
     device("zigbee2mqtt", made.as_str().unwrap()).open(gateway.address()).unwrap();
 
@@ -77,14 +79,49 @@ fn an_operator_logs_in_and_gives_a_device_a_new_password() {
     show(&mut browser, "log");
 
     browser.value("location.hash = '#device/pump-3'");
-    browser.until("document.querySelector('h1')?.innerText === 'pump-3'");
+    browser.until("document.querySelector('h1')?.innerText === 'pump-3 connected'");
     show(&mut browser, "device");
-    browser.value(
-        "[...document.querySelectorAll('button')].find((one) => one.innerText === 'Disconnect').click()",
-    );
+    click(&mut browser, "Disconnect…");
+    shows(&mut browser, "This disconnects 1 device.");
+    pump.ping().unwrap();
+    click(&mut browser, "Disconnect");
     pump.closed().unwrap();
     assert_eq!(browser.value("document.images.length"), 0, "a name became markup");
     let others: Vec<&String> =
         browser.complaints.iter().filter(|text| !text.contains("status of 401")).collect();
     assert!(others.is_empty(), "{others:?}");
+}
+
+#[test]
+fn a_change_of_a_shared_user_says_how_many_devices_it_locks_out_and_asks_first() {
+    let Some(program) = chromium() else { return };
+    let (gateway, _) = gateway();
+    let login = |n: u32| Login::persistent(Version::V5, &format!("meter-{n}")).user("pump-3", "pump-3");
+    let mut meters: Vec<_> = (0..4).map(|n| login(n).open(gateway.address()).unwrap()).collect();
+    meters.pop().unwrap().disconnect().unwrap();
+    gateway.await_status("an offline session", |status| (status["sessions"]["disconnected"] == 1).then_some(()));
+    let mut browser = Browser::start(program);
+    browser.look(390, 844, "light");
+    open_with_key(&mut browser, &gateway);
+    let impact = "This disconnects 3 devices now. 1 offline device uses this user too.";
+
+    browser.value("location.hash = '#access?find=pump'");
+    click(&mut browser, "Delete…");
+    shows(&mut browser, impact);
+    click(&mut browser, "Cancel");
+    browser.until("document.querySelector('dialog') === null");
+
+    browser.value("location.hash = '#access/pump-3'");
+    browser.until("document.querySelector('.password input')?.value === 'pump-3'");
+    click(&mut browser, "Set password");
+    shows(&mut browser, impact);
+    click(&mut browser, "Lock out 4 devices");
+    assert_eq!(browser.value("document.querySelector('dialog').open"), true, "the name must be typed");
+    meters.iter_mut().for_each(|meter| meter.ping().unwrap());
+    browser.value("document.getElementById('name').focus()");
+    browser.call("Input.insertText", json!({ "text": "pump-3" }));
+    click(&mut browser, "Lock out 4 devices");
+    shows(&mut browser, "The new password of pump-3");
+    browser.value("location.hash = '#devices?user=pump-3&connected=true'");
+    shows(&mut browser, "No device matches.");
 }

@@ -5,6 +5,7 @@ use serde_json::json;
 use crate::harness::{Gateway, GatewayOptions, Login, Message, Version, free_port};
 use crate::interop::tools::chromium;
 use crate::page::devtools::Browser;
+use crate::page::{open_with_key, shows};
 
 /// Its name differs from others at its end alone.
 const LONG: &str = "window-contact-on-the-left-of-the-cellar-of-the-old-brewery-17";
@@ -13,13 +14,6 @@ fn gateway() -> (Gateway, u16) {
     let port = free_port();
     let config = "[[queue_def]]\nname = 'orders'\nbind = ['orders']\n";
     (GatewayOptions::new().config(config).set(&format!("admin.http=127.0.0.1:{port}")).start(), port)
-}
-
-/// Opens the address that `tidegate open` prints.
-fn open_with_key(browser: &mut Browser, gateway: &Gateway) {
-    let opened = gateway.run(&["open"]).output;
-    let url = opened.lines().find_map(|line| line.trim().strip_prefix("http://")).expect(&opened).to_owned();
-    browser.open(&format!("http://{url}"));
 }
 
 fn press(browser: &mut Browser, key: &str, code: u32, text: &str) {
@@ -40,23 +34,22 @@ fn a_new_key_opens_the_page_where_it_is_open_already_and_a_restart_is_told_as_wh
     browser.open(&format!("http://127.0.0.1:{port}/#devices"));
     browser.until(&format!("{SHOWN}.includes('Sign in with the key')"));
     open_with_key(&mut browser, &gateway);
-    browser.until("known.rights === 'operator' && location.hash === ''");
     browser.value("location.hash = '#devices'");
     browser.until(&format!("{SHOWN}.includes('No device has connected yet')"));
 
     gateway.kill();
-    browser.until("document.querySelector('.lost:not([hidden])') !== null");
+    browser.until("document.querySelector('.alert') !== null");
     let said = browser
-        .value("[...document.querySelectorAll('.lost:not([hidden])')].map((one) => one.innerText).join()");
+        .value("[...document.querySelectorAll('.alert')].map((one) => one.innerText).join()");
     assert!(
-        said.as_str().is_some_and(|said| said.starts_with("No answer from the gateway since ")),
+        said.as_str().is_some_and(|said| said.starts_with("No response from the gateway since ")),
         "{said}"
     );
     gateway.restart();
     browser.until(&format!("{SHOWN}.includes('You were signed out')"));
-    assert_eq!(browser.value("document.querySelectorAll('.lost:not([hidden])').length"), 0);
+    assert_eq!(browser.value("document.querySelectorAll('.alert').length"), 0);
     open_with_key(&mut browser, &gateway);
-    browser.until("known.rights === 'operator' && !known.ended");
+    browser.until("state.login.rights === 'operator' && !state.expired");
 }
 
 #[test]
@@ -65,19 +58,17 @@ fn after_a_restart_the_log_begins_with_the_first_line_of_the_new_process() {
     let (mut gateway, _) = gateway();
     let mut browser = Browser::start(program);
     open_with_key(&mut browser, &gateway);
-    browser.until("known.rights === 'operator'");
     browser.value("location.hash = '#log'");
-    browser.until("(known.lines || []).length > 0");
+    browser.until("log.lines.length > 0");
     gateway.kill();
     // As if the first process had said little.
-    browser.value("known.next = 1");
+    browser.value("log.next = 1");
     gateway.restart();
     browser.until(&format!("{SHOWN}.includes('You were signed out')"));
     open_with_key(&mut browser, &gateway);
-    browser.until("known.rights === 'operator'");
-    browser.value("(known.lines || {}).seen = true; location.hash = '#log'");
-    browser.until("(known.lines || { seen: true }).seen !== true");
-    let numbers = browser.value("known.lines.map((one) => one.number)");
+    browser.value("log.lines.seen = true; location.hash = '#log'");
+    browser.until("log.lines.seen !== true");
+    let numbers = browser.value("log.lines.map((one) => one.number)");
     let numbers: Vec<u64> = numbers.as_array().unwrap().iter().filter_map(|one| one.as_u64()).collect();
     assert!(numbers[0] == 1 && numbers.is_sorted_by(|a, b| a < b), "{numbers:?}");
 }
@@ -100,13 +91,12 @@ fn a_late_answer_doubles_no_line_replaces_no_newer_one_and_signs_nobody_out() {
     let (gateway, _) = gateway();
     let mut browser = Browser::start(program);
     open_with_key(&mut browser, &gateway);
-    browser.until("known.rights === 'operator' && known.overview !== null");
     // From here on only the test asks.
-    browser.value("look().then(() => { clearTimeout(timer); window.look = () => {}; })");
+    browser.value("poll().then(() => void Object.defineProperty(document, 'hidden', { value: true }))");
 
     browser.value("history.replaceState(null, '', '#log')");
     delay_answer(&mut browser, "log?");
-    let is_in_order = "known.lines.length > 0 && known.lines.every((one, at) => one.number === at + 1)";
+    let is_in_order = "log.lines.length > 0 && log.lines.every((one, at) => one.number === at + 1)";
     assert_eq!(
         browser.value(&format!("load().then(release).then(() => late).then(() => {is_in_order})")),
         true
@@ -115,20 +105,20 @@ fn a_late_answer_doubles_no_line_replaces_no_newer_one_and_signs_nobody_out() {
     browser.value("history.replaceState(null, '', '#devices')");
     delay_answer(&mut browser, "clients?");
     let _device = Login::fresh(Version::V5, LONG).open(gateway.address()).unwrap();
-    browser.until("load().then(() => known.view.clients.length === 1)");
-    assert_eq!(browser.value("release(); late.then(() => known.view.clients.length)"), 1);
+    let rows = "document.querySelectorAll('.list tbody tr').length";
+    browser.until(&format!("load().then(() => {rows} === 1)"));
+    assert_eq!(browser.value(&format!("release(); late.then(() => {rows})")), 1);
 
     // An answer may come between a change of the address and the event that tells of it.
     let drawn = browser.value(&format!("history.replaceState(null, '', '#queue/orders'); draw(); {SHOWN}"));
-    assert_eq!(drawn, "Asking the gateway…");
+    assert_eq!(drawn, "Loading…");
 
-    browser.value("history.replaceState(null, '', '#devices')");
+    browser.value("history.replaceState(null, '', '#queues')");
     browser.call("Network.clearBrowserCookies", json!({}));
-    delay_answer(&mut browser, "clients?");
-    browser.value("known.rights = null");
+    delay_answer(&mut browser, "queues?");
+    browser.value("state.login.rights = null");
     open_with_key(&mut browser, &gateway);
-    browser.until("known.rights === 'operator'");
-    assert_eq!(browser.value("release(); late.then(() => known.rights)"), "operator");
+    assert_eq!(browser.value("release(); late.then(() => state.login.rights)"), "operator");
 }
 
 #[test]
@@ -137,12 +127,11 @@ fn messages_that_are_refused_again_are_put_back_once() {
     let (gateway, _) = gateway();
     let mut browser = Browser::start(program);
     open_with_key(&mut browser, &gateway);
-    browser.until("known.rights === 'operator'");
     // As many come back as are moved.
-    let answer = "new Promise((done) => setTimeout(() => done({ moved: 500, left: 500 }), 1))";
-    let ask = format!("(method, ...rest) => method === 'GET' ? truly(method, ...rest) : (asked++, {answer})");
-    browser.value(&format!("window.asked = 0; window.truly = ask; window.ask = {ask}; 0"));
-    browser.value("steps('queues/x/move', { seen: 1000 }, 'moved').then(() => { window.ended = asked; }); 0");
+    let answer = "Response.json({ moved: 500, left: 500 })";
+    let fetch = format!("async (url, options) => options.method ? (asked++, {answer}) : truly(url, options)");
+    browser.value(&format!("window.asked = 0; window.truly = fetch; window.fetch = {fetch}; 0"));
+    browser.value("drain('queues/x/move', { seen: 1000 }).then(() => { window.ended = asked; }); 0");
     browser.until("window.ended !== undefined");
     assert_eq!(browser.value("ended"), 2);
 }
@@ -157,7 +146,7 @@ fn the_keyboard_alone_and_large_letters_reach_everything() {
     // What a phone has left when its text is enlarged by a fifth.
     browser.look(320, 640, "light");
     open_with_key(&mut browser, &gateway);
-    browser.until("known.rights === 'operator' && document.querySelector('nav a') !== null");
+    browser.until("state.login.rights === 'operator' && document.querySelector('nav a') !== null");
     let last = "Math.max(...[...document.querySelectorAll('nav a')].map((one) => one.getBoundingClientRect().right))";
     assert!(browser.value(last).as_f64().is_some_and(|right| right <= 320.0), "a page cannot be reached");
 
@@ -171,7 +160,7 @@ fn the_keyboard_alone_and_large_letters_reach_everything() {
     browser.value("document.getElementById('find-devices').focus()");
     browser.call("Input.insertText", json!({ "text": "brewery" }));
     browser.until(
-        "performance.getEntriesByType('resource').some((one) => one.name.endsWith('clients?find=brewery'))",
+        "performance.getEntriesByType('resource').some((one) => one.name.includes('clients?find=brewery&'))",
     );
     browser.until("document.querySelector('.list h2').innerText === '1 found'");
 
@@ -182,10 +171,10 @@ fn the_keyboard_alone_and_large_letters_reach_everything() {
     browser.value(&format!("{button}.focus()"));
     press(&mut browser, "Enter", 13, "\r");
     browser.until("document.activeElement.id === 'name'");
-    assert!(browser.value(SHOWN).as_str().unwrap().contains("This deletes 1 message for good."));
+    shows(&mut browser, "This permanently deletes 1 message.");
     press(&mut browser, "Tab", 9, "");
     press(&mut browser, "Tab", 9, "");
-    assert_eq!(browser.value(&label("Leave it")), true);
+    assert_eq!(browser.value(&label("Cancel")), true);
     press(&mut browser, "Enter", 13, "\r");
     browser.until(&label("Delete all…"));
     assert!(browser.complaints.is_empty(), "{:?}", browser.complaints);

@@ -30,9 +30,9 @@ fn column(list: &Value, name: &str) -> Value {
 #[test]
 fn a_device_shows_its_connection_its_will_and_the_qos_that_it_sends() {
     let (folder, port, authority) = (tempfile::tempdir().unwrap(), free_port(), Authority::new("CA"));
-    authority.sign("server", folder.path());
+    let (cert, key) = authority.sign("server", folder.path());
     let url = format!("mqtts://127.0.0.1:{port}");
-    let config = format!("[[listener]]\nurl = '{url}'\ncert_file = 'server.pem'\nkey_file = 'server.key'\n");
+    let config = format!("[[listener]]\nurl = '{url}'\ncert_file = {cert:?}\nkey_file = {key:?}\n");
     let gateway = GatewayOptions::new().config(&config).listen(&url).start_in(folder);
     let tunnel = Tunnel::to(Far::Tls(port, authority.client(None)));
     let before = get(&gateway, "clients")["now"].as_u64().unwrap();

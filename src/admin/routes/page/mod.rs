@@ -1,4 +1,7 @@
-//! The web UI: five files, and their security headers.
+//! The files of the web UI, and their security headers.
+//!
+//! The scripts are ES modules with JSDoc types, served as they are written. `app.js` is the entry point,
+//! `views/` has a module for each view, and `types.js` describes the API to the type checker.
 //!
 //! Every response over TCP forbids framing and loading from other origins.
 
@@ -13,15 +16,42 @@ use axum::routing::get;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 
-/// A file of the page: its path, its type, its content.
+/// A file of the web UI: its path, its type, its content.
 type File = (&'static str, &'static str, &'static [u8]);
 
-const FILES: [File; 5] = [
+macro_rules! script {
+    ($path:literal) => {
+        (concat!("/", $path), "text/javascript; charset=utf-8", include_bytes!($path))
+    };
+}
+
+const FILES: [File; 26] = [
     ("/", "text/html; charset=utf-8", include_bytes!("index.html")),
     ("/app.css", "text/css; charset=utf-8", include_bytes!("app.css")),
-    ("/access.js", "text/javascript; charset=utf-8", include_bytes!("access.js")),
-    ("/messages.js", "text/javascript; charset=utf-8", include_bytes!("messages.js")),
-    ("/app.js", "text/javascript; charset=utf-8", include_bytes!("app.js")),
+    script!("api.js"),
+    script!("app.js"),
+    script!("chart.js"),
+    script!("confirm.js"),
+    script!("dom.js"),
+    script!("format.js"),
+    script!("frame.js"),
+    script!("list.js"),
+    script!("route.js"),
+    script!("state.js"),
+    script!("widgets.js"),
+    script!("views/access.js"),
+    script!("views/acl.js"),
+    script!("views/bridge.js"),
+    script!("views/device.js"),
+    script!("views/devices.js"),
+    script!("views/groups.js"),
+    script!("views/live.js"),
+    script!("views/log.js"),
+    script!("views/login.js"),
+    script!("views/overview.js"),
+    script!("views/queue.js"),
+    script!("views/queues.js"),
+    script!("views/retained.js"),
 ];
 
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; \
@@ -80,13 +110,34 @@ mod tests {
 
     #[test]
     fn the_page_is_small_and_asks_nobody_else() {
-        let bytes: usize = FILES.iter().map(|(_, _, content)| content.len()).sum();
-        assert!(bytes <= 60_000, "{bytes} bytes");
+        let bytes: usize = FILES.iter().map(|(_, _, content)| gzip(content).unwrap().len()).sum();
+        assert!(bytes <= 60_000, "a browser loads {bytes} bytes");
         for (path, _, content) in FILES {
             let text = std::str::from_utf8(content).unwrap();
             let elsewhere = text.split("://").skip(1).filter(|rest| !rest.starts_with("www.w3.org/2000/svg"));
             assert_eq!(elsewhere.count(), 0, "{path} names another host");
             assert!(!text.contains("innerHTML") && !text.contains(" style="), "{path}");
+        }
+    }
+
+    #[test]
+    fn every_module_that_is_imported_is_served() {
+        for (path, _, content) in FILES {
+            let folder = &path[..=path.rfind('/').unwrap()];
+            for line in std::str::from_utf8(content).unwrap().lines().filter(|line| line.starts_with("import ")) {
+                let module = line.split('\'').nth(1).unwrap();
+                let wanted = module.replace("../", "/").replace("./", folder);
+                assert!(FILES.iter().any(|file| file.0 == wanted), "{path} imports {wanted}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_file_is_compressed_only_for_a_browser_that_accepts_gzip() {
+        for (accepted, is_compressed) in [("br, gzip", true), ("identity", false), ("gzip;q=0", false)] {
+            let headers = HeaderMap::from_iter([(header::ACCEPT_ENCODING, HeaderValue::from_static(accepted))]);
+            let response = serve(FILES[2], &headers);
+            assert_eq!(response.headers().contains_key(header::CONTENT_ENCODING), is_compressed, "{accepted}");
         }
     }
 

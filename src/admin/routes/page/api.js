@@ -1,0 +1,98 @@
+// Requests to the HTTP API.
+
+const READ_TIMEOUT_MS = 4500;
+// A login waits for the password checks of all devices that reconnect.
+const WRITE_TIMEOUT_MS = 20_000;
+const NO_RESPONSE = 'The gateway does not respond';
+
+/** A request has failed. `status` is 0 if there was no response. */
+export class ApiError extends Error {
+  /** @param {string} message @param {number} status */
+  constructor(message, status) {
+    super(message);
+    this.status = status;
+  }
+}
+
+/** Successful logins of this tab. */
+export let logins = 0;
+
+/** @param {unknown} error */
+export const messageOf = (error) => (error instanceof Error ? error.message : String(error));
+
+/** @param {unknown} error */
+export const needsLogin = (error) => error instanceof ApiError && error.status === 401;
+
+/** @typedef {Record<string, string | number | boolean | null | undefined>} Query */
+
+/** A relative URL, so that the web UI works below any path of a reverse proxy. @param {string} path @param {Query} query */
+export function url(path, query = {}) {
+  const given = Object.entries(query).filter(([, value]) => value != null && value !== '');
+  const text = new URLSearchParams(given.map(([name, value]) => [name, String(value)])).toString();
+  return `api/v1/${path}${text && '?'}${text}`;
+}
+
+/**
+ * @template T
+ * @param {string} path
+ * @param {Query} [query]
+ * @returns {Promise<T>}
+ */
+export async function get(path, query) {
+  const loginsBefore = logins;
+  try {
+    return await request(url(path, query), {}, READ_TIMEOUT_MS, NO_RESPONSE);
+  } catch (error) {
+    // A 401 from before the last login must not sign the user out.
+    if (needsLogin(error) && loginsBefore !== logins) return get(path, query);
+    throw error;
+  }
+}
+
+/**
+ * @template T
+ * @param {'POST' | 'PUT' | 'DELETE'} method
+ * @param {string} path
+ * @param {object} [body]
+ * @returns {Promise<T>}
+ */
+export async function send(method, path, body) {
+  const headers = { 'X-Tidegate': '1', 'Content-Type': 'application/json' };
+  const unknown = `${NO_RESPONSE}. Check whether the change was made before you try again.`;
+  const result = await request(url(path), { method, headers, body: JSON.stringify(body) }, WRITE_TIMEOUT_MS, unknown);
+  if (path === 'login') logins++;
+  return result;
+}
+
+/** @param {string} target @param {RequestInit} options @param {number} timeout @param {string} noResponse */
+async function request(target, options, timeout, noResponse) {
+  let response, body;
+  try {
+    response = await fetch(target, { ...options, signal: AbortSignal.timeout(timeout) });
+    // A query that cannot be parsed is rejected in plain text.
+    const isText = response.status === 400 && !response.headers.get('Content-Type')?.includes('json');
+    body = isText ? { error: await response.text() } : await response.json();
+  } catch {
+    throw new ApiError(noResponse, 0);
+  }
+  if (!response.ok) throw new ApiError(body.error || response.statusText, response.status);
+  return body;
+}
+
+/**
+ * Repeats a move or a purge until the messages that were there at first are done. Later ones are left alone: a
+ * message that was moved back may become a dead letter again at once.
+ * @param {string} path
+ * @param {{ seen?: number, name?: string }} body
+ */
+export async function drain(path, body) {
+  for (let sum = 0, all = -1; ;) {
+    /** @type {{ moved?: number, deleted?: number, left: number }} */
+    const { moved, deleted, left } = await send('POST', path, body);
+    const done = moved ?? deleted ?? 0;
+    sum += done;
+    if (all < 0) all = sum + left;
+    if (!done || sum >= all) return;
+    body = { name: body.name };
+  }
+}

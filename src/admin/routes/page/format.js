@@ -1,0 +1,69 @@
+// Numbers, sizes, durations and dates as text. Dates are in the browser's time zone.
+
+const UNITS = ['B', 'KiB', 'MiB', 'GiB', 'TiB'];
+export const DAY_MS = 86_400_000;
+
+/** @param {number | null} value */
+export function number(value) {
+  if (value == null) return '–';
+  return value.toLocaleString('en', { maximumFractionDigits: value < 1 ? 2 : value < 10 ? 1 : 0 });
+}
+
+/** @param {number} count @param {string} one @param {string} [several] */
+export const counted = (count, one, several = `${one}s`) => `${number(count)} ${count === 1 ? one : several}`;
+
+/** @param {number | null} perSecond */
+export const rate = (perSecond) => (perSecond == null ? '–' : `${number(perSecond)}/s`);
+
+/** @param {number} bytes */
+export function size(bytes) {
+  let unit = 0;
+  for (; bytes >= 1024 && unit < UNITS.length - 1; unit++) bytes /= 1024;
+  return `${number(bytes)} ${UNITS[unit]}`;
+}
+
+/** A line does not break between the two. @param {number} count @param {string} unit */
+const amount = (count, unit) => `${number(count)}\u00a0${unit}`;
+
+/** In at most two units, with a space between them. @param {number | null} ms */
+export function duration(ms) {
+  if (ms == null) return '–';
+  const seconds = Math.ceil(Math.max(0, ms) / 1000);
+  const [minutes, hours, days] = [60, 3600, 86_400].map((unit) => Math.floor(seconds / unit));
+  if (seconds < 60) return amount(seconds, 's');
+  if (minutes < 60) return amount(minutes, 'min') + (minutes < 10 && seconds % 60 ? ` ${amount(seconds % 60, 's')}` : '');
+  if (hours < 48) return amount(hours, 'h') + (hours < 24 && minutes % 60 ? ` ${amount(minutes % 60, 'min')}` : '');
+  if (days < 100) return amount(days, 'days');
+  return days < 730 ? amount(Math.floor(days / 30), 'months') : amount(Math.floor(days / 365), 'years');
+}
+
+/** @param {number | null} ms */
+export const ago = (ms) => (ms == null ? '–' : ms < 10_000 ? 'just now' : `${duration(ms)} ago`);
+
+/** @param {Intl.DateTimeFormatOptions} options @returns {(at: number) => string} */
+const dates = (options) => new Intl.DateTimeFormat('en-GB', options).format;
+export const clock = dates({ hour: '2-digit', minute: '2-digit' });
+export const day = dates({ day: 'numeric', month: 'short' });
+export const date = dates({ dateStyle: 'medium' });
+const time = dates({ timeStyle: 'medium' });
+
+/** A time to the second, with its day unless that is today. @param {number} at */
+export const timestamp = (at) => (date(at) === date(Date.now()) ? time(at) : `${day(at)}, ${time(at)}`);
+
+/** @param {string} text @param {number} most */
+export const shortened = (text, most) => (text.length > most ? `${text.slice(0, most - 1)}…` : text);
+
+/** @param {string} text */
+export const capitalized = (text) => text.charAt(0).toUpperCase() + text.slice(1);
+
+/** A queue's name without the prefix that tells its kind. @param {string} name */
+export const queueLabel = (name) => name.replace(/^\$(bridge|client)\//, '');
+
+/** @param {{ bytes: number, text?: string | null, hex?: string }} message */
+export function payload({ bytes, text, hex }) {
+  if (text == null) return `${size(bytes)} of binary data${hex ? `: ${shortened(hex, 80)}` : ''}`;
+  return text ? shortened(text, 600) : '(empty)';
+}
+
+/** The sizes of messages before and after packing. @param {number} before @param {number} after */
+export const packed = (before, after) => `${size(after)}${before ? ` (${Math.round(100 * after / before)}%)` : ''}`;

@@ -1,0 +1,52 @@
+// Header, navigation, error banners and footer around every view.
+
+import { fill, h } from './dom.js';
+import { duration, shortened, size, timestamp } from './format.js';
+import { state } from './state.js';
+import { alert } from './widgets.js';
+
+/** @import { Child } from './dom.js' */
+/** @import { Overview } from './types.js' */
+
+const TABS = ['Overview', 'Devices', 'Messages', 'Log', 'Access'];
+const TIME_ZONE = new Intl.DateTimeFormat().resolvedOptions().timeZone;
+
+/** @param {string} id */
+const element = (id) => /** @type {HTMLElement} */ (document.getElementById(id));
+
+/** @param {string} tab @param {Child} content */
+export function drawFrame(tab, content) {
+  const { overview, unreachable, respondedAt, error } = state;
+  const silence = unreachable ? `No response from the gateway since ${timestamp(respondedAt)}. Retrying every 5 s.` : '';
+  document.body.classList.toggle('stale', unreachable);
+  fill(element('main'), alert(silence), alert(error), content);
+  if (!overview) return;
+  document.title = (unreachable ? '○ ' : overview.health.state === 'ready' ? '' : '● ') + overview.gateway.name;
+  fill(element('head'), header(overview, tab));
+  fill(element('foot'), footer(overview));
+}
+
+/** @param {Overview} overview @param {string} current */
+function header({ gateway }, current) {
+  const tab = (/** @type {string} */ label) =>
+    h('a', { href: `#${label.toLowerCase()}`, 'aria-current': label === current && 'page' }, label);
+  return [
+    h('svg', { viewBox: '0 0 34 34', 'aria-hidden': 'true' },
+      h('rect', { width: 34, height: 34, rx: 9, fill: '#0b5a70' }),
+      h('path', { d: 'M5 22q3-3 6 0t6 0v7H5zM21 26q2-2 4 0t4 0v3h-8z', fill: '#7fd3e0' }),
+      h('path', { d: 'M17 7h4v20h-4z', fill: '#fff' })),
+    h('div', {},
+      h('b', {}, shortened(gateway.name, 60)),
+      gateway.id !== gateway.name && h('small', {}, shortened(gateway.id, 60))),
+    h('nav', { 'aria-label': 'Pages' }, TABS.map(tab)),
+  ];
+}
+
+/** @param {Overview} overview */
+function footer({ gateway, disk, now }) {
+  const written = disk.written_per_day_bytes == null
+    ? `${size(disk.written_day_bytes)} so far`
+    : `${size(disk.written_per_day_bytes)} a day`;
+  return `tidegate ${gateway.version}, up ${duration(now - gateway.started)}. Disk writes: ${written}. `
+    + `Times are in ${TIME_ZONE}.`;
+}

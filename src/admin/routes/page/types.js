@@ -1,0 +1,228 @@
+// The parts of the HTTP API that the web UI reads. Only the type checker loads this file.
+// The Rust structs of the same names document the fields. Times are milliseconds since 1970.
+
+/** @typedef {'operator' | 'viewer'} Rights */
+/** @typedef {{ name: string | null, rights: Rights | null, passwords?: boolean }} Login */
+
+/**
+ * @typedef {object} Overview
+ * @property {number} now
+ * @property {{ id: string, name: string, version: string, started: number }} gateway
+ * @property {{ state: string, headline: string, text: string, problems: Problem[] }} health
+ * @property {Flow} flow
+ * @property {Disk} disk
+ * @property {BridgeView[]} bridges
+ * @property {LinkView[]} links
+ * @property {QueueView[]} queues
+ * @property {number} queues_total
+ * @property {{ client: string, per_s: number }[]} top
+ * @property {UnpackStatus | null} [unpack]
+ * @property {History} [history]
+ */
+
+/**
+ * @typedef {object} Problem
+ * @property {string} code
+ * @property {'info' | 'warn' | 'bad'} severity
+ * @property {string} subject
+ * @property {string} text
+ * @property {string} hint
+ * @property {{ label: string, href: string } | null} action
+ */
+
+/**
+ * @typedef {object} Flow
+ * @property {number | null} in_per_s
+ * @property {number | null} out_per_s
+ * @property {number} waiting
+ * @property {number} dropped
+ * @property {number} unmatched
+ * @property {number | null} lost
+ * @property {number} devices
+ */
+
+/**
+ * @typedef {object} Disk
+ * @property {number | null} room_bytes
+ * @property {number | null} full_in_s
+ * @property {number} written_day_bytes
+ * @property {number | null} written_per_day_bytes
+ */
+
+/**
+ * @typedef {object} History
+ * @property {number} from
+ * @property {number} step_s
+ * @property {number[]} waiting
+ * @property {number[]} in_per_s
+ * @property {number[]} out_per_s
+ * @property {number[]} up
+ * @property {number[]} offline_s
+ * @property {number[]} known
+ */
+
+/**
+ * @typedef {object} UnpackStatus
+ * @property {number} packs
+ * @property {number} pack_bytes
+ * @property {number} messages
+ * @property {number} message_bytes
+ * @property {number} duplicates
+ * @property {number} dead_letters
+ * @property {number} refused
+ * @property {number} incomplete_messages
+ * @property {number} incomplete_dropped
+ */
+
+/**
+ * @typedef {object} Terms
+ * @property {number} waiting_at_start
+ * @property {number} matched
+ * @property {number} moved_in
+ * @property {number} retained_resent
+ * @property {number} acknowledged
+ * @property {number} sent_qos0
+ * @property {number} waiting
+ * @property {number} dead_letters
+ * @property {number} expired
+ * @property {number} purged
+ * @property {number} moved_out
+ * @property {Record<string, number>} dropped
+ */
+
+/** @typedef {{ name: string, ledger: Terms, oldest_ms: number | null, drain_s: number | null }} BridgeView */
+/** @typedef {BridgeView & { dropped_topics: Record<string, string>, rules: RuleView[], links: LinkDetails[] }} BridgeDetails */
+
+/**
+ * @typedef {object} RuleView
+ * @property {'in' | 'out'} direction
+ * @property {string} local
+ * @property {string} remote
+ * @property {number} qos
+ * @property {boolean} retain
+ * @property {boolean} keep_qos0
+ * @property {string} priority
+ */
+
+/**
+ * @typedef {object} LinkView
+ * @property {string} name
+ * @property {string} url
+ * @property {'connected' | 'away'} state
+ * @property {number} since
+ * @property {string | null} error
+ * @property {number | null} next_try_ms
+ */
+
+/**
+ * @typedef {object} LinkExtras
+ * @property {string[]} addresses
+ * @property {string} protocol
+ * @property {string} client_id
+ * @property {string | null} user
+ * @property {number} keep_alive_s
+ * @property {{ since: number, duration_ms: number, ongoing: boolean, error: string | null }[]} outages
+ * @property {number} outages_total
+ * @property {number | null} sent_bytes_per_day
+ * @property {number | null} received_bytes_per_day
+ * @property {number} measured_s
+ * @property {{ key: string, file: string, subject: string, from: number, until: number }[]} certificates
+ * @property {number | null} token_expires
+ * @property {string[]} remarks
+ * @property {Record<string, number>} counters
+ */
+/** @typedef {LinkView & LinkExtras} LinkDetails */
+
+/**
+ * @typedef {object} QueueView
+ * @property {string} name
+ * @property {'queue' | 'dead' | 'link' | 'client' | 'share'} kind
+ * @property {number} messages
+ * @property {number} bytes
+ * @property {number | null} oldest_ms
+ * @property {number | null} in_per_s
+ * @property {number | null} out_per_s
+ * @property {number} consumers
+ * @property {number} dropped
+ */
+
+/**
+ * @typedef {object} QueuedMessage
+ * @property {string} topic
+ * @property {number} at
+ * @property {number} bytes
+ * @property {string | null} text
+ * @property {string | null} origin
+ * @property {string | null} reason
+ * @property {string | null} detail
+ * @property {number | null} count
+ */
+
+/**
+ * @typedef {object} Group
+ * @property {string} topic
+ * @property {string | null} reason
+ * @property {string | null} origin
+ * @property {string | null} detail
+ * @property {number} messages
+ * @property {number} last
+ */
+/** @typedef {{ groups: Group[], counted: number, others: number, complete: boolean }} GroupsEnvelope */
+
+/**
+ * @typedef {object} Client
+ * @property {string} client
+ * @property {boolean} connected
+ * @property {boolean} link
+ * @property {string | null} address
+ * @property {string | null} user
+ * @property {string | null} protocol
+ * @property {string | null} protocol_version
+ * @property {string | null} listener
+ * @property {boolean | null} tls
+ * @property {number | null} keep_alive_ms
+ * @property {number | null} connected_since
+ * @property {number | null} away_since
+ * @property {boolean} kept
+ * @property {number | null} kept_s
+ * @property {number} waiting
+ * @property {number} waiting_bytes
+ * @property {number | null} oldest_ms
+ * @property {number} under_way
+ * @property {number} per_s
+ * @property {number} bytes_per_s
+ * @property {number} gets_per_s
+ * @property {number | null} last_ms
+ * @property {number[]} publish_qos
+ */
+/** @typedef {{ now: number, clients: Client[], total: number }} ClientList */
+
+/**
+ * @typedef {object} ClientDetails
+ * @property {Client | null} client
+ * @property {{ filter: string, qos: number }[]} subscriptions
+ * @property {{ topic: string, count: number, last: number, qos: number }[]} topics
+ * @property {string[] | null} rules
+ * @property {boolean} allowed_by_default
+ * @property {Refused[]} refused
+ * @property {{ topic: string, qos: number, retain: boolean, delay_s: number, bytes: number } | null} will
+ */
+
+/**
+ * @typedef {object} Refused
+ * @property {string} cause
+ * @property {string} client
+ * @property {string} user
+ * @property {number} first
+ * @property {number} last
+ * @property {number} count
+ * @property {string} text
+ * @property {string} hint
+ */
+
+/** @typedef {{ topic: string, at: number, qos: number, bytes: number, text?: string, hex?: string }} Message */
+/** @typedef {Message & { client: string | null, retain: boolean }} WatchedMessage */
+/** @typedef {Message & { expires: number | null }} RetainedMessage */
+/** @typedef {{ number: number, at: number, level: string, text: string }} LogLine */
+
+export {};

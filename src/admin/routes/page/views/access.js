@@ -1,0 +1,110 @@
+// Users and their passwords. A change that locks devices out first says how many.
+
+import { get, send } from '../api.js';
+import { confirm } from '../confirm.js';
+import { h } from '../dom.js';
+import { counted, number } from '../format.js';
+import { PAGE_SIZE, cursorOf, cursorPager, search, toolbar } from '../list.js';
+import { link } from '../route.js';
+import { isOperator, state } from '../state.js';
+import { actions, button, columns, field, form, note, section } from '../widgets.js';
+import { aclCheck } from './acl.js';
+import { account } from './login.js';
+
+/** @import { ClientList, Rights } from '../types.js' */
+/** @typedef {{ name: string, rights: Rights | null }} User */
+/** @typedef {{ users: User[], total: number, next: string | null, file: string | null }} UserList */
+
+/** @typedef {{ name: string, password: string | null, trouble: string | null }} Change */
+
+/** The last change, until it is dismissed. @type {Change | null} */
+let changed = null;
+
+/** @param {string} name */
+const pathOf = (name) => `users/${encodeURIComponent(name)}`;
+
+/** @type {import('../state.js').Loader} */
+export async function loadAccess({ name, params }) {
+  if (!isOperator()) return () => columns([aclCheck()], [account()]);
+  /** @type {UserList} */
+  const list = await get('users', { find: params.get('find'), after: cursorOf(params), limit: PAGE_SIZE });
+  const none = section('users', 'Users', note('There are no users. Set ', h('code', {}, 'access.password_file'), ' to add some.'));
+  return () => [
+    changed && outcome(changed),
+    columns(list.file ? [passwordForm(name), users(list, params)] : [none], [aclCheck(), account()]),
+  ];
+}
+
+/**
+ * Counts the devices that log in as a user, and says what a change does to them.
+ * @param {string} user
+ * @param {string} until When they can connect again.
+ */
+async function impact(user, until) {
+  const count = async (/** @type {boolean} */ connected) =>
+    /** @type {ClientList} */ (await get('clients', { user, connected, limit: 0 })).total;
+  const [connected, offline] = await Promise.all([count(true), count(false)]);
+  const text = [
+    connected ? `This disconnects ${counted(connected, 'device')} now.` : 'No device is connected with this user now.',
+    offline && `${counted(offline, 'offline device uses', 'offline devices use')} this user${connected ? ' too' : ''}.`,
+    `No device can connect with this user ${until}.`,
+    user === state.login.name && 'You are signed out.',
+  ].filter(Boolean).join(' ');
+  return { devices: connected + offline, text };
+}
+
+/** @param {Record<string, string>} values @param {HTMLFormElement} element */
+async function setPassword({ name, password }, element) {
+  /** @type {UserList} */
+  const { users: similar, next } = await get('users', { find: name, limit: 1000 });
+  if (next || similar.some((user) => user.name === name)) {
+    const { devices, text } = await impact(name, 'until it has the new password');
+    const action = devices > 1 ? `Lock out ${counted(devices, 'device')}` : 'Change password';
+    const title = `Change the password of ${name}?`;
+    if (!await confirm({ title, text, action, name: devices > 1 ? name : undefined })) return;
+  }
+  /** @type {{ password: string | null, trouble: string | null }} */
+  const result = await send('PUT', pathOf(name), password ? { password } : {});
+  changed = { name, ...result };
+  element.reset();
+}
+
+/** @param {string} name */
+async function deleteUser(name) {
+  const { text } = await impact(name, 'again');
+  if (!await confirm({ title: `Delete the user ${name}?`, text, action: 'Delete user', name })) return;
+  /** @type {{ trouble: string | null }} */
+  const { trouble } = await send('DELETE', pathOf(name));
+  if (trouble) throw new Error(trouble);
+}
+
+/** @param {Change} change */
+const outcome = ({ name, password, trouble }) => h('section', { class: 'outcome', role: 'status' },
+  h('h1', {}, password ? `The new password of ${name}` : `The password of ${name} is set`),
+  password && [
+    h('p', {}, h('code', {}, password)),
+    h('p', {}, 'It is shown only once. The gateway stores a hash of it.'),
+  ],
+  trouble && h('p', { class: 'bad' }, trouble),
+  actions(button('Done', () => { changed = null; })));
+
+/** @param {string} name */
+const passwordForm = (name) => section('password', 'Add a user or set a password', form(setPassword,
+  h('div', { class: 'fields' },
+    field('User', 'name', { required: true, value: name }),
+    field('Password', 'password', { type: 'password', autocomplete: 'new-password', placeholder: 'empty: generate one' })),
+  actions(h('button', { class: 'primary' }, 'Set password'))));
+
+/** @param {UserList} list @param {URLSearchParams} params */
+const users = ({ users: page, total, next }, params) => section('users', `Users (${number(total)})`,
+  toolbar(search('find-users', 'User name', params)),
+  page.length ? h('ul', {}, page.map(userRow)) : note(total ? 'No user matches.' : 'There are no users yet.'),
+  cursorPager(params, next));
+
+/** @param {User} user */
+const userRow = ({ name, rights }) => h('li', {},
+  h('div', {},
+    h('a', { href: `#devices?${new URLSearchParams({ user: name })}`, title: 'Devices with this user' }, name),
+    rights && h('small', {}, `Web UI ${rights}`)),
+  h('a', { class: 'button', href: link('access', name) }, 'Set password'),
+  button('Delete…', () => deleteUser(name)));

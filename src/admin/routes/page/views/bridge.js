@@ -1,0 +1,172 @@
+// One bridge: connections, outages, certificates, data volume, rules and ledger.
+
+import { get, send } from '../api.js';
+import { h } from '../dom.js';
+import { DAY_MS, capitalized, counted, date, duration, number, packed, size, timestamp } from '../format.js';
+import { table } from '../list.js';
+import { link } from '../route.js';
+import { isOperator } from '../state.js';
+import { actions, button, columns, foldedList, hint, note, pill, properties, section } from '../widgets.js';
+
+/** @import { BridgeDetails, BridgeView, LinkDetails, LinkView, Overview, RuleView } from '../types.js' */
+
+/** Problems that are shown with their bridge. */
+export const LINK_PROBLEMS = ['link_away', 'link_login'];
+
+/** @type {Record<string, string | undefined>} */
+const DROP_CAUSES = {
+  qos0_offline: 'QoS 0, offline',
+  qos0_congested: 'QoS 0, uplink too slow',
+  qos0_refused: 'QoS 0, rejected',
+  qos0_disk_full: 'QoS 0, disk full',
+  no_rule: 'rule removed',
+  refused: 'rejected',
+  denied: 'denied by the ACL',
+};
+
+/** @type {import('../state.js').Loader} */
+export async function loadBridge({ name }) {
+  /** @type {{ now: number, bridge: BridgeDetails }} */
+  const { now, bridge } = await get(`bridges/${encodeURIComponent(name)}`);
+  // With several central brokers, each section names its own.
+  const titled = (/** @type {string} */ title, /** @type {LinkView} */ one) =>
+    (bridge.links.length > 1 ? `${title}: ${one.name}` : title);
+  return (overview) => [
+    section('head', '',
+      h('h1', {}, `Bridge ${bridge.name}`),
+      note(backlog(bridge)),
+      h('ul', {}, bridge.links.map((one) => linkRow(one, overview, false))),
+      bridge.links.length === 0 && note('It is no longer in the configuration.'),
+      bridge.links.flatMap((one) => one.remarks).map((remark) => note(capitalized(remark))),
+      actions(h('a', { class: 'button', href: `#queues?empty=1&find=$bridge/${bridge.name}` }, 'Show its queues'))),
+    columns(
+      [rules(bridge.rules), bridge.links.map((one) => [
+        section('outages', titled('Outages since the start', one), outages(one)),
+        section('connection', titled('Connection', one), connection(one, now))])],
+      [ledger(bridge, 'Ledger since the start', bridge.dropped_topics),
+        bridge.links.map((one) => section('volume', titled('Data volume', one), volume(one)))]),
+  ];
+}
+
+/** @param {BridgeView} bridge */
+function backlog({ ledger: { waiting }, oldest_ms: oldest, drain_s: drain }) {
+  if (!waiting) return 'No messages are queued.';
+  return `${counted(waiting, 'message is', 'messages are')} queued`
+    + (oldest == null ? '.' : `, the oldest for ${duration(oldest)}.`)
+    + (drain == null ? '' : ` At this rate the queue is empty in ${duration(drain * 1000)}.`);
+}
+
+/**
+ * The state of the connection to one central broker.
+ * @param {LinkView} one
+ * @param {Overview} overview
+ * @param {boolean} isLinked Its name leads to the bridge's view.
+ */
+export function linkRow(one, { now, health }, isLinked) {
+  const isUp = one.state === 'connected';
+  const problem = health.problems.find(({ code, subject }) => LINK_PROBLEMS.includes(code) && subject === one.name);
+  const retry = one.next_try_ms == null ? '' : ` Next attempt in ${duration(one.next_try_ms)}.`;
+  const state = isUp
+    ? `Connected for ${duration(now - one.since)}.`
+    : `Offline for ${duration(now - one.since)}: ${one.error ?? 'no response yet'}.${retry}`;
+  return h('li', {},
+    h('div', {},
+      isLinked ? h('a', { href: link('bridge', one.name.split('/')[0]) }, one.name) : h('b', {}, one.url || one.name),
+      ' ', isUp ? pill('connected', 'good') : pill('offline', 'warn'),
+      h('small', {}, state),
+      !isUp && problem && h('small', {}, hint(problem.hint))),
+    !isUp && isOperator() && button('Retry now', () => send('POST', `links/${encodeURIComponent(one.name)}/retry`)));
+}
+
+/**
+ * What entered a bridge and what became of it. Minor terms are left out while they are 0.
+ * @param {BridgeView} bridge
+ * @param {string} title
+ * @param {Record<string, string>} [topics] The last dropped topic of each cause.
+ */
+export function ledger({ ledger: terms }, title, topics = {}) {
+  /** @param {string} label @param {number} count @param {string} [style] */
+  const row = (label, count, style) => h('tr', { class: style }, h('td', {}, label), h('td', {}, number(count)));
+  /** @param {string} label @param {number} count */
+  const minor = (label, count) => count > 0 && row(label, count);
+  const drops = Object.entries(terms.dropped).filter(([, count]) => count > 0).map(([cause, count]) => {
+    const last = topics[cause] ? ` (last on ${topics[cause]})` : '';
+    return row(`Dropped: ${DROP_CAUSES[cause] ?? cause.replaceAll('_', ' ')}${last}`, count, 'bad');
+  });
+  return section('ledger', title, h('table', {},
+    h('tbody', {},
+      minor('Queued at the start', terms.waiting_at_start), row('Matched a rule', terms.matched),
+      minor('Moved in', terms.moved_in), minor('Retained messages resent', terms.retained_resent)),
+    h('tbody', { class: 'outcomes' },
+      row('Acknowledged', terms.acknowledged), minor('Sent with QoS 0', terms.sent_qos0), row('Queued', terms.waiting),
+      minor('Dead letters', terms.dead_letters), minor('Expired', terms.expired), minor('Purged', terms.purged),
+      minor('Moved out', terms.moved_out), drops)));
+}
+
+/** @param {RuleView[]} all */
+function rules(all) {
+  const options = (/** @type {RuleView} */ rule) => [
+    rule.priority !== 'normal' && `${rule.priority} priority`,
+    rule.keep_qos0 && 'queues QoS 0',
+    !rule.retain && 'clears RETAIN',
+  ].filter(Boolean).join(', ');
+  return section('rules', 'Rules', all.length === 0 ? note('None.') : table([
+    { title: 'Local topics', cell: (rule) => [h('b', {}, rule.local), h('small', {}, options(rule))] },
+    { title: 'Direction', style: 'text', cell: (rule) => (rule.direction === 'out' ? 'out →' : '← in') },
+    { title: 'Remote topics', style: 'text wrap', cell: (rule) => rule.remote },
+    { title: 'QoS', cell: (rule) => String(rule.qos) },
+  ], all));
+}
+
+/** @param {LinkDetails} one */
+function outages({ outages: latest, outages_total: total }) {
+  if (!total) return note('None.');
+  const rows = latest.map((outage) => h('li', {},
+    h('div', {}, timestamp(outage.since), ' ', outage.ongoing && pill('ongoing', 'warn'), h('small', {}, outage.error)),
+    duration(outage.duration_ms)));
+  return [foldedList(rows, 5), total > latest.length && note(`These are the last ${latest.length} of ${number(total)}.`)];
+}
+
+/** @param {number} until @param {number} now */
+function expiry(until, now) {
+  if (until < now) return h('span', { class: 'bad' }, `Expired on ${date(until)}`);
+  return h('span', { class: until - now < 21 * DAY_MS && 'warn' }, `Expires on ${date(until)}, in ${duration(until - now)}`);
+}
+
+/** @param {LinkDetails} one @param {number} now */
+function connection(one, now) {
+  const [address, ...standbys] = one.addresses;
+  const certificates = one.certificates.map(({ key, subject, file, from, until }) =>
+    /** @type {[string, Element]} */ ([key === 'ca_file' ? 'CA certificate' : 'Client certificate', h('div', {},
+      expiry(until, now), h('small', {}, `${subject}, valid from ${date(from)}`), h('small', {}, file))]));
+  return properties([
+    ['Address', address],
+    standbys.length > 0 && ['Standbys', standbys.join(', ')],
+    ['Protocol', one.protocol],
+    ['Client ID', one.client_id],
+    ['User', one.user ?? 'None'],
+    ['Keep-alive', `${one.keep_alive_s} s`],
+    ...certificates,
+    one.token_expires != null && ['Token', expiry(one.token_expires, now)],
+  ]);
+}
+
+/** @param {LinkDetails} one */
+function volume({ sent_bytes_per_day: sent, received_bytes_per_day: received, measured_s: measured, counters }) {
+  const perDay = (/** @type {number | null} */ bytes) => (bytes == null ? 'Not known yet' : size(bytes));
+  const { packs, pack_bytes_before: before, pack_bytes_after: after } = counters;
+  return [
+    properties([
+      ['Sent a day', perDay(sent)],
+      ['Received a day', perDay(received)],
+      ['Sent in all', size(counters.sent_bytes)],
+      ['Received in all', size(counters.received_bytes)],
+      ['Resent', counted(counters.resent, 'message')],
+      packs > 0 && ['Packs sent', number(packs)],
+      packs > 0 && ['Before packing', size(before)],
+      packs > 0 && ['After packing', packed(before, after)],
+    ]),
+    h('small', {}, 'Topics and payloads only; protocol headers, TLS and TCP come on top. ',
+      sent != null && `A day is calculated from the last ${duration(measured * 1000)}.`),
+  ];
+}

@@ -1,0 +1,135 @@
+// One device: connection, session, will, subscriptions, topics and ACL.
+
+import { get, send } from '../api.js';
+import { confirm } from '../confirm.js';
+import { h } from '../dom.js';
+import { ago, counted, duration, number, rate, size, timestamp } from '../format.js';
+import { table } from '../list.js';
+import { isOperator } from '../state.js';
+import { actions, button, columns, foldedList, note, pill, properties, section } from '../widgets.js';
+import { aclCheck } from './acl.js';
+import { protocolOf, rejections } from './devices.js';
+
+/** @import { Client, ClientDetails } from '../types.js' */
+
+/** @param {string} name */
+const pathOf = (name) => `clients/${encodeURIComponent(name)}`;
+
+/** @type {import('../state.js').Loader} */
+export async function loadDevice({ name }) {
+  /** @type {{ now: number, client: ClientDetails }} */
+  const { now, client: details } = await get(pathOf(name));
+  const { client } = details;
+  return () => [
+    section('head', '',
+      h('h1', {}, name, ' ', client && (client.connected ? pill('connected', 'good') : pill('offline', 'off'))),
+      !client && note(details.refused.length + details.topics.length > 0
+        ? 'It has no session.'
+        : 'It has no session and was not rejected. Check the address and the port that it connects to.'),
+      client && !client.link && isOperator() && actions(client.connected
+        ? button('Disconnect…', () => disconnect(client, details))
+        : button('Delete session…', () => deleteSession(client, details)))),
+    rejections(details.refused, now, false),
+    client
+      ? columns(
+        [connection(client, now), session(client, details, now), subscriptions(details)],
+        [traffic(client), topics(details, now), acl(details), !client.link && details.rules && aclCheck(client)])
+      : topics(details, now),
+  ];
+}
+
+/** @param {Client} client @param {ClientDetails} details */
+async function disconnect({ client: name, kept, waiting }, { will }) {
+  const session = kept ? 'Its session is kept.' : `Its session ends, with ${counted(waiting, 'queued message')}.`;
+  const published = will ? ` Its will is published to ${will.topic}${will.delay_s ? ' after the will delay' : ''}.` : '';
+  const text = `This disconnects 1 device. It can connect again at once. ${session}${published}`;
+  if (await confirm({ title: `Disconnect ${name}?`, text, action: 'Disconnect' })) {
+    await send('POST', `${pathOf(name)}/disconnect`);
+  }
+}
+
+/** @param {Client} client @param {ClientDetails} details */
+async function deleteSession({ client: name, waiting }, { subscriptions: all }) {
+  const text = `This permanently deletes ${counted(waiting, 'queued message')} and ${counted(all.length, 'subscription')}.`;
+  if (await confirm({ title: `Delete the session of ${name}?`, text, action: 'Delete session', name })) {
+    await send('DELETE', `${pathOf(name)}?seen=${waiting}`);
+  }
+}
+
+/** @param {number} at @param {number} now */
+const since = (at, now) => `${timestamp(at)} (${duration(now - at)})`;
+
+/** @param {Client} client @param {number} now */
+function connection(client, now) {
+  const { user, keep_alive_ms: keepAlive, connected_since: connected, away_since: offline } = client;
+  const sameUser = `#devices?${new URLSearchParams({ user: user ?? '' })}`;
+  return section('connection', 'Connection', properties([
+    connected != null && ['Connected since', since(connected, now)],
+    offline != null && ['Offline since', since(offline, now)],
+    ['User', user ? h('a', { href: sameUser, title: 'All devices with this user' }, user) : 'Anonymous'],
+    client.connected && ['Address', client.address ?? 'This machine'],
+    connected != null && ['Protocol', protocolOf(client)],
+    connected != null && ['Listener', client.listener],
+    connected != null && ['TLS', client.tls ? 'Yes' : 'No'],
+    keepAlive != null
+      && [client.protocol === 'STOMP' ? 'Heart-beat' : 'Keep-alive', keepAlive ? `${keepAlive / 1000} s` : 'Off'],
+    client.connected && ['Last packet', ago(client.last_ms)],
+  ]));
+}
+
+/** @param {Client} client @param {number} now */
+function sessionType({ kept, kept_s: expiry, away_since: offline }, now) {
+  if (!kept) return 'Ends with the connection';
+  if (expiry == null) return 'Persistent, never expires';
+  return offline == null
+    ? `Persistent, expires ${duration(expiry * 1000)} after a disconnect`
+    : `Persistent, expires in ${duration(offline + expiry * 1000 - now)}`;
+}
+
+/** @param {Client} client @param {ClientDetails} details @param {number} now */
+function session(client, { will }, now) {
+  const oldest = client.oldest_ms == null ? '' : `, the oldest for ${duration(client.oldest_ms)}`;
+  const options = will && [
+    `QoS ${will.qos}`, size(will.bytes), will.retain && 'retained', will.delay_s && `delay ${duration(will.delay_s * 1000)}`,
+  ].filter(Boolean).join(', ');
+  return section('session', 'Session', properties([
+    ['Session', sessionType(client, now)],
+    ['Queued', client.waiting ? `${counted(client.waiting, 'message')} (${size(client.waiting_bytes)})${oldest}` : '0'],
+    ['In flight', number(client.under_way)],
+    ['Will', will ? [will.topic, h('small', {}, options)] : 'None'],
+  ]));
+}
+
+/** @param {ClientDetails} details */
+function subscriptions({ subscriptions: all }) {
+  const rows = all.map(({ filter, qos }) => h('li', {}, h('div', {}, filter), h('span', { class: 'soft' }, `QoS ${qos}`)));
+  return section('subscriptions', 'Subscriptions', all.length ? foldedList(rows, 10) : note('None.'));
+}
+
+/** @param {Client} client */
+const traffic = (client) => section('traffic', 'Traffic',
+  properties([
+    ['Publishes with', client.publish_qos.map((qos) => `QoS ${qos}`).join(', ') || 'No messages yet'],
+    client.connected && ['Publishes', `${rate(client.per_s)} (${size(client.bytes_per_s)}/s)`],
+    client.connected && ['Receives', rate(client.gets_per_s)],
+  ]),
+  client.publish_qos.includes(0)
+    && h('small', {}, 'An offline bridge drops QoS 0 messages, unless its rule has ', h('code', {}, 'keep_qos0'), '.'));
+
+/** @param {ClientDetails} details @param {number} now */
+const topics = ({ topics: all }, now) => all.length > 0 && section('topics', 'Recent topics',
+  table([
+    { title: 'Topic', cell: (one) => one.topic },
+    { title: 'QoS', cell: (one) => String(one.qos) },
+    { title: 'Count', cell: (one) => number(one.count) },
+    { title: 'Last', cell: (one) => ago(now - one.last) },
+  ], all),
+  h('small', {}, 'Above 4 messages a second, only a sample is counted.'));
+
+/** @param {ClientDetails} details */
+function acl({ rules, allowed_by_default: isAllowed }) {
+  if (!rules) return section('acl', 'ACL', note('There is no ACL, so it may use every topic.'));
+  return section('acl', 'ACL',
+    foldedList(rules.map((rule) => h('li', {}, rule)), 10),
+    note(`${rules.length ? 'Everything else' : 'No rule applies to it, so everything'} is ${isAllowed ? 'allowed' : 'denied'}.`));
+}

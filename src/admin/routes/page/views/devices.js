@@ -1,0 +1,77 @@
+// The list of devices, and the clients that were rejected lately.
+
+import { get } from '../api.js';
+import { h } from '../dom.js';
+import { DAY_MS, ago, counted, duration, number, rate } from '../format.js';
+import { pager, pagingOf, refilter, search, select, table, toolbar } from '../list.js';
+import { link } from '../route.js';
+import { isOperator } from '../state.js';
+import { foldedList, hint, note, pill, section, toggle } from '../widgets.js';
+
+/** @import { Client, ClientList, Refused } from '../types.js' */
+
+const STATES = [['', 'Any state'], ['true', 'Connected'], ['false', 'Offline']];
+const QOS_LEVELS = [['', 'Any QoS'], ...['0', '1', '2'].map((qos) => [qos, `Sends QoS ${qos}`])];
+
+/** @type {import('../state.js').Loader} */
+export async function loadDevices({ params }) {
+  const paging = pagingOf(params, 'name');
+  const filters = Object.fromEntries(['find', 'connected', 'qos', 'user'].map((name) => [name, params.get(name)]));
+  const isFiltered = Object.values(filters).some(Boolean);
+  /** @type {[ClientList, { refused: Refused[] }]} */
+  const [{ now, clients, total }, { refused }] = await Promise.all([
+    get('clients', { ...filters, ...paging, link: false }),
+    get('refused'),
+  ]);
+  const title = (/** @type {number} */ connected) =>
+    (isFiltered ? `${number(total)} found` : `${counted(total, 'device')}, ${number(Math.min(total, connected))} connected`);
+  return ({ flow }) => [
+    rejections(refused.filter((one) => now - one.last < DAY_MS), now, true),
+    section('list', title(flow.devices),
+      toolbar(
+        search('find-devices', 'Client ID, user or address', params),
+        select('connected', 'State', STATES, params),
+        select('qos', 'QoS', QOS_LEVELS, params),
+        filters.user && toggle(`User ${filters.user} ×`, true, () => refilter({ user: '' }))),
+      total > 0
+        ? table(deviceColumns(now), clients, paging)
+        : note(isFiltered ? 'No device matches.' : 'No device has connected yet.'),
+      pager(paging, total)),
+  ];
+}
+
+/** @param {Client} client */
+export const protocolOf = ({ protocol, protocol_version: version }) => [protocol, version].filter(Boolean).join(' ');
+
+/** @param {number} now @returns {import('../list.js').Column<Client>[]} */
+const deviceColumns = (now) => [
+  { title: 'Client ID', sort: 'name', ascending: true, cell: (one) => [
+    h('a', { href: link('device', one.client) }, one.client), ' ', !one.connected && pill('offline', 'off')] },
+  { title: 'User', style: 'text wrap extra', cell: (one) => one.user ?? '–' },
+  { title: 'Address', style: 'text extra', cell: (one) => one.address ?? '–' },
+  { title: 'Protocol', style: 'text extra', cell: (one) => `${protocolOf(one) || '–'}${one.tls ? ', TLS' : ''}` },
+  { title: 'QoS', style: 'extra', cell: (one) => one.publish_qos.join(', ') || '–' },
+  { title: 'Rate', sort: 'per_s', cell: (one) => rate(one.connected ? one.per_s : null) },
+  { title: 'Queued', sort: 'messages', cell: (one) => number(one.waiting) },
+  { title: 'Idle', sort: 'last', ascending: true, cell: (one) =>
+    duration(one.last_ms ?? (one.away_since == null ? null : now - one.away_since)).split(' ')[0] },
+];
+
+/**
+ * @param {Refused[]} all
+ * @param {number} now
+ * @param {boolean} isLinked Each entry leads to its device.
+ */
+export function rejections(all, now, isLinked) {
+  const row = (/** @type {Refused} */ one) => {
+    const name = one.client || one.user;
+    const times = one.count > 1 ? `${number(one.count)} times in ${duration(one.last - one.first)}, last ` : 'Once, ';
+    return h('li', {},
+      h('span', { class: 'dot warn' }),
+      h('div', {}, one.text, h('small', {}, `${times}${ago(now - one.last)}. `, hint(one.hint))),
+      one.user && /password|unknown_user/.test(one.cause) && isOperator()
+        ? h('a', { class: 'button', href: link('access', one.user) }, 'Set password')
+        : isLinked && name && h('a', { class: 'button', href: link('device', name) }, 'Details'));
+  };
+  return all.length > 0 && section('problems', 'Rejected', foldedList(all.map(row), 3));
+}

@@ -1,0 +1,124 @@
+// Live messages, and a form to publish one. The stream is open only while this view is visible.
+
+import { send, url } from '../api.js';
+import { h } from '../dom.js';
+import { capitalized, counted, payload, shortened, size, timestamp } from '../format.js';
+import { toolbar } from '../list.js';
+import { currentRoute } from '../route.js';
+import { isOperator, redraw } from '../state.js';
+import { NO_AUTOCORRECT, actions, field, forOperators, form, messageTabs, note, section, toggle } from '../widgets.js';
+
+/** @import { WatchedMessage } from '../types.js' */
+
+const MESSAGES_MAX = 100;
+
+export const live = {
+  filter: '',
+  /** The newest first. @type {WatchedMessage[]} */
+  messages: [],
+  skipped: 0,
+  paused: false,
+  /** Why the stream has ended. */
+  warning: '',
+  /** Closes the stream that is open. @type {AbortController | null} */
+  stream: null,
+};
+
+const publisher = { isOpen: false, result: '' };
+
+/** Opens or closes the stream, as the view, the tab and the role require. */
+export function updateStream() {
+  if (document.hidden || currentRoute().view !== 'messages' || !isOperator() || live.paused) closeStream();
+  else if (!live.stream) openStream();
+}
+
+function closeStream() {
+  live.stream?.abort();
+  live.stream = null;
+}
+
+async function openStream() {
+  const stream = live.stream = new AbortController();
+  try {
+    const response = await fetch(url('watch', { filter: live.filter || '#' }), { signal: stream.signal });
+    if (response.ok && response.body) await readEvents(response.body.getReader());
+    else Object.assign(live, { paused: true, warning: (await response.json()).error });
+  } catch {
+    // The frame reports an unreachable gateway, and the next poll opens a new stream.
+  }
+  if (live.stream === stream) live.stream = null;
+  redraw();
+}
+
+/** Reads server-sent events. @param {ReadableStreamDefaultReader<Uint8Array>} reader */
+async function readEvents(reader) {
+  const decoder = new TextDecoder();
+  for (let rest = ''; ;) {
+    const { value, done } = await reader.read();
+    if (done) return;
+    const events = (rest + decoder.decode(value, { stream: true })).split('\n\n');
+    rest = events.pop() ?? '';
+    for (const [kind, data] of events.map((event) => event.split('\ndata: '))) {
+      if (kind === 'event: message') live.messages = [JSON.parse(data), ...live.messages].slice(0, MESSAGES_MAX);
+      if (kind === 'event: skipped') live.skipped += JSON.parse(data).skipped;
+      if (kind === 'event: end') Object.assign(live, { paused: true, warning: 'Paused after 10 minutes.' });
+    }
+    redraw();
+  }
+}
+
+/** @type {import('../state.js').Loader} */
+export const loadLive = async () => () => [
+  messageTabs('messages'),
+  isOperator() ? [publisher.isOpen && publishForm(), messages()] : forOperators('messages'),
+];
+
+/** @param {string} value */
+export const topicFilter = (value) => h('input', {
+  name: 'filter', type: 'search', value, placeholder: 'Topic filter, such as plant/#', 'aria-label': 'Topic filter',
+  ...NO_AUTOCORRECT,
+});
+
+function messages() {
+  const watch = (/** @type {Record<string, string>} */ { filter }) => {
+    closeStream();
+    Object.assign(live, { filter: filter.trim(), messages: [], skipped: 0, paused: false, warning: '' });
+  };
+  const empty = live.paused ? 'Paused.' : 'No messages yet. They appear here as they are published.';
+  return section('log', '',
+    form(watch, toolbar(
+      topicFilter(live.filter),
+      h('button', {}, 'Watch'),
+      toggle('Pause', live.paused, () => Object.assign(live, { paused: !live.paused, warning: '' })),
+      toggle('Publish…', publisher.isOpen, () => Object.assign(publisher, { isOpen: !publisher.isOpen, result: '' })))),
+    live.warning && h('p', { class: 'warn', role: 'status' }, capitalized(live.warning)),
+    live.skipped > 0 && note(`${counted(live.skipped, 'message is', 'messages are')} not shown: the rate is too high.`),
+    live.messages.length ? h('ul', {}, live.messages.map(messageRow)) : !live.warning && note(empty));
+}
+
+/** @param {WatchedMessage} message */
+const messageRow = (message) => h('li', {},
+  h('time', {}, timestamp(message.at)),
+  h('div', {},
+    h('b', {}, message.topic),
+    h('pre', {}, payload(message)),
+    h('small', {},
+      message.client == null ? 'Will' : `From ${shortened(message.client, 60)}`,
+      `, QoS ${message.qos}, ${size(message.bytes)}`, message.retain && ', retained')));
+
+function publishForm() {
+  const publish = async (/** @type {Record<string, string>} */ { topic, text, retain }) => {
+    publisher.result = '';
+    /** @type {{ subscribed: boolean }} */
+    const { subscribed } = await send('POST', 'publish', { topic, text, retain: !!retain });
+    publisher.result = subscribed ? 'Published.' : 'Published. The topic has no subscribers.';
+  };
+  return section('publish', 'Publish a message',
+    form(publish,
+      h('div', { class: 'fields' },
+        field('Topic', 'topic', { required: true, placeholder: 'plant/pump/3/set' }),
+        field('Payload', 'text', { placeholder: 'on' })),
+      h('label', { class: 'check' }, h('input', { type: 'checkbox', name: 'retain' }), 'Retain'),
+      actions(h('button', { class: 'primary' }, 'Publish'))),
+    publisher.result && h('p', { role: 'status' }, publisher.result));
+}

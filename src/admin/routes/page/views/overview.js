@@ -1,0 +1,140 @@
+// The first view: health, problems, charts, bridges, and the busiest queues and devices.
+
+import { get } from '../api.js';
+import { chart } from '../chart.js';
+import { h } from '../dom.js';
+import { counted, duration, number, packed, rate, shortened, size } from '../format.js';
+import { link, setParams } from '../route.js';
+import { state } from '../state.js';
+import { actions, columns, hint, note, properties, section, toggle } from '../widgets.js';
+import { LINK_PROBLEMS, ledger, linkRow } from './bridge.js';
+import { busyQueueTable } from './queues.js';
+
+/** @import { History, Overview, Problem, UnpackStatus } from '../types.js' */
+
+const HISTORY_MAX_AGE_MS = 60_000;
+const SEVERITIES = { info: 'Note', warn: 'Warning', bad: 'Alarm' };
+
+/** @type {{ key: string, at: number, history?: History }} */
+let cached = { key: '', at: 0 };
+
+/** @type {import('../state.js').Loader} */
+export async function loadOverview({ params }) {
+  const isMonth = params.has('month');
+  const key = `${isMonth} ${state.overview?.gateway.started}`;
+  if (cached.key !== key || Date.now() - cached.at > HISTORY_MAX_AGE_MS) {
+    /** @type {Overview} */
+    const { history } = await get('overview', { history: isMonth ? 30 : null });
+    cached = { key, at: Date.now(), history };
+  }
+  const { history } = cached;
+  return (overview) => [
+    summary(overview),
+    // The charts come first while all is well.
+    isOffline(overview) && bridges(overview),
+    problems(overview.health.problems),
+    charts(overview, history, isMonth),
+    columns(
+      [!isOffline(overview) && bridges(overview), queues(overview), overview.unpack && unpacking(overview.unpack)],
+      [overview.bridges.map((bridge) => ledger(bridge, `Ledger of ${bridge.name} since the start`)), senders(overview)]),
+  ];
+}
+
+/** @param {Overview} overview */
+const isOffline = ({ links }) => links.some((one) => one.state !== 'connected');
+
+/** Counts, sizes and durations in bold. @param {string} text */
+const emphasized = (text) => text
+  .split(/(\d[\d,.]*(?: (?:messages?|devices?|years?|months?|days?|h|min|s|[KMGT]?i?B)\b)+(?: \d+ (?:min|s)\b)?)/)
+  .map((part, at) => (at % 2 ? h('b', {}, part) : part));
+
+/** @param {string} value @param {string} label @param {string | false} [mood] */
+const figure = (value, label, mood) => h('div', {}, h('dt', {}, label), h('dd', { class: mood }, value));
+
+/** @param {Overview} overview */
+function summary({ health, flow, disk, bridges, links }) {
+  const target = links.length > 1 ? 'central brokers' : shortened(links[0]?.name ?? 'devices', 24);
+  const lost = bridges.reduce((sum, bridge) => sum + bridge.ledger.expired, flow.dropped + (flow.lost ?? 0));
+  const { full_in_s: full, room_bytes: room } = disk;
+  return section('summary', '',
+    h('div', { class: 'headline' }, h('h1', {}, health.headline), h('p', {}, emphasized(health.text))),
+    h('dl', { class: 'figures' },
+      figure(rate(flow.in_per_s), `messages from ${counted(flow.devices, 'device')}`),
+      figure(rate(flow.out_per_s), `messages to ${target}`),
+      flow.lost == null
+        ? figure('Unknown', 'lost with a damaged store', 'bad')
+        : figure(number(lost), 'dropped, expired or lost', lost > 0 && 'bad'),
+      full == null
+        ? figure(room == null ? '–' : size(room), 'free for messages', room === 0 && 'bad')
+        : figure(duration(full * 1000), 'until the disk is full', full < 86_400 ? 'bad' : full < 604_800 && 'warn')));
+}
+
+/** @param {Problem[]} all */
+function problems(all) {
+  const others = all.filter((problem) => !LINK_PROBLEMS.includes(problem.code));
+  return others.length > 0 && section('problems', 'Problems', h('ul', {}, others.map(problemRow)));
+}
+
+/** @param {Problem} problem */
+function problemRow({ severity, text, hint: advice, action }) {
+  const offered = action && !(state.login.rights === 'viewer' && action.href.startsWith('#access')) && action;
+  // A button replaces the commands of the hint.
+  const shown = offered ? advice.replace(/[A-Z][^.]*: tidegate [a-z].*?(\. (?=[A-Z])|$)/g, '').trim() : advice;
+  return h('li', {},
+    h('span', { class: `dot ${severity}`, role: 'img', 'aria-label': SEVERITIES[severity] }),
+    h('div', {}, text, h('small', {}, hint(shown))),
+    offered && h('a', { class: 'button', href: offered.href }, offered.label));
+}
+
+/** @param {Overview} overview @param {History | undefined} history @param {boolean} isMonth */
+function charts({ flow, links, now }, history, isMonth) {
+  const range = h('div', { class: 'range' },
+    h('h2', {}, 'History'),
+    toggle('24 hours', !isMonth, () => setParams({ month: '' })),
+    toggle('30 days', isMonth, () => setParams({ month: '1' })));
+  if (!history?.up.length) return section('history', '', range, note('No data yet.'));
+  // The history is up to a minute old.
+  const waiting = history.waiting.map((count, at, all) => (at === all.length - 1 ? Math.max(count, flow.waiting) : count));
+  const backlog = [{ label: 'Queued', style: 'area', values: waiting, current: flow.waiting }];
+  const rates = [
+    { label: 'Received', style: 'in', values: history.in_per_s, current: flow.in_per_s },
+    { label: links.length ? 'Forwarded' : 'Delivered', style: 'out', values: history.out_per_s, current: flow.out_per_s },
+  ];
+  return section('history', '', range, h('div', { class: 'charts' },
+    chart({ title: 'Backlog', unit: 'messages', series: backlog }, history, now),
+    chart({ title: 'Message rate', unit: 'messages per second', series: rates }, history, now)));
+}
+
+/** @param {Overview} overview */
+const bridges = (overview) => overview.links.length > 0
+  && section('bridges', 'Bridges', h('ul', {}, overview.links.map((one) => linkRow(one, overview, true))));
+
+/** @param {Overview} overview */
+function queues({ queues: largest, queues_total: total, flow }) {
+  const busy = largest.filter((queue) => queue.messages > 0 || queue.in_per_s);
+  return section('queues', 'Queues',
+    busy.length ? busyQueueTable(busy) : note(total ? 'All queues are empty.' : 'There are no queues yet.'),
+    flow.unmatched > 0 && note(`${counted(flow.unmatched, 'message')} matched no bridge and no subscriber.`),
+    total > busy.length && actions(h('a', { class: 'button', href: '#queues' }, `All queues (${number(total)})`)));
+}
+
+/** @param {Overview} overview */
+const senders = ({ top }) => top.length > 0 && section('senders', 'Top publishers', h('ul', {}, top.map((one) =>
+  h('li', {},
+    h('div', {},
+      h('a', { href: link('device', one.client) }, shortened(one.client, 60)),
+      h('div', { class: 'bar', style: `width:${Math.max(1, 100 * one.per_s / top[0].per_s)}%` })),
+    h('span', { class: 'soft' }, rate(one.per_s))))));
+
+/** @param {UnpackStatus} unpack */
+const unpacking = (unpack) => section('unpack', 'Unpacking since the start', properties([
+  ['Packs received', number(unpack.packs)],
+  ['Messages unpacked', number(unpack.messages)],
+  ['Size unpacked', size(unpack.message_bytes)],
+  ['Size as received', packed(unpack.message_bytes, unpack.pack_bytes)],
+  ['Duplicates dropped', number(unpack.duplicates)],
+  unpack.dead_letters > 0 && ['Dead letters', counted(unpack.dead_letters, 'pack')],
+  unpack.refused > 0 && ['Rejected, queue full', counted(unpack.refused, 'pack')],
+  unpack.incomplete_messages > 0 && ['Waiting for pieces', counted(unpack.incomplete_messages, 'message')],
+  unpack.incomplete_dropped > 0 && ['Dropped incomplete', counted(unpack.incomplete_dropped, 'message')],
+]));

@@ -1,0 +1,53 @@
+// The list of queues. Empty ones are hidden until the user asks for them.
+
+import { get } from '../api.js';
+import { h } from '../dom.js';
+import { counted, duration, number, queueLabel, rate, size } from '../format.js';
+import { pager, pagingOf, refilter, search, table, toolbar } from '../list.js';
+import { link } from '../route.js';
+import { messageTabs, note, section, toggle } from '../widgets.js';
+
+/** @import { QueueView } from '../types.js' */
+/** @typedef {import('../list.js').Column<QueueView>} Column */
+
+const KINDS = { queue: 'named queue', dead: 'dead letters', link: 'bridge', client: 'device', share: 'shared' };
+
+/** Nothing where the name says it. @param {QueueView} queue */
+export const kindOf = ({ name, kind }) => (name === 'dead-letters' ? '' : KINDS[kind]);
+
+/** @type {Column[]} */
+const COLUMNS = [
+  { title: 'Queue', sort: 'name', ascending: true, cell: (queue) => [
+    h('a', { href: link('queue', queue.name) }, queueLabel(queue.name)), ' ', h('small', {}, kindOf(queue))] },
+  { title: 'Messages', sort: 'messages', cell: (queue) => number(queue.messages) },
+  { title: 'Oldest', sort: 'oldest', cell: (queue) => duration(queue.oldest_ms) },
+];
+
+/** Only the largest queues have rates. @param {QueueView[]} queues */
+export const busyQueueTable = (queues) => table([
+  ...COLUMNS,
+  { title: 'In', style: 'extra', cell: (queue) => rate(queue.in_per_s) },
+  { title: 'Out', style: 'extra', cell: (queue) => rate(queue.out_per_s) },
+], queues);
+
+/** @type {import('../state.js').Loader} */
+export async function loadQueues({ params }) {
+  const [paging, find, withEmpty] = [pagingOf(params, 'messages'), params.get('find'), params.has('empty')];
+  /** @type {{ queues: QueueView[], total: number, empty: number }} */
+  const { queues, total, empty } = await get('queues', { ...paging, find, empty: withEmpty ? null : false });
+  const none = empty ? 'These queues are all empty.' : find ? 'No queue matches.' : 'There are no queues yet.';
+  return () => [
+    messageTabs('queues'),
+    section('list', `${counted(total, 'queue')}${withEmpty ? '' : ' with messages'}`,
+      toolbar(
+        search('find-queues', 'Queue name', params),
+        toggle(`Show ${number(empty)} empty`, withEmpty, () => refilter({ empty: withEmpty ? '' : '1' }))),
+      total === 0 ? note(none) : table([
+        ...COLUMNS,
+        { title: 'Size', sort: 'bytes', style: 'extra', cell: (queue) => size(queue.bytes) },
+        { title: 'Consumers', style: 'extra', cell: (queue) => number(queue.consumers) },
+        { title: 'Dropped', style: 'extra', cell: (queue) => number(queue.dropped) },
+      ], queues, paging),
+      pager(paging, total)),
+  ];
+}

@@ -1,0 +1,45 @@
+// Retained messages, by topic.
+
+import { get, send } from '../api.js';
+import { confirm } from '../confirm.js';
+import { h } from '../dom.js';
+import { payload, timestamp } from '../format.js';
+import { PAGE_SIZE, cursorOf, cursorPager, refilter, toolbar } from '../list.js';
+import { isOperator } from '../state.js';
+import { button, forOperators, form, messageTabs, note, section } from '../widgets.js';
+import { topicFilter } from './live.js';
+
+/** @import { RetainedMessage } from '../types.js' */
+
+/** @type {import('../state.js').Loader} */
+export async function loadRetained({ params }) {
+  if (!isOperator()) return () => [messageTabs('retained'), forOperators('messages')];
+  const filter = params.get('filter') ?? '';
+  /** @type {{ retained: RetainedMessage[], next: string | null }} */
+  const { retained, next } = await get('retained', { filter, after: cursorOf(params), limit: PAGE_SIZE });
+  return () => [
+    messageTabs('retained'),
+    section('retained', '',
+      form((values) => refilter({ filter: values.filter.trim() }), toolbar(topicFilter(filter), h('button', {}, 'Find'))),
+      retained.length
+        ? h('ul', {}, retained.map(row))
+        : note(filter ? 'No retained message matches.' : 'There are no retained messages.'),
+      cursorPager(params, next)),
+  ];
+}
+
+/** @param {RetainedMessage} message */
+const row = (message) => h('li', {},
+  h('div', {},
+    h('b', {}, message.topic),
+    h('pre', {}, payload(message)),
+    h('small', {}, timestamp(message.at), message.expires != null && `, expires ${timestamp(message.expires)}`)),
+  button('Delete…', () => remove(message.topic)));
+
+/** @param {string} topic */
+async function remove(topic) {
+  const text = `Current subscribers of ${topic} receive an empty message.`;
+  if (await confirm({ title: 'Delete the retained message?', text, action: 'Delete' })) {
+    await send('DELETE', `retained?topic=${encodeURIComponent(topic)}`);
+  }
+}
