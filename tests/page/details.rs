@@ -20,7 +20,8 @@ fn lists_page_sort_and_filter_and_lead_to_the_details_of_a_device_and_a_bridge()
          [[bridge.out]]\nfilter = 'plant/#'\nremote_prefix = 'site/'\n",
         free_port()
     );
-    let gateway = GatewayOptions::new().config(&config).set(&format!("admin.http=127.0.0.1:{}", free_port())).start();
+    let gateway =
+        GatewayOptions::new().config(&config).set(&format!("admin.http=127.0.0.1:{}", free_port())).start();
     for n in 10..70 {
         let login = Login::persistent(Version::V311, &format!("meter-{n}"));
         login.open(gateway.address()).unwrap().disconnect().unwrap();

@@ -73,7 +73,8 @@ fn serve(options: AdminOptions, stopping: watch::Receiver<bool>, shown: Arc<Mute
     });
 }
 
-/// Opens the address that `tidegate open` prints, and makes parts of the web UI's modules global for the test.
+/// Opens the address that `tidegate open` prints, and makes parts of the web UI's modules global for the
+/// test.
 fn open_with_key(browser: &mut Browser, gateway: &Gateway) {
     let opened = gateway.run(&["open"]).output;
     let url = opened.lines().find_map(|line| line.trim().strip_prefix("http://")).expect(&opened).to_owned();
@@ -145,7 +146,8 @@ fn the_page_shows_each_state_on_a_phone_and_on_a_desk_and_takes_names_for_text()
         assert_eq!(text.contains("Dropped: QoS 0, offline"), state == "outage", "{state}: {text}");
         let charts = "[...document.querySelectorAll('figcaption')].map((one) => one.innerText).join()";
         assert_eq!(browser.value(charts), "Backlog messages,Message rate messages per second");
-        let scale = browser.value("[...document.querySelectorAll('.level')].slice(0, 3).map((one) => one.innerText)");
+        let scale =
+            browser.value("[...document.querySelectorAll('.level')].slice(0, 3).map((one) => one.innerText)");
         assert!(state != "outage" || scale == json!(["0", "30K", "60K"]), "{scale}");
         assert_eq!(browser.value("document.images.length"), 0, "{state}: a name became markup");
         show(&mut browser, state);

@@ -46,9 +46,7 @@ fn an_operator_logs_in_and_gives_a_device_a_new_password() {
     browser.until("document.querySelector('input[name=password]') !== null");
     show(&mut browser, "sign-in");
     submit(&mut browser, "document.forms[0]", &[("user", "ann"), ("password", "wrong")]);
-    browser.until(
-        "document.querySelector('.alert')?.innerText === 'Unknown user or wrong password'",
-    );
+    browser.until("document.querySelector('.alert')?.innerText === 'Unknown user or wrong password'");
     assert_eq!(browser.value("document.forms[0].elements.user.value"), "ann", "what was typed stays");
     submit(&mut browser, "document.forms[0]", &[("user", "ann"), ("password", "ann")]);
     browser.until("document.querySelector('.users li') !== null");
@@ -99,7 +97,8 @@ fn a_change_of_a_shared_user_says_how_many_devices_it_locks_out_and_asks_first()
     let login = |n: u32| Login::persistent(Version::V5, &format!("meter-{n}")).user("pump-3", "pump-3");
     let mut meters: Vec<_> = (0..4).map(|n| login(n).open(gateway.address()).unwrap()).collect();
     meters.pop().unwrap().disconnect().unwrap();
-    gateway.await_status("an offline session", |status| (status["sessions"]["disconnected"] == 1).then_some(()));
+    gateway
+        .await_status("an offline session", |status| (status["sessions"]["disconnected"] == 1).then_some(()));
     let mut browser = Browser::start(program);
     browser.look(390, 844, "light");
     open_with_key(&mut browser, &gateway);

@@ -39,8 +39,7 @@ fn a_new_key_opens_the_page_where_it_is_open_already_and_a_restart_is_told_as_wh
 
     gateway.kill();
     browser.until("document.querySelector('.alert') !== null");
-    let said = browser
-        .value("[...document.querySelectorAll('.alert')].map((one) => one.innerText).join()");
+    let said = browser.value("[...document.querySelectorAll('.alert')].map((one) => one.innerText).join()");
     assert!(
         said.as_str().is_some_and(|said| said.starts_with("No response from the gateway since ")),
         "{said}"

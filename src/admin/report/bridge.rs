@@ -178,7 +178,8 @@ impl BridgeEnvelope {
 
 impl From<&LinkConfig> for LinkSetup {
     fn from(config: &LinkConfig) -> Self {
-        let files = config.tls.iter().flat_map(|tls| [("cert_file", &tls.cert_file), ("ca_file", &tls.ca_file)]);
+        let files =
+            config.tls.iter().flat_map(|tls| [("cert_file", &tls.cert_file), ("ca_file", &tls.ca_file)]);
         let settings = LinkSettings {
             addresses: (0..config.addresses.len()).filter_map(|index| config.url(index)).collect(),
             protocol: match (config.kind, config.protocol) {

@@ -58,7 +58,8 @@ pub struct Client {
     pub keep_alive_ms: Option<u64>,
     /// When it logged in, in milliseconds since 1970.
     pub connected_since: Option<u64>,
-    /// The QoS levels that its session has published with since the start, from the same sample as [`SentTo`].
+    /// The QoS levels that its session has published with since the start, from the same sample as
+    /// [`SentTo`].
     pub publish_qos: Vec<u8>,
 }
 

@@ -20,10 +20,15 @@ pub(crate) fn router(broker: Requester) -> Router {
 }
 
 async fn bridge(State(broker): State<Requester>, Path(name): Path<String>) -> Response {
-    let bridge = match broker.call(|reply| Request::Status(StatusRequest::Bridge(name.clone(), reply))).await {
+    let bridge = match broker.call(|reply| Request::Status(StatusRequest::Bridge(name.clone(), reply))).await
+    {
         Ok(Some(bridge)) => bridge,
         Ok(None) => {
-            return refuse(StatusCode::NOT_FOUND, "unknown_bridge", &RequestError::NoBridge(name).to_string());
+            return refuse(
+                StatusCode::NOT_FOUND,
+                "unknown_bridge",
+                &RequestError::NoBridge(name).to_string(),
+            );
         }
         Err(error) => return refuse(StatusCode::SERVICE_UNAVAILABLE, "no_answer", &error.to_string()),
     };

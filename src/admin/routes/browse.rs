@@ -222,15 +222,18 @@ impl Groups {
             }
             self.text_bytes += bytes;
         }
-        let totals = self.known.entry(key).or_insert(GroupTotals { first: u64::MAX, ..GroupTotals::default() });
+        let totals =
+            self.known.entry(key).or_insert(GroupTotals { first: u64::MAX, ..GroupTotals::default() });
         totals.messages += 1;
         totals.bytes += message.payload_bytes;
-        (totals.first, totals.last) = (totals.first.min(message.published), totals.last.max(message.published));
+        (totals.first, totals.last) =
+            (totals.first.min(message.published), totals.last.max(message.published));
         totals.detail = property(message, DETAIL).map(|detail| plain(detail, DETAIL_BYTES_MAX));
     }
 
     fn largest_first(self) -> Vec<Group> {
-        let mut groups: Vec<Group> = self.known.into_iter().map(|(key, totals)| Group { key, totals }).collect();
+        let mut groups: Vec<Group> =
+            self.known.into_iter().map(|(key, totals)| Group { key, totals }).collect();
         groups.sort_by_key(|group| std::cmp::Reverse(group.totals.messages));
         groups
     }
@@ -256,7 +259,9 @@ mod tests {
     #[test]
     fn dead_letters_are_grouped_by_topic_and_cause_and_the_largest_group_comes_first() {
         let mut groups = Groups::default();
-        for (topic, reason, at) in [("a", "expired", 1), ("b", "poison", 7), ("a", "poison", 2), ("b", "poison", 3)] {
+        for (topic, reason, at) in
+            [("a", "expired", 1), ("b", "poison", 7), ("a", "poison", 2), ("b", "poison", 3)]
+        {
             groups.add(&letter(topic, &[(REASON, reason), (DETAIL, "not authorized")], at));
         }
         let groups = json!(groups.largest_first());
@@ -270,7 +275,10 @@ mod tests {
         for (padding, expected) in [(4, GROUPS_MAX), (1024, 256)] {
             let mut groups = Groups::default();
             (0..1500).for_each(|n| groups.add(&letter(&format!("{n:padding$}"), &[], 0)));
-            assert_eq!((groups.known.len(), groups.others, groups.counted), (expected, 1500 - expected as u64, 1500));
+            assert_eq!(
+                (groups.known.len(), groups.others, groups.counted),
+                (expected, 1500 - expected as u64, 1500)
+            );
         }
     }
 }

@@ -68,10 +68,11 @@ async fn select(
 
 async fn queues(State(broker): State<Requester>, Query(query): Query<QueueListQuery>) -> Response {
     let limit = Some(query.limit.unwrap_or(LIST_DEFAULT).clamp(1, LIST_MAX));
-    let (now, found, shown) = match select(&broker, QueueSelection::Page(QueueListQuery { limit, ..query })).await {
-        Ok(found) => found,
-        Err(response) => return response,
-    };
+    let (now, found, shown) =
+        match select(&broker, QueueSelection::Page(QueueListQuery { limit, ..query })).await {
+            Ok(found) => found,
+            Err(response) => return response,
+        };
     let next = shown.last().filter(|_| found.has_more).map(|queue| &queue.name);
     let (total, empty) = (found.total, found.empty);
     Json(json!({ "api": 1, "now": now, "queues": shown, "next": next, "total": total, "empty": empty }))

@@ -20,7 +20,12 @@ use tidegate_settings::Listener;
 use crate::reactor::Reactor;
 
 /// Handles one request. The end of a session is confirmed only when it is durable.
-pub fn handle(reactor: &Rc<Reactor>, listeners: &[Listener], request: ClientRequest, reply: Reply<ClientEnvelope>) {
+pub fn handle(
+    reactor: &Rc<Reactor>,
+    listeners: &[Listener],
+    request: ClientRequest,
+    reply: Reply<ClientEnvelope>,
+) {
     let now = reactor.now();
     reactor.hub.borrow().sample_senders(now.mono);
     let (mut next, mut total) = (None, None);
@@ -32,7 +37,9 @@ pub fn handle(reactor: &Rc<Reactor>, listeners: &[Listener], request: ClientRequ
                 next = page.names.last().filter(|_| page.has_more).map(|last| (*last).to_owned());
                 total = Some(page.total);
                 let sessions = page.names.iter().filter_map(|name| hub.broker().session(name));
-                ClientResponse::Clients(sessions.map(|session| client(&hub, listeners, &session, now)).collect())
+                ClientResponse::Clients(
+                    sessions.map(|session| client(&hub, listeners, &session, now)).collect(),
+                )
             })
         }
         ClientRequest::Client(name) => {
@@ -143,7 +150,9 @@ fn client(hub: &Hub, listeners: &[Listener], session: &SessionStatus<'_>, now: N
         listener: listener.map(|listener| listener.url.clone()),
         tls: listener.map(|listener| listener.tls.is_some()),
         keep_alive_ms: connection.as_ref().map(|connection| connection.keep_alive_millis.into()),
-        connected_since: connection.as_ref().map(|connection| hub.broker().calendar().date(connection.since).0),
+        connected_since: connection
+            .as_ref()
+            .map(|connection| hub.broker().calendar().date(connection.since).0),
         protocol_version: connection.map(|connection| connection.version),
         publish_qos: published_qos(session).collect(),
     }

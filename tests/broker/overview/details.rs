@@ -37,7 +37,8 @@ fn a_device_shows_its_connection_its_will_and_the_qos_that_it_sends() {
     let tunnel = Tunnel::to(Far::Tls(port, authority.client(None)));
     let before = get(&gateway, "clients")["now"].as_u64().unwrap();
     let will = Will::new("pump/state", "secret", 1).with_delay(30);
-    let mut pump = Login::fresh(Version::V5, "pump").keep_alive(45).will(will).open(tunnel.address()).unwrap();
+    let mut pump =
+        Login::fresh(Version::V5, "pump").keep_alive(45).will(will).open(tunnel.address()).unwrap();
     pump.send(&Message::new("pump/level", "1", 0)).unwrap();
     pump.publish(&Message::new("pump/alarm", "1", 1)).unwrap();
     let _meter = Login::fresh(Version::V311, "meter").keep_alive(0).open(gateway.address()).unwrap();
@@ -70,7 +71,9 @@ fn lists_of_devices_and_queues_are_filtered_sorted_paged_and_counted() {
         device.subscribe(name, 1).unwrap();
         device.disconnect().unwrap();
     }
-    gateway.await_status("three offline sessions", |status| (status["sessions"]["disconnected"] == 3).then_some(()));
+    gateway.await_status("three offline sessions", |status| {
+        (status["sessions"]["disconnected"] == 3).then_some(())
+    });
     let mut sender = Login::fresh(Version::V311, "sender").open(gateway.address()).unwrap();
     for (topic, payload) in [("c", "x".repeat(500)), ("b", String::new()), ("b", String::new())] {
         sender.publish(&Message::new(topic, payload, 1)).unwrap();
@@ -108,7 +111,9 @@ fn a_bridge_shows_the_rules_in_force_its_outages_and_its_dead_letters_by_topic()
     assert_eq!(bridge(&site)["links"][0]["outages"], json!([]));
     site.cut();
     let outage = |site: &Site| bridge(site)["links"][0]["outages"][0].take();
-    eventually("the outage", PATIENCE, || (outage(&site)["ongoing"] == true).then_some(()).ok_or(String::new()));
+    eventually("the outage", PATIENCE, || {
+        (outage(&site)["ongoing"] == true).then_some(()).ok_or(String::new())
+    });
     site.mend();
     assert!(outage(&site)["ongoing"] == false && outage(&site)["error"].is_string(), "{}", outage(&site));
     assert_eq!(bridge(&site)["links"][0]["outages_total"], 1);

@@ -80,7 +80,8 @@ impl Uplinks {
         let millis = uplink.latest.at.saturating_sub(first.at);
         let per_day = |way: usize| {
             let bytes = u128::from(uplink.latest.bytes[way] - first.bytes[way]);
-            (millis >= MEASURED_MILLIS_MIN).then(|| (bytes * u128::from(DAY_MILLIS) / u128::from(millis)) as u64)
+            (millis >= MEASURED_MILLIS_MIN)
+                .then(|| (bytes * u128::from(DAY_MILLIS) / u128::from(millis)) as u64)
         };
         LinkHistory {
             outages: uplink.outages.iter().map(outage).collect(),
@@ -101,7 +102,8 @@ impl Uplink {
         if let Some(gap) = self.outages.front_mut().filter(|gap| gap.is_ongoing) {
             let millis = (gap.millis + end).saturating_sub(gap.end);
             if offline_ms.is_none_or(|offline| offline + ROUNDING_MILLIS >= millis) {
-                *gap = Gap { end, millis, is_ongoing: offline_ms.is_some(), error: error.or(gap.error.take()) };
+                *gap =
+                    Gap { end, millis, is_ongoing: offline_ms.is_some(), error: error.or(gap.error.take()) };
                 return;
             }
             // A connection has come and gone since the last sample.

@@ -1,6 +1,6 @@
 //! What the broker remembers for its overview: a sample a minute for forecasts, a few looks for rates, and
-//! since when each problem is known. It feeds `connections`, `trend`, `uplinks`, `day` and `hours`, which remember the
-//! rest.
+//! since when each problem is known. It feeds `connections`, `trend`, `uplinks`, `day` and `hours`, which
+//! remember the rest.
 //!
 //! Times are the process's uptime, so setting the date changes no rate and no duration.
 //!

@@ -66,7 +66,8 @@ pub(crate) fn router() -> Router {
 fn serve((_, kind, content): File, headers: &HeaderMap) -> Response {
     // Weak, because it stands for the compressed form too.
     let tag = format!("W/\"{:08x}\"", crc32c::crc32c(content));
-    let about = [(header::ETAG, &*tag), (header::CACHE_CONTROL, "no-cache"), (header::VARY, "accept-encoding")];
+    let about =
+        [(header::ETAG, &*tag), (header::CACHE_CONTROL, "no-cache"), (header::VARY, "accept-encoding")];
     if headers.get(header::IF_NONE_MATCH).is_some_and(|known| known.as_bytes() == tag.as_bytes()) {
         return (StatusCode::NOT_MODIFIED, about).into_response();
     }
@@ -124,7 +125,9 @@ mod tests {
     fn every_module_that_is_imported_is_served() {
         for (path, _, content) in FILES {
             let folder = &path[..=path.rfind('/').unwrap()];
-            for line in std::str::from_utf8(content).unwrap().lines().filter(|line| line.starts_with("import ")) {
+            for line in
+                std::str::from_utf8(content).unwrap().lines().filter(|line| line.starts_with("import "))
+            {
                 let module = line.split('\'').nth(1).unwrap();
                 let wanted = module.replace("../", "/").replace("./", folder);
                 assert!(FILES.iter().any(|file| file.0 == wanted), "{path} imports {wanted}");
@@ -135,9 +138,14 @@ mod tests {
     #[test]
     fn a_file_is_compressed_only_for_a_browser_that_accepts_gzip() {
         for (accepted, is_compressed) in [("br, gzip", true), ("identity", false), ("gzip;q=0", false)] {
-            let headers = HeaderMap::from_iter([(header::ACCEPT_ENCODING, HeaderValue::from_static(accepted))]);
+            let headers =
+                HeaderMap::from_iter([(header::ACCEPT_ENCODING, HeaderValue::from_static(accepted))]);
             let response = serve(FILES[2], &headers);
-            assert_eq!(response.headers().contains_key(header::CONTENT_ENCODING), is_compressed, "{accepted}");
+            assert_eq!(
+                response.headers().contains_key(header::CONTENT_ENCODING),
+                is_compressed,
+                "{accepted}"
+            );
         }
     }
 

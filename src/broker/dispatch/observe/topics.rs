@@ -213,7 +213,12 @@ mod tests {
     fn ever_new_topics_take_no_more_memory_and_the_latest_stay() {
         let mut topics = Topics::default();
         for number in 0..5000 {
-            topics.add("scanner", &format!("{number}/{}\u{1b}", "x".repeat(600)), Qos::AtMostOnce, Wall(number));
+            topics.add(
+                "scanner",
+                &format!("{number}/{}\u{1b}", "x".repeat(600)),
+                Qos::AtMostOnce,
+                Wall(number),
+            );
         }
         let bytes: usize = topics.places.iter().map(|place| place.sent.topic.len()).sum();
         assert!(bytes <= SETS * WAYS * TOPIC_BYTES_MAX && topics.places.len() == SETS * WAYS, "{bytes}");

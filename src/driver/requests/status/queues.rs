@@ -68,7 +68,8 @@ fn list(broker: &Broker, query: &QueueListQuery, wall: Wall) -> Option<SelectedQ
     let window = Window { offset: query.offset, limit: query.limit.unwrap_or(0), reverse: query.reverse };
     let page = page(keys, cursor, window);
     let places: BTreeMap<&str, usize> = page.names.into_iter().zip(0..).collect();
-    let placed = broker.queues().filter_map(|queue| Some((*places.get(queue.name)?, status(broker, &queue, wall))));
+    let placed =
+        broker.queues().filter_map(|queue| Some((*places.get(queue.name)?, status(broker, &queue, wall))));
     let queues = placed.collect::<BTreeMap<_, _>>().into_values().collect();
     Some(SelectedQueues { queues, total: page.total, empty, has_more: page.has_more })
 }
