@@ -94,7 +94,8 @@ impl Broker {
         let timers = self.dispatcher.sessions.iter().filter(|(_, session)| session.end_at.is_some()).count()
             + self.wills.timers().count()
             + self.dispatcher.queues.iter().filter(|(_, queue)| matches!(queue.pass, Pass::Due(_))).count()
-            + self.transactions.prepared_timers();
+            + self.transactions.prepared_timers()
+            + usize::from(self.unpack.pieces.has_timer());
         let is_count = |(_, timer): &&(_, Timer)| matches!(timer, Timer::CountUnmatched(_));
         let counts = self.dispatcher.timers.iter().filter(is_count).count();
         assert_eq!(timers + counts, self.dispatcher.timers.len(), "I4: deadlines");

@@ -11,6 +11,7 @@
 //! | `dispatch` | the path of a message: sessions, queues, subscriptions, retained messages, disk space |
 //! | `wills` | the wills of clients |
 //! | `transactions` | open, prepared and committed transactions |
+//! | `unpack` | packs from gateways: which messages have come out, and pieces of large ones |
 //! | [`links`] | what bridges need beside their queues: demand, sharding, saved state |
 //! | [`operate`] | operators' work on queues, and `$SYS/` |
 //!
@@ -45,6 +46,7 @@ mod store_events;
 mod tests;
 mod tick;
 mod transactions;
+mod unpack;
 mod wills;
 
 use tidegate_access::Identity;
@@ -59,6 +61,7 @@ use dispatch::backpressure::MayWait;
 use links::Links;
 use operate::Operate;
 use transactions::Transactions;
+use unpack::Unpack;
 use wills::Wills;
 
 pub use tidegate_access::policy::AccessRules;
@@ -73,6 +76,7 @@ pub use pools::Pools;
 pub use recovery::RestoreError;
 pub use transactions::owners::ClientDecision;
 pub use transactions::prepared::PreparedStatus;
+pub use unpack::UnpackStats;
 
 /// The broker. See the module's text for the order of calls.
 #[derive(Debug)]
@@ -80,6 +84,7 @@ pub struct Broker {
     dispatcher: Dispatcher,
     wills: Wills,
     transactions: Transactions,
+    unpack: Unpack,
     links: Links,
     operate: Operate,
     phase: Phase,
@@ -105,6 +110,7 @@ impl Broker {
             dispatcher: Dispatcher::new(limits, seed),
             wills: Wills::default(),
             transactions: Transactions::new(),
+            unpack: Unpack::new(),
             links: Links::default(),
             operate: Operate::default(),
             phase: Phase::Running,

@@ -57,6 +57,7 @@ impl Broker {
                 }
                 Some((_, Timer::Expiry(queue))) => self.dispatcher.begin_pass(queue, now),
                 Some((_, Timer::CountUnmatched(queue))) => self.count_unmatched(queue, now),
+                Some((_, Timer::Pieces)) => self.unpack.pieces.expire(&mut self.dispatcher, now.mono),
                 None => break,
             }
             self.dispatcher.journal.split_point();

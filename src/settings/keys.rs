@@ -6,7 +6,8 @@ use serde::forward_to_deserialize_any;
 
 use crate::raw::{
     Raw, RawAccess, RawAdmin, RawBacklog, RawBridge, RawDurability, RawFleet, RawIn, RawJwt, RawLimits,
-    RawListener, RawLog, RawOut, RawQueue, RawQueueDef, RawQueueRule, RawStore, RawTopicRule, RawUpstream,
+    RawListener, RawLog, RawOut, RawQueue, RawQueueDef, RawQueueRule, RawStore, RawTopicRule, RawUnpack,
+    RawUpstream,
 };
 
 /// A table, or a list of tables.
@@ -44,6 +45,7 @@ pub fn section(path: &str) -> Option<Section> {
         "bridge.upstream" => Section::List(fields_of::<RawUpstream>()),
         "bridge.out" => Section::List(fields_of::<RawOut>()),
         "bridge.in" => Section::List(fields_of::<RawIn>()),
+        "unpack" => Section::List(fields_of::<RawUnpack>()),
         "fleet" => Section::Table(fields_of::<RawFleet>()),
         "access" => Section::Table(fields_of::<RawAccess>()),
         "jwt" => Section::Table(fields_of::<RawJwt>()),

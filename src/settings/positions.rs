@@ -11,7 +11,7 @@ use crate::keys::{self, Section};
 use crate::place::{KeySource, Origins, SettingsError};
 
 /// Sections whose keys are named in hints.
-const SECTIONS: [&str; 18] = [
+const SECTIONS: [&str; 19] = [
     "listener",
     "access",
     "jwt",
@@ -27,6 +27,7 @@ const SECTIONS: [&str; 18] = [
     "bridge.upstream",
     "bridge.out",
     "bridge.in",
+    "unpack",
     "fleet",
     "admin",
     "log",

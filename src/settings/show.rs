@@ -86,6 +86,8 @@ pub fn memory_parts(limits: &Limits, bridges: &[LinkConfig], listeners: &[Listen
         kind("WebSockets", WEBSOCKET_BYTES_MAX, |listener| listener.transport == Transport::Ws),
     ];
     let fixed = fixed.chain(layers.into_iter().flatten());
+    let fixed =
+        fixed.chain((!limits.unpack.is_empty()).then(|| ("unpacking".to_owned(), limits.unpack_bytes_max())));
     fixed.chain(bridges.iter().map(|link| (format!("bridge {}", link.name), link_memory(link)))).collect()
 }
 

@@ -7,6 +7,7 @@
 
 mod loads;
 mod packets;
+mod packs;
 #[expect(dead_code, reason = "it is shared with the black-box tests")]
 #[path = "../harness/random.rs"]
 mod random;

@@ -34,6 +34,7 @@ mod space;
 mod speech;
 mod stock;
 mod transactions;
+mod unpack;
 mod wire;
 mod work;
 mod worker;

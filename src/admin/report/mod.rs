@@ -13,3 +13,4 @@ pub mod refused;
 pub mod status;
 pub mod sys_topics;
 pub mod table;
+pub mod unpack;

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 pub use super::loss::LossStatus;
 
 use super::ledger::{BridgeStatus, LinkProgress};
+use super::unpack::UnpackStatus;
 
 /// Queues that a [`Status`] lists: those with the most bytes.
 pub const QUEUES_LISTED_MAX: usize = 1000;
@@ -56,6 +57,8 @@ pub struct Status {
     pub links: Vec<LinkSnapshot>,
     /// Bridges whose topics are shared by several central brokers.
     pub upstreams: Vec<UpstreamsStatus>,
+    /// What was unpacked; `None` without `[[unpack]]`.
+    pub unpack: Option<UnpackStatus>,
     /// Memory in use, and its worst case.
     pub memory: Memory,
 }

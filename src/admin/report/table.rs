@@ -36,6 +36,8 @@ pub fn figures(status: &Status) -> String {
     status.upstreams.iter().for_each(|sharing| upstreams(&mut out, sharing, now));
     status.bridges.iter().for_each(|bridge| ledger(&mut out, bridge));
     links(&mut out, &status.links, now);
+    let unpacked = status.unpack.iter().flat_map(|unpack| ["unpack", "", ""].into_iter().zip(unpack.lines()));
+    unpacked.for_each(|(label, text)| line(&mut out, label, &text));
     queues(&mut out, status);
     out
 }

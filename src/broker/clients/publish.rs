@@ -35,6 +35,9 @@ impl Broker {
             Ok(()) if self.links.intercepts(&self.dispatcher, key, &message) => {
                 Ok(Distributed::not_stored(PublishOutcome::NoSubscribers))
             }
+            Ok(()) if self.is_pack_topic(topic) => {
+                return self.publish_pack(key, PublishRequest { tag, message }, may_wait, now);
+            }
             Ok(()) => self.dispatcher.distribute_in_order(&message, topic, key, now),
         };
         match result {
@@ -80,18 +83,29 @@ impl Broker {
         if lacks_room && self.dispatcher.waits_for_room(&request.message, may_wait) {
             return Handled::retry(ClientCommand::Publish(request));
         }
-        let PublishRequest { tag, message } = request;
-        self.dispatcher.notice_publish(key, &message, outcome);
-        self.dispatcher.count_published(&message, Some(outcome));
+        self.dispatcher.notice_publish(key, &request.message, outcome);
+        self.answer_rejected(key, &request, outcome, Moment::PAST)
+    }
+
+    /// Counts a rejected message. Its client is told at the moment `after`, unless it has QoS 0.
+    #[cold]
+    pub(crate) fn answer_rejected(
+        &mut self,
+        key: SessionKey,
+        PublishRequest { tag, message }: &PublishRequest,
+        outcome: PublishOutcome,
+        after: Moment,
+    ) -> Handled {
+        self.dispatcher.count_published(message, Some(outcome));
         let qos = message.qos();
         if qos == Qos::AtMostOnce {
             return Handled::Done;
         }
-        if lacks_room && self.dispatcher.sessions[key].internal {
+        if outcome == PublishOutcome::QuotaExceeded && self.dispatcher.sessions[key].internal {
             self.links.note_rejected(key, message.topic());
         }
-        let event = ClientEvent::Published { tag, qos, outcome };
-        self.dispatcher.answer(key, Moment::PAST, event.clone());
+        let event = ClientEvent::Published { tag: *tag, qos, outcome };
+        self.dispatcher.answer(key, after, event.clone());
         Handled::Refused(Box::new(event))
     }
 }

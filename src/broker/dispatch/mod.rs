@@ -122,6 +122,8 @@ pub(crate) enum Timer {
     Expiry(QueueRef),
     /// The next part of a bridge's queue is searched for messages that no rule matches.
     CountUnmatched(QueueRef),
+    /// Large messages whose pieces have stopped coming are dropped.
+    Pieces,
 }
 
 impl Dispatcher {

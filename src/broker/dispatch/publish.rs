@@ -77,6 +77,11 @@ impl Distributed {
     pub(crate) fn not_stored(outcome: PublishOutcome) -> Self {
         Self { outcome, stored: false, place: None, ack_policy: AckPolicy::Sync, in_memory: false }
     }
+
+    /// What became of it is in the open batch or an earlier one, and its publisher waits for all of that.
+    pub(crate) fn written() -> Self {
+        Self { stored: true, ..Self::not_stored(PublishOutcome::Accepted) }
+    }
 }
 
 /// A message whose routes and topic rule are known.
@@ -175,12 +180,35 @@ impl Dispatcher {
             self.named_queue(message.topic())?;
         }
         let (routes, decides) = self.router.route_and_rule(message.topic());
+        self.check_routes(message, publisher, &routes, decides)
+    }
+
+    /// As [`check_room`](Self::check_room) for a message to a topic that `sender` may get too, whatever its
+    /// subscriptions say of its own messages.
+    pub(crate) fn check_room_without_no_local(
+        &mut self,
+        message: &Message,
+        sender: SessionKey,
+    ) -> Result<(), PublishOutcome> {
+        let (routes, decides) = self.router.route_and_rule(message.topic());
+        let as_from_another = |route: &Route| Route { own: Some(route.grant.clone()), ..route.clone() };
+        let routes: Vec<Route> = routes.iter().map(as_from_another).collect();
+        self.check_routes(message, Some(sender), &routes, decides)
+    }
+
+    fn check_routes(
+        &mut self,
+        message: &Message,
+        publisher: Option<SessionKey>,
+        routes: &[Route],
+        decides: Decides,
+    ) -> Result<(), PublishOutcome> {
         let treatment = self.treatment(decides);
         if treatment.in_memory {
-            self.make_memory_queues(&routes);
+            self.make_memory_queues(routes);
         }
         let mut plan = std::mem::take(&mut self.plan);
-        let result = self.plan_routes(&routes, treatment, message, publisher, &mut plan);
+        let result = self.plan_routes(routes, treatment, message, publisher, &mut plan);
         plan.clear();
         self.plan = plan;
         result?;

@@ -28,6 +28,7 @@ use crate::session::inflight::{Awaits, Slot};
 use crate::session::rows::{
     BadRow, SessionRow, decode_group, decode_named, decode_outbound, decode_subscription, split_key, tag_of,
 };
+use crate::unpack::Unpack;
 
 /// Why a recovered state cannot be restored.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -89,6 +90,9 @@ impl Broker {
                 Space::Moving => self.transactions.restore_move(&mut self.dispatcher, &key, &value, find)?,
                 Space::Prepared => {
                     self.transactions.restore_prepared(&mut self.dispatcher, &key, &value, find, now)?
+                }
+                Space::Broker if Unpack::owns_row(&key) => {
+                    self.unpack.restore(&mut self.dispatcher, (&key, &value), find, now);
                 }
                 _ => self.restore_row(&state, space, &key, &value)?,
             }

@@ -29,6 +29,7 @@ mod sharding;
 mod space;
 mod transactions;
 mod transactions_on_disk;
+mod unpack;
 mod walks;
 mod wills;
 
@@ -144,7 +145,8 @@ impl Rig {
                 queue.name
             );
         }
-        assert_eq!(stored, self.broker.spilled(), "the store has no queue that the broker does not know");
+        let others = self.broker.spilled() + self.broker.unpack.pieces.messages();
+        assert_eq!(stored, others, "the store has no queue that the broker does not know");
     }
 
     fn serve_page(&mut self) -> bool {

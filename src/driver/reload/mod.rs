@@ -169,6 +169,7 @@ impl Reloader {
         renewal.put_into_force();
         let now = reactor.now();
         reactor.hub.borrow_mut().set_access(access, now);
+        reactor.hub.borrow_mut().broker_mut().set_unpack(settings.limits.unpack.clone());
         reactor.logins.notify_one();
         reactor.flush.wake();
         let old = self.running.take();
@@ -250,6 +251,7 @@ fn without_sections(limits: &Limits) -> Limits {
         queue_rules: plain.queue_rules,
         queue_defs: plain.queue_defs,
         topic_rules: plain.topic_rules,
+        unpack: plain.unpack,
         backlogs: plain.backlogs,
         ring_bytes: plain.ring_bytes,
         store_cache_bytes: plain.store_cache_bytes,

@@ -3,6 +3,7 @@
 //! [`Limits::memory_worst_case`]).
 
 mod topics;
+pub mod unpack;
 
 use std::path::PathBuf;
 
@@ -197,6 +198,8 @@ pub struct Limits {
     pub backlogs: Vec<BacklogFile>,
     /// How the messages of some topics are treated, the most specific filter first.
     pub topic_rules: Vec<TopicRule>,
+    /// Messages on topics that match one of these filters are packs.
+    pub unpack: Vec<Box<str>>,
     /// Named queues, defined or made on first use.
     pub named_queues_max: u32,
     /// Definitions of named queues. The first match wins; other queues get the default.
@@ -303,6 +306,7 @@ impl Default for Limits {
             queue_rules: Vec::new(),
             backlogs: Vec::new(),
             topic_rules: Vec::new(),
+            unpack: Vec::new(),
             named_queues_max: 10_000,
             queue_defs: Vec::new(),
             transactions_per_session_max: 16,

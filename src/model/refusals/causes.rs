@@ -213,6 +213,11 @@ causes! {
     RetainedFull "retained_full"
         "{who} cannot publish to {detail}: there are as many retained messages as there may be."
         "Raise limits.retained_messages_max or limits.retained_memory_max, or delete retained messages that nobody needs.";
+    /// Its pack became a dead letter.
+    BadPack "bad_pack"
+        "{who} sent a pack that became a dead letter, on {detail}."
+        "Compare the pack topic and the rules of that gateway with [[unpack]], the ACL and limits.packet_max here. The pack is in the \
+         queue dead-letters.";
     /// Its session ends with its connection, it fills the disk and takes nothing.
     Stalled "stalled"
         "{who} is disconnected: it does not acknowledge its messages. {detail}."

@@ -15,6 +15,7 @@ mod listener;
 mod queue;
 mod store;
 mod topic;
+mod unpack;
 mod upstream;
 
 use serde::{Deserialize, Serialize};
@@ -29,6 +30,7 @@ pub use listener::{RawCertificateUser, RawClientCertificate, RawListener};
 pub use queue::{RawOverflow, RawQueue, RawQueueDef, RawQueueRule};
 pub use store::{RawDurability, RawStore};
 pub use topic::{RawSafety, RawTopicRule};
+pub use unpack::RawUnpack;
 pub use upstream::{RawKey, RawUpstream};
 
 /// A whole configuration.
@@ -50,6 +52,8 @@ pub struct Raw {
     pub queue_def: Vec<RawQueueDef>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub bridge: Vec<RawBridge>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unpack: Vec<RawUnpack>,
     pub fleet: RawFleet,
     pub access: RawAccess,
     pub jwt: RawJwt,

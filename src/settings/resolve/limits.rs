@@ -8,6 +8,7 @@ use super::backlogs::{backlogs, of_rules};
 use super::memory::{fit_defaults, size_session_state};
 use super::queues::queue_defs;
 use super::topics::topic_rules;
+use super::unpack;
 use crate::Listener;
 use crate::place::SettingsError;
 use crate::raw::{Raw, RawLimits, RawOverflow, RawQueue, RawQueueRule, RawStore};
@@ -42,6 +43,7 @@ pub fn limits(
     of_rules(&raw.queue_rule, &mut limits, check)?;
     limits.queue_defs = queue_defs(&raw.queue_def, &limits, check)?;
     limits.topic_rules = topic_rules(&mut raw.topic_rule, &limits, check)?;
+    limits.unpack = unpack::filters(&raw.unpack, &limits, check)?;
     together(&limits, raw, check)?;
     Ok(limits)
 }
@@ -134,6 +136,7 @@ fn each_alone(l: &RawLimits, s: &RawStore, raw: &Raw, check: &Check<'_>) -> Resu
         queue_defs: Vec::new(),
         backlogs: Vec::new(),
         topic_rules: Vec::new(),
+        unpack: Vec::new(),
         transactions_per_session_max: c.count(
             "limits.transactions_per_client_max",
             l.transactions_per_client_max,

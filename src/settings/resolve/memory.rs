@@ -48,7 +48,8 @@ pub fn fit_defaults(raw: &mut Raw, memory: Option<u64>, listeners: &[Listener], 
     let Some(memory) = memory.filter(|memory| *memory <= SMALL_MACHINE_BYTES_MAX) else { return };
     let links: u64 = raw.bridge.iter().map(|bridge| link_memory(bridge, &raw.limits)).sum();
     let fits = |limits: &RawLimits| {
-        let sum = memory_sum(&memory_parts(&in_force(limits), &[], listeners));
+        let unpack = raw.unpack.iter().map(|unpack| unpack.filter.as_str().into()).collect();
+        let sum = memory_sum(&memory_parts(&Limits { unpack, ..in_force(limits) }, &[], listeners));
         sum.saturating_add(links) <= memory / DEFAULTS_SHARE
     };
     let mut tries = (0..=2 * HALVINGS_MAX + 1).map(|step| shrunk(&raw.limits, &halved(step), check));

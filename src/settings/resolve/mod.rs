@@ -11,6 +11,7 @@ mod listener;
 mod memory;
 mod queues;
 mod topics;
+mod unpack;
 
 use std::fmt::Display;
 use std::ops::RangeInclusive;

@@ -38,7 +38,15 @@ const CODES: [(&str, &[&str]); 9] = [
     ("too_large", &["too_large"]),
     (
         "protocol",
-        &["protocol", "stomp_error", "foreign_wildcard", "topic_refused", "filter_refused", "will_refused"],
+        &[
+            "protocol",
+            "stomp_error",
+            "foreign_wildcard",
+            "topic_refused",
+            "filter_refused",
+            "will_refused",
+            "bad_pack",
+        ],
     ),
     ("not_allowed", &["publish_denied", "subscribe_denied", "will_denied"]),
     ("too_many", &["full", "retained_full", "logins_busy"]),

@@ -34,6 +34,8 @@ pub enum Reason {
     Poison,
     /// Damage of the store has cost the owner of its queue, or its transaction.
     Damage,
+    /// It is a pack, and not all of it could be unpacked.
+    Pack,
 }
 
 impl Reason {
@@ -46,6 +48,7 @@ impl Reason {
             Self::Expired => "expired",
             Self::Poison => "poison",
             Self::Damage => "damage",
+            Self::Pack => "pack",
         }
     }
 }
@@ -182,8 +185,12 @@ pub(crate) fn dead_letter(
     date: Wall,
 ) -> Message {
     let mut properties: Properties = message.properties().cloned().unwrap_or_default();
-    let is_of_link = |name: &str| reason == Reason::Poison && [UPSTREAM, DETAIL].contains(&name);
-    properties.user.retain(|(name, _)| is_of_link(name) || !is_dead_letter_property(name));
+    let explains = |name: &str| match reason {
+        Reason::Poison => [UPSTREAM, DETAIL].contains(&name),
+        Reason::Pack => name == DETAIL,
+        _ => false,
+    };
+    properties.user.retain(|(name, _)| explains(name) || !is_dead_letter_property(name));
     let story = [
         (ORIGIN, origin.to_owned()),
         (REASON, reason.text().to_owned()),

@@ -122,6 +122,11 @@ impl Disk {
         self.store_is_full
     }
 
+    /// Only the reserve of the store's own file is left, if that.
+    pub(crate) fn own_file_is_full(&self) -> bool {
+        self.store_is_full || self.files[FileId::OWN].is_full()
+    }
+
     /// Some message may lack room, or will before the store can say so.
     #[inline]
     pub(crate) fn is_tight(&self) -> bool {

@@ -5,6 +5,7 @@
 mod bridges;
 mod events;
 mod queues;
+mod unpack;
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
@@ -114,6 +115,7 @@ impl Reporter {
             retained: Retained { messages: gauges.retained as u64, bytes: gauges.retained_bytes },
             store,
             upstreams: broker.sharings().map(|sharing| upstreams(sharing, broker)).collect(),
+            unpack: broker.unpack_stats().map(unpack::status),
             memory: self.memory(hub, &gauges, counters),
             ..self.of_bridges(hub, now)
         }
@@ -192,7 +194,9 @@ impl Reporter {
             ("ring", ring),
             ("waiting_for_store", pending),
         ];
-        Memory { tracked: causes(tracked), rss_bytes: rss_bytes(), worst_case_bytes: self.worst_case_bytes }
+        let mut tracked = causes(tracked);
+        tracked.extend(hub.broker().unpack_stats().map(|stats| ("unpack".to_owned(), stats.memory_bytes)));
+        Memory { tracked, rss_bytes: rss_bytes(), worst_case_bytes: self.worst_case_bytes }
     }
 }
 

@@ -1,0 +1,384 @@
+//! Large messages of which the last piece has not come yet.
+//!
+//! Each has a queue in the store with its bytes so far, and a row that names the queue. A piece joins that
+//! queue in the batch that its acknowledgement waits for. A cache holds the bytes of a few messages; for any
+//! other the last piece comes back to wait while they are loaded. The last piece is never stored.
+//!
+//! ```text
+//! "unpack/pieces/" queue u32 BE -> 1 | run | number | size | CRC-32 (varints) | the gateway's queue | pack topic
+//! ```
+//!
+//! An earlier release deletes these queues, because it knows no owner for them. The gateway is then told to
+//! start again, as after an expiry. Room for a whole message is reserved with its first piece, so one that
+//! has begun can end whatever others do.
+
+use std::collections::BTreeMap;
+
+use tidegate_model::limits::Limits;
+use tidegate_model::limits::unpack::{
+    INCOMPLETE_DISK_BYTES_MAX, INCOMPLETE_EXPIRY_MILLIS, INCOMPLETE_IDLE_MILLIS, INCOMPLETE_INDEX_BYTES_MAX,
+    INCOMPLETE_PER_TOPIC_MAX,
+};
+use tidegate_model::message::{DeliveryOptions, Message, MessageHead, MessageId};
+use tidegate_model::pack::{self, Entry, Head, Piece};
+use tidegate_model::storage::{Page, PageRequest, QueueId, RecoveredQueue, Seq, Space, Target, Targets};
+use tidegate_model::time::Mono;
+use tidegate_model::varint::{put_bytes, put_varint, take_bytes, take_varint};
+
+use super::Setback;
+use crate::dispatch::effects::Effect;
+use crate::dispatch::{Dispatcher, Timer};
+
+/// Begins the keys of the rows.
+pub(super) const ROW: &[u8] = b"unpack/pieces/";
+const VERSION: u8 = 1;
+/// The topic of a piece in the store.
+const STORED_TOPIC: &str = "$piece";
+/// Memory of an incomplete message beside its names, here and in the store, in bytes.
+const INDEX_BYTES: u64 = 1024;
+/// Bytes of a page, but for its last piece.
+const PAGE_BYTES_MAX: u32 = 256 << 10;
+/// Pieces of a page.
+const PAGE_PIECES_MAX: u32 = 512;
+/// How long loaded bytes are kept for the last piece, in milliseconds: longer than a bridge pauses before it
+/// offers that again. Expired messages are looked for as often.
+const PIN_MILLIS: u64 = 15_000;
+
+/// What the pieces of one message have in common.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Key {
+    topic: Box<str>,
+    queue: Box<str>,
+    /// Run 0 and number 0 if it has none: size and checksum tell such messages apart.
+    id: MessageId,
+    size: u32,
+    crc32: u32,
+}
+
+/// What became of a piece.
+pub(super) enum Added {
+    /// It is in the open batch.
+    Stored,
+    /// Its bytes had come before.
+    Known,
+    /// It was the last one, and this is the payload. The others stay until they are
+    /// [removed](Pieces::remove).
+    Complete(Vec<u8>),
+    /// The message has to start again, for this reason.
+    Unusable(&'static str),
+}
+
+#[derive(Debug)]
+struct Incomplete {
+    queue: QueueId,
+    /// Pieces in the queue.
+    count: Seq,
+    /// Their bytes.
+    len: usize,
+    /// When the last one came, or this process began.
+    touched: Mono,
+    cache: Option<Cache>,
+}
+
+#[derive(Debug)]
+struct Cache {
+    /// All that is in the queue, unless it is loading.
+    bytes: Vec<u8>,
+    is_loading: bool,
+    /// It is not evicted before.
+    pinned_until: Mono,
+}
+
+/// All incomplete messages.
+#[derive(Debug, Default)]
+pub(crate) struct Pieces {
+    incomplete: BTreeMap<Key, Incomplete>,
+    /// Queues of which a page was asked for. Their messages may be gone when it comes.
+    loading: BTreeMap<QueueId, Key>,
+    has_timer: bool,
+    dropped: u64,
+}
+
+impl Pieces {
+    pub(crate) fn messages(&self) -> usize {
+        self.incomplete.len()
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.incomplete.values().map(|message| message.len as u64).sum()
+    }
+
+    pub(super) fn dropped(&self) -> u64 {
+        self.dropped
+    }
+
+    pub(super) fn memory(&self) -> u64 {
+        self.incomplete.keys().map(Key::index_bytes).sum::<u64>() + self.cached_bytes()
+    }
+
+    /// [`Timer::Pieces`] is set.
+    #[cfg(any(test, feature = "simulation"))]
+    pub(crate) fn has_timer(&self) -> bool {
+        self.has_timer
+    }
+
+    /// Takes the bytes of a message from `offset` on.
+    pub(super) fn add(
+        &mut self,
+        dispatcher: &mut Dispatcher,
+        key: &Key,
+        (offset, bytes): (u32, &[u8]),
+        now: Mono,
+    ) -> Result<Added, Setback> {
+        let (offset, len) = (offset as usize, self.incomplete.get(key).map_or(0, |message| message.len));
+        if offset > len {
+            return Ok(Added::Unusable("the pieces before it have expired or never arrived"));
+        }
+        if offset + bytes.len() >= key.size as usize {
+            return self.complete(dispatcher, key, (offset, bytes), now);
+        }
+        self.incomplete.get_mut(key).into_iter().for_each(|message| message.touched = now);
+        let Some(new) = bytes.get(len - offset..).filter(|new| !new.is_empty()) else {
+            return Ok(Added::Known);
+        };
+        if dispatcher.disk.own_file_is_full() {
+            return Err(Setback::NoRoom("the disk is full"));
+        }
+        dispatcher.journal.split_point();
+        if len == 0 {
+            self.begin(dispatcher, key, now)?;
+        }
+        self.incomplete.get_mut(key).expect("it has bytes, or has just begun").append(dispatcher, new);
+        Ok(Added::Stored)
+    }
+
+    /// The message has come out, or is given up.
+    pub(super) fn remove(&mut self, dispatcher: &mut Dispatcher, key: &Key) {
+        let Some(message) = self.incomplete.remove(key) else { return };
+        dispatcher.journal.split_point();
+        dispatcher.journal.delete(Space::Broker, row_key(message.queue));
+        dispatcher.journal.delete_queue(message.queue);
+        // Another one may wait for the cache.
+        dispatcher.budget.make_room();
+    }
+
+    /// [`Timer::Pieces`] has expired.
+    pub(crate) fn expire(&mut self, dispatcher: &mut Dispatcher, now: Mono) {
+        self.has_timer = false;
+        for key in self.idle_for(INCOMPLETE_EXPIRY_MILLIS, now) {
+            self.give_up(dispatcher, &key);
+        }
+        if !self.incomplete.is_empty() {
+            // A pin may have ended.
+            dispatcher.budget.make_room();
+            self.set_timer(dispatcher, now);
+        }
+    }
+
+    /// The page is for [`take_page`](Self::take_page).
+    #[inline]
+    pub(crate) fn awaits_page(&self, page: &Page) -> bool {
+        self.loading.contains_key(&page.queue)
+    }
+
+    pub(crate) fn take_page(&mut self, dispatcher: &mut Dispatcher, page: &Page, now: Mono) {
+        let Some(key) = self.loading.remove(&page.queue) else { return };
+        let message = self.incomplete.get_mut(&key).filter(|message| message.queue == page.queue);
+        let Some(Incomplete { count, len, cache: Some(cache), .. }) = message else { return };
+        page.entries.iter().for_each(|entry| cache.bytes.extend_from_slice(entry.message.payload()));
+        if page.next > page.from && page.next <= *count {
+            return self.load(dispatcher, key, page.queue, page.next);
+        }
+        (cache.is_loading, cache.pinned_until) = (false, now.plus_millis(PIN_MILLIS));
+        if cache.bytes.len() != *len {
+            self.give_up(dispatcher, &key);
+        }
+        dispatcher.budget.make_room();
+    }
+
+    /// `None`: the row cannot be read, or its queue is not whole.
+    pub(super) fn restore(
+        &mut self,
+        dispatcher: &mut Dispatcher,
+        (row, value): (&[u8], &[u8]),
+        find: impl FnOnce(QueueId) -> Option<RecoveredQueue>,
+        now: Mono,
+    ) -> Option<()> {
+        let queue = QueueId(u32::from_be_bytes(row.strip_prefix(ROW)?.try_into().ok()?));
+        let key = Key::decode(value).filter(|key| !self.incomplete.contains_key(key))?;
+        let found = find(queue)?;
+        let len = found.bytes.saturating_sub(found.messages * u64::from(stored(&[]).size()));
+        if found.messages + 1 != found.tail || len == 0 || len >= key.size.into() {
+            dispatcher.journal.delete_queue(queue);
+            return None;
+        }
+        let len = usize::try_from(len).ok()?;
+        self.incomplete
+            .insert(key, Incomplete { queue, count: found.messages, len, touched: now, cache: None });
+        self.set_timer(dispatcher, now);
+        Some(())
+    }
+
+    fn complete(
+        &mut self,
+        dispatcher: &mut Dispatcher,
+        key: &Key,
+        (offset, last): (usize, &[u8]),
+        now: Mono,
+    ) -> Result<Added, Setback> {
+        let cache = self.incomplete.get(key).and_then(|message| message.cache.as_ref());
+        let payload = match cache {
+            _ if offset == 0 => last.to_vec(),
+            Some(cache) if !cache.is_loading => [&cache.bytes[..offset], last].concat(),
+            Some(_) => return Err(Setback::Busy),
+            None => {
+                self.start_loading(dispatcher, key, now);
+                return Err(Setback::Busy);
+            }
+        };
+        if payload.len() != key.size as usize || pack::checksum(&payload) != key.crc32 {
+            self.give_up(dispatcher, key);
+            return Ok(Added::Unusable("the checksum of the whole message is wrong"));
+        }
+        Ok(Added::Complete(payload))
+    }
+
+    fn begin(&mut self, dispatcher: &mut Dispatcher, key: &Key, now: Mono) -> Result<(), Setback> {
+        // A gateway has one for each queue. The others were left when it changed its address.
+        let of_topic = || self.incomplete.iter().filter(|(other, _)| other.topic == key.topic);
+        if of_topic().count() >= INCOMPLETE_PER_TOPIC_MAX
+            && let Some((oldest, _)) = of_topic().min_by_key(|(_, message)| (message.touched, message.queue))
+        {
+            self.give_up(dispatcher, &oldest.clone());
+        }
+        while !self.has_room_for(key) {
+            let idle = self.idle_for(INCOMPLETE_IDLE_MILLIS, now);
+            let why = "incomplete large messages take all the room that they may";
+            self.give_up(dispatcher, idle.first().ok_or(Setback::NoRoom(why))?);
+        }
+        let queue = dispatcher.queues.new_id();
+        dispatcher.journal.create_queue(queue);
+        dispatcher.journal.put(Space::Broker, row_key(queue), key.encode());
+        let cache = self.new_cache(&dispatcher.limits, key, now);
+        self.incomplete.insert(key.clone(), Incomplete { queue, count: 0, len: 0, touched: now, cache });
+        self.set_timer(dispatcher, now);
+        Ok(())
+    }
+
+    fn has_room_for(&self, new: &Key) -> bool {
+        let all = || self.incomplete.keys().chain([new]);
+        all().map(Key::index_bytes).sum::<u64>() <= INCOMPLETE_INDEX_BYTES_MAX
+            && all().map(|key| u64::from(key.size)).sum::<u64>() <= INCOMPLETE_DISK_BYTES_MAX
+    }
+
+    /// The messages that have had no piece for so long, the oldest first.
+    fn idle_for(&self, millis: u64, now: Mono) -> Vec<Key> {
+        let idle = self.incomplete.iter().filter(|(_, message)| now.millis_since(message.touched) >= millis);
+        let mut idle: Vec<_> = idle.collect();
+        idle.sort_by_key(|(_, message)| message.touched);
+        idle.into_iter().map(|(key, _)| key.clone()).collect()
+    }
+
+    fn give_up(&mut self, dispatcher: &mut Dispatcher, key: &Key) {
+        self.dropped += u64::from(self.incomplete.contains_key(key));
+        self.remove(dispatcher, key);
+    }
+
+    fn set_timer(&mut self, dispatcher: &mut Dispatcher, now: Mono) {
+        if !std::mem::replace(&mut self.has_timer, true) {
+            dispatcher.timers.insert((now.plus_millis(PIN_MILLIS), Timer::Pieces));
+        }
+    }
+
+    /// Does nothing while the cache has no room.
+    fn start_loading(&mut self, dispatcher: &mut Dispatcher, key: &Key, now: Mono) {
+        let Some(cache) = self.new_cache(&dispatcher.limits, key, now) else { return };
+        let Some(message) = self.incomplete.get_mut(key) else { return };
+        (message.cache, message.touched) = (Some(Cache { is_loading: true, ..cache }), now);
+        let queue = message.queue;
+        self.load(dispatcher, key.clone(), queue, 1);
+    }
+
+    fn load(&mut self, dispatcher: &mut Dispatcher, key: Key, queue: QueueId, from: Seq) {
+        self.loading.insert(queue, key);
+        dispatcher.stats.loads += 1;
+        // The page is to hold what the open batch holds.
+        dispatcher.journal.end_hold();
+        let (bytes_max, messages_max) = (PAGE_BYTES_MAX, PAGE_PIECES_MAX);
+        let request = PageRequest { queue, from, bytes_max, messages_max, probe: None, is_browse: false };
+        dispatcher.effects.push(Effect::Load(request));
+    }
+
+    /// Evicts the messages that have waited longest. `None`: pinned ones fill the cache.
+    fn new_cache(&mut self, limits: &Limits, key: &Key, now: Mono) -> Option<Cache> {
+        while self.cached_bytes() + u64::from(key.size) > limits.piece_cache_bytes_max() {
+            let may_go = |cache: &Cache| !cache.is_loading && cache.pinned_until <= now;
+            let cached =
+                self.incomplete.values_mut().filter(|other| other.cache.as_ref().is_some_and(may_go));
+            cached.min_by_key(|other| other.touched)?.cache = None;
+        }
+        Some(Cache { bytes: Vec::with_capacity(key.size as usize), is_loading: false, pinned_until: now })
+    }
+
+    fn cached_bytes(&self) -> u64 {
+        let cached = self.incomplete.iter().filter(|(_, message)| message.cache.is_some());
+        cached.map(|(key, _)| u64::from(key.size)).sum()
+    }
+}
+
+impl Incomplete {
+    fn append(&mut self, dispatcher: &mut Dispatcher, bytes: &[u8]) {
+        (self.count, self.len) = (self.count + 1, self.len + bytes.len());
+        let target = Target { queue: self.queue, seq: self.count, options: DeliveryOptions::default() };
+        dispatcher.journal.enqueue(stored(bytes), Targets::from_elem(target, 1));
+        // While it is loading, a later page brings them.
+        if let Some(cache) = self.cache.as_mut().filter(|cache| !cache.is_loading) {
+            cache.bytes.extend_from_slice(bytes);
+        }
+    }
+}
+
+impl Key {
+    pub(super) fn new(topic: &str, head: &Head, entry: &Entry, piece: Piece) -> Self {
+        let id = entry.id.unwrap_or(MessageId { run: 0, number: 0 });
+        Self {
+            topic: topic.into(),
+            queue: head.queue.as_str().into(),
+            id,
+            size: piece.size,
+            crc32: piece.crc32,
+        }
+    }
+
+    fn index_bytes(&self) -> u64 {
+        INDEX_BYTES + (self.topic.len() + self.queue.len()) as u64
+    }
+
+    fn encode(&self) -> Box<[u8]> {
+        let mut out = vec![VERSION];
+        for number in [self.id.run, self.id.number, self.size.into(), self.crc32.into()] {
+            put_varint(&mut out, number);
+        }
+        put_bytes(&mut out, self.queue.as_bytes());
+        put_bytes(&mut out, self.topic.as_bytes());
+        out.into()
+    }
+
+    fn decode(value: &[u8]) -> Option<Self> {
+        let input = &mut value.strip_prefix(&[VERSION])?;
+        let id = MessageId { run: take_varint(input)?, number: take_varint(input)? };
+        let (size, crc32) = (take_varint(input)?.try_into().ok()?, take_varint(input)?.try_into().ok()?);
+        let queue = std::str::from_utf8(take_bytes(input)?).ok()?.into();
+        let topic = std::str::from_utf8(take_bytes(input)?).ok()?.into();
+        Some(Self { topic, queue, id, size, crc32 })
+    }
+}
+
+/// A piece as the store has it. What it adds to the bytes is the same for all.
+fn stored(bytes: &[u8]) -> Message {
+    Message::new(STORED_TOPIC, bytes, MessageHead::default())
+}
+
+fn row_key(queue: QueueId) -> Box<[u8]> {
+    [ROW, &queue.0.to_be_bytes()].concat().into()
+}

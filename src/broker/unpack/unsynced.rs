@@ -1,0 +1,47 @@
+//! What was unpacked and is not durable yet.
+//!
+//! A small pack can become many messages, and their deliveries wait for the commit even if the store gets
+//! none of them. So the hub's bound on what waits for the store does not cover them, and they are counted
+//! here. Bound: no pack begins beyond `store_queue_bytes_max`, and one pack adds as much at most.
+
+use std::collections::VecDeque;
+
+use tidegate_model::limits::Limits;
+
+use crate::dispatch::Dispatcher;
+use crate::journal::{Journal, Moment};
+
+/// Memory in bytes by the batch that frees it, the oldest first.
+#[derive(Debug, Default)]
+pub(crate) struct Unsynced(VecDeque<(Moment, u64)>);
+
+impl Unsynced {
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Forgets what is durable, and lets waiting packs try again.
+    #[inline(never)]
+    pub(crate) fn release(&mut self, dispatcher: &mut Dispatcher) {
+        while self.0.front().is_some_and(|(at, _)| dispatcher.journal.is_written(*at)) {
+            self.0.pop_front();
+            dispatcher.budget.make_room();
+        }
+    }
+
+    pub(super) fn is_full(&self, limits: &Limits) -> bool {
+        self.0.iter().map(|(_, bytes)| bytes).sum::<u64>() >= limits.store_queue_bytes_max
+    }
+
+    /// So much memory is in use until all that was done so far is durable. That is written at once.
+    pub(super) fn add(&mut self, journal: &mut Journal, bytes: u64) {
+        // Even an empty batch is ended then, and that calls `release`.
+        journal.make_urgent();
+        let at = journal.write_at_once();
+        match self.0.back_mut() {
+            Some((last, sum)) if last.is_same(at) => *sum += bytes,
+            _ => self.0.push_back((at, bytes)),
+        }
+    }
+}

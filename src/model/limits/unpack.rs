@@ -1,0 +1,59 @@
+//! The bounds of `[[unpack]]`.
+
+use super::{Limits, MIB};
+
+/// Filters of pack topics. Each message is compared with all of them.
+pub const FILTERS_MAX: usize = 64;
+
+/// Memory of the notes of which messages have come out, for all pack topics, in bytes.
+pub const SEEN_BYTES_MAX: usize = 8 << 20;
+
+/// Refused packs that later ones are kept behind; and as many that were interrupted.
+pub const INTERRUPTED_PACKS_MAX: usize = 4096;
+
+/// How long later packs are kept behind a refused one that does not come again, in milliseconds. Its first
+/// message may have expired at the gateway.
+pub const BARRIER_MILLIS: u64 = 60_000;
+
+/// Incomplete large messages of one pack topic. The oldest one makes room.
+pub const INCOMPLETE_PER_TOPIC_MAX: usize = 16;
+
+/// Memory for knowing of all incomplete messages, in bytes: about 2,000 of them.
+pub const INCOMPLETE_INDEX_BYTES_MAX: u64 = 2 * MIB;
+
+/// The sum of the full sizes of all incomplete messages, in bytes.
+pub const INCOMPLETE_DISK_BYTES_MAX: u64 = 1024 * MIB;
+
+/// An incomplete message is dropped after so long without a piece, in milliseconds of this process.
+pub const INCOMPLETE_EXPIRY_MILLIS: u64 = 24 * INCOMPLETE_IDLE_MILLIS;
+
+/// The same when a new message lacks room.
+pub const INCOMPLETE_IDLE_MILLIS: u64 = 3_600_000;
+
+/// Memory for the bytes of incomplete messages, unless one packet may be larger.
+const PIECE_CACHE_BYTES: u64 = 4 * MIB;
+
+/// Memory of the one pack that is being read, in bytes: its text, and its messages if they are all
+/// properties.
+const READING_BYTES: u64 = 12 * MIB;
+
+/// Memory of what is known of refused and interrupted packs, in bytes.
+const INTERRUPTED_BYTES: u64 = MIB;
+
+impl Limits {
+    /// Memory for the bytes of incomplete messages. The others are read from the store with their last piece.
+    #[must_use]
+    pub fn piece_cache_bytes_max(&self) -> u64 {
+        PIECE_CACHE_BYTES.max(self.packet_bytes_max.into())
+    }
+
+    /// The most memory that `[[unpack]]` takes, in bytes, however many filters there are.
+    #[must_use]
+    pub fn unpack_bytes_max(&self) -> u64 {
+        let unsynced = 2 * self.store_queue_bytes_max;
+        // A message that is complete is copied twice.
+        let pieces =
+            INCOMPLETE_INDEX_BYTES_MAX + self.piece_cache_bytes_max() + 2 * u64::from(self.packet_bytes_max);
+        SEEN_BYTES_MAX as u64 + READING_BYTES + INTERRUPTED_BYTES + unsynced + pieces
+    }
+}
