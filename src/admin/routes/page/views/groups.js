@@ -15,6 +15,7 @@ const REASONS = {
   expired: 'Expired',
   poison: 'Not forwarded',
   damage: 'Recovered from a damaged store',
+  pack: 'Could not be unpacked',
 };
 
 /** @type {Record<string, ((one: Group, other: Group) => number) | undefined>} */
