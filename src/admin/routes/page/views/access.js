@@ -60,7 +60,7 @@ async function setPassword({ name, password }, element) {
   if (next || similar.some((user) => user.name === name)) {
     const { devices, text } = await impact(name, 'until it has the new password');
     const action = devices > 1 ? `Lock out ${counted(devices, 'device')}` : 'Change password';
-    const title = `Change the password of ${name}?`;
+    const title = `Change the password of the user ${name}?`;
     if (!await confirm({ title, text, action, name: devices > 1 ? name : undefined })) return;
   }
   /** @type {{ password: string | null, trouble: string | null }} */

@@ -77,9 +77,10 @@ function problems(all) {
 
 /** @param {Problem} problem */
 function problemRow({ severity, text, hint: advice, action }) {
-  const offered = action && !(state.login.rights === 'viewer' && action.href.startsWith('#access')) && action;
-  // A button replaces the commands of the hint.
-  const shown = offered ? advice.replace(/[A-Z][^.]*: tidegate [a-z].*?(\. (?=[A-Z])|$)/g, '').trim() : advice;
+  const setsPassword = action?.href.startsWith('#access');
+  const offered = !(setsPassword && state.login.rights === 'viewer') && action;
+  // A button replaces the commands of the hint. A new password is only the last resort, so that hint stays whole.
+  const shown = offered && !setsPassword ? advice.replace(/[A-Z][^.]*: tidegate [a-z].*?(\. (?=[A-Z])|$)/g, '').trim() : advice;
   return h('li', {},
     h('span', { class: `dot ${severity}`, role: 'img', 'aria-label': SEVERITIES[severity] }),
     h('div', {}, text, h('small', {}, hint(shown))),
