@@ -104,15 +104,22 @@ fn login_and_live_view_work_behind_nginx_as_the_manual_sets_it_up() {
     let (code, head, body) = site.ask("POST /api/v1/login", &[&host, &origin, OURS], &key);
     assert_eq!(code, 200, "{body}");
     let cookie = head.split([' ', ';']).find(|word| word.starts_with("tidegate=")).unwrap();
-    let mut live = eventually("nginx", PATIENCE, || {
-        TcpStream::connect(("127.0.0.1", site.port)).map_err(|error| error.to_string())
-    });
-    live.set_read_timeout(Some(PATIENCE)).unwrap();
-    write!(live, "GET /api/v1/watch?filter=a HTTP/1.1\r\n{host}\r\nCookie: {cookie}\r\n\r\n").unwrap();
-    // A buffering proxy would hold back even the head, until kilobytes have come.
-    let mut lines = BufReader::new(live).lines().map(Result::unwrap);
-    assert!(lines.next().unwrap().contains("200"));
+    let open = |path: &str| {
+        let mut stream = eventually("nginx", PATIENCE, || {
+            TcpStream::connect(("127.0.0.1", site.port)).map_err(|error| error.to_string())
+        });
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        write!(stream, "GET {path} HTTP/1.1\r\n{host}\r\nCookie: {cookie}\r\n\r\n").unwrap();
+        // A buffering proxy would hold back even the head, until kilobytes have come.
+        let mut lines = BufReader::new(stream).lines().map(Result::unwrap);
+        assert!(lines.next().unwrap().contains("200"), "{path}");
+        lines
+    };
+    let (mut watch, mut live) = (open("/api/v1/watch?filter=a"), open("/api/v1/live"));
     let mut client = Login::fresh(Version::V311, "sensor").open(site.gateway.address()).unwrap();
     client.publish(&Message::new("a", "one small event", 1)).unwrap();
-    assert!(lines.any(|line| line.contains("one small event")));
+    assert!(watch.any(|line| line.contains("one small event")));
+    for event in ["event: sample", "event: overview"] {
+        assert!(live.any(|line| line.ends_with(event)), "{event}");
+    }
 }

@@ -6,7 +6,7 @@
 //!                                           1 | 2 | how u8 (0 taken, 1 rejected, 2 rejected, goes back) | queue varint
 //!                                                 | place varint | came back varint | delivery options | message record
 //!                                           1 | 3 | queue varint | (length varint | message record)...     it publishes
-//!                                                 the queue's messages; to these topics among others
+//!                                                 the queue's messages; to these topics, and to others if there are exactly 8
 //! Decided   number u32 BE | 0 u32 BE     -> 1 | committed u8 | name
 //! ```
 

@@ -1,10 +1,11 @@
 //! Open transactions of a session: what they will do, and the part of a large one that waits in the store.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tidegate_access::Rights;
 use tidegate_model::api::{ConnId, DeliveryId, PublishOutcome, TransactOutcome, TransactionId};
-use tidegate_model::message::Message;
+use tidegate_model::memory::heap_bytes;
+use tidegate_model::message::{Message, MessageHead};
 use tidegate_model::storage::{QueueId, Seq};
 
 use super::prepared_rows::spill_row;
@@ -71,13 +72,11 @@ impl Transaction {
     /// The client's rights have changed. If it may no longer publish a message, the transaction is refused.
     /// So is one whose topics are not all known.
     pub(crate) fn check_rights(&mut self, rights: &Rights) {
-        let messages = self.actions.iter().filter_map(|action| match action {
-            Action::Publish(message) => Some(message),
-            Action::Settle { .. } => None,
-        });
-        let mut messages = messages.chain(self.spill.iter().flat_map(|spill| &spill.topics));
-        let is_denied = messages.any(|message| !rights.write(message.topic()).allowed);
-        if is_denied || self.spill.as_ref().is_some_and(|spill| spill.topics.len() >= PLANNED_TOPICS_MAX) {
+        let is_denied = |action: &Action| match action {
+            Action::Publish(message) => !rights.write(message.topic()).allowed,
+            Action::Settle { .. } => false,
+        };
+        if self.actions.iter().any(is_denied) || self.spill.as_ref().is_some_and(|spill| !spill.is_allowed(rights)) {
             self.refused.get_or_insert(TransactOutcome::Refused(PublishOutcome::NotAuthorized));
         }
     }
@@ -91,18 +90,74 @@ pub(crate) struct Spill {
     pub(crate) messages: usize,
     /// Their sizes' sum.
     pub(crate) bytes: u64,
-    /// The first message of each topic, without its payload.
+    /// The first message of each of its first [`PLANNED_TOPICS_MAX`] topics, without its payload.
     pub(crate) topics: Vec<Message>,
+    /// Its other topics, for the ACL.
+    further_topics: BTreeSet<Box<str>>,
+    /// Their memory in bytes.
+    further_bytes: u64,
+    /// It may have yet others: there was no memory for them, or an older program has prepared it.
+    pub(crate) has_unknown_topics: bool,
+}
+
+/// Memory of one of a spill's further topics, in bytes.
+fn topic_memory(topic: &str) -> u64 {
+    // Its place in a tree whose nodes may be half empty.
+    (heap_bytes(topic.len()) + 48) as u64
 }
 
 impl Spill {
-    /// The row that makes it a part of a prepared transaction.
+    /// `samples` are those of its [`row`](Self::row); none for a new one.
+    pub(crate) fn new(queue: QueueId, messages: usize, bytes: u64, mut samples: Vec<Message>) -> Self {
+        let has_unknown_topics = samples.len() == PLANNED_TOPICS_MAX;
+        let further = samples.split_off(samples.len().min(PLANNED_TOPICS_MAX));
+        samples.shrink_to_fit();
+        let is_new = |topic: &&str| samples.iter().all(|sample| sample.topic() != *topic);
+        let further_topics: BTreeSet<Box<str>> =
+            further.iter().map(Message::topic).filter(is_new).map(Box::from).collect();
+        let further_bytes = further_topics.iter().map(|topic| topic_memory(topic)).sum();
+        Self { queue, messages, bytes, topics: samples, further_topics, further_bytes, has_unknown_topics }
+    }
+
+    /// Remembers a topic beyond the planned ones if it takes at most `room` bytes, and all of them together
+    /// `bytes_max`. Returns the memory that this takes.
+    pub(crate) fn add_further_topic(&mut self, topic: &str, room: u64, bytes_max: u64) -> u64 {
+        let memory = topic_memory(topic);
+        self.has_unknown_topics |= memory > room || self.further_bytes + memory > bytes_max;
+        if self.has_unknown_topics {
+            return 0;
+        }
+        self.further_topics.insert(topic.into());
+        self.further_bytes += memory;
+        memory
+    }
+
+    pub(crate) fn knows(&self, topic: &str) -> bool {
+        self.topics.iter().any(|sample| sample.topic() == topic) || self.further_topics.contains(topic)
+    }
+
+    /// All its topics are known, and may be published to.
+    pub(crate) fn is_allowed(&self, rights: &Rights) -> bool {
+        let mut topics = self.topics.iter().map(Message::topic).chain(self.further_topics.iter().map(|topic| &**topic));
+        !self.has_unknown_topics && topics.all(|topic| rights.write(topic).allowed)
+    }
+
+    /// The row that makes it a part of a prepared transaction. Older programs stopped at
+    /// [`PLANNED_TOPICS_MAX`] samples, so exactly that many means that there may be more topics. A complete
+    /// list of that length repeats its first.
     pub(crate) fn row(&self) -> Box<[u8]> {
-        spill_row(self.queue, &self.topics)
+        let mut samples = self.topics.clone();
+        if !self.has_unknown_topics {
+            samples.extend(self.further_topics.iter().map(|topic| Message::new(topic, b"", MessageHead::default())));
+            if samples.len() == PLANNED_TOPICS_MAX {
+                samples.push(samples[0].clone());
+            }
+        }
+        spill_row(self.queue, &samples)
     }
 
     /// Memory that it counts for, in bytes.
     pub(crate) fn memory(&self) -> u64 {
-        self.topics.iter().map(|sample| sample.memory() as u64).sum()
+        self.further_bytes + self.topics.iter().map(|sample| sample.memory() as u64).sum::<u64>()
     }
 }

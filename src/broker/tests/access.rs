@@ -354,6 +354,51 @@ fn a_transaction_without_an_owner_is_decided_by_a_client_that_could_have_prepare
     }
 }
 
+/// The outcomes of preparing a transaction with so many topics in the store and, after a restart with the ACL
+/// `after`, of committing it. Its memory has room for 40 topics.
+fn prepare_and_commit(topics: usize, before: Option<&str>, after: &str) -> [TransactOutcome; 2] {
+    let limits = Limits { transaction_bytes_max: 10 << 10, ..Limits::default() };
+    let (mut rig, transaction) = (Rig::with(limits), TransactionId(1));
+    before.into_iter().for_each(|acl| rig.set_rules(acl));
+    let conn = rig.login(Some("ann"), "a", false);
+    rig.begin(conn, transaction);
+    rig.act_publish(conn, transaction, "t/1", &"x".repeat(20 << 10));
+    (1..=topics).for_each(|n| rig.act_publish(conn, transaction, &format!("t/{n}"), "x"));
+    let prepared = rig.transact(conn, ClientCommand::Prepare { tag: ReplyTag(1), transaction, xid: "x".into() });
+    rig.kill_and_restart(1);
+    rig.set_rules(after);
+    let conn = rig.login(Some("ann"), "a", false);
+    [prepared, rig.transact(conn, ClientCommand::Decide { tag: ReplyTag(1), xid: "x".into(), commit: true })]
+}
+
+#[test]
+fn a_prepared_transaction_is_checked_on_all_its_topics_or_refused() {
+    use TransactOutcome::{Done, LimitExceeded, Unknown};
+    const ALL: &str = "allow write t/#";
+    let refused = TransactOutcome::Refused(PublishOutcome::NotAuthorized);
+    for topics in [1, 7, 8, 9, 40] {
+        assert_eq!(prepare_and_commit(topics, Some(ALL), ALL), [Done, Done], "{topics}");
+        let without_last = format!("deny write t/{topics}\n{ALL}");
+        assert_eq!(prepare_and_commit(topics, Some(ALL), &without_last), [Done, refused], "{topics}");
+    }
+    assert_eq!(prepare_and_commit(41, Some(ALL), ALL), [LimitExceeded, Unknown]);
+    assert_eq!(prepare_and_commit(41, None, ALL), [Done, refused]);
+}
+
+#[test]
+fn an_open_transaction_with_many_topics_outlives_a_change_of_other_rules() {
+    let refused = TransactOutcome::Refused(PublishOutcome::NotAuthorized);
+    for (denied, outcome) in [("other", TransactOutcome::Done), ("t/20", refused)] {
+        let limits = Limits { transaction_bytes_max: 10 << 10, ..Limits::default() };
+        let (mut rig, transaction) = (Rig::with(limits), TransactionId(1));
+        let conn = rig.login(Some("ann"), "a", false);
+        rig.begin(conn, transaction);
+        (1..=20).for_each(|n| rig.act_publish(conn, transaction, &format!("t/{n}"), &"x".repeat(20 << 10)));
+        rig.set_rules(&format!("deny write {denied}\nallow write #"));
+        assert_eq!(rig.commit_transaction(conn, transaction), outcome);
+    }
+}
+
 impl Rig {
     /// Prepares the transaction `x`, which publishes to `$queue/orders`.
     fn prepare_one(&mut self, conn: ConnId) {

@@ -10,7 +10,9 @@
 //!
 //! Bounds: `transaction_disk_bytes_max` for one spill, `transactions_disk_bytes_max` for all, one page of
 //! [`PAGE_BYTES_MAX`] in memory, since one transaction moves at a time. Whether there is room at its commit
-//! is asked for [`PLANNED_TOPICS_MAX`] of its topics; its queues may exceed their bounds by it.
+//! is asked for [`PLANNED_TOPICS_MAX`] of its topics; its queues may exceed their bounds by it. Its other
+//! topics are remembered for the ACL as far as the memory of transactions allows. One with more is refused
+//! wherever its rights would have to be checked again.
 
 use std::collections::VecDeque;
 
@@ -35,6 +37,10 @@ use crate::session::transaction::{PLANNED_TOPICS_MAX, Spill};
 const PAGE_BYTES_MAX: u32 = 128 << 10;
 /// Messages of a page.
 const PAGE_MESSAGES_MAX: u32 = 512;
+/// The further topics of a spill may take this part of `transaction_bytes_max`. They are stored in one row.
+const TOPICS_PART: u64 = 4;
+/// They leave this part of `transactions_bytes_max` to acknowledgements.
+const FREE_PART: u64 = 8;
 /// The value of a row of [`Space::Moving`].
 const VERSION: u8 = 1;
 /// Its value for a queue that has lost its owner to damage, and moves to the dead letters.
@@ -122,19 +128,7 @@ impl Transactions {
             *spill = Some(Box::new(new_spill(dispatcher)));
         }
         let Some(spill) = spill else { return Err(TransactOutcome::LimitExceeded) };
-        let mut memory = 0;
-        let is_known = spill.topics.iter().any(|known| known.topic() == message.topic());
-        if !is_known && spill.topics.len() < PLANNED_TOPICS_MAX {
-            let head = MessageHead { qos: message.qos(), ..MessageHead::default() };
-            let sample = Message::new(message.topic(), b"", head);
-            memory = sample.memory() as u64;
-            spill.topics.push(sample);
-        } else if !is_known && topic::is_queue(message.topic()) {
-            // Nobody asks at the commit whether there may be such a queue.
-            dispatcher
-                .named_queue(message.topic())
-                .map_err(|reason| TransactOutcome::Refused(reason.into()))?;
-        }
+        let memory = if spill.knows(message.topic()) { 0 } else { self.add_topic(dispatcher, spill, &message)? };
         spill.messages += 1;
         spill.bytes += size;
         self.on_disk.bytes += size;
@@ -142,6 +136,32 @@ impl Transactions {
             Target { queue: spill.queue, seq: spill.messages as Seq, options: DeliveryOptions::default() };
         dispatcher.journal.enqueue(message, Targets::from_elem(target, 1));
         Ok(memory)
+    }
+
+    /// The spill has a message of a new topic. Returns the memory that this takes.
+    fn add_topic(
+        &self,
+        dispatcher: &mut Dispatcher,
+        spill: &mut Spill,
+        message: &Message,
+    ) -> Result<u64, TransactOutcome> {
+        let (topic, all_max) = (message.topic(), dispatcher.limits.transactions_bytes_max);
+        let room = all_max.saturating_sub(self.memory_bytes);
+        if spill.topics.len() < PLANNED_TOPICS_MAX {
+            let sample = Message::new(topic, b"", MessageHead { qos: message.qos(), ..MessageHead::default() });
+            let memory = sample.memory() as u64;
+            if memory > room {
+                return Err(TransactOutcome::LimitExceeded);
+            }
+            spill.topics.push(sample);
+            return Ok(memory);
+        }
+        if topic::is_queue(topic) {
+            // Nobody asks at the commit whether there may be such a queue.
+            dispatcher.named_queue(topic).map_err(|reason| TransactOutcome::Refused(reason.into()))?;
+        }
+        let own_max = dispatcher.limits.transaction_bytes_max / TOPICS_PART;
+        Ok(spill.add_further_topic(topic, room.saturating_sub(all_max / FREE_PART), own_max))
     }
 
     /// The transaction ends without effect.
@@ -311,7 +331,7 @@ impl Transactions {
     pub(super) fn restore_spill(&mut self, found: &RecoveredQueue, topics: Vec<Message>) -> Box<Spill> {
         self.on_disk.bytes += found.bytes;
         let messages = usize::try_from(found.messages).expect("actions are bounded");
-        Box::new(Spill { queue: found.queue, messages, bytes: found.bytes, topics })
+        Box::new(Spill::new(found.queue, messages, found.bytes, topics))
     }
 
     /// Restores a move that an earlier process did not finish.
@@ -368,7 +388,7 @@ fn new_spill(dispatcher: &mut Dispatcher) -> Spill {
     let queue = dispatcher.queues.new_id();
     dispatcher.journal.create_queue(queue);
     dispatcher.stats.transactions_spilled += 1;
-    Spill { queue, messages: 0, bytes: 0, topics: Vec::new() }
+    Spill::new(queue, 0, 0, Vec::new())
 }
 
 fn moving_key(queue: QueueId) -> Box<[u8]> {

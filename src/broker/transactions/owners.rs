@@ -106,8 +106,7 @@ impl Transactions {
                 group.is_none_or(|group| rights.reads_all(dispatcher.groups[group].filter()))
             }
         };
-        let mut spilled = prepared.spill.iter().flat_map(|spill| &spill.topics);
-        prepared.parts.iter().all(is_allowed) && spilled.all(|sample| rights.write(sample.topic()).allowed)
+        prepared.parts.iter().all(is_allowed) && prepared.spill.iter().all(|spill| spill.is_allowed(rights))
     }
 
     /// Takes up a row of the space `Broker` if it names the owner of a transaction.

@@ -199,6 +199,11 @@ impl Transactions {
         if self.prepared.open.contains_key(xid) || self.prepared.decision(xid).is_some() {
             return Err(TransactOutcome::AlreadyOpen);
         }
+        // Its client could not commit it, and must learn that before it relies on it.
+        let has_acl = session.access.as_ref().is_some_and(|access| access.rights.is_some());
+        if has_acl && transaction.spill.as_ref().is_some_and(|spill| spill.has_unknown_topics) {
+            return Err(TransactOutcome::LimitExceeded);
+        }
         let mut bytes = transaction.bytes;
         for action in &transaction.actions {
             let Action::Settle { of, delivery, queue, seq, .. } = action else { continue };

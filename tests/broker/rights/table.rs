@@ -15,8 +15,9 @@ use crate::broker::page::{OURS, Site, Stream};
 use crate::harness::{Client, Filter, Login, Message, PATIENCE, Version, Will, eventually};
 use crate::stomp::client::Stomp;
 
-/// Root may do everything. Without more rules ann is an operator who may read `end` and nothing else.
-const BASE: &str = "allow all # user root\nallow all $queue/# user root\nallow read end\nallow all $queue/# user gone\n\
+/// Root may do everything. Without more rules ann is an operator who may read `end`, write below `open/`, and
+/// nothing else.
+const BASE: &str = "allow write open/#\nallow all # user root\nallow all $queue/# user root\nallow read end\nallow all $queue/# user gone\n\
                     group operators root ann\n";
 /// What is withdrawn, beside the user `gone`.
 const RIGHTS: &str = "allow all t/# user ann\nallow all $queue/# user ann\ngroup operators olga\n";
@@ -32,7 +33,7 @@ enum Right {
 type Rest = Box<dyn FnOnce(&Site) -> bool>;
 type Way = fn(&Site) -> Rest;
 
-const WAYS: [(&str, Way); 18] = [
+const WAYS: [(&str, Way); 19] = [
     ("publish", |_| Box::new(|site| publish(site, "ann", &Message::new("t/publish", "x", 1)))),
     ("STOMP SEND", |_| Box::new(|site| stomp(site, "ann", &["SEND\ndestination:/queue/send"]).is_some())),
     ("STOMP SUBSCRIBE", |_| {
@@ -47,6 +48,7 @@ const WAYS: [(&str, Way); 18] = [
     ("will of a deleted user", |site| will(site, "gone")),
     ("open transaction", open_transaction),
     ("prepared transaction", prepared_transaction),
+    ("prepared transaction with many topics on disk", large_prepared_transaction),
     ("login", |_| Box::new(|site| login("gone", "login").open(site.gateway.address()).is_ok())),
     ("publish in the web UI", |_| {
         act("ann", "POST /api/v1/publish", json!({ "topic": "t/ui", "text": "x" }))
@@ -60,7 +62,7 @@ const WAYS: [(&str, Way); 18] = [
 fn run(right: Right) {
     let place =
         Place::new().users_stored_with(&["root", "ann", "olga", "gone"], &[]).rules(&[BASE, RIGHTS].concat());
-    let place = place.config("[admin]\noperators = ['group operators']\n[limits]\nwill_grace = '1s'\n");
+    let place = place.config("[admin]\noperators = ['group operators']\n[limits]\nwill_grace = '1s'\ntransaction_bytes_max = '8KiB'\n");
     let (options, folder) = place.options();
     let withdraw = |folder: &std::path::Path| {
         std::fs::write(folder.join("acl"), BASE).unwrap();
@@ -122,6 +124,16 @@ fn only_its_own_user_decides_a_prepared_transaction_after_a_restart_too_and_the_
     }
     assert!(stomp(&site, "ann", &[COMMIT]).is_some() && has_messages(&site, "prepared"));
     site.gateway.await_line(&["has committed", "order-1", "ann"]);
+}
+
+#[test]
+fn an_operator_decides_the_prepared_transaction_of_a_user_and_the_log_says_so() {
+    let (options, folder) = Place::new().users_stored_with(&["ann"], &[]).options();
+    let site = Site::start_in(options, folder, None);
+    assert!(stomp(&site, "ann", &PREPARE).is_some());
+    let said = site.gateway.run(&["txn", "commit", "order-1"]).output;
+    site.gateway.await_line(&["has committed the transaction order-1"]);
+    assert!(has_messages(&site, "prepared"), "{said}");
 }
 
 #[test]
@@ -241,6 +253,19 @@ const COMMIT: &str = "COMMIT\ntransaction:t\nxid:order-1";
 fn prepared_transaction(site: &Site) -> Rest {
     stomp(site, "ann", &PREPARE);
     Box::new(|site| stomp(site, "ann", &[COMMIT]).is_some() || has_messages(site, "prepared"))
+}
+
+/// Only the last of its twelve topics needs the right.
+fn large_prepared_transaction(site: &Site) -> Rest {
+    let pad = "x".repeat(9_000);
+    let send = |destination: &str| format!("SEND\ndestination:{destination}\ntransaction:t\npad:{pad}");
+    let mut frames = vec!["BEGIN\ntransaction:t\nxid:order-2".to_owned()];
+    frames.extend((0..11).map(|n| send(&format!("/topic/open/{n}"))));
+    frames.extend([send("/queue/large"), PREPARE[2].to_owned()]);
+    stomp(site, "ann", &frames.iter().map(String::as_str).collect::<Vec<_>>());
+    Box::new(|site| {
+        stomp(site, "ann", &["COMMIT\ntransaction:t\nxid:order-2"]).is_some() || has_messages(site, "large")
+    })
 }
 
 fn basic(user: &str) -> String {
