@@ -131,7 +131,7 @@ fn why(rights: &Rights, question: &AclQuery<'_>, decision: &Decision, text: &mut
 pub fn unusable_rules(set: &RuleSet, user: Option<&str>, client: &str) -> Vec<String> {
     let names = Names { user, client };
     let mut found = Vec::new();
-    for at in set.applicable(user, client) {
+    for at in set.applicable(user, client).into_iter().flatten() {
         let rule = set.rule(at);
         if let Err(unfit) = fill_in(&rule.topic, &names) {
             let effect = match rule.allow {

@@ -127,6 +127,17 @@ impl Stored {
         }
     }
 
+    /// Memory of its salt and its hash, in bytes.
+    pub(crate) fn heap_bytes(&self) -> usize {
+        use tidegate_model::memory::heap_bytes;
+        match &self.0 {
+            Kind::Argon2 { salt, hash, .. }
+            | Kind::Pbkdf2 { salt, hash, .. }
+            | Kind::Sha512 { salt, hash } => heap_bytes(salt.len()) + heap_bytes(hash.len()),
+            Kind::Scram(_) => heap_bytes(size_of::<Verifier>()) + heap_bytes(crate::scram::SALT_BYTES_MAX),
+        }
+    }
+
     /// Hashes a new password. `salt` is random.
     #[must_use]
     pub fn create(password: &[u8], salt: &[u8; SALT_BYTES]) -> String {

@@ -19,6 +19,18 @@ pub struct AccessRules {
     pub response_information: Option<Arc<str>>,
 }
 
+impl AccessRules {
+    /// The part of the worst-case sum for the ACL and the users: its name and its bytes. A reload holds the
+    /// files' text and the new tables beside those in force. `None`: there are no such files.
+    #[must_use]
+    pub fn memory_part(&self) -> Option<(String, u64)> {
+        const COPIES: u64 = 3;
+        let rules = self.rules.as_ref().map_or(0, |rules| rules.memory());
+        let bytes = rules + self.users.as_ref().map_or(0, |users| users.table_memory());
+        (bytes > 0).then(|| ("ACL and password files".to_owned(), COPIES * bytes as u64))
+    }
+}
+
 /// Authentication and authorization settings.
 #[derive(Clone, Debug, Default)]
 pub struct Access {

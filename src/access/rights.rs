@@ -97,16 +97,18 @@ impl Rights {
         let (mut runs, mut has_unfit_name) = (Vec::<Run>::new(), false);
         let sets = [(false, Some(file)), (true, token)];
         for (in_token, set) in sets.into_iter().filter_map(|(in_token, set)| Some((in_token, set?))) {
-            for at in set.applicable(user, client) {
-                let rule = set.rule(at);
+            for rules in set.applicable(user, client) {
+                let rule = set.rule(rules.start);
                 let is_unfit = rule.has_names && fill_in(&rule.topic, &names).is_err();
                 if is_unfit && rule.allow {
                     continue;
                 }
                 has_unfit_name |= is_unfit;
                 match runs.last_mut() {
-                    Some(run) if run.in_token == in_token && run.rules.end == at => run.rules.end += 1,
-                    _ => runs.push(Run { in_token, rules: at..at + 1 }),
+                    Some(run) if run.in_token == in_token && run.rules.end == rules.start => {
+                        run.rules.end = rules.end
+                    }
+                    _ => runs.push(Run { in_token, rules }),
                 }
             }
         }

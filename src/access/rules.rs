@@ -11,9 +11,12 @@
 //! A rule holds for a client when all conditions behind its topic do. What one rule says is final: rules
 //! behind it are not asked. Bounds: [`RULES_MAX`] rules and [`MEMBERS_MAX`] members of groups.
 
+use std::ops::Range;
+
 use hashbrown::{HashMap, HashSet};
 use tidegate_model::glob::pattern_matches;
 use tidegate_model::limits::Limits;
+use tidegate_model::memory::heap_bytes;
 use tidegate_model::topic::Filter;
 
 use crate::error::{LineError, LineFault};
@@ -79,6 +82,15 @@ pub struct Rule {
     pub line: u32,
 }
 
+impl Rule {
+    /// Both apply to the same clients, with the same effect of a name that cannot be filled in.
+    fn is_like(&self, other: &Self) -> bool {
+        let names =
+            |rule: &Self| ["%u", "%c"].map(|name| (rule.topic.contains(name), rule.topic.starts_with(name)));
+        self.allow == other.allow && self.conditions == other.conditions && names(self) == names(other)
+    }
+}
+
 /// All rules of a file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RuleSet {
@@ -91,8 +103,9 @@ pub struct RuleSet {
     by_user: HashMap<Box<str>, Vec<u32>>,
     /// Rules that name one client and no user.
     by_client: HashMap<Box<str>, Vec<u32>>,
-    /// All others.
-    others: Vec<u32>,
+    /// All others, in runs of rules that are alike. So the work for each session, at a login, a reload or a
+    /// start, does not grow with a long list of such rules.
+    others: Vec<Range<u32>>,
     default_allow: bool,
 }
 
@@ -157,24 +170,26 @@ impl RuleSet {
                 self.by_user.entry(user.into()).or_default().push(at);
             } else if let Some(client) = rule.conditions.client.as_ref().and_then(NamePattern::exact) {
                 self.by_client.entry(client.into()).or_default().push(at);
+            } else if let Some(run) = self.others.last_mut()
+                && run.end == at
+                && rule.is_like(&self.rules[run.start as usize])
+            {
+                run.end += 1;
             } else {
-                self.others.push(at);
+                self.others.push(at..at + 1);
             }
         }
         Ok(())
     }
 
-    /// The places of the rules that apply to a client, in order.
-    pub(crate) fn applicable(&self, user: Option<&str>, client: &str) -> Vec<u32> {
+    /// The places of the rules that apply to a client, in order, in runs of rules that are alike.
+    pub(crate) fn applicable(&self, user: Option<&str>, client: &str) -> Vec<Range<u32>> {
         let of_user = user.and_then(|user| self.by_user.get(user)).map_or(&[][..], Vec::as_slice);
         let of_client = self.by_client.get(client).map_or(&[][..], Vec::as_slice);
-        let mut found: Vec<u32> = [of_user, of_client, &self.others]
-            .into_iter()
-            .flatten()
-            .copied()
-            .filter(|at| self.applies(&self.rules[*at as usize], user, client))
-            .collect();
-        found.sort_unstable();
+        let named = of_user.iter().chain(of_client).map(|at| *at..at + 1);
+        let all = named.chain(self.others.iter().cloned());
+        let mut found: Vec<_> = all.filter(|run| self.applies(self.rule(run.start), user, client)).collect();
+        found.sort_unstable_by_key(|run| run.start);
         found
     }
 
@@ -250,13 +265,27 @@ impl RuleSet {
         self.default_allow
     }
 
-    /// Bytes that the rules of a token take, at most. A token has no groups.
+    /// Its memory in bytes, at most.
     #[must_use]
     pub fn memory(&self) -> usize {
         // Its places in the lists, which may be half empty, and up to four allocations.
         const RULE_BYTES: usize = 2 * size_of::<Rule>() + 256;
         let rules: usize = self.texts.iter().map(|text| RULE_BYTES + 3 * text.len()).sum();
-        size_of::<Self>() + RULE_BYTES + self.source.len() + rules
+        size_of::<Self>() + RULE_BYTES + self.source.len() + rules + self.groups_memory()
+    }
+
+    /// The members of groups, and the list of rules of each.
+    fn groups_memory(&self) -> usize {
+        // A place in a hash table that may be half empty.
+        const MEMBER_BYTES: usize = 40;
+        const ENTRY_BYTES: usize = 160;
+        let member = |name: &str| {
+            let rules = self.by_user.get(name);
+            let listed = rules.map_or(0, |rules| ENTRY_BYTES + heap_bytes(name.len()) + 4 * rules.capacity());
+            MEMBER_BYTES + heap_bytes(name.len()) + listed
+        };
+        let members: usize = self.groups.values().flatten().map(|name| member(name)).sum();
+        members + self.groups.keys().map(|name| 2 * ENTRY_BYTES + name.len()).sum::<usize>()
     }
 
     /// The number of rules.
@@ -386,7 +415,7 @@ mod tests {
         let set = RuleSet::parse("acl", text, false).unwrap();
         let topics = |user, client| {
             let places = set.applicable(user, client);
-            places.iter().map(|at| set.rule(*at).topic.to_string()).collect::<Vec<_>>().join("")
+            places.into_iter().flatten().map(|at| set.rule(at).topic.to_string()).collect::<Vec<_>>().join("")
         };
         assert_eq!(topics(Some("ann"), "c1"), "12456");
         assert_eq!(topics(Some("bob"), "c1"), "23469");
@@ -394,5 +423,14 @@ mod tests {
         assert_eq!(topics(None, "c1"), "2467");
         assert_eq!(topics(Some("ann"), "zz"), "1458");
         assert_eq!(topics(Some(""), "x"), "4");
+    }
+
+    #[test]
+    fn a_long_list_of_like_rules_is_one_run_for_each_client() {
+        let many: String = (0..1_000).map(|n| format!("deny write line{n}/%c/#\n")).collect();
+        let text =
+            format!("{many}deny write %c/a\ndeny write a/%u\nallow write b/%u\nallow read c/%u user a*");
+        let runs = RuleSet::parse("acl", &text, false).unwrap().applicable(Some("ann"), "c1");
+        assert_eq!(runs, [0..1000, 1000..1001, 1001..1002, 1002..1003, 1003..1004]);
     }
 }

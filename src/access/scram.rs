@@ -32,7 +32,7 @@ pub const ITERATIONS_MAX: u32 = 1_000_000;
 /// Bytes of the salt of a new line.
 pub const SALT_BYTES: usize = 16;
 /// Bytes of the salt that a stored line may have.
-const SALT_BYTES_MAX: usize = 64;
+pub(crate) const SALT_BYTES_MAX: usize = 64;
 /// Bytes of the nonce's part that is the server's, before they are written as text.
 pub(crate) const NONCE_BYTES: usize = 18;
 

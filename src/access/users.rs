@@ -10,6 +10,7 @@ use std::num::NonZeroU32;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hashbrown::HashMap;
+use tidegate_model::memory::heap_bytes;
 
 use crate::error::{LineError, LineFault, UserNameError};
 use crate::lines::lines;
@@ -160,6 +161,17 @@ impl Users {
     #[must_use]
     pub fn memory(&self) -> u64 {
         self.stored.values().map(Stored::memory).max().unwrap_or(0)
+    }
+
+    /// Memory of the names and hashes, in bytes.
+    pub(crate) fn table_memory(&self) -> usize {
+        let places = self.stored.capacity() * (size_of::<(Box<str>, Stored)>() + 1) * 8 / 7;
+        places
+            + self
+                .stored
+                .iter()
+                .map(|(name, stored)| heap_bytes(name.len()) + stored.heap_bytes())
+                .sum::<usize>()
     }
 
     /// What users of this file lose when `new` takes its place: those that are no longer there, and those of

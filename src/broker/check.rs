@@ -116,7 +116,7 @@ impl Broker {
             queue.check();
             for entry in queue.window_entries() {
                 let is_first = seen.insert(entry.message.address());
-                memory += size_of_val(entry) + if is_first { entry.message.memory() } else { 0 };
+                memory += entry.own_memory() + if is_first { entry.message.memory() } else { 0 };
             }
             loads += u32::from(matches!(queue.load(), Load::Asked { .. }));
             let owned = match queue.owner() {

@@ -11,7 +11,8 @@ const ROUTE_CACHE_PART: u64 = 8;
 /// One pool for each kind of state, so that one kind cannot starve another.
 #[derive(Debug)]
 pub struct Pools {
-    /// Subscriptions, consumers, selectors, shared subscriptions and named queues.
+    /// Subscriptions, consumers, selectors, shared subscriptions, named queues with their redelivery counts,
+    /// and the tables of STOMP connections.
     pub subscriptions: Pool,
     /// Wills, long names, rules of tokens and topic aliases.
     pub clients: Pool,

@@ -35,7 +35,7 @@ pub fn run(args: &RunArgs) -> anyhow::Result<ExitCode> {
     let level = variable(logging::LEVEL_VARIABLE).filter(|level| !level.trim().is_empty());
     let journal = variable("JOURNAL_STREAM");
     let log = logging::start(&loaded.settings.log, level.as_deref(), journal.as_deref())?;
-    announce(&loaded);
+    announce(&loaded, access.rules.memory_part());
     for error in wrong.iter().take(WRONG_LINES_SHOWN) {
         tracing::error!("one user cannot log in: {error}; then run: tidegate reload");
     }
@@ -77,9 +77,11 @@ fn some_listener_works(settings: &Settings) -> Result<(), SettingsError> {
     first.map_or(Ok(()), |what| Err(SettingsError::whole(what)))
 }
 
-fn announce(loaded: &Loaded) {
+fn announce(loaded: &Loaded, access_part: Option<(String, u64)>) {
     let files: Vec<_> = loaded.files.iter().map(|file| file.display().to_string()).collect();
-    let parts = memory_parts(&loaded.settings.limits, &loaded.settings.bridges, &loaded.settings.listeners);
+    let mut parts =
+        memory_parts(&loaded.settings.limits, &loaded.settings.bridges, &loaded.settings.listeners);
+    parts.extend(access_part);
     tracing::info!(
         version = env!("CARGO_PKG_VERSION"),
         config = if files.is_empty() { "built-in defaults".to_owned() } else { files.join(", ") },

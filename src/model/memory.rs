@@ -10,6 +10,15 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
+use crate::message::DeliveryOptions;
+
+/// What is reserved for each message of a page beside its stored size, in bytes: reference counts, fields and
+/// its entry.
+pub const PAGE_ENTRY_BYTES: usize = 256;
+
+/// What a user property takes beside its stored size, in bytes: a place in the list, and two allocations.
+pub const USER_PROPERTY_BYTES: usize = 96;
+
 /// A table may take this fraction of what is free in its pool.
 const FAIR_PART: usize = 16;
 
@@ -35,6 +44,20 @@ pub struct Charge {
 #[inline]
 pub fn heap_bytes(bytes: usize) -> usize {
     if bytes == 0 { 0 } else { (bytes + 8).next_multiple_of(16).max(32) }
+}
+
+/// Memory of the subscription identifiers of a queued message, in bytes, as if no other shared the list.
+#[must_use]
+#[inline]
+pub fn ids_bytes(options: &DeliveryOptions) -> usize {
+    options.subscription_ids.as_deref().map_or(0, |ids| heap_bytes(size_of_val(ids) + 16))
+}
+
+/// Bytes of all identifiers but the first, for counts whose fixed size has room for one.
+#[must_use]
+#[inline]
+pub fn further_ids_bytes(ids: &[u32]) -> usize {
+    size_of_val(ids).saturating_sub(size_of::<u32>())
 }
 
 impl Pool {

@@ -7,7 +7,7 @@ use std::net::{Ipv4Addr, TcpListener, TcpStream};
 
 use serde_json::json;
 
-use super::access::Place;
+use super::access::{Place, reload};
 use super::page::{OURS, Site};
 use crate::harness::{GatewayOptions, Login, Message, PATIENCE, Version, free_port};
 
@@ -135,4 +135,60 @@ fn a_central_broker_that_quotes_the_password_gets_it_neither_into_the_log_nor_in
         );
     }
     assert!(!gateway.status().to_string().contains(PASSWORD));
+}
+
+#[test]
+fn a_proxy_that_quotes_its_password_gets_it_neither_into_the_log_nor_into_the_status() {
+    const PASSWORD: &str = "sesame-0815";
+    let proxy = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+    let config = format!(
+        "[[bridge]]\nname = 'up'\nurl = 'mqtt://127.0.0.1:{}'\nclient_id = 'gw'\nproxy = 'http://{}'\n\
+         proxy_username = 'gw'\nproxy_password = '{PASSWORD}'\nbackoff_min = '1m'\nbackoff_max = '1m'\n\
+         [[bridge.out]]\nfilter = '#'\n",
+        free_port(),
+        proxy.local_addr().unwrap()
+    );
+    let gateway = GatewayOptions::new().config(&config).expect_error("is no good").start();
+    let (mut link, _) = proxy.accept().unwrap();
+    link.set_read_timeout(Some(PATIENCE)).unwrap();
+    assert!(link.read(&mut [0; 1024]).unwrap() > 0);
+    write!(link, "HTTP/1.1 407 {PASSWORD} is no good\r\n\r\n").unwrap();
+    gateway.await_line(&["*** is no good"]);
+    gateway.await_status("the refusal", |status| status.to_string().contains("*** is no good").then_some(()));
+    assert!(!gateway.log().contains(PASSWORD) && !gateway.status().to_string().contains(PASSWORD));
+}
+
+#[test]
+fn commands_write_out_direction_marks_and_line_separators_in_names() {
+    const NAME: &str = "a\u{202e}b\u{2028}c";
+    let gateway = GatewayOptions::new().config("[limits]\n").start();
+    let mut client = Login::persistent(Version::V5, NAME).open(gateway.address()).unwrap();
+    client.subscribe(&format!("other/{NAME}"), 1).unwrap();
+    client.publish(&Message::retained(NAME, "x", 1)).unwrap();
+    client.publish(&Message::new(&format!("$queue/{NAME}"), "x", 1)).unwrap();
+    let commands: [&[&str]; 6] = [
+        &["session", "list"],
+        &["retained", "list"],
+        &["queue", "list"],
+        &["queue", "show", NAME],
+        &["why", NAME],
+        &["status"],
+    ];
+    let is_wrong =
+        |said: &String| said.contains(['\u{202e}', '\u{2028}']) || !said.contains(r"a\u{202e}b\u{2028}c");
+    let wrong: Vec<String> =
+        commands.map(|command| gateway.run(command).output).into_iter().filter(is_wrong).collect();
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[test]
+fn the_stated_memory_counts_the_acl_and_follows_a_reload() {
+    let gateway = Place::new().rules("allow all #\n").start();
+    let stated = || gateway.status()["memory"]["worst_case_bytes"].as_u64().unwrap();
+    let before = stated();
+    let rules: String = (0..10_000).map(|n| format!("allow all line/{n}/#\n")).collect();
+    std::fs::write(gateway.folder().join("acl"), rules).unwrap();
+    reload(&gateway);
+    assert!(stated() > before + (2 << 20));
+    assert!(gateway.run(&["check"]).output.contains("ACL and password files"));
 }

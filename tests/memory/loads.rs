@@ -4,14 +4,16 @@ use tidegate_model::api::ConnId;
 use tidegate_model::api::protocol::Protocol::{Mqtt, Stomp};
 
 use crate::packets::{
-    EXPIRES, KEPT, QOS_1, QOS_2, RETAIN, TAKES_ALIASES, alias, connect, connect_with_will, publish,
-    subscribe, user_properties,
+    EXPIRES, KEPT, ONE_AT_A_TIME, QOS_1, QOS_2, RETAIN, TAKES_ALIASES, alias, connect, connect_with_will,
+    overlapped_topic, overlapping_filters, publish, subscribe, user_properties,
 };
 use crate::random::Random;
 use crate::rig::Rig;
 
 /// Makes things of one kind. Sizes come from the seed.
 pub type Load = fn(&mut Rig, &mut Random);
+
+pub const STOMP_CONNECT: &[u8] = b"CONNECT\naccept-version:1.2\nhost:a\n\n\0";
 
 /// A size up to `most`, small as often as large.
 fn size(random: &mut Random, most: usize) -> usize {
@@ -39,7 +41,7 @@ pub fn sessions(rig: &mut Rig, _: &mut Random) {
 pub fn connections(rig: &mut Rig, _: &mut Random) {
     for n in 0..300 {
         rig.open(Mqtt, &connect(&format!("idle-{n}"), &[]));
-        rig.open(Stomp, b"CONNECT\naccept-version:1.2\nhost:a\n\n\0");
+        rig.open(Stomp, STOMP_CONNECT);
     }
 }
 
@@ -68,9 +70,48 @@ pub fn topic_aliases(rig: &mut Rig, random: &mut Random) {
 }
 
 pub fn unreleased_qos2(rig: &mut Rig, random: &mut Random) {
+    unreleased_qos2_by(rig, random, 1_000);
+}
+
+/// Each client sends `burst` messages at a time.
+pub fn unreleased_qos2_by(rig: &mut Rig, random: &mut Random, burst: usize) {
     let count = random.between(300, 1_000) as u16;
-    let messages: Vec<u8> = (1..=count).flat_map(|id| publish(QOS_2, id, "nobody", &[], b"")).collect();
-    visit(rig, "qos2", 120, |rig, conn, _| _ = rig.send(conn, &messages));
+    let messages: Vec<_> = (1..=count).map(|id| publish(QOS_2, id, "nobody", &[], b"")).collect();
+    visit(rig, "qos2", 120, |rig, conn, _| {
+        _ = messages.chunks(burst).all(|few| rig.send(conn, &few.concat()))
+    });
+}
+
+/// The lists of operations, of waiting answers and of effects keep the size of the largest batch. All
+/// clients share them.
+pub fn bursts(rig: &mut Rig, _: &mut Random) {
+    let messages: Vec<u8> = (1..=1_000).flat_map(|id| publish(QOS_1, id, "$queue/burst", &[], b"")).collect();
+    visit(rig, "burst", 20, |rig, conn, _| _ = rig.send(conn, &messages));
+}
+
+/// Each queued message has a list of its own, with the identifiers of all subscriptions.
+pub fn subscription_identifiers(rig: &mut Rig, _: &mut Random) {
+    let consumer = rig.open(Mqtt, &connect("overlaps", &[KEPT, ONE_AT_A_TIME].concat()));
+    consumer.into_iter().for_each(|conn| _ = rig.send(conn, &subscribe(overlapping_filters())));
+    visit(rig, "overlapped", 20, |rig, conn, n| {
+        let ids = (1..=30).map(|id| n as u16 * 30 + id);
+        rig.send(
+            conn,
+            &ids.flat_map(|id| publish(QOS_1, id, &overlapped_topic(id), &[], b"")).collect::<Vec<u8>>(),
+        );
+    });
+}
+
+/// Consumers take all messages of their queues and leave without acknowledging any. The counts take half of
+/// the pool, and the queues themselves less than a quarter.
+pub fn redelivery_counts(rig: &mut Rig, _: &mut Random) {
+    for n in 0..150 {
+        let queue = format!("$queue/returns-{n}");
+        let messages = (1..=400).flat_map(|id| publish(QOS_1, id, &queue, &[], b""));
+        let Some(conn) = rig.open(Mqtt, &connect("returns", &[])) else { continue };
+        rig.send(conn, &subscribe([queue.clone()]).into_iter().chain(messages).collect::<Vec<u8>>());
+        rig.close(conn);
+    }
 }
 
 pub fn unacknowledged_deliveries(rig: &mut Rig, random: &mut Random) {
@@ -141,7 +182,7 @@ pub fn routes(rig: &mut Rig, random: &mut Random) {
 fn stomp_subscriptions(rig: &mut Rig, each: usize, headers: impl Fn(usize) -> String) {
     for _ in 0..100 {
         let frames: String = (0..each).map(|k| format!("SUBSCRIBE\nid:{k}\n{}\n\n\0", headers(k))).collect();
-        let conn = rig.open(Stomp, b"CONNECT\naccept-version:1.2\nhost:a\n\n\0");
+        let conn = rig.open(Stomp, STOMP_CONNECT);
         conn.into_iter().for_each(|conn| _ = rig.send(conn, frames.as_bytes()));
     }
 }
@@ -165,15 +206,48 @@ pub fn stomp_subscribers(rig: &mut Rig, random: &mut Random) {
     stomp_subscriptions(rig, random.between(100, 300) as usize, |k| format!("destination:/{kind}/{}", k % 7));
 }
 
+fn stomp_begin(rig: &mut Rig, connections: usize, each: usize, name: &str) {
+    let frames: String =
+        (0..each).map(|k| format!("BEGIN\ntransaction:{k}{name}\nxid:{name}\n\n\0")).collect();
+    for _ in 0..connections {
+        rig.open(Stomp, STOMP_CONNECT).into_iter().for_each(|conn| _ = rig.send(conn, frames.as_bytes()));
+    }
+}
+
+pub fn stomp_transactions(rig: &mut Rig, random: &mut Random) {
+    stomp_begin(rig, 300, 16, &"t".repeat(size(random, 4_000)));
+}
+
+/// It is never refused, so it must fit into what a connection and its session count for.
+pub fn one_stomp_transaction_each(rig: &mut Rig, _: &mut Random) {
+    stomp_begin(rig, 500, 1, &"t".repeat(63));
+}
+
+/// The broker's window does not bound messages of QoS 0, but a STOMP client may have to acknowledge them.
+pub fn stomp_unacknowledged_qos0(rig: &mut Rig, _: &mut Random) {
+    let Some(publisher) = rig.open(Mqtt, &connect("sensor", &[])) else { return };
+    for n in 0..150 {
+        let Some(conn) = rig.open(Stomp, STOMP_CONNECT) else { continue };
+        rig.send(conn, format!("SUBSCRIBE\nid:1\ndestination:/topic/r{n}\nack:client\n\n\0").as_bytes());
+        rig.send(publisher, &publish(0, 0, &format!("r{n}"), &[], b"").repeat(600));
+        if rig.hub.is_ending(conn) {
+            rig.close(conn);
+        }
+    }
+}
+
 /// All of them. Those that make the most sessions come last.
-pub const ALL: [Load; 18] = [
+pub const ALL: [Load; 21] = [
     unacknowledged_deliveries,
     unreleased_qos2,
+    bursts,
+    subscription_identifiers,
     retained,
     retained_with_properties,
     selectors_on_topics,
     selectors_on_queues,
     stomp_subscribers,
+    stomp_transactions,
     topic_aliases,
     named_queues,
     shared_subscriptions,

@@ -2,8 +2,8 @@
 //!
 //! Each load asks for far more of one kind of thing than small limits allow. Then hub and broker must take no
 //! more than the parts of the sum that are to count this kind, and a start on the same store no more than the
-//! run. A new kind of state needs a load in [`loads`]. The store and the sockets are not here: `soak::limits`
-//! measures the whole process.
+//! run. A new kind of state needs a load in [`loads`]. The module `store` holds the store against its parts.
+//! The sockets are not here: `soak::limits` measures the whole process.
 
 mod loads;
 mod packets;
@@ -12,9 +12,15 @@ mod packs;
 #[path = "../harness/random.rs"]
 mod random;
 mod rig;
+#[cfg(feature = "simulation")]
+mod store;
 
+use tidegate_access::{RuleSet, Users};
+use tidegate_broker::AccessRules;
+use tidegate_model::api::ConnId;
 use tidegate_model::api::protocol::Protocol;
 use tidegate_model::limits::{CONNECTION_BYTES, Limits, SESSION_BYTES};
+use tidegate_model::storage::Recovered;
 
 use loads::Load;
 use random::Random;
@@ -29,7 +35,7 @@ const BASE_BYTES: u64 = 256 << 10;
 const SUBSCRIPTIONS_BYTES: u64 = 2 * MIB;
 const RETAINED_BYTES: u64 = 2 * MIB;
 const STATE_BYTES: u64 = 5 * MIB;
-/// For the operations and answers of a burst of messages, which wait for the store.
+/// For the operations and answers of a burst of messages, which wait for the store: see [`loads::bursts`].
 const WAITING_BYTES: u64 = 512 << 10;
 const WINDOWS_BYTES: u64 = 128 << 10;
 
@@ -47,8 +53,9 @@ fn limits() -> Limits {
     }
 }
 
-/// Holds the rig's memory against its sessions, its connections and `parts_bytes`. Then starts it again.
-fn assert_within(rig: Rig, parts_bytes: u64) {
+/// Holds the rig's memory against its sessions, its connections and `parts_bytes`. Returns what
+/// [`Rig::stop`] does.
+fn assert_run_within(rig: Rig, parts_bytes: u64) -> (u64, Recovered) {
     let gauges = rig.hub.broker().gauges();
     let store = rig.store.applied.queues.len() as u64 * STORE_QUEUE_BYTES;
     let fixed = gauges.sessions as u64 * SESSION_BYTES + rig.hub.connections() as u64 * CONNECTION_BYTES;
@@ -57,9 +64,15 @@ fn assert_within(rig: Rig, parts_bytes: u64) {
     eprintln!("{} KiB of {} KiB, with {} sessions", (memory + store) >> 10, stated >> 10, gauges.sessions);
     assert!(memory + store <= stated, "{} bytes are more than the stated {stated}", memory + store);
     assert!(memory + store >= stated / 8, "the load is too small to show anything");
+    (memory, recovered)
+}
 
+/// The same. Then it starts the rig again.
+fn assert_within(rig: Rig, parts_bytes: u64) {
+    let retained = rig.hub.broker().gauges().retained;
+    let (memory, recovered) = assert_run_within(rig, parts_bytes);
     let (broker, peak) = start(&limits(), recovered);
-    assert_eq!(broker.gauges().retained, gauges.retained);
+    assert_eq!(broker.gauges().retained, retained);
     let restored = memory_of(broker);
     eprintln!(
         "a start takes {} KiB at most and {} KiB at its end, the run {} KiB",
@@ -97,6 +110,9 @@ within! {
     wills: STATE_BYTES / 5 * 2;
     topic_aliases: STATE_BYTES / 5 * 2 + SUBSCRIPTIONS_BYTES / 4;
     unreleased_qos2: STATE_BYTES / 5 + WAITING_BYTES;
+    bursts: WAITING_BYTES;
+    subscription_identifiers: SUBSCRIPTIONS_BYTES / 4 + WINDOWS_BYTES;
+    redelivery_counts: SUBSCRIPTIONS_BYTES / 4 * 3 + WINDOWS_BYTES + WAITING_BYTES;
     unacknowledged_deliveries: STATE_BYTES / 5 * 2 + WINDOWS_BYTES;
     subscriptions: SUBSCRIPTIONS_BYTES;
     equal_subscriptions: SUBSCRIPTIONS_BYTES;
@@ -107,6 +123,9 @@ within! {
     selectors_on_topics: SUBSCRIPTIONS_BYTES;
     selectors_on_queues: SUBSCRIPTIONS_BYTES;
     stomp_subscribers: SUBSCRIPTIONS_BYTES;
+    stomp_transactions: SUBSCRIPTIONS_BYTES;
+    one_stomp_transaction_each: 0;
+    stomp_unacknowledged_qos0: SUBSCRIPTIONS_BYTES;
     retained: RETAINED_BYTES + SUBSCRIPTIONS_BYTES / 8;
     retained_with_properties: RETAINED_BYTES + SUBSCRIPTIONS_BYTES / 8;
 }
@@ -122,6 +141,44 @@ fn all_kinds_together_stay_within_the_sum() {
 }
 
 #[test]
+fn unreleased_qos2_without_bursts_needs_only_its_own_pool() {
+    let mut rig = Rig::new(&limits());
+    loads::unreleased_qos2_by(&mut rig, &mut Random::for_test("no bursts"), 32);
+    assert_run_within(rig, STATE_BYTES / 5);
+}
+
+/// A hundred STOMP clients ask for receipts with identifiers of this length until they are not read any more.
+/// Nothing becomes durable.
+fn ask_for_receipts(id_bytes: u64) -> (Rig, Vec<ConnId>) {
+    let frame = format!("SEND\ndestination:/queue/a\nreceipt:{}\n\n\0", "r".repeat(id_bytes as usize));
+    let mut rig = Rig::new(&limits());
+    let clients: Vec<_> = (0..100).filter_map(|_| rig.open(Protocol::Stomp, loads::STOMP_CONNECT)).collect();
+    rig.is_stalled = true;
+    for &conn in &clients {
+        while !rig.hub.is_blocked(conn) && rig.send(conn, frame.as_bytes()) {}
+    }
+    (rig, clients)
+}
+
+#[test]
+fn stomp_receipts_that_wait_for_the_disk_stay_within_their_part() {
+    let (rig, _) = ask_for_receipts(Random::for_test("receipts").between(4_000, 16_000));
+    let read_buffers = rig.hub.buffered().1;
+    assert_within(rig, SUBSCRIPTIONS_BYTES + WAITING_BYTES + read_buffers);
+}
+
+#[test]
+fn clients_with_short_receipts_wait_for_memory_and_are_not_refused() {
+    let (mut rig, clients) = ask_for_receipts(200);
+    let used = |rig: &Rig| rig.hub.broker().pools().subscriptions.used() as u64;
+    assert!((SUBSCRIPTIONS_BYTES / 2..SUBSCRIPTIONS_BYTES).contains(&used(&rig)));
+    rig.is_stalled = false;
+    rig.settle();
+    assert_eq!(rig.hub.connections(), clients.len());
+    assert!(!clients.iter().any(|conn| rig.hub.is_blocked(*conn)) && used(&rig) < 16 << 10);
+}
+
+#[test]
 fn sessions_share_the_rules_of_the_acl() {
     let mut rig = Rig::new(&limits());
     let acl: String = (0..1_000).map(|n| format!("allow write plant/line{n}/%c/#\n")).collect();
@@ -130,6 +187,31 @@ fn sessions_share_the_rules_of_the_acl() {
         rig.open(Protocol::Mqtt, &packets::connect(&format!("device-{n}"), &[])).expect("there is room");
     }
     assert_within(rig, 0);
+}
+
+#[test]
+fn the_acl_and_the_users_stay_within_their_part_during_a_reload() {
+    let mut random = Random::for_test("files");
+    let (count, tail) = (random.between(500, 4_000), "n".repeat(random.between(0, 200) as usize));
+    let lines = |line: &dyn Fn(u64) -> String| (0..count).map(|n| line(n) + "\n").collect::<String>();
+    let members = lines(&|n| format!("group all u{n}{tail}"));
+    let hash = format!("$6$c2FsdHNhbHRzYWx0${}==", "A".repeat(86));
+    for (acl, passwords) in [
+        (lines(&|n| format!("allow all a/{n}{tail}/%c/#")), String::new()),
+        (lines(&|n| format!("allow all a user u{n}{tail}")), String::new()),
+        (members + &"allow all a group all\n".repeat(random.between(1, 100) as usize), String::new()),
+        (String::new(), lines(&|n| format!("u{n}{tail}:{hash}"))),
+    ] {
+        let read = || AccessRules {
+            rules: Some(RuleSet::parse("acl", &acl, false).unwrap().into()),
+            users: Some(Users::parse(&passwords).unwrap().into()),
+            ..AccessRules::default()
+        };
+        let stated = read().memory_part().unwrap().1;
+        let memory = memory_of((read(), read(), acl.clone(), passwords.clone()));
+        eprintln!("{} KiB of {} KiB", memory >> 10, stated >> 10);
+        assert!((stated / 8..=stated).contains(&memory), "{memory} bytes, {stated} are stated");
+    }
 }
 
 #[test]

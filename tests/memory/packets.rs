@@ -32,6 +32,8 @@ pub fn alias(alias: u8) -> [u8; 3] {
 pub const KEPT: &[u8] = b"\x11\xff\xff\xff\xff";
 /// The property Topic Alias Maximum.
 pub const TAKES_ALIASES: &[u8] = b"\x22\0\x20";
+/// The property Receive Maximum: 1.
+pub const ONE_AT_A_TIME: &[u8] = b"\x21\0\x01";
 /// The property Message Expiry Interval: a day.
 pub const EXPIRES: &[u8] = b"\x02\0\x01\x51\x80";
 
@@ -47,10 +49,20 @@ pub fn connect_with_will(client_id: &str, payload: &str, properties: &[u8]) -> V
     packet(0x10, &[b"\0\x04MQTT\x05\x04\0\0", &counted(KEPT), &text(client_id), &will])
 }
 
-/// SUBSCRIBE with QoS 1 and a subscription identifier.
+/// SUBSCRIBE with QoS 1 and the largest subscription identifier.
 pub fn subscribe(filters: impl IntoIterator<Item = String>) -> Vec<u8> {
     let filters: Vec<u8> = filters.into_iter().flat_map(|filter| [text(&filter), vec![1]].concat()).collect();
-    packet(0x82, &[b"\0\x01\x02\x0b\x01", &filters])
+    packet(0x82, &[b"\0\x01\x05\x0b\xff\xff\xff\x7f", &filters])
+}
+
+/// 1,024 filters, all of which match each [`overlapped_topic`].
+pub fn overlapping_filters() -> impl Iterator<Item = String> {
+    (0..1024).map(|n| (0..10).map(|bit| ["a/", "+/"][n >> bit & 1]).chain(["+"]).collect())
+}
+
+/// The topic of this number.
+pub fn overlapped_topic(number: u16) -> String {
+    format!("{}{number}", "a/".repeat(10))
 }
 
 /// PUBLISH. `flags` are QoS and RETAIN; `id` is left out with QoS 0.

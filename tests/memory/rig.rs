@@ -15,7 +15,7 @@ use tidegate_net::hub::{Hub, Output};
 use tidegate_net::origin::{Origin, PeerAddress};
 
 /// What glibc adds to a block on average: its header, and rounding to 16 bytes.
-const BLOCK_BYTES: u64 = 16;
+pub const BLOCK_BYTES: u64 = 16;
 /// One read of a socket.
 const READ_BYTES: usize = 16 << 10;
 
@@ -29,6 +29,8 @@ pub fn memory_of<T>(value: T) -> u64 {
 pub struct Rig {
     pub hub: Hub,
     pub store: FakeStore,
+    /// Nothing becomes durable.
+    pub is_stalled: bool,
     now: Now,
 }
 
@@ -37,6 +39,7 @@ impl Rig {
         Self {
             hub: Hub::new(Broker::new(limits.clone(), 1), limits.clone()),
             store: FakeStore::default(),
+            is_stalled: false,
             now: Now::default(),
         }
     }
@@ -74,13 +77,15 @@ impl Rig {
     }
 
     /// Everything becomes durable, and clients read all that they are sent. They acknowledge nothing.
-    fn settle(&mut self) {
+    pub fn settle(&mut self) {
         loop {
             self.hub.finish_turn(self.now);
             self.hub.take_batch(self.now).into_iter().for_each(|batch| self.store.submit(batch));
             let mut events: Vec<_> =
                 self.hub.take_loads().map(|load| StoreEvent::Page(self.store.page(load))).collect();
-            events.extend(self.store.commit(usize::MAX).map(StoreEvent::Committed));
+            if !self.is_stalled {
+                events.extend(self.store.commit(usize::MAX).map(StoreEvent::Committed));
+            }
             let is_idle = events.is_empty() && !self.hub.has_work();
             events.into_iter().for_each(|event| self.hub.store_event(event, self.now));
             while let Some(conn) = self.hub.next_dirty() {

@@ -115,6 +115,8 @@ pub enum Action {
     },
     /// The same, with rules for some topics from now on.
     SetRules,
+    /// The same, with little room in the pools of memory from now on.
+    FillPools,
     /// Something becomes of the second disk.
     Card(Handling),
     /// A worker does something with named queues.
@@ -313,6 +315,12 @@ pub fn with_rules(mut list: Vec<Step>) -> Vec<Step> {
     let stalled = list.chunks_mut(STRETCH).skip(3).step_by(4);
     stalled.flatten().for_each(|step| step.pace = Pace::Stuck);
     list.insert(0, Step { action: Action::SetRules, pace: Pace::Swift, rounds: 1, seed: 1 });
+    list
+}
+
+/// The same steps on a gateway whose pools of memory are nearly used up.
+pub fn with_full_pools(mut list: Vec<Step>) -> Vec<Step> {
+    list.insert(0, Step { action: Action::FillPools, pace: Pace::Swift, rounds: 1, seed: 1 });
     list
 }
 

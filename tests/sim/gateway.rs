@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use bytes::Bytes;
 use tidegate_broker::Broker;
 use tidegate_model::limits::{Hold, Limits, Overflow, QueueLimits, QueueRule};
+use tidegate_model::memory::{Charge, Pool};
 use tidegate_model::message::Message;
 use tidegate_model::storage::{PageRequest, QueueId, Recovered, RecoveredQueue, Space, StoreEvent};
 use tidegate_model::time::{Mono, Now, Start, SystemDate, Timeline};
@@ -106,6 +107,8 @@ pub struct Setting {
     pub rules: bool,
     /// Some queues have their backlogs on the card.
     pub has_card: bool,
+    /// The pools of memory are nearly used up.
+    pub has_full_pools: bool,
     /// Planted: nobody looks whether what was acknowledged early is durable in time.
     pub trusts_disk: bool,
 }
@@ -121,6 +124,8 @@ pub struct Gateway {
     events: Vec<StoreEvent>,
     waiting_since: Option<u64>,
     looked: u64,
+    /// What others seem to hold of the pools.
+    _charges: Vec<Charge>,
 }
 
 /// Why a gateway did not start.
@@ -222,6 +227,7 @@ impl Gateway {
         if setting.rules {
             broker.prepare_links(&[crate::ledger::kept::link_session()], timeline.at(Mono(0)));
         }
+        let charges = if setting.has_full_pools { fill_pools(&broker) } else { Vec::new() };
         let hub = Hub::new(broker, limits.clone());
         let events = vec![];
         let gateway = Self {
@@ -234,6 +240,7 @@ impl Gateway {
             events,
             waiting_since: None,
             looked: 0,
+            _charges: charges,
         };
         Ok((gateway, content))
     }
@@ -356,6 +363,20 @@ impl Gateway {
     }
 }
 
+/// No table of deliveries may grow, and no queue gets room for more redelivery counts than it always has.
+fn fill_pools(broker: &Broker) -> Vec<Charge> {
+    let take = |pool: &Pool, bytes: u64| {
+        let mut charge = pool.charge();
+        charge.set(bytes as usize);
+        charge
+    };
+    let (pools, limits) = (broker.pools(), broker.limits());
+    vec![
+        take(&pools.deliveries, limits.session_state_bytes_max),
+        take(&pools.subscriptions, limits.subscriptions_bytes_max / 2),
+    ]
+}
+
 fn retained(recovered: &Recovered) -> Result<BTreeMap<String, Number>, NotStarted> {
     let mut all = BTreeMap::new();
     for (_, key, value) in recovered.rows.iter().filter(|row| row.0 == Space::Retained) {
@@ -439,4 +460,11 @@ fn scan_queue(store: &mut InlineStore, queue: &RecoveredQueue) -> Result<Option<
         return Err(bad(format!("I4: {told:?} messages and bytes are counted, {found:?} are there")));
     }
     Ok(Some(numbers))
+}
+
+#[test]
+fn what_was_promised_is_kept_when_the_pools_of_memory_are_used_up() {
+    use crate::action::{steps, with_full_pools};
+    let tally = crate::all((1..21).map(|n| (n, with_full_pools(steps(n, crate::run::STEPS)))), || true);
+    assert!(tally.of("redelivered") > 0 && tally.of("jobs taken") > 0);
 }

@@ -32,6 +32,7 @@ const SETTING: Setting = Setting {
     long_transactions: true,
     rules: false,
     has_card: false,
+    has_full_pools: false,
     trusts_disk: false,
 };
 /// Operations of the medium within which the power fails while a batch is written: a write and a sync,

@@ -404,6 +404,10 @@ impl World {
                 self.ledger.set_rules();
                 return self.restart();
             }
+            Action::FillPools => {
+                self.setting.has_full_pools = true;
+                return self.restart();
+            }
             Action::Configure { hold } => {
                 self.setting.hold = Some(*hold);
                 return self.restart();

@@ -21,7 +21,10 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use super::wire::{Order, Wire};
 use super::{mib, parameter};
 use crate::harness::{Gateway, GatewayOptions, program};
-use packets::{KEPT, QOS_1, QOS_2, RETAIN, connect, connect_with_will, publish, subscribe};
+use packets::{
+    KEPT, QOS_1, QOS_2, RETAIN, connect, connect_with_will, overlapped_topic, overlapping_filters, publish,
+    subscribe,
+};
 
 /// Three quarters of what such a Pi has for programs.
 const CAP_BYTES: u64 = 320 << 20;
@@ -227,4 +230,22 @@ fn with_all_limits_filled_memory_stays_below_the_sum_and_a_restart_delivers_the_
     assert_eq!((order.taken, order.inversions), (backlog, 0));
     assert_eq!(gateway.status()["retained"]["messages"], full["retained"]["messages"]);
     assert!(running.max(draining) <= stated && starting <= running);
+}
+
+#[test]
+fn messages_with_a_thousand_subscription_identifiers_each_do_not_outgrow_a_record_of_the_store() {
+    let config = "[limits]\npacket_max = '256KiB'\nstore_queue_max = '512KiB'\n[store]\nring = '2MiB'\n";
+    let gateway = GatewayOptions::new().config(config).start();
+    let crowd = Crowd { address: gateway.address(), part: 1, connected: Vec::new() };
+    crowd.visit(1, |_| [connect("overlaps", KEPT), subscribe(overlapping_filters())].concat());
+    gateway.await_status("the subscriber's end", |status| {
+        (status["sessions"]["disconnected"] == 1).then_some(())
+    });
+    let messages: Vec<u8> =
+        (1..=900).flat_map(|id| publish(QOS_1, id, &overlapped_topic(0), &[], b"")).collect();
+    let mut publisher = crowd.serve(1, |_| connect("publisher", &[])).remove(0);
+    publisher.write_all(&messages).unwrap();
+    let mut answers = [0; 900 * 4];
+    publisher.read_exact(&mut answers).unwrap();
+    assert!(answers.chunks(4).all(|answer| answer.starts_with(&[0x40, 2])), "each has its PUBACK");
 }

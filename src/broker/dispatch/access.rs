@@ -48,6 +48,12 @@ impl Broker {
         self.dispatcher.pump_all_groups(now);
     }
 
+    /// The rules in force.
+    #[must_use]
+    pub fn access(&self) -> &AccessRules {
+        &self.dispatcher.access
+    }
+
     /// Ends a connection whose login no longer counts; `false` when it is over already.
     pub fn end_login(&mut self, conn: ConnId, now: Now) -> bool {
         let Some(key) = self.dispatcher.sessions.of_conn(conn) else { return false };

@@ -10,13 +10,13 @@ use std::sync::Arc;
 
 use tidegate_model::api::table::{QueueKey, SessionKey};
 use tidegate_model::link::ledger::DropCause;
+use tidegate_model::memory::PAGE_ENTRY_BYTES;
 use tidegate_model::message::probe::Probe;
 use tidegate_model::storage::{Page, PageRequest, Seq};
 use tidegate_model::time::Now;
 
 use super::Dispatcher;
 use super::effects::Effect;
-use crate::queue::window::ENTRY_OVERHEAD_BYTES;
 use crate::queue::{Load, Owner, QueueRef};
 
 /// Pages in flight at a time.
@@ -38,7 +38,7 @@ pub(crate) struct PageSize {
 impl PageSize {
     /// What it may take in memory, but for the last message, which may be larger.
     pub(crate) fn memory(self) -> usize {
-        self.bytes_max as usize + self.messages_max as usize * ENTRY_OVERHEAD_BYTES
+        self.bytes_max as usize + self.messages_max as usize * PAGE_ENTRY_BYTES
     }
 }
 
@@ -180,7 +180,7 @@ impl Dispatcher {
 
     pub(super) fn full_page(&self) -> PageSize {
         let bytes_max = (self.limits.queue_window_bytes_max / 4).max(PAGE_BYTES_MIN);
-        let messages_max = PAGE_MESSAGES_MAX.min(bytes_max / ENTRY_OVERHEAD_BYTES as u32);
+        let messages_max = PAGE_MESSAGES_MAX.min(bytes_max / PAGE_ENTRY_BYTES as u32);
         PageSize { bytes_max, messages_max }
     }
 
@@ -199,7 +199,7 @@ impl Dispatcher {
         };
         let bytes_max = u32::try_from(memory_share).unwrap_or(u32::MAX).min(self.limits.inflight_bytes_max);
         let bytes_max = bytes_max.max(full.bytes_max);
-        PageSize { bytes_max, messages_max: PAGE_MESSAGES_MAX.min(bytes_max / ENTRY_OVERHEAD_BYTES as u32) }
+        PageSize { bytes_max, messages_max: PAGE_MESSAGES_MAX.min(bytes_max / PAGE_ENTRY_BYTES as u32) }
     }
 
     /// A page is there. It may belong to a queue that is gone or whose cursor has moved meanwhile.

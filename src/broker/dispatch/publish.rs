@@ -11,7 +11,7 @@ use tidegate_model::api::{ClientEvent, PublishOutcome, ReplyTag};
 use tidegate_model::link::ledger::{DropCause, Inflow};
 use tidegate_model::message::fields::Dated;
 use tidegate_model::message::{DeliveryOptions, Message, Qos};
-use tidegate_model::storage::{Seq, Space, Target, Targets};
+use tidegate_model::storage::{Seq, Space, Targets};
 use tidegate_model::time::Now;
 use tidegate_model::topic;
 
@@ -502,7 +502,7 @@ impl Dispatcher {
         let seq = queue.append(inflow, message.size(), message.published(), self.journal.moment());
         self.stats.enqueued += 1;
         if let Some(id) = queue.id() {
-            targets.push(Target { queue: id, seq, options: options.clone() });
+            targets.push(self.journal.target(id, seq, options));
         }
         seq
     }

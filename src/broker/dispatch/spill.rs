@@ -9,7 +9,7 @@
 
 use tidegate_model::api::DeliveryId;
 use tidegate_model::api::table::{QueueKey, SessionKey};
-use tidegate_model::storage::{Seq, Target, Targets};
+use tidegate_model::storage::{Seq, Targets};
 
 use super::Dispatcher;
 use crate::queue::window::Entry;
@@ -44,7 +44,7 @@ impl Dispatcher {
         let all = queue.spill_to_disk(id, scratch, entries, unstored, &mut self.budget);
         for (at, mut entry) in all.into_iter().enumerate() {
             let old = std::mem::replace(&mut entry.seq, at as Seq + 1);
-            let target = Target { queue: id, seq: entry.seq, options: entry.options.clone() };
+            let target = self.journal.target(id, entry.seq, &entry.options);
             self.journal.enqueue(entry.message.clone(), Targets::from_elem(target, 1));
             let holder = held.binary_search_by_key(&old, |(seq, ..)| *seq).ok().map(|at| held[at]);
             if let Some((_, session, delivery)) = holder {

@@ -43,6 +43,13 @@ impl OpenBatch {
         place
     }
 
+    /// The next operation keeps so many more bytes alive. They count until the batch ends.
+    #[inline]
+    pub(super) fn count(&mut self, memory: usize) {
+        self.memory += memory;
+        self.added += memory as u64;
+    }
+
     pub(super) fn push_split_point(&mut self) {
         self.push(Op::SplitPoint, 0);
         self.fillers += 1;

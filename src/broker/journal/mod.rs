@@ -40,7 +40,8 @@ mod split_points;
 mod wear;
 
 use hashbrown::HashMap;
-use tidegate_model::message::Message;
+use tidegate_model::memory::further_ids_bytes;
+use tidegate_model::message::{DeliveryOptions, Message};
 use tidegate_model::storage::{Batch, BatchId, Op, QueueId, Seq, Space, Target, Targets};
 use tidegate_model::time::{Mono, Now};
 
@@ -167,6 +168,17 @@ impl Journal {
     #[must_use]
     pub fn next_place(&self) -> Place {
         self.batch.end()
+    }
+
+    /// A place in a queue, for the next [`enqueue`](Self::enqueue). Its subscription identifiers count from
+    /// now on: they may be far larger than the message, and the size of a record is judged by this count.
+    #[inline(always)]
+    pub fn target(&mut self, queue: QueueId, seq: Seq, options: &DeliveryOptions) -> Target {
+        let subscription_ids = options.subscription_ids.as_ref().map(|ids| {
+            self.batch.count(further_ids_bytes(ids));
+            ids.clone()
+        });
+        Target { queue, seq, options: DeliveryOptions { subscription_ids, ..*options } }
     }
 
     /// A message joins its queues.

@@ -1,5 +1,6 @@
 //! Pages of a spilled queue on their way from the store: one at a time, and what it holds joins the window.
 
+use tidegate_model::memory::ids_bytes;
 use tidegate_model::storage::{Page, Seq};
 
 use super::window::{Budget, Entry, added_memory};
@@ -72,7 +73,7 @@ impl Queue {
         for entry in page.entries {
             assert!((from..page.next).contains(&entry.seq), "a page holds what it says");
             // Many properties take far more memory than their stored size, by which the page was reserved.
-            let memory = added_memory(&entry.message);
+            let memory = added_memory(&entry.message) + ids_bytes(&entry.options);
             if added > 0 && added + memory > reserved && !budget.has_room(memory) {
                 next = entry.seq;
                 break;

@@ -524,6 +524,7 @@ impl Queue {
             self.spilled_since = entry.message.published();
         }
         if to < self.loaded_to {
+            self.window.shrink();
             self.move_back(to);
             self.handed_to = self.handed_to.min(to);
         }
@@ -557,7 +558,7 @@ impl Queue {
         assert!(self.messages_unmatched() <= self.messages, "I4: what is unmatched still waits");
         assert!(self.is_spilled() || seen == self.messages, "I4: everything unsettled is known");
         assert!(!self.is_volatile() || !self.is_spilled(), "a volatile queue is never spilled");
-        let memory: usize = self.window.iter().map(|entry| window::entry_memory(&entry.message)).sum();
+        let memory: usize = self.window.iter().map(|entry| entry.own_memory() + entry.message.memory()).sum();
         assert_eq!(memory, self.window.memory(), "I4: the window's memory");
         let counters = self.counters();
         assert_eq!(counters.gone() + self.messages, counters.enqueued, "I4: every message is accounted for");

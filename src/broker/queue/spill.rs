@@ -41,7 +41,7 @@ impl Queue {
         if !self.scratch || self.load != Load::Idle || (self.messages > 0 && !self.fits_in_memory(budget)) {
             return None;
         }
-        budget.become_volatile(self.window.len());
+        budget.become_volatile(&self.window);
         self.scratch = false;
         self.loaded_to = self.tail;
         if self.window.len() == 0 {

@@ -111,7 +111,7 @@ pub(crate) struct Groups {
 /// Memory of a shared subscription or a named queue without members and messages, in the broker and in the
 /// store.
 pub(crate) fn group_bytes(name: &str) -> usize {
-    const GROUP_BYTES: usize = 2304;
+    const GROUP_BYTES: usize = 2480;
     GROUP_BYTES + 3 * heap_bytes(name.len())
 }
 

@@ -7,6 +7,7 @@
 
 use std::collections::VecDeque;
 
+use tidegate_model::memory::ids_bytes;
 use tidegate_model::message::{DeliveryOptions, Message};
 use tidegate_model::storage::Seq;
 
@@ -23,7 +24,16 @@ pub struct Entry {
     pub options: DeliveryOptions,
 }
 
-/// Memory that an entry for `message` keeps alive, in bytes: what its own queue is measured by.
+impl Entry {
+    /// Its memory without the message, in bytes.
+    #[inline]
+    pub(crate) fn own_memory(&self) -> usize {
+        size_of::<Self>() + ids_bytes(&self.options)
+    }
+}
+
+/// Memory that an entry for `message` keeps alive, in bytes, without subscription identifiers: those count
+/// once it is in a window.
 #[must_use]
 #[inline]
 pub fn entry_memory(message: &Message) -> usize {
@@ -35,10 +45,6 @@ pub fn entry_memory(message: &Message) -> usize {
 pub fn added_memory(message: &Message) -> usize {
     size_of::<Entry>() + if message.is_in_window() { 0 } else { message.memory() }
 }
-
-/// What one message of a page costs beside its encoded size, at most (reference counts, fields, the entry),
-/// in bytes.
-pub const ENTRY_OVERHEAD_BYTES: usize = 256;
 
 /// The memory of all windows.
 #[derive(Debug)]
@@ -78,18 +84,22 @@ impl Budget {
         self.room
     }
 
-    fn enter(&mut self, message: &Message, volatile: bool) {
-        self.add(size_of::<Entry>(), volatile);
-        if message.enter_window(volatile) {
-            self.add(message.memory(), volatile);
-        }
+    /// The entry joins a window. Returns the memory that it keeps alive.
+    fn enter(&mut self, entry: &Entry, volatile: bool) -> usize {
+        let own = entry.own_memory();
+        let all = own + entry.message.memory();
+        self.add(if entry.message.enter_window(volatile) { all } else { own }, volatile);
+        all
     }
 
-    fn leave(&mut self, message: &Message, volatile: bool) {
-        self.sub(size_of::<Entry>(), volatile);
-        if let Some(was_volatile) = message.leave_window() {
-            self.sub(message.memory(), was_volatile);
+    /// The entry leaves its window. Returns the memory that it has kept alive.
+    fn leave(&mut self, entry: &Entry, volatile: bool) -> usize {
+        let (own, shared) = (entry.own_memory(), entry.message.memory());
+        self.sub(own, volatile);
+        if let Some(was_volatile) = entry.message.leave_window() {
+            self.sub(shared, was_volatile);
         }
+        own + shared
     }
 
     /// `bytes` more are held; `volatile`: by a queue that has no copy in the store.
@@ -128,10 +138,10 @@ impl Budget {
         if volatile { all.min((self.bytes_max / 2).saturating_sub(self.volatile)) } else { all }
     }
 
-    /// So many entries belong to a queue that has no copy in the store any more. Their messages count as
-    /// before until they leave.
-    pub(super) fn become_volatile(&mut self, entries: usize) {
-        self.volatile += entries * size_of::<Entry>();
+    /// The window belongs to a queue that has no copy in the store any more. Its messages count as before
+    /// until they leave.
+    pub(super) fn become_volatile(&mut self, window: &Window) {
+        self.volatile += window.iter().map(Entry::own_memory).sum::<usize>();
     }
 
     /// A page of up to `bytes` was asked for.
@@ -205,8 +215,7 @@ impl Window {
 
     pub(super) fn push_back(&mut self, entry: Entry, budget: &mut Budget, volatile: bool) {
         assert!(self.back().is_none_or(|last| last.seq < entry.seq), "a window is in order");
-        self.memory += entry_memory(&entry.message);
-        budget.enter(&entry.message, volatile);
+        self.memory += budget.enter(&entry, volatile);
         self.entries.push_back(entry);
     }
 
@@ -214,8 +223,7 @@ impl Window {
     pub(super) fn insert(&mut self, entry: Entry, budget: &mut Budget, volatile: bool) {
         let at = self.entries.partition_point(|other| other.seq < entry.seq);
         assert!(self.entries.get(at).is_none_or(|other| other.seq != entry.seq), "an entry comes back once");
-        self.memory += entry_memory(&entry.message);
-        budget.enter(&entry.message, volatile);
+        self.memory += budget.enter(&entry, volatile);
         self.entries.insert(at, entry);
     }
 
@@ -231,16 +239,20 @@ impl Window {
         Some(entry)
     }
 
+    /// Frees the places of entries that have left.
+    pub(super) fn shrink(&mut self) {
+        self.entries.shrink_to_fit();
+    }
+
     pub(super) fn clear(&mut self, budget: &mut Budget, volatile: bool) {
         for entry in std::mem::take(&mut self.entries) {
-            budget.leave(&entry.message, volatile);
+            budget.leave(&entry, volatile);
         }
         self.memory = 0;
     }
 
     fn released(&mut self, entry: &Entry, budget: &mut Budget, volatile: bool) {
-        self.memory -= entry_memory(&entry.message);
-        budget.leave(&entry.message, volatile);
+        self.memory -= budget.leave(entry, volatile);
         if self.entries.is_empty() && self.entries.capacity() > IDLE_CAPACITY_MAX {
             self.entries = VecDeque::new();
         }

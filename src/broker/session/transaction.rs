@@ -76,7 +76,9 @@ impl Transaction {
             Action::Publish(message) => !rights.write(message.topic()).allowed,
             Action::Settle { .. } => false,
         };
-        if self.actions.iter().any(is_denied) || self.spill.as_ref().is_some_and(|spill| !spill.is_allowed(rights)) {
+        if self.actions.iter().any(is_denied)
+            || self.spill.as_ref().is_some_and(|spill| !spill.is_allowed(rights))
+        {
             self.refused.get_or_insert(TransactOutcome::Refused(PublishOutcome::NotAuthorized));
         }
     }
@@ -138,7 +140,8 @@ impl Spill {
 
     /// All its topics are known, and may be published to.
     pub(crate) fn is_allowed(&self, rights: &Rights) -> bool {
-        let mut topics = self.topics.iter().map(Message::topic).chain(self.further_topics.iter().map(|topic| &**topic));
+        let mut topics =
+            self.topics.iter().map(Message::topic).chain(self.further_topics.iter().map(|topic| &**topic));
         !self.has_unknown_topics && topics.all(|topic| rights.write(topic).allowed)
     }
 
@@ -148,7 +151,9 @@ impl Spill {
     pub(crate) fn row(&self) -> Box<[u8]> {
         let mut samples = self.topics.clone();
         if !self.has_unknown_topics {
-            samples.extend(self.further_topics.iter().map(|topic| Message::new(topic, b"", MessageHead::default())));
+            samples.extend(
+                self.further_topics.iter().map(|topic| Message::new(topic, b"", MessageHead::default())),
+            );
             if samples.len() == PLANNED_TOPICS_MAX {
                 samples.push(samples[0].clone());
             }

@@ -364,7 +364,8 @@ fn prepare_and_commit(topics: usize, before: Option<&str>, after: &str) -> [Tran
     rig.begin(conn, transaction);
     rig.act_publish(conn, transaction, "t/1", &"x".repeat(20 << 10));
     (1..=topics).for_each(|n| rig.act_publish(conn, transaction, &format!("t/{n}"), "x"));
-    let prepared = rig.transact(conn, ClientCommand::Prepare { tag: ReplyTag(1), transaction, xid: "x".into() });
+    let prepared =
+        rig.transact(conn, ClientCommand::Prepare { tag: ReplyTag(1), transaction, xid: "x".into() });
     rig.kill_and_restart(1);
     rig.set_rules(after);
     let conn = rig.login(Some("ann"), "a", false);

@@ -128,7 +128,8 @@ impl Transactions {
             *spill = Some(Box::new(new_spill(dispatcher)));
         }
         let Some(spill) = spill else { return Err(TransactOutcome::LimitExceeded) };
-        let memory = if spill.knows(message.topic()) { 0 } else { self.add_topic(dispatcher, spill, &message)? };
+        let memory =
+            if spill.knows(message.topic()) { 0 } else { self.add_topic(dispatcher, spill, &message)? };
         spill.messages += 1;
         spill.bytes += size;
         self.on_disk.bytes += size;
@@ -148,7 +149,8 @@ impl Transactions {
         let (topic, all_max) = (message.topic(), dispatcher.limits.transactions_bytes_max);
         let room = all_max.saturating_sub(self.memory_bytes);
         if spill.topics.len() < PLANNED_TOPICS_MAX {
-            let sample = Message::new(topic, b"", MessageHead { qos: message.qos(), ..MessageHead::default() });
+            let sample =
+                Message::new(topic, b"", MessageHead { qos: message.qos(), ..MessageHead::default() });
             let memory = sample.memory() as u64;
             if memory > room {
                 return Err(TransactOutcome::LimitExceeded);

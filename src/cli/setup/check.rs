@@ -140,10 +140,13 @@ fn look(
 ) -> Result<Findings, SettingsError> {
     let loaded = args.load_in(environment)?;
     let settings = &loaded.settings;
-    let (text, summary) = (shown(&loaded)?, summary(&loaded));
+    let access = settings.read_access();
+    let mut parts = memory_parts(&settings.limits, &settings.bridges, &settings.listeners);
+    parts.extend(access.as_ref().ok().and_then(|access| access.rules.memory_part()));
+    let (text, summary) = (shown(&loaded, &parts)?, summary(&loaded, &parts));
     let mut found = Findings { text, summary, warnings: loaded.warnings.clone(), faults: Vec::new() };
     found.warnings.extend(settings.access.exposed_files());
-    match settings.read_access() {
+    match access {
         Ok(access) => {
             found.warnings.extend(settings.access.empty_files(&access));
             found.warnings.extend(settings.acl_slips(&access));
@@ -161,29 +164,27 @@ fn look(
     Ok(found)
 }
 
-fn shown(loaded: &Loaded) -> Result<String, SettingsError> {
+fn shown(loaded: &Loaded, parts: &[(String, u64)]) -> Result<String, SettingsError> {
     let mut text =
         String::from("# The effective configuration: every default and derived value written out.\n");
     text +=
         &effective_toml(loaded).map_err(|error| SettingsError::whole(format!("cannot be shown: {error}")))?;
     text += &super::bridge::table(&loaded.settings.bridges);
-    let parts = memory_parts(&loaded.settings.limits, &loaded.settings.bridges, &loaded.settings.listeners);
     let machine = loaded.memory_bytes.map(|bytes| format!(" (the broker may use {} MiB here)", bytes >> 20));
     text += &format!("\n# The most memory that these limits allow{}:\n", machine.unwrap_or_default());
-    for line in memory_table(&parts).lines() {
+    for line in memory_table(parts).lines() {
         text += &format!("#{line}\n");
     }
     Ok(text)
 }
 
-fn summary(loaded: &Loaded) -> String {
+fn summary(loaded: &Loaded, parts: &[(String, u64)]) -> String {
     let settings = &loaded.settings;
     let listeners = settings.listeners.iter().map(|listener| format!("listener  {}\n", listener.url));
     let bridge =
         |link: &LinkConfig| format!("bridge    {} to {}\n", link.name, link.url(0).unwrap_or_default());
-    let parts = memory_parts(&loaded.settings.limits, &loaded.settings.bridges, &loaded.settings.listeners);
     let memory =
-        format!("memory    at most {} MiB; --show lists its parts and all keys\n", memory_sum(&parts) >> 20);
+        format!("memory    at most {} MiB; --show lists its parts and all keys\n", memory_sum(parts) >> 20);
     let data = format!("data      {}\n", settings.data_dir.display());
     listeners.chain(settings.bridges.iter().map(bridge)).chain([data, memory]).collect()
 }

@@ -55,8 +55,11 @@ pub struct BacklogFile {
 /// Backlog files.
 pub const BACKLOGS_MAX: usize = 8;
 
-/// Memory that each of them takes in bytes: redb's page cache, and what is read.
+/// Memory that each of them takes beside its read cache, in bytes: redb's page cache, and buffers.
 pub(crate) const BACKLOG_BYTES: u64 = 2 << 20;
+
+/// Memory of the decoded messages that the store keeps for the next pages, for each of its files, in bytes.
+pub const READ_CACHE_BYTES: u64 = 2 << 20;
 
 /// The timeout of a call to a backlog disk. A healthy card stalls for a few seconds at most.
 pub const BACKLOG_WAIT_SECONDS_MAX: u64 = 10;
@@ -158,7 +161,7 @@ pub struct Limits {
     /// Subscriptions of all sessions.
     pub subscriptions_max: u32,
     /// Memory of all subscriptions, selectors, shared subscriptions and named queues in bytes, without
-    /// messages.
+    /// messages. Redelivery counts, and the receipts and open transactions of STOMP clients, count too.
     pub subscriptions_bytes_max: u64,
     /// Levels of a topic name or filter.
     pub topic_levels_max: u16,
@@ -357,9 +360,15 @@ impl Limits {
         self.read_buffers_bytes_max.max(beside)
     }
 
+    /// Memory of the read caches of the store's files, in bytes.
+    #[must_use]
+    pub fn read_caches_bytes(&self) -> u64 {
+        (1 + self.backlogs.len() as u64) * READ_CACHE_BYTES
+    }
+
     /// The parts of [`memory_worst_case`](Self::memory_worst_case) with the names of their keys.
     #[must_use]
-    pub fn memory_parts(&self) -> [(&'static str, u64); 14] {
+    pub fn memory_parts(&self) -> [(&'static str, u64); 15] {
         let is_memory = |rule: &TopicRule| matches!(rule.durability, Durability::Memory(_));
         let (sessions, session_bytes) = match self.topic_rules.iter().any(is_memory) {
             true => ("sessions (3.5 KiB each)", SESSION_BYTES + MEMORY_QUEUE_BYTES),
@@ -379,6 +388,7 @@ impl Limits {
             ("waiting for the store", self.store_queue_bytes_max),
             ("write-ahead ring (its messages)", self.ring_bytes * 2),
             ("store page cache", self.store_cache_bytes + self.backlogs.len() as u64 * BACKLOG_BYTES),
+            ("store read cache", self.read_caches_bytes()),
             ("passwords being checked", self.hash_memory_bytes_max + logins),
             ("the process at rest", BASE_BYTES),
         ]

@@ -2,6 +2,7 @@
 //! [`message`](super).
 
 use super::{BadRecord, MessageId};
+use crate::memory::USER_PROPERTY_BYTES;
 use crate::varint::{put_bytes, put_varint, take_bytes, take_varint, varint_len};
 
 /// The name of the user property as which an id is stored. Without a value it says that there is no id, and
@@ -46,9 +47,7 @@ impl Properties {
     /// Bytes that they take in a box of their own.
     #[must_use]
     pub fn memory(&self) -> usize {
-        // A place in the list, and the overhead of two allocations.
-        const PAIR_BYTES: usize = 96;
-        self.encoded_len() + 128 + self.user.len() * PAIR_BYTES
+        self.encoded_len() + 128 + self.user.len() * USER_PROPERTY_BYTES
     }
 
     /// All of them behind their length. A Payload Format Indicator of 0 pads the length: releases that know

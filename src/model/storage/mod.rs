@@ -210,7 +210,8 @@ pub struct PageRequest {
     /// The first sequence number wanted.
     pub from: Seq,
     /// Stop after the message that reaches this many bytes (sum of [`Message::size`]); at least one message
-    /// comes if any is there.
+    /// comes if any is there. A page ends sooner if its messages take more memory than this and
+    /// [`PAGE_ENTRY_BYTES`](crate::memory::PAGE_ENTRY_BYTES) for each of `messages_max`.
     pub bytes_max: u32,
     /// Never more messages than this.
     pub messages_max: u32,

@@ -89,7 +89,7 @@ impl Adapter {
             }
             Event::Unsubscribe { subscription, receipt, headers } => {
                 self.unsubscribe(subscription, receipt, &headers);
-                return;
+                (receipt, Ok(()))
             }
             Event::Ack(ack) => (ack.receipt, self.acknowledge(&ack)),
             Event::Begin { ref receipt, .. }
@@ -97,9 +97,10 @@ impl Adapter {
             | Event::Decide { ref receipt, .. } => (*receipt, self.transaction_event(&event)),
             Event::Disconnect { receipt } => {
                 self.sync(receipt);
-                return;
+                (receipt, Ok(()))
             }
         };
+        let done = if receipt.is_some() { done.and_then(|()| self.take_receipt()) } else { done };
         if let Err(refused) = done {
             self.report_frame(&refused);
             self.fail(receipt, &refused, now, answers);
@@ -116,6 +117,7 @@ impl Adapter {
     ) {
         let failure = Failure { message: refused.message, detail: &refused.detail };
         self.connection.fail(out, receipt, &failure, now.mono.as_millis());
+        self.count_receipts();
         self.deadline_moved = true;
     }
 
@@ -234,7 +236,7 @@ impl Adapter {
     }
 
     fn enter(&mut self, source: Source, subscriber: Subscriber) -> Result<u32, Refused> {
-        let number = self.tables.subscriptions.add(source, subscriber, &self.pool);
+        let number = self.tables.subscriptions.add(source, subscriber, self.receipts.pool());
         number.ok_or(Refused::because(
             "too many subscriptions in the life of one connection, too long selectors, or limits.subscriptions_memory_max is reached",
         ))
@@ -357,6 +359,7 @@ impl Adapter {
             };
             self.tables.commands.push_back((handle.branch, command));
         }
+        self.count_acknowledged();
         self.sync(ack.receipt);
         Ok(())
     }

@@ -9,11 +9,12 @@
 //! what a dead peer did not get goes to the next consumer.
 //!
 //! Bounds: a client with [`Limits::receive_max`] unanswered messages is not read; its subscriptions and
-//! deliveries are bounded by the connection's limits.
+//! deliveries are bounded by the connection's limits, and those of all connections by a pool: see [`memory`].
 
 mod destination;
 mod header_map;
 mod inbound;
+mod memory;
 mod outbound;
 mod settling;
 mod subscriptions;
@@ -27,7 +28,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tidegate_model::api::{ClientCommand, ClientEvent, ConnId, ConnectRequest, ReplyTag};
 use tidegate_model::limits::Limits;
-use tidegate_model::memory::Pool;
+use tidegate_model::memory::{Charge, Pool};
 use tidegate_model::time::{Calendar, Mono, Now};
 use tidegate_stomp::connection::{ReceiptTag, Received, SubscriptionTag, Violation};
 use tidegate_stomp::{
@@ -70,8 +71,8 @@ pub(crate) struct Adapter {
     /// The broker's name for the client; empty before it has one.
     client: Box<str>,
     tables: LazyTables,
-    /// What its subscriptions count against.
-    pool: Pool,
+    /// The memory of its receipts that are due. All its tables count against this pool.
+    receipts: Charge,
     /// Messages among what the broker has not answered yet.
     publishing: u32,
     publishing_max: u32,
@@ -161,7 +162,7 @@ impl Adapter {
             connection: Connection::sharing(settings, now.mono.as_millis()),
             client: Box::default(),
             tables: LazyTables::default(),
-            pool: pool.clone(),
+            receipts: pool.charge(),
             publishing: 0,
             wants_receipts: false,
             publishing_max: limits.receive_max.into(),
@@ -217,11 +218,12 @@ impl Adapter {
         }
     }
 
-    /// Too many messages have no answer, or whether a durable subscription exists is not known: if not,
-    /// nothing that follows it counts.
+    /// Too many messages have no answer, receipts take too much memory, or whether a durable subscription
+    /// exists is not known: if not, nothing that follows it counts.
     fn must_wait(&self) -> bool {
         let opens = |asked: &PendingCommand| matches!(asked.what, CommandKind::Open(_));
         self.publishing >= self.publishing_max
+            || self.waits_for_receipts()
             || (self.subscribing > 0 && self.tables.waiting.iter().any(opens))
     }
 

@@ -113,6 +113,7 @@ impl Adapter {
             }
             (None, Some(receipt)) => {
                 self.connection.receipt(out, receipt);
+                self.count_receipts();
             }
             (None, None) => {}
         }
@@ -144,6 +145,10 @@ impl Adapter {
                     }
                 }
             }
+        }
+        if waiting > u16::from(delivery.id.is_some()) && !self.count_unacknowledged() {
+            return self
+                .end("too many unacknowledged messages: limits.subscriptions_memory_max is reached", to);
         }
         let Some(id) = delivery.id else { return };
         let command = if sent > 0 {
@@ -180,6 +185,7 @@ impl Adapter {
         );
         if let Some(receipt) = asked.and_then(|asked| asked.receipt.take()) {
             self.connection.receipt(to.outbox.writer(to.pool), receipt);
+            self.count_receipts();
         }
     }
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Deref, DerefMut};
 
 use tidegate_model::api::ConnId;
+use tidegate_model::memory::Charge;
 
 use super::settling::Settling;
 use super::subscriptions::Subscriptions;
@@ -21,6 +22,8 @@ pub(super) struct Tables {
     pub(super) commands: VecDeque<Routed>,
     /// The connection ids of the branches.
     pub(super) branches: BTreeMap<u32, ConnId>,
+    /// The memory of unacknowledged messages, while the broker's window does not count all of them.
+    pub(super) unacknowledged: Option<Charge>,
 }
 
 impl Tables {
@@ -32,6 +35,7 @@ impl Tables {
             waiting: VecDeque::new(),
             commands: VecDeque::new(),
             branches: BTreeMap::new(),
+            unacknowledged: None,
         }
     }
 }

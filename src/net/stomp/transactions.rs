@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use tidegate_model::api::{ClientCommand, DeliveryId, TransactionAction, TransactionId};
+use tidegate_model::memory::Charge;
 use tidegate_model::message::Message;
 use tidegate_stomp::connection::{Ack, Event, ReceiptTag, TransactionEnd, TransactionTag};
 
@@ -17,7 +18,8 @@ use super::{Adapter, CommandKind};
 /// Open transactions of one connection. Their number is bounded by the connection's limits.
 #[derive(Debug)]
 pub(super) struct Transactions {
-    open: BTreeMap<TransactionTag, Open>,
+    /// Boxed, because a node of the tree has room for eleven.
+    open: BTreeMap<TransactionTag, Box<Open>>,
     last: u32,
 }
 
@@ -32,6 +34,7 @@ struct Open {
     /// count at the commit, because a delivery is settled only by its last acknowledgement. Bounded by the
     /// connection's deliveries.
     shared: Vec<(Handle, Option<bool>)>,
+    _charge: Charge,
 }
 
 impl Transactions {
@@ -39,10 +42,13 @@ impl Transactions {
         Self { open: BTreeMap::new(), last: 0 }
     }
 
-    fn begin(&mut self, tag: TransactionTag, xid: Option<Box<str>>) -> TransactionId {
+    fn begin(&mut self, tag: TransactionTag, xid: Option<Box<str>>, charge: Charge) -> TransactionId {
         self.last = self.last.wrapping_add(1);
         let id = TransactionId(self.last);
-        self.open.insert(tag, Open { id, xid, has_branch_acks: false, shared: Vec::new() });
+        self.open.insert(
+            tag,
+            Box::new(Open { id, xid, has_branch_acks: false, shared: Vec::new(), _charge: charge }),
+        );
         id
     }
 }
@@ -60,8 +66,11 @@ impl Adapter {
     /// BEGIN, COMMIT and ABORT.
     pub(super) fn transaction_event(&mut self, event: &Event<'_>) -> Result<(), Refused> {
         match event {
-            Event::Begin { transaction, xid, receipt, .. } => {
-                let transaction = self.tables.transactions.begin(*transaction, xid.as_deref().map(Box::from));
+            Event::Begin { transaction, xid, receipt, headers } => {
+                let name_bytes = headers.get("transaction").map_or(0, |name| name.len());
+                let charge = self.charge_transaction(name_bytes + xid.as_deref().map_or(0, str::len))?;
+                let transaction =
+                    self.tables.transactions.begin(*transaction, xid.as_deref().map(Box::from), charge);
                 let tag = self.ask(0, *receipt, CommandKind::Other);
                 self.command(ClientCommand::Begin { tag, transaction });
                 Ok(())
@@ -84,8 +93,9 @@ impl Adapter {
         end: TransactionEnd,
         receipt: Option<ReceiptTag>,
     ) -> Result<(), Refused> {
-        let Open { id: transaction, xid, has_branch_acks, shared } =
-            self.tables.transactions.open.remove(&transaction).ok_or(UNKNOWN)?;
+        let Open { id: transaction, xid, has_branch_acks, shared, .. } =
+            *self.tables.transactions.open.remove(&transaction).ok_or(UNKNOWN)?;
+        self.count_acknowledged();
         if end == TransactionEnd::Commit {
             self.acknowledge_shared(transaction, &shared);
         }

@@ -5,6 +5,8 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use redb::{ReadOnlyTable, ReadTransaction, ReadableDatabase, ReadableTable};
+use tidegate_model::limits::READ_CACHE_BYTES;
+use tidegate_model::memory::{PAGE_ENTRY_BYTES, ids_bytes};
 use tidegate_model::message::Message;
 use tidegate_model::message::probe::Probe;
 use tidegate_model::storage::indexed_headers::IndexedHeaders;
@@ -25,8 +27,12 @@ use crate::counters::{Counters, add};
 use crate::error::StoreError;
 use crate::hot::queue::Part;
 
-/// Cached segments. Each takes about twice 65,000 bytes, more if its messages are tiny.
+/// Cached segments.
 const SEGMENTS_CACHED_MAX: usize = 8;
+
+/// Their memory in bytes. One takes about twice 65,000 bytes, and twenty times that if its messages consist
+/// of tiny properties. The newest is kept whatever it takes.
+const SEGMENTS_CACHED_BYTES_MAX: usize = READ_CACHE_BYTES as usize - PACKS_CACHED_MAX * VALUE_BYTES_MAX;
 
 /// Filters that one page request consults, so that other requests get their turn.
 const FILTERS_PER_PAGE_MAX: usize = 4096;
@@ -64,6 +70,32 @@ pub struct ColdQuery {
     pub indexed: Option<Arc<IndexedHeaders>>,
 }
 
+/// The messages of a page that is being read.
+#[derive(Debug, Default)]
+pub(crate) struct PageBuilder {
+    pub(crate) entries: Vec<PageEntry>,
+    /// The sum of their sizes.
+    bytes: u64,
+    memory: u64,
+}
+
+impl PageBuilder {
+    pub(crate) fn push(&mut self, entry: PageEntry) {
+        self.bytes += u64::from(entry.message.size());
+        self.memory += (size_of::<PageEntry>() + entry.message.memory() + ids_bytes(&entry.options)) as u64;
+        self.entries.push(entry);
+    }
+
+    /// It has what was asked for, or takes all the memory that the broker has reserved for that.
+    pub(crate) fn is_full(&self, query: &ColdQuery) -> bool {
+        let reserved = query.bytes_max + query.messages_max as u64 * PAGE_ENTRY_BYTES as u64;
+        let is_reached = self.entries.len() >= query.messages_max
+            || self.bytes >= query.bytes_max
+            || self.memory >= reserved;
+        is_reached && !self.entries.is_empty()
+    }
+}
+
 #[derive(Debug)]
 struct CachedSegment {
     queue: QueueId,
@@ -74,6 +106,8 @@ struct CachedSegment {
     /// All messages that may match this are decoded; `None`: the whole segment.
     probe: Option<Arc<Probe>>,
     entries: Arc<Vec<StoredEntry>>,
+    /// Of the entries, in bytes.
+    memory: usize,
 }
 
 /// One file that is read.
@@ -159,35 +193,32 @@ impl FileReader {
             self.kept.clear();
         }
         let mut reading = Reading { source, database: &access, tables: None, query, until };
-        let mut out = Vec::new();
-        let mut bytes = 0;
+        let mut page = PageBuilder::default();
         let mut runs = query.runs.as_slice();
         let mut next = query.from;
         while next < until {
             let (entries, after) = match self.segment_at(&mut reading, next)? {
                 Found::Segment(entries, after) => (entries, after),
-                Found::Passed(to) => return Ok((out, to.min(until))),
-                Found::End => return Ok((out, until)),
+                Found::Passed(to) => return Ok((page.entries, to.min(until))),
+                Found::End => return Ok((page.entries, until)),
             };
             let begin = entries.partition_point(|entry| entry.seq < next);
             for entry in &entries[begin..] {
                 if entry.seq >= until {
-                    return Ok((out, until));
+                    return Ok((page.entries, until));
                 }
                 if is_settled(&mut runs, entry.seq) {
                     continue;
                 }
-                let full = out.len() >= query.messages_max || bytes >= query.bytes_max;
-                if full && !out.is_empty() {
-                    return Ok((out, entry.seq));
+                if page.is_full(query) {
+                    return Ok((page.entries, entry.seq));
                 }
                 let Some(message) = self.body_of(&mut reading, entry)? else { continue };
-                bytes += u64::from(message.size());
-                out.push(PageEntry { seq: entry.seq, options: entry.options.clone(), message });
+                page.push(PageEntry { seq: entry.seq, options: entry.options.clone(), message });
             }
             next = after;
         }
-        Ok((out, until))
+        Ok((page.entries, until))
     }
 
     /// The segment that holds `next` or, if none does, the first one behind it that may hold something
@@ -258,19 +289,28 @@ impl FileReader {
         {
             reading.source.found.add(found);
         }
-        if self.kept.len() >= SEGMENTS_CACHED_MAX {
-            self.kept.remove(0);
-        }
         let probe = reading.query.probe.clone();
-        self.kept.push(CachedSegment {
+        self.keep(CachedSegment {
             queue,
             first,
             last: index.last,
             buckets,
             probe,
             entries: entries.clone(),
+            memory: memory_of(&entries),
         });
         Ok(Found::Segment(entries, index.last + 1))
+    }
+
+    /// Caches a segment, in place of those that were not used for longest.
+    fn keep(&mut self, segment: CachedSegment) {
+        self.kept.push(segment);
+        let memory = |kept: &[CachedSegment]| kept.iter().map(|one| one.memory).sum::<usize>();
+        while self.kept.len() > SEGMENTS_CACHED_MAX
+            || self.kept.len() > 1 && memory(&self.kept) > SEGMENTS_CACHED_BYTES_MAX
+        {
+            self.kept.remove(0);
+        }
     }
 
     /// An entry's message; `None` when its bytes are damaged, or when it was settled since the query was
@@ -366,6 +406,16 @@ impl FileReader {
         }
         Ok(pack)
     }
+}
+
+/// Memory of decoded entries, in bytes.
+fn memory_of(entries: &[StoredEntry]) -> usize {
+    let message = |entry: &StoredEntry| match &entry.body {
+        StoredBody::Inline(message) => message.memory(),
+        StoredBody::Chunked(_) | StoredBody::Shared(_) => 0,
+    };
+    size_of_val(entries)
+        + entries.iter().map(|entry| message(entry) + ids_bytes(&entry.options)).sum::<usize>()
 }
 
 /// Owns the bytes of a record that consumers share.

@@ -40,6 +40,9 @@ const PLACE_BYTES: u64 = 150;
 /// What a message takes in memory beside its topic and its payload, about.
 const MESSAGE_BYTES: u64 = 200;
 
+/// Lists of user properties take at most so many times their stored size in memory.
+const LISTS_FACTOR_MAX: u64 = 32;
+
 /// What a changed row takes in memory beside its key and its value, about.
 const ROW_BYTES: u64 = 160;
 
@@ -434,10 +437,13 @@ impl Writer {
     }
 
     /// Memory that the messages in the ring take beside their topics and payloads, which are bounded by the
-    /// ring's size. Small messages, and those that many queues want, take more than they take in the ring.
+    /// ring's size. Small messages, those with many properties, and those that many queues want, take more
+    /// than they take in the ring.
     fn overhead(&self, hot: &Hot) -> u64 {
         let places = hot.sums.places as u64;
-        places * PLACE_BYTES + places.min(self.ring.used() / RECORD_BYTES_MIN) * MESSAGE_BYTES
+        // Properties are counted for each queue, though a message is in memory once.
+        let lists = hot.sums.lists_bytes.min(self.ring.used() * LISTS_FACTOR_MAX);
+        places * PLACE_BYTES + places.min(self.ring.used() / RECORD_BYTES_MIN) * MESSAGE_BYTES + lists
     }
 
     /// It is time to move everything to the cold tier.

@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use tidegate_model::memory::{USER_PROPERTY_BYTES, further_ids_bytes};
 use tidegate_model::message::{DeliveryOptions, Message};
 use tidegate_model::storage::{Seq, disk_bytes};
 
@@ -81,6 +82,8 @@ pub struct HotQueue {
     pub hot_bytes: u64,
     /// What they will take on the disk beyond that.
     pub padding_bytes: u64,
+    /// Memory of their lists: user properties and subscription identifiers.
+    pub lists_bytes: u64,
     /// Segments in the main file, settled ones included until a checkpoint removes them.
     pub segments: u64,
     /// What it has in other files, as of the last checkpoint.
@@ -116,6 +119,7 @@ impl Default for HotQueue {
             hot_messages: 0,
             hot_bytes: 0,
             padding_bytes: 0,
+            lists_bytes: 0,
             segments: 0,
             parts: Vec::new(),
             swept: 0,
@@ -150,6 +154,7 @@ impl HotQueue {
             self.hot_messages += 1;
             self.hot_bytes += u64::from(message.size());
             self.padding_bytes += padding(&message);
+            self.lists_bytes += lists_bytes(&message, &options);
         }
         let options = if settled { DeliveryOptions::default() } else { options };
         self.entries.push_back(HotEntry { lsn, options, message: (!settled).then_some(message) });
@@ -286,7 +291,7 @@ impl HotQueue {
             let entry =
                 &mut self.entries[usize::try_from(seq - self.hot_first).expect("entries are in memory")];
             let message = entry.message.take().ok_or(Inconsistency("a message is settled twice"))?;
-            entry.options = DeliveryOptions::default();
+            self.lists_bytes -= lists_bytes(&message, &std::mem::take(&mut entry.options));
             bytes += u64::from(message.size());
             self.padding_bytes -= padding(&message);
             self.hot_messages -= 1;
@@ -345,6 +350,7 @@ impl HotQueue {
                 self.hot_messages -= 1;
                 self.hot_bytes -= size;
                 self.padding_bytes -= padding(&message);
+                self.lists_bytes -= lists_bytes(&message, &entry.options);
                 self.cold_messages += 1;
                 self.cold_bytes += size;
             }
@@ -365,6 +371,12 @@ impl HotQueue {
 #[inline]
 fn padding(message: &Message) -> u64 {
     disk_bytes(message.size()) - u64::from(message.size())
+}
+
+#[inline]
+fn lists_bytes(message: &Message, options: &DeliveryOptions) -> u64 {
+    let properties = message.properties().map_or(0, |properties| properties.user.len() * USER_PROPERTY_BYTES);
+    (properties + options.subscription_ids.as_deref().map_or(0, further_ids_bytes)) as u64
 }
 
 #[cfg(test)]

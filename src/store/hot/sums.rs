@@ -9,6 +9,8 @@ pub struct Sums {
     pub live_bytes: u64,
     /// What they will take on the disk beyond their sizes.
     pub padding_bytes: u64,
+    /// Memory of their user properties and subscription identifiers.
+    pub lists_bytes: u64,
     /// Entries of the queues, including the empty ones of settled messages.
     pub places: usize,
     pub runs: usize,
@@ -21,8 +23,9 @@ impl Sums {
         if queue.extents.is_some() {
             return Self::default();
         }
-        let (live_bytes, padding_bytes) = (queue.hot_bytes, queue.padding_bytes);
-        Self { live_bytes, padding_bytes, places: queue.entries.len(), runs: queue.runs.len() }
+        let (live_bytes, padding_bytes, lists_bytes) =
+            (queue.hot_bytes, queue.padding_bytes, queue.lists_bytes);
+        Self { live_bytes, padding_bytes, lists_bytes, places: queue.entries.len(), runs: queue.runs.len() }
     }
 
     /// What the unsettled messages in the ring will take on the disk.
@@ -36,6 +39,7 @@ impl Sums {
         let after = Self::of(queue);
         self.live_bytes = self.live_bytes + after.live_bytes - before.live_bytes;
         self.padding_bytes = self.padding_bytes + after.padding_bytes - before.padding_bytes;
+        self.lists_bytes = self.lists_bytes + after.lists_bytes - before.lists_bytes;
         self.places = self.places + after.places - before.places;
         self.runs = self.runs + after.runs - before.runs;
     }

@@ -9,7 +9,7 @@ use tidegate_model::storage::{PageEntry, QueueId, Seq};
 
 use super::Shared;
 use super::scratch_write::HEAD_BYTES;
-use crate::cold::read::{ColdQuery, is_settled};
+use crate::cold::read::{ColdQuery, PageBuilder, is_settled};
 use crate::counters::add;
 use crate::error::StoreError;
 use crate::media::layout::{le32, le64};
@@ -33,15 +33,12 @@ pub fn read_scratch(
     add(&shared.counters.scratch_pages, 1);
     let at_once = (query.bytes_max + SPARE_BYTES).min(AT_ONCE_BYTES_MAX);
     let mut run = Run { shared, queue: query.queue, at: written.start, bytes: Bytes::new() };
-    let (mut out, mut bytes, mut next) = (Vec::new(), 0, query.from);
+    let (mut page, mut next) = (PageBuilder::default(), query.from);
     let mut runs = query.runs.as_slice();
-    while run.at < written.end && next < query.until {
-        if !out.is_empty() && (out.len() >= query.messages_max || bytes >= query.bytes_max) {
-            break;
-        }
+    while run.at < written.end && next < query.until && !page.is_full(query) {
         let Some((seq, record)) = run.next(at_once).map_err(StoreError::io(failed))? else {
             // All that is left there was settled meanwhile, or the queue is gone.
-            return Ok((out, next));
+            return Ok((page.entries, next));
         };
         if seq >= query.until {
             next = query.until;
@@ -49,8 +46,7 @@ pub fn read_scratch(
         }
         if seq >= next && !is_settled(&mut runs, seq) {
             let (options, message) = run.decode(&record).map_err(StoreError::io(failed))?;
-            bytes += u64::from(message.size());
-            out.push(PageEntry { seq, options, message });
+            page.push(PageEntry { seq, options, message });
         }
         next = next.max(seq + 1);
         run.pass(&record);
@@ -59,7 +55,7 @@ pub fn read_scratch(
         next = query.until;
     }
     shared.hot().read_to(query.queue, next, run.at);
-    Ok((out, next))
+    Ok((page.entries, next))
 }
 
 fn bad_data(why: &str) -> io::Error {

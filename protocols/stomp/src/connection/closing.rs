@@ -103,6 +103,11 @@ impl Connection {
         self.books.receipts.len()
     }
 
+    /// Memory of these receipts in bytes, for a bound over many connections; 0 if none is due.
+    pub fn receipts_memory(&self) -> usize {
+        self.books.receipts.memory()
+    }
+
     fn flush_receipts(&mut self, out: &mut Vec<u8>) {
         while let Some(id) = self.books.receipts.pop_done() {
             self.write_receipt(out, &id);

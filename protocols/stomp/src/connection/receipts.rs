@@ -5,6 +5,11 @@ use crate::limits::ConnectionLimits;
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 
+/// Places that an empty queue may keep allocated.
+const IDLE_CAPACITY_MAX: usize = 4;
+/// What an allocator adds to an identifier, at most.
+const ALLOCATION_BYTES: usize = 32;
+
 /// A receipt leaves when its frame and all frames before it that asked for one are processed: it speaks for
 /// them too (STOMP 1.2, "RECEIPT").
 #[derive(Debug)]
@@ -35,6 +40,14 @@ impl Receipts {
         self.queue.len()
     }
 
+    /// Memory of the receipts that are due, in bytes.
+    pub(super) fn memory(&self) -> usize {
+        match self.queue.len() {
+            0 => 0,
+            len => self.bytes + len * ALLOCATION_BYTES + self.queue.capacity() * size_of::<Entry>(),
+        }
+    }
+
     /// Whether one more has to wait.
     pub(super) fn is_full(&self, limits: &ConnectionLimits) -> bool {
         let full = self.queue.len() >= usize::from(limits.receipts_max)
@@ -63,6 +76,9 @@ impl Receipts {
         let entry = self.queue.pop_front()?;
         self.bytes -= entry.id.len();
         self.first += 1;
+        if self.queue.is_empty() && self.queue.capacity() > IDLE_CAPACITY_MAX {
+            self.queue = VecDeque::new();
+        }
         Some(entry.id)
     }
 

@@ -86,7 +86,7 @@ impl Dispatcher {
         }
         let key = self.groups.next_key();
         let queue = self.create_queue(Owner::Group(key), true, topic);
-        let named = Named::new(self.queue_def(topic), 0);
+        let named = Named::new(self.queue_def(topic), 0, &self.pools.subscriptions);
         Ok(self.add_named(topic, queue, named))
     }
 
@@ -105,7 +105,7 @@ impl Dispatcher {
     /// Restores a queue that the store has.
     pub(crate) fn restore_named(&mut self, topic: &str, queue: QueueKey, mark: Seq) {
         let tail = self.queues[queue].tail();
-        let named = Named::new(self.queue_def(topic), mark.min(tail));
+        let named = Named::new(self.queue_def(topic), mark.min(tail), &self.pools.subscriptions);
 
         self.add_group(Group::named(topic, queue, named));
     }

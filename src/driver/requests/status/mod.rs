@@ -196,7 +196,10 @@ impl Reporter {
         ];
         let mut tracked = causes(tracked);
         tracked.extend(hub.broker().unpack_stats().map(|stats| ("unpack".to_owned(), stats.memory_bytes)));
-        Memory { tracked, rss_bytes: rss_bytes(), worst_case_bytes: self.worst_case_bytes }
+        // A reload changes this part.
+        let access_bytes = hub.broker().access().memory_part().map_or(0, |(_, bytes)| bytes);
+        let worst_case_bytes = self.worst_case_bytes.saturating_add(access_bytes);
+        Memory { tracked, rss_bytes: rss_bytes(), worst_case_bytes }
     }
 }
 

@@ -1,0 +1,117 @@
+//! The store with messages that take far more memory than their records: many user properties, or long lists
+//! of subscription identifiers.
+
+use std::sync::Arc;
+
+use allocation_counter::measure;
+use tidegate_model::limits::Limits;
+use tidegate_model::message::{DeliveryOptions, Message, MessageHead, Properties};
+use tidegate_model::storage::{Batch, BatchId, Op, PageRequest, QueueId, Target, Targets};
+use tidegate_model::time::Wall;
+use tidegate_store::StoreOptions;
+use tidegate_store::simulation::{InlineStore, Sabotage, SimMedia};
+
+use crate::MIB;
+use crate::rig::{BLOCK_BYTES, memory_of};
+
+const QUEUE: QueueId = QueueId(1);
+const RING_BYTES: u64 = MIB;
+const PAGE_CACHE_BYTES: u64 = MIB / 4;
+const READ_CACHE_BYTES: u64 = 2 * MIB;
+const BATCH_MESSAGES: u64 = 10;
+
+/// Makes a message and its options.
+type Kind = fn() -> (Message, DeliveryOptions);
+
+fn many_properties() -> (Message, DeliveryOptions) {
+    let properties = Properties { user: vec![("a".into(), "b".into()); 128], ..Properties::default() };
+    let head = MessageHead { properties: Some(Box::new(properties)), ..MessageHead::default() };
+    (Message::new("t", b"", head), DeliveryOptions::default())
+}
+
+fn many_identifiers() -> (Message, DeliveryOptions) {
+    let options = DeliveryOptions { subscription_ids: Some([1; 1_000].into()), ..DeliveryOptions::default() };
+    (Message::new("t", b"", MessageHead::default()), options)
+}
+
+fn options() -> StoreOptions {
+    let limits = Limits {
+        ring_bytes: RING_BYTES,
+        store_cache_bytes: PAGE_CACHE_BYTES,
+        disk_reserve_bytes: 0,
+        ..Limits::default()
+    };
+    StoreOptions::new("simulated".into(), &limits)
+}
+
+fn open(media: &Arc<SimMedia>) -> InlineStore {
+    InlineStore::open(media.clone(), &options(), Sabotage::default()).unwrap().0
+}
+
+fn new_media() -> Arc<SimMedia> {
+    let media = Arc::new(SimMedia::default());
+    InlineStore::create(&media, &options()).unwrap();
+    media
+}
+
+/// Submits the batch of this number, from 0. `false`: it waits for a checkpoint.
+fn write(store: &mut InlineStore, kind: Kind, number: u64) -> bool {
+    let enqueue = |at| {
+        let (message, options) = kind();
+        let target = Target { queue: QUEUE, seq: number * BATCH_MESSAGES + at, options };
+        Op::Enqueue { message, targets: Targets::from_elem(target, 1) }
+    };
+    let create = (number == 0).then_some(Op::CreateQueue { queue: QUEUE });
+    let ops = create.into_iter().chain((1..=BATCH_MESSAGES).map(enqueue)).collect();
+    store.submit(Batch { id: BatchId(number + 1), ops, urgent: true, wall: Wall(1), memory: 1 });
+    store.turn(true);
+    store.pending_memory() == 0
+}
+
+#[test]
+fn the_ring_stays_within_its_part_while_a_checkpoint_is_slow() {
+    for kind in [many_properties, many_identifiers] {
+        let media = new_media();
+        let mut store = open(&media);
+        assert!(!(0..1_000).all(|number| write(&mut store, kind, number)), "the ring gets full");
+        let (memory, stated) = (memory_of(store), 2 * RING_BYTES + PAGE_CACHE_BYTES);
+        eprintln!("{} KiB of {} KiB", memory >> 10, stated >> 10);
+        assert!((stated / 8..=stated).contains(&memory), "{memory} bytes, {stated} are stated");
+    }
+}
+
+#[test]
+fn pages_and_the_read_cache_stay_within_their_parts() {
+    const BATCHES: u64 = 120;
+    const PAGE: PageRequest = PageRequest {
+        queue: QUEUE,
+        from: 1,
+        bytes_max: 256 << 10,
+        messages_max: 512,
+        probe: None,
+        is_browse: false,
+    };
+    for kind in [many_properties, many_identifiers] {
+        let media = new_media();
+        let mut store = open(&media);
+        for number in 0..BATCHES {
+            write(&mut store, kind, number);
+            store.fold(None);
+        }
+        assert!(store.close().unwrap());
+        let (mut store, mut from) = (open(&media), 1);
+        let read = measure(|| {
+            while from <= BATCHES * BATCH_MESSAGES {
+                let page = store.page(&PageRequest { from, ..PAGE }).unwrap();
+                assert_eq!(page.next - from, page.entries.len() as u64, "nothing is left out");
+                from = page.next;
+            }
+        });
+        // What the broker reserves for the page.
+        let reserved = u64::from(PAGE.bytes_max + PAGE.messages_max * 256);
+        let (peak, stated) =
+            (read.bytes_max + read.count_max * BLOCK_BYTES, reserved + READ_CACHE_BYTES + PAGE_CACHE_BYTES);
+        eprintln!("{} KiB of {} KiB", peak >> 10, stated >> 10);
+        assert!((stated / 8..=stated).contains(&peak), "{peak} bytes, {stated} are stated");
+    }
+}
