@@ -53,8 +53,8 @@ async fn select(
     which: QueueSelection,
 ) -> Result<(u64, SelectedQueues, Vec<QueueView>), Response> {
     let failed = |error: NoReply| refuse(StatusCode::SERVICE_UNAVAILABLE, "no_answer", &error.to_string());
-    let overview = broker.overview().await.map_err(failed)?;
-    let found = broker.queues(which).await.map_err(failed)?;
+    // Sent together, they wait for at most one pause between snapshots.
+    let (overview, found) = tokio::try_join!(broker.overview(), broker.queues(which)).map_err(failed)?;
     let found = found.ok_or_else(|| RequestError::CursorGone.into_response())?;
     let views = found.queues.iter().map(|queue| {
         // What has a rate is in the overview already.

@@ -126,5 +126,6 @@ function legend(series, history, { start, step }) {
     h('b', {}, isStep ? `${day(from)}, ${clock(from)}` : 'Now'),
     series.map((one) => key(one.style, `${one.label} ${number(isStep ? one.values[selected] : one.current)}`)),
     offline > 0 && key('offline', `Bridge offline ${duration(offline * 1000)}${isStep ? '' : ' in all'}`),
-    (isStep ? !history.known[selected] : history.known.includes(0)) && key('unknown', 'No data'));
+    (isStep ? !history.known[selected] : history.known.includes(0)) && key('unknown', 'No data'),
+    h('span', {}, `${series[0].style === 'area' ? 'Peak' : 'Average'} per ${duration(step)}`));
 }

@@ -130,7 +130,7 @@ const senders = ({ top }) => top.length > 0 && section('senders', 'Top publisher
 /** @param {UnpackStatus} unpack */
 const unpacking = (unpack) => section('unpack', 'Unpacking since the start', properties([
   ['Packs received', number(unpack.packs)],
-  ['Messages unpacked', number(unpack.messages)],
+  ['Messages', number(unpack.messages)],
   ['Size unpacked', size(unpack.message_bytes)],
   ['Size as received', packed(unpack.message_bytes, unpack.pack_bytes)],
   ['Duplicates dropped', number(unpack.duplicates)],
