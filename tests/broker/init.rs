@@ -9,8 +9,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
+use crate::broker::access::Place;
 use crate::broker::terminal::Desk;
-use crate::harness::{Gateway, GatewayOptions, Login, Message, Version, free_port, program};
+use crate::harness::{Gateway, GatewayOptions, Login, Message, Version, free_port, program, run_program};
 
 /// Runs it in a folder; `typed` is standard input.
 fn init(folder: &Path, arguments: &[&str], typed: &str) -> Output {
@@ -238,6 +239,37 @@ fn offline_it_writes_the_files_and_says_what_it_could_not_try() {
         assert!(said(&done).contains(part), "{part}: {}", said(&done));
     }
     assert_eq!(files(folder.path()), ["passwords", "tidegate.toml"]);
+}
+
+#[test]
+fn no_test_connects_nowhere_and_a_metered_uplink_gets_packs() {
+    let folder = tempfile::tempdir().unwrap();
+    let center = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    center.set_nonblocking(true).unwrap();
+    let url = format!("mqtt://{}", center.local_addr().unwrap());
+    let done =
+        init(folder.path(), &["--yes", "--name", "a", "--upstream", &url, "--no-test", "--metered"], "");
+    assert!(done.status.success() && said(&done).contains("NOT TESTED"), "{}", said(&done));
+    assert_eq!(center.accept().unwrap_err().kind(), std::io::ErrorKind::WouldBlock);
+    assert!(said(&done).contains("  [[unpack]]\n  filter = \"+/pack\"\n"), "{}", said(&done));
+    let config = folder.path().join("tidegate.toml").display().to_string();
+    let checked = run_program(&["check", "--config", &config], folder.path()).output;
+    assert!(checked.contains("topic = \"a/pack\"") && checked.contains("within = \"10s\""), "{checked}");
+}
+
+#[test]
+fn a_new_password_is_not_advised_while_other_devices_share_the_user() {
+    let gateway = Place::new().users_stored_with(&["device"], &[]).start();
+    let login = |id: &str, password: &str| Login::fresh(Version::V5, id).user("device", password);
+    let why = || gateway.run(&["why", "boiler"]).output.split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(login("boiler", "wrong").open(gateway.address()).is_err());
+    assert!(why().contains("tidegate passwd"), "{}", why());
+    let _others = ["a", "b"].map(|id| login(id, "device").open(gateway.address()).unwrap());
+    assert!(
+        why().contains("disconnect 2 connected devices") && !why().contains("tidegate passwd"),
+        "{}",
+        why()
+    );
 }
 
 #[test]

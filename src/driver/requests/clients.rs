@@ -1,5 +1,6 @@
 //! Requests about clients: lists, details, disconnecting, and ending sessions.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use tidegate_admin::report::refused::Refused;
@@ -11,7 +12,8 @@ use tidegate_admin::request::paging::{Page, Window, page};
 use tidegate_admin::request::{Reply, RequestError};
 use tidegate_broker::{Broker, SessionStatus};
 use tidegate_model::api::{SessionExpiry, Will};
-use tidegate_model::refusals::Entry;
+use tidegate_model::refusals::{Cause, Entry};
+use tidegate_model::text::counted;
 use tidegate_model::time::{Now, Wall};
 use tidegate_net::hub::Hub;
 use tidegate_net::origin::{Origin, PeerAddress};
@@ -61,8 +63,10 @@ fn envelope(reactor: &Reactor, answer: ClientResponse, now: Now) -> ClientEnvelo
 
 /// Those who were rejected, the latest first.
 pub fn refused(hub: &Hub, wanted: impl Fn(&Entry) -> bool) -> Vec<Refused> {
-    let entries = hub.refusals().entries().into_iter().filter(|entry| wanted(entry));
+    let entries: Vec<_> = hub.refusals().entries().into_iter().filter(|entry| wanted(entry)).collect();
+    let connected = connected_as(hub, &entries);
     entries
+        .into_iter()
         .map(|entry| Refused {
             cause: entry.cause.code().to_owned(),
             client: entry.client.to_string(),
@@ -73,9 +77,34 @@ pub fn refused(hub: &Hub, wanted: impl Fn(&Entry) -> bool) -> Vec<Refused> {
             last: hub.broker().calendar().date(entry.last).0,
             count: entry.count,
             text: entry.text(),
-            hint: entry.hint(),
+            hint: hint(entry, &connected),
         })
         .collect()
+}
+
+/// For each user with a wrong password among `entries`: how many clients are connected as that user.
+fn connected_as<'a>(hub: &Hub, entries: &[&'a Entry]) -> BTreeMap<&'a str, u64> {
+    let wrong = entries.iter().filter(|entry| entry.cause == Cause::WrongPassword);
+    let mut counts: BTreeMap<&str, u64> = wrong.map(|entry| (&*entry.user, 0)).collect();
+    if !counts.is_empty() {
+        for user in hub.broker().sessions().filter_map(|session| session.conn.and(session.user)) {
+            if let Some(count) = counts.get_mut(user) {
+                *count += 1;
+            }
+        }
+    }
+    counts
+}
+
+/// A new password is no remedy while other devices use the present one.
+fn hint(entry: &Entry, connected: &BTreeMap<&str, u64>) -> String {
+    match connected.get(&*entry.user) {
+        Some(&count) if count > 0 && entry.cause == Cause::WrongPassword => format!(
+            "Correct the password in the device. A new password for this user would disconnect {}.",
+            counted(count, "connected device", "connected devices")
+        ),
+        _ => entry.hint(),
+    }
 }
 
 /// A page of clients, and their total.
