@@ -22,6 +22,7 @@ pub(super) fn full_status() -> Status {
         "bridges": [{ "ledger": { "dropped": some } }],
         "links": [{ "name": "bridge/broker", "handovers": some, "counters": some }],
         "upstreams": [{}],
+        "unpack": {},
         "memory": { "tracked": some },
     });
     serde_json::from_value(status).unwrap()

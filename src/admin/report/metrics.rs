@@ -19,6 +19,7 @@ use super::ledger::{BridgeStatus, Terms};
 use super::status::{
     BacklogSnapshot, ByCause, HealthState, LinkSnapshot, QueueStatus, Status, StoreCapacity, UpstreamsStatus,
 };
+use super::unpack::UnpackStatus;
 
 /// What every name starts with.
 pub const PREFIX: &str = "tidegate";
@@ -136,6 +137,12 @@ impl Samples {
         let labels = std::iter::once(("link", link.bridge())).chain(broker).chain(more);
         let labels = labels.map(|(name, value)| (name, clean_label(value))).collect();
         self.0.push((labels, Value::Whole(value)));
+    }
+
+    fn unpack(&mut self, status: &Status, read: fn(&UnpackStatus) -> u64) {
+        if let Some(unpack) = &status.unpack {
+            self.one(read(unpack));
+        }
     }
 
     fn upstreams(&mut self, status: &Status, read: fn(&UpstreamsStatus) -> Value) {
@@ -282,6 +289,19 @@ families! {
     "upstreams_change_waits" GAUGE None, "Backlog that delays a changed list of central brokers; 0 without a pending change", |s, out| out.upstreams(s, change_waits);
     "upstreams_pause" COUNTER SECONDS, "Time for which changes of that list paused new messages", |s, out| out.upstreams(s, |u| seconds(u.paused_ms));
 
+    "unpack_packs" COUNTER None, "Packs that were acknowledged", |s, out| out.unpack(s, |u| u.packs);
+    "unpack_pack" COUNTER BYTES, "Size of these packs", |s, out| out.unpack(s, |u| u.pack_bytes);
+    "unpack_messages" COUNTER None, "Messages that came out of packs", |s, out| out.unpack(s, |u| u.messages);
+    "unpack_message" COUNTER BYTES, "Topics and payloads that came out of packs", |s, out| out.unpack(s, |u| u.message_bytes);
+    "unpack_duplicates" COUNTER None, "Messages and pieces that were dropped because they had come before", |s, out| out.unpack(s, |u| u.duplicates);
+    "unpack_pieces" COUNTER None, "Packs that were a piece of a large message", |s, out| out.unpack(s, |u| u.pieces);
+    "unpack_dead_letters" COUNTER None, "Packs that became dead letters", |s, out| out.unpack(s, |u| u.dead_letters);
+    "unpack_refused_packs" COUNTER None, "Packs that were refused for lack of room", |s, out| out.unpack(s, |u| u.refused);
+    "unpack_incomplete_messages" GAUGE None, "Large messages that wait for further pieces", |s, out| out.unpack(s, |u| u.incomplete_messages);
+    "unpack_incomplete" GAUGE BYTES, "What has arrived of these messages", |s, out| out.unpack(s, |u| u.incomplete_bytes);
+    "unpack_incomplete_dropped_messages" COUNTER None, "Large messages whose pieces were dropped before the last one came", |s, out| out.unpack(s, |u| u.incomplete_dropped);
+    "unpack_topics" GAUGE None, "Pack topics with a note of what was seen", |s, out| out.unpack(s, |u| u.topics);
+
     "memory_tracked" GAUGE BYTES, "Memory that the broker counts itself by part", |s, out| out.by("part", &s.memory.tracked);
     "memory_resident" GAUGE BYTES, "Resident set of the process", |s, out| out.one(s.memory.rss_bytes);
     "memory_worst_case" GAUGE BYTES, "Most memory that the limits allow", |s, out| out.one(s.memory.worst_case_bytes);
@@ -405,6 +425,7 @@ mod tests {
         status.store.syncs.insert("commit".into(), 9);
         status.store.bytes_written.insert("ring".into(), 4096);
         status.traffic.refused_connections.insert("address_full".into(), 3);
+        status.unpack = Some(UnpackStatus::default());
         status.memory.tracked.insert("windows".into(), 77);
         status
     }

@@ -43,6 +43,7 @@ use tidegate_model::topic::QUEUE_PREFIX;
 use super::ledger::Terms;
 use super::refused::Refused;
 use super::status::{HealthState, LinkSnapshot, QueueStatus, Status};
+use super::unpack::UnpackStatus;
 
 /// Queues that are shown: the largest ones.
 pub const QUEUES_SHOWN_MAX: usize = 8;
@@ -141,6 +142,9 @@ pub struct Overview {
     pub queues_total: u64,
     /// Named queues that take dead letters.
     pub dead_letters: Vec<String>,
+    /// What was unpacked; absent without `[[unpack]]`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unpack: Option<UnpackStatus>,
     /// Who sends most, at most [`SENDERS_SHOWN_MAX`].
     pub top: Vec<Sender>,
     /// What the gateway takes of its machine.
@@ -403,6 +407,7 @@ impl Overview {
             queues: queues.map(|queue| queue_view(queue, facts, watch)).collect(),
             queues_total: status.queues_total.count,
             dead_letters: facts.dead_letters.iter().map(|(name, _)| name.to_string()).collect(),
+            unpack: status.unpack,
             top: facts.senders.clone(),
             process: ProcessView {
                 cpu_ms: facts.cpu_ms,
