@@ -145,6 +145,17 @@ impl World {
         }
     }
 
+    /// The store answers for what somebody waits for, and lets the rest linger.
+    fn write_what_is_urgent(&mut self) {
+        let mut events = Vec::new();
+        self.store.turn(false);
+        self.store.poll_events(&mut events);
+        for event in events {
+            self.broker.store_event(event, self.now);
+        }
+        self.turn(false);
+    }
+
     fn carry_out(&mut self, effect: Effect) {
         match effect {
             Effect::Load(request) => self.store.load(request),
@@ -175,6 +186,9 @@ impl World {
         }
         let works = !has_faults || self.random.chance(2);
         self.turn(works);
+        if !works && self.random.chance(3) {
+            self.write_what_is_urgent();
+        }
         self.broker.check();
     }
 

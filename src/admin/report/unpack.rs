@@ -60,8 +60,13 @@ mod tests {
 
     #[test]
     fn only_a_gateway_that_unpacks_shows_the_bytes_before_and_after() {
-        let unpack =
-            UnpackStatus { packs: 2, pack_bytes: 2048, messages: 90, message_bytes: 10240, ..Default::default() };
+        let unpack = UnpackStatus {
+            packs: 2,
+            pack_bytes: 2048,
+            messages: 90,
+            message_bytes: 10240,
+            ..Default::default()
+        };
         let status = Status { unpack: Some(unpack), ..Status::default() };
         assert!(table::render(&status).contains("packs 2 (2.0 KiB), messages 90 (10.0 KiB)"));
         assert!(metrics::render(status).contains("\ntidegate_unpack_message_bytes_total 10240\n"));
