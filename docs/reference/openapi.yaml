@@ -1035,3 +1035,817 @@ components:
         payload_bytes: { type: integer }
         payload: { type: string, description: "If it is UTF-8." }
         payload_base64: { type: string, description: "Otherwise." }
+    # The rest is generated from the types in src/admin by tests/reference.
+    Action:
+      description: "A button of the page."
+      type: "object"
+      required: ["label", "href"]
+      properties:
+        label: {"description": "What stands on it.", "type": "string"}
+        href: {"description": "Where it leads to, within the page.", "type": "string"}
+    BacklogSnapshot:
+      description: "A file for what waits long in the queues that name it."
+      type: "object"
+      required: ["name", "file", "state", "away", "stored_bytes", "file_bytes", "bytes_written", "queues"]
+      properties:
+        name: {"description": "From the configuration.", "type": "string"}
+        file: {"description": "Its path.", "type": "string"}
+        state: {"description": "`in_use`, `full`, or why it is not in use: `missing`, `exchanged`, `stale`, `ahead`, `foreign` or `failed`.", "type": "string"}
+        away: {"description": "The same as a sentence for a person, with what to do; `null`: it is in use.", "type": ["string", "null"]}
+        stored_bytes: {"description": "Messages in it, as they are stored, in bytes.", "type": "integer"}
+        file_bytes: {"description": "Space that it takes on its disk, in bytes.", "type": "integer"}
+        bytes_written: {"description": "Bytes written to it.", "type": "integer"}
+        queues: {"description": "Queues with messages in it.", "type": "integer"}
+    BridgeChange:
+      description: "What a reload has made of a bridge."
+      type: "object"
+      required: ["name", "change"]
+      properties:
+        name: {"description": "The bridge's name.", "type": "string"}
+        change: {"description": "`added`, `changed` or `removed`.", "type": "string"}
+    BridgeDetails:
+      description: "All that is known of one bridge."
+      type: "object"
+      required: ["name", "ledger", "oldest_ms", "backlog_per_s", "drain_s", "dropped_topics", "rules", "links"]
+      properties:
+        name: {"description": "From the configuration.", "type": "string"}
+        ledger: {"description": "Messages since the start.", "$ref": "#/components/schemas/Terms"}
+        oldest_ms: {"description": "Age of the oldest message that is to be sent.", "type": ["integer", "null"]}
+        backlog_per_s: {"description": "How fast the backlog grows; negative if it shrinks. `null`: offline, or not known yet.", "type": ["number", "null"]}
+        drain_s: {"description": "When the backlog is sent if it goes on like this. `null`: it does not shrink.", "type": ["integer", "null"]}
+        dropped_topics: {"description": "The topic of the last dropped message, by cause.", "type": "object", "additionalProperties": {"type": "string"}}
+        rules: {"description": "The `out` rules and then the `in` rules, each in the order of the configuration.", "type": "array", "items": {"$ref": "#/components/schemas/RuleView"}}
+        links: {"description": "One for each central broker; none for a bridge that was removed.", "type": "array", "items": {"$ref": "#/components/schemas/LinkDetails"}}
+    BridgeEnvelope:
+      description: "The response of `GET /api/v1/bridges/NAME`."
+      type: "object"
+      required: ["api", "now", "bridge"]
+      properties:
+        api: {"description": "Version of the interface: 1.", "type": "integer"}
+        now: {"description": "When it was made.", "type": "integer"}
+        bridge: {"description": "The bridge.", "$ref": "#/components/schemas/BridgeDetails"}
+    BridgeStatus:
+      description: "One bridge, with all its queues and central brokers."
+      type: "object"
+      required: ["name", "filters", "ledger", "dropped_topics", "in_memory", "set_aside", "no_rule", "oldest_ms", "retained_deletions_missed"]
+      properties:
+        name: {"description": "From the configuration. A removed bridge is listed while messages wait for it, or if it has dropped some.", "type": "string"}
+        filters: {"description": "The local filters of its `out` rules.", "type": "array", "items": {"type": "string"}}
+        ledger: {"description": "Messages since the start.", "$ref": "#/components/schemas/Terms"}
+        dropped_topics: {"description": "The topic of the last dropped message, by cause.", "type": "object", "additionalProperties": {"type": "string"}}
+        in_memory: {"description": "Waiting messages that are in memory only.", "type": "integer"}
+        set_aside: {"description": "Waiting messages that the central broker refused and the dead-letter queue has no room for.", "type": "integer"}
+        no_rule: {"description": "Waiting messages that no rule matches any more.", "anyOf": [{"$ref": "#/components/schemas/NoRule"}, {"type": "null"}]}
+        oldest_ms: {"description": "Age of the oldest of the other waiting messages.", "type": ["integer", "null"]}
+        retained_deletions_missed: {"description": "Deletions of retained messages that may never reach the central broker.", "type": "integer"}
+    BridgeView:
+      description: "A bridge in the overview."
+      type: "object"
+      required: ["name", "ledger", "oldest_ms", "backlog_per_s", "drain_s"]
+      properties:
+        name: {"description": "From the configuration.", "type": "string"}
+        ledger: {"description": "Messages since the start.", "$ref": "#/components/schemas/Terms"}
+        oldest_ms: {"description": "Age of the oldest message that is to be sent.", "type": ["integer", "null"]}
+        backlog_per_s: {"description": "How fast the backlog grows; negative if it shrinks. `null`: offline, or not known yet.", "type": ["number", "null"]}
+        drain_s: {"description": "When the backlog is sent if it goes on like this. `null`: it does not shrink.", "type": ["integer", "null"]}
+    BrokerShare:
+      description: "One of several central brokers."
+      type: "object"
+      required: ["name", "weight"]
+      properties:
+        name: {"description": "Its name. Empty: the only broker of the bridge until lately.", "type": "string"}
+        weight: {"description": "Its weight.", "type": "integer"}
+    CertificateView:
+      description: "A certificate in a file of a bridge."
+      type: "object"
+      required: ["key", "file", "subject", "from", "until"]
+      properties:
+        key: {"description": "The configuration key: `cert_file` or `ca_file`.", "type": "string"}
+        file: {"description": "The path.", "type": "string"}
+        subject: {"description": "Its distinguished name.", "type": "string"}
+        from: {"description": "The start of its validity.", "type": "integer"}
+        until: {"description": "Its expiry.", "type": "integer"}
+    Client:
+      description: "A client that has a session."
+      type: "object"
+      required: ["client", "connected", "address", "protocol", "user", "link", "away_since", "kept", "kept_s", "waiting", "waiting_bytes", "oldest_ms", "under_way", "subscriptions", "per_s", "bytes_per_s", "gets_per_s", "last_ms", "protocol_version", "listener", "tls", "keep_alive_ms", "connected_since", "publish_qos"]
+      properties:
+        client: {"description": "Client identifier.", "type": "string"}
+        connected: {"description": "It has a connection.", "type": "boolean"}
+        address: {"description": "Where that comes from; `null`: this machine.", "type": ["string", "null"]}
+        protocol: {"description": "`MQTT` or `STOMP`; `null`: not connected, or a link of this gateway.", "type": ["string", "null"]}
+        user: {"description": "User name; `null`: anonymous.", "type": ["string", "null"]}
+        link: {"description": "A link of this gateway: its session cannot be ended.", "type": "boolean"}
+        away_since: {"description": "When its connection ended, in milliseconds since 1970.", "type": ["integer", "null"]}
+        kept: {"description": "The session is stored and outlives its connection.", "type": "boolean"}
+        kept_s: {"description": "Its expiry interval in seconds; `null`: it never expires.", "type": ["integer", "null"]}
+        waiting: {"description": "Messages that wait for it, with those in flight.", "type": "integer"}
+        waiting_bytes: {"description": "Their sizes' sum.", "type": "integer"}
+        oldest_ms: {"description": "Age of the oldest one in milliseconds; `null`: none waits, or it is not known without reading the disk.", "type": ["integer", "null"]}
+        under_way: {"description": "Of the messages that wait, those that were sent and are not acknowledged.", "type": "integer"}
+        subscriptions: {"description": "Number of subscriptions.", "type": "integer"}
+        per_s: {"description": "Messages a second that it sends.", "type": "number"}
+        bytes_per_s: {"description": "Their topics and payloads in bytes.", "type": "number"}
+        gets_per_s: {"description": "Messages a second that it gets.", "type": "number"}
+        last_ms: {"description": "How long ago anything came from it, in milliseconds; `null`: it is not connected.", "type": ["integer", "null"]}
+        protocol_version: {"description": "The version of `protocol`, such as `3.1.1`. This and the next four are `null` without a connection.", "type": ["string", "null"]}
+        listener: {"description": "The URL of the listener that it came through.", "type": ["string", "null"]}
+        tls: {"description": "That listener uses TLS.", "type": ["boolean", "null"]}
+        keep_alive_ms: {"description": "Its MQTT keep-alive or the interval of its STOMP heart-beats, in milliseconds; 0: none.", "type": ["integer", "null"]}
+        connected_since: {"description": "When it logged in, in milliseconds since 1970.", "type": ["integer", "null"]}
+        publish_qos: {"description": "The QoS levels that its session has published with since the start, from the same sample as `SentTo`.", "type": "array", "items": {"type": "integer"}}
+    ClientDetails:
+      description: "All that is known of one client."
+      type: "object"
+      required: ["client", "subscriptions", "topics", "rules", "allowed_by_default", "refused", "will"]
+      properties:
+        client: {"description": "Its session, if it has one.", "anyOf": [{"$ref": "#/components/schemas/Client"}, {"type": "null"}]}
+        subscriptions: {"description": "What it subscribes to.", "type": "array", "items": {"$ref": "#/components/schemas/Subscription"}}
+        topics: {"description": "What it has published to lately, the latest first.", "type": "array", "items": {"$ref": "#/components/schemas/SentTo"}}
+        rules: {"description": "The ACL rules that apply to it, in order, with file and line; `null`: there is no ACL.", "type": ["array", "null"], "items": {"type": "string"}}
+        allowed_by_default: {"description": "What holds where no rule decides.", "type": "boolean"}
+        refused: {"description": "What it was refused.", "type": "array", "items": {"$ref": "#/components/schemas/Refused"}}
+        will: {"description": "Its will, until that is published or cancelled.", "anyOf": [{"$ref": "#/components/schemas/WillView"}, {"type": "null"}]}
+    Disk:
+      description: "Space and writes of the store's disk."
+      type: "object"
+      required: ["used_bytes", "room_bytes", "full_in_s", "written_day_bytes", "written_per_day_bytes"]
+      properties:
+        used_bytes: {"description": "Of what messages may take, the part in use.", "type": "integer"}
+        room_bytes: {"description": "The part that is left.", "type": ["integer", "null"]}
+        full_in_s: {"description": "Seconds until it is full at the current rate; `null`: it does not fill, or the rate is not known yet.", "type": ["integer", "null"]}
+        written_day_bytes: {"description": "Bytes written in the last 24 hours, or since the start: what wears a card.", "type": "integer"}
+        written_per_day_bytes: {"description": "Bytes that are written in a day at the rate of that time. `null`: not known yet.", "type": ["integer", "null"]}
+    Flow:
+      description: "What comes, goes and waits."
+      type: "object"
+      required: ["in_per_s", "out_per_s", "waiting", "waiting_bytes", "oldest_ms", "dropped", "unmatched", "lost", "devices"]
+      properties:
+        in_per_s: {"description": "Messages from clients.", "type": ["number", "null"]}
+        out_per_s: {"description": "Messages that went to central brokers; without a link, messages to clients.", "type": ["number", "null"]}
+        waiting: {"description": "Messages that wait for central brokers; without a link, for anybody.", "type": "integer"}
+        waiting_bytes: {"description": "Their sizes' sum.", "type": "integer"}
+        oldest_ms: {"description": "Age of the oldest one, whether it waits or was sent and not acknowledged.", "type": ["integer", "null"]}
+        dropped: {"description": "Messages that bridges and full queues have dropped since the start.", "type": "integer"}
+        unmatched: {"description": "Messages that matched no bridge and no subscriber since the start.", "type": "integer"}
+        lost: {"description": "Acknowledged messages lost to a damaged store; `null`: an unknown number.", "type": ["integer", "null"]}
+        devices: {"description": "Clients with a connection.", "type": "integer"}
+    FoundPart:
+      description: "What a part of a queue held."
+      type: "object"
+      required: ["messages", "done", "stay", "why", "next", "end"]
+      properties:
+        messages: {"description": "Messages that are shown.", "type": "array", "items": {"$ref": "#/components/schemas/Peeked"}}
+        done: {"description": "Messages moved or removed.", "type": "integer"}
+        stay: {"description": "Matching messages that could not be moved or removed.", "type": "integer"}
+        why: {"description": "Why the first of them does.", "type": ["string", "null"]}
+        missing: {"description": "A warning, if some messages could not be read.", "type": ["string", "null"]}
+        next: {"description": "Where to go on; absent: everything was searched.", "type": ["integer", "null"]}
+        end: {"description": "Where the search ends.", "type": "integer"}
+    GatewayView:
+      description: "The identity of a gateway."
+      type: "object"
+      required: ["id", "name", "version", "started", "clock"]
+      properties:
+        id: {"description": "Its name among gateways.", "type": "string"}
+        name: {"description": "The display name.", "type": "string"}
+        version: {"description": "Version of the program.", "type": "string"}
+        started: {"description": "When the process has started.", "type": "integer"}
+        clock: {"description": "See `Facts::clock`.", "type": ["string", "null"]}
+    Group:
+      type: "object"
+      required: ["topic", "reason", "origin", "messages", "bytes", "first", "last", "detail"]
+      properties:
+        topic: {"type": "string"}
+        reason: {"type": ["string", "null"]}
+        origin: {"type": ["string", "null"]}
+        messages: {"type": "integer"}
+        bytes: {"description": "Of the payloads.", "type": "integer"}
+        first: {"description": "When the oldest one was published, in milliseconds since 1970.", "type": "integer"}
+        last: {"description": "When the newest one was.", "type": "integer"}
+        detail: {"description": "What the central broker answered to the last one.", "type": ["string", "null"]}
+    GroupsEnvelope:
+      description: "The response of `GET /api/v1/queues/NAME/groups`."
+      type: "object"
+      required: ["api", "groups", "counted", "others", "complete"]
+      properties:
+        api: {"description": "Version of the interface: 1.", "type": "integer"}
+        groups: {"description": "The largest first.", "type": "array", "items": {"$ref": "#/components/schemas/Group"}}
+        counted: {"description": "Messages that were read.", "type": "integer"}
+        others: {"description": "Those of them that are in none of `groups`, because there are too many groups.", "type": "integer"}
+        complete: {"description": "The whole queue was read.", "type": "boolean"}
+    Health:
+      description: "How the gateway is."
+      type: "object"
+      required: ["state", "reasons"]
+      properties:
+        state: {"description": "The overall state.", "$ref": "#/components/schemas/HealthState"}
+        reasons: {"description": "Why it is not simply ready; sentences for a person.", "type": "array", "items": {"type": "string"}}
+    HealthState:
+      description: "Health in one word."
+      type: "string"
+      enum: ["not_live", "live", "ready", "degraded"]
+    HealthView:
+      description: "How a gateway is."
+      type: "object"
+      required: ["state", "headline", "text", "problems"]
+      properties:
+        state: {"description": "The overall state.", "$ref": "#/components/schemas/HealthState"}
+        headline: {"description": "In one sentence, without its full stop.", "type": "string"}
+        text: {"description": "What that means for the data.", "type": "string"}
+        problems: {"description": "What needs attention, the worst first.", "type": "array", "items": {"$ref": "#/components/schemas/Problem"}}
+    History:
+      description: "Equal steps of time, the oldest first; all lists have the same length."
+      type: "object"
+      required: ["from", "step_s", "waiting", "in_per_s", "out_per_s", "up", "offline_s", "known"]
+      properties:
+        from: {"description": "When the first step has ended.", "type": "integer"}
+        step_s: {"description": "Length of a step.", "type": "integer"}
+        waiting: {"description": "Messages that waited, at most.", "type": "array", "items": {"type": "integer"}}
+        in_per_s: {"description": "Messages from clients.", "type": "array", "items": {"type": "number"}}
+        out_per_s: {"description": "Messages that went out.", "type": "array", "items": {"type": "number"}}
+        up: {"description": "1: all links were connected; 0: one was offline.", "type": "array", "items": {"type": "integer"}}
+        offline_s: {"description": "Seconds that a link was offline.", "type": "array", "items": {"type": "integer"}}
+        known: {"description": "0: there is no record of the step, as when the gateway did not run.", "type": "array", "items": {"type": "integer"}}
+    Job:
+      description: "How the last job stands."
+      type: "object"
+      required: ["name", "running", "result", "error"]
+      properties:
+        name: {"description": "Its name; empty before the first one.", "type": "string"}
+        running: {"description": "It has not ended yet.", "type": "boolean"}
+        result: {"description": "What it found, once it has ended well."}
+        error: {"description": "The error, if it failed.", "type": ["string", "null"]}
+    LastRefusal:
+      description: "See `LinkProgress::last_refusal`."
+      type: "object"
+      required: ["topic", "reason", "age_ms", "acknowledged_since"]
+      properties:
+        topic: {"description": "Its local topic.", "type": "string"}
+        reason: {"description": "What the central broker said or did.", "type": "string"}
+        age_ms: {"description": "Time since then.", "type": "integer"}
+        acknowledged_since: {"description": "Messages that the central broker has acknowledged since then.", "type": "integer"}
+    Line:
+      description: "A log line."
+      type: "object"
+      required: ["number", "at", "level", "part", "text"]
+      properties:
+        number: {"description": "Counts from 1 at the start of the process.", "type": "integer"}
+        at: {"description": "When, in milliseconds since 1970.", "type": "integer"}
+        level: {"description": "`error`, `warn` or `info`.", "type": "string"}
+        part: {"description": "The part of the program that speaks.", "type": "string"}
+        text: {"description": "Message and fields, without control characters.", "type": "string"}
+    Lines:
+      description: "Lines as they are sent."
+      type: "object"
+      required: ["api", "now", "lines", "missed", "next"]
+      properties:
+        api: {"description": "Version of the interface.", "type": "integer"}
+        now: {"description": "Milliseconds since 1970.", "type": "integer"}
+        lines: {"description": "The oldest first.", "type": "array", "items": {"$ref": "#/components/schemas/Line"}}
+        missed: {"description": "Lines that were to be among them and are not kept any more.", "type": "integer"}
+        next: {"description": "The `?after=` of the next request.", "type": "integer"}
+    LinkDetails:
+      description: "The connection to one central broker."
+      type: "object"
+      required: ["name", "url", "state", "since", "stage", "error", "next_try_ms", "waiting", "drain_s", "addresses", "protocol", "client_id", "user", "keep_alive_s", "outages", "outages_total", "sent_bytes_per_day", "received_bytes_per_day", "measured_s", "certificates", "token_expires", "remarks", "counters"]
+      properties:
+        name: {"description": "From the configuration.", "type": "string"}
+        url: {"description": "The address in use or tried last.", "type": "string"}
+        state: {"description": "`connected` or `away`.", "type": "string"}
+        since: {"description": "When that began, in milliseconds since 1970.", "type": "integer"}
+        stage: {"description": "Where it fails: `lookup`, `connect`, `tls`, `login` or `subscribe`.", "type": ["string", "null"]}
+        error: {"description": "Why it is offline.", "type": ["string", "null"]}
+        next_try_ms: {"description": "When it tries again.", "type": ["integer", "null"]}
+        waiting: {"description": "Messages that wait for it.", "type": "integer"}
+        drain_s: {"description": "How long it takes to send them, once it is there.", "type": ["integer", "null"]}
+        addresses: {"description": "The first address, and then the standbys.", "type": "array", "items": {"type": "string"}}
+        protocol: {"description": "`MQTT 5.0`, `MQTT 3.1.1`, `STOMP` or `NATS`.", "type": "string"}
+        client_id: {"description": "Client identifier at the central broker.", "type": "string"}
+        user: {"description": "User name at the central broker.", "type": ["string", "null"]}
+        keep_alive_s: {"description": "Keep-alive interval in seconds.", "type": "integer"}
+        outages: {"description": "The last ones, the latest first.", "type": "array", "items": {"$ref": "#/components/schemas/Outage"}}
+        outages_total: {"description": "All of them, listed or not.", "type": "integer"}
+        sent_bytes_per_day: {"description": "Topics and payloads sent in a day at the rate of `measured_s`; `null`: not known yet.", "type": ["integer", "null"]}
+        received_bytes_per_day: {"description": "The same for those received.", "type": ["integer", "null"]}
+        measured_s: {"description": "The time that both come from: the last day, or less after a start.", "type": "integer"}
+        certificates: {"description": "Those of `cert_file` and `ca_file`. The route reads them.", "type": "array", "items": {"$ref": "#/components/schemas/CertificateView"}}
+        token_expires: {"description": "When the password expires, if it is a token.", "type": ["integer", "null"]}
+        remarks: {"description": "What an operator should know about the central broker.", "type": "array", "items": {"type": "string"}}
+        counters: {"description": "As in the status.", "type": "object", "additionalProperties": {"type": "integer"}}
+    LinkSnapshot:
+      description: "One link to an upstream broker."
+      type: "object"
+      required: ["name", "state", "connected_since", "address", "address_since", "at_home", "home_away_since", "home_error", "handovers", "stage", "next_attempt", "refused_filters", "remarks", "token_since", "token_expires", "reconnects", "sent", "acked", "resent", "parked", "received", "last_error", "queue_messages", "queue_bytes", "queue_oldest_ms", "offline_ms", "last_outage_ms", "unacknowledged", "last_refusal", "transmitted_ms", "receive_maximum", "counters"]
+      properties:
+        name: {"description": "From the configuration. With several central brokers it is `<bridge>/<broker>`.", "type": "string"}
+        state: {"description": "In one word, such as `connected` or `waiting`.", "type": "string"}
+        connected_since: {"description": "Since when it is connected, in milliseconds since the Unix epoch; `null` when it is not.", "type": ["integer", "null"]}
+        address: {"description": "The upstream address in use or tried last.", "type": "string"}
+        address_since: {"description": "Since when this address is in use or tried, in milliseconds since the Unix epoch.", "type": ["integer", "null"]}
+        at_home: {"description": "Messages go to the first address, or did so last.", "type": "boolean"}
+        home_away_since: {"description": "While another address is used: since when the first one has not worked, in milliseconds since the Unix epoch.", "type": ["integer", "null"]}
+        home_error: {"description": "Why the first address was not used last, for a person.", "type": ["string", "null"]}
+        handovers: {"description": "Changes of the address by cause: the first one is `away`, or is `back`.", "type": "object", "additionalProperties": {"type": "integer"}}
+        stage: {"description": "The step at which an attempt is or has failed: `credentials`, `lookup`, `connect`, `tls`, `login` or `subscribe`. `null`: messages flow, or a connection ended that had worked.", "type": ["string", "null"]}
+        next_attempt: {"description": "When the next attempt starts, in milliseconds since the Unix epoch; `null` when no pause is on.", "type": ["integer", "null"]}
+        refused_filters: {"description": "Filters of `in` rules that the central broker rejects.", "type": "array", "items": {"type": "string"}}
+        remarks: {"description": "What an operator should know about the upstream; sentences for a person.", "type": "array", "items": {"type": "string"}}
+        token_since: {"description": "If the password is a SAS token or a JWT: when it was made or written to its file, in milliseconds since the Unix epoch.", "type": ["integer", "null"]}
+        token_expires: {"description": "When that token expires, in milliseconds since the Unix epoch.", "type": ["integer", "null"]}
+        reconnects: {"description": "Connections after the first one.", "type": "integer"}
+        sent: {"description": "Messages sent upstream, repetitions included.", "type": "integer"}
+        acked: {"description": "Messages that the upstream took over.", "type": "integer"}
+        resent: {"description": "Messages that this process sent more than once.", "type": "integer"}
+        parked: {"description": "Messages that the upstream refused for good.", "type": "integer"}
+        received: {"description": "Messages that came from the upstream.", "type": "integer"}
+        last_error: {"description": "The latest failure, for a person.", "type": ["string", "null"]}
+        queue_messages: {"description": "Messages that wait for the upstream.", "type": "integer"}
+        queue_bytes: {"description": "Their sizes' sum in bytes.", "type": "integer"}
+        queue_oldest_ms: {"description": "Age of the oldest one in milliseconds, whether it waits or was sent and not acknowledged.", "type": ["integer", "null"]}
+        offline_ms: {"description": "Time since the last connection ended. `null`: it is connected, or has not been yet.", "type": ["integer", "null"]}
+        last_outage_ms: {"description": "Length of the last outage that is over.", "type": "integer"}
+        unacknowledged: {"description": "The first message that was sent and is not acknowledged.", "anyOf": [{"$ref": "#/components/schemas/Unacknowledged"}, {"type": "null"}]}
+        last_refusal: {"description": "The last message that the central broker refused.", "anyOf": [{"$ref": "#/components/schemas/LastRefusal"}, {"type": "null"}]}
+        transmitted_ms: {"description": "Time since bytes of the oldest message in flight last reached the peer, if that message is slow to cross.", "type": ["integer", "null"]}
+        receive_maximum: {"description": "The central broker's Receive Maximum, if it has held a backlog up on this connection.", "type": ["integer", "null"]}
+        counters: {"description": "All that the connection has counted since it was configured.", "type": "object", "additionalProperties": {"type": "integer"}}
+    LinkView:
+      description: "A link to a central broker."
+      type: "object"
+      required: ["name", "url", "state", "since", "stage", "error", "next_try_ms", "waiting", "drain_s"]
+      properties:
+        name: {"description": "From the configuration.", "type": "string"}
+        url: {"description": "The address in use or tried last.", "type": "string"}
+        state: {"description": "`connected` or `away`.", "type": "string"}
+        since: {"description": "When that began, in milliseconds since 1970.", "type": "integer"}
+        stage: {"description": "Where it fails: `lookup`, `connect`, `tls`, `login` or `subscribe`.", "type": ["string", "null"]}
+        error: {"description": "Why it is offline.", "type": ["string", "null"]}
+        next_try_ms: {"description": "When it tries again.", "type": ["integer", "null"]}
+        waiting: {"description": "Messages that wait for it.", "type": "integer"}
+        drain_s: {"description": "How long it takes to send them, once it is there.", "type": ["integer", "null"]}
+    LossStatus:
+      description: "What damage has cost."
+      type: "object"
+      required: ["messages", "at_least", "causes", "text", "remedy"]
+      properties:
+        messages: {"description": "Messages that are lost.", "type": "integer"}
+        at_least: {"description": "That is a lower bound.", "type": "boolean"}
+        causes: {"description": "What was damaged: `ring`, `file`, `backlog`, or `copy` for a file that was copied while in use.", "type": "array", "items": {"type": "string"}}
+        text: {"description": "The same in sentences.", "type": "string"}
+        remedy: {"description": "What to do about the cause.", "type": "string"}
+    Memory:
+      description: "Memory in use, and its worst case."
+      type: "object"
+      required: ["tracked", "rss_bytes", "worst_case_bytes"]
+      properties:
+        tracked: {"description": "What the broker counts itself, in bytes, by part.", "type": "object", "additionalProperties": {"type": "integer"}}
+        rss_bytes: {"description": "Resident set of the process in bytes; 0 if unknown.", "type": "integer"}
+        worst_case_bytes: {"description": "The most that the limits allow, in bytes.", "type": "integer"}
+    NoRule:
+      description: "See `BridgeStatus::no_rule`."
+      type: "object"
+      required: ["filters", "messages", "at_least"]
+      properties:
+        filters: {"description": "The local filters of the rules that were removed.", "type": "array", "items": {"type": "string"}}
+        messages: {"description": "How many wait for them.", "type": "integer"}
+        at_least: {"description": "The queue is still being read, so there may be more.", "type": "boolean"}
+    Opened:
+      description: "A key as `tidegate open` gets it."
+      type: "object"
+      required: ["key", "good_for_s", "url"]
+      properties:
+        key: {"description": "64 hexadecimal digits.", "type": "string"}
+        good_for_s: {"description": "Seconds that it waits for its use.", "type": "integer"}
+        url: {"description": "Where the page is served, such as `http://127.0.0.1:9883`; `null`: nowhere.", "type": ["string", "null"]}
+    Outage:
+      description: "A time without a connection to the central broker."
+      type: "object"
+      required: ["since", "duration_ms", "ongoing", "error"]
+      properties:
+        since: {"description": "When it began.", "type": "integer"}
+        duration_ms: {"description": "Its length so far.", "type": "integer"}
+        ongoing: {"description": "It has not ended.", "type": "boolean"}
+        error: {"description": "The last error that was seen during it.", "type": ["string", "null"]}
+    Overview:
+      description: "Whether the data is safe and gets out, and the figures behind that."
+      type: "object"
+      required: ["api", "now", "gateway", "health", "flow", "disk", "bridges", "links", "queues", "queues_total", "dead_letters", "top", "process"]
+      properties:
+        api: {"description": "Version of the interface: 1.", "type": "integer"}
+        now: {"description": "When it was made.", "type": "integer"}
+        gateway: {"description": "Name, version and start of the gateway.", "$ref": "#/components/schemas/GatewayView"}
+        health: {"description": "Headline and problems.", "$ref": "#/components/schemas/HealthView"}
+        flow: {"description": "What comes, goes and waits.", "$ref": "#/components/schemas/Flow"}
+        disk: {"description": "Space and writes.", "$ref": "#/components/schemas/Disk"}
+        bridges: {"description": "The ledger of each bridge.", "type": "array", "items": {"$ref": "#/components/schemas/BridgeView"}}
+        links: {"description": "Links to central brokers.", "type": "array", "items": {"$ref": "#/components/schemas/LinkView"}}
+        queues: {"description": "The largest queues, at most `QUEUES_SHOWN_MAX`.", "type": "array", "items": {"$ref": "#/components/schemas/QueueView"}}
+        queues_total: {"description": "All queues, shown or not.", "type": "integer"}
+        dead_letters: {"description": "Named queues that take dead letters.", "type": "array", "items": {"type": "string"}}
+        top: {"description": "Who sends most, at most `SENDERS_SHOWN_MAX`.", "type": "array", "items": {"$ref": "#/components/schemas/Sender"}}
+        process: {"description": "What the gateway takes of its machine.", "$ref": "#/components/schemas/ProcessView"}
+        history: {"description": "The last 24 hours.", "anyOf": [{"$ref": "#/components/schemas/History"}, {"type": "null"}]}
+    Peeked:
+      description: "A message as a peek shows it."
+      type: "object"
+      required: ["topic", "published", "properties", "payload_bytes", "text"]
+      properties:
+        topic: {"description": "The topic name.", "type": "string"}
+        published: {"description": "When it was published, in milliseconds since 1970.", "type": "integer"}
+        properties: {"description": "User properties, in order.", "type": "array", "items": {"type": "array", "prefixItems": [{"type": "string"}, {"type": "string"}]}}
+        payload_bytes: {"description": "Bytes of its payload.", "type": "integer"}
+        text: {"description": "The payload's beginning, if it is text.", "type": ["string", "null"]}
+        number: {"description": "Its sequence number in the queue; set by a search.", "type": ["integer", "null"]}
+        payload: {"description": "The whole payload in Base64, if requested and at most `PAYLOAD_BYTES_MAX`.", "type": ["string", "null"]}
+    Problem:
+      description: "Something that needs attention."
+      type: "object"
+      required: ["code", "severity", "since", "subject", "count", "text", "hint", "action"]
+      properties:
+        code: {"description": "For programs, such as `link_away`; it never changes.", "type": "string"}
+        severity: {"description": "How bad it is.", "$ref": "#/components/schemas/Severity"}
+        since: {"description": "When that began, in milliseconds since 1970.", "type": "integer"}
+        subject: {"description": "Whom or what it concerns: a link, a queue, a client.", "type": "string"}
+        count: {"description": "How many messages or tries; 0: there is nothing to count.", "type": "integer"}
+        text: {"description": "What is the matter: a sentence.", "type": "string"}
+        hint: {"description": "What to do about it.", "type": "string"}
+        action: {"description": "Where the page helps.", "anyOf": [{"$ref": "#/components/schemas/Action"}, {"type": "null"}]}
+    ProcessView:
+      description: "Resources of the process."
+      type: "object"
+      required: ["cpu_ms", "memory_bytes", "written_bytes"]
+      properties:
+        cpu_ms: {"description": "Processor time since the start.", "type": "integer"}
+        memory_bytes: {"description": "Resident memory in bytes.", "type": "integer"}
+        written_bytes: {"description": "Bytes written to the disk since the start.", "type": "integer"}
+    QueueLine:
+      description: "A named queue, or a link's."
+      type: "object"
+      required: ["name", "messages", "bytes", "under_way", "consumers", "enqueued", "taken", "rejected", "expired", "moved", "purged"]
+      properties:
+        name: {"description": "Its name, without `$queue/`. A link's is `$bridge/<link>`.", "type": "string"}
+        messages: {"description": "Unsettled messages.", "type": "integer"}
+        bytes: {"description": "Their sizes' sum.", "type": "integer"}
+        under_way: {"description": "Messages in flight to consumers or held by prepared transactions.", "type": "integer"}
+        consumers: {"description": "Consumers, subscriptions included. A link is its queue's only one, whether its upstream is there or not.", "type": "integer"}
+        enqueued: {"description": "Messages that have joined it since the start.", "type": "integer"}
+        taken: {"description": "Messages that consumers took since the start.", "type": "integer"}
+        rejected: {"description": "Messages that consumers rejected for good, or that came back too often, since the start.", "type": "integer"}
+        expired: {"description": "Messages that expired since the start.", "type": "integer"}
+        moved: {"description": "Messages that were moved to another queue since the start.", "type": "integer"}
+        purged: {"description": "Messages that an operator removed since the start.", "type": "integer"}
+    QueueStatus:
+      description: "Backlog and counters of one queue."
+      type: "object"
+      required: ["name", "messages", "bytes", "in_memory_bytes", "inflight", "oldest_age_ms", "spilled", "dropped", "enqueued", "taken", "consumers"]
+      properties:
+        name: {"description": "Its owner: a client identifier, a link's or a shared subscription's name.", "type": "string"}
+        messages: {"description": "Unsettled messages.", "type": "integer"}
+        bytes: {"description": "Their sizes' sum in bytes.", "type": "integer"}
+        in_memory_bytes: {"description": "The part that is held in memory, in bytes.", "type": "integer"}
+        inflight: {"description": "Delivered and not yet settled.", "type": "integer"}
+        oldest_age_ms: {"description": "Age of the oldest unsettled message in milliseconds; `null` when the queue is empty or the age is not known without reading the disk.", "type": ["integer", "null"]}
+        spilled: {"description": "New messages queue behind others that live on disk only.", "type": "boolean"}
+        dropped: {"description": "Messages dropped, by cause.", "type": "object", "additionalProperties": {"type": "integer"}}
+        enqueued: {"description": "Messages that have joined it since the start.", "type": "integer"}
+        taken: {"description": "Messages that were taken from it since the start.", "type": "integer"}
+        consumers: {"description": "Who takes from it now.", "type": "integer"}
+    QueueTotals:
+      description: "Sums over all queues."
+      type: "object"
+      required: ["count", "messages", "bytes", "in_memory_bytes", "inflight", "spilled"]
+      properties:
+        count: {"description": "Number of queues.", "type": "integer"}
+        messages: {"description": "Unsettled messages.", "type": "integer"}
+        bytes: {"description": "Their sizes' sum in bytes.", "type": "integer"}
+        in_memory_bytes: {"description": "The part that is held in memory, in bytes.", "type": "integer"}
+        inflight: {"description": "Delivered and not yet settled.", "type": "integer"}
+        spilled: {"description": "Queues in spill mode.", "type": "integer"}
+    QueueView:
+      description: "A queue with its rates."
+      type: "object"
+      required: ["name", "kind", "messages", "bytes", "oldest_ms", "in_per_s", "out_per_s", "consumers", "dropped"]
+      properties:
+        name: {"description": "Unique: `orders`, `$bridge/datacenter`, `$client/node-red`, `$share/group/filter`.", "type": "string"}
+        kind: {"description": "`queue`, `dead` (letters), `link`, `client` or `share`.", "type": "string"}
+        messages: {"description": "Messages that wait or are in flight.", "type": "integer"}
+        bytes: {"description": "Their sizes' sum.", "type": "integer"}
+        oldest_ms: {"description": "Age of the oldest one.", "type": ["integer", "null"]}
+        in_per_s: {"description": "Messages that join.", "type": ["number", "null"]}
+        out_per_s: {"description": "Messages that are taken.", "type": ["number", "null"]}
+        consumers: {"description": "Who takes from it now.", "type": "integer"}
+        dropped: {"description": "Messages dropped because it was full, since the start.", "type": "integer"}
+    Refused:
+      description: "A client that was rejected, limited or disconnected."
+      type: "object"
+      required: ["cause", "client", "user", "address", "detail", "first", "last", "count", "text", "hint"]
+      properties:
+        cause: {"description": "Why, in one word.", "type": "string"}
+        client: {"description": "Client identifier; empty: not known.", "type": "string"}
+        user: {"description": "User name; empty: not known.", "type": "string"}
+        address: {"description": "Where it comes from; `null`: not known, several places, or this machine.", "type": ["string", "null"]}
+        detail: {"description": "What was refused; empty if the cause is enough.", "type": "string"}
+        first: {"description": "The first time, in milliseconds since 1970.", "type": "integer"}
+        last: {"description": "When it last happened, in milliseconds since 1970.", "type": "integer"}
+        count: {"description": "How many times it happened.", "type": "integer"}
+        text: {"description": "What happened: a sentence.", "type": "string"}
+        hint: {"description": "What to do about it.", "type": "string"}
+    ReloadReport:
+      description: "What is in force after a reload."
+      type: "object"
+      required: ["users", "rules", "log_level", "needs_restart", "warnings", "bridges", "waiting", "unmatched"]
+      properties:
+        users: {"description": "Users of the password file; `null`: there is none.", "type": ["integer", "null"]}
+        rules: {"description": "Rules of the ACL file; `null`: there is none.", "type": ["integer", "null"]}
+        log_level: {"description": "The log directives in force.", "type": "string"}
+        needs_restart: {"description": "Sections that have changed and are read at start alone.", "type": "array", "items": {"type": "string"}}
+        warnings: {"description": "Warnings about the new configuration.", "type": "array", "items": {"type": "string"}}
+        bridges: {"description": "Bridges that were added, changed or removed.", "type": "array", "items": {"$ref": "#/components/schemas/BridgeChange"}}
+        waiting: {"description": "Backlogs of removed bridges. They stay until an operator moves or deletes them.", "type": "array", "items": {"$ref": "#/components/schemas/Waiting"}}
+        unmatched: {"description": "Messages of removed `out` rules. They stay until the rule is back or an operator moves them.", "type": "array", "items": {"$ref": "#/components/schemas/UnmatchedMessages"}}
+    Retained:
+      description: "Retained messages."
+      type: "object"
+      required: ["messages", "bytes"]
+      properties:
+        messages: {"description": "Number of retained messages.", "type": "integer"}
+        bytes: {"description": "Their sizes' sum in bytes.", "type": "integer"}
+    RetainedMessage:
+      description: "A retained message."
+      type: "object"
+      required: ["topic", "at", "expires", "qos", "bytes"]
+      properties:
+        topic: {"description": "The topic name.", "type": "string"}
+        at: {"description": "When it was published, in milliseconds since 1970.", "type": "integer"}
+        expires: {"description": "When it expires; `null`: never.", "type": ["integer", "null"]}
+        qos: {"description": "Its quality of service.", "type": "integer"}
+        bytes: {"description": "Bytes of its payload.", "type": "integer"}
+        text: {"description": "The payload's beginning, if it is text.", "type": ["string", "null"]}
+        hex: {"description": "The payload's beginning, if it is no text.", "type": ["string", "null"]}
+    RetainedPage:
+      description: "Some retained messages, in the order of their topics."
+      type: "object"
+      required: ["api", "retained", "next"]
+      properties:
+        api: {"description": "Version of the interface.", "type": "integer"}
+        retained: {"description": "One page of messages.", "type": "array", "items": {"$ref": "#/components/schemas/RetainedMessage"}}
+        next: {"description": "The `?after=` of the next page; `null`: this is the last.", "type": ["string", "null"]}
+    Role:
+      description: "A role in the web UI."
+      type: "string"
+      enum: ["viewer", "operator"]
+    RuleView:
+      description: "A rule of a bridge."
+      type: "object"
+      required: ["direction", "local", "remote", "qos", "retain", "keep_qos0", "priority"]
+      properties:
+        direction: {"description": "`out` or `in`.", "type": "string"}
+        local: {"description": "The filter at this gateway, with its prefix.", "type": "string"}
+        remote: {"description": "The filter at the central broker, with its prefix.", "type": "string"}
+        qos: {"description": "The highest QoS.", "type": "integer"}
+        retain: {"description": "The RETAIN flag is forwarded.", "type": "boolean"}
+        keep_qos0: {"description": "QoS 0 messages are queued too.", "type": "boolean"}
+        priority: {"description": "`high`, `normal` or `low`.", "type": "string"}
+    Sender:
+      description: "A client that sends."
+      type: "object"
+      required: ["client", "address", "per_s", "bytes_per_s"]
+      properties:
+        client: {"description": "Client identifier.", "type": "string"}
+        address: {"description": "Where it comes from; `null`: this machine.", "type": ["string", "null"]}
+        per_s: {"description": "Messages per second.", "type": "number"}
+        bytes_per_s: {"description": "Their topics and payloads.", "type": "number"}
+    SentTo:
+      description: "A topic that a client has published to."
+      type: "object"
+      required: ["topic", "count", "last", "qos"]
+      properties:
+        topic: {"description": "The topic name.", "type": "string"}
+        count: {"description": "Its messages since the start. Of more than 4 of this client in a second some are counted.", "type": "integer"}
+        last: {"description": "When the last of them came, in milliseconds since 1970.", "type": "integer"}
+        qos: {"description": "The QoS of that one.", "type": "integer"}
+    Sessions:
+      description: "Counts of sessions."
+      type: "object"
+      required: ["connected", "disconnected", "connected_max", "expired"]
+      properties:
+        connected: {"description": "With a connection.", "type": "integer"}
+        disconnected: {"description": "Without one, kept for its return.", "type": "integer"}
+        connected_max: {"description": "Most of them with a connection at a time.", "type": "integer"}
+        expired: {"description": "Sessions that expired while offline.", "type": "integer"}
+    Severity:
+      description: "How bad a problem is."
+      type: "string"
+      enum: ["info", "warn", "bad"]
+    Status:
+      description: "Everything there is to see of a running gateway."
+      type: "object"
+      required: ["version", "uptime_ms", "started_wall", "health", "traffic", "queues", "queues_total", "sessions", "subscriptions", "shared_subscriptions", "work", "retained", "store", "bridges", "links", "upstreams", "unpack", "memory"]
+      properties:
+        version: {"description": "Version of the program.", "type": "string"}
+        uptime_ms: {"description": "Milliseconds since the process started.", "type": "integer"}
+        started_wall: {"description": "When the process started, in milliseconds since the Unix epoch on the stable timeline.", "type": "integer"}
+        health: {"description": "State and reasons, as `/health` returns them.", "$ref": "#/components/schemas/Health"}
+        traffic: {"description": "What went through since the start.", "$ref": "#/components/schemas/Traffic"}
+        queues: {"description": "The queues with the most bytes, largest first, at most `QUEUES_LISTED_MAX`.", "type": "array", "items": {"$ref": "#/components/schemas/QueueStatus"}}
+        queues_total: {"description": "Sums over all queues, listed or not.", "$ref": "#/components/schemas/QueueTotals"}
+        sessions: {"description": "Counts of sessions.", "$ref": "#/components/schemas/Sessions"}
+        subscriptions: {"description": "Subscriptions of all sessions.", "type": "integer"}
+        shared_subscriptions: {"description": "Of these, shared ones: each group counts once.", "type": "integer"}
+        work: {"description": "Named queues and transactions.", "$ref": "#/components/schemas/Work"}
+        retained: {"description": "Retained messages.", "$ref": "#/components/schemas/Retained"}
+        store: {"description": "Commits, writes and space of the store.", "$ref": "#/components/schemas/StoreStatus"}
+        bridges: {"description": "The ledger of each bridge.", "type": "array", "items": {"$ref": "#/components/schemas/BridgeStatus"}}
+        links: {"description": "Links to upstream brokers.", "type": "array", "items": {"$ref": "#/components/schemas/LinkSnapshot"}}
+        upstreams: {"description": "Bridges whose topics are shared by several central brokers.", "type": "array", "items": {"$ref": "#/components/schemas/UpstreamsStatus"}}
+        unpack: {"description": "What was unpacked; `null` without `[unpack]`.", "anyOf": [{"$ref": "#/components/schemas/UnpackStatus"}, {"type": "null"}]}
+        memory: {"description": "Memory in use, and its worst case.", "$ref": "#/components/schemas/Memory"}
+    StoreCapacity:
+      description: "Whether the store takes more messages."
+      type: "string"
+      enum: ["free", "full"]
+    StoreStatus:
+      description: "The store since it was opened."
+      type: "object"
+      required: ["commits", "commits_here", "syncs", "bytes_written", "messages_enqueued", "messages_settled", "message_bytes", "bytes_written_per_message", "ring_used_bytes", "ring_size_bytes", "checkpoints", "file_bytes", "used_bytes", "room_bytes", "capacity", "set_aside", "loss", "backlogs"]
+      properties:
+        commits: {"description": "Group commits.", "type": "integer"}
+        commits_here: {"description": "Always 0: the store's thread makes every commit. Kept for programs that read it.", "type": "integer"}
+        syncs: {"description": "Syncs to the device, by cause.", "type": "object", "additionalProperties": {"type": "integer"}}
+        bytes_written: {"description": "Bytes handed to the file, by cause.", "type": "object", "additionalProperties": {"type": "integer"}}
+        messages_enqueued: {"description": "Messages enqueued; one message for several queues counts once for each.", "type": "integer"}
+        messages_settled: {"description": "Messages settled.", "type": "integer"}
+        message_bytes: {"description": "Sizes of the enqueued messages' bodies, in bytes.", "type": "integer"}
+        bytes_written_per_message: {"description": "All bytes written divided by the messages enqueued or retained; 0 before the first one.", "type": "number"}
+        ring_used_bytes: {"description": "Bytes of the ring that no checkpoint has passed yet.", "type": "integer"}
+        ring_size_bytes: {"description": "Size of the ring in bytes.", "type": "integer"}
+        checkpoints: {"description": "Checkpoints.", "type": "integer"}
+        file_bytes: {"description": "Space that the file takes on the disk, in bytes.", "type": "integer"}
+        used_bytes: {"description": "Of what messages may take on the disk, the part that is in use, in bytes.", "type": "integer"}
+        room_bytes: {"description": "The part that is left, in bytes; `null`: not known.", "type": ["integer", "null"]}
+        capacity: {"description": "Whether it takes more.", "$ref": "#/components/schemas/StoreCapacity"}
+        set_aside: {"description": "A damaged file was moved here; until an operator acknowledges that.", "type": ["string", "null"]}
+        loss: {"description": "What damage has cost; until an operator acknowledges that.", "anyOf": [{"$ref": "#/components/schemas/LossStatus"}, {"type": "null"}]}
+        backlogs: {"description": "Other files for what waits long.", "type": "array", "items": {"$ref": "#/components/schemas/BacklogSnapshot"}}
+    Subscription:
+      description: "A subscription of a session."
+      type: "object"
+      required: ["filter", "qos"]
+      properties:
+        filter: {"description": "As subscribed to.", "type": "string"}
+        qos: {"description": "Granted quality of service.", "type": "integer"}
+    Terms:
+      description: "The terms of a ledger. The first four add up to the rest."
+      type: "object"
+      required: ["waiting_at_start", "matched", "moved_in", "retained_resent", "acknowledged", "sent_qos0", "waiting", "dead_letters", "expired", "purged", "moved_out", "dropped"]
+      properties:
+        waiting_at_start: {"description": "Found in the store.", "type": "integer"}
+        matched: {"description": "Published on a topic of an `out` rule.", "type": "integer"}
+        moved_in: {"description": "Moved or imported by an operator.", "type": "integer"}
+        retained_resent: {"description": "Retained values that the central broker may have lacked.", "type": "integer"}
+        acknowledged: {"description": "Acknowledged by the central broker.", "type": "integer"}
+        sent_qos0: {"description": "Sent with QoS 0.", "type": "integer"}
+        waiting: {"description": "Queued or in flight now.", "type": "integer"}
+        dead_letters: {"description": "Moved to a dead-letter queue.", "type": "integer"}
+        expired: {"description": "Not sent within their expiry interval.", "type": "integer"}
+        purged: {"description": "Removed by an operator.", "type": "integer"}
+        moved_out: {"description": "Moved to another queue by an operator.", "type": "integer"}
+        dropped: {"description": "Lost, by `DropCause::code`.", "type": "object", "additionalProperties": {"type": "integer"}}
+    Topic:
+      description: "Topics that begin alike."
+      type: "object"
+      required: ["topic", "per_s", "bytes_per_s"]
+      properties:
+        topic: {"description": "A topic, or a filter for all that begin so.", "type": "string"}
+        per_s: {"description": "Messages a second.", "type": "number"}
+        bytes_per_s: {"description": "Bytes per second.", "type": "number"}
+    Topics:
+      description: "The answer of `GET /api/v1/topics`."
+      type: "object"
+      required: ["api", "topics"]
+      properties:
+        api: {"description": "Version of the interface.", "type": "integer"}
+        topics: {"description": "The busiest first; `null`: counting has just begun, retry in two seconds.", "type": ["array", "null"], "items": {"$ref": "#/components/schemas/Topic"}}
+    Traffic:
+      description: "Counters since the start. Arrays are indexed by QoS."
+      type: "object"
+      required: ["messages_in", "messages_out", "bytes_in", "bytes_out", "packets_in", "packets_out", "waiting_for_room", "waited_for_room", "socket_bytes_in", "socket_bytes_out", "sockets", "connects", "disconnects", "connections", "auth_failures", "denied", "malformed", "refused_connections", "dropped", "unmatched", "events"]
+      properties:
+        messages_in: {"description": "Messages from clients.", "type": "array", "items": {"type": "integer"}}
+        messages_out: {"description": "Messages to clients.", "type": "array", "items": {"type": "integer"}}
+        bytes_in: {"description": "Their topics and payloads in bytes.", "type": "array", "items": {"type": "integer"}}
+        bytes_out: {"description": "Their topics and payloads in bytes.", "type": "array", "items": {"type": "integer"}}
+        packets_in: {"description": "Packets from clients, of any type.", "type": "integer"}
+        packets_out: {"description": "Packets to clients, of any type.", "type": "integer"}
+        waiting_for_room: {"description": "Connections that are not read just now because their last message or commit waits for room.", "type": "integer"}
+        waited_for_room: {"description": "Messages and commits that had to wait for room.", "type": "integer"}
+        socket_bytes_in: {"description": "Bytes read from clients.", "type": "integer"}
+        socket_bytes_out: {"description": "Bytes written to clients.", "type": "integer"}
+        sockets: {"description": "Sockets accepted.", "type": "integer"}
+        connects: {"description": "Sessions opened or resumed.", "type": "integer"}
+        disconnects: {"description": "Connections that ended after they had a session.", "type": "integer"}
+        connections: {"description": "Connections open now.", "type": "integer"}
+        auth_failures: {"description": "Logins refused for a wrong name, password or certificate.", "type": "integer"}
+        denied: {"description": "Denials by logins and the ACL, by operation.", "type": "object", "additionalProperties": {"type": "integer"}}
+        malformed: {"description": "Packets that were no valid packets.", "type": "integer"}
+        refused_connections: {"description": "Connections that were rejected before they had a session, by cause.", "type": "object", "additionalProperties": {"type": "integer"}}
+        dropped: {"description": "Messages dropped, by cause.", "type": "object", "additionalProperties": {"type": "integer"}}
+        unmatched: {"description": "Messages that matched no bridge and no subscriber.", "type": "integer"}
+        events: {"description": "All other counters of the broker, by name.", "type": "object", "additionalProperties": {"type": "integer"}}
+    TransactionLine:
+      description: "A prepared transaction."
+      type: "object"
+      required: ["xid", "since", "publishes", "settles"]
+      properties:
+        xid: {"description": "The transaction's identifier.", "type": "string"}
+        since: {"description": "When it was prepared, in milliseconds since 1970.", "type": "integer"}
+        publishes: {"description": "Messages that it will publish.", "type": "integer"}
+        settles: {"description": "Deliveries that it will settle.", "type": "integer"}
+    Unacknowledged:
+      description: "See `LinkProgress::unacknowledged`."
+      type: "object"
+      required: ["topic", "age_ms"]
+      properties:
+        topic: {"description": "Its local topic.", "type": "string"}
+        age_ms: {"description": "Time since it was sent.", "type": "integer"}
+    UnmatchedMessages:
+      description: "Messages of one bridge that no `out` rule matches any more."
+      type: "object"
+      required: ["queue", "filters", "messages", "counting"]
+      properties:
+        queue: {"description": "The name under which `tidegate queue` finds them.", "type": "string"}
+        filters: {"description": "The local filters of the removed rules.", "type": "array", "items": {"type": "string"}}
+        messages: {"description": "Number of messages.", "type": "integer"}
+        counting: {"description": "The queue is still being read: there may be more.", "type": "boolean"}
+    UnpackStatus:
+      description: "Counters since the start, and what waits now."
+      type: "object"
+      required: ["packs", "pack_bytes", "messages", "message_bytes", "duplicates", "pieces", "dead_letters", "refused", "incomplete_messages", "incomplete_bytes", "incomplete_dropped", "topics"]
+      properties:
+        packs: {"description": "Packs that were acknowledged, pieces and dead letters included.", "type": "integer"}
+        pack_bytes: {"description": "Their payloads in bytes.", "type": "integer"}
+        messages: {"description": "Messages that came out.", "type": "integer"}
+        message_bytes: {"description": "Their topics and payloads in bytes.", "type": "integer"}
+        duplicates: {"description": "Messages and pieces that were dropped because they had come before.", "type": "integer"}
+        pieces: {"description": "Packs that were a piece of a large message.", "type": "integer"}
+        dead_letters: {"description": "Packs that became dead letters.", "type": "integer"}
+        refused: {"description": "Packs that were refused for lack of room.", "type": "integer"}
+        incomplete_messages: {"description": "Large messages that wait for further pieces.", "type": "integer"}
+        incomplete_bytes: {"description": "The bytes that have arrived of them.", "type": "integer"}
+        incomplete_dropped: {"description": "Large messages whose pieces were dropped before the last one came.", "type": "integer"}
+        topics: {"description": "Pack topics with a note of what was seen.", "type": "integer"}
+    UpstreamsStatus:
+      description: "How several central brokers share the topics of a bridge."
+      type: "object"
+      required: ["bridge", "brokers", "since", "next", "messages", "pauses", "paused_ms"]
+      properties:
+        bridge: {"description": "The name of the bridge.", "type": "string"}
+        brokers: {"description": "Topics are shared by this list.", "type": "array", "items": {"$ref": "#/components/schemas/BrokerShare"}}
+        since: {"description": "Since when, in milliseconds since the Unix epoch.", "type": "integer"}
+        next: {"description": "The list of the configuration, while it waits until fewer messages do. Empty: it is in force.", "type": "array", "items": {"$ref": "#/components/schemas/BrokerShare"}}
+        messages: {"description": "Messages that wait in all queues of the bridge.", "type": "integer"}
+        pauses: {"description": "New messages wait just now until those from before a change have left.", "type": "boolean"}
+        paused_ms: {"description": "For so long they have done so since the start, in milliseconds.", "type": "integer"}
+    Waiting:
+      description: "The queue of a removed bridge."
+      type: "object"
+      required: ["queue", "messages"]
+      properties:
+        queue: {"description": "The queue's name.", "type": "string"}
+        messages: {"description": "Number of messages.", "type": "integer"}
+    WatchedMessage:
+      description: "A message that has passed."
+      type: "object"
+      required: ["at", "topic", "client", "qos", "retain", "bytes"]
+      properties:
+        at: {"description": "When, in milliseconds since 1970.", "type": "integer"}
+        topic: {"description": "The topic name.", "type": "string"}
+        client: {"description": "Who has sent it; `null`: it is a will.", "type": ["string", "null"]}
+        qos: {"description": "Its quality of service.", "type": "integer"}
+        retain: {"description": "Its RETAIN flag.", "type": "boolean"}
+        bytes: {"description": "Bytes of its payload.", "type": "integer"}
+        text: {"description": "The payload's beginning, if it is text.", "type": ["string", "null"]}
+        hex: {"description": "The payload's beginning, if it is no text.", "type": ["string", "null"]}
+    WillView:
+      description: "The will of a client, without its payload."
+      type: "object"
+      required: ["topic", "qos", "retain", "delay_s", "bytes"]
+      properties:
+        topic: {"description": "The topic name.", "type": "string"}
+        qos: {"description": "Quality of service.", "type": "integer"}
+        retain: {"description": "RETAIN flag.", "type": "boolean"}
+        delay_s: {"description": "Will Delay Interval in seconds.", "type": "integer"}
+        bytes: {"description": "Size of its payload.", "type": "integer"}
+    Work:
+      description: "Named queues and transactions."
+      type: "object"
+      required: ["named_queues", "transactions_open", "transactions_prepared", "transactions_disk_bytes", "transactions", "dead_letters", "returned"]
+      properties:
+        named_queues: {"description": "Named queues.", "type": "integer"}
+        transactions_open: {"description": "Transactions that are open now.", "type": "integer"}
+        transactions_prepared: {"description": "Transactions that are prepared and not decided.", "type": "integer"}
+        transactions_disk_bytes: {"description": "Bytes that transactions have on the disk.", "type": "integer"}
+        transactions: {"description": "Transactions by what became of them: `committed`, `aborted`, and of these `timed_out`; `spilled` outgrew the memory for them.", "type": "object", "additionalProperties": {"type": "integer"}}
+        dead_letters: {"description": "Messages that became dead letters.", "type": "integer"}
+        returned: {"description": "Messages that consumers gave back to their queue.", "type": "integer"}
