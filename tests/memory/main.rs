@@ -179,6 +179,21 @@ fn clients_with_short_receipts_wait_for_memory_and_are_not_refused() {
 }
 
 #[test]
+fn one_read_of_many_messages_for_many_subscribers_takes_little_more_than_the_outboxes() {
+    let limits = Limits { outboxes_bytes_max: MIB, ..limits() };
+    let mut rig = Rig::new(&limits);
+    for n in 0..300 {
+        let login = [packets::connect(&format!("panel-{n}"), &[]), packets::subscribe(["a".to_owned()])];
+        rig.open(Protocol::Mqtt, &login.concat()).expect("there is room");
+    }
+    let device = rig.open(Protocol::Mqtt, &packets::connect("device", &[])).expect("there is room");
+    let read = packets::publish(0, 0, "a", &[], b"").repeat(2_500);
+    let peak = allocation_counter::measure(|| assert!(rig.send(device, &read))).bytes_max;
+    assert!(peak >= MIB / 2, "the load is too small to show anything");
+    assert!(peak <= 2 * limits.outboxes_bytes_max + 300 * CONNECTION_BYTES + BASE_BYTES, "{peak} bytes");
+}
+
+#[test]
 fn sessions_share_the_rules_of_the_acl() {
     let mut rig = Rig::new(&limits());
     let acl: String = (0..1_000).map(|n| format!("allow write plant/line{n}/%c/#\n")).collect();

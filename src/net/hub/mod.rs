@@ -74,6 +74,10 @@ const ENDING_MILLIS_MAX: u64 = 5_000;
 /// memory. One turn adds at most a few times the largest packet, and the sum stays far below what the store
 /// takes at once.
 const BATCH_BYTES_HIGH: usize = 512 << 10;
+
+/// More effects than this are written to the outboxes in the middle of a read. Otherwise one read would hold
+/// its messages times their subscribers, outside every limit.
+const EFFECTS_HIGH: usize = 2048;
 /// How often a connection that waits for us is looked at again, in milliseconds.
 const BLOCKED_RECHECK_MILLIS: u64 = 1_000;
 /// The buffer of a partial packet grows beyond this only with what arrives: the length in a header allocates
@@ -421,6 +425,9 @@ impl Hub {
                 Step::Command { used, command } => {
                     at += used;
                     match self.execute(key, command, now) {
+                        Executed::Continue if self.broker.effects_waiting() > EFFECTS_HIGH => {
+                            self.write_effects(now);
+                        }
                         Executed::Continue => {}
                         Executed::Ended => return bytes.len(),
                         Executed::Waits => {

@@ -68,6 +68,18 @@ impl Hub {
     /// They may cause new ones.
     #[inline(never)]
     fn carry_out_present_effects(&mut self, now: Now) {
+        self.write_effects(now);
+        for (id, command) in std::mem::take(&mut self.followups) {
+            self.follow_up(id, command, now);
+        }
+        for id in std::mem::take(&mut self.answered) {
+            self.resume(id, now);
+        }
+    }
+
+    /// Writes the broker's effects to the outboxes. It reads no input, so it may run in the middle of a read.
+    #[inline(never)]
+    pub(super) fn write_effects(&mut self, now: Now) {
         self.broker.take_effects(&mut self.effects);
         let mut effects = std::mem::take(&mut self.effects);
         for effect in effects.drain(..) {
@@ -77,12 +89,6 @@ impl Hub {
             }
         }
         self.effects = effects;
-        for (id, command) in std::mem::take(&mut self.followups) {
-            self.follow_up(id, command, now);
-        }
-        for id in std::mem::take(&mut self.answered) {
-            self.resume(id, now);
-        }
     }
 
     /// Handles the packets that waited for a reply.
