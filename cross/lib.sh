@@ -250,6 +250,8 @@ anywhere() {
 build_program() {
     local target="$1"
     need_std "$target"
+    # The build of ring watches this variable: without it, a build after a package would begin again.
+    set_time
     say "building tidegate for $target"
     local last=()
     # rustc's own start-up objects come with its ready-made library only; zig has others.
