@@ -131,7 +131,7 @@ impl Broker {
                 .filter(|slot| matches!(slot.stage, Awaits::Ack | Awaits::Received))
                 .filter(|slot| slot.queue == queue_ref)
                 .count();
-            assert_eq!(in_flight, queue.unsettled() as usize, "I4: deliveries under way");
+            assert_eq!(in_flight, queue.unsettled() as usize, "I4: deliveries in flight");
         }
         let slots = self.dispatcher.sessions.iter().flat_map(|(_, session)| session.inflight.iter());
         memory += slots
@@ -140,7 +140,7 @@ impl Broker {
             .map(|held| entry_memory(&held.message))
             .sum::<usize>();
         assert_eq!(memory, self.dispatcher.budget.used(), "I4: memory of queued messages");
-        assert_eq!(loads, self.dispatcher.loads_in_flight(), "I4: pages under way");
+        assert_eq!(loads, self.dispatcher.loads_in_flight(), "I4: pages in flight");
     }
 
     fn check_session(&self, key: SessionKey, session: &Session) {

@@ -96,7 +96,7 @@ enum Command {
     Acl(setup::acl::AclArgs),
     /// Shows queues, links and store of a running broker.
     Status(remote::status::StatusArgs),
-    /// Shows every second who sends, what waits and who is turned away.
+    /// Shows every second who sends, what waits and who is rejected.
     Top(top::TopArgs),
     /// Shows messages as they pass.
     Watch(remote::watch::WatchArgs),
@@ -112,7 +112,7 @@ enum Command {
     Open(remote::open::OpenArgs),
     /// Shows from the datacenter how all gateways are.
     Fleet(remote::fleet::FleetArgs),
-    /// Says who was turned away lately, or all that is known of one device.
+    /// Says who was rejected lately, or all that is known of one device.
     Why(remote::why::WhyArgs),
     /// Lists the sessions of clients, disconnects devices, and ends sessions that they left behind.
     Session(remote::session::SessionArgs),

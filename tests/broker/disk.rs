@@ -103,7 +103,7 @@ fn a_full_disk_refuses_new_messages_and_goes_on_delivering_until_there_is_space_
     });
     let mut client = consumer.open(gateway.address()).unwrap();
     let first = client.message().unwrap();
-    assert!(number_of(&first) <= stored / 2, "at most what was under way comes again");
+    assert!(number_of(&first) <= stored / 2, "at most what was in flight comes again");
     client.settle(&first).unwrap();
     take(&mut client, number_of(&first) + 1..stored + 1);
     assert!(gateway.stop().success());

@@ -68,7 +68,7 @@ fn nothing_is_written_for_consumers_that_are_there_whatever_the_size_and_the_win
             }
             take_all(&mut client, publishers, count, Duration::ZERO);
         });
-        assert_eq!(stored(&gateway), 0, "{publishers} publishers of {bytes} bytes, {window} under way");
+        assert_eq!(stored(&gateway), 0, "{publishers} publishers of {bytes} bytes, {window} in flight");
     }
 }
 

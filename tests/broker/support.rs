@@ -115,7 +115,7 @@ fn the_bundle_has_what_helps_and_no_payload_password_or_key() {
     assert!(std::fs::metadata(&bundle).unwrap().len() < 2_000_000);
     let text = unpacked(&bundle);
     for part in [
-        "pump-3 at 127.0.0.1 is turned away",
+        "pump-3 at 127.0.0.1 is rejected",
         "No connection to one",
         "password = \"***\"",
         "MemTotal",
@@ -133,10 +133,7 @@ fn the_bundle_has_what_helps_and_no_payload_password_or_key() {
     let other = folder.join("over-http.tar.gz");
     std::fs::write(&other, over_http(&gateway, "support")).unwrap();
     let got = unpacked(&other);
-    assert!(
-        got.contains("pump-3 at 127.0.0.1 is turned away") && got.contains("password = \"***\""),
-        "{got}"
-    );
+    assert!(got.contains("pump-3 at 127.0.0.1 is rejected") && got.contains("password = \"***\""), "{got}");
     assert!(!SECRETS.iter().any(|secret| got.contains(secret)), "{got}");
     gateway.await_line(&[" INFO ", "the terminal has taken a support file"]);
 

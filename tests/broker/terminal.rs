@@ -138,7 +138,7 @@ fn without_a_terminal_top_prints_one_look_and_ends() {
         shown.lines().nth(1).is_some_and(|line| line.contains("cpu ") && line.contains("1 device")),
         "{shown}"
     );
-    for (view, head) in [("queues", "QUEUE"), ("refused", "TURNED AWAY"), ("links", "LINK")] {
+    for (view, head) in [("queues", "QUEUE"), ("refused", "REJECTED"), ("links", "LINK")] {
         let shown = gateway.run(&["top", "--view", view]).output;
         assert!(shown.lines().any(|line| line.starts_with(head)), "{shown}");
     }

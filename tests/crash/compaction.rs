@@ -18,7 +18,7 @@ const GOING: u64 = 500;
 /// What a start may read beyond one after an ordinary kill: how full the ring is differs.
 const MORE_BYTES_MAX: u64 = 4 << 20;
 
-/// Messages for a session that is away.
+/// Messages for a session that is offline.
 fn fill(gateway: &Gateway, id: &str, messages: u64, random: &mut Random) {
     let mut client = Login::persistent(Version::V5, id).open(gateway.address()).unwrap();
     let topic = format!("for/{id}");

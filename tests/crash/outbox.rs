@@ -98,7 +98,7 @@ impl<T> Outbox<T> {
         self.open
             .iter()
             .position(same)
-            .unwrap_or_else(|| panic!("an acknowledgement of {id}, which is not under way"))
+            .unwrap_or_else(|| panic!("an acknowledgement of {id}, which is not in flight"))
     }
 
     fn find(&mut self, id: u16, qos: u8) -> &mut Open<T> {

@@ -2,8 +2,8 @@
 //!
 //! Each page has a network of its own with a loopback device alone, so that ports are those of the manual and
 //! nothing leaves the machine. It can write nowhere but in a folder that stands for `/etc` and `/mnt`. A
-//! gateway runs there as the package leaves it, with a bridge whose central broker is away. `desk.sh` stands
-//! for the rest of an installed system.
+//! gateway runs there as the package leaves it, with a bridge whose central broker is offline. `desk.sh`
+//! stands for the rest of an installed system.
 
 use std::fmt::Write as _;
 use std::path::Path;

@@ -135,19 +135,19 @@ fn facts(state: &str) -> Facts {
         refused(
             "pump-3",
             "wrong_password",
-            "pump-3 at 192.168.1.63 is turned away: wrong password for the user pump-3.",
+            "pump-3 at 192.168.1.63 is rejected: wrong password for the user pump-3.",
             command,
         ),
         refused(
             HOSTILE,
             "unknown_user",
-            &format!("\"{HOSTILE}\" at 192.168.1.64 is turned away: there is no user x."),
+            &format!("\"{HOSTILE}\" at 192.168.1.64 is rejected: there is no user x."),
             "Correct it.",
         ),
         refused(
             "",
             "plain_on_tls",
-            "A client at 192.168.1.88 is turned away: it speaks MQTT without TLS.",
+            "A client at 192.168.1.88 is rejected: it speaks MQTT without TLS.",
             "Switch TLS on in the device.",
         ),
     ];

@@ -151,7 +151,7 @@ fn what_the_recipe_leaves_is_what_the_check_wants() {
     if let Ok(release) = std::env::var("TIDEGATE_WRITE_RELEASE") {
         std::fs::create_dir_all(data(&release)).unwrap();
         for ((_, name), content) in FILES.iter().zip(&files) {
-            std::fs::write(data(&release).join(name), image::squeeze(content)).unwrap();
+            std::fs::write(data(&release).join(name), image::compress(content)).unwrap();
         }
     }
     check(&files);
@@ -161,6 +161,6 @@ fn what_the_recipe_leaves_is_what_the_check_wants() {
 fn the_priorities_rings_filters_and_second_file_of_every_release_open_whole() {
     for release in RELEASES {
         eprintln!("--- release {release}");
-        check(&FILES.map(|(_, name)| image::grow(&std::fs::read(data(release).join(name)).unwrap())));
+        check(&FILES.map(|(_, name)| image::decompress(&std::fs::read(data(release).join(name)).unwrap())));
     }
 }

@@ -5,7 +5,7 @@
 
 const BLOCK: usize = 4096;
 
-pub fn squeeze(content: &[u8]) -> Vec<u8> {
+pub fn compress(content: &[u8]) -> Vec<u8> {
     let mut out = (content.len() as u64).to_le_bytes().to_vec();
     for (number, block) in (0u64..).zip(content.chunks(BLOCK)) {
         if block.iter().any(|byte| *byte != 0) {
@@ -17,8 +17,8 @@ pub fn squeeze(content: &[u8]) -> Vec<u8> {
     lz4_flex::block::compress_prepend_size(&out)
 }
 
-pub fn grow(squeezed: &[u8]) -> Vec<u8> {
-    let image = lz4_flex::block::decompress_size_prepended(squeezed).unwrap();
+pub fn decompress(compressed: &[u8]) -> Vec<u8> {
+    let image = lz4_flex::block::decompress_size_prepended(compressed).unwrap();
     let number = |at: usize| u64::from_le_bytes(image[at..at + 8].try_into().unwrap()) as usize;
     let mut content = vec![0; number(0).next_multiple_of(BLOCK)];
     for at in (8..image.len()).step_by(BLOCK + 8) {

@@ -68,7 +68,7 @@ fn what_the_recipe_leaves_is_what_the_check_wants() {
     if let Ok(release) = std::env::var("TIDEGATE_WRITE_RELEASE") {
         let folder = data(&release);
         std::fs::create_dir_all(&folder).unwrap();
-        std::fs::write(folder.join("store.lz4"), image::squeeze(&store)).unwrap();
+        std::fs::write(folder.join("store.lz4"), image::compress(&store)).unwrap();
         std::fs::write(folder.join("surfaces.txt"), surface.to_string()).unwrap();
     }
     state::check(&again, &mut central);
@@ -78,7 +78,7 @@ fn what_the_recipe_leaves_is_what_the_check_wants() {
 fn the_store_of_every_release_opens_with_all_that_it_held() {
     for release in RELEASES {
         eprintln!("--- release {release}");
-        let store = image::grow(&std::fs::read(data(release).join("store.lz4")).unwrap());
+        let store = image::decompress(&std::fs::read(data(release).join("store.lz4")).unwrap());
         let (gateway, _upstream, mut central) = open_copy(&store);
         state::check(&gateway, &mut central);
     }
@@ -87,7 +87,7 @@ fn the_store_of_every_release_opens_with_all_that_it_held() {
 #[test]
 fn nothing_that_a_release_offered_has_gone_or_means_something_else() {
     for release in RELEASES {
-        let store = image::grow(&std::fs::read(data(release).join("store.lz4")).unwrap());
+        let store = image::decompress(&std::fs::read(data(release).join("store.lz4")).unwrap());
         let (gateway, _upstream, _central) = open_copy(&store);
         let promised = std::fs::read_to_string(data(release).join("surfaces.txt")).unwrap();
         let missing = missing(&promised, &Surface::of(&gateway).to_string());

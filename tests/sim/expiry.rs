@@ -67,7 +67,7 @@ impl Rig {
         self.turn();
     }
 
-    /// A session that wants the topics of the filter, and is away.
+    /// A session that wants the topics of the filter, and is offline.
     pub fn leave_subscribed(&mut self, conn: u64, name: &str, filter: &str) {
         self.connect(conn, name, SessionExpiry::Never);
         let options = SubscribeOptions { qos: Qos::AtLeastOnce, ..SubscribeOptions::default() };

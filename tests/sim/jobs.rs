@@ -253,7 +253,7 @@ impl Book {
             return bad("again in the process that settled it");
         }
         if elsewhere {
-            return bad("while it was under way to another consumer");
+            return bad("while it was in flight to another consumer");
         }
         for deal in &job.taken_by {
             self.deal_did_not_take(*deal)?;

@@ -1,4 +1,4 @@
-//! An uplink that is away for three days while its topics are kept in memory alone.
+//! An uplink that is offline for three days while its topics are kept in memory alone.
 
 use std::sync::atomic::Ordering;
 

@@ -1,8 +1,8 @@
 //! What a message costs the disk and the processor, by the kind of safety that a rule gives its topic.
 //!
 //! One publisher sends at a steady pace and does not wait for acknowledgements; a durable session consumes,
-//! or is away. Without `TIDEGATE_SOAK_KIND_SECONDS` there are few messages, at ten a second alone. With it,
-//! at a thousand a second too, and the bounds are strict.
+//! or is offline. Without `TIDEGATE_SOAK_KIND_SECONDS` there are few messages, at ten a second alone. With
+//! it, at a thousand a second too, and the bounds are strict.
 
 use std::time::{Duration, Instant};
 

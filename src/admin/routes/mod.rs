@@ -50,7 +50,7 @@ const ROUTES: [&str; 34] = [
     "GET clients/ID: all that is known of one client",
     "POST clients/ID/disconnect: ends its connection, the session stays",
     "DELETE clients/ID?seen=N: ends the session of a client that is away, unless more than N messages wait",
-    "GET refused: who was turned away, why, and what to do about it",
+    "GET refused: who was rejected, why, and what to do about it",
     "GET queues: all queues, the largest first; ?sort=bytes, messages, oldest or name, ?reverse=, ?find=, ?empty=, ?limit=, ?after=, ?offset=",
     "GET queues/NAME: one queue",
     "GET queues/NAME/messages: its first messages; ?where=, ?since=, ?until=, ?limit=, ?from=",

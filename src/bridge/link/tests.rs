@@ -208,7 +208,7 @@ fn an_operator_can_end_a_pause() {
     link.handle_retry(at(SECOND));
     assert_eq!(link.poll_transport(), Some(Transport::Connect(0)));
     link.handle_retry(at(SECOND));
-    assert_eq!(link.poll_transport(), None, "an attempt is under way");
+    assert_eq!(link.poll_transport(), None, "an attempt is in progress");
 }
 
 #[test]

@@ -63,7 +63,7 @@ pub enum OperateError {
     #[error("there is no queue of that name")]
     NoSuchQueue,
     /// It has consumers, or messages in flight.
-    #[error("the queue has consumers or messages under way: end those first")]
+    #[error("the queue has consumers or messages in flight: end those first")]
     InUse,
     /// It is defined.
     #[error("the queue is defined in the configuration: take it out there first")]

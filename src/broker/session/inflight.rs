@@ -350,7 +350,7 @@ impl InFlight {
         assert_eq!((live, self.iter().count()), (usize::from(self.count), self.used), "I4: deliveries");
         let in_flight = |slot: &&Slot| matches!(slot.stage, Awaits::Ack | Awaits::Received);
         let bytes: u64 = self.iter().filter(in_flight).map(|slot| u64::from(slot.size)).sum();
-        assert_eq!(bytes, self.bytes, "I4: bytes under way");
+        assert_eq!(bytes, self.bytes, "I4: bytes in flight");
         let places = self.slots.iter().enumerate().filter_map(|(at, slot)| Some((at, slot.as_ref()?.id)));
         let displaced = places.filter(|(at, id)| *at != self.home(*id)).count();
         assert_eq!(displaced, self.displaced, "I4: slots that are not at home");

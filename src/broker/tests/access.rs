@@ -162,8 +162,8 @@ fn what_waits_for_an_absent_client_is_kept_from_it_when_its_right_is_gone_when_i
         let operator = rig.operator();
         let conn = rig.login(Some("ann"), "a", true);
         rig.subscribe(conn, "#", qos);
-        rig.publish(operator, "secret", "under way", qos, 10);
-        assert_eq!(rig.payloads(conn), ["under way"]);
+        rig.publish(operator, "secret", "in flight", qos, 10);
+        assert_eq!(rig.payloads(conn), ["in flight"]);
         rig.lose(conn);
         rig.publish(operator, "secret", "waits", qos, 11);
         rig.publish(operator, "open", "good", qos, 12);

@@ -240,7 +240,7 @@ fn a_cancelled_consumer_gets_nothing_more_and_what_it_has_may_go_back_at_once_or
     rig.ack(a, sent[0].id.unwrap());
     let cancel = |requeue| ClientCommand::Cancel { tag: ReplyTag(2), consumer: ConsumerId(1), requeue };
     rig.send(a, cancel(false));
-    assert!(rig.payloads(b).is_empty(), "still under way");
+    assert!(rig.payloads(b).is_empty(), "still in flight");
     rig.ack(a, sent[1].id.unwrap());
     assert_eq!(rig.consume(a, consumer(1)), ConsumeOutcome::Started);
     rig.lose(a);

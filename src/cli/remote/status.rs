@@ -142,7 +142,7 @@ mod tests {
     #[test]
     fn sentences_come_first_and_fit_a_terminal() {
         let problem = Problem {
-            text: "pump-3 is turned away: wrong password.".into(),
+            text: "pump-3 is rejected: wrong password.".into(),
             hint: "28 times in 14 min. ".repeat(6).trim().into(),
             ..Problem::default()
         };
@@ -161,7 +161,7 @@ mod tests {
         let text = tell(&overview);
         for part in [
             "Pier 7 (gateway-17), tidegate , up 1 h\n\nNo connection to datacenter for 3 h 12 min.\n",
-            "NEEDS A LOOK\n  pump-3 is turned away: wrong password.\n    28 times",
+            "NEEDS A LOOK\n  pump-3 is rejected: wrong password.\n    28 times",
             "DISK  80.0 MiB written a day",
             &format!("LINKS  {}{}  # away, in the last 24 h", "_".repeat(24), "#".repeat(24)),
         ] {

@@ -24,7 +24,7 @@ const TEXT_BYTES_MAX: usize = 200;
 /// About whom to ask which broker.
 #[derive(Clone, Debug, Args)]
 pub struct WhyArgs {
-    /// A client identifier or a user name; without it, whoever was turned away lately.
+    /// A client identifier or a user name; without it, whoever was rejected lately.
     name: Option<String>,
     #[command(flatten)]
     local: Here,
@@ -58,7 +58,7 @@ pub fn why(args: &WhyArgs) -> anyhow::Result<ExitCode> {
 
 fn lately(refused: &[Refused], now: u64) -> String {
     if refused.is_empty() {
-        return "Nobody was turned away since the start of the gateway.\n".to_owned();
+        return "Nobody was rejected since the start of the gateway.\n".to_owned();
     }
     let entries: Vec<String> = refused.iter().map(|refused| entry(refused, now)).collect();
     entries.join("\n")
@@ -80,7 +80,7 @@ pub(crate) fn about(name: &str, known: &ClientDetails, now: u64) -> String {
         None if known.refused.is_empty() && known.topics.is_empty() => {
             out += &wrapped(
                 &format!(
-                    "Nothing is known of {name}: it has no session, and it was not turned away since the start of the \
+                    "Nothing is known of {name}: it has no session, and it was not rejected since the start of the \
                      gateway. Look whether the device has the address and the port of this gateway, and whether a \
                      firewall is between them."
                 ),
@@ -187,7 +187,7 @@ mod tests {
             ..Client::default()
         };
         let refused = Refused {
-            text: "pump-3 is turned away: wrong password.".into(),
+            text: "pump-3 is rejected: wrong password.".into(),
             hint: "Correct it.".into(),
             count: 2,
             first: 1000,

@@ -34,7 +34,7 @@ pub fn all(settings: &SettingsArgs) -> Vec<Part> {
     vec![
         part("overview.json", "how the gateway is", get("/api/v1/overview")),
         part("status.json", "all its figures", get("/status")),
-        part("refused.json", "who was turned away, and why", get("/api/v1/refused")),
+        part("refused.json", "who was rejected, and why", get("/api/v1/refused")),
         part("store.json", "figures of the store", get("/store/stats")),
         part("log.txt", "the last lines that the gateway keeps", log(&get("/api/v1/log"))),
         part("check.txt", "what tidegate check says, with the configuration", check(settings)),

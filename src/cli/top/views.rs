@@ -52,7 +52,7 @@ const QUEUES: [Column; 6] = [
 const TOPICS: [Column; 3] =
     [Column::text("TOPIC", 20, 0), Column::number("MESSAGES/S", 10, 1), Column::number("B/S", 10, 2)];
 const REFUSED: [Column; 5] = [
-    Column::text("TURNED AWAY", 20, 0),
+    Column::text("REJECTED", 20, 0),
     Column::text("FROM", 15, 3),
     Column::text("WHY", 18, 1),
     Column::number("TIMES", 7, 4),
@@ -76,7 +76,7 @@ impl View {
             Self::Devices => "Devices",
             Self::Queues => "Queues",
             Self::Topics => "Topics",
-            Self::Refused => "Turned away",
+            Self::Refused => "Rejected",
             Self::Links => "Links",
         }
     }
@@ -108,7 +108,7 @@ impl View {
             Self::Devices => "No device is connected or has a session.",
             Self::Queues => "There is no queue.",
             Self::Topics => "Nothing was published in the last seconds.",
-            Self::Refused => "Nobody was turned away since the start of the gateway.",
+            Self::Refused => "Nobody was rejected since the start of the gateway.",
             Self::Links => "There is no link to a central broker.",
         }
     }
@@ -193,7 +193,7 @@ fn who(refused: &Refused) -> &str {
     known.or(refused.address.as_deref()).unwrap_or("somebody")
 }
 
-/// Who, and why: one device may be turned away for several reasons.
+/// Who, and why: one device may be rejected for several reasons.
 fn key(refused: &Refused) -> String {
     format!("{} {}", who(refused), refused.cause)
 }

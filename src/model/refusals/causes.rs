@@ -51,28 +51,28 @@ impl Cause {
 causes! {
     /// The password is wrong.
     WrongPassword "wrong_password"
-        "{who} is turned away: wrong password for the user {user}."
+        "{who} is rejected: wrong password for the user {user}."
         "Correct the password in the device, or set a new one here: tidegate passwd {passwords!} {user!} && tidegate reload";
     /// The password file does not have the user.
     UnknownUser "unknown_user"
-        "{who} is turned away: there is no user {user}."
+        "{who} is rejected: there is no user {user}."
         "Correct the name in the device, or add the user here: tidegate passwd {passwords!} {user!} && tidegate reload";
     /// No credentials, and the listener requires some.
     Nobody "nobody"
-        "{who} is turned away: it sends no user name and no token."
+        "{who} is rejected: it sends no user name and no token."
         "Enter a user name and a password in the device. Or let everybody in at this listener: allow_anonymous = true";
     /// The token is invalid.
     Token "token"
-        "{who} is turned away: its token is not accepted, {detail}."
+        "{who} is rejected: its token is not accepted, {detail}."
         "Give the device a new token, and compare it with the section [jwt] of the configuration.";
     /// An extended authentication has failed.
     Scram "scram"
-        "{who} is turned away: {detail}."
+        "{who} is rejected: {detail}."
         "Correct the user name and the password in the device. For SCRAM the user needs a password that was set with: \
          tidegate passwd {passwords!} USER";
     /// It asks for a method that is not offered.
     Method "method"
-        "{who} is turned away: it asks for an authentication method that is not offered."
+        "{who} is rejected: it asks for an authentication method that is not offered."
         "Let the device send a user name and a password, or use SCRAM-SHA-256.";
     /// Too many wrong passwords came from its address.
     TooManyTries "too_many_tries"
@@ -88,7 +88,7 @@ causes! {
         "Its token has ended, or its user was changed or removed. Give the device what is valid now.";
     /// The session belongs to another user.
     OtherUser "other_user"
-        "{who} is turned away: the session {client} belongs to another user."
+        "{who} is rejected: the session {client} belongs to another user."
         "Give the device a client identifier of its own, or end the old session: tidegate session end {client!}";
     /// Two connections with one client identifier end each other again and again.
     SameClientId "same_client_id"
@@ -96,15 +96,15 @@ causes! {
         "Give each device a client identifier of its own. If it is one device alone, its connection breaks often: look at its network.";
     /// Plain text on a TLS port.
     PlainOnTls "plain_on_tls"
-        "{who} is turned away: it speaks {detail} without TLS, and this port wants TLS."
+        "{who} is rejected: it speaks {detail} without TLS, and this port wants TLS."
         "Switch TLS on in the device, or let it use the port of a listener without TLS, such as mqtt://";
     /// TLS on a plain port.
     TlsOnPlain "tls_on_plain"
-        "{who} is turned away: it speaks TLS, and this port is one without TLS."
+        "{who} is rejected: it speaks TLS, and this port is one without TLS."
         "Let the device use the port of a listener with TLS (mqtts://, usually 8883), or switch TLS off in the device.";
     /// It speaks another protocol than its listener.
     OtherProtocol "other_protocol"
-        "{who} is turned away: it sends {detail}."
+        "{who} is rejected: it sends {detail}."
         "Compare the port in the device with the listeners of the configuration: tidegate check. Browsers and WebSockets need one \
          with ws:// or wss://";
     /// It does not trust our certificate.
@@ -119,39 +119,39 @@ causes! {
          look whether the port is open do so too.";
     /// Its certificate is from an unknown CA.
     TlsAuthority "tls_authority"
-        "{who} is turned away: its certificate comes from an authority that is not known here."
+        "{who} is rejected: its certificate comes from an authority that is not known here."
         "Give the device a certificate of the authority in client_ca_file, or add its authority to that file: tidegate reload";
     /// Its certificate has expired or is not valid yet.
     TlsExpired "tls_expired"
-        "{who} is turned away: its certificate {detail}."
+        "{who} is rejected: its certificate {detail}."
         "Give the device a new certificate. If it is valid, look at the clock of this gateway: date";
     /// Its certificate was revoked.
     TlsRevoked "tls_revoked"
-        "{who} is turned away: its certificate was revoked."
+        "{who} is rejected: its certificate was revoked."
         "Give the device a new certificate. The list of revoked ones is client_crl_file.";
     /// It has shown no certificate, and its listener wants one.
     TlsNoCertificate "tls_no_certificate"
-        "{who} is turned away: it shows no certificate, and this listener wants one."
+        "{who} is rejected: it shows no certificate, and this listener wants one."
         "Install a certificate and its key in the device, or set client_cert = \"optional\" at the listener.";
     /// Another failure of TLS.
     Tls "tls"
-        "{who} is turned away: TLS failed, {detail}."
+        "{who} is rejected: TLS failed, {detail}."
         "The device needs TLS 1.2 or 1.3 with a cipher of today. Try by hand: openssl s_client -connect HOST:PORT";
     /// The header of a proxy is missing or malformed.
     ProxyHeader "proxy_header"
-        "{who} is turned away: its connection does not begin with a PROXY protocol header ({detail})."
+        "{who} is rejected: its connection does not begin with a PROXY protocol header ({detail})."
         "Let the proxy send the header (send-proxy), or take proxy_protocol = true away from this listener.";
     /// A WebSocket at a path that is not served.
     WebSocketPath "websocket_path"
-        "{who} is turned away: it asks for the WebSocket path {detail}."
+        "{who} is rejected: it asks for the WebSocket path {detail}."
         "Set the path in the client to the one in the URL of the listener.";
     /// A WebSocket with a sub-protocol that is not served.
     WebSocketProtocol "websocket_protocol"
-        "{who} is turned away: it asks for the WebSocket sub-protocol {detail}."
+        "{who} is rejected: it asks for the WebSocket sub-protocol {detail}."
         "Let the client ask for mqtt (header Sec-WebSocket-Protocol), or for v12.stomp.";
     /// No WebSocket at all.
     WebSocketRequest "websocket_request"
-        "{who} is turned away: this port is for WebSockets, and {detail}."
+        "{who} is rejected: this port is for WebSockets, and {detail}."
         "Let the device use the port of an mqtt:// listener, or switch WebSockets on in it. There is no web page here.";
     /// A packet over the limit.
     TooLarge "too_large"
@@ -179,11 +179,11 @@ causes! {
         "See why: tidegate acl explain {user!} {client!} subscribe FILTER. Change the rule in access.acl_file, then: tidegate reload";
     /// A rule forbids its will.
     WillDenied "will_denied"
-        "{who} is turned away: it may not publish its will to {detail}."
+        "{who} is rejected: it may not publish its will to {detail}."
         "See why: tidegate acl explain {user!} {client!} write TOPIC. Change the rule in access.acl_file, or the will in the device.";
     /// The topic of its will is invalid.
     WillRefused "will_refused"
-        "{who} is turned away: the topic of its will is not valid, {detail}."
+        "{who} is rejected: the topic of its will is not valid, {detail}."
         "Correct the topic of the will in the device.";
     /// A topic that cannot be published to.
     TopicRefused "topic_refused"
@@ -195,11 +195,11 @@ causes! {
         "Correct the filter in the device. If a limit is named, raise it and start the gateway again.";
     /// Its client identifier cannot be used.
     ClientId "client_id"
-        "{who} is turned away: its client identifier {detail}."
+        "{who} is rejected: its client identifier {detail}."
         "Give the device another client identifier.";
     /// A bound on numbers is reached.
     Full "full"
-        "{who} is turned away: {detail}."
+        "{who} is rejected: {detail}."
         "Raise the limit if this machine has the memory for it (tidegate check). See who is there: tidegate session list";
     /// The disk has no room for its message.
     DiskFull "disk_full"

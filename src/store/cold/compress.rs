@@ -218,7 +218,7 @@ mod tests {
             let pages = pages_of(&mut compressor, &text, &ends, true);
             let without = pages_of(&mut Compressor::default(), &text, &ends, false);
             let times = compressor.read_bytes as f64 / text.len() as f64;
-            assert!(times < 1.15, "entries of {} bytes: squeezed {times:.2} times", ends[0]);
+            assert!(times < 1.15, "entries of {} bytes: compressed {times:.2} times", ends[0]);
             assert!(pages * 100 <= without * 102, "entries of {} bytes: {pages} for {without}", ends[0]);
         }
     }

@@ -46,7 +46,7 @@ fn only_what_is_wanted_here_is_subscribed_to_at_the_upstream() {
     );
     assert_eq!(gateway.status()["links"][0]["received"], 3, "nobody wants what the door gets");
 
-    // What is sent to a client that is away waits for it, whoever is killed meanwhile.
+    // What is sent to a client that is offline waits for it, whoever is killed meanwhile.
     drop(client);
     gateway.kill();
     central.publish(&Message::new("site/cmd/pump", "meanwhile", 1)).unwrap();

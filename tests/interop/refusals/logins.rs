@@ -46,7 +46,7 @@ fn clients_with_extended_authentication_are_told_what_is_wrong() {
     assert!(!world.run(&tools.node, &["-e", SCRAM, &port, "wrong"]));
     world.await_line(&[
         "boiler-1 at 127.0.0.1",
-        "is turned away",
+        "is rejected",
         "unknown user or wrong password",
         "tidegate passwd",
     ]);

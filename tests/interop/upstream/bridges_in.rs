@@ -12,7 +12,7 @@ use crate::interop::import::Process;
 use crate::interop::reader::Reader;
 use crate::interop::tools;
 
-/// Messages of each direction between two events; Mosquitto keeps 1000 for a bridge that is away.
+/// Messages of each direction between two events; Mosquitto keeps 1000 for a bridge that is offline.
 const MESSAGES: u64 = 200;
 /// By default a bridge waits for 5 to 30 s before it tries again.
 const RESTART: Duration = Duration::from_secs(60);

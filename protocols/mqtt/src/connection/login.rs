@@ -106,7 +106,7 @@ impl Connection {
         Ok(Event::Connect(connect))
     }
 
-    /// Whether the client takes the smallest CONNACK that lets it in. A client that does not is turned away
+    /// Whether the client takes the smallest CONNACK that lets it in. A client that does not is rejected
     /// before anything is done for it: a session that another connection has must not suffer.
     fn has_room_for_connack(&self) -> bool {
         if self.client_packet_bytes_max == u32::MAX {

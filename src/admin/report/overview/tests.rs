@@ -335,7 +335,7 @@ fn who_is_rejected_is_a_problem_until_it_is_here() {
         count: 28,
         first: START,
         last: START + 14 * MINUTE,
-        text: "It is turned away.".into(),
+        text: "It is rejected.".into(),
         hint: "Correct it.".into(),
         ..Refused::default()
     };
@@ -343,7 +343,7 @@ fn who_is_rejected_is_a_problem_until_it_is_here() {
     let found = problems(&at(15), &facts, &mut Watch::default());
     assert_eq!((found[0].code.as_str(), found[0].count, found[0].since), ("login_refused", 28, START));
     assert_eq!(found[0].hint, "28 times in 14 min. Correct it.");
-    assert_eq!(health(&found).reasons, ["It is turned away."]);
+    assert_eq!(health(&found).reasons, ["It is rejected."]);
     facts.refused[0].is_here = true;
     assert!(problems(&at(15), &facts, &mut Watch::default()).is_empty());
 }

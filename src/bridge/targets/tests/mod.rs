@@ -166,7 +166,7 @@ fn a_standby_that_knows_the_session_counts_as_a_node_of_the_same_cluster() {
     assert_eq!(
         home.poll_probe(at(now)),
         Some(ProbeDepth::Login),
-        "nothing is under way, so that it does no harm"
+        "nothing is in flight, so that it does no harm"
     );
     assert_eq!(home.ended(End::Worked, at(now)), Next::Other, "the login has ended the connection in use");
     assert_eq!((home.address(), home.stay()), (0, SessionTerms::Long));
@@ -209,7 +209,7 @@ fn what_a_link_has_found_out_about_its_addresses_is_known_when_it_starts_again()
     let noted = home.take_note().flatten().map(str::to_owned);
     assert!(noted.is_some() && home.take_note().is_none());
     let again = LinkConfig { noted: noted.clone(), ..config(2) };
-    // Home is away at the start, and the standby knows the session of the killed process.
+    // Home is offline at the start, and the standby knows the session of the killed process.
     let mut home = Home::new(&again);
     assert_eq!(home.take_note(), None);
     home.ended(End::Unreached, at(0));

@@ -1,5 +1,5 @@
-//! A year of a gateway on a mobile uplink: the link machine in virtual time, with a home that is away now and
-//! then.
+//! A year of a gateway on a mobile uplink: the link machine in virtual time, with a home that is offline now
+//! and then.
 
 use tidegate_model::api::ClientEvent;
 use tidegate_model::link::priority::Priority;
@@ -15,7 +15,7 @@ const SECOND: u64 = 1_000;
 const YEAR: u64 = 365 * 86_400 * SECOND;
 /// One way there and back, in milliseconds.
 const TRIP: u64 = 200;
-/// An uplink that is away for longer ends connections, in milliseconds.
+/// An uplink that is offline for longer ends connections, in milliseconds.
 const NOTICED: u64 = 20 * SECOND;
 /// When an unanswered SYN is sent again, in milliseconds.
 const SYNS: [u64; 4] = [0, SECOND, 3 * SECOND, 7 * SECOND];

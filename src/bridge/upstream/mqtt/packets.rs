@@ -150,7 +150,7 @@ pub fn reason_text(reason: u8) -> String {
         0x8e => "another client uses the same client identifier",
         0x8f => "the filter is not accepted",
         0x90 => "the topic is not accepted",
-        0x93 => "too many messages under way",
+        0x93 => "too many messages in flight",
         0x95 => "a packet is too large",
         0x96 => "too many messages",
         0x97 => "a quota is used up",

@@ -106,7 +106,7 @@ enum QueueJob {
         #[command(flatten)]
         filter: FilterArgs,
     },
-    /// Removes everything that waits. What is under way to consumers stays, but a bridge's queue is emptied
+    /// Removes everything that waits. What is in flight to consumers stays, but a bridge's queue is emptied
     /// as a whole. On a terminal it asks first.
     Purge {
         /// The name of a queue, or of a bridge for all of its queues. '$bridge/NAME:unmatched' is what waits
@@ -344,7 +344,7 @@ fn queue_table(answer: &QueueResponse) -> String {
 }
 
 fn queues(lines: &[QueueLine]) -> String {
-    let mut out = format!("{:>10} {:>12} {:>9} {:>9}  name\n", "messages", "bytes", "under way", "consumers");
+    let mut out = format!("{:>10} {:>12} {:>9} {:>9}  name\n", "messages", "bytes", "in flight", "consumers");
     for line in lines {
         let QueueLine { messages, bytes, under_way, consumers, .. } = line;
         let name = line.name.escape_debug();

@@ -255,7 +255,7 @@ mod tests {
     fn parts_round_trip_and_garbage_is_none() {
         let pages = [page(1, 300), vec![7; 4096], page(2, 4096)];
         let parts: Vec<u8> = pages.iter().flat_map(|page| part_of(page)).collect();
-        assert!(parts.len() < 300 + 4096 + 200, "what can be squeezed is squeezed");
+        assert!(parts.len() < 300 + 4096 + 200, "what can be compressed is compressed");
         let mut trailer = parts.clone();
         trailer.resize(parts.len() + 50, 0);
         assert_eq!(whole_parts(&trailer), parts);

@@ -15,7 +15,7 @@ pub enum Kind {
     Fan,
     /// A subscriber at full speed, alone and beside one that reads slowly, by turns.
     Beside,
-    /// Fills the queue of a subscriber that is away.
+    /// Fills the queue of a subscriber that is offline.
     Fill,
     /// Lets that subscriber come back and take everything.
     Drain,

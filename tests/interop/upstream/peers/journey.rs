@@ -14,7 +14,7 @@ pub(super) const MESSAGES_DEFAULT: u64 = 600;
 const PARTS: u64 = 6;
 const TOPIC: &str = "plant/hall/a";
 
-/// Publishes numbered messages, and goes on when the gateway was away.
+/// Publishes numbered messages, and goes on when the gateway was offline.
 struct Device {
     address: SocketAddr,
     client: Option<Client>,

@@ -76,7 +76,7 @@ impl Place {
     }
 }
 
-/// A broker that runs, or is away for a while.
+/// A broker that runs, or is offline for a while.
 pub struct Peer {
     kind: &'static Kind,
     place: Place,

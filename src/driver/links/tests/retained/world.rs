@@ -172,7 +172,7 @@ impl World {
         self.start(links);
     }
 
-    /// The uplink, or one central broker, is away for a while. What is on its way is lost.
+    /// The uplink, or one central broker, is offline for a while. What is on its way is lost.
     pub fn cut(&mut self, host: Option<&str>, micros: u64) {
         match host {
             Some(host) => self.central(host).dead_until = self.now.saturating_add(micros),

@@ -1,4 +1,4 @@
-//! The queue of a subscriber that is away. `fill` and `drain` are two runs, so that each has its own cost,
+//! The queue of a subscriber that is offline. `fill` and `drain` are two runs, so that each has its own cost,
 //! and a broker may be restarted in between.
 
 use std::io;
