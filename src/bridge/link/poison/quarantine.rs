@@ -118,6 +118,8 @@ impl Link {
         if let Some(verdict) = &entry.verdict {
             let pause = (3 * verdict.probation_millis(now)).clamp(RETRY_MILLIS.0, RETRY_MILLIS.1);
             (state.retried_at, state.retry_at) = (now, now.plus_millis(pause));
+            // In whichever way it has failed: otherwise it would be retried without end.
+            state.has_unexplained_failure = false;
         } else {
             if is_first {
                 let (last_failure, retry_at) = (state.last_failure, now.plus_millis(RETRY_MILLIS.0));
