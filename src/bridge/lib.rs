@@ -9,7 +9,7 @@
 //! | [`config`] | the settings of a link, its topic rules, and their checks |
 //! | [`proxy`] | the handshakes of HTTP and SOCKS5 proxies |
 //! | [`targets`] | which central broker a link uses: failover and sharding |
-//! | [`link`] | the state machine: window, timeouts, reconnects, rate limits, poison messages |
+//! | [`link`] | the state machine: window, timeouts, reconnects, rate limits, poison messages, packs |
 //! | [`orders`] | what the state machine and a protocol tell each other |
 //! | `upstream` | the protocols: orders to bytes, bytes to outcomes |
 //! | [`uplink`] | the state machine joined with its protocol |
@@ -26,10 +26,12 @@
 //! * A message becomes a dead letter only if the central broker has refused it for good, or takes others.
 //! * An inbound message of QoS 1 or 2 is acknowledged only after the local broker has made it durable.
 //! * Each priority is resent in its first order, under the first packet identifiers, with DUP set.
+//!   Messages in packs are packed anew instead.
 //!
 //! Bounds: [`window_max`](config::LinkConfig::window_max) messages and about `inflight_bytes_max` bytes for
 //! each priority, `inbound_window` inbound messages, [`config::WRITE_BUFFER_BYTES_HIGH`] plus one packet in
-//! the write buffer, and one packet in the read buffer.
+//! the write buffer, and one packet in the read buffer. [`config::pack`] has those of a link that sends
+//! packs.
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod config;

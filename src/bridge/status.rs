@@ -11,6 +11,7 @@ use tidegate_model::time::{Mono, Now, Wall};
 use tokio::sync::Notify;
 
 use crate::config::LinkConfig;
+use crate::config::pack::PackConfig;
 use crate::progress::Progress;
 
 /// An upstream that still sends after so long does not do so because something has waited there.
@@ -62,13 +63,19 @@ pub struct LinkCounters {
     pub connects: u64,
     /// Attempts and connections that failed.
     pub failures: u64,
-    /// PUBLISH packets sent, repetitions included.
+    /// Messages sent, repetitions included.
     pub sent: u64,
-    /// Their bytes: topic and payload.
+    /// Bytes of the PUBLISH packets that carried them: topic and payload.
     pub sent_bytes: u64,
+    /// Packs and pieces sent.
+    pub packs: u64,
+    /// Bytes of the messages in them: topic and payload.
+    pub pack_bytes_before: u64,
+    /// Their own bytes: topic and payload.
+    pub pack_bytes_after: u64,
     /// Messages that the upstream acknowledged.
     pub acked: u64,
-    /// PUBLISH packets of messages that this link had sent before.
+    /// Of those sent: messages that this link had sent before.
     pub resent: u64,
     /// Answers with which the upstream refused a message.
     pub refusals: u64,
@@ -152,6 +159,9 @@ pub struct LinkSnapshot {
     /// The validity of the password, if it is a token with a known expiry.
     #[serde(skip)]
     pub token: Option<Validity>,
+    /// How it packs; `None`: it does not.
+    #[serde(skip)]
+    pub pack: Option<PackConfig>,
     /// Outages, refusals, and the message that it waits for.
     #[serde(skip)]
     pub progress: Progress,

@@ -6,8 +6,8 @@ use serde::forward_to_deserialize_any;
 
 use crate::raw::{
     Raw, RawAccess, RawAdmin, RawBacklog, RawBridge, RawDurability, RawFleet, RawIn, RawJwt, RawLimits,
-    RawListener, RawLog, RawOut, RawQueue, RawQueueDef, RawQueueRule, RawStore, RawTopicRule, RawUnpack,
-    RawUpstream,
+    RawListener, RawLog, RawOut, RawPack, RawQueue, RawQueueDef, RawQueueRule, RawStore, RawTopicRule,
+    RawUnpack, RawUpstream,
 };
 
 /// A table, or a list of tables.
@@ -42,6 +42,7 @@ pub fn section(path: &str) -> Option<Section> {
         "queue_rule" => Section::List(fields_of::<RawQueueRule>()),
         "queue_def" => Section::List(fields_of::<RawQueueDef>()),
         "bridge" => Section::List(fields_of::<RawBridge>()),
+        "bridge.pack" => Section::Table(fields_of::<RawPack>()),
         "bridge.upstream" => Section::List(fields_of::<RawUpstream>()),
         "bridge.out" => Section::List(fields_of::<RawOut>()),
         "bridge.in" => Section::List(fields_of::<RawIn>()),

@@ -10,7 +10,7 @@ use crate::load::Environment;
 use crate::place::{KeySource, Origins, SettingsError};
 
 /// The keys whose values hold placeholders: identifiers, topics and files.
-pub(crate) const KEYS: [&str; 32] = [
+pub(crate) const KEYS: [&str; 33] = [
     "access.acl_file",
     "access.password_file",
     "admin.cert_file",
@@ -30,6 +30,7 @@ pub(crate) const KEYS: [&str; 32] = [
     "bridge.out.local_prefix",
     "bridge.out.remote_prefix",
     "bridge.out.remote_topic",
+    "bridge.pack.topic",
     "bridge.password_file",
     "bridge.proxy_password_file",
     "bridge.state_topic",

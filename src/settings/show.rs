@@ -2,6 +2,7 @@
 
 use std::fmt::Write;
 
+use tidegate_bridge::config::pack::PackConfig;
 use tidegate_bridge::config::{LinkConfig, WRITE_BUFFER_BYTES_HIGH};
 use tidegate_model::limits::Limits;
 use tidegate_model::text::units::Size;
@@ -99,6 +100,7 @@ fn link_memory(link: &LinkConfig) -> u64 {
     u64::from(link.inflight_bytes_max) * link.priorities().len() as u64
         + WRITE_BUFFER_BYTES_HIGH as u64
         + packet * (2 + inbound)
+        + link.pack.as_ref().map_or(0, |_| PackConfig::memory_bytes(link.priorities().len() as u64))
 }
 
 /// The sum of `parts`.

@@ -70,6 +70,7 @@ impl Target {
             None => (None, rest.strip_prefix('.').ok_or_else(no_element)?),
         };
         let (front, key) = rest.rsplit_once('.').unwrap_or(("", rest));
+        let (front, table) = inner_table(list, front, key);
         let (element, inner) = match inner(list, front) {
             Some((element, name, index)) => (element, Some((name, index))),
             None => (front, None),
@@ -89,6 +90,10 @@ impl Target {
             }
             steps.push((name, Some(at)));
             section = format!("{list}.{name}");
+        }
+        if let Some(name) = table {
+            steps.push((name, None));
+            section = format!("{section}.{name}");
         }
         steps.push((known_key(&section, key)?, None));
         Ok(Self { steps, named })
@@ -117,6 +122,18 @@ impl Target {
     /// Without indexes: `bridge.url`.
     pub fn key(&self) -> String {
         self.steps.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(".")
+    }
+}
+
+/// Takes the name of an element's table off the end of `front`, if that table has `key`: `pack` of
+/// `datacenter.pack`.
+fn inner_table<'a>(list: &str, front: &'a str, key: &str) -> (&'a str, Option<&'static str>) {
+    let (element, last) = front.rsplit_once('.').unwrap_or(("", front));
+    let has_key =
+        matches!(keys::section(&format!("{list}.{last}")), Some(Section::Table(keys)) if keys.contains(&key));
+    match keys::section(list).and_then(|section| section.keys().iter().find(|name| **name == last)) {
+        Some(name) if has_key => (element, Some(name)),
+        _ => (front, None),
     }
 }
 

@@ -234,7 +234,8 @@ pub fn takes_texts(path: &str) -> bool {
         }
     }
     let tried: Result<Raw, ConfigError> = value.try_deserialize();
-    tried.is_ok()
+    // A struct can be read from a list too.
+    tried.is_ok() && !matches!(section(path), Some(Section::Table(_)))
 }
 
 #[cfg(test)]

@@ -95,8 +95,34 @@ pub struct LinkProgress {
     pub transmitted_ms: Option<u64>,
     /// The central broker's Receive Maximum, if it has held a backlog up on this connection.
     pub receive_maximum: Option<u16>,
+    /// What the bridge has packed. `None`: it has no `pack`.
+    pub pack: Option<PackStatus>,
     /// All that the connection has counted since it was configured.
     pub counters: ByCause,
+}
+
+/// The packs of one connection.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PackStatus {
+    /// Their topic at the central broker.
+    pub topic: String,
+    /// The longest time that a message waits for others.
+    pub within_ms: u64,
+    /// Packs and pieces sent, repetitions included.
+    pub packs: u64,
+    /// Bytes of the topics and payloads of the messages in them.
+    pub bytes_before: u64,
+    /// Bytes of their own topics and payloads.
+    pub bytes_after: u64,
+}
+
+impl LinkProgress {
+    /// For so long a message may wait for a pack without being late.
+    #[must_use]
+    pub fn pack_within_ms(&self) -> u64 {
+        self.pack.as_ref().map_or(0, |pack| pack.within_ms)
+    }
 }
 
 /// See [`LinkProgress::unacknowledged`].

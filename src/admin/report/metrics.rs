@@ -284,6 +284,9 @@ families! {
     "link_resent_messages" COUNTER None, "Messages that this process sent more than once", |s, out| out.links(s, |l| l.resent);
     "link_parked_messages" COUNTER None, "Dead letters: messages that the central broker rejected permanently", |s, out| out.links(s, |l| l.parked);
     "link_received_messages" COUNTER None, "Messages received from the central broker", |s, out| out.links(s, |l| l.received);
+    "link_packs" COUNTER None, "Packs and pieces sent to the central broker", |s, out| out.links(s, |l| l.progress.pack.as_ref().map_or(0, |pack| pack.packs));
+    "link_pack_before" COUNTER BYTES, "Topics and payloads of the messages in packs, before packing", |s, out| out.links(s, |l| l.progress.pack.as_ref().map_or(0, |pack| pack.bytes_before));
+    "link_pack_after" COUNTER BYTES, "Topics and payloads of the packs", |s, out| out.links(s, |l| l.progress.pack.as_ref().map_or(0, |pack| pack.bytes_after));
     "link_queue_messages" GAUGE None, "Messages that wait for the central broker", |s, out| out.links(s, |l| l.queue_messages);
     "link_queue" GAUGE BYTES, "Size of the messages that wait for the central broker", |s, out| out.links(s, |l| l.queue_bytes);
     "upstreams_change_waits" GAUGE None, "Backlog that delays a changed list of central brokers; 0 without a pending change", |s, out| out.upstreams(s, change_waits);

@@ -237,6 +237,10 @@ fn links(out: &mut String, links: &[LinkSnapshot], now: u64) {
         );
         line(out, &format!("link {}", printable(&link.name, NAME_CHARS_MAX)), &format!(" {text}"));
         line(out, "", &printable(&whereabouts(link, now), CAUSE_BYTES_MAX));
+        if let Some(pack) = &link.progress.pack {
+            let (before, after) = (bytes(pack.bytes_before), bytes(pack.bytes_after));
+            line(out, "", &format!("packs {}: {before} before packing, {after} after", pack.packs));
+        }
         if let Some(error) = link.last_error.as_ref().filter(|_| link.connected_since.is_none()) {
             line(out, "", &format!("- {}", printable(error, CAUSE_BYTES_MAX)));
         }

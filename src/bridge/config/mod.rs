@@ -3,6 +3,7 @@
 pub mod address;
 mod error;
 pub mod kind;
+pub mod pack;
 pub mod proxy;
 pub mod retained;
 pub mod rules;
@@ -128,6 +129,8 @@ pub struct LinkConfig {
     pub tls: Option<TlsConfig>,
     /// After an outage what is new leaves first, and what has waited follows beside it.
     pub live_first: bool,
+    /// Messages leave in packs; `None`: each as a PUBLISH of its own.
+    pub pack: Option<pack::PackConfig>,
     /// Topics that are forwarded.
     pub out: Vec<Rule>,
     /// Queues that no rule uses any more, and in which messages wait.
@@ -183,6 +186,7 @@ impl Default for LinkConfig {
             presence: None,
             tls: None,
             live_first: false,
+            pack: None,
             out: Vec::new(),
             leftover: Vec::new(),
             inbound: Vec::new(),

@@ -62,6 +62,7 @@ pub fn bridges(links: &[LinkConfig]) -> Vec<RetainedBridge> {
                 client_id: link.session_id().into(),
                 home: link.central_id(0),
                 is_over: link.is_over(),
+                pack_within_millis: link.pack.as_ref().map(|pack| pack.within_millis),
             });
         bridges.push(RetainedBridge {
             name: first.bridge().into(),

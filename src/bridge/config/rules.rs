@@ -26,7 +26,7 @@ use tidegate_model::message::{Properties, Qos};
 use tidegate_model::topic;
 
 use super::error::{FilterError, RuleError};
-use super::{ADDRESSES_MAX, LinkConfig, Protocol, RULES_MAX, Rule, WINDOW_MAX, kind, stamps, template};
+use super::{ADDRESSES_MAX, LinkConfig, Protocol, RULES_MAX, Rule, WINDOW_MAX, kind, pack, stamps, template};
 use crate::token::azure_resource;
 
 /// Longest topic name that MQTT can carry, in bytes.
@@ -152,7 +152,7 @@ fn source_filter(direction: Direction, rule: &Rule) -> String {
     }
 }
 
-fn remote_filter(rule: &Rule) -> String {
+pub(super) fn remote_filter(rule: &Rule) -> String {
     match &rule.remote_topic {
         Some(template) => template.filter(),
         None => format!("{}{}", rule.remote_prefix, rule.filter),
@@ -217,6 +217,7 @@ pub fn check(config: &LinkConfig) -> Result<(), Mistake> {
                 .map_err(|(key, what)| Mistake::at(&format!("{kind}[{i}].{key}"), what))?;
         }
     }
+    pack::check(config)?;
     kind::check(config)?;
     match config.protocol {
         Protocol::V4 => check_no_echo(config),

@@ -64,7 +64,7 @@ impl LinkConfig {
     /// The central broker gets ids with some messages.
     #[must_use]
     pub fn sends_ids(&self) -> bool {
-        self.out.iter().any(|rule| self.sends_id(rule))
+        self.pack.is_some() || self.out.iter().any(|rule| self.sends_id(rule))
     }
 
     /// The messages of this rule leave with a time or an id.

@@ -52,6 +52,7 @@ impl Link {
         self.subscribe_first = SubscribeFirst::default();
         self.close_connection(now);
         self.window.clear();
+        self.packer.iter_mut().for_each(|packer| packer.clear());
         self.local_window = self.config.window;
         if !self.suspects.detached() {
             self.forgive();
@@ -70,6 +71,9 @@ impl Link {
         self.excuse_upstream(now);
         match event {
             ClientEvent::Connected(_) => self.on_attached(priority, now),
+            ClientEvent::Deliver(delivery) if self.packer.is_some() => {
+                self.on_delivery_to_pack(priority, delivery, now)
+            }
             ClientEvent::Deliver(delivery) => self.on_delivery(priority, delivery, now.mono),
             ClientEvent::Published { tag, outcome, .. } => self.on_published(tag, outcome, now),
             ClientEvent::Subscribed { outcomes, .. } => self.on_subscribed(priority, &outcomes),

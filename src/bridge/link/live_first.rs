@@ -18,7 +18,8 @@ impl Link {
         if !self.config.live_first {
             return;
         }
-        let (mut messages, mut bytes) = (0, 0);
+        let (mut messages, mut bytes) =
+            self.packer.as_ref().map_or((0, 0), |packer| packer.waiting(Priority::Normal));
         for entry in self.window.of_priority(Priority::Normal) {
             messages += 1;
             bytes += u64::from(entry.message.size());
@@ -35,7 +36,8 @@ impl Link {
     /// it.
     pub(super) fn end_catching_up(&mut self) {
         if self.is_catching_up {
-            self.is_catching_up = self.window.of_priority(Priority::Normal).next().is_some();
+            self.is_catching_up = self.window.of_priority(Priority::Normal).next().is_some()
+                || self.packer.as_ref().is_some_and(|packer| packer.waiting(Priority::Normal).0 > 0);
             self.lead(false);
         }
     }

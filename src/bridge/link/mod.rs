@@ -30,6 +30,7 @@ mod ledger;
 mod live_first;
 mod notice;
 mod outflow;
+mod packing;
 mod poison;
 mod rate_limit;
 mod rate_probe;
@@ -63,6 +64,7 @@ use connection::{Connection, Probe};
 use inbound::Inbound;
 use learned::Learned;
 pub use notice::Notice;
+use packing::Packer;
 use poison::PoisonDetector;
 use poison::qos0::PoisonQos0;
 use poison::suspects::Suspects;
@@ -127,6 +129,8 @@ pub struct Link {
     local_window: u16,
     /// The highest first sequence number of an acknowledged message.
     newest_taken: u64,
+    /// `None`: it sends no packs.
+    packer: Option<Box<Packer>>,
     suspects: Suspects,
     inbound: Inbound,
     qos0: PriorityQueue<(Priority, Delivery)>,
@@ -176,7 +180,7 @@ pub struct Link {
 }
 
 impl Link {
-    /// A link that is not attached yet. `seed` feeds the jitter of its pauses.
+    /// A link that is not attached yet. `seed` feeds the jitter of its pauses, and the ids in its packs.
     #[must_use]
     pub fn new(config: LinkConfig, seed: u64) -> Self {
         let backoff = Backoff::new(
@@ -200,6 +204,7 @@ impl Link {
             adaptive: config.adaptive_window.then(|| AdaptiveWindow::new(config.window)),
             local_window: config.window,
             newest_taken: 0,
+            packer: Packer::new(&config, seed),
             suspects: Suspects::default(),
             inbound: Inbound::new(config.inbound_window, config.inflight_bytes_max),
             qos0: PriorityQueue::default(),
@@ -288,6 +293,9 @@ impl Link {
             Outcome::FilterRefused { filter, why } => self.on_filter_refused(filter, why),
             Outcome::Remark(text) => self.on_remark(text),
             Outcome::Taken(tag) => self.on_taken(tag, now),
+            Outcome::Refused { tag, how, why } if self.is_pack(tag) => {
+                self.on_pack_refused(tag, how, &why, now)
+            }
             Outcome::Refused { tag, how, why } => self.on_refused(tag, how, &why, now),
             Outcome::Message(message) => self.on_message(message, now),
             Outcome::Unfit { receipt, topic, why } => self.on_unfit(receipt, &topic, &why),
@@ -303,6 +311,7 @@ impl Link {
             return;
         }
         self.counters.connects += 1;
+        self.resume_packs(terms.memory);
         self.meet_upstream();
         let connection = &mut self.connection;
         (connection.accepted_at, connection.no_retain) = (Some(now.mono), terms.no_retain);
@@ -360,6 +369,7 @@ impl Link {
         self.connection.progress_at = now.mono;
         self.report_up();
         self.begin_catching_up();
+        self.prefetch_for_packs();
         self.publish_state(true, now);
         self.note_address(now);
         self.notice(Notice::Up);
@@ -369,6 +379,7 @@ impl Link {
     pub fn handle_timeout(&mut self, now: Now) {
         self.excuse_upstream(now);
         self.resume_at = self.resume_at.filter(|at| *at > now.mono);
+        self.packer.iter_mut().for_each(|packer| packer.handle_timeout(now.mono));
         let due = self.phase_deadline.is_some_and(|at| at <= now.mono);
         match self.state {
             LinkState::Backoff if due => self.start_attempt(now),
@@ -408,6 +419,7 @@ impl Link {
             self.inbound.retry_at(),
             self.answer_deadline().filter(|_| live),
             self.resume_at.filter(|_| live),
+            self.packer.as_ref().and_then(|packer| packer.next_deadline()),
             self.home.next_deadline().filter(|_| self.state == LinkState::Up),
             stable.map(|at| at.plus_millis(self.backoff.stable_millis())).filter(|_| live),
         ]
@@ -431,6 +443,7 @@ impl Link {
     /// Says goodbye on both sides. Only `poll_*` calls may follow. `for_good`: the upstream is to forget the
     /// link.
     pub fn finish_shutdown(&mut self, for_good: bool, now: Now) {
+        self.drop_unqueued_of_packs();
         if self.state != LinkState::Idle {
             self.publish_state(false, now);
         }

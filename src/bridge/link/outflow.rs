@@ -1,5 +1,6 @@
 //! The way up: deliveries of the local broker become messages to the upstream, its answers settle them.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use tidegate_model::api::{ClientCommand, Delivery};
@@ -143,6 +144,9 @@ impl Link {
     fn next_in_window(&mut self, now: Now) -> Option<OutMessage> {
         loop {
             self.resume_at = None;
+            if self.packer.is_some() {
+                self.offer_packs(now.mono);
+            }
             let Some(entry) = self.window.peek() else {
                 self.watch_receive_maximum(now.mono);
                 if self.window.in_flight() == 0 && self.retry_held(now.mono) {
@@ -150,6 +154,13 @@ impl Link {
                 }
                 return None;
             };
+            if entry.is_pack {
+                let priority = entry.priority;
+                match self.next_pack(priority, now) {
+                    ControlFlow::Break(pack) => return pack,
+                    ControlFlow::Continue(()) => continue,
+                }
+            }
             let (message, retain, closings) = (entry.message.clone(), entry.retain, entry.closings);
             let (place, was_sent) = ((entry.priority, entry.delivery), entry.taken_before.is_some());
             if self.subscribe_first.holds(&message)
@@ -204,7 +215,7 @@ impl Link {
     }
 
     /// Whether the next message may go now, beside those that are in flight.
-    fn may_send(&mut self, closings: u8, now: Mono) -> bool {
+    pub(super) fn may_send(&mut self, closings: u8, now: Mono) -> bool {
         let in_flight = self.window.in_flight();
         let room = self.rate_probe.window(self.usual_micros).filter(|_| !self.connection.is_relaxed);
         let room = if self.has_suspects() && !self.connection.is_relaxed { Some(1) } else { room };
@@ -231,7 +242,7 @@ impl Link {
         self.poison_qos0.is_barred(message.topic(), now) || self.poison_topics.is_barred(message, retain, now)
     }
 
-    fn stamp(&mut self, message: &mut OutMessage, closings: u8, now: Mono) {
+    pub(super) fn stamp(&mut self, message: &mut OutMessage, closings: u8, now: Mono) {
         if self.window.in_flight() == 0 {
             self.connection.progress_at = now;
         }
@@ -245,7 +256,7 @@ impl Link {
 
     /// The message as the upstream gets it, without tag, and the rule's quality of service. The error says
     /// how it leaves the bridge instead.
-    fn prepare(
+    pub(super) fn prepare(
         &self,
         message: &Message,
         retain: bool,
@@ -287,6 +298,9 @@ impl Link {
     /// The message that was just taken cannot be written: it is larger than the upstream takes, or a text of
     /// it is too long for the protocol. The rest flows on.
     pub fn handle_unsendable(&mut self, message: &OutMessage, why: String, now: Now) {
+        if let Some(tag) = message.tag.filter(|tag| self.is_pack(*tag)) {
+            return self.on_pack_unsendable(tag, &why, now.mono);
+        }
         self.connection.retained.unstage();
         self.counters.sent -= 1;
         self.counters.without_time -= u64::from(message.stamps.lacks_time);
@@ -306,13 +320,17 @@ impl Link {
             return;
         }
         if let Some(entry) = self.window.settle(tag) {
-            self.counters.acked += 1;
             self.poison.took();
             self.rate_probe.taken(now.mono);
             self.newest_taken = self.newest_taken.max(entry.first_sequence);
             self.adapt_window(&entry, now.mono);
             self.poison_topics.took(&entry.message, entry.retain);
-            self.settle(&entry);
+            if entry.is_pack {
+                self.on_pack_taken(tag, entry.priority, now.mono);
+            } else {
+                self.counters.acked += 1;
+                self.settle(&entry);
+            }
             self.note_taken(&entry, now.mono);
         }
     }

@@ -42,6 +42,7 @@ impl Link {
         let end = self.worth(cause, ended);
         self.judge(cause, &why, now);
         self.close_connection(now);
+        self.drop_unqueued_of_packs();
         let pause_millis = self.next_address(cause, ended, end, now.mono);
         if self.backoff.alarm() && !had_alarm {
             self.notice(Notice::Alarm);
@@ -98,6 +99,7 @@ impl Link {
             // Some brokers close the connection after a refusal. What was behind it is not at fault.
             return self.poison_topics.refused_explicitly(&message, retain, now.mono);
         }
+        self.judge_packs(cause, why, now.mono);
         let oldest = self.window.oldest();
         if oldest.is_some() {
             self.suspects.quarantine.failed(if is_closed { Failure::Closed } else { Failure::Unanswered });
@@ -127,7 +129,7 @@ impl Link {
 
     /// `true`: the connection has ended because of the oldest message in flight.
     fn judge_oldest(&mut self, tag: Tag, sent_at: Mono, cause: Cause, why: &str, now: Mono) -> bool {
-        let Some(entry) = self.window.sent(tag) else { return false };
+        let Some(entry) = self.window.sent(tag).filter(|entry| !entry.is_pack) else { return false };
         if entry.was_deferred && !entry.is_outdone {
             self.poison_qos0.excuse();
         }
@@ -199,6 +201,7 @@ impl Link {
     }
 
     pub(super) fn close_connection(&mut self, now: Now) {
+        self.recall_packs();
         if self.state == LinkState::Up {
             self.report_retained(RetainedReport::Down);
             self.end_catching_up();

@@ -2,6 +2,7 @@
 
 use tidegate_model::time::Now;
 
+use super::packing::Packer;
 use super::{Connection, Link};
 use crate::progress::Refusal;
 use crate::status::{LinkSnapshot, LinkState, wall_at};
@@ -12,6 +13,9 @@ impl Link {
         self.report_place(snapshot, now);
         snapshot.unsettled = self.window.unsettled() as u64;
         snapshot.in_flight = self.window.in_flight() as u64;
+        if let Some(packer) = &self.packer {
+            self.report_packs(packer, snapshot);
+        }
         snapshot.alarm = self.backoff.alarm();
         snapshot.is_taking_in = self.inbound.waiting() > 0;
         snapshot.progress.transmitted_at = self.connection.transmitted_at;
@@ -31,6 +35,18 @@ impl Link {
         }
         if snapshot.remarks != said.remarks {
             snapshot.remarks.clone_from(&said.remarks);
+        }
+    }
+
+    /// The window counts a pack as one message.
+    #[inline(never)]
+    fn report_packs(&self, packer: &Packer, snapshot: &mut LinkSnapshot) {
+        let ((held, sent), (packs, placeholders)) =
+            (packer.messages(), (self.window.packs_in_flight(), packer.placeholders()));
+        snapshot.unsettled = (self.window.unsettled() + held).saturating_sub(packs + placeholders) as u64;
+        snapshot.in_flight = (self.window.in_flight() + sent - packs) as u64;
+        if snapshot.pack.is_none() {
+            snapshot.pack.clone_from(&self.config.pack);
         }
     }
 

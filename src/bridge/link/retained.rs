@@ -63,12 +63,20 @@ impl Link {
     /// The message of the last [`poll_send`](Self::poll_send) was written.
     #[inline]
     pub fn handle_sent(&mut self) {
+        if let Some((message, tag)) = self.connection.retained.staged.take() {
+            self.report_sent(message, tag.is_some());
+        } else if self.packer.is_some() {
+            self.on_pack_written();
+        }
+    }
+
+    /// `message` was written with RETAIN. `is_answered`: the packet that carries it will be acknowledged.
+    pub(super) fn report_sent(&mut self, message: Message, is_answered: bool) {
         let counts = &mut self.connection.retained;
-        let Some((message, tag)) = counts.staged.take() else { return };
         counts.sent += 1;
-        match tag {
-            Some(_) => counts.in_flight.push_back((self.window.sequence(), counts.sent)),
-            None => counts.last_unacknowledged = counts.sent,
+        match is_answered {
+            true => counts.in_flight.push_back((self.window.sequence(), counts.sent)),
+            false => counts.last_unacknowledged = counts.sent,
         }
         self.report_retained(RetainedReport::Sent(message));
     }

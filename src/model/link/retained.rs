@@ -31,4 +31,6 @@ pub struct RetainedLink {
     pub home: u64,
     /// It only drains its queues.
     pub is_over: bool,
+    /// How long a message may wait for a pack, in milliseconds. `None`: it sends no packs.
+    pub pack_within_millis: Option<u64>,
 }

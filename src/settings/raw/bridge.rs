@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
+use tidegate_bridge::config::pack::PackConfig;
 use tidegate_bridge::config::{LinkConfig, Rule};
 use tidegate_model::text::units::{Bound, Count, Size, Span};
 
@@ -79,12 +80,23 @@ pub struct RawBridge {
     pub state_topic: Option<String>,
     pub state_at: String,
     pub live_first: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pack: Option<RawPack>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub upstream: Vec<RawUpstream>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub out: Vec<RawOut>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub r#in: Vec<RawIn>,
+}
+
+/// `pack` of `[[bridge]]`
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct RawPack {
+    pub topic: String,
+    pub within: Span,
+    pub bytes_max: Size,
 }
 
 /// `[[bridge.out]]`
@@ -184,10 +196,18 @@ impl Default for RawBridge {
             state_topic: None,
             state_at: "here".into(),
             live_first: link.live_first,
+            pack: None,
             upstream: Vec::new(),
             out: Vec::new(),
             r#in: Vec::new(),
         }
+    }
+}
+
+impl Default for RawPack {
+    fn default() -> Self {
+        let PackConfig { topic, within_millis, bytes_max } = PackConfig::default();
+        Self { topic, within: Span(within_millis), bytes_max: Size(bytes_max.into()) }
     }
 }
 

@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 pub use access::{RawAccess, RawAlgorithm, RawDefault, RawJwt, RawSessions};
 pub use admin::{RawAdmin, RawLog, RawLogFormat};
 pub use backlog::RawBacklog;
-pub use bridge::{RawBridge, RawIn, RawOut, RawRule};
+pub use bridge::{RawBridge, RawIn, RawOut, RawPack, RawRule};
 pub use fleet::RawFleet;
 pub use limits::RawLimits;
 pub use listener::{RawCertificateUser, RawClientCertificate, RawListener};

@@ -4,6 +4,7 @@
 //! halved, sessions first, until everything, with listeners and bridges, takes at most half of the memory.
 //! Configured values are never changed.
 
+use tidegate_bridge::config::pack::PackConfig;
 use tidegate_bridge::config::{LinkConfig, WRITE_BUFFER_BYTES_HIGH};
 use tidegate_model::limits::{BASE_BYTES, Limits};
 use tidegate_model::text::units::{Count, Size};
@@ -109,6 +110,7 @@ fn link_memory(bridge: &RawBridge, limits: &RawLimits) -> u64 {
     packets
         .saturating_add(bridge.inflight_bytes_max.0.saturating_mul(queues))
         .saturating_add(WRITE_BUFFER_BYTES_HIGH as u64)
+        .saturating_add(bridge.pack.as_ref().map_or(0, |_| PackConfig::memory_bytes(queues)))
         .saturating_mul(links)
 }
 

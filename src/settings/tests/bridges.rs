@@ -3,6 +3,7 @@
 use std::os::unix::fs::PermissionsExt;
 
 use tidegate_bridge::config::address::Address;
+use tidegate_bridge::config::pack::PackConfig;
 use tidegate_bridge::config::standbys::Standbys;
 use tidegate_bridge::config::{LinkConfig, Protocol, Rule, TlsConfig};
 use tidegate_model::message::Qos;
@@ -237,4 +238,48 @@ fn signatures_in_addresses_are_hidden_like_passwords() {
     let text = BRIDGE.replace("mqtt://127.0.0.1:2", "wss://center/mqtt?sig=hunter2");
     let shown = effective_toml(&Case::new(&(text + OUT)).load().unwrap()).unwrap();
     assert!(shown.contains("\"wss://center/mqtt?***\"") && !shown.contains("hunter2"), "{shown}");
+}
+
+fn packing(url: &str, keys: &str) -> String {
+    format!(
+        "[[bridge]]\nname = 'up'\nurl = '{url}'\nclient_id = 'gw'\n{keys}\n[[bridge.out]]\nfilter = '#'\nremote_prefix = 'sites/17/'\n"
+    )
+}
+
+#[test]
+fn a_pack_has_its_defaults_placeholders_and_flags_and_is_printed_as_it_loads() {
+    let case = Case::new(&packing("mqtt://h", "gateway_id = '17'\npack = { topic = 'sites/%g/pack' }"));
+    let expected = PackConfig { topic: "sites/17/pack".into(), within_millis: 0, bytes_max: 32 << 10 };
+    assert_eq!(case.settings().bridges[0].pack.as_ref(), Some(&expected));
+    let loaded = case.set("bridge.up.pack.within=10s").set("bridge[0].pack.bytes_max=5000").load().unwrap();
+    let expected = PackConfig { within_millis: 10_000, bytes_max: 5_000, ..expected };
+    assert_eq!(loaded.settings.bridges[0].pack, Some(expected));
+    assert_eq!(Case::new(&effective_toml(&loaded).unwrap()).settings(), loaded.settings);
+    assert!(!loaded.warnings.concat().contains("packed"));
+}
+
+#[test]
+fn a_pack_that_cannot_work_is_refused_at_its_key() {
+    for (url, keys, told) in [
+        ("mqtt://h", "pack = { within = '1s' }", "pack.topic: is missing"),
+        ("mqtt://h", "pack = { topic = 'pack' }", "pack.topic: `pack` has no parent"),
+        ("mqtt://h", "pack = { topic = '/pack' }", "pack.topic: `/pack` has no parent"),
+        ("mqtt://h", "pack = { topic = '$aws/pack' }", "begins with $"),
+        ("mqtt://h", "pack = { topic = 'a/+/pack' }", "pack.topic: must be a topic"),
+        ("mqtt://h", "pack = { topic = 'a/pack', within = '2h' }", "pack.within"),
+        ("mqtt://h", "pack = { topic = 'a/pack', bytes_max = '1MiB' }", "pack.bytes_max"),
+        ("mqtt://h", "pack = { topic = 'a/pack', withn = '1s' }", "within"),
+        ("mqtt://h", "pack = true", "[bridge.pack]"),
+        ("mqtt://h", "protocol = 4\npack = { topic = 'a/pack' }\n[[bridge.in]]\nfilter = 'a/#'", "come back"),
+        ("nats://h", "pack = { topic = 'a/pack' }", "only MQTT bridges"),
+    ] {
+        let complaint = Case::new(&packing(url, keys)).complaint();
+        assert!(complaint.contains(told), "{keys}: {complaint}");
+    }
+}
+
+#[test]
+fn a_pack_topic_beside_all_rules_gets_a_warning() {
+    let loaded = Case::new(&packing("mqtt://h", "pack = { topic = 'site/17/pack' }")).load().unwrap();
+    assert!(loaded.warnings.concat().contains("no out rule forwards to a topic below site/17/"));
 }

@@ -113,7 +113,8 @@ fn one_topic_for_many_holds_names_of_the_machine_and_later_the_topic() {
 
 #[test]
 fn every_key_that_holds_placeholders_exists_and_every_file_does_hold_them() {
-    let sections = keys::section("").unwrap().keys().iter().copied().chain(["bridge.out", "bridge.in"]);
+    let sections =
+        keys::section("").unwrap().keys().iter().copied().chain(["bridge.out", "bridge.in", "bridge.pack"]);
     let all: Vec<String> = sections
         .flat_map(|section| {
             keys::section(section).unwrap().keys().iter().map(move |key| format!("{section}.{key}"))

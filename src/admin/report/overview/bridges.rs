@@ -64,10 +64,15 @@ pub(crate) fn problems(status: &Status, facts: &Facts, watch: &Watch) -> Vec<Pro
         found.extend(no_rule(bridge));
         found.extend(set_aside(bridge, status));
         found.extend(deletions_missed(bridge));
-        found.extend(growing(bridge, watch));
+        found.extend(growing(bridge, status, watch));
         found.extend(nothing_matches(bridge, status, facts, watch));
     }
     found
+}
+
+/// For so long the messages of a bridge may wait for a pack.
+pub(super) fn pack_within_ms(status: &Status, bridge: &str) -> u64 {
+    links_of(status, bridge).map(|link| link.progress.pack_within_ms()).max().unwrap_or(0)
 }
 
 fn warning(code: &str, subject: &str, count: u64, text: String, hint: &str) -> Problem {
@@ -213,9 +218,9 @@ fn deletions_missed(bridge: &BridgeStatus) -> Option<Problem> {
     Some(warning("retained_deletions_missed", &bridge.name, count, text, hint))
 }
 
-fn growing(bridge: &BridgeStatus, watch: &Watch) -> Option<Problem> {
+fn growing(bridge: &BridgeStatus, status: &Status, watch: &Watch) -> Option<Problem> {
     let change = watch.trends.of(bridge)?.change().filter(|change| change.now > change.before)?;
-    bridge.oldest_ms.filter(|age| *age >= LATE_MILLIS)?;
+    bridge.oldest_ms.filter(|age| *age >= LATE_MILLIS + pack_within_ms(status, &bridge.name))?;
     let text = format!(
         "The backlog for {} is growing. It has grown by {} in the last {}.",
         name(&bridge.name),

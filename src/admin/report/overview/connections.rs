@@ -168,7 +168,9 @@ impl Connection {
         let awaited = link.progress.unacknowledged.as_ref().map(|message| message.age_ms);
         let position = match awaited {
             Some(age) => Position::Awaiting(uptime.saturating_sub(age)),
-            None if link.queue_oldest_ms.is_some() => Position::Holding(link.sent + link.acked + link.parked),
+            None if link.queue_oldest_ms >= Some(link.progress.pack_within_ms()) => {
+                Position::Holding(link.sent + link.acked + link.parked)
+            }
             None => Position::Idle,
         };
         let is_same = match (std::mem::replace(&mut self.position, position), position) {

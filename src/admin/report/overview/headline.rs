@@ -7,7 +7,7 @@
 use tidegate_model::refusals::text::owner;
 use tidegate_model::text::{cause, counted, messages, name, span, topic, waiting};
 
-use super::bridges::{BridgeView, LATE_MILLIS};
+use super::bridges::{BridgeView, LATE_MILLIS, pack_within_ms};
 use super::{Facts, LinkView, Overview, Problem, Severity, Watch, losses, refused, sum_of};
 use crate::report::status::Status;
 use crate::report::table::bytes;
@@ -137,8 +137,11 @@ impl Evidence<'_> {
             links().any(|link| link.connected_since.is_some())
                 && links().all(|link| self.problem(&["link_stuck"], &link.name).is_none())
         };
-        let bridge = self.overview.bridges.iter().filter(is_sending).max_by_key(|bridge| bridge.oldest_ms)?;
-        bridge.oldest_ms.filter(|age| *age >= BACKLOG_MILLIS)?;
+        let is_late = |bridge: &&BridgeView| {
+            bridge.oldest_ms >= Some(BACKLOG_MILLIS + pack_within_ms(self.status, &bridge.name))
+        };
+        let late = self.overview.bridges.iter().filter(is_sending).filter(is_late);
+        let bridge = late.max_by_key(|bridge| bridge.oldest_ms)?;
         if let Some(problem) = self.problem(&["backlog_growing"], &bridge.name) {
             return Some(Finding::of(problem));
         }

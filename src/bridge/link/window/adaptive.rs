@@ -158,6 +158,12 @@ impl AdaptiveWindow {
         (self.best, self.base, self.is_limiting, self.is_measuring) = (self.floor, None, false, false);
     }
 
+    /// Bytes that may be in flight now.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        self.limit.bytes
+    }
+
     /// Messages that may be in flight now.
     #[must_use]
     pub fn messages(&self) -> u64 {

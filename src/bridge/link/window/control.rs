@@ -31,6 +31,18 @@ impl Link {
         self.adaptive.as_mut().is_none_or(|window| window.allows(flight, message.size(), is_urgent, now))
     }
 
+    /// The same for a pack of about `bytes`. Packs are large, so from the third one on they must fit whole.
+    pub(in crate::link) fn window_allows_pack(
+        &mut self,
+        bytes: usize,
+        priority: Priority,
+        now: Mono,
+    ) -> bool {
+        let (mut flight, is_urgent) = (self.window.flight(), priority == Priority::High);
+        flight.bytes += if flight.messages < 2 || is_urgent { 0 } else { bytes as u64 };
+        self.adaptive.as_mut().is_none_or(|window| window.allows(flight, bytes as u32, is_urgent, now))
+    }
+
     /// `entry` was acknowledged.
     #[inline]
     pub(in crate::link) fn adapt_window(&mut self, entry: &Entry, now: Mono) {
@@ -56,6 +68,7 @@ impl Link {
         let needed = self.adaptive.as_ref().map_or(most, |window| window.messages().min(most.into()) as u16);
         // Powers of two keep the commands few.
         let messages = if needed > self.config.window { needed.next_power_of_two() } else { needed };
+        let messages = self.packer.as_ref().map_or(messages, |packer| messages.max(packer.prefetch()));
         let messages = match self.window.quarantined() {
             0 => messages,
             count => messages.saturating_add(count.next_power_of_two().min(QUARANTINED_MAX.into()) as u16),

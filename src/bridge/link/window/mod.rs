@@ -19,6 +19,7 @@
 
 pub(super) mod adaptive;
 mod control;
+mod packs;
 pub(super) mod priority_queue;
 mod quarantined;
 #[cfg(test)]
@@ -53,6 +54,8 @@ pub struct Entry {
     pub message: Message,
     /// RETAIN flag of the delivery.
     pub retain: bool,
+    /// It is a pack, or before it is sent the placeholder of one. `delivery` means nothing then.
+    pub is_pack: bool,
     /// The upstream may have got it before.
     pub duplicate: bool,
     /// It was sent on this connection and is not answered.
@@ -102,6 +105,7 @@ impl Entry {
             message,
             retain,
             duplicate,
+            is_pack: false,
             is_in_flight: false,
             closings: 0,
             sent_at: Mono::default(),
@@ -228,10 +232,11 @@ impl Window {
         self.quarantined = 0;
     }
 
-    /// Empties the window, and returns what it held.
+    /// Empties the window, and returns the deliveries that it held.
     pub fn take_all(&mut self) -> Vec<Entry> {
         let mut all: Vec<Entry> = self.slots.iter_mut().filter_map(Option::take).collect();
         all.extend(std::iter::from_fn(|| self.fresh.take()));
+        all.retain(|entry| !entry.is_pack);
         self.clear();
         all
     }

@@ -3,6 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tidegate_model::pack;
+
+/// It unpacks what comes on this topic.
+pub const PACK_TOPIC: &str = "out/pack";
+
 /// What it does with a bad message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
@@ -58,6 +63,12 @@ pub struct Habits {
     pub filters_max: usize,
     /// It closes the connection at these filters.
     pub forbidden_filters: Vec<String>,
+    /// It says Session Present at each login but the first.
+    pub resumes: bool,
+    /// It treats a larger pack as a bad message.
+    pub pack_bytes_max: usize,
+    /// The Maximum Packet Size that it announces.
+    pub packet_bytes_max: u32,
 }
 
 impl Default for Habits {
@@ -78,6 +89,9 @@ impl Default for Habits {
             over: Over::Discard,
             filters_max: usize::MAX,
             forbidden_filters: Vec::new(),
+            resumes: false,
+            pack_bytes_max: usize::MAX,
+            packet_bytes_max: 1 << 28,
         }
     }
 }
@@ -117,6 +131,10 @@ pub struct Cloud {
     pub filters: Vec<String>,
     /// New messages that its queue takes before it is full; `None`: any number.
     pub room: Option<u32>,
+    /// The size of each pack that it took.
+    pub packs: Vec<usize>,
+    /// What it has of a message in pieces, for each queue.
+    pub pieces: BTreeMap<String, Vec<u8>>,
     second: u64,
     in_second: u32,
 }
@@ -134,6 +152,8 @@ impl Cloud {
             logins: 0,
             filters: Vec::new(),
             room: None,
+            packs: Vec::new(),
+            pieces: BTreeMap::new(),
             second: 0,
             in_second: 0,
         }
@@ -182,12 +202,14 @@ impl Cloud {
         }
         self.connection.version = version;
         let [high, low] = self.habits.receive_max.to_be_bytes();
+        let (is_present, most) =
+            (u8::from(self.habits.resumes && self.logins > 0), self.habits.packet_bytes_max);
         replies.push(Reply::Bytes(
             0,
             match (version, code) {
                 (4, _) | (_, 1) => vec![0x20, 2, 0, code],
                 (_, 5) => vec![0x20, 3, 0, 0x87, 0],
-                _ => vec![0x20, 6, 0, 0, 3, 0x21, high, low],
+                _ => [&[0x20, 11, is_present, 0, 8, 0x21, high, low, 0x27][..], &most.to_be_bytes()].concat(),
             },
         ));
         if code == 0 {
@@ -236,6 +258,9 @@ impl Cloud {
             let (length, width) = variable(payload);
             payload = &payload[length + width..];
         }
+        if body[2..2 + topic] == *PACK_TOPIC.as_bytes() {
+            return self.unpack(id, payload, now, replies);
+        }
         let number = u32::from_be_bytes(payload[..4].try_into().unwrap());
         if id.is_empty() {
             self.poison_qos0 += 1;
@@ -252,23 +277,59 @@ impl Cloud {
             return self.refuse(id, replies);
         }
         if self.is_over_limit(now) || self.room == Some(0) {
-            return match self.habits.over {
-                Over::Discard => {}
-                Over::PubAck(reason) => replies.push(Reply::Bytes(0, vec![0x40, 3, id[0], id[1], reason])),
-                Over::Disconnect(reason) => {
-                    replies.push(Reply::Bytes(0, vec![0xe0, 2, reason, 0]));
-                    self.doom(0, replies);
-                }
-                Over::Close => self.doom(0, replies),
-            };
+            return self.refuse_excess(id, replies);
         }
+        self.take(number, now);
+        self.acknowledge(id, replies);
+    }
+
+    fn unpack(&mut self, id: &[u8], payload: &[u8], now: u64, replies: &mut Vec<Reply>) {
+        if payload.len() > self.habits.pack_bytes_max {
+            return self.refuse(id, replies);
+        }
+        if self.is_over_limit(now) || self.room == Some(0) {
+            return self.refuse_excess(id, replies);
+        }
+        let pack = pack::read(payload).unwrap();
+        let mut payloads: Vec<Vec<u8>> = pack.entries.into_iter().map(|entry| entry.payload).collect();
+        if let Some(piece) = pack.piece {
+            let whole = self.pieces.entry(pack.head.queue).or_default();
+            if piece.offset as usize > whole.len() {
+                return replies.push(Reply::Bytes(0, vec![0x40, 3, id[0], id[1], 0x90]));
+            }
+            whole.truncate(piece.offset as usize);
+            whole.extend(payloads.remove(0));
+            if whole.len() == piece.size as usize && pack::checksum(whole) == piece.crc32 {
+                payloads.push(whole.clone());
+            }
+        }
+        for number in payloads.iter().map(|payload| u32::from_be_bytes(*payload.first_chunk().unwrap())) {
+            self.arrivals.entry(number).or_insert((now, 0)).1 += 1;
+            self.take(number, now);
+        }
+        self.packs.push(payload.len());
+        self.acknowledge(id, replies);
+    }
+
+    fn refuse_excess(&mut self, id: &[u8], replies: &mut Vec<Reply>) {
+        match self.habits.over {
+            Over::Discard => {}
+            Over::PubAck(reason) => replies.push(Reply::Bytes(0, vec![0x40, 3, id[0], id[1], reason])),
+            Over::Disconnect(reason) => {
+                replies.push(Reply::Bytes(0, vec![0xe0, 2, reason, 0]));
+                self.doom(0, replies);
+            }
+            Over::Close => self.doom(0, replies),
+        }
+    }
+
+    fn take(&mut self, number: u32, now: u64) {
         let known = self.taken_at.len();
         self.taken_at.entry(number).or_insert(now);
         if self.taken_at.len() > known {
             self.order.push(number);
-            self.room = self.room.map(|room| room - 1);
+            self.room = self.room.map(|room| room.saturating_sub(1));
         }
-        self.acknowledge(id, replies);
     }
 
     fn is_over_limit(&mut self, now: u64) -> bool {

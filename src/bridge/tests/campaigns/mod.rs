@@ -7,6 +7,7 @@ mod evidence;
 mod limits;
 mod live;
 mod mixed;
+mod packs;
 mod priorities;
 mod refusals;
 mod services;

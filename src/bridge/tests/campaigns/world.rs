@@ -16,6 +16,7 @@ use super::wire::{Shape, Wire};
 use crate::config::address::Address;
 use crate::config::{LinkConfig, Rule};
 use crate::link::Transport;
+use crate::link::backoff::Jitter;
 use crate::orders::Credentials;
 use crate::status::LinkSnapshot;
 use crate::uplink::Uplink;
@@ -73,6 +74,8 @@ struct Queue {
     looks: Looks,
     /// Smallest payload, in bytes.
     size: usize,
+    /// So many bytes of a payload do not compress.
+    noise: usize,
     /// One message of QoS 0 comes with each so many others; 0: none.
     poison_qos0: u32,
     /// The upstream does not like one in so many of them; 0: it likes all.
@@ -103,6 +106,8 @@ pub struct World {
     nagle: Option<Vec<u8>>,
     /// Nobody can reach the upstream until then.
     pub down_until: u64,
+    /// Nobody can reach it at its first address.
+    pub is_home_down: bool,
     queues: Vec<Queue>,
     /// New messages of normal priority join the queue of what is live.
     is_live: bool,
@@ -149,6 +154,7 @@ impl World {
             bad: bad.iter().copied().collect(),
             looks: Looks::Alone,
             size: 0,
+            noise: 0,
             poison_qos0: 0,
             bad_qos0: 0,
             window: usize::from(config.window),
@@ -174,6 +180,7 @@ impl World {
             wire: Wire::default(),
             nagle: None,
             down_until: 0,
+            is_home_down: false,
             queues,
             is_live: false,
             retains: false,
@@ -196,6 +203,11 @@ impl World {
     /// The same for one priority.
     pub fn size_of(&mut self, priority: Priority, bytes: usize) {
         self.queue(priority).size = bytes;
+    }
+
+    /// So many bytes of every payload do not compress.
+    pub fn noise(&mut self, bytes: usize) {
+        self.queues.iter_mut().for_each(|queue| queue.noise = bytes);
     }
 
     pub fn shape(&mut self, shape: Shape) {
@@ -311,6 +323,9 @@ impl World {
                 self.command(priority, command);
                 is_quiet = false;
             }
+            if self.uplink.link.poll_probe(self.at()).is_some() {
+                self.uplink.link.handle_probe(self.is_home_down.then(|| "refused".into()), self.at());
+            }
             while self.uplink.link.poll_notice().is_some() {}
             if is_quiet {
                 return;
@@ -335,8 +350,8 @@ impl World {
     fn transport(&mut self, wish: Transport) {
         self.is_open = false;
         self.connection += 1;
-        if let Transport::Connect(_) = wish {
-            let event = match self.now < self.down_until {
+        if let Transport::Connect(address) = wish {
+            let event = match self.now < self.down_until || (self.is_home_down && address == 0) {
                 true => Event::Unreachable(self.connection),
                 false => Event::Connected(self.connection),
             };
@@ -498,19 +513,26 @@ impl Queue {
         self.next_id = self.next_id % 60_000 + 1;
         self.unsettled.insert(self.next_id, number);
         let is_bad = self.bad.contains(&number);
-        let delivery = dressed(number, is_bad, self.looks, self.size, DeliveryId::new(self.next_id));
+        let id = DeliveryId::new(self.next_id);
+        let delivery = dressed(number, is_bad, self.looks, (self.size, self.noise), id);
         let mut deliveries = vec![Delivery { duplicate: again.is_some(), ..delivery }];
         if self.poison_qos0 > 0 && number.is_multiple_of(self.poison_qos0) {
             let number = number / self.poison_qos0;
             let is_bad = self.bad_qos0 > 0 && number.is_multiple_of(self.bad_qos0);
-            deliveries.push(dressed(QOS0_MESSAGES + number, is_bad, Looks::Topic, 0, None));
+            deliveries.push(dressed(QOS0_MESSAGES + number, is_bad, Looks::Topic, (0, 0), None));
         }
         Some(deliveries)
     }
 }
 
 /// A message of the local broker; `id`: none for QoS 0.
-fn dressed(number: u32, is_bad: bool, looks: Looks, size: usize, id: Option<DeliveryId>) -> Delivery {
+fn dressed(
+    number: u32,
+    is_bad: bool,
+    looks: Looks,
+    (size, noise): (usize, usize),
+    id: Option<DeliveryId>,
+) -> Delivery {
     let topic = match looks {
         Looks::Alone => format!("out/{number}"),
         Looks::Same => "out/all".to_owned(),
@@ -520,6 +542,8 @@ fn dressed(number: u32, is_bad: bool, looks: Looks, size: usize, id: Option<Deli
     let mut payload = number.to_be_bytes().to_vec();
     payload.push(u8::from(is_bad));
     let size = if is_bad && looks == Looks::Size { 2_000 + number as usize % 100 } else { size };
+    let jitter = &mut Jitter::new(number.into());
+    payload.extend((0..noise.min(size.saturating_sub(payload.len()))).map(|_| jitter.between(0, 255) as u8));
     payload.resize(size.max(payload.len()), 0);
     let qos = if id.is_some() { Qos::AtLeastOnce } else { Qos::AtMostOnce };
     let retain = is_bad && looks == Looks::Retain;

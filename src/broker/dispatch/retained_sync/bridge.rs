@@ -45,6 +45,8 @@ pub(super) struct Link {
     pub(super) client_id: Box<str>,
     /// It only drains its queues.
     pub(super) is_over: bool,
+    /// How long a message may wait for a pack, in milliseconds. `None`: it sends no packs.
+    pub(super) pack_within_millis: Option<u64>,
     pub(super) home: Target,
     /// Where the link was connected last, if not at home.
     pub(super) standby: Option<Target>,

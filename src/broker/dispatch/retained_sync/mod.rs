@@ -31,7 +31,7 @@ mod write_ahead;
 use tidegate_model::api::table::SessionKey;
 use tidegate_model::link::placement::fnv;
 use tidegate_model::link::priority::Priority;
-use tidegate_model::message::Message;
+use tidegate_model::message::{Message, Properties};
 use tidegate_model::storage::QueueId;
 use tidegate_model::time::{Mono, Now};
 
@@ -190,9 +190,13 @@ impl Dispatcher {
         let Some(value) = self.retained.values().get(message.topic()) else {
             return message.payload().is_empty();
         };
+        let has_properties = || {
+            value.properties() == message.properties()
+                || without_id(value).properties() == message.properties()
+        };
         value.address() == message.address()
-            || (value.expires(), value.payload(), value.properties())
-                == (message.expires(), message.payload(), message.properties())
+            || ((value.expires(), value.payload()) == (message.expires(), message.payload())
+                && has_properties())
     }
 
     fn is_stored_topic(&mut self, topic: &str) -> bool {
@@ -245,5 +249,13 @@ impl Dispatcher {
         let fills_record =
             self.journal.whole().is_some() && self.journal.memory() as u64 > self.limits.ring_bytes / 2;
         bytes <= bytes_max + bytes_max / 4 && !fills_record
+    }
+}
+
+/// A value as it is sent again in a pack.
+fn without_id(value: &Message) -> Message {
+    match value.properties().filter(|properties| properties.id.is_some()) {
+        Some(properties) => value.with_properties(Properties { id: None, ..properties.clone() }),
+        None => value.clone(),
     }
 }

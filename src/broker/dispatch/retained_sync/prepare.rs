@@ -97,14 +97,23 @@ impl Dispatcher {
             bridge.gaps.add_central(new.home, false);
             let before = old.iter().position(|old| old.client_id == new.client_id).map(|at| old.remove(at));
             let link = match before {
-                Some(before) if goes_on(&before, &new) => Link { is_over: new.is_over, ..before },
+                Some(before) if goes_on(&before, &new) => {
+                    Link { is_over: new.is_over, pack_within_millis: new.pack_within_millis, ..before }
+                }
                 before => {
                     if let Some(before) = before.filter(|_| !new.is_over) {
                         // The new address may be another way to the same broker.
                         bridge.copy_deletions(before.home.central, new.home, &mut self.journal);
                     }
-                    let RetainedLink { client_id, home, is_over } = new;
-                    Link { client_id, is_over, home: Target::new(home), standby: None, connection: None }
+                    let RetainedLink { client_id, home, is_over, pack_within_millis } = new;
+                    Link {
+                        client_id,
+                        is_over,
+                        pack_within_millis,
+                        home: Target::new(home),
+                        standby: None,
+                        connection: None,
+                    }
                 }
             };
             bridge.links.push(link);

@@ -14,8 +14,8 @@ use tidegate_model::storage::Seq;
 use tidegate_model::time::{Mono, Now};
 use tidegate_model::topic;
 
-use super::LinkAt;
 use super::gaps::CentralId;
+use super::{LinkAt, without_id};
 use crate::dispatch::Dispatcher;
 use crate::queue::QueueRef;
 
@@ -27,7 +27,8 @@ const SLICE_MESSAGES_MAX: usize = 1024;
 const SLICE_BYTES_MAX: u64 = 256 << 10;
 /// Scans of the retained table for one slice of a sweep.
 const SLICE_SCANS_MAX: usize = 16;
-/// Time for a message that was not queued to reach the connection, in milliseconds.
+/// Time for a message that was not queued to reach the connection, in milliseconds. Its wait for a pack
+/// is added.
 const GRACE_MILLIS: u64 = 1_000;
 /// A value that was queued so often on one connection without being sent is given up.
 const RESENDS_MAX: u8 = 3;
@@ -132,6 +133,7 @@ impl Dispatcher {
             self.on_down(at);
             return None;
         }
+        let grace_millis = GRACE_MILLIS + link.pack_within_millis.unwrap_or(0);
         let mut tails = connection.schedule.tails.iter();
         if self.disk.store_is_full()
             || !tails.all(|(key, queue, tail)| self.has_settled_before(*key, *queue, *tail))
@@ -148,7 +150,7 @@ impl Dispatcher {
         let schedule = &mut self.connection_mut(at)?.schedule;
         if schedule.due.is_empty() {
             schedule.due = std::mem::take(&mut schedule.recent);
-            schedule.due_at = now.mono.plus_millis(GRACE_MILLIS);
+            schedule.due_at = now.mono.plus_millis(grace_millis);
         }
         let soon = now.mono.plus_millis(SLICE_PAUSE_MILLIS);
         let due = (!schedule.due.is_empty()).then_some(schedule.due_at.max(soon));
@@ -258,7 +260,10 @@ impl Dispatcher {
         };
         let key = self.sessions_of(at).find(takes);
         let options = DeliveryOptions { qos: Qos::AtLeastOnce, retain: true, subscription_ids: None };
-        if key.is_some_and(|key| !self.enqueue_retained(key, message, options, now)) {
+        // An unpacker would drop the value as a repeat if it knew its id.
+        let packs = self.retained_sync.bridges[at.bridge].links[at.link].pack_within_millis.is_some();
+        let copy = if packs { without_id(message) } else { message.clone() };
+        if key.is_some_and(|key| !self.enqueue_retained(key, &copy, options, now)) {
             return false;
         }
         self.journal.split_point();

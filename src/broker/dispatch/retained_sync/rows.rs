@@ -117,7 +117,7 @@ fn decode_bridge(bridge: &mut Bridge, mut input: &[u8]) -> Option<()> {
     bridge.links = take_list(input, |input| {
         let (client_id, home) = (take_text(input)?, take_target(input)?);
         let standby = take_list(input, take_target)?.pop();
-        Some(Link { client_id, is_over: false, home, standby, connection: None })
+        Some(Link { client_id, is_over: false, pack_within_millis: None, home, standby, connection: None })
     })?;
     // The rows of older programs end here.
     for target in bridge.links.iter_mut().flat_map(Link::targets_mut) {

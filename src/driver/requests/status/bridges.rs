@@ -4,7 +4,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use tidegate_admin::Status;
-use tidegate_admin::report::ledger::{BridgeStatus, LastRefusal, LinkProgress, NoRule, Unacknowledged};
+use tidegate_admin::report::ledger::{
+    BridgeStatus, LastRefusal, LinkProgress, NoRule, PackStatus, Unacknowledged,
+};
 use tidegate_admin::report::status::ByCause;
 use tidegate_bridge::status::LinkSnapshot;
 use tidegate_broker::Broker;
@@ -60,6 +62,13 @@ pub(super) fn progress(link: &LinkSnapshot, now: Now) -> LinkProgress {
         last_refusal,
         transmitted_ms: progress.transmitted_at.map(|at| now.mono.millis_since(at)),
         receive_maximum: progress.receive_maximum,
+        pack: link.pack.as_ref().map(|pack| PackStatus {
+            topic: pack.topic.clone(),
+            within_ms: pack.within_millis,
+            packs: link.counters.packs,
+            bytes_before: link.counters.pack_bytes_before,
+            bytes_after: link.counters.pack_bytes_after,
+        }),
         counters: counters.expect("counters are numbers with names"),
     }
 }

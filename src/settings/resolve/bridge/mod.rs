@@ -10,6 +10,7 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 use tidegate_bridge::config::address::Address;
+use tidegate_bridge::config::pack::PackConfig;
 use tidegate_bridge::config::rules::Mistake;
 use tidegate_bridge::config::stamps::StampNames;
 use tidegate_bridge::config::standbys::Standbys;
@@ -18,13 +19,14 @@ use tidegate_bridge::config::{self, LinkConfig, Protocol, Rule, Secret, TlsConfi
 use tidegate_model::limits::Limits;
 use tidegate_model::link::priority::Priority;
 use tidegate_model::message::Qos;
+use tidegate_model::pack::PACK_BYTES_MAX;
 use tidegate_model::text::units::{Count, Size};
 use tidegate_model::topic;
 
 use super::{Check, fleet};
 use crate::Listener;
 use crate::place::{KeySource, SettingsError};
-use crate::raw::{RawBridge, RawIn, RawOut, RawRule};
+use crate::raw::{RawBridge, RawIn, RawOut, RawPack, RawRule};
 
 /// Links of one broker; each one has a thread.
 const BRIDGES_MAX: usize = 16;
@@ -177,12 +179,21 @@ fn link(raw: &RawBridge, at: &str, check: &Check<'_>) -> Result<LinkConfig, Sett
         presence,
         tls: tls(raw),
         live_first: raw.live_first,
+        pack: raw.pack.as_ref().map(|pack| packs(pack, &key("pack"), check)).transpose()?,
         out: kind::rules(kind, out_rules(&raw.out, &key("out"), check)?),
         leftover: Vec::new(),
         inbound: in_rules(&raw.r#in, &key("in"), check)?,
         asked_before: Vec::new(),
         noted: None,
         upstream: None,
+    })
+}
+
+fn packs(raw: &RawPack, at: &str, check: &Check<'_>) -> Result<PackConfig, SettingsError> {
+    Ok(PackConfig {
+        topic: raw.topic.clone(),
+        within_millis: check.millis(&format!("{at}.within"), raw.within, 0..=HOUR_MILLIS)?,
+        bytes_max: check.size(&format!("{at}.bytes_max"), raw.bytes_max, KIB..=PACK_BYTES_MAX as u64)?,
     })
 }
 
@@ -351,6 +362,12 @@ fn is_ours(address: &Address, listeners: &[Listener]) -> bool {
 /// Warnings about settings that work but are probably unintended.
 fn doubts(link: &LinkConfig, at: &str, check: &Check<'_>, warnings: &mut Vec<String>) {
     let name = &link.name;
+    if let Some(parent) = link.unused_pack_parent() {
+        warnings.push(format!(
+            "bridge \"{name}\": nothing is packed, since no out rule forwards to a topic below {parent}; put pack.topic \
+             directly below the remote_prefix of the rules"
+        ));
+    }
     let proxy_password = link.proxy.as_ref().and_then(|proxy| proxy.password.as_ref());
     for (key, password) in [("password", link.password.as_ref()), ("proxy_password", proxy_password)] {
         if password.is_some()

@@ -9,7 +9,7 @@ const QOS0: Qos = Qos::AtMostOnce;
 const QOS1: Qos = Qos::AtLeastOnce;
 
 /// A site whose bridge is up, and a device there.
-fn site(hosts: &str, bridge: &LinkConfig) -> (World, ConnId) {
+pub fn site(hosts: &str, bridge: &LinkConfig) -> (World, ConnId) {
     let mut world = World::new(1, Limits::default(), links(hosts, bridge));
     let device = world.connect("device", None);
     world.run(MINUTE);
@@ -18,14 +18,14 @@ fn site(hosts: &str, bridge: &LinkConfig) -> (World, ConnId) {
 
 impl World {
     /// What a central broker has got since the last call, a minute from now. `!` marks RETAIN.
-    fn arrivals(&mut self, host: &str) -> Vec<String> {
+    pub fn arrivals(&mut self, host: &str) -> Vec<String> {
         self.run(MINUTE);
         let received = std::mem::take(&mut self.central(host).received);
         let line = |(topic, payload, retain)| format!("{topic}={payload}{}", if retain { "!" } else { "" });
         received.into_iter().map(line).collect()
     }
 
-    fn kill(&mut self) -> ConnId {
+    pub fn kill(&mut self) -> ConnId {
         self.restart(configured(&self.configs()));
         self.connect("device", None)
     }

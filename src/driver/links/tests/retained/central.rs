@@ -2,6 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tidegate_model::message::MessageId;
+use tidegate_model::pack;
+
+/// It unpacks what comes on this topic.
+pub const PACK_TOPIC: &str = "s/pack";
+
 /// A client's session.
 #[derive(Debug, Default)]
 pub struct Session {
@@ -18,6 +24,12 @@ pub struct Central {
     pub retained: BTreeMap<String, String>,
     /// Topic, payload and RETAIN flag of every message, in order.
     pub received: Vec<(String, String, bool)>,
+    /// The number of messages in each pack.
+    pub packs: Vec<usize>,
+    /// Its ACL forbids the topic of the packs.
+    pub refuses_packs: bool,
+    /// Queue and id of what came in packs.
+    seen: BTreeSet<(String, MessageId)>,
 }
 
 impl Central {
@@ -25,6 +37,7 @@ impl Central {
     pub fn forget(&mut self) {
         self.sessions.clear();
         self.retained.clear();
+        self.seen.clear();
     }
 
     /// A client logs in on `wire`. Returns Session Present.
@@ -74,17 +87,35 @@ impl Central {
         let topic = text(&mut body);
         let (id, mut rest) = body.split_at(if kind & 6 == 0 { 0 } else { 2 });
         counted(&mut rest);
-        if topic.ends_with("/forbidden") && !id.is_empty() {
+        if (topic.ends_with("/forbidden") || topic == PACK_TOPIC && self.refuses_packs) && !id.is_empty() {
             return vec![0x40, 3, id[0], id[1], 0x87];
         }
-        let (payload, retain) = (String::from_utf8(rest.to_vec()).unwrap(), kind & 1 == 1);
+        match topic == PACK_TOPIC {
+            true => self.unpack(rest),
+            false => self.take(topic, rest, kind & 1 == 1),
+        }
+        if id.is_empty() { Vec::new() } else { vec![0x40, 2, id[0], id[1]] }
+    }
+
+    fn unpack(&mut self, bytes: &[u8]) {
+        let pack = pack::read(bytes).unwrap();
+        self.packs.push(pack.entries.len());
+        for entry in pack.entries {
+            assert!(pack::may_hold(PACK_TOPIC, &entry.topic), "{}", entry.topic);
+            if entry.id.is_none_or(|id| self.seen.insert((pack.head.queue.clone(), id))) {
+                self.take(entry.topic, &entry.payload, entry.retain);
+            }
+        }
+    }
+
+    fn take(&mut self, topic: String, payload: &[u8], retain: bool) {
+        let payload = String::from_utf8(payload.to_vec()).unwrap();
         if retain && payload.is_empty() {
             self.retained.remove(&topic);
         } else if retain {
             self.retained.insert(topic.clone(), payload.clone());
         }
         self.received.push((topic, payload, retain));
-        if id.is_empty() { Vec::new() } else { vec![0x40, 2, id[0], id[1]] }
     }
 
     fn change_filters(&mut self, wire: u64, is_subscribe: bool, body: &[u8]) -> Vec<u8> {

@@ -78,7 +78,7 @@ impl Observed {
     }
 }
 
-fn status(world: &World) -> BridgeStatus {
+pub fn status(world: &World) -> BridgeStatus {
     let [counted] = &world.broker.ledgers().collect::<Vec<_>>()[..] else { panic!("there is one bridge") };
     BridgeStatus::new(counted, Vec::new(), None)
 }
@@ -100,7 +100,12 @@ fn audit(world: &World) -> Option<String> {
         ("moved in", terms.moved_in, seen.moved_in),
         ("moved out", terms.moved_out, seen.moved_out),
     ];
-    let (what, counted, expected) = pairs.into_iter().find(|(_, counted, expected)| counted != expected)?;
+    // The packets on the wire do not tell how many messages they hold.
+    let is_known = |what: &str| !(world.toggles_packs && ["acknowledged", "sent with QoS 0"].contains(&what));
+    let (what, counted, expected) = pairs
+        .into_iter()
+        .filter(|(what, ..)| is_known(what))
+        .find(|(_, counted, expected)| counted != expected)?;
     Some(format!("{what}: {counted}, not {expected}: {terms:?}"))
 }
 
@@ -169,9 +174,17 @@ fn operate(world: &mut World) {
 
 /// Adds the terms that were ever above 0 to `seen`. Returns the first fault.
 fn run(seed: u64, fault: Option<Fault>, seen: &mut BTreeMap<String, u64>) -> Option<String> {
-    let mut run = begin(seed);
+    run_from(&mut begin(seed), seed, fault, seen)
+}
+
+fn run_from(
+    run: &mut Run,
+    seed: u64,
+    fault: Option<Fault>,
+    seen: &mut BTreeMap<String, u64>,
+) -> Option<String> {
     for number in 0..STEPS {
-        step(&mut run);
+        step(run);
         if number == STEPS - 20 {
             run.world.fault = fault;
         }
@@ -207,6 +220,19 @@ fn the_ledger_balances_and_agrees_with_the_wire_after_every_step() {
     for term in terms.chain(drops).filter(|_| seeds >= SEEDS_DEFAULT) {
         assert!(seen.contains_key(term), "the seeds bring no {term} about");
     }
+}
+
+#[test]
+fn the_ledger_balances_though_packing_is_turned_on_and_off() {
+    let mut packs = 0;
+    for seed in 1..=SEEDS_DEFAULT / 2 {
+        eprintln!("seed {seed}");
+        let mut run = begin(seed);
+        run.world.toggles_packs = true;
+        assert_eq!(run_from(&mut run, seed, None, &mut BTreeMap::new()), None);
+        packs += run.world.centrals.values().map(|central| central.packs.len()).sum::<usize>();
+    }
+    assert!(packs > 100, "{packs} packs");
 }
 
 #[test]

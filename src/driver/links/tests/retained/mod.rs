@@ -4,6 +4,7 @@
 mod cases;
 mod central;
 mod ledger;
+mod packs;
 mod world;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -283,12 +284,22 @@ impl Run {
 
 #[test]
 fn at_rest_both_sides_retain_the_same_whatever_has_happened() {
+    come_to_the_same_values(false);
+}
+
+#[test]
+fn at_rest_both_sides_retain_the_same_though_packing_is_turned_on_and_off() {
+    come_to_the_same_values(true);
+}
+
+fn come_to_the_same_values(toggles_packs: bool) {
     let number = |name: &str, default: u64| std::env::var(name).map_or(default, |text| text.parse().unwrap());
     let (first, seeds) = (number("TIDEGATE_SEED", 1), number("TIDEGATE_RETAINED_SEEDS", SEEDS_DEFAULT));
     let (mut messages, mut on_standby) = (0, 0);
     for seed in (first..first + seeds).chain(SEEDS_KEPT) {
         eprintln!("seed {seed}");
         let mut run = Run::new(seed);
+        run.world.toggles_packs = toggles_packs;
         for _ in 0..STEPS {
             if run.world.random.between(0, 99) == 0 {
                 run.remove_rules();

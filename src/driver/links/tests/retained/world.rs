@@ -19,6 +19,7 @@ use tidegate_model::time::{Mono, Now, Wall};
 
 use super::central::Central;
 use super::ledger::{Fault, Observed};
+use super::{packs, pick};
 use crate::links::{Plan, configured, has_idle, leftovers, prepare};
 use tidegate_model::storage::fake::FakeStore;
 
@@ -54,6 +55,8 @@ pub struct World {
     pub observed: Observed,
     /// It befalls the next delivery that it can.
     pub fault: Option<Fault>,
+    /// Each start and reload turns packing on or off at random.
+    pub toggles_packs: bool,
     limits: Limits,
     store: FakeStore,
     links: Vec<Link>,
@@ -75,6 +78,7 @@ impl World {
 
             observed: Observed::default(),
             fault: None,
+            toggles_packs: false,
             limits,
             store: FakeStore::default(),
             links: Vec::new(),
@@ -126,8 +130,17 @@ impl World {
         self.events.insert(key, event);
     }
 
-    fn start(&mut self, mut links: Vec<LinkConfig>) {
-        let now = self.at();
+    fn with_random_packs(&mut self, mut links: Vec<LinkConfig>) -> Vec<LinkConfig> {
+        if self.toggles_packs {
+            let pack = pick(&mut self.random, &[None, Some(0), Some(300), Some(10_000)]).map(packs::within);
+            links.iter_mut().for_each(|link| link.pack.clone_from(&pack));
+        }
+        links
+    }
+
+    fn start(&mut self, links: Vec<LinkConfig>) {
+        let (now, mut links) = (self.at(), self.with_random_packs(links));
+        self.broker.set_id_run(self.number);
         prepare(&mut self.broker, &mut links, now);
         links.into_iter().for_each(|link| self.start_link(link));
     }
@@ -142,6 +155,7 @@ impl World {
 
     /// What `tidegate reload` does. Links end as if their process had been killed.
     pub fn reload(&mut self, new: &[LinkConfig]) {
+        let new = &self.with_random_packs(new.to_vec())[..];
         let mut plan = Plan::new(&self.configs(), &[new, &leftovers(&self.broker, new)].concat());
         if plan.is_idle() {
             return;

@@ -1,0 +1,85 @@
+//! The settings of a bridge that sends packs, and their checks. Sans-IO.
+
+use tidegate_model::{pack, topic};
+
+use super::kind::Kind;
+use super::rules::{Mistake, TOPIC_BYTES_MAX, remote_filter};
+use super::{LinkConfig, Protocol};
+
+/// Messages of one queue that a bridge holds while it packs. They fill a satellite uplink of 1 Mbit/s with
+/// small readings.
+pub const HELD_MESSAGES_MAX: u16 = 5_120;
+/// QoS 0 messages of one priority that wait for a pack or for its acknowledgement. More are dropped.
+pub const QOS0_MESSAGES_MAX: usize = 2_048;
+/// The same in bytes; one message is always allowed.
+pub const QOS0_BYTES_MAX: usize = 512 << 10;
+/// Memory that a held message takes beside its bytes.
+const MESSAGE_OVERHEAD_BYTES: u64 = 400;
+/// Memory of the compressor.
+const COMPRESSOR_BYTES: u64 = 320 << 10;
+
+/// How a bridge packs what it sends.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PackConfig {
+    /// The topic of the packs at the central broker. Only messages below its parent are packed.
+    pub topic: String,
+    /// The longest time that a message waits for others, in milliseconds.
+    pub within_millis: u64,
+    /// Largest payload of a pack, in bytes.
+    pub bytes_max: u32,
+}
+
+impl Default for PackConfig {
+    fn default() -> Self {
+        Self { topic: String::new(), within_millis: 0, bytes_max: 32 << 10 }
+    }
+}
+
+impl PackConfig {
+    /// The most memory that packing adds to a link with so many queues, in bytes.
+    #[must_use]
+    pub fn memory_bytes(queues: u64) -> u64 {
+        let messages = u64::from(HELD_MESSAGES_MAX) + QOS0_MESSAGES_MAX as u64;
+        let queue = messages * MESSAGE_OVERHEAD_BYTES + QOS0_BYTES_MAX as u64;
+        queues * queue + COMPRESSOR_BYTES + (pack::TEXT_BYTES_MAX + pack::PACK_BYTES_MAX) as u64
+    }
+}
+
+impl LinkConfig {
+    /// The parent of the pack topic, if no `out` rule forwards anything below it.
+    #[must_use]
+    pub fn unused_pack_parent(&self) -> Option<&str> {
+        let parent = pack::parent(&self.pack.as_ref()?.topic)?;
+        let below = format!("{parent}#");
+        (!self.out.iter().any(|rule| topic::overlap(&remote_filter(rule), &below))).then_some(parent)
+    }
+}
+
+/// Refuses packs that the central broker cannot take, or that would come back.
+pub(super) fn check(config: &LinkConfig) -> Result<(), Mistake> {
+    let Some(PackConfig { topic, .. }) = &config.pack else { return Ok(()) };
+    if config.kind != Kind::Mqtt {
+        return Err(Mistake::at("pack", "only MQTT bridges send packs: remove this key, or use mqtt://"));
+    }
+    let comes_back = || config.inbound.iter().position(|rule| topic::matches(&remote_filter(rule), topic));
+    let what = if topic.is_empty() {
+        "is missing; write the topic of the packs at the central broker, such as \"sites/17/pack\"".to_owned()
+    } else if topic.contains(['+', '#', '\0']) || topic.len() > TOPIC_BYTES_MAX {
+        format!("must be a topic of at most {TOPIC_BYTES_MAX} bytes without +, # or a NUL character")
+    } else if pack::parent(topic).is_none() {
+        format!(
+            "`{topic}` has no parent or begins with $, and a pack holds only topics below its parent: write \
+             \"sites/17/pack\" for remote_prefix = \"sites/17/\""
+        )
+    } else if config.protocol == Protocol::V4
+        && let Some(index) = comes_back()
+    {
+        format!(
+            "bridge.in number {} subscribes to `{topic}`, so packs would come back: set `protocol = 5`, or narrow that rule",
+            index + 1
+        )
+    } else {
+        return Ok(());
+    };
+    Err(Mistake::at("pack.topic", what))
+}

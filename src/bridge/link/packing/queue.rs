@@ -1,0 +1,218 @@
+//! The messages of one priority that leave in packs, and the packs in flight. Pure.
+//!
+//! ```text
+//! members   | in packs in flight | the next one, perhaps sent up to an offset | waiting |
+//! ```
+//! Packs are settled in their order. One that fails is recalled with all behind it (go-back-N), and their
+//! messages are packed anew. A message in pieces goes on at the end of its last settled piece.
+
+use std::collections::VecDeque;
+
+use tidegate_model::api::DeliveryId;
+use tidegate_model::message::{Message, MessageId};
+use tidegate_model::time::Mono;
+
+use crate::config::pack::{QOS0_BYTES_MAX, QOS0_MESSAGES_MAX};
+use crate::orders::Tag;
+
+/// A message that leaves in a pack.
+#[derive(Debug)]
+pub(super) struct Member {
+    /// `None`: a QoS 0 message that is not queued.
+    pub delivery: Option<DeliveryId>,
+    /// The unpacker knows a repeat by it.
+    pub id: MessageId,
+    pub message: Message,
+    pub retain: bool,
+    /// It leaves with QoS 0.
+    pub is_qos0: bool,
+    /// All of it was written to a connection.
+    pub was_sent: bool,
+    /// It waits for others until then.
+    pub due: Mono,
+    /// Of a message in pieces: the message as its first piece had it, and the checksum of that payload.
+    pub whole: Option<Box<(Message, u32)>>,
+}
+
+/// A pack in flight.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SentPack {
+    pub tag: Tag,
+    /// Size of its payload.
+    pub bytes: usize,
+    /// Messages that end in it.
+    pub messages: usize,
+    /// Bytes of the following message that are sent with it.
+    pub offset: usize,
+    pub is_acknowledged: bool,
+}
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(super) struct PackQueue {
+    members: VecDeque<Member>,
+    sent: VecDeque<SentPack>,
+    /// Members that end in `sent`.
+    sent_members: usize,
+    /// Size of the others.
+    unsent_bytes: usize,
+    /// Bytes of the first member that are in settled pieces.
+    settled_offset: usize,
+    /// Number and size of the members that are not queued.
+    unqueued: (usize, usize),
+    /// When the last pack was acknowledged.
+    pub acknowledged_at: Mono,
+    /// Failures since then. While there are any, packs go one at a time.
+    pub failures: u32,
+    /// No pack leaves before.
+    pub rest_until: Mono,
+    /// How often the first member has started again because the central broker had no session.
+    pub restarts: u8,
+    /// The window has a placeholder for the next pack.
+    pub is_offered: bool,
+}
+
+impl PackQueue {
+    pub(super) fn push(&mut self, member: Member) {
+        let bytes = member.message.size() as usize;
+        self.unsent_bytes += bytes;
+        if member.delivery.is_none() {
+            self.unqueued = (self.unqueued.0 + 1, self.unqueued.1 + bytes);
+        }
+        self.members.push_back(member);
+    }
+
+    /// The members that are not queued take less than this part of their bounds.
+    pub(super) fn is_unqueued_below(&self, part: usize) -> bool {
+        self.unqueued.0 < QOS0_MESSAGES_MAX / part && self.unqueued.1 < QOS0_BYTES_MAX / part
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.members.len()
+    }
+
+    /// Members in packs in flight.
+    pub(super) fn sent_members(&self) -> usize {
+        self.sent_members
+    }
+
+    pub(super) fn sent(&self) -> impl DoubleEndedIterator<Item = &SentPack> + ExactSizeIterator {
+        self.sent.iter()
+    }
+
+    pub(super) fn members_mut(&mut self) -> impl DoubleEndedIterator<Item = &mut Member> {
+        self.members.iter_mut()
+    }
+
+    /// The member with so many unsent ones before it.
+    pub(super) fn unsent(&self, index: usize) -> Option<&Member> {
+        self.members.get(self.sent_members + index)
+    }
+
+    pub(super) fn next_mut(&mut self) -> Option<&mut Member> {
+        self.members.get_mut(self.sent_members)
+    }
+
+    /// Bytes of the next member that are sent.
+    pub(super) fn offset(&self) -> usize {
+        self.sent.back().map_or(self.settled_offset, |last| last.offset)
+    }
+
+    /// Number and size of what is not sent.
+    pub(super) fn unsent_amount(&self) -> (usize, usize) {
+        (self.members.len() - self.sent_members, self.unsent_bytes.saturating_sub(self.offset()))
+    }
+
+    /// Takes out what [`unsent`](Self::unsent) shows.
+    pub(super) fn remove_unsent(&mut self, index: usize) -> Option<Member> {
+        let member = self.members.remove(self.sent_members + index)?;
+        self.unsent_bytes -= member.message.size() as usize;
+        self.forget(&member);
+        if index == 0 {
+            self.sent.iter_mut().rev().take_while(|pack| pack.messages == 0).for_each(|pack| pack.offset = 0);
+            if self.sent_members == 0 {
+                (self.settled_offset, self.restarts) = (0, 0);
+            }
+        }
+        Some(member)
+    }
+
+    pub(super) fn send(&mut self, pack: SentPack) {
+        let members = self.members.range(self.sent_members..self.sent_members + pack.messages);
+        self.unsent_bytes -= members.map(|member| member.message.size() as usize).sum::<usize>();
+        self.sent_members += pack.messages;
+        self.sent.push_back(pack);
+    }
+
+    /// The members that end in the last pack.
+    pub(super) fn last_sent_mut(&mut self) -> impl Iterator<Item = &mut Member> {
+        let messages = self.sent.back().map_or(0, |last| last.messages);
+        self.members.range_mut(self.sent_members - messages..self.sent_members)
+    }
+
+    /// Returns the size of the pack; `None`: it was recalled.
+    pub(super) fn acknowledge(&mut self, tag: Tag) -> Option<usize> {
+        let pack = self.sent.iter_mut().find(|pack| pack.tag == tag)?;
+        pack.is_acknowledged = true;
+        Some(pack.bytes)
+    }
+
+    /// Takes the next member whose pack is acknowledged, and all packs before it.
+    pub(super) fn take_settled(&mut self, now: Mono) -> Option<Member> {
+        loop {
+            let first = self.sent.front_mut().filter(|first| first.is_acknowledged)?;
+            if first.messages > 0 {
+                first.messages -= 1;
+                self.sent_members -= 1;
+                self.restarts = 0;
+                let member = self.members.pop_front()?;
+                self.forget(&member);
+                return Some(member);
+            }
+            (self.settled_offset, self.acknowledged_at, self.failures) = (first.offset, now, 0);
+            self.sent.pop_front();
+        }
+    }
+
+    /// This pack and all behind it are to be made anew. Returns its size; `None`: it was recalled before.
+    pub(super) fn recall(&mut self, tag: Tag) -> Option<usize> {
+        let index = self.sent.iter().position(|pack| pack.tag == tag)?;
+        let bytes = self.sent[index].bytes;
+        self.recall_from(index);
+        Some(bytes)
+    }
+
+    /// All packs in flight but the first `index` are to be made anew.
+    pub(super) fn recall_from(&mut self, index: usize) {
+        let messages: usize = self.sent.drain(index..).map(|pack| pack.messages).sum();
+        let members = self.members.range(self.sent_members - messages..self.sent_members);
+        self.unsent_bytes += members.map(|member| member.message.size() as usize).sum::<usize>();
+        self.sent_members -= messages;
+    }
+
+    /// A message in pieces starts again. Returns whether one had begun.
+    pub(super) fn restart(&mut self) -> bool {
+        self.recall_from(0);
+        std::mem::take(&mut self.settled_offset) > 0
+    }
+
+    /// Takes out the members that are not queued. No pack is in flight.
+    pub(super) fn take_unqueued(&mut self) -> Vec<Member> {
+        let (mut taken, mut index) = (Vec::new(), 0);
+        while self.unqueued.0 > 0
+            && let Some(member) = self.unsent(index)
+        {
+            match member.delivery {
+                Some(_) => index += 1,
+                None => taken.extend(self.remove_unsent(index)),
+            }
+        }
+        taken
+    }
+
+    fn forget(&mut self, member: &Member) {
+        if member.delivery.is_none() {
+            self.unqueued = (self.unqueued.0 - 1, self.unqueued.1 - member.message.size() as usize);
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! How large packs are made. Pure.
+//!
+//! A central broker may have a limit on size that it does not announce. So a pack that it does not take is
+//! halved. The refusal may have had another cause, so the limit is doubled after a while, and later each time
+//! that this fails.
+
+/// Packs are not halved below this size, in bytes.
+const BYTES_MIN: usize = 512;
+/// Any central broker is expected to take packs of this size, until it refuses one. In bytes.
+const BYTES_SAFE: usize = 1 << 10;
+/// Acknowledged packs after which a limit is doubled, at first and at most.
+const PATIENCE: (u32, u32) = (16, 4_096);
+/// Bytes of messages that 16 bytes of a pack hold: before the first pack, and at most.
+const RATIO: (usize, usize) = (64, 512);
+
+/// What is known about the size of packs.
+#[derive(Debug)]
+pub(super) struct PackSize {
+    configured: usize,
+    /// Below `configured`, since the central broker has not taken a larger pack.
+    limit: Option<usize>,
+    /// The largest pack that was acknowledged on this connection.
+    proven: usize,
+    /// Packs near the limit that were acknowledged since it was set.
+    acknowledged: u32,
+    patience: u32,
+    /// The last change of the limit has doubled it.
+    is_raised: bool,
+    /// See [`RATIO`].
+    ratio: usize,
+}
+
+impl PackSize {
+    /// No pack is larger than `configured` bytes.
+    pub(super) fn new(configured: usize) -> Self {
+        Self {
+            configured: configured.max(BYTES_MIN),
+            limit: None,
+            proven: 0,
+            acknowledged: 0,
+            patience: PATIENCE.0,
+            is_raised: false,
+            ratio: RATIO.0,
+        }
+    }
+
+    /// A new connection. `is_elsewhere`: to another address.
+    pub(super) fn connected(&mut self, is_elsewhere: bool) {
+        if is_elsewhere {
+            *self = Self::new(self.configured);
+        }
+        self.proven = 0;
+    }
+
+    pub(super) fn bytes_max(&self) -> usize {
+        self.limit.unwrap_or(self.configured)
+    }
+
+    /// The central broker has refused a pack for its size, or may have.
+    pub(super) fn is_limited(&self) -> bool {
+        self.limit.is_some()
+    }
+
+    /// The central broker is known to take packs of this size.
+    pub(super) fn is_proven(&self, bytes: usize) -> bool {
+        bytes <= self.proven || (bytes <= BYTES_SAFE && !self.is_limited())
+    }
+
+    /// Bytes of messages that are expected to make a pack of about `target` bytes, and none that is too
+    /// large.
+    pub(super) fn budget(&self, target: usize) -> usize {
+        target.min(self.bytes_max() / 8 * 7) * self.ratio / 16
+    }
+
+    /// Messages of `plain` bytes have made a pack of `packed` bytes. A pack that is not full compresses
+    /// worse.
+    pub(super) fn compressed(&mut self, plain: usize, packed: usize, is_full: bool) {
+        let ratio = (plain.saturating_mul(16) / packed.max(1)).clamp(8, RATIO.1);
+        self.ratio = if is_full { ratio } else { ratio.max(self.ratio) };
+    }
+
+    pub(super) fn acknowledged(&mut self, bytes: usize) {
+        self.proven = self.proven.max(bytes);
+        let Some(limit) = self.limit.filter(|limit| bytes >= limit / 4) else { return };
+        self.acknowledged += 1;
+        if self.acknowledged >= self.patience {
+            self.limit = Some(2 * limit).filter(|limit| *limit < self.configured);
+            (self.acknowledged, self.is_raised) = (0, true);
+        }
+    }
+
+    /// A pack of `bytes` was not taken. `false`: it is too small to be halved.
+    pub(super) fn halve(&mut self, bytes: usize) -> bool {
+        if bytes <= BYTES_MIN {
+            return false;
+        }
+        if std::mem::take(&mut self.is_raised) {
+            self.patience = (4 * self.patience).min(PATIENCE.1);
+        }
+        self.limit = Some((bytes / 2).clamp(BYTES_MIN, self.bytes_max()));
+        self.acknowledged = 0;
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Sends full packs to a broker that takes `most` bytes. Returns how many it refuses.
+    fn refusals(size: &mut PackSize, most: usize, packs: u32) -> usize {
+        let is_refused = |_: &u32| {
+            let bytes = size.bytes_max();
+            if bytes <= most {
+                size.acknowledged(bytes);
+            }
+            bytes > most && size.halve(bytes)
+        };
+        (0..packs).filter(is_refused).count()
+    }
+
+    #[test]
+    fn a_limit_is_found_by_halving_and_tried_again_ever_more_seldom() {
+        let mut size = PackSize::new(32_000);
+        assert_eq!((refusals(&mut size, 5_000, 10), size.bytes_max()), (3, 4_000));
+        assert_eq!(refusals(&mut size, 5_000, 10_000), 6);
+    }
+
+    #[test]
+    fn a_limit_that_was_a_mistake_is_forgotten_soon() {
+        let mut size = PackSize::new(32_000);
+        assert_eq!((refusals(&mut size, 0, 100), size.bytes_max()), (6, BYTES_MIN));
+        refusals(&mut size, usize::MAX, 6 * PATIENCE.0);
+        assert!(!size.is_limited());
+    }
+}

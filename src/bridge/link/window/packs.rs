@@ -1,0 +1,32 @@
+//! Packs in the window. Each is one entry, from its placeholder to its answer or the end of its connection.
+
+use tidegate_model::message::Message;
+
+use super::Window;
+use crate::orders::Tag;
+
+impl Window {
+    /// The placeholder that was just sent with this tag stands for `pack`.
+    pub fn fill_placeholder(&mut self, tag: Tag, pack: Message) {
+        let Some(entry) = self.sent(tag) else { return };
+        let added = u64::from(pack.size() - entry.message.size());
+        entry.flight.bytes += added;
+        entry.message = pack;
+        self.in_flight_bytes += added;
+    }
+
+    /// Packs that wait for an answer.
+    #[must_use]
+    pub fn packs_in_flight(&self) -> usize {
+        self.slots.iter().flatten().filter(|entry| entry.is_pack && entry.is_in_flight).count()
+    }
+
+    /// The connection has ended, and packs are not resent.
+    pub fn remove_packs_in_flight(&mut self) {
+        for tag in (self.base..self.end()).map(Tag) {
+            if self.sent(tag).is_some_and(|entry| entry.is_pack) {
+                self.settle(tag);
+            }
+        }
+    }
+}
