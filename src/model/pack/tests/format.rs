@@ -10,7 +10,7 @@ use proptest::prelude::*;
 
 use crate::message::{MessageId, Properties, Qos};
 use crate::pack::*;
-use crate::testing::{Random, proptest_config};
+use crate::testing::Random;
 use crate::time::Wall;
 
 const HEAD: &str = "{\"pack\":1,\"queue\":\"dc\"}\n";
@@ -88,7 +88,7 @@ fn through_pieces(entry: &Entry, bytes_max: usize) -> (Entry, usize) {
 }
 
 proptest! {
-    #![proptest_config(proptest_config())]
+    #![proptest_config(crate::testing::proptest_config())]
 
     #[test]
     fn the_first_messages_that_fit_are_read_as_they_were_written(

@@ -7,7 +7,6 @@ use proptest::prelude::*;
 
 use crate::message::MessageId;
 use crate::pack::Seen;
-use crate::testing::proptest_config;
 
 #[derive(Default)]
 struct Rows(BTreeMap<[u8; 8], Vec<u8>>);
@@ -38,7 +37,7 @@ fn id(number: u64) -> MessageId {
 }
 
 proptest! {
-    #![proptest_config(proptest_config())]
+    #![proptest_config(crate::testing::proptest_config())]
 
     #[test]
     fn only_inserted_ids_are_seen_and_all_of_them_while_there_is_room(
