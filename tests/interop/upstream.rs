@@ -4,6 +4,7 @@
 mod bridges_in;
 mod ids;
 mod keep_qos0;
+mod packs;
 mod peers;
 mod retained;
 mod ring;

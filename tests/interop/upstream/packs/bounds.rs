@@ -1,0 +1,143 @@
+//! Rate and memory of both sides.
+
+use std::os::unix::fs::PermissionsExt;
+use std::time::Instant;
+
+use flate2::{Compress, Compression, Crc, FlushCompress};
+use tidegate_model::message::{MessageId, Qos};
+use tidegate_model::pack::{self, Head, Item, PACK_BYTES_MAX, ReadError, Writer};
+use tidegate_model::time::Wall;
+
+use super::*;
+use crate::harness::{Packet, Proxy, program};
+use crate::interop::tools::Tools;
+use crate::interop::upstream::Upstream;
+
+const MIB: u64 = 1 << 20;
+const GATEWAYS: u64 = 200;
+const READINGS_PER_SECOND_MIN: f64 = 50_000.0;
+const UNPACKER_BYTES_MAX: u64 = 64 * MIB;
+const PACKING_BYTES_MAX: u64 = 4 * MIB;
+
+/// The readings with these numbers, as the gateway of `site` would pack them.
+fn pack_of(site: u64, numbers: std::ops::Range<u64>, random: &mut Random) -> Message {
+    let mut writer = Writer::new(&Head { queue: "datacenter".into(), via: Some(format!("gateway-{site}")) });
+    for number in numbers {
+        let Message { topic, payload, .. } = reading(number, random);
+        let topic = format!("sites/{site}/{topic}");
+        let (id, time) =
+            (Some(MessageId { run: site, number }), Some(Wall(1_790_000_000_000 + 100 * number)));
+        let item =
+            Item { topic: &topic, payload: &payload, qos: Qos::AtLeastOnce, id, time, ..Item::default() };
+        writer.push(&item).unwrap();
+    }
+    Message::new(&format!("sites/{site}/pack"), writer.finish(PACK_BYTES_MAX).unwrap().bytes, 1)
+}
+
+/// Each gateway sends its pack, and then each awaits the acknowledgement.
+fn send_round(gateways: &mut [Client], packs: &[Message]) {
+    for (gateway, pack) in gateways.iter_mut().zip(packs) {
+        gateway.send(&Message { id: 1, ..pack.clone() }).unwrap();
+    }
+    gateways.iter_mut().for_each(|gateway| assert_eq!(gateway.finish(1, 1).unwrap(), 0));
+}
+
+/// With `TIDEGATE_PACK_ROUNDS`, each gateway sends so many packs of 200 readings, and the rate is checked.
+#[test]
+fn one_unpacker_stores_the_readings_of_200_gateways_in_bounded_memory() {
+    let large = parameter("PACK_ROUNDS");
+    let (rounds, each) = large.map_or((2, 25), |rounds| (rounds, 200));
+    let mut random = Random::for_test("packs of a fleet");
+    let mut round =
+        |at| (0..GATEWAYS).map(|site| pack_of(site, at * each..(at + 1) * each, &mut random)).collect();
+    let packs: Vec<Vec<Message>> = (0..rounds).map(&mut round).collect();
+    let unpacker = GatewayOptions::new().config(UNPACK).start();
+    reader(unpacker.address()).disconnect().unwrap();
+    let open = |site| Login::fresh(Version::V5, &format!("gateway-{site}")).open(unpacker.address()).unwrap();
+    let mut gateways: Vec<_> = (0..GATEWAYS).map(open).collect();
+
+    let (begun, readings) = (Instant::now(), GATEWAYS * rounds * each);
+    packs.iter().for_each(|packs| send_round(&mut gateways, packs));
+    let rate = readings as f64 / begun.elapsed().as_secs_f64();
+    send_round(&mut gateways, &packs[0]);
+    let peak = unpacker.peak_rss();
+    println!("{readings} readings of {GATEWAYS} gateways: {rate:.0} a second, in {} KiB", peak >> 10);
+    assert_eq!(unpacker.status()["queues_total"]["messages"], readings);
+    assert_eq!(
+        ["topics", "duplicates"].map(|counter| unpacked(&unpacker, counter)),
+        [GATEWAYS, GATEWAYS * each]
+    );
+    assert!(peak <= UNPACKER_BYTES_MAX, "{peak} bytes");
+    assert!(large.is_none() || rate >= READINGS_PER_SECOND_MIN, "{rate:.0} readings a second");
+}
+
+/// `TIDEGATE_PACK_BACKLOG` sets the number of messages.
+#[test]
+fn a_gateway_that_packs_a_backlog_needs_at_most_4_mib_more() {
+    let Some(tools) = Tools::find() else { return };
+    let (mosquitto, backlog) = (Upstream::start(&tools), parameter("PACK_BACKLOG").unwrap_or(10_000));
+    let [plain, packing] = ["", "pack = { topic = 'sites/17/pack' }"].map(|pack| {
+        let (uplink, mut random) =
+            (Proxy::to(mosquitto.address()).unwrap(), Random::for_test("a packed backlog"));
+        uplink.cut();
+        let gateway = site(uplink.address(), pack);
+        publish(&gateway, (0..backlog).map(|n| reading(n, &mut random)));
+        uplink.mend();
+        await_drained(&gateway);
+        let packs = gateway.status()["links"][0]["pack"]["packs"].as_u64();
+        assert!(pack.is_empty() || packs.is_some_and(|packs| packs < backlog / 20), "{packs:?} packs");
+        gateway.peak_rss()
+    });
+    println!("a backlog of {backlog}: {} KiB plain, {} KiB with packs", plain >> 10, packing >> 10);
+    assert!(packing <= plain + PACKING_BYTES_MAX);
+}
+
+/// Valid gzip of so many MiB of blanks: one independent deflate block, repeated.
+fn bomb(mib: usize) -> Vec<u8> {
+    let (blanks, mut block) = (vec![b' '; MIB as usize], Vec::with_capacity(4096));
+    let mut deflate = Compress::new(Compression::default(), false);
+    deflate.compress_vec(&blanks, &mut block, FlushCompress::Full).unwrap();
+    assert!(deflate.total_in() == MIB && block.ends_with(&[0, 0, 0xff, 0xff]));
+    let (mut one, mut all) = (Crc::new(), Crc::new());
+    one.update(&blanks);
+    (0..mib).for_each(|_| all.combine(&one));
+    let (header, last_block) = ([0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff], [1, 0, 0, 0xff, 0xff]);
+    let size = (mib as u64 * MIB) as u32;
+    [&header[..], &block.repeat(mib), &last_block, &all.sum().to_le_bytes(), &size.to_le_bytes()].concat()
+}
+
+#[test]
+fn a_pack_that_inflates_to_10_gb_is_refused_under_a_cap_of_64_mib_and_the_next_is_served() {
+    let folder = tempfile::tempdir().unwrap();
+    let capped = folder.path().join("capped");
+    let script =
+        format!("#!/bin/sh\nexec prlimit --data={UNPACKER_BYTES_MAX} '{}' \"$@\"\n", program().display());
+    std::fs::write(&capped, script).unwrap();
+    std::fs::set_permissions(&capped, std::fs::Permissions::from_mode(0o755)).unwrap();
+    let unpacker = GatewayOptions::new().program(Some(capped)).config(UNPACK).start();
+    let (mut reader, mut random) = (reader(unpacker.address()), Random::for_test("bomb"));
+    let mut gateway = Login::fresh(Version::V5, "gateway-17").open(unpacker.address()).unwrap();
+    let mut letters = Login::fresh(Version::V5, "letters").open(unpacker.address()).unwrap();
+    letters.subscribe("$queue/dead-letters", 1).unwrap();
+
+    // Deflate reaches 1,000 to 1, so 10 GB exceed `packet_max` and are refused by their header.
+    let largest = Message { id: 1, ..Message::new(PACK_TOPIC, bomb(9537), 1) };
+    assert_eq!(pack::read(&largest.payload), Err(ReadError::TooLarge));
+    let mut hostile = Login::fresh(Version::V5, "hostile").open(unpacker.address()).unwrap();
+    drop(hostile.send(&largest));
+    assert!(!hostile.closed().unwrap().iter().any(|packet| matches!(packet, Packet::Puback { .. })));
+
+    for (number, mib, reason) in [(1, 100, "inflates to more than"), (2, 600, "larger than")] {
+        let (bomb, begun) = (Message::new(PACK_TOPIC, bomb(mib), 1), Instant::now());
+        assert_eq!(gateway.publish(&bomb).unwrap(), 0);
+        println!("{mib} MiB in {} bytes: refused in {:?}", bomb.payload.len(), begun.elapsed());
+        let user = letters.message().unwrap().user;
+        assert!(
+            user.iter().any(|(name, why)| name == "dead-letter-detail" && why.contains(reason)),
+            "{user:?}"
+        );
+        assert_eq!(gateway.publish(&pack_of(17, number..number + 1, &mut random)).unwrap(), 0);
+        assert!(reader.message().unwrap().topic.starts_with("sites/17/sensors/"));
+    }
+    println!("the unpacker took {} KiB", unpacker.peak_rss() >> 10);
+}

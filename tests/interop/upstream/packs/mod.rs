@@ -1,0 +1,126 @@
+//! Packs from end to end: a gateway that packs, a tidegate that unpacks, and Mosquitto.
+
+mod bounds;
+mod faults;
+mod recipes;
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use tidegate_mqtt::Version;
+
+use crate::harness::{Client, Filter, Gateway, GatewayOptions, Login, Message, Random, eventually};
+
+const PACK_TOPIC: &str = "sites/17/pack";
+const UNPACK: &str = "[[unpack]]\nfilter = 'sites/+/pack'\n";
+/// How long a large backlog may take to drain.
+const DRAIN_PATIENCE: Duration = Duration::from_secs(300);
+
+/// The value of `TIDEGATE_<name>`.
+fn parameter(name: &str) -> Option<u64> {
+    std::env::var(format!("TIDEGATE_{name}")).ok().map(|text| text.parse().expect("a number"))
+}
+
+/// A gateway with `more` in its bridge, which forwards `sensors/` and, with high priority, `alarms/`.
+fn site(central: SocketAddr, more: &str) -> Gateway {
+    let config = format!(
+        "[[bridge]]\nname = 'datacenter'\nurl = 'mqtt://{central}'\nclient_id = 'gateway-17'\n\
+         backoff_min = '50ms'\nbackoff_max = '100ms'\n{more}\n\
+         [[bridge.out]]\nfilter = 'sensors/#'\nremote_prefix = 'sites/17/'\n\
+         [[bridge.out]]\nfilter = 'alarms/#'\nremote_prefix = 'sites/17/'\npriority = 'high'\n"
+    );
+    // Short connections look like another client with the same identifier.
+    GatewayOptions::new().expect_error("client_id").config(&config).start()
+}
+
+fn publish(gateway: &Gateway, messages: impl IntoIterator<Item = Message>) {
+    let mut device = Login::fresh(Version::V5, "device").open(gateway.address()).unwrap();
+    device.publish_all(messages, 50).unwrap();
+}
+
+/// A persistent session with all topics of the sites.
+fn reader(broker: SocketAddr) -> Client {
+    let mut client = Login::persistent(Version::V5, "reader").keep_alive(0).open(broker).unwrap();
+    if !client.connack.session_present {
+        let filter = Filter::new("sites/#", 1).retain_as_published();
+        assert_eq!(client.subscribe_all(None, &[filter]).unwrap(), [1]);
+    }
+    client
+}
+
+fn await_drained(gateway: &Gateway) {
+    eventually("an empty queue", DRAIN_PATIENCE, || {
+        let link = gateway.status()["links"][0].take();
+        (link["state"] == "up" && link["queue_messages"] == 0).then_some(()).ok_or_else(|| link.to_string())
+    });
+}
+
+fn unpacked(unpacker: &Gateway, counter: &str) -> u64 {
+    unpacker.status()["unpack"][counter].as_u64().expect("a counter of `unpack`")
+}
+
+/// About 95 bytes of JSON from one of 50 devices.
+fn reading(n: u64, random: &mut Random) -> Message {
+    let [device, volts, amperes, energy] = [50, 100, 16_000, 90_000].map(|end| random.below(end));
+    let payload = format!(
+        r#"{{"seq":{n},"ts":{},"voltage":23{}.{},"current":{amperes},"state":"running","energy":{energy}}}"#,
+        1_790_000_000_000 + 100 * n,
+        volts / 10,
+        volts % 10
+    );
+    Message::new(&format!("sensors/hall-{}/meter-{device:03}/state", device % 4), payload, 1)
+}
+
+/// A message of any kind. One in 20 is an alarm, so both queues have gaps between their ids.
+fn publication(n: u64, random: &mut Random) -> Message {
+    let topic = format!("{}/ü {}", if random.chance(5) { "alarms" } else { "sensors" }, random.below(20));
+    let (len, retain) = (random.below(300) as usize, random.chance(15));
+    let payload = match random.below(10) {
+        _ if n % 400 == 399 => random.bytes(40_000 + len),
+        // With RETAIN this is a deletion.
+        0 | 1 => Vec::new(),
+        2 | 3 => random.bytes(len),
+        4 => format!("\"{n}\"\\\r\n\0\u{2028}€😀").into_bytes(),
+        _ => reading(n, random).payload,
+    };
+    let text = std::str::from_utf8(&payload).is_ok() && random.chance(20);
+    let user = (0..random.below(3)).map(|_| ("n".into(), format!("\"{n}\" °C"))).collect();
+    Message {
+        retain,
+        text,
+        bytes: !text && random.chance(10),
+        expiry: random.chance(10).then_some(100_000),
+        content_type: random.chance(10).then(|| "application/json".into()),
+        response_topic: random.chance(10).then(|| format!("answers/{n}")),
+        correlation: random.chance(10).then(|| random.bytes(len % 9)),
+        user,
+        ..Message::new(&topic, payload, 1)
+    }
+}
+
+/// Checks that `got` is `sent` at the central broker, after it has crossed the gateways `via`.
+fn assert_same(sent: &Message, got: Message, via: &[&str]) {
+    assert!(got.expiry <= sent.expiry && got.expiry.is_some() == sent.expiry.is_some(), "{got:?}");
+    let mut expected = Message { topic: format!("sites/17/{}", sent.topic), ..sent.clone() };
+    expected.user.extend(via.iter().map(|name| ("tidegate-via".into(), (*name).into())));
+    assert_eq!(Message { id: 0, dup: false, expiry: sent.expiry, ..got }, expected);
+}
+
+/// Reads as many messages as were sent, and compares each priority with its order. Returns the packs among
+/// them.
+fn assert_arrive(reader: &mut Client, sent: &[Message], via: &[&str]) -> Vec<Message> {
+    let mut queues =
+        [false, true].map(|high| sent.iter().filter(move |m| m.topic.starts_with("alarms") == high));
+    let (mut packs, mut count) = (Vec::new(), 0);
+    while count < sent.len() {
+        let got = reader.message().unwrap();
+        if got.topic == PACK_TOPIC {
+            packs.push(got);
+            continue;
+        }
+        let queue = &mut queues[usize::from(got.topic.starts_with("sites/17/alarms"))];
+        assert_same(queue.next().unwrap_or_else(|| panic!("one too many: {got:?}")), got, via);
+        count += 1;
+    }
+    packs
+}

@@ -1,0 +1,121 @@
+//! The manual's two recipes and its reader.
+
+use std::process::Command;
+
+use serde_json::{Value, json};
+use tidegate_model::pack;
+
+use super::*;
+use crate::harness::{PATIENCE, Page, pages};
+use crate::interop::tools::Tools;
+use crate::interop::upstream::Upstream;
+
+const GATEWAY: &str = include_str!("../../../../config/examples/packs/gateway.toml");
+const CENTRAL: &str = include_str!("../../../../config/examples/packs/central.toml");
+const BESIDE: &str = include_str!("../../../../config/examples/packs/beside.toml");
+const VECTOR: &[u8] = include_bytes!("../../../data/packs/messages.jsonl.gz");
+
+fn manual() -> Page {
+    pages().into_iter().find(|page| page.name == "docs/packs.md").unwrap()
+}
+
+/// Runs an example, with the test's broker and less waiting.
+fn start(example: &str, broker: SocketAddr) -> Gateway {
+    let (_comment, body) = example.split_once("\n\n").unwrap();
+    assert!(manual().text.contains(body), "the manual lacks\n{body}");
+    assert_eq!(body.matches("mqtts://broker.example.com").count(), 1);
+    let config = body.replace("mqtts://broker.example.com", &format!("mqtt://{broker}"));
+    let gateway = GatewayOptions::new().config(&config.replace("\"10s\"", "\"200ms\"")).start();
+    await_drained(&gateway);
+    gateway
+}
+
+/// Sends messages of all kinds, and expects them at Mosquitto. Returns the packs that were there too.
+fn forward(gateway: &Gateway, mosquitto: &Upstream) -> Vec<Message> {
+    let (mut reader, mut random) = (reader(mosquitto.address()), Random::for_test("recipes of packs"));
+    let sent: Vec<_> = (0..500).map(|n| publication(n, &mut random)).collect();
+    publish(gateway, sent.clone());
+    assert_arrive(&mut reader, &sent, &["gateway-17", "unpacker"])
+}
+
+#[test]
+fn a_central_tidegate_unpacks_and_forwards_to_mosquitto() {
+    let Some(tools) = Tools::find() else { return };
+    let mosquitto = Upstream::start(&tools);
+    let unpacker = start(CENTRAL, mosquitto.address());
+    let gateway = start(GATEWAY, unpacker.address());
+    assert_eq!(forward(&gateway, &mosquitto), []);
+    assert_eq!(unpacked(&unpacker, "messages"), 500);
+    assert!(unpacked(&unpacker, "pieces") > 1);
+}
+
+#[test]
+fn a_tidegate_beside_mosquitto_unpacks_and_publishes_back() {
+    let Some(tools) = Tools::find() else { return };
+    let mosquitto = Upstream::start(&tools);
+    let mut unpacker = start(BESIDE, mosquitto.address());
+    await_subscription(&unpacker, &mosquitto);
+    let gateway = start(GATEWAY, mosquitto.address());
+    assert!(forward(&gateway, &mosquitto).len() > 1);
+
+    // Mosquitto keeps packs while the unpacker is offline.
+    await_drained(&unpacker);
+    assert!(unpacker.stop().success());
+    publish(&gateway, [Message::new("sensors/late", "21.5", 1)]);
+    await_drained(&gateway);
+    unpacker.restart();
+    let mut reader = reader(mosquitto.address());
+    while reader.message().unwrap().topic != "sites/17/sensors/late" {}
+}
+
+/// Publishes packs without messages until one is unpacked.
+fn await_subscription(unpacker: &Gateway, mosquitto: &Upstream) {
+    let mut client = Login::fresh(Version::V5, "probe").open(mosquitto.address()).unwrap();
+    let empty = Message::new("sites/0/pack", gzip(b"{\"pack\":1,\"queue\":\"probe\"}\n"), 1);
+    eventually("the unpacker's subscription", PATIENCE, || {
+        client.publish(&empty).unwrap();
+        (unpacked(unpacker, "packs") > 0).then_some(()).ok_or_else(String::new)
+    });
+}
+
+fn gzip(text: &[u8]) -> Vec<u8> {
+    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    std::io::Write::write_all(&mut encoder, text).unwrap();
+    encoder.finish().unwrap()
+}
+
+/// Topic, payload, id and time of each message, as the manual's reader has them.
+fn read_with_python(tools: &Tools, pack: &[u8]) -> Vec<Value> {
+    const PRINT: &str = "import sys\nprint(json.dumps([[m['topic'], list(m['payload']), m['id'], m['time']] \
+        for m in messages(open(sys.argv[1], 'rb').read())]))";
+    let (manual, file) = (manual(), tempfile::NamedTempFile::new().unwrap());
+    std::fs::write(&file, pack).unwrap();
+    let script = manual.blocks().find(|block| block.language == "python").unwrap().text;
+    let output = Command::new(&tools.python)
+        .arg("-c")
+        .arg(format!("{script}\n{PRINT}"))
+        .arg(file.path())
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    serde_json::from_slice(&output.stdout).unwrap()
+}
+
+#[test]
+fn the_reader_of_the_manual_reads_what_the_unpacker_reads() {
+    let Some(tools) = Tools::find() else { return };
+    let (mosquitto, mut random) = (Upstream::start(&tools), Random::for_test("reader of packs"));
+    let (mut reader, gateway) = (reader(mosquitto.address()), start(GATEWAY, mosquitto.address()));
+    let sent = (0..100).map(|n| publication(n, &mut random)).filter(|m| m.topic.starts_with("sensors"));
+    publish(&gateway, sent);
+    let manual = manual();
+    let example = manual.blocks().find(|block| block.language == "json").unwrap().text;
+    for bytes in [reader.message().unwrap().payload, VECTOR.to_vec(), gzip(example.as_bytes())] {
+        let row = |entry: pack::Entry| {
+            json!([entry.topic, entry.payload, entry.id.map(|id| id.to_string()), entry.time.map(|at| at.0)])
+        };
+        let expected: Vec<_> = pack::read(&bytes).unwrap().entries.into_iter().map(row).collect();
+        assert!(expected[0][2].is_string(), "the first message has no id");
+        assert_eq!(read_with_python(&tools, &bytes), expected);
+    }
+}
