@@ -176,12 +176,13 @@ impl Link {
         }
         let (count, is_congested) = (self.window.quarantined() as u64, self.suspects.is_congested(now));
         let state = &mut self.suspects.quarantine;
-        let is_unclear = is_congested || state.kinds[Failure::Unanswered as usize];
         let has_room = std::mem::take(&mut state.streak) >= BURST_MIN;
-        let is_in_doubt = is_unclear || count > state.taken + 1;
-        let probation = if is_in_doubt { PROBATION_MILLIS_IN_DOUBT } else { PROBATION_MILLIS };
+        let has_taken_few = count > state.taken + 1;
         let (retried_at, retry_at) = (state.retried_at, state.retry_at);
-        self.confirm_verdicts(now, |_, _, verdict| {
+        self.confirm_verdicts(now, |_, entry, verdict| {
+            let is_unclear = is_congested || entry.failure == Some(Failure::Unanswered);
+            let probation =
+                if is_unclear || has_taken_few { PROBATION_MILLIS_IN_DOUBT } else { PROBATION_MILLIS };
             let is_clear = !is_unclear && (has_room || verdict.overtaken_by >= count.min(PROOF_MAX));
             is_clear || verdict.probation_millis(retried_at) >= probation
         });

@@ -119,7 +119,8 @@ fn run(seed: u64, count: u32, adaptive_window: bool) {
 }
 
 /// Seeds that once lost, kept or gave up a message, with 2,000 messages each.
-const FAILED_ONCE: [u64; 14] = [170, 364, 545, 728, 738, 837, 1388, 1991, 2168, 2612, 2671, 3210, 3348, 5025];
+const FAILED_ONCE: [u64; 15] =
+    [170, 364, 545, 728, 738, 837, 1388, 1991, 2168, 2612, 2671, 3210, 3348, 4137, 5025];
 
 #[test]
 fn whatever_comes_together_the_bad_messages_alone_are_set_apart_and_the_others_arrive_in_order() {
