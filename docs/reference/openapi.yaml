@@ -1336,7 +1336,7 @@ components:
     LinkSnapshot:
       description: "One link to an upstream broker."
       type: "object"
-      required: ["name", "state", "connected_since", "address", "address_since", "at_home", "home_away_since", "home_error", "handovers", "stage", "next_attempt", "refused_filters", "remarks", "token_since", "token_expires", "reconnects", "sent", "acked", "resent", "parked", "received", "last_error", "queue_messages", "queue_bytes", "queue_oldest_ms", "offline_ms", "last_outage_ms", "unacknowledged", "last_refusal", "transmitted_ms", "receive_maximum", "counters"]
+      required: ["name", "state", "connected_since", "address", "address_since", "at_home", "home_away_since", "home_error", "handovers", "stage", "next_attempt", "refused_filters", "remarks", "token_since", "token_expires", "reconnects", "sent", "acked", "resent", "parked", "received", "last_error", "queue_messages", "queue_bytes", "queue_oldest_ms", "offline_ms", "last_outage_ms", "unacknowledged", "last_refusal", "transmitted_ms", "receive_maximum", "pack", "counters"]
       properties:
         name: {"description": "From the configuration. With several central brokers it is `<bridge>/<broker>`.", "type": "string"}
         state: {"description": "In one word, such as `connected` or `waiting`.", "type": "string"}
@@ -1369,6 +1369,7 @@ components:
         last_refusal: {"description": "The last message that the central broker refused.", "anyOf": [{"$ref": "#/components/schemas/LastRefusal"}, {"type": "null"}]}
         transmitted_ms: {"description": "Time since bytes of the oldest message in flight last reached the peer, if that message is slow to cross.", "type": ["integer", "null"]}
         receive_maximum: {"description": "The central broker's Receive Maximum, if it has held a backlog up on this connection.", "type": ["integer", "null"]}
+        pack: {"description": "What the bridge has packed. `null`: it has no `pack`.", "anyOf": [{"$ref": "#/components/schemas/PackStatus"}, {"type": "null"}]}
         counters: {"description": "All that the connection has counted since it was configured.", "type": "object", "additionalProperties": {"type": "integer"}}
     LinkView:
       description: "A link to a central broker."
@@ -1443,9 +1444,20 @@ components:
         queues: {"description": "The largest queues, at most `QUEUES_SHOWN_MAX`.", "type": "array", "items": {"$ref": "#/components/schemas/QueueView"}}
         queues_total: {"description": "All queues, shown or not.", "type": "integer"}
         dead_letters: {"description": "Named queues that take dead letters.", "type": "array", "items": {"type": "string"}}
+        unpack: {"description": "What was unpacked; absent without `[unpack]`.", "anyOf": [{"$ref": "#/components/schemas/UnpackStatus"}, {"type": "null"}]}
         top: {"description": "Who sends most, at most `SENDERS_SHOWN_MAX`.", "type": "array", "items": {"$ref": "#/components/schemas/Sender"}}
         process: {"description": "What the gateway takes of its machine.", "$ref": "#/components/schemas/ProcessView"}
         history: {"description": "The last 24 hours.", "anyOf": [{"$ref": "#/components/schemas/History"}, {"type": "null"}]}
+    PackStatus:
+      description: "The packs of one connection."
+      type: "object"
+      required: ["topic", "within_ms", "packs", "bytes_before", "bytes_after"]
+      properties:
+        topic: {"description": "Their topic at the central broker.", "type": "string"}
+        within_ms: {"description": "The longest time that a message waits for others.", "type": "integer"}
+        packs: {"description": "Packs and pieces sent, repetitions included.", "type": "integer"}
+        bytes_before: {"description": "Bytes of the topics and payloads of the messages in them.", "type": "integer"}
+        bytes_after: {"description": "Bytes of their own topics and payloads.", "type": "integer"}
     Peeked:
       description: "A message as a peek shows it."
       type: "object"
