@@ -161,6 +161,27 @@ fn only_what_was_seen_on_the_same_topic_and_queue_is_dropped_after_a_restart_too
 }
 
 #[test]
+fn a_resent_retained_value_comes_out_only_if_another_one_is_retained() {
+    let (mut rig, gateway, app) = Rig::datacenter(limits());
+    let value = |number: u64, payload: &'static str| Item {
+        retain: true,
+        ..item(number, "sites/17/state", payload.as_bytes())
+    };
+    let expiring = Item { expiry_secs: Some(60), ..value(0, "on") };
+    let packs: [&[Item<'_>]; 4] = [
+        &[value(1, "on"), value(2, "on")],
+        &[value(0, "on")],
+        &[value(3, "off"), value(0, "on")],
+        &[expiring, expiring],
+    ];
+    for items in packs {
+        assert_eq!(rig.send_pack(gateway, &pack_of(&head("dc"), items)), [ACCEPTED]);
+    }
+    assert_eq!(rig.drain(app), ["on", "on", "off", "on", "on"]);
+    assert_eq!(rig.unpacked().duplicates, 2);
+}
+
+#[test]
 fn a_message_comes_out_as_if_bridged_and_is_never_unpacked_again() {
     let (mut rig, gateway, app) =
         Rig::datacenter(Limits { unpack: vec!["sites/+/pack".into(), "sites/+/+/pack".into()], ..limits() });

@@ -7,9 +7,10 @@
 
 use tidegate_model::limits::Limits;
 use tidegate_model::link::VIA_PROPERTY;
-use tidegate_model::message::{Message, MessageId};
+use tidegate_model::message::{Message, MessageId, Properties};
 use tidegate_model::pack::{self, Entry, Head, Piece};
 use tidegate_model::storage::Space;
+use tidegate_model::time::Wall;
 use tidegate_model::topic;
 
 use super::pieces::{Added, Key};
@@ -25,6 +26,10 @@ const PART_BYTES_MAX: u64 = 32 << 10;
 const HEAD_BYTES_MAX: u64 = 16 << 10;
 /// A message takes at most this fraction of the ring: a retained one is written twice.
 const RING_PART: u64 = 4;
+
+/// A retained value that is resent may expire this much later than the original, in milliseconds: each
+/// counts its lifetime from its own arrival.
+const EXPIRY_SLACK_MILLIS: u64 = 60_000;
 
 /// A message that is to come out.
 struct Line {
@@ -199,6 +204,11 @@ impl Unpack {
             if count > 0 && meter.bytes(&dispatcher.journal) + u64::from(message.size()) > PART_BYTES_MAX {
                 break;
             }
+            count += 1;
+            if id.is_none() && is_retained_already(dispatcher, message, arrival.now.wall) {
+                self.stats.duplicates += 1;
+                continue;
+            }
             let refused = dispatcher.distribute(message, message.topic(), publisher, arrival.now).err();
             dispatcher.count_published(message, refused);
             if let Some(id) = *id {
@@ -207,7 +217,6 @@ impl Unpack {
             self.stats.messages += 1;
             self.stats.message_bytes += (message.topic_bytes().len() + message.payload().len()) as u64;
             meter.message_bytes += message.memory();
-            count += 1;
         }
         for (block, value) in self.seen.take_changes() {
             let key = [SEEN_ROW, &block[..]].concat().into();
@@ -231,6 +240,19 @@ impl Meter {
         let waiters = journal.waiting().saturating_sub(self.waiters) * size_of::<Waiter>();
         (batch.max(self.message_bytes) + waiters) as u64
     }
+}
+
+/// Whether this broker retains the same value. A gateway that is in doubt, as after a crash, resends its
+/// retained values without their ids, since a newer value may have replaced one that was seen.
+fn is_retained_already(dispatcher: &Dispatcher, message: &Message, now: Wall) -> bool {
+    let value = dispatcher.retained.values().get(message.topic()).filter(|_| message.retain());
+    let Some(value) = value else { return false };
+    let properties = |of: &Message| Properties { id: None, ..of.properties().cloned().unwrap_or_default() };
+    let lasts_as_long = match (value.due(&dispatcher.calendar), message.expires()) {
+        (Some(own), Some(resent)) => own > now && resent.millis_since(own) <= EXPIRY_SLACK_MILLIS,
+        (own, resent) => own == resent,
+    };
+    lasts_as_long && value.payload() == message.payload() && properties(value) == properties(message)
 }
 
 /// Whether a message of so many bytes on this topic may come out of the pack. The error is for people.

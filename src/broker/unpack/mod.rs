@@ -6,7 +6,8 @@
 //!   pack is acknowledged after its last message. So a pack can be offered any number of times, and only
 //!   what is new comes out.
 //! - A pack is done, or comes back as a whole: to wait, or refused. Nothing keeps an inflated pack.
-//! - What does not come out of an acknowledged pack was seen before, or the pack is a dead letter.
+//! - What does not come out of an acknowledged pack was seen before, or has no id and is retained here
+//!   already, or the pack is a dead letter.
 //!
 //! | module | job |
 //! |---|---|
