@@ -45,7 +45,7 @@ pub const EXIT_INCOMPLETE: u8 = 3;
 const EXAMPLES: &str = "\
 Examples:
   tidegate demo                       see that nothing is lost, in a minute
-  tidegate init                       answer five questions, get a configuration
+  tidegate init                       write a configuration, and test its bridge
   tidegate run                        serve mqtt://localhost:1883 and stomp://localhost:61613
   tidegate run --config FILE
   tidegate check --config FILE        find mistakes before they matter
@@ -80,13 +80,13 @@ enum Command {
     /// Finds what is wrong with a configuration, its files and rights, and prints what it amounts to, without
     /// starting anything.
     Check(setup::check::CheckArgs),
-    /// Asks five questions and writes a configuration that works.
+    /// Writes a configuration and tests its bridge.
     Init(setup::init::InitArgs),
     /// Takes a Mosquitto configuration over and says line by line what became of it.
     ImportMosquitto(import::command::ImportArgs),
     /// Shows in a minute, on this machine alone, what the broker promises.
     Demo(demo::DemoArgs),
-    /// Says which central broker gets a topic.
+    /// Tests a bridge, or shows where a topic goes.
     Bridge(setup::bridge::BridgeArgs),
     /// Has a running broker read its configuration, passwords, rules and certificates again.
     Reload(SettingsArgs),

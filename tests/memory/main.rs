@@ -218,11 +218,11 @@ fn the_acl_and_the_users_stay_within_their_part_during_a_reload() {
         (String::new(), lines(&|n| format!("u{n}{tail}:{hash}"))),
     ] {
         let read = || AccessRules {
-            rules: Some(RuleSet::parse("acl", &acl, false).unwrap().into()),
-            users: Some(Users::parse(&passwords).unwrap().into()),
+            rules: Some(RuleSet::parse("acl", &acl, false).expect("the rules are valid").into()),
+            users: Some(Users::parse(&passwords).expect("the file is valid").into()),
             ..AccessRules::default()
         };
-        let stated = read().memory_part().unwrap().1;
+        let stated = read().memory_part().expect("there are files").1;
         let memory = memory_of((read(), read(), acl.clone(), passwords.clone()));
         eprintln!("{} KiB of {} KiB", memory >> 10, stated >> 10);
         assert!((stated / 8..=stated).contains(&memory), "{memory} bytes, {stated} are stated");

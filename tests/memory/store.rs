@@ -45,12 +45,12 @@ fn options() -> StoreOptions {
 }
 
 fn open(media: &Arc<SimMedia>) -> InlineStore {
-    InlineStore::open(media.clone(), &options(), Sabotage::default()).unwrap().0
+    InlineStore::open(media.clone(), &options(), Sabotage::default()).expect("the store opens").0
 }
 
 fn new_media() -> Arc<SimMedia> {
     let media = Arc::new(SimMedia::default());
-    InlineStore::create(&media, &options()).unwrap();
+    InlineStore::create(&media, &options()).expect("the disk has room");
     media
 }
 
@@ -98,11 +98,11 @@ fn pages_and_the_read_cache_stay_within_their_parts() {
             write(&mut store, kind, number);
             store.fold(None);
         }
-        assert!(store.close().unwrap());
+        assert!(store.close().expect("the disk works"));
         let (mut store, mut from) = (open(&media), 1);
         let read = measure(|| {
             while from <= BATCHES * BATCH_MESSAGES {
-                let page = store.page(&PageRequest { from, ..PAGE }).unwrap();
+                let page = store.page(&PageRequest { from, ..PAGE }).expect("the disk works");
                 assert_eq!(page.next - from, page.entries.len() as u64, "nothing is left out");
                 from = page.next;
             }

@@ -26,7 +26,7 @@ fn with_users(users: &str) -> Gateway {
     let folder = tempfile::Builder::new().prefix("tidegate-test-").tempdir().unwrap();
     let mut child = Command::new(program())
         .current_dir(folder.path())
-        .args(["passwd", "passwords", "--batch"])
+        .args(["passwd", "passwords", "--batch", "--keep-blanks"])
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
         .spawn()

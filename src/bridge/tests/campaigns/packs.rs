@@ -86,7 +86,8 @@ fn a_message_in_pieces_starts_again_whenever_earlier_pieces_may_be_lost() {
         world.cloud.logins = 0;
         world.cut(0);
     };
-    let cases: [(&str, fn(&mut World), u64); 4] = [
+    type Fault = fn(&mut World);
+    let cases: [(&str, Fault, u64); 4] = [
         ("a lost session", lose_session, 0),
         ("a long outage", |world| world.cut(HOUR), 0),
         ("a restart", World::kill, 0),
