@@ -50,6 +50,56 @@ fn what_does_not_fit_in_memory_waits_in_the_store_and_arrives_in_order_after_one
     assert_eq!(rig.queue(QUEUE).messages, 0);
 }
 
+/// Sessions that are offline and want the topic `t`.
+fn subscribe_many(rig: &mut Rig, count: usize) {
+    for n in 0..count {
+        let (conn, _) = rig.durable(&format!("s{n}"));
+        rig.subscribe(conn, "t", Qos::AtLeastOnce);
+        rig.lose(conn);
+    }
+}
+
+fn rig_with_small_ring() -> Rig {
+    let limits = rig().broker.dispatcher.limits.clone();
+    Rig::with(Limits { ring_bytes: 256 << 10, transaction_bytes_max: 64 << 10, ..limits })
+}
+
+#[test]
+fn small_messages_for_many_subscribers_never_make_a_batch_that_the_ring_cannot_take() {
+    let mut rig = rig_with_small_ring();
+    subscribe_many(&mut rig, 50);
+    let publisher = rig.transient("p");
+    rig.begin(publisher, T);
+    (0..400).for_each(|n| rig.act_publish(publisher, T, "t", &n.to_string()));
+    let stored =
+        |rig: &Rig| rig.store.applied.queues.values().map(|queue| queue.entries.len()).sum::<usize>();
+    let mut before = stored(&rig);
+    rig.auto = false;
+    rig.send(publisher, ClientCommand::Commit { tag: ReplyTag(9), transaction: T });
+    while rig.broker.spilled() > 0 || before < 50 * 400 {
+        let places = stored(&rig) - before;
+        assert!(places * 16 <= 64 << 10, "{places} places in one batch");
+        before += places;
+        assert!(rig.commit(usize::MAX) || rig.serve_page() || places > 0, "the move has stopped");
+        rig.turn();
+    }
+    rig.auto = true;
+    let (last, _) = rig.durable("s49");
+    assert_eq!(rig.drain(last), (0..400).map(|n| n.to_string()).collect::<Vec<_>>());
+}
+
+#[test]
+fn a_transaction_whose_subscribers_have_outgrown_the_ring_is_refused_whole() {
+    let mut rig = rig_with_small_ring();
+    let publisher = rig.transient("p");
+    rig.begin(publisher, T);
+    (0..150).for_each(|n| rig.act_publish(publisher, T, "t", &n.to_string()));
+    subscribe_many(&mut rig, 50);
+    let refused = TransactOutcome::Refused(PublishOutcome::QuotaExceeded);
+    assert_eq!(rig.commit_transaction(publisher, T), refused);
+    assert!(!rig.broker.queues().any(|queue| queue.messages > 0));
+}
+
 #[test]
 fn what_is_not_committed_leaves_nothing_in_the_store() {
     for end in 0..3 {

@@ -9,6 +9,7 @@
 //! `transaction_bytes_max` for one, `transactions_bytes_max` for all, of which messages take
 //! [`MESSAGES_SHARE`] quarters at most, so that acknowledgements always find room.
 
+mod fan_out;
 mod on_disk;
 pub(crate) mod owners;
 pub(crate) mod prepared;
@@ -111,7 +112,9 @@ impl Transactions {
     ) -> Result<(), TransactOutcome> {
         let action = checked_action(dispatcher, key, action)?;
         let size = match &action {
-            Action::Publish(message) => message.memory() as u64 + ACTION_OVERHEAD_BYTES,
+            Action::Publish(message) => {
+                message.memory() as u64 + fan_out::bytes(dispatcher, message).max(ACTION_OVERHEAD_BYTES)
+            }
             Action::Settle { .. } => ACTION_OVERHEAD_BYTES,
         };
         let transaction = open_transaction(dispatcher, key, id).ok_or(TransactOutcome::Unknown)?;
@@ -390,6 +393,11 @@ fn plan_transaction(
         return Err(TransactOutcome::DeliveryUnknown);
     }
     plan_all(dispatcher, &transaction.actions, Some(key)).map_err(TransactOutcome::Refused)?;
+    let messages = transaction.actions.iter().filter_map(|action| match action {
+        Action::Publish(message) => Some(message),
+        Action::Settle { .. } => None,
+    });
+    fan_out::check(dispatcher, messages).map_err(TransactOutcome::Refused)?;
     if let Some(spill) = &transaction.spill {
         let samples: Vec<Action> = spill.topics.iter().cloned().map(Action::Publish).collect();
         plan_all(dispatcher, &samples, Some(key)).map_err(TransactOutcome::Refused)?;

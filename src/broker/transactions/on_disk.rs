@@ -24,7 +24,7 @@ use tidegate_model::storage::{Page, PageRequest, QueueId, RecoveredQueue, Seq, S
 use tidegate_model::time::{Mono, Now};
 use tidegate_model::topic::{self, QUEUE_PREFIX};
 
-use super::{Transactions, answer_transacted, publish_committed};
+use super::{Transactions, answer_transacted, fan_out, publish_committed};
 use crate::Broker;
 use crate::dispatch::Dispatcher;
 use crate::dispatch::backpressure::MayWait;
@@ -284,7 +284,8 @@ impl Transactions {
         now: Now,
     ) {
         let Some(first) = self.on_disk.moves.front_mut() else { return };
-        first.next = page.next.max(page.from + 1);
+        let (entries, later) = page.entries.split_at(fan_out::entries_that_fit(dispatcher, page));
+        first.next = later.first().map_or(page.next.max(page.from + 1), |entry| entry.seq);
         first.at = dispatcher.journal.moment();
         let since = first.since;
         let (queue, is_last) = (first.queue, first.next >= first.end);
@@ -294,14 +295,14 @@ impl Transactions {
             .map(|(key, _)| key);
         dispatcher.journal.make_urgent();
         dispatcher.continue_commit(since, |dispatcher| {
-            page.entries.iter().for_each(|entry| match dead_letters {
+            entries.iter().for_each(|entry| match dead_letters {
                 Some(target) => dispatcher.put_ownerless(target, &entry.message, now),
                 None => publish_committed(dispatcher, &entry.message, key, now),
             });
         });
 
         dispatcher.note_commit(key);
-        for run in page.entries.chunk_by(|a, b| a.seq + 1 == b.seq) {
+        for run in entries.chunk_by(|a, b| a.seq + 1 == b.seq) {
             let bytes = run.iter().map(|entry| u64::from(entry.message.size())).sum();
             dispatcher.journal.settle_run(queue, run[0].seq, run.len() as u64, bytes);
         }

@@ -19,7 +19,7 @@ use tidegate_model::message::Message;
 use tidegate_model::storage::{QueueId, RecoveredQueue, Seq, Space};
 use tidegate_model::time::{Mono, Now, Wall};
 
-use super::{Transactions, answer_transacted, plan_all, plan_transaction, publish_committed};
+use super::{Transactions, answer_transacted, fan_out, plan_all, plan_transaction, publish_committed};
 use crate::Broker;
 use crate::dispatch::backpressure::{Handled, MayWait};
 use crate::dispatch::named::dead_letters::Reason;
@@ -344,6 +344,7 @@ impl Transactions {
             Part::Publish(message) => Some(message),
             Part::Settle(..) => None,
         });
+        fan_out::check(dispatcher, messages.clone())?;
         let spilled = prepared.spill.iter().flat_map(|spill| &spill.topics);
         let actions: Vec<Action> = messages.chain(spilled).cloned().map(Action::Publish).collect();
         plan_all(dispatcher, &actions, None)
