@@ -131,7 +131,6 @@ fn check_plain_filter(filter: &str) -> Result<(), TopicFault> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use alloc::string::String;
 
     #[test]
     fn a_topic_name_holds_no_wildcards_and_no_nul() {
@@ -142,7 +141,7 @@ mod tests {
         assert_eq!(check_topic_name("a/+"), Err(TopicFault::WildcardInName));
         assert_eq!(check_topic_name("#"), Err(TopicFault::WildcardInName));
         assert_eq!(check_topic_name("a\0#"), Err(TopicFault::NulCharacter));
-        assert_eq!(check_topic_name(&String::from_iter(["x"; 65_536])), Err(TopicFault::TooLong));
+        assert_eq!(check_topic_name(&"x".repeat(65_536)), Err(TopicFault::TooLong));
     }
 
     #[test]
