@@ -18,18 +18,27 @@ use crate::router::{Route, Sink};
 #[derive(Debug)]
 pub(crate) struct Ids {
     last: MessageId,
+    /// Copies of retained values that were made for packs.
+    resent: u64,
     /// Client identifiers of the sessions of those bridges.
     wanted_by: BTreeSet<Arc<str>>,
 }
 
 impl Ids {
     pub(crate) fn new(run: u64) -> Self {
-        Self { last: MessageId { run, number: 0 }, wanted_by: BTreeSet::new() }
+        Self { last: MessageId { run, number: 0 }, resent: 0, wanted_by: BTreeSet::new() }
     }
 
     #[inline]
     pub(crate) fn are_wanted(&self) -> bool {
         !self.wanted_by.is_empty()
+    }
+
+    /// A copy of a retained value for a pack. An unpacker would drop it as a duplicate if it kept the value's
+    /// id. Without any id, its own duplicate could replace a newer value.
+    pub(super) fn resent_copy(&mut self, value: &Message) -> Message {
+        self.resent += 1;
+        value.with_id(MessageId { run: self.last.run, number: MessageId::RESENT_ABOVE + self.resent })
     }
 
     fn identify(&mut self, message: &Message) -> Option<Message> {

@@ -167,18 +167,23 @@ fn a_resent_retained_value_comes_out_only_if_another_one_is_retained() {
         retain: true,
         ..item(number, "sites/17/state", payload.as_bytes())
     };
-    let expiring = Item { expiry_secs: Some(60), ..value(0, "on") };
-    let packs: [&[Item<'_>]; 4] = [
+    let resent = |number: u64, payload| value(MessageId::RESENT_ABOVE + number, payload);
+    let expiring = |number: u64| Item { expiry_secs: Some(60), ..resent(number, "on") };
+    let packs: [&[Item<'_>]; 7] = [
         &[value(1, "on"), value(2, "on")],
-        &[value(0, "on")],
-        &[value(3, "off"), value(0, "on")],
-        &[expiring, expiring],
+        &[resent(1, "on"), value(3, "off")],
+        // The same after a lost acknowledgement. The copy must not replace the newer value.
+        &[resent(1, "on"), value(3, "off")],
+        &[resent(2, "on")],
+        &[expiring(3), expiring(4)],
+        &[resent(5, "")],
+        &[resent(6, "")],
     ];
     for items in packs {
         assert_eq!(rig.send_pack(gateway, &pack_of(&head("dc"), items)), [ACCEPTED]);
     }
-    assert_eq!(rig.drain(app), ["on", "on", "off", "on", "on"]);
-    assert_eq!(rig.unpacked().duplicates, 2);
+    assert_eq!(rig.drain(app), ["on", "on", "off", "on", "on", ""]);
+    assert_eq!(rig.unpacked().duplicates, 5);
 }
 
 #[test]

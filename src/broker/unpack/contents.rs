@@ -205,15 +205,17 @@ impl Unpack {
                 break;
             }
             count += 1;
-            if id.is_none() && is_retained_already(dispatcher, message, arrival.now.wall) {
+            if let Some(id) = *id {
+                self.seen.insert(arrival.message.topic(), &head.queue, id);
+            }
+            if id.is_some_and(MessageId::is_resent)
+                && is_retained_already(dispatcher, message, arrival.now.wall)
+            {
                 self.stats.duplicates += 1;
                 continue;
             }
             let refused = dispatcher.distribute(message, message.topic(), publisher, arrival.now).err();
             dispatcher.count_published(message, refused);
-            if let Some(id) = *id {
-                self.seen.insert(arrival.message.topic(), &head.queue, id);
-            }
             self.stats.messages += 1;
             self.stats.message_bytes += (message.topic_bytes().len() + message.payload().len()) as u64;
             meter.message_bytes += message.memory();
@@ -242,11 +244,11 @@ impl Meter {
     }
 }
 
-/// Whether this broker retains the same value. A gateway that is in doubt, as after a crash, resends its
-/// retained values without their ids, since a newer value may have replaced one that was seen.
+/// Whether this broker retains the same value, or none for a deletion. A gateway that is in doubt, as after a
+/// crash, resends its retained values under new ids, since a newer value may have replaced one that was seen.
 fn is_retained_already(dispatcher: &Dispatcher, message: &Message, now: Wall) -> bool {
     let value = dispatcher.retained.values().get(message.topic()).filter(|_| message.retain());
-    let Some(value) = value else { return false };
+    let Some(value) = value else { return message.retain() && message.payload().is_empty() };
     let properties = |of: &Message| Properties { id: None, ..of.properties().cloned().unwrap_or_default() };
     let lasts_as_long = match (value.due(&dispatcher.calendar), message.expires()) {
         (Some(own), Some(resent)) => own > now && resent.millis_since(own) <= EXPIRY_SLACK_MILLIS,

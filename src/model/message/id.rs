@@ -20,6 +20,16 @@ pub struct MessageId {
 }
 
 impl MessageId {
+    /// Numbers above this one belong to copies of retained values that a bridge sends again in packs. JSON
+    /// readers that use floating point still hold them exactly.
+    pub const RESENT_ABOVE: u64 = 1 << 52;
+
+    /// It names such a copy, not a publication.
+    #[must_use]
+    pub fn is_resent(self) -> bool {
+        self.number > Self::RESENT_ABOVE
+    }
+
     /// Reads exactly what [`Display`](fmt::Display) writes.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {

@@ -31,7 +31,7 @@ mod write_ahead;
 use tidegate_model::api::table::SessionKey;
 use tidegate_model::link::placement::fnv;
 use tidegate_model::link::priority::Priority;
-use tidegate_model::message::{Message, Properties};
+use tidegate_model::message::{Message, MessageId, Properties};
 use tidegate_model::storage::QueueId;
 use tidegate_model::time::{Mono, Now};
 
@@ -168,6 +168,11 @@ impl Dispatcher {
         if self.is_present_value(message) || !bridge.syncs(topic) {
             return true;
         }
+        // An unpacker cannot tell its duplicate after a restart, but drops those of the newer values behind
+        // it.
+        if message.id().is_none() && bridge.links[at.link].pack_within_millis.is_some() {
+            return false;
+        }
         let gap = bridge.gaps.get(bridge.links[at.link].target().central, topic);
         gap.is_some_and(|gap| gap.queue().is_some() && gap.queue() == session.number)
     }
@@ -192,7 +197,8 @@ impl Dispatcher {
         };
         let has_properties = || {
             value.properties() == message.properties()
-                || without_id(value).properties() == message.properties()
+                || message.id().is_some_and(MessageId::is_resent)
+                    && properties_without_id(value) == properties_without_id(message)
         };
         value.address() == message.address()
             || ((value.expires(), value.payload()) == (message.expires(), message.payload())
@@ -252,10 +258,6 @@ impl Dispatcher {
     }
 }
 
-/// A value as it is sent again in a pack.
-fn without_id(value: &Message) -> Message {
-    match value.properties().filter(|properties| properties.id.is_some()) {
-        Some(properties) => value.with_properties(Properties { id: None, ..properties.clone() }),
-        None => value.clone(),
-    }
+fn properties_without_id(message: &Message) -> Properties {
+    Properties { id: None, ..message.properties().cloned().unwrap_or_default() }
 }

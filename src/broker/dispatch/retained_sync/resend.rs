@@ -14,8 +14,8 @@ use tidegate_model::storage::Seq;
 use tidegate_model::time::{Mono, Now};
 use tidegate_model::topic;
 
+use super::LinkAt;
 use super::gaps::CentralId;
-use super::{LinkAt, without_id};
 use crate::dispatch::Dispatcher;
 use crate::queue::QueueRef;
 
@@ -260,9 +260,8 @@ impl Dispatcher {
         };
         let key = self.sessions_of(at).find(takes);
         let options = DeliveryOptions { qos: Qos::AtLeastOnce, retain: true, subscription_ids: None };
-        // An unpacker would drop the value as a repeat if it knew its id.
         let packs = self.retained_sync.bridges[at.bridge].links[at.link].pack_within_millis.is_some();
-        let copy = if packs { without_id(message) } else { message.clone() };
+        let copy = if packs { self.ids.resent_copy(message) } else { message.clone() };
         if key.is_some_and(|key| !self.enqueue_retained(key, &copy, options, now)) {
             return false;
         }
