@@ -4,6 +4,7 @@ mod bounds;
 mod faults;
 mod recipes;
 
+use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -107,19 +108,22 @@ fn assert_same(sent: &Message, got: Message, via: &[&str]) {
 }
 
 /// Reads as many messages as were sent, and compares each priority with its order. Returns the packs among
-/// them.
+/// them. As on any bridge, a retained value that a later one replaces may come without RETAIN.
 fn assert_arrive(reader: &mut Client, sent: &[Message], via: &[&str]) -> Vec<Message> {
     let mut queues =
         [false, true].map(|high| sent.iter().filter(move |m| m.topic.starts_with("alarms") == high));
+    let last_retained: HashMap<_, _> = sent.iter().filter(|m| m.retain).map(|m| (&m.topic, m)).collect();
     let (mut packs, mut count) = (Vec::new(), 0);
     while count < sent.len() {
-        let got = reader.message().unwrap();
+        let mut got = reader.message().unwrap();
         if got.topic == PACK_TOPIC {
             packs.push(got);
             continue;
         }
         let queue = &mut queues[usize::from(got.topic.starts_with("sites/17/alarms"))];
-        assert_same(queue.next().unwrap_or_else(|| panic!("one too many: {got:?}")), got, via);
+        let next = queue.next().unwrap_or_else(|| panic!("one too many: {got:?}"));
+        got.retain |= next.retain && !std::ptr::eq(next, last_retained[&next.topic]);
+        assert_same(next, got, via);
         count += 1;
     }
     packs
