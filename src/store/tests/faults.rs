@@ -62,9 +62,7 @@ fn a_full_disk_keeps_everything_acknowledged_and_a_drain_makes_room_again() {
     for seq in 1..=total - 10 {
         run.commit(vec![settle(1, seq, 1, message_bytes())]);
     }
-    while run.seen_capacity() == Some(Capacity::Full) {
-        run.wait_for_capacity();
-    }
+    run.wait_for_capacity(Capacity::Free);
     let more = fill(&mut run, total + 1, 200);
     assert_eq!(more, 200);
     let seqs: Vec<_> = run.read_all(1, 1).iter().map(|e| e.seq).collect();
@@ -84,9 +82,7 @@ fn a_disk_that_is_full_without_warning_stops_messages_but_loses_none() {
     for seq in stored + 1..=stored + 400 {
         last = run.submit(vec![enqueue(1, seq, noise(seq, 1000))], true);
     }
-    while run.seen_capacity() != Some(Capacity::Full) {
-        run.wait_for_capacity();
-    }
+    run.wait_for_capacity(Capacity::Full);
     media.set_capacity(None);
     run.wait_durable(last);
     assert_eq!(run.read_all(1, 1).len() as u64, stored + 400);
@@ -244,9 +240,7 @@ fn on_a_real_disk_that_is_completely_full_a_drain_goes_on_and_service_returns_by
     }
     assert_eq!(run.page(1, seq, 1000).entries[0].seq, seq);
     std::fs::remove_file(hog).unwrap();
-    while run.seen_capacity() == Some(Capacity::Full) {
-        run.wait_for_capacity();
-    }
+    run.wait_for_capacity(Capacity::Free);
     run.commit(vec![enqueue(1, stored + 1, noise(stored + 1, 1000))]);
     run.store.close().unwrap();
     let mut run = Driver::open(options).unwrap();

@@ -110,7 +110,9 @@ fn hang_and_return(write: u64) {
     drop(ends);
     take_up(&run);
     fill(&mut run, 2501..3001);
-    assert_eq!(numbers_of(&mut run, IMAGES), Vec::from_iter(1..3001), "write {write}");
+    let numbers = numbers_of(&mut run, IMAGES);
+    assert_eq!(why(&run), None, "write {write}: the card has timed out again");
+    assert_eq!(numbers, Vec::from_iter(1..3001), "write {write}");
     assert_eq!(problems(&run), Vec::<String>::new(), "write {write}");
 }
 

@@ -1,6 +1,6 @@
 //! Consumers that choose what they take leave holes in a backlog.
 
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
 use tidegate_model::storage::*;
@@ -97,9 +97,12 @@ fn the_bound_on_runs_holds_behind_a_slow_checkpoint_that_does_not_pack() {
     let database_at = RING_AT + options.ring_bytes;
     let mut run = Driver::open_on(media.clone(), options).unwrap();
     let (stalls, has_stalled) = mpsc::sync_channel(1);
+    let stalls = Mutex::new(Some(stalls));
     let stall = move || {
-        if stalls.send(()).is_ok() {
-            // The card stalls, once.
+        // The card stalls, once.
+        let first = stalls.lock().unwrap().take();
+        if let Some(stalls) = first {
+            stalls.send(()).unwrap();
             std::thread::sleep(Duration::from_secs(2));
         }
     };
@@ -110,7 +113,6 @@ fn the_bound_on_runs_holds_behind_a_slow_checkpoint_that_does_not_pack() {
         run.commit((last + 1..=last + 500).map(|seq| enqueue(1, seq, body(seq))).collect());
         last += 500;
     }
-    drop(has_stalled);
     assert!(last > 5 * RUNS_MAX as u64, "{last} messages leave too few holes");
 
     let most = take(&mut run, (2..=last).step_by(2));

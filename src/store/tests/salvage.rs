@@ -39,8 +39,10 @@ fn filled() -> SimMedia {
             targets.push(Target { queue: QueueId(2), ..targets[0].clone() });
         }
         let own = enqueue(3, seq, noise(seq, if seq == 700 { LARGE } else { LEN }));
-        run.submit(vec![op, own], seq % 50 == 0);
+        let batch = run.submit(vec![op, own], seq % 50 == 0);
         if seq == TOTAL / 10 * 9 {
+            // Closing waits only a limited time for batches.
+            run.wait_durable(batch);
             run.store.close().unwrap();
             run = Driver::open_on(media.clone(), options.clone()).unwrap();
         }

@@ -130,15 +130,13 @@ fn a_full_disk_keeps_what_came_in_memory_and_room_is_found_again_as_it_is_settle
     run.commit(vec![enqueue(SCRATCH, 1, noise(1, 1000))]);
     media.fill_up();
     run.submit((2..=400).map(|n| enqueue(SCRATCH, n, noise(n, 1000))).collect(), true);
-    run.wait_for_capacity();
-    assert_eq!(run.seen_capacity(), Some(Capacity::Full));
+    run.wait_for_capacity(Capacity::Full);
     assert_eq!(numbers(&run.read_all(SCRATCH, 1)), (1..=400).collect::<Vec<_>>());
     // A durable queue is settled and read as ever.
     let bytes = (1..=400).map(|n| u64::from(noise(n, 1000).size())).sum();
     media.set_capacity(None);
     run.commit(vec![settle(SCRATCH, 1, 400, bytes)]);
-    run.wait_for_capacity();
-    assert_eq!(run.seen_capacity(), Some(Capacity::Free));
+    run.wait_for_capacity(Capacity::Free);
     run.commit(vec![both(401, noise(401, 1000))]);
     assert_eq!(numbers(&run.read_all(SCRATCH, 1)), [401]);
     run.store.close().unwrap();
@@ -155,8 +153,7 @@ fn without_a_scratch_file_messages_wait_in_memory_until_it_can_be_made() {
     assert_eq!(run.seen_capacity(), Some(Capacity::Full));
     assert_eq!(numbers(&run.read_all(SCRATCH, 1)), (1..=100).collect::<Vec<_>>());
     std::fs::remove_dir(&in_its_place).unwrap();
-    run.wait_for_capacity();
-    assert_eq!(run.seen_capacity(), Some(Capacity::Free));
+    run.wait_for_capacity(Capacity::Free);
     assert_eq!(numbers(&run.read_all(SCRATCH, 1)), (1..=100).collect::<Vec<_>>());
     run.store.close().unwrap();
 }

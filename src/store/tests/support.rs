@@ -139,9 +139,9 @@ impl Driver {
         self.capacity
     }
 
-    pub fn wait_for_capacity(&mut self) {
-        let before = self.capacity;
-        while self.capacity == before {
+    /// Returns at once if the store has reported this already.
+    pub fn wait_for_capacity(&mut self, wanted: Capacity) {
+        while self.capacity != Some(wanted) {
             self.wait();
         }
     }
