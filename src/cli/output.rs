@@ -6,6 +6,7 @@ use std::io::{self, BufRead};
 use std::os::fd::AsFd;
 
 use tidegate_model::text::table::width;
+use tidegate_model::text::without_errno;
 use tidegate_model::text::wrap::{COLUMNS, fitted, hanging};
 
 use crate::say;
@@ -69,7 +70,7 @@ pub fn show_toml(text: &str) -> anyhow::Result<()> {
 
 /// Writes lines to standard error.
 pub fn note(text: &str) {
-    eprint!("{}", fit(text, Screen::of(io::stderr())));
+    eprint!("{}", fit(&without_errno(text), Screen::of(io::stderr())));
 }
 
 /// Writes an error or a warning to standard error.

@@ -521,6 +521,7 @@ fn a_configuration_with_bad_files_does_not_start_and_check_says_so_before() {
             let done = crate::harness::run_program(&arguments, folder.path());
             assert_eq!(done.status.code(), Some(2), "{command}: {}", done.output);
             assert!(done.output.contains(said), "{command}: {}", done.output);
+            assert!(!done.output.contains("os error"), "{command}: {}", done.output);
         }
     }
 }

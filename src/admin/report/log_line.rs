@@ -2,7 +2,7 @@
 
 use tidegate_model::refusals::text::plain;
 use tidegate_model::text::wrap::hanging;
-use tidegate_model::text::{duration, instant};
+use tidegate_model::text::{duration, instant, without_errno};
 
 /// `2026-12-24 09:35:02 UTC  WARN  text`, wrapped to `columns`. `at` is milliseconds since 1970.
 #[must_use]
@@ -21,16 +21,6 @@ fn timed(field: &str) -> Option<String> {
         _ => key.strip_suffix("_millis").or_else(|| key.strip_suffix("_ms"))?,
     };
     Some(format!("{name}={}", duration(value.parse().ok()?).replace(' ', "")))
-}
-
-/// Without each ` (os error 111)`, which repeats the words before it.
-fn without_errno(text: &str) -> String {
-    let mut parts = text.split(" (os error ");
-    let first = parts.next().unwrap_or_default().to_owned();
-    parts.fold(first, |out, part| match part.split_once(')') {
-        Some((number, rest)) if number.parse::<u32>().is_ok() => out + rest,
-        _ => out + " (os error " + part,
-    })
 }
 
 #[cfg(test)]

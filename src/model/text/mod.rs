@@ -70,6 +70,17 @@ pub fn counted(count: u64, one: &str, many: &str) -> String {
     format!("{number} {}", if count == 1 { one } else { many })
 }
 
+/// Without each ` (os error 111)`, which repeats the words before it.
+#[must_use]
+pub fn without_errno(text: &str) -> String {
+    let mut parts = text.split(" (os error ");
+    let first = parts.next().unwrap_or_default().to_owned();
+    parts.fold(first, |out, part| match part.split_once(')') {
+        Some((number, rest)) if number.parse::<u32>().is_ok() => out + rest,
+        _ => out + " (os error " + part,
+    })
+}
+
 /// An error message without its errno and its full stop.
 #[must_use]
 pub fn reason(text: &str) -> &str {
