@@ -1,7 +1,7 @@
 //! Why the gateway cannot start, or has to stop.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use tidegate_store::StoreError;
 use tokio::task::JoinError;
@@ -16,7 +16,7 @@ pub enum RunError {
     Runtime(io::Error),
     #[error("the thread that opens the store has ended: {0}")]
     OpenThread(JoinError),
-    #[error("the store {0} cannot be opened: {1}")]
+    #[error("the store {0} cannot be opened: {1}{remedy}", remedy = remedy(.0))]
     OpenStore(PathBuf, StoreError),
     #[error("the store holds rows that this version cannot read: {0}")]
     Restore(Box<dyn std::error::Error + Send + Sync>),
@@ -35,4 +35,9 @@ pub enum RunError {
     StoreFailed(String),
     #[error("the store could not be closed cleanly; nothing acknowledged is lost: {0}")]
     CloseStore(StoreError),
+}
+
+/// What to do, if the store's file belongs to another user.
+fn remedy(store: &Path) -> String {
+    tidegate_files::rights::cannot_write_file(store).map(|why| format!("; {why}")).unwrap_or_default()
 }

@@ -151,6 +151,14 @@ pub fn cannot_write(folder: &Path) -> Option<String> {
     })
 }
 
+/// Why this user cannot read and write a file that exists, and what to do; `None`: it can.
+#[must_use]
+pub fn cannot_write_file(path: &Path) -> Option<String> {
+    let is_denied = rustix::fs::access(path, Access::READ_OK | Access::WRITE_OK) == Err(Errno::ACCESS);
+    (is_denied && path.exists())
+        .then(|| format!("{} cannot be written: {}", path.display(), remedy(path, true)))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

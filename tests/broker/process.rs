@@ -340,6 +340,38 @@ fn check_ends_with_a_verdict() {
 }
 
 #[test]
+fn check_says_that_the_broker_starts_only_once_a_port_in_use_is_free() {
+    let other = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let config = format!("[[listener]]\nurl = \"mqtt://{}\"\n", other.local_addr().unwrap());
+    let (code, said) = checked("check", config.as_bytes(), &[]);
+    assert!(code == Some(0) && said.contains("once its ports are free, with 1 warning"), "{said}");
+}
+
+#[test]
+fn check_and_run_name_the_remedy_for_a_store_that_cannot_be_written() {
+    use std::os::unix::fs::OpenOptionsExt;
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::write(folder.path().join("tidegate.toml"), listener()).unwrap();
+    let store = folder.path().join("tidegate.db");
+    std::fs::File::options().write(true).create_new(true).mode(0o400).open(store).unwrap();
+    for command in ["check --user root", "run"] {
+        let is_root = rustix::process::geteuid().is_root();
+        // Root may write every file.
+        let (limit, command) = match is_root {
+            true => (&["--bounding-set=-dac_override"][..], command),
+            false => (&[][..], command.trim_end_matches(" --user root")),
+        };
+        let mut run = std::process::Command::new("setpriv");
+        run.args(limit).args(["timeout", "60"]).arg(crate::harness::program()).args(command.split(' '));
+        run.args(["--config", "tidegate.toml", "--data-dir", "."]).current_dir(folder.path());
+        let done = run.output().unwrap();
+        let said = String::from_utf8_lossy(&done.stderr);
+        let names_it = said.contains("tidegate.db cannot be written") && said.contains("run as root: chown");
+        assert!(!done.status.success() && names_it, "{command}: {said}");
+    }
+}
+
+#[test]
 fn check_tells_of_a_unix_socket_whose_place_is_taken_or_not_there_yet() {
     for (path, expected, said) in [
         ("/etc/passwd", Some(2), "listener mqtt+unix:///etc/passwd: the path exists and is not a socket"),

@@ -1,8 +1,8 @@
 //! What a message costs the disk and the processor, by the kind of safety that a rule gives its topic.
 //!
 //! One publisher sends at a steady pace; a durable session consumes, or is offline. Without
-//! `TIDEGATE_SOAK_KIND_SECONDS` there are few messages, at ten a second alone. With it, at a thousand a second
-//! too, and the bounds are strict.
+//! `TIDEGATE_SOAK_KIND_SECONDS` there are few messages, at ten a second alone. With it, at a thousand a
+//! second too, and the bounds are strict.
 
 use std::time::{Duration, Instant};
 
@@ -20,7 +20,8 @@ const KINDS: [(&str, &str); 4] = [
 const PAYLOAD_BYTES: usize = 128;
 /// Seconds of a small run: some writes of what is relaxed.
 const SECONDS: u64 = 5;
-/// Up to this rate the publisher waits for each PUBACK, so that messages share no sync on a busy machine either.
+/// Up to this rate the publisher waits for each PUBACK, so that messages share no sync on a busy machine
+/// either.
 const ONE_BY_ONE_RATE_MAX: u64 = 10;
 /// Bounds for `relaxed` with nobody there, ten times a second: 600 bytes and 0.15 syncs. A busy machine sends
 /// later, so that fewer share a write.

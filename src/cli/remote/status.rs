@@ -208,7 +208,7 @@ fn outages(overview: &Overview) -> Option<String> {
     let step = history.up.len().div_ceil(HISTORY_COLUMNS);
     let columns = history.up.chunks(step).map(|steps| if steps.contains(&0) { '#' } else { '_' });
     let length = span(history.up.len() as u64 * history.step_s);
-    Some(format!("{}  (# offline, last {length})", columns.collect::<String>()))
+    Some(format!("{}  (# = offline, last {length})", columns.collect::<String>()))
 }
 
 #[cfg(test)]
@@ -241,7 +241,7 @@ mod tests {
             "Pier 7 (gateway-17), tidegate , up 1 h, 1970-01-01 01:00:00 UTC\n\nNo connection to datacenter for 3 h 12 min.\n",
             "PROBLEMS\n  pump-3 is rejected: wrong password.\n    28 times",
             "DISK  80.0 MiB written a day",
-            &format!("OUTAGES  {}{}  (# offline, last 24 h)", "_".repeat(18), "#".repeat(18)),
+            &format!("OUTAGES  {}{}  (# = offline, last 24 h)", "_".repeat(18), "#".repeat(18)),
         ] {
             assert!(text.contains(part), "{part} is missing in\n{text}");
         }

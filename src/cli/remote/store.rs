@@ -14,6 +14,7 @@ use tidegate_admin::report::table::bytes;
 use tidegate_admin::routes::store::{
     Job, acknowledge_in, backup_in, compact_in, folder_of, stats_of, verification,
 };
+use tidegate_files::mounts::MissingDisk;
 use tidegate_model::refusals::text::grouped;
 use tidegate_model::text::table::Heading::{Number, Text};
 use tidegate_model::text::url::encode;
@@ -24,6 +25,7 @@ use tidegate_store::restore;
 use tidegate_store::{Store, StoreError, StoreOptions, StoreTools, verify_file};
 
 use crate::output::{Screen, complain, show};
+use crate::setup::service;
 use crate::{EXIT_FAILURE, SettingsArgs, say};
 
 /// How often a running job is polled.
@@ -148,7 +150,18 @@ fn offline(settings: &Settings, what: &StoreCommand) -> anyhow::Result<Value> {
         StoreCommand::Verify(_) => {
             Ok(verification(&verify_file(&options).with_context(|| cannot_open(&options))?))
         }
-        StoreCommand::Restore { from, .. } => restore_from(from, &options, passwords),
+        StoreCommand::Restore { from, .. } => {
+            // The restored files get the owner of their folder.
+            if MissingDisk::of(&settings.data_dir).is_none()
+                && let Err(error) = service::create_data_folder(&settings.data_dir)
+            {
+                let folder = settings.data_dir.display();
+                complain(&format!(
+                    "warning: {folder} cannot be created for the user of the service: {error}"
+                ));
+            }
+            restore_from(from, &options, passwords)
+        }
         StoreCommand::Stats(_) => with_store(options, |tools| Ok(stats_of(tools))),
         StoreCommand::Acknowledge(_) => with_store(options, acknowledge_in),
         StoreCommand::Compact(_) => with_store(options, compact_in),

@@ -54,6 +54,8 @@ struct Findings {
     /// What keeps the broker, or a part of it, from working.
     faults: Vec<String>,
     warnings: Vec<String>,
+    /// Another program has the port of a listener.
+    has_port_in_use: bool,
 }
 
 /// Prints the effective configuration as TOML, the memory sum in comments below it, faults and warnings on
@@ -129,7 +131,8 @@ fn tell(args: &CheckArgs, found: Result<Findings, SettingsError>, judge: &str) -
             some => format!(", with {}", count(some, "warning")),
         };
         let what = if args.settings.config.is_some() { "this configuration" } else { "the defaults" };
-        output::show(&format!("# OK: the broker starts with {what} as user {judge}{warnings}\n"))?;
+        let when = if found.has_port_in_use { " once its ports are free" } else { "" };
+        output::show(&format!("# OK: the broker starts with {what} as user {judge}{when}{warnings}\n"))?;
         return Ok(ExitCode::SUCCESS);
     }
     eprintln!("NOT OK: {} to correct, checked as user {judge}", count(found.faults.len(), "mistake"));
@@ -148,7 +151,7 @@ fn look(
     let mut parts = memory_parts(&settings.limits, &settings.bridges, &settings.listeners);
     parts.extend(access.as_ref().ok().and_then(|access| access.rules.memory_part()));
     let (text, summary) = (shown(&loaded, &parts)?, summary(&loaded, &parts));
-    let mut found = Findings { text, summary, warnings: loaded.warnings.clone(), faults: Vec::new() };
+    let mut found = Findings { text, summary, warnings: loaded.warnings.clone(), ..Findings::default() };
     found.warnings.extend(settings.access.exposed_files());
     match access {
         Ok(access) => {
@@ -163,7 +166,9 @@ fn look(
     bridges(settings, &mut found);
     backlogs(settings, unit, &mut found);
     let folder = std::path::absolute(&settings.data_dir).unwrap_or_else(|_| settings.data_dir.clone());
-    found.faults.extend(rights::cannot_write(&folder));
+    found
+        .faults
+        .extend(rights::cannot_write(&folder).or_else(|| rights::cannot_write_file(&settings.store_path)));
     found.faults.extend(unit.and_then(|unit| unit.forbids(&folder)));
     Ok(found)
 }
@@ -211,7 +216,10 @@ fn listeners(settings: &Settings, unit: Option<&Unit>, found: &mut Findings) {
             // The broker itself.
             Some(Errno::ADDRINUSE) if runs => {}
             Some(Errno::ACCESS) if unit.is_some_and(Unit::opens_low_ports) => {}
-            Some(Errno::ADDRINUSE) => found.warnings.push(what),
+            Some(Errno::ADDRINUSE) => {
+                found.has_port_in_use = true;
+                found.warnings.push(what);
+            }
             Some(Errno::ADDRNOTAVAIL) => found.warnings.push(at(format!(
                 "this machine does not have the address {} now; the listener serves as soon as it comes",
                 addr.ip()
@@ -254,8 +262,9 @@ fn backlogs(settings: &Settings, unit: Option<&Unit>, found: &mut Findings) {
         let folder = file.path.parent().unwrap_or(&file.path);
         let doubt = if !folder.exists() {
             Some(format!("there is no folder {} yet; the file is used as soon as it comes", folder.display()))
-        } else if let Some(what) =
-            rights::cannot_write(folder).or_else(|| unit.and_then(|unit| unit.forbids(folder)))
+        } else if let Some(what) = rights::cannot_write(folder)
+            .or_else(|| rights::cannot_write_file(&file.path))
+            .or_else(|| unit.and_then(|unit| unit.forbids(folder)))
         {
             Some(what)
         } else if disk(folder) == disk(&settings.data_dir) {

@@ -188,6 +188,16 @@ impl Account {
         Some(Self { name: name.to_owned(), uid: Uid::from_raw(uid), gid: Gid::from_raw(gid), groups })
     }
 
+    /// Creates a folder for this user alone. One that exists keeps its owner.
+    fn create_folder(&self, folder: &Path) -> io::Result<()> {
+        if folder.exists() {
+            return Ok(());
+        }
+        fs::create_dir_all(folder)?;
+        fs::set_permissions(folder, fs::Permissions::from_mode(0o700))?;
+        Ok(rustix::fs::chown(folder, Some(self.uid), Some(self.gid))?)
+    }
+
     /// Runs this command line again as this user, with its groups. Needs root. `setpriv` of util-linux
     /// changes the user, because a multi-threaded process cannot do that safely itself.
     ///
@@ -206,14 +216,22 @@ impl Account {
     }
 }
 
+/// Creates a missing data folder for the service's user. Does nothing without root or without a service.
+pub fn create_data_folder(folder: &Path) -> io::Result<()> {
+    account_for_root().map_or(Ok(()), |account| account.create_folder(folder))
+}
+
+/// The user of the service, if this process is root and can give it files.
+fn account_for_root() -> Option<Account> {
+    let root = root();
+    Account::of_service(Unit::installed(&root).as_ref(), &root)
+        .filter(|_| rustix::process::geteuid().is_root())
+}
+
 /// Gives the service's group read access to a file or folder that root has just created. Does nothing without
 /// root or without a service.
 pub fn open_to_group(made: &File) -> io::Result<()> {
-    if !rustix::process::geteuid().is_root() {
-        return Ok(());
-    }
-    let root = root();
-    let Some(account) = Account::of_service(Unit::installed(&root).as_ref(), &root) else { return Ok(()) };
+    let Some(account) = account_for_root() else { return Ok(()) };
     rustix::fs::fchown(made, None, Some(account.gid))?;
     let mode = if made.metadata()?.is_dir() { 0o750 } else { 0o640 };
     made.set_permissions(fs::Permissions::from_mode(mode))
@@ -239,6 +257,21 @@ mod tests {
     #[test]
     fn the_unit_does_not_restart_a_gateway_whose_configuration_is_wrong() {
         assert!(SHIPPED.contains(&format!("\nRestartPreventExitStatus={}\n", crate::EXIT_USAGE)));
+    }
+
+    #[test]
+    fn a_new_data_folder_belongs_to_the_user_of_the_service_and_an_old_one_keeps_its_owner() {
+        use std::os::unix::fs::MetadataExt;
+        let (own, gid) = (rustix::process::geteuid(), rustix::process::getegid());
+        let uid = if own.is_root() { Uid::from_raw(65_534) } else { own };
+        let account = Account { name: USER.into(), uid, gid, groups: vec![] };
+        let old = tempfile::tempdir().unwrap();
+        let new = old.path().join("usb/tidegate");
+        for (folder, owner) in [(&*new, uid), (old.path(), own)] {
+            account.create_folder(folder).unwrap();
+            assert_eq!(folder.metadata().unwrap().uid(), owner.as_raw());
+        }
+        assert_eq!(new.metadata().unwrap().mode() & 0o777, 0o700);
     }
 
     fn machine(drop_in: &str) -> tempfile::TempDir {

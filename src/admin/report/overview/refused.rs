@@ -78,8 +78,8 @@ pub(crate) fn finding(facts: &Facts, now: u64) -> Option<Finding> {
         (false, false) => format!("{} cannot connect", counted(count, "device", "devices")),
         (false, true) => format!("At least {} cannot connect", counted(count, "device", "devices")),
         (true, _) if latest.code == "client_stalled" => "A stalled client was disconnected".to_owned(),
-        (true, _) if count == 1 => "Requests of a client are rejected".to_owned(),
-        (true, _) => "Requests of several clients are rejected".to_owned(),
+        (true, _) if count == 1 => "This gateway rejects requests of a client".to_owned(),
+        (true, _) => "This gateway rejects requests of several clients".to_owned(),
     };
     Some(Finding { head, text: latest.text.clone() })
 }

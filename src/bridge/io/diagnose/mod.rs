@@ -209,7 +209,9 @@ impl Diagnosis {
             let (step, result) = match next {
                 tunnel::Step::Tcp => (Step::Tcp, "connected"),
                 tunnel::Step::Proxy => (Step::Proxy, "tunnel opened"),
-                tunnel::Step::Tls if has_ca_file => (Step::Tls, "certificate verified with ca_file"),
+                tunnel::Step::Tls if has_ca_file => {
+                    (Step::Tls, "certificate verified with the CA of this bridge")
+                }
                 tunnel::Step::Tls => (Step::Tls, "certificate verified with the system's CAs"),
                 tunnel::Step::WebSocket => (Step::WebSocket, "connection upgraded"),
             };

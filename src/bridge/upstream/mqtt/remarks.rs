@@ -46,8 +46,8 @@ impl Session {
     #[cold]
     pub(super) fn remark_on_unrouted(&mut self) {
         if !std::mem::replace(&mut self.has_unrouted, true) {
-            let text = "the central broker has acknowledged messages that no subscription or queue matched (PUBACK \
-                        0x10): it keeps only retained ones. Give their consumer a persistent session or a queue";
+            let text = "nobody at the central broker has subscribed to these messages (PUBACK 0x10), so it discards \
+                        all but retained ones. Give their consumer a persistent session or a queue";
             self.outcomes.push_back(Outcome::Remark(text.to_owned()));
         }
     }

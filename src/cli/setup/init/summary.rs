@@ -1,7 +1,10 @@
 //! What `tidegate init` prints at the end: the files, the passwords, the next commands, and the verdict.
 
+use std::io::ErrorKind;
+use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 
+use tidegate_admin::client;
 use tidegate_model::refusals::text::word;
 use tidegate_settings::{Listener, Settings, Transport};
 
@@ -44,7 +47,7 @@ impl Summary<'_> {
             text += "Messages leave in packs. A central tidegate must unpack them:\n";
             text += &format!("  [[unpack]]\n  filter = \"{}\"\n", self.pack_filter());
         }
-        text += &format!("\nNext:\n{}", self.start());
+        text += &format!("\nNext:\n{}{}", self.ports_in_use(), self.start());
         let first = self.answers.devices.as_ref().zip(self.settings.listeners.first());
         text +=
             &first.and_then(|(devices, listener)| try_it(listener, devices, self.folder)).unwrap_or_default();
@@ -58,7 +61,7 @@ impl Summary<'_> {
             let line =
                 |(user, password): &(String, String)| format!("the password of user {user} is {password}\n");
             text.extend(devices.logins.iter().map(line));
-            text += "  Write down what you need: only hashes are stored.\n";
+            text += "  Write these passwords down now. They cannot be shown again.\n";
         }
         if devices.has_acl {
             text +=
@@ -73,6 +76,23 @@ impl Summary<'_> {
     /// Matches the packs of all gateways whose names have as many levels as this one's.
     fn pack_filter(&self) -> String {
         "+/".repeat(self.answers.name.split('/').count()) + "pack"
+    }
+
+    /// A line for each port that another program has. The gateway would not start.
+    fn ports_in_use(&self) -> String {
+        let runs = || client::get(&self.settings.admin.socket, "/health").is_ok();
+        if self.start == Start::ServiceAfterMosquitto || runs() {
+            return String::new();
+        }
+        let is_in_use = |address: &SocketAddr| {
+            TcpListener::bind(address).is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
+        };
+        let line = |address: SocketAddr| {
+            let (port, config) = (address.port(), self.folder.join(CONFIG_NAME));
+            let remedy = format!("Stop that program, or change the listener in {}", config.display());
+            wrapped(&format!("Port {port} is in use by another program. {remedy}"), 2)
+        };
+        self.settings.listeners.iter().filter_map(Listener::addr).filter(is_in_use).map(line).collect()
     }
 
     fn start(&self) -> String {
@@ -164,6 +184,14 @@ mod tests {
         let said = said("mqtt://0.0.0.0:1883", "pump");
         let place = |command: &str| said.find(&format!("sudo systemctl {command} tidegate\n")).unwrap();
         assert!(place("enable") < place("restart"), "{said}");
+    }
+
+    #[test]
+    fn a_port_in_use_is_named_before_the_commands_that_would_fail() {
+        let other = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = other.local_addr().unwrap();
+        let said = said(&format!("mqtt://{address}"), "pump");
+        assert!(said.contains(&format!("Next:\n  Port {} is in use", address.port())), "{said}");
     }
 
     #[test]
