@@ -332,14 +332,16 @@ impl InlineStore {
     }
 
     /// Answers page requests; not while a checkpoint waits in the middle of its work, since it may hold the
-    /// database's locks.
+    /// database's locks, and not while large pages wait for [`poll_events`](Self::poll_events).
     pub fn serve_loads(&mut self) {
         while self.fold.is_none()
             && !self.shared.has_failed()
+            && !self.loads.is_empty()
+            && self.shared.outbox.has_room()
             && let Some(request) = self.loads.pop_front()
         {
             let served = self.page(&request);
-            let done = served.map(|page| self.shared.outbox.push(StoreEvent::Page(page)));
+            let done = served.map(|page| self.shared.outbox.push_page(&request, page));
             self.note(done);
         }
     }

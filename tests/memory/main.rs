@@ -5,6 +5,7 @@
 //! run. A new kind of state needs a load in [`loads`]. The module `store` holds the store against its parts.
 //! The sockets are not here: `soak::limits` measures the whole process.
 
+mod backlogs;
 mod loads;
 mod packets;
 mod packs;

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use allocation_counter::measure;
 use tidegate_model::limits::Limits;
 use tidegate_model::message::{DeliveryOptions, Message, MessageHead, Properties};
-use tidegate_model::storage::{Batch, BatchId, Op, PageRequest, QueueId, Target, Targets};
+use tidegate_model::storage::{Batch, BatchId, Op, PageRequest, QueueId, StoreEvent, Target, Targets};
 use tidegate_model::time::Wall;
 use tidegate_store::StoreOptions;
 use tidegate_store::simulation::{InlineStore, Sabotage, SimMedia};
 
 use crate::MIB;
+use crate::random::Random;
 use crate::rig::{BLOCK_BYTES, memory_of};
 
 const QUEUE: QueueId = QueueId(1);
@@ -19,6 +20,14 @@ const RING_BYTES: u64 = MIB;
 const PAGE_CACHE_BYTES: u64 = MIB / 4;
 const READ_CACHE_BYTES: u64 = 2 * MIB;
 const BATCH_MESSAGES: u64 = 10;
+const PAGE: PageRequest = PageRequest {
+    queue: QUEUE,
+    from: 1,
+    bytes_max: 256 << 10,
+    messages_max: 512,
+    probe: None,
+    is_browse: false,
+};
 
 /// Makes a message and its options.
 type Kind = fn() -> (Message, DeliveryOptions);
@@ -83,14 +92,6 @@ fn the_ring_stays_within_its_part_while_a_checkpoint_is_slow() {
 #[test]
 fn pages_and_the_read_cache_stay_within_their_parts() {
     const BATCHES: u64 = 120;
-    const PAGE: PageRequest = PageRequest {
-        queue: QUEUE,
-        from: 1,
-        bytes_max: 256 << 10,
-        messages_max: 512,
-        probe: None,
-        is_browse: false,
-    };
     for kind in [many_properties, many_identifiers] {
         let media = new_media();
         let mut store = open(&media);
@@ -114,4 +115,49 @@ fn pages_and_the_read_cache_stay_within_their_parts() {
         eprintln!("{} KiB of {} KiB", peak >> 10, stated >> 10);
         assert!((stated / 8..=stated).contains(&peak), "{peak} bytes, {stated} are stated");
     }
+}
+
+#[test]
+fn pages_that_wait_for_the_broker_stay_within_their_reservations_and_their_part() {
+    const PAGES: u64 = 64;
+    let limits = Limits { packet_bytes_max: 128 << 10, ..Limits::default() };
+    let mut random = Random::for_test("large pages");
+    let mut store = open(&new_media());
+    for seq in 1..=PAGES {
+        let message =
+            Message::new("t", &vec![7; random.between(60_000, 130_000) as usize], MessageHead::default());
+        let targets =
+            Targets::from_elem(Target { queue: QUEUE, seq, options: DeliveryOptions::default() }, 1);
+        let create = (seq == 1).then_some(Op::CreateQueue { queue: QUEUE });
+        let ops = create.into_iter().chain([Op::Enqueue { message, targets }]).collect();
+        store.submit(Batch { id: BatchId(seq), ops, urgent: true, wall: Wall(1), memory: 1 });
+        store.turn(true);
+        store.fold(None);
+    }
+    let small = PageRequest { bytes_max: 4096, messages_max: 16, ..PAGE };
+    (1..=PAGES).for_each(|from| store.load(PageRequest { from, ..small.clone() }));
+    let mut pages = 0;
+    for _ in 0..PAGES {
+        let mut events = Vec::new();
+        store.turn(true);
+        store.serve_loads();
+        store.poll_events(&mut events);
+        pages += events.iter().filter(|event| matches!(event, StoreEvent::Page(_))).count() as u64;
+        // The other half is for the pages that the broker has taken.
+        let (memory, stated) =
+            (memory_of(events), PAGES * small.memory() + limits.pages_excess_bytes_max() / 2);
+        assert!(memory <= stated, "{memory} bytes, {stated} are stated");
+    }
+    assert_eq!(pages, PAGES);
+}
+
+#[test]
+fn a_page_from_the_ring_ends_at_its_reservation() {
+    let mut store = open(&new_media());
+    assert!((0..4).all(|number| write(&mut store, many_properties, number)));
+    let request = PageRequest { bytes_max: 64 << 10, messages_max: 64, ..PAGE };
+    let page = store.page(&request).expect("the disk works");
+    let last = page.entries.last().expect("there are messages");
+    assert!(page.memory() - last.memory() < request.memory(), "{} bytes", page.memory());
+    assert_eq!(page.next, last.seq + 1);
 }

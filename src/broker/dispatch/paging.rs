@@ -5,8 +5,12 @@
 //! not enough, the request waits, but when no page is in flight at all, a single message is asked for: so
 //! every queue moves on. Only deliveries that wait for the store at the budget's ceiling delay that too,
 //! until their commit returns.
+//!
+//! The last message of a page may exceed the reservation by its whole size. While the budget is overdrawn,
+//! such a page is dropped and asked for again, unless no other is in flight. The store bounds the excess of
+//! the pages on their way here.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use tidegate_model::api::table::{QueueKey, SessionKey};
@@ -18,7 +22,8 @@ use tidegate_model::time::Now;
 
 use super::Dispatcher;
 use super::effects::Effect;
-use crate::queue::{Load, Owner, QueueRef};
+use crate::queue::window::Budget;
+use crate::queue::{Load, Owner, Queue, QueueRef};
 
 /// Pages in flight at a time.
 const LOADS_MAX: u32 = 64;
@@ -211,16 +216,18 @@ impl Dispatcher {
         }
 
         if let Some(&key) = self.queues.by_id().get(&page.queue) {
+            let has_room = self.make_room_for_page(key, &page);
             let queue = &mut self.queues[key];
             let page = queue.completed(page);
-            if let Owner::Group(group) = queue.owner()
+            if !has_room {
+                queue.drop_page(&mut self.budget);
+            } else if let Owner::Group(group) = queue.owner()
                 && queue.is_probing()
             {
                 self.scan_page(group, page, now);
                 self.pump_queue(key, now);
                 return self.serve_wanted();
-            }
-            if !queue.ingest(page, &mut self.budget) {
+            } else if !queue.ingest(page, &mut self.budget) {
                 return;
             }
             self.loads.in_flight -= 1;
@@ -232,6 +239,15 @@ impl Dispatcher {
             self.pump_queue(key, now);
         }
         self.serve_wanted();
+    }
+
+    /// `false`: the page exceeds its reservation, and has to wait until memory is free or it is the only one.
+    fn make_room_for_page(&mut self, key: QueueKey, page: &Page) -> bool {
+        if !self.budget.is_overdrawn() || !self.queues[key].is_oversize(page) {
+            return true;
+        }
+        self.reclaim(0);
+        !self.budget.is_overdrawn() || (self.loads.in_flight == 1 && !self.budget.awaits_commit())
     }
 
     pub(super) fn pump_queue(&mut self, key: QueueKey, now: Now) {
@@ -272,7 +288,7 @@ impl Dispatcher {
     /// the budget is free again, so that this is rarely done.
     pub(crate) fn reclaim(&mut self, memory: usize) {
         let spare = self.budget.bytes_max() / 4;
-        if self.budget.reclaimable() <= spare {
+        if self.budget.reclaimable() <= spare && !self.budget.is_overdrawn() {
             return;
         }
         let mut windows: Vec<(usize, QueueKey)> = self
@@ -287,9 +303,44 @@ impl Dispatcher {
                 if self.budget.has_room(memory + spare) {
                     return;
                 }
-                self.stats.windows_trimmed += 1;
-                self.queues[key].trim(held / part, &mut self.budget);
+                self.trim_window(key, |queue, budget| queue.trim(held / part, budget));
             }
+        }
+        if !self.budget.has_room(memory) {
+            self.reclaim_returned(windows.into_iter().map(|(_, key)| key));
+        }
+        if self.budget.is_overdrawn() && self.budget.has_stored_windows() {
+            // What is left is shared with volatile queues.
+            self.queues.iter().for_each(|(_, queue)| queue.count_as_volatile(&mut self.budget));
+        }
+    }
+
+    /// Empties those of the trimmed windows that still hold messages: consumers have returned them while
+    /// others are in flight.
+    fn reclaim_returned(&mut self, trimmed: impl Iterator<Item = QueueKey>) {
+        let has_returned = |queue: &Queue| queue.window_len() > 0 && matches!(queue.owner(), Owner::Group(_));
+        let keys = trimmed.filter(|key| has_returned(&self.queues[*key]));
+        let queues: BTreeSet<QueueRef> = keys.map(|key| self.queue_ref(key)).collect();
+        if queues.is_empty() {
+            return;
+        }
+        // A session that has left its group may still hold messages of it.
+        let slots = self.sessions.iter().flat_map(|(_, session)| session.inflight.iter());
+        for slot in slots.filter(|slot| queues.contains(&slot.queue)) {
+            self.queues[slot.queue.key].keep_out_of_turn(slot.seq);
+        }
+        for queue in queues {
+            self.trim_window(queue.key, Queue::trim_returned);
+        }
+    }
+
+    fn trim_window(&mut self, key: QueueKey, trim: impl FnOnce(&mut Queue, &mut Budget)) {
+        self.stats.windows_trimmed += 1;
+        let queue = &mut self.queues[key];
+        let Some(last) = queue.last_in_window() else { return };
+        trim(queue, &mut self.budget);
+        if let Owner::Group(group) = queue.owner() {
+            self.groups[group].rescan_trimmed(queue.spilled_from()..=last);
         }
     }
 

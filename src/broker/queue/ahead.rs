@@ -62,6 +62,11 @@ impl Queue {
         ahead.is_some_and(|ahead| ahead.taken.contains(&seq) || ahead.settled.contains(&seq))
     }
 
+    /// Messages that are in flight out of turn.
+    pub(super) fn taken_count(&self) -> usize {
+        self.ahead.as_ref().map_or(0, |ahead| ahead.taken.len())
+    }
+
     /// A message that may have been taken out of turn is settled.
     pub fn settled_out_of_turn(&mut self, seq: Seq) {
         if let Some(ahead) = &mut self.ahead

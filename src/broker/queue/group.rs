@@ -8,6 +8,7 @@
 //! Bound: the members are subscriptions of sessions, each at most once, and consumers, of which the broker
 //! bounds the number.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use tidegate_model::api::table::{GroupKey, QueueKey, SessionKey};
@@ -339,6 +340,20 @@ impl Group {
             consumer.scan = consumer.scan.min(seq);
             if seq >= loaded_to {
                 consumer.probe = consumer.probe.min(seq);
+            }
+        }
+    }
+
+    /// The messages `trimmed` have left the window. Consumers with a selector look in the store for those
+    /// that they have not seen: one that was returned may lie below what they have read there.
+    pub fn rescan_trimmed(&mut self, trimmed: RangeInclusive<Seq>) {
+        if self.scanners == 0 || trimmed.is_empty() {
+            return;
+        }
+        let consumers = self.members.iter_mut().filter_map(|member| member.consumer.as_deref_mut());
+        for consumer in consumers.filter(|consumer| consumer.browse.is_none()) {
+            if consumer.scan <= *trimmed.end() {
+                consumer.probe = consumer.probe.min(consumer.scan.max(*trimmed.start()));
             }
         }
     }

@@ -31,14 +31,26 @@ impl Queue {
 
     /// The page that was asked for cannot be read until a file is back. `false`: it was not asked for.
     pub fn wait_for_file(&mut self, from: Seq, budget: &mut Budget) -> bool {
-        let Load::Asked { from: asked, reserved, .. } = self.load else { return false };
-        if asked != from {
+        if !matches!(self.load, Load::Asked { from: asked, .. } if asked == from) {
             return false;
         }
+        self.drop_page(budget);
         self.load = Load::Unavailable;
-        budget.unreserve(reserved);
-        self.page_is_over();
         true
+    }
+
+    /// The page was asked for, and takes more memory than was reserved for it.
+    #[must_use]
+    pub fn is_oversize(&self, page: &Page) -> bool {
+        matches!(self.load, Load::Asked { from, reserved, .. } if from == page.from && page.memory() > reserved as u64)
+    }
+
+    /// The page that was asked for is not used; it may be asked for again.
+    pub fn drop_page(&mut self, budget: &mut Budget) {
+        if let Load::Asked { reserved, .. } = std::mem::take(&mut self.load) {
+            budget.unreserve(reserved);
+        }
+        self.page_is_over();
     }
 
     /// A file is back: a page may be asked for again.

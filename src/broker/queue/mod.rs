@@ -5,12 +5,12 @@
 //! or, from `loaded_to` on, in the store alone: then the queue is *spilled*, and whatever comes next goes to
 //! the store too, so that order never changes.
 //!
-//! Invariants: `handed_to <= loaded_to <= tail` (the window and what was handed out lie below `loaded_to`);
-//! an entry is in the window at most once; `messages` and `bytes` count exactly what is unsettled; when the
-//! queue is not spilled, `messages` is the window's length plus what is handed out. A *volatile* queue (no
-//! identifier, hence no copy in the store) is never spilled. A *scratch* queue belongs to nobody who outlives
-//! this process; it is in the store for lack of memory only, recovery throws it away, and once it is empty,
-//! or its consumer has caught up and all that waits is in memory, it is volatile again.
+//! Invariants: `handed_to <= loaded_to <= tail` (the window and what is in flight in turn lie below
+//! `loaded_to`); an entry is in the window at most once; `messages` and `bytes` count exactly what is
+//! unsettled; when the queue is not spilled, `messages` is the window's length plus what is handed out.
+//! A *volatile* queue (no identifier, hence no copy in the store) is never spilled. A *scratch* queue belongs
+//! to nobody who outlives this process; it is in the store for lack of memory only, recovery throws it away,
+//! and once it is empty, or its consumer has caught up and all that waits is in memory, it is volatile again.
 
 mod ahead;
 mod batches;
@@ -25,6 +25,7 @@ pub(crate) mod overflow;
 mod set_aside;
 mod spill;
 pub(crate) mod table;
+mod trim;
 pub(crate) mod unmatched;
 pub(crate) mod window;
 
@@ -506,28 +507,6 @@ impl Queue {
         self.window.clear(budget, false);
         self.move_back(to);
         self.handed_to = to;
-    }
-
-    /// Drops entries from the window's end until it holds at most `memory_max` bytes; they are loaded again
-    /// when they are needed. Entries below something that is handed out stay, since a page would bring that
-    /// again.
-    pub fn trim(&mut self, memory_max: usize, budget: &mut Budget) {
-        if self.is_volatile() {
-            return;
-        }
-        let floor = if self.unsettled == 0 && self.aside.messages == 0 { 0 } else { self.handed_to };
-        let mut to = self.loaded_to;
-        while self.window.memory() > memory_max && self.window.back().is_some_and(|entry| entry.seq >= floor)
-        {
-            let Some(entry) = self.window.pop_back(budget, false) else { break };
-            to = entry.seq;
-            self.spilled_since = entry.message.published();
-        }
-        if to < self.loaded_to {
-            self.window.shrink();
-            self.move_back(to);
-            self.handed_to = self.handed_to.min(to);
-        }
     }
 
     fn move_back(&mut self, to: Seq) {

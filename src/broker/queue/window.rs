@@ -192,6 +192,18 @@ impl Budget {
         self.unreclaimable() > self.ceiling
     }
 
+    /// Everything together exceeds the overshoot too, with windows that can be loaded again and reservations.
+    #[must_use]
+    pub fn is_overdrawn(&self) -> bool {
+        self.used + self.reserved > self.ceiling
+    }
+
+    /// Some memory counts as that of windows which can be loaded again.
+    #[must_use]
+    pub fn has_stored_windows(&self) -> bool {
+        self.used > self.volatile + self.unsettled
+    }
+
     /// Not even a single message is loaded until a commit releases deliveries. Without such deliveries one
     /// is, so that consumers of groups never stop the queue of a session.
     #[must_use]
@@ -228,6 +240,12 @@ impl Budget {
     /// until they leave.
     pub(super) fn become_volatile(&mut self, window: &Window) {
         self.volatile += window.iter().map(Entry::own_memory).sum::<usize>();
+    }
+
+    /// The messages of a volatile queue's window count as volatile, also those that a stored queue had first.
+    pub(super) fn count_as_volatile(&mut self, window: &Window) {
+        let marked = window.iter().filter(|entry| entry.message.mark_volatile());
+        self.volatile += marked.map(|entry| entry.message.memory()).sum::<usize>();
     }
 
     /// A page of up to `bytes` was asked for.

@@ -15,6 +15,7 @@ mod fairness;
 mod groups;
 mod hold;
 mod links;
+mod memory;
 mod model;
 mod notices;
 mod operators;

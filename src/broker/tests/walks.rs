@@ -20,7 +20,7 @@ impl Selector for Contains {
     }
 }
 
-fn choosy(text: &'static str) -> ConsumeRequest {
+pub(super) fn choosy(text: &'static str) -> ConsumeRequest {
     ConsumeRequest { selector: Some(Arc::new(Contains(text))), ..consumer(1) }
 }
 

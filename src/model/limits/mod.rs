@@ -61,6 +61,13 @@ pub(crate) const BACKLOG_BYTES: u64 = 2 << 20;
 /// Memory of the decoded messages that the store keeps for the next pages, for each of its files, in bytes.
 pub const READ_CACHE_BYTES: u64 = 2 << 20;
 
+/// The store reads no further page while those that wait for the broker exceed their reservations by more
+/// than this, in bytes.
+pub const PAGES_EXCESS_BYTES_HIGH: u64 = 64 << 10;
+
+/// What a message may take in memory beyond the size of its packet, in bytes: properties and identifiers.
+const MESSAGE_EXTRA_BYTES: u64 = 64 << 10;
+
 /// The timeout of a call to a backlog disk. A healthy card stalls for a few seconds at most.
 pub const BACKLOG_WAIT_SECONDS_MAX: u64 = 10;
 
@@ -392,9 +399,16 @@ impl Limits {
         self.overshoot_bytes_max() - u64::from(self.packet_bytes_max)
     }
 
+    /// What pages from the store may take beyond their reservations, in bytes. One message crosses
+    /// [`PAGES_EXCESS_BYTES_HIGH`], and the store reads on while the broker handles what it has taken.
+    #[must_use]
+    pub fn pages_excess_bytes_max(&self) -> u64 {
+        2 * (PAGES_EXCESS_BYTES_HIGH + u64::from(self.packet_bytes_max) + MESSAGE_EXTRA_BYTES)
+    }
+
     /// The parts of [`memory_worst_case`](Self::memory_worst_case) with the names of their keys.
     #[must_use]
-    pub fn memory_parts(&self) -> [(&'static str, u64); 17] {
+    pub fn memory_parts(&self) -> [(&'static str, u64); 18] {
         let is_memory = |rule: &TopicRule| matches!(rule.durability, Durability::Memory(_));
         let (sessions, session_bytes) = match self.topic_rules.iter().any(is_memory) {
             true => ("sessions (3.5 KiB each)", SESSION_BYTES + MEMORY_QUEUE_BYTES),
@@ -409,6 +423,7 @@ impl Limits {
             ("retained messages", self.retained_bytes_max),
             ("queue windows", self.queue_memory_bytes_max),
             ("deliveries beyond the windows", self.overshoot_bytes_max()),
+            ("large messages being read", self.pages_excess_bytes_max()),
             ("transactions", self.transactions_bytes_max),
             ("outboxes", self.outboxes_bytes_max),
             ("read buffers", self.read_buffers_memory_max()),

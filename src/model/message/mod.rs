@@ -322,6 +322,11 @@ impl Message {
         before == 0
     }
 
+    /// A window holds it: remembers `volatile` from now on. `false`: that was so already.
+    pub fn mark_volatile(&self) -> bool {
+        self.0.windows.fetch_or(1, Relaxed) & 1 == 0
+    }
+
     /// Counts one window less. If that was the last, returns the `volatile` of the first.
     #[inline]
     pub fn leave_window(&self) -> Option<bool> {

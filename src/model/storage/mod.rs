@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
+use crate::memory::{PAGE_ENTRY_BYTES, ids_bytes};
 use crate::message::probe::Probe;
 use crate::message::{DeliveryOptions, Message};
 use crate::time::Wall;
@@ -211,7 +212,7 @@ pub struct PageRequest {
     pub from: Seq,
     /// Stop after the message that reaches this many bytes (sum of [`Message::size`]); at least one message
     /// comes if any is there. A page ends sooner if its messages take more memory than this and
-    /// [`PAGE_ENTRY_BYTES`](crate::memory::PAGE_ENTRY_BYTES) for each of `messages_max`.
+    /// [`PAGE_ENTRY_BYTES`] for each of `messages_max`.
     pub bytes_max: u32,
     /// Never more messages than this.
     pub messages_max: u32,
@@ -219,6 +220,15 @@ pub struct PageRequest {
     pub probe: Option<Arc<Probe>>,
     /// The request is for browsing, not for delivery.
     pub is_browse: bool,
+}
+
+impl PageRequest {
+    /// The memory that is reserved for the page, in bytes. Only its last message may exceed it.
+    #[must_use]
+    #[inline]
+    pub fn memory(&self) -> u64 {
+        u64::from(self.bytes_max) + u64::from(self.messages_max) * PAGE_ENTRY_BYTES as u64
+    }
 }
 
 /// One message of a [`Page`].
@@ -230,6 +240,15 @@ pub struct PageEntry {
     pub options: DeliveryOptions,
     /// The message.
     pub message: Message,
+}
+
+impl PageEntry {
+    /// Its memory with its message, in bytes.
+    #[must_use]
+    #[inline]
+    pub fn memory(&self) -> u64 {
+        (size_of::<Self>() + self.message.memory() + ids_bytes(&self.options)) as u64
+    }
 }
 
 /// The answer to a [`PageRequest`]. It reflects every batch submitted before the request.
@@ -250,6 +269,14 @@ pub struct Page {
     /// The next messages are in an unavailable backlog file; ask again after [`StoreEvent::Back`]. A page for
     /// browsing holds the other messages.
     pub is_unavailable: bool,
+}
+
+impl Page {
+    /// The memory of its entries, in bytes.
+    #[must_use]
+    pub fn memory(&self) -> u64 {
+        self.entries.iter().map(PageEntry::memory).sum()
+    }
 }
 
 /// Whether the store can take more.

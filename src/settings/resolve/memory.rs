@@ -51,8 +51,8 @@ pub fn fit_defaults(raw: &mut Raw, memory: Option<u64>, listeners: &[Listener], 
     let fits = |limits: &RawLimits| {
         let unpack = raw.unpack.iter().map(|unpack| unpack.filter.as_str().into()).collect();
         let limits = Limits { unpack, ..in_force(limits) };
-        // Released defaults were fitted without the overshoot, and an upgrade must not halve them.
-        let sum = memory_sum(&memory_parts(&limits, &[], listeners)) - limits.overshoot_bytes_max();
+        // Released defaults were fitted without these parts, and an upgrade must not halve them.
+        let sum = memory_sum(&memory_parts(&limits, &[], listeners)) - beyond_windows(&limits);
         sum.saturating_add(links) <= memory / DEFAULTS_SHARE
     };
     let mut tries = (0..=2 * HALVINGS_MAX + 1).map(|step| shrunk(&raw.limits, &halved(step), check));
@@ -137,9 +137,13 @@ fn halved(steps: u32) -> Limits {
 fn counted_later(limits: &Limits) -> u64 {
     let none = Limits { sessions_max: 0, session_state_bytes_max: 0, ..limits.clone() };
     let sessions = limits.memory_worst_case() - none.memory_worst_case();
-    let fixed =
-        BASE_BYTES + limits.read_caches_bytes() + limits.answers_bytes_max() + limits.overshoot_bytes_max();
+    let fixed = BASE_BYTES + limits.read_caches_bytes() + limits.answers_bytes_max() + beyond_windows(limits);
     fixed + sessions - u64::from(limits.sessions_max) * FIRST_SESSION_BYTES
+}
+
+/// What queued messages may take on top of `limits.queue_memory_max`.
+fn beyond_windows(limits: &Limits) -> u64 {
+    limits.overshoot_bytes_max() + limits.pages_excess_bytes_max()
 }
 
 /// Refuses limits that exceed the budget, if there is one. See also [`doubt`].

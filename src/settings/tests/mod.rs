@@ -351,7 +351,8 @@ fn a_memory_sum_above_the_budget_is_refused_part_by_part() {
     assert!(!is_warned(sum) && is_warned(sum - 1));
     // The sum that the first releases stated for the defaults: what started then starts now.
     let limits = Limits::default();
-    let released = sum - u64::from(limits.sessions_max) * 1280 - limits.session_state_bytes_max - (11 << 20);
+    let added = u64::from(limits.sessions_max) * 1280 + limits.session_state_bytes_max;
+    let released = sum - added - (13 << 20) - (256 << 10);
     assert!(is_warned(released));
     Case::new(&format!("limits.memory_budget = {}", released - 1)).complaint();
 }

@@ -82,7 +82,7 @@ pub(crate) struct PageBuilder {
 impl PageBuilder {
     pub(crate) fn push(&mut self, entry: PageEntry) {
         self.bytes += u64::from(entry.message.size());
-        self.memory += (size_of::<PageEntry>() + entry.message.memory() + ids_bytes(&entry.options)) as u64;
+        self.memory += entry.memory();
         self.entries.push(entry);
     }
 

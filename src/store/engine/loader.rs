@@ -139,16 +139,18 @@ fn plan(queue: &HotQueue, request: &PageRequest, indexed: Option<Arc<IndexedHead
 
 fn hot_page(queue: &HotQueue, from: Seq, request: &PageRequest) -> Plan {
     let mut entries = Vec::new();
-    let mut bytes = 0;
+    let (mut bytes, mut memory) = (0, 0);
     let skip = usize::try_from(from - queue.hot_first).unwrap_or(usize::MAX).min(queue.entries.len());
     for (entry, seq) in queue.entries.range(skip..).zip(queue.hot_first + skip as u64..) {
         let Some(message) = &entry.message else { continue };
         let full = entries.len() >= request.messages_max as usize || bytes >= u64::from(request.bytes_max);
-        if full && !entries.is_empty() {
+        if (full || memory >= request.memory()) && !entries.is_empty() {
             return Plan::Hot(entries, seq);
         }
         bytes += u64::from(message.size());
-        entries.push(PageEntry { seq, options: entry.options.clone(), message: message.clone() });
+        let entry = PageEntry { seq, options: entry.options.clone(), message: message.clone() };
+        memory += entry.memory();
+        entries.push(entry);
     }
     Plan::Hot(entries, queue.tail.max(request.from))
 }

@@ -189,9 +189,9 @@ pub fn read_page(
 /// Sends a page to the driver. `returns` is the count of reopened backlog files before the page was read. If
 /// a file has come back since, the event is repeated: otherwise a queue that starts waiting with this page
 /// would wait forever.
-pub fn hand_over(shared: &Shared, backlogs: &Backlogs, page: Page, returns: u64) {
+pub fn hand_over(shared: &Shared, backlogs: &Backlogs, request: &PageRequest, page: Page, returns: u64) {
     let is_unavailable = page.is_unavailable;
-    shared.outbox.push(StoreEvent::Page(page));
+    shared.outbox.push_page(request, page);
     if is_unavailable && backlogs.returns() != returns {
         shared.outbox.push(StoreEvent::Back);
     }
@@ -200,10 +200,12 @@ pub fn hand_over(shared: &Shared, backlogs: &Backlogs, page: Page, returns: u64)
 /// The loader's thread: ends when the writer's is gone.
 pub fn run_loader(shared: &Shared, backlogs: &Backlogs, loads: &LoadReceiver) {
     let mut reader = ColdReader::default();
-    while let Some(request) = loads.recv() {
+    while let Some(request) = loads.recv()
+        && shared.outbox.wait_for_room()
+    {
         let returns = backlogs.returns();
         match guard_pages(|| read_page(shared, backlogs, &mut reader, &request)) {
-            Ok(page) => hand_over(shared, backlogs, page, returns),
+            Ok(page) => hand_over(shared, backlogs, &request, page, returns),
             Err(error) => {
                 add(&shared.counters.segments_damaged, 1);
                 shared.fail_reading(&error);

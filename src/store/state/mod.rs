@@ -4,6 +4,7 @@
 
 mod free_space;
 pub(crate) mod loss;
+pub(crate) mod outbox;
 mod scratch;
 pub(crate) mod scratch_read;
 pub(crate) mod scratch_write;
@@ -16,6 +17,7 @@ use tidegate_model::storage::{Capacity, StoreEvent};
 
 use self::free_space::RoomReport;
 pub use self::free_space::Rooms;
+use self::outbox::Outbox;
 use crate::cold::filter::pending::PendingFilters;
 use crate::cold::{Cold, Meta};
 use crate::counters::{Counters, set};
@@ -115,9 +117,10 @@ impl Shared {
         }
     }
 
-    /// Ends all waiting for space, because the store is closed or dropped.
+    /// Ends all waiting for space or for the driver, because the store is closed or dropped.
     pub fn end(&self) {
         self.ending.store(true, Ordering::Release);
+        self.outbox.close();
     }
 
     /// Releases the ballast, or waits a moment. Returns whether a write that found no space is to be retried.
@@ -173,38 +176,5 @@ impl Shared {
     #[must_use]
     pub fn capacity(&self) -> Capacity {
         *self.capacity.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// Events that wait for the driver. Receipts are merged; pages are bounded by what the driver has asked for.
-pub struct Outbox {
-    events: Mutex<Vec<StoreEvent>>,
-    notified: AtomicBool,
-    notify: Notify,
-}
-
-impl Outbox {
-    /// `notify` wakes the driver.
-    pub fn new(notify: Notify) -> Self {
-        Self { events: Mutex::default(), notified: AtomicBool::new(false), notify }
-    }
-
-    /// Adds an event and wakes the driver, unless it was woken and has not come yet.
-    pub fn push(&self, event: StoreEvent) {
-        let mut events = self.events.lock().unwrap_or_else(PoisonError::into_inner);
-        match (events.last_mut(), &event) {
-            (Some(StoreEvent::Committed(last)), StoreEvent::Committed(new)) => *last = *new,
-            _ => events.push(event),
-        }
-        drop(events);
-        if !self.notified.swap(true, Ordering::AcqRel) {
-            (self.notify)();
-        }
-    }
-
-    /// Moves all events to `out`.
-    pub fn take(&self, out: &mut Vec<StoreEvent>) {
-        self.notified.store(false, Ordering::Release);
-        out.append(&mut self.events.lock().unwrap_or_else(PoisonError::into_inner));
     }
 }

@@ -546,7 +546,7 @@ fn a_late_report_of_an_unavailable_file_is_followed_by_one_of_its_return() {
     // The file comes back while the page is on its way.
     std::fs::rename(&drawer, &card).unwrap();
     backlogs.poll(&shared);
-    hand_over(&shared, &backlogs, page, returns);
+    hand_over(&shared, &backlogs, &request, page, returns);
     let mut events = vec![];
     shared.outbox.take(&mut events);
     assert!(matches!(&events[..], [.., StoreEvent::Page(_), StoreEvent::Back]), "{events:?}");

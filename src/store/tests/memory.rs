@@ -1,4 +1,8 @@
-//! What the ring holds is in memory too, and takes more there: that has a bound of its own.
+//! What the ring holds is in memory too, and takes more there: that has a bound of its own. So have the
+//! pages that wait for the driver.
+
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
 
 use tidegate_model::storage::*;
 
@@ -46,4 +50,27 @@ fn small_messages_that_wait_in_the_ring_take_no_more_memory_than_large_ones() {
             assert_eq!(run.read_all(queue, 1).len() as u64, messages, "queue {queue} of {queues}");
         }
     }
+}
+
+#[test]
+fn large_pages_are_read_as_the_driver_takes_them_and_do_not_delay_a_close() {
+    const PAGES: usize = 20;
+    let folder = tempfile::tempdir().unwrap();
+    let mut run = open(&folder.path().join("tidegate.db"), 1);
+    run.commit(vec![enqueue(1, 1, noise(1, 100_000))]);
+    let (queue, bytes_max, messages_max) = (QueueId(1), 4096, 16);
+    let request = PageRequest { queue, from: 1, bytes_max, messages_max, probe: None, is_browse: false };
+    (0..2 * PAGES).for_each(|_| run.store.load(request.clone()));
+    let deadline = Instant::now() + Duration::from_secs(60);
+    for taken in 0..PAGES as u64 {
+        let loaded = || run.store.counters().pages_loaded.load(Ordering::Relaxed);
+        let mut events = Vec::new();
+        while !events.iter().any(|event| matches!(event, StoreEvent::Page(_))) {
+            assert!(Instant::now() < deadline, "the loader goes on");
+            std::thread::sleep(Duration::from_millis(2));
+            assert!(loaded() <= taken + 1, "{} pages are read, {taken} are taken", loaded());
+            run.store.poll_events(&mut events);
+        }
+    }
+    run.store.close().unwrap();
 }

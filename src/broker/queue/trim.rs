@@ -1,0 +1,57 @@
+//! Cutting a window down when memory is short. What leaves it is loaded again when it is needed.
+//!
+//! A page brings everything that is unsettled. So the cursor moves back behind a message in flight only if
+//! that is remembered as [taken out of turn](super::ahead).
+
+use tidegate_model::storage::Seq;
+
+use super::Queue;
+use super::window::Budget;
+
+impl Queue {
+    /// Drops entries from the window's end until it holds at most `memory_max` bytes. Entries below something
+    /// that is handed out stay.
+    pub fn trim(&mut self, memory_max: usize, budget: &mut Budget) {
+        let floor = if self.unsettled == 0 && self.aside.messages == 0 { 0 } else { self.handed_to };
+        self.trim_from(floor, memory_max, budget);
+    }
+
+    /// Empties the window, with the messages that consumers have returned. It does nothing until each message
+    /// in flight was [kept out of turn](Self::keep_out_of_turn).
+    pub fn trim_returned(&mut self, budget: &mut Budget) {
+        if self.aside.messages == 0 && self.taken_count() >= self.unsettled as usize {
+            self.trim_from(0, 0, budget);
+        }
+    }
+
+    /// If the queue is volatile, all its messages count as memory that trimming does not free.
+    pub fn count_as_volatile(&self, budget: &mut Budget) {
+        if self.is_volatile() {
+            budget.count_as_volatile(&self.window);
+        }
+    }
+
+    /// The number of the last message in the window.
+    #[must_use]
+    pub fn last_in_window(&self) -> Option<Seq> {
+        self.window.back().map(|entry| entry.seq)
+    }
+
+    fn trim_from(&mut self, floor: Seq, memory_max: usize, budget: &mut Budget) {
+        if self.is_volatile() {
+            return;
+        }
+        let mut to = self.loaded_to;
+        while self.window.memory() > memory_max && self.window.back().is_some_and(|entry| entry.seq >= floor)
+        {
+            let Some(entry) = self.window.pop_back(budget, false) else { break };
+            to = entry.seq;
+            self.spilled_since = entry.message.published();
+        }
+        if to < self.loaded_to {
+            self.window.shrink();
+            self.move_back(to);
+            self.handed_to = self.handed_to.min(to);
+        }
+    }
+}

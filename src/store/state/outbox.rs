@@ -1,0 +1,104 @@
+//! Events that wait for the driver.
+//!
+//! Bounds: receipts are merged, and the broker has reserved memory for each page. The last message of a page
+//! may exceed that reservation, so the loader pauses while the excess of all waiting pages is above
+//! [`PAGES_EXCESS_BYTES_HIGH`].
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+
+use tidegate_model::limits::PAGES_EXCESS_BYTES_HIGH;
+use tidegate_model::storage::{Page, PageRequest, StoreEvent};
+
+use super::Notify;
+
+/// The store's threads push, and the driver takes.
+pub struct Outbox {
+    waiting: Mutex<Waiting>,
+    /// Wakes the loader.
+    room: Condvar,
+    notified: AtomicBool,
+    notify: Notify,
+}
+
+#[derive(Default)]
+struct Waiting {
+    events: Vec<StoreEvent>,
+    /// What the pages among them take beyond their reservations.
+    excess_bytes: u64,
+    is_closed: bool,
+}
+
+impl Waiting {
+    fn has_room(&self) -> bool {
+        self.excess_bytes <= PAGES_EXCESS_BYTES_HIGH
+    }
+}
+
+impl Outbox {
+    /// `notify` wakes the driver.
+    pub fn new(notify: Notify) -> Self {
+        Self { waiting: Mutex::default(), room: Condvar::new(), notified: AtomicBool::new(false), notify }
+    }
+
+    /// Adds an event and wakes the driver, unless it was woken and has not come yet.
+    pub fn push(&self, event: StoreEvent) {
+        let mut waiting = self.lock();
+        match (waiting.events.last_mut(), &event) {
+            (Some(StoreEvent::Committed(last)), StoreEvent::Committed(new)) => *last = *new,
+            _ => waiting.events.push(event),
+        }
+        drop(waiting);
+        self.wake_driver();
+    }
+
+    /// As [`push`](Self::push), for the answer to `request`.
+    pub fn push_page(&self, request: &PageRequest, page: Page) {
+        let excess_bytes = page.memory().saturating_sub(request.memory());
+        let mut waiting = self.lock();
+        waiting.excess_bytes += excess_bytes;
+        waiting.events.push(StoreEvent::Page(page));
+        drop(waiting);
+        self.wake_driver();
+    }
+
+    /// Moves all events to `out`.
+    pub fn take(&self, out: &mut Vec<StoreEvent>) {
+        self.notified.store(false, Ordering::Release);
+        let mut waiting = self.lock();
+        out.append(&mut waiting.events);
+        if !waiting.has_room() {
+            self.room.notify_one();
+        }
+        waiting.excess_bytes = 0;
+    }
+
+    /// Another page may be read.
+    #[cfg(any(test, feature = "simulation"))]
+    pub fn has_room(&self) -> bool {
+        self.lock().has_room()
+    }
+
+    /// Waits until another page may be read. `false`: the store is closed, and there is no room.
+    pub fn wait_for_room(&self) -> bool {
+        let waiting = self.room.wait_while(self.lock(), |waiting| !waiting.has_room() && !waiting.is_closed);
+        waiting.unwrap_or_else(PoisonError::into_inner).has_room()
+    }
+
+    /// The loader waits for the driver no more.
+    pub fn close(&self) {
+        self.lock().is_closed = true;
+        self.room.notify_one();
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Waiting> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    #[inline]
+    fn wake_driver(&self) {
+        if !self.notified.swap(true, Ordering::AcqRel) {
+            (self.notify)();
+        }
+    }
+}
