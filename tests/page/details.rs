@@ -59,7 +59,7 @@ fn lists_page_sort_and_filter_and_lead_to_the_details_of_a_device_and_a_bridge()
     starts_with(&mut browser, "dc");
 
     browser.value("location.hash = '#bridge/dc'");
-    for text in ["1 message is queued", "site/plant/#", "ongoing", "Sent a day"] {
+    for text in ["1 message is queued", "site/plant/#", "ongoing", "Sent per day"] {
         shows(&mut browser, text);
     }
     assert!(browser.complaints.is_empty(), "{:?}", browser.complaints);

@@ -144,8 +144,9 @@ fn the_page_shows_each_state_on_a_phone_and_on_a_desk_and_takes_names_for_text()
         assert!(text.contains(HOSTILE), "{state}: {text}");
         assert!(text.contains("Matched a rule") && text.contains("Acknowledged"), "{state}: {text}");
         assert_eq!(text.contains("Dropped: QoS 0, offline"), state == "outage", "{state}: {text}");
-        let charts = "[...document.querySelectorAll('figcaption')].map((one) => one.innerText).join()";
-        assert_eq!(browser.value(charts), "Backlog messages,Message rate messages per second");
+        let charts = "[...document.querySelectorAll('figcaption')].map((one) => one.innerText)";
+        let captions = ["Backlog messages, 10\u{a0}min peak", "Message rate per second, 10\u{a0}min average"];
+        assert_eq!(browser.value(charts), json!(captions), "{state}");
         let scale =
             browser.value("[...document.querySelectorAll('.level')].slice(0, 3).map((one) => one.innerText)");
         assert!(state != "outage" || scale == json!(["0", "30K", "60K"]), "{scale}");

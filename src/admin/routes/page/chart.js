@@ -19,6 +19,7 @@ import { redraw } from './state.js';
 
 const TICK_MINUTES = [1, 2, 5, 15, 30, 60, 120, 360, 720, 1440, 2880, 10_080];
 const TICKS_MAX = 5;
+const WHOLE_STEP_SHARE = 0.9;
 
 /** The selected step, in all charts; -1: none. */
 let selected = -1;
@@ -31,22 +32,23 @@ function select(step) {
 }
 
 /**
- * @param {{ title: string, unit: string, series: Series[] }} content
+ * @param {{ title: string, unit: string, topMin: number, series: Series[] }} content The scale reaches at least `topMin`.
  * @param {History} history
  * @param {number} now
  */
-export function chart({ title, unit, series }, history, now) {
+export function chart({ title, unit, topMin, series }, history, now) {
   const axis = timeAxis(history, now);
-  const top = scaleTop(Math.max(...series.flatMap((one) => one.values)));
+  const top = scaleTop(Math.max(topMin, ...series.flatMap((one) => one.values)));
   const label = `${title} in ${unit} over the last ${duration(axis.end - axis.start)}`;
+  const method = series[0].style === 'area' ? 'peak' : 'average';
   const level = (/** @type {number} */ share) =>
     h('span', { class: 'level', style: `bottom:${share * 100}%` }, h('span', {}, compact(top * share)));
   return h('figure', { class: 'chart' },
-    h('figcaption', {}, h('b', {}, title), ` ${unit}`),
+    h('figcaption', {}, h('b', {}, title), ` ${unit}, ${duration(axis.step)} ${method}`),
     h('div', { class: 'plot', role: 'img', 'aria-label': label, tabindex: 0, ...selection(axis, history.up.length) },
       [0, 0.5, 1].map(level),
       h('svg', { viewBox: '0 0 100 100', preserveAspectRatio: 'none' },
-        band('offline', axis, history.up.map((up) => !up)),
+        outageBands(history, axis),
         band('unknown', axis, history.known.map((known) => !known)),
         series.map((one) => line(one, axis, top, history.known)),
         band('selected', axis, history.up.map((_, at) => at === selected))),
@@ -77,6 +79,19 @@ const edges = ({ start, step, x }, at) => [at, at + 1].map((edge) => x(start + e
 function band(style, axis, isCovered) {
   const box = (/** @type {string[]} */ [left, right]) => `M${left} 0H${right}V100H${left}Z`;
   return h('path', { class: style, d: isCovered.map((covered, at) => (covered ? box(edges(axis, at)) : '')).join('') });
+}
+
+/**
+ * A step is paler if the bridge was offline for only a part of it. The last step is incomplete, so its part is unknown.
+ * @param {History} history
+ * @param {TimeAxis} axis
+ */
+function outageBands({ up, offline_s: offline, step_s: step }, axis) {
+  const isWhole = (/** @type {number} */ at) => at === up.length - 1 || offline[at] >= WHOLE_STEP_SHARE * step;
+  return [
+    band('offline', axis, up.map((isUp, at) => !isUp && isWhole(at))),
+    band('offline partly', axis, up.map((isUp, at) => !isUp && !isWhole(at))),
+  ];
 }
 
 /** @param {Series} series @param {TimeAxis} axis @param {number} top @param {number[]} known */
@@ -125,7 +140,6 @@ function legend(series, history, { start, step }) {
   return h('p', { class: 'legend' },
     h('b', {}, isStep ? `${day(from)}, ${clock(from)}` : 'Now'),
     series.map((one) => key(one.style, `${one.label} ${number(isStep ? one.values[selected] : one.current)}`)),
-    offline > 0 && key('offline', `Bridge offline ${duration(offline * 1000)}${isStep ? '' : ' in all'}`),
-    (isStep ? !history.known[selected] : history.known.includes(0)) && key('unknown', 'No data'),
-    h('span', {}, `${series[0].style === 'area' ? 'Peak' : 'Average'} per ${duration(step)}`));
+    offline > 0 && key('offline', `Bridge offline ${duration(offline * 1000)}${isStep ? '' : ' total'}`),
+    (isStep ? !history.known[selected] : history.known.includes(0)) && key('unknown', 'No data'));
 }

@@ -34,11 +34,14 @@ export function duration(ms) {
   if (minutes < 60) return amount(minutes, 'min') + (minutes < 10 && seconds % 60 ? ` ${amount(seconds % 60, 's')}` : '');
   if (hours < 48) return amount(hours, 'h') + (hours < 24 && minutes % 60 ? ` ${amount(minutes % 60, 'min')}` : '');
   if (days < 100) return amount(days, 'days');
-  return days < 730 ? amount(Math.floor(days / 30), 'months') : amount(Math.floor(days / 365), 'years');
+  return days < 730 ? amount(Math.floor(days / 30), 'months') : amount(days / 365, 'years');
 }
 
+/** In its largest unit only, for a narrow column. @param {number | null} ms */
+export const roughDuration = (ms) => duration(ms).split(' ')[0];
+
 /** @param {number | null} ms */
-export const ago = (ms) => (ms == null ? '–' : ms < 10_000 ? 'just now' : `${duration(ms)} ago`);
+export const ago = (ms) => (ms == null ? '–' : ms < 10_000 ? 'just now' : `${roughDuration(ms)} ago`);
 
 /** @param {Intl.DateTimeFormatOptions} options @returns {(at: number) => string} */
 const dates = (options) => new Intl.DateTimeFormat('en-GB', options).format;
@@ -55,6 +58,9 @@ export const shortened = (text, most) => (text.length > most ? `${text.slice(0, 
 
 /** @param {string} text */
 export const capitalized = (text) => text.charAt(0).toUpperCase() + text.slice(1);
+
+/** With a capital letter and a full stop. @param {string} text */
+export const sentence = (text) => capitalized(text).replace(/[^.?]$/, '$&.');
 
 /** A queue's name without the prefix that tells its kind. @param {string} name */
 export const queueLabel = (name) => name.replace(/^\$(bridge|client)\//, '');

@@ -46,7 +46,7 @@ function header({ gateway }, current) {
 function footer({ gateway, disk, now }) {
   const written = disk.written_per_day_bytes == null
     ? `${size(disk.written_day_bytes)} so far`
-    : `${size(disk.written_per_day_bytes)} a day`;
+    : `${size(disk.written_per_day_bytes)} per day`;
   return `tidegate ${gateway.version}, up ${duration(now - gateway.started)}. Disk writes: ${written}. `
     + `Times are in ${TIME_ZONE}.`;
 }

@@ -29,6 +29,10 @@ export const alert = (text) => text && h('p', { class: 'alert', role: 'alert' },
 /** @param {string} text @param {'good' | 'warn' | 'bad' | 'off'} mood */
 export const pill = (text, mood) => h('span', { class: `pill ${mood}` }, text);
 
+/** A topic or filter that wraps between its levels. @param {string} text */
+export const topicText = (text) =>
+  h('span', {}, text.match(/[^/]*\/#?|[^/]+/g)?.map((level) => [level, h('wbr', {})]));
+
 /** Labels with their values. @param {([string, Child] | false | null)[]} rows */
 export const properties = (rows) =>
   h('dl', { class: 'properties' }, rows.map((row) => row && h('div', {}, h('dt', {}, row[0]), h('dd', {}, row[1]))));

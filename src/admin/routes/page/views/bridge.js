@@ -2,11 +2,11 @@
 
 import { get, send } from '../api.js';
 import { h } from '../dom.js';
-import { DAY_MS, capitalized, counted, date, duration, number, packed, size, timestamp } from '../format.js';
+import { DAY_MS, capitalized, counted, date, duration, number, packed, sentence, size, timestamp } from '../format.js';
 import { table } from '../list.js';
 import { link } from '../route.js';
 import { isOperator } from '../state.js';
-import { actions, button, columns, foldedList, hint, note, pill, properties, section } from '../widgets.js';
+import { actions, button, columns, foldedList, hint, note, pill, properties, section, topicText } from '../widgets.js';
 
 /** @import { BridgeDetails, BridgeView, LinkDetails, LinkView, Overview, RuleView } from '../types.js' */
 
@@ -35,9 +35,9 @@ export async function loadBridge({ name }) {
     section('head', '',
       h('h1', {}, `Bridge ${bridge.name}`),
       note(backlog(bridge)),
-      h('ul', {}, bridge.links.map((one) => linkRow(one, overview, false))),
+      h('ul', {}, bridge.links.map((one) => linkRow(one, { ...overview, now }, false))),
       bridge.links.length === 0 && note('It is no longer in the configuration.'),
-      bridge.links.flatMap((one) => one.remarks).map((remark) => note(capitalized(remark))),
+      bridge.links.flatMap((one) => one.remarks).map((remark) => note(sentence(remark))),
       actions(h('a', { class: 'button', href: `#queues?empty=1&find=$bridge/${bridge.name}` }, 'Show its queues'))),
     columns(
       [rules(bridge.rules), bridge.links.map((one) => [
@@ -111,9 +111,9 @@ function rules(all) {
     !rule.retain && 'clears RETAIN',
   ].filter(Boolean).join(', ');
   return section('rules', 'Rules', all.length === 0 ? note('None.') : table([
-    { title: 'Local topics', cell: (rule) => [h('b', {}, rule.local), h('small', {}, options(rule))] },
+    { title: 'Local topics', cell: (rule) => [h('b', {}, topicText(rule.local)), h('small', {}, options(rule))] },
     { title: 'Direction', style: 'text', cell: (rule) => (rule.direction === 'out' ? 'out →' : '← in') },
-    { title: 'Remote topics', style: 'text wrap', cell: (rule) => rule.remote },
+    { title: 'Remote topics', style: 'text wrap', cell: (rule) => topicText(rule.remote) },
     { title: 'QoS', cell: (rule) => String(rule.qos) },
   ], all));
 }
@@ -122,7 +122,8 @@ function rules(all) {
 function outages({ outages: latest, outages_total: total }) {
   if (!total) return note('None.');
   const rows = latest.map((outage) => h('li', {},
-    h('div', {}, timestamp(outage.since), ' ', outage.ongoing && pill('ongoing', 'warn'), h('small', {}, outage.error)),
+    h('div', {}, timestamp(outage.since), ' ', outage.ongoing && pill('ongoing', 'warn'),
+      h('small', {}, capitalized(outage.error ?? ''))),
     duration(outage.duration_ms)));
   return [foldedList(rows, 5), total > latest.length && note(`These are the last ${latest.length} of ${number(total)}.`)];
 }
@@ -157,16 +158,16 @@ function volume({ sent_bytes_per_day: sent, received_bytes_per_day: received, me
   const { packs, pack_bytes_before: before, pack_bytes_after: after } = counters;
   return [
     properties([
-      ['Sent a day', perDay(sent)],
-      ['Received a day', perDay(received)],
-      ['Sent in all', size(counters.sent_bytes)],
-      ['Received in all', size(counters.received_bytes)],
+      ['Sent per day', perDay(sent)],
+      ['Received per day', perDay(received)],
+      ['Total sent', size(counters.sent_bytes)],
+      ['Total received', size(counters.received_bytes)],
       ['Resent', counted(counters.resent, 'message')],
       packs > 0 && ['Packs sent', number(packs)],
       packs > 0 && ['Before packing', size(before)],
       packs > 0 && ['After packing', packed(before, after)],
     ]),
-    h('small', {}, 'Topics and payloads only; protocol headers, TLS and TCP come on top. ',
-      sent != null && `A day is calculated from the last ${duration(measured * 1000)}.`),
+    h('small', {}, 'Topics and payloads only, without protocol headers, TLS and TCP. ',
+      sent != null && `Daily figures are extrapolated from the last ${duration(measured * 1000)}.`),
   ];
 }

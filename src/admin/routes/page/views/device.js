@@ -6,7 +6,7 @@ import { h } from '../dom.js';
 import { ago, counted, duration, number, rate, size, timestamp } from '../format.js';
 import { table } from '../list.js';
 import { isOperator } from '../state.js';
-import { actions, button, columns, foldedList, note, pill, properties, section } from '../widgets.js';
+import { actions, button, columns, foldedList, note, pill, properties, section, topicText } from '../widgets.js';
 import { aclCheck } from './acl.js';
 import { protocolOf, rejections } from './devices.js';
 
@@ -93,16 +93,17 @@ function session(client, { will }, now) {
     `QoS ${will.qos}`, size(will.bytes), will.retain && 'retained', will.delay_s && `delay ${duration(will.delay_s * 1000)}`,
   ].filter(Boolean).join(', ');
   return section('session', 'Session', properties([
-    ['Session', sessionType(client, now)],
+    ['Type', sessionType(client, now)],
     ['Queued', client.waiting ? `${counted(client.waiting, 'message')} (${size(client.waiting_bytes)})${oldest}` : '0'],
     ['In flight', number(client.under_way)],
-    ['Will', will ? [will.topic, h('small', {}, options)] : 'None'],
+    ['Will', will ? [topicText(will.topic), h('small', {}, options)] : 'None'],
   ]));
 }
 
 /** @param {ClientDetails} details */
 function subscriptions({ subscriptions: all }) {
-  const rows = all.map(({ filter, qos }) => h('li', {}, h('div', {}, filter), h('span', { class: 'soft' }, `QoS ${qos}`)));
+  const rows = all.map(({ filter, qos }) =>
+    h('li', {}, h('div', {}, topicText(filter)), h('span', { class: 'soft' }, `QoS ${qos}`)));
   return section('subscriptions', 'Subscriptions', all.length ? foldedList(rows, 10) : note('None.'));
 }
 
@@ -110,8 +111,8 @@ function subscriptions({ subscriptions: all }) {
 const traffic = (client) => section('traffic', 'Traffic',
   properties([
     ['Publishes with', client.publish_qos.map((qos) => `QoS ${qos}`).join(', ') || 'No messages yet'],
-    client.connected && ['Publishes', `${rate(client.per_s)} (${size(client.bytes_per_s)}/s)`],
-    client.connected && ['Receives', rate(client.gets_per_s)],
+    client.connected && ['Publishing now', `${rate(client.per_s)} (${size(client.bytes_per_s)}/s)`],
+    client.connected && ['Receiving now', rate(client.gets_per_s)],
   ]),
   client.publish_qos.includes(0)
     && h('small', {}, 'An offline bridge drops QoS 0 messages, unless its rule has ', h('code', {}, 'keep_qos0'), '.'));
@@ -119,7 +120,7 @@ const traffic = (client) => section('traffic', 'Traffic',
 /** @param {ClientDetails} details @param {number} now */
 const topics = ({ topics: all }, now) => all.length > 0 && section('topics', 'Recent topics',
   table([
-    { title: 'Topic', cell: (one) => one.topic },
+    { title: 'Topic', cell: (one) => topicText(one.topic) },
     { title: 'QoS', cell: (one) => String(one.qos) },
     { title: 'Count', cell: (one) => number(one.count) },
     { title: 'Last', cell: (one) => ago(now - one.last) },

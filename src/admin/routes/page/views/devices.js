@@ -2,7 +2,7 @@
 
 import { get } from '../api.js';
 import { h } from '../dom.js';
-import { DAY_MS, ago, counted, duration, number, rate } from '../format.js';
+import { DAY_MS, ago, counted, duration, number, rate, roughDuration } from '../format.js';
 import { pager, pagingOf, refilter, search, select, table, toolbar } from '../list.js';
 import { link } from '../route.js';
 import { isOperator } from '../state.js';
@@ -54,7 +54,7 @@ const deviceColumns = (now) => [
   { title: 'Rate', sort: 'per_s', cell: (one) => rate(one.connected ? one.per_s : null) },
   { title: 'Queued', sort: 'messages', cell: (one) => number(one.waiting) },
   { title: 'Idle', sort: 'last', ascending: true, cell: (one) =>
-    duration(one.last_ms ?? (one.away_since == null ? null : now - one.away_since)).split(' ')[0] },
+    roughDuration(one.last_ms ?? (one.away_since == null ? null : now - one.away_since)) },
 ];
 
 /**

@@ -4,7 +4,7 @@ import { h } from '../dom.js';
 import { ago, counted, number, queueLabel } from '../format.js';
 import { pager, pagingOf, search, table, toolbar } from '../list.js';
 import { link } from '../route.js';
-import { note, section } from '../widgets.js';
+import { note, section, topicText } from '../widgets.js';
 
 /** @import { Group, GroupsEnvelope } from '../types.js' */
 
@@ -25,9 +25,13 @@ const ORDERS = {
   last: (one, other) => other.last - one.last,
 };
 
+/** The bridge or queue that a dead letter comes from. @param {string} queue */
+export const originOf = (queue) =>
+  (queue.startsWith('$bridge/') ? `bridge ${queueLabel(queue).replace(/:\w+$/, '')}` : `queue ${queueLabel(queue)}`);
+
 /** @param {Pick<Group, 'reason' | 'origin' | 'detail'>} letter */
 export const causeOf = ({ reason, origin, detail }) => (reason ? REASONS[reason] ?? reason : 'Put here directly')
-  + (origin ? ` (${queueLabel(origin)})` : '') + (detail ? `: ${detail}` : '');
+  + (origin ? ` (${originOf(origin)})` : '') + (detail ? `: ${detail}` : '');
 
 /** The selector for the messages of the group that the route names, if any. @param {URLSearchParams} params */
 export function selectorOf(params) {
@@ -49,7 +53,7 @@ export function groupList({ groups, counted: read, others, complete }, queue, pa
     toolbar(search('find-groups', 'Topic or cause', params)),
     table([
       { title: 'Topic and cause', sort: 'topic', ascending: true, cell: (group) =>
-        h('div', {}, h('a', { href: href(group) }, group.topic), h('small', {}, causeOf(group))) },
+        h('div', {}, h('a', { href: href(group) }, topicText(group.topic)), h('small', {}, causeOf(group))) },
       { title: 'Messages', sort: 'messages', cell: (group) => number(group.messages) },
       { title: 'Newest', sort: 'last', style: 'extra', cell: (group) => ago(now - group.last) },
     ], matching.slice(paging.offset, paging.offset + paging.limit), paging),

@@ -46,7 +46,7 @@ export function account() {
   const role = isOperator() ? 'an operator' : 'a viewer, who sees no payloads and changes nothing';
   return section('account', 'Your session',
     h('p', {}, name?.startsWith('an operator')
-      ? 'Signed in with a key of tidegate open.'
+      ? ['Signed in as an operator, with a key from ', h('code', {}, 'tidegate open'), '.']
       : ['Signed in as ', h('b', {}, name), `, ${role}.`]),
     actions(button('Sign out', logOut)));
 }

@@ -13,6 +13,8 @@ import { busyQueueTable } from './queues.js';
 /** @import { History, Overview, Problem, UnpackStatus } from '../types.js' */
 
 const HISTORY_MAX_AGE_MS = 60_000;
+/** On a smaller scale, the few messages in flight would look like a backlog. */
+const BACKLOG_SCALE_MIN = 100;
 const SEVERITIES = { info: 'Note', warn: 'Warning', bad: 'Alarm' };
 
 /** @type {{ key: string, at: number, history?: History }} */
@@ -35,8 +37,9 @@ export async function loadOverview({ params }) {
     problems(overview.health.problems),
     charts(overview, history, isMonth),
     columns(
-      [!isOffline(overview) && bridges(overview), queues(overview), overview.unpack && unpacking(overview.unpack)],
-      [overview.bridges.map((bridge) => ledger(bridge, `Ledger of ${bridge.name} since the start`)), senders(overview)]),
+      [!isOffline(overview) && bridges(overview), queues(overview),
+        overview.bridges.map((bridge) => ledger(bridge, `Ledger of ${bridge.name} since the start`))],
+      [overview.unpack && unpacking(overview.unpack), senders(overview)]),
   ];
 }
 
@@ -102,8 +105,8 @@ function charts({ flow, links, now }, history, isMonth) {
     { label: links.length ? 'Forwarded' : 'Delivered', style: 'out', values: history.out_per_s, current: flow.out_per_s },
   ];
   return section('history', '', range, h('div', { class: 'charts' },
-    chart({ title: 'Backlog', unit: 'messages', series: backlog }, history, now),
-    chart({ title: 'Message rate', unit: 'messages per second', series: rates }, history, now)));
+    chart({ title: 'Backlog', unit: 'messages', topMin: BACKLOG_SCALE_MIN, series: backlog }, history, now),
+    chart({ title: 'Message rate', unit: 'per second', topMin: 1, series: rates }, history, now)));
 }
 
 /** @param {Overview} overview */

@@ -7,8 +7,8 @@ import { counted, duration, number, payload, queueLabel, size, timestamp } from 
 import { PAGE_SIZE, cursorOf, cursorPager } from '../list.js';
 import { link } from '../route.js';
 import { isOperator } from '../state.js';
-import { actions, button, note, pill, section } from '../widgets.js';
-import { causeOf, groupList, selectorOf } from './groups.js';
+import { actions, button, note, pill, section, topicText } from '../widgets.js';
+import { causeOf, groupList, originOf, selectorOf } from './groups.js';
 import { kindOf } from './queues.js';
 
 /** @import { GroupsEnvelope, QueueView, QueuedMessage } from '../types.js' */
@@ -65,7 +65,7 @@ export async function loadQueue({ name, params }) {
 /** @param {QueueView} queue @param {Element} [buttons] */
 function head(queue, buttons) {
   const { name, kind, messages, bytes, oldest_ms: oldest, consumers, dropped } = queue;
-  const age = oldest == null ? '' : `, the oldest for ${duration(oldest)}`;
+  const age = oldest == null ? '' : `, the oldest queued for ${duration(oldest)}`;
   const owner = kind === 'client' ? ['device', queueLabel(name)] : kind === 'link' && ['bridge', name.split(/[/:]/)[1]];
   return section('head', '',
     h('h1', {}, queueLabel(name), ' ', kindOf(queue) && pill(kindOf(queue), 'off')),
@@ -88,7 +88,7 @@ function queueActions({ name, messages: seen }, origins) {
     }
   };
   const back = `Move ${seen === 1 ? 'it' : `all ${number(seen)}`} back`;
-  const title = `To ${origins.map(queueLabel).join(', ')}`;
+  const title = `To ${[...new Set(origins.map(originOf))].join(', ')}`;
   return actions(
     origins.length > 0 && button(back, () => change('move', {}), { class: 'primary', title }),
     h('a', { class: 'button', href: url(`${path}/export`), download: '' }, 'Export'),
@@ -99,7 +99,7 @@ function queueActions({ name, messages: seen }, origins) {
 function messageRow(message) {
   const redelivered = message.count ? `, ${counted(message.count, 'redelivery', 'redeliveries')}` : '';
   return h('li', {}, h('div', {},
-    h('b', {}, message.topic),
+    h('b', {}, topicText(message.topic)),
     h('pre', {}, payload(message)),
     h('small', {}, timestamp(message.at), (message.origin || message.reason) && `. ${causeOf(message)}${redelivered}`)));
 }
