@@ -164,15 +164,15 @@ fn senders(hub: &Hub) -> Vec<Sender> {
         .map(|(conn, client, sent)| Sender {
             client: client.to_string(),
             address: hub.origin(conn).and_then(clients::address),
-            per_s: tenth(sent.per_s),
-            bytes_per_s: tenth(sent.bytes_per_s),
+            per_s: hundredth(sent.per_s),
+            bytes_per_s: hundredth(sent.bytes_per_s),
         })
         .collect()
 }
 
 /// More digits would only be noise.
-fn tenth(rate: f32) -> f64 {
-    (f64::from(rate) * 10.0).round() / 10.0
+fn hundredth(rate: f32) -> f64 {
+    (f64::from(rate) * 100.0).round() / 100.0
 }
 
 fn refused(hub: &Hub, now: u64) -> Vec<RejectedClient> {

@@ -7,6 +7,8 @@ use super::Hub;
 
 /// Requests within this time share their result.
 const SAMPLE_MILLIS_MIN: u64 = 2000;
+/// A rate becomes 0 when so many messages are overdue.
+const OVERDUE_MESSAGES_MAX: f32 = 2.0;
 
 /// The message rates of a connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -16,6 +18,8 @@ pub struct Sent {
     bytes: u32,
     /// Messages to it since the last sample.
     given: u32,
+    /// The length of the latest samples without a message from it, and without one to it.
+    quiet_millis: [u32; 2],
     /// Messages from it per second.
     pub per_s: f32,
     /// Their bytes per second.
@@ -33,6 +37,26 @@ impl Sent {
     #[inline]
     pub(super) fn note_delivered(&mut self) {
         self.given = self.given.saturating_add(1);
+    }
+
+    /// Ends a sample of this length. Samples without a message join the next one, so that a client that sends
+    /// rarely has a steady rate.
+    fn sample(&mut self, millis: u64) {
+        let millis = u32::try_from(millis).unwrap_or(u32::MAX);
+        let [from, to] = self.quiet_millis.map(|quiet| quiet.saturating_add(millis));
+        let is_kept = |count: u32, per_s: f32, millis: u32| {
+            count == 0 && per_s * (millis as f32 / 1000.0) <= OVERDUE_MESSAGES_MAX
+        };
+        let per_s = |count: u32, millis: u32| (f64::from(count) * 1000.0 / f64::from(millis)) as f32;
+        if !is_kept(self.messages, self.per_s, from) {
+            (self.per_s, self.bytes_per_s) = (per_s(self.messages, from), per_s(self.bytes, from));
+        }
+        if !is_kept(self.given, self.given_per_s, to) {
+            self.given_per_s = per_s(self.given, to);
+        }
+        self.quiet_millis = [(self.messages, from), (self.given, to)]
+            .map(|(count, millis)| if count == 0 { millis } else { 0 });
+        (self.messages, self.bytes, self.given) = (0, 0, 0);
     }
 
     /// How long ago anything came from it, in milliseconds; as exact as a second.
@@ -68,12 +92,9 @@ impl Hub {
             return;
         }
         self.sampled.set(now);
-        let per_s = |count: &mut u32| (f64::from(std::mem::take(count)) * 1000.0 / millis as f64) as f32;
         for (_, slot) in &self.slots {
             let mut sent = slot.sent.get();
-            sent.per_s = per_s(&mut sent.messages);
-            sent.bytes_per_s = per_s(&mut sent.bytes);
-            sent.given_per_s = per_s(&mut sent.given);
+            sent.sample(millis);
             slot.sent.set(sent);
         }
     }
@@ -109,5 +130,34 @@ impl Hub {
         self.end_as_lost(key, now);
         self.finish_turn(now);
         true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The rates after samples of 2 s with so many messages each way.
+    fn rates(counts: impl IntoIterator<Item = u32>) -> Vec<f32> {
+        let mut sent = Sent::default();
+        let sample = |count| {
+            (sent.messages, sent.given) = (count, count);
+            sent.sample(2000);
+            assert_eq!(sent.per_s, sent.given_per_s);
+            sent.per_s
+        };
+        counts.into_iter().map(sample).collect()
+    }
+
+    #[test]
+    fn a_client_that_sends_rarely_has_a_steady_rate() {
+        let every_20_s = rates((1..=40).map(|sample| u32::from(sample % 10 == 0)));
+        assert_eq!(every_20_s[9..], [0.05; 31]);
+    }
+
+    #[test]
+    fn a_rate_ends_when_messages_are_overdue() {
+        assert_eq!(rates([20, 20, 0]), [10.0, 10.0, 0.0]);
+        assert_eq!(rates([1, 0, 0, 0]), [0.5, 0.5, 0.5, 0.0]);
     }
 }
