@@ -125,7 +125,7 @@ fn undelivered(overview: &Overview, status: &Status) -> Vec<String> {
     let terms = [
         (overview.flow.dropped, "dropped"),
         (sum_of(status, |ledger| ledger.expired), "expired"),
-        (sum_of(status, |ledger| ledger.dead_letters), "dead-lettered"),
+        (sum_of(status, |ledger| ledger.dead_letters), "dead-lettered by bridges"),
         (sum_of(status, |ledger| ledger.purged), "purged"),
         (status.traffic.unmatched, "matched no bridge and no subscriber"),
     ];

@@ -239,16 +239,8 @@ fn dead_letters(status: &Status, facts: &Facts) -> Vec<Problem> {
     let mut found = Vec::new();
     for (dead, waiting) in facts.dead_letters.iter().filter(|(_, waiting)| *waiting > 0) {
         let shown = name(dead);
-        let (code, text) = match refused {
-            0 => (
-                "dead_letters",
-                format!("{} in {shown}.", counted(*waiting, "dead letter waits", "dead letters wait")),
-            ),
-            _ => {
-                let waits = counted(*waiting, "rejected message waits", "rejected messages wait");
-                ("link_parked", format!("{waits} in {shown}."))
-            }
-        };
+        let code = if refused == 0 { "dead_letters" } else { "link_parked" };
+        let text = format!("{} in {shown}.", counted(*waiting, "dead letter waits", "dead letters wait"));
         let mut word = String::new();
         tidegate_model::refusals::text::word(dead, "QUEUE", &mut word);
         let hint = format!(
