@@ -35,8 +35,9 @@ impl Desk {
     /// The settings of the terminal are printed before and after the command.
     pub fn run(command: &str) -> Self {
         let command = format!("stty -g; {command}; echo; stty -g");
-        let mut child = Command::new("script")
-            .args(["-q", "-e", "-c", &command, "/dev/null"])
+        // Tests that were started in the background ignore SIGINT, and Ctrl-C would do nothing.
+        let mut child = Command::new("env")
+            .args(["--default-signal=INT", "script", "-q", "-e", "-c", &command, "/dev/null"])
             .env("SHELL", "/bin/sh")
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
