@@ -44,6 +44,8 @@ fn the_home_assistant_app_keeps_its_data_in_data_with_an_empty_environment() {
     let start = || {
         let mut run = Command::new("bash");
         run.arg(root.join("run.sh")).env_clear().env("PATH", format!("{}/bin:/usr/bin:/bin", root.display()));
+        // An emulator finds its libraries by these.
+        run.envs(std::env::vars().filter(|(name, _)| name.starts_with("QEMU_")));
         let app = App(run.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
         let login = Login::fresh(Version::V5, "ha").user("ha", "secret");
         let open = || login.open(address.parse().unwrap()).map_err(|error| error.to_string());

@@ -29,14 +29,16 @@ fn the_service_manager_hears_of_readiness_signs_of_life_and_the_end() {
     let path = folder.path().join("notify");
     let manager = UnixDatagram::bind(&path).unwrap();
     manager.set_read_timeout(Some(PATIENCE)).unwrap();
-    let heard = |wanted: &str| {
+    // Read at once, as systemd does: the socket holds ten notices, and a slow start sends more.
+    let (sender, notices) = std::sync::mpsc::channel();
+    std::thread::spawn(move || {
         let mut text = [0; 512];
-        loop {
-            let length = manager.recv(&mut text).unwrap_or_else(|error| panic!("no {wanted}: {error}"));
-            if text[..length].split(|byte| *byte == b'\n').any(|line| line == wanted.as_bytes()) {
-                return;
-            }
-        }
+        while let Ok(length) = manager.recv(&mut text)
+            && sender.send(String::from_utf8_lossy(&text[..length]).into_owned()).is_ok()
+        {}
+    });
+    let heard = |wanted: &str| {
+        assert!(notices.iter().any(|notice| notice.lines().any(|line| line == wanted)), "no {wanted}");
     };
     let options = GatewayOptions::new().variable("NOTIFY_SOCKET", path.to_str().unwrap());
     let mut gateway = options.variable("WATCHDOG_USEC", "150000").start();
