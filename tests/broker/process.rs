@@ -30,7 +30,7 @@ fn the_service_manager_hears_of_readiness_signs_of_life_and_the_end() {
     let manager = UnixDatagram::bind(&path).unwrap();
     manager.set_read_timeout(Some(PATIENCE)).unwrap();
     // Read at once, as systemd does: the socket holds ten notices, and a slow start sends more.
-    let (sender, notices) = std::sync::mpsc::channel();
+    let (sender, notices) = std::sync::mpsc::sync_channel(1024);
     std::thread::spawn(move || {
         let mut text = [0; 512];
         while let Ok(length) = manager.recv(&mut text)
