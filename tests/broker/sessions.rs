@@ -227,7 +227,9 @@ fn connections_over_the_limit_are_rejected_until_there_is_room() {
     for_both_versions(|version| {
         let gateway = Gateway::with(&["limits.connections_max=4"]);
         let open = |n: u32| Login::fresh(version, &format!("device-{n}")).open(gateway.address());
-        let mut clients: Vec<Client> = (0..4).map(|n| open(n).unwrap()).collect();
+        // The harness's probe may still count as a connection.
+        let when_there_is_room = |n| eventually("room", PATIENCE, || open(n).map_err(|e| e.to_string()));
+        let mut clients: Vec<Client> = (0..4).map(when_there_is_room).collect();
         assert!(open(4).is_err());
         clients.iter_mut().for_each(|client| client.ping().unwrap());
         clients.pop();
