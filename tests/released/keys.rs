@@ -32,7 +32,17 @@ pub fn all(folder: &Path) -> Vec<String> {
     lines.extend(flat(&full).into_iter().map(|(key, value)| format!("key {key} {}", value.type_name())));
     // The last link of the file has only what every link needs.
     let link = full["bridge"].as_array_of_tables().and_then(|links| links.iter().last()).unwrap();
-    let given = ["name", "url", "urls", "virtual_host", "client_id", "gateway_id", "username", "password"];
+    let given = [
+        "name",
+        "url",
+        "urls",
+        "virtual_host",
+        "client_id",
+        "gateway_id",
+        "username",
+        "password",
+        "password_command",
+    ];
     let rest = link
         .iter()
         .filter(|(key, _)| !given.contains(key))

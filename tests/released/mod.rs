@@ -11,18 +11,28 @@ mod image;
 mod keys;
 mod state;
 mod surfaces;
+mod times;
 mod turns;
+mod unpacker;
 
 use std::path::{Path, PathBuf};
 
 use crate::harness::{Gateway, GatewayOptions, Login, Version, free_port};
-use surfaces::{Surface, missing};
+use surfaces::{Surface, assert_offered};
 
 /// All releases, the oldest first.
-const RELEASES: [&str; 2] = ["0.1.0", "a973308"];
+const RELEASES: [&str; 3] = ["0.1.0", "a973308", "b3c877bb"];
 
 fn data(release: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data").join(release)
+}
+
+/// A gateway's folder with a copy of a store.
+fn folder_with(store: &[u8]) -> tempfile::TempDir {
+    let folder = tempfile::Builder::new().prefix("tidegate-test-").tempdir().unwrap();
+    std::fs::create_dir(folder.path().join("data")).unwrap();
+    std::fs::write(folder.path().join("data/tidegate.db"), store).unwrap();
+    folder
 }
 
 /// How the gateway runs whose store is kept; its link leads to `upstream`, a port of 127.0.0.1.
@@ -52,10 +62,7 @@ fn open_copy(store: &[u8]) -> (Gateway, Gateway, crate::harness::Client) {
     let upstream = Gateway::start();
     let mut central = Login::fresh(Version::V5, "central").open(upstream.address()).unwrap();
     central.subscribe("plant/#", 1).unwrap();
-    let folder = tempfile::Builder::new().prefix("tidegate-test-").tempdir().unwrap();
-    std::fs::create_dir(folder.path().join("data")).unwrap();
-    std::fs::write(folder.path().join("data/tidegate.db"), store).unwrap();
-    (options(upstream.address().port()).start_in(folder), upstream, central)
+    (options(upstream.address().port()).start_in(folder_with(store)), upstream, central)
 }
 
 #[test]
@@ -89,12 +96,6 @@ fn nothing_that_a_release_offered_has_gone_or_means_something_else() {
     for release in RELEASES {
         let store = image::decompress(&std::fs::read(data(release).join("store.lz4")).unwrap());
         let (gateway, _upstream, _central) = open_copy(&store);
-        let promised = std::fs::read_to_string(data(release).join("surfaces.txt")).unwrap();
-        let missing = missing(&promised, &Surface::of(&gateway).to_string());
-        assert!(
-            missing.is_empty(),
-            "release {release} offered this, and it is gone or different:\n{}",
-            missing.join("\n")
-        );
+        assert_offered(&data(release).join("surfaces.txt"), &Surface::of(&gateway));
     }
 }

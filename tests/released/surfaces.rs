@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
+use std::path::Path;
 
 use serde_json::Value;
 
@@ -75,8 +76,7 @@ impl Surface {
         let mut lines: BTreeSet<String> = commands::of("", folder.path()).into_iter().collect();
         lines.extend(keys::all(folder.path()));
         lines.extend(sys_topics(gateway));
-        lines.extend(metrics(&gateway.get("/metrics").1));
-        fields("", &gateway.status(), &mut lines);
+        lines.extend(Self::figures_of(gateway).0);
         lines.extend(
             ROUTES.iter().filter(|route| is_there(gateway, route)).map(|route| format!("route {route}")),
         );
@@ -84,6 +84,13 @@ impl Surface {
         for path in DOCUMENTS {
             fields(&format!("{}:", path.split('?').next().unwrap()), &document(gateway, path), &mut lines);
         }
+        Self(lines)
+    }
+
+    /// Its metrics and the fields of its status alone.
+    pub fn figures_of(gateway: &Gateway) -> Self {
+        let mut lines = metrics(&gateway.get("/metrics").1).into_iter().collect();
+        fields("", &gateway.status(), &mut lines);
         Self(lines)
     }
 }
@@ -94,8 +101,19 @@ impl fmt::Display for Surface {
     }
 }
 
+/// All that a release has recorded in `file` is offered `today`.
+pub fn assert_offered(file: &Path, today: &Surface) {
+    let missing = missing(&std::fs::read_to_string(file).unwrap(), &today.to_string());
+    assert!(
+        missing.is_empty(),
+        "{} has this, and it is gone or different:\n{}",
+        file.display(),
+        missing.join("\n")
+    );
+}
+
 /// What was promised and is not there, but for defaults that were changed with a reason.
-pub fn missing(promised: &str, today: &str) -> Vec<String> {
+fn missing(promised: &str, today: &str) -> Vec<String> {
     let today: BTreeSet<&str> = today.lines().collect();
     let is_changed = |line: &str| {
         let key = line.strip_prefix("default ").and_then(|rest| rest.split(" = ").next());
