@@ -134,10 +134,11 @@ impl Pieces {
         if offset > len {
             return Ok(Added::Unusable("the pieces before it have expired or never arrived"));
         }
+        // A last piece that waits for room keeps the others too.
+        self.incomplete.get_mut(key).into_iter().for_each(|message| message.touched = now);
         if offset + bytes.len() >= key.size as usize {
             return self.complete(dispatcher, key, (offset, bytes), now);
         }
-        self.incomplete.get_mut(key).into_iter().for_each(|message| message.touched = now);
         let Some(new) = bytes.get(len - offset..).filter(|new| !new.is_empty()) else {
             return Ok(Added::Known);
         };
@@ -294,7 +295,7 @@ impl Pieces {
     fn start_loading(&mut self, dispatcher: &mut Dispatcher, key: &Key, now: Mono) {
         let Some(cache) = self.new_cache(&dispatcher.limits, key, now) else { return };
         let Some(message) = self.incomplete.get_mut(key) else { return };
-        (message.cache, message.touched) = (Some(Cache { is_loading: true, ..cache }), now);
+        message.cache = Some(Cache { is_loading: true, ..cache });
         let queue = message.queue;
         self.load(dispatcher, key.clone(), queue, 1);
     }

@@ -124,3 +124,20 @@ fn pieces_that_an_earlier_release_has_deleted_are_asked_for_again() {
     let (gateway, _) = rig.restart_datacenter();
     assert_eq!((rig.send_pack(gateway, &pieces[1]), rig.piece_rows()), (vec![RESTART], 0));
 }
+
+#[test]
+fn pieces_do_not_expire_while_the_last_one_waits_for_room() {
+    let (mut rig, gateway, app) = Rig::datacenter(with_small_queue(Overflow::Reject, "app"));
+    rig.send_pack(gateway, &numbered("dc", 2..=3));
+    let photo = photo(5_000);
+    let pieces = pieces(1, &photo, 2_000);
+    let (last, others) = pieces.split_last().unwrap();
+    others.iter().for_each(|piece| assert_eq!(rig.send_pack(gateway, piece), [ACCEPTED]));
+    for _ in 0..3 {
+        assert_eq!(rig.send_pack(gateway, last), [FULL]);
+        rig.advance_secs(INCOMPLETE_EXPIRY_MILLIS / 2000);
+    }
+    assert_eq!(rig.drain(app), texts(2..=3));
+    assert_eq!(rig.send_pack(gateway, last), [ACCEPTED]);
+    assert!(rig.photos(app) == [photo]);
+}
