@@ -120,6 +120,6 @@ impl Link {
 
     /// Everything that came is safe here, and the upstream knows.
     pub(super) fn is_idle(&self) -> bool {
-        self.inbound.waiting() == 0 && self.receipts.is_empty()
+        self.inbound.is_idle() && self.receipts.is_empty()
     }
 }

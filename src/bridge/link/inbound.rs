@@ -5,6 +5,11 @@
 //! broker cannot take now (a queue or the disk is full) is held and offered again, in order; it is not
 //! acknowledged meanwhile, so the upstream keeps it too.
 //!
+//! Invariant: no message is stored before an earlier one of its topic. The local broker refuses what follows
+//! a refused message on its topic, until the link offers all held ones again. That waits until each offered
+//! message is answered, so none is missing among them. Once a message is forgotten, so are all later ones of
+//! its connection.
+//!
 //! Bounds: `messages_max` messages and about `bytes_max` bytes, beyond which the upstream is not read. While
 //! messages are held for want of room, reading goes on, because the acknowledgements that make room come the
 //! same way; what is over the bound is then forgotten unacknowledged, and a new connection makes the upstream
@@ -23,6 +28,8 @@ use crate::orders::Receipt;
 const RETRY_MILLIS_MIN: u64 = 250;
 /// Longest pause, in milliseconds.
 const RETRY_MILLIS_MAX: u64 = 10_000;
+/// Tags that name a message: all but 0.
+const TAGS: usize = u16::MAX as usize;
 
 #[derive(Debug)]
 struct Open {
@@ -38,8 +45,12 @@ pub struct Inbound {
     /// In the order of arrival.
     open: BTreeMap<u64, Open>,
     by_tag: HashMap<u16, u64>,
+    /// So many of `open` wait for the local broker's answer. The others are held.
+    offered: usize,
     next: u64,
     connection: u64,
+    /// The upstream keeps a session, and resends on the next connection what was not acknowledged.
+    is_resent: bool,
     bytes: u64,
     messages_max: usize,
     bytes_max: u64,
@@ -55,8 +66,10 @@ impl Inbound {
         Self {
             open: BTreeMap::new(),
             by_tag: HashMap::new(),
+            offered: 0,
             next: 1,
             connection: 0,
+            is_resent: true,
             bytes: 0,
             messages_max: usize::from(messages_max.max(1)),
             bytes_max: u64::from(bytes_max),
@@ -71,11 +84,17 @@ impl Inbound {
         self.messages_max = usize::from(messages_max.max(1));
     }
 
+    /// A connection begins. `has_session`: the upstream keeps what is not acknowledged when it ends.
+    pub fn connection_began(&mut self, has_session: bool) {
+        self.is_resent = has_session;
+    }
+
     /// Takes a message of QoS 1 or 2. Returns the tag to publish it with now, or `None` when it is held or
     /// forgotten.
     pub fn accept(&mut self, receipt: Receipt, message: &Message) -> Option<ReplyTag> {
         let held = self.retry_at.is_some();
-        if held && self.is_full() {
+        let would_overtake = self.forgotten && self.is_resent;
+        if would_overtake || (held && self.is_full()) || self.open.len() >= TAGS {
             self.forgotten = true;
             return None;
         }
@@ -84,6 +103,7 @@ impl Inbound {
         self.by_tag.insert(tag(number).0, number);
         let open = Open { connection: self.connection, receipt, held, message: message.clone() };
         self.open.insert(number, open);
+        self.offered += usize::from(!held);
         (!held).then_some(tag(number))
     }
 
@@ -103,7 +123,7 @@ impl Inbound {
     fn hold(&mut self, number: u64, now: Mono) {
         match self.open.get_mut(&number) {
             Some(open) if open.connection == self.connection => {
-                open.held = true;
+                self.offered -= usize::from(!std::mem::replace(&mut open.held, true));
                 self.retry_at.get_or_insert(now.plus_millis(self.pause_millis));
             }
             // The upstream of that connection sends it again.
@@ -113,23 +133,23 @@ impl Inbound {
 
     /// Messages to offer again, in order, once their pause is over.
     pub fn retry(&mut self, now: Mono) -> Vec<(ReplyTag, Message)> {
-        if self.retry_at.is_none_or(|at| at > now) {
+        if self.retry_at().is_none_or(|at| at > now) {
             return Vec::new();
         }
         self.retry_at = None;
         self.pause_millis = (self.pause_millis * 2).min(RETRY_MILLIS_MAX);
-        let held = self.open.iter_mut().filter(|(_, open)| open.held);
-        held.map(|(number, open)| {
+        self.offered = self.open.len();
+        let offer = |(number, open): (&u64, &mut Open)| {
             open.held = false;
             (tag(*number), open.message.clone())
-        })
-        .collect()
+        };
+        self.open.iter_mut().map(offer).collect()
     }
 
-    /// When [`retry`](Self::retry) has something.
+    /// When [`retry`](Self::retry) has something. Not while an answer is missing: it may be a refusal.
     #[must_use]
     pub fn retry_at(&self) -> Option<Mono> {
-        self.retry_at
+        self.retry_at.filter(|_| self.offered == 0)
     }
 
     /// The connection is over: what the local broker was not offered yet comes again on the next one. `true`:
@@ -148,7 +168,7 @@ impl Inbound {
     pub fn clear(&mut self) {
         self.open.clear();
         self.by_tag.clear();
-        self.bytes = 0;
+        (self.offered, self.bytes) = (0, 0);
     }
 
     /// Read no more from the upstream for now.
@@ -158,9 +178,28 @@ impl Inbound {
     }
 
     /// Messages were forgotten, and there is room again: a new connection makes the upstream repeat them.
+    /// A few that find no room for long come again with them, so that they do not block other topics.
     #[must_use]
     pub fn wants_repetition(&self) -> bool {
-        self.forgotten && self.retry_at.is_none() && self.open.is_empty()
+        let are_few_stuck = || {
+            self.retry_at().is_some()
+                && self.pause_millis == RETRY_MILLIS_MAX
+                && 2 * self.open.len() <= self.messages_max
+                && 2 * self.bytes <= self.bytes_max
+        };
+        self.forgotten && (self.open.is_empty() || (self.is_resent && are_few_stuck()))
+    }
+
+    /// Messages were forgotten that the upstream will not resend.
+    #[must_use]
+    pub fn has_lost(&self) -> bool {
+        self.forgotten && !self.is_resent
+    }
+
+    /// All that came on this connection is stored here.
+    #[must_use]
+    pub fn is_idle(&self) -> bool {
+        self.open.is_empty() && !self.forgotten
     }
 
     /// Messages that the local broker has not answered yet.
@@ -176,11 +215,12 @@ impl Inbound {
     fn remove(&mut self, number: u64) -> Option<Open> {
         let open = self.open.remove(&number)?;
         self.by_tag.remove(&tag(number).0);
+        self.offered -= usize::from(!open.held);
         self.bytes -= u64::from(open.message.size());
         Some(open)
     }
 
-    /// The next number whose tag is free; far fewer messages are open than there are tags.
+    /// The next number whose tag is free. Fewer messages are open than there are [`TAGS`].
     fn free_number(&mut self) -> u64 {
         loop {
             let number = self.next;
@@ -231,8 +271,9 @@ mod tests {
         assert_eq!(offered.len(), 2);
         assert_eq!(offered[0], first);
         inbound.answered(first, PublishOutcome::QuotaExceeded, at);
-        assert_eq!(inbound.retry_at(), Some(at.plus_millis(2 * RETRY_MILLIS_MIN)));
+        assert_eq!(inbound.retry_at(), None, "the second one may be refused too");
         assert_eq!(inbound.answered(offered[1], PublishOutcome::Accepted, at), Some(Receipt(2)));
+        assert_eq!(inbound.retry_at(), Some(at.plus_millis(2 * RETRY_MILLIS_MIN)));
     }
 
     #[test]
@@ -248,9 +289,31 @@ mod tests {
         inbound.answered(other, PublishOutcome::Accepted, Mono(0));
         let at = inbound.retry_at().unwrap();
         let (tag, _) = inbound.retry(at).remove(0);
+        assert_eq!(inbound.accept(Receipt(4), &message()), None, "it would overtake the third one");
         assert!(!inbound.wants_repetition());
         inbound.answered(tag, PublishOutcome::Accepted, at);
-        assert!(inbound.wants_repetition(), "the third one was forgotten");
+        assert!(inbound.wants_repetition() && !inbound.is_idle(), "two were forgotten");
+        inbound.connection_ended();
+        assert!(inbound.accept(Receipt(3), &message()).is_some());
+    }
+
+    #[test]
+    fn without_a_session_no_more_is_forgotten_than_the_bounds_require() {
+        let mut inbound = Inbound::new(1, 1 << 20);
+        inbound.connection_began(false);
+        let tag = inbound.accept(Receipt(1), &message()).unwrap();
+        inbound.answered(tag, PublishOutcome::QuotaExceeded, Mono(0));
+        assert!(inbound.accept(Receipt(2), &message()).is_none() && inbound.has_lost());
+        inbound.retry(inbound.retry_at().unwrap());
+        inbound.answered(tag, PublishOutcome::Accepted, Mono(0));
+        assert!(inbound.accept(Receipt(3), &message()).is_some());
+    }
+
+    #[test]
+    fn a_message_is_forgotten_when_no_tag_is_free() {
+        let mut inbound = Inbound::new(u16::MAX, u32::MAX);
+        assert!((0..TAGS).all(|_| inbound.accept(Receipt(1), &message()).is_some()));
+        assert_eq!((inbound.accept(Receipt(2), &message()), inbound.waiting()), (None, TAGS));
     }
 
     #[test]

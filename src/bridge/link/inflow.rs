@@ -12,7 +12,7 @@ use tidegate_model::time::Now;
 use super::subscribe_first::SubscribeFirst;
 use super::{Detached, Link, Notice};
 use crate::config::rules::{Path, path};
-use crate::orders::{Cause, InMessage, Receipt};
+use crate::orders::{InMessage, Receipt};
 use crate::status::LinkState;
 
 /// Names the subscriptions of an attachment.
@@ -195,6 +195,9 @@ impl Link {
             Some(receipt) => {
                 if let Some(tag) = self.inbound.accept(receipt, &message) {
                     self.publish_local(tag, message);
+                } else if self.inbound.has_lost() {
+                    let why = "they found no room here, and it keeps no session from which to resend them";
+                    self.on_remark(format!("messages from the central broker are lost: {why}"));
                 }
             }
         }
@@ -218,11 +221,6 @@ impl Link {
                 _ => self.counters.received_committed += 1,
             }
             self.receipts.push_back(receipt);
-        }
-        if self.inbound.wants_repetition() {
-            let why =
-                "reconnecting, so that the central broker resends messages that found no room".to_owned();
-            self.fail(Cause::Unrelated, why, now);
         }
     }
 

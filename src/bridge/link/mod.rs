@@ -56,7 +56,7 @@ use tidegate_model::time::{Calendar, Mono, Now};
 
 use crate::config::LinkConfig;
 use crate::config::rules::{Direction, RuleSet};
-use crate::orders::{Cause, Order, Outcome, Receipt, SessionTerms, Terms};
+use crate::orders::{Cause, Memory, Order, Outcome, Receipt, SessionTerms, Terms};
 use crate::progress;
 use crate::status::{LinkCounters, LinkStage, LinkState};
 use crate::targets::Home;
@@ -274,7 +274,7 @@ impl Link {
     }
 
     /// An operator does not want to wait for the end of a pause, and may have mended the upstream: the next
-    /// attempt starts now, and every message is sent again.
+    /// attempt starts now, every message is sent again, and no rate is assumed.
     pub fn handle_retry(&mut self, now: Now) {
         self.forgive();
         if self.state == LinkState::Backoff {
@@ -312,6 +312,8 @@ impl Link {
             return;
         }
         self.counters.connects += 1;
+        self.inbound
+            .connection_began(terms.memory != Memory::Unwanted && self.config.session_expiry_secs > 0);
         self.resume_packs(terms.memory);
         self.meet_upstream();
         let connection = &mut self.connection;

@@ -67,6 +67,9 @@ impl Link {
             self.resume_at = Some(at);
             return None;
         }
+        if self.inbound.wants_repetition() {
+            return self.next_before_renewal(now);
+        }
         if self.home.is_returning() {
             return self.next_on_the_way_back(now);
         }

@@ -1,4 +1,5 @@
-//! Reconnects with a newer token before the central broker ends the connection at the expiry of the old one.
+//! Replaces a connection that works: to log in with a newer token before the old one expires, or to make the
+//! central broker resend messages that found no room here.
 //!
 //! No new message is sent until all in flight are acknowledged. So a renewal resends nothing, counts as no
 //! failure, and makes no message a suspect.

@@ -17,7 +17,7 @@ impl Link {
             self.report_packs(packer, snapshot);
         }
         snapshot.alarm = self.backoff.alarm();
-        snapshot.is_taking_in = self.inbound.waiting() > 0;
+        snapshot.is_taking_in = !self.inbound.is_idle();
         snapshot.progress.transmitted_at = self.connection.transmitted_at;
         snapshot.progress.receive_maximum =
             self.connection.receive_max.filter(|_| self.connection.is_held_back);

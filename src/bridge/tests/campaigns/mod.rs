@@ -4,6 +4,7 @@
 
 mod cloud;
 mod evidence;
+mod inbound;
 mod limits;
 mod live;
 mod mixed;
