@@ -23,6 +23,8 @@ pub struct Progress {
     pub transmitted_at: Option<Mono>,
     /// The central broker's Receive Maximum, if it has held a backlog up on this connection.
     pub receive_maximum: Option<u16>,
+    /// Messages a minute to which the bridge limits itself, because the central broker has not taken more.
+    pub throttled_per_min: Option<u64>,
 }
 
 /// See [`Progress::unacknowledged`].

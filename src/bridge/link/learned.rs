@@ -43,5 +43,7 @@ impl Link {
     pub(super) fn forgive(&mut self) {
         self.poison_topics.forgive();
         self.of_home.poison_topics.forgive();
+        self.rate_probe.forget();
+        self.of_home.rate_probe.forget();
     }
 }

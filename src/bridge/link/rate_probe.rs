@@ -3,8 +3,12 @@
 //! Nothing is held back before the upstream has shown that it gets too much: it said so, or it answered for
 //! the older part of a burst and never for the newer one. The rate starts at what the upstream took in the
 //! last second, and is lowered until nothing is lost any more. Then it is raised in steps that grow while
-//! they work. A rate that has failed is a ceiling for a while, and for longer each time that it fails again.
-//! So a limit that was a mistake, or that somebody lifted, is forgotten soon.
+//! they work. A rate that has failed is a ceiling for a while, and for longer each time that it fails again,
+//! up to a minute. So a limit that was a mistake, or that somebody lifted, is forgotten soon.
+//!
+//! An upstream that takes nothing has shown no rate: it is full, or its quota is used up. Its first
+//! acknowledgement begins a *slow start*: each one doubles the rate, until nothing is held back or the
+//! upstream gets too much again. The same ends a rate that has held nothing back for long.
 //!
 //! What the configuration allows is an [`RateLimit`] beside it. It holds for every message; the rate of the
 //! upstream, which is found by answers, for those that are answered.
@@ -34,13 +38,17 @@ const HOLD_MILLIS: u64 = 4_000;
 /// Share of a ceiling that is used.
 const CEILING_SHARE: f64 = 0.96;
 /// How long a ceiling holds at first, in milliseconds.
-const CEILING_MILLIS_MIN: u64 = 60_000;
+const CEILING_MILLIS_MIN: u64 = 30_000;
 /// The longest that one holds, in milliseconds.
-const CEILING_MILLIS_MAX: u64 = 3_600_000;
-/// A rate has worked when it was used for so long, in milliseconds, and for [`STEP_MESSAGES`].
-const STEP_MILLIS: u64 = 1_500;
-/// See [`STEP_MILLIS`].
+const CEILING_MILLIS_MAX: u64 = 60_000;
+/// A rate has worked when it was used for so many messages, within [`STEP_MILLIS`].
 const STEP_MESSAGES: f64 = 20.0;
+/// The least and the most time for that, in milliseconds.
+const STEP_MILLIS: (u64, u64) = (1_500, 4_000);
+/// An older acknowledgement says nothing about the rate, in milliseconds.
+const TAKEN_MILLIS: u64 = 10_000;
+/// A rate that has held nothing back for so long is out of date, in milliseconds.
+const UNUSED_MILLIS: u64 = 300_000;
 /// Limits are counted by the second: after too much the upstream is left alone for so long, in milliseconds.
 const REST_MILLIS: u64 = 1_000;
 /// A late timer may be made up for by so much, in microseconds.
@@ -77,12 +85,25 @@ impl Recent {
     }
 }
 
+/// What the rate means.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+enum Phase {
+    /// The upstream has shown it, or has shown no limit.
+    #[default]
+    Steady,
+    /// The upstream takes nothing. The rate only keeps the tries apart.
+    Stalled,
+    /// Each acknowledgement doubles it. It began with this one.
+    SlowStart(f64),
+}
+
 /// The rate of one link.
 #[derive(Clone, Debug, Default)]
 pub struct RateProbe {
     rate_limit: RateLimit,
     /// Messages a second; `None`: as fast as the window allows.
     rate: Option<f64>,
+    phase: Phase,
     /// The highest rate that has worked; 0: not known.
     good: f64,
     step: f64,
@@ -97,7 +118,11 @@ pub struct RateProbe {
     sent_at: Mono,
     /// A message had to wait since the rate was set.
     is_felt: bool,
+    /// When a message had to wait last, or the rate was lowered.
+    used_at: Mono,
     lowered_at: Option<Mono>,
+    /// The last acknowledgement since then.
+    taken_at: Option<Mono>,
     /// The rate before it was lowered, until the lower one has worked for a while.
     before: Option<f64>,
     recent: Recent,
@@ -123,6 +148,7 @@ impl RateProbe {
             return None;
         }
         self.is_felt = true;
+        self.used_at = now;
         Some(self.next_at)
     }
 
@@ -138,8 +164,12 @@ impl RateProbe {
         self.sent_at = now;
         let Some(rate) = self.rate else { return };
         self.next_at = Mono(self.next_at.0.max(now.0.saturating_sub(SLIP_MICROS)) + (1e6 / rate) as u64);
-        if self.is_felt && self.grow_at <= now {
-            self.grow(rate, now);
+        match self.phase {
+            Phase::Steady if now.millis_since(self.used_at) >= UNUSED_MILLIS => {
+                self.phase = Phase::SlowStart(rate);
+            }
+            Phase::Steady if self.is_felt && self.grow_at <= now => self.grow(rate, now),
+            _ => {}
         }
     }
 
@@ -151,37 +181,72 @@ impl RateProbe {
         let higher = (rate * (1.0 + self.step)).min(most);
         self.rate = (higher < RATE_MAX).then_some(higher);
         self.step = (self.step * 2.0).min(STEP_MAX);
-        self.grow_at = now.plus_millis(STEP_MILLIS.max((STEP_MESSAGES / higher * 1000.0) as u64));
+        let millis = (STEP_MESSAGES / higher * 1000.0) as u64;
+        self.grow_at = now.plus_millis(millis.clamp(STEP_MILLIS.0, STEP_MILLIS.1));
         self.is_felt = false;
     }
 
     /// The upstream has taken a message.
     pub fn taken(&mut self, now: Mono) {
         self.recent.add(now);
+        self.taken_at = Some(now);
+        if self.phase != Phase::Steady {
+            self.double();
+        }
+    }
+
+    fn double(&mut self) {
+        let Some(rate) = self.rate.filter(|rate| 2.0 * rate < RATE_MAX) else { return self.forget() };
+        if self.phase == Phase::Stalled {
+            self.phase = Phase::SlowStart(rate);
+        }
+        let higher = (2.0 * rate).max(FIRST_MIN);
+        self.rate = Some(higher);
+        self.next_at = self.next_at.min(Mono(self.sent_at.0 + (1e6 / higher) as u64));
+    }
+
+    /// Nothing is held back until the upstream gets too much again.
+    pub fn forget(&mut self) {
+        let (recent, taken_at) = (std::mem::take(&mut self.recent), self.taken_at);
+        *self = Self { recent, taken_at, sent_at: self.sent_at, ..Self::new(self.rate_limit) };
     }
 
     /// The upstream gets more than it takes.
     pub fn too_much(&mut self, now: Mono) {
         // What was sent before the rate was lowered says nothing about the new rate.
-        if self.lowered_at.is_some_and(|at| now.millis_since(at) < REST_MILLIS) {
+        let is_raised = matches!(self.phase, Phase::SlowStart(_));
+        if !is_raised && self.lowered_at.is_some_and(|at| now.millis_since(at) < REST_MILLIS) {
             return;
         }
         self.before = self.before.or(Some(self.rate.unwrap_or(RATE_MAX)));
-        let rate = match self.rate {
-            None => (f64::from(self.recent.sum()) * FIRST_SHARE).max(FIRST_MIN),
-            Some(rate) if rate > self.good && self.good > 0.0 => self.good.min(rate * CEILING_SHARE),
-            Some(rate) if self.good > 0.0 => rate * LOWER_A_LITTLE,
-            Some(rate) => rate * LOWER,
+        let has_taken = self.taken_at.take().is_some_and(|at| now.millis_since(at) <= TAKEN_MILLIS);
+        let (rate, phase) = match has_taken {
+            true => (self.lower(now).max(RATE_MIN), Phase::Steady),
+            false => (self.rate.map_or(FIRST_MIN, |rate| rate.min(FIRST_MIN)), Phase::Stalled),
         };
-        if let Some(failed) = self.rate {
-            self.set_ceiling(failed, now);
-        }
-        self.rate = Some(rate.max(RATE_MIN));
+        (self.rate, self.phase) = (Some(rate), phase);
         self.step = STEP_MIN;
         self.grow_at = now.plus_millis(HOLD_MILLIS);
-        self.next_at = self.sent_at.plus_millis(REST_MILLIS).max(now);
+        self.next_at = self.sent_at.plus_millis(REST_MILLIS.max((1000.0 / rate) as u64)).max(now);
         self.is_felt = false;
-        self.lowered_at = Some(now);
+        (self.lowered_at, self.used_at) = (Some(now), now);
+    }
+
+    /// The rate for an upstream that has taken some messages, and not all.
+    fn lower(&mut self, now: Mono) -> f64 {
+        let shown = f64::from(self.recent.sum()) * FIRST_SHARE;
+        let Some(failed) = self.rate else { return shown.max(FIRST_MIN) };
+        if let Phase::SlowStart(from) = self.phase {
+            (self.good, self.ceiling) = (0.0, None);
+            // A single message shows no rate.
+            return if shown > FIRST_MIN { shown } else { from.min(FIRST_MIN) * LOWER };
+        }
+        self.set_ceiling(failed, now);
+        match self.good {
+            0.0 => failed * LOWER,
+            good if failed > good => good.min(failed * CEILING_SHARE),
+            _ => failed * LOWER_A_LITTLE,
+        }
     }
 
     fn set_ceiling(&mut self, failed: f64, now: Mono) {
@@ -218,7 +283,7 @@ impl RateProbe {
         self.alike = None;
         if let Some(rate) = self.before.take() {
             self.rate = (rate < RATE_MAX).then_some(rate);
-            self.ceiling = None;
+            (self.ceiling, self.phase) = (None, Phase::Steady);
             self.next_at = Mono::default();
         }
     }
@@ -227,6 +292,12 @@ impl RateProbe {
     #[must_use]
     pub fn rate(&self) -> Option<f64> {
         self.rate
+    }
+
+    /// The same, if the upstream has shown that it takes no more.
+    #[must_use]
+    pub fn limit(&self) -> Option<f64> {
+        self.rate.filter(|_| self.phase == Phase::Steady)
     }
 }
 
@@ -318,9 +389,49 @@ mod tests {
         let mut pace = RateProbe::default();
         pace.too_much(Mono(SECOND));
         assert_eq!(pace.rate(), Some(FIRST_MIN));
+        pace.taken(Mono(2 * SECOND));
         pace.too_much(Mono(3 * SECOND));
         assert_eq!(pace.rate(), Some(FIRST_MIN * LOWER));
         pace.take_back();
         assert_eq!((pace.rate(), pace.wait(Mono(SECOND))), (None, None));
+    }
+
+    /// The upstream has taken 100 messages in the second before `at`, and no more.
+    fn limited(at: Mono) -> RateProbe {
+        let mut pace = RateProbe::default();
+        (0..100).for_each(|_| pace.taken(at));
+        pace.too_much(at);
+        assert_eq!(pace.limit(), Some(95.0));
+        pace
+    }
+
+    /// The upstream takes all. Returns when nothing is held back any more.
+    fn speed_up(pace: &mut RateProbe, mut now: Mono) -> Mono {
+        while pace.rate().is_some() {
+            now = pace.wait(now).unwrap_or(now);
+            pace.sent(now);
+            pace.taken(now);
+        }
+        now
+    }
+
+    #[test]
+    fn an_upstream_that_takes_nothing_has_shown_no_rate() {
+        let mut pace = limited(Mono(SECOND));
+        for second in 2..600 {
+            pace.sent(Mono(second * SECOND));
+            pace.too_much(Mono(second * SECOND));
+            assert_eq!(
+                (pace.limit(), pace.wait(Mono(second * SECOND))),
+                (None, Some(Mono((second + 1) * SECOND)))
+            );
+        }
+        assert!(speed_up(&mut pace, Mono(600 * SECOND)) <= Mono(601 * SECOND));
+    }
+
+    #[test]
+    fn a_rate_that_has_held_nothing_back_for_long_ends_with_the_next_messages() {
+        let (mut pace, later) = (limited(Mono(SECOND)), Mono(SECOND).plus_millis(UNUSED_MILLIS));
+        assert!(speed_up(&mut pace, later) <= later.plus_millis(100));
     }
 }

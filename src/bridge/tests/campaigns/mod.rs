@@ -10,6 +10,7 @@ mod live;
 mod mixed;
 mod packs;
 mod priorities;
+mod recovery;
 mod refusals;
 mod services;
 mod uplinks;

@@ -248,6 +248,11 @@ impl World {
         self.attach();
     }
 
+    /// An operator runs `tidegate queue retry`.
+    pub fn retry(&mut self) {
+        self.uplink.link.handle_retry(self.at());
+    }
+
     /// A new attachment gets all that is not settled.
     fn attach(&mut self) {
         for queue in &mut self.queues {
