@@ -114,7 +114,7 @@ enum QueueJob {
         #[command(flatten)]
         filter: FilterArgs,
     },
-    /// Reconnects a bridge now, without waiting for its backoff.
+    /// Reconnects a bridge now, without waiting for its backoff, and ends a rate that it has chosen.
     Retry {
         /// Bridge name, or its queue '$bridge/NAME'.
         queue: String,
