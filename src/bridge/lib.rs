@@ -49,3 +49,5 @@ mod tests;
 mod token;
 pub mod uplink;
 mod upstream;
+
+pub use upstream::probe::{LoginProbe, ProbeResult};

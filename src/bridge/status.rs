@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use serde::Serialize;
@@ -193,11 +193,11 @@ struct Heard {
     /// Connections so far.
     connects: u64,
     /// When the last one of these was seen first.
-    connected: Instant,
+    connected: Mono,
     /// Messages and parts of messages so far.
     received: u64,
     /// Since when there are no more.
-    since: Instant,
+    since: Mono,
 }
 
 impl LinkStatus {
@@ -245,11 +245,7 @@ impl LinkStatus {
     /// For so long nothing has come from the upstream, as far as those who ask have seen. The first question
     /// begins it, and so does each connection. After an hour on one connection everything counts as silence.
     #[must_use]
-    pub fn silence(&self) -> Duration {
-        self.silence_at(Instant::now())
-    }
-
-    fn silence_at(&self, now: Instant) -> Duration {
+    pub fn silence(&self, now: Mono) -> Duration {
         let (counters, is_taking_in) = {
             let seen = self.lock();
             (seen.counters, seen.is_taking_in)
@@ -263,8 +259,8 @@ impl LinkStatus {
         } else if known.received != received || is_taking_in {
             (known.received, known.since) = (received, now);
         }
-        let connected = now.saturating_duration_since(known.connected);
-        if connected >= DRAIN_MAX { connected } else { now.saturating_duration_since(known.since) }
+        let since = |at| Duration::from_millis(now.millis_since(at));
+        if since(known.connected) >= DRAIN_MAX { since(known.connected) } else { since(known.since) }
     }
 
     /// Ends when [`take_report`](Self::take_report) or [`take_wanted`](Self::take_wanted) gives something
@@ -345,10 +341,10 @@ mod tests {
 
     #[test]
     fn a_link_that_was_away_for_hours_takes_in_what_waits_before_it_counts_as_silent() {
-        let (status, start) = (LinkStatus::new("dc"), Instant::now());
-        let silence = |seconds, connects, received| {
+        let status = LinkStatus::new("dc");
+        let silence = |seconds: u64, connects, received| {
             status.update(|s| (s.counters.connects, s.counters.received) = (connects, received));
-            status.silence_at(start + Duration::from_secs(seconds)).as_secs()
+            status.silence(Mono(0).plus_millis(seconds * 1000)).as_secs()
         };
         assert_eq!((silence(0, 1, 5), silence(9, 1, 5)), (0, 9));
         assert_eq!((silence(7200, 2, 5), silence(7201, 2, 6), silence(7205, 2, 6)), (0, 0, 4));

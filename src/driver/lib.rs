@@ -14,7 +14,7 @@
 //! | `transport` | sockets, TLS and WebSocket framing of one connection |
 //! | `reactor` | the state of the broker thread, reading, flushing and timers |
 //! | `listen` | listening sockets, accepting and handshakes |
-//! | `links` | starting, changing and stopping bridges |
+//! | [`links`] | starting, changing and stopping bridges |
 //! | `requests` | requests of the admin interface, and ports of bridges |
 //! | `reload` | reloading the configuration |
 //!
@@ -23,7 +23,7 @@
 
 mod background_thread;
 mod error;
-mod links;
+pub mod links;
 mod listen;
 pub mod logging;
 mod opening;
@@ -34,7 +34,6 @@ mod ring_fit;
 mod signals;
 mod transport;
 
-use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -54,6 +53,7 @@ use tokio::task::{JoinHandle, spawn_local};
 use tracing::{info, warn};
 
 use background_thread::BackgroundParts;
+use links::RunningLinks;
 use listen::accept::Listeners;
 use opening::{Opened, Plan};
 use reactor::admission::Gate;
@@ -66,6 +66,7 @@ use transport::tls::ListenerCertificates;
 
 pub use error::RunError;
 pub use reload::{Load, Reload};
+pub use requests::status::Reporter;
 
 /// How long clients get to take their last bytes at shutdown.
 const SHUTDOWN_TIME_MAX: Duration = Duration::from_secs(3);
@@ -176,11 +177,9 @@ async fn serve(plan: Plan, reload: Reload, descriptors: Option<u64>) -> Result<(
         limits: Arc::new(settings.limits.clone()),
     };
     let background = background_thread::start(&settings, parts).map_err(RunError::BackgroundThread)?;
-    let names: Vec<String> = settings.bridges.iter().map(|link| link.name.clone()).collect();
-    links.start(settings.bridges.clone(), &names).await;
+    let running = RunningLinks::start(links.clone(), settings.bridges.clone()).await;
     let gate = Arc::new(Gate::new(&settings.listeners, &settings.limits));
-    let reporter =
-        Rc::new(requests::status::Reporter::new(&settings, links.clone(), store, Arc::clone(&gate)));
+    let reporter = Rc::new(Reporter::new(&settings, links.clone(), Some(store), Arc::clone(&gate)));
     reporter.remember(history, reactor.calendar().date(clock.now().wall));
 
     spawn_local(reactor::flush::run(Rc::clone(&reactor)));
@@ -201,7 +200,6 @@ async fn serve(plan: Plan, reload: Reload, descriptors: Option<u64>) -> Result<(
         spawn_local(requests::sys::run(Rc::clone(&reactor), reporter, interval));
     }
     let accepting = start_accepting(&reactor, listeners, &settings, &gate, stop_listeners)?;
-    let running = RefCell::new(settings.bridges.clone());
     settings.limits.connections_max = connections_max;
     let hangups_of_reloader = Rc::clone(&hangups);
     let reloader = Reloader {
@@ -211,8 +209,7 @@ async fn serve(plan: Plan, reload: Reload, descriptors: Option<u64>) -> Result<(
         certificates,
         link_files,
         started_with: settings,
-        links,
-        running,
+        links: running,
     };
     spawn_local(reloader.serve(Rc::clone(&reactor)));
     signals::notify_ready();

@@ -2,11 +2,11 @@
 //! while it runs.
 
 mod former_filters;
-pub(crate) mod tasks;
+mod running;
+pub mod tasks;
 #[cfg(test)]
 mod tests;
 
-use std::rc::Rc;
 use std::sync::Arc;
 
 use tidegate_admin::request::reload::{BridgeChange, Waiting};
@@ -19,14 +19,14 @@ use tidegate_model::api::Note;
 use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::link::priority::Priority;
 use tidegate_model::time::Now;
-use tracing::{info, warn};
+use tracing::warn;
 
-use crate::reactor::Reactor;
+pub use running::RunningLinks;
 use tasks::Links;
 
 /// At the start of the process. Since the last run the configuration may have given this gateway another name
 /// at a central broker. Adds the links that take in what waits there under the old one.
-pub(crate) fn recall(broker: &Broker, links: &mut Vec<LinkConfig>) {
+pub fn recall(broker: &Broker, links: &mut Vec<LinkConfig>) {
     let of_link = |(session, noted): (&str, _)| Some((session.strip_prefix(LINK_PREFIX)?.to_owned(), noted));
     let recalled = sharding::recalled(broker.link_notes(Note::Known).filter_map(of_link), links);
     links.extend(recalled);
@@ -35,7 +35,7 @@ pub(crate) fn recall(broker: &Broker, links: &mut Vec<LinkConfig>) {
 /// Gives each link its sessions and their subscriptions, and the gateway its name. A queue of a link in which
 /// messages wait though no rule uses it any more is entered into the link's configuration, so that the link
 /// drains it, and so is what the link has asked its upstream for. Returns what waits for links that are gone.
-pub(crate) fn prepare(broker: &mut Broker, links: &mut Vec<LinkConfig>, now: Now) -> Vec<Waiting> {
+pub fn prepare(broker: &mut Broker, links: &mut Vec<LinkConfig>, now: Now) -> Vec<Waiting> {
     let left = leftovers(broker, links);
     links.extend(left);
     // All links have the same name for this gateway.
@@ -85,7 +85,7 @@ fn leftovers(broker: &Broker, links: &[LinkConfig]) -> Vec<LinkConfig> {
 
 /// A central broker that is not in the configuration any more needs its link no longer. `is_at_home`: a link
 /// has reached its own one.
-pub(crate) fn has_idle(broker: &Broker, links: &[LinkConfig], is_at_home: impl Fn(&str) -> bool) -> bool {
+fn has_idle(broker: &Broker, links: &[LinkConfig], is_at_home: impl Fn(&str) -> bool) -> bool {
     let is_idle = |link: &LinkConfig| {
         (!link.drains_old_session() || link.is_quiet() && is_at_home(&link.name))
             && !broker.brokers_in_use(link.bridge()).contains(link.broker())
@@ -95,7 +95,7 @@ pub(crate) fn has_idle(broker: &Broker, links: &[LinkConfig], is_at_home: impl F
 
 /// Stops new messages to links that drain an old session, where others have taken their place. `false`: there
 /// are none.
-pub(crate) fn quieten(links: &Links, running: &mut [LinkConfig]) -> bool {
+fn quieten(links: &Links, running: &mut [LinkConfig]) -> bool {
     let quiet = sharding::quietened(running, |name| links.is_at_home(name));
     for link in running.iter_mut() {
         if let Some(other) = quiet.iter().find(|other| other.name == link.name) {
@@ -125,7 +125,7 @@ fn beside(
 }
 
 /// The links of the configuration, as it wrote them.
-pub(crate) fn configured(running: &[LinkConfig]) -> Vec<LinkConfig> {
+fn configured(running: &[LinkConfig]) -> Vec<LinkConfig> {
     running.iter().filter(|link| !link.is_over()).map(as_configured).collect()
 }
 
@@ -263,36 +263,4 @@ impl Plan {
 
 fn told(name: &str, what: &str) -> BridgeChange {
     BridgeChange { name: name.to_owned(), change: what.to_owned() }
-}
-
-/// Puts another list of links into force. Those that stay as they are notice nothing. Returns what has
-/// changed, what waits for links that are gone, and the links as they run now.
-pub(crate) async fn change(
-    reactor: &Rc<Reactor>,
-    links: &Links,
-    old: &[LinkConfig],
-    new: &[LinkConfig],
-) -> (Vec<BridgeChange>, Vec<Waiting>, Vec<LinkConfig>) {
-    let beside = beside(reactor.hub.borrow().broker(), old, new, |name| links.has_taken_all(name));
-    let mut plan = Plan::new(old, &[new, &beside].concat());
-    if plan.is_idle() {
-        return (plan.changes, Vec::new(), plan.links);
-    }
-    let for_good = plan.ending_for_good(old);
-    links.end(std::mem::take(&mut plan.ending), &for_good).await;
-    let waiting = {
-        let now = reactor.now();
-        let mut hub = reactor.hub.borrow_mut();
-        let waiting = plan.tell_broker(hub.broker_mut(), now);
-        hub.finish_turn(now);
-        waiting
-    };
-    reactor.flush.wake();
-    links.relist(plan.links_of(&plan.relisted));
-    let names: Vec<String> = plan.links.iter().map(|link| link.name.clone()).collect();
-    links.start(plan.links_of(&plan.starting), &names).await;
-    for BridgeChange { name, change } in &plan.changes {
-        info!(bridge = name, "the bridge is {change}");
-    }
-    (plan.changes, waiting, plan.links)
 }

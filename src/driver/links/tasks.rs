@@ -13,6 +13,7 @@ use tidegate_bridge::config::LinkConfig;
 use tidegate_bridge::io::port::PortRequests;
 use tidegate_bridge::io::{LinkClock, run_link};
 use tidegate_bridge::status::{LinkSnapshot, LinkState, LinkStatus};
+use tidegate_model::time::Mono;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 
@@ -41,6 +42,7 @@ pub struct Links {
 }
 
 /// Makes both ends.
+#[must_use]
 pub fn links_channel() -> (Links, mpsc::Receiver<Order>) {
     let (orders, receiver) = mpsc::channel(ORDERS_MAX);
     (Links { statuses: Arc::default(), setups: Arc::default(), orders }, receiver)
@@ -111,10 +113,10 @@ impl Links {
 
     /// The link is at its own central broker, and has taken in what waited there.
     #[must_use]
-    pub fn has_taken_all(&self, name: &str) -> bool {
+    pub fn has_taken_all(&self, name: &str, now: Mono) -> bool {
         let all = self.all();
         let own = all.iter().find(|link| link.snapshot().name == name);
-        self.is_at_home(name) && own.is_some_and(|link| link.silence() >= SILENCE_MIN)
+        self.is_at_home(name) && own.is_some_and(|link| link.silence(now) >= SILENCE_MIN)
     }
 
     /// Ends links and waits until they have disconnected. Those in `for_good` also end their session at the

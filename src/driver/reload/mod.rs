@@ -6,23 +6,19 @@
 
 mod unmatched;
 
-use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
 use tidegate_access::Users;
 use tidegate_access::policy::Access;
 use tidegate_admin::request::reload::ReloadReport;
 use tidegate_admin::request::{Reply, RequestError, Slot};
-use tidegate_bridge::config::LinkConfig;
 use tidegate_model::limits::Limits;
 use tidegate_settings::{Listener, Loaded, Settings, SettingsError};
 use tokio::sync::{Notify, mpsc};
 use tracing::{error, info, warn};
 
-use crate::links;
-use crate::links::tasks::Links;
+use crate::links::RunningLinks;
 use crate::logging::LevelSwitch;
 use crate::reactor::Reactor;
 use crate::requests::certificate_expiry::LinkFiles;
@@ -30,10 +26,6 @@ use crate::transport::tls::{Certificates, Renewal};
 
 /// Users that are named in a warning; of the others there is the number.
 const NAMES_MAX: usize = 5;
-/// Time between two checks whether a link that is not in the configuration any more has become idle.
-const IDLE_CHECK_EVERY: Duration = Duration::from_secs(5);
-/// The same while such a link gets what another one gets too.
-const DRAIN_CHECK_EVERY: Duration = Duration::from_millis(100);
 
 /// Loads the configuration as the process did when it started.
 pub type Load = Arc<dyn Fn() -> Result<Loaded, SettingsError> + Send + Sync>;
@@ -61,16 +53,14 @@ pub struct Reloader {
     /// What the process was started with.
     pub started_with: Settings,
     /// The running links.
-    pub links: Links,
-    /// As they were started.
-    pub running: RefCell<Vec<LinkConfig>>,
+    pub links: RunningLinks,
 }
 
 impl Reloader {
     /// Reads again whenever it is asked to, for ever.
     pub async fn serve(mut self, reactor: Rc<Reactor>) {
         loop {
-            let (has_leftovers, pause) = (self.has_leftovers(), self.check_pause());
+            let pause = self.links.check_after();
             tokio::select! {
                 request = self.requests.recv() => {
                     let Some((reply, slot)) = request else { return };
@@ -81,38 +71,15 @@ impl Reloader {
                 () = self.hangups.notified() => {
                     let _logged = self.run(&reactor).await;
                 }
-                () = tokio::time::sleep(pause), if has_leftovers => {
-                    self.end_idle_links(&reactor).await;
+                () = tokio::time::sleep(pause.unwrap_or_default()), if pause.is_some() => {
+                    self.links.end_idle(&reactor.hub, || reactor.now()).await;
+                    reactor.flush.wake();
                 }
             }
         }
     }
 
-    /// Links run for central brokers that are not in the configuration any more.
-    fn has_leftovers(&self) -> bool {
-        self.running.borrow().iter().any(LinkConfig::is_over)
-    }
-
-    fn check_pause(&self) -> Duration {
-        let is_waiting = |link: &LinkConfig| link.drains_old_session() && !link.is_quiet();
-        if self.running.borrow().iter().any(is_waiting) { DRAIN_CHECK_EVERY } else { IDLE_CHECK_EVERY }
-    }
-
-    /// Ends those for which nothing waits any more.
-    async fn end_idle_links(&self, reactor: &Rc<Reactor>) {
-        if links::quieten(&self.links, &mut self.running.borrow_mut()) {
-            return;
-        }
-        let is_at_home = |name: &str| self.links.has_taken_all(name);
-        if !links::has_idle(reactor.hub.borrow().broker(), &self.running.borrow(), is_at_home) {
-            return;
-        }
-        let old = self.running.take();
-        let (_, _, running) = links::change(reactor, &self.links, &old, &links::configured(&old)).await;
-        self.running.replace(running);
-    }
-
-    async fn run(&self, reactor: &Rc<Reactor>) -> Result<ReloadReport, RequestError> {
+    async fn run(&mut self, reactor: &Rc<Reactor>) -> Result<ReloadReport, RequestError> {
         let done = self.try_run(reactor).await;
         match &done {
             Ok(report) => {
@@ -131,7 +98,7 @@ impl Reloader {
         done
     }
 
-    async fn try_run(&self, reactor: &Rc<Reactor>) -> Result<ReloadReport, RequestError> {
+    async fn try_run(&mut self, reactor: &Rc<Reactor>) -> Result<ReloadReport, RequestError> {
         let load = Arc::clone(&self.reload.load);
         let certificates = self.certificates.clone();
         let old = reactor.hub.borrow().operators();
@@ -172,11 +139,10 @@ impl Reloader {
         reactor.hub.borrow_mut().broker_mut().set_unpack(settings.limits.unpack.clone());
         reactor.logins.notify_one();
         reactor.flush.wake();
-        let old = self.running.take();
-        let (bridges, waiting, running) = links::change(reactor, &self.links, &old, &settings.bridges).await;
-        self.running.replace(running);
+        (report.bridges, report.waiting) =
+            self.links.change(&reactor.hub, || reactor.now(), &settings.bridges).await;
+        reactor.flush.wake();
         self.link_files.note(&settings.bridges);
-        (report.bridges, report.waiting) = (bridges, waiting);
         report.unmatched = unmatched::counted(reactor).await;
         Ok(report)
     }

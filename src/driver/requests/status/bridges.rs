@@ -1,9 +1,5 @@
-//! The bridge figures of a status, and the task that samples them between requests.
+//! The bridge figures of a status.
 
-use std::rc::Rc;
-use std::time::Duration;
-
-use tidegate_admin::Status;
 use tidegate_admin::report::ledger::{
     BridgeStatus, LastRefusal, LinkProgress, NoRule, PackStatus, Unacknowledged,
 };
@@ -12,14 +8,6 @@ use tidegate_bridge::status::LinkSnapshot;
 use tidegate_broker::Broker;
 use tidegate_model::link::ledger::BridgeLedger;
 use tidegate_model::time::Now;
-
-use super::{Reporter, snapshot};
-use crate::reactor::Reactor;
-
-/// Between two samples while messages wait for a bridge.
-const BUSY: Duration = Duration::from_secs(1);
-/// Between two samples otherwise.
-const IDLE: Duration = Duration::from_secs(5);
 
 /// The ledger of each bridge.
 pub(super) fn ledgers(broker: &Broker, now: Now) -> Vec<BridgeStatus> {
@@ -70,23 +58,5 @@ pub(super) fn progress(link: &LinkSnapshot, now: Now) -> LinkProgress {
             bytes_after: link.counters.pack_bytes_after,
         }),
         counters: counters.expect("counters are numbers with names"),
-    }
-}
-
-/// Samples the bridges every few seconds, so that trends and times do not depend on when a status is
-/// requested.
-pub(super) async fn sample(reactor: Rc<Reactor>, reporter: Rc<Reporter>) {
-    loop {
-        let status: Status =
-            snapshot(&reactor, &reporter, |reporter, hub, _, now| reporter.of_bridges(hub, now));
-        if status.links.is_empty() {
-            tokio::time::sleep(IDLE).await;
-            continue;
-        }
-        for (key, value) in reporter.observer.sample(&status) {
-            reactor.hub.borrow_mut().broker_mut().keep_with_next(key, value);
-        }
-        let is_busy = status.bridges.iter().any(|bridge| bridge.backlog() > 0);
-        tokio::time::sleep(if is_busy { BUSY } else { IDLE }).await;
     }
 }

@@ -53,12 +53,18 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Between two samples of the history.
 const MINUTE: Duration = Duration::from_secs(60);
 
+/// Between two samples of the bridges while messages wait for one.
+const SAMPLE_BUSY: Duration = Duration::from_secs(1);
+
+/// Between two samples otherwise.
+const SAMPLE_IDLE: Duration = Duration::from_secs(5);
+
 /// What a snapshot needs beside the hub and the store's counters.
 #[derive(Debug)]
 pub struct Reporter {
     worst_case_bytes: u64,
     links: Links,
-    store: StoreTools,
+    store: Option<StoreTools>,
     gate: Arc<Gate>,
     store_path: PathBuf,
     observer: Observer,
@@ -66,13 +72,31 @@ pub struct Reporter {
 
 impl Reporter {
     /// For a process that has just started.
-    #[must_use]
-    pub fn new(settings: &Settings, links: Links, store: StoreTools, gate: Arc<Gate>) -> Self {
+    pub(crate) fn new(settings: &Settings, links: Links, store: Option<StoreTools>, gate: Arc<Gate>) -> Self {
         let parts = memory_parts(&settings.limits, &settings.bridges, &settings.listeners);
         let worst_case_bytes = memory_sum(&parts);
         let store_path = settings.store_path.clone();
         let observer = Observer::new(settings);
         Self { worst_case_bytes, links, store, gate, store_path, observer }
+    }
+
+    /// For a hub without listeners and without a store's file, as a simulation has it.
+    #[must_use]
+    pub fn without_io(settings: &Settings, links: Links) -> Self {
+        Self::new(settings, links, None, Arc::new(Gate::new(&[], &settings.limits)))
+    }
+
+    /// Samples the bridges, so that trends and times do not depend on when a status is requested. Returns the
+    /// time until the next sample.
+    pub fn sample(&self, hub: &mut Hub, now: Now) -> Duration {
+        let status = self.of_bridges(hub, now);
+        if status.links.is_empty() {
+            return SAMPLE_IDLE;
+        }
+        for (key, value) in self.observer.sample(&status) {
+            hub.broker_mut().keep_with_next(key, value);
+        }
+        if status.bridges.iter().any(|bridge| bridge.backlog() > 0) { SAMPLE_BUSY } else { SAMPLE_IDLE }
     }
 
     /// The history goes on where an earlier process has left it.
@@ -88,7 +112,7 @@ impl Reporter {
     }
 
     /// What matters, in sentences.
-    fn overview(&self, hub: &Hub, counters: Option<&Counters>, now: Now) -> Overview {
+    pub fn overview(&self, hub: &Hub, counters: Option<&Counters>, now: Now) -> Overview {
         let status = self.figures(hub, counters, QUEUES_SHOWN_MAX, now);
         self.observer.overview(&status, hub, &self.links.all())
     }
@@ -98,7 +122,9 @@ impl Reporter {
         let broker = hub.broker();
         let gauges = broker.gauges();
         let (queues, queues_total) = queues::largest(broker, queues_max, now.wall);
-        let store = counters.map_or_else(StoreStatus::default, |c| self.store(c, broker));
+        let store = counters
+            .zip(self.store.as_ref())
+            .map_or_else(StoreStatus::default, |(c, tools)| self.store(c, tools, broker));
         Status {
             version: env!("CARGO_PKG_VERSION").into(),
             queues,
@@ -135,7 +161,7 @@ impl Reporter {
         }
     }
 
-    fn store(&self, c: &Counters, broker: &Broker) -> StoreStatus {
+    fn store(&self, c: &Counters, tools: &StoreTools, broker: &Broker) -> StoreStatus {
         let get = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let bytes = causes([
             ("ring", get(&c.ring_bytes)),
@@ -148,7 +174,7 @@ impl Reporter {
         let messages = enqueued + broker.stats().retained_stored;
         let (room, is_full) = (broker.room(), broker.is_full());
         let file = std::fs::metadata(&self.store_path);
-        let loss = self.store.loss();
+        let loss = tools.loss();
         StoreStatus {
             commits: get(&c.commits),
             commits_here: 0,
@@ -172,7 +198,7 @@ impl Reporter {
             capacity: if is_full { StoreCapacity::Full } else { StoreCapacity::Free },
             set_aside: loss.as_ref().and_then(|loss| Some(loss.set_aside.as_ref()?.display().to_string())),
             loss: loss.as_ref().map(Into::into),
-            backlogs: self.store.backlogs().iter().map(|backlog| backlog_snapshot(backlog, broker)).collect(),
+            backlogs: tools.backlogs().iter().map(|backlog| backlog_snapshot(backlog, broker)).collect(),
         }
     }
 
@@ -417,7 +443,7 @@ pub async fn serve(
 
 /// Notes once a minute how things stand, for ever.
 pub async fn remember(reactor: Rc<Reactor>, reporter: Rc<Reporter>, ends: CertificateExpiries) {
-    tokio::task::spawn_local(bridges::sample(Rc::clone(&reactor), Rc::clone(&reporter)));
+    tokio::task::spawn_local(sample(Rc::clone(&reactor), Rc::clone(&reporter)));
     let mut minutes = tokio::time::interval(MINUTE);
     minutes.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -432,6 +458,14 @@ pub async fn remember(reactor: Rc<Reactor>, reporter: Rc<Reporter>, ends: Certif
         for (key, value) in rows {
             reactor.hub.borrow_mut().broker_mut().keep_with_next(key, value);
         }
+    }
+}
+
+async fn sample(reactor: Rc<Reactor>, reporter: Rc<Reporter>) {
+    loop {
+        let now = reactor.now();
+        let pause = reporter.sample(&mut reactor.hub.borrow_mut(), now);
+        tokio::time::sleep(pause).await;
     }
 }
 
