@@ -18,6 +18,7 @@ use tidegate_model::storage::{
 use crate::backlogs::{BacklogStatus, Backlogs, ColdReader};
 use crate::cold::create::Settings;
 use crate::counters::{Counters, add};
+use crate::engine::backup::{Passwords, Source};
 use crate::engine::checkpoint::{self, Outcome};
 use crate::engine::oversize::take_ahead;
 use crate::engine::recover::{self, Opened};
@@ -424,6 +425,30 @@ impl InlineStore {
         if self.blocked {
             self.writer.retry_after_full();
         }
+    }
+
+    /// A backup of all that was submitted, as [`StoreTools::backup`](crate::StoreTools::backup) writes it.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub fn back_up(&mut self, options: &StoreOptions) -> Result<Arc<SimMedia>, StoreError> {
+        self.turn(true);
+        self.fold(None);
+        self.checkpoint(Cause::Close);
+        self.fold(None);
+        let (files, backup) = (self.backlogs.files(), Arc::<SimMedia>::default());
+        let source = Source::begin(&self.shared, &files, self.shared.checkpoint_lock())?;
+        source.write(&(backup.clone() as Arc<dyn Media>), &settings(options), &Passwords::Unknown)?;
+        Ok(backup)
+    }
+
+    /// The store that a restore makes of a backup.
+    ///
+    /// # Errors
+    /// When the backup cannot be read.
+    pub fn restore(backup: &SimMedia, options: &StoreOptions) -> Result<Arc<SimMedia>, StoreError> {
+        let copy = Arc::new(SimMedia::holding(backup.image()));
+        Self::open(copy, options, Sabotage::default())?.0.back_up(options)
     }
 
     /// Runs an idle checkpoint, which removes settled segments.
