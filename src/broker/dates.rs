@@ -43,13 +43,13 @@ impl Broker {
 
     /// The date has jumped, or has been set.
     pub fn set_calendar(&mut self, calendar: Arc<Calendar>, now: Now) {
-        let has_learned_downtime =
-            calendar.missed_since(Wall(0)) > self.dispatcher.calendar.missed_since(Wall(0));
+        let has_downtime_changed =
+            calendar.missed_since(Wall(0)) != self.dispatcher.calendar.missed_since(Wall(0));
         if self.store_calendar(calendar) {
             // After a power cut the old date would look like downtime.
             self.dispatcher.journal.make_urgent();
         }
-        if has_learned_downtime {
+        if has_downtime_changed {
             self.replan_deadlines(now);
         }
     }

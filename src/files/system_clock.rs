@@ -5,7 +5,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
 use rustix::time::{ClockId, clock_gettime};
-use tidegate_model::time::{Calendar, JUMP_MILLIS_MIN, Mono, Start, SystemDate, Timeline, Wall, rfc3339};
+use tidegate_model::time::{
+    Calendar, ClockState, JUMP_MILLIS_MIN, Mono, Start, SystemDate, Timeline, Wall, rfc3339,
+};
 use tracing::warn;
 
 /// A busy thread reads the date at most this often.
@@ -17,6 +19,10 @@ const READINGS_MAX: usize = 8;
 const TIMESYNC: &str = "/run/systemd/timesync";
 /// Exists once it has the time from a server.
 const SYNCHRONIZED: &str = "/run/systemd/timesync/synchronized";
+/// The date of the real-time clock, in seconds since the Unix epoch.
+const RTC: &str = "/sys/class/rtc/rtc0/since_epoch";
+/// A real-time clock that is further from the system's date does not confirm it.
+const RTC_DIFFERENCE_SECS_MAX: u64 = 60;
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
 /// Follows the system's date.
@@ -38,9 +44,12 @@ impl SystemClock {
     /// Reads what the calendar needs at a start. Monotonic time counts from `started`.
     #[must_use]
     pub fn read_start(started: Instant) -> Start {
-        let (is_unsynchronized, boot_id) = (is_unsynchronized(), boot_id());
+        // Only at the start: the real-time clock may be behind a slow bus.
+        let rtc = std::fs::read_to_string(RTC).unwrap_or_default();
+        let state = if rtc_confirms(&rtc, date()) { ClockState::Confirmed } else { timesyncd_state() };
+        let boot_id = boot_id();
         let (mono, (date, uptime_millis)) = timed(started, || (date(), millis(ClockId::Monotonic)));
-        Start { mono, system: SystemDate { date, is_unsynchronized }, boot_id, uptime_millis }
+        Start { mono, system: SystemDate { date, state }, boot_id, uptime_millis }
     }
 
     /// Goes on from the `timeline` and the `calendar` that were resumed at `start`.
@@ -54,14 +63,14 @@ impl SystemClock {
     pub fn calendar(&self) -> Arc<Calendar> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         // Before the date: the system sets the clock first, and says so afterwards.
-        let is_unsynchronized = !state.calendar.is_set() && is_unsynchronized();
+        let clock = if state.calendar.is_confirmed() { ClockState::Confirmed } else { timesyncd_state() };
         let (mono, date) = timed(self.started, date);
         let expected = Wall(state.last.1.0.saturating_add(mono.millis_since(state.last.0)));
         if expected.0.abs_diff(date.0) >= JUMP_MILLIS_MIN {
             warn!(from = %rfc3339(expected), to = %rfc3339(date), "the system date jumped");
             state.last = (mono, date);
         }
-        let system = SystemDate { date, is_unsynchronized };
+        let system = SystemDate { date, state: clock };
         if let Some(calendar) = state.calendar.observe(system, self.timeline.at(mono).wall) {
             state.calendar = Arc::new(calendar);
         }
@@ -82,8 +91,18 @@ pub fn is_synchronized() -> bool {
     Path::new(SYNCHRONIZED).exists()
 }
 
-fn is_unsynchronized() -> bool {
-    Path::new(TIMESYNC).exists() && matches!(Path::new(SYNCHRONIZED).try_exists(), Ok(false))
+fn timesyncd_state() -> ClockState {
+    match Path::new(SYNCHRONIZED).try_exists() {
+        Ok(true) => ClockState::Confirmed,
+        Ok(false) if Path::new(TIMESYNC).exists() => ClockState::Unsynchronized,
+        _ => ClockState::Unknown,
+    }
+}
+
+/// Whether the text of [`RTC`] agrees with `date`. A clock without a battery starts again in 1970 or 2000,
+/// while the system goes on from a date that it has stored.
+fn rtc_confirms(rtc: &str, date: Wall) -> bool {
+    rtc.trim().parse().is_ok_and(|seconds: u64| seconds.abs_diff(date.0 / 1000) <= RTC_DIFFERENCE_SECS_MAX)
 }
 
 fn millis(clock: ClockId) -> u64 {
@@ -109,4 +128,18 @@ fn timed<T>(started: Instant, read: impl Fn() -> T) -> (Mono, T) {
 fn boot_id() -> u64 {
     let text = std::fs::read_to_string(BOOT_ID).unwrap_or_default().replace('-', "");
     u128::from_str_radix(text.trim(), 16).map_or(0, |id| (id >> 64) as u64 ^ id as u64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_real_time_clock_confirms_only_the_date_that_it_shows() {
+        let date = Wall(1_798_104_902_007);
+        assert!(rtc_confirms("1798104901\n", date));
+        for rtc in ["", "17\n", "946684817\n", "1798108502\n", "invalid"] {
+            assert!(!rtc_confirms(rtc, date), "{rtc}");
+        }
+    }
 }

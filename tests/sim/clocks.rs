@@ -8,7 +8,7 @@ use tidegate_broker::Broker;
 use tidegate_model::api::{ClientCommand, PublishRequest, ReplyTag, SessionExpiry};
 use tidegate_model::limits::{Hold, Limits};
 use tidegate_model::message::{Message, MessageHead, Qos};
-use tidegate_model::time::{DATE_MIN, Mono, Start, SystemDate, Timeline, Wall};
+use tidegate_model::time::{ClockState, DATE_MIN, Mono, Start, SystemDate, Timeline, Wall};
 use tidegate_store::simulation::{CutStyle, InlineStore, Sabotage, SimMedia};
 
 use crate::expiry::Rig;
@@ -18,13 +18,15 @@ use crate::random::Random;
 use crate::world::{Tally, fresh};
 
 /// Seeds, if `TIDEGATE_CLOCK_SEEDS` does not say otherwise.
-const SEEDS_DEFAULT: u64 = 16;
+const SEEDS_DEFAULT: u64 = 24;
 const STEPS: usize = 60;
 const HOUR: u64 = 3_600_000;
 const DAY: u64 = 24 * HOUR;
 const LIFE_MILLIS_MAX: u64 = 3 * DAY;
 /// A new boot begins a millisecond behind the store's newest time.
 const SLACK_MILLIS: u64 = 1_000;
+/// The date at which a machine without a real-time clock begins each boot.
+const OLD_DATE: u64 = SYSTEM_START - 240 * DAY;
 const READER: u64 = 1;
 const DEVICE: u64 = 2;
 
@@ -36,6 +38,8 @@ enum Shows {
     Ahead(u64),
     /// 1970.
     Epoch,
+    /// From [`OLD_DATE`] on, as the boot has left it.
+    Old,
     /// Three days behind, and the system says that it is not synchronized.
     Unsynchronized,
 }
@@ -48,6 +52,12 @@ struct Boot {
     set: Option<Shows>,
     /// It has shown the truth or more, so later jumps are no news of downtime.
     has_caught_up: bool,
+    /// The system says so when it shows the truth, as it does with systemd-timesyncd or a real-time clock.
+    confirms: bool,
+    /// The truth was confirmed, by the system or by a jump to it.
+    is_confirmed: bool,
+    /// The clock was set to a date in the past.
+    is_set_back: bool,
 }
 
 /// A message, or a session.
@@ -56,7 +66,8 @@ struct Made {
     at: u64,
     life: u64,
     boot: usize,
-    /// A later boot began with a date in the future.
+    /// A later boot began with a date in the future, or a boot ended with a clock that was set to a date in
+    /// the past and never to the truth.
     is_excused: bool,
 }
 
@@ -67,8 +78,10 @@ struct Site {
     truth: u64,
     shows: Shows,
     boots: Vec<Boot>,
-    /// No date that counted as set was wrong, so downtime is known exactly.
+    /// The clock is never set to a wrong date, so downtime after a confirmed boot is known exactly.
     is_honest: bool,
+    /// Steps for which the clock stays at the old date.
+    steps_without_server: u64,
     /// By their numbers, which are payload and client identifier.
     messages: BTreeMap<u64, Made>,
     sessions: BTreeMap<u64, Made>,
@@ -91,7 +104,12 @@ fn open(media: &Arc<SimMedia>, start: Start) -> (Rig, Timeline) {
 impl Site {
     fn new(seed: u64) -> Self {
         let media = Arc::new(SimMedia::holding(fresh(Scale::Small)));
-        let system = SystemDate { date: Wall(SYSTEM_START), is_unsynchronized: false };
+        let mut random = Random(seed);
+        let (shows, date, state, steps_without_server) = match seed % 3 {
+            0 => (Shows::Truth, SYSTEM_START, ClockState::Confirmed, 0),
+            _ => (Shows::Old, OLD_DATE, ClockState::Unknown, 1 + random.below(STEPS as u64 / 3)),
+        };
+        let (system, is_true) = (SystemDate { date: Wall(date), state }, shows == Shows::Truth);
         let (mut rig, timeline) = open(&media, Start { mono: Mono(0), system, boot_id: 1, uptime_millis: 0 });
         rig.leave_subscribed(READER, "reader", "t");
         rig.turn();
@@ -100,12 +118,20 @@ impl Site {
             rig,
             timeline,
             truth: SYSTEM_START,
-            shows: Shows::Truth,
-            boots: vec![Boot { at: SYSTEM_START, set: Some(Shows::Truth), has_caught_up: true }],
+            shows,
+            boots: vec![Boot {
+                at: SYSTEM_START,
+                set: Some(shows),
+                has_caught_up: is_true,
+                confirms: is_true,
+                is_confirmed: is_true,
+                is_set_back: false,
+            }],
             is_honest: seed.is_multiple_of(2),
+            steps_without_server,
             messages: BTreeMap::new(),
             sessions: BTreeMap::new(),
-            random: Random(seed),
+            random,
             tally: Tally::default(),
         }
     }
@@ -127,9 +153,13 @@ impl Site {
             _ => self.read(),
         }
         self.check_sessions();
+        self.steps_without_server = self.steps_without_server.saturating_sub(1);
     }
 
     fn any_clock(&mut self) -> Shows {
+        if self.steps_without_server > 0 {
+            return Shows::Old;
+        }
         let span = *self.random.pick(&[HOUR, 30 * DAY, 300 * DAY]);
         let error = SLACK_MILLIS + self.random.below(span);
         match self.random.below(if self.is_honest { 4 } else { 7 }) {
@@ -145,6 +175,7 @@ impl Site {
     fn show(&mut self, shows: Shows) {
         let current = self.boots.len() - 1;
         let boot = &mut self.boots[current];
+        let is_jump = self.truth > boot.at;
         // A system that was synchronized does not take it back.
         self.shows = if shows == Shows::Unsynchronized && boot.set.is_some() { Shows::Truth } else { shows };
         if matches!(self.shows, Shows::Epoch | Shows::Unsynchronized) {
@@ -154,9 +185,12 @@ impl Site {
             let all = self.messages.values_mut().chain(self.sessions.values_mut());
             all.filter(|made| made.boot < current).for_each(|made| made.is_excused = true);
         }
+        let is_true = self.shows == Shows::Truth;
+        boot.is_confirmed |= is_true && (boot.confirms || (is_jump && boot.set != Some(Shows::Truth)));
+        boot.is_set_back |= is_jump && matches!(self.shows, Shows::Behind(_));
         boot.set = Some(self.shows);
         // The date of a boot that is behind an earlier one is not believed yet.
-        boot.has_caught_up |= self.shows == Shows::Truth && self.tally.of("dates in the future") == 0;
+        boot.has_caught_up |= is_true && self.tally.of("dates in the future") == 0;
         self.tally.count("dates in the future", u64::from(matches!(self.shows, Shows::Ahead(_))));
     }
 
@@ -170,9 +204,15 @@ impl Site {
             Shows::Behind(millis) => (self.truth - millis).max(DATE_MIN.0),
             Shows::Ahead(millis) => self.truth + millis,
             Shows::Epoch => self.uptime(),
+            Shows::Old => OLD_DATE + self.uptime(),
             Shows::Unsynchronized => self.truth - 3 * DAY,
         };
-        SystemDate { date: Wall(date), is_unsynchronized: self.shows == Shows::Unsynchronized }
+        let state = match self.shows {
+            Shows::Truth if self.boots.last().unwrap().confirms => ClockState::Confirmed,
+            Shows::Unsynchronized => ClockState::Unsynchronized,
+            _ => ClockState::Unknown,
+        };
+        SystemDate { date: Wall(date), state }
     }
 
     fn jump(&mut self, shows: Shows) {
@@ -196,19 +236,31 @@ impl Site {
         let longest = *self.random.pick(&[60_000, 2 * DAY]);
         self.truth += 1 + self.random.below(longest);
         let left = if is_power_cut {
-            self.boots.push(Boot { at: self.truth, ..Boot::default() });
+            self.reboot();
             self.media.after_power_cut(CutStyle { grain: 512, garbage: true }, &mut || self.random.next())
         } else {
             self.media.after_kill()
         };
         self.tally.count(if is_power_cut { "power cuts" } else { "restarts" }, 1);
         self.media = Arc::new(left);
-        let shows = self.any_clock();
+        let shows = if is_power_cut && self.random.below(4) == 0 { Shows::Old } else { self.any_clock() };
         self.show(shows);
         let (boot_id, uptime_millis) = (self.boots.len() as u64, self.uptime());
         let start = Start { mono: Mono(0), system: self.system(), boot_id, uptime_millis };
         (self.rig, self.timeline) = open(&self.media, start);
         self.pass(1);
+    }
+
+    fn reboot(&mut self) {
+        let ended = self.boots.last().unwrap();
+        self.tally.count("boots that ended at the old date", u64::from(ended.set == Some(Shows::Old)));
+        if ended.is_set_back && !ended.has_caught_up {
+            self.messages
+                .values_mut()
+                .chain(self.sessions.values_mut())
+                .for_each(|made| made.is_excused = true);
+        }
+        self.boots.push(Boot { at: self.truth, confirms: self.random.below(2) == 0, ..Boot::default() });
     }
 
     fn made(&mut self) -> Made {
@@ -240,7 +292,7 @@ impl Site {
         if age + SLACK_MILLIS < made.life && !made.is_excused {
             return Some(true);
         }
-        let are_dated = self.boots[made.boot].set.is_some() && self.boots[current].set.is_some();
+        let are_dated = self.boots[made.boot].is_confirmed && self.boots[current].set == Some(Shows::Truth);
         let known_age = if self.is_honest && are_dated { age } else { age.min(self.uptime()) };
         (known_age > made.life + SLACK_MILLIS).then_some(false)
     }
@@ -312,6 +364,7 @@ fn whatever_the_date_does_nothing_expires_early_and_everything_in_the_end() {
     for name in [
         "jumps",
         "power cuts",
+        "boots that ended at the old date",
         "restarts",
         "sessions expired",
         "messages expired",

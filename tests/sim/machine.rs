@@ -1,6 +1,6 @@
 //! The clocks of the simulated machine, and the time by which the reference judges expiry.
 
-use tidegate_model::time::{DATE_MIN, Mono, Start, SystemDate, Wall};
+use tidegate_model::time::{ClockState, DATE_MIN, Mono, Start, SystemDate, Wall};
 
 /// The date at the beginning of a run.
 pub const SYSTEM_START: u64 = DATE_MIN.0 + 400 * 86_400_000;
@@ -48,7 +48,7 @@ impl Machine {
 
     pub fn system(&self) -> SystemDate {
         let date = Wall((SYSTEM_START + self.elapsed).saturating_add_signed(self.error));
-        SystemDate { date, is_unsynchronized: false }
+        SystemDate { date, state: ClockState::Confirmed }
     }
 
     pub fn start(&self) -> Start {

@@ -8,7 +8,7 @@
 
 mod calendar;
 
-pub use calendar::{Calendar, DATE_MIN, JUMP_MILLIS_MIN, Start, SystemDate};
+pub use calendar::{Calendar, ClockState, DATE_MIN, JUMP_MILLIS_MIN, Start, SystemDate};
 
 /// Monotonic time in microseconds since the process started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

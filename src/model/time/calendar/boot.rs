@@ -3,8 +3,10 @@
 //! ```text
 //! key    "boot/" | from (u64, big-endian)
 //! value  flags u8 | id | start | distance | highest | missed (8 bytes each, little-endian) | ignored
-//! flags  bit 0 the date is set, bit 1 `highest` is present, bit 2 inherited
+//! flags  bit 0 the date is set, bit 1 `highest` is present, bit 2 inherited, bit 3 the date is confirmed
 //! ```
+//!
+//! A release that does not know bit 3 writes it as 0, so no downtime is counted from its boots.
 
 use super::{Start, distance};
 use crate::time::Wall;
@@ -22,6 +24,8 @@ pub(super) struct Boot {
     /// The date minus the timeline.
     pub(super) distance: i64,
     pub(super) is_set: bool,
+    /// The system has confirmed the date, or the clock was set during this boot.
+    pub(super) is_confirmed: bool,
     /// The largest distance since the date has been set and not behind an earlier boot's. Downtime counts
     /// from there, so a clock that was set back makes nothing older.
     pub(super) highest: Option<i64>,
@@ -58,9 +62,14 @@ impl Boot {
         Wall(date.0.saturating_add_signed(self.distance.saturating_neg()))
     }
 
+    /// The distance from which downtime after this boot counts; `None`: the date may have been an old one.
+    pub(super) fn confirmed_distance(&self) -> Option<i64> {
+        self.highest.filter(|_| self.is_confirmed)
+    }
+
     /// One entry says the same as both.
     pub(super) fn is_continued_by(&self, next: &Self) -> bool {
-        let are_known = self.highest.is_some() && next.highest.is_some();
+        let are_known = self.highest.is_some() && next.confirmed_distance().is_some();
         are_known && self.distance == next.distance && self.missed_millis == 0
     }
 
@@ -69,8 +78,10 @@ impl Boot {
     }
 
     pub(super) fn value(&self) -> Box<[u8]> {
-        let flags =
-            u8::from(self.is_set) | u8::from(self.highest.is_some()) << 1 | u8::from(self.is_inherited) << 2;
+        let flags = u8::from(self.is_set)
+            | u8::from(self.highest.is_some()) << 1
+            | u8::from(self.is_inherited) << 2
+            | u8::from(self.is_confirmed) << 3;
         let fields = [
             self.id.to_le_bytes(),
             self.start.to_le_bytes(),
@@ -92,6 +103,7 @@ impl Boot {
             start: i64::from_le_bytes(start),
             distance: i64::from_le_bytes(distance),
             is_set: flags & 1 != 0,
+            is_confirmed: flags & 8 != 0,
             highest: (flags & 2 != 0).then_some(i64::from_le_bytes(highest)),
             missed_millis: u64::from_le_bytes(missed),
             is_inherited: flags & 4 != 0,

@@ -3,9 +3,14 @@
 //! There is one entry for each boot of the machine. It holds the *distance* from the timeline to the date, so
 //! a jump of the date changes one number and corrects everything that the boot has stored.
 //!
-//! Downtime between two boots is the difference of their dates. It is counted only if both dates are set and
-//! the later boot is not behind the latest date that the earlier one has seen. Any other jump changes dates
-//! and no age. Within one boot the kernel's uptime tells how long the process was down, whatever the date.
+//! Downtime between two boots is the difference of their dates. It is counted only if the earlier date is
+//! *confirmed*, and the later one is set and not behind the latest date that the earlier boot has seen. Any
+//! other jump changes dates and no age. Within one boot the kernel's uptime tells how long the process was
+//! down, whatever the date.
+//!
+//! A machine without a real-time clock boots with a date that is plausible and old. Such a date counts as
+//! set, but its difference to a true one is no downtime. So a date is confirmed only by the system
+//! ([`ClockState::Confirmed`]), or by a jump: something has set the clock since the boot.
 //!
 //! Bound: [`BOOTS_MAX`] entries. Neighbours with the same distance are merged, so a good clock needs two.
 
@@ -20,6 +25,8 @@ use boot::Boot;
 pub const DATE_MIN: Wall = Wall(1_767_225_600_000);
 /// A smaller change of the date is no jump.
 pub const JUMP_MILLIS_MIN: u64 = 200;
+/// A smaller jump does not show that the clock was set.
+const CONFIRMING_JUMP_MILLIS_MIN: u64 = 1_000;
 /// Boots whose dates are kept. What is older has no known date.
 pub const BOOTS_MAX: usize = 1024;
 /// After the gateway has run for so long behind a date that it once saw, that date was wrong.
@@ -28,20 +35,31 @@ const BEHIND_MILLIS_MAX: u64 = 7 * 24 * 3_600_000;
 /// error of the clock, and does not count as downtime.
 const UPGRADE_MILLIS_MAX: u64 = 3_600_000;
 
+/// What the system says about its date.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClockState {
+    /// It waits for a time server.
+    Unsynchronized,
+    /// Nothing: the date may be true, or an old one from the boot.
+    Unknown,
+    /// It is from a time server or a real-time clock.
+    Confirmed,
+}
+
 /// One reading of the system's date.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SystemDate {
     /// Milliseconds since the Unix epoch.
     pub date: Wall,
-    /// The system says that its clock is not synchronized yet.
-    pub is_unsynchronized: bool,
+    /// How far it can be trusted.
+    pub state: ClockState,
 }
 
 impl SystemDate {
     /// Whether the date counts as the true one.
     #[must_use]
     pub fn is_set(self) -> bool {
-        self.date >= DATE_MIN && !self.is_unsynchronized
+        self.date >= DATE_MIN && self.state != ClockState::Unsynchronized
     }
 }
 
@@ -108,9 +126,12 @@ impl Calendar {
             return None;
         }
         let mut boot = Boot { is_set: before.is_set || system.is_set(), ..*before };
-        if self.date(now).0.abs_diff(system.date.0) >= JUMP_MILLIS_MIN {
+        let jump_millis = self.date(now).0.abs_diff(system.date.0);
+        if jump_millis >= JUMP_MILLIS_MIN {
             boot.distance = distance(now, system.date);
         }
+        boot.is_confirmed |= system.is_set()
+            && (system.state == ClockState::Confirmed || jump_millis >= CONFIRMING_JUMP_MILLIS_MIN);
         let mut downtime = None;
         if boot.is_set {
             let reference = self.reference().filter(|_| boot.highest.is_none());
@@ -123,8 +144,9 @@ impl Calendar {
             return None;
         }
         let mut boots = [earlier, &[boot]].concat();
-        if let Some((at, millis)) = downtime.filter(|(_, millis)| *millis > 0) {
-            boots[at].missed_millis = millis.unsigned_abs();
+        if let Some((at, millis)) = downtime.filter(|(_, millis)| *millis >= 0) {
+            // An earlier release may have counted a part of it for the boots in between.
+            boots[at].missed_millis = millis.unsigned_abs().saturating_sub(self.missed[at + 1]);
         }
         Some(Self::of(boots))
     }
@@ -200,6 +222,12 @@ impl Calendar {
         self.boots.last().is_none_or(|boot| boot.is_set)
     }
 
+    /// The date of this boot is confirmed, so the downtime after it can be counted.
+    #[must_use]
+    pub fn is_confirmed(&self) -> bool {
+        self.boots.last().is_none_or(|boot| boot.is_confirmed)
+    }
+
     /// Every instant of the timeline is its own date.
     #[must_use]
     pub(crate) fn is_timeline(&self) -> bool {
@@ -228,12 +256,12 @@ impl Calendar {
     /// The last earlier boot from which downtime can be counted, and its highest distance.
     fn reference(&self) -> Option<(usize, i64)> {
         let earlier = self.boots.split_last()?.1.iter().enumerate();
-        earlier.rev().find_map(|(at, boot)| Some((at, boot.highest?)))
+        earlier.rev().find_map(|(at, boot)| Some((at, boot.confirmed_distance()?)))
     }
 
     fn has_outlived_reference(&self, now: Wall) -> bool {
         let later = self.reference().map_or(&[][..], |(at, _)| &self.boots[at + 1..]);
-        let behind = later.iter().find(|boot| boot.is_set);
+        let behind = later.iter().find(|boot| boot.is_confirmed);
         behind.is_some_and(|first| now.millis_since(first.from) > BEHIND_MILLIS_MAX)
     }
 }
@@ -254,7 +282,9 @@ fn add_boot(boots: &mut Vec<Boot>, newest: Wall, start: Start) -> Wall {
     let (from, now) = match boots.last() {
         None => (Wall(0), date.max(DATE_MIN)),
         Some(last) => {
-            let highest = last.highest.filter(|_| start.system.is_set());
+            // The pause of an upgrade is bounded, so it counts without a confirmed date.
+            let highest = if last.is_inherited { last.highest } else { last.confirmed_distance() };
+            let highest = highest.filter(|_| start.system.is_set());
             let by_date = highest.map(|highest| date.0.saturating_add_signed(highest.saturating_neg()));
             let after_stored = newest.max(last.from).0.saturating_add(1);
             let now = Wall(by_date.unwrap_or(0).max(after_stored));

@@ -9,8 +9,10 @@ const TRUE_START: u64 = DATE_MIN.0 + 400 * DAY;
 /// What the system's clock shows.
 #[derive(Clone, Copy)]
 enum Shows {
-    /// The true date plus so many days.
+    /// The true date plus so many days, and the system confirms it.
     Days(i64),
+    /// The same, and the system says nothing.
+    Unconfirmed(i64),
     /// 1970.
     Epoch,
     /// Three days behind, and it says that it is not synchronized.
@@ -39,11 +41,18 @@ impl Machine {
 
     fn system(&self, shows: Shows) -> SystemDate {
         let date = match shows {
-            Shows::Days(days) => self.truth().0.saturating_add_signed(days * DAY as i64),
+            Shows::Days(days) | Shows::Unconfirmed(days) => {
+                self.truth().0.saturating_add_signed(days * DAY as i64)
+            }
             Shows::Epoch => self.elapsed - self.booted,
             Shows::Unsynchronized => self.truth().0 - 3 * DAY,
         };
-        SystemDate { date: Wall(date), is_unsynchronized: matches!(shows, Shows::Unsynchronized) }
+        let state = match shows {
+            Shows::Days(_) => ClockState::Confirmed,
+            Shows::Unconfirmed(_) | Shows::Epoch => ClockState::Unknown,
+            Shows::Unsynchronized => ClockState::Unsynchronized,
+        };
+        SystemDate { date: Wall(date), state }
     }
 
     fn truth(&self) -> Wall {
@@ -69,13 +78,17 @@ impl Machine {
 
     fn restart(&mut self, down: u64, shows: Shows) {
         self.elapsed += down;
-        let stored = Calendar::from_rows(self.rows.iter().map(|(key, value)| (&**key, &**value)));
+        let stored = self.stored();
         assert_eq!(stored, self.calendar);
         let (mono, uptime_millis) = (Mono(7_000), self.elapsed - self.booted);
         let start = Start { mono, system: self.system(shows), boot_id: self.boot_id, uptime_millis };
         let (timeline, calendar) = stored.resume(self.newest, start);
         self.anchor = distance(Wall(self.elapsed), timeline.at(mono).wall);
         self.keep(calendar);
+    }
+
+    fn stored(&self) -> Calendar {
+        Calendar::from_rows(self.rows.iter().map(|(key, value)| (&**key, &**value)))
     }
 
     fn jump(&mut self, shows: Shows) {
@@ -156,6 +169,80 @@ fn a_boot_that_never_learned_the_date_has_none_and_its_downtime_is_not_guessed()
     machine.reboot(DAY, Shows::Days(0));
     assert_eq!((machine.hours_since(dated), machine.date_of(dated)), (48, Some(dated.1)));
     assert_eq!((machine.hours_since(undated), machine.date_of(undated)), (0, None));
+}
+
+#[test]
+fn no_downtime_counts_from_a_date_that_was_never_confirmed() {
+    // The next boot learns the time before the start, or after a start behind or ahead of the old date.
+    for next in [Shows::Days(0), Shows::Unconfirmed(0), Shows::Unconfirmed(-241), Shows::Unconfirmed(-239)] {
+        let mut machine = Machine::booted(Shows::Unconfirmed(-240));
+        let message = machine.store();
+        machine.restart(HOUR, Shows::Unconfirmed(-240));
+        machine.reboot(HOUR, next);
+        machine.jump(Shows::Unconfirmed(0));
+        assert_eq!(machine.hours_since(message), 1);
+    }
+}
+
+#[test]
+fn a_week_at_an_old_date_does_not_confirm_it() {
+    let mut machine = Machine::booted(Shows::Days(0));
+    let dated = machine.store();
+    machine.reboot(DAY, Shows::Unconfirmed(-240));
+    machine.restart(8 * DAY, Shows::Unconfirmed(-240));
+    let undated = machine.store();
+    machine.reboot(DAY, Shows::Unconfirmed(-241));
+    machine.jump(Shows::Unconfirmed(0));
+    assert_eq!((machine.hours_since(dated), machine.hours_since(undated)), (240, 0));
+}
+
+#[test]
+fn a_jump_confirms_the_date_and_so_does_the_system_without_one() {
+    for (first, then) in [(-240, Shows::Unconfirmed(0)), (0, Shows::Days(0))] {
+        let mut machine = Machine::booted(Shows::Unconfirmed(first));
+        machine.jump(then);
+        let message = machine.store();
+        machine.reboot(DAY, Shows::Unconfirmed(-240));
+        machine.jump(Shows::Unconfirmed(0));
+        assert_eq!(machine.hours_since(message), 24);
+    }
+}
+
+#[test]
+fn downtime_counts_once_across_boots_that_were_not_confirmed() {
+    let mut machine = Machine::booted(Shows::Days(0));
+    let message = machine.store();
+    for (days, shows) in
+        (1..).zip([Shows::Unconfirmed(0), Shows::Unconfirmed(0), Shows::Days(0), Shows::Days(0)])
+    {
+        machine.reboot(DAY, shows);
+        assert_eq!(machine.hours_since(message), 24 * days);
+    }
+}
+
+#[test]
+fn rows_without_the_flag_of_confirmation_keep_their_dates_and_downtime_and_prove_no_more() {
+    for (kept, hours) in [(1, 72), (0, 48)] {
+        let mut machine = Machine::booted(Shows::Days(0));
+        let message = machine.store();
+        for _ in 0..2 {
+            machine.reboot(DAY, Shows::Epoch);
+            machine.jump(Shows::Days(0));
+        }
+        machine.rows.values_mut().skip(kept).for_each(|value| value[0] &= 0b111);
+        machine.calendar = machine.stored();
+        machine.reboot(DAY, Shows::Days(0));
+        assert_eq!((machine.hours_since(message), machine.date_of(message)), (hours, Some(message.1)));
+    }
+}
+
+#[test]
+fn an_upgrade_at_an_old_date_does_not_confirm_it() {
+    let stored = Wall(TRUE_START - 240 * DAY - HOUR / 2);
+    let mut machine = Machine { newest: stored, ..Machine::default() };
+    machine.reboot(0, Shows::Unconfirmed(-240));
+    machine.reboot(0, Shows::Days(0));
+    assert_eq!(machine.calendar.age_millis(stored, machine.now()), HOUR / 2 + 1);
 }
 
 #[test]
