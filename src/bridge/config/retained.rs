@@ -11,10 +11,12 @@ use super::{LinkConfig, Rule};
 use crate::targets::sharding::mark;
 
 impl LinkConfig {
-    /// The central broker is to retain what this broker retains on the topics of the rule.
+    /// The central broker is to retain what this broker retains on the topics of the rule. Not with
+    /// `remote_topic`: the services that need it take each message as an event, so a value that is resent
+    /// would be a new one.
     #[must_use]
     pub fn syncs_retained(&self, rule: &Rule) -> bool {
-        self.kind == Kind::Mqtt && rule.keeps_retain()
+        self.kind == Kind::Mqtt && rule.retain && rule.remote_topic.is_none()
     }
 
     /// What the bridge's session for a priority subscribes to here. A new filter brings the retained values
