@@ -291,6 +291,9 @@ impl Dispatcher {
             let after = queue.joined(entry.seq);
             let queue = QueueRef { key: own, serial: queue.serial() };
             let (seq, message, options) = (entry.seq, &entry.message, entry.options);
+            if options.retain && seq < self.sessions[key].sent_below {
+                self.note_retained_repeat(key, message.topic(), now);
+            }
             self.send(key, Outgoing { queue, seq, message, options, held: None, after });
         }
         self.refill(own);

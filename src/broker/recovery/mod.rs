@@ -14,7 +14,7 @@ use tidegate_model::api::table::{QueueKey, SessionKey};
 use tidegate_model::limits::Limits;
 use tidegate_model::message::{BadRecord, Message};
 use tidegate_model::storage::indexed_headers::IndexedHeaders;
-use tidegate_model::storage::{QueueId, Recovered, RecoveredQueue, Row, SALVAGE_KEY, Space};
+use tidegate_model::storage::{FROM_BACKUP_KEY, QueueId, Recovered, RecoveredQueue, Row, SALVAGE_KEY, Space};
 use tidegate_model::time::{Now, Wall};
 use tidegate_model::topic::{self, Filter};
 
@@ -99,6 +99,12 @@ impl Broker {
         }
         for key in recovered.unreleased {
             self.restore_row(&state, Space::InboundQos2, &key, &[])?;
+        }
+        if recovered.is_from_backup || salvage.is_some() {
+            self.dispatcher.retained_sync.note_lost_history(&mut self.dispatcher.journal);
+        }
+        if recovered.is_from_backup {
+            self.dispatcher.journal.delete(Space::Broker, FROM_BACKUP_KEY.into());
         }
         self.transactions.delete_leftover_owners(&mut self.dispatcher);
         self.delete_leftovers(state, salvage.is_some());

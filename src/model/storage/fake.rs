@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::{
-    Batch, BatchId, Committed, Op, Page, PageEntry, PageRequest, QueueId, Recovered, RecoveredQueue, Seq,
-    Space,
+    Batch, BatchId, Committed, FROM_BACKUP_KEY, Op, Page, PageEntry, PageRequest, QueueId, Recovered,
+    RecoveredQueue, Seq, Space,
 };
 use crate::message::{DeliveryOptions, Message};
 use crate::time::Wall;
@@ -142,6 +142,12 @@ impl FakeStore {
         Page { queue, from, is_browse, entries, next, is_unavailable: false }
     }
 
+    /// The next [`restart`](Self::restart) finds an earlier copy of `durable`.
+    pub fn restore(&mut self, backup: State) {
+        self.durable = backup;
+        self.durable.rows.insert((Space::Broker, FROM_BACKUP_KEY.into()), Box::default());
+    }
+
     /// Power fails: what is not durable is gone. What a new process finds.
     pub fn restart(&mut self) -> Recovered {
         self.waiting.clear();
@@ -159,6 +165,7 @@ impl FakeStore {
             queues: queues.collect(),
             next_queue: QueueId(self.durable.next_queue.max(1)),
             newest_wall: self.durable.newest,
+            is_from_backup: self.durable.rows.contains_key(&(Space::Broker, FROM_BACKUP_KEY.into())),
             ..Recovered::default()
         };
         self.durable.rows.iter().for_each(|((space, key), value)| recovered.push_row(*space, key, value));

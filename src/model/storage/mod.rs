@@ -389,6 +389,8 @@ pub struct Recovered {
     pub set_aside: Option<std::path::PathBuf>,
     /// Set if damage has lost rows or records, and no broker has repaired the rest yet.
     pub salvage: Option<Salvage>,
+    /// The store comes from a backup, and no broker has dealt with that yet.
+    pub is_from_backup: bool,
 }
 
 impl Recovered {
@@ -403,6 +405,10 @@ impl Recovered {
 
 /// The row of [`Space::Broker`] that keeps a [`Salvage`]. The broker deletes it when it has dealt with it.
 pub const SALVAGE_KEY: &[u8] = b"store/salvage";
+
+/// The row of [`Space::Broker`] behind [`Recovered::is_from_backup`]. The broker deletes it when it has dealt
+/// with it.
+pub const FROM_BACKUP_KEY: &[u8] = b"store/from-backup";
 
 /// What the store knows of the operations that damage has cost.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

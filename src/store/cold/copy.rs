@@ -1,7 +1,7 @@
 //! Copies the cold tier's tables to another file, and merges those of several files.
 
 use redb::{Database, ReadTransaction, ReadableTable};
-use tidegate_model::storage::{QueueId, Seq};
+use tidegate_model::storage::{FROM_BACKUP_KEY, QueueId, Seq, Space};
 
 use super::backlog_ids::{self, BacklogRecord, KNOWN_KEY, OWNER_KEY};
 use super::segment::{SegmentKey, segment_key};
@@ -143,6 +143,19 @@ pub fn copy_apart(
         meta.insert(KNOWN_KEY, row.as_slice()).map_err(redb_error("write"))?;
     }
     tx.commit().map_err(redb_error("commit"))
+}
+
+/// Tells the broker that opens this copy that the original may have gone on.
+pub fn mark_as_backup(target: &Database) -> Result<(), StoreError> {
+    let name = [&[Space::Broker as u8], FROM_BACKUP_KEY].concat();
+    let tx = begin_write(target)?;
+    let is_new = {
+        let mut rows = tx.open_table(ROW).map_err(redb_error("open a table"))?;
+        rows.insert(name.as_slice(), [].as_slice()).map_err(redb_error("write"))?.is_none()
+    };
+    tx.commit().map_err(redb_error("commit"))?;
+    let added = if is_new { name.len() as u64 } else { 0 };
+    change_meta(target, |meta| Meta { stored_bytes: meta.stored_bytes + added, ..meta })
 }
 
 /// A queue's row once all of its segments are in the backlog file with this number.

@@ -1,5 +1,6 @@
 //! The format of a backup: a store with an empty ring, the messages of all backlog files, and one more table
-//! for the passwords set in the web UI. Releases that do not know this table open it all the same.
+//! for the passwords set in the web UI. One more row says that it is a backup. Releases that know neither
+//! open it all the same.
 
 use std::sync::{Arc, MutexGuard};
 
@@ -8,7 +9,7 @@ use redb::{Database, ReadTransaction, ReadableDatabase, TableError};
 use crate::backlogs::BacklogFile;
 use crate::cold::FILES;
 use crate::cold::begin_write;
-use crate::cold::copy::{add_backlog, copy_tables, forget_others};
+use crate::cold::copy::{add_backlog, copy_tables, forget_others, mark_as_backup};
 use crate::cold::create::Settings;
 use crate::cold::{Access, redb_error};
 use crate::error::StoreError;
@@ -71,6 +72,7 @@ impl<'a> Source<'a> {
         if !self.others.is_empty() {
             forget_others(&*target.access()?)?;
         }
+        mark_as_backup(&*target.access()?)?;
         put_passwords(&*target.access()?, passwords)?;
         target.close()?;
         media.sync_data().map_err(StoreError::io("sync the copy"))

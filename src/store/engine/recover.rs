@@ -8,7 +8,9 @@
 use std::sync::Arc;
 
 use tidegate_model::message::BadRecord;
-use tidegate_model::storage::{QueueId, Recovered, Row, SALVAGE_KEY, Salvage, Space as RowSpace};
+use tidegate_model::storage::{
+    FROM_BACKUP_KEY, QueueId, Recovered, Row, SALVAGE_KEY, Salvage, Space as RowSpace,
+};
 
 use super::checkpoint;
 use super::deferred::is_deferred;
@@ -182,9 +184,11 @@ fn recovered(hot: &Hot, mut rows: Vec<Row>, settings: &Settings) -> (Recovered, 
     };
     let loss = take(LOSS_KEY).and_then(|raw| Loss::decode(&raw));
     let salvage = take(SALVAGE_KEY).and_then(|raw| decode_salvage(&raw, hot));
+    let is_from_backup = take(FROM_BACKUP_KEY).is_some();
     let (queues, next_queue) = (hot.recovered_queues(), QueueId(hot.next_queue.max(1)));
+    let newest_wall = hot.newest_wall;
     (
-        Recovered { queues, rows, next_queue, newest_wall: hot.newest_wall, salvage, ..Recovered::default() },
+        Recovered { queues, rows, next_queue, newest_wall, salvage, is_from_backup, ..Recovered::default() },
         loss,
     )
 }

@@ -17,7 +17,7 @@ use super::recover::Opened;
 use super::{StoreOptions, create_media};
 use crate::backlogs::{BacklogOptions, Backlogs, fill_empty};
 use crate::cold::backlog_ids::BacklogRecord;
-use crate::cold::copy::copy_apart;
+use crate::cold::copy::{copy_apart, mark_as_backup};
 use crate::cold::create::Settings;
 use crate::error::StoreError;
 use crate::media::layout::Superblock;
@@ -188,6 +188,7 @@ fn write_apart(
         crate::cold::create::open_for_copy(second, &of_second)?,
     ];
     copy_apart(&source.own, &source.others, (&*targets[0].access()?, &*targets[1].access()?), &known)?;
+    mark_as_backup(&*targets[0].access()?)?;
     targets.iter().try_for_each(|target| target.close())?;
     [own, second].iter().try_for_each(|media| media.sync_data()).map_err(StoreError::io("sync the copy"))
 }

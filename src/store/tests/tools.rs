@@ -53,6 +53,7 @@ fn a_backup_of_a_store_in_use_holds_everything_acknowledged_before_it() {
     let mut copy = Driver::open(options(&backup)).unwrap();
     assert_eq!(copy.recovered.set_aside, None);
     assert_eq!(copy.recovered.rows.len(), 1);
+    assert!(copy.recovered.is_from_backup && !run.recovered.is_from_backup);
     assert!(copy.read_all(1, 1).len() >= 5990);
     for queue in [2, 3] {
         let entries = copy.read_all(queue, 1);

@@ -294,6 +294,20 @@ impl Bridge {
         }
     }
 
+    /// Starts a sweep for each central broker. `false`: no rule forwards retained values.
+    pub(super) fn sweep_everywhere(&mut self, journal: &mut Journal) -> bool {
+        if self.rules.iter().all(|rule| rule.target.is_none()) {
+            return false;
+        }
+        for target in self.links.iter_mut().flat_map(Link::targets_mut) {
+            target.sweep = Some(Sweep::default());
+        }
+        if self.save(journal) {
+            journal.make_urgent();
+        }
+        true
+    }
+
     fn restart_sweeps(&mut self, central: CentralId) {
         let targets = self.links.iter_mut().flat_map(Link::targets_mut);
         targets

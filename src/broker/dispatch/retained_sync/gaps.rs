@@ -3,15 +3,17 @@
 //! Invariant: the rows of the store follow the gaps of stored topics.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU64;
 use std::sync::Arc;
 
+use tidegate_model::message::Message;
 use tidegate_model::storage::{QueueId, Space};
 
 use super::rows;
 use crate::journal::Journal;
 
 /// Memory of a gap without its topic: its entries in the map and in its link's schedule.
-const GAP_BYTES: usize = 136;
+const GAP_BYTES: usize = 144;
 
 /// Identifies a central broker: the hash of its URL.
 pub(super) type CentralId = u64;
@@ -35,11 +37,41 @@ pub(super) struct Gap {
     pub(super) in_flight: Option<u64>,
     /// How often the present value was queued again on this connection.
     pub(super) resends: u8,
+    /// The [digest](id_digest) of the message that was queued last, while no other one was sent after it.
+    last_queued: Option<NonZeroU64>,
+    /// That message was sent.
+    was_sent: bool,
 }
 
 impl Gap {
     fn new(change: Change) -> Self {
-        Self { change, in_flight: None, resends: 0 }
+        Self { change, in_flight: None, resends: 0, last_queued: None, was_sent: false }
+    }
+
+    /// `message` has the present value, and is on its way for the first time.
+    pub(super) fn note_queued(&mut self, message: &Message) {
+        (self.last_queued, self.was_sent) = (id_digest(message), false);
+    }
+
+    /// A message with the present value was sent.
+    pub(super) fn note_sent(&mut self, serial: u64) {
+        (self.in_flight, self.was_sent) = (Some(serial), true);
+    }
+
+    /// A message with another value was sent.
+    pub(super) fn note_replaced(&mut self) {
+        self.in_flight = None;
+        self.last_queued.take_if(|_| self.was_sent);
+    }
+
+    /// Whether an unpacker that acknowledges `message`, which has the present value, retains that. It also
+    /// acknowledges a duplicate, which it drops, and another value may have followed the original.
+    pub(super) fn is_closed_by_unpacking(&self, message: &Message) -> bool {
+        match self.last_queued {
+            Some(last) => id_digest(message) == Some(last),
+            // The present value is the last one in its queue. But all deletions look alike.
+            None => self.queue().is_some() && !self.is_deletion(),
+        }
     }
 
     pub(super) fn is_deletion(&self) -> bool {
@@ -50,6 +82,11 @@ impl Gap {
     pub(super) fn queue(&self) -> Option<QueueId> {
         self.change.queue
     }
+}
+
+/// Half the size of a message's id, and as good to tell the messages of one topic apart.
+fn id_digest(message: &Message) -> Option<NonZeroU64> {
+    message.id().and_then(|id| NonZeroU64::new(id.run.rotate_left(32) ^ id.number))
 }
 
 #[derive(Debug, Default)]
@@ -143,6 +180,13 @@ impl Gaps {
         } else {
             gaps.insert(topic.into(), Gap::new(change));
             self.bytes += GAP_BYTES + topic.len();
+        }
+    }
+
+    /// A change that is in no queue may have reached the central broker after those that wait.
+    pub(super) fn note_overtaken(&mut self, central: CentralId, topic: &str, journal: &mut Journal) {
+        if let Some(change) = self.get(central, topic).map(|gap| gap.change) {
+            self.open(central, topic, Change { queue: None, ..change }, journal);
         }
     }
 

@@ -5,11 +5,13 @@
 //!
 //! 1. Each change of a retained value opens a *gap*: the central broker may lack it (`gaps`).
 //! 2. The bridge reports each message that it sends with RETAIN, and when the central broker has read it. The
-//!    present value closes the gap, any other one opens it (`reports`).
+//!    present value closes the gap, any other one opens it (`reports`). In a pack, a message that the
+//!    unpacker may drop as a duplicate closes none. What a link brings after its topic has moved to
+//!    another one opens it.
 //! 3. For a gap that is still open when the older backlog has left, the present value or the deletion joins
 //!    the queue (`resend`).
 //! 4. A central broker that may lack anything gets a *sweep* of all values: it is new, it has lost the
-//!    session or may have, or there are too many gaps.
+//!    session or may have, there are too many gaps, or an operator asks for it.
 //! 5. No change leaves that a crash could take without a trace (`write_ahead`).
 //!
 //! Values are compared, not traced. So no path on which a message can be dropped or overtaken needs to know
@@ -102,6 +104,20 @@ impl RetainedSync {
 }
 
 impl Broker {
+    /// Has the bridge with this name, or each one, send all its retained values again, behind its backlog.
+    /// Returns the names of those that keep retained values equal, and so do that.
+    pub fn resend_retained(&mut self, name: Option<&str>, now: Now) -> Vec<String> {
+        let Dispatcher { retained_sync, journal, .. } = &mut self.dispatcher;
+        let mut names = Vec::new();
+        for bridge in &mut retained_sync.bridges {
+            if name.is_none_or(|name| *bridge.name == *name) && bridge.sweep_everywhere(journal) {
+                names.push(bridge.name.to_string());
+            }
+        }
+        retained_sync.wake_at(now.mono);
+        names
+    }
+
     /// Deletions of retained values that a central broker may never get because too many were pending, by
     /// bridge.
     pub fn retained_deletions_missed(&self) -> impl Iterator<Item = (&str, u64)> {
@@ -140,7 +156,7 @@ impl Dispatcher {
                 bridge.close_everywhere(topic, &mut self.journal);
             } else if is_forwarded && let Some(owner) = self.retained_owner(at, topic) {
                 let queue = self.queue_joined(owner, plan);
-                self.open_gaps(owner, topic, Change { is_deletion, is_stored, queue }, now);
+                self.open_gaps(owner, message, Change { is_deletion, is_stored, queue }, now);
                 if is_stored {
                     self.write_ahead(message, is_known, now);
                 }
@@ -232,14 +248,15 @@ impl Dispatcher {
     }
 
     /// The value of a topic has changed for all central brokers that get it from `owner`.
-    fn open_gaps(&mut self, owner: LinkAt, topic: &str, change: Change, now: Now) {
-        let has_room = self.has_room_for_gap(owner.bridge, now);
+    fn open_gaps(&mut self, owner: LinkAt, message: &Message, change: Change, now: Now) {
+        let (topic, has_room) = (message.topic(), self.has_room_for_gap(owner.bridge, now));
         let bridge = &mut self.retained_sync.bridges[owner.bridge];
         let link = &bridge.links[owner.link];
         let in_use = link.target().central;
         for central in bridge.centrals_to_tell(owner.link, change.is_deletion) {
             let change = Change { queue: change.queue.filter(|_| central == in_use), ..change };
             bridge.open(central, topic, change, has_room, &mut self.journal);
+            bridge.gaps.get_mut(central, topic).into_iter().for_each(|gap| gap.note_queued(message));
         }
         self.schedule_resend(owner, in_use, topic, now);
     }

@@ -60,7 +60,7 @@ impl Dispatcher {
         removed.into_iter().for_each(|bridge| self.delete_retained_rows(bridge));
         for RetainedBridge { name, rules, links } in wanted {
             let at = self.retained_sync.bridge_named(&name);
-            self.prepare_retained_links(at, links);
+            self.prepare_retained_links(at, links, now);
             let bridge = &mut self.retained_sync.bridges[at];
             bridge.inbound.retain(|topic| {
                 let exists = self.retained.values().get(topic).is_some();
@@ -83,12 +83,12 @@ impl Dispatcher {
         }
     }
 
-    fn prepare_retained_links(&mut self, at: usize, wanted: Vec<RetainedLink>) {
+    fn prepare_retained_links(&mut self, at: usize, wanted: Vec<RetainedLink>, now: Now) {
         let goes_on =
             |old: &Link, new: &RetainedLink| old.client_id == new.client_id && old.home.central == new.home;
         for link in 0..self.retained_sync.bridges[at].links.len() {
             if !wanted.iter().any(|new| goes_on(&self.retained_sync.bridges[at].links[link], new)) {
-                self.on_down(LinkAt { bridge: at, link });
+                self.on_down(LinkAt { bridge: at, link }, now);
             }
         }
         let bridge = &mut self.retained_sync.bridges[at];

@@ -25,7 +25,7 @@ const SENT_MAX: usize = 16_384;
 pub(super) struct Connection {
     /// The link's attachment to this broker. The connection ends with it.
     pub(super) conn: ConnId,
-    /// Unconfirmed messages, oldest first. `None` stands for one on a topic that is exempt.
+    /// Unconfirmed messages, oldest first. `None` stands for one that tells nothing about a gap.
     sent: VecDeque<Option<Sent>>,
     /// Unconfirmed messages that are older than those.
     forgotten: u64,
@@ -53,7 +53,7 @@ impl Dispatcher {
             RetainedReport::Up { standby, retains } => self.on_up(at, conn, standby, retains, now),
             RetainedReport::Sent(message) => self.on_sent(at, &message, now),
             RetainedReport::Confirmed { messages } => self.on_confirmed(at, messages, now),
-            RetainedReport::Down => self.on_down(at),
+            RetainedReport::Down => self.on_down(at, now),
         }
     }
 
@@ -95,7 +95,7 @@ impl Dispatcher {
     }
 
     fn on_up(&mut self, at: LinkAt, conn: ConnId, standby: Option<CentralId>, retains: bool, now: Now) {
-        self.on_down(at);
+        self.on_down(at, now);
         let bridge = &mut self.retained_sync.bridges[at.bridge];
         let link = &mut bridge.links[at.link];
         let has_moved = link.standby.as_ref().map(|target| target.central) != standby;
@@ -132,7 +132,7 @@ impl Dispatcher {
         if connection.sent.len() > SENT_MAX {
             connection.forgotten += 1;
             let oldest = connection.sent.pop_front().flatten();
-            self.count_as_lost(at, oldest);
+            self.count_as_lost(at, oldest, now);
         }
     }
 
@@ -144,7 +144,9 @@ impl Dispatcher {
         }
         let central = bridge.links[at.link].target().central;
         let is_present = self.is_present_value(message);
-        if !is_present {
+        if is_present && bridge.links[at.link].pack_within_millis.is_some() {
+            bridge.gaps.get(central, topic).filter(|gap| gap.is_closed_by_unpacking(message))?;
+        } else if !is_present {
             self.reopen_gap(at.bridge, central, topic, now);
         }
         self.retained_sync.serial += 1;
@@ -152,7 +154,10 @@ impl Dispatcher {
         let Some(gap) = gaps.get_mut(central, topic) else {
             return is_present.then(|| Sent { topic: topic.into(), serial: None });
         };
-        gap.in_flight = is_present.then_some(serial);
+        match is_present {
+            true => gap.note_sent(serial),
+            false => gap.note_replaced(),
+        }
         Some(Sent { topic: gaps.topic(central, topic)?, serial: Some(serial) })
     }
 
@@ -170,6 +175,7 @@ impl Dispatcher {
     }
 
     fn confirm(&mut self, at: LinkAt, sent: &Sent, now: Now) {
+        self.note_late_arrival(at, &sent.topic, now);
         let bridge = &mut self.retained_sync.bridges[at.bridge];
         let target = bridge.links[at.link].target_mut();
         let central = target.central;
@@ -186,20 +192,45 @@ impl Dispatcher {
     }
 
     /// What was not confirmed may be lost.
-    pub(super) fn on_down(&mut self, at: LinkAt) {
+    pub(super) fn on_down(&mut self, at: LinkAt, now: Now) {
         let Some(connection) = self.retained_sync.bridges[at.bridge].links[at.link].connection.take() else {
             return;
         };
-        connection.sent.into_iter().for_each(|sent| self.count_as_lost(at, sent));
+        connection.sent.into_iter().for_each(|sent| self.count_as_lost(at, sent, now));
     }
 
-    fn count_as_lost(&mut self, at: LinkAt, sent: Option<Sent>) {
+    fn count_as_lost(&mut self, at: LinkAt, sent: Option<Sent>, now: Now) {
+        let Some(sent) = sent else { return };
+        self.note_late_arrival(at, &sent.topic, now);
         let bridge = &mut self.retained_sync.bridges[at.bridge];
         let central = bridge.links[at.link].target().central;
-        if let Some(sent) = sent
-            && let Some(gap) = bridge.gaps.get_mut(central, &sent.topic)
-        {
+        if let Some(gap) = bridge.gaps.get_mut(central, &sent.topic) {
             gap.in_flight.take_if(|serial| Some(*serial) == sent.serial);
+        }
+    }
+
+    /// A message with RETAIN goes to the session again. A restart may have taken the report of the first time.
+    #[inline(never)]
+    pub(in crate::dispatch) fn note_retained_repeat(&mut self, key: SessionKey, topic: &str, now: Now) {
+        if let Some(at) = self.retained_sync.link_of(&self.sessions[key].client_id) {
+            self.note_late_arrival(at, topic, now);
+        }
+    }
+
+    /// A message of this link may have arrived just now. If the topic has moved to another link, nothing
+    /// orders the two connections, and it may have replaced whatever that one has sent.
+    fn note_late_arrival(&mut self, at: LinkAt, topic: &str, now: Now) {
+        if let Some(owner) = self.retained_owner(at.bridge, topic).filter(|owner| *owner != at) {
+            self.reopen_overtaken(owner, topic, now);
+        }
+    }
+
+    /// Nothing that the link has sent or queued so far shows what its central brokers retain on the topic.
+    pub(super) fn reopen_overtaken(&mut self, at: LinkAt, topic: &str, now: Now) {
+        let targets = self.retained_sync.bridges[at.bridge].links[at.link].targets();
+        for central in targets.map(|target| target.central).collect::<Vec<_>>() {
+            self.reopen_gap(at.bridge, central, topic, now);
+            self.retained_sync.bridges[at.bridge].gaps.note_overtaken(central, topic, &mut self.journal);
         }
     }
 

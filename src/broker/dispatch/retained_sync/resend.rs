@@ -30,8 +30,11 @@ const SLICE_SCANS_MAX: usize = 16;
 /// Time for a message that was not queued to reach the connection, in milliseconds. Its wait for a pack
 /// is added.
 const GRACE_MILLIS: u64 = 1_000;
-/// A value that was queued so often on one connection without being sent is given up.
+/// A value that was queued so often on one connection without being sent waits for the next connection, or
+/// for [`RETRY_MILLIS`].
 const RESENDS_MAX: u8 = 3;
+/// Time after which such values are tried again, in milliseconds.
+const RETRY_MILLIS: u64 = 3_600_000;
 
 /// The open gaps that a connected link is responsible for.
 #[derive(Debug, Default)]
@@ -43,6 +46,8 @@ pub(super) struct Schedule {
     due_at: Mono,
     /// The next slice waits until these queues have settled everything before these places.
     tails: Vec<(SessionKey, QueueRef, Seq)>,
+    /// When the gaps that have reached [`RESENDS_MAX`] are scheduled again.
+    retry_at: Option<Mono>,
 }
 
 impl Schedule {
@@ -54,6 +59,11 @@ impl Schedule {
     pub(super) fn retain(&mut self, keep: impl Fn(&str) -> bool) {
         self.recent.retain(|topic| keep(topic));
         self.due.retain(|topic| keep(topic));
+    }
+
+    fn retry_later(&mut self, topic: &str, now: Mono) {
+        self.remove(topic);
+        self.retry_at.get_or_insert(now.plus_millis(RETRY_MILLIS));
     }
 
     fn postpone(&mut self, topic: Arc<str>) {
@@ -120,7 +130,7 @@ impl Dispatcher {
         due.iter().for_each(|topic| gaps.get_mut(central, topic).into_iter().for_each(|gap| gap.resends = 0));
         let tails = self.tails_of(at);
         if let Some(connection) = self.connection_mut(at) {
-            connection.schedule = Schedule { recent: BTreeSet::new(), due, due_at: now.mono, tails };
+            connection.schedule = Schedule { due, due_at: now.mono, tails, ..Schedule::default() };
             self.retained_sync.wake_at(now.mono.plus_millis(SLICE_PAUSE_MILLIS));
         }
     }
@@ -130,7 +140,11 @@ impl Dispatcher {
         let link = &self.retained_sync.bridges[at.bridge].links[at.link];
         let connection = link.connection.as_ref().filter(|_| !link.is_over)?;
         if !self.sessions.by_conn().contains_key(&connection.conn) {
-            self.on_down(at);
+            self.on_down(at, now);
+            return None;
+        }
+        if connection.schedule.retry_at.is_some_and(|at| at <= now.mono) {
+            self.schedule_all(at, now);
             return None;
         }
         let grace_millis = GRACE_MILLIS + link.pack_within_millis.unwrap_or(0);
@@ -156,7 +170,7 @@ impl Dispatcher {
         let due = (!schedule.due.is_empty()).then_some(schedule.due_at.max(soon));
         let next = Mono::earliest([is_sweeping.then_some(soon), due]);
         schedule.tails = if next.is_some() { tails } else { Vec::new() };
-        next.or(deferred)
+        next.or(Mono::earliest([deferred, schedule.retry_at]))
     }
 
     fn resend_due(&mut self, at: LinkAt, slice: &mut Slice, now: Now) {
@@ -185,17 +199,20 @@ impl Dispatcher {
             };
             gap.filter(|gap| gap.is_deletion()).map(|_| Message::new(topic, b"", head))
         });
-        let gap = gap.filter(|gap| gap.in_flight.is_some() || gap.resends < RESENDS_MAX);
         let (Some(gap), Some(message)) = (gap, message) else {
             self.retained_sync.bridges[at.bridge].close(central, topic, &mut self.journal);
             return true;
         };
+        if gap.in_flight.is_none() && gap.resends >= RESENDS_MAX {
+            self.connection_mut(at).into_iter().for_each(|open| open.schedule.retry_later(topic, now.mono));
+            return true;
+        }
         if gap.in_flight.is_none() && !message.is_expired(&self.calendar, now.wall) {
-            if !self.queue_value(at, &message, slice, now) {
-                return false;
+            let Some(copy) = self.queue_value(at, &message, slice, now) else { return false };
+            if let Some(gap) = self.retained_sync.bridges[at.bridge].gaps.get_mut(central, topic) {
+                gap.resends += 1;
+                gap.note_queued(&copy);
             }
-            let gaps = &mut self.retained_sync.bridges[at.bridge].gaps;
-            gaps.get_mut(central, topic).into_iter().for_each(|gap| gap.resends += 1);
         }
         self.schedule_resend(at, central, topic, now);
         true
@@ -241,19 +258,20 @@ impl Dispatcher {
         if !is_needed {
             return true;
         }
-        if slice.is_full()
-            || !self.has_room_for_gap(at.bridge, now)
-            || !self.queue_value(at, value, slice, now)
-        {
+        if slice.is_full() || !self.has_room_for_gap(at.bridge, now) {
             return false;
         }
+        let Some(copy) = self.queue_value(at, value, slice, now) else { return false };
         // The message may still be purged, or go to a standby.
         self.reopen_gap(at.bridge, central, topic, now);
+        let gaps = &mut self.retained_sync.bridges[at.bridge].gaps;
+        gaps.get_mut(central, topic).into_iter().for_each(|gap| gap.note_queued(&copy));
         true
     }
 
-    /// The message joins the link's queue for its topic. `false`: that has no room now.
-    fn queue_value(&mut self, at: LinkAt, message: &Message, slice: &mut Slice, now: Now) -> bool {
+    /// Returns the copy of the message that has joined the link's queue for its topic. `None`: that has no
+    /// room now.
+    fn queue_value(&mut self, at: LinkAt, message: &Message, slice: &mut Slice, now: Now) -> Option<Message> {
         let takes = |key: &SessionKey| {
             let mut filters = self.sessions[*key].subscriptions.keys();
             filters.any(|filter| topic::matches(filter, message.topic())) && self.may_deliver(*key, message)
@@ -263,12 +281,12 @@ impl Dispatcher {
         let packs = self.retained_sync.bridges[at.bridge].links[at.link].pack_within_millis.is_some();
         let copy = if packs { self.ids.resent_copy(message) } else { message.clone() };
         if key.is_some_and(|key| !self.enqueue_retained(key, &copy, options, now)) {
-            return false;
+            return None;
         }
         self.journal.split_point();
         slice.messages += 1;
         slice.bytes += u64::from(message.size());
-        true
+        Some(copy)
     }
 
     fn sessions_of(&self, at: LinkAt) -> impl Iterator<Item = SessionKey> {

@@ -8,6 +8,8 @@
 //!   following ones leave at once. A start that finds the marker sends all values again. A clean stop removes
 //!   it, and so do [`QUIET_MILLIS`] without such a change.
 //!
+//! A store that was restored or damaged lacks changes too, so its start stores the marker itself.
+//!
 //! Bound: [`DEFERRED_BYTES_MAX`] of QoS 0 messages that wait with such a change.
 
 use tidegate_model::api::table::SessionKey;
@@ -19,9 +21,9 @@ use tidegate_model::message::{DeliveryOptions, Message, Qos};
 use tidegate_model::storage::Space;
 use tidegate_model::time::{Mono, Now};
 
-use super::rows;
+use super::{RetainedSync, rows};
 use crate::dispatch::Dispatcher;
-use crate::journal::Moment;
+use crate::journal::{Journal, Moment};
 
 /// The marker is removed after so long without a change that needs it.
 const QUIET_MILLIS: u64 = 600_000;
@@ -49,6 +51,18 @@ impl Default for WriteAhead {
             was_interrupted: false,
             deferred: (0, Moment::PAST),
         }
+    }
+}
+
+impl RetainedSync {
+    /// The store lacks changes that any central broker may have got. To be called when all rows are restored.
+    pub(crate) fn note_lost_history(&mut self, journal: &mut Journal) {
+        if self.is_unused() {
+            return;
+        }
+        self.bridges.iter_mut().for_each(|bridge| bridge.gaps.expect_strays_everywhere());
+        self.write_ahead.was_interrupted = true;
+        journal.put(Space::Broker, rows::MARKER.into(), [rows::VERSION].into());
     }
 }
 
@@ -150,10 +164,8 @@ impl Dispatcher {
         for at in 0..self.retained_sync.bridges.len() {
             // Gaps and not a sweep: a value that expires meanwhile needs its deletion.
             self.for_each_retained_topic(|dispatcher, topic| {
-                let Some(owner) = dispatcher.retained_owner(at, topic) else { return };
-                let targets = dispatcher.retained_sync.bridges[at].links[owner.link].targets();
-                for central in targets.map(|target| target.central).collect::<Vec<_>>() {
-                    dispatcher.reopen_gap(at, central, topic, now);
+                if let Some(owner) = dispatcher.retained_owner(at, topic) {
+                    dispatcher.reopen_overtaken(owner, topic, now);
                 }
             });
         }

@@ -102,7 +102,10 @@ impl Central {
         self.packs.push(pack.entries.len());
         for entry in pack.entries {
             assert!(pack::may_hold(PACK_TOPIC, &entry.topic), "{}", entry.topic);
-            if entry.id.is_none_or(|id| self.seen.insert((pack.head.queue.clone(), id))) {
+            let is_new = entry.id.is_none_or(|id| self.seen.insert((pack.head.queue.clone(), id)));
+            let retained = self.retained.get(&entry.topic).map_or(&[][..], String::as_bytes);
+            let is_needless = entry.id.is_some_and(MessageId::is_resent) && *retained == *entry.payload;
+            if is_new && !(is_needless && entry.retain) {
                 self.take(entry.topic, &entry.payload, entry.retain);
             }
         }

@@ -123,7 +123,7 @@ fn begin(seed: u64) -> Run {
     let limits = Limits { queue, topic_rules: vec![in_memory], ..Limits::default() };
     let mut world = World::new(seed, limits, random_links(random, &hosts));
     let device = world.connect("device", None);
-    Run { world, hosts, device, plugs: BTreeMap::new(), has_forgotten: false }
+    Run::of(world, hosts, device)
 }
 
 /// Beside the steps of the test of retained values: floods, expiry, refusals, removed rules and an operator.

@@ -5,6 +5,7 @@ mod cases;
 mod central;
 mod ledger;
 mod packs;
+mod resends;
 mod world;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -95,13 +96,24 @@ impl World {
 
     /// The topics on which the central broker in use does not retain what the site does.
     fn differences(&self, topics: impl Iterator<Item = String>) -> Vec<String> {
+        self.differences_but(topics, &BTreeSet::new())
+    }
+
+    /// The same without the `unknown` values on topics that have none at the site.
+    fn differences_but(
+        &self,
+        topics: impl Iterator<Item = String>,
+        unknown: &BTreeSet<(String, String)>,
+    ) -> Vec<String> {
         let configs = self.configs();
         let differs = |topic: String| {
             let here = self.broker.peek_retained(&topic, None, 1, self.at()).unwrap().messages.pop();
             let here = here.map(|value| String::from_utf8(value.payload().to_vec()).unwrap());
             let owner = sharding::destinations(&configs, &topic).remove(0).brokers.first().cloned();
             let host = self.host_in_use(&owner.unwrap_or_default());
-            let there = host.map(|host| self.centrals[host].retained.get(&topic));
+            let counts =
+                |value: &&String| here.is_some() || !unknown.contains(&(topic.clone(), (*value).clone()));
+            let there = host.map(|host| self.centrals[host].retained.get(&topic).filter(counts));
             (there != Some(here.as_ref())).then(|| format!("{topic}: {here:?} here, {there:?} at {host:?}"))
         };
         topics.filter_map(differs).collect()
@@ -121,6 +133,9 @@ struct Run {
     /// The devices with wills.
     plugs: BTreeMap<String, ConnId>,
     has_forgotten: bool,
+    /// Topic and value of what the central brokers retained at a restore. They may keep it where the gateway
+    /// has no value.
+    unknown: BTreeSet<(String, String)>,
 }
 
 fn topics() -> impl Iterator<Item = String> {
@@ -163,7 +178,11 @@ impl Run {
         let mut world = World::new(seed, Limits { queue, ..Limits::default() }, random_links(random, &hosts));
         world.latency = pick(random, &[1_000, 20_000, 300_000]);
         let device = world.connect("device", None);
-        Self { world, hosts, device, plugs: BTreeMap::new(), has_forgotten: false }
+        Self::of(world, hosts, device)
+    }
+
+    fn of(world: World, hosts: Vec<&'static str>, device: ConnId) -> Self {
+        Self { world, hosts, device, plugs: BTreeMap::new(), has_forgotten: false, unknown: BTreeSet::new() }
     }
 
     fn step(&mut self) {
@@ -264,7 +283,7 @@ impl Run {
         loop {
             let before = (self.world.messages_received(), self.world.moves());
             self.world.run(2 * MINUTE);
-            let differences = self.world.differences(topics());
+            let differences = self.world.differences_but(topics(), &self.unknown);
             if differences.is_empty() && before == (self.world.messages_received(), self.world.moves()) {
                 return;
             }
@@ -292,11 +311,15 @@ fn at_rest_both_sides_retain_the_same_though_packing_is_turned_on_and_off() {
     come_to_the_same_values(true);
 }
 
-fn come_to_the_same_values(toggles_packs: bool) {
+fn seeds() -> std::ops::Range<u64> {
     let number = |name: &str, default: u64| std::env::var(name).map_or(default, |text| text.parse().unwrap());
-    let (first, seeds) = (number("TIDEGATE_SEED", 1), number("TIDEGATE_RETAINED_SEEDS", SEEDS_DEFAULT));
+    let first = number("TIDEGATE_SEED", 1);
+    first..first + number("TIDEGATE_RETAINED_SEEDS", SEEDS_DEFAULT)
+}
+
+fn come_to_the_same_values(toggles_packs: bool) {
     let (mut messages, mut on_standby) = (0, 0);
-    for seed in (first..first + seeds).chain(SEEDS_KEPT) {
+    for seed in seeds().chain(SEEDS_KEPT) {
         eprintln!("seed {seed}");
         let mut run = Run::new(seed);
         run.world.toggles_packs = toggles_packs;
@@ -319,5 +342,5 @@ fn come_to_the_same_values(toggles_packs: bool) {
         run.check_filters(seed);
         messages += run.world.messages_received();
     }
-    eprintln!("{seeds} seeds, {messages} messages, {on_standby} ended on a standby");
+    eprintln!("{messages} messages, {on_standby} ended on a standby");
 }

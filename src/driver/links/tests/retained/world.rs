@@ -21,7 +21,7 @@ use super::central::Central;
 use super::ledger::{Fault, Observed};
 use super::{packs, pick};
 use crate::links::{Plan, configured, has_idle, leftovers, prepare};
-use tidegate_model::storage::fake::FakeStore;
+use tidegate_model::storage::fake::{FakeStore, State};
 
 pub const SECOND: u64 = 1_000_000;
 /// The longest commit that somebody waits for.
@@ -51,6 +51,8 @@ pub struct World {
     pub centrals: BTreeMap<String, Central>,
     /// One way over the uplink.
     pub latency: u64,
+    /// What the connections of a link need beyond that towards the central broker, by its name in the list.
+    pub lags: BTreeMap<String, u64>,
 
     pub observed: Observed,
     /// It befalls the next delivery that it can.
@@ -75,6 +77,7 @@ impl World {
             broker: Broker::new(limits.clone(), seed),
             centrals: ["a", "b", "c", "d"].map(|host| (host.to_owned(), Central::default())).into(),
             latency: 20_000,
+            lags: BTreeMap::new(),
 
             observed: Observed::default(),
             fault: None,
@@ -184,6 +187,17 @@ impl World {
         let recovered = self.store.restart();
         self.broker.restore(recovered, self.at()).expect("what was stored can be read");
         self.start(links);
+    }
+
+    pub fn back_up(&self) -> State {
+        self.store.durable.clone()
+    }
+
+    /// The gateway starts from a backup. Nothing of its last run is on its way any more.
+    pub fn restore(&mut self, backup: State) {
+        self.cut(None, 0);
+        self.store.restore(backup);
+        self.restart(configured(&self.configs()));
     }
 
     /// The uplink, or one central broker, is offline for a while. What is on its way is lost.
@@ -316,13 +330,13 @@ impl World {
             is_quiet = false;
         }
         while link.uplink.link.poll_notice().is_some() {}
-        let wire = link.wire;
+        let (wire, lag) = (link.wire, self.lags.get(link.config.broker()).copied().unwrap_or(0));
         if let Some(look) = link.uplink.link.poll_probe(now) {
             let name = link.config.name.clone();
             self.plan(4 * self.latency, Event::Looked(name, look));
         }
         if !out.is_empty() {
-            self.plan(self.latency, Event::ToCentral(wire, out.to_vec()));
+            self.plan(self.latency + lag, Event::ToCentral(wire, out.to_vec()));
         }
         is_quiet && out.is_empty()
     }
