@@ -554,6 +554,18 @@ paths:
           description: OK
           content: { application/json: { schema: { $ref: "#/components/schemas/Done" } } }
         default: { $ref: "#/components/responses/Error" }
+  /api/v1/retained/resend:
+    post:
+      summary: "Sends all retained messages to the central brokers again"
+      x-access: operator
+      parameters:
+        - { name: bridge, in: query, schema: { type: string }, description: "Name of a bridge. Default: all bridges." }
+        - { $ref: "#/components/parameters/guard" }
+      responses:
+        "200":
+          description: OK
+          content: { application/json: { schema: { $ref: "#/components/schemas/RetainedResend" } } }
+        default: { $ref: "#/components/responses/Error" }
   /api/v1/publish:
     post:
       summary: "Publishes a message"
@@ -1603,6 +1615,13 @@ components:
         api: {"description": "Version of the interface.", "type": "integer"}
         retained: {"description": "One page of messages.", "type": "array", "items": {"$ref": "#/components/schemas/RetainedMessage"}}
         next: {"description": "The `?after=` of the next page; `null`: this is the last.", "type": ["string", "null"]}
+    RetainedResend:
+      description: "The response to a request to resend retained messages."
+      type: "object"
+      required: ["api", "bridges"]
+      properties:
+        api: {"description": "Version of the interface.", "type": "integer"}
+        bridges: {"description": "The bridges that send their retained messages again, each after its backlog.", "type": "array", "items": {"type": "string"}}
     Role:
       description: "A role in the web UI."
       type: "string"

@@ -102,7 +102,7 @@ enum Command {
     Watch(remote::watch::WatchArgs),
     /// Publishes one message.
     Publish(remote::publish::PublishArgs),
-    /// Lists and deletes retained messages.
+    /// Lists, deletes and resends retained messages.
     Retained(remote::retained::RetainedArgs),
     /// Prints the last 500 lines of the gateway's log.
     Log(remote::log::LogArgs),

@@ -14,6 +14,7 @@ mod reload;
 mod remote;
 mod removed_rules;
 mod renamed;
+mod retained;
 mod tokens;
 
 use std::io::Write;

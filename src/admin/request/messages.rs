@@ -15,6 +15,8 @@ pub enum MessageRequest {
     Topics(oneshot::Sender<Option<Vec<Topic>>>),
     /// Lists a page of retained messages.
     Retained(RetainedQuery, Reply<RetainedPage>),
+    /// Has one bridge, or each, send its retained messages again. Returns the names of those that do.
+    ResendRetained(Option<String>, oneshot::Sender<Vec<String>>),
     /// Publishes a message. The caller has checked the ACL. `None`: the outcome is unknown.
     Publish(PublishBody, oneshot::Sender<Option<PublishOutcome>>),
 }
@@ -51,6 +53,16 @@ pub struct RetainedPage {
     pub retained: Vec<RetainedMessage>,
     /// The `?after=` of the next page; `None`: this is the last.
     pub next: Option<String>,
+}
+
+/// The response to a request to resend retained messages.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RetainedResend {
+    /// Version of the interface.
+    pub api: u32,
+    /// The bridges that send their retained messages again, each after its backlog.
+    pub bridges: Vec<String>,
 }
 
 /// Which retained messages are to be seen.

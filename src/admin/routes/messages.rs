@@ -1,5 +1,5 @@
-//! Single messages, below `/api/v1/`: `POST publish`, `GET retained?filter=&after=&limit=` and
-//! `DELETE retained?topic=`.
+//! Single messages, below `/api/v1/`: `POST publish`, `GET retained?filter=&after=&limit=`,
+//! `DELETE retained?topic=` and `POST retained/resend?bridge=`.
 //!
 //! A user who has logged in with a password publishes under its ACL. A retained message is deleted by
 //! publishing an empty one, which subscribers receive. Bounds: `LIST_DEFAULT`, `LIST_MAX`, `PAGES_MAX`.
@@ -24,7 +24,7 @@ use super::acl;
 use super::watch::unavailable;
 use crate::Status;
 use crate::http::authorize::{By, User, name, refuse};
-use crate::request::messages::{MessageRequest, PublishBody, RetainedPage, RetainedQuery};
+use crate::request::messages::{MessageRequest, PublishBody, RetainedPage, RetainedQuery, RetainedResend};
 use crate::request::{Request, Requester};
 
 /// The default of `limit`.
@@ -50,6 +50,7 @@ pub(crate) fn router(routes: MessageRoutes) -> Router {
     Router::new()
         .route("/api/v1/publish", post(publish))
         .route("/api/v1/retained", get(retained).delete(delete_retained))
+        .route("/api/v1/retained/resend", post(resend_retained))
         .with_state(routes)
 }
 
@@ -119,6 +120,30 @@ async fn delete_retained(
         }
         Err(response) => response,
     }
+}
+
+#[derive(Deserialize)]
+struct ResendQuery {
+    bridge: Option<String>,
+}
+
+async fn resend_retained(
+    State(routes): State<MessageRoutes>,
+    Query(ResendQuery { bridge }): Query<ResendQuery>,
+    by: Option<Extension<By>>,
+) -> Response {
+    let request = |reply| Request::Message(MessageRequest::ResendRetained(bridge.clone(), reply));
+    let Ok(bridges) = routes.broker.call(request).await else { return unavailable() };
+    if bridges.is_empty() {
+        let named = bridge.map(|name| format!(" \"{}\"", plain(&name, NAME_BYTES_MAX))).unwrap_or_default();
+        let error = format!(
+            "there is no bridge{named} that resends retained messages: that takes an MQTT bridge with an `out` \
+             rule without `remote_topic` and `retain = false`"
+        );
+        return refuse(StatusCode::NOT_FOUND, "unknown_bridge", &error);
+    }
+    info!("{} has asked to resend the retained messages of {}", name(by), bridges.join(", "));
+    Json(RetainedResend { api: 1, bridges }).into_response()
 }
 
 impl MessageRoutes {

@@ -1,4 +1,4 @@
-//! `tidegate retained`: lists and deletes retained messages.
+//! `tidegate retained`: lists, deletes and resends retained messages.
 
 use std::fmt::Write as _;
 use std::process::ExitCode;
@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use anyhow::anyhow;
 use clap::{Args, Subcommand};
 use tidegate_admin::client;
-use tidegate_admin::request::messages::{RetainedMessage, RetainedPage};
+use tidegate_admin::request::messages::{RetainedMessage, RetainedPage, RetainedResend};
 use tidegate_model::refusals::text::plain;
 use tidegate_model::text::instant;
 use tidegate_model::text::url::encode_segment;
@@ -47,6 +47,11 @@ enum RetainedJob {
         /// The topic.
         topic: String,
     },
+    /// Sends all retained messages to the central brokers again, after the backlog.
+    Resend {
+        /// Name of a bridge. Default: all bridges.
+        bridge: Option<String>,
+    },
 }
 
 /// `tidegate retained`.
@@ -57,6 +62,14 @@ pub fn retained(args: &RetainedArgs) -> anyhow::Result<ExitCode> {
             let path = format!("/api/v1/retained?topic={}", encode_segment(topic));
             client::delete(&socket, &path).map_err(|error| anyhow!(error.sentence()))?;
             say("The retained message is deleted.\n")?;
+        }
+        RetainedJob::Resend { bridge } => {
+            let query = bridge.as_ref().map(|name| format!("?bridge={}", encode_segment(name)));
+            let path = format!("/api/v1/retained/resend{}", query.unwrap_or_default());
+            let body = client::post(&socket, &path).map_err(|error| anyhow!(error.sentence()))?;
+            for name in decode::<RetainedResend>(&body)?.bridges {
+                say(&format!("The bridge {name} resends its retained messages after its backlog.\n"))?;
+            }
         }
         RetainedJob::List { filter, json } => {
             let mut after = String::new();

@@ -42,6 +42,11 @@ pub fn handle(reactor: &Rc<Reactor>, request: MessageRequest) {
             Err(error) => drop(reply.send(Err(RequestError::rejected(error)))),
         },
         MessageRequest::Retained(query, reply) => drop(reply.send(retained(broker, &query, now))),
+        MessageRequest::ResendRetained(bridge, reply) => {
+            let _ = reply.send(broker.resend_retained(bridge.as_deref(), now));
+            hub.finish_turn(now);
+            reactor.flush.wake();
+        }
         MessageRequest::Publish(body, reply) => {
             drop(tokio::task::spawn_local(publish(Rc::clone(reactor), body, reply)));
         }
