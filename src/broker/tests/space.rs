@@ -1,6 +1,6 @@
 //! Who gives way when a disk fills.
 
-use tidegate_model::limits::{BacklogFile, Durability, Overflow, QueueLimits, QueueRule, TopicRule};
+use tidegate_model::limits::{BacklogFile, Durability, Hold, Overflow, QueueLimits, QueueRule, TopicRule};
 use tidegate_model::storage::Room;
 
 use super::*;
@@ -101,6 +101,41 @@ fn an_offline_session_that_holds_the_most_misses_new_messages_and_the_others_go_
     assert_eq!(site.publish("a/own", 1), 0, "what nobody takes is not acknowledged");
     site.disk(None, 70);
     assert_eq!((site.publish("a/own", 1), site.queue("logger")), (1, (222, 0, 5)));
+}
+
+#[test]
+fn stalled_sessions_get_half_of_the_disk_together_and_small_ones_a_tenth_more() {
+    let mut site =
+        Site::new(Limits { stalled_sessions_give_way: true, hold: Hold::OFF, ..Limits::default() });
+    let small = ["c", "d", "e", "f", "g", "h"];
+    ["a", "b"].iter().chain(&small).for_each(|name| site.offline(name, name));
+    // Such a message takes 32 KiB of pages, so eighteen are 1 % of the disk.
+    site.publish("a", 440);
+    site.publish("b", 430);
+    site.publish("c", 20);
+    site.disk(None, 51);
+    assert_eq!(site.stalled(), Vec::<&str>::new(), "they hold 48 %");
+    site.publish("b", 40);
+    site.disk(None, 52);
+    site.rig.advance_secs(1);
+    assert_eq!(site.stalled(), ["a", "b"]);
+    assert_eq!(["a", "b", "c"].map(|name| site.publish(name, 1)), [0, 0, 1]);
+    assert_eq!(small.map(|name| site.publish(name, 30)), [30; 6]);
+    site.disk(None, 62);
+    site.rig.advance_secs(1);
+    assert_eq!(small.map(|name| site.publish(name, 1)), [0; 6]);
+}
+
+#[test]
+fn stalled_sessions_that_share_their_messages_are_not_charged_for_the_backlog_of_a_bridge() {
+    let mut site = Site::giving_way();
+    (0..10).for_each(|n| site.offline(&format!("sleeper-{n}"), "all"));
+    site.offline("$bridge/dc", "up");
+    site.publish("all", 160);
+    site.publish("up", 900);
+    site.disk(None, 58);
+    site.rig.advance_secs(1);
+    assert_eq!((site.publish("all", 1), site.stalled()), (1, vec![]));
 }
 
 #[test]

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use tidegate_model::api::SessionExpiry;
 use tidegate_model::api::table::{QueueKey, SessionKey};
-use tidegate_model::storage::Room;
+use tidegate_model::storage::{Room, disk_bytes};
 use tidegate_model::time::{Mono, Now};
 
 use super::files::FileId;
@@ -28,6 +28,10 @@ const FLOODED_STALL_MILLIS: u64 = 3_000;
 const TRICKLE_TIMES: u64 = 10;
 /// A queue holds much from this part of the room on.
 const MUCH_PART: u64 = 20;
+/// Percent of the room for all stalled sessions together. From here on, those that hold much give way.
+const STALLED_PERCENT: u64 = 50;
+/// From here on all of them do. The difference is for devices that only sleep beside a forgotten session.
+const STALLED_PERCENT_MAX: u64 = 60;
 /// A session gives way until the disk is so many percent below the mark at which it began.
 const SLACK_PERCENT: u8 = 3;
 /// The largest queues, whose first messages stay in memory for a check of their expiry.
@@ -199,17 +203,18 @@ impl Dispatcher {
         let (room, percent) = (self.disk.files[id].room().unwrap_or_default(), self.disk.files[id].percent());
         let bytes_of = |key: &QueueKey| self.queues.get(*key).map_or(0, Queue::bytes);
         let much = (there.first().map_or(0, bytes_of) / 8 * 7).min(room.total / MUCH_PART);
+        let together = self.percent_of_stalled(there, room);
         // Only those that give way hold more.
         let mut holds_most = true;
         for &key in there {
             let Some((queue, holder)) = self.queues.get(key).zip(self.disk.holders.all.get(&key)) else {
                 continue;
             };
-            let is_stalled = queue.is_lasting()
-                && self.is_of_sessions(key)
-                && (holder.is_stalled || !self.is_connected(key));
-            let fills =
-                holds_half(queue, room) || percent >= FILLING_PERCENT && holds_most && queue.bytes() >= much;
+            let is_stalled = self.is_stalled_session(key);
+            let is_short = together >= STALLED_PERCENT || percent >= FILLING_PERCENT && holds_most;
+            let fills = holds_half(queue, room)
+                || is_short && queue.bytes() >= much
+                || together >= STALLED_PERCENT_MAX;
             let gives_way = match holder.is_to_give_way {
                 true => is_stalled && (fills || percent >= FILLING_PERCENT - SLACK_PERCENT),
                 // What has expired goes first.
@@ -218,6 +223,26 @@ impl Dispatcher {
             holds_most &= gives_way;
             self.disk.holders.all.entry(key).and_modify(|holder| holder.is_to_give_way = gives_way);
         }
+    }
+
+    /// How much of a file's room the stalled sessions among its holders take together. Queues share messages,
+    /// so where they add up to more than is in use, each counts in proportion.
+    fn percent_of_stalled(&self, there: &[QueueKey], room: Room) -> u64 {
+        let (mut stalled, mut all) = (0, 0);
+        for &key in there {
+            let bytes = u128::from(self.queues.get(key).map_or(0, bytes_on_disk));
+            all += bytes;
+            stalled += if self.is_stalled_session(key) { bytes } else { 0 };
+        }
+        let taken = stalled * all.min(room.used.into()) / all.max(1);
+        (taken * 100).checked_div(room.total.into()).unwrap_or(0) as u64
+    }
+
+    /// The holder is a persistent session that is offline or acknowledges nothing.
+    fn is_stalled_session(&self, key: QueueKey) -> bool {
+        self.queues.get(key).zip(self.disk.holders.all.get(&key)).is_some_and(|(queue, holder)| {
+            queue.is_lasting() && self.is_of_sessions(key) && (holder.is_stalled || !self.is_connected(key))
+        })
     }
 
     /// Step 2 of the rule: the clients of this queue that are to be disconnected, and why. They have nothing
@@ -257,6 +282,12 @@ impl Dispatcher {
             Owner::Group(group) => !self.groups[group].is_named(),
         }
     }
+}
+
+/// The pages of the queue's messages, judging from their average size.
+fn bytes_on_disk(queue: &Queue) -> u64 {
+    let size = queue.bytes().div_ceil(queue.messages().max(1));
+    queue.messages() * disk_bytes(u32::try_from(size).unwrap_or(u32::MAX))
 }
 
 /// Compressed messages take less of the disk than their size.

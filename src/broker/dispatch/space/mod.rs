@@ -4,8 +4,8 @@
 //! 1. Expired messages leave from the head of each queue ([`holders`]).
 //! 2. A client whose session ends with its connection, and who holds much and takes nothing, is disconnected
 //!    ([`holders`]).
-//! 3. With `store.stalled_sessions_give_way`, a stalled session that fills the disk misses new messages
-//!    ([`NoSpace::Stalled`]).
+//! 3. With `store.stalled_sessions_give_way`, stalled sessions miss new messages once they hold half of the
+//!    disk together, or the most of one that is filling ([`NoSpace::Stalled`]).
 //! 4. What a rule of the owner gives up: new messages of `keep_qos0` and of `drop-tail`, and the oldest ones
 //!    of `drop-head` ([`oldest`]).
 //! 5. The publisher is refused.

@@ -24,8 +24,9 @@ const HEAD: &str = "\
 # After a change: tidegate check --config FILE, then systemctl restart tidegate.
 
 [store]
-# When the disk is full, a session that is offline or acknowledges nothing misses
-# new messages, and each one is counted. With false, publishers are rejected.
+# Sessions that are offline or acknowledge nothing get half of the disk together.
+# Then they miss new messages, and each one is counted. With false, they may
+# fill the disk, and publishers are rejected.
 stalled_sessions_give_way = true
 ";
 
