@@ -254,13 +254,6 @@ impl Broker {
         !self.dispatcher.effects.is_empty()
     }
 
-    /// How many effects wait to be taken.
-    #[must_use]
-    #[inline]
-    pub fn effects_waiting(&self) -> usize {
-        self.dispatcher.effects.len()
-    }
-
     /// Moves all effects into `out`, in order. Call it after [`take_batch`](Self::take_batch).
     pub fn take_effects(&mut self, out: &mut Vec<Effect>) {
         if out.is_empty() {

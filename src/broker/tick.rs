@@ -16,11 +16,12 @@ impl Broker {
         if self.phase == Phase::Failed {
             return None;
         }
-        if self.dispatcher.retained.has_slices() {
+        // What a saturated broker defers is due again after a submission or a commit.
+        if self.dispatcher.retained.has_slices() && !self.is_saturated() {
             return Some(Mono(0));
         }
         Mono::earliest([
-            self.dispatcher.timers.first().map(|(at, _)| *at),
+            self.dispatcher.timers.first().map(|(at, _)| *at).filter(|_| !self.is_saturated()),
             self.operate.pauses.deadline(),
             self.dispatcher.retained.next_expiry(),
             self.dispatcher.retained_sync.deadline(),
@@ -40,7 +41,7 @@ impl Broker {
         }
         for _ in 0..TIMERS_PER_TURN_MAX {
             match self.dispatcher.timers.first() {
-                Some((at, _)) if *at <= now.mono => {}
+                Some((at, _)) if *at <= now.mono && !self.dispatcher.must_defer() => {}
                 _ => break,
             }
             match self.dispatcher.timers.pop_first() {
@@ -70,7 +71,9 @@ impl Broker {
         self.links.sharding.tick(&mut self.dispatcher, now);
         self.dispatcher.expire_retained(now);
         self.dispatcher.sync_retained(now);
-        self.dispatcher.run_retained(now);
+        if !self.is_saturated() {
+            self.dispatcher.run_retained(now);
+        }
         self.transactions.continue_move(&mut self.dispatcher);
     }
 }

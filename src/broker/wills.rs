@@ -3,6 +3,9 @@
 //!
 //! A will is published once: its row goes in the batch that enqueues the message.
 //! Its owner needs the right to publish it at that time, after a restart too.
+//!
+//! Many connections can end at once, and no client can be made to wait for that. So a will that is due while
+//! the broker is saturated is *deferred* to a timer. It is still published before its client's next session.
 
 use std::sync::Arc;
 
@@ -33,6 +36,8 @@ struct PendingWill {
     has_row: bool,
     /// When it is published; `None` while its client is connected.
     due: Option<Mono>,
+    /// When it was due, if it was deferred then.
+    deferred: Option<Now>,
     /// It was found at a restart: its client has until then to come back, whatever becomes of the session.
     grace_until: Option<Mono>,
     charge: Charge,
@@ -56,8 +61,16 @@ pub(crate) struct Wills {
 }
 
 impl Wills {
-    /// The client is back, or disconnected cleanly: the will is forgotten.
+    /// The client is back, or disconnected cleanly: the will is forgotten, unless it was only deferred.
     pub(crate) fn cancel(&mut self, dispatcher: &mut Dispatcher, client_id: &Arc<str>) {
+        let Some(pending) = self.pending.get(client_id) else { return };
+        if let Some(due) = pending.deferred {
+            self.distribute(dispatcher, client_id, due);
+        }
+        self.remove(dispatcher, client_id);
+    }
+
+    fn remove(&mut self, dispatcher: &mut Dispatcher, client_id: &Arc<str>) {
         let Some(pending) = self.pending.remove(client_id) else { return };
         if let Some(at) = pending.due {
             dispatcher.timers.remove(&(at, Timer::Will(client_id.clone())));
@@ -99,19 +112,29 @@ impl Wills {
         dispatcher.timers.insert((at, Timer::Will(client_id.clone())));
     }
 
-    /// Publishes the will now. When the store is full, it is kept and tried again.
+    /// Publishes the will now, or defers it.
     pub(crate) fn publish(&mut self, dispatcher: &mut Dispatcher, client_id: &Arc<str>, now: Now) {
+        let Some(pending) = self.pending.get_mut(client_id) else { return };
+        pending.deferred = dispatcher.must_defer().then_some(now);
+        match pending.deferred {
+            Some(_) => self.schedule(dispatcher, client_id, now.mono),
+            None => self.distribute(dispatcher, client_id, now),
+        }
+    }
+
+    /// When the store is full, the will is kept and tried again.
+    fn distribute(&mut self, dispatcher: &mut Dispatcher, client_id: &Arc<str>, now: Now) {
         let Some(pending) = self.pending.get(client_id) else { return };
         let message = will_message(&pending.will, now.wall);
         if !dispatcher.may_publish_will(client_id, pending.owner.as_ref(), message.topic()) {
             dispatcher.stats.denied_publishes += 1;
-            return self.cancel(dispatcher, client_id);
+            return self.remove(dispatcher, client_id);
         }
         if dispatcher.distribute(&message, message.topic(), None, now).is_err() {
             return self.schedule(dispatcher, client_id, now.mono.plus_millis(WILL_RETRY_MILLIS));
         }
         dispatcher.stats.wills += 1;
-        self.cancel(dispatcher, client_id);
+        self.remove(dispatcher, client_id);
     }
 
     /// Returns whether the will has a row: it has none where its message would be in memory alone.
@@ -132,8 +155,10 @@ impl Wills {
         let identity = dispatcher.sessions[key].access.as_ref().map(|access| &access.identity);
         let mut charge = dispatcher.pools.clients.charge();
         charge.set(will_bytes(&client_id, &will, identity));
-        self.pending
-            .insert(client_id, PendingWill { will, owner, has_row, due: None, grace_until: None, charge });
+        self.pending.insert(
+            client_id,
+            PendingWill { will, owner, has_row, due: None, deferred: None, grace_until: None, charge },
+        );
         has_row
     }
 
@@ -151,7 +176,15 @@ impl Wills {
         let delay = now.mono.plus_millis(u64::from(will.delay_secs) * 1000);
         let mut charge = dispatcher.pools.clients.charge();
         charge.set(will_bytes(&client_id, &will, None));
-        let pending = PendingWill { will, owner, has_row: true, due: None, grace_until: Some(grace), charge };
+        let pending = PendingWill {
+            will,
+            owner,
+            has_row: true,
+            due: None,
+            deferred: None,
+            grace_until: Some(grace),
+            charge,
+        };
         self.pending.insert(client_id.clone(), pending);
         self.schedule(dispatcher, &client_id, grace.max(delay));
         Ok(())

@@ -4,6 +4,10 @@
 //! the hub keeps it, does not read its connection meanwhile, and tries again when [`Broker::room_made`] has
 //! changed. How long and how much is kept that way is the hub's to bound: whoever calls [`Broker::handle`]
 //! takes the refusal.
+//!
+//! A command of a few bytes can cause a copy for every session. So work is bounded by its result, not by its
+//! input: while the broker [is saturated](Broker::is_saturated) the hub passes it no command, and its own
+//! work waits: wills, timers and retained messages. The bounds are exceeded by one command at most.
 
 use tidegate_model::api::table::QueueKey;
 use tidegate_model::api::{ClientCommand, ClientEvent, ConnId};
@@ -18,6 +22,9 @@ use crate::Broker;
 use crate::queue::flow_control::Wait;
 use crate::queue::overflow::Verdict;
 use crate::router::{Route, Sink};
+
+/// More effects than this are taken before the next message is published.
+const EFFECTS_HIGH: usize = 2048;
 
 /// What became of a command.
 #[derive(Debug)]
@@ -81,6 +88,28 @@ impl Broker {
         self.dispatcher.budget.room_made()
     }
 
+    /// So many bytes of submitted batches wait for the store's writer.
+    #[inline]
+    pub fn set_store_backlog(&mut self, bytes: u64) {
+        self.dispatcher.journal.set_store_queue_full(bytes > self.dispatcher.limits.store_queue_bytes_max);
+    }
+
+    /// The open batch, the store's queue or the answers that wait for it are at their bound. No command is to
+    /// follow until a submission or a commit has changed that.
+    #[must_use]
+    #[inline]
+    pub fn is_saturated(&self) -> bool {
+        self.dispatcher.is_saturated()
+    }
+
+    /// The effects are to be [taken](Self::take_effects) before the next command. Otherwise a turn would hold
+    /// its messages times their subscribers.
+    #[must_use]
+    #[inline]
+    pub fn has_many_effects(&self) -> bool {
+        self.dispatcher.has_many_effects()
+    }
+
     /// Memory of the answers that wait for the store, in bytes.
     #[must_use]
     #[inline]
@@ -111,6 +140,23 @@ impl Broker {
 }
 
 impl Dispatcher {
+    /// See [`Broker::is_saturated`].
+    #[inline]
+    pub(crate) fn is_saturated(&self) -> bool {
+        self.journal.is_full() || self.journal.answers_memory() > self.limits.answers_bytes_max()
+    }
+
+    /// See [`Broker::has_many_effects`].
+    #[inline]
+    pub(crate) fn has_many_effects(&self) -> bool {
+        self.effects.len() > EFFECTS_HIGH
+    }
+
+    /// The broker's own work is left for a later turn.
+    pub(crate) fn must_defer(&self) -> bool {
+        self.is_saturated() || self.has_many_effects()
+    }
+
     /// The message was refused for lack of room, and its client rather waits: every full queue that it would
     /// join is waited for.
     pub(crate) fn waits_for_room(&mut self, message: &Message, may_wait: MayWait) -> bool {

@@ -17,7 +17,7 @@ use super::{HoldCredit, Journal, Moment, Place};
 
 /// What an answer counts for: a place in its line, and one in each of the two lists of effects that it leaves
 /// through. All three grow by doubling, and keep their size.
-const ANSWER_BYTES: u32 = 2 * (size_of::<Waiter>() + 2 * size_of::<(ConnId, ClientEvent)>()) as u32;
+pub const ANSWER_BYTES: u32 = 2 * (size_of::<Waiter>() + 2 * size_of::<(ConnId, ClientEvent)>()) as u32;
 
 /// An event that leaves when something is durable.
 #[derive(Debug)]

@@ -4,7 +4,9 @@
 //! and leaves a placeholder. A steady flow that is settled in time keeps one batch open for hours, so
 //! [`compact`](OpenBatch::compact) removes the placeholders at the front.
 
-use tidegate_model::storage::{Op, QueueId, Space, Target};
+use tidegate_model::storage::{Op, QueueId, Space};
+
+use super::COPY_BYTES;
 
 /// Operations for which room is made in the next batch, judging from the last one.
 const OPS_KEPT_MAX: usize = 4096;
@@ -107,7 +109,7 @@ impl OpenBatch {
         let Some(Op::Enqueue { message, targets }) = self.op_mut(place) else { return false };
         targets.retain(|target| target.queue != queue);
         if !targets.is_empty() {
-            self.memory -= size_of::<Target>();
+            self.memory -= COPY_BYTES;
             return false;
         }
         let memory = message.memory();

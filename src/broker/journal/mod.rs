@@ -21,8 +21,9 @@
 //!
 //! Every commit is made on the store's thread, so a disk that stalls never stops the broker's thread.
 //!
-//! Bounds: [`HELD_BYTES_MAX`] for a held batch, the store's queue for any other. The memory of the answers
-//! that wait is counted here, and the hub stops reading the clients that cause too many.
+//! Bounds: [`BATCH_BYTES_MAX`] and one command for the open batch, the store's queue for submitted ones. The
+//! memory of the answers that wait is counted here, and the hub stops reading the clients that cause too
+//! many.
 
 mod answers;
 mod auto_hold;
@@ -46,14 +47,17 @@ use tidegate_model::message::{DeliveryOptions, Message};
 use tidegate_model::storage::{Batch, BatchId, Op, QueueId, Seq, Space, Target, Targets};
 use tidegate_model::time::{Mono, Now};
 
-pub use answers::{AckPolicy, Waiter};
+pub use answers::{ANSWER_BYTES, AckPolicy, Waiter};
 pub use auto_hold::HoldCredit;
 pub use batch::Place;
 pub use marks::Marks;
 pub use moment::Moment;
 
-/// A batch is held only up to this size, in bytes of memory.
-const HELD_BYTES_MAX: usize = 1 << 20;
+/// A batch of this size is not held, and is submitted before the next command. In bytes of memory.
+pub const BATCH_BYTES_MAX: usize = 1 << 20;
+/// Memory of a message for each queue beyond its first, in bytes. It is a target here, and far more once the
+/// store has applied the batch: an entry in its index, and a second one during a checkpoint.
+pub const COPY_BYTES: usize = 160;
 
 /// The journal. See the module's text.
 #[derive(Debug)]
@@ -65,6 +69,8 @@ pub struct Journal {
     /// Set during an atomic step.
     atomic: Option<Moment>,
     batch: batch::OpenBatch,
+    /// The open batch is full at this size: [`BATCH_BYTES_MAX`], or 0 while the store's queue is full.
+    batch_bytes_max: usize,
     split_points: split_points::SplitPoints,
     /// Somebody waits for the open batch and cannot be held.
     urgent: bool,
@@ -102,6 +108,7 @@ impl Journal {
             durable: BatchId(0),
             atomic: None,
             batch: batch::OpenBatch::default(),
+            batch_bytes_max: BATCH_BYTES_MAX,
             split_points: split_points::SplitPoints::default(),
             urgent: false,
             holds: holds::Holds::new(linger_millis),
@@ -171,6 +178,19 @@ impl Journal {
         self.batch.memory()
     }
 
+    /// The open batch is to be submitted, or the store has to catch up, before more joins it.
+    #[must_use]
+    #[inline]
+    pub fn is_full(&self) -> bool {
+        self.batch.memory() >= self.batch_bytes_max
+    }
+
+    /// Whether the submitted batches take all the memory of the store's queue.
+    #[inline]
+    pub fn set_store_queue_full(&mut self, is_full: bool) {
+        self.batch_bytes_max = if is_full { 0 } else { BATCH_BYTES_MAX };
+    }
+
     /// The place of the next operation. It has changed if anything has joined the batch.
     #[must_use]
     pub fn next_place(&self) -> Place {
@@ -191,7 +211,7 @@ impl Journal {
     /// A message joins its queues.
     #[inline]
     pub fn enqueue(&mut self, message: Message, targets: Targets) -> Place {
-        let memory = message.memory() + (targets.len() - 1) * size_of::<Target>();
+        let memory = message.memory() + (targets.len() - 1) * COPY_BYTES;
         self.add(Op::Enqueue { message, targets }, memory)
     }
 
@@ -256,7 +276,7 @@ impl Journal {
             return None;
         }
         self.holds.refresh(&self.batch, now.mono);
-        if self.batch.memory() < HELD_BYTES_MAX && self.held_until().is_some_and(|until| now.mono < until) {
+        if self.batch.memory() < BATCH_BYTES_MAX && self.held_until().is_some_and(|until| now.mono < until) {
             self.batch.compact();
             return None;
         }

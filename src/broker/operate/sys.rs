@@ -55,14 +55,15 @@ impl SysTopics {
 
 impl Broker {
     /// Sends `values`, topics and their payloads: to the new subscriptions that wait, or, at an interval, to
-    /// everybody.
+    /// everybody. `false`: it has stopped at [many effects](Self::has_many_effects). Take them, and call it
+    /// again with the rest of `values`.
     pub fn publish_sys<'a>(
         &mut self,
         values: impl Iterator<Item = (&'a str, &'a str)>,
         to_everybody: bool,
         now: Now,
-    ) {
-        self.operate.sys.publish_sys(&mut self.dispatcher, values, to_everybody, now);
+    ) -> bool {
+        self.operate.sys.publish_sys(&mut self.dispatcher, values, to_everybody, now)
     }
 
     /// From now on a driver answers subscriptions to `$SYS/`.
@@ -109,10 +110,8 @@ impl SysTopics {
         values: impl Iterator<Item = (&'a str, &'a str)>,
         to_everybody: bool,
         now: Now,
-    ) {
-        let mut asks = std::mem::take(&mut self.asks);
-        let (due, later): (Vec<SysRequest>, Vec<SysRequest>) =
-            asks.drain(..).partition(|ask| request_is_due(dispatcher, ask));
+    ) -> bool {
+        let due: Vec<&SysRequest> = self.asks.iter().filter(|ask| request_is_due(dispatcher, ask)).collect();
         for (topic, payload) in values {
             let head = MessageHead {
                 qos: Qos::AtMostOnce,
@@ -126,8 +125,12 @@ impl SysTopics {
             if to_everybody {
                 dispatcher.send_sys(&message, now);
             }
+            if dispatcher.has_many_effects() {
+                return false;
+            }
         }
-        self.asks = later;
+        self.asks.retain(|ask| !request_is_due(dispatcher, ask));
+        true
     }
 }
 

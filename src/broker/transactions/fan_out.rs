@@ -1,25 +1,36 @@
-//! What the subscribers of a transaction's messages add to its record.
+//! What the subscribers of a transaction's messages cost.
 //!
-//! A record names each queue that a message joins, so it grows with messages times subscribers, and one that
-//! the ring cannot take stops the store. So the subscribers count towards the memory of an open transaction,
-//! and a move takes only as many messages at a time as fit.
+//! A commit is one step, whose memory and whose record grow with messages times subscribers. So the
+//! subscribers count towards the memory of an open transaction, and a move takes only as many messages at a
+//! time as fit into a batch. The cost is at least [`RECORD_TIMES`] what they take in the record, so a step
+//! that costs no more than the ring's size fits into the ring.
 
 use tidegate_model::api::PublishOutcome;
 use tidegate_model::message::Message;
 use tidegate_model::storage::Page;
 
 use crate::dispatch::Dispatcher;
+use crate::journal::{ANSWER_BYTES, BATCH_BYTES_MAX, COPY_BYTES};
+use crate::router::{Route, Sink};
 
 /// A message's place in one queue takes at most this in a record, without subscription identifiers.
 const TARGET_BYTES: u64 = 16;
-/// The places of one commit, or of one step of a move, may take this part of the ring.
-const RING_PART: u64 = 4;
+/// A byte of the record costs so many.
+const RECORD_TIMES: u64 = 4;
 
-/// The most that the places of a message take in a record.
+/// The cost of a message's copies, in bytes. The memory of the first one counts as the message's own.
 pub(super) fn bytes(dispatcher: &mut Dispatcher, message: &Message) -> u64 {
     let (routes, _) = dispatcher.router.route_and_rule(message.topic());
     let ids = routes.iter().filter_map(|route| route.grant.subscription_ids.as_deref());
-    routes.len() as u64 * TARGET_BYTES + ids.map(|ids| size_of_val(ids) as u64).sum::<u64>()
+    let in_record = TARGET_BYTES + ids.map(|ids| size_of_val(ids) as u64).sum::<u64>();
+    let further: u64 = routes.iter().skip(1).map(|route| copy_bytes(dispatcher, route)).sum();
+    in_record * RECORD_TIMES + further
+}
+
+/// A delivery to a connected client waits in memory for the commit.
+fn copy_bytes(dispatcher: &Dispatcher, route: &Route) -> u64 {
+    let is_offline = matches!(route.sink, Sink::Session(key) if dispatcher.sessions[key].conn.is_none());
+    COPY_BYTES as u64 + if is_offline { 0 } else { ANSWER_BYTES.into() }
 }
 
 /// Refuses messages in memory that have got too many subscribers since they joined their transaction.
@@ -28,18 +39,18 @@ pub(super) fn check<'a>(
     messages: impl Iterator<Item = &'a Message>,
 ) -> Result<(), PublishOutcome> {
     let sum: u64 = messages.map(|message| bytes(dispatcher, message)).sum();
-    if sum > dispatcher.limits.ring_bytes / RING_PART {
+    if sum > dispatcher.limits.ring_bytes {
         return Err(PublishOutcome::QuotaExceeded);
     }
     Ok(())
 }
 
-/// How many entries of a page fit into one record. The first one always does.
+/// How many entries of a page fit into one batch. The first one always does.
 pub(super) fn entries_that_fit(dispatcher: &mut Dispatcher, page: &Page) -> usize {
     let mut sum = 0;
     let beyond = page.entries.iter().position(|entry| {
         sum += bytes(dispatcher, &entry.message);
-        sum > dispatcher.limits.ring_bytes / RING_PART
+        sum > dispatcher.limits.ring_bytes.min(BATCH_BYTES_MAX as u64)
     });
     beyond.map_or(page.entries.len(), |count| count.max(1))
 }

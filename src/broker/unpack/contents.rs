@@ -16,7 +16,7 @@ use tidegate_model::topic;
 use super::pieces::{Added, Key};
 use super::{Arrival, SEEN_ROW, Setback, Unpack};
 use crate::dispatch::Dispatcher;
-use crate::journal::{Journal, Waiter};
+use crate::journal::Journal;
 
 /// Messages of a part. Each may change another row of the note.
 const PART_MESSAGES_MAX: usize = 32;
@@ -52,7 +52,7 @@ struct Sorted {
 /// Measures the memory that publishing keeps alive until the commit.
 struct Meter {
     batch_bytes: usize,
-    waiters: usize,
+    answers_bytes: u64,
     message_bytes: usize,
 }
 
@@ -233,14 +233,13 @@ impl Unpack {
 
 impl Meter {
     fn start(journal: &Journal) -> Self {
-        Self { batch_bytes: journal.memory(), waiters: journal.waiting(), message_bytes: 0 }
+        Self { batch_bytes: journal.memory(), answers_bytes: journal.answers_memory(), message_bytes: 0 }
     }
 
     /// A message counts once, whether the batch or a waiting delivery keeps it.
     fn bytes(&self, journal: &Journal) -> u64 {
         let batch = journal.memory().saturating_sub(self.batch_bytes);
-        let waiters = journal.waiting().saturating_sub(self.waiters) * size_of::<Waiter>();
-        (batch.max(self.message_bytes) + waiters) as u64
+        batch.max(self.message_bytes) as u64 + journal.answers_memory().saturating_sub(self.answers_bytes)
     }
 }
 

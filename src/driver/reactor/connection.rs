@@ -39,6 +39,8 @@ pub struct Incoming {
 enum Read {
     /// So many bytes were handled.
     Bytes(usize, Turn),
+    /// Nothing was read, because the store is too far behind.
+    Paused,
     /// End of file, or an error.
     Over,
 }
@@ -49,9 +51,6 @@ pub async fn serve(reactor: Rc<Reactor>, id: ConnId, mut read: ReadHalf, layers:
     // Bytes since others had their turn.
     let mut taken = 0;
     loop {
-        while reactor.store_queue_is_full() {
-            Box::pin(reactor.room.notified()).await;
-        }
         match poll_fn(|cx| poll_turn(&reactor, id, &mut read, layers.as_ref(), cx)).await {
             Read::Bytes(_, Turn::End) => break Box::pin(linger(&reactor, id, &mut read)).await,
             Read::Bytes(_, Turn::Congested) => {
@@ -74,6 +73,7 @@ pub async fn serve(reactor: Rc<Reactor>, id: ConnId, mut read: ReadHalf, layers:
                     tokio::task::yield_now().await;
                 }
             }
+            Read::Paused => Box::pin(reactor.room.notified()).await,
             Read::Over => {
                 let now = reactor.now();
                 reactor.hub.borrow_mut().lost(id, now);
@@ -92,6 +92,10 @@ fn poll_turn(
     layers: Option<&SharedLayers>,
     cx: &mut Context<'_>,
 ) -> Poll<Read> {
+    // The queue may have filled while this connection was idle.
+    if reactor.store_queue_is_full() {
+        return Poll::Ready(Read::Paused);
+    }
     let mut hub = reactor.hub.borrow_mut();
     if layers.is_none()
         && let Some((buffer, missing)) = hub.lend_buffer(id)

@@ -77,10 +77,13 @@ fn attach(reactor: &Rc<Reactor>, peer: PortPeer) {
 async fn run(reactor: Rc<Reactor>, id: ConnId, mut commands: mpsc::Receiver<ClientCommand>) {
     let mut turn = Vec::with_capacity(TURN_COMMANDS_MAX);
     loop {
-        while reactor.store_is_behind() {
+        if turn.is_empty() && commands.recv_many(&mut turn, TURN_COMMANDS_MAX).await == 0 {
+            break;
+        }
+        while reactor.store_is_behind() || reactor.store_queue_is_full() {
             reactor.room.notified().await;
         }
-        if commands.recv_many(&mut turn, TURN_COMMANDS_MAX).await == 0 || reactor.hub.borrow().is_ending(id) {
+        if reactor.hub.borrow().is_ending(id) {
             break;
         }
         take_turn(&reactor, id, &mut turn);
@@ -89,13 +92,20 @@ async fn run(reactor: Rc<Reactor>, id: ConnId, mut commands: mpsc::Receiver<Clie
     reactor.remove(id);
 }
 
+/// Leaves in `turn` the commands that have to wait for the store.
 fn take_turn(reactor: &Reactor, id: ConnId, turn: &mut Vec<ClientCommand>) {
     let now = reactor.now();
     let mut hub = reactor.hub.borrow_mut();
-    for command in turn.drain(..) {
+    let mut commands = turn.drain(..);
+    for command in commands.by_ref() {
         hub.command(id, command, now);
         reactor.submit_if_large(&mut hub, now);
+        if hub.broker().is_saturated() {
+            break;
+        }
     }
+    let rest: Vec<ClientCommand> = commands.collect();
+    turn.extend(rest);
     hub.finish_turn(now);
     reactor.flush.wake();
 }

@@ -44,7 +44,7 @@ impl Hub {
             self.logins.next_end(),
             self.logins.next_reauthentication_end(),
             self.reservations.next_end(),
-            self.waiting.next_end(),
+            self.waiting.next_end(|| self.broker.is_saturated()),
             self.broker.next_flow_control_check(),
             self.broker.next_deadline(),
         ])

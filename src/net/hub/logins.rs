@@ -224,6 +224,12 @@ impl Hub {
     pub(super) fn decide(&mut self, id: ConnId, asked: PendingLogin, verdict: Verdict, now: Now) {
         let Some(key) = self.key(id).filter(|key| !self.slots[*key].ending) else { return };
         match verdict {
+            // It may publish its earlier will, and unlike a packet it cannot be paused any more.
+            Ok(_)
+                if self.broker.is_saturated() && self.broker.will_of(&asked.request.client_id).is_some() =>
+            {
+                self.deliver(id, ClientEvent::Refused(Refusal::Busy), now);
+            }
             Ok(identity) => {
                 if let Some(seconds) = identity.lasts_secs {
                     let end = now.mono.plus_millis(seconds.saturating_mul(1000));
@@ -234,6 +240,7 @@ impl Hub {
                 self.slots[key].attached = true;
                 self.slots[key].logged_in = now.wall;
                 self.broker.connect_as(id, *asked.request, identity, now);
+                self.bound_effects(now);
             }
             Err(denied) => {
                 self.traffic.denied_logins += 1;

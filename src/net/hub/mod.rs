@@ -71,13 +71,9 @@ use waiting::Waiting;
 /// How long the last bytes to a connection that ends may take, in milliseconds.
 const ENDING_MILLIS_MAX: u64 = 5_000;
 /// Operations that may gather for one batch before it is submitted ahead of the round's end, in bytes of
-/// memory. One turn adds at most a few times the largest packet, and the sum stays far below what the store
-/// takes at once.
+/// memory. A turn that adds much more is interrupted, see [`stalled_store`].
 const BATCH_BYTES_HIGH: usize = 512 << 10;
 
-/// More effects than this are written to the outboxes in the middle of a read. Otherwise one read would hold
-/// its messages times their subscribers, outside every limit.
-const EFFECTS_HIGH: usize = 2048;
 /// How often a connection that waits for us is looked at again, in milliseconds.
 const BLOCKED_RECHECK_MILLIS: u64 = 1_000;
 /// The buffer of a partial packet grows beyond this only with what arrives: the length in a header allocates
@@ -405,6 +401,10 @@ impl Hub {
                 // The login was refused; what follows it is ignored.
                 return bytes.len();
             }
+            if self.broker.is_saturated() && at < bytes.len() {
+                self.pause(key);
+                return at;
+            }
             self.answers.clear();
             self.packets += 1;
             let calendar = self.broker.calendar();
@@ -425,10 +425,7 @@ impl Hub {
                 Step::Command { used, command } => {
                     at += used;
                     match self.execute(key, command, now) {
-                        Executed::Continue if self.broker.effects_waiting() > EFFECTS_HIGH => {
-                            self.write_effects(now);
-                        }
-                        Executed::Continue => {}
+                        Executed::Continue => self.bound_effects(now),
                         Executed::Ended => return bytes.len(),
                         Executed::Waits => {
                             self.slots[key].need = 0;

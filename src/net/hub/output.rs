@@ -67,7 +67,7 @@ impl Hub {
         !self.dirty.is_empty()
             || !self.loads.is_empty()
             || self.broker.has_batch()
-            || self.waiting.has_untried()
+            || self.waiting.has_untried() && !self.broker.is_saturated()
     }
 
     /// What to write to a connection; `None` when nothing waits.

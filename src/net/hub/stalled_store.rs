@@ -10,6 +10,9 @@
 //! adds one is *paused*: it is not read until that answer is durable, or the answers are few again. The
 //! command has been carried out, so a pause needs no timeout and ends with a commit, also on a full disk. A
 //! consumer's PUBACK and a QoS 0 message have no answer, and pause nobody.
+//!
+//! One read can cause thousands of copies for each of its messages. So a connection is also paused in front
+//! of its next packet while the broker [is saturated](tidegate_broker::Broker::is_saturated).
 
 use std::collections::VecDeque;
 
@@ -51,6 +54,7 @@ impl Hub {
     /// each receipt.
     #[inline]
     pub fn set_store_backlog(&mut self, bytes: u64) {
+        self.broker.set_store_backlog(bytes);
         let is_behind = self.is_store_behind_at(bytes);
         if std::mem::replace(&mut self.store_is_behind, is_behind) && !is_behind {
             self.waiting.retry_all();
@@ -96,10 +100,17 @@ impl Hub {
         if !is_cause || slot.ending || !has_room || !self.broker.has_many_answers() {
             return false;
         }
+        self.pause(key);
+        true
+    }
+
+    /// The rest of the connection's input waits for the store, which writes what it has at once.
+    #[cold]
+    #[inline(never)]
+    pub(super) fn pause(&mut self, key: usize) {
         let slot = &mut self.slots[key];
         (slot.held, slot.need) = (true, 0);
         self.waiting.paused.list.push_back((slot.id, self.broker.write_at_once()));
-        true
     }
 
     /// Resumes the connections whose pause is over, in order. Returns whether there were any.

@@ -9,7 +9,8 @@ use super::{BATCH_BYTES_HIGH, ENDING_MILLIS_MAX, Hub};
 use crate::adapter::{Encoded, Writer};
 
 impl Hub {
-    /// A port's command.
+    /// A port's command. None is to follow while the broker
+    /// [is saturated](tidegate_broker::Broker::is_saturated).
     pub fn command(&mut self, id: ConnId, command: ClientCommand, now: Now) {
         let Some(key) = self.key(id) else { return };
         let slot = &mut self.slots[key];
@@ -22,6 +23,7 @@ impl Hub {
         if self.slots[key].ending {
             self.mark_dirty(key);
         }
+        self.bound_effects(now);
     }
 
     /// Passes an event of the store to the broker.
@@ -38,11 +40,13 @@ impl Hub {
     /// [`Broker::publish_sys`](tidegate_broker::Broker::publish_sys).
     pub fn publish_sys<'a>(
         &mut self,
-        values: impl Iterator<Item = (&'a str, &'a str)>,
+        mut values: impl Iterator<Item = (&'a str, &'a str)>,
         to_everybody: bool,
         now: Now,
     ) {
-        self.broker.publish_sys(values, to_everybody, now);
+        while !self.broker.publish_sys(&mut values, to_everybody, now) {
+            self.write_effects(now);
+        }
         self.finish_turn(now);
     }
 
@@ -74,6 +78,14 @@ impl Hub {
         }
         for id in std::mem::take(&mut self.answered) {
             self.resume(id, now);
+        }
+    }
+
+    /// To be called between the commands of one turn.
+    #[inline]
+    pub(super) fn bound_effects(&mut self, now: Now) {
+        if self.broker.has_many_effects() {
+            self.write_effects(now);
         }
     }
 

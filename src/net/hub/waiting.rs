@@ -60,9 +60,9 @@ impl Waiting {
         self.untried > 0 || self.held_back.has_more() || self.paused.has_more()
     }
 
-    /// When the first one has waited for too long.
-    pub(super) fn next_end(&self) -> Option<Mono> {
-        let first = self.list.front().map(|held| held.until);
+    /// When the first one has waited for too long. No command's wait ends while the broker `is_saturated`.
+    pub(super) fn next_end(&self, is_saturated: impl FnOnce() -> bool) -> Option<Mono> {
+        let first = self.list.front().map(|held| held.until).filter(|_| !is_saturated());
         Mono::earliest([first, self.read_order.next_end()])
     }
 
@@ -162,9 +162,9 @@ impl Hub {
         moved
     }
 
-    /// The batch being built is so large that it has to go before anybody else goes on.
+    /// The batch being built has to go, or the store has to catch up, before anybody else goes on.
     pub(super) fn has_to_submit_first(&mut self) -> bool {
-        let is_large = self.broker.batch_memory() > BATCH_BYTES_HIGH;
+        let is_large = self.broker.batch_memory() > BATCH_BYTES_HIGH || self.broker.is_saturated();
         if is_large {
             // It may be held for its consumers, and whoever waits here would wait with it.
             self.broker.write_at_once();
@@ -208,6 +208,7 @@ impl Hub {
 
     /// Resumes a connection whose command no longer waits.
     pub(super) fn resume_reading(&mut self, id: ConnId, executed: Executed, now: Now) {
+        self.bound_effects(now);
         let Some(key) = self.key(id) else { return };
         // What it has sent meanwhile is still to be read: its silence begins now.
         let slot = &mut self.slots[key];
@@ -232,6 +233,7 @@ impl Hub {
     pub(super) fn end_waiting(&mut self, now: Now) {
         while let Some(front) = self.waiting.list.front()
             && front.until <= now.mono
+            && !self.broker.is_saturated()
             && let Some(held) = self.waiting.remove(0)
         {
             let Some(key) = self.key(held.id) else { continue };

@@ -1,5 +1,6 @@
 //! The hub with real bytes and a store that commits when it is told to.
 
+mod fan_out;
 mod reading;
 mod waiting;
 
