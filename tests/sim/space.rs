@@ -20,7 +20,7 @@ use tidegate_model::limits::{
     BacklogFile, Durability, Hold, Limits, Overflow, QueueLimits, QueueRule, TopicRule,
 };
 use tidegate_model::message::{Message, MessageHead, Qos};
-use tidegate_model::storage::StoreEvent;
+use tidegate_model::storage::{Capacity, StoreEvent};
 use tidegate_model::time::{Mono, Now, Wall};
 use tidegate_store::simulation::{BacklogLocation, Fill, InlineStore, Sabotage, SimMedia};
 use tidegate_store::{BacklogOptions, Media, StoreError, StoreOptions};
@@ -308,6 +308,8 @@ impl Site {
                 StoreEvent::Room(file, Some(room)) => {
                     self.percent[usize::from(file.is_some())] = room.percent()
                 }
+                // Somebody else has filled the disk, which may be before the store reports less room.
+                StoreEvent::Capacity(Capacity::Full) => self.fullest[0][0] = 100,
                 StoreEvent::Failed(why) => panic!("seed {}: {why}", self.seed),
                 _ => {}
             }
