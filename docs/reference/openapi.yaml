@@ -1348,7 +1348,7 @@ components:
     LinkSnapshot:
       description: "One bridge to a central broker."
       type: "object"
-      required: ["name", "state", "connected_since", "address", "address_since", "at_home", "home_away_since", "home_error", "handovers", "stage", "next_attempt", "refused_filters", "remarks", "token_since", "token_expires", "reconnects", "sent", "acked", "resent", "parked", "received", "last_error", "queue_messages", "queue_bytes", "queue_oldest_ms", "offline_ms", "last_outage_ms", "unacknowledged", "last_refusal", "transmitted_ms", "receive_maximum", "pack", "counters"]
+      required: ["name", "state", "connected_since", "address", "address_since", "at_home", "home_away_since", "home_error", "handovers", "stage", "next_attempt", "refused_filters", "remarks", "token_since", "token_expires", "reconnects", "sent", "acked", "resent", "parked", "received", "last_error", "queue_messages", "queue_bytes", "queue_oldest_ms", "offline_ms", "last_outage_ms", "unacknowledged", "last_refusal", "transmitted_ms", "receive_maximum", "subscriber_wait_ms", "no_subscribers", "pack", "counters"]
       properties:
         name: {"description": "From the configuration. With several central brokers it is `<bridge>/<broker>`.", "type": "string"}
         state: {"description": "In one word, such as `connected` or `waiting`.", "type": "string"}
@@ -1381,6 +1381,8 @@ components:
         last_refusal: {"description": "The last message that the central broker refused.", "anyOf": [{"$ref": "#/components/schemas/LastRefusal"}, {"type": "null"}]}
         transmitted_ms: {"description": "Time since bytes of the oldest message in flight last reached the peer, if that message is slow to cross.", "type": ["integer", "null"]}
         receive_maximum: {"description": "The central broker's Receive Maximum, if it has held a backlog up on this connection.", "type": ["integer", "null"]}
+        subscriber_wait_ms: {"description": "Time left of `subscriber_wait`, while messages stay queued because nobody subscribes to them.", "type": ["integer", "null"]}
+        no_subscribers: {"description": "Set if the last acknowledgement was PUBACK 0x10.", "anyOf": [{"$ref": "#/components/schemas/NoSubscribers"}, {"type": "null"}]}
         pack: {"description": "What the bridge has packed. `null`: it has no `pack`.", "anyOf": [{"$ref": "#/components/schemas/PackStatus"}, {"type": "null"}]}
         counters: {"description": "All that the connection has counted since it was configured.", "type": "object", "additionalProperties": {"type": "integer"}}
     LinkView:
@@ -1423,6 +1425,14 @@ components:
         filters: {"description": "The local filters of the rules that were removed.", "type": "array", "items": {"type": "string"}}
         messages: {"description": "How many wait for them.", "type": "integer"}
         at_least: {"description": "The queue is still being read, so there may be more.", "type": "boolean"}
+    NoSubscribers:
+      description: "See `LinkProgress::no_subscribers`."
+      type: "object"
+      required: ["age_ms", "routed_ms", "had_subscribers"]
+      properties:
+        age_ms: {"description": "Time since that acknowledgement.", "type": "integer"}
+        routed_ms: {"description": "Time since the last PUBACK 0x00. `null`: this central broker has sent none since the start.", "type": ["integer", "null"]}
+        had_subscribers: {"description": "The central broker has had subscribers, and `subscriber_wait` is on.", "type": "boolean"}
     Opened:
       description: "A key as `tidegate open` gets it."
       type: "object"
@@ -1727,15 +1737,16 @@ components:
         filter: {"description": "As subscribed to.", "type": "string"}
         qos: {"description": "Granted quality of service.", "type": "integer"}
     Terms:
-      description: "The terms of a ledger. The first four add up to the rest."
+      description: "The terms of a ledger. The first four add up to the rest, without `no_subscribers`."
       type: "object"
-      required: ["waiting_at_start", "matched", "moved_in", "retained_resent", "acknowledged", "sent_qos0", "waiting", "dead_letters", "expired", "purged", "moved_out", "dropped"]
+      required: ["waiting_at_start", "matched", "moved_in", "retained_resent", "acknowledged", "no_subscribers", "sent_qos0", "waiting", "dead_letters", "expired", "purged", "moved_out", "dropped"]
       properties:
         waiting_at_start: {"description": "Found in the store.", "type": "integer"}
         matched: {"description": "Published on a topic of an `out` rule.", "type": "integer"}
         moved_in: {"description": "Moved or imported by an operator.", "type": "integer"}
         retained_resent: {"description": "Retained values that the central broker may have lacked.", "type": "integer"}
         acknowledged: {"description": "Acknowledged by the central broker.", "type": "integer"}
+        no_subscribers: {"description": "Of these: with PUBACK 0x10, no matching subscribers. It is no term of the equation.", "type": "integer"}
         sent_qos0: {"description": "Sent with QoS 0.", "type": "integer"}
         waiting: {"description": "Queued or in flight now.", "type": "integer"}
         dead_letters: {"description": "Moved to a dead-letter queue.", "type": "integer"}

@@ -180,6 +180,8 @@ pub enum Outcome {
     Remark(String),
     /// It has taken a message over.
     Taken(Tag),
+    /// It has received a message to which nobody subscribes (PUBACK 0x10).
+    Unrouted(Tag),
     /// It has refused a message.
     Refused {
         /// Which.

@@ -23,8 +23,23 @@ pub struct Progress {
     pub transmitted_at: Option<Mono>,
     /// The central broker's Receive Maximum, if it has held a backlog up on this connection.
     pub receive_maximum: Option<u16>,
+    /// When the wait for a subscriber ends, while it keeps messages queued.
+    pub subscriber_wait_until: Option<Mono>,
+    /// Set if the last acknowledgement was PUBACK 0x10.
+    pub no_subscribers: Option<NoSubscribers>,
     /// Messages a minute to which the bridge limits itself, because the central broker has not taken more.
     pub throttled_per_min: Option<u64>,
+}
+
+/// See [`Progress::no_subscribers`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NoSubscribers {
+    /// When it came.
+    pub at: Mono,
+    /// When the last PUBACK 0x00 of this central broker came.
+    pub routed_at: Option<Mono>,
+    /// It has had subscribers, and the bridge is configured to wait for them.
+    pub had_subscribers: bool,
 }
 
 /// See [`Progress::unacknowledged`].

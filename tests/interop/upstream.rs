@@ -10,6 +10,7 @@ mod retained;
 mod ring;
 mod several;
 mod spare;
+mod subscribers;
 mod ways;
 
 use std::fs::OpenOptions;

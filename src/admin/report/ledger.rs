@@ -48,7 +48,8 @@ pub struct NoRule {
     pub at_least: bool,
 }
 
-/// The terms of a [ledger](tidegate_model::link::ledger). The first four add up to the rest.
+/// The terms of a [ledger](tidegate_model::link::ledger). The first four add up to the rest, without
+/// `no_subscribers`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Terms {
@@ -62,6 +63,8 @@ pub struct Terms {
     pub retained_resent: u64,
     /// Acknowledged by the central broker.
     pub acknowledged: u64,
+    /// Of these: with PUBACK 0x10, no matching subscribers. It is no term of the equation.
+    pub no_subscribers: u64,
     /// Sent with QoS 0.
     pub sent_qos0: u64,
     /// Queued or in flight now.
@@ -95,10 +98,26 @@ pub struct LinkProgress {
     pub transmitted_ms: Option<u64>,
     /// The central broker's Receive Maximum, if it has held a backlog up on this connection.
     pub receive_maximum: Option<u16>,
+    /// Time left of `subscriber_wait`, while messages stay queued because nobody subscribes to them.
+    pub subscriber_wait_ms: Option<u64>,
+    /// Set if the last acknowledgement was PUBACK 0x10.
+    pub no_subscribers: Option<NoSubscribers>,
     /// What the bridge has packed. `None`: it has no `pack`.
     pub pack: Option<PackStatus>,
     /// All that the connection has counted since it was configured.
     pub counters: ByCause,
+}
+
+/// See [`LinkProgress::no_subscribers`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NoSubscribers {
+    /// Time since that acknowledgement.
+    pub age_ms: u64,
+    /// Time since the last PUBACK 0x00. `None`: this central broker has sent none since the start.
+    pub routed_ms: Option<u64>,
+    /// The central broker has had subscribers, and `subscriber_wait` is on.
+    pub had_subscribers: bool,
 }
 
 /// The packs of one connection.
@@ -186,7 +205,8 @@ impl Terms {
             matched: ledger.entered(Inflow::Matched),
             moved_in: ledger.entered(Inflow::MovedIn),
             retained_resent: ledger.entered(Inflow::RetainedResent),
-            acknowledged: ledger.left(Outflow::Acknowledged),
+            acknowledged: ledger.left(Outflow::Acknowledged) + ledger.left(Outflow::NoSubscribers),
+            no_subscribers: ledger.left(Outflow::NoSubscribers),
             sent_qos0: ledger.left(Outflow::SentQos0),
             waiting,
             dead_letters: ledger.left(Outflow::DeadLetter),
@@ -224,7 +244,11 @@ impl Terms {
     /// Every term that is not 0. Drops are called `dropped_CAUSE`.
     #[must_use]
     pub fn flat(&self) -> ByCause {
-        let terms = self.entered().into_iter().chain(self.left()).chain([("waiting", self.waiting)]);
+        let terms = self
+            .entered()
+            .into_iter()
+            .chain(self.left())
+            .chain([("waiting", self.waiting), ("no_subscribers", self.no_subscribers)]);
         let terms = terms.map(|(name, count)| (name.to_owned(), count));
         let dropped = self.dropped.iter().map(|(cause, count)| (format!("dropped_{cause}"), *count));
         terms.chain(dropped).filter(|(_, count)| *count > 0).collect()

@@ -268,6 +268,7 @@ families! {
     "bridge_in_messages" COUNTER None, "Messages that entered the bridge, by term of its ledger", |s, out| out.terms(s, Terms::entered);
     "bridge_out_messages" COUNTER None, "Messages that left the bridge without being dropped, by term of its ledger", |s, out| out.terms(s, Terms::left);
     "bridge_dropped_messages" COUNTER None, "Messages that the bridge dropped, by cause", bridge_drops;
+    "bridge_no_subscribers_messages" COUNTER None, "Acknowledged messages that had no subscriber at the central broker (PUBACK 0x10)", |s, out| out.bridges(s, |b| b.ledger.no_subscribers);
     "bridge_waiting_messages" GAUGE None, "Messages of the bridge that are queued or in flight", |s, out| out.bridges(s, |b| b.ledger.waiting);
     "bridge_no_rule_messages" GAUGE None, "Waiting messages whose rule was removed", |s, out| out.bridges(s, |b| b.no_rule.as_ref().map_or(0, |left| left.messages));
     "bridge_retained_deletions_missed" COUNTER None, "Deletions of retained values that may never reach the central broker", |s, out| out.bridges(s, |b| b.retained_deletions_missed);

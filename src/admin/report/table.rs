@@ -208,6 +208,9 @@ fn ledger(out: &mut String, bridge: &BridgeStatus) {
     let why =
         if dropped == 0 { String::new() } else { format!(" ({})", causes(&terms.dropped, u64::to_string)) };
     line(out, "", &format!("waiting {}, dropped {dropped}{why}", terms.waiting));
+    if terms.no_subscribers > 0 {
+        line(out, "", &format!("of the acknowledged, {} had no subscriber", terms.no_subscribers));
+    }
 }
 
 fn links(out: &mut String, links: &[LinkSnapshot], now: u64) {

@@ -104,6 +104,9 @@ pub struct LinkConfig {
     /// Without any acknowledgement for this long while messages are in flight, the connection counts as dead,
     /// in milliseconds.
     pub ack_timeout_millis: u64,
+    /// How long messages stay queued for a central broker that has lost the session and its subscribers, in
+    /// milliseconds. 0: not at all.
+    pub subscriber_wait_millis: u64,
     /// Shortest pause between two rounds of attempts, in milliseconds.
     pub backoff_min_millis: u64,
     /// Longest pause, in milliseconds.
@@ -174,6 +177,7 @@ impl Default for LinkConfig {
             packet_bytes_max: 1 << 20,
             connect_timeout_millis: 10_000,
             ack_timeout_millis: 20_000,
+            subscriber_wait_millis: 600_000,
             backoff_min_millis: 1_000,
             backoff_max_millis: 60_000,
             stable_after_millis: 20_000,
@@ -214,6 +218,12 @@ impl LinkConfig {
     #[must_use]
     pub fn session_id(&self) -> String {
         format!("$bridge/{}", self.name)
+    }
+
+    /// Its protocol says whether a message had subscribers (PUBACK 0x10).
+    #[must_use]
+    pub fn tells_of_subscribers(&self) -> bool {
+        self.kind == Kind::Mqtt && self.protocol == Protocol::V5
     }
 
     /// Most messages that are ever in flight.

@@ -1,5 +1,7 @@
 //! What the further addresses of a central broker stand for.
 
+use super::LinkConfig;
+
 /// What the addresses of a bridge are to each other.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Standbys {
@@ -10,4 +12,16 @@ pub enum Standbys {
     Cluster,
     /// The standbys belong to other links, which bring in what is sent there.
     Others,
+}
+
+impl LinkConfig {
+    /// Identifies the central broker at an address, across restarts. The nodes of a cluster are one.
+    pub(crate) fn broker_id(&self, address: usize) -> u64 {
+        self.central_id(if self.standbys == Standbys::Cluster { 0 } else { address })
+    }
+
+    /// The same for all addresses.
+    pub(crate) fn broker_ids(&self) -> Vec<u64> {
+        (0..self.addresses.len()).map(|address| self.broker_id(address)).collect()
+    }
 }

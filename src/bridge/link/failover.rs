@@ -20,6 +20,7 @@ impl Link {
     pub fn relist(&mut self, new: &LinkConfig, now: Now) -> AddressMap {
         let places = AddressMap::new(&self.config, new);
         self.config = self.config.with_part_of(new);
+        self.subscribers.keep_only(&self.config.broker_ids());
         self.errors = places.moved(std::mem::take(&mut self.errors));
         self.met = places.now(self.met).unwrap_or(GONE);
         self.rate_probe.rate_limit().change(new.rate_max, new.bytes_per_second_max);

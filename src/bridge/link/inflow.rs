@@ -10,6 +10,7 @@ use tidegate_model::message::{Message, MessageHead, Qos};
 use tidegate_model::time::Now;
 
 use super::subscribe_first::SubscribeFirst;
+use super::subscribers::NoteUpdate;
 use super::{Detached, Link, Notice};
 use crate::config::rules::{Path, path};
 use crate::orders::{InMessage, Receipt};
@@ -70,7 +71,12 @@ impl Link {
     pub fn handle_event(&mut self, priority: Priority, event: ClientEvent, now: Now) -> Result<(), Detached> {
         self.excuse_upstream(now);
         match event {
-            ClientEvent::Connected(_) => self.on_attached(priority, now),
+            ClientEvent::Connected(connected) => {
+                if priority == Priority::Normal {
+                    self.subscribers.recall(connected.subscribers_note, &self.config.broker_ids(), now);
+                }
+                self.on_attached(priority, now);
+            }
             ClientEvent::Deliver(delivery) if self.packer.is_some() => {
                 self.on_delivery_to_pack(priority, delivery, now)
             }
@@ -142,6 +148,17 @@ impl Link {
         self.locals
             .push_back((Priority::Normal, ClientCommand::Remember { about: Note::Asked, texts: filters }));
         self.await_durable();
+    }
+
+    /// Has the local broker store what is new about subscribers.
+    #[inline]
+    pub(super) fn remember_subscribers(&mut self) {
+        let Some(NoteUpdate { texts, is_urgent }) = self.subscribers.take_note() else { return };
+        self.locals
+            .push_back((Priority::Normal, ClientCommand::Remember { about: Note::Subscribers, texts }));
+        if is_urgent {
+            self.await_durable();
+        }
     }
 
     /// The protocol's output waits until what the local broker was told so far is durable.

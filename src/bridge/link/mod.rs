@@ -40,6 +40,7 @@ mod report;
 mod retained;
 mod send_queue;
 mod subscribe_first;
+mod subscribers;
 #[cfg(test)]
 mod tests;
 mod timeouts;
@@ -74,6 +75,7 @@ use rate_limit::RateLimit;
 use rate_probe::RateProbe;
 pub(crate) use send_queue::AHEAD_BYTES_MIN;
 use subscribe_first::SubscribeFirst;
+use subscribers::Subscribers;
 use window::Window;
 use window::adaptive::AdaptiveWindow;
 use window::priority_queue::PriorityQueue;
@@ -160,6 +162,7 @@ pub struct Link {
     /// Lists of filters that the local broker has not made durable yet.
     notes: u32,
     subscribe_first: SubscribeFirst,
+    subscribers: Subscribers,
     /// Nothing is sent before: the upstream has refused a message for now.
     rest_until: Mono,
     /// When messages that wait for their time go on.
@@ -225,6 +228,11 @@ impl Link {
             is_catching_up: false,
             notes: 0,
             subscribe_first: SubscribeFirst::default(),
+            subscribers: Subscribers::new(if config.tells_of_subscribers() {
+                config.subscriber_wait_millis
+            } else {
+                0
+            }),
             rest_until: Mono::default(),
             resume_at: None,
             receipts: VecDeque::new(),
@@ -265,6 +273,10 @@ impl Link {
         self.state = LinkState::Handshake;
         self.stage = Some(LinkStage::Login);
         self.connection.opened_at = now.mono;
+        let packed = self.packer.as_ref().map_or(0, |packer| packer.messages().0);
+        self.subscribers
+            .login_started(self.config.broker_id(self.address), self.window.unsettled() + packed > 0);
+        self.remember_subscribers();
         self.phase_deadline = Some(now.mono.plus_millis(self.config.connect_timeout_millis));
     }
 
@@ -276,6 +288,7 @@ impl Link {
     /// An operator does not want to wait for the end of a pause, and may have mended the upstream: the next
     /// attempt starts now, every message is sent again, and no rate is assumed.
     pub fn handle_retry(&mut self, now: Now) {
+        self.subscribers.retry(now.mono);
         self.forgive();
         if self.state == LinkState::Backoff {
             self.start_attempt(now);
@@ -293,7 +306,8 @@ impl Link {
             Outcome::Ready => self.go_up(now),
             Outcome::FilterRefused { filter, why } => self.on_filter_refused(filter, why),
             Outcome::Remark(text) => self.on_remark(text),
-            Outcome::Taken(tag) => self.on_taken(tag, now),
+            Outcome::Taken(tag) => self.on_taken(tag, false, now),
+            Outcome::Unrouted(tag) => self.on_unrouted(tag, now),
             Outcome::Refused { tag, how, why } if self.is_pack(tag) => {
                 self.on_pack_refused(tag, how, &why, now)
             }
@@ -308,6 +322,7 @@ impl Link {
 
     fn on_welcome(&mut self, terms: &Terms, now: Now) {
         self.report_login(terms.memory);
+        self.subscribers.login_accepted(terms.memory);
         if !self.arrive(terms, now) {
             return;
         }
@@ -368,6 +383,7 @@ impl Link {
         self.state = LinkState::Up;
         self.stage = None;
         self.connection.progress_at = now.mono;
+        self.subscribers.up(now);
         self.report_up();
         self.begin_catching_up();
         self.prefetch_for_packs();
@@ -471,6 +487,7 @@ impl Link {
             let texts = note.map(Into::into).into_iter().collect();
             self.locals.push_back((Priority::Normal, ClientCommand::Remember { about: Note::Apart, texts }));
         }
+        self.remember_subscribers();
         self.locals.pop_front()
     }
 

@@ -3,18 +3,24 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use tidegate_model::api::{ClientCommand, Delivery};
+use tidegate_model::api::{ClientCommand, Delivery, DeliveryId};
 use tidegate_model::link::ledger::{DropCause, Outflow};
 use tidegate_model::link::priority::Priority;
 use tidegate_model::message::{Message, Qos};
 use tidegate_model::time::{Calendar, Mono, Now};
 
+use super::subscribers::Unrouted;
 use super::window::Entry;
-use super::{Link, Probe};
+use super::{Link, Notice, Probe};
 use crate::config::QOS0_WAITING_MAX;
 use crate::config::stamps::{QueuePosition, Stamps};
 use crate::orders::{Order, OutMessage, Tag};
 use crate::status::LinkState;
+
+const WAITS_FOR_SUBSCRIBER: &str = "the central broker has lost its sessions and has no subscriber (PUBACK 0x10): \
+                                    messages stay queued until there is one, or until subscriber_wait has passed";
+const NO_SUBSCRIBERS: &str = "nobody at the central broker has subscribed to these messages (PUBACK 0x10), so it \
+                              discards all but retained ones. Give their consumer a persistent session or a queue";
 
 impl Link {
     pub(super) fn on_delivery(&mut self, priority: Priority, delivery: Delivery, now: Mono) {
@@ -22,6 +28,7 @@ impl Link {
         if delivery.retain {
             self.outdate(priority, &delivery);
         }
+        self.subscribers.delivered(priority, || delivery.message.topic().into());
         let entry = Entry::new(id, delivery.message, delivery.retain, delivery.duplicate);
         self.admit(Entry { priority, ..entry }, now);
     }
@@ -91,7 +98,9 @@ impl Link {
         // What nothing answers for would cast doubt on the messages that are being isolated.
         if self.poison.is_isolating() {
             let message = self.next_in_window(now);
-            let is_waiting = message.is_none() && self.has_suspects() && self.window.in_flight() == 0;
+            let is_waiting = message.is_none()
+                && (self.has_suspects() || self.subscribers.is_holding())
+                && self.window.in_flight() == 0;
             return if is_waiting { self.next_qos0(now) } else { message };
         }
         let qos0 = self.next_qos0(now);
@@ -150,7 +159,19 @@ impl Link {
             if self.packer.is_some() {
                 self.offer_packs(now.mono);
             }
-            let Some(entry) = self.window.peek() else {
+            let next = match self.subscribers.is_waiting() {
+                false => self.window.peek(),
+                true => {
+                    match self.subscribers.peek(&mut self.window, self.connection.progress_at, now.mono) {
+                        Ok(next) => next,
+                        Err(at) => {
+                            self.resume_at = Some(at);
+                            return None;
+                        }
+                    }
+                }
+            };
+            let Some(entry) = next else {
                 self.watch_receive_maximum(now.mono);
                 if self.window.in_flight() == 0 && self.retry_held(now.mono) {
                     continue;
@@ -253,6 +274,7 @@ impl Link {
         message.tag = Some(tag);
         self.connection.encoding = Some(tag);
         message.duplicate = duplicate;
+        self.subscribers.sent();
         self.poison.sent(closings);
         self.rate_probe.sent(now);
     }
@@ -318,9 +340,37 @@ impl Link {
         }
     }
 
-    pub(super) fn on_taken(&mut self, tag: Tag, now: Now) {
+    /// PUBACK 0x10. A message that stays queued was neither acknowledged nor rejected, so it says nothing
+    /// about poison messages or rate limits.
+    #[inline(never)]
+    pub(super) fn on_unrouted(&mut self, tag: Tag, now: Now) {
+        if self.window.sent(tag).is_none() {
+            self.counters.stray_acks += 1;
+            return;
+        }
+        let Unrouted::Held { is_first } = self.subscribers.unrouted(now.mono) else {
+            if !self.connection.remarks.iter().any(|remark| remark == NO_SUBSCRIBERS) {
+                self.on_remark(NO_SUBSCRIBERS.to_owned());
+            }
+            return self.on_taken(tag, true, now);
+        };
+        self.answered(tag, now);
+        if self.is_pack(tag) {
+            self.recall_pack(tag);
+        } else {
+            self.window.put_back(tag);
+        }
+        if is_first {
+            self.notice(Notice::Remark(WAITS_FOR_SUBSCRIBER.to_owned()));
+        }
+    }
+
+    pub(super) fn on_taken(&mut self, tag: Tag, is_unrouted: bool, now: Now) {
         if !self.answered(tag, now) {
             return;
+        }
+        if !is_unrouted {
+            self.subscribers.routed(now.mono);
         }
         if let Some(entry) = self.window.settle(tag) {
             self.poison.took();
@@ -329,10 +379,9 @@ impl Link {
             self.adapt_window(&entry, now.mono);
             self.poison_topics.took(&entry.message, entry.retain);
             if entry.is_pack {
-                self.on_pack_taken(tag, entry.priority, now.mono);
+                self.on_pack_taken(tag, entry.priority, is_unrouted, now.mono);
             } else {
-                self.counters.acked += 1;
-                self.settle(&entry);
+                self.settle(entry.priority, entry.delivery, &entry.message, is_unrouted);
             }
             self.note_taken(&entry, now.mono);
         }
@@ -357,9 +406,20 @@ impl Link {
         true
     }
 
-    fn settle(&mut self, entry: &Entry) {
-        let settle = ClientCommand::Settle { delivery: entry.delivery, accepted: true };
-        self.locals.push_back((entry.priority, settle));
+    /// The central broker has acknowledged a delivery.
+    #[inline]
+    pub(super) fn settle(
+        &mut self,
+        priority: Priority,
+        delivery: DeliveryId,
+        message: &Message,
+        is_unrouted: bool,
+    ) {
+        self.counters.acked += 1;
+        if is_unrouted {
+            return self.account(priority, Some(delivery), Outflow::NoSubscribers, message);
+        }
+        self.locals.push_back((priority, ClientCommand::Settle { delivery, accepted: true }));
     }
 
     fn settle_as(&mut self, entry: &Entry, outflow: Outflow) {

@@ -202,6 +202,7 @@ impl Link {
 
     pub(super) fn close_connection(&mut self, now: Now) {
         self.recall_packs();
+        self.subscribers.down();
         if self.state == LinkState::Up {
             self.report_retained(RetainedReport::Down);
             self.end_catching_up();

@@ -21,6 +21,8 @@ impl Link {
         snapshot.progress.transmitted_at = self.connection.transmitted_at;
         snapshot.progress.receive_maximum =
             self.connection.receive_max.filter(|_| self.connection.is_held_back);
+        snapshot.progress.subscriber_wait_until = self.subscribers.holds_until();
+        snapshot.progress.no_subscribers = self.subscribers.no_subscribers();
         snapshot.progress.note_first(self.window.first_sent());
         if std::mem::replace(&mut snapshot.progress.refusals_noted, self.refusals_noted)
             != self.refusals_noted

@@ -83,6 +83,7 @@ impl Link {
 
     /// A login beside the connection in use has found no session at the first address.
     pub fn handle_home_forgot(&mut self) {
+        self.subscribers.session_lost(self.config.broker_id(0));
         self.report_retained(RetainedReport::Login { standby: None, is_resumed: false });
     }
 
@@ -95,6 +96,7 @@ impl Link {
     }
 
     pub(crate) fn report_login_refused(&mut self) {
+        self.subscribers.login_refused();
         self.report_retained(RetainedReport::LoginRefused { standby: self.standby() });
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tidegate_access::Identity;
 use tidegate_model::api::table::SessionKey;
 use tidegate_model::api::{
-    ClientEvent, CloseReason, ConnId, ConnectRequest, Connected, Refusal, SessionExpiry, Will,
+    ClientEvent, CloseReason, ConnId, ConnectRequest, Connected, Note, Refusal, SessionExpiry, Will,
 };
 use tidegate_model::link::{is_own_state, is_state};
 use tidegate_model::storage::Space;
@@ -270,6 +270,10 @@ impl Broker {
             authentication_data: None,
             expiry: session.expiry,
             unreleased: session.inbound.durable_tags(&self.dispatcher.journal),
+            subscribers_note: match session.internal {
+                true => self.links.notes.of(Note::Subscribers, &session.client_id),
+                false => Box::default(),
+            },
         };
         if self.dispatcher.answer(key, after, ClientEvent::Connected(Box::new(connected))) {
             self.dispatcher.open(key, now);

@@ -28,7 +28,8 @@ type NoteKey = (Note, Box<str>);
 #[derive(Debug, Default)]
 pub(crate) struct LinkNotes(BTreeMap<NoteKey, Box<[Box<str>]>>);
 
-const NOTES: [Note; 5] = [Note::Asked, Note::Apart, Note::Known, Note::Removed, Note::Former];
+const NOTES: [Note; 6] =
+    [Note::Asked, Note::Apart, Note::Known, Note::Removed, Note::Former, Note::Subscribers];
 
 /// Begins the keys of the rows.
 fn prefix(note: Note) -> &'static str {
@@ -38,6 +39,7 @@ fn prefix(note: Note) -> &'static str {
         Note::Known => "known/",
         Note::Removed => "removed/",
         Note::Former => "former/",
+        Note::Subscribers => "subscribers/",
     }
 }
 
@@ -45,8 +47,7 @@ impl Broker {
     /// What the bridge with this client identifier has noted, in this run or an earlier one.
     #[must_use]
     pub fn link_note(&self, about: Note, client_id: &str) -> Vec<String> {
-        let texts = self.links.notes.0.get(&(about, client_id.into()));
-        texts.into_iter().flatten().map(ToString::to_string).collect()
+        self.links.notes.of(about, client_id).into_iter().map(String::from).collect()
     }
 
     /// What all bridges have noted about this, by their client identifiers.
@@ -72,6 +73,11 @@ impl Broker {
 }
 
 impl LinkNotes {
+    /// The note of a bridge; empty if it has none.
+    pub(crate) fn of(&self, about: Note, client_id: &str) -> Box<[Box<str>]> {
+        self.0.get(&(about, client_id.into())).cloned().unwrap_or_default()
+    }
+
     /// A bridge notes something, in place of what it has noted before.
     pub(crate) fn set(
         &mut self,

@@ -96,7 +96,7 @@ impl Counts {
             account.ledger.leave(outflow, 1);
         }
         let counter = match outflow {
-            Outflow::Acknowledged | Outflow::SentQos0 => &mut self.delivered,
+            Outflow::Acknowledged | Outflow::NoSubscribers | Outflow::SentQos0 => &mut self.delivered,
             Outflow::Expired => &mut self.seldom().expired,
             Outflow::Purged => &mut self.seldom().purged,
             Outflow::MovedOut => &mut self.seldom().moved,

@@ -4,7 +4,7 @@ use super::DeliveryId;
 use crate::link::ledger::Outflow;
 use crate::message::Message;
 
-/// Messages that left a bridge in another way than by an acknowledgement or as dead letters.
+/// Messages that left a bridge in another way than by a plain acknowledgement or as dead letters.
 #[derive(Clone, Debug)]
 pub struct Account {
     /// The delivery that is settled by this. `None`: QoS 0 messages that were not queued.

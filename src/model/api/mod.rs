@@ -415,6 +415,8 @@ pub struct Connected {
     /// Packet identifiers of QoS 2 messages that were received on an earlier connection, are durable and not
     /// yet released.
     pub unreleased: Vec<ReplyTag>,
+    /// For a link: its [`Note::Subscribers`].
+    pub subscribers_note: Box<[Box<str>]>,
 }
 
 /// What the broker tells a client.

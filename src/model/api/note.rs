@@ -13,4 +13,6 @@ pub enum Note {
     Removed,
     /// Its main address, then the filters that former main addresses may still have.
     Former,
+    /// Which of its central brokers have had subscribers, and for which of them it waits.
+    Subscribers,
 }

@@ -5,6 +5,8 @@
 //! restored + matched + moved in + retained resent
 //!     = acknowledged + sent with QoS 0 + waiting + dead letters + expired + purged + moved out + dropped
 //! ```
+//! `acknowledged` includes [`Outflow::NoSubscribers`].
+//!
 //! Each queue of a bridge keeps a [`Ledger`] and counts in the two functions through which its messages
 //! enter and leave, so the equation needs no care elsewhere. Nothing of it is stored.
 //!
@@ -33,6 +35,8 @@ pub enum Inflow {
 pub enum Outflow {
     /// The consumer acknowledged it. For a bridge that is the central broker.
     Acknowledged,
+    /// The central broker acknowledged it, and said that nobody subscribes to it (PUBACK 0x10).
+    NoSubscribers,
     /// It was sent with QoS 0, so nothing confirms that it arrived.
     SentQos0,
     /// It is in a dead-letter queue.
@@ -86,7 +90,7 @@ impl Inflow {
 }
 
 impl Outflow {
-    const DROPPED_FROM: usize = 6;
+    const DROPPED_FROM: usize = 7;
 
     /// What a consumer's positive or negative acknowledgement means.
     #[must_use]
@@ -110,6 +114,7 @@ impl Outflow {
             Self::Expired => 3,
             Self::Purged => 4,
             Self::MovedOut => 5,
+            Self::NoSubscribers => 6,
             Self::Dropped(cause) => Self::DROPPED_FROM + cause as usize,
         }
     }

@@ -1,4 +1,5 @@
-//! Bridges that are connected and still do not forward: stuck, refused, behind, or without a matching rule.
+//! Bridges that are connected and still do not forward: stuck, refused, behind, without a subscriber, or
+//! without a matching rule.
 //!
 //! The first sentence of each problem's text serves as a headline.
 
@@ -17,6 +18,8 @@ pub(crate) const LATE_MILLIS: u64 = 10_000;
 const REFUSAL_MILLIS: u64 = 600_000;
 /// Rules that have matched before are reported after this long without a match.
 const NO_MATCH_MILLIS: u64 = 3_600_000;
+/// Acknowledgements without a subscriber are reported for this long after the last one.
+const NO_SUBSCRIBERS_MILLIS: u64 = 3_600_000;
 /// Filters that a sentence names.
 const FILTERS_NAMED_MAX: usize = 4;
 
@@ -58,9 +61,14 @@ pub(crate) fn problems(status: &Status, facts: &Facts, watch: &Watch) -> Vec<Pro
             found.extend(removed(bridge));
             continue;
         }
-        let of_link = |link| refused(link, bridge, facts).or_else(|| stuck(link, status, watch));
+        let of_link = |link| {
+            awaits_subscriber(link)
+                .or_else(|| refused(link, bridge, facts))
+                .or_else(|| stuck(link, status, watch))
+        };
         found.extend(links_of(status, &bridge.name).filter_map(of_link));
         found.extend(links_of(status, &bridge.name).filter_map(receive_maximum));
+        found.extend(links_of(status, &bridge.name).filter_map(|link| no_subscribers(link, bridge)));
         found.extend(no_rule(bridge));
         found.extend(set_aside(bridge, status));
         found.extend(deletions_missed(bridge));
@@ -129,6 +137,36 @@ fn refused(link: &LinkSnapshot, bridge: &BridgeStatus, facts: &Facts) -> Option<
     let hint = "Check the ACL, the quotas and the size limit of the central broker.";
     let severity = if is_blocked || is_last_word { Severity::Warn } else { Severity::Info };
     Some(Problem { severity, ..warning("link_refused", &link.name, link.parked, text, hint) })
+}
+
+/// The bridge keeps its messages, because the central broker has lost its subscribers.
+fn awaits_subscriber(link: &LinkSnapshot) -> Option<Problem> {
+    let left = link.progress.subscriber_wait_ms.filter(|_| link.queue_messages > 0)?;
+    let text = format!(
+        "Waiting for a subscriber at {}. The central broker has lost its sessions and would discard the messages, so they stay queued for up to {} more.",
+        name(&link.name),
+        span(left.div_ceil(1000))
+    );
+    let hint = "Start the consumer. To wait longer, raise subscriber_wait of the bridge and reload.";
+    Some(warning("link_awaits_subscriber", &link.name, link.queue_messages, text, hint))
+}
+
+/// All that the central broker has acknowledged lately had no subscriber. That is normal for one whose rules
+/// consume the messages, so it is a warning only if there were subscribers before.
+fn no_subscribers(link: &LinkSnapshot, bridge: &BridgeStatus) -> Option<Problem> {
+    let last = link.progress.no_subscribers.as_ref().filter(|last| last.age_ms < NO_SUBSCRIBERS_MILLIS)?;
+    let count = bridge.ledger.no_subscribers;
+    if count == 0 || last.routed_ms.is_some_and(|millis| millis < LATE_MILLIS) {
+        return None;
+    }
+    let text = format!(
+        "Nobody subscribes at {}. The central broker acknowledges messages with \"no matching subscribers\", the last one {} ago. It discards them, unless they are retained or its own rules consume them.",
+        name(&link.name),
+        span(last.age_ms / 1000)
+    );
+    let hint = "Start the consumer with a persistent session, and compare its filter with the bridge's remote topics.";
+    let severity = if last.had_subscribers { Severity::Warn } else { Severity::Info };
+    Some(Problem { severity, ..warning("link_no_subscribers", &link.name, count, text, hint) })
 }
 
 fn stuck(link: &LinkSnapshot, status: &Status, watch: &Watch) -> Option<Problem> {
@@ -221,6 +259,9 @@ fn deletions_missed(bridge: &BridgeStatus) -> Option<Problem> {
 fn growing(bridge: &BridgeStatus, status: &Status, watch: &Watch) -> Option<Problem> {
     let change = watch.trends.of(bridge)?.change().filter(|change| change.now > change.before)?;
     bridge.oldest_ms.filter(|age| *age >= LATE_MILLIS + pack_within_ms(status, &bridge.name))?;
+    if links_of(status, &bridge.name).any(|link| link.progress.subscriber_wait_ms.is_some()) {
+        return None;
+    }
     let text = format!(
         "The backlog for {} is growing. It has grown by {} in the last {}.",
         name(&bridge.name),

@@ -70,7 +70,8 @@ impl Evidence<'_> {
         bad.sort_by_key(|problem| !problem.code.starts_with("store_"));
         let mut found: Vec<Finding> = bad.into_iter().map(alarm).collect();
         found.extend(self.offline());
-        found.extend(self.warnings(&["link_refused", "link_stuck"]));
+        found.extend(self.warnings(&["link_refused", "link_stuck", "link_awaits_subscriber"]));
+        found.extend(of(&["link_no_subscribers"]));
         found.extend(of(&["no_rule", "bridge_removed"]));
         let is_partial =
             |problem: &&Problem| problem.code == "link_refused" && problem.severity == Severity::Info;
@@ -135,7 +136,8 @@ impl Evidence<'_> {
         let is_sending = |bridge: &&BridgeView| {
             let links = || super::links_of(self.status, &bridge.name);
             links().any(|link| link.connected_since.is_some())
-                && links().all(|link| self.problem(&["link_stuck"], &link.name).is_none())
+                && links()
+                    .all(|link| self.problem(&["link_stuck", "link_awaits_subscriber"], &link.name).is_none())
         };
         let is_late = |bridge: &&BridgeView| {
             bridge.oldest_ms >= Some(BACKLOG_MILLIS + pack_within_ms(self.status, &bridge.name))

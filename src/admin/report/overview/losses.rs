@@ -127,6 +127,7 @@ fn undelivered(overview: &Overview, status: &Status) -> Vec<String> {
         (sum_of(status, |ledger| ledger.expired), "expired"),
         (sum_of(status, |ledger| ledger.dead_letters), "dead-lettered by bridges"),
         (sum_of(status, |ledger| ledger.purged), "purged"),
+        (sum_of(status, |ledger| ledger.no_subscribers), "had no subscriber at the central broker"),
         (status.traffic.unmatched, "matched no bridge and no subscriber"),
     ];
     let terms = terms.into_iter().filter(|(count, _)| *count > 0);

@@ -1,5 +1,5 @@
 use super::*;
-use crate::report::ledger::{BridgeStatus, LastRefusal, Unacknowledged};
+use crate::report::ledger::{BridgeStatus, LastRefusal, NoSubscribers, Unacknowledged};
 use crate::report::status::StoreCapacity;
 
 const START: u64 = 1_700_000_000_000;
@@ -97,6 +97,38 @@ fn an_outage_is_told_with_what_waits_and_how_long_there_is_room() {
     assert_eq!((history.step_s, history.waiting.len(), history.waiting[19]), (60, 20, 960));
     assert_eq!((history.up[2], history.up[3]), (1, 0));
     assert_eq!(history.offline_s.iter().sum::<u32>(), 16 * 60);
+}
+
+#[test]
+fn a_bridge_that_waits_for_a_subscriber_is_neither_stuck_nor_slow() {
+    let (mut watch, mut health) = (Watch::default(), HealthView::default());
+    for second in 1..=60 {
+        let mut status = Status { uptime_ms: second * 1000, ..at(1) };
+        wait(&mut status, second, second * 1000);
+        status.links[0].progress.subscriber_wait_ms = Some(9 * MINUTE);
+        health = told(&status, &mut watch);
+    }
+    assert_eq!(health.headline, "Waiting for a subscriber at dc");
+    assert!(health.text.contains("up to 9 min more"), "{}", health.text);
+    assert_eq!(Vec::from_iter(health.problems.iter().map(Problem::short)), ["link_awaits_subscriber:dc"]);
+}
+
+#[test]
+fn acknowledgements_without_a_subscriber_make_the_headline_while_there_are_no_others() {
+    for (routed_ms, had_subscribers, headline, state) in [
+        (None, false, "Nobody subscribes at dc", HealthState::Ready),
+        (Some(MINUTE), true, "Nobody subscribes at dc", HealthState::Degraded),
+        (Some(1000), true, "Forwarding to dc", HealthState::Ready),
+    ] {
+        let mut status = at(9);
+        status.bridges[0].ledger.no_subscribers = 7;
+        status.links[0].progress.no_subscribers =
+            Some(NoSubscribers { age_ms: 0, routed_ms, had_subscribers });
+        let health = told(&status, &mut Watch::default());
+        assert_eq!((health.headline.as_str(), health.state), (headline, state));
+        let end = "Since the start: 7 had no subscriber at the central broker.";
+        assert!(health.text.ends_with(end), "{}", health.text);
+    }
 }
 
 #[test]

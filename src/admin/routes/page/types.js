@@ -81,6 +81,7 @@
  * @property {number} moved_in
  * @property {number} retained_resent
  * @property {number} acknowledged
+ * @property {number} no_subscribers
  * @property {number} sent_qos0
  * @property {number} waiting
  * @property {number} dead_letters

@@ -3,7 +3,6 @@
 //! A pack that is not taken is halved if its size may be the cause. Otherwise its priority pauses, with
 //! exponential backoff, and the other priorities and plain messages go on.
 
-use tidegate_model::api::ClientCommand;
 use tidegate_model::link::ledger::{DropCause, Outflow};
 use tidegate_model::link::priority::Priority;
 use tidegate_model::time::{Mono, Now};
@@ -26,18 +25,21 @@ impl Link {
 
     /// Settles the messages of an acknowledged pack, once all packs before it are acknowledged.
     #[inline(never)]
-    pub(in crate::link) fn on_pack_taken(&mut self, tag: Tag, priority: Priority, now: Mono) {
+    pub(in crate::link) fn on_pack_taken(
+        &mut self,
+        tag: Tag,
+        priority: Priority,
+        is_unrouted: bool,
+        now: Mono,
+    ) {
         let Some(mut packer) = self.packer.take() else { return };
         let queue = &mut packer.queues[priority as usize];
-        if let Some(bytes) = queue.acknowledge(tag) {
+        if let Some(bytes) = queue.acknowledge(tag, is_unrouted) {
             packer.size.acknowledged(bytes);
         }
-        while let Some(member) = queue.take_settled(now) {
+        while let Some((member, is_unrouted)) = queue.take_settled(now) {
             match member.delivery.filter(|_| !member.is_qos0) {
-                Some(delivery) => {
-                    self.counters.acked += 1;
-                    self.locals.push_back((priority, ClientCommand::Settle { delivery, accepted: true }));
-                }
+                Some(delivery) => self.settle(priority, delivery, &member.message, is_unrouted),
                 None => self.account(priority, member.delivery, Outflow::SentQos0, &member.message),
             }
         }
@@ -77,7 +79,7 @@ impl Link {
     }
 
     /// The pack leaves the window. Returns its priority and size, unless it was recalled with an earlier one.
-    fn recall_pack(&mut self, tag: Tag) -> Option<(Priority, usize)> {
+    pub(in crate::link) fn recall_pack(&mut self, tag: Tag) -> Option<(Priority, usize)> {
         let priority = self.window.settle(tag)?.priority;
         Some((priority, self.packer.as_mut()?.queues[priority as usize].recall(tag)?))
     }

@@ -191,6 +191,7 @@ impl Link {
         let (delivery, id) = (id, packer.id_of(&message));
         let member = Member { delivery, id, message, retain, is_qos0, was_sent: false, due, whole: None };
         packer.queues[priority as usize].push(member);
+        self.subscribers.delivered(priority, || packer.config.topic.as_str().into());
     }
 
     /// The unpacker would take the message for a pack of this gateway.

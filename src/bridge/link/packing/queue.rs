@@ -45,6 +45,8 @@ pub(super) struct SentPack {
     /// Bytes of the following message that are sent with it.
     pub offset: usize,
     pub is_acknowledged: bool,
+    /// Its acknowledgement said that nobody subscribes.
+    pub is_unrouted: bool,
 }
 
 /// See the [module](self).
@@ -58,6 +60,8 @@ pub(super) struct PackQueue {
     unsent_bytes: usize,
     /// Bytes of the first member that are in settled pieces.
     settled_offset: usize,
+    /// Nobody has subscribed to one of those pieces.
+    lacks_piece: bool,
     /// Number and size of the members that are not queued.
     unqueued: (usize, usize),
     /// When the last pack was acknowledged.
@@ -151,25 +155,28 @@ impl PackQueue {
     }
 
     /// Returns the size of the pack; `None`: it was recalled.
-    pub(super) fn acknowledge(&mut self, tag: Tag) -> Option<usize> {
+    pub(super) fn acknowledge(&mut self, tag: Tag, is_unrouted: bool) -> Option<usize> {
         let pack = self.sent.iter_mut().find(|pack| pack.tag == tag)?;
-        pack.is_acknowledged = true;
+        (pack.is_acknowledged, pack.is_unrouted) = (true, is_unrouted);
         Some(pack.bytes)
     }
 
-    /// Takes the next member whose pack is acknowledged, and all packs before it.
-    pub(super) fn take_settled(&mut self, now: Mono) -> Option<Member> {
+    /// Takes the next member whose pack is acknowledged, and all packs before it. `true`: it, or a piece of
+    /// it, had no subscriber.
+    pub(super) fn take_settled(&mut self, now: Mono) -> Option<(Member, bool)> {
         loop {
             let first = self.sent.front_mut().filter(|first| first.is_acknowledged)?;
+            let is_unrouted = first.is_unrouted || (self.settled_offset > 0 && self.lacks_piece);
             if first.messages > 0 {
                 first.messages -= 1;
                 self.sent_members -= 1;
                 self.restarts = 0;
                 let member = self.members.pop_front()?;
                 self.forget(&member);
-                return Some(member);
+                return Some((member, is_unrouted));
             }
             (self.settled_offset, self.acknowledged_at, self.failures) = (first.offset, now, 0);
+            self.lacks_piece = is_unrouted;
             self.sent.pop_front();
         }
     }

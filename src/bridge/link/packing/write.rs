@@ -210,7 +210,14 @@ impl Link {
         let tag = out.tag.expect("it was just stamped");
         self.window.fill_placeholder(tag, shared);
         self.rate_probe.rate_limit().sent(now.mono);
-        let pack = SentPack { tag, bytes: bytes.len(), messages, offset, is_acknowledged: false };
+        let pack = SentPack {
+            tag,
+            bytes: bytes.len(),
+            messages,
+            offset,
+            is_acknowledged: false,
+            is_unrouted: false,
+        };
         packer.queues[priority as usize].send(pack);
         packer.unwritten = Some((priority, plain_bytes));
         out

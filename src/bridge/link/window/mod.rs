@@ -19,6 +19,7 @@
 
 pub(super) mod adaptive;
 mod control;
+mod out_of_turn;
 mod packs;
 pub(super) mod priority_queue;
 mod quarantined;
@@ -164,13 +165,15 @@ pub struct Window {
     quarantined: usize,
 }
 
-/// A delivery that goes before those of a lower priority that wait to be resent.
+/// A delivery that goes before others that wait to be resent.
 #[derive(Clone, Copy, Debug)]
 enum Overtaker {
     /// It has this tag.
     Resent(u64),
     /// It is the first of this priority that was never sent.
     Fresh(Priority),
+    /// It has this tag, and was chosen whatever its priority.
+    Chosen(u64),
 }
 
 impl Window {
@@ -254,19 +257,22 @@ impl Window {
         self.overtaker = self.find_overtaker();
         let entry = match self.overtaker {
             None => self.slot(self.next).or_else(|| self.fresh.next())?,
-            Some(Overtaker::Resent(position)) => self.slot(position)?,
+            Some(Overtaker::Resent(position) | Overtaker::Chosen(position)) => self.slot(position)?,
             Some(Overtaker::Fresh(priority)) => self.fresh.first_of(priority)?,
         };
-        let bytes = self.in_flight_bytes + u64::from(entry.message.size());
         let run = match (self.deferred.len(), self.quarantined) {
             (0, 0) => self.messages_max,
             (0, _) => (self.messages_max + u64::from(QUARANTINED_MAX)).min(SPREAD_MAX),
             _ => SPREAD_MAX,
         };
         let is_near = self.overtaker.is_some() || self.next < self.stretched_to.max(self.base + run);
-        let has_room = (self.in_flight as u64) < self.messages_max;
-        let fits = is_near && has_room && (self.in_flight == 0 || bytes <= self.bytes_max);
-        fits.then_some(entry)
+        (is_near && self.has_room_for(entry)).then_some(entry)
+    }
+
+    #[inline]
+    fn has_room_for(&self, entry: &Entry) -> bool {
+        let bytes = self.in_flight_bytes + u64::from(entry.message.size());
+        (self.in_flight as u64) < self.messages_max && (self.in_flight == 0 || bytes <= self.bytes_max)
     }
 
     /// The first delivery of the highest priority above that of the one which is to be resent next.
@@ -307,9 +313,9 @@ impl Window {
             self.next += 1;
             return self.next - 1;
         };
-        self.overtakes_left -= 1;
+        self.overtakes_left -= u64::from(!matches!(overtaker, Overtaker::Chosen(_)));
         match overtaker {
-            Overtaker::Resent(position) => position,
+            Overtaker::Resent(position) | Overtaker::Chosen(position) => position,
             Overtaker::Fresh(priority) => {
                 self.slots.push_back(self.fresh.take_of(priority));
                 self.end() - 1

@@ -134,6 +134,12 @@ pub struct Cloud {
     pub filters: Vec<String>,
     /// New messages that its queue takes before it is full; `None`: any number.
     pub room: Option<u32>,
+    /// It answers 0x10, and discards the message, on topics that do not begin like this. `None`: on all.
+    pub subscribed: Option<&'static str>,
+    /// When it did so.
+    pub unrouted_at: Vec<u64>,
+    /// It has lost the session since the last login.
+    pub has_restarted: bool,
     /// The size of each pack that it took.
     pub packs: Vec<usize>,
     /// What it has of a message in pieces, for each queue.
@@ -155,6 +161,9 @@ impl Cloud {
             logins: 0,
             filters: Vec::new(),
             room: None,
+            subscribed: Some(""),
+            unrouted_at: Vec::new(),
+            has_restarted: false,
             packs: Vec::new(),
             pieces: BTreeMap::new(),
             second: 0,
@@ -229,8 +238,8 @@ impl Cloud {
         }
         self.connection.version = version;
         let [high, low] = self.habits.receive_max.to_be_bytes();
-        let (is_present, most) =
-            (u8::from(self.habits.resumes && self.logins > 0), self.habits.packet_bytes_max);
+        let has_session = !std::mem::take(&mut self.has_restarted) && self.logins > 0;
+        let (is_present, most) = (u8::from(self.habits.resumes && has_session), self.habits.packet_bytes_max);
         replies.push(Reply::Bytes(
             0,
             match (version, code) {
@@ -284,6 +293,11 @@ impl Cloud {
         if self.connection.version == 5 {
             let (length, width) = variable(payload);
             payload = &payload[length + width..];
+        }
+        let is_routed = self.subscribed.is_some_and(|start| body[2..2 + topic].starts_with(start.as_bytes()));
+        if !is_routed && !id.is_empty() {
+            self.unrouted_at.push(now);
+            return replies.push(Reply::Bytes(0, vec![0x40, 3, id[0], id[1], 0x10]));
         }
         if body[2..2 + topic] == *PACK_TOPIC.as_bytes() {
             return self.unpack(id, payload, now, replies);

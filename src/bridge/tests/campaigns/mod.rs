@@ -13,6 +13,7 @@ mod priorities;
 mod recovery;
 mod refusals;
 mod services;
+mod subscribers;
 mod uplinks;
 mod wire;
 mod world;

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::BytesMut;
 use tidegate_model::api::{
-    Account, ClientCommand, ClientEvent, Connected, Delivery, DeliveryId, SubscribeOutcome,
+    Account, ClientCommand, ClientEvent, Connected, Delivery, DeliveryId, Note, SubscribeOutcome,
 };
+use tidegate_model::link::ledger::Outflow;
 use tidegate_model::link::priority::Priority;
 use tidegate_model::message::dead_letter::DETAIL;
 use tidegate_model::message::{Message, MessageHead, Qos};
@@ -114,6 +115,10 @@ pub struct World {
     retains: bool,
     /// Number and detail of each dead letter.
     pub dead: Vec<(u32, String)>,
+    /// Messages that were settled with PUBACK 0x10.
+    pub unrouted: u32,
+    /// Each note about subscribers that was stored.
+    pub notes: Vec<Box<[Box<str>]>>,
     pub connects: u32,
     /// Bytes that the link has written.
     pub written: u64,
@@ -185,6 +190,8 @@ impl World {
             is_live: false,
             retains: false,
             dead: Vec::new(),
+            unrouted: 0,
+            notes: Vec::new(),
             connects: 0,
             written: 0,
         }
@@ -445,7 +452,19 @@ impl World {
     fn command(&mut self, priority: Priority, command: ClientCommand) {
         let now = self.at();
         let event = match command {
-            ClientCommand::Connect(_) => ClientEvent::Connected(Box::<Connected>::default()),
+            ClientCommand::Connect(_) => {
+                let subscribers_note = self.notes.last().cloned().unwrap_or_default();
+                ClientEvent::Connected(Box::new(Connected { subscribers_note, ..Connected::default() }))
+            }
+            ClientCommand::Remember { about: Note::Subscribers, texts } => return self.notes.push(texts),
+            ClientCommand::Account(Account {
+                delivery: Some(delivery),
+                outflow: Outflow::NoSubscribers,
+                ..
+            }) => {
+                self.unrouted += 1;
+                return self.settle(priority, delivery);
+            }
             ClientCommand::Subscribe { tag, filters, .. } => {
                 let outcomes = filters.iter().map(|_| SubscribeOutcome::Granted(Qos::AtLeastOnce)).collect();
                 ClientEvent::Subscribed { tag, outcomes }

@@ -99,8 +99,6 @@ pub struct Session {
     presence_reporter: PresenceReporter,
     /// The central broker takes only messages without an answer.
     is_qos0: bool,
-    /// A PUBACK on this connection has said that nobody subscribes.
-    has_unrouted: bool,
     address: usize,
     stage: Stage,
     outcomes: VecDeque<Outcome>,
@@ -170,7 +168,6 @@ impl Session {
             renewed_at: None,
             presence_reporter: PresenceReporter::new(config.presence.clone()),
             is_qos0: false,
-            has_unrouted: false,
             address: 0,
             stage: Stage::Closed,
             outcomes: VecDeque::new(),
@@ -352,7 +349,6 @@ impl Session {
         self.outcomes.push_back(Outcome::Welcome(terms));
         self.remark_on_login_mode();
         self.remark_on_session_expiry(ack.session_expiry_secs);
-        self.has_unrouted = false;
         self.on_peer_gateway(ack.gateway.as_deref());
         self.begin_filters(memory == Memory::Kept, now);
         self.stage = Stage::Subscribing;
@@ -446,13 +442,11 @@ impl Session {
         }
         let outcome = match self.tag(id) {
             None => Outcome::Stray,
+            Some(tag) if reason == packets::NO_MATCHING_SUBSCRIBERS => Outcome::Unrouted(tag),
             Some(tag) if reason < packets::FAILURE => Outcome::Taken(tag),
             Some(tag) => Outcome::Refused { tag, how: refusal(reason), why: reason_text(reason) },
         };
         self.outcomes.push_back(outcome);
-        if reason == packets::NO_MATCHING_SUBSCRIBERS {
-            self.remark_on_unrouted();
-        }
     }
 
     /// The tag whose packet identifier this is: the newest one that fits.

@@ -42,13 +42,4 @@ impl Session {
             )));
         }
     }
-
-    #[cold]
-    pub(super) fn remark_on_unrouted(&mut self) {
-        if !std::mem::replace(&mut self.has_unrouted, true) {
-            let text = "nobody at the central broker has subscribed to these messages (PUBACK 0x10), so it discards \
-                        all but retained ones. Give their consumer a persistent session or a queue";
-            self.outcomes.push_back(Outcome::Remark(text.to_owned()));
-        }
-    }
 }

@@ -255,13 +255,10 @@ fn a_shorter_session_than_requested_is_named_if_there_are_inbound_rules() {
 }
 
 #[test]
-fn a_message_without_subscribers_is_acknowledged_and_named_once() {
+fn a_puback_tells_whether_the_message_had_subscribers() {
     let mut session = Session::new(config(0));
     open(&mut session, 0);
     receive(&mut session, &[0x20, 3, 0, 0, 0], 0);
-    let outcomes = receive(&mut session, &[0x40, 3, 0, 1, 0x10].repeat(2), 0);
-    let [Outcome::Taken(_), Outcome::Remark(text), Outcome::Taken(_)] = &outcomes[..] else {
-        panic!("{outcomes:?}")
-    };
-    assert!(text.contains("0x10"), "{text}");
+    let outcomes = receive(&mut session, &[0x40, 3, 0, 1, 0x10, 0x40, 3, 0, 1, 0], 0);
+    assert_eq!(outcomes, [Outcome::Unrouted(Tag(0)), Outcome::Taken(Tag(0))]);
 }

@@ -1,7 +1,7 @@
 //! The bridge figures of a status.
 
 use tidegate_admin::report::ledger::{
-    BridgeStatus, LastRefusal, LinkProgress, NoRule, PackStatus, Unacknowledged,
+    BridgeStatus, LastRefusal, LinkProgress, NoRule, NoSubscribers, PackStatus, Unacknowledged,
 };
 use tidegate_admin::report::status::ByCause;
 use tidegate_bridge::status::LinkSnapshot;
@@ -50,6 +50,12 @@ pub(super) fn progress(link: &LinkSnapshot, now: Now) -> LinkProgress {
         last_refusal,
         transmitted_ms: progress.transmitted_at.map(|at| now.mono.millis_since(at)),
         receive_maximum: progress.receive_maximum,
+        subscriber_wait_ms: progress.subscriber_wait_until.map(|until| until.millis_since(now.mono)),
+        no_subscribers: progress.no_subscribers.map(|last| NoSubscribers {
+            age_ms: now.mono.millis_since(last.at),
+            routed_ms: last.routed_at.map(|at| now.mono.millis_since(at)),
+            had_subscribers: last.had_subscribers,
+        }),
         pack: link.pack.as_ref().map(|pack| PackStatus {
             topic: pack.topic.clone(),
             within_ms: pack.within_millis,

@@ -163,6 +163,11 @@ fn link(raw: &RawBridge, at: &str, check: &Check<'_>) -> Result<LinkConfig, Sett
             100..=HOUR_MILLIS,
         )?,
         ack_timeout_millis: check.millis(&key("ack_timeout"), raw.ack_timeout, 1000..=HOUR_MILLIS)?,
+        subscriber_wait_millis: check.millis(
+            &key("subscriber_wait"),
+            raw.subscriber_wait,
+            0..=24 * HOUR_MILLIS,
+        )?,
         backoff_min_millis: check.millis(&key("backoff_min"), raw.backoff_min, 50..=HOUR_MILLIS)?,
         backoff_max_millis: check.millis(&key("backoff_max"), raw.backoff_max, 50..=24 * HOUR_MILLIS)?,
         stable_after_millis: check.millis(&key("stable_after"), raw.stable_after, 100..=24 * HOUR_MILLIS)?,

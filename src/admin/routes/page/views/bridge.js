@@ -98,7 +98,8 @@ export function ledger({ ledger: terms }, title, topics = {}) {
       minor('Queued at the start', terms.waiting_at_start), row('Matched a rule', terms.matched),
       minor('Moved in', terms.moved_in), minor('Retained messages resent', terms.retained_resent)),
     h('tbody', { class: 'outcomes' },
-      row('Acknowledged', terms.acknowledged), minor('Sent with QoS 0', terms.sent_qos0), row('Queued', terms.waiting),
+      row('Acknowledged', terms.acknowledged), minor('Of these, without a subscriber', terms.no_subscribers),
+      minor('Sent with QoS 0', terms.sent_qos0), row('Queued', terms.waiting),
       minor('Dead letters', terms.dead_letters), minor('Expired', terms.expired), minor('Purged', terms.purged),
       minor('Moved out', terms.moved_out), drops)));
 }

@@ -1,0 +1,137 @@
+//! Which messages one connection sends while the bridge waits for a subscriber.
+//!
+//! Until the first 0x10, messages go in their order, one at a time. From then on they go in *rounds*: the
+//! next message in order, and then those of a few other topics, in rotation. An alarm needs no round.
+//!
+//! A try is always the oldest message of its topic and priority, so a subscriber that appears at any moment
+//! gets each topic in order. One that appears between two rounds gets everything in order. The exception:
+//! if the first message of a connection gets no answer for [`ANSWER_MILLIS_MAX`], it may be a poison message,
+//! and those behind it follow as usual.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use tidegate_model::link::priority::Priority;
+use tidegate_model::time::Mono;
+
+use crate::link::window::{Entry, Window};
+
+/// Messages in one round.
+pub(super) const ROUND_MESSAGES_MAX: usize = 5;
+/// Time between two rounds at first, in milliseconds.
+const PAUSE_MILLIS_MIN: u64 = 5_000;
+/// Later it is this part of the time waited.
+const PAUSE_DIVISOR: u64 = 12;
+const PAUSE_MILLIS_MAX: u64 = 30_000;
+/// A try without progress for so long holds up no other one, in milliseconds: it may never be answered.
+const ANSWER_MILLIS_MAX: u64 = 10_000;
+/// Topics of alarms that wait for their try. Further ones are left to the rounds.
+const ALARMS_MAX: usize = 256;
+
+/// The messages of one priority on one topic.
+type Stream = (Priority, Box<str>);
+
+#[derive(Debug)]
+pub(super) struct Tries {
+    until: Mono,
+    wait_millis: u64,
+    /// When the next round is due. `None`: no 0x10 has come.
+    round_at: Option<Mono>,
+    /// The first message of the next round was just tried.
+    is_head_tried: bool,
+    /// What is left of the round.
+    round: VecDeque<Stream>,
+    alarms: VecDeque<Box<str>>,
+}
+
+impl Tries {
+    /// For a wait of `wait_millis` that ends at `until`.
+    pub(super) fn new(until: Mono, wait_millis: u64) -> Self {
+        let (round, alarms) = Default::default();
+        Self { until, wait_millis, round_at: None, is_head_tried: true, round, alarms }
+    }
+
+    pub(super) fn until(&self) -> Mono {
+        self.until
+    }
+
+    /// A 0x10 has come.
+    pub(super) fn begin(&mut self, now: Mono) {
+        self.round_at.get_or_insert(now);
+    }
+
+    pub(super) fn has_begun(&self) -> bool {
+        self.round_at.is_some()
+    }
+
+    pub(super) fn hurry(&mut self, now: Mono) {
+        self.round_at = self.round_at.map(|_| now);
+    }
+
+    pub(super) fn add_alarm(&mut self, topic: Box<str>) {
+        if self.alarms.len() < ALARMS_MAX && !self.alarms.contains(&topic) {
+            self.alarms.push_back(topic);
+        }
+    }
+
+    /// See [`Subscribers::peek`](super::Subscribers::peek).
+    pub(super) fn peek<'a>(
+        &mut self,
+        window: &'a mut Window,
+        rotation: &mut usize,
+        progress_at: Mono,
+        now: Mono,
+    ) -> Result<Option<&'a Entry>, Mono> {
+        let Some(is_pack) = window.peek().map(|next| next.is_pack) else { return Ok(None) };
+        while let Some(topic) = self.alarms.front().filter(|_| self.has_begun()) {
+            if let Some(tag) = window.oldest_on(Priority::High, topic) {
+                return Ok(window.peek_at(tag));
+            }
+            self.alarms.pop_front();
+        }
+        let overdue_at = progress_at.plus_millis(ANSWER_MILLIS_MAX);
+        if window.in_flight() > 0 && now < overdue_at {
+            return Err(overdue_at.min(self.until));
+        }
+        let Some(round_at) = self.round_at else {
+            // A pack is no poison message, and the one behind it must never arrive without it.
+            return if is_pack && window.packs_in_flight() > 0 { Err(self.until) } else { Ok(window.peek()) };
+        };
+        if self.round.is_empty() && round_at <= now {
+            self.plan_round(window, rotation, now);
+        }
+        while let Some((priority, topic)) = self.round.front() {
+            if let Some(tag) = window.oldest_on(*priority, topic) {
+                return Ok(window.peek_at(tag));
+            }
+            self.round.pop_front();
+        }
+        Err(self.round_at.map_or(self.until, |at| at.min(self.until)))
+    }
+
+    fn plan_round(&mut self, window: &mut Window, rotation: &mut usize, now: Mono) {
+        let waited = self.wait_millis.saturating_sub(self.until.millis_since(now));
+        self.round_at =
+            Some(now.plus_millis((waited / PAUSE_DIVISOR).clamp(PAUSE_MILLIS_MIN, PAUSE_MILLIS_MAX)));
+        let Some(head) = window.peek().map(|next| (next.priority, Box::from(next.message.topic()))) else {
+            return;
+        };
+        let all = Priority::ALL.into_iter().flat_map(|priority| window.of_priority(priority));
+        let mut others: BTreeSet<_> = all.map(|entry| (entry.priority, entry.message.topic())).collect();
+        others.remove(&(head.0, &*head.1));
+        let count = others.len().min(ROUND_MESSAGES_MAX - 1);
+        let start = rotation.checked_rem(others.len()).unwrap_or(0);
+        *rotation = start + count;
+        let chosen = others.iter().cycle().skip(start).take(count);
+        self.round.extend(chosen.map(|(priority, topic)| (*priority, Box::from(*topic))));
+        if !std::mem::take(&mut self.is_head_tried) {
+            self.round.push_front(head);
+        }
+    }
+
+    /// What [`peek`](Self::peek) showed is in flight.
+    pub(super) fn sent(&mut self) {
+        if self.has_begun() && self.alarms.pop_front().is_none() {
+            self.round.pop_front();
+        }
+    }
+}

@@ -1,0 +1,35 @@
+//! Deliveries that are sent out of turn, as [tries](crate::link::subscribers). All others keep their order.
+
+use tidegate_model::link::priority::Priority;
+
+use super::{Entry, Overtaker, SPREAD_MAX, Window};
+use crate::orders::Tag;
+
+impl Window {
+    /// The oldest delivery of this priority on this topic, if it may be sent now. It gets its tag, and so do
+    /// those of its priority before it.
+    pub fn oldest_on(&mut self, priority: Priority, topic: &str) -> Option<Tag> {
+        let is_on = |entry: &Entry| {
+            entry.priority == priority && !entry.is_quarantined && entry.message.topic() == topic
+        };
+        let index = match self.slots.iter().position(|slot| slot.as_ref().is_some_and(is_on)) {
+            Some(index) => index,
+            None => {
+                let before = self.fresh.iter().filter(|entry| entry.priority == priority).position(is_on)?;
+                let index = Some(self.slots.len() + before).filter(|index| (*index as u64) < SPREAD_MAX)?;
+                for _ in 0..=before {
+                    self.slots.push_back(self.fresh.take_of(priority));
+                }
+                index
+            }
+        };
+        let position = self.base + index as u64;
+        self.slot(position).filter(|entry| !self.must_wait(entry)).map(|_| Tag(position))
+    }
+
+    /// As [`peek`](Self::peek), for the delivery that [`oldest_on`](Self::oldest_on) has found.
+    pub fn peek_at(&mut self, tag: Tag) -> Option<&Entry> {
+        self.overtaker = Some(Overtaker::Chosen(tag.0));
+        self.slot(tag.0).filter(|entry| self.has_room_for(entry))
+    }
+}

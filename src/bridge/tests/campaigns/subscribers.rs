@@ -1,0 +1,168 @@
+//! A central broker that restarts, and is back before its subscribers.
+
+use super::cloud::PACK_TOPIC;
+use super::world::{Looks, URGENT, config, with_urgent};
+use super::*;
+use crate::config::pack::PackConfig;
+
+const MINUTE: u64 = 60 * SECOND;
+
+fn packing() -> LinkConfig {
+    let pack = PackConfig { topic: PACK_TOPIC.into(), within_millis: 0, ..PackConfig::default() };
+    LinkConfig { pack: Some(pack), ..config(100, 0) }
+}
+
+/// Message 0 has reached a subscriber.
+fn known(config: LinkConfig) -> World {
+    let mut world = World::new(with_urgent(config), Habits { resumes: true, ..Habits::default() }, 1, &[]);
+    world.looks(Looks::Alike);
+    run_for(&mut world, SECOND);
+    assert_eq!(world.cloud.order, [0]);
+    world
+}
+
+/// The subscriber has gone, and `count` messages on five topics wait for the next connection.
+fn abandon(world: &mut World, count: u32, is_session_lost: bool) {
+    (world.cloud.subscribed, world.cloud.has_restarted) = (None, is_session_lost);
+    world.cut(0);
+    for _ in 0..count {
+        world.publish(Priority::Normal);
+    }
+}
+
+fn restarted(config: LinkConfig, count: u32) -> World {
+    let mut world = known(config);
+    abandon(&mut world, count, true);
+    world
+}
+
+fn run_for(world: &mut World, micros: u64) {
+    world.run(world.now + micros);
+}
+
+#[test]
+fn the_backlog_waits_for_the_subscriber_and_then_arrives_whole_and_in_order() {
+    for (config, tries) in [(config(100, 0), 5), (packing(), 1)] {
+        let mut world = restarted(config, 1_000);
+        run_for(&mut world, 30 * SECOND);
+        assert_eq!(world.cloud.unrouted_at.len(), 6 * tries, "a round every 5 s");
+        assert!(world.status().progress.subscriber_wait_until.is_some());
+        world.cloud.subscribed = Some("");
+        run_for(&mut world, 6 * SECOND);
+        assert_eq!(world.cloud.order, Vec::from_iter(0..=1_000));
+        let status = world.status();
+        assert_eq!(
+            (world.unrouted, world.dead.len(), status.counters.refusals, world.connects),
+            (0, 0, 0, 2)
+        );
+        assert_eq!((status.progress.subscriber_wait_until, status.remarks), (None, Vec::new()));
+    }
+}
+
+#[test]
+fn each_topic_keeps_its_order_whenever_the_subscriber_appears_through_cuts_and_kills() {
+    for seed in 0..200 {
+        let jitter = &mut Jitter::new(seed);
+        let mut world = restarted(if seed % 4 == 0 { packing() } else { config(20, 0) }, 200);
+        world.latency = jitter.between(100, 800_000);
+        for _ in 0..jitter.between(0, 5) {
+            run_for(&mut world, jitter.between(0, 8 * SECOND));
+            match jitter.between(0, 2) {
+                0 => world.cut(0),
+                1 => world.kill(),
+                _ => drop(world.publish(Priority::High)),
+            }
+        }
+        run_for(&mut world, jitter.between(0, 12 * SECOND));
+        world.cloud.subscribed = Some("");
+        run_for(&mut world, 5 * MINUTE);
+        assert!(world.is_done() && world.dead.is_empty() && world.unrouted == 0, "seed {seed}");
+        let normal = order(&world, URGENT, false);
+        assert_eq!(normal.len(), 201, "seed {seed}");
+        for topic in 0..5 {
+            assert!(
+                normal.iter().filter(|number| *number % 5 == topic).is_sorted(),
+                "seed {seed}: {normal:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_subscriber_to_one_topic_of_many_ends_the_wait() {
+    let mut world = known(config(100, 0));
+    world.looks(Looks::Alone);
+    abandon(&mut world, 50, true);
+    world.cloud.subscribed = Some("out/47");
+    run_for(&mut world, 70 * SECOND);
+    assert_eq!((world.is_done(), &world.cloud.order[..], world.unrouted), (true, &[0, 47][..], 49));
+}
+
+#[test]
+fn a_new_alarm_is_tried_at_once_and_only_once() {
+    for config in [config(100, 0), packing()] {
+        let mut world = restarted(config, 300);
+        run_for(&mut world, 3 * MINUTE);
+        let tries = world.cloud.unrouted_at.len();
+        world.publish(Priority::High);
+        run_for(&mut world, SECOND / 10);
+        assert_eq!(world.cloud.unrouted_at.len(), tries + 1);
+        world.cloud.subscribed = Some("");
+        let alarm = world.publish(Priority::High);
+        run_for(&mut world, SECOND / 10);
+        assert!(world.cloud.taken_at.contains_key(&alarm) && world.cloud.taken_at.contains_key(&URGENT));
+    }
+}
+
+#[test]
+fn the_wait_runs_on_through_cuts_and_kills_costs_three_writes_and_is_not_repeated() {
+    for config in [config(100, 0), packing()] {
+        let mut world = restarted(config, 300);
+        for minute in 0..9 {
+            run_for(&mut world, MINUTE);
+            if minute % 2 == 0 { world.kill() } else { world.cut(0) }
+        }
+        run_for(&mut world, MINUTE - SECOND);
+        assert_eq!((world.unrouted, world.dead.len()), (0, 0));
+        run_for(&mut world, 5 * SECOND);
+        assert_eq!((world.is_done(), world.unrouted, world.status().counters.acked), (true, 300, 300));
+        assert_eq!(world.notes.len(), 1 + 3, "{:?}", world.notes);
+        world.kill();
+        abandon(&mut world, 10, true);
+        run_for(&mut world, 5 * SECOND);
+        assert_eq!(world.unrouted, 310, "it has forgotten that there were subscribers");
+    }
+}
+
+#[test]
+fn that_there_were_subscribers_is_remembered_across_a_kill() {
+    let mut world = known(config(100, 0));
+    abandon(&mut world, 10, true);
+    world.kill();
+    run_for(&mut world, MINUTE);
+    assert!(world.unrouted == 0 && !world.cloud.unrouted_at.is_empty());
+}
+
+#[test]
+fn in_every_other_case_no_subscribers_is_an_acknowledgement() {
+    let mut first_day = World::new(config(100, 0), Habits::default(), 300, &[]);
+    first_day.cloud.subscribed = None;
+    let mut session_kept = known(config(100, 0));
+    abandon(&mut session_kept, 300, false);
+    let turned_off = restarted(LinkConfig { subscriber_wait_millis: 0, ..config(100, 0) }, 300);
+    for mut world in [first_day, session_kept, turned_off] {
+        run_for(&mut world, 3 * SECOND);
+        assert_eq!((world.is_done(), world.unrouted, world.cloud.unrouted_at.len()), (true, 300, 300));
+        assert!(world.status().remarks[0].contains("0x10"));
+    }
+}
+
+#[test]
+fn a_standby_that_never_had_subscribers_is_not_waited_for() {
+    let mut config = config(100, 0);
+    config.addresses.push(crate::config::address::Address { port: 1884, ..config.addresses[0].clone() });
+    let mut world = restarted(config, 10);
+    world.is_home_down = true;
+    run_for(&mut world, MINUTE);
+    assert_eq!(world.unrouted, 10);
+}
